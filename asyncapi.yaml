@@ -28,10 +28,10 @@ channels:
     parameters: {tenant: {description: The tenant's name.}}
     description: >-
       Exchange tinymlaas.requests, key status.<tenant>. The answer comes on the reply queue: a
-      job-state, or for the question who waits a queue-state, of the tenant's own jobs. An operator
-      who asks that under the key status is told of everybody's. With jobs the answer lists the
-      first unfinished jobs and the last that have ended; a question about one job with details is
-      answered with its order, its candidates and the end of the log of what runs.
+      job-state for one job, or a queue-state of the tenant's own jobs. An operator who uses the key
+      status gets those of all tenants. With `jobs`, a queue-state lists the first unfinished and
+      the latest finished jobs. With `details`, a job-state has the order, the candidates and the
+      tail of the running task's log.
     bindings: {amqp: {is: routingKey, exchange: {name: tinymlaas.requests, type: topic, durable: true}}}
     messages:
       status: {$ref: '#/components/messages/status'}
@@ -75,7 +75,7 @@ channels:
     messages: {task: {$ref: '#/components/messages/task'}}
   kills:
     address: '{pool}'
-    description: Exchange tinymlaas.kills; every worker of the pool hears it.
+    description: Exchange tinymlaas.kills; every worker of the pool receives it.
     parameters:
       pool: {description: A compiler's name, or prepare.}
     bindings: {amqp: {is: routingKey, exchange: {name: tinymlaas.kills, type: direct, durable: true}}}

@@ -69,7 +69,7 @@ def errors(what: str) -> Iterator[None]:
             raise NotAllowed(f"cannot {what}: {error.reply_text}") from error
         remedy = ""
         if error.reply_code == _PRECONDITION_FAILED:  # another version has declared it
-            remedy = "; delete it when it is empty, and it will be declared anew"
+            remedy = "; delete it when it is empty, and it will be declared again"
         raise BrokerError(f"cannot {what}: {error.reply_text}{remedy}") from error
     except (
         AMQPConnectorException,

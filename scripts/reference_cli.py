@@ -67,7 +67,7 @@ def _section(entry: tuple[str, Any]) -> str:
 
 def _placeholder(argument: Any) -> str:
     shown = (argument.metavar or argument.name.upper()).strip("{}[]")
-    shown += "…" if argument.nargs == -1 else ""
+    shown += "…" if argument.nargs == -1 and not shown.endswith("…") else ""
     return shown if argument.required else f"[{shown}]"
 
 
@@ -78,7 +78,7 @@ def _row(parameter: Any) -> str:
         value = "" if parameter.is_bool_flag else f" {_value(parameter)}"
         what = ", ".join(f"`{option}{value}`" for option in parameter.opts)
     about = " ".join((parameter.help or "").split()).replace("|", "\\|")
-    again = " Repeatable." if parameter.multiple else ""
+    again = " Repeatable." if parameter.multiple and "repeatable" not in about else ""
     return f"| {what} | {about}{again} | {_default(parameter)} |\n"
 
 

@@ -57,7 +57,7 @@ find_root() {
   elif command -v sudo >/dev/null && [ -t 0 ]; then
     root=(sudo env)
   else
-    die "these packages are missing and neither root nor password-less sudo is at hand;" \
+    die "these packages are missing and neither root nor password-less sudo is available;" \
       "as root run: apt-get install $*"
   fi
 }

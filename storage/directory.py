@@ -83,7 +83,7 @@ class DirectoryStore:
         return None if size is None else ObjectInfo(key, size)
 
     def list(self, prefix: str = "") -> Iterator[ObjectInfo]:
-        """See `ObjectStore.list`. Files that are no objects of ours are passed over."""
+        """See `ObjectStore.list`. Foreign files are skipped."""
         folder = self._root / checked_prefix(prefix).rpartition("/")[0]
         found = []
         with self._errors("list", prefix or "."):

@@ -126,7 +126,7 @@ class KeyEntry(Model):
         if self.overlap_end is not None and now >= self.overlap_end:
             return (
                 f"was rotated out, its overlap ended {_said(self.overlap_end)}: have the module "
-                "signed anew (compile or fetch it again)"
+                "signed again (compile or fetch it again)"
             )
         if self.not_after is not None and now >= self.not_after:
             return f"was valid until {_said(self.not_after)}; the clock here says {_said(now)}"

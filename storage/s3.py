@@ -174,7 +174,7 @@ class S3Store:
         return None if answer is None else answer["LastModified"]
 
     def list(self, prefix: str = "") -> Iterator[ObjectInfo]:
-        """See `ObjectStore.list`. Objects that are none of ours are passed over."""
+        """See `ObjectStore.list`. Foreign objects are skipped."""
         return (info for info, _ in self._list(checked_prefix(prefix)))
 
     def aged(self, prefix: str = "") -> Iterator[tuple[ObjectInfo, datetime]]:

@@ -90,7 +90,7 @@ static bool read_option(struct coap_message *message, uint32_t number, const uin
     case COAP_URI_QUERY:
         return true;
     default:
-        return (number & 1) == 0; /* the others may be passed over */
+        return (number & 1) == 0; /* the others may be ignored */
     }
 }
 

@@ -59,7 +59,7 @@ struct coap_message {
     uint16_t id;
     uint16_t path[COAP_MOST_SEGMENTS];
     uint16_t content_format, accept, observe;
-    bool understood; /* there is no option that must be heeded and is not */
+    bool understood; /* there is no option that is critical and unknown */
     const uint8_t *token, *payload;
     uint16_t payload_bytes;
     struct coap_text location[COAP_MOST_SEGMENTS]; /* of which `locations` are there */

@@ -121,7 +121,7 @@ def own_boards() -> Own:
                 if there is None:
                     boards[profile.name] = Board(profile, path, _in_place_of(profile.name, path))
                 else:
-                    remarks.append(f"{path} is passed over: {there.path} has its name")
+                    remarks.append(f"{path} is ignored: {there.path} has its name")
     return Own(boards, broken, tuple(remarks))
 
 

@@ -73,10 +73,10 @@ def affected(
         str, typer.Option(metavar="RANGE", show_default=False, help="As in '<0.28'. Default: all.")
     ] = "",
     build: Annotated[
-        str, typer.Option(metavar="DIGEST", show_default=False, help="How its build's id begins.")
+        str, typer.Option(metavar="DIGEST", show_default=False, help="A prefix of its build id.")
     ] = "",
     local: Annotated[
-        bool, typer.Option("--local", help="The own folder, though a farm's bucket is named.")
+        bool, typer.Option("--local", help="Use the local store, not the farm's bucket.")
     ] = False,
     as_json: JsonOption = False,
 ) -> None:

@@ -144,7 +144,7 @@ def submit(
 
 
 def _trace_of_environment() -> str | None:
-    """Return the trace we are started in; what cannot be read is passed over, as W3C has it."""
+    """Return the caller's trace context; an invalid one is ignored, as W3C specifies."""
     from tinymlaas.client.trace_context import sound
 
     said = os.environ.get("TRACEPARENT")

@@ -108,7 +108,7 @@ def verify(
         typer.Option(
             readable=False,
             rich_help_panel=_NUMBERS,
-            help="For --layers, where the store has it no more.",
+            help="For --layers, if your store lacks the model.",
         ),
     ] = None,
     timeout: Annotated[
@@ -285,7 +285,7 @@ def rebuild(
     module: ModulePath,
     model: Annotated[
         Path | None,
-        typer.Option(readable=False, help="The model, where the store has it no more."),
+        typer.Option(readable=False, help="The model, if your store does not have it."),
     ] = None,
     key: KeyOption = None,
     builder: BuilderOption = None,

@@ -30,13 +30,13 @@ def gc(
     older_than: Annotated[
         str, typer.Option("--older-than", metavar="30d", help="s, m, h, d or w; 1h at least.")
     ],
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only say what would go.")] = False,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only list; remove nothing.")] = False,
     local: Annotated[
-        bool, typer.Option("--local", help="The own folder, though a farm's bucket is named.")
+        bool, typer.Option("--local", help="Use the local store, not the farm's bucket.")
     ] = False,
     as_json: JsonOption = False,
 ) -> None:
-    """Remove old objects of the farm's bucket or the own folder that nothing kept needs."""
+    """Remove old, unreferenced objects from the farm's bucket or the local store."""
     from tinymlaas.cli.render import jobs as render_jobs
 
     output = Output(as_json)

@@ -199,7 +199,7 @@ class Client:
         What is wanted besides is explained at `Wish`. The same order sent again under the same
         `job_id` is the same job. `traceparent` is W3C trace context; by default OpenTelemetry's,
         where the caller has a span, or a new one. A deadline that is a ``timedelta`` counts from
-        when the scheduler reads the request, and begins anew when another scheduler takes over.
+        when the scheduler reads the request, and restarts when another scheduler takes over.
 
         Raises:
             UsageError: something of the order is malformed; says what.

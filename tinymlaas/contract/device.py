@@ -74,7 +74,7 @@ class MemoryKind(StrEnum):
     RAM = "ram"
 
 
-# Profiles come in requests too, and whoever reckons with their numbers must be able to.
+# Profiles come in requests too, so their numbers are bounded to keep arithmetic safe.
 _SPACE = 1 << 64
 _FASTEST_HZ = 10**12
 _Accelerator = Annotated[

@@ -10,11 +10,11 @@ from tinymlaas.contract.manifest import Level
 
 
 class Verdict(StrEnum):
-    """fits: also if the estimate is as much too low as it may be. tight: only the link can tell.
-    unlikely: the estimate is too large by more than it should err, though nothing proves it. no:
-    certainly too large with the compiler that needs least, or no compiler takes the model for this
-    core. After a verification `fits`
-    and `no` are final.
+    """Whether a model fits a board.
+
+    fits: even at the estimate's largest error. tight: only linking can tell. unlikely: the estimate
+    exceeds the memory by more than its error. no: certainly too large with every compiler, or no
+    compiler takes the model for this core. After a verification `fits` and `no` are final.
     """
 
     FITS = "fits"

@@ -16,7 +16,7 @@ Count = Annotated[int, Field(ge=0, le=1 << 60)]
 
 
 class Raced(Model):
-    """One candidate as it came out; numbers are None where they are not known."""
+    """One candidate's result; unknown numbers are None."""
 
     compiler: str
     kernels: str

@@ -18,15 +18,16 @@ class Submitted(Model):
 
 
 class JobStatus(Model):
-    """How a job stands or how it ended.
+    """The status of a waiting, running or finished job.
 
-    While it waits: `position` counts the jobs that go before it, from 0, `waits_for` says what it
-    waits for, `estimate_seconds` guesses how long. While it runs: the `pool`, the `candidate` it is
-    at, its `stage`, `percent` and the last `line` of its log; it is the latest news of several that
-    may be at work, and `candidates_done` of `candidates_total` have come to their ends. Once the
-    job has ended: `reasons`, and for one that was
-    compiled all that ``compile --json`` prints under the same names; `module` is the archive's
-    key in the store, `location` its address. `log` is the digest of the log of what ended it badly.
+    Waiting: `position` is the number of jobs before it, `waits_for` the cause, and
+    `estimate_seconds` the expected wait.
+
+    Running: `pool`, `candidate`, `stage`, `percent` and the last log `line` are the latest progress
+    of any of its tasks. `candidates_done` of `candidates_total` are finished.
+
+    Finished: `reasons`, and if it was compiled, the fields of ``compile --json``. `module` is the
+    archive's key in the store, `location` its address, `log` the digest of a failed task's log.
     """
 
     job_id: JobId

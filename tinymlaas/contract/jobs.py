@@ -10,12 +10,11 @@ from tinymlaas.contract.report import CandidateReport
 
 
 class Inspection(Model):
-    """Finished work of the inspect stage: the facts, and the digest of the static model.
+    """The result of inspecting a model.
 
-    `source_digest` is of the file as given; `static_digest` of the same model with every dynamic
-    dimension fixed (equal where there was none). Both are stored as blobs. `notes` are lines for
-    the person whose model it is: what was settled for them, and what it costs. `signature` is the
-    one that was asked for.
+    `source_digest` names the given file, `static_digest` the model with all dynamic dimensions
+    fixed; they are equal if it has none. Both are stored as blobs. `notes` tell the user what was
+    assumed, and what that costs. `signature` is the requested one.
     """
 
     source_digest: Sha256
@@ -38,9 +37,9 @@ class CandidateJob(Model):
 
 
 class Outcome(Model):
-    """Finished work of a candidate, found again by the action digest its report names.
+    """The result of building a candidate, stored under its report's action digest.
 
-    `archive_digest` names the module archive; None where there is no module (rejected).
+    `archive_digest` names the module archive; it is None for a rejected candidate.
     """
 
     report: CandidateReport

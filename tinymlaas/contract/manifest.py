@@ -125,13 +125,13 @@ STEPWISE = ", each layer within one step"
 
 
 class Verification(Model):
-    """How the module was proven: where it ran and what came out.
+    """Where the module ran, and with what result.
 
-    `machine` is the simulated machine (``mps2-an386``), ``host``, or where a board was that its
-    user had answer (never in a manifest; `simulator` is then empty); `instructions` per inference
-    (None where they cannot be counted); `stack_bytes` the watermark below the entry point.
-    `layers` says where the numbers part from the reference's, where they do by more than rounding
-    and the compiler can show its layers. `milliseconds` are of an inference on a board.
+    `machine` is a simulated machine (``mps2-an386``), ``host``, or the address of a user's board. A
+    board never appears in a manifest; it has no `simulator`, and `milliseconds` per inference.
+    `instructions` are per inference, None if they cannot be counted. `stack_bytes` is the watermark
+    below the entry point. `layers` locates a difference from the reference that rounding does not
+    explain, if the compiler can show its layers.
     """
 
     level: Level

@@ -28,7 +28,7 @@ MAX_TAIL = 2000  # characters of a running task's log that are told
 
 
 class ModelFile(Model):
-    """A model or calibration file, one of our own blobs: whose it is a worker is not told."""
+    """A model or calibration file among the farm's blobs. Workers do not learn its tenant."""
 
     digest: Sha256
     filename: str = "model"
@@ -64,7 +64,7 @@ class BuildTask(Model):
 
 
 class JudgeTask(Model):
-    """Run a finished `module` on labelled samples, where it was run to verify it."""
+    """Run a finished `module` on labelled samples, on the machine that verified it."""
 
     kind: Literal["judge"] = "judge"
     module: Sha256
@@ -84,12 +84,12 @@ Work = Annotated[
 
 
 class PoolTask(Model):
-    """One piece of work. `action` names what comes out, `task_id` this one sending of it.
+    """A task for a pool. `action` identifies the result, `task_id` this dispatch.
 
-    `service` is the version of our own part of the work: a worker of another one must not answer
-    under this action. `seconds` is the wall-clock limit. A `suspect` task has seen workers die:
-    it is tried once with each sending, any other twice. `links` are trace contexts of more jobs
-    that want it, besides that of the envelope.
+    `service` is the version of tinymlaas's own build steps; a worker of another version must not
+    answer for this action. `seconds` is the wall-clock limit. A task is `suspect` if workers died
+    while running it: it is then tried once per dispatch instead of twice. `links` are the trace
+    contexts of further jobs that wait for it.
     """
 
     task_id: TaskId
@@ -103,7 +103,7 @@ class PoolTask(Model):
 
 
 class TaskSent(Event):
-    """The scheduler has a pool do something."""
+    """The scheduler sends a task to a pool."""
 
     TYPE: ClassVar[str] = "tinymlaas.pool.task.v1"
     type: Literal["tinymlaas.pool.task.v1"] = "tinymlaas.pool.task.v1"
@@ -111,7 +111,7 @@ class TaskSent(Event):
 
 
 class TaskKill(Model):
-    """The one sending of an action that nobody wants any more."""
+    """The task to stop, because no job waits for it any more."""
 
     task_id: TaskId
     action: Sha256
@@ -126,10 +126,12 @@ class TaskKilled(Event):
 
 
 class TaskStatus(StrEnum):
-    """done: the outcome says how, also where it is a refusal. failed: our fault. retry: our fault
-    and worth another try. killed: nobody wanted it. stale: the worker has another version of
-    compiler or service. suspect: it was delivered too often without an end and not tried this
-    time; the scheduler judges why. quarantined: it has killed its workers, as the scheduler found.
+    """How a task ended.
+
+    done: it has an outcome, which may be a rejection. failed: an internal error. retry: an internal
+    error that may pass. killed: no job needed it. stale: the worker has another version of the
+    compiler or the service. suspect: not run, because it was delivered too often without finishing;
+    the scheduler determines why. quarantined: the scheduler found that it kills workers.
     """
 
     DONE = "done"
@@ -142,10 +144,11 @@ class TaskStatus(StrEnum):
 
 
 class TaskEnd(Model):
-    """How a task ended. `refused` marks a refusal of the input by any but a build; `unsupported`
-    says of a refusal that the model is sound but has no form such as was asked for.
+    """The result of a task.
 
-    `cached` if the store had the outcome; `log` is the blob with what the tools have said.
+    `refused` means that a task other than a build rejected its input; with `unsupported`, the model
+    is valid but cannot be brought into the requested form. `cached` means that the store had the
+    outcome. `log` is the blob with the tools' output.
     """
 
     task_id: TaskId
@@ -176,9 +179,9 @@ class TaskEnded(ExtendedEvent):
 
 
 class TaskStanding(Model):
-    """How far a running task is: `stage`, percent if known, the log's last line and its end.
+    """A running task's progress: `stage`, percent if known, the log's last line and its tail.
 
-    `attempt` counts the deliveries of this sending.
+    `attempt` counts the deliveries of this dispatch.
     """
 
     task_id: TaskId
@@ -193,7 +196,7 @@ class TaskStanding(Model):
 
 
 class TaskProgressed(Event):
-    """A running task has got on; may be lost."""
+    """The progress of a running task. It may be lost."""
 
     TYPE: ClassVar[str] = "tinymlaas.pool.progress.v1"
     type: Literal["tinymlaas.pool.progress.v1"] = "tinymlaas.pool.progress.v1"
@@ -201,9 +204,9 @@ class TaskProgressed(Event):
 
 
 class WorkerStanding(Model):
-    """A worker that lives: what it is and what it does (`action`, None if idle).
+    """A live worker and the `action` that it runs, None if it is idle.
 
-    `leaving` is its last word: it drains and takes nothing more.
+    `leaving` marks its last heartbeat: it drains and takes no more tasks.
     """
 
     pool: PoolName
@@ -225,13 +228,13 @@ class WorkerSeen(ExtendedEvent):
 
 
 class RollCall(Model):
-    """Whose turn it is to say that they live."""
+    """The pool whose workers are to send a heartbeat."""
 
     pool: PoolName
 
 
 class RollCalled(Event):
-    """A scheduler that has become active has every worker of a pool say hello at once."""
+    """A newly active scheduler asks all workers of a pool for a heartbeat."""
 
     TYPE: ClassVar[str] = "tinymlaas.pool.rollcall.v1"
     type: Literal["tinymlaas.pool.rollcall.v1"] = "tinymlaas.pool.rollcall.v1"
@@ -239,7 +242,7 @@ class RollCalled(Event):
 
 
 class PoolDescription(Model):
-    """What is known of a pool whose workers may all be away: kept in the store."""
+    """A pool's description, kept in the store for times when it has no workers."""
 
     pool: PoolName
     service: str

@@ -60,7 +60,7 @@ class QuantisationReport(Model):
 
 
 class QuantisationOutcome(Model):
-    """Finished work of the quantise stage; the model is the blob `model_digest`."""
+    """The result of a quantisation; the model is the blob `model_digest`."""
 
     model_digest: Sha256
     report: QuantisationReport

@@ -1,4 +1,4 @@
-"""Who waits in the farm: the question and its answer; CloudEvents as in `messages`."""
+"""The question about a farm's queue, and its answer; CloudEvents as in `messages`."""
 
 from __future__ import annotations
 
@@ -15,9 +15,7 @@ Count = Annotated[int, Field(ge=0)]
 
 
 class QueueQuestion(Model):
-    """Where the answer goes; of how many unfinished jobs, and of how many that ended lately, it is
-    to say more than that they are there; `tenant` if of one tenant alone.
-    """
+    """The reply queue, how many unfinished and finished jobs to list, and an optional `tenant`."""
 
     reply: ReplyQueue
     jobs: Annotated[int, Field(ge=0, le=MOST_LISTED)] = 0
@@ -25,7 +23,7 @@ class QueueQuestion(Model):
 
 
 class QueueAsked(Event):
-    """A client asks who waits; the answer is a `QueueTold` on its reply queue."""
+    """A client's question about the queue. The answer is a `QueueTold` on its reply queue."""
 
     TYPE: ClassVar[str] = "tinymlaas.queue.query.v1"
     type: Literal["tinymlaas.queue.query.v1"] = "tinymlaas.queue.query.v1"
@@ -55,14 +53,14 @@ class PoolQueue(Model):
 
 
 class QueueOverview(Model):
-    """Who waits, as the active scheduler sees it; jobs are counted once a second."""
+    """The active scheduler's counts of jobs, updated once a second."""
 
     tenants: tuple[TenantQueue, ...] = ()
     pools: tuple[PoolQueue, ...] = ()
 
 
 class JobLine(Model):
-    """An unfinished job in short, known for `seconds`; the rest is as in `JobStanding`."""
+    """A summary of an unfinished job that is `seconds` old; other fields as in `JobStanding`."""
 
     tenant: TenantName
     job_id: JobId
@@ -93,8 +91,10 @@ class EndLine(Model):
 
 
 class FarmView(QueueOverview):
-    """Who waits, with the first of the `jobs` (those being worked on before those that wait) and
-    the last that have `ended` since this `scheduler` has run, the latest first.
+    """The counts of jobs, with lists of unfinished and finished ones.
+
+    `jobs` has running jobs before waiting ones. `ended` has the latest that finished under this
+    `scheduler`, newest first.
     """
 
     scheduler: str = ""
@@ -121,10 +121,10 @@ class JobList(Model):
 
 
 class QueueReport(QueueOverview):
-    """What ``queue --json`` prints: with what the broker says.
+    """What ``queue --json`` prints: the scheduler's counts and the broker's.
 
-    `scheduler` is False if none answered; `unread` requests wait in the broker for it. `dead` are
-    letters that a person has to look at, by queue.
+    `scheduler` is False if none answered. `unread` counts requests that wait in the broker, `dead`
+    the dead letters by queue.
     """
 
     scheduler: bool

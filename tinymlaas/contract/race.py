@@ -50,11 +50,11 @@ Share = Annotated[float, Field(ge=0, le=1, allow_inf_nan=False)]
 
 
 class Limits(Model):
-    """What a module may take at most; None is no limit.
+    """The limits for a module; None is no limit.
 
-    `error` is the largest difference from the model as given, as a share of the output's range: a
-    quantised candidate's quantisation counts. `accuracy` is the least share of labelled samples
-    that must come out right. A number that is not known does not keep a limit.
+    `error` is the largest difference from the given model, as a share of the output's range,
+    including that of quantisation. `accuracy` is the least share of labelled samples that must be
+    classified correctly. An unknown number fails its limit.
     """
 
     flash_bytes: Bytes | None = None

@@ -6,7 +6,7 @@ from tinymlaas.contract.base import Model
 
 
 class Difference(Model):
-    """One thing that is not as it was: a fact of the compiler, or a file of the archive."""
+    """A fact of the compiler, or a file of the archive, that has changed."""
 
     what: str
     before: str

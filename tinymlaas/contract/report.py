@@ -24,9 +24,11 @@ class Objective(StrEnum):
 
 
 class CandidateStatus(StrEnum):
-    """verified: ran and computed the right numbers. built: linked, could not be run. rejected:
-    cannot work, see reasons. failed: broke, which is our fault. skipped: not tried, or not to the
-    end, as time was up or another was good enough.
+    """How a candidate ended.
+
+    verified: ran and computed the right numbers. built: linked, but could not be run. rejected:
+    cannot work; see the reasons. failed: an internal error. skipped: not started or not finished,
+    because time was up or another was good enough.
     """
 
     VERIFIED = "verified"
@@ -188,10 +190,12 @@ class ResultStatus(StrEnum):
 
 
 class CompileResult(Model):
-    """What `tinymlaas compile --json` prints. `module` is the archive's path, `chosen` an index
-    into `candidates`; `quantisation` is that of the model as quantised on the way, whichever form
-    was chosen, its `model` the float file's name. `notes` say what was settled for the user in
-    reading the model, and are left out where there are none. `profile` is there with ``--profile``.
+    """What `tinymlaas compile --json` prints.
+
+    `module` is the archive's path, `chosen` an index into `candidates`. `quantisation` is set if
+    the job quantised the model, whichever form was chosen; its `model` is the float file's name.
+    `notes` say what was assumed in reading the model, and are left out if empty. `profile` is set
+    with ``--profile``.
     """
 
     status: ResultStatus

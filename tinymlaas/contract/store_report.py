@@ -6,9 +6,9 @@ from tinymlaas.contract.base import Model
 
 
 class StoreReport(Model):
-    """What retention has removed, or with `dry_run` would have; counts of objects, and bytes.
+    """What retention has removed, or would remove with `dry_run`, in objects and bytes.
 
-    `keys` are those removed, `aborted_uploads` uploads in parts whose writers were killed.
+    `keys` are the removed objects; `aborted_uploads` are multipart uploads of killed writers.
     """
 
     store: str

@@ -74,12 +74,7 @@ def loads(data: bytes, limit: int = MAX_BYTES) -> Any:
     if len(data) > limit:
         raise MalformedMessage(f"the message has {len(data):,} bytes; the limit is {limit:,}")
     try:
-        value = json.loads(
-            data.decode("utf-8"),
-            object_pairs_hook=_object,
-            parse_constant=_no_constant,
-            parse_float=_finite,
-        )
+        value = unambiguous_json(data)
     except UnicodeDecodeError:
         raise MalformedMessage("the message is not UTF-8 text") from None
     except RecursionError:
@@ -88,6 +83,19 @@ def loads(data: bytes, limit: int = MAX_BYTES) -> Any:
         raise MalformedMessage(f"the message is not JSON: {_short(str(error))}") from None
     _check_depth(value)
     return value
+
+
+def unambiguous_json(data: bytes) -> Any:
+    """Parse UTF-8 JSON, but nothing that two readers might take differently.
+
+    Raises:
+        ValueError: it is no JSON, repeats a key, or has NaN or a number beyond float64.
+        RecursionError: it is nested too deeply.
+    """
+    text = data.decode("utf-8")
+    return json.loads(
+        text, object_pairs_hook=_object, parse_constant=_no_constant, parse_float=_finite
+    )
 
 
 def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:

@@ -111,7 +111,7 @@ class ServerProcess:
         self._watch.close()
 
     def shorten_log(self) -> None:
-        """Put a log that has become long aside, in the place of the last such; it goes on empty."""
+        """Rotate a long log; one older file is kept."""
         with contextlib.suppress(OSError):  # the disk is full, say: then the log is the least of it
             if self._log.stat().st_size > _LONGEST_LOG:
                 shutil.copyfile(self._log, self._log.with_suffix(".log.1"))

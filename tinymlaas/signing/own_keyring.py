@@ -268,7 +268,7 @@ def _found(keyring: Keyring, prefix: str) -> KeyEntry:
     if keyring.root_key.fingerprint.startswith(prefix) and len(prefix) >= _SHORTEST_PREFIX:
         raise UsageError(
             "that is the root key: nobody stands above it to revoke it; "
-            "docs/security.md#a-key-is-stolen says how to begin anew"
+            "docs/security.md#a-key-is-stolen says how to start over"
         )
     found = [entry for entry in keyring.keys if entry.fingerprint.startswith(prefix)]
     if len(prefix) < _SHORTEST_PREFIX or len(found) != 1:

@@ -68,19 +68,19 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 
 def _until_told() -> int:
-    """Return a pipe that ends with SIGTERM, which the first process of a container must heed
+    """Return a pipe that ends with SIGTERM, which the first process of a container must handle
     itself: for that one the kernel has no default.
     """
     life, end = os.pipe()
     told = False
 
-    def heed(*_: object) -> None:
+    def on_signal(*_: object) -> None:
         nonlocal told
         if not told:
             told = True
             os.close(end)
 
-    signal.signal(signal.SIGTERM, heed)
+    signal.signal(signal.SIGTERM, on_signal)
     return life
 
 

@@ -106,7 +106,7 @@ class Asking:
         return self._answer((tenant, job_id), sent_by(tenant, STATUS_KEY), question)
 
     def hear(self, body: bytes, answer: bool) -> None:
-        """Take a message of the reply queue; what is none is passed over."""
+        """Take a message of the reply queue; a malformed one is logged and skipped."""
         try:
             value = loads(body, MAX_TRUSTED_BYTES)
             queue = isinstance(value, dict) and value.get("type") == QueueTold.TYPE
@@ -116,7 +116,7 @@ class Asking:
                 else parse(body, JobChanged, MAX_TRUSTED_BYTES, known=False)
             )
         except MalformedMessage as error:
-            _log.warning("a message to the status page is none of the farm's: %s", error)
+            _log.warning("the status page got a malformed message: %s", error)
             return
         if isinstance(told, QueueTold):
             key: Key = ("", told.id.removeprefix("page-"))

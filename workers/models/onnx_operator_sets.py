@@ -94,7 +94,7 @@ def _opsets(imports: Iterable[Any], versions: bool = True) -> None:
         if 0 < version < OLDEST_OPSET and versions:
             raise InvalidModel(
                 f"ONNX opset {version} is older than {OLDEST_OPSET}, the oldest that onnxruntime "
-                "computes: export the model anew"
+                "computes: export the model again"
             )
         if not 0 < version <= newest:
             raise InvalidModel(

@@ -103,8 +103,8 @@ def raise_opset(model: Any) -> Any:
     except Exception as error:  # ConvertError, or pybind's translation of other C++ exceptions
         raise UnsupportedModel(
             f"ONNX opset {opset} is older than {OPSET}, and onnx.version_converter cannot convert "
-            f"{_culprit(model)} ({first_line(error)}): export the model anew with opset {OPSET} or "
-            "later"
+            f"{_culprit(model)} ({first_line(error)}): export the model again with opset {OPSET} "
+            "or later"
         ) from error
     if opset < _NO_MODE_OPSET:
         _say_how_resized(converted)

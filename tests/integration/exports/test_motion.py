@@ -25,7 +25,7 @@ def test_sketch_and_zephyr_application_classify_the_stream(cli: Cli, tmp_path: P
     assert right / len(windows) > 0.6, "of seven classes"
     assert f"accuracy: {right} of {len(windows)} windows" in said
     assert f"{right / len(windows):.2%} of the labelled samples" in said, "as compile has measured"
-    assert "this is of the float model" not in said
+    assert "this is for the float model" not in said
     printed = re.findall(r"^(?:window |accuracy:).*", said, re.MULTILINE)
     assert builds.cmake_m4(folder / "zephyr").splitlines() == printed
     page = (ROOT / "docs/motion.md").read_text()

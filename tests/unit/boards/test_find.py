@@ -99,7 +99,7 @@ def test_what_is_wrong_in_the_own_folder_keeps_no_other_board_away(folder: Path)
     assert catalog.get("rpi-pico").mcu == "RP2040"
     found = catalog.own_boards()
     assert list(found.boards) == ["my-board"]
-    assert "second.toml is passed over" in found.remarks[0]
+    assert "second.toml is ignored" in found.remarks[0]
     with pytest.raises(InvalidBoard, match=r"broken\.toml:1"):
         catalog.find("broken")
 

@@ -125,7 +125,7 @@ def test_an_old_opset_gives_the_numbers_that_onnxruntime_gives_for_it(
 def test_what_onnx_converts_to_other_numbers_is_refused():
     """Hardmax works on all that follows the axis until opset 12; onnx leaves it as it is."""
     old = model(node("Hardmax", axis=1), (2, 3, 4), 11).SerializeToString()
-    with pytest.raises(UnsupportedModel, match=r"other numbers .*: export it anew"):
+    with pytest.raises(UnsupportedModel, match=r"other numbers .*: export it again"):
         inspect(old, "old.onnx")
 
 
@@ -136,7 +136,7 @@ def test_what_onnx_cannot_convert_is_named():
         7,
         {name: np.abs(some(3, 2, 2)) for name in "gbmv"},
     )
-    with pytest.raises(UnsupportedModel, match=r"cannot convert BatchNormalization .*anew"):
+    with pytest.raises(UnsupportedModel, match=r"cannot convert BatchNormalization .*again"):
         inspect(old.SerializeToString(), "old.onnx")
 
 

@@ -168,7 +168,7 @@ def test_after_a_rotation_the_new_envelope_is_given_too() -> None:
     store.put_if_absent(place, stored.model_dump_json().encode())
     library.save(done("acme"))
     signing[:] = ["b" * 64]
-    assert not library.outcomes({"a" * 64: "cc"}), "to be signed anew"
+    assert not library.outcomes({"a" * 64: "cc"}), "to be signed again"
     store.put_if_absent(keys.module_envelope(digest, "b" * 64), b"new")
     assert library.outcomes({"a" * 64: "cc"})
     library.save(done("acme").model_copy(update={"data": done("acme").data}))

@@ -280,7 +280,7 @@ def test_a_stored_outcome_without_its_module_does_not_count(bench: Bench) -> Non
 
 
 def test_a_stored_module_that_another_key_signed_is_a_task_like_any_other(tmp_path: Path) -> None:
-    """After a rotation it has to be signed anew, else nobody could verify it any more."""
+    """After a rotation it has to be signed again, else nobody could verify it any more."""
     bench, task, archive = Bench(tmp_path), build_task("refuses"), b"archive"
     digest, ours = sha256(archive), "1" * 64
     report = CandidateReport(

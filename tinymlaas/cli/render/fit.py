@@ -45,8 +45,8 @@ def board_fits(report: FitReport, *, quantisable: bool = False) -> Iterator[Rend
         )
     if unable and quantisable:
         yield Text(
-            "this is of the float model; as int8 it may fit more boards: make that with "
-            "'tinymlaas quantize' and ask of it"
+            "this is for the float model; as int8 it may fit more boards: convert it with "
+            "'tinymlaas quantize' and run 'fit' on the result"
         )
 
 
