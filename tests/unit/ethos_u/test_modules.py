@@ -18,6 +18,7 @@ from tests.unit.cmsis_nn.random_cases import Case, draw, merged, values
 from tests.unit.cmsis_nn.running import Oracle, assert_equal
 from tests.unit.cmsis_nn.schema import Model, T
 from tests.unit.cmsis_nn.test_mlperf import MODELS, content, samples
+from tests.unit.ethos_u.graphs import GRAPHS
 from tests.unit.ethos_u.running import Module, network
 from tinymlaas.contract.accelerators import ETHOS_U
 from tinymlaas.contract.errors import UnsupportedModel
@@ -77,6 +78,18 @@ def test_random_operators(case: Case, tmp_path: Path) -> None:
     model = merged([*draw(case, 25), alone("HARD_SWISH", *KIND)])  # the NPU takes at least that
     for accelerator in ("ethos-u55-64", "ethos-u65-512", "ethos-u85-512"):
         equals_tflm(model, accelerator, tmp_path / accelerator)
+
+
+@pytest.mark.parametrize("name", ["constant_output", "computed_weights", "long_rows"])
+def test_what_vela_loses_or_refuses_stays_on_the_core(name: str, tmp_path: Path) -> None:
+    equals_tflm(GRAPHS[name], "ethos-u85-256", tmp_path)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", GRAPHS)
+@pytest.mark.parametrize("accelerator", ["ethos-u55-128", "ethos-u85-128"])
+def test_unusual_graphs(name: str, accelerator: str, tmp_path: Path) -> None:
+    equals_tflm(GRAPHS[name], accelerator, tmp_path)
 
 
 def without_last_layers(data: bytes) -> bytes:

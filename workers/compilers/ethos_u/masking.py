@@ -49,6 +49,9 @@ def unmasked(model: Model, original: Model) -> Model:
         return replace(own, inputs=inputs, outputs=mask.outputs)
 
     tensors = {**graph.tensors, **{fresh + n: tensor for n, tensor in given.tensors.items()}}
+    for number, before in zip(graph.outputs, given.outputs, strict=True):
+        if given.tensors[before].data is not None:  # Vela drops the content of a constant output
+            tensors[number] = given.tensors[before]
     operators = [each for each in given.operators if each.name == _SETUP]
     operators += map(restored, graph.operators)
     numbered = tuple(replace(each, index=index) for index, each in enumerate(operators))

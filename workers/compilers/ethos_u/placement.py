@@ -19,6 +19,8 @@ _ALWAYS = {
     *("SVDF", "UNIDIRECTIONAL_SEQUENCE_LSTM"),  # our kernels keep their state
 }
 _AS_INT16 = {"LEAKY_RELU", "PRELU", "RELU", "TRANSPOSE_CONV"}  # some differ, or are refused
+_WEIGHTED = {"CONV_2D", "DEPTHWISE_CONV_2D", "FULLY_CONNECTED", "TRANSPOSE_CONV"}
+_MOST_DEPTH = 1 << 16  # of what one output sums: for more, Vela refuses the whole model
 
 
 def on_cpu(graph: Graph, accelerator: str) -> list[int]:
@@ -32,10 +34,14 @@ def _stays(operator: Operator, graph: Graph, *, u85: bool) -> bool:
     types = {tensor.dtype for tensor in inputs}
     if name in _ALWAYS or (DType.INT16 in types and name in _AS_INT16):
         return True
-    if DType.INT16 in types and DType.INT64 not in types and name in ("CONV_2D", "FULLY_CONNECTED"):
-        return True  # TFLite's sums wrap at 32 bits; for a U85 Vela also cuts the scales short
-    if name == "CONV_2D":  # in groups: Vela moves the padding to one side
-        return inputs[0].shape[-1] != inputs[1].shape[-1]
+    if name in _WEIGHTED and inputs[1].data is None:
+        return True  # a U85 takes computed weights, but the interpreter does not
+    if name in ("CONV_2D", "FULLY_CONNECTED"):
+        # TFLite's sums wrap at 32 bits; for a U85 Vela also cuts the scales short.
+        narrow_sums = DType.INT16 in types and DType.INT64 not in types
+        depth = inputs[1].shape[-1]
+        grouped = name == "CONV_2D" and inputs[0].shape[-1] != depth  # Vela pads only one side
+        return narrow_sums or grouped or depth > _MOST_DEPTH
     if name == "PRELU":  # wrong where the input is broadcast
         return inputs[0].shape != graph.tensors[operator.outputs[0]].shape
     if name == "AVERAGE_POOL_2D":  # how a U55 divides at the edge is not documented

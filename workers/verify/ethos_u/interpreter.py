@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from functools import reduce
 from itertools import product
 
 import numpy as np
@@ -120,7 +121,7 @@ def _pool(op: Operation, memory: Memory) -> Array:
         return np.zeros(op.shape, np.int64)
     image = _image(op, memory, op.size("IFM_DEPTH" if mode == "reduce sum" else "OFM_DEPTH"))
     if mode == "max":
-        return np.asarray(np.max(list(_windows(op, image, -(1 << 62))), axis=0))
+        return reduce(np.maximum, _windows(op, image, -(1 << 62)))
     sums = np.asarray(sum(_windows(op, image)))
     if mode == "reduce sum":
         return np.asarray(sums.sum(axis=2, keepdims=True))

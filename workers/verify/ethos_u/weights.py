@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass
-from functools import lru_cache
 from itertools import product
 
 import numpy as np
 
+from tinymlaas.recent_values import RecentValues
 from tinymlaas.workers.verify.ethos_u.commands import BadStream, Npu, Operation, Unknown
 from tinymlaas.workers.verify.ethos_u.memory import Array, Memory, element
 
@@ -50,6 +50,10 @@ class _Walk:
         return np.where((o < self.outputs) & (t != _NONE) & (i < self.inputs), number, _NONE)
 
 
+# Every sample and every stripe of a layer has the same weights.
+_DECODED = RecentValues[tuple[_Walk, tuple[bytes, ...]], Array](256 << 20)
+
+
 def weights_of(op: Operation, memory: Memory) -> Array:
     """Return the weights as OHWI; I is 1 for a depthwise convolution."""
     npu, depthwise = op.npu, op.kind == "DEPTHWISE"
@@ -74,7 +78,12 @@ def weights_of(op: Operation, memory: Memory) -> Array:
         fast=npu.u85 and bool(op.bits("WEIGHT_FORMAT", 0, 1)),
     )
     count = 1 if walk.fast else npu.decoders
-    return _placed(walk, tuple(_stream(op, memory, "WEIGHT", n).tobytes() for n in range(count)))
+    streams = tuple(_stream(op, memory, "WEIGHT", n).tobytes() for n in range(count))
+    weights = _DECODED.get((walk, streams))
+    if weights is None:
+        weights = _placed(walk, streams)
+        _DECODED.put((walk, streams), weights, weights.nbytes + sum(map(len, streams)))
+    return weights
 
 
 def scales_of(op: Operation, memory: Memory) -> tuple[Array, Array, Array]:
@@ -100,7 +109,6 @@ def _stream(op: Operation, memory: Memory, name: str, number: int) -> Array:
     return memory.span(op.bits(f"{name}_REGION"), start, length)
 
 
-@lru_cache(maxsize=1024)  # every sample and every stripe of a layer has the same
 def _placed(walk: _Walk, streams: tuple[bytes, ...]) -> Array:
     order = _u85_order if walk.npu.u85 else _u55_order
     orders = [
