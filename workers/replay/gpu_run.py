@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import time
+import warnings
 from statistics import median
 
 from tinymlaas.contract.accelerators import GPU
-from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.errors import UsageError, VerificationError
 from tinymlaas.contract.manifest import Level, Verification
 from tinymlaas.storage.archive import Archive
 from tinymlaas.workers.models.library_output import quiet
@@ -35,7 +36,8 @@ def replay_on_gpu(archive: Archive, api: str) -> Verification:
         with guardian.scratch("gpu") as folder:
             manifest = {"manifest.json": archive.manifest.model_dump_json().encode()}
             job_files.write(folder, {**archive.members, **manifest})
-            with quiet():  # drivers complain of a missing display
+            # Drivers complain of a missing display; a caveat matters only if the outputs differ.
+            with quiet(), warnings.catch_warnings(action="ignore"):
                 module = Module(folder, api)
         for sample in samples_of(golden.inputs, golden.samples):
             began = time.perf_counter()
@@ -53,4 +55,9 @@ def replay_on_gpu(archive: Archive, api: str) -> Verification:
         level=Level.SIMULATED if module.software else Level.MEASURED,
         milliseconds=None if module.software else 1e3 * median(seconds),
     )
-    return judge(archive, golden, ran)
+    try:
+        return judge(archive, golden, ran)
+    except VerificationError:
+        if module.caveat:
+            raise UsageError(f"the outputs differ, but {module.caveat}") from None
+        raise

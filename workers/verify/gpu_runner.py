@@ -13,6 +13,9 @@ import json
 import shutil
 import subprocess
 import tempfile
+import warnings
+from collections.abc import Iterator
+from contextlib import contextmanager
 from math import prod
 from pathlib import Path
 from typing import Any
@@ -20,13 +23,18 @@ from typing import Any
 import numpy as np
 from numpy.typing import ArrayLike, NDArray
 
+_LLVMPIPE_ITERATIONS = 65535  # LP_MAX_TGSI_LOOP_ITERATIONS in Mesa, for all loops of a kernel
+
 
 class GpuError(RuntimeError):
     """There is no device, or it reports an error."""
 
 
 class Module:
-    """A module on a `device`, which is `software` if the CPU only imitates a GPU."""
+    """A module on a `device`, which is `software` if the CPU only imitates a GPU.
+
+    `caveat` says why this device may give wrong outputs, or is empty. It is also a warning.
+    """
 
     def __init__(self, folder: str | Path, api: str = "webgpu") -> None:
         """Load the module in `folder`.
@@ -41,6 +49,9 @@ class Module:
         self._runner = APIS[api](Path(folder), self._manifest["name"], self._arena)
         self.device: str = self._runner.device
         self.software: bool = self._runner.software
+        self.caveat: str = self._runner.caveat
+        if self.caveat:
+            warnings.warn(self.caveat, RuntimeWarning, stacklevel=2)
 
     def __call__(self, *inputs: ArrayLike) -> list[NDArray[Any]]:
         """Run one inference. A quantised input takes its integers, not real numbers."""
@@ -68,7 +79,20 @@ class Module:
         ]
 
 
+@contextmanager
+def _device_errors() -> Iterator[None]:
+    import wgpu
+
+    try:
+        yield
+    except wgpu.GPUError as error:
+        raise GpuError(f"WebGPU cannot run it: {' '.join(str(error).split())[:300]}") from error
+
+
 class _WebGpu:
+    caveat = ""
+
+    @_device_errors()
     def __init__(self, folder: Path, _: str, arena: NDArray[np.uint8]) -> None:
         import wgpu
 
@@ -80,6 +104,11 @@ class _WebGpu:
         self.software = not adapter.info["adapter_type"].endswith("GPU")
         self._arena, files = arena, folder / "src" / "gpu"
         self._plan = json.loads((files / "plan.json").read_bytes())
+        if "llvmpipe" in self.device and self._plan.get("iterations", 0) > _LLVMPIPE_ITERATIONS:
+            self.caveat = (
+                f"llvmpipe may cut loops short after {_LLVMPIPE_ITERATIONS:,} iterations, and a "
+                f"layer of this model has {self._plan['iterations']:,}: run it on a GPU"
+            )
         self._gpu = gpu = adapter.request_device_sync()
         self._memory = gpu.create_buffer(size=arena.size, usage="STORAGE|COPY_SRC|COPY_DST")
         constants = (files / "constants.bin").read_bytes()
@@ -103,6 +132,7 @@ class _WebGpu:
             pipeline = gpu.create_compute_pipeline(layout=layout, compute=stage)
             self._launches.append((pipeline, blocks))
 
+    @_device_errors()
     def run(self) -> None:
         start, size, queue = self._plan["input_bytes"], self._plan["output_bytes"], self._gpu.queue
         queue.write_buffer(self._memory, 0, self._arena[: max(start, 4)])
@@ -118,7 +148,7 @@ class _WebGpu:
 
 
 class _Cuda:
-    software = False
+    software, caveat = False, ""
 
     def __init__(self, folder: Path, name: str, arena: NDArray[np.uint8]) -> None:
         nvcc = shutil.which("nvcc") or shutil.which("/usr/local/cuda/bin/nvcc")

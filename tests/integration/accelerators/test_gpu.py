@@ -17,6 +17,7 @@ from tests.integration.cli.runner import Cli
 from tests.optional import needs
 from tests.unit.cmsis_nn.running import Oracle, assert_equal
 from tests.unit.cmsis_nn.test_mlperf import FOLDER, MODELS, content
+from tests.unit.ethos_u.graphs import GRAPHS
 from tests.unit.ethos_u.running import network
 
 needs("wgpu", "gpu")
@@ -60,6 +61,15 @@ def test_only_a_real_gpu_executes_it(cli: Cli) -> None:
     said = cli("verify", ZIP, "--gpu", "WebGPU").out
     assert "bit-exact yes" in " ".join(said.split())
     assert ("executed" in said) == ("ms per inference" in said) == ("llvmpipe" not in said)
+
+
+@pytest.mark.slow
+def test_a_module_is_not_blamed_for_the_loops_that_llvmpipe_cuts_short(cli: Cli) -> None:
+    """Mesa's limit is LP_MAX_TGSI_LOOP_ITERATIONS; other devices give the right outputs."""
+    (cli.home / "long.tflite").write_bytes(GRAPHS["long_rows"].to_bytes())
+    made = cli("compile", "long.tflite", "--board", "gpu", "--json").json
+    ran = cli("verify", made["module"], "--gpu", "webgpu")
+    assert ran.status == 0 or "a layer of this model has 70,001: run it on a GPU" in ran.err
 
 
 def test_the_c_runner_for_webgpu(cli: Cli) -> None:

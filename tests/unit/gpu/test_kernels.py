@@ -18,10 +18,11 @@ from tests.unit.cmsis_nn import test_pools_and_sums as sums
 from tests.unit.cmsis_nn import test_single_input_operators as single
 from tests.unit.cmsis_nn import test_state as state
 from tests.unit.cmsis_nn import test_weighted_operators as weighted
-from tests.unit.cmsis_nn.networks import KIND
+from tests.unit.cmsis_nn.networks import KIND, conv, weights_of
 from tests.unit.cmsis_nn.random_cases import Case, draw, merged, values
 from tests.unit.cmsis_nn.running import HOST, Oracle, assert_equal
 from tests.unit.cmsis_nn.schema import Model, T
+from tests.unit.ethos_u.graphs import GRAPHS
 from tinymlaas.contract.compiler import Compiled, CompileTask
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.workers.compilers.gpu import plugin
@@ -83,6 +84,33 @@ def test_random_operators_equal_tflm(case: Case, tmp_path: Path) -> None:
         for _ in range(2):
             inputs = [values(rng, model.tensors[n]) for n in model.inputs]
             assert_equal(run(*inputs), oracle.run(inputs, len(model.outputs)), str(run))
+
+
+@pytest.mark.slow
+def test_unusual_graphs(tmp_path: Path) -> None:
+    model = merged([each for name, each in GRAPHS.items() if name != "long_rows"])
+    rng = np.random.default_rng(1)
+    inputs = [values(rng, model.tensors[n]) for n in model.inputs]
+    want = Oracle(model.to_bytes()).run(inputs, len(model.outputs))
+    for run in runners(model.to_bytes(), tmp_path):
+        assert_equal(run(*inputs), want, str(run))
+
+
+def test_constants_must_fit_a_buffer(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr("tinymlaas.workers.compilers.gpu.launches._MOST_BYTES", 4000)
+    model, shape = Model(), (1, 1, 1, 64)
+    x = model.input(T(shape, *KIND))
+    model.outputs.append(conv(model, x, weights_of((64, 1, 1, 64)), shape))
+    with pytest.raises(UnsupportedModel, match="its constants take 4,"):
+        compiled(model.to_bytes(), tmp_path)
+
+
+def test_an_error_of_the_device_is_a_gpu_error(tmp_path: Path, capfd) -> None:
+    _, by_webgpu = runners(GRAPHS["no_weights"].to_bytes(), tmp_path)
+    (tmp_path / "src/gpu/kernels.wgsl").write_text("no shader")
+    with pytest.raises(subprocess.CalledProcessError):
+        by_webgpu()
+    assert "GpuError: WebGPU cannot run it: " in capfd.readouterr().err
 
 
 FLOATS = """

@@ -83,10 +83,11 @@ class Variable:
 
 
 class Kernel:
-    """The statements that each thread runs."""
+    """The statements that each thread runs; its loops have up to `iterations` in all."""
 
     def __init__(self, name: str, constants: Constants) -> None:
         self.name = name
+        self.iterations = 0
         self._constants = constants
         self._buffers = [_buffer(_WORDS, "int32", each) for each in ("memory", "constants")]
         self._thread = tirx.Var("item", "int32")
@@ -148,7 +149,9 @@ class Kernel:
         """Repeat the statements inside."""
         counter = tirx.Var(f"i{next(self._numbers)}", "int32")
         self._scopes.append([])
+        before, self.iterations = self.iterations, 0
         yield counter
+        self.iterations = before + (extent + 1) + extent * self.iterations  # one more ends it
         body = tirx.stmt_seq(*self._scopes.pop())
         self._scopes[-1].append(tirx.For(counter, 0, extent, tirx.ForKind.SERIAL, body))
 

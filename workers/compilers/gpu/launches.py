@@ -66,14 +66,12 @@ class Launches:
         sizes = [-(-program.values[n].nbytes // 4) for n in (*program.inputs, *program.outputs)]
         self.ends = [0, *accumulate(sizes)]
         self._places, self.words = _planned(program, self.ends[-1])
-        if 4 * self.words > _MOST_BYTES:
-            raise UnsupportedModel(
-                f"its tensors take {4 * self.words:,} B on a GPU; the limit is {_MOST_BYTES:,}"
-            )
+        _check_buffer("tensors", 4 * self.words)
         for number, start in zip(program.inputs, self.ends, strict=False):
             self._unpack(number, start)
         for index, step in enumerate(program.steps):
             self._step(step)
+            _check_buffer("constants", len(self.constants.data))
             for number in step.outputs if tapped else ():
                 self._keep(index, number)
         for number, start in zip(program.outputs, self.ends[len(program.inputs) :], strict=False):
@@ -156,6 +154,11 @@ def _check(program: Program) -> None:
             reasons.append(f"tensor {value.name!a} has more than {_MOST_ELEMENTS:,} elements")
     if reasons:
         raise UnsupportedModel(*dict.fromkeys(reasons))
+
+
+def _check_buffer(what: str, size: int) -> None:
+    if size > _MOST_BYTES:
+        raise UnsupportedModel(f"its {what} take {size:,} B on a GPU; the limit is {_MOST_BYTES:,}")
 
 
 def _planned(program: Program, start: int) -> tuple[dict[int, int], int]:

@@ -28,6 +28,7 @@ def files(name: str, launches: Launches, inputs: int) -> dict[str, bytes]:
         "input_bytes": 4 * launches.ends[inputs],
         "output_bytes": 4 * (launches.ends[-1] - launches.ends[inputs]),
         "launches": [(each.name, each.blocks) for each in launches.kernels],
+        "iterations": max(each.iterations for each in launches.kernels),
     }
     templates = Environment(  # noqa: S701 - C, not HTML
         loader=FileSystemLoader(Path(__file__).parent / "runners"),
