@@ -194,11 +194,12 @@ def _compare(
 def _profile(output: Output, module: str, board: str) -> ModuleProfile | None:
     from tinymlaas.boards import catalog
     from tinymlaas.client.profiles import profile_of
+    from tinymlaas.contract.device import Core
     from tinymlaas.storage.archive import read_archive
 
     archive = read_archive(Path(module).read_bytes())
     found = profile_of(archive, catalog.get(board))
-    if found is None or found.instructions is None:
+    if found is None or archive.manifest.target.core in (Core.AVR, Core.MSP430):
         why = "it takes a Cortex-M or RV32 board, a QEMU with plugins, and this machine's gcc"
         output.notices((f"no profile by layer: {why}",))
     elif not found.layers:

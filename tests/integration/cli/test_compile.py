@@ -69,6 +69,8 @@ def test_msp430_is_linked_and_run(cli: Cli, model: Path, tmp_path: Path) -> None
     levels = (chosen["level"], chosen["size_level"])
     assert (chosen["status"], levels) == ("verified", ("simulated", "linked"))
     assert chosen["instructions"] > 0
+    ran = cli("compile", model, *TVM, "--board", "msp-exp430fr5994", "-o", tmp_path, "--profile")
+    assert "no profile by layer: it takes a Cortex-M or RV32 board" in ran.err
 
 
 def test_the_same_command_twice_gives_the_same_bytes_and_compiles_once(

@@ -43,3 +43,8 @@ def test_a_line_a_board_in_80_columns_and_why_not_for_the_others(monkeypatch) ->
     assert "as int8 it may fit more boards" in float_model
     nobody = FitReport(model="m.onnx", boards=(board("none", Verdict.NO),))
     assert "no board known is likely to run m.onnx" in shown(monkeypatch, *board_fits(nobody))
+
+
+def test_a_measured_time_has_no_cycles(monkeypatch) -> None:
+    report = FitReport(model="m.onnx", boards=(board("mine", Verdict.FITS, milliseconds=1.25),))
+    assert "mine: 1.25 ms per inference\n" in shown(monkeypatch, *board_fits(report))

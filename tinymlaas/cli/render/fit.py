@@ -53,7 +53,8 @@ def board_fits(report: FitReport, *, quantisable: bool = False) -> Iterator[Rend
 def _time(board: BoardFit) -> str:
     energy = "" if board.microjoules is None else f" and {three_digits(board.microjoules)} µJ"
     took = three_digits(board.milliseconds)
-    return f"{board.board}: {took} ms{energy} per inference ({board.cycles:,} cycles)"
+    cycles = "" if board.cycles is None else f" ({board.cycles:,} cycles)"
+    return f"{board.board}: {took} ms{energy} per inference{cycles}"
 
 
 def _cells(board: BoardFit) -> tuple[RenderableType, ...]:
