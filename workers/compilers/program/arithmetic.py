@@ -1,40 +1,35 @@
 """TFLite's integer arithmetic, as its quantisation specification and gemmlowp define it.
 
-All values are Python integers, so nothing overflows unnoticed. The C kernels compute the same.
+Values are Python's integers or int64, so nothing overflows. The C kernels compute the same.
 """
 
 from __future__ import annotations
 
 import math
+from typing import Any, TypeVar
+
+import numpy as np
+
+from tinymlaas.workers.compilers.program.graph import Array
 
 _INT32_MIN, _INT32_MAX = -(1 << 31), (1 << 31) - 1
 MOST_LEFT = 30  # bits by which TFLite shifts an int32 to the left at most
+Integers = TypeVar("Integers", int, Array)
 
 
 class UnusableScale(ValueError):
     """A ratio of scales that no multiplier and shift can represent."""
 
 
-def clamp(value: int, low: int, high: int) -> int:
-    """Return `value` limited to [low, high]."""
-    return max(low, min(high, value))
-
-
 def saturate32(value: int) -> int:
     """Return `value` limited to int32."""
-    return clamp(value, _INT32_MIN, _INT32_MAX)
+    return max(_INT32_MIN, min(_INT32_MAX, value))
 
 
-def wrap32(value: int) -> int:
-    """Return `value` modulo 2^32 as int32: what a C accumulator holds."""
-    return (value + (1 << 31)) % (1 << 32) - (1 << 31)
-
-
-def round_half_away(value: float) -> int:
-    """Round to the nearest integer, halves away from zero (C's ``round``)."""
-    whole = math.floor(abs(value))
-    whole += abs(value) - whole >= 0.5  # exact, where adding 0.5 first could round
-    return whole if value >= 0 else -whole
+def round_half_away(values: Any) -> Any:
+    """Round to whole doubles, halves away from zero (C's ``round``)."""
+    fraction, whole = np.modf(np.asarray(values, np.float64))
+    return whole + np.trunc(2 * fraction)  # exact, where adding 0.5 first could round
 
 
 def quantize_multiplier(real: float, most: int = MOST_LEFT) -> tuple[int, int]:
@@ -50,7 +45,7 @@ def quantize_multiplier(real: float, most: int = MOST_LEFT) -> tuple[int, int]:
     if not 0 < real < math.inf:
         raise UnusableScale(f"the ratio of its scales is {real:g}, not a positive number")
     fraction, shift = math.frexp(real)
-    fixed = round_half_away(fraction * (1 << 31))
+    fixed = (int(fraction * (1 << 32)) + 1) >> 1  # halves up
     if fixed == 1 << 31:
         fixed //= 2
         shift += 1
@@ -66,19 +61,18 @@ def doubling_high_mul(a: int, b: int) -> int:
     return min((a * b + (1 << 30)) >> 31, _INT32_MAX)
 
 
-def rounding_shift_right(value: int, exponent: int) -> int:
+def rounding_shift_right(value: Integers, exponent: Integers | int) -> Integers:
     """Return value / 2^exponent rounded to nearest, halves away from zero."""
-    if exponent == 0:
-        return value
-    remainder = value & ((1 << exponent) - 1)
-    threshold = ((1 << exponent) - 1 >> 1) + (1 if value < 0 else 0)
-    return (value >> exponent) + (1 if remainder > threshold else 0)
+    mask = (1 << exponent) - 1
+    return (value >> exponent) + ((value & mask) > (mask >> 1) + (value < 0))
 
 
-def requantize(value: int, multiplier: int, shift: int) -> int:
+def requantize(values: Array, multiplier: Array | int, shift: Array | int) -> Array:
     """Return TFLite's MultiplyByQuantizedMultiplier with two roundings, as TFLM computes it."""
-    left, right = max(shift, 0), max(-shift, 0)
-    return rounding_shift_right(doubling_high_mul(wrap32(value << left), multiplier), right)
+    left = np.maximum(shift, 0, dtype=np.int64)
+    shifted = (values << left).astype(np.int32).astype(np.int64)  # wraps, as on the device
+    high: Array = (shifted * multiplier + (1 << 30)) >> 31
+    return rounding_shift_right(high, np.asarray(left - shift))
 
 
 def reduce_multiplier(multiplier: int) -> int:

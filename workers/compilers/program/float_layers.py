@@ -9,6 +9,7 @@ from typing import Literal
 import numpy as np
 from numpy.typing import NDArray
 
+from tinymlaas.workers.compilers.program.layers import Layer
 from tinymlaas.workers.compilers.program.strides import Shape
 
 Floats = NDArray[np.float32]
@@ -16,8 +17,12 @@ Bounds = tuple[float, float]  # a fused activation: the least and the largest re
 UNBOUNDED: Bounds = (-inf, inf)
 
 
+class FloatLayer(Layer):
+    """A layer that computes float32."""
+
+
 @dataclass(frozen=True, eq=False)
-class ConvolutionF32:
+class ConvolutionF32(FloatLayer):
     """A window of `weights` that slides over an image; `padding` is (top, left, bottom, right).
 
     With `residual` the step's last input is added to the result, before the `bounds`.
@@ -49,7 +54,7 @@ class DepthwiseF32Layer(ConvolutionF32):
 
 
 @dataclass(frozen=True)
-class QuantizeRowsLayer:
+class QuantizeRowsLayer(FloatLayer):
     """Rounds each row to the 8-bit steps of its own range.
 
     The outputs are the steps less their zero point, as int16, and the scale of each row.
@@ -61,7 +66,7 @@ class QuantizeRowsLayer:
 
 
 @dataclass(frozen=True)
-class PoolF32Layer:
+class PoolF32Layer(FloatLayer):
     """AVERAGE_POOL_2D or MAX_POOL_2D; padding counts in neither."""
 
     kind: Literal["average", "max"]
@@ -74,7 +79,7 @@ class PoolF32Layer:
 
 
 @dataclass(frozen=True)
-class BinaryF32Layer:
+class BinaryF32Layer(FloatLayer):
     """An operation on two tensors; `strides` are theirs over `shape`, 0 where broadcast."""
 
     kind: str
@@ -84,7 +89,7 @@ class BinaryF32Layer:
 
 
 @dataclass(frozen=True)
-class ActivationF32Layer:
+class ActivationF32Layer(FloatLayer):
     """A function of each element: `kind` is one of ``kernels/activation_f32.c.j2``."""
 
     kind: str
@@ -94,7 +99,7 @@ class ActivationF32Layer:
 
 
 @dataclass(frozen=True)
-class ReduceF32Layer:
+class ReduceF32Layer(FloatLayer):
     """MEAN and SUM: `kept` and `reduced` are (count, input element stride) of each dimension."""
 
     kept: tuple[tuple[int, int], ...]
@@ -103,7 +108,7 @@ class ReduceF32Layer:
 
 
 @dataclass(frozen=True)
-class SoftmaxF32Layer:
+class SoftmaxF32Layer(FloatLayer):
     """SOFTMAX of `beta` times each of the rows of `size` elements."""
 
     rows: int
@@ -112,7 +117,7 @@ class SoftmaxF32Layer:
 
 
 @dataclass(frozen=True, eq=False)
-class RecurrentF32Layer:
+class RecurrentF32Layer(FloatLayer):
     """One direction of an LSTM or GRU over inputs [steps, batch, depth].
 
     The rows of both weights and biases are the gates in ONNX's order: input, output, forget, cell,
@@ -121,7 +126,7 @@ class RecurrentF32Layer:
     hidden, and an LSTM's cell. Only with `sequence` is the first output written: all hidden states.
     """
 
-    kind: Literal["lstm", "gru"]
+    kind: str  # "lstm" or "gru"
     steps: int
     batch: int
     weights: tuple[Floats, Floats]  # of the input, and of the hidden state
@@ -129,16 +134,3 @@ class RecurrentF32Layer:
     backwards: bool = False
     reset_after: bool = False
     sequence: bool = True
-
-
-FloatLayer = (
-    ConvF32Layer
-    | DepthwiseF32Layer
-    | QuantizeRowsLayer
-    | PoolF32Layer
-    | BinaryF32Layer
-    | ActivationF32Layer
-    | ReduceF32Layer
-    | SoftmaxF32Layer
-    | RecurrentF32Layer
-)

@@ -13,7 +13,7 @@ from tinymlaas.contract.tensors import DType
 from tinymlaas.workers.compilers.program.operator_options import Options
 
 Array = npt.NDArray[Any]
-FOREIGN = "FOREIGN"  # an operator that its reader leaves to another compiler
+LAYER = "LAYER"  # an operator that TFLite lacks: its options are the `layer` that its reader made
 
 
 @dataclass(frozen=True, eq=False)
@@ -34,9 +34,8 @@ class Affine:
 
     def same(self, other: Affine | None) -> bool:
         """Return whether `other` quantises a whole tensor alike."""
-        return other is not None and (self.scale, self.zero_point) == (
-            other.scale,
-            other.zero_point,
+        return (
+            other is not None and self.scale == other.scale and self.zero_point == other.zero_point
         )
 
     @property
@@ -71,8 +70,7 @@ class Tensor:
 class Operator:
     """One operator: `inputs` and `outputs` are tensor numbers, −1 for an absent input.
 
-    `index` is its place in the file, `label` what the file calls it if that is not `name`. With
-    `padding` (top, left, bottom, right) the scheme in its options does not count.
+    `index` is its place in the file, `label` what the file calls it if that is not `name`.
     """
 
     index: int
@@ -80,7 +78,6 @@ class Operator:
     inputs: tuple[int, ...]
     outputs: tuple[int, ...]
     options: Options | None = None
-    padding: tuple[int, int, int, int] | None = None
     label: str = ""
 
 

@@ -17,8 +17,8 @@ from tinymlaas.contract.device import CapabilityClass, MemoryKind
 from tinymlaas.workers.compilers.program.arena import lay_out, occupancy
 from tinymlaas.workers.compilers.program.c_code import KernelCode
 from tinymlaas.workers.compilers.program.compiler_options import Switches
-from tinymlaas.workers.compilers.program.layers import AnyLayer, ConvLayer
-from tinymlaas.workers.compilers.program.special_kernels import Layer, specialise
+from tinymlaas.workers.compilers.program.layers import ConvLayer, Layer
+from tinymlaas.workers.compilers.program.special_kernels import Special, specialise
 from tinymlaas.workers.compilers.program.special_kernels.fast.table import (
     Allowance,
     fast_kernel,
@@ -91,7 +91,7 @@ class Chooser:
     def _special(self, index: int, limit: int | None) -> KernelCode:
         """Return the special kernel with this limit of scratch, or else the generic one."""
         layer, plain = self.program.steps[index].layer, self.plain[index]
-        if not isinstance(layer, get_args(Layer)):
+        if not isinstance(layer, get_args(Special)):
             return plain
         options = KernelOptions(self.switches.objective, limit)
         return specialise(layer, self.target, plain.function, options) or plain
@@ -104,7 +104,7 @@ class Chooser:
         return max([size, *(a + b for a, b in zip(live, scratch, strict=True))])
 
 
-def _columns(layer: AnyLayer) -> int:
+def _columns(layer: Layer) -> int:
     """Return the bytes of CMSIS-NN's im2col buffer: two columns of int16 (none for 1×1)."""
     if not isinstance(layer, ConvLayer):
         return 0

@@ -7,19 +7,22 @@ its zero points 0. Where TFLite computes int8 and int16 alike there is one layer
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Literal
+from typing import ClassVar, Literal
 
 import numpy as np
 from numpy.typing import NDArray
 
 from tinymlaas.contract.tensors import DType
-from tinymlaas.workers.compilers.program.float_layers import FloatLayer
+from tinymlaas.workers.compilers.program.strides import Shape
 
-Shape = tuple[int, ...]
 Shape4 = tuple[int, int, int, int]  # N, H, W, C
 Pair = tuple[int, int]  # vertical, horizontal
 Factor = tuple[int, int]  # multiplier and shift
 Biases = NDArray[np.int32] | NDArray[np.int64]
+
+
+class Layer:
+    """What a step computes."""
 
 
 @dataclass(frozen=True, eq=False)
@@ -39,7 +42,7 @@ class Requantisation:
 
 
 @dataclass(frozen=True, eq=False)
-class Convolution:
+class Convolution(Layer):
     """A window of int8 `weights` that slides over an int8 image.
 
     `bias` is int32, one a channel (zeros where the model has none). `padding` is (top, left,
@@ -65,7 +68,7 @@ class DepthwiseLayer(Convolution):
 
 
 @dataclass(frozen=True, eq=False)
-class DenseLayer:
+class DenseLayer(Layer):
     """FULLY_CONNECTED: `weights` int8 [O, I], `bias` int32 [O]; `batch` rows of I inputs."""
 
     batch: int
@@ -75,7 +78,7 @@ class DenseLayer:
 
 
 @dataclass(frozen=True)
-class PoolLayer:
+class PoolLayer(Layer):
     """AVERAGE_POOL_2D or MAX_POOL_2D; padding counts in neither (as in TFLite)."""
 
     kind: Literal["average", "max"]
@@ -89,7 +92,7 @@ class PoolLayer:
 
 
 @dataclass(frozen=True)
-class AddLayer:
+class AddLayer(Layer):
     """ADD of two int8 tensors of one shape, `size` elements each (TFLite's ArithmeticParams).
 
     `multipliers` and `shifts` are those of input 1, input 2 and the output; `left_shift` is
@@ -104,10 +107,11 @@ class AddLayer:
     left_shift: int = 20
     activation_min: int = -128
     activation_max: int = 127
+    kind: ClassVar[str] = "add"  # as of an `ElementwiseLayer`
 
 
 @dataclass(frozen=True)
-class SoftmaxLayer:
+class SoftmaxLayer(Layer):
     """SOFTMAX over rows of `size` elements: int8 in and out, output scale 1/256.
 
     The exponential is 0 if the difference from the row's maximum is below `diff_min`.
@@ -121,7 +125,7 @@ class SoftmaxLayer:
 
 
 @dataclass(frozen=True, eq=False)
-class LutLayer:
+class LutLayer(Layer):
     """Any int8 → int8 function of one element; `table[q + 128]` is its value at q."""
 
     size: int
@@ -129,7 +133,7 @@ class LutLayer:
 
 
 @dataclass(frozen=True)
-class ReshapeLayer:
+class ReshapeLayer(Layer):
     """The same bytes under another shape; if `apart`, always as a copy."""
 
     nbytes: int
@@ -152,7 +156,7 @@ class Region:
 
 
 @dataclass(frozen=True)
-class MoveLayer:
+class MoveLayer(Layer):
     """Data movement: fills the output of `size` elements with `fill` (if any), then copies regions.
 
     Concat, split, slice, strided slice, transpose, pad, pack, unpack and tile become this layer.
@@ -166,7 +170,7 @@ class MoveLayer:
 
 
 @dataclass(frozen=True)
-class ElementwiseLayer:
+class ElementwiseLayer(Layer):
     """An operation on two tensors, either of which may be broadcast.
 
     `strides` are the inputs' element strides over the output's `shape`, 0 where broadcast.
@@ -176,7 +180,7 @@ class ElementwiseLayer:
     int16; the output is of the first.
     """
 
-    kind: Literal["add", "sub", "mul", "minimum", "maximum", "prelu"]
+    kind: str
     shape: Shape
     strides: tuple[Shape, Shape]
     input_zero_points: tuple[int, int] = (0, 0)
@@ -190,7 +194,7 @@ class ElementwiseLayer:
 
 
 @dataclass(frozen=True)
-class ReduceLayer:
+class ReduceLayer(Layer):
     """MEAN and SUM of int8 or int16: the sum over `reduced` of (x − input_zero_point), requantised.
 
     `kept` and `reduced` are (count, input element stride) of each dimension.
@@ -206,7 +210,7 @@ class ReduceLayer:
 
 
 @dataclass(frozen=True)
-class QuantizeLayer:
+class QuantizeLayer(Layer):
     """float32 → int8 or int16: round(x / scale) + zero point, saturated."""
 
     size: int
@@ -217,7 +221,7 @@ class QuantizeLayer:
 
 
 @dataclass(frozen=True)
-class DequantizeLayer:
+class DequantizeLayer(Layer):
     """int8 or int16 → float32: scale × (q − zero point), rounded once."""
 
     size: int
@@ -227,7 +231,7 @@ class DequantizeLayer:
 
 
 @dataclass(frozen=True)
-class RequantizeLayer:
+class RequantizeLayer(Layer):
     """Integers of one type to int8 or int16 of another scale."""
 
     size: int
@@ -240,7 +244,7 @@ class RequantizeLayer:
 
 
 @dataclass(frozen=True, eq=False)
-class TransposeConvLayer:
+class TransposeConvLayer(Layer):
     """TRANSPOSE_CONV: `weights` int8 OHWI; `padding` is (top, left) cut from the full output."""
 
     input_shape: tuple[int, int, int, int]
@@ -253,7 +257,7 @@ class TransposeConvLayer:
 
 
 @dataclass(frozen=True, eq=False)
-class NearestLayer:
+class NearestLayer(Layer):
     """RESIZE_NEAREST_NEIGHBOR of int8: output row y is input row `rows[y]`, likewise columns."""
 
     input_shape: tuple[int, int, int, int]
@@ -262,7 +266,7 @@ class NearestLayer:
 
 
 @dataclass(frozen=True, eq=False)
-class BilinearLayer:
+class BilinearLayer(Layer):
     """RESIZE_BILINEAR of int8 with 10 fraction bits.
 
     `rows` and `columns` are, for each output place, (lower, upper, weight of upper in 1/1024).
@@ -274,7 +278,7 @@ class BilinearLayer:
 
 
 @dataclass(frozen=True, eq=False)
-class SvdfLayer:
+class SvdfLayer(Layer):
     """SVDF: `features` int8 [filters, inputs], `times` int8 or int16 [filters, memory].
 
     `zero_points` are of input, state and output. The state is the step's second output.
@@ -306,7 +310,7 @@ class LstmGate:
 
 
 @dataclass(frozen=True, eq=False)
-class LstmLayer:
+class LstmLayer(Layer):
     """An LSTM of int8 or int16 (`dtype`) with an int16 cell of scale 2^`cell_power`.
 
     Inputs are [steps, batch, depth]; the gates are input, forget, cell and output. Hidden state
@@ -343,7 +347,7 @@ class ScalingS16:
 
 
 @dataclass(frozen=True, eq=False)
-class ConvolutionS16:
+class ConvolutionS16(Layer):
     """As `Convolution`, for int16 images."""
 
     input_shape: Shape4
@@ -363,27 +367,19 @@ class DepthwiseS16Layer(ConvolutionS16):
     """DEPTHWISE_CONV_2D: `weights` are [1, H, W, C × M]."""
 
 
-@dataclass(frozen=True, eq=False)
-class TransposeConvS16Layer:
-    """TRANSPOSE_CONV: `weights` int8 OHWI; `padding` is (top, left) cut from the full output."""
-
-    input_shape: Shape4
-    output_shape: Shape4
-    weights: NDArray[np.int8]
-    scaling: ScalingS16
-    stride: Pair
-    padding: Pair
+class TransposeConvS16Layer(ConvolutionS16):
+    """TRANSPOSE_CONV: `weights` are OHWI; `padding` is cut from the full output."""
 
 
 @dataclass(frozen=True)
-class PoolS16Layer:
+class PoolS16Layer(Layer):
     """AVERAGE_POOL_2D or MAX_POOL_2D of int16 over the windows of `pool`."""
 
     pool: PoolLayer
 
 
 @dataclass(frozen=True)
-class SlopeS16Layer:
+class SlopeS16Layer(Layer):
     """RELU, RELU6 and LEAKY_RELU: one factor for x ≥ 0, one for x < 0, then the limits.
 
     TFLite applies the second factor as its absolute value. `falling` negates that result.
@@ -398,17 +394,17 @@ class SlopeS16Layer:
 
 
 @dataclass(frozen=True)
-class SigmoidS16Layer:
+class SigmoidS16Layer(Layer):
     """LOGISTIC or TANH by TFLite's table; x × `multiplier` / 2^`shift` has a scale of 2^-12 / 3."""
 
-    kind: Literal["logistic", "tanh"]
+    kind: str  # "logistic" or "tanh"
     size: int
     multiplier: int
     shift: int
 
 
 @dataclass(frozen=True)
-class SoftmaxS16Layer:
+class SoftmaxS16Layer(Layer):
     """SOFTMAX over rows of `size` elements: output scale 2^-15."""
 
     rows: int
@@ -418,7 +414,7 @@ class SoftmaxS16Layer:
 
 
 @dataclass(frozen=True)
-class ForeignLayer:
+class ForeignLayer(Layer):
     """The file's operator `index`, for which there is no layer. Another compiler must replace it.
 
     `reads` and `writes` are the file's numbers or names for the step's inputs and outputs.
@@ -431,7 +427,7 @@ class ForeignLayer:
 
 
 @dataclass(frozen=True)
-class SuppliedLayer:
+class SuppliedLayer(Layer):
     """A call of a C `function` from another compiler; `definitions` are (name, text) of its C.
 
     Each of the `arguments` is an element type, a parameter of a layer's function, and an offset in
@@ -449,41 +445,7 @@ class SuppliedLayer:
 
 
 @dataclass(frozen=True)
-class RowsLayer:
+class RowsLayer(Layer):
     """A chain of int8 `layers` that are computed together, row by row."""
 
-    layers: tuple[AnyLayer, ...]
-
-
-AnyLayer = (
-    ConvLayer
-    | DepthwiseLayer
-    | DenseLayer
-    | PoolLayer
-    | AddLayer
-    | SoftmaxLayer
-    | LutLayer
-    | ReshapeLayer
-    | MoveLayer
-    | ElementwiseLayer
-    | ReduceLayer
-    | QuantizeLayer
-    | DequantizeLayer
-    | RequantizeLayer
-    | TransposeConvLayer
-    | NearestLayer
-    | BilinearLayer
-    | SvdfLayer
-    | LstmLayer
-    | ConvS16Layer
-    | DepthwiseS16Layer
-    | TransposeConvS16Layer
-    | PoolS16Layer
-    | SlopeS16Layer
-    | SigmoidS16Layer
-    | SoftmaxS16Layer
-    | FloatLayer
-    | ForeignLayer
-    | SuppliedLayer
-    | RowsLayer
-)
+    layers: tuple[Layer, ...]

@@ -7,14 +7,13 @@ TFLite's kernels: do not tidy them.
 from __future__ import annotations
 
 import math
+from typing import Any
 
 import numpy as np
-from numpy.typing import NDArray
 
 from tinymlaas.contract.tensors import DType
-from tinymlaas.workers.compilers.program.arithmetic import quantize_multiplier, round_half_away
-from tinymlaas.workers.compilers.program.graph import Affine
-from tinymlaas.workers.compilers.program.operator_options import Activation
+from tinymlaas.workers.compilers.program.arithmetic import round_half_away
+from tinymlaas.workers.compilers.program.graph import Affine, Array
 
 RANGES = {
     **{DType.INT8: (-128, 127), DType.INT16: (-32768, 32767)},
@@ -22,69 +21,18 @@ RANGES = {
 }
 
 
-def multipliers(reals: list[float]) -> tuple[NDArray[np.int32], NDArray[np.int32]]:
-    """Return the arrays of `quantize_multiplier` over `reals`.
+def ratio(source: Affine, target: Affine, times: float | np.float32 = 1.0) -> float:
+    """Return the factor from steps of `source`, `times` a scale, to those of `target`, in float64.
 
-    Raises:
-        UnusableScale: as `quantize_multiplier`.
+    Older versions of TFLM rounded a dense layer's product to float32 (in kernel_util.cc,
+    ``GetQuantizedConvolutionMultipler``), which moves a few results in a million by one step.
     """
-    pairs = [quantize_multiplier(real) for real in reals]
-    return (
-        np.array([multiplier for multiplier, _ in pairs], np.int32),
-        np.array([shift for _, shift in pairs], np.int32),
-    )
+    return float(source.scale) * float(times) / float(target.scale)
 
 
-def conv_scales(source: Affine, weights: Affine, target: Affine, channels: int) -> list[float]:
-    """Return the effective scale of each output channel (float64 products)."""
-    scales = weights.scales if len(weights.scales) > 1 else np.repeat(weights.scales, channels)
-    return [float(source.scale) * float(s) / float(target.scale) for s in scales]
-
-
-def dense_scale(source: Affine, weights: Affine, target: Affine) -> float:
-    """Return the effective scale of a layer whose weights have one scale (a float64 product).
-
-    Older versions of TFLM rounded the product to float32 (``GetQuantizedConvolutionMultipler`` in
-    its kernel_util.cc), which moves a few results in a million by one step.
-    """
-    return float(source.scale) * float(weights.scale) / float(target.scale)
-
-
-def activation_range(activation: int, target: Affine, dtype: DType) -> tuple[int, int]:
-    """Return the clamp [min, max] that fused `activation` means for the quantised output.
-
-    Raises:
-        ValueError: the activation is not a clamp, or its bound overflows int32.
-    """
-    low, high = RANGES[dtype]
-    bounds = {
-        Activation.NONE: (None, None),
-        Activation.RELU: (0.0, None),
-        Activation.RELU6: (0.0, 6.0),
-        Activation.RELU_N1_TO_1: (-1.0, 1.0),
-    }.get(Activation(activation))
-    if bounds is None:
-        raise ValueError(f"fused activation {Activation(activation).name} is not supported")
-    if bounds[0] is not None:
-        low = max(low, _quantise(bounds[0], target))
-    if bounds[1] is not None:
-        high = min(high, _quantise(bounds[1], target))
-    return low, high
-
-
-def _quantise(real: float, affine: Affine) -> int:
-    steps = np.float32(real) / affine.scale
-    if not abs(steps) < 2.0**31:
-        raise ValueError("its output scale is too small for its fused activation")
-    return affine.zero_point + round_half_away(float(steps))
-
-
-def softmax_parameters(beta: float, scale: float) -> tuple[int, int, int]:
-    """Return (multiplier, left shift, diff_min) of an int8 softmax with Q5.26 differences."""
-    real = min(float(np.float32(beta)) * scale * (1 << 26), (1 << 31) - 1.0)
-    # A limited scale needs a shift of 31. Then only a difference of 0 counts.
-    multiplier, shift = quantize_multiplier(real, most=31)
-    return multiplier, shift, -input_radius(5, shift)
+def quantised(real: float | Array, affine: Affine) -> Any:
+    """Return the nearest steps to `real`, by a float32 quotient and without limits."""
+    return affine.zero_point + round_half_away(np.asarray(real, np.float32) / affine.scale)
 
 
 def input_radius(integer_bits: int, left_shift: int, total_bits: int = 31) -> int:

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping
-from dataclasses import dataclass
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, replace
 from math import prod
 
 from tinymlaas.contract.tensors import DType
 from tinymlaas.workers.compilers.program.graph import Array, Source
-from tinymlaas.workers.compilers.program.layers import AnyLayer
+from tinymlaas.workers.compilers.program.layers import Layer
 
 
 @dataclass(frozen=True, eq=False)
@@ -33,6 +33,11 @@ class Value:
         return self.initial is not None
 
     @property
+    def depth(self) -> int:
+        """The number of channels: the size of the last dimension."""
+        return self.shape[-1] if self.shape else 1
+
+    @property
     def nbytes(self) -> int:
         """Bytes of the whole tensor."""
         return prod(self.shape) * self.dtype.itemsize
@@ -42,7 +47,7 @@ class Value:
 class Step:
     """One layer applied to values. `origin` names the operator that it came from."""
 
-    layer: AnyLayer
+    layer: Layer
     inputs: tuple[int, ...]
     outputs: tuple[int, ...]
     origin: str
@@ -60,6 +65,10 @@ class Program:
     def writer(self, number: int) -> Step | None:
         """Return the step that writes value `number`, or None for inputs and constants."""
         return next((step for step in self.steps if number in step.outputs), None)
+
+    def rewritten(self, rule: Callable[[Step], Step | None]) -> Program:
+        """Return the program with each step replaced for which `rule` has another."""
+        return replace(self, steps=tuple(rule(step) or step for step in self.steps))
 
     def read_once(self) -> set[int]:
         """Return the values that one input of one step reads, and nothing else needs."""

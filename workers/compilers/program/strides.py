@@ -3,18 +3,26 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from math import prod
 
 Shape = tuple[int, ...]
 
 
 def contiguous(shape: Sequence[int]) -> Shape:
     """Return the element strides of a row-major tensor."""
-    strides: list[int] = []
-    step = 1
-    for size in reversed(shape):
-        strides.insert(0, step)
-        step *= size
-    return tuple(strides)
+    return tuple(prod(shape[axis + 1 :]) for axis in range(len(shape)))
+
+
+def permuted(items: Sequence[int], order: Shape) -> Shape:
+    """Return `items`, one for each axis of a value, in `order`."""
+    return tuple(items[axis] for axis in order)
+
+
+def sliced(shape: Shape, ranges: Sequence[range]) -> tuple[Shape, Shape, int]:
+    """Return counts, strides and first element of the part of a tensor that `ranges` select."""
+    axes = list(zip(ranges, contiguous(shape), strict=True))
+    strides = tuple(each.step * stride for each, stride in axes)
+    return tuple(map(len, ranges)), strides, sum(each.start * stride for each, stride in axes)
 
 
 def broadcast(shape: Sequence[int], target: Sequence[int]) -> Shape:

@@ -23,7 +23,6 @@ from tinymlaas.workers.compilers.program.kernel_calls import (
 from tinymlaas.workers.compilers.program.kernel_calls.float_products import Machine
 from tinymlaas.workers.compilers.program.layers import (
     AddLayer,
-    AnyLayer,
     BilinearLayer,
     ConvLayer,
     ConvS16Layer,
@@ -32,6 +31,7 @@ from tinymlaas.workers.compilers.program.layers import (
     DepthwiseS16Layer,
     DequantizeLayer,
     ElementwiseLayer,
+    Layer,
     LstmLayer,
     LutLayer,
     MoveLayer,
@@ -94,7 +94,7 @@ _TILED: dict[type, Callable[[Any, str, Machine], KernelCode]] = {
 }
 
 
-def kernel_call(layer: AnyLayer, prefix: str, machine: Machine) -> KernelCode:
+def kernel_call(layer: Layer, prefix: str, machine: Machine) -> KernelCode:
     """Return C that computes `layer` with the kernel library. All names begin with `prefix`."""
     if type(layer) in _TILED:
         return _TILED[type(layer)](layer, prefix, machine)

@@ -3,21 +3,23 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from math import prod
 
 import numpy as np
 
+from tinymlaas.contract.tensors import DType
+from tinymlaas.workers.compilers.program.graph import LAYER
+from tinymlaas.workers.compilers.program.layers import MoveLayer, Region
 from tinymlaas.workers.compilers.program.onnx_reader.nodes import attributes, optional
 from tinymlaas.workers.compilers.program.onnx_reader.quantisation import rounded, rounding_of
 from tinymlaas.workers.compilers.program.onnx_reader.translation import (
     Held,
     Node,
     Translation,
-    permuted,
     straight,
 )
-from tinymlaas.workers.compilers.program.operator_options import Options
-from tinymlaas.workers.compilers.program.operators.tensor_checks import Refusal
-from tinymlaas.workers.compilers.program.strides import Shape
+from tinymlaas.workers.compilers.program.operators.tensor_checks import Refusal, require_type
+from tinymlaas.workers.compilers.program.strides import Shape, contiguous, permuted, sliced
 
 
 def identity(graph: Translation, node: Node) -> None:
@@ -72,9 +74,8 @@ def concat(graph: Translation, node: Node) -> None:
     else:
         numbers = [graph.typed(number, dtype) for number in numbers]
     axis = order.index(attributes(node)["axis"] % len(order))
-    options = Options(axis=axis, fused_activation_function=0)
     result = graph.like(numbers[0], permuted(graph.walk.shape(name), order))
-    graph.held[name] = Held(graph.add("CONCATENATION", numbers, result, options=options), order)
+    graph.held[name] = Held(graph.add("CONCATENATION", numbers, result, axis=axis), order)
 
 
 def pad(graph: Translation, node: Node) -> None:
@@ -98,14 +99,13 @@ def pad(graph: Translation, node: Node) -> None:
 
 def part(graph: Translation, held: Held, cuts: Mapping[int, slice]) -> Held:
     """Return the part of a value that `cuts` select, by axis."""
-    sizes = graph.tensors[held.number].shape
-    ranges = [range(n)[cuts.get(a, slice(None))] for a, n in zip(held.order, sizes, strict=True)]
-    ends = [r.stop if r.stop >= 0 else -n - 1 for r, n in zip(ranges, sizes, strict=True)]
-    bounds = map(graph.constant, ([r.start for r in ranges], ends, [r.step for r in ranges]))
-    result = graph.like(held.number, [len(r) for r in ranges])
-    masks = {f"{each}_mask": 0 for each in ("begin", "end", "ellipsis", "new_axis", "shrink_axis")}
-    options = Options(**masks, offset=False)
-    graph.add("STRIDED_SLICE", [held.number, *bounds], result, options=options)
+    tensor = graph.tensors[held.number]
+    axes = zip(held.order, tensor.shape, strict=True)
+    ranges = [range(size)[cuts.get(axis, slice(None))] for axis, size in axes]
+    counts, strides, start = sliced(tensor.shape, ranges)
+    region = Region(0, counts, strides, contiguous(counts), start)
+    layer = MoveLayer(prod(counts), require_type(tensor, *DType).itemsize, (region,))
+    result = graph.add(LAYER, [held.number], graph.like(held.number, counts), layer=layer)
     return Held(result, held.order)
 
 

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from math import inf
-from typing import Any
+from math import inf, prod
 
 import numpy as np
 
-from tinymlaas.workers.compilers.program.graph import Affine
+from tinymlaas.workers.compilers.program.float_layers import ActivationF32Layer
+from tinymlaas.workers.compilers.program.graph import LAYER, Affine
 from tinymlaas.workers.compilers.program.onnx_reader.node_evaluation import evaluate
 from tinymlaas.workers.compilers.program.onnx_reader.nodes import attributes, optional
 from tinymlaas.workers.compilers.program.onnx_reader.quantisation import (
@@ -15,14 +15,9 @@ from tinymlaas.workers.compilers.program.onnx_reader.quantisation import (
     tabulated,
     target_of,
 )
-from tinymlaas.workers.compilers.program.onnx_reader.translation import (
-    Held,
-    Node,
-    Translation,
-    permuted,
-)
-from tinymlaas.workers.compilers.program.operator_options import Options
+from tinymlaas.workers.compilers.program.onnx_reader.translation import Held, Node, Translation
 from tinymlaas.workers.compilers.program.operators.tensor_checks import Refusal
+from tinymlaas.workers.compilers.program.strides import permuted
 
 # For each: its kind in kernels/activation_f32.c.j2, its attributes with defaults, and its bounds.
 ACTIVATIONS: dict[str, tuple[str, dict[str, float], tuple[float, float]]] = {
@@ -64,41 +59,34 @@ def _as_table(graph: Translation, node: Node) -> bool:
     return results is not None
 
 
-def _clip_integers(graph: Translation, node: Node, dtype: np.dtype[Any]) -> None:
-    """Add the Clip by which PyTorch narrows the range of quantised values."""
-    limits, held = np.iinfo(dtype), graph.value(node.input[0])
+def _bounds(graph: Translation, node: Node, defaults: tuple[float, float]) -> tuple[float, float]:
     low, high = (
-        graph.required(node.input[at], "bounds").item() if optional(node, at) else bound
-        for at, bound in enumerate((limits.min, limits.max), 1)
+        float(graph.required(node.input[at], "bounds").item()) if optional(node, at) else bound
+        for at, bound in enumerate(defaults, 1)
     )
-    table = np.arange(limits.min, limits.max + 1).clip(low, high) - limits.min - 128
-    source = graph.typed(held.number, "int8")
-    result = graph.like(source, graph.tensors[source].shape)
-    graph.add("TABLE", [source, graph.constant(table, "int8")], result)
-    graph.held[node.output[0]] = Held(result, held.order)
+    return low, high
 
 
 def activation(graph: Translation, node: Node) -> None:
     """Read a function of each element."""
-    if node.op_type == "Clip" and (dtype := graph.walk.dtype(node.input[0])) in (np.int8, np.uint8):
-        _clip_integers(graph, node, dtype)
+    held, dtype = graph.value(node.input[0]), graph.walk.dtype(node.input[0])
+    if node.op_type == "Clip" and dtype in (np.int8, np.uint8):
+        # So PyTorch narrows the range of quantised values.
+        source, first = graph.typed(held.number, "int8"), np.iinfo(dtype).min
+        table = np.arange(first, first + 256).clip(*_bounds(graph, node, (-inf, inf)))
+        result = graph.mapped(source, table - first - 128, graph.tensors[source].affine)
+    elif _as_table(graph, node):
         return
-    if _as_table(graph, node):
-        return
-    if node.op_type not in ACTIVATIONS:
+    elif node.op_type in ACTIVATIONS:
+        kind, defaults, bounds = ACTIVATIONS[node.op_type]
+        parameters = tuple(attributes(node).get(*each) for each in defaults.items())
+        shape = graph.tensors[held.number].shape
+        layer = ActivationF32Layer(kind, prod(shape), parameters, _bounds(graph, node, bounds))
+        source = graph.operand(node.input[0], held.order, None)
+        result = graph.add(LAYER, [source], graph.like(source, shape), layer=layer)
+    else:
         raise Refusal("supported only between DequantizeLinear and QuantizeLinear")
-    kind, defaults, bounds = ACTIVATIONS[node.op_type]
-    low, high = (
-        float(graph.required(node.input[at], "bounds").item()) if optional(node, at) else bound
-        for at, bound in enumerate(bounds, 1)
-    )
-    parameters = tuple(attributes(node).get(*each) for each in defaults.items())
-    order = graph.value(node.input[0]).order
-    source = graph.operand(node.input[0], order, None)
-    result = graph.like(source, graph.tensors[source].shape)
-    options = Options(kind=kind, parameters=parameters, bounds=(low, high))
-    graph.add("ACTIVATION", [source], result, options=options)
-    graph.held[node.output[0]] = Held(result, order)
+    graph.held[node.output[0]] = Held(result, held.order)
 
 
 def binary(graph: Translation, node: Node) -> None:
@@ -107,14 +95,13 @@ def binary(graph: Translation, node: Node) -> None:
         raise Refusal(f"{len(node.input)} operands are not supported")
     if _as_table(graph, node):
         return
-    options = Options(fused_activation_function=0)
     operator, shape = BINARY[node.op_type], graph.walk.shape(node.output[0])
     whole = [n for n in node.input if n in graph.held and graph.walk.shape(n) == shape]
     order = max((graph.held[name].order for name in whole), default=tuple(range(len(shape))))
     target = target_of(graph, node.input, node.output[0]) if operator in _ON_INT8 else None
     operands = [graph.operand(name, order, target) for name in node.input]
     result = graph.result(permuted(shape, order), target)
-    graph.held[node.output[0]] = Held(graph.add(operator, operands, result, options=options), order)
+    graph.held[node.output[0]] = Held(graph.add(operator, operands, result), order)
 
 
 def softmax(graph: Translation, node: Node) -> None:
@@ -127,5 +114,5 @@ def softmax(graph: Translation, node: Node) -> None:
     target = _PROBABILITIES if coarse else None
     source = graph.operand(node.input[0], order, target)
     result = graph.result(permuted(shape, order), target)
-    graph.add("SOFTMAX", [source], result, options=Options(beta=1.0))
+    graph.add("SOFTMAX", [source], result, beta=1.0)
     graph.held[node.output[0]] = Held(result, order)

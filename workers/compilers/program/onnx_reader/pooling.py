@@ -14,11 +14,11 @@ from tinymlaas.workers.compilers.program.onnx_reader.translation import (
     Node,
     Translation,
     channels_last,
-    permuted,
 )
 from tinymlaas.workers.compilers.program.onnx_reader.weighted import Filter, convolve
 from tinymlaas.workers.compilers.program.onnx_reader.windows import windows_of
 from tinymlaas.workers.compilers.program.operators.tensor_checks import Refusal
+from tinymlaas.workers.compilers.program.strides import permuted
 
 
 def pool(graph: Translation, node: Node) -> None:
@@ -28,12 +28,8 @@ def pool(graph: Translation, node: Node) -> None:
     windows = windows_of(graph, node, given.get("kernel_shape", shape[2:]))
     outside = any(pad >= windows.size[side % 2] for side, pad in enumerate(windows.padding))
     counted = any(windows.padding) and given.get("count_include_pad")
-    if (
-        used_outputs(node) > 1
-        or max(windows.dilation) > 1
-        or outside
-        or (counted and windows.overhang)
-    ):
+    beyond = outside or (counted and windows.overhang)
+    if used_outputs(node) > 1 or max(windows.dilation) > 1 or beyond:
         raise Refusal("indices, dilations and windows beyond the padding are not supported")
     held, target = graph.value(name), target_of(graph, [name], result)
     rescales = average and target is not None and not target.same(graph.affine(held))
@@ -48,13 +44,8 @@ def pool(graph: Translation, node: Node) -> None:
     order = channels_last(len(shape))
     integer = target and not rescales if average else graph.affine(held)
     source = graph.typed(graph.arranged(held, order), DType.INT8 if integer else DType.FLOAT32)
-    pooled = graph.add(
-        "AVERAGE_POOL_2D" if average else "MAX_POOL_2D",
-        [graph.reshaped(source, windows.source)],
-        graph.like(source, windows.target),
-        options=windows.options(),
-        padding=windows.padding,
-    )
+    image, pooled = graph.reshaped(source, windows.source), graph.like(source, windows.target)
+    graph.add("AVERAGE_POOL_2D" if average else "MAX_POOL_2D", [image], pooled, **windows.options())
     stored = permuted(graph.walk.shape(result), order)
     graph.held[result] = Held(graph.reshaped(pooled, stored), order)
 

@@ -9,7 +9,6 @@ import numpy as np
 from tinymlaas.workers.compilers.program.graph import Affine, Array
 from tinymlaas.workers.compilers.program.onnx_reader.nodes import attributes, optional
 from tinymlaas.workers.compilers.program.onnx_reader.translation import Held, Node, Translation
-from tinymlaas.workers.compilers.program.operator_options import Options
 from tinymlaas.workers.compilers.program.operators.tensor_checks import Refusal
 
 # Rounding before these operators gives the same as rounding after them.
@@ -73,8 +72,7 @@ def tabulated(graph: Translation, number: int, results: Array, target: Affine) -
     """Return a function of the int8 tensor `number`; `results` are its own for `real_values`."""
     with np.errstate(over="ignore"):
         steps = np.rint(np.nan_to_num(results).astype(np.float32) / target.scale)
-    table = graph.constant(np.clip(steps + target.zero_point, -128, 127), "int8")
-    return graph.add("TABLE", [number, table], graph.result(graph.tensors[number].shape, target))
+    return graph.mapped(number, np.clip(steps + target.zero_point, -128, 127), target)
 
 
 def rounded(graph: Translation, number: int, target: Affine) -> int:
@@ -82,7 +80,7 @@ def rounded(graph: Translation, number: int, target: Affine) -> int:
     tensor = graph.tensors[number]
     if tensor.affine is None:
         result = graph.result(tensor.shape, target)
-        return graph.add("QUANTIZE", [number], result, options=Options(halves_to_even=True))
+        return graph.add("QUANTIZE", [number], result, halves_to_even=True)
     if target.same(tensor.affine):
         return number
     return tabulated(graph, number, real_values(tensor.affine), target)

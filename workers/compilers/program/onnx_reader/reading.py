@@ -6,7 +6,8 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.workers.compilers.program.graph import FOREIGN, Graph, Model, Source
+from tinymlaas.workers.compilers.program.graph import LAYER, Graph, Model, Source
+from tinymlaas.workers.compilers.program.layers import ForeignLayer
 from tinymlaas.workers.compilers.program.onnx_reader import qlinear
 from tinymlaas.workers.compilers.program.onnx_reader.graph_walk import Walk, captured
 from tinymlaas.workers.compilers.program.onnx_reader.nodes import operator_name
@@ -17,7 +18,6 @@ from tinymlaas.workers.compilers.program.onnx_reader.translation import (
     Translation,
     straight,
 )
-from tinymlaas.workers.compilers.program.operator_options import Options
 from tinymlaas.workers.compilers.program.operators.tensor_checks import MALFORMED, Refusal
 
 _OLDEST_OPSET = 13  # an inspection upgrades older models
@@ -117,8 +117,8 @@ def _read(graph: Translation, node: Node, reason: str | None) -> None:
             return
     read = tuple(name for name in dict.fromkeys((*names, *captured(node))) if name in graph.held)
     inputs = [graph.as_declared(name) for name in read]
-    options = Options(reason=reason or "not supported", reads=read, writes=written)
-    graph.add(FOREIGN, inputs, *(_declare(graph, name) for name in written), options=options)
+    layer = ForeignLayer(graph.index, reason or "not supported", read, written)
+    graph.add(LAYER, inputs, *(_declare(graph, name) for name in written), layer=layer)
 
 
 def _set_apart(graph: Translation, name: str) -> None:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import numpy as np
 
+from tinymlaas.workers.compilers.program.float_layers import RecurrentF32Layer
+from tinymlaas.workers.compilers.program.graph import LAYER
 from tinymlaas.workers.compilers.program.onnx_reader.data_movement import part
 from tinymlaas.workers.compilers.program.onnx_reader.nodes import attributes, optional
 from tinymlaas.workers.compilers.program.onnx_reader.translation import (
@@ -12,7 +14,6 @@ from tinymlaas.workers.compilers.program.onnx_reader.translation import (
     Translation,
     straight,
 )
-from tinymlaas.workers.compilers.program.operator_options import Options
 from tinymlaas.workers.compilers.program.operators.tensor_checks import Refusal
 
 _BIAS, _LENGTHS, _STATES, _PEEPHOLES = 3, 4, 5, 7  # positions among the inputs
@@ -32,20 +33,18 @@ def recurrent(graph: Translation, node: Node) -> None:
     results = []
     for way in range(directions):
         arrays = (weights[0][way], weights[1][way], *np.split(biases[way], 2))
-        inputs = [source, *(graph.constant(data, "float32") for data in arrays)]
-        inputs += [_state(graph, optional(node, _STATES + n), way, state) for n in range(1 + lstm)]
+        w, r, wb, rb = (data.astype(np.float32) for data in arrays)
+        backwards = way == 1 or given.get("direction") == "reverse"
+        how = backwards, bool(given.get("linear_before_reset")), wanted[0]
+        layer = RecurrentF32Layer(node.op_type.lower(), steps, batch, (w, r), (wb, rb), *how)
+        states = [_state(graph, optional(node, _STATES + n), way, state) for n in range(1 + lstm)]
         shapes = [(steps, *state) if wanted[0] else (1,), *[state] * (1 + lstm)]
         results.append([graph.result(shape, None) for shape in shapes])
-        backwards = way == 1 or given.get("direction") == "reverse"
-        after = bool(given.get("linear_before_reset"))
-        kind = "lstm" if lstm else "gru"
-        options = Options(kind=kind, backwards=backwards, reset_after=after, sequence=wanted[0])
-        graph.add("RECURRENT", inputs, *results[-1], options=options)
+        graph.add(LAYER, [source, *states], *results[-1], layer=layer)
     for position in np.flatnonzero(wanted):
         name, parts = node.output[position], [each[position] for each in results]
         shape = graph.walk.shape(name)
-        joining = Options(axis=len(shape) - 3, fused_activation_function=0)
-        joined = graph.add("CONCATENATION", parts, graph.result(shape, None), options=joining)
+        joined = graph.add("CONCATENATION", parts, graph.result(shape, None), axis=len(shape) - 3)
         graph.held[name] = Held(joined, straight(len(shape)))
 
 

@@ -10,16 +10,18 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from math import prod
 from typing import Any
 
 import numpy as np
 
 from tinymlaas.contract.tensors import DType
-from tinymlaas.workers.compilers.program.graph import Affine, Array, Operator, Source, Tensor
+from tinymlaas.workers.compilers.program.graph import LAYER, Affine, Array, Operator, Source, Tensor
+from tinymlaas.workers.compilers.program.layers import LutLayer, ReshapeLayer
 from tinymlaas.workers.compilers.program.onnx_reader.graph_walk import Walk
 from tinymlaas.workers.compilers.program.operator_options import Options
 from tinymlaas.workers.compilers.program.operators.tensor_checks import Refusal
-from tinymlaas.workers.compilers.program.strides import Shape
+from tinymlaas.workers.compilers.program.strides import Shape, permuted
 
 Node = Any  # onnx.NodeProto
 
@@ -40,11 +42,6 @@ def straight(rank: int) -> Shape:
 def channels_last(rank: int) -> Shape:
     """Return the order of axes that stores NCHW as NHWC."""
     return (0, *range(2, rank), 1)
-
-
-def permuted(items: Sequence[int], order: Shape) -> Shape:
-    """Return `items`, one for each axis of a value, in `order`."""
-    return tuple(items[axis] for axis in order)
 
 
 class Translation:
@@ -113,19 +110,17 @@ class Translation:
         """Add a tensor with the type and quantisation of another."""
         return self.tensor(shape, self.tensors[number].dtype, self.tensors[number].affine)
 
-    def add(
-        self,
-        name: str,
-        inputs: Sequence[int],
-        *outputs: int,
-        options: Options | None = None,
-        padding: tuple[int, int, int, int] | None = None,
-    ) -> int:
-        """Add an operator; return its first output."""
-        self.operators.append(
-            Operator(self.index, name, tuple(inputs), outputs, options, padding, self.label)
-        )
+    def add(self, name: str, inputs: Sequence[int], *outputs: int, **options: Any) -> int:
+        """Add an operator of TFLite's, without a fused activation; return its first output."""
+        given = Options(fused_activation_function=0, **options)
+        self.operators.append(Operator(self.index, name, tuple(inputs), outputs, given, self.label))
         return outputs[0]
+
+    def mapped(self, number: int, table: Array, affine: Affine | None) -> int:
+        """Return a function of the int8 tensor `number`; `table` has its results for −128 … 127."""
+        shape = self.tensors[number].shape
+        layer = LutLayer(prod(shape), table.astype(np.int8))
+        return self.add(LAYER, [number], self.result(shape, affine), layer=layer)
 
     def value(self, name: str) -> Held:
         """Return the value `name` as it is stored."""
@@ -184,7 +179,10 @@ class Translation:
         number = self.typed(number, DType.INT8)
         if affine.same(self.tensors[number].affine):
             return number
-        return self.add("RELABEL", [number], self.result(self.tensors[number].shape, affine))
+        shape = self.tensors[number].shape
+        return self.add(
+            LAYER, [number], self.result(shape, affine), layer=ReshapeLayer(prod(shape))
+        )
 
     def operand(self, name: str, order: Shape, target: Affine | None) -> int:
         """Return real numbers in `order`: int8 for an operator with a `target`, else float32."""

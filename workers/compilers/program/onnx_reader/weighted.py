@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from math import prod
 
 import numpy as np
@@ -15,12 +15,11 @@ from tinymlaas.workers.compilers.program.onnx_reader.translation import (
     Node,
     Translation,
     channels_last,
-    permuted,
     straight,
 )
 from tinymlaas.workers.compilers.program.onnx_reader.windows import Windows, windows_of
-from tinymlaas.workers.compilers.program.operator_options import Options
 from tinymlaas.workers.compilers.program.operators.tensor_checks import Refusal
+from tinymlaas.workers.compilers.program.strides import permuted
 
 
 @dataclass(frozen=True, eq=False)
@@ -103,9 +102,7 @@ def conv(graph: Translation, node: Node) -> None:
     windows = windows_of(graph, node, shape[2:])
     found = _filter(graph, node, channels_last(len(shape)), 1)
     weights = found.weights.reshape(shape[0], *windows.size, shape[1])
-    convolve(
-        graph, node.input[0], windows, Filter(weights, found.factors, found.bias, found.result)
-    )
+    convolve(graph, node.input[0], windows, replace(found, weights=weights))
 
 
 def convolve(graph: Translation, name: str, windows: Windows, found: Filter) -> None:
@@ -117,7 +114,7 @@ def convolve(graph: Translation, name: str, windows: Windows, found: Filter) -> 
     if found.weights.shape[3] == 1 < windows.source[3]:
         operator, axis = "DEPTHWISE_CONV_2D", 3
     inputs, result = found.tensors(graph, source, axis), graph.result(windows.target, target)
-    graph.add(operator, inputs, result, options=windows.options(), padding=windows.padding)
+    graph.add(operator, inputs, result, **windows.options())
     graph.held[found.result] = Held(graph.reshaped(result, permuted(shape, order)), order)
 
 
@@ -130,13 +127,7 @@ def dense(graph: Translation, node: Node) -> None:
     target, order = found.integer_target(graph, node.input[0]), straight(len(shape))
     source = graph.operand(node.input[0], (1, 0) if given.get("transA") else order, target)
     inputs, result = found.tensors(graph, source), graph.result(shape, target)
-    options = Options(
-        fused_activation_function=0,
-        weights_format=0,
-        keep_num_dims=True,
-        asymmetric_quantize_inputs=False,
-    )
-    graph.add("FULLY_CONNECTED", inputs, result, options=options)
+    graph.add("FULLY_CONNECTED", inputs, result, weights_format=0, asymmetric_quantize_inputs=False)
     graph.held[found.result] = Held(result, order)
 
 

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from typing import Any
 
 from tinymlaas.workers.compilers.program.onnx_reader.nodes import attributes
 from tinymlaas.workers.compilers.program.onnx_reader.translation import Node, Translation
-from tinymlaas.workers.compilers.program.operator_options import Options, Padding
+from tinymlaas.workers.compilers.program.operator_options import Options
 from tinymlaas.workers.compilers.program.operators.tensor_checks import Refusal
 from tinymlaas.workers.compilers.program.strides import Shape
 
@@ -27,14 +28,13 @@ class Windows:
     padding: tuple[int, int, int, int]
     overhang: bool = False
 
-    def options(self) -> Options:
+    def options(self) -> dict[str, Any]:
         """Return the options of a convolution or a pool."""
-        options = Options(padding=Padding.VALID, fused_activation_function=0)
+        options = Options(padding=self.padding, depth_multiplier=self.target[3] // self.source[3])
         options.filter_height, options.filter_width = self.size
         options.stride_h, options.stride_w = self.stride
         options.dilation_h_factor, options.dilation_w_factor = self.dilation
-        options.depth_multiplier = self.target[3] // self.source[3]
-        return options
+        return vars(options)
 
 
 def windows_of(graph: Translation, node: Node, kernel: Sequence[int]) -> Windows:

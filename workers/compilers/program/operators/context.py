@@ -4,24 +4,38 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass, field
+from math import inf
 
 import numpy as np
 
 from tinymlaas.contract.tensors import DType
+from tinymlaas.workers.compilers.program.float_layers import UNBOUNDED, Bounds
 from tinymlaas.workers.compilers.program.graph import (
+    Affine,
     Array,
     Graph,
     Model,
     Operator,
     Tensor,
 )
-from tinymlaas.workers.compilers.program.layers import AnyLayer
-from tinymlaas.workers.compilers.program.operator_options import Options
-from tinymlaas.workers.compilers.program.operators.tensor_checks import Refusal
+from tinymlaas.workers.compilers.program.layers import Layer
+from tinymlaas.workers.compilers.program.operator_options import Activation, Options
+from tinymlaas.workers.compilers.program.operator_scales import RANGES, quantised
+from tinymlaas.workers.compilers.program.operators.tensor_checks import (
+    Refusal,
+    affine,
+    require_type,
+)
 from tinymlaas.workers.compilers.program.operators.variables import Variables
 from tinymlaas.workers.compilers.program.steps import Step, Value
 
 _LIST_TYPES = (DType.INT32, DType.INT64)
+CLAMPS: dict[str, Bounds] = {
+    "RELU": (0.0, inf),
+    "RELU6": (0.0, 6.0),
+    "RELU_0_TO_1": (0.0, 1.0),
+    "RELU_N1_TO_1": (-1.0, 1.0),
+}
 
 
 @dataclass
@@ -36,7 +50,7 @@ class Context:
 
     def add(
         self,
-        layer: AnyLayer,
+        layer: Layer,
         inputs: Iterable[int] | None = None,
         outputs: Iterable[int] | None = None,
     ) -> None:
@@ -96,6 +110,53 @@ class Context:
     def wide(self) -> bool:
         """True if the operator computes int16, which only its output decides."""
         return bool(self.operator.outputs) and self.output().dtype is DType.INT16
+
+    @property
+    def dtype(self) -> DType:
+        """The type that an integer operator computes."""
+        return DType.INT16 if self.wide else DType.INT8
+
+    def steps_of(self, tensor: Tensor) -> Affine:
+        """Return the quantisation of an activation. int16 has no zero point, by specification."""
+        found = affine(tensor, self.dtype)
+        if self.wide and found.zero_point:
+            raise Refusal(f"int16 tensor {tensor.name!a} has zero point {found.zero_point}, not 0")
+        return found
+
+    def ends(self, position: int = 0) -> tuple[Affine, Affine]:
+        """Return the quantisation of input `position`, and that of the output."""
+        return self.steps_of(self.input(position)), self.steps_of(self.output())
+
+    def check_shapes(self, matching: bool) -> None:
+        """Refuse the operator unless the shapes of input and output are `matching`."""
+        if not matching:
+            source, target = self.input().shape, self.output().shape
+            raise Refusal(f"input shape {source} does not match output shape {target}")
+
+    def bounds(self) -> Bounds:
+        """Return the bounds of the operator's fused activation."""
+        fused = Activation(getattr(self.operator.options, "fused_activation_function", 0))
+        if fused is not Activation.NONE and fused.name not in CLAMPS:
+            raise Refusal(f"fused activation {fused.name} is not supported")
+        return CLAMPS.get(fused.name, UNBOUNDED)
+
+    def clamp(self) -> tuple[int, int]:
+        """Return the least and the largest integer that the fused activation lets through."""
+        dtype, bounds = require_type(self.output(), *RANGES), np.array(self.bounds())
+        steps = quantised(bounds, affine(self.output(), dtype))
+        if self.options.fused_activation_function and abs(steps[bounds < inf]).max() >= 2**31:
+            raise Refusal("its output scale is too small for its fused activation")
+        low, high = map(int, np.clip(steps, *RANGES[dtype]))
+        return low, high
+
+    def bias(self, position: int, channels: int, *dtypes: DType) -> Array:
+        """Return the bias at input `position`; if there is none, zeros of the first type."""
+        if not self.has_input(position):
+            return np.zeros(channels, dtypes[0].value)
+        bias = self.constant(position, "bias", *dtypes)
+        if bias.size != channels:
+            raise Refusal(f"{bias.size} biases do not match {channels} channels")
+        return bias.reshape(-1)
 
     def constant(self, position: int, what: str, *dtypes: DType) -> Array:
         """Return the constant at input `position`."""

@@ -5,253 +5,154 @@ Weights are int8 with one scale, or one for each channel. Activations are int8 o
 
 from __future__ import annotations
 
+from dataclasses import replace
 from math import prod
 
 import numpy as np
-from numpy.typing import NDArray
 
 from tinymlaas.contract.tensors import DType
-from tinymlaas.workers.compilers.program import operator_scales
-from tinymlaas.workers.compilers.program.graph import Affine, Array, Tensor
-from tinymlaas.workers.compilers.program.layers import (
-    ConvLayer,
-    ConvS16Layer,
-    DenseLayer,
-    DepthwiseLayer,
-    DepthwiseS16Layer,
-    Pair,
-    Requantisation,
-    ScalingS16,
-    TransposeConvLayer,
-    TransposeConvS16Layer,
+from tinymlaas.workers.compilers.program import layers
+from tinymlaas.workers.compilers.program.arithmetic import (
+    MOST_LEFT,
+    quantize_multiplier,
+    reduce_multiplier,
 )
+from tinymlaas.workers.compilers.program.graph import Array
+from tinymlaas.workers.compilers.program.layers import Requantisation, ScalingS16, Shape4
+from tinymlaas.workers.compilers.program.operator_scales import ratio
 from tinymlaas.workers.compilers.program.operators.context import Context
-from tinymlaas.workers.compilers.program.operators.scaling_s16 import INT32_BIAS, scaling
-from tinymlaas.workers.compilers.program.operators.tensor_checks import (
-    Refusal,
-    affine,
-    shape4,
-    symmetric,
-)
-from tinymlaas.workers.compilers.program.operators.windows import Window
+from tinymlaas.workers.compilers.program.operators.tensor_checks import Refusal, shape4
+from tinymlaas.workers.compilers.program.operators.windows import sliding
+
+MOST_SHIFT = 7  # to the left, where accumulators have 64 bits
+_MOST_SUM = 1 << 47
+_INT32_BIAS = 2  # of the schema's TensorType, as an operator without bias names it
+# The types of bias that TFLM's int16 kernels take, where these are not int64 and int32.
+_BIASES_S16 = {"DEPTHWISE_CONV_2D": (DType.INT64,), "TRANSPOSE_CONV": (DType.INT64, DType.INT16)}
+
+
+def filtered(context: Context) -> tuple[Shape4, Shape4, Array, int]:
+    """Return a convolution's input and output shapes, its weights, and their axis of channels."""
+    context.arity((2, 3))
+    source, target = shape4(context.input()), shape4(context.output())
+    weights, channels = _weights(context, 4), f"{source[3]} → {target[3]} channels"
+    first, _, _, last = weights.shape
+    if context.operator.name == "CONV_2D":
+        groups, rest = divmod(source[3], last)
+        if rest or first % groups or first != target[3]:
+            raise Refusal(f"weights {weights.shape} do not match {channels}")
+        return source, target, weights, 0
+    times = context.options.depth_multiplier
+    if first != 1 or not last == target[3] == source[3] * times:
+        raise Refusal(
+            f"weights {weights.shape} and depth multiplier {times} do not match {channels}"
+        )
+    return source, target, weights, 3
 
 
 def conv(context: Context) -> None:
-    """Lower CONV_2D: int8 weights OHWI, with groups if I is a part of the input's channels."""
-    weights = conv_weights(context)
-    _windowed(context, ConvLayer, weights, axis=0)
-
-
-def conv_weights(context: Context) -> Array:
-    """Return the weights of a CONV_2D, checked against its tensors."""
-    context.arity((2, 3))
-    source, target = shape4(context.input()), shape4(context.output())
-    weights = _weights(context, 4)
-    channels, _, _, depth = weights.shape
-    groups = source[3] // max(depth, 1)
-    if groups * depth != source[3] or channels % max(groups, 1) or target[3] != channels:
-        raise Refusal(f"weights {weights.shape} do not match {source[3]} → {target[3]} channels")
-    return weights
-
-
-def depthwise(context: Context) -> None:
-    """Lower DEPTHWISE_CONV_2D: int8 weights [1, H, W, C × M]."""
-    weights = depthwise_weights(context)
-    _windowed(context, DepthwiseLayer, weights, axis=3)
-
-
-def depthwise_weights(context: Context) -> Array:
-    """Return the weights of a DEPTHWISE_CONV_2D, checked against its tensors."""
-    context.arity((2, 3))
-    options = context.options
-    source, target = shape4(context.input()), shape4(context.output())
-    weights = _weights(context, 4)
-    one, _, _, channels = weights.shape
-    if one != 1 or channels != target[3] or channels != source[3] * options.depth_multiplier:
-        raise Refusal(
-            f"weights {weights.shape} and depth multiplier {options.depth_multiplier} "
-            f"do not match {source[3]} → {target[3]} channels"
-        )
-    return weights
-
-
-def sliding(context: Context, weights: Array) -> tuple[Pair, Pair, tuple[int, int, int, int]]:
-    """Return the stride, dilation and padding of a convolution."""
-    source, target = shape4(context.input()), shape4(context.output())
-    _same_batch(source, target)
-    options = context.options
-    size, stride = (weights.shape[1], weights.shape[2]), (options.stride_h, options.stride_w)
-    dilation = (options.dilation_h_factor, options.dilation_w_factor)
-    window = Window(size, stride, options.padding, dilation, context.operator.padding)
-    return stride, dilation, window.padding(source, target)
-
-
-def _windowed(
-    context: Context,
-    kind: type[ConvLayer] | type[DepthwiseLayer],
-    weights: NDArray[np.int8],
-    axis: int,
-) -> None:
-    """Add a convolution whose `weights` have their output channels along `axis`."""
-    source, target = shape4(context.input()), shape4(context.output())
-    options = context.options
-    (stride, dilation, padding), channels = sliding(context, weights), weights.shape[axis]
+    """Lower CONV_2D, in groups if weights read a part of the channels, and DEPTHWISE_CONV_2D."""
+    source, target, weights, axis = filtered(context)
+    steps = sliding(context, source, target, weights.shape[1:3])
     if context.wide:
-        scales = _scaling(context, options.fused_activation_function, weights, axis)
-        wide = ConvS16Layer if kind is ConvLayer else DepthwiseS16Layer
-        numbers = (source, target, weights, scales, stride, dilation, padding)
-        context.add(wide(*numbers))
-        return
-    quant = _requantisation(context, options.fused_activation_function, channels, axis)
-    bias = bias_of(context, channels)
-    layer = kind(source, target, weights, bias, quant, stride, dilation, padding)
-    context.add(layer)
+        wide = layers.DepthwiseS16Layer if axis else layers.ConvS16Layer
+        context.add(wide(source, target, weights, _scaling_s16(context, weights, axis), *steps))
+    else:
+        kind = layers.DepthwiseLayer if axis else layers.ConvLayer
+        context.add(kind(source, target, weights, *_scaling_s8(context, target[3], axis), *steps))
 
 
-def dense_weights(context: Context) -> Array:
-    """Return the weights of a FULLY_CONNECTED, checked against its tensors."""
+def matrix(context: Context) -> tuple[int, Array]:
+    """Return the number of rows of a FULLY_CONNECTED, and its weights [O, I]."""
     context.arity((2, 3))
-    options = context.options
-    if options.weights_format != 0:
-        raise Refusal(f"weights in format {options.weights_format} are not supported")
-    weights = _weights(context, 2)
-    channels, depth = weights.shape
-    total = prod(context.input().shape)
-    if not depth or total % depth or prod(context.output().shape) != total // depth * channels:
-        raise Refusal(
-            f"weights {weights.shape} do not match "
-            f"{context.input().shape} → {context.output().shape}"
-        )
-    return weights
+    if context.options.weights_format != 0:
+        raise Refusal(f"weights in format {context.options.weights_format} are not supported")
+    weights, source, target = _weights(context, 2), context.input().shape, context.output().shape
+    rows, rest = divmod(prod(source), weights.shape[1])
+    if rest or prod(target) != rows * len(weights):
+        raise Refusal(f"weights {weights.shape} do not match {source} → {target}")
+    return rows, weights
 
 
 def dense(context: Context) -> None:
-    """Lower FULLY_CONNECTED: weights [O, I], per tensor or per output channel."""
-    weights = dense_weights(context)
+    """Lower FULLY_CONNECTED."""
+    rows, weights = matrix(context)
     channels, depth = weights.shape
-    activation = context.options.fused_activation_function
-    rows = prod(context.input().shape) // depth
-    layer: DenseLayer | ConvS16Layer
     if context.wide:
         shapes = (1, rows, 1, depth), (1, rows, 1, channels)
-        scales = _scaling(context, activation, weights, 0, whole=True)
-        layer = ConvS16Layer(*shapes, weights.reshape(channels, 1, 1, depth), scales)
+        scaling = _scaling_s16(context, weights)
+        context.add(layers.ConvS16Layer(*shapes, weights[:, None, None], scaling))
     else:
-        quant = _requantisation(context, activation, channels, axis=0, whole=True)
-        layer = DenseLayer(rows, weights, bias_of(context, channels), quant)
-    context.add(layer)
+        context.add(layers.DenseLayer(rows, weights, *_scaling_s8(context, channels)))
 
 
 def transpose_conv(context: Context) -> None:
     """Lower TRANSPOSE_CONV: inputs are output shape, weights OHWI, data, bias."""
     context.arity((3, 4))
-    options = context.options
-    source, target = shape4(context.input(2)), shape4(context.output())
+    _, filters, data, *bias = context.operator.inputs
+    context = replace(context, operator=replace(context.operator, inputs=(data, filters, *bias)))
+    source, target = shape4(context.input()), shape4(context.output())
     weights = _weights(context, 4)
-    channels, height, width, depth = weights.shape
-    if (depth, channels) != (source[3], target[3]):
+    if (weights.shape[3], len(weights)) != (source[3], target[3]):
         raise Refusal(f"weights {weights.shape} do not match {source[3]} → {target[3]} channels")
-    _same_batch(source, target)
-    stride = (options.stride_h, options.stride_w)
     # The padding is that of the convolution from the output back to the input.
-    window = Window((height, width), stride, options.padding)
-    top, left, _, _ = window.padding(target, source)
+    images = (source[0], *target[1:]), (target[0], *source[1:])
+    stride, _, padding = steps = sliding(context, *images, weights.shape[1:3])
     if context.wide:
-        scales = _scaling(context, options.fused_activation_function, weights, 0, data=2)
-        wide = TransposeConvS16Layer(source, target, weights, scales, stride, (top, left))
-        context.add(wide, context.operator.inputs[2:3])
-        return
-    quant = _requantisation(context, options.fused_activation_function, channels, 0, data=2)
-    bias = bias_of(context, channels, 3)
-    layer = TransposeConvLayer(source, target, weights, bias, quant, stride, (top, left))
-    context.add(layer, context.operator.inputs[2:3])
-
-
-def _same_batch(source: tuple[int, ...], target: tuple[int, ...]) -> None:
-    if source[0] != target[0]:
-        raise Refusal(f"the input has a batch of {source[0]}, the output one of {target[0]}")
+        scaling = _scaling_s16(context, weights)
+        context.add(layers.TransposeConvS16Layer(source, target, weights, scaling, *steps))
+    else:
+        scales = _scaling_s8(context, target[3])
+        context.add(
+            layers.TransposeConvLayer(source, target, weights, *scales, stride, padding[:2])
+        )
 
 
 def _weights(context: Context, rank: int) -> Array:
     real = (DType.FLOAT32,) if context.output().dtype is DType.FLOAT32 else ()
     weights = context.constant(1, "weights", DType.INT8, *real)
-    if weights.ndim != rank or not weights.size:
+    if weights.ndim != rank:
         raise Refusal(f"weights of shape {weights.shape} are not supported")
-    return np.ascontiguousarray(weights)
+    return weights
 
 
-def bias_of(
-    context: Context, channels: int, position: int = 2, dtype: DType = DType.INT32
-) -> Array:
-    """Return the operator's bias; zeros if it has none."""
-    if not context.has_input(position):
-        return np.zeros(channels, dtype.value)
-    bias = context.constant(position, "bias", dtype)
-    if bias.size != channels:
-        raise Refusal(f"{bias.size} biases do not match {channels} channels")
-    return bias.reshape(-1)
+def _factors(context: Context, channels: int, axis: int, most: int = MOST_LEFT) -> Array:
+    """Return multipliers and shifts from accumulator to output: one, or one for each channel."""
+    source, target = context.ends()
+    reals = [ratio(source, target, scale) for scale in weight_scales(context, channels, axis)]
+    return np.array([quantize_multiplier(real, most) for real in reals], np.int32).T
 
 
-def _requantisation(
-    context: Context,
-    activation: int,
-    channels: int,
-    axis: int,
-    *,
-    whole: bool = False,
-    data: int = 0,
-) -> Requantisation:
-    source = affine(context.input(data), DType.INT8)
-    target = affine(context.output(), DType.INT8)
-    reals = _reals(context, source, target, channels, axis, whole=whole)
-    multipliers, shifts = operator_scales.multipliers(reals)
-    low, high = clamp_of(activation, context.output(), target)
-    return Requantisation(source.zero_point, target.zero_point, multipliers, shifts, low, high)
+def _scaling_s8(context: Context, channels: int, axis: int = 0) -> tuple[Array, Requantisation]:
+    """Return the bias of an int8 layer, and the way from its sums back to int8."""
+    source, target = (each.zero_point for each in context.ends())
+    multipliers, shifts = _factors(context, channels, axis)
+    quant = Requantisation(source, target, multipliers, shifts, *context.clamp())
+    return context.bias(2, channels, DType.INT32), quant
 
 
-def _reals(
-    context: Context, source: Affine, target: Affine, channels: int, axis: int, *, whole: bool
-) -> list[float]:
-    """Return the scales from accumulator to output: one, or one for each channel."""
-    weights = weight_affine(context.input(1), channels, axis)
-    if whole and len(weights.scales) == 1:
-        return [operator_scales.dense_scale(source, weights, target)]
-    return operator_scales.conv_scales(source, weights, target, channels)
+def _scaling_s16(context: Context, weights: Array, axis: int = 0) -> ScalingS16:
+    """Return the way from sums back to int16. With a bias of int32, sums have 32 bits."""
+    channels = weights.shape[axis]
+    kinds = _BIASES_S16.get(context.operator.name, (DType.INT64, DType.INT32))
+    bias = context.bias(2, channels, *kinds).astype(np.int64)
+    short = getattr(context.options, "quantized_bias_type", 0) == _INT32_BIAS
+    if context.has_input(2):
+        short = context.input(2).dtype is DType.INT32
+    factors = _factors(context, channels, axis, MOST_LEFT if short else MOST_SHIFT)
+    multipliers, shifts = np.broadcast_to(factors, (2, channels))
+    if not short:
+        rows = np.moveaxis(weights, axis, 0).reshape(channels, -1).astype(float)
+        if (abs(bias.astype(float)) + abs(rows).sum(axis=1) * 2**15 >= _MOST_SUM).any():
+            raise Refusal("its biases need more than 47 bits")
+        multipliers = np.array([reduce_multiplier(int(m)) for m in multipliers], np.int32)
+        shifts = 15 - shifts
+    return ScalingS16(bias, multipliers, shifts, short, *context.clamp())
 
 
-def _scaling(
-    context: Context,
-    activation: int,
-    weights: NDArray[np.int8],
-    axis: int,
-    *,
-    whole: bool = False,
-    data: int = 0,
-) -> ScalingS16:
-    """Return the scaling of an int16 layer. TFLM's kernels take different types of bias."""
-    source, target = symmetric(context.input(data)), symmetric(context.output())
-    reals = _reals(context, source, target, weights.shape[axis], axis, whole=whole)
-    bias = {
-        "DEPTHWISE_CONV_2D": (2, (DType.INT64,)),
-        "TRANSPOSE_CONV": (3, (DType.INT16, DType.INT64)),
-    }.get(context.operator.name, (2, (DType.INT32, DType.INT64)))
-    short = getattr(context.operator.options, "quantized_bias_type", 0) == INT32_BIAS
-    clamp = clamp_of(activation, context.output(), target)
-    return scaling(context, np.moveaxis(weights, axis, 0), reals, clamp, bias, short=short)
-
-
-def clamp_of(activation: int, tensor: Tensor, target: Affine) -> tuple[int, int]:
-    """Return the output clamp of a fused activation, or refuse it."""
-    assert tensor.dtype is not None  # noqa: S101 - for the type checker
-    try:
-        return operator_scales.activation_range(activation, target, tensor.dtype)
-    except ValueError as error:
-        raise Refusal(str(error)) from None
-
-
-def weight_affine(tensor: Tensor, channels: int, axis: int) -> Affine:
-    """Return the quantisation of weights whose `channels` lie along `axis`."""
-    found = tensor.affine
+def weight_scales(context: Context, channels: int, axis: int) -> Array:
+    """Return the scale of the weights, or one for each of their `channels` along `axis`."""
+    found = context.input(1).affine
     if found is None:
         raise Refusal("its weights are not quantised")
     if len(found.scales) != 1 and (len(found.scales) != channels or found.axis != axis):
@@ -262,4 +163,4 @@ def weight_affine(tensor: Tensor, channels: int, axis: int) -> Affine:
         raise Refusal("a weight scale is negative or not finite")
     if np.any(found.zero_points):
         raise Refusal("the zero point of its weights must be 0")
-    return found
+    return found.scales

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 from math import prod
-
-import numpy as np
+from operator import mul
 
 from tinymlaas.contract.tensors import DType
 from tinymlaas.workers.compilers.program.graph import Tensor
@@ -15,60 +14,45 @@ from tinymlaas.workers.compilers.program.operators.tensor_checks import (
     Refusal,
     affine,
     axis_of,
+    require_type,
 )
-from tinymlaas.workers.compilers.program.strides import Shape, contiguous
+from tinymlaas.workers.compilers.program.strides import Shape, contiguous, permuted, sliced
+
+_QUANTISED = (DType.INT8, DType.UINT8, DType.INT16)
 
 
-def _itemsize(context: Context, *tensors: Tensor) -> int:
+def _itemsize(first: Tensor, *others: Tensor) -> int:
     """Return the element size of tensors that must be of one type and quantisation."""
-    first = tensors[0]
-    for tensor in tensors:
-        if tensor.dtype is None or tensor.dtype != first.dtype:
+    for each in (first, *others):
+        if each.dtype is None or each.dtype != first.dtype:
             raise Refusal(
-                f"its tensors are {first.type_name} and {tensor.type_name}, not of one type"
+                f"its tensors are {first.type_name} and {each.type_name}, not of one type"
             )
-        if tensor.dtype in (DType.INT8, DType.UINT8, DType.INT16) and tensor.affine is not None:
-            one, other = affine(first, tensor.dtype), affine(tensor, tensor.dtype)
-            if (one.scale, one.zero_point) != (other.scale, other.zero_point):
-                raise Refusal("its tensors must have the same quantisation")
-    assert first.dtype is not None  # noqa: S101 - for the type checker
-    return first.dtype.itemsize
+        quantised = each.dtype in _QUANTISED and each.affine is not None
+        if quantised and not affine(first, each.dtype).same(affine(each, each.dtype)):
+            raise Refusal("its tensors must have the same quantisation")
+    return require_type(first, *DType).itemsize
 
 
 def reshape(context: Context) -> None:
     """Lower RESHAPE, SQUEEZE and EXPAND_DIMS: only the output's static shape matters."""
     context.arity((1, 2))
     source, target = context.input(), context.output()
-    itemsize = _itemsize(context, source, target)
-    if prod(source.shape) != prod(target.shape):
-        raise Refusal(f"input shape {source.shape} does not match output shape {target.shape}")
-    layer = ReshapeLayer(prod(source.shape) * itemsize)
-    context.add(layer)
+    context.check_shapes(prod(source.shape) == prod(target.shape))
+    context.add(ReshapeLayer(prod(source.shape) * _itemsize(source, target)))
 
 
-def _slice(context: Context, output: int, starts: Shape, steps: Shape, counts: Shape) -> None:
-    """Add a copy of a part of the input to output number `output`."""
-    source, target = context.input(), context.output(output)
-    itemsize = _itemsize(context, source, target)
+def _gather(
+    context: Context, counts: Shape, strides: Shape, start: int = 0, data: int = 0, output: int = 0
+) -> None:
+    """Fill output number `output` with a strided part of input number `data`."""
+    operator, target = context.operator, context.output(output)
+    itemsize = _itemsize(context.input(data), target)
     if prod(counts) != prod(target.shape):
         raise Refusal(f"a part of shape {counts} does not match output shape {target.shape}")
-    strides = contiguous(source.shape)
-    region = Region(
-        0,
-        counts,
-        tuple(stride * step for stride, step in zip(strides, steps, strict=True)),
-        contiguous(counts),
-        sum(stride * start for stride, start in zip(strides, starts, strict=True)),
-    )
-    context.add(
-        MoveLayer(prod(counts), itemsize, (region,)),
-        [_data_input(context)],
-        [context.operator.outputs[output]],
-    )
-
-
-def _data_input(context: Context) -> int:
-    return context.operator.inputs[1 if context.operator.name == "SPLIT" else 0]
+    region = Region(0, counts, strides, contiguous(counts), start)
+    layer = MoveLayer(prod(counts), itemsize, (region,))
+    context.add(layer, [operator.inputs[data]], [operator.outputs[output]])
 
 
 def slice_(context: Context) -> None:
@@ -81,7 +65,7 @@ def slice_(context: Context) -> None:
     counts = tuple(n - b if s == -1 else s for n, b, s in zip(shape, begin, size, strict=True))
     if any(b < 0 or c < 0 or b + c > n for n, b, c in zip(shape, begin, counts, strict=True)):
         raise Refusal(f"begin {begin} and size {size} reach beyond shape {shape}")
-    _slice(context, 0, begin, (1,) * len(shape), counts)
+    _gather(context, *sliced(shape, [range(b, b + c) for b, c in zip(begin, counts, strict=True)]))
 
 
 def strided_slice(context: Context) -> None:
@@ -94,88 +78,58 @@ def strided_slice(context: Context) -> None:
     bounds = [context.integers(i, what) for i, what in ((1, "begin"), (2, "end"), (3, "strides"))]
     if any(len(bound) != len(shape) for bound in bounds):
         raise Refusal(f"its bounds have {len(bounds[0])} dimensions, its input {len(shape)}")
-    parts = [
-        _range(options, axis, n, b, e, s)
-        for axis, (n, b, e, s) in enumerate(zip(shape, *bounds, strict=True))
-    ]
-    starts, steps, counts = (tuple(part[k] for part in parts) for k in range(3))
-    _slice(context, 0, starts, steps, counts)
+    ranges = [_range(options, n, *each) for n, each in enumerate(zip(shape, *bounds, strict=True))]
+    _gather(context, *sliced(shape, ranges))
 
 
-def _range(
-    options: Options, axis: int, size: int, begin: int, end: int, step: int
-) -> tuple[int, int, int]:
-    """Return (start, step, count) of one axis."""
+def _range(options: Options, axis: int, size: int, begin: int, end: int, step: int) -> range:
+    """Return the indices of one axis. Bounds count and are limited as in Python's slices."""
     bit = 1 << axis
     if step == 0:
         raise Refusal("a stride is 0")
-    low, high = (0, size) if step > 0 else (-1, size - 1)
-    begin += size if begin < 0 else 0
-    start = max(low, min(high, begin))
-    if options.begin_mask & bit:
-        start = 0 if step > 0 else size - 1
+    first = None if options.begin_mask & bit else begin
+    start = range(size)[first::step].start
     if options.shrink_axis_mask & bit:
         if not 0 <= start < size or step < 0:
             raise Refusal(f"index {begin} with stride {step} selects no element of {size}")
-        return start, 1, 1
+        return range(start, start + 1)
     end += start if options.offset else 0
-    end += size if end < 0 else 0
-    stop = max(low, min(high, end))
-    if options.end_mask & bit:
-        stop = size if step > 0 else -1
-    return start, step, max(0, -(-(stop - start) // step))
+    return range(size)[first : None if options.end_mask & bit else end : step]
 
 
 def transpose(context: Context) -> None:
     """Lower TRANSPOSE with a constant permutation."""
     context.arity(2)
-    source, target = context.input(), context.output()
-    itemsize = _itemsize(context, source, target)
-    order = tuple(axis_of(a, len(source.shape)) for a in context.integers(1, "permutation"))
-    if sorted(order) != list(range(len(source.shape))):
-        raise Refusal(f"permutation {order} of {len(source.shape)} dimensions is invalid")
-    counts = tuple(source.shape[a] for a in order)
-    if counts != target.shape:
-        raise Refusal(f"input shape {source.shape} does not match output shape {target.shape}")
-    strides = contiguous(source.shape)
-    region = Region(0, counts, tuple(strides[a] for a in order), contiguous(counts))
-    layer = MoveLayer(prod(counts), itemsize, (region,))
-    context.add(layer)
+    shape = context.input().shape
+    order = tuple(axis_of(axis, len(shape)) for axis in context.integers(1, "permutation"))
+    if sorted(order) != list(range(len(shape))):
+        raise Refusal(f"permutation {order} of {len(shape)} dimensions is invalid")
+    context.check_shapes(permuted(shape, order) == context.output().shape)
+    _gather(context, permuted(shape, order), permuted(contiguous(shape), order))
 
 
 def tile(context: Context) -> None:
     """Lower TILE with constant multiples: an axis is read as often as it is repeated."""
     context.arity(2)
-    source, target = context.input(), context.output()
-    itemsize = _itemsize(context, source, target)
-    times = context.integers(1, "multiples")
-    if tuple(m * n for m, n in zip(times, source.shape, strict=True)) != target.shape:
-        raise Refusal(f"input shape {source.shape} does not match output shape {target.shape}")
-    pairs = zip(times, source.shape, contiguous(source.shape), strict=True)
-    axes = [axis for m, n, stride in pairs for axis in ((m, 0), (n, stride))]
-    counts, strides = tuple(n for n, _ in axes), tuple(stride for _, stride in axes)
-    layer = MoveLayer(prod(counts), itemsize, (Region(0, counts, strides, contiguous(counts)),))
-    context.add(layer)
+    shape = context.input().shape
+    pairs = list(zip(context.integers(1, "multiples"), shape, strict=True))
+    context.check_shapes(tuple(map(prod, pairs)) == context.output().shape)
+    counts = tuple(count for pair in pairs for count in pair)
+    _gather(context, counts, tuple(each for stride in contiguous(shape) for each in (0, stride)))
 
 
 def pad(context: Context) -> None:
     """Lower PAD (with the zero point) and PADV2 (with a constant)."""
     context.arity(3 if context.operator.name == "PADV2" else 2)
-    source, target = context.input(), context.output()
-    itemsize = _itemsize(context, source, target)
-    rank = len(source.shape)
+    itemsize = _itemsize(context.input(), context.output())
+    inner, outer = context.input().shape, context.output().shape
     flat = context.integers(1, "paddings")
-    if len(flat) != 2 * rank or min(flat, default=0) < 0:
-        raise Refusal(f"paddings {list(flat)} for {rank} dimensions are invalid")
-    amounts = np.array(flat).reshape(rank, 2)
-    shape = tuple(int(n + a.sum()) for n, a in zip(source.shape, amounts, strict=True))
-    if shape != target.shape:
-        raise Refusal(f"input shape {source.shape} does not match output shape {target.shape}")
-    strides = contiguous(shape)
-    offset = sum(s * int(a[0]) for s, a in zip(strides, amounts, strict=True))
-    region = Region(0, source.shape, contiguous(source.shape), strides, 0, offset)
-    layer = MoveLayer(prod(shape), itemsize, (region,), _pad_value(context, itemsize))
-    context.add(layer)
+    if len(flat) != 2 * len(inner) or min(flat, default=0) < 0:
+        raise Refusal(f"paddings {list(flat)} for {len(inner)} dimensions are invalid")
+    context.check_shapes(tuple(map(sum, zip(flat[::2], inner, flat[1::2], strict=True))) == outer)
+    offset = sum(map(mul, contiguous(outer), flat[::2]))
+    region = Region(0, inner, contiguous(inner), contiguous(outer), 0, offset)
+    context.add(MoveLayer(prod(outer), itemsize, (region,), _pad_value(context, itemsize)))
 
 
 def _pad_value(context: Context, itemsize: int) -> int:
@@ -186,9 +140,7 @@ def _pad_value(context: Context, itemsize: int) -> int:
         if data.size != 1 or context.input(2).dtype != target.dtype:
             raise Refusal("its padding value must be one element of the output's type")
         return int.from_bytes(data.tobytes(), "little")
-    value = 0
-    if target.dtype in (DType.INT8, DType.UINT8, DType.INT16) and target.affine is not None:
-        value = affine(target, target.dtype).zero_point
+    value = target.affine.zero_point if target.affine and target.dtype in _QUANTISED else 0
     return value % (1 << (8 * itemsize))
 
 
@@ -217,8 +169,7 @@ def pack(context: Context) -> None:
 
 def _join(context: Context, shapes: list[Shape], axis: int) -> None:
     target = context.output()
-    tensors = [context.input(i) for i in range(len(shapes))]
-    itemsize = _itemsize(context, target, *tensors)
+    itemsize = _itemsize(target, *map(context.input, range(len(shapes))))
     strides = contiguous(target.shape)
     regions: list[Region] = []
     start = 0
@@ -243,7 +194,7 @@ def split(context: Context) -> None:
     size, rest = divmod(tensor.shape[axis], options.num_splits)
     if rest:
         raise Refusal(f"{tensor.shape[axis]} elements do not make {options.num_splits} equal parts")
-    _parts(context, tensor, axis, [size] * options.num_splits)
+    _parts(context, axis, [size] * options.num_splits, data=1)
 
 
 def split_v(context: Context) -> None:
@@ -256,7 +207,7 @@ def split_v(context: Context) -> None:
         sizes[sizes.index(-1)] = tensor.shape[axis] - sum(sizes) - 1
     if min(sizes) < 0 or sum(sizes) != tensor.shape[axis]:
         raise Refusal(f"parts of {sizes} do not add up to {tensor.shape[axis]}")
-    _parts(context, tensor, axis, sizes)
+    _parts(context, axis, sizes)
 
 
 def unpack(context: Context) -> None:
@@ -267,22 +218,12 @@ def unpack(context: Context) -> None:
     if options.num != tensor.shape[axis]:
         raise Refusal(f"{tensor.shape[axis]} elements are not {options.num} tensors")
     context.arity(1, options.num)
-    _parts(context, tensor, axis, [1] * tensor.shape[axis])
+    _parts(context, axis, [1] * tensor.shape[axis])
 
 
-def _parts(context: Context, tensor: Tensor, axis: int, sizes: list[int]) -> None:
-    strides = contiguous(tensor.shape)
-    start = 0
+def _parts(context: Context, axis: int, sizes: list[int], data: int = 0) -> None:
+    shape = context.input(data).shape
+    strides = contiguous(shape)
     for number, size in enumerate(sizes):
-        target = context.output(number)
-        itemsize = _itemsize(context, tensor, target)
-        counts = (*tensor.shape[:axis], size, *tensor.shape[axis + 1 :])
-        if prod(counts) != prod(target.shape):
-            raise Refusal(f"a part of shape {counts} does not match output shape {target.shape}")
-        region = Region(0, counts, strides, contiguous(counts), start * strides[axis])
-        context.add(
-            MoveLayer(prod(counts), itemsize, (region,)),
-            [_data_input(context)],
-            [context.operator.outputs[number]],
-        )
-        start += size
+        counts = (*shape[:axis], size, *shape[axis + 1 :])
+        _gather(context, counts, strides, sum(sizes[:number]) * strides[axis], data, number)

@@ -8,12 +8,12 @@ from dataclasses import replace
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.tensors import DType
 from tinymlaas.workers.compilers.program.arithmetic import UnusableScale
-from tinymlaas.workers.compilers.program.graph import FOREIGN, Graph, Model, Tensor
+from tinymlaas.workers.compilers.program.graph import LAYER, Graph, Model, Tensor
 from tinymlaas.workers.compilers.program.layer_evaluation import evaluate
 from tinymlaas.workers.compilers.program.layers import ForeignLayer, ReshapeLayer
 from tinymlaas.workers.compilers.program.operators import float32
 from tinymlaas.workers.compilers.program.operators.context import Context
-from tinymlaas.workers.compilers.program.operators.table import BEYOND_TFLITE, LOWERINGS
+from tinymlaas.workers.compilers.program.operators.table import LOWERINGS
 from tinymlaas.workers.compilers.program.operators.tensor_checks import (
     MALFORMED,
     Refusal,
@@ -50,7 +50,6 @@ def lower(model: Model, *, fold: bool = True, foreign: Mapping[int, str] | None 
             steps.append(_foreign(context, reason))
     if reasons:
         raise UnsupportedModel(*reasons)
-    _check_boundary(graph)
     values = _values(graph, steps, variables)
     steps += _constant_outputs(graph, values)
     return Program(values, tuple(steps), graph.inputs, graph.outputs)
@@ -58,13 +57,11 @@ def lower(model: Model, *, fold: bool = True, foreign: Mapping[int, str] | None 
 
 def _lower_one(context: Context) -> str | None:
     """Make the steps of one operator. Return a reason if that is impossible, else None."""
-    operator = context.operator
-    if operator.name == FOREIGN:
-        return str(context.options.reason)
-    lowering = LOWERINGS.get(operator.name) or BEYOND_TFLITE.get(operator.name)
+    name = context.operator.name
+    lowering = _ready_made if name == LAYER else LOWERINGS.get(name)
     try:
-        if operator.name in float32.LOWERINGS and _real(context):
-            lowering = float32.LOWERINGS[operator.name]
+        if name in float32.LOWERINGS and _real(context):
+            lowering = float32.LOWERINGS[name]
         if lowering is None:
             return "not supported"
         context.refuse_empty()
@@ -76,6 +73,12 @@ def _lower_one(context: Context) -> str | None:
     return None
 
 
+def _ready_made(context: Context) -> None:
+    if isinstance(context.options.layer, ForeignLayer):
+        raise Refusal(context.options.layer.reason)
+    context.add(context.options.layer, context.operator.inputs)
+
+
 def _real(context: Context) -> bool:
     """Return whether the operator computes float32 from float32."""
     ends = (*context.operator.inputs[:1], *context.operator.outputs[:1])
@@ -83,27 +86,13 @@ def _real(context: Context) -> bool:
 
 
 def _foreign(context: Context, reason: str) -> Step:
-    operator, options = context.operator, context.operator.options
-    if operator.name == FOREIGN and options:
-        context.add(
-            ForeignLayer(operator.index, reason, options.reads, options.writes), operator.inputs
-        )
+    operator = context.operator
+    if operator.name == LAYER and isinstance(context.options.layer, ForeignLayer):
+        context.add(context.options.layer, operator.inputs)
     else:
         read = tuple(n for n in operator.inputs if n >= 0 and context.graph.tensors[n].data is None)
         context.add(ForeignLayer(operator.index, reason, read, operator.outputs), read)
     return context.steps[-1]
-
-
-def _check_boundary(graph: Graph) -> None:
-    """Refuse variables as the model's inputs or outputs: the arena keeps them in another part."""
-    numbers = dict.fromkeys((*graph.inputs, *graph.outputs))
-    reasons = [
-        f"tensor {graph.tensors[n].name!a} is a variable and an input or output of the model"
-        for n in numbers
-        if graph.tensors[n].variable
-    ]
-    if reasons:
-        raise UnsupportedModel(*reasons)
 
 
 def _constant_outputs(graph: Graph, values: dict[int, Value]) -> list[Step]:
@@ -131,30 +120,29 @@ def _folded(steps: list[Step], tensors: dict[int, Tensor]) -> list[Step]:
             left.append(step)
             continue
         (number,) = step.outputs
+        result = result.view(str(tensors[number].dtype))  # a table's int8 may stand for uint8
         tensors[number] = replace(tensors[number], data=result.reshape(tensors[number].shape))
     return left
 
 
 def _values(graph: Graph, steps: list[Step], variables: Variables) -> dict[int, Value]:
-    used = {n for step in steps for n in (*step.inputs, *step.outputs)}
+    boundary = {*graph.inputs, *graph.outputs}
     values: dict[int, Value] = {}
     reasons: list[str] = []
-    for number in sorted(used | set(graph.inputs) | set(graph.outputs)):
-        if number in variables.values:
+    for number in sorted(boundary.union(*(step.inputs + step.outputs for step in steps))):
+        if number in variables.values and number not in boundary:
             values[number] = variables.values[number]
             continue
-        tensor = graph.tensors[number]
-        if tensor.dtype is None:
-            reasons.append(
-                f"tensor {tensor.name!a} has the unsupported type {tensor.type_name.lower()}"
-            )
-            continue
-        if 0 in tensor.shape:
-            reasons.append(f"tensor {tensor.name!a} of shape {tensor.shape} is empty")
-            continue
-        values[number] = Value(
-            tensor.name, tensor.shape, tensor.dtype, tensor.data, source=graph.sources.get(number)
-        )
+        each, source = graph.tensors[number], graph.sources.get(number)
+        name = f"tensor {each.name!a}"
+        if each.variable and number in boundary:  # the arena keeps variables in another part
+            reasons.append(f"{name} is a variable and an input or output of the model")
+        elif each.dtype is None:
+            reasons.append(f"{name} has the unsupported type {each.type_name.lower()}")
+        elif 0 in each.shape:
+            reasons.append(f"{name} of shape {each.shape} is empty")
+        else:
+            values[number] = Value(each.name, each.shape, each.dtype, each.data, source=source)
     if reasons:
         raise UnsupportedModel(*reasons)
     return values

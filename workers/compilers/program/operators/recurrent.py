@@ -5,7 +5,6 @@ from __future__ import annotations
 from math import frexp
 
 import numpy as np
-from numpy.typing import NDArray
 
 from tinymlaas.contract.tensors import DType
 from tinymlaas.workers.compilers.program.arithmetic import (
@@ -13,21 +12,17 @@ from tinymlaas.workers.compilers.program.arithmetic import (
     quantize_multiplier,
     reduce_multiplier,
 )
-from tinymlaas.workers.compilers.program.graph import Affine, Tensor
-from tinymlaas.workers.compilers.program.layers import Biases, LstmGate, LstmLayer, SvdfLayer
+from tinymlaas.workers.compilers.program.graph import Affine
+from tinymlaas.workers.compilers.program.layers import LstmGate, LstmLayer, SvdfLayer
 from tinymlaas.workers.compilers.program.operator_options import Activation
-from tinymlaas.workers.compilers.program.operator_scales import dense_scale
+from tinymlaas.workers.compilers.program.operator_scales import ratio
 from tinymlaas.workers.compilers.program.operators.context import Context
-from tinymlaas.workers.compilers.program.operators.scaling_s16 import MOST_SHIFT
+from tinymlaas.workers.compilers.program.operators.convolution_and_dense import MOST_SHIFT
 from tinymlaas.workers.compilers.program.operators.state import state
-from tinymlaas.workers.compilers.program.operators.tensor_checks import (
-    Refusal,
-    affine,
-    symmetric,
-)
+from tinymlaas.workers.compilers.program.operators.tensor_checks import Refusal, affine
 
 _GATES = ("input", "forget", "cell", "output")
-_GATE_SCALE = np.float32(2.0**-12)  # scale of a gate's sum before its activation
+_GATE = Affine.of(2.0**-12, 0)  # of a gate's sum before its activation
 _UNIT = 2.0**-15  # scale of an activation's result
 _LSTM_INPUTS = 24
 _HIDDEN, _CELL = 18, 19
@@ -58,36 +53,25 @@ def svdf(context: Context) -> None:
         raise Refusal("its fused activation must be RELU")
     if options.fused_activation_function == Activation.RELU and target.zero_point != -128:
         raise Refusal("RELU needs an output zero point of -128")
-    bias = np.zeros(units, np.int32)
-    if context.has_input(3):
-        bias = context.constant(3, "bias", DType.INT32).reshape(-1)
-    if len(bias) != units:
-        raise Refusal(f"{len(bias)} biases do not match {units} units")
-    layer = SvdfLayer(
-        batch,
-        options.rank,
-        np.ascontiguousarray(features),
-        np.ascontiguousarray(times),
-        bias,
-        (source.zero_point, memory.zero_point, target.zero_point),
-        _svdf_factor(source, _weights(context, 1), memory),
-        _svdf_factor(memory, _weights(context, 2), target),
-    )
-    kinds = (DType.INT8, DType.INT16)
-    outputs = [context.operator.outputs[0], state(context, 4, *kinds)]
-    context.add(layer, context.operator.inputs[:1], outputs)
+    bias = context.bias(3, units, DType.INT32)
+    zeros = source.zero_point, memory.zero_point, target.zero_point
+    factors = _factor(context, source, 1, memory), _factor(context, memory, 2, target)
+    layer = SvdfLayer(batch, options.rank, features, times, bias, zeros, *factors)
+    kept = state(context, 4, DType.INT8, DType.INT16)
+    context.add(layer, outputs=(*context.operator.outputs, kept))
 
 
-def _weights(context: Context, position: int) -> Affine:
-    found = context.input(position).affine
-    if found is None or len(found.scales) != 1 or found.zero_point != 0:
+def _factor(context: Context, source: Affine, position: int, target: Affine) -> tuple[int, int]:
+    """Return multiplier and shift of sums over the weights at input `position`.
+
+    For int16 these are 15 bits, and a shift to the right.
+    """
+    weights = context.input(position).affine
+    if weights is None or len(weights.scales) != 1 or weights.zero_point != 0:
         raise Refusal(f"weights {context.input(position).name!a} are not symmetric per tensor")
-    return found
-
-
-def _svdf_factor(source: Affine, weights: Affine, target: Affine) -> tuple[int, int]:
-    # products in float64, unlike FULLY_CONNECTED's
-    return quantize_multiplier(float(source.scale) * float(weights.scale) / float(target.scale))
+    most = MOST_SHIFT if context.wide else MOST_LEFT
+    multiplier, shift = quantize_multiplier(ratio(source, target, weights.scale), most)
+    return (reduce_multiplier(multiplier), 15 - shift) if context.wide else (multiplier, shift)
 
 
 def lstm(context: Context) -> None:
@@ -105,16 +89,14 @@ def lstm(context: Context) -> None:
     steps, batch = shape[:2] if options.time_major else (shape[1], shape[0])
     if batch > 1 and not options.time_major:
         raise Refusal("a batch of several sequences must have its time axis first")
-    kind = DType.INT16 if context.wide else DType.INT8
-    hidden = (symmetric if context.wide else _narrow)(context.input(_HIDDEN))
+    hidden = context.steps_of(context.input(_HIDDEN))
     cell = affine(context.input(_CELL), DType.INT16)
     fraction, power = frexp(float(cell.scale))
     if fraction != 0.5 or not _LOWEST_CELL_POWER <= power - 1 <= _HIGHEST_CELL_POWER:
         raise Refusal(f"cell scale {cell.scale} is not a supported power of 2")
     gates = tuple(_gate(context, number, hidden) for number in range(len(_GATES)))
     size = gates[0].input_weights.shape[0]
-    if context.output().shape != (*shape[:2], size):
-        raise Refusal(f"input shape {shape} does not match output shape {context.output().shape}")
+    context.check_shapes(context.output().shape == (*shape[:2], size))
     sizes = [gate.input_weights.shape[0] for gate in gates]
     states = [context.input(position).shape for position in (_HIDDEN, _CELL)]
     if sizes != [size] * len(gates) or states != [(batch, size)] * 2:
@@ -128,26 +110,17 @@ def lstm(context: Context) -> None:
         quantize_multiplier(_UNIT * _UNIT / float(hidden.scale)),
         hidden.zero_point,
         power - 1,
-        _clip(options.cell_clip, cell),
-        kind,
+        int(np.clip(options.cell_clip / float(cell.scale), -32768, 32767)),
+        context.dtype,
     )
-    numbers = [state(context, _HIDDEN, kind), state(context, _CELL, DType.INT16)]
-    outputs = [context.operator.outputs[0], *numbers]
-    context.add(layer, context.operator.inputs[:1], outputs)
-
-
-def _narrow(tensor: Tensor) -> Affine:
-    return affine(tensor, DType.INT8)
-
-
-def _clip(real: float, cell: Affine) -> int:
-    return int(min(max(real / float(cell.scale), -32768.0), 32767.0))
+    kept = state(context, _HIDDEN, context.dtype), state(context, _CELL, DType.INT16)
+    context.add(layer, outputs=(*context.operator.outputs, *kept))
 
 
 def _gate(context: Context, number: int, hidden: Affine) -> LstmGate:
     """Return one gate. Its biases include the zero points of the inputs."""
     what = f"{_GATES[number]} gate's"
-    source = (symmetric if context.wide else _narrow)(context.input())
+    source = context.steps_of(context.input())
     kernel = context.constant(1 + number, f"{what} input weights", DType.INT8)
     recurrent = context.constant(5 + number, f"{what} recurrent weights", DType.INT8)
     kind = DType.INT64 if context.wide else DType.INT32
@@ -155,24 +128,11 @@ def _gate(context: Context, number: int, hidden: Affine) -> LstmGate:
     size = len(bias)
     if kernel.shape != (size, context.input().shape[2]) or recurrent.shape != (size, size):
         raise Refusal(f"its {what} weights have shapes {kernel.shape} and {recurrent.shape}")
-    gate = Affine(np.array([_GATE_SCALE], np.float32), np.zeros(1, np.int64))
     return LstmGate(
-        np.ascontiguousarray(kernel),
-        np.ascontiguousarray(recurrent),
-        _effective(kernel, source.zero_point, bias),
-        _effective(recurrent, hidden.zero_point, np.zeros(size, bias.dtype)),
-        _gate_factor(context, dense_scale(source, _weights(context, 1 + number), gate)),
-        _gate_factor(context, dense_scale(hidden, _weights(context, 5 + number), gate)),
+        kernel,
+        recurrent,
+        (bias - source.zero_point * kernel.sum(axis=1, dtype=np.int64)).astype(bias.dtype),
+        (-hidden.zero_point * recurrent.sum(axis=1, dtype=np.int64)).astype(bias.dtype),
+        _factor(context, source, 1 + number, _GATE),
+        _factor(context, hidden, 5 + number, _GATE),
     )
-
-
-def _gate_factor(context: Context, real: float) -> tuple[int, int]:
-    """Return multiplier and shift of a gate's sum. For int16: 15 bits, and a shift to the right."""
-    multiplier, shift = quantize_multiplier(real, most=MOST_SHIFT if context.wide else MOST_LEFT)
-    return (reduce_multiplier(multiplier), 15 - shift) if context.wide else (multiplier, shift)
-
-
-def _effective(weights: NDArray[np.int8], zero_point: int, bias: Biases) -> Biases:
-    sums = weights.astype(np.int64).sum(axis=1) * zero_point
-    effective: Biases = (bias - sums).astype(bias.dtype)
-    return effective

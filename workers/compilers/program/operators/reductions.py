@@ -4,26 +4,12 @@ from __future__ import annotations
 
 from math import prod
 
-from tinymlaas.contract.tensors import DType
 from tinymlaas.workers.compilers.program.arithmetic import quantize_multiplier
 from tinymlaas.workers.compilers.program.layers import Pair, ReduceLayer
+from tinymlaas.workers.compilers.program.operator_scales import ratio
 from tinymlaas.workers.compilers.program.operators.context import Context
-from tinymlaas.workers.compilers.program.operators.tensor_checks import (
-    Refusal,
-    affine,
-    axis_of,
-)
+from tinymlaas.workers.compilers.program.operators.tensor_checks import affine, axis_of
 from tinymlaas.workers.compilers.program.strides import contiguous
-
-
-def mean(context: Context) -> None:
-    """Lower MEAN: the division by the count goes into the multiplier."""
-    _reduce(context, mean=True)
-
-
-def sum_(context: Context) -> None:
-    """Lower SUM."""
-    _reduce(context, mean=False)
 
 
 def dimensions(context: Context) -> tuple[tuple[Pair, ...], tuple[Pair, ...]]:
@@ -34,22 +20,19 @@ def dimensions(context: Context) -> tuple[tuple[Pair, ...], tuple[Pair, ...]]:
     dims = list(zip(tensor.shape, contiguous(tensor.shape), strict=True))
     kept = tuple(d for axis, d in enumerate(dims) if axis not in axes)
     reduced = tuple(d for axis, d in enumerate(dims) if axis in axes)
-    if prod(n for n, _ in kept) != prod(output.shape):
-        raise Refusal(f"input shape {tensor.shape} does not match output shape {output.shape}")
+    context.check_shapes(prod(n for n, _ in kept) == prod(output.shape))
     return kept, reduced
 
 
-def _reduce(context: Context, *, mean: bool) -> None:
+def reduce(context: Context) -> None:
+    """Lower SUM, and MEAN, whose division by the count goes into the multiplier."""
     kept, reduced = dimensions(context)
-    kind = DType.INT16 if context.wide else DType.INT8
-    source, target = affine(context.input(), kind), affine(context.output(), kind)
-    multiplier, shift = quantize_multiplier(float(source.scale) / float(target.scale))
-    count = prod(n for n, _ in reduced)
-    if mean:
+    source, target = affine(context.input(), context.dtype), affine(context.output(), context.dtype)
+    multiplier, shift = quantize_multiplier(ratio(source, target))
+    if context.operator.name == "MEAN":
+        count = prod(n for n, _ in reduced)
         # Add the bits that dividing by the count loses, as far as a shift allows.
         bits = min(count.bit_length() - 1, 32, 31 + shift)
         multiplier, shift = (multiplier << bits) // count, shift - bits
-    layer = ReduceLayer(
-        kept, reduced, source.zero_point, target.zero_point, multiplier, shift, kind
-    )
-    context.add(layer)
+    zeros = source.zero_point, target.zero_point
+    context.add(ReduceLayer(kept, reduced, *zeros, multiplier, shift, context.dtype))

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from math import floor
 from typing import Any
 
 import numpy as np
@@ -10,7 +9,7 @@ from numpy.typing import NDArray
 
 from tinymlaas.contract.tensors import DType
 from tinymlaas.workers.compilers.program.arithmetic import round_half_away
-from tinymlaas.workers.compilers.program.layers import BilinearLayer, NearestLayer
+from tinymlaas.workers.compilers.program.layers import BilinearLayer, NearestLayer, Shape4
 from tinymlaas.workers.compilers.program.operator_options import Options
 from tinymlaas.workers.compilers.program.operators.context import Context
 from tinymlaas.workers.compilers.program.operators.tensor_checks import (
@@ -22,46 +21,34 @@ from tinymlaas.workers.compilers.program.operators.tensor_checks import (
 _FRACTION = 1 << 10
 
 
-def _shapes(
-    context: Context, places: type[np.integer[Any]], *kinds: DType
-) -> tuple[tuple[int, int, int, int], tuple[int, int, int, int]]:
+def _shapes(context: Context, places: type[np.integer[Any]], dtype: DType) -> tuple[Shape4, Shape4]:
     context.arity(2)
     source, target = shape4(context.input()), shape4(context.output())
-    if context.integers(1, "size") != target[1:3] or (source[0], source[3]) != (
-        target[0],
-        target[3],
-    ):
-        raise Refusal(f"input shape {source} does not match output shape {target}")
+    context.check_shapes((source[0], *context.integers(1, "size"), source[3]) == target)
     most = int(np.iinfo(places).max)  # of the tables
     if max(*source[1:3], *target[1:3]) > most:
         raise Refusal(f"{source} and {target} have more than {most:,} rows or columns")
-    affine(context.input(), *kinds)
-    affine(context.output(), *kinds)
+    affine(context.input(), dtype)
+    affine(context.output(), dtype)
     return source, target
 
 
 def nearest(context: Context) -> None:
     """Lower RESIZE_NEAREST_NEIGHBOR."""
-    options = context.options
-    source, target = _shapes(
-        context, np.uint16, *((DType.INT16,) if context.wide else (DType.INT8,))
-    )
-    rows, columns = (_nearest_places(source[axis], target[axis], options) for axis in (1, 2))
-    context.add(NearestLayer((*source[:3], source[3] * (2 if context.wide else 1)), rows, columns))
+    source, target = _shapes(context, np.uint16, context.dtype)
+    places = (nearest_places(source[axis], target[axis], context.options) for axis in (1, 2))
+    in_bytes = (*source[:3], source[3] * context.dtype.itemsize)
+    context.add(NearestLayer(in_bytes, *(each.astype(np.uint16) for each in places)))
 
 
-def _nearest_places(size: int, output: int, options: Options) -> NDArray[np.uint16]:
+def nearest_places(size: int, output: int, options: Options) -> NDArray[np.int32]:
     """Return the input position of each output position, in float32 as TFLite computes it."""
     aligned = options.align_corners and output > 1
     span, steps = (size - 1, output - 1) if aligned else (size, output)
-    scale = np.float32(span) / np.float32(steps)
-    offset = np.float32(0.5 if options.half_pixel_centers else 0)
-    places = []
-    for place in range(output):
-        real = float(np.float32((np.float32(place) + offset) * scale))
-        chosen = round_half_away(real) if options.align_corners else floor(real)
-        places.append(max(0, min(chosen, size - 1)))
-    return np.array(places, np.uint16)
+    centres = np.arange(output, dtype=np.float32) + (0.5 if options.half_pixel_centers else 0)
+    real = centres * (np.float32(span) / np.float32(steps))
+    chosen = round_half_away(real) if options.align_corners else np.floor(real)
+    return np.array(np.minimum(chosen, size - 1), np.int32)
 
 
 def bilinear(context: Context) -> None:
@@ -79,19 +66,10 @@ def _bilinear_places(size: int, output: int, options: Options) -> NDArray[np.int
     aligned = options.align_corners and output > 1
     span, steps = (size - 1, output - 1) if aligned else (size, output)
     scale = (_FRACTION * span + steps // 2) // steps
-    rows = []
-    for place in range(output):
-        scaled = place * scale
-        if options.half_pixel_centers:
-            scaled += scale // 2 - _FRACTION // 2
-        lower = max(_truncate(scaled), 0)
-        if lower >= size:  # TFLite's rounded steps lead beyond the input, and it reads other memory
-            raise Refusal(f"{output} rows or columns from {size} are too many for 10 fraction bits")
-        upper = min(_truncate(scaled + _FRACTION - 1), size - 1)
-        rows.append((lower, upper, scaled - _FRACTION * lower))
-    return np.array(rows, np.int16)
-
-
-def _truncate(value: int) -> int:
-    """Divide by 1024 as C does, towards zero."""
-    return value // _FRACTION if value >= 0 else -(-value // _FRACTION)
+    first = scale // 2 - _FRACTION // 2 if options.half_pixel_centers else 0
+    scaled = first + np.arange(output) * scale
+    lower = np.maximum(scaled // _FRACTION, 0)
+    if lower[-1] >= size:  # TFLite's rounded steps lead beyond the input, and it reads other memory
+        raise Refusal(f"{output} rows or columns from {size} are too many for 10 fraction bits")
+    upper = np.minimum((scaled + _FRACTION - 1) // _FRACTION, size - 1)
+    return np.stack([lower, upper, scaled - _FRACTION * lower], axis=1).astype(np.int16)

@@ -12,7 +12,6 @@ from tinymlaas.workers.compilers.program.layers import ReshapeLayer
 from tinymlaas.workers.compilers.program.operators.context import Context
 from tinymlaas.workers.compilers.program.operators.tensor_checks import Refusal
 from tinymlaas.workers.compilers.program.operators.variables import ASSIGN, cleared
-from tinymlaas.workers.compilers.program.steps import Value
 
 
 def var_handle(context: Context) -> None:
@@ -69,7 +68,5 @@ def state(context: Context, position: int, *dtypes: DType) -> int:
     if tensor.dtype not in dtypes or not tensor.variable:
         raise Refusal(f"state tensor {tensor.name!a} is no variable of a supported type")
     number = context.operator.inputs[position]
-    content = cleared(tensor)
-    value = Value(tensor.name, tensor.shape, tensor.dtype, None, content)
-    context.variables.values[number] = value
+    context.variables.values[number] = cleared(tensor, tensor.name)
     return number

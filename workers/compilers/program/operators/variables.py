@@ -15,7 +15,7 @@ from tinymlaas.workers.compilers.program.graph import (
     Operator,
     Tensor,
 )
-from tinymlaas.workers.compilers.program.operators.tensor_checks import Refusal
+from tinymlaas.workers.compilers.program.operators.tensor_checks import Refusal, require_type
 from tinymlaas.workers.compilers.program.steps import Value
 
 ASSIGN = "ASSIGN_VARIABLE"
@@ -36,19 +36,13 @@ class Variables:
         first = max((n for graph in model.graphs for n in graph.tensors), default=0) + 1
         for graph in model.graphs:
             for operator in graph.operators:
-                assigns = operator.name == ASSIGN and len(operator.inputs) == 2
-                key = handle(graph, operator) if assigns else None
-                if key is not None and key not in found.numbers:
-                    found._add(key, first + len(found.numbers), graph, operator)
+                if operator.name != ASSIGN or len(operator.inputs) != 2:
+                    continue
+                key, tensor = handle(graph, operator), graph.tensors.get(operator.inputs[1])
+                if key and key not in found.numbers and tensor and tensor.dtype:
+                    found.numbers[key] = number = first + len(found.numbers)
+                    found.values[number] = cleared(tensor, f"variable {key[1]}")
         return found
-
-    def _add(self, key: Key, number: int, graph: Graph, operator: Operator) -> None:
-        tensor = graph.tensors.get(operator.inputs[1])
-        if tensor is None or tensor.dtype is None:
-            return
-        initial = cleared(tensor)
-        self.numbers[key] = number
-        self.values[number] = Value(f"variable {key[1]}", tensor.shape, tensor.dtype, None, initial)
 
     def number(self, graph: Graph, operator: Operator) -> int:
         """Return the value number of the variable that `operator`'s first input names."""
@@ -70,17 +64,14 @@ class Variables:
 
 def handle(graph: Graph, operator: Operator) -> Key | None:
     """Return the names of the variable whose handle is the operator's first input."""
-    if not operator.inputs:
-        return None
-    made = (op for op in graph.operators if operator.inputs[0] in op.outputs)
-    maker = next(made, None)
-    if maker is None or maker.name != "VAR_HANDLE" or maker.options is None:
-        return None
-    return maker.options.container, maker.options.shared_name
+    for maker in graph.operators:
+        if maker.name == "VAR_HANDLE" and maker.options and operator.inputs[0] in maker.outputs:
+            return maker.options.container, maker.options.shared_name
+    return None
 
 
-def cleared(tensor: Tensor) -> Array:
-    """Return the first content of a variable: zeros, which for int8 are its zero point."""
-    assert tensor.dtype is not None  # noqa: S101 - for the type checker
-    zero = tensor.affine.zero_point if tensor.affine and tensor.dtype is DType.INT8 else 0
-    return np.full(prod(tensor.shape), zero, tensor.dtype.value)
+def cleared(tensor: Tensor, name: str) -> Value:
+    """Return a variable that starts with zeros, which for int8 are its zero point."""
+    dtype = require_type(tensor, *DType)
+    zero = tensor.affine.zero_point if tensor.affine and dtype is DType.INT8 else 0
+    return Value(name, tensor.shape, dtype, initial=np.full(prod(tensor.shape), zero, dtype.value))

@@ -2,53 +2,42 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
+from tinymlaas.workers.compilers.program.layers import Pair, Shape4
 from tinymlaas.workers.compilers.program.operator_options import Padding
+from tinymlaas.workers.compilers.program.operators.context import Context
 from tinymlaas.workers.compilers.program.operators.tensor_checks import Refusal
+from tinymlaas.workers.compilers.program.strides import Shape
 
-Pair = tuple[int, int]  # vertical, horizontal
+
+def sliding(
+    context: Context, source: Shape4, target: Shape4, window: Shape
+) -> tuple[Pair, Pair, tuple[int, int, int, int]]:
+    """Return stride, dilation and padding (top, left, bottom, right) between two NHWC shapes.
+
+    Raises:
+        Refusal: this `window` gives another size than that of the target.
+    """
+    if source[0] != target[0]:
+        raise Refusal(f"the input has a batch of {source[0]}, the output one of {target[0]}")
+    options = context.options
+    stride = options.stride_h, options.stride_w
+    dilation = getattr(options, "dilation_h_factor", 1), getattr(options, "dilation_w_factor", 1)
+    if isinstance(options.padding, tuple):  # ONNX has numbers in place of a scheme
+        return stride, dilation, options.padding
+    axes = zip(source[1:3], target[1:3], window, stride, dilation, strict=True)
+    (top, bottom), (left, right) = (_pad(*axis, options.padding) for axis in axes)
+    return stride, dilation, (top, left, bottom, right)
 
 
-@dataclass(frozen=True)
-class Window:
-    """A window that slides over height and width. `scheme` is the schema's padding."""
-
-    size: Pair
-    stride: Pair
-    scheme: int
-    dilation: Pair = (1, 1)
-    explicit: tuple[int, int, int, int] | None = None
-
-    def padding(
-        self, source: tuple[int, ...], target: tuple[int, ...]
-    ) -> tuple[int, int, int, int]:
-        """Return the padding (top, left, bottom, right) between two NHWC shapes.
-
-        Raises:
-            Refusal: this window gives another size than that of the target.
-        """
-        if self.explicit is not None:
-            return self.explicit
-        top, bottom = self._pad(0, source[1], target[1])
-        left, right = self._pad(1, source[2], target[2])
-        return top, left, bottom, right
-
-    def _pad(self, axis: int, size: int, output: int) -> Pair:
-        window, stride, dilation = self.size[axis], self.stride[axis], self.dilation[axis]
-        if min(size, window, stride, dilation) < 1:
-            raise Refusal(
-                f"size {size}, window {window}, stride {stride} and dilation {dilation} "
-                "must be positive"
-            )
-        reach = (window - 1) * dilation + 1
-        same = self.scheme == Padding.SAME
-        expected = -(-size // stride) if same else -(-(size - reach + 1) // stride)
-        if output != expected or output < 1:
-            raise Refusal(
-                f"the output has {output} rows or columns, but its window gives {expected}"
-            )
-        if not same:
-            return 0, 0
-        total = max(0, (output - 1) * stride + reach - size)
-        return total // 2, total - total // 2
+def _pad(size: int, output: int, window: int, stride: int, dilation: int, scheme: int) -> Pair:
+    if min(size, window, stride, dilation) < 1:
+        raise Refusal(
+            f"size {size}, window {window}, stride {stride} and dilation {dilation} "
+            "must be positive"
+        )
+    reach = (window - 1) * dilation + 1
+    expected = -(-(size if scheme == Padding.SAME else size - reach + 1) // stride)
+    if output != expected or output < 1:
+        raise Refusal(f"the output has {output} rows or columns, but its window gives {expected}")
+    total = max(0, (output - 1) * stride + reach - size)
+    return total // 2, total - total // 2

@@ -1,38 +1,46 @@
-"""Merges steps into their neighbours: padding, clamps, tables after tables, and identities."""
+"""Merges steps into their neighbours: padding, clamps, tables, and sums of branches."""
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
+from typing import Any
 
 import numpy as np
 
 from tinymlaas.contract.tensors import DType
-from tinymlaas.workers.compilers.program.float_layers import ConvF32Layer, DepthwiseF32Layer
-from tinymlaas.workers.compilers.program.layer_evaluation import as_elementwise, element
+from tinymlaas.workers.compilers.program.float_layers import (
+    UNBOUNDED,
+    ActivationF32Layer,
+    BinaryF32Layer,
+    ConvF32Layer,
+    ConvolutionF32,
+    PoolF32Layer,
+)
+from tinymlaas.workers.compilers.program.layer_evaluation import combine
 from tinymlaas.workers.compilers.program.layers import (
     AddLayer,
-    AnyLayer,
-    ConvLayer,
+    Convolution,
     ConvS16Layer,
     DenseLayer,
-    DepthwiseLayer,
     DepthwiseS16Layer,
     ElementwiseLayer,
+    Layer,
     LutLayer,
     MoveLayer,
     PoolLayer,
     ReshapeLayer,
     TransposeConvLayer,
 )
+from tinymlaas.workers.compilers.program.lookup_tables import EVERY_INT8
 from tinymlaas.workers.compilers.program.steps import Program, Step
-from tinymlaas.workers.compilers.program.strides import contiguous
 
 _RANGED = (AddLayer, ElementwiseLayer, PoolLayer)
 _UNCLAMPED = ("minimum", "maximum")  # their C has no clamp
-_Padding = (
-    ConvLayer | DepthwiseLayer | ConvS16Layer | DepthwiseS16Layer | ConvF32Layer | DepthwiseF32Layer
-)
-_WEIGHTED = (ConvLayer, DenseLayer, DepthwiseLayer, TransposeConvLayer)
+_Padding = Convolution | ConvS16Layer | DepthwiseS16Layer | ConvolutionF32
+_WEIGHTED = (Convolution, DenseLayer, TransposeConvLayer)
+_Bounded = ActivationF32Layer | BinaryF32Layer | ConvolutionF32 | PoolF32Layer
 
 
 def drop_unread(program: Program) -> Program:
@@ -40,145 +48,118 @@ def drop_unread(program: Program) -> Program:
     wanted = set(program.outputs)
     kept: list[Step] = []
     for step in reversed(program.steps):
-        if wanted.intersection(step.outputs) or _lasting(program, step):
+        if any(n in wanted or program.values[n].persistent for n in step.outputs):
             kept.append(step)
             wanted.update(step.inputs)
     return replace(program, steps=tuple(reversed(kept)))
 
 
-def _lasting(program: Program, step: Step) -> bool:
-    return any(program.values[n].persistent for n in step.outputs)
-
-
 def fuse_padding(program: Program) -> Program:
     """Merge a PAD into the convolution after it if it pads with the input's zero point."""
-    steps = list(program.steps)
-    for index, step in enumerate(steps):
-        source = program.writer(step.inputs[0]) if isinstance(step.layer, _Padding) else None
-        if source is None or not isinstance(step.layer, _Padding):
-            continue
-        layer = _with_padding(program, step.layer, source)
-        if layer is not None:
-            steps[index] = replace(step, layer=layer, inputs=source.inputs)
-    return drop_unread(replace(program, steps=tuple(steps)))
+    return drop_unread(program.rewritten(partial(_with_padding, program)))
 
 
-def _with_padding(program: Program, layer: _Padding, source: Step) -> _Padding | None:
-    move = source.layer
-    if not isinstance(move, MoveLayer) or move.fill is None or len(move.regions) != 1:
+def _with_padding(program: Program, step: Step) -> Step | None:
+    layer = step.layer
+    if not isinstance(layer, _Padding) or not (pad := program.writer(step.inputs[0])):
         return None
-    inner = program.values[source.inputs[0]].shape
-    outer = program.values[source.outputs[0]].shape
-    (region,) = move.regions
-    plain = (
-        outer == layer.input_shape
-        and len(inner) == 4
-        and region.counts == inner
-        and region.source_offset == 0
-        and region.source_strides == contiguous(inner)
-        and region.target_strides == contiguous(outer)
-    )
-    zero = 0  # of int16 and float32
-    if isinstance(layer, ConvLayer | DepthwiseLayer):
-        zero = layer.quant.input_zero_point % 256
-    if not plain or move.fill != zero:
+    zero = layer.quant.input_zero_point % 256 if isinstance(layer, Convolution) else 0
+    if not isinstance(pad.layer, MoveLayer) or pad.layer.fill != zero:  # only a PAD has a fill
         return None
-    top, rest = divmod(region.target_offset, outer[2] * outer[3])
-    left, channel = divmod(rest, outer[3])
-    if channel or (inner[0], inner[3]) != (outer[0], outer[3]):
+    (region,), outer = pad.layer.regions, program.values[step.inputs[0]].shape
+    if outer != layer.input_shape or (region.counts[0], region.counts[3]) != (outer[0], outer[3]):
         return None
-    bottom, right = outer[1] - inner[1] - top, outer[2] - inner[2] - left
-    if min(bottom, right) < 0:
-        return None
+    batch, height, width, depth = region.counts
+    top, left = divmod(region.target_offset // depth, outer[2])
+    bottom, right = outer[1] - height - top, outer[2] - width - left
     own = layer.padding
     padding = (own[0] + top, own[1] + left, own[2] + bottom, own[3] + right)
-    shape = (inner[0], inner[1], inner[2], inner[3])
-    return replace(layer, input_shape=shape, padding=padding)
+    layer = replace(layer, input_shape=(batch, height, width, depth), padding=padding)
+    return replace(step, layer=layer, inputs=pad.inputs)
 
 
 def fuse_activations(program: Program) -> Program:
     """Merge a table into the step before it: a clamp into any layer, any table into a table."""
-    steps = list(program.steps)
-    for index, step in enumerate(steps):
-        if not isinstance(step.layer, LutLayer):
-            continue
-        number = step.inputs[0]
-        before = next((i for i, s in enumerate(steps[:index]) if number in s.outputs), None)
-        readers = [s for s in steps if number in s.inputs]
-        lasting = number in program.outputs or program.values[number].persistent
-        if before is None or len(readers) != 1 or lasting:
-            continue
-        layer = _joined(steps[before].layer, step.layer)
-        if layer is not None:
-            # The earlier step moves here, since steps in between may compute its other inputs.
-            steps[index] = replace(steps[before], layer=layer, outputs=step.outputs)
-            steps[before] = replace(steps[before], outputs=())
-    return _drop_identities(replace(program, steps=tuple(step for step in steps if step.outputs)))
+    return _fuse(program, _with_table).rewritten(_identity)
 
 
-def _joined(first: AnyLayer, second: LutLayer) -> AnyLayer | None:
-    joined: AnyLayer | None = None
-    if isinstance(first, LutLayer):
-        joined = replace(first, table=second.table[first.table.astype(np.int64) + 128])
-    elif isinstance(first, _WEIGHTED):
-        bounds = _clamped(first.quant.activation_min, first.quant.activation_max, second)
-        if bounds is not None:
-            low, high = bounds
-            quant = replace(first.quant, activation_min=low, activation_max=high)
-            joined = replace(first, quant=quant)
-    elif isinstance(first, _RANGED) and getattr(first, "kind", "") not in _UNCLAMPED:
-        bounds = _clamped(first.activation_min, first.activation_max, second)
-        if bounds is not None:
-            joined = replace(first, activation_min=bounds[0], activation_max=bounds[1])
-    return joined
+def fuse_floats(program: Program) -> Program:
+    """Merge a clamp or a sum of two branches into the float step that computes its operand."""
+    return _fuse(program, _with_float)
 
 
-def _clamped(low: int, high: int, lut: LutLayer) -> tuple[int, int] | None:
-    """Return the bounds if the table is a clamp on [low, high]."""
-    values = lut.table[low + 128 : high + 129].astype(np.int64)
-    if not len(values):
+def _fuse(program: Program, join: Callable[[Layer, Layer], Layer | None]) -> Program:
+    """Merge pairs of steps if `join` has a layer for both, and only the second reads the first.
+
+    The merged step runs where the second did, since steps in between may compute its other inputs.
+    """
+    private = program.read_once()
+    steps = dict(enumerate(program.steps))
+    writers: dict[int, int] = {}
+    for index, step in enumerate(program.steps):
+        for before in sorted((writers[n] for n in step.inputs if n in writers), reverse=True):
+            if layer := join(steps[before].layer, step.layer):
+                first = steps.pop(before)
+                others = (n for n in step.inputs if n not in first.outputs)
+                steps[index] = Step(layer, (*first.inputs, *others), step.outputs, first.origin)
+                break
+        writers.update(dict.fromkeys(private.intersection(step.outputs), index))
+    return replace(program, steps=tuple(steps.values()))
+
+
+def _with_float(first: Layer, second: Layer) -> Layer | None:
+    if not isinstance(first, _Bounded) or first.bounds != UNBOUNDED:
         return None
-    bounds = int(values.min()), int(values.max())
-    if (values == np.clip(np.arange(low, high + 1), *bounds)).all():
-        return bounds
+    match first, second:
+        case _, ActivationF32Layer(kind="clamp", bounds=bounds):
+            return replace(first, bounds=bounds)
+        case ConvF32Layer(residual=False, scales=None) as conv, BinaryF32Layer(kind="add") as add:
+            if add.strides[0] == add.strides[1]:
+                return replace(conv, bounds=add.bounds, residual=True)
+    return None
+
+
+def _with_table(first: Layer, second: Layer) -> Layer | None:
+    if not isinstance(second, LutLayer):
+        return None
+    if isinstance(first, LutLayer):
+        return replace(first, table=second.table[first.table.astype(np.int64) + 128])
+    if isinstance(first, _WEIGHTED) and (quant := _clamped(first.quant, second)):
+        return replace(first, quant=quant)
+    clamps = isinstance(first, _RANGED) and first.kind not in _UNCLAMPED
+    return _clamped(first, second) if clamps else None
+
+
+def _clamped(ranged: Any, lut: LutLayer) -> Any:
+    """Return `ranged` with a narrower activation if the table is a clamp of it, else None."""
+    reached = np.arange(ranged.activation_min, ranged.activation_max + 1)
+    values = lut.table[reached + 128]
+    low, high = int(values.min()), int(values.max())
+    clamps = (values == np.clip(reached, low, high)).all()
+    return replace(ranged, activation_min=low, activation_max=high) if clamps else None
+
+
+def _identity(step: Step) -> Step | None:
+    """Replace a table that changes nothing by a reshape, which needs no code."""
+    if isinstance(step.layer, LutLayer) and (step.layer.table == EVERY_INT8).all():
+        return replace(step, layer=ReshapeLayer(step.layer.size))
     return None
 
 
 def fold_scalars(program: Program) -> Program:
     """Replace an operation by a table if all elements of one operand are the same constant."""
-    steps = []
-    for step in program.steps:
-        table = _scalar_table(program, step)
-        steps.append(table if table is not None else step)
-    return replace(program, steps=tuple(steps))
+    return program.rewritten(partial(_scalar_table, program))
 
 
 def _scalar_table(program: Program, step: Step) -> Step | None:
-    layer = as_elementwise(step.layer) if isinstance(step.layer, AddLayer) else step.layer
-    if not isinstance(layer, ElementwiseLayer) or layer.dtypes[0] is not DType.INT8:
+    layer, target = step.layer, program.values[step.outputs[0]]
+    if not isinstance(layer, AddLayer | ElementwiseLayer) or target.dtype is not DType.INT8:
         return None
     for position in (0, 1):
-        data = program.values[step.inputs[position]].data
-        other = program.values[step.inputs[1 - position]]
-        target = program.values[step.outputs[0]]
-        fits = other.nbytes == target.nbytes and target.nbytes > 256  # else the table is larger
-        if data is None or not fits or len(np.unique(data)) != 1:
-            continue
-        held = int(data.reshape(-1)[0])
-        pairs = ((held, q) if position == 0 else (q, held) for q in range(-128, 128))
-        table = np.array([element(layer, a, b) for a, b in pairs], np.int8)
-        inputs = (step.inputs[1 - position],)
-        return replace(step, layer=LutLayer(target.nbytes, table), inputs=inputs)
+        data, other = program.values[step.inputs[position]].data, step.inputs[1 - position]
+        fits = program.values[other].nbytes == target.nbytes > 256  # else the table is larger
+        if data is not None and fits and len(held := np.unique(data)) == 1:
+            operands = (EVERY_INT8, held) if position else (held, EVERY_INT8)
+            table = combine(layer, *operands).astype(np.int8)
+            return replace(step, layer=LutLayer(target.nbytes, table), inputs=(other,))
     return None
-
-
-def _drop_identities(program: Program) -> Program:
-    """Replace tables that change nothing by reshapes, which need no code."""
-    identity = np.arange(-128, 128)
-    steps = tuple(
-        replace(step, layer=ReshapeLayer(step.layer.size))
-        if isinstance(step.layer, LutLayer) and (step.layer.table == identity).all()
-        else step
-        for step in program.steps
-    )
-    return replace(program, steps=steps)

@@ -8,11 +8,11 @@ from functools import partial
 from tinymlaas.workers.compilers.program.compiler_options import Switches
 from tinymlaas.workers.compilers.program.float_layers import ConvF32Layer
 from tinymlaas.workers.compilers.program.passes.dead_channels import drop_dead_channels
-from tinymlaas.workers.compilers.program.passes.float_fusion import fuse_floats
 from tinymlaas.workers.compilers.program.passes.fusion import (
     drop_unread,
     fold_scalars,
     fuse_activations,
+    fuse_floats,
     fuse_padding,
 )
 from tinymlaas.workers.compilers.program.passes.special_cases import special_cases

@@ -37,11 +37,11 @@ from tinymlaas.workers.compilers.program.special_kernels.isa import Family, Isa,
 from tinymlaas.workers.compilers.program.special_kernels.kernel_options import KernelOptions
 from tinymlaas.workers.compilers.program.special_kernels.pack import per_image
 
-Layer = ConvLayer | DepthwiseLayer | DenseLayer | PoolLayer | AddLayer
+Special = ConvLayer | DepthwiseLayer | DenseLayer | PoolLayer | AddLayer
 
 
 def specialise(
-    layer: Layer, target: CapabilityClass, prefix: str, options: KernelOptions | None = None
+    layer: Special, target: CapabilityClass, prefix: str, options: KernelOptions | None = None
 ) -> KernelCode | None:
     """Return the C of `layer` for `target`, its names beginning with `prefix`, or None."""
     isa, options = isa_of(target), options or KernelOptions()

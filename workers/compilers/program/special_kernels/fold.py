@@ -11,6 +11,7 @@ from dataclasses import dataclass
 import numpy as np
 from numpy.typing import NDArray
 
+from tinymlaas.workers.compilers.program.arithmetic import requantize
 from tinymlaas.workers.compilers.program.c_code import Constant
 from tinymlaas.workers.compilers.program.layers import Requantisation
 
@@ -75,18 +76,15 @@ class Folded:
 
 def fold(weights: NDArray[np.int8], bias: Int32, quant: Requantisation) -> Folded:
     """Fold a layer with `weights` [channel, tap]."""
-    channels = weights.shape[0]
-    wide = weights.astype(np.int64)
-    folded = _wrap(bias.astype(np.int64) - quant.input_zero_point * wide.sum(axis=1))
-    multipliers = np.broadcast_to(quant.multipliers, channels).astype(np.int64).copy()
-    shifts = np.broadcast_to(quant.shifts, channels).astype(np.int64).copy()
-    constant = ~weights.any(axis=1) | (multipliers == 0)
+    exact = bias - quant.input_zero_point * weights.sum(axis=1, dtype=np.int64)
+    folded = exact.astype(np.int32).astype(np.int64)  # wraps, as on the device
+    constant = ~weights.any(axis=1) | (quant.multipliers == 0)
     value = requantise(folded, quant)
     # A channel that does not depend on its input gets numbers with which the layer can be narrow.
     live = np.where(constant[:, None], 0, weights).astype(np.int8)
     folded = np.where(constant, (value - quant.output_zero_point) * 4, folded)
-    multipliers = np.where(constant, _HALF, multipliers)
-    shifts = np.where(constant, -1, shifts)
+    multipliers = np.where(constant, _HALF, quant.multipliers)
+    shifts = np.where(constant, -1, quant.shifts)
     reach = np.abs(folded) + 128 * np.abs(live.astype(np.int64)).sum(axis=1)
     narrow = bool(np.all(reach < _HALF) and np.all(shifts < 0) and np.all(shifts > -32))
     return Folded(
@@ -102,19 +100,7 @@ def fold(weights: NDArray[np.int8], bias: Int32, quant: Requantisation) -> Folde
     )
 
 
-def _wrap(value: NDArray[np.int64]) -> NDArray[np.int64]:
-    """Reduce to int32 as the device's arithmetic does."""
-    return (value + (1 << 31)) % (1 << 32) - (1 << 31)
-
-
 def requantise(sums: NDArray[np.int64], quant: Requantisation) -> NDArray[np.int64]:
-    """Return the int8 outputs of accumulators `sums`, whose last dimension is the channel.
-
-    As TFLM's MultiplyByQuantizedMultiplier it rounds twice, the second time halves away from 0.
-    """
-    shift = quant.shifts.astype(np.int64)
-    left, right = np.maximum(shift, 0), np.maximum(-shift, 0)
-    high = (_wrap(sums << left) * quant.multipliers.astype(np.int64) + _HALF) >> 31
-    half = (np.int64(1) << right) >> 1
-    scaled = np.where(right > 0, (high + half - (high < 0)) >> right, high)
+    """Return the int8 outputs of accumulators `sums`, whose last dimension is the channel."""
+    scaled = requantize(sums, quant.multipliers, quant.shifts)
     return np.clip(scaled + quant.output_zero_point, quant.activation_min, quant.activation_max)

@@ -13,9 +13,9 @@ from tinymlaas.contract.tensors import DType
 from tinymlaas.workers.compilers.program.c_code import Constant, KernelCode
 from tinymlaas.workers.compilers.program.c_templates import render
 from tinymlaas.workers.compilers.program.layers import (
-    AnyLayer,
     ConvLayer,
     DepthwiseLayer,
+    Layer,
     PoolLayer,
     ReduceLayer,
     RowsLayer,
@@ -36,7 +36,7 @@ class _Stage:
     """A layer in a chain. One of the `kind` ``total`` sums up whole channels, and ends it."""
 
     kind: str
-    layer: AnyLayer
+    layer: Layer
     g: Geometry
     first: bool = False
 

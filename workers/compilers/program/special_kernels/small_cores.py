@@ -11,10 +11,10 @@ from tinymlaas.workers.compilers.program.c_templates import render
 from tinymlaas.workers.compilers.program.graph import Array
 from tinymlaas.workers.compilers.program.kernel_calls.elementwise import lut
 from tinymlaas.workers.compilers.program.layers import (
-    AnyLayer,
     ConvLayer,
     DenseLayer,
     DepthwiseLayer,
+    Layer,
     LutLayer,
 )
 from tinymlaas.workers.compilers.program.special_kernels.geometry import geometry_of
@@ -22,7 +22,7 @@ from tinymlaas.workers.compilers.program.special_kernels.geometry import geometr
 LARGEST_OBJECT = 32_767  # bytes, in 16-bit C; no AVR has more internal RAM
 
 
-def kernel(layer: AnyLayer, prefix: str, *, far: bool) -> KernelCode | None:
+def kernel(layer: Layer, prefix: str, *, far: bool) -> KernelCode | None:
     """Return the layer's kernel with its constants `far` or not, or None if there is none."""
     if isinstance(layer, LutLayer):
         code = lut(layer, prefix)

@@ -12,7 +12,7 @@ from tinymlaas.workers.compilers.program.c_templates import render
 from tinymlaas.workers.compilers.program.compiler_options import Switches
 from tinymlaas.workers.compilers.program.float_layers import PoolF32Layer, QuantizeRowsLayer
 from tinymlaas.workers.compilers.program.kernel_calls.float_loops import quantize_rows
-from tinymlaas.workers.compilers.program.layers import AddLayer, AnyLayer, DenseLayer, PoolLayer
+from tinymlaas.workers.compilers.program.layers import AddLayer, DenseLayer, Layer, PoolLayer
 from tinymlaas.workers.compilers.program.special_kernels.add import usual
 from tinymlaas.workers.compilers.program.special_kernels.pool import pool
 from tinymlaas.workers.compilers.program.steps import Program
@@ -49,7 +49,7 @@ def _macs(layer: Weighted) -> int:
 
 
 def vector_kernel(
-    layer: AnyLayer, vectors: Vectors, function: str, *, fused: bool = True
+    layer: Layer, vectors: Vectors, function: str, *, fused: bool = True
 ) -> KernelCode | None:
     """Return the kernel of `layer`, if it has one. With `fused` a multiply-add may round once."""
     lanes = vectors.lanes

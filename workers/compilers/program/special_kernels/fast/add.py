@@ -5,16 +5,12 @@ from __future__ import annotations
 from itertools import product
 
 import numpy as np
-from numpy.typing import NDArray
 
 from tinymlaas.workers.compilers.program.c_code import KernelCode
 from tinymlaas.workers.compilers.program.c_templates import render
-from tinymlaas.workers.compilers.program.layers import (
-    AddLayer,
-    Requantisation,
-)
+from tinymlaas.workers.compilers.program.layer_evaluation import combine
+from tinymlaas.workers.compilers.program.layers import AddLayer
 from tinymlaas.workers.compilers.program.special_kernels.add import usual
-from tinymlaas.workers.compilers.program.special_kernels.fold import requantise
 from tinymlaas.workers.compilers.program.special_kernels.isa import Family, Isa
 from tinymlaas.workers.compilers.program.special_kernels.snippets import dual_mac, words
 
@@ -43,7 +39,7 @@ def add(layer: AddLayer, isa: Isa, function: str) -> KernelCode | None:
 
 def _factors(layer: AddLayer) -> dict[str, int] | None:
     """Try factors near the real ones. Each pair of inputs bounds the offset on both sides."""
-    wanted = _outputs(layer)
+    wanted = combine(layer, _INT8[:, None], _INT8)
     real = [m * 2.0 ** (s - 31) for m, s in zip(layer.multipliers, layer.shifts, strict=True)]
     slopes = [each * real[2] * 2**layer.left_shift for each in real[:2]]
     above, below = wanted > layer.activation_min, wanted < layer.activation_max
@@ -59,15 +55,3 @@ def _factors(layer: AddLayer) -> dict[str, int] | None:
         if fits and offset < least[below].min() + (1 << shift):
             return {"first": first, "second": second, "offset": offset, "shift": shift}
     return None
-
-
-def _outputs(layer: AddLayer) -> NDArray[np.int64]:
-    """Return TFLite's output for each pair of inputs."""
-
-    def scaled(values: NDArray[np.int64], which: int) -> NDArray[np.int64]:
-        factor = np.array([layer.multipliers[which]]), np.array([layer.shifts[which]])
-        return requantise(values, Requantisation(0, 0, *factor, -_INT32, _INT32))
-
-    a, b = (scaled(_INT8 - z << layer.left_shift, i) for i, z in enumerate(layer.input_zero_points))
-    total = scaled(a[:, None] + b, 2) + layer.output_zero_point
-    return np.clip(total, layer.activation_min, layer.activation_max)

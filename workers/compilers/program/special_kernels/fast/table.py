@@ -9,10 +9,10 @@ from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.workers.compilers.program.c_code import KernelCode
 from tinymlaas.workers.compilers.program.layers import (
     AddLayer,
-    AnyLayer,
     ConvLayer,
     DenseLayer,
     DepthwiseLayer,
+    Layer,
 )
 from tinymlaas.workers.compilers.program.special_kernels.fast import (
     add,
@@ -35,7 +35,7 @@ class Allowance:
     winograd: bool = False
 
 
-def is_large(layer: AnyLayer) -> bool:
+def is_large(layer: Layer) -> bool:
     """Return whether a fast kernel saves enough cycles to be worth its kilobyte of code."""
     if isinstance(layer, ConvLayer | DepthwiseLayer):
         return layer.weights.size * prod(layer.output_shape[:3]) >= 32_768
@@ -45,7 +45,7 @@ def is_large(layer: AnyLayer) -> bool:
 
 
 def fast_kernel(
-    layer: AnyLayer, target: CapabilityClass, function: str, allowed: Allowance
+    layer: Layer, target: CapabilityClass, function: str, allowed: Allowance
 ) -> KernelCode | None:
     """Return the fast kernel of `layer`; None if it has none on `target`."""
     isa = isa_of(target)
