@@ -23,11 +23,11 @@ from tinymlaas.contract.device import CapabilityClass, Core, Mve
 from tinymlaas.contract.errors import ToolchainError, UsageError
 from tinymlaas.workers.compilers import program
 from tinymlaas.workers.compilers.cmsis_nn import plugin
-from tinymlaas.workers.compilers.cmsis_nn.arm_kernels import with_scratch
+from tinymlaas.workers.compilers.cmsis_nn.arm_kernels import from_tree
 from tinymlaas.workers.compilers.cmsis_nn.arm_source_tree import ROOT_VARIABLE, ArmTree
 from tinymlaas.workers.compilers.cmsis_nn.compile_model import build
 from tinymlaas.workers.compilers.program.compiler_options import Switches
-from tinymlaas.workers.compilers.program.kernel_calls import convolution_and_dense
+from tinymlaas.workers.compilers.program.kernel_calls import cmsis_api
 from tinymlaas.workers.compilers.program.layers import DenseLayer, Requantisation
 from tinymlaas.workers.compilers.registry import discover
 from tinymlaas.workers.compilers.sandbox_jobs import compile_folder
@@ -209,7 +209,7 @@ def test_sums_of_weights_are_constants_as_the_release_takes_them(tree: Path, mor
     quant = Requantisation(-7, 0, np.int32([1 << 30]), np.int32([-1]))
     layer = DenseLayer(1, np.int8([[1, 2], [3, -4]]), np.int32([100, 200]), quant)
     m55 = CapabilityClass(core=Core.CORTEX_M55, dsp=True, mve=Mve.INTEGER)
-    (code,) = with_scratch([convolution_and_dense.dense(layer, "l0")], m55, ArmTree(tree))
+    (code,) = from_tree([layer], [cmsis_api.dense(layer, "l0")], m55, ArmTree(tree))
     assert (code.constants[-1].data.tolist(), code.scratch_bytes) == (sums, 0)
 
 

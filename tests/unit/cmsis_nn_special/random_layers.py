@@ -11,10 +11,10 @@ from tinymlaas.workers.compilers.program.layers import (
     ConvLayer,
     DenseLayer,
     DepthwiseLayer,
+    Layer,
     PoolLayer,
     Requantisation,
 )
-from tinymlaas.workers.compilers.program.special_kernels import Special
 
 _CHANNELS = (1, 2, 3, 4, 5, 7, 8, 12, 16, 17, 20, 31, 33)
 Random = np.random.Generator
@@ -192,7 +192,7 @@ def add(rng: Random) -> AddLayer:
     )
 
 
-MAKERS: dict[str, Callable[[Random], Special]] = {
+MAKERS: dict[str, Callable[[Random], Layer]] = {
     "conv": conv,
     "depthwise": depthwise,
     "dense": dense,
@@ -201,7 +201,7 @@ MAKERS: dict[str, Callable[[Random], Special]] = {
 }
 
 
-def inputs(rng: Random, layer: Special) -> tuple[np.ndarray, ...]:
+def inputs(rng: Random, layer: Layer) -> tuple[np.ndarray, ...]:
     """Return random inputs, sometimes the extremes only."""
     if isinstance(layer, AddLayer):
         sizes = [(layer.size,), (layer.size,)]

@@ -13,10 +13,10 @@ from tinymlaas.workers.compilers.program.layers import (
     ConvLayer,
     DenseLayer,
     DepthwiseLayer,
+    Layer,
     PoolLayer,
     Requantisation,
 )
-from tinymlaas.workers.compilers.program.special_kernels import Special
 
 
 def _wrap(value: np.ndarray) -> np.ndarray:
@@ -108,7 +108,7 @@ def _add(layer: AddLayer, x: np.ndarray, y: np.ndarray) -> np.ndarray:
     return np.clip(total, layer.activation_min, layer.activation_max).astype(np.int8)
 
 
-def evaluate(layer: Special, *inputs: np.ndarray) -> np.ndarray:
+def evaluate(layer: Layer, *inputs: np.ndarray) -> np.ndarray:
     """Return what `layer` computes, shaped as its output."""
     match layer:
         case ConvLayer():

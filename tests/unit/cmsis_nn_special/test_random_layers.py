@@ -10,7 +10,6 @@ import pytest
 
 from tests.unit.cmsis_nn_special import firmware, random_layers, reference
 from tinymlaas.workers.compilers.program.special_kernels import specialise
-from tinymlaas.workers.compilers.program.special_kernels.kernel_options import KernelOptions
 
 FEW, MANY = 30, 200
 
@@ -22,12 +21,12 @@ def _cases(kind: str, board: str, count: int) -> list[firmware.Case]:
         layer = random_layers.MAKERS[kind](rng)
         given = random_layers.inputs(rng, layer)
         limit = int(rng.choice([0, 64, 300])) if rng.random() < 0.2 else None
-        options = KernelOptions("flash" if rng.random() < 0.3 else "latency", limit)
-        kernel = specialise(layer, firmware.BOARDS[board].target, f"k{index}", options)
+        target = firmware.BOARDS[board].target
+        kernels = specialise(layer, target, f"k{index}", small=rng.random() < 0.3)
+        kernel = next((k for k in kernels if limit is None or k.scratch_bytes <= limit), None)
         if kernel is None:
             assert limit is not None or kind in ("pool", "add"), layer
             continue
-        assert limit is None or kernel.scratch_bytes <= limit
         in_place = kernel.in_place and bool(rng.random() < 0.5)
         expected = reference.evaluate(layer, *given)
         cases.append(firmware.Case(kernel, given, expected, in_place))

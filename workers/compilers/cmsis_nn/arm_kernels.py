@@ -6,57 +6,74 @@ kind of core. They are compiled and run on this machine.
 
 from __future__ import annotations
 
+import re
 import subprocess
 import tempfile
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 
 from tinymlaas.contract.device import CapabilityClass, Mve
 from tinymlaas.contract.errors import ToolchainError
 from tinymlaas.workers.compilers.cmsis_nn.arm_source_tree import ArmTree
-from tinymlaas.workers.compilers.program.c_code import CONTEXT, Constant, KernelCode
+from tinymlaas.workers.compilers.program.c_code import Constant, KernelCode
+from tinymlaas.workers.compilers.program.kernel_calls.cmsis_api import CONTEXT
+from tinymlaas.workers.compilers.program.layers import DenseLayer, Layer
 
-HEADER = '#include "arm_nnfunctions.h"\n'
-_PREFIX = "arm_"
+_HEADER = '"arm_nnfunctions.h"'
 _TIMEOUT = 120.0
 
 
-def functions(codes: Sequence[KernelCode]) -> tuple[str, ...]:
-    """Return Arm's public functions that `codes` call."""
-    called = [Path(name).stem for code in codes for name in code.library]
-    names = [name for name in called if name.startswith(_PREFIX)]
-    return tuple(dict.fromkeys(names))
+# For Arm's kernels that may need scratch: its size, over the structs that their calls declare.
+# The gap is for the suffix of a kind of core.
+_OF_WINDOWS = "_get_buffer_size{}(&params, &input, &filter, &output)"
+_SIZES = {
+    "arm_avgpool_s8": "arm_avgpool_s8_get_buffer_size{}(output.w, output.c)",
+    "arm_convolve_wrapper_s8": f"arm_convolve_wrapper_s8{_OF_WINDOWS}",
+    "arm_depthwise_conv_wrapper_s8": f"arm_depthwise_conv_wrapper_s8{_OF_WINDOWS}",
+    "arm_fully_connected_s8": "arm_fully_connected_s8_get_buffer_size{}(&filter)",
+    "arm_fully_connected_per_channel_s8": "arm_fully_connected_s8_get_buffer_size{}(&filter)",
+}
+_STRUCT = re.compile(r"static const cmsis_nn_.*")
 
 
-def without_arms(files: Iterable[str]) -> list[str]:
-    """Return those `files` of the portable library that Arm's sources do not replace."""
-    return [name for name in files if not name.startswith(_PREFIX)]
-
-
-def with_scratch(
-    codes: Sequence[KernelCode], target: CapabilityClass, tree: ArmTree
+def from_tree(
+    layers: Sequence[Layer], codes: Sequence[KernelCode], target: CapabilityClass, tree: ArmTree
 ) -> list[KernelCode]:
-    """Return `codes` with the scratch that Arm's kernels need on `target`.
+    """Return the `codes` of `layers` with Arm's kernels, and the scratch that these need.
 
     Raises:
         ToolchainError: the tree's size functions do not compile or run here.
         UsageError: the tree does not define a function that is needed.
     """
     suffix = "_mve" if target.mve is not Mve.NONE else "_dsp" if target.dsp else ""
-    asked = [number for number, code in enumerate(codes) if code.sizer]
-    sizes = dict(zip(asked, _sizes([codes[n] for n in asked], suffix, tree), strict=True))
-    return [_with_buffer(code, sizes.get(number, 0), tree) for number, code in enumerate(codes)]
+    found = [_with_header(code) for code in codes]
+    asked = [number for number, code in enumerate(found) if _SIZES.keys() & code.external]
+    for number, size in zip(asked, _sizes([found[n] for n in asked], suffix, tree), strict=True):
+        if size:
+            found[number] = _with_buffer(layers[number], found[number], size, tree)
+    return found
 
 
-def _with_buffer(code: KernelCode, size: int, tree: ArmTree) -> KernelCode:
-    """Return the call with `size` bytes of scratch, or with its sums, which are only read."""
-    if size == 0:
-        return code
-    if code.sums is None:
+def _with_header(code: KernelCode) -> KernelCode:
+    """Return `code` with Arm's header in place of our own file of the same function."""
+    called = tuple(Path(name).stem for name in code.library if name.startswith("arm_"))
+    return replace(code, library=(), includes=(_HEADER,), external=called) if called else code
+
+
+def _with_buffer(layer: Layer, code: KernelCode, size: int, tree: ArmTree) -> KernelCode:
+    """Return the call with `size` bytes of scratch, or with constant sums in its place.
+
+    On cores with vectors a dense layer takes the sum of each row of weights: plain before
+    CMSIS-NN 7, since then times the input's offset and with the bias.
+    """
+    if not isinstance(layer, DenseLayer):
         context = CONTEXT.replace("0}", f"{size}}}")
         return replace(code, source=code.source.replace(CONTEXT, context), scratch_bytes=size)
-    sums = Constant(f"{code.function}_sums", code.sums[tree.sums_include_bias])
+    rows = layer.weights.sum(axis=1, dtype="int32")
+    if tree.sums_include_bias:
+        rows = layer.bias - layer.quant.input_zero_point * rows
+    sums = Constant(f"{code.function}_sums", rows)
     context = CONTEXT.replace("scratch, 0", f"(void *){sums.name}, {size}")
     source = code.source.replace(CONTEXT, f"(void)scratch;\n  {context}")
     return replace(code, source=source, constants=(*code.constants, sums))
@@ -65,12 +82,12 @@ def _with_buffer(code: KernelCode, size: int, tree: ArmTree) -> KernelCode:
 def _sizes(codes: Sequence[KernelCode], suffix: str, tree: ArmTree) -> list[int]:
     if not codes:
         return []
-    expressions = [code.sizer.format(core=suffix) for code in codes]
+    expressions = [_SIZES[code.external[0]].format(suffix) for code in codes]
     blocks = [
-        "{" + "".join(code.declarations) + f'printf("%ld\\n", (long){expression});' + "}\n"
+        "{" + "".join(_STRUCT.findall(code.source)) + f'printf("%ld\\n", (long){expression});}}\n'
         for code, expression in zip(codes, expressions, strict=True)
     ]
-    head = f"#include <stdint.h>\n#include <stdio.h>\n{HEADER}"  # release 4.1 lacks the first
+    head = f"#include <stdint.h>\n#include <stdio.h>\n#include {_HEADER}\n"  # 4.1 lacks the first
     text = f"{head}int main(void) {{\n{''.join(blocks)}return 0;\n}}\n"
     names = tuple(dict.fromkeys(expression.partition("(")[0] for expression in expressions))
     with tempfile.TemporaryDirectory(prefix="tinymlaas-sizes-") as folder:

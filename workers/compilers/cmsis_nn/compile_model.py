@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.model import ModelFormat
 from tinymlaas.workers.compilers.cmsis_nn import arm_kernels
 from tinymlaas.workers.compilers.cmsis_nn.arm_source_tree import ArmTree
 from tinymlaas.workers.compilers.program.assembly import Built, assemble, generic_kernels
-from tinymlaas.workers.compilers.program.c_code import KernelCode
 from tinymlaas.workers.compilers.program.compiler_options import Switches
 from tinymlaas.workers.compilers.program.onnx_reader.reading import OnnxModel
 from tinymlaas.workers.compilers.program.operators.lowering import lower
@@ -41,20 +38,5 @@ def build(
     codes = None
     if tree is not None:
         generic = generic_kernels(program, entry, target, switches)
-        codes = [_from_tree(code) for code in arm_kernels.with_scratch(generic, target, tree)]
+        codes = arm_kernels.from_tree([step.layer for step in program.steps], generic, target, tree)
     return assemble(program, entry, target, switches, codes, tapped=tapped)
-
-
-def _from_tree(code: KernelCode) -> KernelCode:
-    """Return `code` with Arm's header in place of our own files of the same functions."""
-    ours = tuple(arm_kernels.without_arms(code.library))
-    called = arm_kernels.functions([code])
-    header = ('"arm_nnfunctions.h"',) if called else ()
-    return replace(code, library=ours, includes=(*code.includes, *header), external=called)
-
-
-def arm_functions(built: Built) -> tuple[str, ...]:
-    """Return the functions of Arm's tree that a module calls."""
-    return tuple(
-        dict.fromkeys(name for _, _, code in built.module.live() for name in code.external)
-    )

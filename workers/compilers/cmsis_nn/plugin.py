@@ -19,7 +19,7 @@ from tinymlaas.contract.model import ModelFormat
 from tinymlaas.contract.tensors import DType
 from tinymlaas.workers.compilers.cmsis_nn.arm_kernels import copy_tree
 from tinymlaas.workers.compilers.cmsis_nn.arm_source_tree import ROOT_VARIABLE, ArmTree, configured
-from tinymlaas.workers.compilers.cmsis_nn.compile_model import arm_functions, build
+from tinymlaas.workers.compilers.cmsis_nn.compile_model import build
 from tinymlaas.workers.compilers.program.compiler_options import (
     OPTIONS,
     VARIANTS,
@@ -134,7 +134,8 @@ def compile(task: CompileTask, model: bytes, out: Path) -> Compiled:
     built = build(model, entry, task.target, switches, tree, fmt=task.format, tapped=task.tapped)
     answer = built.compiled(task, NAME, _version(configured()))
     built.write(out)
-    copied = copy_tree(tree, arm_functions(built), out) if tree else ()
+    called = sorted({name for code in built.module.codes for name in code.external})
+    copied = copy_tree(tree, called, out) if tree else ()
     folders = ("cmsis_nn/Include",) if copied else ()
     return answer.model_copy(
         update={"sources": (*answer.sources, *copied), "include_dirs": folders}

@@ -9,13 +9,14 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from itertools import accumulate
+from math import prod
 
 from tinymlaas.workers.compilers.program.c_code import KernelCode
 from tinymlaas.workers.compilers.program.compiler_options import Switches
-from tinymlaas.workers.compilers.program.kernel_calls.data_movement import merged
 from tinymlaas.workers.compilers.program.layers import MoveLayer, Region, ReshapeLayer
 from tinymlaas.workers.compilers.program.memory_plan import Buffer, plan
 from tinymlaas.workers.compilers.program.steps import Program, Step
+from tinymlaas.workers.compilers.program.strides import merge
 
 _SCRATCH_ALIGNMENT = 16
 _TENSOR_ALIGNMENT = 4
@@ -170,10 +171,8 @@ def _same_or_apart(groups: _Groups, one: int, other: int) -> bool:
 
 def _whole(region: Region, nbytes: int, itemsize: int) -> bool:
     """Return whether `region` copies a whole value as one run of bytes."""
-    flat = merged(region)
-    if len(flat.counts) > 1 or any(s != 1 for s in (*flat.source_strides, *flat.target_strides)):
-        return False
-    return (flat.counts[0] if flat.counts else 1) * itemsize == nbytes
+    counts, (reads, writes) = merge(region.counts, region.source_strides, region.target_strides)
+    return reads == writes and reads in ((), (1,)) and prod(counts) * itemsize == nbytes
 
 
 def _share_parts(groups: _Groups, step: Step, index: int) -> bool:

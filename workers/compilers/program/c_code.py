@@ -2,28 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import re
+from collections.abc import Sequence
 from dataclasses import dataclass
 from math import isfinite, isnan
 
 from tinymlaas.workers.compilers.program.graph import Array
 
-_CTYPES = {
-    "int8": "int8_t",
-    "uint8": "uint8_t",
-    "int16": "int16_t",
-    "uint16": "uint16_t",
-    "int32": "int32_t",
-    "uint32": "uint32_t",
-    "int64": "int64_t",
-    "uint64": "uint64_t",
-    "float32": "float",
-    "float64": "double",
-}
+_INTEGERS = [f"{sign}int{bits}" for sign in ("", "u") for bits in (8, 16, 32, 64)]
+C_TYPES = {"bool": "uint8_t", "float32": "float", "float64": "double"}
+C_TYPES |= {name: f"{name}_t" for name in _INTEGERS}
 _PER_LINE = 20
-
-
-CONTEXT = "const cmsis_nn_context ctx = {scratch, 0};"
 
 
 @dataclass(frozen=True, eq=False)
@@ -40,7 +29,7 @@ class Constant:
     @property
     def ctype(self) -> str:
         """The C type of an element."""
-        return _CTYPES[str(self.data.dtype)]
+        return C_TYPES[str(self.data.dtype)]
 
 
 @dataclass(frozen=True)
@@ -59,16 +48,11 @@ class KernelCode:
     layers with more inputs or outputs also have ``in2``, ``out2`` and so on. Before it the module
     needs the `includes` (``<stdint.h>`` …), the files of the kernel `library`, the `snippets` in
     this order, and the `constants`. All names begin with the caller's prefix, except those of the
-    snippets, which begin with ``tk_``.
+    snippets.
 
     `in` and `out` must be aligned to `alignment` bytes and `scratch` to 16. With `in_place`, `out`
     may be the very buffer of an input, unless its position is among `preserved`; otherwise they
     must not overlap.
-
-    The last three fields serve Arm's own kernels, which may need scratch. `sizer` is the C
-    expression of its size over the structs in `declarations`, ``{core}`` being the suffix of a kind
-    of core. Cores with vectors take the `sums` of each row of weights in place of scratch: plain
-    before CMSIS-NN 7, since then times the input's offset and with the bias.
     """
 
     function: str
@@ -83,9 +67,6 @@ class KernelCode:
     fetched: tuple[int, ...] = ()  # constant inputs that it has itself, and is given as null
     library: tuple[str, ...] = ()
     external: tuple[str, ...] = ()  # functions that it calls in other files
-    declarations: tuple[str, ...] = ()
-    sizer: str = ""
-    sums: tuple[Array, Array] | None = None
 
 
 def define(array: Constant) -> str:
@@ -121,22 +102,23 @@ def braces(*values: object) -> str:
     return "{" + ", ".join(str(value) for value in values) + "}"
 
 
-def function(
-    name: str, body: Iterable[str], inputs: int = 1, outputs: int = 1, used: Iterable[str] = ()
-) -> str:
+def function(name: str, body: Sequence[str], inputs: int = 1, outputs: int = 1) -> str:
     """Return a static C function with byte pointers to inputs, outputs and scratch.
 
     The parameters are ``in`` (or ``in``, ``in2``, ``in3`` …), ``out`` (likewise) and ``scratch``.
-    The body reads those in `used`; the others are marked unused.
     """
-    names = parameter_names(inputs, outputs)
-    text = ", ".join([f"const int8_t *{n}" for n in names[0]] + [f"int8_t *{n}" for n in names[1]])
-    known = set(used)
-    unused = [n for n in (*names[0], *names[1], "scratch") if n not in known]
-    lines = [f"(void){n};" for n in unused] + list(body)
-    inner = "".join(f"  {line}\n" for line in lines)
-    comma = ", " if text else ""
-    return f"static void {name}({text}{comma}uint8_t *scratch) {{\n{inner}}}\n"
+    sources, targets = parameter_names(inputs, outputs)
+    pointers = [f"const int8_t *{n}, " for n in sources] + [f"int8_t *{n}, " for n in targets]
+    words = re.findall(r"\w+", " ".join(body))
+    unused = [f"(void){n};" for n in (*sources, *targets, "scratch") if n not in words]
+    inner = "".join(f"  {line}\n" for line in (*unused, *body))
+    return f"static void {name}({''.join(pointers)}uint8_t *scratch) {{\n{inner}}}\n"
+
+
+def library_call(name: str, kernel: str, body: Sequence[str], **arrays: Array) -> KernelCode:
+    """Return a function that calls the library's `kernel`; its constants are ``<name>_<array>``."""
+    constants = tuple(Constant(f"{name}_{key}", data) for key, data in arrays.items())
+    return KernelCode(name, function(name, body), constants, library=(f"{kernel}.c",))
 
 
 def parameter_names(inputs: int, outputs: int) -> tuple[list[str], list[str]]:

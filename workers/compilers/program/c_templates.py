@@ -4,12 +4,22 @@ from __future__ import annotations
 
 import sys
 from contextlib import suppress
+from dataclasses import replace
 from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from tinymlaas.workers.compilers.program.c_code import float_literal
-from tinymlaas.workers.compilers.program.kernel_library import FOLDER
+from tinymlaas.workers.compilers.program import strides
+from tinymlaas.workers.compilers.program.c_code import (
+    Constant,
+    KernelCode,
+    Snippet,
+    braces,
+    float_literal,
+)
+from tinymlaas.workers.compilers.program.graph import Array
+from tinymlaas.workers.compilers.program.kernel_library import FOLDER, INCLUDE
+from tinymlaas.workers.compilers.program.operator_scales import RANGES
 
 if TYPE_CHECKING:
     from jinja2 import Environment
@@ -21,8 +31,35 @@ def render(template: str, /, **values: object) -> str:
     """Return the C of ``kernels/<template>.c.j2``.
 
     A line that begins with ``%`` is a statement of Jinja. The filter ``f32`` writes a float.
+    Templates may use `braces`, `RANGES` and the module `strides`.
     """
     return _environment().get_template(f"{template}.c.j2").render(values)
+
+
+def shared(template: str, name: str, /, **values: object) -> Snippet:
+    """Return the function `name`, which must differ whenever `values` do."""
+    return Snippet(name, render(template, name=name, **values))
+
+
+def templated(template: str, layer: object, name: str, *, in_place: bool = False) -> KernelCode:
+    """Return a kernel that is wholly written by its template, which gets `layer` and `name`.
+
+    It includes the files of the library that it needs. ``constant(suffix, array)`` and
+    ``shared(template, name, …)`` add a constant and a snippet, and give their names.
+    """
+    constants, snippets = list[Constant](), list[Snippet]()
+
+    def constant(suffix: str, data: Array) -> str:
+        constants.append(Constant(f"{name}_{suffix}", data))
+        return constants[-1].name
+
+    def snippet(*names: str, **values: object) -> str:
+        snippets.append(shared(*names, **values))
+        return snippets[-1].name
+
+    text = render(template, name=name, layer=layer, constant=constant, shared=snippet)
+    code = KernelCode(name, INCLUDE.sub("", text), tuple(constants), in_place=in_place)
+    return replace(code, snippets=tuple(snippets), library=tuple(INCLUDE.findall(text)))
 
 
 def load() -> None:
@@ -72,4 +109,5 @@ def _environment() -> Environment:
         keep_trailing_newline=True,
     )
     environment.filters["f32"] = float_literal
+    environment.globals.update(braces=braces, strides=strides, RANGES=RANGES)
     return environment

@@ -9,22 +9,20 @@ For latency, large layers then get fast kernels, which may enlarge the arena a l
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from typing import get_args
 
 from tinymlaas.contract.device import CapabilityClass, MemoryKind
 from tinymlaas.workers.compilers.program.arena import lay_out, occupancy
 from tinymlaas.workers.compilers.program.c_code import KernelCode
 from tinymlaas.workers.compilers.program.compiler_options import Switches
 from tinymlaas.workers.compilers.program.layers import ConvLayer, Layer
-from tinymlaas.workers.compilers.program.special_kernels import Special, specialise
+from tinymlaas.workers.compilers.program.special_kernels import specialise
 from tinymlaas.workers.compilers.program.special_kernels.fast.table import (
     Allowance,
     fast_kernel,
     is_large,
 )
-from tinymlaas.workers.compilers.program.special_kernels.kernel_options import KernelOptions
 from tinymlaas.workers.compilers.program.steps import Program
 
 _BUDGETS = (64, 128, 256, 512, 1024, 2048, 4096)
@@ -69,7 +67,7 @@ class Chooser:
         return max(size, min(wanted, max(regions, default=wanted)))
 
     def _compact(self) -> list[KernelCode]:
-        free = [self._special(index, None) for index in range(len(self.plain))]
+        free = [next(self._special(index), code) for index, code in enumerate(self.plain)]
         bound = self._bound()
         if lay_out(self.program, free, self.switches).size <= bound:
             return free
@@ -82,19 +80,13 @@ class Chooser:
 
     def _tight(self, index: int, spare: int) -> KernelCode:
         """Return the special kernel that needs at most `spare` bytes, or the fewest above that."""
-        for limit in (spare, *(b for b in _BUDGETS if b > spare)):
-            code = self._special(index, limit)
-            if code is not self.plain[index]:
-                return code
-        return self.plain[index]
+        codes = list(self._special(index))
+        fitting = (c for limit in (spare, *_BUDGETS) for c in codes if c.scratch_bytes <= limit)
+        return next(fitting, self.plain[index])
 
-    def _special(self, index: int, limit: int | None) -> KernelCode:
-        """Return the special kernel with this limit of scratch, or else the generic one."""
-        layer, plain = self.program.steps[index].layer, self.plain[index]
-        if not isinstance(layer, get_args(Special)):
-            return plain
-        options = KernelOptions(self.switches.objective, limit)
-        return specialise(layer, self.target, plain.function, options) or plain
+    def _special(self, index: int) -> Iterator[KernelCode]:
+        layer, small = self.program.steps[index].layer, self.switches.objective == "flash"
+        return specialise(layer, self.target, self.plain[index].function, small=small)
 
     def _bound(self) -> int:
         """Return the size of the arena if all layers used CMSIS-NN with its own scratch."""

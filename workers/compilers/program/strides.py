@@ -52,3 +52,16 @@ def merge(counts: Sequence[int], *strides: Sequence[int]) -> tuple[Shape, list[S
             dims.append(dim)
     columns = [tuple(dim[k] for dim in dims) for k in range(len(strides) + 1)]
     return columns[0], columns[1:]
+
+
+def index(strides: Sequence[int], offset: int = 0, name: str = "i") -> str:
+    """Return an element's index as a C expression over the loop variables ``<name>0 …``."""
+    terms = [f"{name}{d} * {s}" if s != 1 else f"{name}{d}" for d, s in enumerate(strides) if s]
+    return " + ".join([str(offset), *terms] if offset or not terms else terms)
+
+
+def reduction(kept: Sequence[Shape], reduced: Sequence[Shape]) -> tuple[Shape, Shape, str, int]:
+    """Return loops i and j for axes of (count, stride), their index, and the terms of a sum."""
+    outer, (steps,) = merge([n for n, _ in kept], [s for _, s in kept])
+    inner, (within,) = merge([n for n, _ in reduced], [s for _, s in reduced])
+    return outer, inner, f"{index(steps)} + {index(within, name='j')}", prod(inner)

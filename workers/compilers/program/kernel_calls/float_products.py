@@ -14,7 +14,7 @@ import numpy as np
 
 from tinymlaas.contract.device import CapabilityClass, Core, Fpu
 from tinymlaas.workers.compilers.program.c_code import Constant, KernelCode, Snippet
-from tinymlaas.workers.compilers.program.c_templates import render
+from tinymlaas.workers.compilers.program.c_templates import render, shared
 from tinymlaas.workers.compilers.program.float_layers import (
     ConvF32Layer,
     DepthwiseF32Layer,
@@ -103,24 +103,22 @@ def _tile(machine: Machine, pixels: int, taps: int, *, integer: bool = False) ->
     return _Product(*((4, 4) if pixels >= 4 else (1, 8)), unroll, taps % unroll)
 
 
-def _packed(rows: Array, width: int) -> Array:
+def in_blocks(rows: Array, width: int) -> Array:
     """Return [channel, tap] in blocks of `width` channels, each tap by tap."""
     return np.concatenate([rows[at : at + width].T.ravel() for at in range(0, len(rows), width)])
 
 
 def _snippets(parts: list[_Part], machine: Machine) -> tuple[Snippet, ...]:
     products = dict.fromkeys(part.product for part in parts)
-    return tuple(Snippet(p.name, render("product_f32", p=p, machine=machine)) for p in products)
+    return tuple(shared("product_f32", p.name, p=p, machine=machine) for p in products)
 
 
 def _constants(
-    layer: ConvF32Layer | DepthwiseF32Layer, prefix: str, weights: Array, machine: Machine
+    prefix: str, machine: Machine, weights: Array, bias: Array, scales: Array | None = None
 ) -> tuple[Constant, ...]:
     """Return the weights and the biases; with int8 weights each bias is followed by its scale."""
-    bias = layer.bias if layer.scales is None else np.stack([layer.bias, layer.scales], axis=1)
-    return Constant(f"{prefix}_weights", weights, bool(machine.flash)), Constant(
-        f"{prefix}_bias", bias, bool(machine.flash)
-    )
+    bias, far = bias if scales is None else np.stack([bias, scales], axis=1), bool(machine.flash)
+    return Constant(f"{prefix}_weights", weights, far), Constant(f"{prefix}_bias", bias, far)
 
 
 def conv(layer: ConvF32Layer, prefix: str, machine: Machine) -> KernelCode:
@@ -152,13 +150,13 @@ def conv(layer: ConvF32Layer, prefix: str, machine: Machine) -> KernelCode:
         "images": images,
         "taps": taps,
     }
-    weights = _packed(layer.weights.reshape(channels, taps), tile.channels)
+    weights = in_blocks(layer.weights.reshape(channels, taps), tile.channels)
     zeros = Constant(f"{prefix}_zeros", np.zeros(depth, np.float32))
     return KernelCode(
         prefix,
         render("conv_f32", name=prefix, layer=layer, runs=runs, unrolled=machine.vfp, **facts),
         (
-            *_constants(layer, prefix, weights, machine),
+            *_constants(prefix, machine, weights, layer.bias, layer.scales),
             *[zeros] * (indirect and any(layer.padding)),
         ),
         scratch_bytes=0 if direct or indirect else tile.pixels * taps * (2 if integer else 4),
@@ -176,9 +174,10 @@ def depthwise(layer: DepthwiseF32Layer, prefix: str, machine: Machine) -> Kernel
     most = 1 if not together else 4 if integer or machine.soft_float else 8
     width = next(n for n in range(most, 0, -1) if channels % n == 0)
     facts = {"integer": integer, "width": width, "vfp": machine.vfp and not integer}
-    weights = _packed(layer.weights.reshape(-1, channels).T, width)
+    weights = in_blocks(layer.weights.reshape(-1, channels).T, width)
     source = render("depthwise_f32", name=prefix, layer=layer, flash=machine.flash, **facts)
-    return KernelCode(prefix, source, _constants(layer, prefix, weights, machine), library=_LIBRARY)
+    constants = _constants(prefix, machine, weights, layer.bias, layer.scales)
+    return KernelCode(prefix, source, constants, library=_LIBRARY)
 
 
 def recurrent(layer: RecurrentF32Layer, prefix: str, machine: Machine) -> KernelCode:
@@ -191,16 +190,12 @@ def recurrent(layer: RecurrentF32Layer, prefix: str, machine: Machine) -> Kernel
     }
     if layer.kind == "gru":
         matrices["hidden"] = (layer.weights[1][gates:], layer.biases[1][gates:])
-    constants, parts = [], {}
+    constants, parts = list[Constant](), {}
     for name, (weights, bias) in matrices.items():
         tile = replace(_tile(machine, 1, weights.shape[1]), residual=name == "gates")
         parts[name] = _parts(tile, len(weights))
-        constants.append(
-            Constant(
-                f"{prefix}_{name}_weights", _packed(weights, tile.channels), bool(machine.flash)
-            )
-        )
-        constants.append(Constant(f"{prefix}_{name}_bias", bias, bool(machine.flash)))
+        packed = in_blocks(weights, tile.channels)
+        constants += _constants(f"{prefix}_{name}", machine, packed, bias)
     return KernelCode(
         prefix,
         render("recurrent_f32", name=prefix, layer=layer, size=size, parts=parts),

@@ -1,6 +1,4 @@
 /* Types of the CMSIS-NN API (version 7), as far as tinymlaas calls it. */
-#ifndef TINYMLAAS_ARM_NN_TYPES_H
-#define TINYMLAAS_ARM_NN_TYPES_H
 #include <stdint.h>
 
 typedef enum {
@@ -56,4 +54,3 @@ typedef struct {
   int32_t input_offset, filter_offset, output_offset;
   cmsis_nn_activation activation;
 } cmsis_nn_fc_params;
-#endif

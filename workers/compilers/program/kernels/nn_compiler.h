@@ -1,6 +1,4 @@
 /* What C11 cannot say, for the compilers that can: gcc, clang and armclang. */
-#ifndef TINYMLAAS_NN_COMPILER_H
-#define TINYMLAAS_NN_COMPILER_H
 #if defined(__GNUC__)
 #define NN_INLINE static inline __attribute__((unused))
 #define NN_ALWAYS_INLINE NN_INLINE __attribute__((always_inline))
@@ -38,5 +36,4 @@
 #define NN_UNROLL _Pragma("GCC unroll 8")
 #else
 #define NN_UNROLL
-#endif
 #endif

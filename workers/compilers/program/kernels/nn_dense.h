@@ -1,6 +1,4 @@
 /* Fully connected, int8. Weights are [O, I]: filter_dims.n is I, filter_dims.c is O. */
-#ifndef TINYMLAAS_NN_DENSE_H
-#define TINYMLAAS_NN_DENSE_H
 #include "nn_support.h"
 #include "arm_nn_types.h"
 
@@ -20,4 +18,3 @@ NN_INLINE void nn_dense(const cmsis_nn_fc_params *params, const int32_t *multipl
     }
   }
 }
-#endif

@@ -5,9 +5,9 @@ typedef struct {
   int32_t batch, height, width, depth, out_height, out_width, multiplier;
   int32_t window_height, window_width;
   int32_t stride_y, stride_x, dilation_y, dilation_x, top, left;
-} nn_depthwise_s16_shape;
+} nn_depthwise_conv_s16_shape;
 
-static void nn_depthwise_conv_s16(const nn_depthwise_s16_shape *p, const nn_scaling_s16 *scaling,
+static void nn_depthwise_conv_s16(const nn_depthwise_conv_s16_shape *p, const nn_scaling_s16 *scaling,
                                   const int8_t *weights, const int16_t *input, int16_t *output) {
   const int32_t channels = p->depth * p->multiplier;
   for (int32_t n = 0; n < p->batch; n++, input += p->height * p->width * p->depth) {

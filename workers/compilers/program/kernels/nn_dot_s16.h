@@ -1,6 +1,4 @@
 /* Products of int8 weights and int16 values, summed without overflow. */
-#ifndef TINYMLAAS_NN_DOT_S16_H
-#define TINYMLAAS_NN_DOT_S16_H
 #include <stdint.h>
 #include <string.h>
 
@@ -63,4 +61,3 @@ static void nn_dot_s16(const int8_t *weights, int32_t step, int32_t rows, const 
     sums[3] += s3;
   }
 }
-#endif

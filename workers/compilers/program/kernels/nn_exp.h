@@ -1,6 +1,4 @@
 /* exp and 1/(1+x) in 32-bit fixed point: the polynomials TFLite's softmax is defined by. */
-#ifndef TINYMLAAS_NN_EXP_H
-#define TINYMLAAS_NN_EXP_H
 #include "nn_support.h"
 
 /* exp(x), x in [-1/4, 0) as Q0.31: Taylor's series around -1/8 to the fourth power. */
@@ -48,4 +46,3 @@ NN_INLINE int32_t nn_reciprocal(int32_t x) {
   }
   return nn_saturating_shift_left(estimate, 1);
 }
-#endif

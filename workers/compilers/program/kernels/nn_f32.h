@@ -1,6 +1,4 @@
 /* What the float kernels share. A NaN passes through all of it. */
-#ifndef TINYMLAAS_NN_F32_H
-#define TINYMLAAS_NN_F32_H
 #include <math.h>
 #include <stdint.h>
 #include <string.h>
@@ -28,4 +26,3 @@ NN_INLINE int32_t nn_round(float value) {
   const int32_t twice = (int32_t)(value + value);
   return (twice + 1 + (twice >> 31)) >> 1;
 }
-#endif

@@ -1,6 +1,4 @@
 /* One unit of an LSTM, from the sums of its gates, with TFLite's int16 cell. */
-#ifndef TINYMLAAS_NN_LSTM_CELL_H
-#define TINYMLAAS_NN_LSTM_CELL_H
 #include "nn_support.h"
 #include "nn_sigmoid.h"
 
@@ -30,4 +28,3 @@ NN_INLINE int32_t nn_lstm_unit(const nn_lstm_cell *p, const int32_t *sums, int16
   value = nn_requantize(squashed * out, p->output_multiplier, p->output_shift);
   return nn_add(value, p->output_zero);
 }
-#endif

@@ -1,6 +1,4 @@
 /* Sums of int8 weights times int16 values that fit 32 bits for any values, and their scaling. */
-#ifndef TINYMLAAS_NN_NARROW_S16_H
-#define TINYMLAAS_NN_NARROW_S16_H
 #include "nn_support.h"
 #include <string.h>
 
@@ -73,4 +71,3 @@ NN_ALWAYS_INLINE void nn_four_s16(const int8_t *w, const int16_t *one, const int
   if (pixels > 1) sums[1] += a * two[0] + b * two[1] + c * two[2] + d * two[3];
 #endif
 }
-#endif

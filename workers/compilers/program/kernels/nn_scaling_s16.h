@@ -1,6 +1,4 @@
 /* From an accumulator to int16, as TFLite does for int8 weights and int16 values. */
-#ifndef TINYMLAAS_NN_SCALING_S16_H
-#define TINYMLAAS_NN_SCALING_S16_H
 #include "nn_support.h"
 
 /* One entry for each channel. If a bias needs 64 bits, `bias` is 0 and `long_bias` has them all.
@@ -27,4 +25,3 @@ NN_INLINE int16_t nn_scaled_s16(const nn_scaling_s16 *p, int32_t channel, int64_
     value = nn_scale_s16(sum, scale & 0x7FFF, scale >> 16);
   return (int16_t)nn_clamp(value, p->low, p->high);
 }
-#endif

@@ -1,6 +1,4 @@
 /* Sigmoid and tanh of int16 by a table of sigmoid(i / 24), interpolated. */
-#ifndef TINYMLAAS_NN_SIGMOID_H
-#define TINYMLAAS_NN_SIGMOID_H
 #include "nn_sigmoid_table.h"
 
 /* Input Q3.12 times `multiplier` / 2^`shift` / 3; a multiplier of 3 and shift of 0 is Q3.12. */
@@ -34,4 +32,3 @@ NN_INLINE int16_t nn_tanh_s16(int32_t value, int32_t multiplier, int32_t shift) 
   y = x >= 0 ? y - (INT32_C(1) << 23) + (1 << 7) : -y + (INT32_C(1) << 23) + (1 << 7) - 1;
   return (int16_t)(y >> 8);
 }
-#endif

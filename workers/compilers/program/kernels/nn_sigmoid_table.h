@@ -1,7 +1,5 @@
 /* sigmoid(i / 24) as Q0.16 with the small errors that TFLite's table has: they are part of the
    numbers a model was verified with, so exact rounding would be wrong. */
-#ifndef TINYMLAAS_NN_SIGMOID_TABLE_H
-#define TINYMLAAS_NN_SIGMOID_TABLE_H
 #include <stdint.h>
 #include "nn_compiler.h"
 
@@ -28,4 +26,3 @@ static const NN_FLASH uint16_t nn_sigmoid_table[256] = {
     65531, 65531, 65531, 65532, 65532, 65532, 65532, 65532, 65532, 65533, 65533, 65533,
     65533, 65533, 65533, 65533, 65533, 65534, 65534, 65534, 65534, 65534, 65534, 65534,
     65534, 65534, 65534, 65535};
-#endif

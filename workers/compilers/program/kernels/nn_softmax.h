@@ -1,6 +1,4 @@
 /* Softmax of one row of int8; outputs are multiples of 2^-8 above -128. */
-#ifndef TINYMLAAS_NN_SOFTMAX_H
-#define TINYMLAAS_NN_SOFTMAX_H
 #include "nn_exp.h"
 
 NN_INLINE int32_t nn_leading_zeros(uint32_t value) {
@@ -44,4 +42,3 @@ NN_INLINE int32_t nn_softmax_value(const nn_softmax_row *row, int32_t value, int
   const int32_t product = nn_doubling_high_mul(row->scale, nn_softmax_exp(diff, mult, shift));
   return nn_clamp(nn_rounding_shift(product, exponent) + INT8_MIN, INT8_MIN, INT8_MAX);
 }
-#endif

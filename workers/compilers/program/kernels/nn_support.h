@@ -1,6 +1,4 @@
 /* Fixed-point primitives of TFLite's quantisation specification. */
-#ifndef TINYMLAAS_NN_SUPPORT_H
-#define TINYMLAAS_NN_SUPPORT_H
 #include <stdint.h>
 #include "nn_compiler.h"
 
@@ -33,4 +31,3 @@ NN_INLINE int32_t nn_add(int32_t a, int32_t b) {
 NN_INLINE int32_t nn_clamp(int32_t value, int32_t low, int32_t high) {
   return value < low ? low : value > high ? high : value;
 }
-#endif

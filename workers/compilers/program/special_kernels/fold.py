@@ -6,13 +6,12 @@ value of a padded input is zx.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import numpy as np
 from numpy.typing import NDArray
 
 from tinymlaas.workers.compilers.program.arithmetic import requantize
-from tinymlaas.workers.compilers.program.c_code import Constant
 from tinymlaas.workers.compilers.program.layers import Requantisation
 
 Int32 = NDArray[np.int32]
@@ -46,21 +45,22 @@ class Folded:
     @property
     def uniform(self) -> bool:
         """True if all channels have the same multiplier and shift."""
-        return bool(np.all(self.multipliers == self.multipliers[0])) and bool(
-            np.all(self.right == self.right[0])
-        )
+        return len(set(self.multipliers)) == len(set(self.right)) == 1
 
     @property
     def packable(self) -> bool:
         """True if `packed_params` can hold the biases (24 bits)."""
         return self.narrow and bool(np.all(np.abs(self.bias.astype(np.int64)) < 1 << 23))
 
-    def constants(self, function: str) -> tuple[Constant, Constant]:
-        """Return the weights and `params` as constants of the C function `function`."""
-        return (
-            Constant(f"{function}_weights", self.weights),
-            Constant(f"{function}_params", self.params()),
-        )
+    @property
+    def zero(self) -> int:
+        """What scalar kernels take as ``zero``; see `requant`."""
+        return 2 * self.output_zero + 1 if self.narrow else self.output_zero
+
+    def unsigned(self) -> Folded:
+        """Return the layer for inputs that are stored as x + 128."""
+        bias = self.bias - 128 * self.weights.sum(axis=1, dtype=np.int64)
+        return replace(self, bias=bias.astype(np.int32))
 
     def packed_params(self) -> Int32:
         """Return [channel, 2] of packable layers: bias × 256 + right shift − 1, multiplier."""

@@ -79,22 +79,5 @@ class Geometry:
 
 def geometry_of(layer: Convolution | ConvolutionF32) -> Geometry:
     """Return the geometry of a convolution (weights' second and third axis are the window)."""
-    batch, height, width, channels = layer.input_shape
-    _, out_height, out_width, out_channels = layer.output_shape
-    return Geometry(
-        batch=batch,
-        height=height,
-        width=width,
-        channels=channels,
-        out_height=out_height,
-        out_width=out_width,
-        out_channels=out_channels,
-        window_height=layer.weights.shape[1],
-        window_width=layer.weights.shape[2],
-        step_y=layer.stride[0],
-        step_x=layer.stride[1],
-        dilation_y=layer.dilation[0],
-        dilation_x=layer.dilation[1],
-        top=layer.padding[0],
-        left=layer.padding[1],
-    )
+    sizes = (*layer.input_shape, *layer.output_shape[1:], *layer.weights.shape[1:3])
+    return Geometry(*sizes, *layer.stride, *layer.dilation, *layer.padding[:2])

@@ -1,15 +1,11 @@
-"""Pads weights to whole words, and repeats a kernel for each image of a batch."""
+"""Lays out weights in words and blocks, and repeats a kernel for each image of a batch."""
 
 from __future__ import annotations
-
-from dataclasses import replace
 
 import numpy as np
 from numpy.typing import NDArray
 
-from tinymlaas.workers.compilers.program import c_code
-from tinymlaas.workers.compilers.program.c_code import KernelCode
-from tinymlaas.workers.compilers.program.kernel_calls.loops import nest
+from tinymlaas.workers.compilers.program.c_code import function
 
 Int8 = NDArray[np.int8]
 
@@ -25,13 +21,19 @@ def pad_taps(weights: Int8, step: int) -> Int8:
     return np.pad(weights, ((0, 0), (0, round_up(taps, step) - taps)))
 
 
-def per_image(
-    kernel: KernelCode, outer: str, batch: int, in_size: int, out_size: int
-) -> KernelCode:
-    """Return `kernel`, which computes one image, as a kernel called `outer` for `batch` images."""
-    call = f"{kernel.function}(in + i0 * {in_size}, out + i0 * {out_size}, scratch);"
-    text = "\n" + c_code.function(outer, nest((batch,), [call]), used=("in", "out", "scratch"))
-    return replace(kernel, function=outer, source=kernel.source + text)
+def interleaved(weights: Int8, run: int) -> Int8:
+    """Return blocks of four channels as [tap / run, channel, run], then the others in rows."""
+    whole = len(weights) - len(weights) % 4
+    blocks = weights[:whole].reshape(-1, 4, weights.shape[1] // run, run).transpose(0, 2, 1, 3)
+    return np.concatenate([blocks.ravel(), weights[whole:].ravel()])
+
+
+def repeated(name: str, batch: int, in_size: int, out_size: int, call: str) -> str:
+    """Return a function that makes `call`, with gaps for input and output, for each of a batch."""
+    if batch == 1:
+        return function(name, [call.format("in", "out")])
+    each = call.format(f"in + i0 * {in_size}", f"out + i0 * {out_size}")
+    return function(name, [f"for (int32_t i0 = 0; i0 < {batch}; i0++) {{", f"  {each}", "}"])
 
 
 def channel_blocks(channels: int) -> dict[int, str]:

@@ -11,96 +11,42 @@ Columns hold x + 128 for the same reason; the difference that this makes is part
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
 import numpy as np
 
-from tinymlaas.workers.compilers.program.c_code import Constant, Snippet
-from tinymlaas.workers.compilers.program.special_kernels import requant
-from tinymlaas.workers.compilers.program.special_kernels.fold import Folded
-from tinymlaas.workers.compilers.program.special_kernels.isa import Isa
-from tinymlaas.workers.compilers.program.special_kernels.pack import Int8, channel_blocks
-
-BLOCK = 4
+from tinymlaas.workers.compilers.program.c_code import Snippet
+from tinymlaas.workers.compilers.program.graph import Array
+from tinymlaas.workers.compilers.program.special_kernels.draft import Draft
+from tinymlaas.workers.compilers.program.special_kernels.pack import channel_blocks, interleaved
 
 
-@dataclass(frozen=True)
-class Product:
-    """The matrix product that a layer calls.
+def stored(draft: Draft, *, unsigned_input: bool = False) -> tuple[Array, Array]:
+    """Return the weights and parameters in the order in which they are read."""
+    folded = draft.folded.unsigned() if unsigned_input else draft.folded
+    packed = interleaved(folded.weights, 1)
+    weights = packed if draft.isa.signed_loads else packed.view(np.uint8) ^ 0x80
+    return weights, folded.bias if folded.uniform else folded.params()
 
-    With `column` its input is a column that a gather has filled, not the tensor itself.
+
+def product(draft: Draft, pixels: int, step: int | None, to: str) -> tuple[Snippet, str]:
+    """Return the shared function for a tile of `pixels`, and its call.
+
+    It reads columns in scratch that are `step` bytes apart; without a step, the tensor itself.
     """
-
-    isa: Isa
-    pixels: int
-    taps: int
-    channels: int
-    column: bool
-
-    @property
-    def unsigned_weights(self) -> bool:
-        """True if weights are stored as w + 128."""
-        return not self.isa.signed_loads
-
-    @property
-    def unsigned_input(self) -> bool:
-        """True if the column must hold x + 128."""
-        return self.unsigned_weights and self.column
-
-    @property
-    def x_type(self) -> str:
-        """Return the C type of an input element."""
-        return "uint8_t" if self.unsigned_input else "int8_t"
-
-    @property
-    def unroll(self) -> int:
-        """Return the number of taps that the main loop handles at a time."""
-        if self.unsigned_weights:
-            return 8 if self.taps % 8 == 0 or self.taps >= 32 else 4
-        return 4 if self.pixels == 1 else 2
-
-
-def constants(product: Product, folded: Folded, function: str) -> tuple[Constant, Constant]:
-    """Return the weights and parameters of `folded` in the order in which they are read."""
-    packed = _interleave(folded.weights)
-    params = folded.params()
-    if product.unsigned_input:
-        wide = folded.weights.astype(np.int64).sum(axis=1)
-        params[:, 0] = (params[:, 0] - 128 * wide + (1 << 31)) % (1 << 32) - (1 << 31)
-    values = params[:, 0] if folded.uniform else params
-    if product.unsigned_weights:
-        weights = Constant(f"{function}_weights", (packed.astype(np.int16) + 128).astype(np.uint8))
-    else:
-        weights = Constant(f"{function}_weights", packed)
-    return weights, Constant(f"{function}_params", values)
-
-
-def _interleave(weights: Int8) -> Int8:
-    channels, taps = weights.shape
-    whole = channels - channels % BLOCK
-    blocks = weights[:whole].reshape(-1, BLOCK, taps).transpose(0, 2, 1)
-    return np.concatenate([blocks.ravel(), weights[whole:].ravel()])
-
-
-def call(
-    product: Product, folded: Folded, function: str, source: str, step: str = "", to: str = "out"
-) -> str:
-    """Return the C call for one tile; `step` is the distance of two pixels' inputs."""
-    params = folded.params()
-    scale = f" {params[0, 1]}, {params[0, 2]}," if folded.uniform else ""
-    return (
-        f"{snippet(product, folded).name}({source}, {step + ', ' if product.pixels > 1 else ''}"
-        f"{function}_weights, {function}_params,{scale} {product.taps}, {product.channels}, "
-        f"{requant.zero_argument(folded)}, {to}{requant.bound_arguments(folded)});"
-    )
-
-
-def snippet(product: Product, folded: Folded) -> Snippet:
-    """Return the shared function of `product` in the requantisation flavour of `folded`."""
-    blocks, tail = channel_blocks(product.channels), product.taps % product.unroll != 0
+    (channels, taps), uniform = draft.folded.weights.shape, draft.folded.uniform
+    unsigned = not draft.isa.signed_loads
+    x_type = "uint8_t" if unsigned and step else "int8_t"
+    unroll = 4 if pixels == 1 else 2  # taps in a turn of the main loop
+    if unsigned:
+        unroll = 8 if taps % 8 == 0 or taps >= 32 else 4
+    blocks, tail = channel_blocks(channels), taps % unroll != 0
     name = (
-        f"tk_product_{'_and_'.join(f'{n}x{product.pixels}' for n in blocks)}_by_{product.unroll}"
-        f"{'_and_1' * tail}{'_uniform' * folded.uniform}_{'u8' if product.unsigned_input else 's8'}"
+        f"tk_product_{'_and_'.join(f'{n}x{pixels}' for n in blocks)}_by_{unroll}"
+        f"{'_and_1' * tail}{'_uniform' * uniform}_{'s8' if x_type == 'int8_t' else 'u8'}"
     )
-    values = {"product": product, "blocks": blocks.items(), "tail": tail, "uniform": folded.uniform}
-    return requant.scaling_kernel("product_plain_s8", name, folded, **values)
+    loops = {"pixels": pixels, "blocks": blocks.items(), "unroll": unroll, "tail": tail}
+    kernel = draft.kernel(
+        "product_plain_s8", name, X=x_type, unsigned_weights=unsigned, uniform=uniform, **loops
+    )
+    source = f"(const {x_type} *)scratch{f', {step}' * (pixels > 1)}" if step else "in"
+    operands = draft.operands(uniform=uniform)
+    return kernel, f"{kernel.name}({source}, {operands}, {taps}, {channels}, {draft.ending(to)});"

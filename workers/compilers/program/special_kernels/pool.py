@@ -6,7 +6,7 @@ The average rounds halves away from zero, as TFLM does: (sum ± count / 2) / cou
 from __future__ import annotations
 
 from tinymlaas.workers.compilers.program.c_code import KernelCode
-from tinymlaas.workers.compilers.program.c_templates import render
+from tinymlaas.workers.compilers.program.c_templates import templated
 from tinymlaas.workers.compilers.program.layers import PoolLayer
 
 
@@ -19,4 +19,4 @@ def pool(layer: PoolLayer, function: str) -> KernelCode | None:
     reach_x = (out_width - 1) * layer.stride[1] - left
     if top >= layer.window[0] or left >= layer.window[1] or reach_y >= height or reach_x >= width:
         return None
-    return KernelCode(function, render("pool_s8", name=function, layer=layer), alignment=1)
+    return templated("pool_s8", layer, function)

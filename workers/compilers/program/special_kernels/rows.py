@@ -118,4 +118,4 @@ def _joined(pairs: Pairs, stages: list[_Stage], *, far: bool) -> tuple[Step, Ker
     source = render("rows_s8", name=name, stages=stages, rings=rings)
     library = ("nn_support.h", *["nn_filters_s8.c"] * bool(constants))
     step = Step(RowsLayer(layers), first.inputs, last.outputs, f"{first.origin} to {last.origin}")
-    return step, KernelCode(name, source, constants, size, alignment=1, library=library)
+    return step, KernelCode(name, source, constants, size, library=library)

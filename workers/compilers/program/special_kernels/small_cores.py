@@ -7,9 +7,8 @@ from dataclasses import replace
 import numpy as np
 
 from tinymlaas.workers.compilers.program.c_code import Constant, KernelCode
-from tinymlaas.workers.compilers.program.c_templates import render
+from tinymlaas.workers.compilers.program.c_templates import render, templated
 from tinymlaas.workers.compilers.program.graph import Array
-from tinymlaas.workers.compilers.program.kernel_calls.elementwise import lut
 from tinymlaas.workers.compilers.program.layers import (
     ConvLayer,
     DenseLayer,
@@ -25,7 +24,7 @@ LARGEST_OBJECT = 32_767  # bytes, in 16-bit C; no AVR has more internal RAM
 def kernel(layer: Layer, prefix: str, *, far: bool) -> KernelCode | None:
     """Return the layer's kernel with its constants `far` or not, or None if there is none."""
     if isinstance(layer, LutLayer):
-        code = lut(layer, prefix)
+        code = templated("table_s8", layer, prefix, in_place=True)
         return replace(code, constants=tuple(replace(c, far=far) for c in code.constants))
     if isinstance(layer, DenseLayer):
         channels, depth = layer.weights.shape
@@ -47,7 +46,6 @@ def kernel(layer: Layer, prefix: str, *, far: bool) -> KernelCode | None:
         scratch_bytes=0
         if direct
         else layer.weights.size // len(filters) + depthwise * g.height * g.width,
-        alignment=1,
         in_place=g.shrinking if depthwise else g.pointwise and not direct,
         library=("nn_filters_s8.c",),
     )

@@ -1,16 +1,11 @@
-"""Makes snippets of the templates in ``kernels/``."""
+"""The snippets that special kernels build on."""
 
 from __future__ import annotations
 
 from functools import cache
 
 from tinymlaas.workers.compilers.program.c_code import Snippet
-from tinymlaas.workers.compilers.program.c_templates import render
-
-
-def shared(template: str, name: str, /, **values: object) -> Snippet:
-    """Return the function `name`, which must differ whenever `values` do."""
-    return Snippet(name, render(template, name=name, **values))
+from tinymlaas.workers.compilers.program.c_templates import shared
 
 
 @cache

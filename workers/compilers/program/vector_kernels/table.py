@@ -8,10 +8,9 @@ from math import gcd, prod
 
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.workers.compilers.program.c_code import KernelCode, Snippet
-from tinymlaas.workers.compilers.program.c_templates import render
+from tinymlaas.workers.compilers.program.c_templates import render, templated
 from tinymlaas.workers.compilers.program.compiler_options import Switches
 from tinymlaas.workers.compilers.program.float_layers import PoolF32Layer, QuantizeRowsLayer
-from tinymlaas.workers.compilers.program.kernel_calls.float_loops import quantize_rows
 from tinymlaas.workers.compilers.program.layers import AddLayer, DenseLayer, Layer, PoolLayer
 from tinymlaas.workers.compilers.program.special_kernels.add import usual
 from tinymlaas.workers.compilers.program.special_kernels.pool import pool
@@ -62,7 +61,7 @@ def vector_kernel(
         return KernelCode(function, source, in_place=True, library=vectors.library)
     if isinstance(layer, QuantizeRowsLayer) and 1 < lanes <= layer.size:
         kind = "asymmetric" if layer.asymmetric else "symmetric"
-        plain, name = quantize_rows(layer, function), f"quantize_{kind}_f32"
+        plain, name = templated("quantize_rows_f32", layer, function), f"quantize_{kind}_f32"
         shared = render("vector/quantize_f32", kind=kind, lanes=lanes)
         return replace(
             plain,

@@ -33,7 +33,6 @@ def add(layer: AddLayer, isa: Isa, function: str) -> KernelCode | None:
         ),
         snippets=dual_mac() if saturates else (words(),),
         in_place=True,
-        alignment=1,
     )
 
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 import numpy as np
 
 from tinymlaas.workers.compilers.program.c_code import Constant, KernelCode, Snippet
-from tinymlaas.workers.compilers.program.c_templates import render
+from tinymlaas.workers.compilers.program.c_templates import render, shared
 from tinymlaas.workers.compilers.program.layers import (
     ConvLayer,
 )
@@ -27,7 +27,7 @@ from tinymlaas.workers.compilers.program.special_kernels.geometry import Geometr
 from tinymlaas.workers.compilers.program.special_kernels.isa import Family, Isa
 from tinymlaas.workers.compilers.program.special_kernels.pack import pad_taps, round_up
 from tinymlaas.workers.compilers.program.special_kernels.plane import copy_unroll
-from tinymlaas.workers.compilers.program.special_kernels.snippets import dual_mac, shared, words
+from tinymlaas.workers.compilers.program.special_kernels.snippets import dual_mac, words
 
 _MOST_QUADS = 8
 _WORTH_RAM = 1600  # bytes of columns; longer rows of weights outgrow a small cache anyway
@@ -171,7 +171,7 @@ def _plain(tile: str, folded: Folded, **values: int) -> Snippet:
         channels=channels,
         taps=taps,
         folded=folded,
-        zero=requant.zero_argument(folded),
+        zero=folded.zero,
         low=folded.low,
         high=folded.high,
         **values,

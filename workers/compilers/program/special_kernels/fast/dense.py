@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tinymlaas.workers.compilers.program.c_code import Constant, KernelCode
-from tinymlaas.workers.compilers.program.c_templates import render
+from tinymlaas.workers.compilers.program.c_templates import render, shared
 from tinymlaas.workers.compilers.program.layers import (
     DenseLayer,
 )
@@ -15,7 +15,7 @@ from tinymlaas.workers.compilers.program.special_kernels.fast.layouts import (
 from tinymlaas.workers.compilers.program.special_kernels.fast.scale import scale_of
 from tinymlaas.workers.compilers.program.special_kernels.fold import fold
 from tinymlaas.workers.compilers.program.special_kernels.isa import Isa
-from tinymlaas.workers.compilers.program.special_kernels.snippets import dual_mac, shared
+from tinymlaas.workers.compilers.program.special_kernels.snippets import dual_mac
 
 _BLOCK = 8
 _FEWEST_TAPS = 32  # with fewer, saving all registers costs more than they gain

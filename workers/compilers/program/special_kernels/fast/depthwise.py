@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 
 from tinymlaas.workers.compilers.program.c_code import Constant, KernelCode
-from tinymlaas.workers.compilers.program.c_templates import render
+from tinymlaas.workers.compilers.program.c_templates import render, shared
 from tinymlaas.workers.compilers.program.layers import (
     DepthwiseLayer,
 )
@@ -18,7 +18,7 @@ from tinymlaas.workers.compilers.program.special_kernels.fast.scale import scale
 from tinymlaas.workers.compilers.program.special_kernels.fold import fold
 from tinymlaas.workers.compilers.program.special_kernels.geometry import geometry_of
 from tinymlaas.workers.compilers.program.special_kernels.plane import Plane, copy_unroll
-from tinymlaas.workers.compilers.program.special_kernels.snippets import dual_mac, shared, words
+from tinymlaas.workers.compilers.program.special_kernels.snippets import dual_mac, words
 
 _LARGEST = 512  # channels, and width: an instruction's offset has 12 bits
 _IN_REGISTERS = [0, 1, 3, 4, 6, 7, 2, 5, 8, 8]

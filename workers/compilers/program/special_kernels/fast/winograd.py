@@ -9,7 +9,7 @@ from __future__ import annotations
 import numpy as np
 
 from tinymlaas.workers.compilers.program.c_code import Constant, KernelCode
-from tinymlaas.workers.compilers.program.c_templates import render
+from tinymlaas.workers.compilers.program.c_templates import render, shared
 from tinymlaas.workers.compilers.program.layers import (
     ConvLayer,
 )
@@ -22,7 +22,7 @@ from tinymlaas.workers.compilers.program.special_kernels.fast.scale import scale
 from tinymlaas.workers.compilers.program.special_kernels.fold import fold
 from tinymlaas.workers.compilers.program.special_kernels.geometry import Geometry, geometry_of
 from tinymlaas.workers.compilers.program.special_kernels.isa import Family, Isa
-from tinymlaas.workers.compilers.program.special_kernels.snippets import dual_mac, shared
+from tinymlaas.workers.compilers.program.special_kernels.snippets import dual_mac
 
 _TWICE_G = np.array([[2, 0, 0], [1, 1, 1], [1, -1, 1], [0, 0, 2]])
 _CHANNELS = range(12, 1024, 4)  # with fewer, the transforms cost what the products save
