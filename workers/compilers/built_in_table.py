@@ -24,8 +24,9 @@ BUILT_IN = {
         "tvm",
         (
             "tvm",
-            "tvm.relax.frontend.onnx",
-            "tinymlaas.workers.compilers.tvm.onnx_operators.graph_pieces",
+            "tinymlaas.workers.compilers.tvm.onnx_operators.table",
+            "tinymlaas.workers.compilers.tvm.onnx_to_relax",
+            "tinymlaas.workers.compilers.tvm.supplied_steps",
         ),
     ),
 }

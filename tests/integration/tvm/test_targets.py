@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import subprocess
+from functools import partial
 
 import numpy as np
 import pytest
@@ -16,7 +17,6 @@ from tinymlaas.contract.device import CapabilityClass, Core, FloatAbi, Fpu
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.model import ModelFormat
 from tinymlaas.workers.compilers.tvm import elf_object
-from tinymlaas.workers.compilers.tvm import generate as stages
 from tinymlaas.workers.compilers.tvm.generate import generate, generate_object
 
 RNG = np.random.default_rng(0)
@@ -119,8 +119,7 @@ def test_arena_beyond_16_bit_addresses_is_refused():
 def test_objects_compute_what_the_c_does(monkeypatch, tmp_path):
     """Test the same back end for this machine: objects for MSP430 are not linked."""
     machine = {"kind": "llvm", "mtriple": "x86_64-linux-gnu"}
-    here = lambda *parts: elf_object.emit_object(*parts, machine=machine)  # noqa: E731
-    monkeypatch.setattr(stages, "emit_object", here)
+    monkeypatch.setattr(elf_object, "emit_object", partial(elf_object.emit_object, machine=machine))
     model = network()
     made, obj = generate_object(model, ModelFormat.ONNX, CapabilityClass(core=Core.MSP430))
     inputs = [RNG.normal(0, 1, (1, 1, 8, 8)).astype(np.float32)]

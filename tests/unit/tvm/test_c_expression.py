@@ -8,39 +8,33 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tinymlaas.workers.compilers.tvm.c_expression import (
-    NoCodeError,
-    c_type,
-    float_literal,
-    helper,
-    int_literal,
-)
+from tinymlaas.workers.compilers.program.c_code import float_literal
+from tinymlaas.workers.compilers.tvm.c_expression import NoCodeError, c_type, helper, int_literal
 
 
 def parse(text: str) -> float:
-    text = text.removesuffix("f")
-    return float.fromhex(text) if "0x" in text else float(text)
+    return float(text.removesuffix("f"))
 
 
 @given(st.floats(width=32, allow_nan=False, allow_infinity=False))
 def test_float32_literals_are_exact(value):
-    text = float_literal(value, "float32")
+    text = float_literal(value)
     assert text.endswith("f")
     assert np.float32(parse(text)).tobytes() == np.float32(value).tobytes()
 
 
 @given(st.floats(allow_nan=False, allow_infinity=False))
 def test_float64_literals_are_exact(value):
-    text = float_literal(value, "float64")
+    text = float_literal(value, "")
     assert not text.endswith("f")
     assert math.copysign(1, parse(text)) == math.copysign(1, value)
     assert parse(text) == value
 
 
 def test_what_is_no_number():
-    assert float_literal(math.nan, "float32") == '__builtin_nanf("")'
-    assert float_literal(-math.inf, "float32") == "(-__builtin_inff())"
-    assert float_literal(math.inf, "float64") == "(__builtin_inf())"
+    assert float_literal(math.nan) == "NAN"
+    assert float_literal(-math.inf) == "-INFINITY"
+    assert float_literal(math.inf, "") == "INFINITY"
 
 
 def test_integer_extremes_are_no_overflowing_literals():

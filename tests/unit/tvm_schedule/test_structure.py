@@ -103,9 +103,9 @@ def test_sums_are_never_in_memory(name: str) -> None:
 @pytest.mark.parametrize("name", _MODULES)
 def test_there_is_no_workspace(name: str) -> None:
     func = _one(_MODULES[name]())
-    assert _lowered(cases.rearranged(func)).workspaces == 0
+    assert len(_lowered(cases.rearranged(func)).params) == len(func.params)
     if name != "dense":
-        assert _lowered(func).workspaces > 0, "the unscheduled form copies what it pads"
+        assert len(_lowered(func).params) > len(func.params), "unscheduled, it copies what it pads"
 
 
 @pytest.mark.parametrize("name", _MODULES)
@@ -123,7 +123,7 @@ def test_inner_loops_of_a_convolution_load_less_than_they_multiply() -> None:
     from tvm.ir import TensorLoad
     from tvm.tirx import BufferStore, For
 
-    func = _lowered(cases.rearranged(_one(_padded_convolution()))).func
+    func = _lowered(cases.rearranged(_one(_padded_convolution())))
     best = 0.0
     for loop in _nodes(func, For):
         if _nodes_of(loop.body, For):

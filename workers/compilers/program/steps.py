@@ -9,7 +9,7 @@ from math import prod
 
 from tinymlaas.contract.tensors import DType
 from tinymlaas.workers.compilers.program.graph import Array, Source
-from tinymlaas.workers.compilers.program.layers import Layer
+from tinymlaas.workers.compilers.program.layers import Layer, ReshapeLayer
 
 
 @dataclass(frozen=True, eq=False)
@@ -75,3 +75,20 @@ class Program:
         reads = Counter(number for step in self.steps for number in step.inputs)
         once = {n for n, count in reads.items() if count == 1 and not self.values[n].persistent}
         return once - set(self.outputs)
+
+    def with_outputs_apart(self) -> Program:
+        """Return the program with copies of outputs that are constants, inputs or other outputs."""
+        values, steps, outputs = dict(self.values), list(self.steps), list(self.outputs)
+        same = {s.outputs[0]: s.inputs[0] for s in steps if isinstance(s.layer, ReshapeLayer)}
+        taken = set(self.inputs)
+        for position, number in enumerate(self.outputs):
+            root = number
+            while root in same and not values[root].persistent:
+                root = same[root]
+            if root in taken or values[number].data is not None:
+                outputs[position] = copy = max(values) + 1
+                values[copy] = replace(values[number], data=None, source=None)
+                layer = ReshapeLayer(values[copy].nbytes, apart=True)
+                steps.append(Step(layer, (number,), (copy,), "copy"))
+            taken.add(root)
+        return Program(values, tuple(steps), self.inputs, tuple(outputs))

@@ -2,41 +2,25 @@
 
 from __future__ import annotations
 
-import math
-import re
-from collections.abc import Callable
-from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from collections.abc import Sequence
+from math import prod
+from typing import Any
 
-if TYPE_CHECKING:
-    from tvm.ir import Expr
-    from tvm.tirx import Var
+import numpy as np
+
+from tinymlaas.workers.compilers.program.c_code import C_TYPES, float_literal
 
 
 class NoCodeError(Exception):
     """The model needs something that has no C form here. The text follows an operator's name."""
 
 
-C_TYPES = {
-    "bool": "uint8_t",
-    "int8": "int8_t",
-    "uint8": "uint8_t",
-    "int16": "int16_t",
-    "uint16": "uint16_t",
-    "int32": "int32_t",
-    "uint32": "uint32_t",
-    "int64": "int64_t",
-    "uint64": "uint64_t",
-    "float32": "float",
-    "float64": "double",
-}
-ITEMSIZE = {name: int(re.sub(r"\D", "", name) or 8) // 8 for name in C_TYPES}
-
 _INFIX = {
     "Add": "+",
     "Sub": "-",
     "Mul": "*",
     "Div": "/",
+    "Mod": "%",
     "EQ": "==",
     "NE": "!=",
     "LT": "<",
@@ -70,6 +54,8 @@ _MATH_WORDS = """
     tan tanh trunc expm1 cbrt
 """
 _MATH = frozenset(_MATH_WORDS.split())
+# What avr-libc lacks (its manual, math.h).
+_NOT_ON_AVR = ("acosh", "asinh", "atanh", "erf", "exp2", "expm1", "log1p", "log2", "nextafter")
 
 
 def c_type(dtype: object) -> str:
@@ -84,17 +70,21 @@ def c_type(dtype: object) -> str:
         raise NoCodeError(f"computes in {dtype}, which C for this target lacks") from None
 
 
-def float_literal(value: float, dtype: str) -> str:
-    """Return `value` exactly, as a C11 literal or built-in of the type of `dtype`."""
-    suffix = "f" if dtype == "float32" else ""
-    sign = "-" if math.copysign(1.0, value) < 0 else ""
-    if math.isnan(value):
-        return f'__builtin_nan{suffix}("")'
-    if math.isinf(value):
-        return f"({sign}__builtin_inf{suffix}())"
-    if value == int(value) and abs(value) < 1e6:
-        return f"{sign}{abs(int(value))}.0{suffix}"
-    return re.sub(r"\.?0*p", "p", value.hex()) + suffix
+def nbytes(shape: Sequence[Any], dtype: object) -> int:
+    """Return the bytes of a tensor.
+
+    Raises:
+        NoCodeError: its shape is not constant, or its elements have no C type.
+    """
+    if not all(hasattr(dim, "value") for dim in shape):
+        raise NoCodeError("has a tensor whose shape is only known at run time")
+    c_type(dtype)
+    return prod(int(dim.value) for dim in shape) * np.dtype(str(dtype)).itemsize
+
+
+def buffer_bytes(buffer: Any) -> int:
+    """Return the bytes of a buffer of TIR."""
+    return nbytes(buffer.ty.shape, buffer.ty.dtype)
 
 
 def int_literal(value: int, dtype: str, *, wide: bool = False) -> str:
@@ -108,172 +98,104 @@ def int_literal(value: int, dtype: str, *, wide: bool = False) -> str:
     return f"{value}L" if wide and dtype == "int32" else str(value)
 
 
-@dataclass(frozen=True)
-class Dialect:
-    """The C of a target: the bits of int, the functions that its math.h lacks (without the f of
-    float32), and whether double is wider than float.
-    """
-
-    int_bits: int = 32
-    missing: frozenset[str] = frozenset()
-    has_double: bool = True
-
-
-# avr-libc (its manual, math.h); avr-gcc's double is float by default.
-AVR = Dialect(
-    int_bits=16,
-    missing=frozenset(
-        ["acosh", "asinh", "atanh", "erf", "exp2", "expm1", "log1p", "log2", "nextafter"]
-    ),
-    has_double=False,
-)
-STANDARD = Dialect()
-
-
 class ExprPrinter:
-    """Writes the expressions of one function. `name_of` gives the C name of a variable or buffer.
+    """Writes the expressions of one function. `names` has the C of each variable and buffer.
 
     `helpers` collects the helper functions that are needed, and `loads` the elements that are read.
+    On an `avr`, int has 16 bits and double is float.
     """
 
-    def __init__(self, name_of: Callable[[Var], str], dialect: Dialect) -> None:
-        self._name_of = name_of
-        self._dialect = dialect
-        self._lets: dict[Var, str] = {}
+    def __init__(self, *, avr: bool) -> None:
+        self._avr = avr
+        self.names: dict[Any, str] = {}
         self.helpers: set[str] = set()
         self.loads: set[tuple[str, str]] = set()
 
-    def __call__(self, expr: Expr) -> str:
+    def __call__(self, expr: Any) -> str:  # noqa: PLR0911, PLR0912 - one case for each kind
         """Return `expr` as a C expression that needs no parentheses around it.
 
         Raises:
             NoCodeError: the expression has no C form here.
         """
-        kind = type(expr).__name__
-        if kind in _INFIX:
-            return self._narrow(expr, f"{self(expr.a)} {_INFIX[kind]} {self(expr.b)}")
-        handler: Callable[[Any], str] | None = getattr(self, f"_{kind.lower()}", None)
-        if handler is None:
+        kind, dtype = type(expr).__name__, str(getattr(expr.ty, "dtype", "handle"))
+        c = self.c_type(dtype)
+        match kind:
+            case "Var":
+                return self.name(expr)
+            case "IntImm":
+                return int_literal(int(expr.value), dtype, wide=self._avr)
+            case "FloatImm":
+                return float_literal(np.array(expr.value, dtype).item(), "f" * (c == "float"))
+            case "TensorLoad":
+                self.loads.add(element := self.element(expr.source, expr.indices))
+                return "{}[{}]".format(*element)
+            case "Let":  # the value stands in place of the variable: it is computed only if used
+                self.names[expr.var] = self(expr.value)
+                return self(expr.body)
+            case "Cast":
+                value = self(expr.value)
+                return f"({value} != 0)" if dtype == "bool" else f"(({c}){value})"
+            case "Select":
+                yes, no = self(expr.true_value), self(expr.false_value)
+                return f"({self(expr.condition)} ? {yes} : {no})"
+            case "Call":
+                return self._call(str(getattr(expr.op, "name", expr.op)), dtype, *expr.args)
+            case "Not" | "BitwiseNot":
+                return _narrowed(f"{'!' if kind == 'Not' else '~'}{self(expr.a)}", dtype)
+            case "Mod" if dtype.startswith("float"):  # C's % takes integers only
+                return self._call("fmod", dtype, expr.a, expr.b)
+            case "FloorDiv" | "FloorMod" if dtype.startswith("float"):
+                raise NoCodeError(f"needs {kind.lower()} of {dtype}, which has no C form here")
+            case "FloorDiv" | "FloorMod" if dtype.startswith("uint"):
+                return f"({self(expr.a)} {_INFIX[kind.removeprefix('Floor')]} {self(expr.b)})"
+            case "FloorDiv" | "FloorMod" | "Min" | "Max":
+                return self._helper(f"{kind.lower()}_{dtype}", expr.a, expr.b)
+        if kind not in _INFIX:
             raise NoCodeError(f"needs a TIR {kind} expression, which has no C form here")
-        return handler(expr)
+        return _narrowed(f"{self(expr.a)} {_INFIX[kind]} {self(expr.b)}", dtype)
 
     def c_type(self, dtype: object) -> str:
-        """Return the C type of elements of `dtype`.
-
-        Raises:
-            NoCodeError: this dialect has none.
-        """
-        if str(dtype) == "float64" and not self._dialect.has_double:
+        """Return the C type of elements of `dtype`, or raise NoCodeError."""
+        if str(dtype) == "float64" and self._avr:
             raise NoCodeError("computes in float64, which this target's C lacks")
         return c_type(dtype)
 
-    def _narrow(self, expr: Expr, text: str) -> str:
-        """Convert the value to its TIR type where C would promote it to int."""
-        dtype = str(expr.ty.dtype)
-        if dtype in ("int8", "uint8", "int16", "uint16"):
-            return f"(({C_TYPES[dtype]})({text}))"
-        if dtype == "bool":
-            return f"({text})"
-        self.c_type(dtype)
-        return f"({text})"
+    def name(self, var: Any) -> str:
+        """Return the C of a variable or buffer."""
+        if var not in self.names:
+            raise NoCodeError(f"needs the undefined variable {var.name}")
+        return self.names[var]
 
-    def _mod(self, expr: Any) -> str:
-        """Write the remainder of truncating division; C's % takes integers only."""
-        dtype = str(expr.ty.dtype)
-        if dtype.startswith("float"):
-            return self._extern("fmod", expr, (expr.a, expr.b))
-        return self._narrow(expr, f"{self(expr.a)} % {self(expr.b)}")
-
-    def _var(self, expr: Var) -> str:
-        return self._lets[expr] if expr in self._lets else self._name_of(expr)
-
-    def _intimm(self, expr: Any) -> str:
-        return int_literal(int(expr.value), str(expr.ty.dtype), wide=self._dialect.int_bits < 32)
-
-    def _floatimm(self, expr: Any) -> str:
-        dtype = str(expr.ty.dtype)
-        self.c_type(dtype)
-        return float_literal(float(expr.value), dtype)
-
-    def _not(self, expr: Any) -> str:
-        return f"(!{self(expr.a)})"
-
-    def _bitwisenot(self, expr: Any) -> str:
-        return self._narrow(expr, f"~{self(expr.a)}")
-
-    def _tensorload(self, expr: Any) -> str:
-        if len(expr.indices) != 1:
+    def element(self, buffer: Any, indices: Sequence[Any]) -> tuple[str, str]:
+        """Return the name of `buffer`, and the C of its one index."""
+        if len(indices) != 1:
             raise NoCodeError("needs a buffer of more than one dimension after flattening")
-        name = self._name_of(expr.source)
-        index = self(expr.indices[0])
-        self.loads.add((name, index))
-        return f"{name}[{index}]"
+        return self.name(buffer), self(indices[0])
 
-    def _select(self, expr: Any) -> str:
-        yes, no = self(expr.true_value), self(expr.false_value)
-        return f"({self(expr.condition)} ? {yes} : {no})"
-
-    def _let(self, expr: Any) -> str:
-        """Write the body with the value in place of the variable: it is computed only if used."""
-        self._lets[expr.var] = self(expr.value)
-        return self(expr.body)
-
-    def _cast(self, expr: Any) -> str:
-        dtype, value = str(expr.ty.dtype), self(expr.value)
-        return f"({value} != 0)" if dtype == "bool" else f"(({self.c_type(dtype)}){value})"
-
-    def _min(self, expr: Any) -> str:
-        return self._extremum("min", expr)
-
-    def _max(self, expr: Any) -> str:
-        return self._extremum("max", expr)
-
-    def _extremum(self, which: str, expr: Any) -> str:
-        dtype = str(expr.ty.dtype)
-        name = f"{which}_{dtype}"
-        self.c_type(dtype)
+    def _helper(self, name: str, *args: Any) -> str:
         self.helpers.add(name)
-        return f"{name}({self(expr.a)}, {self(expr.b)})"
+        return f"{name}({', '.join(map(self, args))})"
 
-    def _floordiv(self, expr: Any) -> str:
-        return self._floored("floordiv", expr)
-
-    def _floormod(self, expr: Any) -> str:
-        return self._floored("floormod", expr)
-
-    def _floored(self, which: str, expr: Any) -> str:
-        dtype = str(expr.ty.dtype)
-        self.c_type(dtype)
-        if dtype.startswith("float"):
-            raise NoCodeError(f"needs {which} of {dtype}, which has no C form here")
-        if dtype.startswith("uint"):
-            return f"({self(expr.a)} {'/' if which == 'floordiv' else '%'} {self(expr.b)})"
-        name = f"{which}_{dtype}"
-        self.helpers.add(name)
-        return f"{name}({self(expr.a)}, {self(expr.b)})"
-
-    def _call(self, expr: Any) -> str:
-        op = str(getattr(expr.op, "name", expr.op)).split(".", 1)[-1]
-        if op in ("call_pure_extern", "call_extern"):
-            return self._extern(str(expr.args[0].value), expr, expr.args[1:])
-        form = _CALL_FORMS.get(op)
-        if form is None:
-            return self._extern(op, expr, expr.args)
-        return self._narrow(expr, form.format(*(self(arg) for arg in expr.args)))
-
-    def _extern(self, name: str, expr: Any, args: Any) -> str:
-        dtype = str(expr.ty.dtype)
-        base = name.removesuffix("f") if name.removesuffix("f") in _MATH else name
-        if base not in _MATH or dtype not in ("float32", "float64"):
+    def _call(self, op: str, dtype: str, *args: Any) -> str:
+        name = op.split(".", 1)[-1]
+        if name in ("call_pure_extern", "call_extern"):
+            name, args = str(args[0].value), args[1:]
+        elif name in _CALL_FORMS:
+            return _narrowed(_CALL_FORMS[name].format(*map(self, args)), dtype)
+        base = name if name in _MATH else name.removesuffix("f")
+        if base not in _MATH or not dtype.startswith("float"):
             raise NoCodeError(f"needs the function {name} of {dtype}, which C here lacks")
-        if base in self._dialect.missing:
+        if self._avr and base in _NOT_ON_AVR:
             raise NoCodeError(f"needs the function {base}, which this target's math.h lacks")
-        self.c_type(dtype)
-        suffix = "f" if dtype == "float32" else ""
         if base in ("nearbyint", "rint"):
-            self.helpers.add(f"nearbyint_{dtype}")
-            return f"nearbyint_{dtype}({self(args[0])})"
-        return f"{base}{suffix}({', '.join(self(arg) for arg in args)})"
+            return self._helper(f"nearbyint_{dtype}", *args)
+        return f"{base}{'f' * (dtype == 'float32')}({', '.join(map(self, args))})"
+
+
+def _narrowed(text: str, dtype: str) -> str:
+    """Convert a value to its TIR type where C would promote it to int."""
+    promoted = dtype in ("int8", "uint8", "int16", "uint16")
+    return f"(({C_TYPES[dtype]})({text}))" if promoted else f"({text})"
 
 
 def helper(name: str) -> str:

@@ -10,17 +10,16 @@ import struct
 import tempfile
 from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING
+
+import tvm
+from tvm import tirx
+from tvm.ir import PointerType, PrimType
 
 from tinymlaas.workers.compilers.program.c_code import parameter_names
 from tinymlaas.workers.compilers.program.graph import Array
 from tinymlaas.workers.compilers.program.layers import SuppliedLayer
 from tinymlaas.workers.compilers.program.module_source import Module
 from tinymlaas.workers.compilers.tvm.c_function import Kernel
-from tinymlaas.workers.compilers.tvm.workspaces import LoopFunction
-
-if TYPE_CHECKING:
-    import tvm
 
 MSP430 = {"kind": "llvm", "mtriple": "msp430-unknown-elf", "vector-width": 16}
 _COPY = "llvm.memmove.p0.p0.i16"
@@ -29,20 +28,17 @@ _LLVM_TYPES = {"float32": "float", "float64": "double", "bool": "i8"}
 
 def emit_object(
     module: Module,
-    kernels: Mapping[str, tuple[Kernel, LoopFunction]],
+    kernels: Mapping[str, Kernel],
     machine: Mapping[str, object] = MSP430,
 ) -> bytes:
     """Return an ELF object whose function ``int32_t entry(uint8_t *arena)`` runs `module`.
 
     `machine` is a TVM target. `kernels` are the functions that the layers call.
     """
-    import tvm
-    from tvm import tirx
-
     entry = module.entry
     target = tvm.target.Target(dict(machine))
     prefix = entry.removesuffix("run")
-    funcs = {tvm.ir.GlobalVar(prefix + name): _pointers(*both) for name, both in kernels.items()}
+    funcs = {tvm.ir.GlobalVar(prefix + name): _pointers(each) for name, each in kernels.items()}
     assembly = "\n".join(_assembly(module, prefix))
     arena = tirx.Var("arena", tvm.ir.PointerType(tvm.ir.PrimType("uint8")))
     inner = tirx.Evaluate(tirx.call_extern("int32", f"{entry}_inner", arena))
@@ -64,20 +60,17 @@ def emit_object(
         return path.read_bytes()
 
 
-def _pointers(kernel: Kernel, function: LoopFunction) -> tvm.tirx.PrimFunc:
+def _pointers(kernel: Kernel) -> tvm.tirx.PrimFunc:
     """Return the function with raw pointers. Unused parameters become locals, which LLVM drops."""
-    from tvm import tirx
-    from tvm.ir import PointerType, PrimType
-
     pointers, views = [], []
-    for buffer, parameter in zip(function.func.params, kernel.parameters, strict=True):
-        if not parameter.used:
+    for buffer, used in zip(kernel.func.params, kernel.used, strict=True):
+        if not used:
             views.append(tirx.AllocBuffer(buffer))
             continue
         pointer = tirx.Var(f"{buffer.name}_ptr", PointerType(PrimType(str(buffer.ty.dtype))))
         pointers.append(pointer)
         views.append(tirx.DeclBuffer(buffer, data=pointer))
-    return tirx.PrimFunc(pointers, tirx.SeqStmt([*views, function.func.body]))
+    return tirx.PrimFunc(pointers, tirx.SeqStmt([*views, kernel.func.body]))
 
 
 def _assembly(module: Module, prefix: str) -> Iterator[str]:

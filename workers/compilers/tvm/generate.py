@@ -7,6 +7,7 @@ import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from itertools import groupby
+from typing import TYPE_CHECKING
 
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.errors import UnsupportedModel
@@ -23,9 +24,10 @@ from tinymlaas.workers.compilers.program.float_layers import (
 from tinymlaas.workers.compilers.program.layers import ForeignLayer, MoveLayer, ReshapeLayer
 from tinymlaas.workers.compilers.program.passes.table import optimise
 from tinymlaas.workers.compilers.program.steps import Program, Step, Value
-from tinymlaas.workers.compilers.tvm.elf_object import emit_object
 from tinymlaas.workers.compilers.tvm.model_parts import OnnxParts, TfliteParts
-from tinymlaas.workers.compilers.tvm.supplied_steps import Supplier
+
+if TYPE_CHECKING:
+    from tinymlaas.workers.compilers.tvm.supplied_steps import Supplier
 
 _Parts = OnnxParts | TfliteParts
 # Beside a foreign layer these are left to TVM too, which fuses them with it.
@@ -48,15 +50,16 @@ def generate(
     Raises:
         UnsupportedModel: it cannot be compiled; the reason names the operators.
     """
-    parts, supplier = _parts(data, fmt, options or {}), Supplier(target, options or {})
-    with contextlib.redirect_stdout(sys.stderr):  # TVM's importers print
-        own = _own_layers(parts, parse(options or {}))
-        program = (
-            _completed(_outputs_apart(own), parts, supplier)
-            if own
-            else parts.compiled(data, supplier)
-        )
-    return assemble(program, f"{name}_run", target, parse(options or {}), tapped=tapped)
+    parts, switches = _parts(data, fmt, options or {}), parse(options or {})
+    own = _own_layers(parts, switches)
+    program = own.with_outputs_apart() if own else None
+    if program is None or any(map(_foreign, program.steps)):
+        from tinymlaas.workers.compilers.tvm.supplied_steps import Supplier
+
+        tvm = Supplier(target, switches)
+        with contextlib.redirect_stdout(sys.stderr):  # TVM's importers print
+            program = _completed(program, parts, tvm) if program else parts.compiled(data, tvm)
+    return assemble(program, f"{name}_run", target, switches, tapped=tapped)
 
 
 def without_tvm(data: bytes, fmt: ModelFormat, options: Mapping[str, str]) -> Program | None:
@@ -73,7 +76,10 @@ def generate_object(
     options: Mapping[str, str] | None = None,
 ) -> tuple[Built, bytes]:
     """Return a module that is wholly TVM's and its ELF object, for a core without a C compiler."""
-    supplier = Supplier(target, options or {})
+    from tinymlaas.workers.compilers.tvm.elf_object import emit_object
+    from tinymlaas.workers.compilers.tvm.supplied_steps import Supplier
+
+    supplier = Supplier(target, parse(options or {}))
     with contextlib.redirect_stdout(sys.stderr):
         program = _parts(data, fmt, {}).compiled(data, supplier)
     built = assemble(program, f"{name}_run", target, parse(options or {}))
@@ -115,25 +121,6 @@ def _between(run: Sequence[Step]) -> list[int]:
     """Return the indices of the operators between the first and the last foreign one."""
     places = [place for place, step in enumerate(run) if _foreign(step)] or [0]
     return [int(step.origin.rpartition(" ")[2]) for step in run[places[0] : places[-1]]]
-
-
-def _outputs_apart(program: Program) -> Program:
-    """Return `program` with a copy for each output that is also an input or another output."""
-    values, steps, outputs = dict(program.values), list(program.steps), list(program.outputs)
-    same = {s.outputs[0]: s.inputs[0] for s in steps if isinstance(s.layer, ReshapeLayer)}
-    taken = set(program.inputs)
-    for position, number in enumerate(program.outputs):
-        root = number
-        while root in same and not values[root].persistent:
-            root = same[root]
-        if root in taken:
-            outputs[position] = copy = max(values) + 1
-            values[copy] = replace(values[number], source=None)
-            steps.append(
-                Step(ReshapeLayer(values[copy].nbytes, apart=True), (number,), (copy,), "copy")
-            )
-        taken.add(root)
-    return Program(values, tuple(steps), program.inputs, tuple(outputs))
 
 
 def _completed(program: Program, parts: _Parts, supplier: Supplier) -> Program:

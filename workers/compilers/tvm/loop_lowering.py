@@ -2,35 +2,53 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import Any
 
-from tinymlaas.workers.compilers.tvm.workspaces import LoopFunction, hoist
+import tvm
+from tvm import tirx
+from tvm.s_tir import transform as blocks
+from tvm.tirx import transform as loops
 
-if TYPE_CHECKING:
-    import tvm
+from tinymlaas.workers.compilers.tvm.c_expression import buffer_bytes
+
+LOCAL_BYTES = 256
+"""Scratch buffers up to this size stay local, in registers or on the stack. The accumulators of
+scheduled loops are much smaller."""
 
 
-def lower(mod: tvm.IRModule) -> dict[str, LoopFunction]:
+def lower(mod: tvm.IRModule) -> dict[str, Any]:
     """Return every loop function of `mod` by name, in lowered form.
 
     It has no blocks, one-dimensional buffers, 32-bit indices where they suffice, functions of
     math.h, and workspaces as parameters.
     """
-    import tvm
-
     functions = {
         var: func for var, func in mod.functions.items() if isinstance(func, tvm.tirx.PrimFunc)
     }
     with tvm.transform.PassContext(opt_level=3):
         lowered = _passes()(tvm.IRModule(functions))
-    return {var.name_hint: hoist(func) for var, func in lowered.functions.items()}
+    return {var.name_hint: _hoisted(func) for var, func in lowered.functions.items()}
+
+
+def statements(stmt: Any) -> list[Any]:
+    """Return the statements of nested sequences."""
+    return [s for each in stmt.seq for s in statements(each)] if hasattr(stmt, "seq") else [stmt]
+
+
+def _hoisted(func: Any) -> Any:
+    """Return `func` with a parameter for every large buffer that it allocates at its top."""
+    large, rest = [], []
+    for s in statements(func.body):
+        if isinstance(s, tirx.AllocBuffer) and buffer_bytes(s.buffer) > LOCAL_BYTES:
+            large.append(s.buffer)
+        else:
+            rest.append(s)
+    if not large:
+        return func
+    return tirx.PrimFunc([*func.params, *large], tirx.SeqStmt(rest), attrs=func.attrs)
 
 
 def _passes() -> tvm.transform.Sequential:
-    import tvm
-    from tvm.s_tir import transform as blocks
-    from tvm.tirx import transform as loops
-
     return tvm.transform.Sequential(
         [
             blocks.CanonicalizeLoop(),

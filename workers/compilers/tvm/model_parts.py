@@ -2,26 +2,28 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.workers.compilers.program.graph import Operator
 from tinymlaas.workers.compilers.program.layers import ForeignLayer
+from tinymlaas.workers.compilers.program.onnx_reader.graph_walk import Walk
+from tinymlaas.workers.compilers.program.onnx_reader.nodes import operator_name
 from tinymlaas.workers.compilers.program.onnx_reader.reading import OnnxModel
 from tinymlaas.workers.compilers.program.operators.lowering import lower
 from tinymlaas.workers.compilers.program.steps import Program
 from tinymlaas.workers.compilers.program.tflite_reader import read_model
-from tinymlaas.workers.compilers.tvm import faulty_operators, relax_import
 from tinymlaas.workers.compilers.tvm.c_expression import NoCodeError
-from tinymlaas.workers.compilers.tvm.supplied_steps import Supplier
 from tinymlaas.workers.models.tflite_editing import pack, unpack
 
 if TYPE_CHECKING:
-    import onnx
+    from tinymlaas.workers.compilers.tvm.supplied_steps import Supplier
 
 _ONLY_C = "its kernel is C, for which this core has no compiler here"
+_MOST_TRIES = 200
+_Attempt = Callable[[Collection[str], Sequence[str]], Program]  # of a part's inputs and outputs
 
 
 class OnnxParts:
@@ -52,15 +54,34 @@ class OnnxParts:
 
     def compiled(self, data: bytes, supplier: Supplier) -> Program:
         """Return TVM's program for the model or part `data`, or name the operators at fault."""
+        from tinymlaas.workers.compilers.tvm.onnx_operators.table import REWRITES
+        from tinymlaas.workers.compilers.tvm.onnx_to_relax import import_onnx
 
-        def attempt(model: onnx.ModelProto) -> Program:
-            return supplier.program(relax_import.from_onnx(model))
+        def attempt(inputs: Collection[str], outputs: Sequence[str]) -> Program:
+            return supplier.program(import_onnx(walk.part(inputs, outputs), walk.opset))
 
-        model = relax_import.prepare_onnx(data)
+        walk = Walk(data, REWRITES)
         try:
-            return attempt(model)
+            return attempt(walk.inputs, walk.outputs)
         except Exception as error:
-            raise _refusal(error, faulty_operators.onnx_operators(model, attempt)) from error
+            raise _refusal(error, _at_fault(walk, attempt)) from error
+
+
+def _at_fault(walk: Walk, attempt: _Attempt) -> list[str]:
+    """Return the operators that fail on their own; all if only their combination does."""
+    found, seen = list[str](), set[str]()
+    for node in walk.nodes:
+        name = operator_name(node)
+        types = {n: walk.types.get(n) for n in node.input if n and walk.constant(n) is None}
+        kind = f"{name} {node.attribute} {[*types.values()]}"
+        if name in found or kind in seen or len(seen) >= _MOST_TRIES or None in types.values():
+            continue
+        seen.add(kind)
+        try:
+            attempt(types, [*filter(None, node.output)])
+        except Exception:
+            found.append(name)
+    return found or sorted(set(map(operator_name, walk.nodes)))
 
 
 class TfliteParts:
@@ -87,6 +108,8 @@ class TfliteParts:
 
     def compiled(self, data: bytes, supplier: Supplier) -> Program:
         """See `OnnxParts.compiled`."""
+        from tinymlaas.workers.compilers.tvm.tflite_to_relax import import_tflite
+
         if _dynamic_range(data):
             layers = [step.layer for step in self.lowered({}).steps]
             why = {each.index: each.reason for each in layers if isinstance(each, ForeignLayer)}
@@ -100,9 +123,10 @@ class TfliteParts:
                 )
             )
         try:
-            return supplier.program(relax_import.from_tflite(data))
+            return supplier.program(import_tflite(data))
         except Exception as error:
-            raise _refusal(error, faulty_operators.tflite_operators(data)) from error
+            names = {each.name for graph in read_model(data).graphs for each in graph.operators}
+            raise _refusal(error, sorted(names)) from error
 
 
 def _dynamic_range(data: bytes) -> list[Operator]:

@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+import tvm
+from tvm.relax import transform
 
 from tinymlaas.workers.compilers.tvm.wide_concatenations import narrow
-
-if TYPE_CHECKING:
-    import tvm
 
 
 def fuse(mod: tvm.IRModule) -> tvm.IRModule:
@@ -16,9 +14,6 @@ def fuse(mod: tvm.IRModule) -> tvm.IRModule:
     Constants are folded before fusion, so that the device never computes what depends on weights
     alone. Pure reshapes are removed before fusion: they become aliases in the arena.
     """
-    import tvm
-    from tvm.relax import transform
-
     passes = tvm.transform.Sequential(
         [
             transform.DecomposeOpsForInference(),

@@ -3,84 +3,115 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
-from typing import TYPE_CHECKING
+from dataclasses import replace
+from itertools import compress
+from typing import Any
+
+import tvm
+from tvm.relax.analysis import has_reshape_pattern
 
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.tensors import DType
-from tinymlaas.workers.compilers.program.c_code import parameter_names
-from tinymlaas.workers.compilers.program.layers import ReshapeLayer, SuppliedLayer
+from tinymlaas.workers.compilers.program.compiler_options import Switches
 from tinymlaas.workers.compilers.program.steps import Program, Step, Value
-from tinymlaas.workers.compilers.tvm.c_expression import AVR, ITEMSIZE, STANDARD, c_type, helper
-from tinymlaas.workers.compilers.tvm.c_function import Kernel, make_kernel
+from tinymlaas.workers.compilers.tvm.c_expression import NoCodeError, nbytes
+from tinymlaas.workers.compilers.tvm.c_function import FunctionWriter, Kernel
 from tinymlaas.workers.compilers.tvm.loop_lowering import lower
 from tinymlaas.workers.compilers.tvm.relax_fusion import fuse
-from tinymlaas.workers.compilers.tvm.relax_program import Buffer, Call, read_program
-from tinymlaas.workers.compilers.tvm.schedule import schedule
-from tinymlaas.workers.compilers.tvm.workspaces import LoopFunction
-
-if TYPE_CHECKING:
-    import tvm
-
-_WIDEST = max(ITEMSIZE.values())
+from tinymlaas.workers.compilers.tvm.schedule.machine import machine_for
+from tinymlaas.workers.compilers.tvm.schedule.reschedule import reschedule
 
 
 class Supplier:
     """Compiles for one module. `kernels` are all its functions so far, by their name in C."""
 
-    def __init__(self, target: CapabilityClass, options: Mapping[str, str]) -> None:
-        self._target = target
-        self._options = dict(options)
-        self.kernels: dict[str, tuple[Kernel, LoopFunction]] = {}
+    def __init__(self, target: CapabilityClass, switches: Switches) -> None:
+        self._machine = machine_for(target, small=switches.objective == "flash")
+        self._avr = target.core is Core.AVR
+        self.kernels: dict[str, Kernel] = {}
 
     def program(self, mod: tvm.IRModule) -> Program:
         """Return the program of the Relax module `mod`. Raises whatever TVM raises."""
-        mod = schedule(fuse(mod), self._target, self._options)
-        calls, functions = read_program(mod), lower(mod)
-        dialect = AVR if self._target.core == Core.AVR else STANDARD
-        kernels = {}
-        for used in dict.fromkeys(call.kernel for call in calls.calls):
-            name = f"k{len(self.kernels)}_{re.sub(r'[^A-Za-z0-9]+', '_', used)[:40].strip('_')}"
-            kernels[used] = make_kernel(name, functions[used], dialect)
-            self.kernels[name] = kernels[used], functions[used]
-        values = dict(enumerate(map(_value, calls.buffers)))
-        steps = [_step(call, kernels[call.kernel]) for call in calls.calls]
-        steps += [
-            Step(ReshapeLayer(values[a].nbytes, apart=True), (a,), (b,), "copy")
-            for a, b in calls.copies
-        ]
-        return Program(values, tuple(steps), calls.inputs, calls.outputs)
+        mod = reschedule(fuse(mod), self._machine)
+        main, functions = _Main(mod), lower(mod)
+        kernels, steps = dict[str, Kernel](), []
+        for called, inputs, outputs in main.calls:
+            if called not in kernels:
+                words = re.sub(r"[^A-Za-z0-9]+", "_", called)[:40].strip("_")
+                name = f"k{len(self.kernels)}_{words}"
+                writer = FunctionWriter(functions[called], avr=self._avr)
+                self.kernels[name] = kernels[called] = writer.kernel(
+                    name, len(inputs), len(outputs)
+                )
+            read = tuple(compress(inputs, kernels[called].used))
+            steps.append(Step(kernels[called].layer, read, outputs, called))
+        return Program(main.values, tuple(steps), main.inputs, main.outputs).with_outputs_apart()
 
 
-def _value(buffer: Buffer) -> Value:
-    """Return a buffer as a flat value: of bytes, if no tensor of a model can have its type."""
-    dtype = DType(buffer.dtype) if buffer.dtype in set(DType) else DType.UINT8
-    return Value("", (buffer.nbytes // dtype.itemsize,), dtype, buffer.constant)
+class _Main:
+    """A fused ``main`` as `calls` of loop functions on numbered flat `values`.
+
+    Raises:
+        NoCodeError: it contains more than such calls, reshapes and tuples.
+    """
+
+    def __init__(self, mod: tvm.IRModule) -> None:
+        self._mod, main = mod, mod["main"]
+        self.values: dict[int, Value] = {}
+        self.calls: list[tuple[str, tuple[int, ...], tuple[int, ...]]] = []
+        self._constants: dict[tuple[str, bytes], int] = {}  # equal ones share a value
+        self._bound: dict[Any, Any] = {param: self._add(_flat(param.ty)) for param in main.params}
+        self.inputs = tuple(self._bound.values())
+        for block in main.body.blocks:
+            for binding in block.bindings:
+                self._bound[binding.var] = self._read(binding.value)
+        self.outputs = _flatten(self._read(main.body.body))
+
+    def _add(self, value: Value) -> int:
+        self.values[len(self.values)] = value
+        return len(self.values) - 1
+
+    def _read(self, expr: Any) -> Any:
+        """Return the number of a value, or a tuple of such results."""
+        if expr in self._bound:
+            return self._bound[expr]
+        match kind := type(expr).__name__:
+            case "Tuple":
+                return tuple(map(self._read, expr.fields))
+            case "TupleGetItem":
+                return self._read(expr.tuple_value)[expr.index]
+            case "GenericConst":
+                value, data = _flat(expr.ty), expr.value.numpy().reshape(-1)
+                if (key := (str(data.dtype), data.tobytes())) not in self._constants:
+                    self._constants[key] = self._add(replace(value, data=data))
+                return self._constants[key]
+            case "Call":
+                return self._call(expr)
+        raise NoCodeError(f"needs a Relax {kind} expression, which has no C form here")
+
+    def _call(self, expr: Any) -> Any:
+        op = str(getattr(expr.op, "name", expr.op))
+        if op == "relax.reshape":
+            return self._read(expr.args[0])
+        if op != "relax.call_tir":
+            raise NoCodeError(f"uses the operation {op}, for which there are no loops")
+        inputs = _flatten(self._read(expr.args[1]))
+        results = [_flat(ty) for ty in getattr(expr.ty, "fields", [expr.ty])]
+        if len(inputs) == 1 and has_reshape_pattern(self._mod[expr.args[0]]):
+            source = self.values[inputs[0]]
+            if (source.shape, source.dtype) == (results[0].shape, results[0].dtype):
+                return inputs[0]  # it only copies all elements in order
+        outputs = tuple(map(self._add, results))
+        self.calls.append((str(expr.args[0].name_hint), inputs, outputs))
+        return outputs if hasattr(expr.ty, "fields") else outputs[0]
 
 
-def _step(call: Call, kernel: Kernel) -> Step:
-    first = len(call.inputs)  # the parameter of the first output
-    read = [i for i in range(first) if kernel.parameters[i].used]
-    sources, targets = parameter_names(len(read), len(call.outputs))
-    pointers = dict(zip(read, sources, strict=True)) | dict(enumerate(targets, first))
-    arguments, scratch = [], 0
-    for number, parameter in enumerate(kernel.parameters):
-        ctype = f"{'' if parameter.written else 'const '}{c_type(parameter.dtype)}"
-        if parameter.used and number in pointers:
-            arguments.append((ctype, pointers[number], 0))
-        elif parameter.used:
-            arguments.append((ctype, "scratch", scratch))
-            scratch += -(-parameter.nbytes // _WIDEST) * _WIDEST
-    shared = frozenset(n for pair in kernel.shareable if pair[1] == first for n in pair)
-    helpers = [(name, helper(name)) for name in sorted(kernel.helpers)]
-    layer = SuppliedLayer(
-        kernel.name,
-        (*helpers, (kernel.name, kernel.definition(shared))),
-        tuple(arguments),
-        len(read),
-        len(call.outputs),
-        scratch,
-        max(ITEMSIZE[parameter.dtype] for parameter in kernel.parameters),
-        tuple(position for position, number in enumerate(read) if number not in shared),
-    )
-    return Step(layer, tuple(call.inputs[i] for i in read), call.outputs, call.kernel)
+def _flat(ty: Any) -> Value:
+    """Return a tensor type as a flat value: of bytes, if no tensor of a model can have its type."""
+    size = nbytes(getattr(getattr(ty, "shape", None), "values", [None]), ty.dtype)
+    dtype = DType(str(ty.dtype)) if str(ty.dtype) in set(DType) else DType.UINT8
+    return Value("", (size // dtype.itemsize,), dtype)
+
+
+def _flatten(value: Any) -> tuple[int, ...]:
+    return sum(map(_flatten, value), ()) if isinstance(value, tuple) else (value,)

@@ -7,17 +7,16 @@ ours can process hundreds of them.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-if TYPE_CHECKING:
-    import tvm
+import tvm
+from tvm import relax
 
 _MOST = 16
 
 
 def narrow(mod: tvm.IRModule) -> tvm.IRModule:
     """Return `mod` with concatenations of at most `_MOST` tensors."""
-    from tvm import relax
 
     @relax.expr_functor.mutator
     class Narrow(relax.expr_functor.PyExprMutator):  # type: ignore[misc]

@@ -10,14 +10,9 @@ import numpy as np
 from tinymlaas.contract.tensors import DType
 from tinymlaas.workers.compilers.program.graph import LAYER
 from tinymlaas.workers.compilers.program.layers import MoveLayer, Region
-from tinymlaas.workers.compilers.program.onnx_reader.nodes import attributes, optional
+from tinymlaas.workers.compilers.program.onnx_reader.nodes import Node, attributes, optional
 from tinymlaas.workers.compilers.program.onnx_reader.quantisation import rounded, rounding_of
-from tinymlaas.workers.compilers.program.onnx_reader.translation import (
-    Held,
-    Node,
-    Translation,
-    straight,
-)
+from tinymlaas.workers.compilers.program.onnx_reader.translation import Held, Translation, straight
 from tinymlaas.workers.compilers.program.operators.tensor_checks import Refusal, require_type
 from tinymlaas.workers.compilers.program.strides import Shape, contiguous, permuted, sliced
 

@@ -9,13 +9,13 @@ import numpy as np
 from tinymlaas.workers.compilers.program.float_layers import ActivationF32Layer
 from tinymlaas.workers.compilers.program.graph import LAYER, Affine
 from tinymlaas.workers.compilers.program.onnx_reader.node_evaluation import evaluate
-from tinymlaas.workers.compilers.program.onnx_reader.nodes import attributes, optional
+from tinymlaas.workers.compilers.program.onnx_reader.nodes import Node, attributes, optional
 from tinymlaas.workers.compilers.program.onnx_reader.quantisation import (
     real_values,
     tabulated,
     target_of,
 )
-from tinymlaas.workers.compilers.program.onnx_reader.translation import Held, Node, Translation
+from tinymlaas.workers.compilers.program.onnx_reader.translation import Held, Translation
 from tinymlaas.workers.compilers.program.operators.tensor_checks import Refusal
 from tinymlaas.workers.compilers.program.strides import permuted
 

@@ -2,24 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from itertools import count
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.workers.compilers.program.onnx_reader.node_evaluation import (
-    NOT_FOLDED,
-    Array,
-    evaluate,
-)
-from tinymlaas.workers.compilers.program.onnx_reader.nodes import operator_name
+from tinymlaas.workers.compilers.program.graph import Array
+from tinymlaas.workers.compilers.program.onnx_reader.node_evaluation import NOT_FOLDED, evaluate
+from tinymlaas.workers.compilers.program.onnx_reader.nodes import Node, operator_name
 
 if TYPE_CHECKING:
     import onnx
 
-# Adds nodes in place of one and returns True, or returns False to keep it.
-Rewrite = Callable[["onnx.NodeProto", "Walk"], bool]
+# Adds nodes or constants in place of a node. If it adds nothing, the node is kept.
+Rewrite = Callable[["onnx.NodeProto", "Walk"], None]
 
 # Shape inference only needs small constants. Larger ones, such as weights, are not passed to it.
 _SHAPE_VALUES = 1024
@@ -29,64 +27,53 @@ MAX_NODES = 20_000
 """The largest graph that unrolled loops may produce."""
 
 
-def prepare(model: onnx.ModelProto, rewrites: Mapping[str, Rewrite]) -> onnx.ModelProto:
-    """Return a model with the same inputs, outputs and results, in simpler operators.
-
-    `rewrites` are the functions that replace the others, by operator.
-
-    Raises:
-        UnsupportedModel: an operator that cannot be compiled, named.
-    """
-    from onnx.inliner import inline_local_functions
-
-    if model.functions:
-        model = inline_local_functions(model)
-    walk = Walk(model, rewrites)
-    for node in model.graph.node:
-        walk.add(node)
-    return walk.finish()
-
-
 class Walk:
     """The new graph so far: its nodes and constants, and the type of every value."""
 
-    def __init__(self, model: onnx.ModelProto, rewrites: Mapping[str, Rewrite]) -> None:
-        """Start with the inputs and initialisers of `model`."""
-        from onnx import numpy_helper
+    def __init__(self, data: bytes, rewrites: Mapping[str, Rewrite]) -> None:
+        """Visit the model in `data`. `rewrites` are the functions that replace operators.
 
-        self._model = model
+        Raises:
+            UnsupportedModel: the file cannot be read, or an operator, named, cannot be compiled.
+        """
+        import onnx
+        from onnx.inliner import inline_local_functions
+
         self._rewrites = rewrites
-        self.opsets = list(model.opset_import)
-        self.opset = max((o.version for o in self.opsets if o.domain in ("", "ai.onnx")), default=1)
-        self.nodes: list[onnx.NodeProto] = []
-        self._tensors = {t.name: t for t in model.graph.initializer}
         self._arrays: dict[str, Array] = {}
-        self.types: dict[str, onnx.TypeProto] = {v.name: v.type for v in model.graph.input}
-        self._fresh = 0
-        self._taken = {
-            *self.types,
-            *self._tensors,
-            *(n for node in model.graph.node for n in node.output),
-        }
+        self.types: dict[str, onnx.TypeProto] = {}
+        try:
+            model = onnx.load_from_string(data)
+            self.inlined = bool(model.functions)
+            self.model = model = inline_local_functions(model) if self.inlined else model
+            for tensor in model.graph.initializer:
+                self.const(onnx.numpy_helper.to_array(tensor), tensor.name)
+        except Exception as error:
+            text = " ".join(str(error).split())[:200]
+            raise UnsupportedModel(f"the ONNX model cannot be read: {text}") from error
         for tensor in model.graph.sparse_initializer:
             raise UnsupportedModel(f"sparse weights ({tensor.values.name}) are not supported")
-        for value in model.graph.input:
-            if 0 in (static_shape(value.type) or ()):
-                raise UnsupportedModel(f"input {value.name} has no elements")
-        for name, tensor in self._tensors.items():
-            self._arrays[name] = numpy_helper.to_array(tensor)
-            self.types[name] = _tensor_type(tensor.data_type, tensor.dims)
+        self.inputs = {v.name: v.type for v in model.graph.input if v.name not in self._arrays}
+        self.outputs = [value.name for value in model.graph.output]
+        for name, kind in self.inputs.items():
+            if 0 in (static_shape(kind) or ()):
+                raise UnsupportedModel(f"input {name} has no elements")
+        self.types |= self.inputs
+        self.opsets = list(model.opset_import)
+        self.opset = max((o.version for o in self.opsets if o.domain in ("", "ai.onnx")), default=1)
+        taken = {*self.types, *(name for node in model.graph.node for name in node.output)}
+        self._names = (name for n in count(1) if (name := f"tinymlaas_{n}") not in taken)
+        self.nodes: list[onnx.NodeProto] = []
+        self.origins: list[int] = []  # for each of them, the index of the file's node
+        for index, node in enumerate(model.graph.node):
+            self.add(node)
+            self.origins += [index] * (len(self.nodes) - len(self.origins))
 
     # Facts for rewrites.
 
     def constant(self, name: str) -> Array | None:
         """Return the value of `name` if it is a constant."""
         return self._arrays.get(name)
-
-    def computed(self, name: str) -> bool:
-        """Return whether `name` is computed from inputs, so neither a constant nor an input."""
-        inputs = {value.name for value in self._model.graph.input}
-        return name not in self._arrays and name not in inputs
 
     def shape(self, name: str) -> tuple[int, ...]:
         """Return the static shape of `name`.
@@ -120,19 +107,33 @@ class Walk:
 
     # Actions of rewrites.
 
-    def const(self, value: Array) -> str:
+    def const(self, value: Array, name: str | None = None) -> str:
         """Add a constant and return its name."""
-        name = self.fresh()
-        self._set_constant(name, value)
+        from onnx.helper import make_tensor_type_proto, np_dtype_to_tensor_dtype
+
+        name = self.fresh() if name is None else name
+        self._arrays[name] = value
+        self.types[name] = make_tensor_type_proto(
+            np_dtype_to_tensor_dtype(value.dtype), value.shape
+        )
         return name
 
-    def op(self, op_type: str, *inputs: str, outputs: Iterable[str] = (), **attrs: Any) -> str:
-        """Add a node of the default domain; return the name of its first output."""
+    def node(self, op_type: str, *inputs: str, outputs: Iterable[str] = (), **attrs: Any) -> Node:
+        """Return a node of the default domain, by default with one new output."""
         from onnx.helper import make_node
 
-        names = list(outputs) or [self.fresh()]
-        self.add(make_node(op_type, list(inputs), names, **attrs))
-        return names[0]
+        return make_node(op_type, inputs, list(outputs) or [self.fresh()], **attrs)
+
+    def op(self, op_type: str, *inputs: str, **more: Any) -> str:
+        """Add such a node; return the name of its first output."""
+        self.add(node := self.node(op_type, *inputs, **more))
+        return str(node.output[0])
+
+    def cast(self, name: str, dtype: Any, outputs: Iterable[str] = ()) -> str:
+        """Add a Cast to NumPy's `dtype`."""
+        from onnx.helper import np_dtype_to_tensor_dtype
+
+        return self.op("Cast", name, outputs=outputs, to=np_dtype_to_tensor_dtype(np.dtype(dtype)))
 
     def add(self, node: onnx.NodeProto) -> None:
         """Compute, replace or keep a node whose inputs have all been added.
@@ -146,8 +147,10 @@ class Walk:
         try:
             if self._fold(node):
                 return
-            rewrite = self._rewrites.get(name)
-            if rewrite is None or not rewrite(node, self):
+            before = len(self.nodes), len(self._arrays)
+            if name in self._rewrites:
+                self._rewrites[name](node, self)
+            if before == (len(self.nodes), len(self._arrays)):
                 self.keep(node)
         except UnsupportedModel:
             raise
@@ -171,23 +174,9 @@ class Walk:
                 )
         self.nodes.append(node)
 
-    def empty(self, name: str, node: onnx.NodeProto) -> None:
-        """Make the output `name` of `node` a constant without elements."""
-        kind = self._infer(node)[name]
-        self._set_constant(name, _no_elements(kind))
-
     def fresh(self) -> str:
         """Return a new name."""
-        self._fresh += 1
-        while f"tinymlaas_{self._fresh}" in self._taken:
-            self._fresh += 1
-        return f"tinymlaas_{self._fresh}"
-
-    def _set_constant(self, name: str, value: Array) -> None:
-        from onnx.helper import np_dtype_to_tensor_dtype
-
-        self._arrays[name] = value
-        self.types[name] = _tensor_type(np_dtype_to_tensor_dtype(value.dtype), value.shape)
+        return next(self._names)
 
     def _fold(self, node: onnx.NodeProto) -> bool:
         """Compute `node` if it depends on shapes and constants alone; return whether it did."""
@@ -205,7 +194,7 @@ class Walk:
         if results is None or sum(r.nbytes for r in results) > _FOLD_BYTES:
             return False
         for name, value in zip(filter(None, node.output), results, strict=True):
-            self._set_constant(name, value)
+            self.const(value, name)
         return True
 
     def _infer(self, node: onnx.NodeProto) -> Mapping[str, onnx.TypeProto]:
@@ -231,41 +220,22 @@ class Walk:
             reason = str(error).strip().splitlines()[0] if str(error) else type(error).__name__
             raise UnsupportedModel(f"{node.op_type}: {reason}") from error
 
-    def finish(self) -> onnx.ModelProto:
-        """Return the model of the new graph, with the constants that it needs."""
-        old = self._model.graph
-        inputs = [value for value in old.input if value.name not in self._tensors]
-        return self._model_of(self.nodes, inputs, old.output)
-
-    def part(self, inputs: Sequence[str], outputs: Sequence[str]) -> onnx.ModelProto:
+    def part(self, inputs: Collection[str], outputs: Sequence[str]) -> onnx.ModelProto:
         """Return the model of the nodes that compute the values `outputs` from `inputs`."""
-        from onnx.helper import make_value_info
+        from onnx import TypeProto, helper, numpy_helper
 
         needed, nodes = set(outputs), list[Any]()
         for node in reversed(self.nodes):
             if needed.intersection(node.output):
                 nodes.insert(0, node)
                 needed |= {*node.input, *captured(node)} - {"", *inputs}
-        sides = ([make_value_info(n, self.types[n]) for n in side] for side in (inputs, outputs))
-        return self._model_of(nodes, *sides)
-
-    def _model_of(
-        self, nodes: Sequence[Any], inputs: Sequence[Any], outputs: Sequence[Any]
-    ) -> onnx.ModelProto:
-        import onnx
-        from onnx import numpy_helper
-
-        needed = {name for node in nodes for name in (*node.input, *captured(node))}
-        needed |= {value.name for value in outputs}
-        tensors = [
-            self._tensors.get(name) or numpy_helper.from_array(array, name)
-            for name, array in self._arrays.items()
-            if name in needed
-        ]
-        graph = onnx.helper.make_graph(nodes, "graph", inputs, outputs, initializer=tensors)
-        return onnx.helper.make_model(
-            graph, opset_imports=self.opsets, ir_version=self._model.ir_version
+        given, wanted = (
+            [helper.make_value_info(name, self.types.get(name, TypeProto())) for name in side]
+            for side in (inputs, outputs)
         )
+        tensors = [numpy_helper.from_array(a, n) for n, a in self._arrays.items() if n in needed]
+        graph = helper.make_graph(nodes, "graph", given, wanted, initializer=tensors)
+        return helper.make_model(graph, opset_imports=self.opsets, ir_version=self.model.ir_version)
 
 
 def static_shape(kind: onnx.TypeProto | None) -> tuple[int, ...] | None:
@@ -276,20 +246,6 @@ def static_shape(kind: onnx.TypeProto | None) -> tuple[int, ...] | None:
     if not all(dim.HasField("dim_value") for dim in dims):
         return None
     return tuple(dim.dim_value for dim in dims)
-
-
-def _no_elements(kind: onnx.TypeProto) -> Array:
-    """Return the empty array of a type without elements."""
-    from onnx.helper import tensor_dtype_to_np_dtype
-
-    dtype = tensor_dtype_to_np_dtype(kind.tensor_type.elem_type)
-    return np.zeros(static_shape(kind) or (0,), dtype=dtype)
-
-
-def _tensor_type(elem_type: int, shape: Iterable[int]) -> onnx.TypeProto:
-    from onnx.helper import make_tensor_type_proto
-
-    return make_tensor_type_proto(elem_type, list(shape))
 
 
 def captured(node: onnx.NodeProto) -> Iterable[str]:

@@ -3,32 +3,27 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import numpy as np
-import numpy.typing as npt
 
-if TYPE_CHECKING:
-    import onnx
+from tinymlaas.workers.compilers.program.graph import Array
+from tinymlaas.workers.compilers.program.onnx_reader.nodes import Node
 
-Array = npt.NDArray[Any]
-
-# Never computed here: random operators, and dequantising, which makes constants four times larger.
-NOT_FOLDED = frozenset(
-    [
-        "Bernoulli",
-        "DequantizeLinear",
-        "Multinomial",
-        "RandomNormal",
-        "RandomNormalLike",
-        "RandomUniform",
-        "RandomUniformLike",
-    ]
+RANDOM = (
+    "Bernoulli",
+    "Multinomial",
+    "RandomNormal",
+    "RandomNormalLike",
+    "RandomUniform",
+    "RandomUniformLike",
 )
+
+NOT_FOLDED = (*RANDOM, "DequantizeLinear")  # which makes constants four times larger
 
 
 def evaluate(
-    node: onnx.NodeProto, inputs: Sequence[Array | None], opsets: Sequence[onnx.OperatorSetIdProto]
+    node: Node, inputs: Sequence[Array | None], opsets: Sequence[Any]
 ) -> list[Array] | None:
     """Return the outputs of `node` on `inputs`, which are None where left out.
 
@@ -54,8 +49,5 @@ def evaluate(
             results = ReferenceEvaluator(model).run(None, feeds)
     except Exception:  # the device may still compute it
         return None
-    return None if any(not _is_tensor(r) for r in results) else [np.asarray(r) for r in results]
-
-
-def _is_tensor(value: object) -> bool:
-    return isinstance(value, np.ndarray | np.generic)
+    tensors = all(isinstance(each, np.ndarray | np.generic) for each in results)
+    return [np.asarray(each) for each in results] if tensors else None

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-if TYPE_CHECKING:
-    import onnx
+Node = Any  # onnx.NodeProto; a compiler describes itself without importing ONNX
 
 
-def attributes(node: onnx.NodeProto) -> dict[str, Any]:
+def attributes(node: Node) -> dict[str, Any]:
     """Return the attributes of `node` as Python values, strings as str."""
     from onnx.helper import get_attribute_value
 
@@ -24,17 +23,17 @@ def _text(value: Any) -> Any:
     return value
 
 
-def operator_name(node: onnx.NodeProto) -> str:
+def operator_name(node: Node) -> str:
     """Return the operator's name, after its domain and a dot if the domain is not ONNX's own."""
     domain = "" if node.domain == "ai.onnx" else node.domain
     return f"{domain}.{node.op_type}" if domain else str(node.op_type)
 
 
-def optional(node: onnx.NodeProto, index: int) -> str:
+def optional(node: Node, index: int) -> str:
     """Return the name of input `index`, or an empty string if it is left out."""
     return str(node.input[index]) if index < len(node.input) else ""
 
 
-def used_outputs(node: onnx.NodeProto) -> int:
+def used_outputs(node: Node) -> int:
     """Return the number of outputs up to the last one with a name."""
     return max((i + 1 for i, name in enumerate(node.output) if name), default=0)

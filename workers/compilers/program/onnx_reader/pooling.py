@@ -7,11 +7,15 @@ from math import prod
 import numpy as np
 
 from tinymlaas.contract.tensors import DType
-from tinymlaas.workers.compilers.program.onnx_reader.nodes import attributes, optional, used_outputs
+from tinymlaas.workers.compilers.program.onnx_reader.nodes import (
+    Node,
+    attributes,
+    optional,
+    used_outputs,
+)
 from tinymlaas.workers.compilers.program.onnx_reader.quantisation import target_of
 from tinymlaas.workers.compilers.program.onnx_reader.translation import (
     Held,
-    Node,
     Translation,
     channels_last,
 )

@@ -7,8 +7,8 @@ from collections.abc import Sequence
 import numpy as np
 
 from tinymlaas.workers.compilers.program.graph import Affine, Array
-from tinymlaas.workers.compilers.program.onnx_reader.nodes import attributes, optional
-from tinymlaas.workers.compilers.program.onnx_reader.translation import Held, Node, Translation
+from tinymlaas.workers.compilers.program.onnx_reader.nodes import Node, attributes, optional
+from tinymlaas.workers.compilers.program.onnx_reader.translation import Held, Translation
 from tinymlaas.workers.compilers.program.operators.tensor_checks import Refusal
 
 # Rounding before these operators gives the same as rounding after them.

@@ -10,14 +10,9 @@ from tinymlaas.workers.compilers.program.graph import LAYER, Graph, Model, Sourc
 from tinymlaas.workers.compilers.program.layers import ForeignLayer
 from tinymlaas.workers.compilers.program.onnx_reader import qlinear
 from tinymlaas.workers.compilers.program.onnx_reader.graph_walk import Walk, captured
-from tinymlaas.workers.compilers.program.onnx_reader.nodes import operator_name
+from tinymlaas.workers.compilers.program.onnx_reader.nodes import Node, operator_name
 from tinymlaas.workers.compilers.program.onnx_reader.table import READERS
-from tinymlaas.workers.compilers.program.onnx_reader.translation import (
-    Held,
-    Node,
-    Translation,
-    straight,
-)
+from tinymlaas.workers.compilers.program.onnx_reader.translation import Held, Translation, straight
 from tinymlaas.workers.compilers.program.operators.tensor_checks import MALFORMED, Refusal
 
 _OLDEST_OPSET = 13  # an inspection upgrades older models
@@ -32,23 +27,9 @@ class OnnxModel:
         Raises:
             UnsupportedModel: it cannot be read, or a shape is only known at run time.
         """
-        import onnx
-        from onnx.inliner import inline_local_functions
-
-        try:
-            model = onnx.load_from_string(data)
-            self._inlined = bool(model.functions)
-            self._proto = inline_local_functions(model) if model.functions else model
-        except Exception as error:
-            text = " ".join(str(error).split())[:200]
-            raise UnsupportedModel(f"the ONNX model cannot be read: {text}") from error
-        self.walk = Walk(self._proto, qlinear.REWRITES)
+        self.walk = Walk(data, qlinear.REWRITES)
         if self.walk.opset < _OLDEST_OPSET:
             raise UnsupportedModel(f"opset {self.walk.opset} is older than {_OLDEST_OPSET}")
-        self._nodes: list[tuple[int, Node]] = []  # each with the index of the file's node
-        for index, node in enumerate(self._proto.graph.node):
-            self.walk.add(node)
-            self._nodes += [(index, each) for each in self.walk.nodes[len(self._nodes) :]]
 
     def read(
         self,
@@ -65,20 +46,19 @@ class OnnxModel:
         Raises:
             UnsupportedModel: a value has no element type that a graph can hold.
         """
-        proto, walk = self._proto.graph, self.walk
-        outputs = [value.name for value in proto.output]
+        proto, walk, outputs = self.walk.model.graph, self.walk, self.walk.outputs
         inner = [name for node in walk.nodes for name in captured(node)]
         graph = Translation(walk, [*outputs, *inner], integers=integers)
         try:
-            given = [value.name for value in proto.input if walk.constant(value.name) is None]
-            inputs = tuple(_declare(graph, name) for name in given)
+            inputs = tuple(_declare(graph, name) for name in walk.inputs)
+            nodes = zip(walk.origins, walk.nodes, strict=True)
             # Quantised weights come first: an operator looks ahead for those of the next ones.
-            for index, node in sorted(self._nodes, key=lambda each: not self._weights(each[1])):
+            for index, node in sorted(nodes, key=lambda each: not self._weights(each[1])):
                 graph.index, graph.label = index, operator_name(proto.node[index])
                 _read(graph, node, (foreign or {}).get(index))
                 if stepwise and node.op_type == "QuantizeLinear":
                     _set_apart(graph, node.output[0])
-                if not self._inlined:
+                if not walk.inlined:
                     _note_sources(graph, proto.node[index])
             results = tuple(map(graph.as_declared, outputs))
         except (Refusal, *MALFORMED) as error:

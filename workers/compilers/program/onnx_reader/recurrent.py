@@ -7,13 +7,8 @@ import numpy as np
 from tinymlaas.workers.compilers.program.float_layers import RecurrentF32Layer
 from tinymlaas.workers.compilers.program.graph import LAYER
 from tinymlaas.workers.compilers.program.onnx_reader.data_movement import part
-from tinymlaas.workers.compilers.program.onnx_reader.nodes import attributes, optional
-from tinymlaas.workers.compilers.program.onnx_reader.translation import (
-    Held,
-    Node,
-    Translation,
-    straight,
-)
+from tinymlaas.workers.compilers.program.onnx_reader.nodes import Node, attributes, optional
+from tinymlaas.workers.compilers.program.onnx_reader.translation import Held, Translation, straight
 from tinymlaas.workers.compilers.program.operators.tensor_checks import Refusal
 
 _BIAS, _LENGTHS, _STATES, _PEEPHOLES = 3, 4, 5, 7  # positions among the inputs

@@ -14,7 +14,8 @@ from tinymlaas.workers.compilers.program.onnx_reader import (
     recurrent,
     weighted,
 )
-from tinymlaas.workers.compilers.program.onnx_reader.translation import Node, Translation
+from tinymlaas.workers.compilers.program.onnx_reader.nodes import Node
+from tinymlaas.workers.compilers.program.onnx_reader.translation import Translation
 
 READERS: dict[str, Callable[[Translation, Node], None]] = {
     "BatchNormalization": weighted.batch_normalization,

@@ -19,11 +19,10 @@ from tinymlaas.contract.tensors import DType
 from tinymlaas.workers.compilers.program.graph import LAYER, Affine, Array, Operator, Source, Tensor
 from tinymlaas.workers.compilers.program.layers import LutLayer, ReshapeLayer
 from tinymlaas.workers.compilers.program.onnx_reader.graph_walk import Walk
+from tinymlaas.workers.compilers.program.onnx_reader.nodes import Node
 from tinymlaas.workers.compilers.program.operator_options import Options
 from tinymlaas.workers.compilers.program.operators.tensor_checks import Refusal
 from tinymlaas.workers.compilers.program.strides import Shape, permuted
-
-Node = Any  # onnx.NodeProto
 
 
 @dataclass(frozen=True)

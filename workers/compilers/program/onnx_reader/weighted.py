@@ -8,11 +8,15 @@ from math import prod
 import numpy as np
 
 from tinymlaas.workers.compilers.program.graph import Affine, Array
-from tinymlaas.workers.compilers.program.onnx_reader.nodes import attributes, optional, used_outputs
+from tinymlaas.workers.compilers.program.onnx_reader.nodes import (
+    Node,
+    attributes,
+    optional,
+    used_outputs,
+)
 from tinymlaas.workers.compilers.program.onnx_reader.quantisation import target_of
 from tinymlaas.workers.compilers.program.onnx_reader.translation import (
     Held,
-    Node,
     Translation,
     channels_last,
     straight,

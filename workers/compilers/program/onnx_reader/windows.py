@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from tinymlaas.workers.compilers.program.onnx_reader.nodes import attributes
-from tinymlaas.workers.compilers.program.onnx_reader.translation import Node, Translation
+from tinymlaas.workers.compilers.program.onnx_reader.nodes import Node, attributes
+from tinymlaas.workers.compilers.program.onnx_reader.translation import Translation
 from tinymlaas.workers.compilers.program.operator_options import Options
 from tinymlaas.workers.compilers.program.operators.tensor_checks import Refusal
 from tinymlaas.workers.compilers.program.strides import Shape

@@ -3,34 +3,30 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 import numpy as np
+import onnx
+from onnx import numpy_helper
 
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.workers.compilers.program.onnx_reader.nodes import attributes, optional
+from tinymlaas.workers.compilers.program.onnx_reader.graph_walk import MAX_NODES, Walk
+from tinymlaas.workers.compilers.program.onnx_reader.nodes import Node, attributes, optional
 from tinymlaas.workers.compilers.tvm.onnx_operators.graph_pieces import stack, unstack
 from tinymlaas.workers.compilers.tvm.onnx_operators.onnx_definitions import rename
-
-if TYPE_CHECKING:
-    import onnx
-
-    from tinymlaas.workers.compilers.program.onnx_reader.graph_walk import Walk
 
 _SCAN_OPSET = 9
 
 
-def if_(node: onnx.NodeProto, walk: Walk) -> bool:
+def if_(node: Node, walk: Walk) -> None:
     """Replace If by the branch that its constant condition chooses."""
     condition = walk.constant(node.input[0])
     if condition is None:
         raise UnsupportedModel("If: its condition depends on input values")
     branch = attributes(node)["then_branch" if condition.item() else "else_branch"]
     _copy(walk, _inline(walk, branch, []), node.output)
-    return True
 
 
-def loop(node: onnx.NodeProto, walk: Walk) -> bool:
+def loop(node: Node, walk: Walk) -> None:
     """Unroll a Loop whose trip count and condition are constants."""
     body = attributes(node)["body"]
     count = walk.constant(node.input[0]) if node.input[0] else None
@@ -39,23 +35,21 @@ def loop(node: onnx.NodeProto, walk: Walk) -> bool:
         raise UnsupportedModel("Loop: its trip count depends on input values")
     states = list(node.input[2:])
     condition = going or walk.const(np.array(True))
-    collected: list[list[str]] = [[] for _ in node.output[len(states) :]]
-    step = 0
-    while (count is None or step < count.item()) and _decided(walk, condition):
-        counter = walk.const(np.array(step, dtype=np.int64))
+    rows: list[list[str]] = []  # the scan outputs of each step
+    while (count is None or len(rows) < count.item()) and _decided(walk, condition):
+        if len(rows) == MAX_NODES:  # steps on constants alone add no node
+            raise UnsupportedModel(f"Loop: it makes more than {MAX_NODES} steps")
+        counter = walk.const(np.array(len(rows), dtype=np.int64))
         condition, *results = _inline(walk, body, [counter, condition, *states])
-        states, scanned = results[: len(states)], results[len(states) :]
-        for column, value in zip(collected, scanned, strict=True):
-            column.append(value)
-        step += 1
-    if step == 0 and collected:
+        states = results[: len(states)]
+        rows.append(results[len(states) :])
+    if not rows and len(node.output) > len(states):
         raise UnsupportedModel("Loop: it makes no step, so its scan outputs are empty")
-    outputs = [*states, *(stack(walk, column, 0) for column in collected)]
-    _copy(walk, outputs, node.output)
-    return True
+    stacked = [stack(walk, column, 0) for column in zip(*rows, strict=True)]
+    _copy(walk, [*states, *stacked], node.output)
 
 
-def scan(node: onnx.NodeProto, walk: Walk) -> bool:
+def scan(node: Node, walk: Walk) -> None:
     """Unroll a Scan over axes of known length (ONNX Scan-9)."""
     if walk.opset < _SCAN_OPSET:
         raise UnsupportedModel("Scan: only its form since opset 9 is supported")
@@ -71,12 +65,12 @@ def scan(node: onnx.NodeProto, walk: Walk) -> bool:
             strict=True,
         )
     ]
-    collected: list[list[str]] = [[] for _ in node.output[len(states) :]]
+    rows = []
     for row in zip(*columns, strict=True):
         results = _inline(walk, attrs["body"], [*states, *row])
-        states, scanned = results[: len(states)], results[len(states) :]
-        for column, value in zip(collected, scanned, strict=True):
-            column.append(value)
+        states = results[: len(states)]
+        rows.append(results[len(states) :])
+    collected = list(zip(*rows, strict=True))
     axes = attrs.get("scan_output_axes") or [0] * len(collected)
     reverses = attrs.get("scan_output_directions") or [0] * len(collected)
     stacked = [
@@ -84,7 +78,6 @@ def scan(node: onnx.NodeProto, walk: Walk) -> bool:
         for column, axis, reverse in zip(collected, axes, reverses, strict=True)
     ]
     _copy(walk, [*states, *stacked], node.output)
-    return True
 
 
 def _decided(walk: Walk, condition: str) -> bool:
@@ -96,9 +89,6 @@ def _decided(walk: Walk, condition: str) -> bool:
 
 def _inline(walk: Walk, body: onnx.GraphProto, arguments: Sequence[str]) -> list[str]:
     """Add the nodes of a subgraph applied to `arguments`; return the names of its outputs."""
-    import onnx
-    from onnx import numpy_helper
-
     names: dict[str, str] = {
         value.name: argument for value, argument in zip(body.input, arguments, strict=True)
     }

@@ -2,25 +2,17 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.workers.compilers.program.onnx_reader.nodes import attributes, used_outputs
-
-if TYPE_CHECKING:
-    import onnx
-
-    from tinymlaas.workers.compilers.program.onnx_reader.graph_walk import Walk
+from tinymlaas.workers.compilers.program.onnx_reader.graph_walk import Walk
+from tinymlaas.workers.compilers.program.onnx_reader.nodes import Node, attributes, used_outputs
 
 
-def conv_transpose(node: onnx.NodeProto, walk: Walk) -> bool:
+def conv_transpose(node: Node, walk: Walk) -> None:
     """Replace ``output_shape`` by pads, since TVM's importer ignores it (ONNX ConvTranspose)."""
-    from onnx.helper import make_node
-
     attrs = attributes(node)
     wanted = attrs.pop("output_shape", None)
     if wanted is None:
-        return False
+        return
     sizes = walk.shape(node.input[0])[2:]
     kernel = attrs.get("kernel_shape") or walk.shape(node.input[1])[2:]
     rank = len(sizes)
@@ -38,21 +30,16 @@ def conv_transpose(node: onnx.NodeProto, walk: Walk) -> bool:
         begins.append(total // 2 if upper else total - total // 2)
         ends.append(total - begins[-1])
     attrs.update(pads=begins + ends, output_padding=extra)
-    walk.add(make_node("ConvTranspose", node.input, node.output, **attrs))
-    return True
+    walk.op("ConvTranspose", *node.input, outputs=node.output, **attrs)
 
 
-def max_pool(node: onnx.NodeProto, walk: Walk) -> bool:
+def max_pool(node: Node, walk: Walk) -> None:
     """Keep MaxPool, but refuse its second output, the indices of the maxima."""
-    del walk
     if used_outputs(node) > 1:
         raise UnsupportedModel("MaxPool: its second output (Indices) is not supported")
-    return False
 
 
-def roi_align(node: onnx.NodeProto, walk: Walk) -> bool:
+def roi_align(node: Node, walk: Walk) -> None:
     """Keep RoiAlign, but refuse its maximum, which TVM takes over other points than ONNX."""
-    del walk
     if attributes(node).get("mode", "avg") == "max":
         raise UnsupportedModel("RoiAlign: mode max is computed wrongly by TVM's importer")
-    return False

@@ -2,24 +2,23 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import numpy as np
 
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.workers.compilers.program.onnx_reader.nodes import attributes, optional
-from tinymlaas.workers.compilers.tvm.onnx_operators.graph_pieces import ints, reshape, unstack
-
-if TYPE_CHECKING:
-    import onnx
-
-    from tinymlaas.workers.compilers.program.onnx_reader.graph_walk import Walk
-    from tinymlaas.workers.compilers.program.onnx_reader.node_evaluation import Array
+from tinymlaas.workers.compilers.program.graph import Array
+from tinymlaas.workers.compilers.program.onnx_reader.graph_walk import Walk
+from tinymlaas.workers.compilers.program.onnx_reader.nodes import Node, attributes, optional
+from tinymlaas.workers.compilers.tvm.onnx_operators.graph_pieces import (
+    ints,
+    reshape,
+    stack,
+    unstack,
+)
 
 _AXIS_INPUT_OPSET = 20
 
 
-def dft(node: onnx.NodeProto, walk: Walk) -> bool:
+def dft(node: Node, walk: Walk) -> None:
     """DFT along one axis of a real or complex (last dimension 2) tensor (ONNX DFT-17, DFT-20).
 
     y[k] = Σ x[n] e^(-2πikn/N), the sum over n < N.
@@ -45,12 +44,10 @@ def dft(node: onnx.NodeProto, walk: Walk) -> bool:
         imaginary = walk.op("Add", imaginary, walk.op("MatMul", parts[1], cosine))
     rank = len(shape) - 1
     back = [walk.op("Transpose", part, perm=_swap(rank, axis)) for part in (real, imaginary)]
-    wide = [reshape(walk, part, [*walk.shape(part), 1]) for part in back]
-    walk.op("Concat", *wide, outputs=node.output, axis=rank)
-    return True
+    stack(walk, back, -1, node.output)
 
 
-def stft(node: onnx.NodeProto, walk: Walk) -> bool:
+def stft(node: Node, walk: Walk) -> None:
     """STFT of a real signal [batch, length, 1] (ONNX STFT-17): frames, window, DFT of each."""
     signal, step_name = node.input[:2]
     batch, length, parts = walk.shape(signal)
@@ -69,9 +66,7 @@ def stft(node: onnx.NodeProto, walk: Walk) -> bool:
     bins = size // 2 + 1 if onesided else size
     cosine, sine = _waves(size, size, bins)
     halves = [walk.op("MatMul", frames, walk.const(wave)) for wave in (cosine, -sine)]
-    wide = [reshape(walk, half, [batch, count, bins, 1]) for half in halves]
-    walk.op("Concat", *wide, outputs=node.output, axis=3)
-    return True
+    stack(walk, halves, -1, node.output)
 
 
 def _waves(size: int, taken: int, bins: int) -> tuple[Array, Array]:
@@ -80,7 +75,7 @@ def _waves(size: int, taken: int, bins: int) -> tuple[Array, Array]:
     return np.cos(angles).astype(np.float32), np.sin(angles).astype(np.float32)
 
 
-def _axis(node: onnx.NodeProto, walk: Walk) -> int:
+def _axis(node: Node, walk: Walk) -> int:
     if walk.opset < _AXIS_INPUT_OPSET:
         return int(attributes(node).get("axis", 1))
     name = optional(node, 2)

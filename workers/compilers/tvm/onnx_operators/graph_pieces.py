@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 import numpy as np
 
-if TYPE_CHECKING:
-    from tinymlaas.workers.compilers.program.onnx_reader.graph_walk import Walk
+from tinymlaas.workers.compilers.program.onnx_reader.graph_walk import Walk
 
 _SPLIT_INPUT_OPSET = 13
 _REDUCE_INPUT_OPSET = 18
@@ -51,12 +49,12 @@ def unstack(walk: Walk, name: str, axis: int) -> list[str]:
     return [reshape(walk, part, rest) for part in split(walk, name, [1] * shape[axis], axis)]
 
 
-def stack(walk: Walk, names: Sequence[str], axis: int) -> str:
+def stack(walk: Walk, names: Sequence[str], axis: int, outputs: Sequence[str] = ()) -> str:
     """Return the name of all values joined along a new axis."""
     shape = list(walk.shape(names[0]))
     axis %= len(shape) + 1
     wide = [reshape(walk, name, [*shape[:axis], 1, *shape[axis:]]) for name in names]
-    return walk.op("Concat", *wide, axis=axis)
+    return walk.op("Concat", *wide, outputs=outputs, axis=axis)
 
 
 def reduce(walk: Walk, op_type: str, x: str, axes: Sequence[int]) -> str:

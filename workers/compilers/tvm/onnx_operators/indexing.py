@@ -2,27 +2,19 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import numpy as np
 
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.workers.compilers.program.onnx_reader.nodes import attributes
+from tinymlaas.workers.compilers.program.onnx_reader.graph_walk import Walk
+from tinymlaas.workers.compilers.program.onnx_reader.nodes import Node, attributes
 from tinymlaas.workers.compilers.tvm.onnx_operators.graph_pieces import reshape
-
-if TYPE_CHECKING:
-    import onnx
-
-    from tinymlaas.workers.compilers.program.onnx_reader.graph_walk import Walk
 
 _MAX_CUMSUM = 256
 """The longest axis for CumSum, whose matrix has this number of elements squared."""
 
 
-def one_hot(node: onnx.NodeProto, walk: Walk) -> bool:
+def one_hot(node: Node, walk: Walk) -> None:
     """Replace OneHot by comparisons with 0, 1, … depth - 1. Negative indices count from the end."""
-    from onnx.helper import np_dtype_to_tensor_dtype
-
     indices, depth_name, values = node.input
     depth = walk.constant(depth_name)
     if depth is None:
@@ -30,8 +22,7 @@ def one_hot(node: onnx.NodeProto, walk: Walk) -> bool:
     shape = list(walk.shape(indices))
     axis = attributes(node).get("axis", -1) % (len(shape) + 1)
     count = int(depth.item())
-    dtype = np_dtype_to_tensor_dtype(np.dtype(np.int64))
-    whole = walk.op("Cast", indices, to=dtype)
+    whole = walk.cast(indices, np.int64)
     size = walk.const(np.array(count, dtype=np.int64))
     zero = walk.const(np.array(0, dtype=np.int64))
     back = walk.op("Where", walk.op("Less", whole, zero), walk.op("Add", whole, size), whole)
@@ -41,10 +32,9 @@ def one_hot(node: onnx.NodeProto, walk: Walk) -> bool:
     wide = reshape(walk, back, [*shape[:axis], 1, *shape[axis:]])
     off, on = (walk.op("Gather", values, walk.const(np.array(i, dtype=np.int64))) for i in (0, 1))
     walk.op("Where", walk.op("Equal", wide, numbers), on, off, outputs=node.output)
-    return True
 
 
-def compress(node: onnx.NodeProto, walk: Walk) -> bool:
+def compress(node: Node, walk: Walk) -> None:
     """Replace Compress with a constant condition by a Gather of the chosen elements."""
     condition = walk.constant(node.input[1])
     if condition is None:
@@ -54,10 +44,9 @@ def compress(node: onnx.NodeProto, walk: Walk) -> bool:
         x, axis = reshape(walk, x, [int(np.prod(walk.shape(x)))]), 0
     chosen = walk.const(np.flatnonzero(condition).astype(np.int64))
     walk.op("Gather", x, chosen, outputs=node.output, axis=axis)
-    return True
 
 
-def cumsum(node: onnx.NodeProto, walk: Walk) -> bool:
+def cumsum(node: Node, walk: Walk) -> None:
     """Replace CumSum by a product with a triangular matrix of ones."""
     x, axis_name = node.input
     axis_value = walk.constant(axis_name)
@@ -77,4 +66,3 @@ def cumsum(node: onnx.NodeProto, walk: Walk) -> bool:
     rows = reshape(walk, last, [int(np.prod(shape)) // shape[axis], shape[axis]])
     sums = reshape(walk, walk.op("MatMul", rows, ones), walk.shape(last))
     walk.op("Transpose", sums, outputs=node.output, perm=back)
-    return True

@@ -2,33 +2,28 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
-from tinymlaas.workers.compilers.program.onnx_reader.nodes import attributes, used_outputs
+from tinymlaas.workers.compilers.program.onnx_reader.graph_walk import Walk
+from tinymlaas.workers.compilers.program.onnx_reader.nodes import Node, attributes, used_outputs
 from tinymlaas.workers.compilers.tvm.onnx_operators.graph_pieces import real, reduce, reshape
 from tinymlaas.workers.compilers.tvm.onnx_operators.onnx_definitions import by_definition
-
-if TYPE_CHECKING:
-    import onnx
-
-    from tinymlaas.workers.compilers.program.onnx_reader.graph_walk import Walk
 
 _TRAINING_MODE_OPSET = 14
 
 
-def layer_normalization(node: onnx.NodeProto, walk: Walk) -> bool:
+def layer_normalization(node: Node, walk: Walk) -> None:
     """Use the definition if mean or deviation are outputs too: TVM's importer returns others."""
-    return used_outputs(node) > 1 and by_definition(node, walk)
+    if used_outputs(node) > 1:
+        by_definition(node, walk)
 
 
-def batch_normalization(node: onnx.NodeProto, walk: Walk) -> bool:
+def batch_normalization(node: Node, walk: Walk) -> None:
     """Replace batch normalisation in training mode (ONNX BatchNormalization-14).
 
     Its statistics are those of this batch, over all axes except the channels'.
     """
     attrs = attributes(node)
     if walk.opset < _TRAINING_MODE_OPSET or not attrs.get("training_mode", 0):
-        return False
+        return
     x, scale, bias, old_mean, old_var = node.input
     shape = walk.shape(x)
     axes = [0, *range(2, len(shape))]
@@ -48,10 +43,9 @@ def batch_normalization(node: onnx.NodeProto, walk: Walk) -> bool:
         kept = walk.op("Mul", old, real(walk, momentum))
         added = walk.op("Mul", flat, real(walk, 1 - momentum))
         walk.op("Add", kept, added, outputs=[output])
-    return True
 
 
-def lp_normalization(node: onnx.NodeProto, walk: Walk) -> bool:
+def lp_normalization(node: Node, walk: Walk) -> None:
     """Replace LpNormalization by x / norm(x, p) along an axis, and by 0 where the norm is 0."""
     attrs = attributes(node)
     norm_op = "ReduceL1" if attrs.get("p", 2) == 1 else "ReduceL2"
@@ -59,4 +53,3 @@ def lp_normalization(node: onnx.NodeProto, walk: Walk) -> bool:
     nothing = walk.op("Equal", norm, real(walk, 0.0))
     divisor = walk.op("Where", nothing, real(walk, 1.0), norm)
     walk.op("Div", node.input[0], divisor, outputs=node.output)
-    return True

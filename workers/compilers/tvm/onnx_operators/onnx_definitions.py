@@ -3,21 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING
+
+import onnx
+from onnx.helper import make_graph, make_model, make_value_info
+from onnx.inliner import inline_selected_functions
 
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.workers.compilers.program.onnx_reader.nodes import attributes, used_outputs
-
-if TYPE_CHECKING:
-    import onnx
-
-    from tinymlaas.workers.compilers.program.onnx_reader.graph_walk import Walk
+from tinymlaas.workers.compilers.program.onnx_reader.graph_walk import Walk
+from tinymlaas.workers.compilers.program.onnx_reader.nodes import Node, attributes, used_outputs
 
 _QK_OUTPUT = 3
 _DISPUTED_MODES = (1, 2)
 
 
-def by_definition(node: onnx.NodeProto, walk: Walk) -> bool:
+def by_definition(node: Node, walk: Walk) -> None:
     """Replace `node` by the nodes of the ONNX function that defines its operator.
 
     Raises:
@@ -35,10 +34,9 @@ def by_definition(node: onnx.NodeProto, walk: Walk) -> bool:
                 names[name] = walk.fresh()
         rename(inner, names)
         walk.add(inner)
-    return True
 
 
-def attention(node: onnx.NodeProto, walk: Walk) -> bool:
+def attention(node: Node, walk: Walk) -> None:
     """Replace Attention by its definition. TVM's converter is for com.microsoft's operator.
 
     ONNX and onnxruntime disagree on the content of the fourth output after mask and soft cap.
@@ -49,15 +47,11 @@ def attention(node: onnx.NodeProto, walk: Walk) -> bool:
             f"Attention: ONNX and onnxruntime disagree on qk_matmul_output in mode {mode},"
             " so it cannot be verified"
         )
-    return by_definition(node, walk)
+    by_definition(node, walk)
 
 
-def _inlined(node: onnx.NodeProto, walk: Walk) -> list[onnx.NodeProto]:
+def _inlined(node: Node, walk: Walk) -> list[onnx.NodeProto]:
     """Return the nodes that ONNX's inliner puts in place of this one."""
-    import onnx
-    from onnx.helper import make_graph, make_model, make_value_info
-    from onnx.inliner import inline_selected_functions
-
     inputs = [make_value_info(name, walk.types[name]) for name in dict.fromkeys(node.input) if name]
     outputs = [make_value_info(name, onnx.TypeProto()) for name in node.output if name]
     graph = make_graph([node], "one", inputs, outputs)
@@ -73,7 +67,7 @@ def _inlined(node: onnx.NodeProto, walk: Walk) -> list[onnx.NodeProto]:
     return list(result.graph.node)
 
 
-def rename(node: onnx.NodeProto, names: Mapping[str, str]) -> None:
+def rename(node: Node, names: Mapping[str, str]) -> None:
     """Rename the values of `node`, and those that its subgraphs read from outside."""
     for field in (node.input, node.output):
         for i, name in enumerate(field):

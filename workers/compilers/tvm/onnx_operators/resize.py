@@ -3,25 +3,21 @@
 from __future__ import annotations
 
 from dataclasses import fields
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import numpy as np
 
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.workers.compilers.program.onnx_reader.nodes import attributes, optional
+from tinymlaas.workers.compilers.program.graph import Array
+from tinymlaas.workers.compilers.program.onnx_reader.graph_walk import Walk
+from tinymlaas.workers.compilers.program.onnx_reader.nodes import Node, attributes, optional
 from tinymlaas.workers.compilers.tvm.onnx_operators import resampling
-
-if TYPE_CHECKING:
-    import onnx
-
-    from tinymlaas.workers.compilers.program.onnx_reader.graph_walk import Walk
-    from tinymlaas.workers.compilers.program.onnx_reader.node_evaluation import Array
 
 _MAX_TAPS = 4
 """With more neighbours than this, a product with the weight matrix is shorter code."""
 
 
-def resize(node: onnx.NodeProto, walk: Walk) -> bool:
+def resize(node: Node, walk: Walk) -> None:
     """Replace a Resize whose scales or sizes are constants.
 
     Interpolation is linear in the input and works axis by axis. So each axis is a product with a
@@ -44,10 +40,9 @@ def resize(node: onnx.NodeProto, walk: Walk) -> bool:
             matrix[beyond], bias[beyond] = 0.0, outside
         x = _apply(walk, x, number, matrix.astype(np.float32), bias.astype(np.float32))
     walk.op("Identity", x, outputs=node.output)
-    return True
 
 
-def _axes(node: onnx.NodeProto, walk: Walk, attrs: dict[str, Any]) -> dict[int, resampling.Axis]:
+def _axes(node: Node, walk: Walk, attrs: dict[str, Any]) -> dict[int, resampling.Axis]:
     """Return the axes that change, by number."""
     before = walk.shape(node.input[0])
     after = walk.infer_shape(node)

@@ -1,15 +1,16 @@
 """Which function replaces which ONNX operator by simpler ones before TVM imports the model.
 
-Such a function is called with a node and the `Walk`. It adds other nodes and returns True, or
-returns False to keep the node. It raises UnsupportedModel if no correct code is possible.
+Such a function is called with a node and the `Walk`. It adds other nodes, or nothing to keep the
+node. It raises UnsupportedModel if no correct code is possible.
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.workers.compilers.program.onnx_reader import qlinear
+from tinymlaas.workers.compilers.program.onnx_reader.graph_walk import Rewrite, Walk
+from tinymlaas.workers.compilers.program.onnx_reader.node_evaluation import RANDOM
+from tinymlaas.workers.compilers.program.onnx_reader.nodes import Node
 from tinymlaas.workers.compilers.tvm.onnx_operators import (
     control_flow,
     convolution,
@@ -24,21 +25,14 @@ from tinymlaas.workers.compilers.tvm.onnx_operators.fourier import dft, stft
 from tinymlaas.workers.compilers.tvm.onnx_operators.onnx_definitions import attention, by_definition
 from tinymlaas.workers.compilers.tvm.onnx_operators.resize import resize
 
-if TYPE_CHECKING:
-    import onnx
 
-    from tinymlaas.workers.compilers.program.onnx_reader.graph_walk import Rewrite, Walk
-
-
-def _random(node: onnx.NodeProto, walk: Walk) -> bool:
-    del walk
+def _random(node: Node, walk: Walk) -> None:
     raise UnsupportedModel(f"{node.op_type}: random output cannot be verified or reproduced")
 
 
 REWRITES: dict[str, Rewrite] = {
     "Attention": attention,
     "BatchNormalization": normalisation.batch_normalization,
-    "Bernoulli": _random,
     "ai.onnx.ml.Binarizer": ew.binarizer,
     "Celu": by_definition,
     "CenterCropPad": by_definition,
@@ -51,25 +45,21 @@ REWRITES: dict[str, Rewrite] = {
     "DynamicQuantizeLinear": quantised.dynamic_quantize_linear,
     "Dropout": ew.dropout,
     "Flatten": reshaping.as_reshape,
-    "GRU": recurrent.gru,
+    "GRU": recurrent.unroll,
     "If": control_flow.if_,
     "IsInf": ew.isinf,
-    "LSTM": recurrent.lstm,
+    "LSTM": recurrent.unroll,
     "LayerNormalization": normalisation.layer_normalization,
     "Loop": control_flow.loop,
     "LpNormalization": normalisation.lp_normalization,
     "MaxPool": convolution.max_pool,
-    "Multinomial": _random,
     "OneHot": indexing.one_hot,
     "Pow": ew.pow_,
     **qlinear.REWRITES,
     "QuantizeLinear": quantised.quantize_linear,
     "RMSNormalization": by_definition,  # TVM supports one axis only
-    "RNN": recurrent.rnn,
-    "RandomNormal": _random,
-    "RandomNormalLike": _random,
-    "RandomUniform": _random,
-    "RandomUniformLike": _random,
+    "RNN": recurrent.unroll,
+    **dict.fromkeys(RANDOM, _random),
     "Reshape": reshaping.as_reshape,
     "Resize": resize,
     "RoiAlign": convolution.roi_align,

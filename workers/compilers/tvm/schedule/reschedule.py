@@ -21,7 +21,12 @@ _LOG = logging.getLogger(__name__)
 
 
 def reschedule(mod: tvm.IRModule, machine: Machine) -> tvm.IRModule:
-    """Return `mod` with every loop function rearranged for `machine` where that is possible."""
+    """Return `mod` with every loop function rearranged for `machine` where that is possible.
+
+    `mod` is the result of Relax fusion: functions over blocks, and a ``main`` that calls them. A
+    function keeps its results, parameters and name; only the order of floating-point sums over
+    unrolled axes may change.
+    """
     result = tvm.IRModule(dict(mod.functions.items()), attrs=mod.attrs)
     for var, func in mod.functions.items():
         if isinstance(func, tirx.PrimFunc):
