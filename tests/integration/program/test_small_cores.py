@@ -53,6 +53,13 @@ def test_weights_may_lie_beyond_64_kb_and_exceed_an_array(cache):
     assert found.ram < 1_000
 
 
+def test_int16_less_its_zero_point_may_exceed_an_int(cache):
+    model = Model()
+    source = model.input(T((1, 32), "int16", 0.01, -20_000))
+    model.outputs.append(model.op("QUANTIZE", [source], T((1, 32), "int8", 5.0)))
+    assert measure(cmsis_nn, model.to_bytes(), MEGA, cache).error == 0
+
+
 @pytest.mark.parametrize("name", slow_but("classifier", ALL))
 def test_float_weights_stay_in_flash(name, cache):
     found = measure(tvm, ALL[name](), MEGA, cache)

@@ -93,6 +93,14 @@ def test_recurrent_steps_share_their_kernels():
     assert sizes[0] == sizes[1] > 0
 
 
+def test_conv_integer_has_a_zero_point_for_each_output_channel(tmp_path):
+    """By ONNX's documentation of ConvInteger-10, ``w_zero_point``."""
+    constants = {"w": np.uint8([[[[3, 5]]], [[[20, 40]]]]), "z": np.uint8([1, 10])}
+    nodes = [node("Cast", ["x"], ["q"], to=2), node("ConvInteger", ["q", "w", "", "z"], ["y"])]
+    made = generate(build(nodes, {"x": (1, 1, 1, 2)}, ["y"], constants), ModelFormat.ONNX, HOST)
+    assert harness.run(made, [np.float32([1, 2])], tmp_path)[0].tolist() == [10, 70]
+
+
 def test_loop_and_scan_are_unrolled(tmp_path):
     body = helper.make_graph(
         [

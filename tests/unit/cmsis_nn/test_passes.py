@@ -134,6 +134,31 @@ def test_constants_are_folded_up_to_the_weights(tmp_path: Path) -> None:
         assert_equal(module.run(given), oracle.run(given, 1))
 
 
+@pytest.mark.parametrize(
+    ("constant", "steps", "wanted"),
+    [
+        (T((3,), "int8", 0.5, 0, np.int8([-100, 0, 100])), ("uint8", 0.5, 128), [-50, 0, 50]),
+        (T((2,), "float32", data=np.float32([-np.inf, np.inf])), ("int8", 0.5, 0), [-64, 63.5]),
+    ],
+    ids=["to uint8", "infinite"],
+)
+def test_a_constant_is_quantised_as_on_the_device(constant, steps, wanted, tmp_path: Path) -> None:
+    model = Model()
+    rounded = model.op("QUANTIZE", [model.add(constant)], T(constant.shape, *steps))
+    model.outputs.append(model.op("DEQUANTIZE", [rounded], T(constant.shape, "float32")))
+    for folding in ("on", "off"):
+        module = compiled(model.to_bytes(), tmp_path / folding, {"constant-folding": folding})
+        assert module.run([])[0].tolist() == wanted
+
+
+def test_a_constant_that_only_zeros_multiply_keeps_a_channel(tmp_path: Path) -> None:
+    model = Model()
+    image = model.add(T((1, 3, 3, 2), *KIND, data=weights_of((1, 3, 3, 2))))
+    model.outputs.append(conv(model, image, np.zeros((4, 1, 1, 2), np.int8), (1, 3, 3, 4)))
+    data = model.to_bytes()
+    assert_equal(compiled(data, tmp_path).run([]), Oracle(data).run([], 1))
+
+
 def test_an_output_may_be_a_constant_or_an_input(tmp_path: Path) -> None:
     model = Model()
     source = model.input(T((3,), *KIND))

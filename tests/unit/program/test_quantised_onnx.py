@@ -23,8 +23,10 @@ from tinymlaas.contract.model import ModelFormat
 from tinymlaas.workers.compilers.cmsis_nn.compile_model import build
 from tinymlaas.workers.compilers.program.compiler_options import parse
 from tinymlaas.workers.compilers.program.graph import Graph
+from tinymlaas.workers.compilers.program.layers import ReshapeLayer
 from tinymlaas.workers.compilers.program.onnx_reader.reading import OnnxModel
 from tinymlaas.workers.compilers.program.onnx_reader.table import INTEGER_OPERATORS
+from tinymlaas.workers.compilers.program.operator_options import Padding
 from tinymlaas.workers.compilers.tvm.generate import generate
 from tinymlaas.workers.models.reference import open_reference
 from tinymlaas.workers.models.summary import summarise
@@ -89,8 +91,8 @@ def as_tflite(graph: Graph) -> bytes:
         model.add(schema.T(t.shape, t.dtype.value, scales, zeros, t.data, axis))
     for operator in graph.operators:
         inputs = list(operator.inputs)
-        if any(operator.padding or ()):
-            amounts = np.array([(0, 0), operator.padding[::2], operator.padding[1::2], (0, 0)])
+        if any(padding := getattr(operator.options, "padding", ())):
+            amounts = np.array([(0, 0), padding[::2], padding[1::2], (0, 0)])
             source = model.tensors[inputs[0]]
             padded = replace(source, shape=tuple(source.shape + amounts.sum(axis=1)))
             inputs[0] = model.op(
@@ -99,9 +101,10 @@ def as_tflite(graph: Graph) -> bytes:
         if len(inputs) == 3:
             scale = model.tensors[inputs[0]].scale * model.tensors[inputs[1]].scale
             model.tensors[inputs[2]] = replace(model.tensors[inputs[2]], scale=scale)
-        name = "RESHAPE" if operator.name == "RELABEL" else operator.name
+        given = vars(operator.options) | {"padding": Padding.VALID}
+        name = "RESHAPE" if isinstance(given.get("layer"), ReshapeLayer) else operator.name
         kind = getattr(options, options_of(name) or "", None)
-        table = kind and kind(*(getattr(operator.options, field, 0) for field in vars(kind())))
+        table = kind and kind(*(given.get(field, 0) for field in vars(kind())))
         model.operators.append(schema.Op(name, tuple(inputs), operator.outputs, table))
     return model.to_bytes()
 

@@ -10,7 +10,6 @@ from tinymlaas.workers.compilers.program.onnx_reader.nodes import Node, attribut
 
 def qlinear_conv(node: Node, walk: Walk) -> None:
     """Replace QLinearConv(x, xs, xz, w, ws, wz, ys, yz, B); B is int32 with scale xs × ws."""
-
     x, xs, xz, w, ws, wz, ys, yz = node.input[:8]
     by_channel: dict[str, Any] = {"axis": 0} if walk.shape(ws) and walk.shape(ws) != (1,) else {}
     operands = [

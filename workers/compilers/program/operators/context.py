@@ -149,13 +149,13 @@ class Context:
         low, high = map(int, np.clip(steps, *RANGES[dtype]))
         return low, high
 
-    def bias(self, position: int, channels: int, *dtypes: DType) -> Array:
+    def bias(self, position: int, channels: int, *dtypes: DType, of: str = "channels") -> Array:
         """Return the bias at input `position`; if there is none, zeros of the first type."""
         if not self.has_input(position):
             return np.zeros(channels, dtypes[0].value)
         bias = self.constant(position, "bias", *dtypes)
         if bias.size != channels:
-            raise Refusal(f"{bias.size} biases do not match {channels} channels")
+            raise Refusal(f"{bias.size} biases do not match {channels} {of}")
         return bias.reshape(-1)
 
     def constant(self, position: int, what: str, *dtypes: DType) -> Array:

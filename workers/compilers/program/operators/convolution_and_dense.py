@@ -59,7 +59,8 @@ def conv(context: Context) -> None:
         context.add(wide(source, target, weights, _scaling_s16(context, weights, axis), *steps))
     else:
         kind = layers.DepthwiseLayer if axis else layers.ConvLayer
-        context.add(kind(source, target, weights, *_scaling_s8(context, target[3], axis), *steps))
+        bias, quant = _scaling_s8(context, target[3], axis)
+        context.add(kind(source, target, weights, bias, quant, *steps))
 
 
 def matrix(context: Context) -> tuple[int, Array]:
@@ -135,12 +136,12 @@ def _scaling_s16(context: Context, weights: Array, axis: int = 0) -> ScalingS16:
     """Return the way from sums back to int16. With a bias of int32, sums have 32 bits."""
     channels = weights.shape[axis]
     kinds = _BIASES_S16.get(context.operator.name, (DType.INT64, DType.INT32))
-    bias = context.bias(2, channels, *kinds).astype(np.int64)
     short = getattr(context.options, "quantized_bias_type", 0) == _INT32_BIAS
     if context.has_input(2):
         short = context.input(2).dtype is DType.INT32
     factors = _factors(context, channels, axis, MOST_LEFT if short else MOST_SHIFT)
     multipliers, shifts = np.broadcast_to(factors, (2, channels))
+    bias = context.bias(2, channels, *kinds).astype(np.int64)
     if not short:
         rows = np.moveaxis(weights, axis, 0).reshape(channels, -1).astype(float)
         if (abs(bias.astype(float)) + abs(rows).sum(axis=1) * 2**15 >= _MOST_SUM).any():

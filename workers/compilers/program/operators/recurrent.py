@@ -53,7 +53,7 @@ def svdf(context: Context) -> None:
         raise Refusal("its fused activation must be RELU")
     if options.fused_activation_function == Activation.RELU and target.zero_point != -128:
         raise Refusal("RELU needs an output zero point of -128")
-    bias = context.bias(3, units, DType.INT32)
+    bias = context.bias(3, units, DType.INT32, of="units")
     zeros = source.zero_point, memory.zero_point, target.zero_point
     factors = _factor(context, source, 1, memory), _factor(context, memory, 2, target)
     layer = SvdfLayer(batch, options.rank, features, times, bias, zeros, *factors)

@@ -72,4 +72,4 @@ def _bilinear_places(size: int, output: int, options: Options) -> NDArray[np.int
     if lower[-1] >= size:  # TFLite's rounded steps lead beyond the input, and it reads other memory
         raise Refusal(f"{output} rows or columns from {size} are too many for 10 fraction bits")
     upper = np.minimum((scaled + _FRACTION - 1) // _FRACTION, size - 1)
-    return np.stack([lower, upper, scaled - _FRACTION * lower], axis=1).astype(np.int16)
+    return np.array([lower, upper, scaled - _FRACTION * lower], np.int16).T

@@ -76,6 +76,8 @@ def _read(step: Step, program: Program, known: dict[int, Channels], need: dict[i
         case ConvLayer() | DenseLayer():
             read = layer.weights[keep].reshape(-1, len(source)).any(axis=0)
             source |= read & ~foldable(layer, known[step.inputs[0]])
+            if program.values[step.inputs[0]].data is not None and not source.any():
+                source[0] = True  # a constant too needs at least one element
         case DepthwiseLayer():
             source |= keep.reshape(len(source), -1).any(axis=1)
             keep[:] = np.repeat(source, len(keep) // len(source))
@@ -87,7 +89,7 @@ def _read(step: Step, program: Program, known: dict[int, Channels], need: dict[i
 
 
 def _slice_value(value: Value, keep: Mask) -> Value:
-    if keep.all():
+    if keep.all() or not value.shape:
         return value
     data = None if value.data is None else np.ascontiguousarray(value.data[..., keep])
     shape, left = (*value.shape[:-1], int(keep.sum())), tuple(np.flatnonzero(keep).tolist())

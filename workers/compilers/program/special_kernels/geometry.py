@@ -79,5 +79,7 @@ class Geometry:
 
 def geometry_of(layer: Convolution | ConvolutionF32) -> Geometry:
     """Return the geometry of a convolution (weights' second and third axis are the window)."""
-    sizes = (*layer.input_shape, *layer.output_shape[1:], *layer.weights.shape[1:3])
-    return Geometry(*sizes, *layer.stride, *layer.dilation, *layer.padding[:2])
+    _, rows, columns, _ = layer.weights.shape
+    steps = (*layer.stride, *layer.dilation, *layer.padding[:2])
+    sizes = (*layer.input_shape, *layer.output_shape[1:], rows, columns, *steps)
+    return Geometry(*sizes)

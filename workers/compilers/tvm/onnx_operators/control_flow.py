@@ -9,7 +9,7 @@ import onnx
 from onnx import numpy_helper
 
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.workers.compilers.program.onnx_reader.graph_walk import MAX_NODES, Walk
+from tinymlaas.workers.compilers.program.onnx_reader.graph_walk import Walk
 from tinymlaas.workers.compilers.program.onnx_reader.nodes import Node, attributes, optional
 from tinymlaas.workers.compilers.tvm.onnx_operators.graph_pieces import stack, unstack
 from tinymlaas.workers.compilers.tvm.onnx_operators.onnx_definitions import rename
@@ -37,8 +37,6 @@ def loop(node: Node, walk: Walk) -> None:
     condition = going or walk.const(np.array(True))
     rows: list[list[str]] = []  # the scan outputs of each step
     while (count is None or len(rows) < count.item()) and _decided(walk, condition):
-        if len(rows) == MAX_NODES:  # steps on constants alone add no node
-            raise UnsupportedModel(f"Loop: it makes more than {MAX_NODES} steps")
         counter = walk.const(np.array(len(rows), dtype=np.int64))
         condition, *results = _inline(walk, body, [counter, condition, *states])
         states = results[: len(states)]
