@@ -14,7 +14,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from tests.distribution import UNIT, Groups, turn_of
-from tests.services import shared_zygotes
+from tests.services import shared_zygotes, warm_python
 from tinymlaas import startup
 from tinymlaas.workers.processes import guardian
 from tinymlaas.workers.sandbox.zygotes import Base
@@ -36,6 +36,11 @@ def pytest_xdist_make_scheduler(config: Any, log: Any) -> Groups:
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     items.sort(key=lambda item: turn_of(item.nodeid))
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    warm_python.use(forks=not item.nodeid.startswith((UNIT, "tests/security/")))
 
 
 @pytest.hookimpl(trylast=True)

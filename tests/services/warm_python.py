@@ -1,53 +1,73 @@
-"""Runs ``python -m MODULE`` as forks of one process that has imported most of it already.
+"""Starts our own programs as forks of one process that has imported them already.
 
-Each run has a process, an environment, a folder and an exit as from a shell; only the imports, half
-a second each time, are shared. The process ends with the one that has started it.
+A fork is a child of whoever starts it, with the command line, environment, folder, session and
+descriptors that it was given. Only the imports are shared, which take up to a second each time.
+Its /proc/PID/environ and `sys.modules` are not its own: tests of these, and those of installations,
+pods and ``farm up``, start new interpreters.
 
-    python -m tests.services.warm_python SOCKET
+    python -m tests.services.warm_python SOCKET ROOM_FOR_A_COMMAND_LINE
 """
 
 from __future__ import annotations
 
-import functools
+import _posixsubprocess
+import atexit
+import contextlib
+import ctypes
+import fcntl
 import importlib
 import json
 import os
 import pkgutil
 import runpy
-import selectors
 import signal
 import socket
 import subprocess
 import sys
 import tempfile
-from collections.abc import Mapping, Sequence
+import threading
+from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, NoReturn
+from typing import Any, NamedTuple, NoReturn
 
 from tests.services import shared_zygotes
 from tinymlaas import startup
 from tinymlaas.contract.base import build_models
 from tinymlaas.workers.compilers.built_in_table import BUILT_IN
-from tinymlaas.workers.processes import guardian
 from tinymlaas.workers.source_digest import service_digest
 
 _ROOT = Path(__file__).parents[2]
-# What `python -m` imports of each module, and all modules below these.
-_NEEDED = {
-    "tinymlaas": (
-        "tinymlaas.cli",
-        "tinymlaas.client",
-        "tinymlaas.embedded",
-        "tinymlaas.signing",
-        "tinymlaas.workers.tasks.execution",
-        "tinymlaas.workers.build.build_stages",
-        *(entry.module for entry in BUILT_IN.values()),
-    ),
-    "tinymlaas.scheduler": ("tinymlaas.farm.scheduler",),
-    "tinymlaas.workers": ("tinymlaas.farm.worker",),
-}
+_IMPORTED = (  # each with the modules below it
+    *(f"tinymlaas.{name}" for name in ("cli", "client", "embedded", "signing", "farm")),
+    *(entry.module for entry in BUILT_IN.values()),
+)
+_FORK = "-Xfork"  # asks for a fork of the command line; a new interpreter ignores it
+_WORKERS = ("workers", "tinymlaas.workers")
+_SERVERS = (*_WORKERS, "scheduler", "tinymlaas.scheduler", "tinymlaas.devices", "tinymlaas.signer")
+_FORK_SERVER = "from multiprocessing.forkserver import"
 # Python or the C library reads these when it starts, and has read ours.
 _EARLY = ("PYTHON", "LANG", "LC_", "LD_")
+_USUAL = {("LANG", "C.UTF-8"), ("PYTHONPATH", str(_ROOT)), *os.environ.items()}
+_PR_SET_CHILD_SUBREAPER = 36
+
+_new_interpreter = _posixsubprocess.fork_exec
+_template: socket.socket | None = None
+_one_at_a_time = threading.Lock()
+
+
+class _Start(NamedTuple):
+    """What a fork is to become; `numbers` are those of the descriptors that are sent with it."""
+
+    words: list[str]
+    environment: dict[str, str]
+    folder: str
+    numbers: list[int]
+    session: bool
+
+
+def use(*, forks: bool) -> None:
+    """Have `subprocess` and `multiprocessing` start forks from now on, or new interpreters."""
+    subprocess._fork_exec = _posixsubprocess.fork_exec = _fork_exec if forks else _new_interpreter
 
 
 def run(
@@ -57,19 +77,12 @@ def run(
     environment: Mapping[str, str],
     seconds: float = 600.0,
 ) -> subprocess.CompletedProcess[str]:
-    """Run ``python -m module arguments`` in `folder`; return its status and what it has printed.
-
-    It is a fork unless `environment` has variables that a new interpreter would heed.
-    """
-    ours = {("LANG", "C.UTF-8"), ("PYTHONPATH", str(_ROOT)), *os.environ.items()}
-    if module in _NEEDED and all(
-        pair in ours for pair in environment.items() if pair[0].startswith(_EARLY)
-    ):
-        return _forked([module, *arguments], folder, environment, seconds)
+    """Run ``python -m module arguments`` in `folder`; return its status and what it has printed."""
     return subprocess.run(
-        [sys.executable, "-m", module, *arguments],
+        [sys.executable, _FORK, "-m", module, *arguments],
         cwd=folder,
         env=environment,
+        stdin=subprocess.DEVNULL,
         capture_output=True,
         text=True,
         timeout=seconds,
@@ -77,119 +90,144 @@ def run(
     )
 
 
-def _forked(
-    words: Sequence[str], folder: Path, environment: Mapping[str, str], seconds: float
-) -> subprocess.CompletedProcess[str]:
-    asked = {"words": words, "folder": str(folder), "environment": {**environment}}
-    with tempfile.TemporaryFile() as out, tempfile.TemporaryFile() as err:
-        with socket.socket(socket.AF_UNIX) as connection:
-            connection.settimeout(seconds)
-            connection.connect(_server().path)
-            socket.send_fds(connection, [b"."], [out.fileno(), err.fileno()])
-            connection.sendall(json.dumps(asked).encode())
-            connection.shutdown(socket.SHUT_WR)
-            status = int(connection.recv(16))
-        out.seek(0)
-        err.seek(0)
-        return subprocess.CompletedProcess(words, status, out.read().decode(), err.read().decode())
+def _fork_exec(*given: Any) -> int:
+    """As CPython's `_posixsubprocess.fork_exec`, whose first 16 arguments are those of 3.2."""
+    command, _, _, kept, folder, pairs, stdin, _, _, out, _, err, _, errors, _, session = given[:16]
+    words = [os.fsdecode(word) for word in command]
+    variables = dict(os.environ if pairs is None else (os.fsdecode(p).split("=", 1) for p in pairs))
+    if not _can_fork(words, variables):
+        return _new_interpreter(*given)
+    sent = {number: number if fd < 0 else fd for number, fd in enumerate((stdin, out, err))}
+    sent |= {fd: fd for fd in kept if fd != errors}
+    start = _Start(words, variables, os.path.abspath(folder or "."), [*sent], session)
+    with _one_at_a_time:
+        template, prctl = _template or _first_template(), ctypes.CDLL(None).prctl
+        prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)  # the fork is made an orphan, and so our child
+        try:
+            socket.send_fds(template, [json.dumps(start).encode()], [*sent.values()])
+            return int(template.recv(16))
+        finally:
+            prctl(_PR_SET_CHILD_SUBREAPER, 0, 0, 0, 0)
 
 
-class _Server:
-    """The process, from our side."""
+def _can_fork(words: list[str], variables: dict[str, str]) -> bool:
+    if any(pair not in _USUAL for pair in variables.items() if pair[0].startswith(_EARLY)):
+        return False
+    match words:
+        case [sys.executable, option, "-m", module, *_]:
+            return option == _FORK or (option == "-P" and module in _SERVERS)
+        case [sys.executable, "-P", "-c", code]:
+            return code.startswith(_FORK_SERVER)
+    return False
 
-    def __init__(self) -> None:
-        self._folder = guardian.scratch("warm")
-        self.path = str(self._folder.__enter__() / "socket")
-        names = ("PATH", "PYTHONPATH", shared_zygotes.VARIABLE)
-        kept = {name: os.environ[name] for name in names if name in os.environ}
-        self._process = subprocess.Popen(
-            [sys.executable, "-m", __name__, self.path],
-            cwd=_ROOT,
-            env={**kept, "LANG": "C.UTF-8"},
-            stdin=subprocess.PIPE,  # closes with us, and it ends
-            stdout=subprocess.PIPE,
+
+def _first_template() -> socket.socket:
+    global _template
+    _template, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
+    kept = {name: value for name, value in _USUAL if name == "PATH"}
+    kept[shared_zygotes.VARIABLE] = os.environ[shared_zygotes.VARIABLE]
+    with theirs:
+        process = subprocess.Popen(
+            [sys.executable, "-P", "-m", __name__, str(theirs.fileno()), " " * 1000],
+            env={**kept, "LANG": "C.UTF-8", "PYTHONPATH": str(_ROOT)},
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.DEVNULL,
+            pass_fds=[theirs.fileno()],
         )
-        assert self._process.stdout is not None
-        assert self._process.stdout.readline() == b"ready\n"
+    atexit.register(process.kill)
+    assert _template.recv(16) == b"ready"
+    return _template
 
 
-@functools.cache
-def _server() -> _Server:
-    return _Server()
+def _serve(parent: socket.socket) -> NoReturn:
+    """Be a template: fork for the parent until it ends."""
+    while True:
+        asked, descriptors, _, _ = socket.recv_fds(parent, 1 << 17, 16)
+        if not asked:
+            os._exit(0)
+        start, (told, tell) = _Start(*json.loads(asked)), os.pipe()
+        if (between := os.fork()) == 0:
+            if os.fork():
+                os._exit(0)
+            parent.close()
+            if start.session:
+                os.setsid()
+            os.write(tell, b"%d" % os.getpid())
+            _become(start, descriptors)
+        os.waitpid(between, 0)
+        with contextlib.suppress(BrokenPipeError):
+            parent.send(os.read(told, 16))
+        for descriptor in (*descriptors, told, tell):
+            os.close(descriptor)
 
 
-def _serve(path: str) -> tuple[dict[str, Any], list[int]]:
-    """Fork for each command; return in the forks alone, with what they are to do."""
-    listener = socket.socket(socket.AF_UNIX)
-    listener.bind(path)
-    listener.listen()
-    print("ready", flush=True)
-    with selectors.DefaultSelector() as selector:
-        selector.register(0, selectors.EVENT_READ)
-        selector.register(listener, selectors.EVENT_READ)
-        while True:
-            for key, _ in selector.select():
-                if key.fileobj == 0:
-                    os._exit(0)
-                if key.fileobj is not listener:
-                    pid, connection = key.data
-                    selector.unregister(key.fd)
-                    os.close(key.fd)
-                    status = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
-                    connection.sendall(str(status).encode())
-                    connection.close()
-                    continue
-                connection, _ = listener.accept()
-                _, outputs, _, _ = socket.recv_fds(connection, 1, 2)
-                with connection.makefile("rb") as file:
-                    asked = json.load(file)
-                _import(asked["words"][0])
-                if (pid := os.fork()) == 0:
-                    listener.close()
-                    for other in selector.get_map().values():
-                        if other.data is not None:
-                            os.close(other.fd)
-                            other.data[1].close()
-                    connection.close()
-                    return asked, outputs
-                for output in outputs:
-                    os.close(output)
-                selector.register(os.pidfd_open(pid), selectors.EVENT_READ, (pid, connection))
-
-
-def _become(asked: dict[str, Any], outputs: list[int]) -> NoReturn:
-    """Be the command, as if it had just been started."""
-    nothing = os.open(os.devnull, os.O_RDONLY)
-    for number, descriptor in enumerate((nothing, *outputs)):
-        os.dup2(descriptor, number)
-        os.close(descriptor)
+def _become(start: _Start, descriptors: list[int]) -> NoReturn:
+    """Be the program, as if it had just been started."""
+    _, option, kind, program, *sys.argv[1:] = start.words
+    _keep_only(dict(zip(start.numbers, descriptors, strict=True)))
+    if program in (*_WORKERS, "tinymlaas"):  # they start signers and fork servers
+        _own_template()
+    if program == "tinymlaas":
+        shared_zygotes.use(Path(os.environ[shared_zygotes.VARIABLE]))
+    _show(start.words)
+    sys.stdin, sys.stdout = os.fdopen(0, closefd=False), os.fdopen(1, "w", closefd=False)
+    sys.stderr = os.fdopen(2, "w", buffering=1, errors="backslashreplace", closefd=False)
     os.environ.clear()
-    os.environ.update(asked["environment"])
-    os.chdir(asked["folder"])
-    sys.path[0] = asked["folder"]
-    module, *sys.argv[1:] = asked["words"]
-    runpy.run_module(module, run_name="__main__", alter_sys=True)
+    os.environ.update(start.environment)
+    os.chdir(start.folder)
+    tempfile.tempdir = None
+    if option != "-P":
+        sys.path.insert(0, start.folder)
+    if kind == "-c":
+        exec(program, {})
+    else:
+        runpy.run_module(program, run_name="__main__", alter_sys=True)
     raise SystemExit(0)
 
 
-@functools.cache
-def _import(module: str) -> None:
-    """Import what `module` needs, once, for all forks that follow."""
+def _own_template() -> None:
+    global _template  # noqa: PLW0603 - one for the process
+    ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
+    if os.fork() == 0:
+        ours.close()
+        nothing = os.open(os.devnull, os.O_RDWR)
+        _keep_only({0: nothing, 1: nothing, 2: nothing, 3: theirs.detach()})
+        _serve(socket.socket(fileno=3))
+    theirs.close()
+    _template = ours
+    use(forks=True)
+
+
+def _keep_only(descriptors: dict[int, int]) -> None:
+    """Give each descriptor the number that is its key, and close all others."""
+    above = max(descriptors) + 1
+    moved = {number: fcntl.fcntl(fd, fcntl.F_DUPFD, above) for number, fd in descriptors.items()}
+    os.closerange(0, above)
+    for number, descriptor in moved.items():
+        os.dup2(descriptor, number)
+    os.closerange(above, 1 << 20)
+
+
+def _show(words: list[str]) -> None:
+    """Overwrite /proc/self/cmdline: fields 48 and 49 of `stat` say where it is (proc(5))."""
+    first, end = map(int, Path("/proc/self/stat").read_text().rpartition(")")[2].split()[45:47])
+    room = end - first
+    ctypes.memmove(first, os.fsencode("\0".join(words))[: room - 1].ljust(room, b"\0"), room)
+
+
+def main() -> None:
+    """Import all, and be the first template."""
+    signal.signal(signal.SIGINT, signal.default_int_handler)
     with startup.importing():
-        for name in _NEEDED[module]:
+        for name in _IMPORTED:
             found = importlib.import_module(name)
             for below in pkgutil.iter_modules(getattr(found, "__path__", ()), f"{name}."):
                 importlib.import_module(below.name)
         build_models()
         service_digest()
-
-
-def main() -> None:
-    """Run what is asked for."""
-    signal.signal(signal.SIGINT, signal.default_int_handler)
-    if folder := os.environ.get(shared_zygotes.VARIABLE):
-        shared_zygotes.use(Path(folder))
-    _become(*_serve(sys.argv[1]))
+    parent = socket.socket(fileno=int(sys.argv[1]))
+    parent.send(b"ready")
+    _serve(parent)
 
 
 if __name__ == "__main__":
