@@ -14,7 +14,7 @@ from pathlib import Path
 from tinymlaas.contract.device import CapabilityClass, FloatAbi, Fpu
 from tinymlaas.contract.errors import ToolchainError
 from tinymlaas.workers.processes import tools
-from tinymlaas.workers.toolchains.toolchain import Toolchain
+from tinymlaas.workers.toolchains.toolchain import Toolchain, without_plugins
 
 # Code that does not use the FPU (soft) passes floats as softfp does.
 _OTHER = {
@@ -52,7 +52,8 @@ def float_calls(library: Path, name: str, toolchain: Toolchain, cwd: Path) -> se
     Raises:
         ToolchainError: a tool failed.
     """
-    listed = _run([toolchain.tool("nm"), "-gP", library.name], cwd)  # POSIX: name, type, value
+    command = [toolchain.tool("nm"), "-gP", *without_plugins(cwd / "obj"), library.name]
+    listed = _run(command, cwd)  # POSIX: name, type, value
     found = [line.split()[:2] for line in listed.splitlines() if len(line.split()) > 1]
     defined = {symbol for symbol, kind in found if kind not in _UNDEFINED}
     called = {symbol for symbol, _ in found} - defined
@@ -82,7 +83,7 @@ def for_softfp(
     _run([toolchain.tool("objcopy"), "-D", *renamed, library.name, copy.name], cwd)
     mark_neutral(copy, toolchain, flags, cwd)
     _run([toolchain.tool("gcc"), *flags, "-mfloat-abi=softfp", "-c", "softfp.c"], cwd)
-    _run([toolchain.tool("ar"), "rsD", copy.name, "softfp.o"], cwd)
+    _run([toolchain.tool("ar"), "rsD", *without_plugins(cwd / "obj"), copy.name, "softfp.o"], cwd)
     return copy.read_bytes()
 
 

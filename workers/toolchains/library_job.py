@@ -12,7 +12,7 @@ from tinymlaas.workers.processes import tools
 from tinymlaas.workers.sandbox import job_files
 from tinymlaas.workers.sandbox.job_files import Files
 from tinymlaas.workers.toolchains import cflags, elf_image, float_abi
-from tinymlaas.workers.toolchains.toolchain import Toolchain, archiver_for
+from tinymlaas.workers.toolchains.toolchain import Toolchain, archiver_for, without_plugins
 
 _JOBS = 2
 _TIMEOUT = 600.0
@@ -146,6 +146,7 @@ def _check_machine(made: Path, path: str, toolchain: Toolchain) -> None:
 def _archive(toolchain: Toolchain, library: Path, here: Path) -> None:
     ar = toolchain.tool("ar")
     objects = sorted(f"obj/{path.name}" for path in (here / "obj").iterdir())
-    done = tools.run([ar, "rcsD", library.name, *objects], here, _TIMEOUT)
+    command = [ar, "rcsD", *without_plugins(here / "obj"), library.name, *objects]
+    done = tools.run(command, here, _TIMEOUT)
     if done.returncode != 0:
         raise ToolchainError(f"{Path(ar).name} failed: {first_error(done.stderr)}")

@@ -15,6 +15,7 @@ from tinymlaas.workers.processes import tools
 from tinymlaas.workers.toolchains import cflags
 
 _PROBE_TIMEOUT = 30.0
+_FORMATS = {b"\x7fELF\x01\x01": "elf32-little", b"\x7fELF\x02\x01": "elf64-little"}
 
 
 @dataclass(frozen=True)
@@ -129,6 +130,16 @@ _TOOLCHAINS: dict[Core, Toolchain] = {
     Core.X86_64: _X86_64,
     Core.WASM32: _WASM,
 }
+
+
+def without_plugins(objects: Path) -> tuple[str, ...]:
+    """Return options for `ar` and `nm` on what is made of the objects in this folder.
+
+    Unless told the format they load all linker plugins, and LLVM's takes longer than their work.
+    """
+    contents = [path.read_bytes() for path in objects.iterdir()]
+    formats = {None if b".gnu.lto_" in each else _FORMATS.get(each[:6]) for each in contents}
+    return (f"--target={formats.pop()}",) if len(formats) == 1 and None not in formats else ()
 
 
 def runner_of(core: Core) -> str | None:
