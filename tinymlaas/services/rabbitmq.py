@@ -26,7 +26,11 @@ _DATA = "mnesia"
 
 # Erlang's idle threads would spin before they sleep, which on a machine of few cores is taken from
 # those who work: a start under load took 12 s with it and 9 s without.
-_ERLANG = "-kernel inet_dist_use_interface {127,0,0,1} +sbwt none +sbwtdcpu none +sbwtdio none"
+# RabbitMQ would also bind them to processors, and make tables for a million Erlang processes.
+_ERLANG = (
+    "-kernel inet_dist_use_interface {127,0,0,1} +sbwt none +sbwtdcpu none +sbwtdio none "
+    "+stbt u +P 262144"
+)
 
 # Listens on loopback alone. Limits are absolute: a share of the machine would be the machine's,
 # not ours. The consumer timeout is raised over the half hour a compile may not pass otherwise.
