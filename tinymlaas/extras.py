@@ -13,10 +13,12 @@ import re
 import shlex
 import shutil
 import sys
-from importlib.metadata import Distribution, PackageNotFoundError, distribution
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 from urllib.parse import unquote, urlsplit
+
+if TYPE_CHECKING:
+    from importlib.metadata import Distribution
 
 NAME = "tinymlaas"
 _EXTRA = re.compile(r"""\s*(?:and\s+)?\(?extra\s*==\s*['"]([\w-]+)['"]\)?""")
@@ -39,6 +41,8 @@ MODULES = {
 
 def command(extra: str) -> str:
     """Return what to type to install `extra` beside what is installed."""
+    from importlib.metadata import PackageNotFoundError, distribution  # slow, and seldom needed
+
     try:
         installed = distribution(NAME)
     except PackageNotFoundError:  # run from its sources, by a Python that does not have it

@@ -15,7 +15,7 @@ _OBJECTS_BETWEEN_COLLECTIONS = 50_000
 
 def collect_seldom() -> None:
     """Collect garbage seldom, and not at the end: for a program that keeps little."""
-    _without_plugins()
+    _configure_libraries()
     gc.set_threshold(_OBJECTS_BETWEEN_COLLECTIONS)
     atexit.register(gc.freeze)
 
@@ -26,7 +26,7 @@ def importing() -> Iterator[None]:
 
     It then touches none of these pages in a fork either, which would copy them.
     """
-    _without_plugins()
+    _configure_libraries()
     gc.disable()
     try:
         yield
@@ -35,6 +35,8 @@ def importing() -> Iterator[None]:
         gc.enable()
 
 
-def _without_plugins() -> None:
+def _configure_libraries() -> None:
     # Looking for plugins of pydantic reads the metadata of every package that is installed.
     os.environ.setdefault("PYDANTIC_DISABLE_PLUGINS", "__all__")
+    # numpy would start a thread for each processor, and these spin before they sleep.
+    os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")

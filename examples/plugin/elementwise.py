@@ -4,8 +4,6 @@ import json
 import pathlib
 import sys
 
-import onnx
-
 FORMULAS = {
     "Abs": "fabsf({0})",
     "Add": "{0} + {1}",
@@ -74,6 +72,8 @@ def main(verb, task_path="", out=""):
     if reasons := supports(task)["reasons"]:
         pathlib.Path(out, "unsupported.json").write_text(json.dumps({"reasons": reasons}))
         sys.exit(3)
+    import onnx  # only here: the other verbs are asked often, and should answer at once
+
     model = onnx.load(pathlib.Path(task_path).parent / task["model"], load_external_data=False)
     compile_model(task, model, pathlib.Path(out))
 

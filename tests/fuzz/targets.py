@@ -24,7 +24,7 @@ from tinymlaas.storage.verify import trusted_key, verify_module
 from tinymlaas.workers.models.model_limits import DEFAULT_LIMITS
 from tinymlaas.workers.models.summary import Inspected
 from tinymlaas.workers.samples import check_file, check_labelled, load_samples
-from tinymlaas.workers.sandbox import codec, error_transfer
+from tinymlaas.workers.sandbox import decoder, encoder, error_transfer
 
 
 @dataclass(frozen=True)
@@ -151,12 +151,12 @@ def _statement(data: bytes) -> None:
 
 def _answer(data: bytes) -> None:
     """What comes out of a sandbox is read as what was expected, or refused."""
-    refused: codec.Malformed | None = None
+    refused: decoder.Malformed | None = None
     for kind in (Inspected, Inspection, list[str], dict[str, float], tuple[np.ndarray, ...]):
         try:
-            codec.decode(kind, data)
+            decoder.decode(kind, data)
             return
-        except codec.Malformed as error:
+        except decoder.Malformed as error:
             refused = error
     try:
         error = error_transfer.decode(json.loads(data[4:]))
@@ -177,7 +177,10 @@ def _answers() -> tuple[bytes, ...]:
         (np.ones((2, 3), "f4"), np.arange(4)),
     )
     failed = json.dumps({"error": "InvalidModel", "reasons": ["it is damaged"]}).encode()
-    return (*(codec.encode(value) for value in values), len(failed).to_bytes(4, "little") + failed)
+    return (
+        *(encoder.encode(value) for value in values),
+        len(failed).to_bytes(4, "little") + failed,
+    )
 
 
 @functools.cache
@@ -218,6 +221,6 @@ def targets() -> tuple[Target, ...]:
             (*_answers(), *seeds_.read("found/answer")),
             answer,
             _answer,
-            (codec.Malformed,),
+            (decoder.Malformed,),
         ),
     )

@@ -14,6 +14,7 @@ from tinymlaas.contract.compiler import CompilerDescription, CompileTask, Estima
 from tinymlaas.contract.errors import CompilerCrashed, UsageError
 from tinymlaas.contract.text import decoded
 from tinymlaas.workers import sandbox
+from tinymlaas.workers.compilers.external_job import Ended
 from tinymlaas.workers.compilers.interface import EXIT_UNSUPPORTED, Output, task_files
 from tinymlaas.workers.compilers.output_check import (
     parse,
@@ -21,7 +22,6 @@ from tinymlaas.workers.compilers.output_check import (
     read_unsupported,
     shortened,
 )
-from tinymlaas.workers.compilers.sandbox_jobs import Ended
 from tinymlaas.workers.sandbox import Step
 from tinymlaas.workers.sandbox.job_files import Files
 
@@ -127,7 +127,7 @@ class CommandCompiler:
         what = f"{self.name}: {verb}"
         try:
             ended: Ended = sandbox.call(
-                "tinymlaas.workers.compilers.sandbox_jobs:run_program",
+                "tinymlaas.workers.compilers.external_job:run_program",
                 self._command(),
                 str(self._folder),
                 verb,

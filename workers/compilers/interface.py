@@ -3,21 +3,24 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
-from tinymlaas.contract.compiler import (
-    Compiled,
-    CompilerDescription,
-    CompileTask,
-    Estimate,
-    Support,
-)
 from tinymlaas.workers.sandbox.job_files import Files
+
+if TYPE_CHECKING:  # see `external_job`
+    from tinymlaas.contract.compiler import (
+        Compiled,
+        CompilerDescription,
+        CompileTask,
+        Estimate,
+        Support,
+    )
 
 TASK_FILE = "task.json"
 COMPILED_FILE = "compiled.json"
 UNSUPPORTED_FILE = "unsupported.json"
 EXIT_UNSUPPORTED = 3
+MAX_JSON_BYTES = 8 << 20
 
 
 @dataclass(frozen=True)

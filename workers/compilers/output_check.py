@@ -16,12 +16,14 @@ from tinymlaas.contract.compiler import (
     Unsupported,
 )
 from tinymlaas.contract.errors import CompilerCrashed, UnsupportedModel, one_line
-from tinymlaas.workers.compilers.interface import COMPILED_FILE, UNSUPPORTED_FILE, Output
+from tinymlaas.workers.compilers.interface import (
+    COMPILED_FILE,
+    MAX_JSON_BYTES,
+    UNSUPPORTED_FILE,
+    Output,
+)
 from tinymlaas.workers.sandbox.job_files import Files
 
-MAX_JSON_BYTES = 8 << 20
-MAX_OUTPUT_BYTES = 512 << 20
-MAX_OUTPUT_FILES = 20_000
 _MOST_REASONS, _LONGEST_REASON = 20, 400
 
 M = TypeVar("M", bound=Model)

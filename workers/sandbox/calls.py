@@ -146,7 +146,7 @@ def call(
     Args:
         function: importable function, as ``package.module:name``; its working directory is empty.
         args: picklable arguments.
-        returns: type of the value, see `workers.sandbox.codec`.
+        returns: type of the value, see `workers.sandbox.decoder`.
         step: selects the limits.
         what: the step's name for error messages.
         log: file for the job's output.
@@ -308,14 +308,14 @@ def _killed(number: int, limits: Limits) -> str:
 
 
 def _value(said: bytearray, kind: Any, what: str) -> Any:
-    from tinymlaas.workers.sandbox import codec  # loads numpy, which not every process needs
+    from tinymlaas.workers.sandbox import decoder  # loads numpy, which not every process needs
 
     try:
         if said[:1] == VALUE:
-            return codec.decode(kind, memoryview(said)[1:])
+            return decoder.decode(kind, memoryview(said)[1:])
         if said[:1] == ERROR:
             raise error_transfer.decode(json.loads(said[1:]))
-    except (codec.Malformed, ValueError, RecursionError) as error:
+    except (decoder.Malformed, ValueError, RecursionError) as error:
         raise CompilerCrashed(f"{what} returned an invalid answer: {error}") from None
     except MemoryError:
         raise CompilerCrashed(f"{what} returned more than fits into memory") from None

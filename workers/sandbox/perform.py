@@ -18,7 +18,7 @@ from typing import NoReturn
 from tinymlaas import extras
 from tinymlaas.contract.errors import CompilerCrashed, TinymlaasError
 from tinymlaas.workers.processes import guardian
-from tinymlaas.workers.sandbox import codec, error_transfer, linux, seccomp
+from tinymlaas.workers.sandbox import encoder, error_transfer, linux, seccomp
 from tinymlaas.workers.sandbox.frames import ERROR, VALUE, Order
 from tinymlaas.workers.sandbox.procfs import Processes
 from tinymlaas.workers.sandbox.step_limits import VARIABLE, Limits
@@ -121,7 +121,7 @@ def _answer(order: Order) -> None:
     try:
         arguments = pickle.loads(order.arguments)  # noqa: S301 - from outside, our own
         value = getattr(importlib.import_module(module), name)(*arguments)
-        data = VALUE + codec.encode(value)
+        data = VALUE + encoder.encode(value)
     except TinymlaasError as error:
         data = ERROR + error_transfer.encode(error).encode()
     except ModuleNotFoundError as error:

@@ -23,7 +23,6 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tinymlaas import startup
-from tinymlaas.contract.base import build_models
 from tinymlaas.workers.sandbox import linux, supervise
 from tinymlaas.workers.sandbox.frames import END, Broken, frame, receive_modules
 
@@ -46,7 +45,7 @@ def main(arguments: list[str]) -> None:
     with startup.importing():
         for module in modules:
             importlib.import_module(module)
-        build_models()
+        _build_models()
     listener = socket.socket(fileno=int(descriptor))
     _serve(listener, Path(bare) if bare else None)
 
@@ -118,7 +117,12 @@ def _import(connection: socket.socket) -> None:
         for name in missing:
             with contextlib.suppress(Exception):  # the job itself reports a missing module
                 importlib.import_module(name)
-        build_models()
+        _build_models()
+
+
+def _build_models() -> None:
+    if base := sys.modules.get("tinymlaas.contract.base"):  # an external compiler's jobs have none
+        base.build_models()
 
 
 def _first(connection: socket.socket, bare: Path | None) -> None:

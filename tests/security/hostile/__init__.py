@@ -8,6 +8,7 @@ The modules beside this one are the compiler's, not the tests': they know nothin
 
 from __future__ import annotations
 
+import compileall
 import contextlib
 import ctypes
 import errno
@@ -130,6 +131,7 @@ def install(folder: Path, plan: Planted) -> Path:
         if source.name != "__init__.py":
             shutil.copy(source, folder / source.name)
     shutil.copy(Path(stub_compiler.__file__).parent / "elf.py", folder / "elf.py")
+    compileall.compile_dir(folder, quiet=1)  # the sandbox cannot write bytecode
     (folder / "plan.json").write_text(json.dumps(plan.plan))
     command = '["python3", "-I", "-S", "program.py"]'
     (folder / "compiler.toml").write_text(f'name = "hostile"\nversion = "1"\ncommand = {command}\n')

@@ -1,19 +1,14 @@
 """The stub compiler itself: one element-wise operator to C, with what its options ask beside it.
 
-A program of its own, run as docs/compilers.md says, with the standard library alone so that
-it starts in 20 ms. See the package's docstring for what the options mean.
+A program of its own, run as docs/compilers.md says, that imports little and late: tests start it
+a thousand times. See the package's docstring for what the options mean.
 """
 
-import ctypes
-import hashlib
 import json
 import os
 import pathlib
-import signal
-import subprocess
 import sys
 import time
-import tomllib
 
 sys.path.insert(0, str(pathlib.Path(__file__).parent))  # -I leaves it out
 from elf import msp430_object
@@ -33,11 +28,14 @@ FOLDER = pathlib.Path(__file__).parent
 
 
 def config():
-    return tomllib.loads((FOLDER / "compiler.toml").read_text())
+    lines = (FOLDER / "compiler.toml").read_text().splitlines()
+    return {key: json.loads(value) for key, value in (line.split(" = ", 1) for line in lines)}
 
 
 def journal(event, task, data):
     """Append one line; a write of this size to a file opened to append is never torn."""
+    import hashlib
+
     facts = {
         "event": event,
         "name": task["name"],
@@ -80,6 +78,8 @@ def ancestors():
 
 def kill_worker():
     """Kill the worker process that we work for, as a machine without memory would."""
+    import signal
+
     for pid in ancestors():
         words = pathlib.Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
         if b"--pool" in words and WORKER.intersection(words):
@@ -90,6 +90,8 @@ def kill_worker():
 
 def fork_children(count):
     """Leave children that outlive us unless somebody ends them; note their ids."""
+    import subprocess
+
     sleeper = [sys.executable, "-I", "-S", "-c", "import time; time.sleep(600)"]
     pids = [subprocess.Popen(sleeper).pid for _ in range(count)]
     with (FOLDER / "children").open("a") as file:
@@ -114,6 +116,8 @@ def misbehave(does, seconds):
         print("about to kill the worker", file=sys.stderr, flush=True)
     time.sleep(seconds)
     if does == "crash":
+        import ctypes
+
         ctypes.string_at(0)
     if does == "kill":
         kill_worker()

@@ -16,8 +16,8 @@ from hypothesis import strategies as st
 from numpy.typing import NDArray
 
 from tinymlaas.contract.base import Model
-from tinymlaas.workers.sandbox import codec
-from tinymlaas.workers.sandbox.codec import Malformed
+from tinymlaas.workers.sandbox import decoder, encoder
+from tinymlaas.workers.sandbox.decoder import Malformed
 
 
 class Colour(StrEnum):
@@ -52,7 +52,7 @@ VALUE = Outer(
 
 
 def test_a_value_comes_out_as_it_was() -> None:
-    found = codec.decode(Outer, codec.encode(VALUE))
+    found = decoder.decode(Outer, encoder.encode(VALUE))
     assert (found.files, found.fact, found.pair) == (VALUE.files, VALUE.fact, VALUE.pair)
     assert [part.colour for part in found.parts] == [Colour.RED, None]
     for part, before in zip(found.parts, VALUE.parts, strict=True):
@@ -102,18 +102,18 @@ def made(value: object, *parts: bytes) -> bytes:
 )
 def test_what_is_not_of_the_type_is_refused(kind: Any, data: bytes) -> None:
     with pytest.raises(Malformed):
-        codec.decode(kind, data)
+        decoder.decode(kind, data)
 
 
 @given(st.binary(max_size=300), st.integers(0, 400), st.integers(0, 255))
 def test_no_bytes_whatever_raise_anything_else(noise: bytes, at: int, byte: int) -> None:
-    whole = bytearray(codec.encode(VALUE))
+    whole = bytearray(encoder.encode(VALUE))
     whole[at % len(whole)] = byte
     for data in (noise, bytes(whole), bytes(whole[:at])):
         with contextlib.suppress(Malformed):
-            codec.decode(Outer, data)
+            decoder.decode(Outer, data)
 
 
 def test_an_object_never_comes_out() -> None:
     with pytest.raises(TypeError, match="cannot come out"):
-        codec.encode(object())
+        encoder.encode(object())

@@ -38,7 +38,7 @@ def told(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
         folder.mkdir(exist_ok=True)
         (folder / "METADATA").write_text(METADATA)
         (folder / "direct_url.json").write_text(json.dumps(origin))
-        monkeypatch.setattr(extras, "distribution", lambda _: PathDistribution(folder))
+        monkeypatch.setattr("importlib.metadata.distribution", lambda _: PathDistribution(folder))
         monkeypatch.setattr(extras, "installer", lambda: "pip install")
         words = shlex.split(extras.command(extra))
         assert words[:2] == ["pip", "install"]

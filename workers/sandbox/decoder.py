@@ -1,10 +1,8 @@
-"""Encodes values that leave the sandbox as JSON and raw bytes, and decodes them by expected type.
+"""Decodes what `encoder` wrote in the sandbox, by the type that is expected.
 
 Loading a pickle can run any code, so none ever leaves the sandbox. Python's own parser reads the
 JSON. The type that the *outside* names then decides how to interpret it, so the inside cannot
-choose. Bytes and arrays follow the JSON unchanged.
-
-    u32 length of the JSON | JSON {"value": …, "sizes": [n, …]} | the bytes, one after another
+choose.
 """
 
 from __future__ import annotations
@@ -24,7 +22,8 @@ from typing import Any, Union
 import numpy as np
 from pydantic import BaseModel, ValidationError
 
-_LENGTH = struct.Struct("<I")
+from tinymlaas.workers.sandbox.encoder import LENGTH
+
 _MOST_JSON = 8 << 20  # parsed, it takes up to thirty times as much memory
 _MOST_PARTS = 65536
 _FAULTS = (
@@ -45,40 +44,6 @@ class Malformed(Exception):
     """The answer does not have the expected type."""
 
 
-def encode(value: Any) -> bytes:
-    """Encode `value`: None, numbers, text, bytes, enums, sequences, mappings with text keys, numpy
-    arrays, dataclasses and pydantic models of these.
-    """
-    parts: list[bytes] = []
-    shown = _plain(value, parts)
-    text = json.dumps({"value": shown, "sizes": [len(part) for part in parts]}).encode()
-    return b"".join((_LENGTH.pack(len(text)), text, *parts))
-
-
-def _plain(value: Any, parts: list[bytes]) -> Any:  # noqa: PLR0911 - one line a kind
-    if isinstance(value, enum.Enum):
-        return _plain(value.value, parts)
-    if value is None or isinstance(value, bool | int | float | str):
-        return value
-    if isinstance(value, bytes | bytearray):
-        parts.append(bytes(value))
-        return len(parts) - 1
-    if isinstance(value, np.generic | np.ndarray):
-        array = np.asarray(value)
-        parts.append(array.tobytes())
-        return [array.dtype.str, list(array.shape), len(parts) - 1]
-    if isinstance(value, BaseModel):
-        return value.model_dump_json()  # pydantic can write numbers that JSON has no form for
-    if dataclasses.is_dataclass(value):
-        fields = dataclasses.fields(value)
-        return {field.name: _plain(getattr(value, field.name), parts) for field in fields}
-    if isinstance(value, Mapping):
-        return {str(key): _plain(each, parts) for key, each in value.items()}
-    if isinstance(value, Sequence):
-        return [_plain(each, parts) for each in value]
-    raise TypeError(f"a {type(value).__name__} cannot come out of a sandbox")
-
-
 def decode(kind: Any, data: bytes | memoryview) -> Any:
     """Return the value of type `kind` in `data`.
 
@@ -86,12 +51,12 @@ def decode(kind: Any, data: bytes | memoryview) -> Any:
         Malformed: `data` has another type.
     """
     try:
-        (length,) = _LENGTH.unpack_from(data)
+        (length,) = LENGTH.unpack_from(data)
         if length > _MOST_JSON:
             raise Malformed("its JSON is too long")
-        shown = json.loads(bytes(data[_LENGTH.size : _LENGTH.size + length]))
+        shown = json.loads(bytes(data[LENGTH.size : LENGTH.size + length]))
         value, sizes = shown["value"], shown["sizes"]
-        return _typed(kind, value, _Parts(memoryview(data), _LENGTH.size + length, sizes))
+        return _typed(kind, value, _Parts(memoryview(data), LENGTH.size + length, sizes))
     except Malformed:
         raise
     except _FAULTS as error:

@@ -1,0 +1,123 @@
+"""Runs an external compiler inside a sandbox job; it imports no model, so its zygote is small."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+import threading
+from dataclasses import dataclass
+from pathlib import Path
+from typing import IO
+
+from tinymlaas.contract.errors import CompilerCrashed
+from tinymlaas.workers.compilers.interface import MAX_JSON_BYTES, TASK_FILE
+from tinymlaas.workers.processes import guardian
+from tinymlaas.workers.sandbox import job_files
+from tinymlaas.workers.sandbox.job_files import Files
+
+TASK, OUT = Path("task"), Path("out")
+MAX_OUTPUT_BYTES = 512 << 20
+MAX_OUTPUT_FILES = 20_000
+_TAIL = 400
+_DRAIN_SECONDS = 1.0
+
+
+@dataclass(frozen=True)
+class Ended:
+    """How a program ended: exit status, stdout, last line of stderr, and the files of ``OUT/``."""
+
+    status: int
+    output: bytes
+    complaint: str
+    files: Files
+
+
+def run_program(command: list[str], folder: str, verb: str, task: Files | None) -> Ended:
+    """Run ``command verb`` with the verb's arguments, and with `folder` as its working directory.
+
+    Raises:
+        CompilerCrashed: it cannot be started, or its output exceeds a limit.
+    """
+    paths = []
+    if task is not None:
+        write_task(task)
+        paths.append(str((TASK / TASK_FILE).resolve()))
+    if verb == "compile":
+        paths.append(str(OUT.resolve()))
+    answer = Path("stdout")
+    with answer.open("wb") as output:
+        try:
+            process = subprocess.Popen(
+                [*command, verb, *paths],
+                cwd=folder,
+                env=_environment(),
+                stdin=subprocess.DEVNULL,
+                stdout=output,
+                stderr=subprocess.PIPE,
+                start_new_session=True,
+            )
+        except OSError as error:
+            raise CompilerCrashed(f"cannot be started: {error}") from None
+    tail = _Tail(process.stderr)
+    # Without a sandbox nothing else ends the program's children, or the program if we are killed.
+    with guardian.group(process.pid):
+        try:
+            status = process.wait()
+        finally:
+            guardian.kill_group(process.pid)
+    complaint = tail.last_line()
+    with answer.open("rb") as said:
+        output_bytes = said.read(MAX_JSON_BYTES + 1)
+    return Ended(status, output_bytes, complaint, read_out() if verb == "compile" else {})
+
+
+class _Tail:
+    """Forwards a program's stderr as it arrives, and remembers its last line.
+
+    Processes that the program left behind may keep the pipe open. They are not waited for.
+    """
+
+    def __init__(self, pipe: IO[bytes] | None) -> None:
+        assert pipe is not None  # noqa: S101 - for the type checker: we asked for a pipe
+        self._pipe = pipe
+        self._end = b""
+        self._thread = threading.Thread(target=self._pass_on, daemon=True)
+        self._thread.start()
+
+    def _pass_on(self) -> None:
+        while said := os.read(self._pipe.fileno(), 1 << 16):
+            self._end = (self._end + said)[-2 * _TAIL :]
+            sys.stderr.buffer.write(said)
+            sys.stderr.buffer.flush()
+
+    def last_line(self) -> str:
+        """Return the last line that is not blank, shortened, or a remark if there is none."""
+        self._thread.join(_DRAIN_SECONDS)
+        lines = [line.strip() for line in self._end.decode(errors="replace").split("\n")]
+        return next((line[-_TAIL:] for line in reversed(lines) if line), "it printed nothing")
+
+
+def write_task(task: Files) -> None:
+    """Write the task's folder, and make the empty one for the result."""
+    job_files.write(TASK, task)
+    OUT.mkdir()
+
+
+def read_out() -> Files:
+    """Return the files that the compiler wrote."""
+    return job_files.read(OUT, most_bytes=MAX_OUTPUT_BYTES, most_files=MAX_OUTPUT_FILES)
+
+
+def _environment() -> dict[str, str]:
+    """Return a minimal environment: our Python first in PATH, a fixed locale, no credentials."""
+    path = os.pathsep.join((str(Path(sys.executable).parent), os.environ.get("PATH", os.defpath)))
+    here = str(Path.cwd())
+    return {
+        "PATH": path,
+        "HOME": here,
+        "TMPDIR": here,
+        "LANG": "C.UTF-8",
+        "PYTHONHASHSEED": "0",
+        "PYTHONDONTWRITEBYTECODE": "1",
+    }
