@@ -2,8 +2,7 @@
 
 A fork is a child of whoever starts it, with the command line, environment, folder, session and
 descriptors that it was given. Only the imports are shared, which take up to a second each time.
-Its /proc/PID/environ and `sys.modules` are not its own: tests of these, and those of installations,
-pods and ``farm up``, start new interpreters.
+Tests of what a program imports, of installations, pods and ``farm up`` start new interpreters.
 
     python -m tests.services.warm_python SOCKET ROOM_FOR_A_COMMAND_LINE
 """
@@ -49,6 +48,7 @@ _FORK_SERVER = "from multiprocessing.forkserver import"
 _EARLY = ("PYTHON", "LANG", "LC_", "LD_")
 _USUAL = {("LANG", "C.UTF-8"), ("PYTHONPATH", str(_ROOT)), *os.environ.items()}
 _PR_SET_CHILD_SUBREAPER = 36
+_ARG_START, _ENV_START = 48, 50  # proc(5)
 
 _new_interpreter = _posixsubprocess.fork_exec
 _template: socket.socket | None = None
@@ -129,7 +129,7 @@ def _first_template() -> socket.socket:
     with theirs:
         process = subprocess.Popen(
             [sys.executable, "-P", "-m", __name__, str(theirs.fileno()), " " * 1000],
-            env={**kept, "LANG": "C.UTF-8", "PYTHONPATH": str(_ROOT)},
+            env={**kept, "LANG": "C.UTF-8", "PYTHONPATH": str(_ROOT), "ROOM": " " * 32_000},
             stdin=subprocess.DEVNULL,
             stdout=subprocess.DEVNULL,
             pass_fds=[theirs.fileno()],
@@ -169,11 +169,12 @@ def _become(start: _Start, descriptors: list[int]) -> NoReturn:
         _own_template()
     if program == "tinymlaas":
         shared_zygotes.use(Path(os.environ[shared_zygotes.VARIABLE]))
-    _show(start.words)
     sys.stdin, sys.stdout = os.fdopen(0, closefd=False), os.fdopen(1, "w", closefd=False)
     sys.stderr = os.fdopen(2, "w", buffering=1, errors="backslashreplace", closefd=False)
     os.environ.clear()
     os.environ.update(start.environment)
+    _show(_ARG_START, start.words)
+    _show(_ENV_START, [f"{name}={value}" for name, value in start.environment.items()])
     os.chdir(start.folder)
     tempfile.tempdir = None
     if option != "-P":
@@ -208,9 +209,10 @@ def _keep_only(descriptors: dict[int, int]) -> None:
     os.closerange(above, 1 << 20)
 
 
-def _show(words: list[str]) -> None:
-    """Overwrite /proc/self/cmdline: fields 48 and 49 of `stat` say where it is (proc(5))."""
-    first, end = map(int, Path("/proc/self/stat").read_text().rpartition(")")[2].split()[45:47])
+def _show(field: int, words: list[str]) -> None:
+    """Overwrite /proc/self/cmdline or environ, whose place begins at this field of `stat`."""
+    fields = Path("/proc/self/stat").read_text().rpartition(")")[2].split()
+    first, end = map(int, fields[field - 3 : field - 1])
     room = end - first
     ctypes.memmove(first, os.fsencode("\0".join(words))[: room - 1].ljust(room, b"\0"), room)
 

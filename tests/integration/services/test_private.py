@@ -133,20 +133,16 @@ def test_a_server_that_cannot_start_says_why(
     assert processes_in(tmp_path) == []
 
 
-@pytest.mark.parametrize("name", ["moved", 'a "new" häuschen'])
-def test_a_folder_that_was_moved_has_all_its_messages(tmp_path: Path, name: str) -> None:
+def test_a_folder_that_was_moved_has_all_its_messages(tmp_path: Path) -> None:
     """RabbitMQ's quorum queues remember the folder that they were made in."""
-    with RabbitMQ(tmp_path / "old") as server, connect(server.url, "test") as connection:
-        channel = connection.channel()
-        channel.confirm_delivery()
-        channel.queue_declare("kept", durable=True, arguments=QUORUM)
-        channel.basic_publish("", "kept", b"a job")
-    (tmp_path / "old").rename(tmp_path / name)
-    with RabbitMQ(tmp_path / name) as server, connect(server.url, "test") as connection:
-        channel = connection.channel()
-        assert channel.basic_get("kept", auto_ack=True)[2] == b"a job"
-        channel.confirm_delivery()
-        channel.basic_publish("", "kept", b"another")
+    folder = tmp_path / "old"
+    with RabbitMQ(folder) as server:
+        put_message(server.url)
+    for name in ('a "new" häuschen', "moved"):
+        folder = folder.rename(tmp_path / name)
+        with RabbitMQ(folder) as server, connect(server.url, "test") as connection:
+            assert connection.channel().basic_get("kept", auto_ack=True)[2] == b"hello"
+            put_message(server.url)
 
 
 def test_a_port_is_kept_while_it_is_free(tmp_path: Path) -> None:
