@@ -149,6 +149,9 @@ def _command(ports: tuple[int, ...]) -> list[str]:
         "-ip.bind=127.0.0.1",
         f"-master.port={master}",
         "-master.telemetry=false",  # it is on unless switched off
+        # A single master learns all from its volumes. One that resumes keeps the election timer of
+        # 1 ms that it starts with (seaweedfs pull request 8925): 4% of a processor, for ever.
+        "-master.resumeState=false",
         "-master.volumeSizeLimitMB=64",
         f"-volume.port={volume}",
         "-volume.max=1000",  # when they run out, writes fail with a 500

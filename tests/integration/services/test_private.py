@@ -16,11 +16,14 @@ from tinymlaas.broker.connection import connect
 from tinymlaas.broker.consumer import Consumer, Subscription
 from tinymlaas.contract.delivery import Delivery
 from tinymlaas.contract.errors import Failure
+from tinymlaas.services import seaweedfs
 from tinymlaas.services.both import private_services
 from tinymlaas.services.ports import COMPANION, kept_port
 from tinymlaas.services.process import ServerProcess
 from tinymlaas.services.rabbitmq import RabbitMQ
 from tinymlaas.services.seaweedfs import SeaweedFS
+from tinymlaas.storage import keys
+from tinymlaas.storage.s3 import open_s3
 
 QUORUM = {"x-queue-type": "quorum"}
 
@@ -99,6 +102,23 @@ def test_seaweedfs_leaves_nothing(tmp_path: Path) -> None:
     assert not sockets(ports)
     assert processes_in(tmp_path) == []
     assert stat.S_IMODE((folder / "s3.json").stat().st_mode) == 0o600
+
+
+def test_seaweedfs_opens_a_folder_in_which_its_master_resumed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """As the first release ran it. Each new bucket needs a volume whose number no older one has."""
+    command, written = seaweedfs._command, []
+    for number, more in enumerate((["-master.resumeState=true"], [])):
+        monkeypatch.setattr(seaweedfs, "_command", lambda ports, more=more: command(ports) + more)
+        with SeaweedFS(tmp_path) as server:
+            for name, value in server.environment.items():
+                monkeypatch.setenv(name, value)
+            data = bytes([number]) * 100_000
+            store = open_s3(f"bucket{number}", endpoint=server.endpoint)
+            store.put(keys.blob_of(data), data)
+            written.append((store, data))
+            assert all(each.get(keys.blob_of(kept)) == kept for each, kept in written)
 
 
 def test_both_are_described_by_variables_and_leave_nothing(tmp_path: Path) -> None:
