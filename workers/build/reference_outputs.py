@@ -24,7 +24,7 @@ from tinymlaas.contract.errors import (
     UsageError,
 )
 from tinymlaas.contract.jobs import CandidateJob
-from tinymlaas.contract.model import ModelSummary
+from tinymlaas.contract.model import ModelFormat, ModelSummary
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.storage import keys
 from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound, ObjectStore
@@ -43,6 +43,10 @@ _LONGEST_NAME = 100
 _NAME = "name"
 _BESIDES_BYTES = 2048  # for each array: its header, its directory entries, and all of `_Name`
 _LIBRARIES = ("onnxruntime", "ai-edge-litert", "tflite-micro", "numpy")  # what outputs depend on
+_IMPORTS = {
+    ModelFormat.ONNX: ("tinymlaas.workers.models.ort",),
+    ModelFormat.TFLITE: ("ai_edge_litert.interpreter", "tflite_micro"),
+}
 
 Array = NDArray[Any]
 
@@ -127,6 +131,7 @@ def _asked(data: bytes, job: CandidateJob, inputs: list[list[Array]]) -> Answers
         returns=Answers,
         step=Step.REFERENCE,
         what="the reference",
+        imports=_IMPORTS[job.task.format],
     )
     _check(answers, job.task.summary.outputs)
     return answers

@@ -33,6 +33,11 @@ BUILT_IN = {
 
 FOR_ACCELERATORS = {
     "ethos-u": BuiltIn("tinymlaas.workers.compilers.ethos_u.plugin", "ethosu", "ethos-u"),
-    "gpu": BuiltIn("tinymlaas.workers.compilers.gpu.plugin", "tvm", "gpu", ("tvm",)),
+    "gpu": BuiltIn(
+        "tinymlaas.workers.compilers.gpu.plugin",
+        "tvm",
+        "gpu",
+        ("tvm", "tinymlaas.workers.compilers.gpu.launches"),
+    ),
 }
 """Compilers that are looked for only if an order or a pool names them, or its board needs them."""

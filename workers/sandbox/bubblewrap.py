@@ -69,6 +69,7 @@ def variables() -> dict[str, str]:
         "PYTHONPATH": os.pathsep.join(str(root) for root in _roots()),
         "PYTHONHASHSEED": "0",
         "PYTHONDONTWRITEBYTECODE": "1",
+        "ORT_DISABLE_TELEMETRY": "1",  # whoever imports onnxruntime: see `models.ort`
     }
 
 

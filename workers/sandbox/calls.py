@@ -42,6 +42,7 @@ _LIBRARIES = {
         "onnx",
         "onnx.shape_inference",
         "tinymlaas.workers.models.library_output",
+        "tinymlaas.workers.models.onnx_rewriting",
         "tinymlaas.workers.models.onnx_shapes",
         "tinymlaas.workers.models.onnx_summary",
         "tinymlaas.workers.models.tflite_shapes",
@@ -50,8 +51,6 @@ _LIBRARIES = {
     ),
     Step.LINK: ("elftools.elf.elffile",),
     Step.REFERENCE: (
-        "onnxruntime",
-        "ai_edge_litert.interpreter",
         "tinymlaas.workers.models.sample_inputs",
         "tinymlaas.workers.models.reference",
     ),

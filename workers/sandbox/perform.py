@@ -24,7 +24,14 @@ from tinymlaas.workers.sandbox.procfs import Processes
 from tinymlaas.workers.sandbox.step_limits import VARIABLE, Limits
 
 _ANSWER, _FIRST_CLOSED = 3, 4
-_VARIABLES = ("PATH", "LANG", "PYTHONPATH", "PYTHONHASHSEED", "PYTHONDONTWRITEBYTECODE")
+_VARIABLES = (
+    "PATH",
+    "LANG",
+    "PYTHONPATH",
+    "PYTHONHASHSEED",
+    "PYTHONDONTWRITEBYTECODE",
+    "ORT_DISABLE_TELEMETRY",
+)
 
 
 @dataclass(frozen=True)

@@ -64,7 +64,8 @@ def test_a_job_sees_nothing_but_its_own(small: None, monkeypatch: pytest.MonkeyP
     assert found["here"] == "/job/work"
     assert found["files"] == ""
     assert set(found["environment"].split()) <= {
-        "PATH", "LANG", "HOME", "TMPDIR", "PYTHONPATH", "PYTHONHASHSEED", "PYTHONDONTWRITEBYTECODE"
+        "PATH", "LANG", "HOME", "TMPDIR", "PYTHONPATH", "PYTHONHASHSEED", "PYTHONDONTWRITEBYTECODE",
+        "ORT_DISABLE_TELEMETRY",
     }  # fmt: skip
     assert found["others"] == ""
     assert found["capabilities"] == " ".join(["0" * 16] * 5)
@@ -214,3 +215,8 @@ def test_without_a_sandbox_nothing_runs_and_the_reason_is_told(
     monkeypatch.setenv("PATH", "/nonexistent")
     with pytest.raises(Failure, match="apt-get install bubblewrap"):
         job("nap", 0.0, preload=("json",))
+
+
+def test_onnxruntime_reports_nothing_whoever_imports_it(unsafe: bool) -> None:
+    """A converter imports it by itself, and without a sandbox there is a network."""
+    assert "ORT_DISABLE_TELEMETRY" in facts()["environment"].split()
