@@ -40,8 +40,8 @@ printf '== .venv/bin/mypy\n'
 wait "$checker" || { cat "$types" && exit 1; }
 cat "$types"
 [ -z "$lint_only" ] || exit 0
-# Two more than there are processors: many tests wait for a broker, a drain or a lease.
-step .venv/bin/pytest -n 4 --durations=25 ${select[@]+"${select[@]}"}
+# Three more than there are processors: many tests wait for a broker, a drain or a lease.
+step .venv/bin/pytest -n 5 --durations=25 ${select[@]+"${select[@]}"}
 [ ${#select[@]} -eq 0 ] || exit 0
 # A farm speaks another RabbitMQ too than the one that this machine has.
 TINYMLAAS_RABBITMQ_SERVER=$(scripts/rabbitmq4.sh out/rabbitmq4)

@@ -6,20 +6,30 @@ from typing import Any
 
 from xdist.scheduler import LoadScopeScheduling
 
-# Begun last, these would be waited for: a minute or more each, most of it spent waiting.
-_LONG = tuple(f"tests/integration/{name}" for name in ("chaos", "install", "observing", "versions"))
-# Folders and files whose tests share a farm, a browser or an environment. Each takes seconds to
-# start, so one process of pytest-xdist runs all tests of one name.
-_TOGETHER = (
-    *(f"tests/integration/{name}" for name in ("broker", "client", "farm", "observing", "rights")),
-    *(f"tests/integration/{name}" for name in ("services", "status", "storage", "tracing")),
+_INTEGRATION = "tests/integration/"
+# Begun last, these would be waited for: half a minute or more each.
+_LONG = tuple(
+    f"{_INTEGRATION}{name}"
+    for name in ("chaos", "client", "farm", "install", "observing", "pods", "roots", "versions")
+)
+# Folders and files whose tests need RabbitMQ or the S3 server, of which each process has its own.
+_SERVED = (
+    *(f"{_INTEGRATION}{name}" for name in ("broker", "chaos", "client", "farm", "observing")),
+    *(f"{_INTEGRATION}{name}" for name in ("rights", "services", "status", "storage", "tracing")),
     "tests/contract/storage",
+    "tests/integration/devices/test_on_a_farm.py",
+    "tests/integration/install/test_names.py",
+    "tests/integration/roots/test_processes.py",
+    "tests/integration/versions",
+)
+_WITH_SERVERS = ("gw0", "gw1", "gw2")
+# These share a farm, a browser or an environment, so one process runs all tests of one name.
+_TOGETHER = (
+    *_SERVED,
     "tests/integration/exports",
     "tests/integration/devices/test_fleet.py",
     "tests/integration/devices/test_protocol.py",
-    "tests/integration/install/test_names.py",
     "tests/integration/pods/test_farm.py",
-    "tests/integration/roots/test_processes.py",
     "tests/integration/roots/test_up.py",
     "tests/unit/deploy",
 )
@@ -29,7 +39,6 @@ _WHOLE = (
     "tests/security/",
 )
 UNIT = "tests/unit/"
-_COMPUTING = 2  # the first turn of tests that compute; those before mostly wait for farms
 
 
 def group_of(nodeid: str) -> str:
@@ -52,17 +61,16 @@ def turn_of(nodeid: str) -> int:
 class Groups(LoadScopeScheduling):
     """Gives each group to the process that is free next.
 
-    Two processes begin with the tests that wait, the others with those that compute: so the
-    processors are busy all the time.
+    Three processes begin with the tests that need servers and mostly wait, the others with those
+    that compute: so the processors are busy all the time.
     """
 
     def _split_scope(self, nodeid: str) -> str:
         return group_of(nodeid)
 
     def _assign_work_unit(self, node: Any) -> None:
-        waits = node.gateway.id in {"gw0", "gw1"}
-        for group, tests in self.workqueue.items():
-            if waits == (turn_of(next(iter(tests))) < _COMPUTING):
+        for group in self.workqueue:
+            if (group in _SERVED) == (node.gateway.id in _WITH_SERVERS):
                 self.workqueue.move_to_end(group, last=False)
                 break
         super()._assign_work_unit(node)
