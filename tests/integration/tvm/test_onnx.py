@@ -93,6 +93,12 @@ def test_recurrent_steps_share_their_kernels():
     assert sizes[0] == sizes[1] > 0
 
 
+def test_a_backward_slice_may_start_before_its_axis(tmp_path):
+    constants = {"start": i64(-9), "end": i64(-99), "axis": i64(1), "step": i64(-1)}
+    model = build([node("Slice", ["x", *constants], ["y"])], {"x": (2, 4)}, ["y"], constants)
+    check(model, [f32(2, 4)], tmp_path)
+
+
 def test_conv_integer_has_a_zero_point_for_each_output_channel(tmp_path):
     """By ONNX's documentation of ConvInteger-10, ``w_zero_point``."""
     constants = {"w": np.uint8([[[[3, 5]]], [[[20, 40]]]]), "z": np.uint8([1, 10])}

@@ -7,9 +7,13 @@ import pytest
 
 from tests.integration.tvm import harness, tflite_cases
 from tests.unit.models.builders import TfliteBuilder
+from tests.unit.models.test_tflite_checks import sparse
 from tinymlaas.contract.device import CapabilityClass, Core
+from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.model import ModelFormat
 from tinymlaas.contract.tensors import DType
+from tinymlaas.workers.compilers.program.operators.lowering import lower
+from tinymlaas.workers.compilers.program.tflite_reader import read_model
 from tinymlaas.workers.compilers.tvm.generate import generate
 from tinymlaas.workers.compilers.tvm.supported_operators import TFLITE, TFLITE_QUANTISED, operators
 from tinymlaas.workers.models.summary import summarise
@@ -74,6 +78,13 @@ def test_the_table_is_true_for_every_other_type(dtype, tmp_path):
 def test_every_claimed_operator_has_a_case():
     assert {name for name, _, _ in FLOAT} == set(TFLITE) - {"DEQUANTIZE", "QUANTIZE"}
     assert {name for name, _, _ in QUANTISED} == set(TFLITE_QUANTISED)
+
+
+def test_a_sparse_constant_is_unsupported_and_not_damaged():
+    with pytest.raises(UnsupportedModel, match="must not be stored sparse"):
+        generate(sparse(), ModelFormat.TFLITE, HOST)
+    with pytest.raises(UnsupportedModel, match="its weights must not be stored sparse"):
+        lower(read_model(sparse()))
 
 
 def test_concatenation_of_more_tensors_than_a_stack_holds(tmp_path):

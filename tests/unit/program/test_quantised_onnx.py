@@ -83,6 +83,16 @@ def test_every_layer_is_within_one_step_of_onnxruntime(name, form, tmp_path):
         assert "F32" not in "".join(layers(build(model, "m_run", HOST, parse({}), fmt=ONNX)))
 
 
+def test_results_saturate_however_fine_their_steps_are(tmp_path):
+    n, zero = Net(4, 8), np.int8(0)
+    x = n("DequantizeLinear", n("QuantizeLinear", "x", 1 / 16, zero), 1 / 16, zero)
+    w = n("DequantizeLinear", n.rng.integers(-99, 99, (8, 1), np.int8), 1 / 16, zero)
+    results = n("MatMul", x, w), n("Mul", x, n("Transpose", w)), n("ReduceSum", x, [1])
+    rounded = (n("QuantizeLinear", each, 1e-10, zero) for each in results)
+    outputs = [n("DequantizeLinear", each, 1.0, zero) for each in rounded]
+    assert_every_layer_within_one_step(n.model(*outputs), tmp_path)
+
+
 def as_tflite(graph: Graph) -> bytes:
     """Return a graph as the TFLite file with the same scales, weights and operators."""
     model = schema.Model(inputs=list(graph.inputs), outputs=list(graph.outputs))

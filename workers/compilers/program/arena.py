@@ -76,6 +76,14 @@ class _Groups:
         """Return whether `number` lies in the planned part of the arena."""
         return number in self.first
 
+    def place(self, target: int, source: int, offset: int = 0) -> bool:
+        """Put root `target` at `offset` bytes of `source`; False if it cannot lie there."""
+        root, start = self.root(source)
+        fits = self.planned(source) and (start + offset) % self.align[target] == 0
+        if fits:
+            self.join(target, root, start + offset)
+        return fits
+
     def join(self, inner: int, outer: int, offset: int) -> None:
         """Place root `inner` at `offset` bytes of root `outer`."""
         self.parent[inner] = (outer, offset)
@@ -111,49 +119,33 @@ def _share(
     groups = _Groups(program, codes)
     elided: set[int] = set()
     for index, (step, code) in enumerate(zip(program.steps, codes, strict=True)):
-        if isinstance(step.layer, ReshapeLayer):
-            if (
-                switches.on("reshape-removal")
-                and not step.layer.apart
-                and _share_reshape(groups, step)
-            ):
+        layer, target = step.layer, step.outputs[0]
+        if not groups.planned(target) or target in groups.parent:
+            continue
+        if isinstance(layer, ReshapeLayer):
+            wanted = switches.on("reshape-removal") and not layer.apart
+            if wanted and groups.place(target, step.inputs[0]):
                 elided.add(index)
-        elif isinstance(step.layer, MoveLayer):
-            if switches.on("placement") and _share_parts(groups, step, index):
+        elif isinstance(layer, MoveLayer):
+            ways = (_share_slice, _share_concat) if switches.on("placement") else ()
+            if any(share(groups, step, layer) for share in ways):
                 elided.add(index)
         elif switches.on("in-place") and code.in_place:
             _share_operand(groups, step, index, code.preserved)
     return groups, frozenset(elided)
 
 
-def _share_reshape(groups: _Groups, step: Step) -> bool:
-    source, target = step.inputs[0], step.outputs[0]
-    if not (groups.planned(source) and groups.planned(target)):
-        return False
-    outer, offset = groups.root(source)
-    if groups.root(target)[0] != target:
-        return False
-    if offset % groups.align[target]:
-        return False
-    groups.join(target, outer, offset)
-    return True
-
-
 def _share_operand(groups: _Groups, step: Step, index: int, preserved: Sequence[int]) -> None:
     """Place the output on an operand that nothing reads afterwards."""
     target = step.outputs[0]
-    if not groups.planned(target) or groups.root(target)[0] != target:
-        return
     for source in step.inputs:
         if not groups.planned(source) or groups.size(source) < groups.size(target):
             continue
-        root, offset = groups.root(source)
+        root, _ = groups.root(source)
         free = groups.last[root] == index and root != target
-        others = [n for n in step.inputs if groups.planned(n)]
-        clear = all(_same_or_apart(groups, source, n) for n in others)
+        clear = all(_same_or_apart(groups, source, n) for n in step.inputs)
         clear &= all(groups.root(step.inputs[at])[0] != root for at in preserved)
-        if free and clear and offset % groups.align[target] == 0:
-            groups.join(target, root, offset)
+        if free and clear and groups.place(target, source):
             return
 
 
@@ -175,48 +167,26 @@ def _whole(region: Region, nbytes: int, itemsize: int) -> bool:
     return reads == writes and reads in ((), (1,)) and prod(counts) * itemsize == nbytes
 
 
-def _share_parts(groups: _Groups, step: Step, index: int) -> bool:
-    layer = step.layer
-    assert isinstance(layer, MoveLayer)  # noqa: S101 - for the type checker
-    target = step.outputs[0]
-    if not groups.planned(target) or groups.root(target)[0] != target or not layer.regions:
-        return False
-    if len(layer.regions) == 1 and _share_slice(groups, step, layer):
-        return True
-    return layer.fill is None and _share_concat(groups, step, layer, index)
-
-
 def _share_slice(groups: _Groups, step: Step, layer: MoveLayer) -> bool:
     """Leave a part of a split or slice where it already is in its source."""
-    (region,) = layer.regions
-    source, target = step.inputs[region.source], step.outputs[0]
-    if not groups.planned(source) or not _whole(region, groups.size(target), layer.itemsize):
-        return False
-    root, offset = groups.root(source)
-    offset += region.source_offset * layer.itemsize
-    if offset % groups.align[target]:
-        return False
-    groups.join(target, root, offset)
-    return True
+    region, target = layer.regions[0], step.outputs[0]
+    whole = _whole(region, groups.size(target), layer.itemsize)
+    return whole and groups.place(target, step.inputs[0], region.source_offset * layer.itemsize)
 
 
-def _share_concat(groups: _Groups, step: Step, layer: MoveLayer, index: int) -> bool:
+def _share_concat(groups: _Groups, step: Step, layer: MoveLayer) -> bool:
     """Compute every input at its place in the concatenation, if that is possible for all."""
-    target = step.outputs[0]
-    moves: list[tuple[int, int]] = []
+    moves: dict[int, int] = {}
     for region in layer.regions:
-        source = step.inputs[region.source]
-        offset = region.target_offset * layer.itemsize
+        source, offset = step.inputs[region.source], region.target_offset * layer.itemsize
         fits = groups.planned(source) and _whole(region, groups.size(source), layer.itemsize)
-        if not fits or region.source_offset or source in (n for n, _ in moves):
+        if layer.fill is not None or not fits or source in moves or source in groups.parent:
             return False
-        root, inside = groups.root(source)
-        shared = inside or root != source or groups.size(root) != groups.size(source)
-        if shared or groups.first[source] < 0 or offset % groups.align[source]:
+        if groups.first[source] < 0 or offset % groups.align[source]:
             return False
-        moves.append((source, offset))
-    for source, offset in moves:
-        groups.join(source, target, offset)
+        moves[source] = offset
+    for source, offset in moves.items():
+        groups.join(source, step.outputs[0], offset)
     return True
 
 

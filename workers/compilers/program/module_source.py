@@ -10,7 +10,6 @@ import numpy as np
 
 from tinymlaas.workers.compilers.program.arena import Layout
 from tinymlaas.workers.compilers.program.c_code import Constant, KernelCode, define
-from tinymlaas.workers.compilers.program.graph import Array
 from tinymlaas.workers.compilers.program.kernel_library import FOLDER, portable
 from tinymlaas.workers.compilers.program.steps import Program, Step
 from tinymlaas.workers.compilers.program.taps import Kept
@@ -53,10 +52,12 @@ class Module:
         read = dict.fromkeys(
             n for _, s, c in self.live() for i, n in enumerate(s.inputs) if i not in c.fetched
         )
-        values = [n for n in read if self.program.values[n].data is not None]
-        stored = [_stored(self.program, self.entry, n) for n in values]
-        initial = [self._initial(n) for n in self.layout.persistent]
-        stored += [array for array in initial if array is not None]
+        values = self.program.values
+        arrays = {f"{self.entry}_c{n}": values[n].data for n in read}
+        for number in self.layout.persistent:
+            if len(set(np.asarray(values[number].initial).tobytes())) > 1:  # else it is a memset
+                arrays[f"{self.entry}_i{number}"] = values[number].initial
+        stored = [Constant(name, data) for name, data in arrays.items() if data is not None]
         own = [c for _, _, code in self.live() for c in code.constants]
         return [*stored, *own]
 
@@ -67,12 +68,6 @@ class Module:
             c.name: first.setdefault((c.ctype, c.far, c.data.tobytes()), c)
             for c in self.constants()
         }
-
-    def _initial(self, number: int) -> Constant | None:
-        data = self.program.values[number].initial
-        if data is None or len(set(data.tobytes())) <= 1:
-            return None
-        return Constant(f"{self.entry}_i{number}", _plain(data))
 
 
 def emit(module: Module) -> str:
@@ -148,16 +143,6 @@ def _initial(module: Module) -> Iterator[str]:
             yield f"memset({place}, {content[0] if content else 0}, {len(content)}u);"
         else:
             yield f"memcpy({place}, {module.entry}_i{number}, {len(content)}u);"
-
-
-def _stored(program: Program, entry: str, number: int) -> Constant:
-    data = program.values[number].data
-    assert data is not None  # noqa: S101 - for the type checker
-    return Constant(f"{entry}_c{number}", _plain(data))
-
-
-def _plain(data: Array) -> Array:
-    return data.astype("uint8") if data.dtype == bool else data
 
 
 def _calls(module: Module) -> Iterator[str]:

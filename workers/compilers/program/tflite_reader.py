@@ -52,7 +52,7 @@ def _graph(graph: tflite_model.TfliteGraph, table: Any, buffers: list[bytes]) ->
 
 def _tensor(t: tflite_model.TfliteTensor, raw: bytes) -> Tensor:
     dtype, steps, affine, data = DType.__members__.get(t.type), t.quantization, None, None
-    if raw and dtype:
+    if raw and dtype and not t.sparse:
         stored = np.dtype(dtype.value).newbyteorder("<")
         data = np.frombuffer(raw, stored).astype(dtype.value).reshape(t.shape)
     if steps.scales:

@@ -16,6 +16,7 @@ from tvm import relax
 from tvm.error import OpNotImplemented
 from tvm.relax.frontend.tflite.tflite_frontend import OperatorConverter, from_tflite
 
+from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.workers.compilers.program.float_layers import UNBOUNDED
 from tinymlaas.workers.compilers.program.graph import Model
 from tinymlaas.workers.compilers.program.operator_options import Options
@@ -30,6 +31,9 @@ from tinymlaas.workers.compilers.tvm.supported_operators import TFLITE_MOVES
 def import_tflite(data: bytes) -> tvm.IRModule:
     """Return the Relax module of a TFLite model. Raises whatever TVM's importer raises."""
     ours = read_model(data)
+    for tensor in ours.main.tensors.values():
+        if tensor.sparse:
+            raise UnsupportedModel(f"tensor {tensor.name!a} must not be stored sparse")
     mod = from_tflite(tflite.Model.GetRootAs(data), op_converter=partial(_Converter, ours))
     if any(operator.name == "TRANSPOSE_CONV" for operator in ours.main.operators):
         # TVM has loops only for this layout.

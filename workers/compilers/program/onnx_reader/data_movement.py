@@ -112,7 +112,10 @@ def slice_(graph: Translation, node: Node) -> None:
         for at in range(1, 5)
     )
     slices = map(slice, starts, ends, steps or [1] * len(starts))
-    cuts = {a % len(held.order): s for a, s in zip(axes or range(len(starts)), slices, strict=True)}
+    shape, cuts = graph.walk.shape(node.input[0]), {}
+    for axis, cut in zip(axes or range(len(starts)), slices, strict=True):
+        # Unlike Python, ONNX starts at the first element also on its way back from before it.
+        cuts[axis % len(shape)] = slice(max(cut.start, -shape[axis]), cut.stop, cut.step)
     graph.held[node.output[0]] = part(graph, held, cuts)
 
 

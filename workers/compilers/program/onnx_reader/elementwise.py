@@ -14,6 +14,7 @@ from tinymlaas.workers.compilers.program.onnx_reader.quantisation import (
     real_values,
     tabulated,
     target_of,
+    unless_overflowing,
 )
 from tinymlaas.workers.compilers.program.onnx_reader.translation import Held, Translation
 from tinymlaas.workers.compilers.program.operators.tensor_checks import Refusal
@@ -99,6 +100,9 @@ def binary(graph: Translation, node: Node) -> None:
     whole = [n for n in node.input if n in graph.held and graph.walk.shape(n) == shape]
     order = max((graph.held[name].order for name in whole), default=tuple(range(len(shape))))
     target = target_of(graph, node.input, node.output[0]) if operator in _ON_INT8 else None
+    if target and operator in ("MUL", "PRELU"):
+        factors = filter(None, (graph.affine(graph.value(name)) for name in node.input))
+        target = unless_overflowing(target, prod(255 * float(each.scale) for each in factors))
     operands = [graph.operand(name, order, target) for name in node.input]
     result = graph.result(permuted(shape, order), target)
     graph.held[node.output[0]] = Held(graph.add(operator, operands, result), order)

@@ -13,7 +13,10 @@ from tinymlaas.workers.compilers.program.onnx_reader.nodes import (
     optional,
     used_outputs,
 )
-from tinymlaas.workers.compilers.program.onnx_reader.quantisation import target_of
+from tinymlaas.workers.compilers.program.onnx_reader.quantisation import (
+    target_of,
+    unless_overflowing,
+)
 from tinymlaas.workers.compilers.program.onnx_reader.translation import (
     Held,
     Translation,
@@ -68,6 +71,9 @@ def reduce(graph: Translation, node: Node) -> None:
 def _reduce(graph: Translation, node: Node, operator: str, axes: set[int]) -> None:
     order, shape = graph.value(node.input[0]).order, graph.walk.shape(node.output[0])
     target, keep = target_of(graph, node.input[:1], node.output[0]), len(shape) == len(order)
+    if steps := target and graph.affine(graph.value(node.input[0])):
+        terms = prod(graph.walk.shape(node.input[0])) // prod(shape) if operator == "SUM" else 1
+        target = unless_overflowing(target, terms * 255 * float(steps.scale))
     source = graph.operand(node.input[0], order, target)
     stored = graph.constant(sorted(map(order.index, axes)))
     if not keep:

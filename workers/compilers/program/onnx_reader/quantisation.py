@@ -63,6 +63,14 @@ def target_of(graph: Translation, operands: Sequence[str], result: str) -> Affin
     return rounding_of(graph, result) if quantised else None
 
 
+def unless_overflowing(target: Affine | None, largest: float) -> Affine | None:
+    """Return `target` if 32 bits hold results up to `largest` in its steps, before they saturate.
+
+    A result that was always 0 during calibration may have steps that are too fine for that.
+    """
+    return target if target and largest < float(target.scale) * 2**30 else None
+
+
 def real_values(source: Affine) -> Array:
     """Return what −128 … 127 stand for."""
     return (np.arange(-128, 128) - source.zero_point).astype(np.float32) * source.scale

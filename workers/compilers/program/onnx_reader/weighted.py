@@ -14,7 +14,10 @@ from tinymlaas.workers.compilers.program.onnx_reader.nodes import (
     optional,
     used_outputs,
 )
-from tinymlaas.workers.compilers.program.onnx_reader.quantisation import target_of
+from tinymlaas.workers.compilers.program.onnx_reader.quantisation import (
+    target_of,
+    unless_overflowing,
+)
 from tinymlaas.workers.compilers.program.onnx_reader.translation import (
     Held,
     Translation,
@@ -45,7 +48,8 @@ class Filter:
         fits = (np.abs(whole) < 2**31 - 1).all() and weights.min() >= -128 and weights.max() <= 127
         # Rounding the bias must leave the result within its one step.
         near = target is not None and np.abs(whole * unit - self.bias).max() <= target.scale / 2
-        return target if fits and near else None
+        sums = 255 * np.abs(weights).reshape(len(weights), -1).sum(axis=1) + np.abs(whole)
+        return unless_overflowing(target, (sums * unit).max()) if fits and near else None
 
     def tensors(self, graph: Translation, source: int, axis: int = 0) -> list[int]:
         """Return the inputs of an operator on tensor `source`; its channels are along `axis`."""

@@ -139,6 +139,8 @@ def _values(graph: Graph, steps: list[Step], variables: Variables) -> dict[int, 
             reasons.append(f"{name} is a variable and an input or output of the model")
         elif each.dtype is None:
             reasons.append(f"{name} has the unsupported type {each.type_name.lower()}")
+        elif each.sparse:
+            reasons.append(f"{name} must not be stored sparse")
         elif 0 in each.shape:
             reasons.append(f"{name} of shape {each.shape} is empty")
         else:

@@ -10,9 +10,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any
 
-import tvm_ffi
 from tvm import tirx
-from tvm.ir import TensorLoad
 
 from tinymlaas.workers.compilers.tvm.schedule.nest import Nest
 from tinymlaas.workers.compilers.tvm.schedule.terms import (
@@ -21,9 +19,11 @@ from tinymlaas.workers.compilers.tvm.schedule.terms import (
     Linear,
     analyzer,
     const,
+    find,
     loads,
     offset,
     variables,
+    without_indices,
 )
 
 _MAX_SPLITS = 4
@@ -54,19 +54,13 @@ def _expressions(nest: Nest) -> list[Expr]:
 def _divided_axis(nest: Nest) -> tuple[Axis, int] | None:
     """Return an axis whose quotient or remainder is part of an index, and the divisor."""
     by_var = {axis.var: axis for axis in (*nest.spatial, *nest.reduce)}
-    found: list[tuple[Axis, int]] = []
-
-    def visit(node: Any) -> None:
-        axis = by_var.get(node.a) if isinstance(node.a, tirx.Var) else None
-        if axis is None or not isinstance(node.b, tirx.IntImm):
-            return
-        divisor = int(node.b.value)
-        if 1 < divisor < axis.extent and axis.extent % divisor == 0:
-            found.append((axis, divisor))
-
     for expr in _expressions(nest):
-        tvm_ffi.structural_walk(expr, ((tirx.FloorDiv, tirx.FloorMod), visit))
-    return found[0] if found else None
+        for node in find(expr, (tirx.FloorDiv, tirx.FloorMod)):
+            axis = by_var.get(node.a) if isinstance(node.a, tirx.Var) else None
+            divisor = int(node.b.value) if isinstance(node.b, tirx.IntImm) else 0
+            if axis and 1 < divisor < axis.extent and axis.extent % divisor == 0:
+                return axis, divisor
+    return None
 
 
 def _split(nest: Nest, axis: Axis, inner_extent: int) -> Nest:
@@ -119,16 +113,5 @@ def _walked_as_one(nest: Nest, outer: Axis, inner: Axis) -> bool:
     both = {outer.var, inner.var}
     if any(both & guard.variables for guard in nest.guards):
         return False
-    return not any(both & _used_as_value(e) for e in (nest.init, nest.update, nest.result))
-
-
-def _used_as_value(expr: Expr) -> set[Any]:
-    """Return the variables of `expr` that are not only part of an index."""
-    flat = tvm_ffi.structural_map(
-        expr, (TensorLoad, lambda load: tirx.BufferLoad(load.source, _zeros(load)))
-    )
-    return variables(flat)
-
-
-def _zeros(load: Any) -> list[Expr]:
-    return [const(0, index) for index in load.indices]
+    values = map(without_indices, (nest.init, nest.update, nest.result))
+    return not any(both & variables(value) for value in values)

@@ -6,11 +6,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from itertools import product
 from operator import mul
-from typing import Any
 
-import tvm_ffi
 from tvm import tirx
-from tvm.ir import Call, TensorLoad
+from tvm.ir import Call
 
 from tinymlaas.workers.compilers.tvm.schedule.machine import Machine
 from tinymlaas.workers.compilers.tvm.schedule.nest import Nest
@@ -18,10 +16,11 @@ from tinymlaas.workers.compilers.tvm.schedule.segments import Segment
 from tinymlaas.workers.compilers.tvm.schedule.terms import (
     Axis,
     Expr,
-    Linear,
     analyzer,
+    find,
     loads,
     offset,
+    without_indices,
 )
 from tinymlaas.workers.compilers.tvm.schedule.tiling import GuardMap
 
@@ -72,15 +71,15 @@ def profile(nest: Nest, guards: GuardMap, machine: Machine) -> Profile:
     is_float = str(nest.acc.ty.dtype).startswith("float")
     on_fpu = is_float and machine.float_registers > 0
     axes = (*nest.spatial, *nest.reduce)
-    work = _Work(machine, is_float=is_float)
+    unit, soft = machine.float_cost if is_float else 1, is_float and not on_fpu
     return Profile(
         nest,
         guards,
         axes,
         operands=_accesses(nest.update, axes, machine),
-        operation=work.of(nest.update),
+        operation=_work(nest.update, unit, soft),
         result_loads=_accesses(nest.result, axes, machine),
-        result_work=work.of(nest.result) + 1,
+        result_work=_work(nest.result, unit, soft) + 1,
         on_fpu=on_fpu,
     )
 
@@ -93,52 +92,17 @@ def _accesses(expr: Expr, axes: Sequence[Axis], machine: Machine) -> tuple[Acces
         size = max(1, int("".join(filter(str.isdigit, dtype)) or 8) // 8)
         form = offset(load.source, load.indices, simplify)
         on_fpu = dtype.startswith("float") and machine.float_registers > 0
-        found.append(Access(_numbered(form, axes), size, on_fpu))
+        coefs = tuple(form.coefs.get(axis.var, 0) for axis in axes) if form else None
+        found.append(Access(coefs, size, on_fpu))
     return tuple(found)
 
 
-def _numbered(form: Linear | None, axes: Sequence[Axis]) -> tuple[int, ...] | None:
-    return None if form is None else tuple(form.coefs.get(axis.var, 0) for axis in axes)
-
-
-class _Work:
-    """Counts the instructions of an expression without its loads."""
-
-    def __init__(self, machine: Machine, *, is_float: bool) -> None:
-        self._soft = is_float and not machine.float_registers
-        self._unit = machine.float_cost if is_float else 1
-
-    def of(self, expr: Expr) -> int:
-        """Return the number of instructions; a product and a sum count as one."""
-        products = sums = others = 0
-
-        def visit(node: Any) -> None:
-            nonlocal products, sums, others
-            if isinstance(node, tirx.Mul):
-                products += 1
-            elif isinstance(node, tirx.Add | tirx.Sub):
-                sums += 1
-            else:
-                others += _CALL if isinstance(node, Call | tirx.Div) else _SELECT
-
-        kinds = (
-            tirx.Mul,
-            tirx.Add,
-            tirx.Sub,
-            tirx.Max,
-            tirx.Min,
-            tirx.Select,
-            tirx.Div,
-            Call,
-        )
-        flat = tvm_ffi.structural_map(expr, (TensorLoad, _without_indices))
-        tvm_ffi.structural_walk(flat, (kinds, visit))
-        others *= self._unit if self._soft else 1
-        return max(products, sums) * self._unit + others
-
-
-def _without_indices(load: Any) -> Any:
-    return tirx.BufferLoad(load.source, [tirx.IntImm("int32", 0) for _ in load.indices])
+def _work(expr: Expr, unit: int, soft: bool) -> int:
+    """Return the instructions of `expr` without its loads; a product and a sum are one `unit`."""
+    flat = without_indices(expr)
+    kinds = (tirx.Mul, (tirx.Add, tirx.Sub), (Call, tirx.Div), (tirx.Max, tirx.Min, tirx.Select))
+    products, sums, calls, choices = (len(find(flat, each)) for each in kinds)
+    return max(products, sums) * unit + (calls * _CALL + choices * _SELECT) * (unit if soft else 1)
 
 
 def _share(known: Profile, axis: Axis, segment: Segment) -> float:

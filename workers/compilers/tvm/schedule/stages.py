@@ -7,7 +7,6 @@ from typing import Any
 
 import tvm_ffi
 from tvm import s_tir, tirx
-from tvm.ir import TensorLoad
 
 from tinymlaas.workers.compilers.tvm.schedule.terms import Axis, Expr, const, loads, substitute
 
@@ -44,14 +43,8 @@ def read_stages(func: Any) -> tuple[Any, list[Stage]]:
 
 
 def _read_stage(stmt: Any) -> Stage:
-    reads = frozenset(_buffers_read(stmt))
+    reads = frozenset(load.source for load in loads(stmt))
     return _parse(stmt, reads) or Stage(stmt, reads)
-
-
-def _buffers_read(stmt: Any) -> list[Any]:
-    found: list[Any] = []
-    tvm_ffi.structural_walk(stmt, (TensorLoad, lambda load: found.append(load.source)))
-    return found
 
 
 def _parse(stmt: Any, reads: frozenset[Any]) -> Stage | None:

@@ -38,23 +38,30 @@ def substitute(node: Any, mapping: Mapping[Any, Expr]) -> Any:
     return tvm_ffi.structural_map(node, (Var, lambda var: mapping.get(var, var)))
 
 
-def loads(expr: Expr) -> list[Any]:
-    """Return every buffer load in `expr`, those inside indices included."""
+def find(node: Any, kinds: Any) -> list[Any]:
+    """Return all parts of `node` that are of these `kinds`, those inside indices included."""
     found: list[Any] = []
-    tvm_ffi.structural_walk(expr, (TensorLoad, found.append))
+    tvm_ffi.structural_walk(node, (kinds, found.append))
     return found
+
+
+def loads(node: Any) -> list[Any]:
+    """Return every buffer load in an expression or statement."""
+    return find(node, TensorLoad)
 
 
 def variables(expr: Expr) -> set[Any]:
     """Return the scalar variables of `expr`."""
-    found: set[Any] = set()
+    return {var for var in find(expr, Var) if not tirx.is_buffer_var(var)}
 
-    def visit(var: Any) -> None:
-        if not tirx.is_buffer_var(var):
-            found.add(var)
 
-    tvm_ffi.structural_walk(expr, (Var, visit))
-    return found
+def without_indices(expr: Expr) -> Expr:
+    """Return `expr` with loads of first elements: what is left is its arithmetic on values."""
+
+    def first(load: Any) -> Any:
+        return tirx.BufferLoad(load.source, [const(0, index) for index in load.indices])
+
+    return tvm_ffi.structural_map(expr, (TensorLoad, first))
 
 
 def is_conditional(expr: Expr) -> bool:
