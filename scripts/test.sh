@@ -36,6 +36,8 @@ step .venv/bin/python scripts/dashboards.py --check
 step .venv/bin/python -m scripts.reference --check
 step scripts/docs_site.sh
 step .venv/bin/python -m deploy.check
+# Compiles the tests once, which else each process of pytest would do at the same time.
+[ -n "$lint_only" ] || .venv/bin/pytest --collect-only >/dev/null 2>&1 || true
 printf '== .venv/bin/mypy\n'
 wait "$checker" || { cat "$types" && exit 1; }
 cat "$types"
