@@ -15,7 +15,7 @@ _BUILD = (
     "models.summary",
     "compilers.sandbox_jobs",
     "compilers.program.warm",
-    "compilers.cmsis_nn.plugin",
+    "compilers.cmsis_nn.compile_model",
     "toolchains.library_job",
     "toolchains.board_fit_job",
     "build.reference_outputs",

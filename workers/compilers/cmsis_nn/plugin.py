@@ -17,16 +17,13 @@ from tinymlaas.contract.device import Core
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.model import ModelFormat
 from tinymlaas.contract.tensors import DType
-from tinymlaas.workers.compilers.cmsis_nn.arm_kernels import copy_tree
 from tinymlaas.workers.compilers.cmsis_nn.arm_source_tree import ROOT_VARIABLE, ArmTree, configured
-from tinymlaas.workers.compilers.cmsis_nn.compile_model import build
 from tinymlaas.workers.compilers.program.compiler_options import (
     OPTIONS,
     VARIANTS,
     options_of,
     parse,
 )
-from tinymlaas.workers.compilers.program.estimate_from_source import sizes
 from tinymlaas.workers.compilers.program.onnx_reader.table import INTEGER_OPERATORS
 from tinymlaas.workers.compilers.program.operators.table import BEYOND_TFLM, OPERATORS
 from tinymlaas.workers.toolchains.toolchain import cannot_link
@@ -36,7 +33,11 @@ VERSION = "7.0"
 BUILD = "1"
 PORTABLE, ARM = "portable", "arm"
 TREE_VARIABLE = ROOT_VARIABLE
-IMPORTS = ("tinymlaas.workers.compilers.program.warm",)
+IMPORTS = (  # only jobs need them
+    "tinymlaas.workers.compilers.program.warm",
+    "tinymlaas.workers.compilers.program.estimate_from_source",
+    "tinymlaas.workers.compilers.cmsis_nn.compile_model",
+)
 _NO_TREE = f"kernels {ARM} are not installed: set {ROOT_VARIABLE} to a CMSIS-NN tree"
 
 
@@ -114,6 +115,9 @@ def estimate_model(task: CompileTask, model: bytes) -> Estimate | None:
     Raises:
         UnsupportedModel: the model cannot be compiled; see `compile_model.build`.
     """
+    from tinymlaas.workers.compilers.cmsis_nn.compile_model import build
+    from tinymlaas.workers.compilers.program.estimate_from_source import sizes
+
     if task.kernels != PORTABLE:
         return None
     built = build(model, f"{task.name}_run", task.target, parse(task.options), fmt=task.format)
@@ -126,6 +130,9 @@ def compile(task: CompileTask, model: bytes, out: Path) -> Compiled:
     Raises:
         UnsupportedModel: the model cannot be compiled; see `compile_model.build`.
     """
+    from tinymlaas.workers.compilers.cmsis_nn.arm_kernels import copy_tree
+    from tinymlaas.workers.compilers.cmsis_nn.compile_model import build
+
     if reasons := _kernel_reasons(task.kernels):
         raise UnsupportedModel(*reasons)
     entry = f"{task.name}_run"
