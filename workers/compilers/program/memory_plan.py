@@ -39,9 +39,7 @@ def plan(buffers: Sequence[Buffer]) -> Plan:
     best: Plan | None = None
     bound, beside = lower_bound(buffers), _beside(buffers)
     for order in _orders(buffers):
-        found = _place(buffers, order, beside)
-        if best is None or found.size < best.size:
-            best = found
+        best = _place(buffers, order, beside, best)
         if best.size <= bound:
             break
     return best or Plan((), 0)
@@ -99,16 +97,20 @@ def _beside(buffers: Sequence[Buffer]) -> list[list[int]]:
     return beside
 
 
-def _place(buffers: Sequence[Buffer], order: Iterable[int], beside: Sequence[list[int]]) -> Plan:
-    offsets = [-1] * len(buffers)
+def _place(
+    buffers: Sequence[Buffer], order: Iterable[int], beside: Sequence[list[int]], best: Plan | None
+) -> Plan:
+    """Return the plan for `order`, or `best` as soon as it cannot be beaten."""
+    spans: list[tuple[int, int] | None] = [None] * len(buffers)
     size = 0
     for number in order:
-        placed = sorted(
-            [(offsets[n], offsets[n] + buffers[n].size) for n in beside[number] if offsets[n] >= 0]
-        )
-        offsets[number] = offset = _best_gap(placed, buffers[number])
-        size = max(size, offset + buffers[number].size)
-    return Plan(tuple(offsets), size)
+        placed = sorted([span for n in beside[number] if (span := spans[n])])
+        offset = _best_gap(placed, buffers[number])
+        end = offset + buffers[number].size
+        if best and end >= best.size:
+            return best
+        spans[number], size = (offset, end), max(size, end)
+    return Plan(tuple(span[0] for span in spans if span), size)
 
 
 def _best_gap(placed: Iterable[tuple[int, int]], new: Buffer) -> int:
@@ -120,5 +122,6 @@ def _best_gap(placed: Iterable[tuple[int, int]], new: Buffer) -> int:
             start = -(-end // alignment) * alignment
             if start + wanted <= low:
                 least, best = low - end, start
-        end = max(end, high)
+        if high > end:  # noqa: PLR1730 - a call of max() is slow, in the hottest loop
+            end = high
     return best if best >= 0 else -(-end // alignment) * alignment
