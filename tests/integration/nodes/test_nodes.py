@@ -13,8 +13,12 @@ from tests.integration.nodes.driver import PASSED, REJECTED, Driver
 from tests.integration.tvm.node_cases import NodeCase, collect
 
 CHUNKS, DAILY = 80, 1
-CASES = collect()
 ROW = re.compile(r"^\| (test_\S+) \| (.+) \|$")
+
+
+@pytest.fixture(scope="session")
+def cases() -> list[NodeCase]:
+    return collect()
 
 
 @pytest.fixture(scope="session")
@@ -40,29 +44,33 @@ def _chunks() -> list[object]:
 
 
 @pytest.mark.parametrize("chunk", _chunks())
-def test_host(host: Driver, documented: dict[str, str], chunk: int) -> None:
-    for case in CASES[chunk::CHUNKS]:
+def test_host(host: Driver, cases: list[NodeCase], documented: dict[str, str], chunk: int) -> None:
+    for case in cases[chunk::CHUNKS]:
         result = host.run(case)
         assert result.status in (PASSED, REJECTED), f"{case.name}: {result.reason}"
         assert result.status == PASSED or result.reason
         assert documented.get(case.name) == outcome(result), case.name
 
 
-def test_the_page_covers_all_and_most_pass(documented: dict[str, str]) -> None:
-    assert documented.keys() == {case.name for case in CASES}
+def test_the_page_covers_all_and_most_pass(
+    cases: list[NodeCase], documented: dict[str, str]
+) -> None:
+    assert documented.keys() == {case.name for case in cases}
     passed = sum(row == PASSED for row in documented.values())
-    assert passed >= 0.6 * len(CASES)
+    assert passed >= 0.6 * len(cases)
 
 
-def _sample(documented: dict[str, str]) -> list[NodeCase]:
+def _sample(cases: list[NodeCase], documented: dict[str, str]) -> list[NodeCase]:
     """Ten of the cases that pass, spread evenly over all of them."""
-    passing = [case for case in CASES if documented[case.name] == PASSED]
+    passing = [case for case in cases if documented[case.name] == PASSED]
     return passing[:: max(1, len(passing) // 10)][:10]
 
 
 @pytest.mark.slow
-def test_a_sample_on_cortex_m4(documented: dict[str, str], tmp_path: Path) -> None:
+def test_a_sample_on_cortex_m4(
+    cases: list[NodeCase], documented: dict[str, str], tmp_path: Path
+) -> None:
     driver = Driver("mps2-an386", tmp_path, tmp_path / "cache")
-    results = [driver.run(case) for case in _sample(documented)]
+    results = [driver.run(case) for case in _sample(cases, documented)]
     assert len(results) == 10
     assert [(r.name, r.status, r.reason) for r in results if r.status != PASSED] == []

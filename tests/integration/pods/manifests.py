@@ -27,7 +27,7 @@ def rendered(overlay: Path) -> list[Object]:
     """Return what `kubectl kustomize` makes of an overlay."""
     kubectl = Path(sys.executable).with_name("kubectl")
     told = subprocess.run([kubectl, "kustomize", overlay], capture_output=True, check=True)
-    return [each for each in yaml.safe_load_all(told.stdout) if each]
+    return [each for each in yaml.load_all(told.stdout, yaml.CSafeLoader) if each]
 
 
 @dataclass(frozen=True)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import ctypes
-import subprocess
 import tempfile
 from collections.abc import Sequence
 from pathlib import Path
@@ -11,6 +10,7 @@ from pathlib import Path
 import numpy as np
 import numpy.typing as npt
 
+from tests import libraries
 from tinymlaas.workers.compilers.program.assembly import Built
 
 Array = npt.NDArray[np.generic]
@@ -30,13 +30,10 @@ def run(made: Built, inputs: Sequence[Array], folder: Path, *, obj: bytes = b"")
     if obj:
         source = folder / "model.o"
         source.write_bytes(obj)
-        command = ["gcc", "-shared", str(source), "-Wl,-z,notext"]
+        library = libraries.load(source, ["-Wl,-z,notext"])
     else:
-        source = made.write(folder)
-        command = ["gcc", *STRICT, *made.cflags, "-O1", "-shared", "-fPIC", str(source)]
-    library = folder / "model.so"
-    subprocess.run([*command, "-o", str(library), "-lm"], check=True)
-    entry = getattr(ctypes.CDLL(str(library)), made.module.entry)
+        library = libraries.load(made.write(folder), [*STRICT, *made.cflags, "-O0"])
+    entry = getattr(library, made.module.entry)
     entry.restype = ctypes.c_int32
     memory = np.full(made.layout.size + _GUARD_BYTES, _GUARD, np.uint8)
     arena = memory[-memory.ctypes.data % 16 :]

@@ -38,6 +38,8 @@ def reference(model: bytes, inputs: Sequence[Array]) -> list[Array]:
     """Return the outputs of onnxruntime."""
     from tinymlaas.workers.models.ort import ort
 
-    session = ort.InferenceSession(model, providers=["CPUExecutionProvider"])
+    options = ort.SessionOptions()
+    options.intra_op_num_threads = 1  # idle threads of its pool spin
+    session = ort.InferenceSession(model, options, providers=["CPUExecutionProvider"])
     names = [value.name for value in session.get_inputs()]
     return session.run(None, dict(zip(names, inputs, strict=True)))

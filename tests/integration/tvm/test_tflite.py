@@ -52,9 +52,10 @@ def _claims(dtype: DType) -> dict[str, bytes]:
     wanted, found = operators(ModelFormat.TFLITE, dtype), {}
     kinds = {dtype.value, "float32", "int8"}  # some read truth values or indices, whatever else
     for name, _, model in (case for kind in sorted(kinds) for case in tflite_cases.cases(kind)):
-        used = summarise(model, ModelFormat.TFLITE).operators
-        if name in wanted and any((use.name, use.dtype) == (name, dtype) for use in used):
-            found.setdefault(name, model)
+        if name in wanted and name not in found:
+            used = summarise(model, ModelFormat.TFLITE).operators
+            if any((use.name, use.dtype) == (name, dtype) for use in used):
+                found[name] = model
     return found
 
 

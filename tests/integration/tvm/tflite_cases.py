@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Callable, Iterator, Sequence
 
 import numpy as np
@@ -77,6 +78,7 @@ def one(
     return build(tensors, [op], variable, results)
 
 
+@functools.cache
 def cases(dtype: str) -> list[tuple[str, str, bytes]]:
     """Return operator, variant and model, with values of `dtype` where there is a choice."""
     try:

@@ -7,7 +7,7 @@ from pathlib import Path
 import numpy as np
 
 from tests.unit.cmsis_nn.options import Conv2DOptions, DepthwiseConv2DOptions
-from tests.unit.cmsis_nn.running import ALL_OFF, Oracle, assert_equal, compiled
+from tests.unit.cmsis_nn.running import ALL_OFF, UNOPTIMISED, Oracle, assert_equal, compiled
 from tests.unit.cmsis_nn.schema import Model, T
 from tinymlaas.workers.compilers.cmsis_nn.compile_model import Built
 
@@ -60,7 +60,10 @@ def both(model: Model, folder: Path, switch: str) -> tuple[Built, Built]:
     data = model.to_bytes()
     oracle = Oracle(data)
     choices = {"with": {}, "without": {switch: "off"}, "none": ALL_OFF}
-    modules = {name: compiled(data, folder / name, chosen) for name, chosen in choices.items()}
+    modules = {
+        name: compiled(data, folder / name, chosen, flags=UNOPTIMISED)
+        for name, chosen in choices.items()
+    }
     rng = np.random.default_rng(5)
     for _ in range(RUNS):
         inputs = [

@@ -3,19 +3,22 @@
 from __future__ import annotations
 
 import ctypes
-import subprocess
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 import numpy as np
 import pytest
 
+from tests import libraries
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.workers.compilers.cmsis_nn.compile_model import Built, build
 from tinymlaas.workers.compilers.program.compiler_options import OPTIONS, parse
 
 ALL_OFF = {name: "off" for name, allowed in OPTIONS.items() if allowed == ("on", "off")}
 HOST = CapabilityClass(core=Core.HOST)
+# Tests of kernels have gcc optimise, for its warnings and its use of the rules of aliasing. Tests
+# of which kernels a graph becomes need not, and compile in less than half the time.
+OPTIMISED, UNOPTIMISED = ("-O1",), ("-O0",)
 _ARENA = 4 << 20
 
 
@@ -38,14 +41,11 @@ class Oracle:
 class Module:
     """A module built with the host's compiler and called in this process."""
 
-    def __init__(self, built: Built, folder: Path, flags: Sequence[str] = ("-O1",)) -> None:
+    def __init__(self, built: Built, folder: Path, flags: Sequence[str] = OPTIMISED) -> None:
         folder.mkdir(parents=True, exist_ok=True)
-        source, library = built.write(folder), folder / "model.so"
-        command = ["gcc", "-std=c11", "-Wall", "-Wextra", "-Werror", "-fstrict-aliasing"]
-        command += [flag for flag in built.cflags if flag != "-DNN_MEMX"]
-        command += [*flags, "-shared", "-fPIC", str(source), "-o", str(library), "-lm"]
-        subprocess.run(command, check=True)
-        self.library = ctypes.CDLL(str(library))
+        strict = ["-std=c11", "-Wall", "-Wextra", "-Werror", "-fstrict-aliasing"]
+        own = [flag for flag in built.cflags if flag != "-DNN_MEMX"]
+        self.library = libraries.load(built.write(folder), [*strict, *own, *flags])
         self.built = built
         # a guard behind the arena shows writes past its end
         self.raw = np.full(built.layout.size + 128, 0xA5, np.uint8)
@@ -79,12 +79,14 @@ def compiled(
     folder: Path,
     options: Mapping[str, str] | None = None,
     target: CapabilityClass = HOST,
+    flags: Sequence[str] = OPTIMISED,
 ) -> Module:
     """Compile `data` and load the module."""
-    return Module(build(data, "m_run", target, parse(options or {})), folder)
+    return Module(build(data, "m_run", target, parse(options or {})), folder, flags)
 
 
 def assert_equal(got: Sequence[np.ndarray], want: Sequence[np.ndarray], note: str = "") -> None:
     """Compare outputs bit for bit."""
     for number, (a, b) in enumerate(zip(got, want, strict=True)):
-        np.testing.assert_array_equal(a, b.reshape(a.shape), err_msg=f"output {number} {note}")
+        if not np.array_equal(a, b.reshape(a.shape)):  # far quicker than what explains it
+            np.testing.assert_array_equal(a, b.reshape(a.shape), err_msg=f"output {number} {note}")

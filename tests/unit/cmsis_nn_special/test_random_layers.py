@@ -50,7 +50,8 @@ def _check(kind: str, board: str, count: int, folder: Path, optimise: str = "-O2
 @pytest.mark.parametrize("kind", random_layers.MAKERS)
 @pytest.mark.parametrize("board", firmware.BOARDS)
 def test_random_layers_are_exact(kind, board, tmp_path):
-    _check(kind, board, FEW, tmp_path)
+    # The host is here for its sanitizers, which see every access only if none is optimised away.
+    _check(kind, board, FEW, tmp_path, "-O0" if board == "host" else "-O2")
 
 
 @pytest.mark.parametrize("kind", ["conv", "depthwise", "dense"])

@@ -7,8 +7,8 @@ import onnx
 import pytest
 from onnx import TensorProto, helper
 
+from tests.integration.tvm.onnx_models import reference
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel
-from tinymlaas.workers.models.ort import ort
 from tinymlaas.workers.models.summary import inspect
 
 FEATURES = 4
@@ -67,7 +67,7 @@ def value(name: str, kind=TensorProto.FLOAT, shape=None) -> onnx.ValueInfoProto:
 
 
 def run(data: bytes, x: np.ndarray) -> list:
-    return ort.InferenceSession(data, providers=["CPUExecutionProvider"]).run(None, {"x": x})
+    return reference(data, [x])
 
 
 def check(data: bytes, near: float = 1e-6) -> tuple[str, ...]:

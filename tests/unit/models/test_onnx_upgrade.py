@@ -9,6 +9,7 @@ import onnx
 import pytest
 from onnx import TensorProto, helper, numpy_helper
 
+from tests.integration.tvm.onnx_models import reference
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel
 from tinymlaas.contract.model import ModelFormat
 from tinymlaas.workers.models.onnx_equivalence import check_same
@@ -103,11 +104,11 @@ def cases() -> Iterator[object]:
 
 def run(data: bytes, x: np.ndarray) -> np.ndarray:
     """What onnxruntime itself says, whatever the opset."""
-    session = ort.InferenceSession(data, providers=["CPUExecutionProvider"])
-    return np.asarray(session.run(["y"], {"x": x})[0])
+    (y,) = reference(data, [x])
+    return y
 
 
-@pytest.mark.parametrize(("opset", "nodes", "shape", "constants"), cases())
+@pytest.mark.parametrize(("opset", "nodes", "shape", "constants"), list(cases()))
 @pytest.mark.parametrize("ir_version", [3, 7])
 def test_an_old_opset_gives_the_numbers_that_onnxruntime_gives_for_it(
     opset, nodes, shape, constants, ir_version

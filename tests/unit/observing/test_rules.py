@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import subprocess
 from collections import Counter
@@ -28,8 +29,14 @@ RUNBOOKS = (ROOT / "docs/observability.md").read_text()
 
 
 def promtool(*arguments: str | Path) -> subprocess.CompletedProcess[str]:
+    seldom = os.environ | {"GOGC": "800"}  # collecting garbage is a quarter of its time
     return subprocess.run(
-        ["promtool", *map(str, arguments)], capture_output=True, text=True, check=False, timeout=300
+        ["promtool", *arguments],
+        env=seldom,
+        capture_output=True,
+        text=True,
+        check=False,
+        timeout=300,
     )
 
 

@@ -9,7 +9,7 @@ import onnx
 import pytest
 
 from tests.unit.cmsis_nn import options, schema
-from tests.unit.cmsis_nn.running import ALL_OFF, HOST, Module, Oracle, assert_equal
+from tests.unit.cmsis_nn.running import ALL_OFF, HOST, UNOPTIMISED, Module, Oracle, assert_equal
 from tests.unit.program.onnx_networks import (
     NETWORKS,
     Net,
@@ -56,9 +56,11 @@ def assert_every_layer_within_one_step(data: bytes, folder, inputs=None) -> None
     own = len(model.graph.output)
     model.graph.output.extend(values)
     opened = Module(
-        build(model.SerializeToString(), "m_run", HOST, parse(ALL_OFF), fmt=ONNX), folder / "all"
+        build(model.SerializeToString(), "m_run", HOST, parse(ALL_OFF), fmt=ONNX),
+        folder / "all",
+        UNOPTIMISED,
     )
-    whole = Module(build(data, "m_run", HOST, parse({}), fmt=ONNX), folder / "whole")
+    whole = Module(build(data, "m_run", HOST, parse({}), fmt=ONNX), folder / "whole", UNOPTIMISED)
     model.graph.input.extend(values)
     for node, value in zip(rounding, model.graph.output[own:], strict=True):
         node.output[0] = value.name = f"{value.name} again"

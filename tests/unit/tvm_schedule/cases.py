@@ -54,22 +54,28 @@ def run_all(funcs: Mapping[str, Any], arguments: Mapping[str, list[Any]]) -> dic
     import tvm
 
     named = {name: func.with_attr("global_symbol", name) for name, func in funcs.items()}
-    library = tvm.compile(tvm.IRModule(named), target={"kind": "llvm", "opt-level": 0})
+    # The code that checks a call's arguments would take four fifths of LLVM's time.
+    with tvm.transform.PassContext(config={"tirx.disable_assert": True}):
+        library = tvm.compile(tvm.IRModule(named), target={"kind": "llvm", "opt-level": 0})
     results: dict[str, Any] = {}
-    for name in funcs:
+    for name, func in funcs.items():
+        given = [(list(array.shape), array.dtype.name) for array in arguments[name]]
+        assert given == _parameters(func), name
         tensors = [tvm.runtime.tensor(array) for array in arguments[name]]
         library[name](*tensors)
         results[name] = tensors[-1].numpy()
     return results
 
 
+def _parameters(func: Any) -> list[tuple[list[int], str]]:
+    return [([int(dim.value) for dim in p.ty.shape], str(p.ty.dtype)) for p in func.params]
+
+
 def random_arguments(func: Any, seed: int) -> list[Any]:
     """Return an array for every parameter of `func`; outputs begin as NaN or noise."""
     rng = np.random.default_rng(seed)
     arrays = []
-    for param in func.params:
-        shape = [int(dim.value) for dim in param.ty.shape]
-        dtype = str(param.ty.dtype)
+    for shape, dtype in _parameters(func):
         if dtype.startswith("float"):
             arrays.append(rng.standard_normal(shape).astype(dtype))
         else:
