@@ -154,10 +154,11 @@ def _serve(parent: socket.socket) -> NoReturn:
                 os.setsid()
             os.write(tell, b"%d" % os.getpid())
             _become(start, descriptors)
+        os.close(tell)  # or a fork that dies at once would be waited for
         os.waitpid(between, 0)
         with contextlib.suppress(BrokenPipeError):
             parent.send(os.read(told, 16))
-        for descriptor in (*descriptors, told, tell):
+        for descriptor in (*descriptors, told):
             os.close(descriptor)
 
 
