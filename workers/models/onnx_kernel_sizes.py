@@ -8,8 +8,8 @@ from typing import Any
 from tinymlaas.contract.errors import InvalidModel
 
 _WEIGHTS = {"Conv": 1, "ConvInteger": 1, "QLinearConv": 3}
-_POOLS = ("AveragePool", "MaxPool", "LpPool")
-_PADDED_BY_ITSELF = (b"SAME_UPPER", b"SAME_LOWER")
+POOLS = ("AveragePool", "MaxPool", "LpPool")
+SAME = (b"SAME_UPPER", b"SAME_LOWER")
 
 
 def check_kernels(graph: Any, shapes: Mapping[str, Sequence[int]], inputs: Sequence[str]) -> None:
@@ -21,12 +21,12 @@ def check_kernels(graph: Any, shapes: Mapping[str, Sequence[int]], inputs: Seque
         InvalidModel: an input is too small; names the kernel.
     """
     for node in graph.node:
-        kernel = _kernel(node, shapes)
+        kernel = kernel_of(node, shapes)
         given = shapes.get(node.input[0]) if node.input else None
         if kernel is None or given is None:
             continue
         attributes = {each.name: each for each in node.attribute}
-        if "auto_pad" in attributes and attributes["auto_pad"].s in _PADDED_BY_ITSELF:
+        if "auto_pad" in attributes and attributes["auto_pad"].s in SAME:
             continue
         rank = len(kernel)
         pads = list(attributes["pads"].ints) if "pads" in attributes else [0] * 2 * rank
@@ -40,10 +40,11 @@ def check_kernels(graph: Any, shapes: Mapping[str, Sequence[int]], inputs: Seque
                 raise InvalidModel(_too_short(node, inputs, reach, length, shapes))
 
 
-def _kernel(node: Any, shapes: Mapping[str, Sequence[int]]) -> list[int] | None:
+def kernel_of(node: Any, shapes: Mapping[str, Sequence[int]]) -> list[int] | None:
+    """Return the size of the window of a convolution or a pool; None for other nodes."""
     if node.domain not in ("", "ai.onnx"):
         return None
-    if node.op_type in _POOLS:
+    if node.op_type in POOLS:
         return next(
             (list(each.ints) for each in node.attribute if each.name == "kernel_shape"), None
         )

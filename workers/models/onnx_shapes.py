@@ -10,6 +10,7 @@ from tinymlaas.workers.models.library_output import first_line
 from tinymlaas.workers.models.onnx_graph import parse_onnx, reads, real_inputs, stated
 from tinymlaas.workers.models.onnx_kernel_sizes import check_kernels
 from tinymlaas.workers.models.onnx_operator_sets import default_opset
+from tinymlaas.workers.models.onnx_same_padding import NOTE, explicit_pads, set_pads
 from tinymlaas.workers.models.onnx_shape_folding import fold_shapes
 from tinymlaas.workers.models.onnx_upgrade import bring_up_to_date
 from tinymlaas.workers.models.static_shapes import UNNAMED, DeclaredInput, Fixed, Shapes, resolve
@@ -46,12 +47,19 @@ def fix_onnx_shapes(data: bytes, shapes: Shapes) -> Fixed:
             _set_dims(value, resolved[value.name])
     inferred = infer(model, forget=True)
     names = [each.name for each in declared]
-    check_kernels(inferred.graph, static_shapes(inferred.graph), names)
+    known = static_shapes(inferred.graph)
+    check_kernels(inferred.graph, known, names)
+    if pads := explicit_pads(inferred.graph, known):
+        set_pads(model.graph, pads)
+        notes = (*notes, NOTE)
+        if right is not None:
+            set_pads((original := parse_onnx(right)).graph, pads)
+            right = original.SerializeToString()
     outputs = {value.name: _static_dims(value) for value in inferred.graph.output}
     for value in model.graph.output:
         _settle(value, outputs[value.name], inferred, trust=inputs_were_static)
     changed = not inputs_were_static or model.graph.output != parse_onnx(data).graph.output
-    if not changed:
+    if not changed and not pads:
         return Fixed(data, notes, right)
     del model.graph.value_info[:]  # may still have the names of dimensions that are fixed now
     return Fixed(bytes(model.SerializeToString(deterministic=True)), notes, right)
