@@ -17,8 +17,11 @@ from tests.unit.program.onnx_networks import NETWORKS, Net, recurrent, samples
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.model import ModelFormat
+from tinymlaas.workers.compilers.program.onnx_reader.reading import OnnxModel
+from tinymlaas.workers.compilers.program.operators.lowering import lower
 from tinymlaas.workers.compilers.tvm.generate import generate
 from tinymlaas.workers.models.reference import open_reference
+from tinymlaas.workers.models.summary import inspect
 
 ALL = {**NETWORKS, "recurrent": recurrent}
 # The C for a core without an FPU is plain, so this machine can run it.
@@ -110,3 +113,33 @@ def test_a_layer_is_introduced_by_its_tensors_whatever_they_are_called(tmp_path)
         in built.source
     )
     assert "m_run_l0_weights[12] = {" in (tmp_path / "m_weights.h").read_text()
+
+
+def test_a_factor_is_folded_only_into_weights_that_stay_finite(tmp_path):
+    n = Net(1, 2)
+    x, weights = n("Mul", "x", 1e-9), [[1e3, 2e3], [-3e3, 4e3]]
+    results = [n("Mul", n("MatMul", x, weights), factor) for factor in (np.inf, [1, -3e38], 1e6)]
+    found = layers(checked(n.model(*results), tmp_path))
+    assert found == ["BinaryF32", "ConvF32"] * 3
+
+
+def test_an_alpha_that_overflows_the_weights_is_left_to_tvm():
+    n = Net(1, 2)
+    model = OnnxModel(n.model(n("Gemm", "x", n.weights(2, 2), alpha=np.inf)))
+    with pytest.raises(UnsupportedModel, match="weights times alpha are beyond float32"):
+        lower(model.read())
+
+
+def test_same_padding_never_crops(tmp_path):
+    """As in ONNX's shape inference (``total_pad`` in onnx/defs/nn/defs.cc), unlike onnxruntime."""
+    n, x = Net(1, 1, 2, 12), np.arange(24, dtype="f4").reshape(1, 1, 2, 12)
+    ones, window = np.ones((1, 1, 2, 1)), {"kernel_shape": [2, 1], "strides": [1, 6]}
+    model = n.model(
+        n("Conv", "x", ones, auto_pad="SAME_UPPER", **window),
+        n("Conv", "x", ones, auto_pad="SAME_LOWER", **window),
+        n("MaxPool", "x", auto_pad="SAME_LOWER", **window),
+    )
+    wanted = [[12, 24, 12, 18], [0, 6, 12, 24], [0, 6, 12, 18]]
+    module = Module(generate(model, ModelFormat.ONNX, HOST, "m"), tmp_path)
+    for each in (module, open_reference(inspect(model, "m").model, ModelFormat.ONNX)):
+        assert [y.ravel().tolist() for y in each.run([x])] == wanted

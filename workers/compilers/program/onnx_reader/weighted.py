@@ -77,10 +77,21 @@ def _filter(graph: Translation, node: Node, order: tuple[int, ...], axis: int) -
             raise Refusal("its bias must be the same for all rows")
         bias = bias + offsets * given.get("beta", 1.0)
     factors, result = factors * given.get("alpha", 1.0), node.output[0]
+    if given.get("alpha", 1.0) != 1 and _overflows(weights, factors):
+        raise Refusal("its weights times alpha are beyond float32")
     while (after := graph.only_reader(result)) and (line := _line(graph, after, result, axis)):
+        if _overflows(weights, factors, line[0]) or _overflows(bias, line[0]):
+            break  # infinite terms of both signs add up to NaN
         factors, bias, result = factors * line[0], bias * line[0] + line[1], after.output[0]
     signs = np.where(factors < 0, -1, 1)
     return Filter((weights.T * signs).T, factors * signs, bias, result)
+
+
+def _overflows(values: Array, *factors: Array) -> bool:
+    """Return whether float32 cannot hold `values` [channel, …] times each channel's `factors`."""
+    largest = np.abs(values).reshape(len(values), -1).max(axis=1).astype(np.float64)
+    with np.errstate(all="ignore"):
+        return not np.isfinite(np.asarray(prod(factors, start=largest), np.float32)).all()
 
 
 def _by_channel(data: Array | None, shape: tuple[int, ...], axis: int) -> Array | None:
