@@ -41,6 +41,11 @@ _PLATFORM = """
     serial server servo spi stack_macros stdio stream stream_buffer system task tasks tim timer
     timers uart usart usb watchdog wdt wire wwdg zephyr
 """
+# Headers that a module's sources, its runners and its harness include, and the Ethos-U's driver.
+_INCLUDED = """
+    arm_nn_math_types arm_nn_tables arm_nn_types arm_nnfunctions arm_nnsupportfunctions cuda_runtime
+    ethosu ethosu_driver harness_uart module_table port wasm_simd128 webgpu
+"""
 # Libraries that a linker looks for by -l, of gcc and of the C libraries.
 _LIBRARIES = """
     anl asan atomic brokenlocale c c_nano c_nonshared dl g g_nano gcc gcc_eh gcc_s gcov gloss gomp
@@ -59,7 +64,7 @@ _WORDS = """
     virtual void volatile wchar_t while xor xor_eq
     arm avr i386 linux mips riscv sun unix vax win32
 """
-TAKEN = frozenset(" ".join((_HEADERS, _PLATFORM, _LIBRARIES, _WORDS)).split())
+TAKEN = frozenset(" ".join((_HEADERS, _PLATFORM, _INCLUDED, _LIBRARIES, _WORDS)).split())
 """Names that belong to a platform: no module's header, library or macros may have them."""
 
 
