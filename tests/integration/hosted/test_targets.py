@@ -116,16 +116,22 @@ def test_both_loaders_compute_what_tflm_does(results, tmp_path):
     np.testing.assert_array_equal(model.run(sample)[0], want)
     with pytest.raises(ValueError, match="takes int8: round"):
         model.run(sample / 3)
+    for shape in (-1, (8, 8), (2, 4, 8)):
+        np.testing.assert_array_equal(model.run(sample.reshape(shape))[0], want)
+    other = sample.reshape(16, 4)
+    with pytest.raises(ValueError, match=r"8, 8.*not \[16, 4\]: transpose") as refused:
+        model.run(other)
     script = f"""
         const model = await (await import("./lib/digits_int8.mjs")).load();
-        for (const input of [{sample.tolist()}, [1], {(sample / 3).tolist()}]) {{
+        for (const input of [{sample.tolist()}, [1], {(sample / 3).tolist()}, {other.tolist()}]) {{
           try {{ console.log(`[${{model.run(input)[0]}}]`) }} catch (e) {{ console.log(e.message) }}
         }}"""
     said = subprocess.check_output(["node", "--input-type=module", "-e", script], cwd=tmp_path)
-    right, short, real = said.decode().splitlines()
+    right, short, real, misshapen = said.decode().splitlines()
     assert json.loads(right) == want.ravel().tolist()
     assert short.endswith("takes 64 numbers, not 1")
     assert "takes int8: round" in real
+    assert misshapen == str(refused.value)
 
 
 @pytest.fixture(scope="module")
