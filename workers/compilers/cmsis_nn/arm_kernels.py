@@ -6,7 +6,6 @@ kind of core. They are compiled and run on this machine.
 
 from __future__ import annotations
 
-import re
 import subprocess
 import tempfile
 from collections.abc import Sequence
@@ -17,7 +16,7 @@ from tinymlaas.contract.device import CapabilityClass, Mve
 from tinymlaas.contract.errors import ToolchainError
 from tinymlaas.workers.compilers.cmsis_nn.arm_source_tree import ArmTree
 from tinymlaas.workers.compilers.program.c_code import Constant, KernelCode
-from tinymlaas.workers.compilers.program.kernel_calls.cmsis_api import CONTEXT
+from tinymlaas.workers.compilers.program.kernel_calls.cmsis_api import CONTEXT, SHAPE_STRUCT
 from tinymlaas.workers.compilers.program.layers import DenseLayer, Layer
 
 _HEADER = '"arm_nnfunctions.h"'
@@ -34,7 +33,6 @@ _SIZES = {
     "arm_fully_connected_s8": "arm_fully_connected_s8_get_buffer_size{}(&filter)",
     "arm_fully_connected_per_channel_s8": "arm_fully_connected_s8_get_buffer_size{}(&filter)",
 }
-_STRUCT = re.compile(r"static const cmsis_nn_.*")
 
 
 def from_tree(
@@ -80,12 +78,13 @@ def _with_buffer(layer: Layer, code: KernelCode, size: int, tree: ArmTree) -> Ke
 
 
 def _sizes(codes: Sequence[KernelCode], suffix: str, tree: ArmTree) -> list[int]:
+    """Return each call's bytes of scratch, by a program with only its structs; see `cmsis_api`."""
     if not codes:
         return []
     expressions = [_SIZES[code.external[0]].format(suffix) for code in codes]
     blocks = [
-        "{" + "".join(_STRUCT.findall(code.source)) + f'printf("%ld\\n", (long){expression});}}\n'
-        for code, expression in zip(codes, expressions, strict=True)
+        "{" + "".join(SHAPE_STRUCT.findall(code.source)) + f'printf("%ld\\n", (long){size});}}\n'
+        for code, size in zip(codes, expressions, strict=True)
     ]
     head = f"#include <stdint.h>\n#include <stdio.h>\n#include {_HEADER}\n"  # 4.1 lacks the first
     text = f"{head}int main(void) {{\n{''.join(blocks)}return 0;\n}}\n"

@@ -169,9 +169,11 @@ def _whole(region: Region, nbytes: int, itemsize: int) -> bool:
 
 def _share_slice(groups: _Groups, step: Step, layer: MoveLayer) -> bool:
     """Leave a part of a split or slice where it already is in its source."""
-    region, target = layer.regions[0], step.outputs[0]
-    whole = _whole(region, groups.size(target), layer.itemsize)
-    return whole and groups.place(target, step.inputs[0], region.source_offset * layer.itemsize)
+    if len(layer.regions) != 1:
+        return False
+    (region,), (target,) = layer.regions, step.outputs
+    source, whole = step.inputs[region.source], _whole(region, groups.size(target), layer.itemsize)
+    return whole and groups.place(target, source, region.source_offset * layer.itemsize)
 
 
 def _share_concat(groups: _Groups, step: Step, layer: MoveLayer) -> bool:

@@ -79,7 +79,7 @@ class Chooser:
         ]
 
     def _tight(self, index: int, spare: int) -> KernelCode:
-        """Return the special kernel that needs at most `spare` bytes, or the fewest above that."""
+        """Return the fastest kernel within `spare` bytes, else within the least of `_BUDGETS`."""
         codes = list(self._special(index))
         fitting = (c for limit in (spare, *_BUDGETS) for c in codes if c.scratch_bytes <= limit)
         return next(fitting, self.plain[index])

@@ -160,7 +160,8 @@ class MoveLayer(Layer):
     """Data movement: fills the output of `size` elements with `fill` (if any), then copies regions.
 
     Concat, split, slice, strided slice, transpose, pad, pack, unpack and tile become this layer.
-    `fill` is an element's bit pattern as an unsigned number.
+    `fill` is an element's bit pattern as an unsigned number; only a pad has one. There is one
+    region for each input of the step, and none is empty.
     """
 
     size: int

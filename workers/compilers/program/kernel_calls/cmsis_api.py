@@ -1,7 +1,13 @@
-"""int8 layers as calls of CMSIS-NN's functions, and of ours where those need buffers."""
+"""int8 layers as calls of CMSIS-NN's functions, and of ours where those need buffers.
+
+To put Arm's kernels behind these calls, `cmsis_nn.arm_kernels` relies on their form. A call that
+may need scratch has the line `CONTEXT`. What its size depends on are the structs ``params``,
+``input``, ``filter`` and ``output``: each a line that `SHAPE_STRUCT` finds, of numbers alone.
+"""
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from dataclasses import replace
 
@@ -13,6 +19,7 @@ from tinymlaas.workers.compilers.program.graph import Array
 from tinymlaas.workers.compilers.program.strides import Shape
 
 CONTEXT = "const cmsis_nn_context ctx = {scratch, 0};"
+SHAPE_STRUCT = re.compile(r"static const cmsis_nn_\w+ \w+ = \{[-\d, {}]+\};")
 
 
 def conv(layer: layers.Convolution, prefix: str) -> KernelCode:
@@ -50,6 +57,7 @@ def _weighted(
     body = [
         CONTEXT,
         params,
+        # Not static: on an AVR the arrays are copies, whose addresses are not constant.
         f"const cmsis_nn_per_{kind}_quant_params quant = {factors};",
         *_dims(input=shapes[0], filter=shapes[1], bias=(1, 1, 1, shapes[2][3]), output=shapes[2]),
         f"{call}(&ctx, &params, &quant, &input, in, &filter, {prefix}_w, &bias, {prefix}_b, "
