@@ -15,8 +15,10 @@ from tests.unit.cmsis_nn import (
     test_state,
     test_weighted_operators,
 )
-from tests.unit.cmsis_nn.random_cases import FEW, draw
-from tests.unit.cmsis_nn.running import assert_equal, compiled
+from tests.unit.cmsis_nn.options import Pool2DOptions, ReducerOptions, VarHandleOptions
+from tests.unit.cmsis_nn.random_cases import draw, values
+from tests.unit.cmsis_nn.running import Oracle, assert_equal, compiled
+from tests.unit.cmsis_nn.schema import Model, Op, T
 from tinymlaas.contract.model import ModelFormat
 from tinymlaas.contract.tensors import DType
 from tinymlaas.workers.compilers.program.operators.table import MOVES, OPERATORS
@@ -37,18 +39,40 @@ def _used(model: bytes) -> set[tuple[DType, str]]:
     return {(use.dtype, use.name) for use in summarise(model, ModelFormat.TFLITE).operators}
 
 
-def _without_cases(count: int) -> set[tuple[DType, str]]:
-    """Return the operators that `count` cases of each kind leave out."""
-    models = (model for module in _RANDOM for case in module.CASES for model in draw(case, count))
-    seen = set().union(*(_used(model.to_bytes()) for model in models))
-    types = (DType.INT8, DType.INT16)
-    computed = {(t, name) for t in types for name in OPERATORS[t] if name not in MOVES}
-    return {(t, name) for t, name in computed - seen if name not in _UNTYPED}
+def _by_chance() -> Model:
+    """Return the operators whose name or type a random case draws, so that it may miss them."""
+    model, shape = Model(), (1, 4, 4, 3)
+    for kind in (("int8", 0.05, -7), ("int16", 0.001, 0)):
+        x, y = (model.input(T(shape, *kind)) for _ in range(2))
+        axes, pixel = model.add(T((2,), "int32", data=np.int32([1, 2]))), T((1, 1, 1, 3), *kind)
+        handle, window = model.add(T((), "resource")), Pool2DOptions(1, 1, 1, 4, 4, 0)
+        model.operators.append(Op("VAR_HANDLE", (), (handle,), VarHandleOptions("", kind[0])))
+        model.operators.append(Op("ASSIGN_VARIABLE", (handle, x), ()))
+        model.outputs += [
+            model.op("READ_VARIABLE", (handle,), T(shape, *kind)),
+            model.op("DEQUANTIZE", (x,), T(shape, "float32")),
+            model.op("QUANTIZE", (x,), T(shape, "int8", 0.21, 5)),
+            *(model.op("QUANTIZE", (x,), T(shape, to, 0.0007, 0)) for to in ("int16", "int32")),
+            *(model.op(name, (x, y), T(shape, *kind)) for name in ("MINIMUM", "MAXIMUM")),
+            *(model.op(name, (x, axes), pixel, ReducerOptions(True)) for name in ("MEAN", "SUM")),
+            *(model.op(f"{name}_POOL_2D", (x,), pixel, window) for name in ("AVERAGE", "MAX")),
+        ]
+    return model
 
 
-def test_what_is_computed_has_random_cases_against_tflm() -> None:
-    # A few cases nearly always suffice. `FEW` is what the comparison itself draws.
-    assert not _without_cases(15) or not _without_cases(FEW)
+def test_what_random_cases_may_miss_equals_tflm(tmp_path: Path) -> None:
+    model, rng = _by_chance(), np.random.default_rng(0)
+    oracle, module = Oracle(model.to_bytes()), compiled(model.to_bytes(), tmp_path)
+    for _ in range(5):
+        inputs = [values(rng, model.tensors[number]) for number in model.inputs]
+        assert_equal(module.run(inputs), oracle.run(inputs, len(model.outputs)))
+
+
+def test_what_is_computed_has_cases_against_tflm() -> None:
+    drawn = (model for module in _RANDOM for case in module.CASES for model in draw(case, 2))
+    seen = set().union(*(_used(model.to_bytes()) for model in (_by_chance(), *drawn)))
+    for dtype in (DType.INT8, DType.INT16):
+        assert {(dtype, name) for name in {*OPERATORS[dtype]} - {*MOVES, *_UNTYPED}} <= seen
 
 
 @pytest.mark.parametrize("dtype", [each for each in DType if each is not DType.FLOAT16], ids=str)

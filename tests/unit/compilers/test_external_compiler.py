@@ -180,6 +180,11 @@ def test_no_credentials_reach_a_compiler(tmp_path: Path, monkeypatch: pytest.Mon
     assert "PATH" in str(caught.value)
 
 
+def test_onnxruntime_in_a_compiler_sends_no_telemetry(tmp_path: Path) -> None:
+    with pytest.raises(CompilerCrashed, match="disabled: 1"):
+        compile_with(tmp_path, "sys.exit('disabled: ' + os.environ['ORT_DISABLE_TELEMETRY'])")
+
+
 def test_a_folder_without_configuration_is_refused(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match=r"compiler\.toml"):
         discover([tmp_path])

@@ -105,6 +105,23 @@ def test_constants_must_fit_a_buffer(tmp_path: Path, monkeypatch) -> None:
         compiled(model.to_bytes(), tmp_path)
 
 
+def test_iterations_add_up_in_sequence_and_multiply_when_nested() -> None:
+    """A loop also counts the iteration that ends it, as llvmpipe's limit does."""
+    from tinymlaas.workers.compilers.gpu.kernel import Constants, Kernel
+
+    kernel = Kernel("k", Constants())
+    total = kernel.variable(0)
+    with kernel.loop(10) as i:
+        total.value += i
+    assert kernel.iterations == 11
+    with kernel.loop(3):
+        with kernel.loops((4, 5)) as (i, j):
+            total.value += i * j
+        with kernel.when(total.value > 0), kernel.loop(7) as i:
+            total.value += i
+    assert kernel.iterations == 11 + 4 + 3 * (5 + 4 * 6 + 8)
+
+
 def test_an_error_of_the_device_is_a_gpu_error(tmp_path: Path, capfd) -> None:
     _, by_webgpu = runners(GRAPHS["no_weights"].to_bytes(), tmp_path)
     (tmp_path / "src/gpu/kernels.wgsl").write_text("no shader")
