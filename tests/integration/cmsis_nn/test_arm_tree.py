@@ -10,6 +10,7 @@ from tests.unit.cmsis_nn import test_pools_and_sums as sums
 from tests.unit.cmsis_nn import test_weighted_operators as weighted
 from tests.unit.cmsis_nn.random_cases import draw, merged, values
 from tests.unit.cmsis_nn.running import Oracle, assert_equal
+from tests.unit.cmsis_nn.test_arm_kernels import PADDINGS, padded
 from tinymlaas.workers.compilers.cmsis_nn import plugin
 from tinymlaas.workers.compilers.cmsis_nn.arm_source_tree import ROOT_VARIABLE
 from tinymlaas.workers.sandbox import job_files
@@ -25,7 +26,8 @@ CASES = (*weighted.CASES, sums.average_pool, sums.max_pool, sums.softmax, sums.a
 @pytest.mark.parametrize("core", ["m3", "m4", "m55"])
 def test_arms_kernels_equal_tflm(core, tmp_path, monkeypatch):
     monkeypatch.setenv(ROOT_VARIABLE, TREE)
-    model, rng = merged([m for case in CASES for m in draw(case, 10)]), np.random.default_rng(0)
+    drawn = [model for case in CASES for model in draw(case, 10)]
+    model, rng = merged(drawn + [padded(*case) for _, case in PADDINGS]), np.random.default_rng(0)
     data, inputs = model.to_bytes(), [values(rng, model.tensors[n]) for n in model.inputs]
     (task, _), out = compile_for(data, CORES[core], tmp_path, {}), tmp_path / "arm"
     out.mkdir()

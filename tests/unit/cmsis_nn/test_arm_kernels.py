@@ -13,7 +13,9 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from tests.unit.cmsis_nn.networks import int32, weights_of
 from tests.unit.cmsis_nn.options import AddOptions, FullyConnectedOptions, SoftmaxOptions
+from tests.unit.cmsis_nn.random_cases import merged
 from tests.unit.cmsis_nn.running import HOST, Oracle
 from tests.unit.cmsis_nn.schema import Model, T
 from tests.unit.cmsis_nn.test_passes import conv, depthwise
@@ -211,6 +213,39 @@ def test_sums_of_weights_are_constants_as_the_release_takes_them(tree: Path, mor
     m55 = CapabilityClass(core=Core.CORTEX_M55, dsp=True, mve=Mve.INTEGER)
     (code,) = from_tree([layer], [cmsis_api.dense(layer, "l0")], m55, ArmTree(tree))
     assert (code.constants[-1].data.tolist(), code.scratch_bytes) == (sums, 0)
+
+
+def padded(operator, size, window, pads, stride=1) -> Model:
+    """Return a convolution after a PAD by (top, bottom, left, right)."""
+    model, outer = Model(), [n + sum(pads[2 * a : 2 * a + 2]) for a, n in enumerate(size)]
+    amounts = int32(model, [(0, 0), pads[:2], pads[2:], (0, 0)])
+    x = model.op("PAD", (model.input(T((1, *size, 4), *KIND)), amounts), T((1, *outer, 4), *KIND))
+    shape = (1, *((n - taps) // stride + 1 for n, taps in zip(outer, window, strict=True)), 4)
+    weights = weights_of((4 if operator is conv else 1, *window, 4))
+    model.outputs.append(operator(model, x, weights, shape, stride=stride, padding=1))
+    return model
+
+
+# Whether Arm's kernel is called on an M55. test_arm_tree.py runs these on a real tree.
+PADDINGS = [
+    (True, (conv, (6, 6), (3, 3), (1, 1, 1, 1), 2)),
+    (True, (conv, (1, 9), (1, 4), (0, 0, 1, 2))),
+    (True, (conv, (1, 9), (1, 3), (0, 0, 0, 0), 2)),
+    (True, (depthwise, (6, 6), (3, 3), (0, 1, 0, 1), 2)),
+    (False, (conv, (1, 9), (1, 3), (0, 0, 2, 0))),
+    (False, (conv, (1, 8), (1, 3), (0, 0, 1, 1), 2)),
+    (False, (conv, (1, 9), (1, 4), (0, 0, 2, 2), 3)),
+    (False, (conv, (1, 8), (1, 3), (0, 0, 0, 0), 3)),
+    (False, (conv, (4, 4), (1, 1), (0, 0, 0, 1))),
+    (False, (depthwise, (3, 4), (1, 3), (2, 1, 2, 4))),
+]
+
+
+def test_a_padding_that_arms_kernels_get_wrong_goes_to_ours(tree: Path) -> None:
+    m55 = CapabilityClass(core=Core.CORTEX_M55, dsp=True, mve=Mve.INTEGER)
+    data = merged([padded(*case) for _, case in PADDINGS]).to_bytes()
+    live = build(data, "net_run", m55, Switches(), ArmTree(tree)).module.live()
+    assert [bool(code.external) for _, _, code in live] == [arms for arms, _ in PADDINGS]
 
 
 def test_same_tree_same_bytes(tree: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

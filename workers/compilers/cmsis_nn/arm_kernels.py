@@ -17,7 +17,8 @@ from tinymlaas.contract.errors import ToolchainError
 from tinymlaas.workers.compilers.cmsis_nn.arm_source_tree import ArmTree
 from tinymlaas.workers.compilers.program.c_code import Constant, KernelCode
 from tinymlaas.workers.compilers.program.kernel_calls.cmsis_api import CONTEXT, SHAPE_STRUCT
-from tinymlaas.workers.compilers.program.layers import DenseLayer, Layer
+from tinymlaas.workers.compilers.program.layers import ConvLayer, Convolution, DenseLayer, Layer
+from tinymlaas.workers.compilers.program.special_kernels import specialise
 
 _HEADER = '"arm_nnfunctions.h"'
 _TIMEOUT = 120.0
@@ -46,11 +47,31 @@ def from_tree(
     """
     suffix = "_mve" if target.mve is not Mve.NONE else "_dsp" if target.dsp else ""
     found = [_with_header(code) for code in codes]
+    for number, layer in enumerate(layers):
+        if isinstance(layer, Convolution) and not _takes_padding(layer, target):
+            # We have no kernel for groups, but those go to Arm's general one, which takes any.
+            found[number] = next(specialise(layer, target, codes[number].function), found[number])
     asked = [number for number, code in enumerate(found) if _SIZES.keys() & code.external]
     for number, size in zip(asked, _sizes([found[n] for n in asked], suffix, tree), strict=True):
         if size:
             found[number] = _with_buffer(layers[number], found[number], size, tree)
     return found
+
+
+def _takes_padding(layer: Convolution, target: CapabilityClass) -> bool:
+    """Return whether Arm's kernels are right for a padding, which may be ONNX's or a fused PAD's.
+
+    Their wrappers choose shortcuts that rely on TFLite's: at most half a window on each side. With
+    vectors, arm_convolve_1_x_n_s8.c (99f736a) is only sure for a row without padding that is read
+    to its end, or for SAME with a stride of 1.
+    """
+    reach = [(layer.weights.shape[1 + axis] - 1) * layer.dilation[axis] + 1 for axis in (0, 1)]
+    if any(pad > reach[side % 2] // 2 for side, pad in enumerate(layer.padding)):
+        return False
+    total = (layer.output_shape[2] - 1) * layer.stride[1] + reach[1] - layer.input_shape[2]
+    row = isinstance(layer, ConvLayer) and layer.input_shape[1] == reach[0] == 1 < reach[1]
+    usual = total == 0 or (layer.stride[1] == 1 and total == reach[1] - 1)
+    return not row or target.mve is Mve.NONE or (usual and layer.padding[1] == total // 2)
 
 
 def _with_header(code: KernelCode) -> KernelCode:
