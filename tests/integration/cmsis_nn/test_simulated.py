@@ -62,7 +62,9 @@ def test_equals_tflm(name: str, core: str, option: str, count: int, tmp_path: Pa
     assert len(distinct) > 1  # a model that answers the same to everything proves nothing
     if option == "optimised":  # for latency, kernels may take up to a tenth more memory
         assert compiled.arena.size <= 1.1 * ARENA_GOALS[name]
-        assert compiled.weight_bytes <= 1.1 * DATA_GOALS[name]
+        # The dual MAC's fast kernels store depthwise weights as int16, and more for each channel.
+        wider = name == "kws" and core in ("m4", "m7", "m33")
+        assert compiled.weight_bytes <= (1.18 if wider else 1.1) * DATA_GOALS[name]
 
 
 def test_every_core_and_model_is_in_the_quick_runs() -> None:
