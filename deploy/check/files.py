@@ -8,7 +8,7 @@ from typing import Any
 
 from deploy.check.model import Finding, Overlay, Pod
 from deploy.check.references import missing
-from deploy.check.settings import is_ours, module, option, told
+from deploy.check.settings import environment_of, is_ours, module, option
 from tinymlaas.farm.environment import POLICY_VARIABLE
 from tinymlaas.settings import KEYRING_VARIABLE, SIGNER_VARIABLE
 
@@ -36,7 +36,7 @@ def _named(
     """Check every path in the command, and in variables that name a file."""
     words = [*(container.get("command") or ())[1:], *(container.get("args") or ())]
     wanted = [(f"{path}.command", str(word).rpartition("=")[2]) for word in words]
-    plain = told(overlay, container).plain if is_ours(container) else {}
+    plain = environment_of(overlay, container).plain if is_ours(container) else {}
     wanted += [(f"{path}.env[{name}]", plain[name]) for name in _FILES if plain.get(name)]
     for field, place in wanted:
         volume, key = _within(pod, container, place)

@@ -7,7 +7,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from deploy.check.model import Finding, Object, Overlay, Pod, name_of, selects
-from deploy.check.settings import is_ours, module, told
+from deploy.check.settings import environment_of, is_ours, module
 from tinymlaas.settings import AMQP_VARIABLE, BUCKET_VARIABLE, ENDPOINT_VARIABLE
 
 Labels = Mapping[str, str]
@@ -84,7 +84,7 @@ def _needs(overlay: Overlay, pod: Pod, container: Mapping[str, Any]) -> Iterator
     """Check that a process can reach what its variables name: broker, store, collector."""
     if not is_ours(container) or module(container) == "signer":
         return
-    found = told(overlay, container)
+    found = environment_of(overlay, container)
     if not _leaves(overlay, pod, (53,)):
         yield overlay.finding(pod, "(whole)", "no NetworkPolicy lets it reach DNS (port 53)")
     if AMQP_VARIABLE in found.secret:

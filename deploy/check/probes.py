@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from deploy.check.model import Finding, Overlay, Pod
-from deploy.check.settings import build_seconds, is_ours, module, told
+from deploy.check.settings import build_seconds, environment_of, is_ours, module
 from tinymlaas.farm.environment import DRAIN_VARIABLE
 
 _PROBES = ("startupProbe", "livenessProbe", "readinessProbe")
@@ -61,7 +61,7 @@ def _grace(overlay: Overlay, pod: Pod) -> Iterator[Finding]:
     for path, container in pod.main():
         if module(container) != "workers" or longest is None:
             continue
-        drain = _number(told(overlay, container).plain.get(DRAIN_VARIABLE))
+        drain = _number(environment_of(overlay, container).plain.get(DRAIN_VARIABLE))
         if drain is None:
             continue
         if drain <= longest:

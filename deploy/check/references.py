@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from deploy.check.model import Finding, Object, Overlay, Pod, name_of, selects, title
-from deploy.check.settings import TOKENS, module, option, told
+from deploy.check.settings import TOKENS, environment_of, module, option
 from deploy.secrets import POOLS, keys_made
 from tinymlaas.broker.topology import Names, topology
 from tinymlaas.contract.pool_messages import PREPARE_POOL
@@ -186,7 +186,7 @@ def _roles(overlay: Overlay, pod: Pod) -> Iterator[Finding]:
             continue
         pool = option(container, "--pool") or "?"
         role = SCHEDULER if program == "scheduler" else worker_role(pool)
-        for variable, (name, _) in told(overlay, container).secret.items():
+        for variable, (name, _) in environment_of(overlay, container).secret.items():
             if name != role and not (role == SCHEDULER and variable in TOKENS):
                 why = f"{variable} belongs to the role {name}, not to {role}"
                 yield overlay.finding(pod, f"{path}.env[{variable}]", why)
@@ -338,7 +338,7 @@ def _of_the_scheduler(overlay: Overlay) -> Mapping[str, str]:
     for pod in overlay.pods:
         for _, container in pod.main():
             if module(container) == "scheduler":
-                return told(overlay, container).plain
+                return environment_of(overlay, container).plain
     return {}
 
 

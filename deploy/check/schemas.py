@@ -19,7 +19,7 @@ from deploy.check.model import Finding, Object, Overlay
 _FOLDER = Path(__file__).parent / "operators"
 OLDEST = "1.30"
 """The first version with the field appArmorProfile; sidecars are on from 1.29."""
-_MOST_SAID = 200
+_MAX_MESSAGE_CHARS = 200
 
 
 @functools.cache
@@ -80,7 +80,7 @@ def _mistakes(text: str) -> tuple[tuple[str, str], ...]:
 
 def _wrong(validator: Any, thing: Object, where: str) -> list[tuple[str, str]]:
     return [
-        (_path(error.absolute_path), f"{error.message[:_MOST_SAID]}{where}")
+        (_path(error.absolute_path), f"{error.message[:_MAX_MESSAGE_CHARS]}{where}")
         for error in validator.iter_errors(thing)
     ]
 

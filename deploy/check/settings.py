@@ -28,7 +28,7 @@ POLICY_KEY = "policy.toml"
 
 
 @dataclass(frozen=True)
-class Told:
+class ContainerEnvironment:
     """A container's environment. `plain` are values that stand in the manifests, `secret` the
     references to Secrets, each a name and a key.
     """
@@ -53,7 +53,7 @@ def module(container: Mapping[str, Any]) -> str:
     return str((container.get("command") or ["", "", ""])[2]).removeprefix("tinymlaas.")
 
 
-def told(overlay: Overlay, container: Mapping[str, Any]) -> Told:
+def environment_of(overlay: Overlay, container: Mapping[str, Any]) -> ContainerEnvironment:
     """Return the container's environment, without variables that refer to nothing."""
     plain: dict[str, str] = {}
     secret: dict[str, tuple[str, str]] = {}
@@ -69,7 +69,7 @@ def told(overlay: Overlay, container: Mapping[str, Any]) -> Told:
             plain[each["name"]] = (config.get("data") or {}).get(reference.get("key"), "")
         else:
             plain[each["name"]] = each.get("value", "")
-    return Told(plain, secret)
+    return ContainerEnvironment(plain, secret)
 
 
 def option(container: Mapping[str, Any], name: str) -> str | None:
@@ -125,7 +125,7 @@ def _policy_seconds(overlay: Overlay) -> float:
 def _names(
     overlay: Overlay, pod: Pod, path: str, container: Mapping[str, Any]
 ) -> Iterator[Finding]:
-    found = told(overlay, container)
+    found = environment_of(overlay, container)
     expanded = set(re.findall(r"\$\((\w+)\)", " ".join(found.plain.values())))
     for name in sorted(expanded - {*found.plain, *found.secret}):
         yield overlay.finding(
@@ -150,7 +150,7 @@ def _values(
     """Read the variables as the process does, and yield its errors."""
     if module(container) not in {"scheduler", "workers"}:
         return
-    found = told(overlay, container)
+    found = environment_of(overlay, container)
     filled = {name: _FILLED.get(name, "what-is-in-the-secret") for name in found.secret}
     environment = {"HOME": "/nowhere", **found.plain, **filled}
     try:
@@ -189,7 +189,7 @@ def _signer(
     overlay: Overlay, pod: Pod, path: str, container: Mapping[str, Any]
 ) -> Iterator[Finding]:
     """Check that a compiler's worker has a signer in its pod, and uses its socket."""
-    asked = told(overlay, container).plain.get(SIGNER_VARIABLE)
+    asked = environment_of(overlay, container).plain.get(SIGNER_VARIABLE)
     found = [each for each in pod.containers() if module(each[1]) == "signer"]
     beside = [each for _, each in found]
     if option(container, "--pool") == "prepare":

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from deploy.check.model import Finding, Overlay, Pod, quantity
-from deploy.check.settings import module, option, told
+from deploy.check.settings import environment_of, module, option
 from tinymlaas.contract.pool_messages import PREPARE_POOL
 from tinymlaas.farm.environment import MEMORY_VARIABLE
 
@@ -44,7 +44,7 @@ def _container(
 
 
 def _job(overlay: Overlay, pod: Pod, path: str, container: Mapping[str, Any]) -> Iterator[Finding]:
-    job = told(overlay, container).plain.get(MEMORY_VARIABLE)
+    job = environment_of(overlay, container).plain.get(MEMORY_VARIABLE)
     most = ((container.get("resources") or {}).get("limits") or {}).get("memory")
     if module(container) == "workers" and job is None:
         why = f"{MEMORY_VARIABLE} is missing: a job may then take more than the container"

@@ -233,13 +233,13 @@ def tests(links: Links, pace: str) -> dict[str, Any]:
 
     def expected(case: Case, labels: Mapping[str, str]) -> dict[str, Any]:
         alert = known[case.alert]
-        said = {
+        expanded = {
             key: re.sub(r"\{\{ \$labels\.(\w+) \}\}", lambda found: labels[found[1]], text)
             for key, text in alert.annotations(links).items()
         }
         return {
             "exp_labels": {"severity": alert.severity, **labels},
-            "exp_annotations": said,
+            "exp_annotations": expanded,
         }
 
     def test(case: Case) -> dict[str, Any]:

@@ -10,7 +10,7 @@ import threading
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from urllib.parse import parse_qsl
 
-from deploy.check.settings import told
+from deploy.check.settings import environment_of
 from tests.unit.deploy.planting import WORKER, container, find
 
 ANSWER = b"""<AssumeRoleWithWebIdentityResponse><AssumeRoleWithWebIdentityResult><Credentials>
@@ -42,7 +42,7 @@ def test_a_pod_takes_the_role_of_its_service_account(rendered, tmp_path):
 
     variables = {}  # a kubelet expands only those that come earlier
     overlay = rendered["openshift"]
-    for name, value in told(overlay, container(find(overlay, WORKER))).plain.items():
+    for name, value in environment_of(overlay, container(find(overlay, WORKER))).plain.items():
         expanded = re.sub(r"\$\((\w+)\)", lambda found: variables[found[1]], value)
         variables[name] = "worker-tvm" if name == "SERVICE_ACCOUNT" else expanded
     assert variables["AWS_EC2_METADATA_DISABLED"] == "true"

@@ -12,7 +12,7 @@ spec:
   # Longer than a worker takes to be warm; what is being worked on counts, so none ends under a task.
   cooldownPeriod: 600
   # Until then the first one stays, though there is no task: the scheduler plans for a pool once one of
-  # its workers has said what it can. KEDA 2.14 or newer; the pool prepare has tasks without that.
+  # its workers has described itself. KEDA 2.14 or newer; the pool prepare has tasks without that.
   initialCooldownPeriod: 1800
   minReplicaCount: 0
   maxReplicaCount: 20
