@@ -44,7 +44,7 @@ class Try:
         self._lose = lose
         self._held: Callable[[], None] = lambda: None
         self._returned = 0
-        self._was_unheard = False
+        self._had_no_consumer = False
         self._looking: Any = None
         self.waits = True
 
@@ -103,12 +103,12 @@ class Try:
         channel.queue_declare(self._lock.consumed, passive=True, callback=self._on_counted)
 
     def _on_counted(self, frame: Any) -> None:
-        unheard = frame.method.consumer_count == 0
-        if unheard and self._was_unheard:  # twice, as it may just start to
+        no_consumer = frame.method.consumer_count == 0
+        if no_consumer and self._had_no_consumer:  # twice, as it may just start to
             _log.warning("the lock %s was left by a lost node; ignoring it", self._lock.former)
             self._succeed()
             return
-        self._was_unheard = unheard
+        self._had_no_consumer = no_consumer
         self._connection.ioloop.call_later(_ASK_AGAIN_SECONDS, self._take_former)
 
     def _succeed(self, *_: Any) -> None:

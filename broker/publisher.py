@@ -61,7 +61,7 @@ class Publisher(Link):
         self._sent: dict[int, str] = {}  # delivery tag to message id; for the link's thread
         self._on_the_way: set[str] = set()  # the ids in `_sent`
         self._returned: dict[str, str] = {}
-        self._refused: dict[str, str] = {}  # of the ids in `_waiting`: what RabbitMQ said
+        self._refused: dict[str, str] = {}  # of the ids in `_waiting`: RabbitMQ's reason
         self._tag = 0
 
     def publish(self, message: Message, confirmed: Confirmed | None = None) -> None:

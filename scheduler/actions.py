@@ -188,10 +188,10 @@ class Actions:
         for pool in self.pools.values():
             for worker in pool.workers.busy():
                 digest = worker.action or ""
-                if worker.told or digest in self._actions or worker.task in self._over:
+                if worker.kill_sent or digest in self._actions or worker.task in self._over:
                     continue
                 if now - worker.since > _UNWANTED_SECONDS or all_planned():
-                    worker.told = True
+                    worker.kill_sent = True
                     self._kill_task(pool.name, worker.task, digest)
 
     def _forget(self, digest: str) -> None:
@@ -221,7 +221,7 @@ class Actions:
                 else:
                     self._forget(digest)
 
-    def heard(self, standing: WorkerStanding, now: float) -> None:
+    def on_heartbeat(self, standing: WorkerStanding, now: float) -> None:
         """Process a worker's heartbeat. The task it reports is not sent again, whichever scheduler
         sent it.
         """
@@ -229,9 +229,9 @@ class Actions:
             standing.task_id in self._over
         ):  # heartbeats come by another queue, so this one may be late
             standing = standing.model_copy(update={"action": None, "task_id": None})
-        self._suspects.heard(standing.worker, now)
+        self._suspects.on_heartbeat(standing.worker, now)
         pool = self.pool(standing.pool)
-        pool.workers.heard(standing, now)
+        pool.workers.on_heartbeat(standing, now)
         if standing.leaving:  # it stopped properly, so its task did not kill it
             self._suspects.left(standing.worker)
             for digest in pool.out:

@@ -153,7 +153,7 @@ class Core:
         """Start as the active scheduler, perhaps again: see `Source.start`.
 
         Another scheduler may have been active in between, and may have finished jobs that are still
-        known here. So all jobs are dropped, as in a new process. Clients are told nothing:
+        known here. So all jobs are dropped, as in a new process. Clients get no message:
         unfinished requests are delivered again, and workers report their tasks.
         """
         self._events["hit"] += self._builds.hits
@@ -164,9 +164,9 @@ class Core:
         self._do(ReadPools(self._pools))
         self.actions.activated(self._pools, self._clock.seconds())
 
-    def recalled(self, told: Sequence[PoolDescription]) -> None:
+    def recalled(self, descriptions: Sequence[PoolDescription]) -> None:
         """Process the stored descriptions of pools, which may have no workers now."""
-        for each in told:
+        for each in descriptions:
             self.known.recall(each)
 
     # Requests
@@ -302,12 +302,12 @@ class Core:
 
     # Workers
 
-    def heard(self, standing: WorkerStanding) -> None:
+    def on_heartbeat(self, standing: WorkerStanding) -> None:
         """Process a worker's heartbeat."""
-        news = self.known.heard(standing)
+        news = self.known.on_heartbeat(standing)
         if news is not None:
             self._do(StorePool(news))
-        self.actions.heard(standing, self._clock.seconds())
+        self.actions.on_heartbeat(standing, self._clock.seconds())
 
     def progressed(self, standing: TaskStanding) -> None:
         """Process a task's progress, and publish it for all jobs that wait for the task."""

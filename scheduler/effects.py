@@ -100,7 +100,7 @@ class CallWorkers:
 class StorePool:
     """Store the description of a pool. It may be lost."""
 
-    told: PoolDescription
+    description: PoolDescription
 
 
 @dataclass(frozen=True, slots=True)

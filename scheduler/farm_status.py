@@ -80,7 +80,7 @@ def _rank(job: Job) -> tuple[bool, bool, float]:
 def _line(core: Core, job: Job) -> JobLine:
     name, board = _asked(job)
     progress = progress_of(job)
-    told = ("candidate", "stage", "percent", "candidates_done", "candidates_total")
+    progress_fields = ("candidate", "stage", "percent", "candidates_done", "candidates_total")
     return JobLine(
         tenant=job.tenant,
         job_id=job.job_id,
@@ -89,7 +89,7 @@ def _line(core: Core, job: Job) -> JobLine:
         board=board,
         seconds=max(0.0, core.unfinished.seconds() - job.received),
         waits_for=short_wait(job, core.actions),
-        **{each: progress[each] for each in told if each in progress},
+        **{each: progress[each] for each in progress_fields if each in progress},
     )
 
 
@@ -107,5 +107,5 @@ def answer(
 ) -> tuple[str, bytes]:
     """Return the reply queue and the answer to `asked`. A tenant sees only its own jobs."""
     found = overview(core, tenant or asked.data.tenant, asked.data.jobs, name)
-    told = QueueTold(id=asked.id, source=SOURCE, traceparent=asked.traceparent, data=found)
-    return asked.data.reply, told.encoded()
+    event = QueueTold(id=asked.id, source=SOURCE, traceparent=asked.traceparent, data=found)
+    return asked.data.reply, event.encoded()

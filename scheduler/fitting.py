@@ -47,9 +47,9 @@ def fit(profile: DeviceProfile, found: Sequence[Estimated]) -> BoardFit:
         )
         verdict = Verdict.TIGHT if silent else Verdict.NO
         return _plain(profile, verdict, tuple(dict.fromkeys(reasons)))
-    verdict = min((room.verdict(said) for _, said in known), key=_ORDER.__getitem__)
+    verdict = min((room.verdict(size) for _, size in known), key=_ORDER.__getitem__)
     if verdict in _ABLE:
-        known = [(each, said) for each, said in known if room.verdict(said) is verdict]
+        known = [(each, size) for each, size in known if room.verdict(size) is verdict]
     best, estimate = min(known, key=lambda pair: room.share(pair[1]))
     if verdict not in _ABLE:
         uncertain = silent or verdict is Verdict.UNLIKELY

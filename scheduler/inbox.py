@@ -84,12 +84,12 @@ class Intake:
         try:
             kind = _kind(body, MAX_TRUSTED_BYTES)
             if kind == TaskEnded.TYPE:
-                ended = _said(body, TaskEnded)
+                ended = _parse_event(body, TaskEnded)
                 core.task_ended(_own(ended.data, delivery), ended.traceparent)
             elif kind == TaskProgressed.TYPE:
-                core.progressed(_own(_said(body, TaskProgressed).data, delivery))
+                core.progressed(_own(_parse_event(body, TaskProgressed).data, delivery))
             else:
-                core.heard(_own(_said(body, WorkerSeen).data, delivery))
+                core.on_heartbeat(_own(_parse_event(body, WorkerSeen).data, delivery))
         except MalformedMessage as error:
             core.reject(delivery.token, error.reasons)
         else:
@@ -117,7 +117,7 @@ class Intake:
 E = TypeVar("E", TaskEnded, TaskProgressed, WorkerSeen)
 
 
-def _said(body: bytes, kind: type[E]) -> E:
+def _parse_event(body: bytes, kind: type[E]) -> E:
     """Parse a worker's message. The worker may run a newer version."""
     return parse(body, kind, MAX_TRUSTED_BYTES, known=False)
 
@@ -125,17 +125,17 @@ def _said(body: bytes, kind: type[E]) -> E:
 T = TypeVar("T", TaskEnd, TaskStanding, WorkerStanding)
 
 
-def _own(said: T, delivery: Delivery) -> T:
+def _own(message: T, delivery: Delivery) -> T:
     """Return what a worker reports, if that is about its own pool.
 
     Raises:
         MalformedMessage: it is about another pool.
     """
-    if not delivery.is_from(said.pool):
+    if not delivery.is_from(message.pool):
         raise MalformedMessage(
-            f"a worker of pool {delivery.sender} sent a message about pool {said.pool}"
+            f"a worker of pool {delivery.sender} sent a message about pool {message.pool}"
         )
-    return said
+    return message
 
 
 def _kind(body: bytes, limit: int) -> object:

@@ -67,12 +67,12 @@ def details_of(job: Job, actions: Actions, now: float) -> JobDetails:
     """Return the details that are shown of a single job."""
     plan = job.plan
     order = plan.order if plan else read_order(job.order)
-    told = plan.progress if plan else None
+    progress = plan.progress if plan else None
     return JobDetails(
         order=order,
         seconds=max(0.0, now - job.received),
         candidates=tuple(_candidates(plan, actions)) if plan else (),
-        tail=told.tail if told and plan and told.action in plan.wants else None,
+        tail=progress.tail if progress and plan and progress.action in plan.wants else None,
     )
 
 
@@ -110,9 +110,9 @@ def progress_of(job: Job) -> dict[str, Any]:
     if job.step is Step.BUILDING:
         found["candidates_done"] = sum(each.report is not None for each in plan.places.values())
         found["candidates_total"] = len(plan.places)
-    if (told := plan.progress) is not None and told.action in plan.wants:
-        found |= {"pool": told.pool, "candidate": _candidate(plan, told.action)}
-        found |= {"stage": told.stage, "percent": told.percent, "line": told.line}
+    if (progress := plan.progress) is not None and progress.action in plan.wants:
+        found |= {"pool": progress.pool, "candidate": _candidate(plan, progress.action)}
+        found |= {"stage": progress.stage, "percent": progress.percent, "line": progress.line}
     return found
 
 

@@ -25,16 +25,16 @@ _DOUBTFUL = 2 / 3  # of the time after which a worker counts as gone: two heartb
 
 @dataclass(slots=True)
 class LiveWorker:
-    """One worker: when it was last heard, and the task that it has reported since `since`.
+    """One worker: its last heartbeat's time, and the task that it has reported since `since`.
 
-    `told` is True once the worker was told to give up that task.
+    `kill_sent` is True once the worker was told to give up that task.
     """
 
     seen: float
     action: str | None
     task: str
     since: float
-    told: bool = False
+    kill_sent: bool = False
 
 
 class LiveWorkers:
@@ -45,7 +45,7 @@ class LiveWorkers:
         self._limit = worker_seconds
         self._workers: dict[str, LiveWorker] = {}
 
-    def heard(self, standing: WorkerStanding, now: float) -> None:
+    def on_heartbeat(self, standing: WorkerStanding, now: float) -> None:
         """Process a heartbeat."""
         if standing.leaving:
             self._workers.pop(standing.worker, None)
@@ -110,7 +110,7 @@ class KnownPools:
         """
         self._expected = tuple(expected)
         self._own = service
-        self._told: dict[str, PoolDescription] = {}
+        self._descriptions: dict[str, PoolDescription] = {}
         self._described: tuple[CompilerDescription, ...] | None = None
         self._since: float | None = None
 
@@ -122,7 +122,7 @@ class KnownPools:
 
     def missing(self) -> list[str]:
         """Return the expected pools that are not known yet."""
-        return [name for name in self._expected if name not in self._told]
+        return [name for name in self._expected if name not in self._descriptions]
 
     def needed(self, compiler: str) -> list[str]:
         """Return the missing pools that an order for `compiler` has to wait for."""
@@ -130,34 +130,34 @@ class KnownPools:
         missing = [pool for pool in self.missing() if pool != PREPARE_POOL]
         return missing if name == "auto" else [pool for pool in missing if pool == name]
 
-    def heard(self, standing: WorkerStanding) -> PoolDescription | None:
+    def on_heartbeat(self, standing: WorkerStanding) -> PoolDescription | None:
         """Process a worker's description of its pool. Return it if it is new and should be
         stored.
         """
-        told = PoolDescription(
+        description = PoolDescription(
             pool=standing.pool, service=standing.service, description=standing.description
         )
-        if standing.leaving or self._told.get(standing.pool) == told:
+        if standing.leaving or self._descriptions.get(standing.pool) == description:
             return None
-        self._told[standing.pool] = told
+        self._descriptions[standing.pool] = description
         self._described = None
-        return told
+        return description
 
-    def recall(self, told: PoolDescription) -> None:
+    def recall(self, description: PoolDescription) -> None:
         """Add a stored description, unless a worker has already described the pool."""
-        if told.pool in self._expected:
-            self._told.setdefault(told.pool, told)
+        if description.pool in self._expected:
+            self._descriptions.setdefault(description.pool, description)
             self._described = None
 
     def service(self, pool: str) -> str:
         """Return the version of our software that the workers of `pool` run."""
-        told = self._told.get(pool)
-        return told.service if told is not None else self._own
+        description = self._descriptions.get(pool)
+        return description.service if description is not None else self._own
 
     def described(self) -> tuple[CompilerDescription, ...]:
         """Return the descriptions of all known compilers: the same tuple until any pool changes."""
         if self._described is None:
-            found = (told.description for told in self._told.values())
+            found = (pool.description for pool in self._descriptions.values())
             self._described = tuple(each for each in found if each is not None)
         return self._described
 

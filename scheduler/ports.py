@@ -116,7 +116,7 @@ class Library(Protocol):
         """Return the stored descriptions of the pools `names`."""
         ...
 
-    def remember(self, told: PoolDescription) -> None:
+    def remember(self, description: PoolDescription) -> None:
         """Store a pool's description, for schedulers that start while the pool has no workers."""
         ...
 

@@ -201,11 +201,11 @@ def rank(
     least = min(costs.values())
     near = [index for index in left if costs[index] <= least + log(1 + NEAR)]
     chosen = min(near, key=lambda index: (*_preferred(candidates[index], costs[index], by), index))
-    said = race.weights or weights  # as the user gave them, not scaled
+    given_weights = race.weights or weights  # as the user gave them, not scaled
     for index in left:
         above = 0.0 if index in near else costs[index] - costs[chosen]
-        lost[index] = _compared(candidates[index], candidates[chosen], said, above, by)
-    won = _won(candidates, chosen, left, near, said, by)
+        lost[index] = _compared(candidates[index], candidates[chosen], given_weights, above, by)
+    won = _won(candidates, chosen, left, near, given_weights, by)
     return Ranking(chosen, lost | {chosen: ""}, won)
 
 
@@ -361,25 +361,29 @@ def conclude(
     """
     ranking = rank(candidates, objective, race)
     best = pareto(candidates)
-    told = tuple(
+    final_reports = tuple(
         report.model_copy(update={"lost": ranking.lost.get(index, ""), "pareto": index in best})
         for index, report in enumerate(candidates)
     )
     if ranking.chosen is not None:
-        won = told[ranking.chosen].model_copy(update={"won": ranking.won})
-        told = (*told[: ranking.chosen], won, *told[ranking.chosen + 1 :])
+        won = final_reports[ranking.chosen].model_copy(update={"won": ranking.won})
+        final_reports = (
+            *final_reports[: ranking.chosen],
+            won,
+            *final_reports[ranking.chosen + 1 :],
+        )
         digest = candidates[ranking.chosen].action_digest
         return CompileResult(
             status=ResultStatus.DONE,
             action_digest=digest,
             chosen=ranking.chosen,
-            candidates=told,
+            candidates=final_reports,
         )
-    failed = any(report.status in _MIGHT_HAVE for report in told)
+    failed = any(report.status in _MIGHT_HAVE for report in final_reports)
     return CompileResult(
         status=ResultStatus.FAILED if failed else ResultStatus.REJECTED,
-        reasons=_reasons(told, failed),
-        candidates=told,
+        reasons=_reasons(final_reports, failed),
+        candidates=final_reports,
     )
 
 
@@ -389,12 +393,12 @@ def _reasons(candidates: Sequence[CandidateReport], failed: bool) -> tuple[str, 
 
     Compilers that do not read the model's format are left out, unless none reads it.
     """
-    told = sorted((r for r in candidates if _tells(r, failed)), key=_distance)
-    reading = [r for r in told if r.lost or not _UNREAD.issuperset(r.reasons)]
-    several = len({report.compiler for report in reading or told}) > 1
+    relevant = sorted((r for r in candidates if _tells(r, failed)), key=_distance)
+    reading = [r for r in relevant if r.lost or not _UNREAD.issuperset(r.reasons)]
+    several = len({report.compiler for report in reading or relevant}) > 1
     reasons = (
         f"{report.compiler}: {reason}" if several else reason
-        for report in reading or told
+        for report in reading or relevant
         for reason in _against(report)
     )
     return tuple(

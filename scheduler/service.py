@@ -295,8 +295,8 @@ class Service:
                 self._send(effect)
             case do.KillTask(pool, body) | do.CallWorkers(pool, body):
                 ports.pools.kill(pool, body)
-            case do.StorePool(told):
-                self._ask(lambda: ports.library.remember(told), lambda _: None)
+            case do.StorePool(description):
+                self._ask(lambda: ports.library.remember(description), lambda _: None)
             case do.ReadPools(pools):
                 self._ask(lambda: ports.library.pools(pools), self._core.recalled)
 
@@ -373,7 +373,7 @@ class Service:
         effect: do.SaveEnd,
         state: JobState,
         body: bytes,
-        told: tuple[str, ...],
+        replied_to: tuple[str, ...],
         tries: int = 0,
     ) -> None:
         """Send the record, `body`, to the next reply queue, until the broker has it or says that
@@ -383,7 +383,9 @@ class Service:
         from another client meanwhile, that one gets the record too, as its request is not delivered
         again.
         """
-        left = [r for r in (*effect.replies, *self._core.replies_of(effect.key)) if r not in told]
+        left = [
+            r for r in (*effect.replies, *self._core.replies_of(effect.key)) if r not in replied_to
+        ]
         if not left:
             self._core.finished(effect.key, state)
             return
@@ -391,10 +393,10 @@ class Service:
         def answered(error: Exception | None) -> None:
             passing = isinstance(error, TinymlaasError) and error.retryable
             if not passing or tries >= _REPLY_TRIES:
-                self._send_end(effect, state, body, (*told, left[0]))
+                self._send_end(effect, state, body, (*replied_to, left[0]))
                 return
             _log.warning("the end of a job was not sent to its client", extra=_because(error))
-            self._retry(tries, lambda: self._send_end(effect, state, body, told, tries + 1))
+            self._retry(tries, lambda: self._send_end(effect, state, body, replied_to, tries + 1))
 
         self._ports.events.reply(left[0], body, self._in_loop(answered))
 
@@ -442,8 +444,8 @@ class Service:
             try:
                 found = ask()
             except TinymlaasError as error:
-                said = "does not answer" if error.retryable else "refuses"
-                _log.warning(f"the store {said}", extra=_because(error))
+                problem = "does not answer" if error.retryable else "refuses"
+                _log.warning(f"the store {problem}", extra=_because(error))
                 again = partial(self._ask, ask, answer, broken, tries + 1)
                 self._inbox.put(partial(here.run, self._retry, tries, again))
             except Exception as error:

@@ -153,7 +153,7 @@ class StoreLibrary:
         if found is not None:
             return found
         try:
-            data = self._told(key)
+            data = self._read_bounded(key)
             found = stored(data, Inspection)
         except (ObjectNotFound, ValidationError):
             return None
@@ -171,7 +171,7 @@ class StoreLibrary:
 
     def _times(self, pool: str, modules: Sequence[str]) -> Times | None:
         try:
-            return stored(self._told(keys.times(pool, modules)), Times)
+            return stored(self._read_bounded(keys.times(pool, modules)), Times)
         except (ObjectNotFound, ValidationError):
             return None
 
@@ -181,7 +181,7 @@ class StoreLibrary:
         if found is not None:
             return found
         try:
-            data = self._told(key)
+            data = self._read_bounded(key)
             found = stored(data, Outcome)
         except (ObjectNotFound, ValidationError):
             return None
@@ -208,7 +208,7 @@ class StoreLibrary:
         signers = self._signers(pool) if self._signers is not None and pool else ()
         return [keys.module_envelope(archive, signer) for signer in sorted(signers)]
 
-    def _told(self, key: keys.Key) -> bytes:
+    def _read_bounded(self, key: keys.Key) -> bytes:
         """Return an object that a worker has stored, unless it is larger than any worker may write.
 
         Raises:
@@ -232,9 +232,9 @@ class StoreLibrary:
                 found.append(stored(data, PoolDescription))
         return found
 
-    def remember(self, told: PoolDescription) -> None:
+    def remember(self, description: PoolDescription) -> None:
         """See `Library.remember`."""
-        key, data = keys.pool_description(told.pool), told.model_dump_json().encode()
+        key, data = keys.pool_description(description.pool), description.model_dump_json().encode()
         if self._store.put_if_absent(key, data):
             return
         with contextlib.suppress(ObjectNotFound):
@@ -320,7 +320,7 @@ class StoreLibrary:
 
     def _give_log(self, tenant: str, digest: str) -> None:
         with contextlib.suppress(ObjectNotFound, ObjectDamaged):
-            self._store.put(keys.tenant_log(tenant, digest), self._told(keys.blob(digest)))
+            self._store.put(keys.tenant_log(tenant, digest), self._read_bounded(keys.blob(digest)))
 
 
 def _pool_of(result: CompileResult) -> str:

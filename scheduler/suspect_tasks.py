@@ -30,14 +30,14 @@ class Suspects:
         self._toll = DeathToll()
         self._held: dict[str, Action] = {}
         self._sent_again: dict[str, Action] = {}  # tasks sent again although workers have died
-        self._heard = -math.inf  # time of the last heartbeat of any worker
+        self._last_heartbeat = -math.inf  # time of the last heartbeat of any worker
         self._listening = 0.0  # since when heartbeats come without a gap
 
-    def heard(self, worker: str, now: float) -> None:
+    def on_heartbeat(self, worker: str, now: float) -> None:
         """Record that a worker is alive, so no task has killed it."""
-        if now - self._heard > self._seconds:
+        if now - self._last_heartbeat > self._seconds:
             self._listening = now
-        self._heard = now
+        self._last_heartbeat = now
         self._toll.lives(worker)
         for action in self._sent_again.values():
             action.died.pop(worker, None)
@@ -72,7 +72,7 @@ class Suspects:
         Time counts only while heartbeats arrive: otherwise it may be this scheduler that is cut
         off.
         """
-        now = self._heard
+        now = self._last_heartbeat
         clear = not any(pool.workers.doubtful(now) for pool in pools)
         known = {pool.name: pool for pool in pools}
         found = []

@@ -110,7 +110,7 @@ class Trail(Protocol):
         return None
 
     def dropped(self, job: Job, reason: str) -> None:
-        """Record that a request was refused as a job; its sender is told `reason`."""
+        """Record that a request was refused as a job; its sender gets `reason`."""
         return None
 
     def forgotten(self) -> None:

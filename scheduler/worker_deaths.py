@@ -3,11 +3,11 @@
 A dead worker sends no message, and no system reports a SIGKILL or a lack of memory. The broker only
 delivers the task again, with a higher count. But it also does so after a lost connection or a
 restart of the broker. Therefore a worker that receives a task for the third time does not try it,
-but returns it as `TaskStatus.SUSPECT`. What is heard of its earlier workers, and of all others,
-then decides. (This is about whole workers. If only a compiler crashes, its worker survives and
+but returns it as `TaskStatus.SUSPECT`. The heartbeats of its earlier workers, and of all others,
+then decide. (This is about whole workers. If only a compiler crashes, its worker survives and
 reports that.)
 
-- A worker that is heard of again had only lost its connection. A worker that announced that it
+- A worker that reports again had only lost its connection. A worker that announced that it
   stops is not dead either.
 - A silent worker has died by the task if it had reported that the work itself had begun. While a
   worker only starts, the task cannot harm it.
@@ -124,10 +124,10 @@ def cause(died: Collection[TaskStanding], deliveries: int, others: int) -> str:
     """Return the reason for a quarantine, in one line."""
     if not died:
         return f"it was delivered {deliveries} times and never finished"
-    told = (f"{each.worker} while {each.stage}{_line(each)}" for each in died)
+    descriptions = (f"{each.worker} while {each.stage}{_line(each)}" for each in died)
     beside = f"{others} other reasons" if others else "no other reason"
     return (
-        f"it killed its worker {len(died)} times: {'; '.join(told)}; "
+        f"it killed its worker {len(died)} times: {'; '.join(descriptions)}; "
         f"at that time workers died for {beside}"
     )
 

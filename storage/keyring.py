@@ -122,14 +122,14 @@ class KeyEntry(Model):
         if self.revoked_at is not None:
             return f"was revoked on {_day(self.revoked_at)}: {self.reason}"
         if now < self.not_before:
-            return f"is not valid before {_said(self.not_before)}; the clock here says {_said(now)}"
+            return f"is not valid before {_utc(self.not_before)}; the clock here says {_utc(now)}"
         if self.overlap_end is not None and now >= self.overlap_end:
             return (
-                f"was rotated out, its overlap ended {_said(self.overlap_end)}: have the module "
+                f"was rotated out, its overlap ended {_utc(self.overlap_end)}: have the module "
                 "signed again (compile or fetch it again)"
             )
         if self.not_after is not None and now >= self.not_after:
-            return f"was valid until {_said(self.not_after)}; the clock here says {_said(now)}"
+            return f"was valid until {_utc(self.not_after)}; the clock here says {_utc(now)}"
         return None
 
 
@@ -166,7 +166,7 @@ class Keyring(Model):
         return next((entry for entry in self.keys if entry.fingerprint == fingerprint), None)
 
     def trusted(self, now: datetime) -> tuple[TrustedKey, ...]:
-        """Return every key with what is to be said of it at `now`; revoked ones too, so that a
+        """Return every key with its status at `now`; revoked ones too, so that a
         refusal can name its reason.
         """
         return tuple(
@@ -251,5 +251,5 @@ def _day(moment: datetime) -> str:
     return moment.strftime("%Y-%m-%d")
 
 
-def _said(moment: datetime) -> str:
+def _utc(moment: datetime) -> str:
     return moment.astimezone(UTC).strftime("%Y-%m-%d %H:%M UTC")

@@ -90,7 +90,7 @@ class ExternalParameters(Model):
 
 class InternalParameters(_Wire):
     """What the service decided. `sandbox` is what the compiler ran in: ``bubblewrap``, or ``none``
-    where a user asked for that; None where it is not said.
+    where a user asked for that; None where it is not recorded.
     """
 
     action_digest: str

@@ -32,7 +32,7 @@ _PAUSE_SECONDS = 0.05
 
 
 class BrokenFrame(Exception):
-    """The other side has said something else than a whole message, or nothing in time."""
+    """The other side sent something other than a whole message, or nothing in time."""
 
 
 class RemoteSigner:
@@ -83,9 +83,9 @@ class RemoteSigner:
                 break
             except (OSError, BrokenFrame) as error:
                 if time.monotonic() >= deadline:
-                    said = getattr(error, "strerror", None) or str(error) or "no answer"
+                    reason = getattr(error, "strerror", None) or str(error) or "no answer"
                     raise RetryableFailure(
-                        f"the signer at {self._path} does not answer: {said}"
+                        f"the signer at {self._path} does not answer: {reason}"
                     ) from error
             time.sleep(_PAUSE_SECONDS)
         kind, content = answer[:1], answer[1:]

@@ -99,7 +99,7 @@ class S3Store:
         self.bucket = bucket
         self._part_bytes = part_bytes
         self._direct = direct
-        self._told_of_hiding = False
+        self._warned_of_hiding = False
 
     def put(self, key: Key, data: bytes) -> None:
         """See `ObjectStore.put`. Repeating it makes the object young again for `gc`."""
@@ -198,7 +198,7 @@ class S3Store:
         return count
 
     def delete(self, key: Key) -> bool:
-        """See `ObjectStore.delete`. Of callers at the same moment several may be told True."""
+        """See `ObjectStore.delete`. Several concurrent callers may all get True."""
         if self._head(key) is None:
             return False
         with errors("delete", key.path):
@@ -258,12 +258,12 @@ class S3Store:
         if code_of(error) == "403":  # a HEAD's answer has no body, and so no reason
             try:
                 self.client.get_object(Bucket=self.bucket, Key=key.path, Range="bytes=0-0")
-            except ClientError as said:
-                error = said
+            except ClientError as caught:
+                error = caught
         if not may_be_missing(error):
             raise error
-        if not self._told_of_hiding:
-            self._told_of_hiding = True
+        if not self._warned_of_hiding:
+            self._warned_of_hiding = True
             _log.warning(_HIDDEN, key.path)
         return True
 

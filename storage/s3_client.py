@@ -163,7 +163,7 @@ def errors(verb: str, what: str) -> Iterator[None]:
         yield
     except ClientError as error:
         kind = StoreUnavailable if _passes(error) else StoreError
-        raise kind(f"cannot {verb} {what} in the S3 store: {_said(error)}") from error
+        raise kind(f"cannot {verb} {what} in the S3 store: {_error_text(error)}") from error
     except (ConnectionError, HTTPClientError, IncompleteReadError, ResponseStreamingError) as error:
         raise StoreUnavailable(f"cannot {verb} {what} in the S3 store: {error}") from error
     except BotoCoreError as error:
@@ -206,12 +206,12 @@ def _passes(error: ClientError) -> bool:
     return status >= 500 or status in _PASSING_STATUS or code_of(error) in _PASSING
 
 
-def _said(error: ClientError) -> str:
+def _error_text(error: ClientError) -> str:
     code, status = code_of(error), status_of(error)
     message = str(error.response.get("Error", {}).get("Message", "")).rstrip(".")
-    said = f"{message or code} ({code}, HTTP {status})"
+    text = f"{message or code} ({code}, HTTP {status})"
     if code == "RequestTimeTooSkewed":
-        said += f"; this machine's clock is wrong: it says {datetime.now(UTC):%Y-%m-%d %H:%M} UTC"
+        text += f"; this machine's clock is wrong: it says {datetime.now(UTC):%Y-%m-%d %H:%M} UTC"
     elif status == 403:
-        said += "; check AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and what they may do"
-    return said
+        text += "; check AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and what they may do"
+    return text

@@ -147,14 +147,14 @@ class DirectS3:
         except (BrokenPipeError, ConnectionResetError):  # an open connection was closed meanwhile
             return None
         except (OSError, http.client.HTTPException) as error:
-            said = f"{type(error).__name__} {error}"
+            reason = f"{type(error).__name__} {error}"
         else:
             if answer.status in _EXPECTED[method]:
                 return answer
             if answer.status == 403 and method != "PUT":  # perhaps no more than "not there"
                 return None
-            said = f"HTTP {answer.status}"
-        _log.info("%s %s is left to boto3: %s", method, path, said)
+            reason = f"HTTP {answer.status}"
+        _log.info("%s %s is left to boto3: %s", method, path, reason)
         self._rests_until = time.monotonic() + _REST_SECONDS
         return None
 

@@ -47,7 +47,7 @@ def _round(client: Any, bucket: str, pool: ThreadPoolExecutor) -> None:
             late = _put(client, bucket, key, b"late")
         finally:
             client.delete_object(Bucket=bucket, Key=key)
-    if not won and not late:  # the winner's answer was lost, and it was told of its own object
+    if not won and not late:  # the winner's answer was lost, and its retry met its own object
         raise StoreUnavailable("the S3 server loses answers just now; try again")
     if len(won) != 1 or late or held != b"%d" % won[0]:
         raise StoreError(

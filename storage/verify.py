@@ -128,7 +128,7 @@ def _signed(
             continue
         statement = decode_statement(payload)
         _check_builder(statement, frozenset().union(*(entry.builders for entry in entries)))
-        if key in signed:  # counted once, and then it must have said the same
+        if key in signed:  # counted once, and its statements must agree
             _check_same(signed[key][0], statement)
         signed.setdefault(key, (statement, line))
     return signed, remarks

@@ -93,7 +93,7 @@ class OwnLibrary:
         """See `Library.pools`; the compilers are here and describe themselves."""
         return ()
 
-    def remember(self, told: PoolDescription) -> None:
+    def remember(self, description: PoolDescription) -> None:
         """See `Library.remember`; the compilers are here and describe themselves."""
 
     def races(self, core: str) -> Sequence[RaceRecord]:
@@ -104,7 +104,7 @@ class OwnLibrary:
             return ()
 
     def keep_race(self, core: str, record: RaceRecord) -> None:
-        """See `Library.keep_race`; a race is none the worse where it cannot be kept."""
+        """See `Library.keep_race`; a failure to store the record does not fail the race."""
         try:
             keep_race(core, record, self._store)
         except StoreError as error:

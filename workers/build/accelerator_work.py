@@ -6,17 +6,19 @@ from tinymlaas.contract.compiler import AcceleratorWork
 from tinymlaas.contract.timing import LayerWork, ModuleWork, Work
 
 
-def with_accelerator(traced: ModuleWork | None, said: AcceleratorWork | None) -> ModuleWork | None:
+def with_accelerator(
+    traced: ModuleWork | None, reported: AcceleratorWork | None
+) -> ModuleWork | None:
     """Return the whole inference, with one more layer for the NPU. The core waits for it."""
-    if traced is None or said is None:
+    if traced is None or reported is None:
         return traced
     layer = LayerWork(
         operator="NPU",
         name="",
-        macs=said.macs,
-        flash_bytes=said.flash_bytes,
-        ram_bytes=said.ram_bytes,
-        work=Work(cycles=0, accelerator_cycles=said.cycles),
+        macs=reported.macs,
+        flash_bytes=reported.flash_bytes,
+        ram_bytes=reported.ram_bytes,
+        work=Work(cycles=0, accelerator_cycles=reported.cycles),
     )
-    total = traced.total.model_copy(update={"accelerator_cycles": said.cycles})
+    total = traced.total.model_copy(update={"accelerator_cycles": reported.cycles})
     return traced.model_copy(update={"total": total, "layers": (layer, *traced.layers)})

@@ -61,7 +61,7 @@ from tinymlaas.workers.toolchains.footprint import with_stack
 from tinymlaas.workers.toolchains.static_library import Library, build_library
 from tinymlaas.workers.toolchains.toolchain import cannot_link, check_installed
 from tinymlaas.workers.verify import mspdebug, tflm_host
-from tinymlaas.workers.verify.layer_differences import said
+from tinymlaas.workers.verify.layer_differences import describe_layers
 from tinymlaas.workers.verify.machines import CannotSimulate
 from tinymlaas.workers.verify.numerics import (
     FLOAT32_TOLERANCE,
@@ -347,7 +347,7 @@ class Stages:
             if not failed and not isinstance(error, Rejection | CannotProbe | CannotSimulate):
                 raise
             return None, f"its layers could not be compared: {error}"
-        return found, said(found)
+        return found, describe_layers(found)
 
     def _manifest(self, compiled: Compiled, library: Library, proof: Proof) -> ModuleManifest:
         description = self._compiler.describe()

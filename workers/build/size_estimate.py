@@ -22,8 +22,8 @@ def check_room(estimate: Estimate, target: CapabilityClass) -> None:
     ):
         capacity = target.capacity(kind)
         if capacity is not None and certain > capacity:
-            said = kilobytes(max(needed, certain))
-            reasons.append(f"needs {said} {what} of {kilobytes(capacity)} (estimated)")
+            amount = kilobytes(max(needed, certain))
+            reasons.append(f"needs {amount} {what} of {kilobytes(capacity)} (estimated)")
     if reasons:
         raise DoesNotFit(*reasons)
 

@@ -67,8 +67,8 @@ def run_program(command: list[str], folder: str, verb: str, task: Files | None) 
         finally:
             guardian.kill_group(process.pid)
     complaint = tail.last_line()
-    with answer.open("rb") as said:
-        output_bytes = said.read(MAX_JSON_BYTES + 1)
+    with answer.open("rb") as file:
+        output_bytes = file.read(MAX_JSON_BYTES + 1)
     return Ended(status, output_bytes, complaint, read_out() if verb == "compile" else {})
 
 
@@ -86,9 +86,9 @@ class _Tail:
         self._thread.start()
 
     def _pass_on(self) -> None:
-        while said := os.read(self._pipe.fileno(), 1 << 16):
-            self._end = (self._end + said)[-2 * _TAIL :]
-            sys.stderr.buffer.write(said)
+        while chunk := os.read(self._pipe.fileno(), 1 << 16):
+            self._end = (self._end + chunk)[-2 * _TAIL :]
+            sys.stderr.buffer.write(chunk)
             sys.stderr.buffer.flush()
 
     def last_line(self) -> str:

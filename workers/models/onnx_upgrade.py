@@ -50,8 +50,8 @@ def bring_up_to_date(data: bytes) -> Current:
     opset, changed = default_opset(model), make_readable(model) or bool(notes)
     raised = raise_opset(model)
     if raised is not model:
-        said = f"the model is of ONNX opset {opset}: converted to {OPSET}, with the same numbers"
-        notes = (*notes, said)
+        note = f"the model is of ONNX opset {opset}: converted to {OPSET}, with the same numbers"
+        notes = (*notes, note)
     if express_in_onnx(raised) or raised is not model:
         return Current(_serialised(raised), notes, right)
     return Current(_serialised(model) if changed else data, notes)

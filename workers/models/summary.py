@@ -116,10 +116,10 @@ def check_reasonable(summary: ModelSummary, limits: ModelLimits = DEFAULT_LIMITS
         raise UnsupportedModel(
             f"inputs and outputs take more than {limits.activation_bytes} bytes together"
         )
-    told = len(summary.model_dump_json().encode())
-    if told > limits.summary_bytes:
+    size = len(summary.model_dump_json().encode())
+    if size > limits.summary_bytes:
         raise UnsupportedModel(
-            f"the model's summary has {told} bytes, up to {limits.summary_bytes} are taken: "
+            f"the model's summary has {size} bytes, up to {limits.summary_bytes} are taken: "
             "give its inputs, outputs and operators shorter names"
         )
 

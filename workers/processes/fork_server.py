@@ -104,6 +104,6 @@ def last_line(log: Path, since: int = 0) -> str:
     with contextlib.suppress(OSError), log.open("rb") as file:
         file.seek(max(log.stat().st_size - 2 * _LOG_TAIL, since))
         lines = file.read(2 * _LOG_TAIL).decode(errors="replace").split("\n")
-        if said := [line.strip() for line in lines if line.strip()]:
-            return said[-1][-_LOG_TAIL:]
+        if nonblank := [line.strip() for line in lines if line.strip()]:
+            return nonblank[-1][-_LOG_TAIL:]
     return "it printed nothing"

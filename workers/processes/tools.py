@@ -98,8 +98,8 @@ def _wait(
             if time.monotonic() >= deadline:
                 raise TimedOut(f"{name} did not end within {timeout:g} s") from None
             continue
-        said, complained = ((text or b"").decode(errors="replace") for text in (out, err))
-        return Completed(child.returncode, said, complained)
+        stdout, stderr = ((text or b"").decode(errors="replace") for text in (out, err))
+        return Completed(child.returncode, stdout, stderr)
 
 
 def _end_group(child: subprocess.Popen[bytes]) -> None:

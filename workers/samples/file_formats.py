@@ -97,7 +97,7 @@ class _Single:
 
     def __init__(self, file: ExcerptReader, name: str) -> None:
         self._file, self._name = file, name
-        with self._told():
+        with self._named_errors():
             self._head = read_head(file, file.size)
         self._start = file.tell()
 
@@ -108,11 +108,11 @@ class _Single:
         if name != ANONYMOUS:
             return None
         self._file.seek(self._start)
-        with self._told():
+        with self._named_errors():
             return read_rows(self._file, self._head, rows)
 
     @contextmanager
-    def _told(self) -> Iterator[None]:
+    def _named_errors(self) -> Iterator[None]:
         """Add the file's name to errors in its array."""
         try:
             yield

@@ -43,21 +43,21 @@ def classes(array: Array, output: TensorSpec | None) -> Array:
 
 
 def _counted(array: Array, count: int | None) -> Array:
-    told = f"must hold one integer a sample, not {array.dtype} of shape {array.shape}"
+    problem = f"must hold one integer a sample, not {array.dtype} of shape {array.shape}"
     if array.dtype.kind in "USO":
-        raise NoClasses(f"{told}: number the names from 0, in the order of the model's output")
+        raise NoClasses(f"{problem}: number the names from 0, in the order of the model's output")
     if array.ndim == 0 or array.dtype.kind not in "biuf":
-        raise NoClasses(told)
+        raise NoClasses(problem)
     if array.dtype.kind == "f" and not np.isfinite(array).all():
-        raise NoClasses(f"{told} with NaN or infinity")
+        raise NoClasses(f"{problem} with NaN or infinity")
     flat = array.reshape(len(array), prod(array.shape[1:]))
     if flat.shape[1] == 1:
         whole = flat[:, 0].astype(np.int64)
         if (wrong := flat[:, 0][whole != flat[:, 0]]).size:
-            raise NoClasses(f"{told} with {wrong[0]}")
+            raise NoClasses(f"{problem} with {wrong[0]}")
         return whole
     if not ((flat == 0) | (flat == 1)).all() or (flat.sum(axis=1) != 1).any():
-        raise NoClasses(f"{told}: np.argmax(…, axis=1) makes one of probabilities")
+        raise NoClasses(f"{problem}: np.argmax(…, axis=1) makes one of probabilities")
     if count not in (None, 1, flat.shape[1]):
         raise OtherClasses(f"marks one of {flat.shape[1]} classes, the output has {count}")
     return np.asarray(np.argmax(flat, axis=1), np.int64)
@@ -69,12 +69,12 @@ def _check(found: Array, output: TensorSpec) -> None:
     wrong = found[(found < 0) | (found >= count)]
     if not wrong.size:
         return
-    told = f"label {wrong[0]} is no class of output '{output.name}', which has {output.size}"
+    problem = f"label {wrong[0]} is no class of output '{output.name}', which has {output.size}"
     if output.size == 1:
-        raise OtherClasses(f"{told} element: its classes are 0 and 1")
+        raise OtherClasses(f"{problem} element: its classes are 0 and 1")
     from_one = found.min() == 1 and found.max() == count
     hint = "; here they count from 1: save labels - 1" if from_one else ""
-    raise OtherClasses(f"{told} elements: classes count from 0{hint}")
+    raise OtherClasses(f"{problem} elements: classes count from 0{hint}")
 
 
 def accuracy(
@@ -88,7 +88,7 @@ def accuracy(
     if labels is None:
         return None
     right = sum(
-        _said(out, output) == int(label) for out, label in zip(outputs, labels, strict=True)
+        _predicted(out, output) == int(label) for out, label in zip(outputs, labels, strict=True)
     )
     return right / len(outputs)
 
@@ -99,11 +99,13 @@ def confusion(
     """Return label, predicted class and count, for each pair that occurs; see `accuracy`."""
     if labels is None:
         return ()
-    pairs = Counter(zip(map(int, labels), (_said(out, output) for out in outputs), strict=True))
+    pairs = Counter(
+        zip(map(int, labels), (_predicted(out, output) for out in outputs), strict=True)
+    )
     return tuple((*pair, count) for pair, count in sorted(pairs.items()))
 
 
-def _said(out: Array, output: TensorSpec | None) -> int:
+def _predicted(out: Array, output: TensorSpec | None) -> int:
     if np.size(out) != 1:
         return int(np.argmax(out))
     real = out if output is None else dequantised(np.asarray(out), output)

@@ -130,12 +130,12 @@ def load(
             f"are read at once: take the first {count * most // wanted:,}"
         )
     remarks = [*arrays.remarks, *_passed_over(chosen, unlabelled)]
-    said = _said_quantised(arrays, ends, name)
+    declared = _declared_quantised(arrays, ends, name)
     inputs = []
     for array, spec, each in zip(chosen.inputs, specs, layouts, strict=True):
         rows = arrays.get(array, count if each.count > 1 else None)
         assert rows is not None  # noqa: S101 - its head was read
-        real, remark = _real(rows, spec, ends, said)
+        real, remark = _real(rows, spec, ends, declared)
         remarks += [f"{name}: '{array}' {remark}"] if remark else []
         if each.order is not None:
             remarks.append(
@@ -237,18 +237,18 @@ def _layout(
     try:
         return layout(head.shape, spec.shape)
     except Unfit as error:
-        told = (
+        problem = (
             f"{name}: a sample of '{spec.name}' has shape {head.shape[1:]}, "
             f"the input {written(spec.shape)}"
         )
         if error.order is None and prod(head.shape[:-1]) == spec.size:  # MATLAB's order
             line = 'np.savez("samples.npz", x=np.moveaxis(x, -1, 0), labels=classes)'
-            raise UsageError(f"{told}; if samples lie along the last axis, {line}") from None
+            raise UsageError(f"{problem}; if samples lie along the last axis, {line}") from None
         if error.order is None:
-            raise UsageError(f"{told}; {naming.example(specs)} takes one sample a row") from None
+            raise UsageError(f"{problem}; {naming.example(specs)} takes one sample a row") from None
         line = f'np.savez("samples.npz", x={moved(error.order)}, labels=classes)'
         raise UsageError(
-            f"{told}: its axes fit in more than one order; if {line} is the right one, save that"
+            f"{problem}: its axes fit in more than one order; if {line} is the right one, save that"
         ) from None
 
 
@@ -272,13 +272,13 @@ def _labels(
         assert array is not None  # noqa: S101 - it was chosen from the names
         return classes(array, output), ""
     except NoClasses as error:
-        told = f"'{chosen.labels}' {error}"
+        problem = f"'{chosen.labels}' {error}"
     except OtherClasses as error:
-        told = f"'{chosen.labels}': {error}"
+        problem = f"'{chosen.labels}': {error}"
         sure = sure or output is None or output.size > 1  # else perhaps a regression's targets
     if sure:
-        raise UsageError(f"{name}: {told}")
-    return None, told
+        raise UsageError(f"{name}: {problem}")
+    return None, problem
 
 
 def _passed_over(chosen: naming.Chosen, unlabelled: str) -> list[str]:
@@ -288,32 +288,32 @@ def _passed_over(chosen: naming.Chosen, unlabelled: str) -> list[str]:
     return [f"not read: {naming.listed(chosen.rest)}"] if chosen.rest else []
 
 
-def _said_quantised(arrays: Arrays, ends: Ends, name: str) -> bool | None:
+def _declared_quantised(arrays: Arrays, ends: Ends, name: str) -> bool | None:
     """Return whether the user or the file says that integers are quantised already; None if
     unknown.
     """
-    said, mark = ends.quantised, naming.says_quantised(arrays.names)
-    if said is None and mark is not None:
+    declared, mark = ends.quantised, naming.says_quantised(arrays.names)
+    if declared is None and mark is not None:
         value = arrays.get(mark)
         if value is None or value.size != 1 or value.dtype.kind not in "biu":
             raise UsageError(f"{name}: '{mark}' must be True or False")
-        said = bool(value.flat[0])
-    if said and all(
+        declared = bool(value.flat[0])
+    if declared and all(
         spec.quantization is None and spec.dtype.startswith("float") for spec in ends.inputs
     ):
         raise UsageError(
             f"{name}: is said to be quantised already, but the model's input is "
             f"{ends.inputs[0].dtype}: give real numbers"
         )
-    return said
+    return declared
 
 
-def _real(rows: Array, spec: TensorSpec, ends: Ends, said: bool | None) -> tuple[bool, str]:
+def _real(rows: Array, spec: TensorSpec, ends: Ends, declared: bool | None) -> tuple[bool, str]:
     """Return whether an array holds real numbers, and a remark if that was not obvious."""
     if spec.quantization is None:
         return True, ""
-    if said is not None:
-        return not said, ""
+    if declared is not None:
+        return not declared, ""
     if rows.dtype != np.dtype(spec.dtype.value):
         return True, ""
     real = numbers.stand_for_themselves(rows, spec, beside_float=ends.beside_float)

@@ -188,14 +188,14 @@ class _Form:
 
 def _form(lines: Sequence[str]) -> _Form:
     """Find separator and header in the first lines."""
-    start, said = 0, None
+    start, declared = 0, None
     if lines and (found := re.fullmatch(r'"?sep=(.)"?[,;]*', lines[0].strip("\n "))):
-        start, said = 1, found[1]  # a hint for Excel
+        start, declared = 1, found[1]  # a hint for Excel
     head = [(i, line) for i, line in enumerate(lines) if i >= start and line.strip(_EMPTY)]
     head = head[:_LOOKED_AT]
     if not head:
         raise NoTable("it holds no numbers")
-    form = _Form(said or _separator([line for _, line in head]), 0, 0, (), ())
+    form = _Form(declared or _separator([line for _, line in head]), 0, 0, (), ())
     rows = [(i, form.cells(line.lstrip("#") if _comment(line) else line)) for i, line in head]
     widths = Counter(len(row) for _, row in rows)
     width = max(widths, key=lambda each: (widths[each], each))

@@ -76,11 +76,11 @@ def settings() -> Settings:
     return _zygotes.settings
 
 
-def on_stop(told: Callable[[Step, str], None]) -> None:
-    """Have `told` called when a job of this process is stopped, with its step and one of `REASONS`.
+def on_stop(callback: Callable[[Step, str], None]) -> None:
+    """Call `callback` when a job of this process is stopped, with its step and one of `REASONS`.
     This happens on the thread that called the job.
     """
-    _on_stop[:] = [told]
+    _on_stop[:] = [callback]
 
 
 def kind() -> str:
@@ -173,14 +173,14 @@ def call(
             modules = (function.partition(":")[0], *imports, *_LIBRARIES.get(step, ()))
             send_modules(connection, modules)
             send_order(connection, order)
-        said = _Conversation(what, step, limits, sink).listen(connection)
-    if said is None:
+        answer = _Conversation(what, step, limits, sink).listen(connection)
+    if answer is None:
         raise Failure(
             zygote.why()
             if zygote and zygote.has_died()
             else f"{what} was stopped: its sandbox was killed"
         )
-    return _value(said, returns, what)
+    return _value(answer, returns, what)
 
 
 @contextlib.contextmanager
@@ -236,11 +236,11 @@ class _Conversation:
                 raise self._stopped("sandbox", ": its sandbox sent an invalid message")
         raise self._stopped("time", f" took longer than {self.limits.seconds} s and was stopped")
 
-    def _stopped(self, reason: str, said: str) -> CompilerCrashed:
+    def _stopped(self, reason: str, detail: str) -> CompilerCrashed:
         """Report that the job was stopped, and return the error."""
-        for told in _on_stop:
-            told(self.step, reason)
-        return CompilerCrashed(f"{self.what}{said}")
+        for callback in _on_stop:
+            callback(self.step, reason)
+        return CompilerCrashed(f"{self.what}{detail}")
 
     def _note(self, data: bytes) -> None:
         number = int(data) if data.isdigit() and len(data) < 6 else -1
@@ -251,12 +251,12 @@ class _Conversation:
     def _check(self, data: bytes, last: bytes) -> None:
         """Raise an error unless the job ended normally."""
         try:
-            said = json.loads(data)
-            reason, status = said.get("reason"), said.get("status")
+            ending = json.loads(data)
+            reason, status = ending.get("reason"), ending.get("status")
         except (ValueError, AttributeError, RecursionError):
             reason, status = "unreadable", None
         if reason == "setup":
-            text = one_line(str(said.get("said")))[:200]
+            text = one_line(str(ending.get("said")))[:200]
             raise Failure(
                 f"there is no sandbox: {text}; docs/security.md#requirements says what it needs"
             )
@@ -269,13 +269,13 @@ class _Conversation:
             if -status == signal.SIGABRT and any(each in last for each in _NO_MEMORY):
                 raise self._stopped("memory", f" {self._excess('memory')}")
             known = "cpu" if -status == signal.SIGXCPU else "signal"
-            said_last = f": {_last_line(last)}" if -status == signal.SIGABRT and last else ""
-            raise self._stopped(known, f" {_killed(-status, self.limits)}{said_last}")
+            last_line = f": {_last_line(last)}" if -status == signal.SIGABRT and last else ""
+            raise self._stopped(known, f" {_killed(-status, self.limits)}{last_line}")
         raise self._stopped("crash", f" crashed: {_last_line(last) or 'it printed nothing'}")
 
     def _excess(self, reason: str) -> str:
         limits = self.limits
-        told = {
+        messages = {
             "memory": f"used more than {limits.memory // _MIB:,} MiB of memory and was stopped: "
             f"{VARIABLE}={self.step}.memory={_more(limits.memory)} lets it have more",
             "processes": f"started more than {limits.processes} processes and was stopped",
@@ -283,7 +283,7 @@ class _Conversation:
             "answer": f"answered with more than {limits.answer // _MIB:,} MiB",
             "time": f"took longer than {limits.seconds} s and was stopped",
         }
-        return told.get(reason, "broke its sandbox")
+        return messages.get(reason, "broke its sandbox")
 
 
 def _more(memory: int) -> str:
@@ -291,9 +291,9 @@ def _more(memory: int) -> str:
     return f"{2 * memory // _MIB}MiB"
 
 
-def _last_line(said: bytes) -> str:
+def _last_line(output: bytes) -> str:
     """Return the last line of the output, if any."""
-    lines = [line.strip() for line in said.decode(errors="replace").split("\n") if line.strip()]
+    lines = [line.strip() for line in output.decode(errors="replace").split("\n") if line.strip()]
     return lines[-1][-400:] if lines else ""
 
 
@@ -306,14 +306,14 @@ def _killed(number: int, limits: Limits) -> str:
         return f"was killed by signal {number}"
 
 
-def _value(said: bytearray, kind: Any, what: str) -> Any:
+def _value(answer: bytearray, kind: Any, what: str) -> Any:
     from tinymlaas.workers.sandbox import decoder  # loads numpy, which not every process needs
 
     try:
-        if said[:1] == VALUE:
-            return decoder.decode(kind, memoryview(said)[1:])
-        if said[:1] == ERROR:
-            raise error_transfer.decode(json.loads(said[1:]))
+        if answer[:1] == VALUE:
+            return decoder.decode(kind, memoryview(answer)[1:])
+        if answer[:1] == ERROR:
+            raise error_transfer.decode(json.loads(answer[1:]))
     except (decoder.Malformed, ValueError, RecursionError) as error:
         raise CompilerCrashed(f"{what} returned an invalid answer: {error}") from None
     except MemoryError:

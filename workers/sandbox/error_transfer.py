@@ -67,8 +67,8 @@ def unseen(module: str) -> str | None:
 
 def decode(value: Any) -> TinymlaasError:
     """Return the error that a job reported in `value`; an unreadable one counts as a crash."""
-    said = value if isinstance(value, dict) else {}
-    name, reasons = said.get("error"), said.get("reasons")
+    fields = value if isinstance(value, dict) else {}
+    name, reasons = fields.get("error"), fields.get("reasons")
     if (
         not isinstance(name, str)
         or name not in {*_PLACES, _LACKING}
@@ -79,8 +79,8 @@ def decode(value: Any) -> TinymlaasError:
         return CompilerCrashed("it ended with an error that cannot be read")
     if name == _LACKING:
         module = ModuleNotFoundError(name=reasons[0] if reasons else None)
-        told = extras.missing(module) or unseen(module.name or "")
-        return Failure(told or "a library that it needs is not installed")
+        message = extras.missing(module) or unseen(module.name or "")
+        return Failure(message or "a library that it needs is not installed")
     kind = getattr(importlib.import_module(_PLACES[str(name)]), str(name))
     found: TinymlaasError = kind(*(reasons[:_MOST_REASONS] or ["it gave no reason"]))
     return found

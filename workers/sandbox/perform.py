@@ -40,7 +40,7 @@ class Ends:
 
     answer: int
     log: int
-    letterbox: socket.socket
+    supervisor_socket: socket.socket
 
 
 def perform(order: Order, folder: Path, ends: Ends, processes: Processes | None) -> NoReturn:
@@ -57,8 +57,8 @@ def perform(order: Order, folder: Path, ends: Ends, processes: Processes | None)
             processes.show_ourselves()
         _settle(folder)
         _limit(order.limits)
-        letterbox = _descriptors(ends)
-        _give_up(order.filter, letterbox, bare=processes is None)
+        supervisor_socket = _descriptors(ends)
+        _give_up(order.filter, supervisor_socket, bare=processes is None)
         _answer(order)
         status = 0
     except BaseException:  # nothing may escape: this is a fork of another process
@@ -98,28 +98,28 @@ def _limit(limits: Limits) -> None:
 def _descriptors(ends: Ends) -> socket.socket:
     """Keep the output, the answer's pipe and the supervisor's socket; close all others."""
     nothing = os.open(os.devnull, os.O_RDONLY)
-    letterbox = ends.letterbox.detach()
+    supervisor_socket = ends.supervisor_socket.detach()
     high = [os.dup2(each, 200 + i) for i, each in enumerate((nothing, ends.log, ends.answer))]
-    letter = os.dup2(letterbox, 210)
+    socket_copy = os.dup2(supervisor_socket, 210)
     os.dup2(high[0], 0)
     os.dup2(high[1], 1)
     os.dup2(high[1], 2)
     os.dup2(high[2], _ANSWER, inheritable=False)
-    os.dup2(letter, _FIRST_CLOSED, inheritable=False)
+    os.dup2(socket_copy, _FIRST_CLOSED, inheritable=False)
     os.closerange(_FIRST_CLOSED + 1, resource.getrlimit(resource.RLIMIT_NOFILE)[0])
     return socket.socket(fileno=_FIRST_CLOSED)
 
 
-def _give_up(program: bytes, letterbox: socket.socket, *, bare: bool) -> None:
+def _give_up(program: bytes, supervisor_socket: socket.socket, *, bare: bool) -> None:
     """Give up capabilities and all but the allowed system calls."""
     if not bare:
         guardian.rely_on_namespaces()
         linux.drop_capabilities()
         linux.gain_nothing_by_exec()
         listener = seccomp.install(program)
-        socket.send_fds(letterbox, [b"."], [listener])
+        socket.send_fds(supervisor_socket, [b"."], [listener])
         os.close(listener)
-    letterbox.close()
+    supervisor_socket.close()
 
 
 def _answer(order: Order) -> None:
@@ -137,7 +137,7 @@ def _answer(order: Order) -> None:
         data = ERROR + error_transfer.lacking(str(error.name)).encode()
     except MemoryError:
         most = f"it may use {order.limits.memory >> 20:,} MiB, which {VARIABLE} sets"
-        said = f"{name} ran out of memory: {most}"
-        data = ERROR + error_transfer.encode(CompilerCrashed(said)).encode()
+        message = f"{name} ran out of memory: {most}"
+        data = ERROR + error_transfer.encode(CompilerCrashed(message)).encode()
     with open(_ANSWER, "wb", closefd=False) as pipe:
         pipe.write(data)

@@ -126,14 +126,14 @@ class _Job:
         self._pipes = {answer[0]: ANSWER, log[0]: LOG}
         for pipe in self._pipes:
             os.set_blocking(pipe, False)
-        self._letterbox: socket.socket | None = ours
+        self._job_socket: socket.socket | None = ours
         self._listener: int | None = None
         self._process = os.pidfd_open(self._pid)
 
     def run(self) -> None:
         """Pass on the job's output until it ends or exceeds a limit."""
         poll = select.poll()
-        for descriptor in (*self._pipes, self._process, self._letterbox):
+        for descriptor in (*self._pipes, self._process, self._job_socket):
             poll.register(descriptor, select.POLLIN)  # type: ignore[arg-type]
         poll.register(self._connection, select.POLLRDHUP)
         try:
@@ -148,8 +148,8 @@ class _Job:
             ready = {descriptor for descriptor, _ in poll.poll(_LOOK_SECONDS * 1000)}
             if self._connection.fileno() in ready:
                 return
-            if self._letterbox is not None and self._letterbox.fileno() in ready:
-                self._hear(poll)
+            if self._job_socket is not None and self._job_socket.fileno() in ready:
+                self._receive_listener(poll)
             if self._listener in ready:
                 self._refuse()
             for pipe in ready & self._pipes.keys():
@@ -162,13 +162,13 @@ class _Job:
                 if reason := self._excess():
                     return _end(self._connection, {"reason": reason})
 
-    def _hear(self, poll: select.poll) -> None:
+    def _receive_listener(self, poll: select.poll) -> None:
         """Receive the descriptor at which the kernel reports calls that are not allowed."""
-        assert self._letterbox is not None  # noqa: S101 - for the type checker
-        poll.unregister(self._letterbox)
-        _, descriptors, _, _ = socket.recv_fds(self._letterbox, 1, 1)
-        self._letterbox.close()
-        self._letterbox = None
+        assert self._job_socket is not None  # noqa: S101 - for the type checker
+        poll.unregister(self._job_socket)
+        _, descriptors, _, _ = socket.recv_fds(self._job_socket, 1, 1)
+        self._job_socket.close()
+        self._job_socket = None
         if descriptors:
             self._listener = descriptors[0]
             poll.register(self._listener, select.POLLIN)

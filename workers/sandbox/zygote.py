@@ -51,11 +51,11 @@ def main(arguments: list[str]) -> None:
 
 
 def _serve(listener: socket.socket, bare: Path | None) -> None:
-    ended, told = socket.socketpair()
+    ended, wakeup = socket.socketpair()
     ended.setblocking(False)
-    told.setblocking(False)
+    wakeup.setblocking(False)
     signal.signal(signal.SIGCHLD, lambda *_: None)
-    signal.set_wakeup_fd(told.fileno())
+    signal.set_wakeup_fd(wakeup.fileno())
     poll = select.poll()
     poll.register(listener, select.POLLIN)
     poll.register(ended, select.POLLIN)
@@ -151,9 +151,9 @@ def _first(connection: socket.socket, bare: Path | None) -> None:
 
 
 def _say_setup_failed(connection: socket.socket, error: OSError) -> None:
-    said = {"reason": "setup", "said": str(error)}
+    ending = {"reason": "setup", "said": str(error)}
     with contextlib.suppress(OSError):
-        connection.sendall(frame(END, json.dumps(said).encode()))
+        connection.sendall(frame(END, json.dumps(ending).encode()))
 
 
 if __name__ == "__main__":

@@ -193,8 +193,8 @@ class _Zygote:
 
     def why(self) -> str:
         """Return why it accepts no jobs."""
-        said = [line for line in self._said().split("\n") if line.strip()]
-        reason = said[-1][:300] if said else "its zygote has ended"
+        lines = [line for line in self._output().split("\n") if line.strip()]
+        reason = lines[-1][:300] if lines else "its zygote has ended"
         lacks = _LACKS.search(reason)
         if lacks and (unseen := error_transfer.unseen(lacks[1])):
             return f"there is no sandbox: {unseen}"
@@ -210,7 +210,7 @@ class _Zygote:
             guardian.kill_group(self._process.pid)
         self._thread.join(_DYING_SECONDS)
 
-    def _said(self) -> str:
+    def _output(self) -> str:
         with contextlib.suppress(OSError):
             return self._log.read_text(errors="replace")
         return ""

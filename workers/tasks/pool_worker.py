@@ -157,14 +157,14 @@ class PoolWorker:
         try:
             with self._trace(message, deliveries) as trace:
                 end = self._ends.get(task.task_id) or self._answer(task, deliveries, trace)
-                told = self._event(end, trace.telling(end))
-                if (size := len(told)) > MAX_TRUSTED_BYTES:  # the scheduler would not read it
+                encoded = self._event(end, trace.telling(end))
+                if (size := len(encoded)) > MAX_TRUSTED_BYTES:  # the scheduler would not read it
                     reason = f"its result has {size:,} bytes; the limit is {MAX_TRUSTED_BYTES:,}"
                     rest = {"seconds": end.seconds, "log": end.log}
                     end = self._end(task, TaskStatus.FAILED, reason, **rest)
-                    told = self._event(end, trace.telling(end))
-                self._ends.put(task.task_id, end, len(told))
-                self._outbox.tell(told)
+                    encoded = self._event(end, trace.telling(end))
+                self._ends.put(task.task_id, end, len(encoded))
+                self._outbox.tell(encoded)
         finally:
             with self._lock:
                 self._task = None
@@ -294,14 +294,14 @@ class PoolWorker:
         )
         steps = itertools.count(1)
 
-        def told(what: str, tail: str | None) -> None:
+        def on_stage(what: str, tail: str | None) -> None:
             line = _last_line(tail)
-            said = {"stage": what, "percent": _PERCENT.get(what), "line": line, "tail": tail}
+            changes = {"stage": what, "percent": _PERCENT.get(what), "line": line, "tail": tail}
             event = TaskProgressed(
                 id=f"{task.task_id}-{next(steps)}",
                 source=self._source(),
                 traceparent=trace.traceparent,
-                data=first.model_copy(update=said),
+                data=first.model_copy(update=changes),
             )
             self._mention(event)
 
@@ -309,8 +309,8 @@ class PoolWorker:
             if time.monotonic() - self._beat_at >= self._limits.heartbeat_seconds:
                 self.hello()
 
-        told("starting", None)
-        watch = Watch(told, lambda: self._wanted(task), beat, _TAIL_SECONDS, self._note)
+        on_stage("starting", None)
+        watch = Watch(on_stage, lambda: self._wanted(task), beat, _TAIL_SECONDS, self._note)
         try:
             end, log = run_task(task, self._who.worker, self._opener, watch)
         except (OSError, TinymlaasError) as error:  # no space for its folder, or no new process
@@ -326,8 +326,8 @@ class PoolWorker:
         else:
             reasons = (error.strerror or str(error),)
         worker = self._who.worker
-        said = (f"worker {worker} cannot run it: {each}" for each in reasons)
-        return self._end(task, TaskStatus.RETRY, *said)
+        messages = (f"worker {worker} cannot run it: {each}" for each in reasons)
+        return self._end(task, TaskStatus.RETRY, *messages)
 
     def _kept(self, log: bytes) -> str | None:
         """Store the output of the tools. If that fails, the task still succeeds."""
@@ -348,5 +348,5 @@ class PoolWorker:
 
 
 def _last_line(tail: str | None) -> str | None:
-    said = [line.strip() for line in (tail or "").split("\n") if line.strip()]
-    return said[-1][-_LINE:] if said else None
+    lines = [line.strip() for line in (tail or "").split("\n") if line.strip()]
+    return lines[-1][-_LINE:] if lines else None

@@ -56,8 +56,8 @@ def checked(end: TaskEnd, task: PoolTask, worker: str, store: ObjectStore) -> Ta
 
 
 def _wrong(end: TaskEnd, task: PoolTask, worker: str, store: ObjectStore) -> str | None:
-    said = (end.task_id, end.action, end.pool, end.worker)
-    if said != (task.task_id, task.action, task.pool, worker):
+    claimed = (end.task_id, end.action, end.pool, end.worker)
+    if claimed != (task.task_id, task.action, task.pool, worker):
         return "the end of another task"
     given = {name for name in _RESULTS.values() if getattr(end, name) is not None}
     if given - {_RESULTS[type(task.work)]}:

@@ -100,11 +100,11 @@ def _run(
 class Watch:
     """Callbacks of the parent while a task runs.
 
-    `told` gets each stage, and the end of the log every `tail_seconds` if it has grown. The task
+    `on_stage` gets each stage, and the log's tail every `tail_seconds` if it has grown. The task
     goes on while `wanted()` is true. `note` gets the observations.
     """
 
-    told: Callable[[str, str | None], None]
+    on_stage: Callable[[str, str | None], None]
     wanted: Callable[[], bool]
     beat: Callable[[], None]
     tail_seconds: float = 1.0
@@ -156,17 +156,17 @@ def _await(
         if not receiver.poll(POLL_SECONDS):
             continue
         try:
-            said = receiver.recv()
+            message = receiver.recv()
         except (EOFError, OSError):  # or killed while it sent something
             process.join(2.0)
             return ended(TaskStatus.FAILED, _cause(process.exitcode, log))
-        if isinstance(said, Note):
-            watch.note(said)
+        if isinstance(message, Note):
+            watch.note(message)
             continue
-        if isinstance(said, TaskEnd):
+        if isinstance(message, TaskEnd):
             follow.over()
-            return said.model_copy(update={"seconds": spent()})
-        follow.stage(said)
+            return message.model_copy(update={"seconds": spent()})
+        follow.stage(message)
 
 
 class _Follower:
@@ -201,10 +201,10 @@ class _Follower:
                 self._tell()
 
     def _tell(self) -> None:
-        said = _tail(self._log, MAX_TAIL)
+        tail = _tail(self._log, MAX_TAIL)
         with contextlib.suppress(OSError):
             self._size = self._log.stat().st_size
-        self._watch.told(self._stage, said.decode(errors="replace") or None)
+        self._watch.on_stage(self._stage, tail.decode(errors="replace") or None)
 
 
 def _cause(exitcode: int | None, log: Path) -> str:

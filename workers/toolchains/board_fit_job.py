@@ -85,7 +85,7 @@ def _fit_placed(job: _Job, first: Placement) -> Fitted:
     try:
         return job.place(first)
     except LinkOverflow as overflow:
-        said = overflow.reasons
+        reasons = overflow.reasons
     target = job.module.target
     relaxed = linker_scripts.script(first, job.module.name, relaxed=True)
     needed = job.link(relaxed, ("-Wl,--no-check-sections",))
@@ -95,8 +95,8 @@ def _fit_placed(job: _Job, first: Placement) -> Fitted:
         try:
             return job.place(placement)
         except LinkOverflow as overflow:
-            said = overflow.reasons
-    return Fitted(needed, best, said)
+            reasons = overflow.reasons
+    return Fitted(needed, best, reasons)
 
 
 def _regions(target: CapabilityClass, kind: MemoryKind) -> list[MemoryRegion]:

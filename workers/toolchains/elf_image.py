@@ -136,8 +136,8 @@ def _sound() -> Iterator[None]:
     try:
         yield
     except _unsound() as error:
-        said = str(error)[:100] or type(error).__name__
-        raise DamagedObject(f"it is no valid ELF file: {said}") from None
+        reason = str(error)[:100] or type(error).__name__
+        raise DamagedObject(f"it is no valid ELF file: {reason}") from None
 
 
 def _members(archive: bytes) -> Iterator[bytes]:

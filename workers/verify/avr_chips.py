@@ -85,8 +85,8 @@ def _chip(cpu: str) -> Chip | None:
     """Return the facts about `cpu` in avr-libc's header; None if gcc does not know it."""
     gcc = toolchain_for(Core.AVR).tool("gcc")
     command = [gcc, f"-mmcu={cpu}", "-S", "-o", "-", "avr_facts.c"]
-    said = tools.run(command, _HARNESS_DIR, _PROBE_TIMEOUT)
-    facts = _FACTS.search(said.stdout)
+    result = tools.run(command, _HARNESS_DIR, _PROBE_TIMEOUT)
+    facts = _FACTS.search(result.stdout)
     if facts is None:
         return None
     architecture = facts.group(1)

@@ -172,10 +172,10 @@ class _Cuda:
         status = self._library[f"{self._name}_{function}"](ctypes.c_void_p(self._arena.ctypes.data))
         describe = self._library[f"{self._name}_describe"]
         describe.restype = ctypes.c_char_p
-        said = str(describe(status).decode())
+        message = str(describe(status).decode())
         if status != 0:
-            raise GpuError(f"CUDA cannot run it: {said}")
-        return said
+            raise GpuError(f"CUDA cannot run it: {message}")
+        return message
 
 
 APIS: dict[str, type[_WebGpu | _Cuda]] = {"webgpu": _WebGpu, "cuda": _Cuda}

@@ -72,7 +72,7 @@ def summarise(found: Sequence[LayerNumerics], tensors: int) -> Layers:
     )
 
 
-def said(layers: Layers) -> str:
+def describe_layers(layers: Layers) -> str:
     """Return one line on where the numbers begin to differ."""
     of = f"{layers.compared} of the model's {layers.tensors} tensors are in the module"
     blamed = layers.beyond or layers.first

@@ -119,5 +119,5 @@ def instructions(answer: Answer, clock: Clock) -> tuple[int, ...]:
 def version(machine: Machine) -> str:
     """Return the version line of the emulator of `machine`."""
     emulator = tools.require(machine.emulator, machine.package)
-    said = tools.run([emulator, "--version"], Path(emulator).parent, 30.0)
-    return said.stdout.splitlines()[0] if said.stdout else Path(emulator).name
+    result = tools.run([emulator, "--version"], Path(emulator).parent, 30.0)
+    return result.stdout.splitlines()[0] if result.stdout else Path(emulator).name

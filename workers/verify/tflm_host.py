@@ -29,7 +29,7 @@ DISTRIBUTION = "tflite-micro"
 _ALIGNMENT = 16
 _SMALLEST = 1 << 10
 _LARGEST = 256 << 20
-_MOST_SAID = 400
+_MAX_LOG_BYTES = 400
 _NO_ROOM = 3
 
 
@@ -120,10 +120,10 @@ def _complaint(data: bytes, arena: int) -> str | None:
     """
     import tflite_micro  # noqa: F401 - once here instead of in every fork
 
-    with tempfile.TemporaryFile() as said:
+    with tempfile.TemporaryFile() as log:
         pid = os.fork()
         if pid == 0:
-            _try(data, arena, said.fileno())
+            _try(data, arena, log.fileno())
         _, status = os.waitpid(pid, 0)
         if status == 0:
             return None
@@ -131,19 +131,19 @@ def _complaint(data: bytes, arena: int) -> str | None:
             raise MemoryError(f"no {arena >> 20} MiB for TFLM's arena")
         if os.WIFSIGNALED(status):
             return f"it ends with {signal.Signals(os.WTERMSIG(status)).name}"
-        said.seek(0)
-        lines = said.read(_MOST_SAID).decode(errors="replace").splitlines()
+        log.seek(0)
+        lines = log.read(_MAX_LOG_BYTES).decode(errors="replace").splitlines()
     return "; ".join(line.strip() for line in lines if line.strip()) or "it gives no reason"
 
 
-def _try(data: bytes, arena: int, said: int) -> NoReturn:
+def _try(data: bytes, arena: int, log_fd: int) -> NoReturn:
     """End this process, a fork, with status 0 if TFLM can plan `data` in `arena` bytes."""
     status = 1
     faulthandler.disable()
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     try:
-        os.dup2(said, 1)
-        os.dup2(said, 2)
+        os.dup2(log_fd, 1)
+        os.dup2(log_fd, 2)
         _open(data, arena)
         status = 0
     except MemoryError:

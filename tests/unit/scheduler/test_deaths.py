@@ -161,8 +161,8 @@ def test_what_a_task_was_named_for_is_what_it_is_done_with() -> None:
     world.settle()
     ((first, _),) = world.queues["cc"]
     world.core.task_ended(_ended(first, TaskStatus.FAILED))
-    told = world.core.known._told["cc"]
-    world.core.known._told["cc"] = told.model_copy(update={"service": "service-2"})
+    told = world.core.known._descriptions["cc"]
+    world.core.known._descriptions["cc"] = told.model_copy(update={"service": "service-2"})
     world.settle()
     second = world.queues["cc"][-1][0]
     assert (first.service, second.service) == ("service-1", "service-1")

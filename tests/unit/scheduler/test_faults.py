@@ -80,7 +80,7 @@ def test_a_worker_is_no_job(monkeypatch: pytest.MonkeyPatch) -> None:
     world = World()
     world.submit(request("a", "innocent"))
     world.settle()
-    monkeypatch.setattr(Actions, "heard", broken)
+    monkeypatch.setattr(Actions, "on_heartbeat", broken)
     with pytest.raises(ZeroDivisionError):
         world.beat()
     assert not world.core.at_fault

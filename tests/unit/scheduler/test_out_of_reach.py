@@ -38,7 +38,7 @@ class Rack:
                 description=self.world.described("cc"),
                 leaving=leaving,
             )
-            self.world.core.heard(standing)
+            self.world.core.on_heartbeat(standing)
 
     def sent(self) -> PoolTask:
         task, _ = self.world.queues["cc"].popleft()

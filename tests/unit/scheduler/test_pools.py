@@ -78,7 +78,7 @@ def test_a_pool_that_is_named_is_waited_for_until_it_comes() -> None:
 
 
 def hello(world: World) -> None:
-    world.core.heard(
+    world.core.on_heartbeat(
         WorkerStanding(pool="late", worker="late-0", service=SERVICE, description=compiler("late"))
     )
 

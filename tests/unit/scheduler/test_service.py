@@ -129,7 +129,7 @@ def test_a_fault_of_the_core_ends_the_scheduler_and_the_next_one_goes_on(
     def stumble(*_: object) -> None:
         raise KeyError("half done")
 
-    monkeypatch.setattr(core, "heard", stumble)
+    monkeypatch.setattr(core, "on_heartbeat", stumble)
     farm.hello()
     service.run()
     assert service.failed

@@ -273,7 +273,7 @@ class World:
     def _hello(self, worker: Worker, leaving: bool = False) -> None:
         task = worker.task
         described = self.described(worker.pool) if worker.pool != PREPARE_POOL else None
-        self.core.heard(
+        self.core.on_heartbeat(
             WorkerStanding(
                 pool=worker.pool,
                 worker=worker.name,

@@ -49,5 +49,5 @@ def readme(manifest: ModuleManifest, file: str, *, uart: bool, counted: bool) ->
     text = path.read_text(encoding="utf-8").format(name=manifest.name, file=shlex.quote(file))
     if manifest.target.accelerator:
         text += _NPU.format(manifest.target.accelerator)
-    said = _COUNTED if counted else _NOT_COUNTED
-    return text + _NUMBERS.format(arena=manifest.arena.size, counted=said)
+    counting_note = _COUNTED if counted else _NOT_COUNTED
+    return text + _NUMBERS.format(arena=manifest.arena.size, counted=counting_note)

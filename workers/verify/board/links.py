@@ -118,8 +118,8 @@ def _tcp(place: str) -> _Descriptor:
     except UnicodeError:  # raised by the codec for host names
         raise UsageError(f"--serial {place}: {host!a} cannot be the name of a host") from None
     except (OSError, OverflowError) as error:
-        said = getattr(error, "strerror", None) or error
-        raise LinkFailed(f"{place} cannot be reached: {said}") from None
+        reason = getattr(error, "strerror", None) or error
+        raise LinkFailed(f"{place} cannot be reached: {reason}") from None
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     return _Descriptor(place, connection.detach(), _TCP_BAUD / _BITS)
 

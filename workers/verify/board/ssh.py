@@ -88,16 +88,16 @@ def _tar(files: Mapping[str, bytes]) -> bytes:
 
 def _result(done: subprocess.CompletedProcess[bytes], job: Job, place: str) -> RunResult:
     uname, _, stream = done.stdout.partition(f"{_BEGIN}\n".encode())[2].partition(b"\n")
-    said = _last_line(done.stderr) or f"status {done.returncode}"
+    reason = _last_line(done.stderr) or f"status {done.returncode}"
     if done.returncode == _SSH_FAILED:
-        raise Failure(f"ssh to {place} failed: {said}")
+        raise Failure(f"ssh to {place} failed: {reason}")
     if done.returncode in (_NOT_EXECUTABLE, _ILLEGAL_INSTRUCTION):
         raise UsageError(
-            f"{place} ({_last_line(uname)}) cannot run a module for {job.target.core} ({said}): "
+            f"{place} ({_last_line(uname)}) cannot run a module for {job.target.core} ({reason}): "
             "compile it for that board"
         )
     if done.returncode != 0:
-        raise Failure(f"the module for {job.target.core} failed on {place}: {said}")
+        raise Failure(f"the module for {job.target.core} failed on {place}: {reason}")
     try:
         answer = harness_streams.decode(stream, len(job.samples), job.outputs)
     except harness_streams.BrokenStream as error:
