@@ -1,13 +1,13 @@
 """Starts the command line, and handles Ctrl-C from the first moment on."""
 
 from tinymlaas import startup
-from tinymlaas.cli.stopping import heeded
+from tinymlaas.cli.stopping import handle_signals
 
 
 def main() -> None:
     """Run the command line; see `tinymlaas.cli`."""
     startup.collect_seldom()
-    with heeded():
+    with handle_signals():
         from tinymlaas.cli import app
 
         app.main()

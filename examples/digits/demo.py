@@ -194,5 +194,5 @@ def main() -> int:
 
 
 if __name__ == "__main__":
-    with stopping.heeded():
+    with stopping.handle_signals():
         sys.exit(main())

@@ -43,7 +43,7 @@ class Compared:
 
 
 def compare(
-    model: Path, boards: Sequence[str], directory: Path, wish: Wish, output: Output
+    model: Path, boards: Sequence[str], directory: Path, arguments: Wish, output: Output
 ) -> list[Compared]:
     """Compile for each board in turn. What fails for one does not stop the others.
 
@@ -59,13 +59,15 @@ def compare(
     with output.progress() as progress:
         for given, board in named.values():
             try:
-                done = compile_here(model, given, directory, wish, OnBoard(progress, board.name))
+                done = compile_here(
+                    model, given, directory, arguments, OnBoard(progress, board.name)
+                )
                 result = _timed(done.result, board)
                 remarks += done.remarks
             except TinymlaasError as error:
                 errors.append(error)
-                said = explain(error).report
-                result = CompileResult(status=said.status, reasons=said.reasons)
+                failure = explain(error).report
+                result = CompileResult(status=failure.status, reasons=failure.reasons)
             rows.append(Compared(board, result))
     if len(errors) == len(rows) and len({error.reasons for error in errors}) == 1:
         raise errors[0]

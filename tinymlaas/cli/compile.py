@@ -114,7 +114,7 @@ def compile(
                 f"takes samples of its input: {shlex.join(command)} --calibration SAMPLES.npz"
             )
         shapes = parse_shapes(shape or ())
-        wish = Wish(
+        arguments = Wish(
             name=name,
             compiler=compiler,
             objective=heaviest,
@@ -131,12 +131,12 @@ def compile(
         if (boards := parse_boards(board)) != [board]:
             if plot or report_file or export or profile:
                 raise UsageError("--plot, --report, --export and --profile take one board")
-            raise typer.Exit(_compare(model, boards, directory, wish, output, details=details))
+            raise typer.Exit(_compare(model, boards, directory, arguments, output, details=details))
         check_plot(plot)
         _check_report(report_file)
         systems = systems_for(export or (), board)
         with output.progress() as progress:
-            done = compile_here(model, board, directory, wish, progress)
+            done = compile_here(model, board, directory, arguments, progress)
     except Exception as error:
         if debugging() or isinstance(error, typer.Exit):
             raise
@@ -171,14 +171,20 @@ def compile(
 
 
 def _compare(
-    model: Path, boards: list[str], directory: Path, wish: Wish, output: Output, *, details: bool
+    model: Path,
+    boards: list[str],
+    directory: Path,
+    arguments: Wish,
+    output: Output,
+    *,
+    details: bool,
 ) -> int:
     """Compile for several boards and show one table; return the worst exit status."""
     from tinymlaas.cli.comparison import compare
     from tinymlaas.cli.render.comparison import comparison
     from tinymlaas.contract.report import Comparison, ResultStatus
 
-    results = {r.board.name: r.result for r in compare(model, boards, directory, wish, output)}
+    results = {r.board.name: r.result for r in compare(model, boards, directory, arguments, output)}
     if output.as_json:
         output.json(Comparison(boards=results))
     else:

@@ -38,8 +38,8 @@ def explain(error: Exception) -> Explanation:
     if isinstance(error, ModuleNotFoundError):
         from tinymlaas import extras
 
-        if said := extras.missing(error):
-            return _explanation("error", 1, said)
+        if message := extras.missing(error):
+            return _explanation("error", 1, message)
     if isinstance(error, OSError) and error.strerror:
         where = f"{error.filename}: " if error.filename else ""
         return _explanation("error", 1, f"{where}{error.strerror}")

@@ -107,7 +107,7 @@ def _compare(asked: Question, boards: str | None, output: Output) -> None:
     Machine().inspect(asked)  # a bad model is refused once, not for each board
     names = CLASSES if boards is None else parse_boards(boards)
     with tempfile.TemporaryDirectory() as folder:
-        rows = compare(asked.model, names, Path(folder), _wish(asked), output)
+        rows = compare(asked.model, names, Path(folder), _arguments(asked), output)
     if output.as_json:
         fits = tuple(compared(row.board, row.result) for row in rows)
         output.json(FitReport(model=asked.model.name, boards=fits))
@@ -115,7 +115,7 @@ def _compare(asked: Question, boards: str | None, output: Output) -> None:
         output.show(*comparison({row.board.name: row.result for row in rows}))
 
 
-def _wish(asked: Question) -> Wish:
+def _arguments(asked: Question) -> Wish:
     from tinymlaas.client.orders import Wish
 
     return Wish(
@@ -159,7 +159,7 @@ def tried(
     from tinymlaas.scheduler.fitting import verified
     from tinymlaas.workers.toolchains.toolchain import cannot_link
 
-    wish = _wish(asked)
+    arguments = _arguments(asked)
     done = []
     for board in boards:
         if count == 0 or board.verdict is Verdict.NO:
@@ -173,11 +173,13 @@ def tried(
         count -= 1
         with tempfile.TemporaryDirectory() as folder:
             try:
-                told = OnBoard(progress, board.board)
-                result = compile_here(asked.model, board.board, Path(folder), wish, told).result
+                board_progress = OnBoard(progress, board.board)
+                result = compile_here(
+                    asked.model, board.board, Path(folder), arguments, board_progress
+                ).result
             except TinymlaasError as error:  # what is known of the other boards is not lost by it
-                said = explain(error).report
-                result = CompileResult(status=said.status, reasons=said.reasons)
+                failure = explain(error).report
+                result = CompileResult(status=failure.status, reasons=failure.reasons)
         done.append(verified(board, result))
     return done
 

@@ -107,7 +107,7 @@ def submit(
     if data is not None:
         _check_labelled(data)
     named, own, remarks = _board(board)
-    wish: dict[str, Any] = {
+    arguments: dict[str, Any] = {
         "device": own,
         "compiler": compiler,
         "objective": heaviest,
@@ -128,7 +128,7 @@ def submit(
     output.notices(remarks)
     trace = _trace_of_environment()
     with _client(tenant) as client:
-        job = client.submit(model, named, job_id=job_id, traceparent=trace, **wish)
+        job = client.submit(model, named, job_id=job_id, traceparent=trace, **arguments)
         if wait:
             _follow(output, client, job.id, quiet=as_json, details=details)
             return
@@ -147,8 +147,8 @@ def _trace_of_environment() -> str | None:
     """Return the caller's trace context; an invalid one is ignored, as W3C specifies."""
     from tinymlaas.client.trace_context import sound
 
-    said = os.environ.get("TRACEPARENT")
-    return said if sound(said) else None
+    traceparent = os.environ.get("TRACEPARENT")
+    return traceparent if sound(traceparent) else None
 
 
 def _check_labelled(data: Path) -> None:
@@ -342,9 +342,9 @@ def _show_end(output: Output, found: JobStatus, *, details: bool) -> None:
     if found.status is JobState.DONE:
         output.notices((f"'tinymlaas fetch {found.job_id} -o DIR' gets the module",))
     else:
-        said = tuple(reason for reason in found.reasons if reason != found.status)
-        output.reasons(str(found.status), said)  # "cancelled" is said once, by the line above
-        if cli_next.too_large(said):
+        reasons = tuple(reason for reason in found.reasons if reason != found.status)
+        output.reasons(str(found.status), reasons)  # "cancelled" is already in the line above
+        if cli_next.too_large(reasons):
             output.notices((cli_next.where_it_fits(Path("MODEL")),))
 
 

@@ -176,7 +176,7 @@ def verify(
     if as_json:
         output.json(_report(checked, found, rerun=rerun).model_copy(update={"model_check": check}))
         return
-    _said(checked, module.name, output)
+    _print_checked(checked, module.name, output)
     _numbers(found, how, output)
     if serial is not None:
         output.line(render.model_check(took, check, board_known=device is not None))
@@ -205,7 +205,7 @@ def _layers(checked: Checked, model: Path | None, name: str, output: Output) -> 
         report = _report(checked, checked.archive.manifest.verification, rerun=False)
         output.json(report.model_copy(update={"layers": found.rows}))
         return
-    _said(checked, name, output)
+    _print_checked(checked, name, output)
     output.show(render_layers.layer_table(found.rows, found.layers))
 
 
@@ -222,7 +222,7 @@ def _report(checked: Checked, found: Verification | None, *, rerun: bool) -> Ver
     )
 
 
-def _said(checked: Checked, name: str, output: Output) -> None:
+def _print_checked(checked: Checked, name: str, output: Output) -> None:
     output.notices(checked.remarks)
     signers = [key.fingerprint for key, _ in checked.signed]
     by = f"key {signers[0]}" if len(signers) == 1 else f"{len(signers)} keys"

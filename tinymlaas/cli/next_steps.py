@@ -54,7 +54,7 @@ def steps(
         try:
             summary = Machine().inspect(Question(model, shapes, signature)).summary
             device = catalog.get(board)
-        except TinymlaasError:  # what is wrong with either has been told
+        except TinymlaasError:  # what is wrong with either was already reported
             return
         if summary.dtype is DType.FLOAT32:
             yield _as_int8(summary, device)

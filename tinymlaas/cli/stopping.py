@@ -28,7 +28,7 @@ class Stopped(BaseException):
 
 
 @contextlib.contextmanager
-def heeded() -> Iterator[None]:
+def handle_signals() -> Iterator[None]:
     """Within this context have the signals that end a process raise `Stopped` in the main thread,
     unless they are ignored; then end by the same signal, so that a shell's loop around us ends too.
     """

@@ -107,7 +107,7 @@ class Farm(Protocol):
             StoreError: the store cannot be read.
         """
 
-    def order(self, model: Source, wish: Wish) -> CompileOrder:
+    def order(self, model: Source, arguments: Wish) -> CompileOrder:
         """Return an order whose files are where the farm finds them."""
 
     def trust(self) -> Trust:

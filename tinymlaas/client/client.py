@@ -196,7 +196,7 @@ class Client:
         """Send `model`, a file or its bytes, to be compiled for `board`; return when RabbitMQ has
         the request.
 
-        What is wanted besides is explained at `Wish`. The same order sent again under the same
+        The other arguments are explained at `Wish`. The same order sent again under the same
         `job_id` is the same job. `traceparent` is W3C trace context; by default OpenTelemetry's,
         where the caller has a span, or a new one. A deadline that is a ``timedelta`` counts from
         when the scheduler reads the request, and restarts when another scheduler takes over.
@@ -206,7 +206,7 @@ class Client:
         """
         if traceparent is not None and not sound(traceparent):
             raise UsageError("traceparent must be W3C trace context: 00-<32>-<16>-<2> of 0-9a-f")
-        wish = Wish(
+        arguments = Wish(
             board=board,
             device=device,
             name=name,
@@ -225,7 +225,7 @@ class Client:
             deadline=deadline,
             signature=signature,
         )
-        order = self._farm.order(model, wish)
+        order = self._farm.order(model, arguments)
         return self._send(order, job_id, traceparent, deadline_seconds(deadline))
 
     def check(self, job_id: str) -> None:
@@ -393,7 +393,7 @@ class Client:
 
     def queue(self, timeout: float = _ANSWER_SECONDS, *, everybody: bool = False) -> QueueReport:
         """Return what waits of the tenant's jobs, how busy the pools are, and how many messages
-        nobody has taken. Of `everybody`'s jobs only an operator is told.
+        nobody has taken. Only an operator may see `everybody`'s jobs.
         """
         overview = self._view(timeout, everybody=everybody)
         found = overview or QueueOverview()

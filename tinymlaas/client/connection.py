@@ -111,7 +111,7 @@ class BrokerConnection(Events):
 
     def depths(self, pools: Iterable[str]) -> tuple[int | None, dict[str, int]]:
         """Return how many requests no scheduler has taken, and the number of dead letters by queue,
-        those of `pools` included. None if the first cannot be told.
+        those of `pools` included. The first is None if it is unknown.
 
         Raises:
             BrokerError: the broker does not answer, or refuses.

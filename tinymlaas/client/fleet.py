@@ -150,8 +150,8 @@ class Fleet:
         if self._maker is None:
             raise UsageError("only a client can sign images: send ones that 'tinymlaas image' made")
         plan = plan or RolloutPlan()
-        wish = {"compiler": compiler, "objective": objective, "calibration": calibration}
-        made = self._maker.make(model, self._chosen(plan), wish, say)
+        arguments = {"compiler": compiler, "objective": objective, "calibration": calibration}
+        made = self._maker.make(model, self._chosen(plan), arguments, say)
         name = Path(model).name if isinstance(model, str | Path) else made[0].name
         while True:
             number = self._store.next_number()

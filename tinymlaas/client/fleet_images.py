@@ -43,7 +43,7 @@ class ImageMaker:
         self,
         model: Source,
         devices: Iterable[DeviceFacts],
-        wish: Mapping[str, Any],
+        arguments: Mapping[str, Any],
         say: Callable[[str], None],
     ) -> list[Image]:
         """Return an unsigned image for each class, which fits the smallest of its devices.
@@ -54,11 +54,11 @@ class ImageMaker:
         classes = _classes(devices)
         for facts, count in classes:
             say(f"compiling for {facts.board or facts.core}: {count:,} device{'s' * (count > 1)}")
-        jobs = [self._job(model, facts, wish) for facts, _ in classes]
+        jobs = [self._job(model, facts, arguments) for facts, _ in classes]
         made = []
         for (facts, _), job in zip(classes, jobs, strict=True):
             try:
-                made.append(self._fitting(model, facts, wish, job))
+                made.append(self._fitting(model, facts, arguments, job))
             except Rejection as error:
                 which = facts.board or facts.core
                 raise Rejection(*(f"{which}: {reason}" for reason in error.reasons)) from None
@@ -70,35 +70,35 @@ class ImageMaker:
         self._farm.remarks += remarks
         return data
 
-    def _job(self, model: Source, facts: DeviceFacts, wish: Mapping[str, Any]) -> _Job:
+    def _job(self, model: Source, facts: DeviceFacts, arguments: Mapping[str, Any]) -> _Job:
         # Each class must get the same types of inputs and outputs: the race may not choose them.
-        quantised = wish["calibration"] is not None
-        return self._submit(model, device=profile_of(facts), quantised_only=quantised, **wish)
+        quantised = arguments["calibration"] is not None
+        return self._submit(model, device=profile_of(facts), quantised_only=quantised, **arguments)
 
     def _fitting(
-        self, model: Source, facts: DeviceFacts, wish: Mapping[str, Any], job: _Job
+        self, model: Source, facts: DeviceFacts, arguments: Mapping[str, Any], job: _Job
     ) -> Image:
-        made = self._best(model, facts, wish, job.result())
+        made = self._best(model, facts, arguments, job.result())
         if (lack := _lack(made, facts)) is not None:  # a slower module may be smaller
-            wish = {**wish, "objective": lack[0]}
-            made = self._best(model, facts, wish, self._job(model, facts, wish).result())
+            arguments = {**arguments, "objective": lack[0]}
+            made = self._best(model, facts, arguments, self._job(model, facts, arguments).result())
         if (lack := _lack(made, facts)) is not None:
             raise Rejection(f"{lack[1]}: quantise it (--calibration), or choose others (--to)")
         return made
 
     def _best(
-        self, model: Source, facts: DeviceFacts, wish: Mapping[str, Any], race: JobStatus
+        self, model: Source, facts: DeviceFacts, arguments: Mapping[str, Any], race: JobStatus
     ) -> Image:
         """Return the winner's image or, if it can have none, that of the next best candidate."""
         try:
             return self._image(race)
         except (Rejection, ToolchainError):  # the second: the farm made none, and we have no gcc
-            cost = _COSTS[Objective(wish["objective"])]
+            cost = _COSTS[Objective(arguments["objective"])]
             others = (each for at, each in enumerate(race.candidates) if at != race.chosen)
             verified = [each for each in others if each.status is CandidateStatus.VERIFIED]
             for each in sorted(verified, key=lambda each: getattr(each, cost) or 0):
                 compiler = "/".join(filter(None, (each.compiler, each.kernels)))
-                alone = {**wish, "compiler": compiler, "options": each.options}
+                alone = {**arguments, "compiler": compiler, "options": each.options}
                 with contextlib.suppress(Rejection, ToolchainError):
                     return self._image(self._job(model, facts, alone).result())
             raise

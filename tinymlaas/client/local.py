@@ -99,14 +99,14 @@ class LocalFarm:
             raise ObjectNotFound(f"there is no record of job {rest[1]}")
         return record.encoded()
 
-    def order(self, model: Source, wish: Wish) -> CompileOrder:
+    def order(self, model: Source, arguments: Wish) -> CompileOrder:
         """Return an order, whose files are read where they are.
 
         Raises:
             UsageError: the order is malformed, or its compiler cannot be used.
             StoreError: the signing key cannot be used.
         """
-        order, files = own_order(self.tenant, model, wish)
+        order, files = own_order(self.tenant, model, arguments)
         self._engine.introduce(order.compiler)
         self._engine.signer.public_key  # noqa: B018 - fails now if the key cannot be used
         self._engine.files.update({file.digest: file for file in files})
@@ -115,7 +115,11 @@ class LocalFarm:
         if order.data is not None:
             found = self._engine.check_labelled(order)
             self.remarks += found
-        if order.calibration is not None and order.calibration.only and not wish.quantised_only:
+        if (
+            order.calibration is not None
+            and order.calibration.only
+            and not arguments.quantised_only
+        ):
             self.remarks.append(
                 f"{files[0].name} is compiled as int8: for a float module export it to ONNX or "
                 "TFLite"

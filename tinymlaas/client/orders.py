@@ -81,20 +81,22 @@ class Wish:
     signature: str | None = None
 
 
-def order_of(tenant: str, model: Source, wish: Wish) -> tuple[CompileOrder, list[bytes | Upload]]:
+def order_of(
+    tenant: str, model: Source, arguments: Wish
+) -> tuple[CompileOrder, list[bytes | Upload]]:
     """Return the order of `tenant`, and the files that must be in the store before it is sent.
 
     Raises:
-        UsageError: a file cannot be read, or something of the wish is malformed; says what.
+        UsageError: a file cannot be read, or an argument is malformed; the message says which.
     """
-    files = _files(model, wish, _for_farm)
+    files = _files(model, arguments, _for_farm)
 
     def sent(file: UserFile, name: str) -> Payload:
         if file.data is None:
             return _referred(tenant, file, name)
         return Payload.of(file.data, tenant, name)
 
-    order = _order(tenant, wish, files, sent)
+    order = _order(tenant, arguments, files, sent)
     payloads = zip(order.payloads(), files, strict=True)
     return order, [
         file if isinstance(file, Upload) else file.data or b""
@@ -103,14 +105,14 @@ def order_of(tenant: str, model: Source, wish: Wish) -> tuple[CompileOrder, list
     ]
 
 
-def own_order(tenant: str, model: Source, wish: Wish) -> tuple[CompileOrder, list[UserFile]]:
+def own_order(tenant: str, model: Source, arguments: Wish) -> tuple[CompileOrder, list[UserFile]]:
     """Return an order for this machine, and its files, which are read as they are needed.
 
     Raises:
         UsageError: see `order_of`.
     """
-    files = _files(model, wish, _for_here)
-    return _order(tenant, wish, files, functools.partial(_referred, tenant)), files
+    files = _files(model, arguments, _for_here)
+    return _order(tenant, arguments, files, functools.partial(_referred, tenant)), files
 
 
 def _referred(tenant: str, file: UserFile, name: str) -> Payload:
@@ -118,56 +120,61 @@ def _referred(tenant: str, file: UserFile, name: str) -> Payload:
 
 
 def _files(
-    model: Source, wish: Wish, samples: Callable[[Samples, str, bool], UserFile]
+    model: Source, arguments: Wish, samples: Callable[[Samples, str, bool], UserFile]
 ) -> list[UserFile]:
     """Return the model, and the samples to calibrate with and to judge by, as far as given."""
     found = [_read(model, _MODEL)]
-    if _of_keras(found[0]) and wish.calibration is None:
+    if _of_keras(found[0]) and arguments.calibration is None:
         raise UsageError(
             f"{found[0].name or 'the model'}: a model of Keras or TensorFlow is quantised to be "
             "compiled: give samples of its input, with --calibration SAMPLES.npz"
         )
-    if wish.quantised_only and wish.calibration is None:
+    if arguments.quantised_only and arguments.calibration is None:
         raise UsageError("--int8 needs samples to quantise with: give --calibration FILE.npz")
-    if wish.calibration is not None:
-        found.append(samples(wish.calibration, "calibration file", False))
-    if wish.data is not None:
-        found.append(samples(wish.data, "data", True))
+    if arguments.calibration is not None:
+        found.append(samples(arguments.calibration, "calibration file", False))
+    if arguments.data is not None:
+        found.append(samples(arguments.data, "data", True))
     return found
 
 
 def _order(
-    tenant: str, wish: Wish, files: Sequence[UserFile], payload: Callable[[UserFile, str], Payload]
+    tenant: str,
+    arguments: Wish,
+    files: Sequence[UserFile],
+    payload: Callable[[UserFile, str], Payload],
 ) -> CompileOrder:
     """Return the order for `files`, each as the `payload` that is made of it under a name."""
     model, *samples = files
     facts: dict[str, Any] = {
         "tenant": tenant,
-        "name": chosen_name(wish.name) if wish.name else module_name(Path(model.name).stem),
+        "name": chosen_name(arguments.name)
+        if arguments.name
+        else module_name(Path(model.name).stem),
         "model": payload(model, _plain(model.name, "model")),
-        "board": wish.board,
-        "device": wish.device,
-        "compiler": wish.compiler,
-        "objective": wish.objective,
-        "race": wish.race or Race(),
-        "first": wish.first,
-        "budget": wish.budget,
-        "shapes": {name: tuple(shape) for name, shape in (wish.shapes or {}).items()},
-        "options": dict(wish.options or {}),
-        "priority": wish.priority,
-        "deadline": _moment(wish.deadline),
-        "signature": wish.signature,
+        "board": arguments.board,
+        "device": arguments.device,
+        "compiler": arguments.compiler,
+        "objective": arguments.objective,
+        "race": arguments.race or Race(),
+        "first": arguments.first,
+        "budget": arguments.budget,
+        "shapes": {name: tuple(shape) for name, shape in (arguments.shapes or {}).items()},
+        "options": dict(arguments.options or {}),
+        "priority": arguments.priority,
+        "deadline": _moment(arguments.deadline),
+        "signature": arguments.signature,
     }
-    if wish.data is not None:
+    if arguments.data is not None:
         labelled = samples.pop()
         facts["data"] = payload(labelled, _plain(labelled.name, "data.npz"))
     try:
-        if wish.calibration is not None:
+        if arguments.calibration is not None:
             facts["calibration"] = Calibration.model_validate(
                 {
                     "samples": payload(samples[0], _plain(samples[0].name, "calibration.npz")),
-                    "activations": wish.activations,
-                    "only": wish.quantised_only or _of_keras(model),
+                    "activations": arguments.activations,
+                    "only": arguments.quantised_only or _of_keras(model),
                 }
             )
         return CompileOrder.model_validate(facts)

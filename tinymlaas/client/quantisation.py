@@ -123,5 +123,5 @@ def _write(model: bytes, path: Path) -> None:
 
 
 def default_output(model: Path, activations: Activations) -> Path:
-    """Return where the result goes if nothing else is said: the working folder."""
+    """Return where the result goes by default: the working folder."""
     return Path(f"{model.stem}_{SUFFIX[activations]}.tflite")

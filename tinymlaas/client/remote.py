@@ -69,14 +69,14 @@ class RemoteFarm:
         """See `Farm.read`."""
         return self.store.get(key)
 
-    def order(self, model: Source, wish: Wish) -> CompileOrder:
+    def order(self, model: Source, arguments: Wish) -> CompileOrder:
         """Return an order, whose files are uploaded as far as they do not travel inside it.
 
         Raises:
             UsageError: see `order_of`.
             StoreError: a file cannot be uploaded.
         """
-        order, files = order_of(self.tenant, model, wish)
+        order, files = order_of(self.tenant, model, arguments)
         for content in files:
             digest = sha256(content) if isinstance(content, bytes) else content.digest
             key = keys.tenant_blob(self.tenant, digest)

@@ -83,8 +83,8 @@ def _levels(reports: Sequence[CandidateReport]) -> list[str]:
     sized = [r for r in reports if r.size_level and r.flash_bytes is not None]
     ran = [r for r in reports if r.level and r.max_rel_error is not None]
     known = [f"flash and RAM {_known(sized, 'size_level')}"] if sized else []
-    told = "instructions, error, right" if judged(reports) else "instructions, error"
-    known += [f"{told} and the stack in RAM {_known(ran, 'level')}"] if ran else []
+    columns = "instructions, error, right" if judged(reports) else "instructions, error"
+    known += [f"{columns} and the stack in RAM {_known(ran, 'level')}"] if ran else []
     timed = [r for r in reports if r.cycle_level]
     unit = "cycles" if any(r.cycles for r in timed) else "time"
     known += [f"{unit} {_known(timed, 'cycle_level')}"] if timed else []
@@ -173,7 +173,9 @@ def estimate(report: CandidateReport) -> Iterator[str]:
         ("RAM", report.estimated_ram_bytes, report.ram_bytes),
     )
     parts = [
-        f"{what} {said:,} B ({said / is_ - 1:+.1%})" for what, said, is_ in pairs if said and is_
+        f"{what} {estimated:,} B ({estimated / actual - 1:+.1%})"
+        for what, estimated, actual in pairs
+        if estimated and actual
     ]
     if parts:
         yield f"estimated before compiling: {', '.join(parts)}"

@@ -141,7 +141,7 @@ class Support(Model):
 
 
 class Estimate(Model):
-    """Answer of ``estimate``: bytes of the whole linked image, said before anything is compiled.
+    """Answer of ``estimate``: bytes of the whole linked image, predicted before compiling.
 
     `ram_bytes` is arena, static data and stack. Each should be within `ESTIMATE_ERROR` of the
     linked size. The other two are certain, however wrong the estimate may be: where a board has

@@ -24,7 +24,7 @@ TaskId = Annotated[str, Field(pattern=r"^[0-9a-f]{32}$")]
 PREPARE_POOL = "prepare"  # inspects and quantises models; the other pools are named as compilers
 
 MAX_LINKS = 32  # to the traces of the jobs that share one task
-MAX_TAIL = 2000  # characters of a running task's log that are told
+MAX_TAIL = 2000  # characters of a running task's log that are reported
 
 
 class ModelFile(Model):

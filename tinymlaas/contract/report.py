@@ -69,7 +69,7 @@ class CandidateReport(Model):
     errors are against the model that was compiled; of one quantised on the way (`quantised`)
     `quantisation_error` is its own largest difference from the model as given, as a share of the
     output's range. `accuracy` is of labelled samples run as `level` says, None without labels.
-    `estimated_flash_bytes` and `estimated_ram_bytes` were said before anything was compiled.
+    `estimated_flash_bytes` and `estimated_ram_bytes` were predicted before compiling.
     `sandbox` is what the compiler ran in: ``bubblewrap``, or ``none`` where a user asked for that.
 
     `cycles`, `milliseconds` and `microjoules` are of one inference on the job's board, known as
@@ -133,7 +133,7 @@ class CandidateReport(Model):
 
     @property
     def verdict(self) -> str:
-        """What people are told: the status, but ``near`` where that is all a verified one is."""
+        """The status shown to users: ``near`` for a verified candidate that is only near."""
         near = self.status is CandidateStatus.VERIFIED and not self.equal
         return NEAR if near else self.status.value
 

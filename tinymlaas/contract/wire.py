@@ -133,9 +133,9 @@ def _too_deep() -> MalformedMessage:
 def faults(error: ValidationError) -> str:
     """Return the first errors of a validation with their places, without the input."""
     faults = error.errors(include_url=False, include_context=False, include_input=False)
-    told = [_fault(fault["loc"], fault["msg"]) for fault in faults[:_LISTED]]
+    listed = [_fault(fault["loc"], fault["msg"]) for fault in faults[:_LISTED]]
     more = f" (and {len(faults) - _LISTED} more)" if len(faults) > _LISTED else ""
-    return "; ".join(told) + more
+    return "; ".join(listed) + more
 
 
 def _fault(place: tuple[int | str, ...], message: str) -> str:

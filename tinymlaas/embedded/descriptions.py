@@ -19,7 +19,7 @@ from tinymlaas.storage.port import ObjectStore
 from tinymlaas.workers.compilers.built_in_table import BUILT_IN
 from tinymlaas.workers.compilers.interface import Compiler
 
-_TREE = ("TINYMLAAS_", "_ROOT")  # how variables begin and end that name a tree of kernel sources
+_TREE = ("TINYMLAAS_", "_ROOT")  # prefix and suffix of variables that name a tree of kernel sources
 
 
 def describe(
@@ -30,7 +30,7 @@ def describe(
     `service` is the version of our own sources.
 
     Raises:
-        CompilerCrashed: the compiler cannot say.
+        CompilerCrashed: the compiler failed to describe itself.
     """
     if name not in BUILT_IN or _names_trees(os.environ):
         return compiler.describe()
@@ -41,10 +41,10 @@ def describe(
         if known.service == version and known.description is not None:
             return known.description
     found = compiler.describe()
-    told = PoolDescription(pool=name, service=version, description=found)
-    with contextlib.suppress(StoreError):  # it only takes longer the next time, too
+    record = PoolDescription(pool=name, service=version, description=found)
+    with contextlib.suppress(StoreError):  # only a cache: the next call is slow again
         store.delete(key)
-        store.put_if_absent(key, told.model_dump_json().encode())
+        store.put_if_absent(key, record.model_dump_json().encode())
     return found
 
 
@@ -54,7 +54,7 @@ def _names_trees(variables: Iterable[str]) -> bool:
 
 
 def _installed(library: str) -> list[str | int]:
-    """Return the place of a library and when it was installed: its version may be in the answer."""
+    """Return a library's path and installation time: a description may include its version."""
     spec = importlib.util.find_spec(library)
     if spec is None or spec.origin is None:
         return [library]

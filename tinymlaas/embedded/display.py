@@ -34,9 +34,9 @@ class Display(Untrailed):
         """Return how many actions were wanted before this one: the most promising goes first."""
         return self._places.get(action, 0)
 
-    def stages(self, action: str, told: Callable[[str], None]) -> Progress:
-        """Return where a worker tells the stages of `action`; `told` hears of them, too."""
-        return _Stages(self.progress, self._names.get(action), told)
+    def stages(self, action: str, on_stage: Callable[[str], None]) -> Progress:
+        """Return the `Progress` for the worker of `action`; `on_stage` also gets each stage."""
+        return _Stages(self.progress, self._names.get(action), on_stage)
 
     def planned(self, job: Job) -> None:
         """See `Trail.planned`."""
@@ -54,7 +54,7 @@ class Display(Untrailed):
     def found(self, job: Job, need: Need, report: CandidateReport) -> None:
         """See `Trail.found`."""
         self._enter(job, need)
-        self._came(job, need, report)
+        self._built(job, need, report)
 
     def wanted(self, job: Job, need: Need) -> None:
         """See `Trail.wanted`."""
@@ -70,16 +70,16 @@ class Display(Untrailed):
     def ended(self, job: Job, need: Need, end: TaskEnd, traceparent: str | None) -> None:
         """See `Trail.ended`."""
         if end.outcome is not None:
-            self._came(job, need, end.outcome.report.model_copy(update={"cached": end.cached}))
+            self._built(job, need, end.outcome.report.model_copy(update={"cached": end.cached}))
 
     def ending(self, job: Job, event: JobEnded) -> None:
-        """See `Trail.ending`: what was judged last, or not tried to its end, is told now."""
+        """See `Trail.ending`: report the candidates that were judged last or left unfinished."""
         result = event.data.result
         for report in result.candidates if result is not None else ():
             self._end(name_of(report), report)
 
-    def _came(self, job: Job, need: Need, report: CandidateReport) -> None:
-        """Tell what came of a build, unless the candidate is still to be judged."""
+    def _built(self, job: Job, need: Need, report: CandidateReport) -> None:
+        """Report the result of a build, unless the candidate is still to be judged."""
         if plan_of(job).order.data is None or report.status is not CandidateStatus.VERIFIED:
             self._end(self._names[need.action], report)
 
@@ -90,18 +90,21 @@ class Display(Untrailed):
 
 
 class _Stages(Silent):
-    """Stages of one task. A candidate's have the name that it has in the race's report, and when
-    it has ended the scheduler says.
+    """Reports the stages of one task.
+
+    A candidate appears under its name in the race's report; the scheduler reports its end.
     """
 
-    def __init__(self, progress: Progress, name: str | None, told: Callable[[str], None]) -> None:
+    def __init__(
+        self, progress: Progress, name: str | None, on_stage: Callable[[str], None]
+    ) -> None:
         self.progress = progress
         self._name = name
-        self._told = told
+        self._on_stage = on_stage
 
     def stage(self, who: str, what: str) -> None:
         self.progress.stage(self._name or who, what)
-        self._told(what)
+        self._on_stage(what)
 
     def end(self, who: str, how: str) -> None:
         if self._name is None:

@@ -55,7 +55,7 @@ Receive = Callable[[bytes, bool], None]
 """Takes an encoded event for clients, and whether it is the answer to one of them."""
 
 REPLY = "reply.local"
-"""Where clients are answered: all are in this process."""
+"""The reply queue of all clients, which are in this process."""
 
 _QUANTISING_SECONDS = 1800.0
 # Nothing is lost between threads: workers are never silent, tasks never sent again.
@@ -70,7 +70,7 @@ _POLICY = Policy(
 
 
 class _Core(Core):
-    """Has workers begin once everything was sent, so that the most promising goes first."""
+    """Starts the workers once all tasks are sent, so that the most promising goes first."""
 
     workers: Workers
 
@@ -102,13 +102,15 @@ class Engine:
         self.store = DirectoryStore(settings.store)
         self.registry = discover(settings.compilers)
         self.signer = UserSigner(settings)
-        self.files: dict[str, UserFile] = {}  # of the user's, by their digests
+        self.files: dict[str, UserFile] = {}  # the user's files, by digest
         self._settings = settings
         self._receive = receive
         self._display = Display(progress)
         self._service = service_digest()
         self._sources = {role: MemorySource(role.value) for role in Role}
-        self._workers = Workers(self._do, self._stored, self._told, self._display.place)
+        self._workers = Workers(
+            self._do, self._stored, self._send_to_scheduler, self._display.place
+        )
         self._known: set[str] = set()
         self._closed = False
         self._guard = threading.Lock()
@@ -145,7 +147,7 @@ class Engine:
         self._sources[role].put(event.encoded(), REPLY)
 
     def introduce(self, compiler: str) -> None:
-        """Tell the scheduler of the workers that an order for `compiler` needs.
+        """Register with the scheduler the workers that an order for `compiler` needs.
 
         Raises:
             UsageError: there is no such compiler, or it cannot be used.
@@ -161,13 +163,13 @@ class Engine:
                     pool=pool, worker=pool, service=self._service, description=about
                 )
                 seen = WorkerSeen(id=f"{pool}-is-here", source=SOURCE, data=standing)
-                self._told(seen.encoded())
+                self._send_to_scheduler(seen.encoded())
 
     def check_labelled(self, order: CompileOrder) -> tuple[str, ...]:
         """Check the order's labelled samples now, not once something was built; return remarks.
 
         Raises:
-            UsageError: they do not go with the model.
+            UsageError: they do not match the model.
         """
         from tinymlaas.embedded.labelled import check_labelled
 
@@ -176,12 +178,12 @@ class Engine:
         return check_labelled(order, model, data, self.store, self._display.progress)
 
     def close(self, *, wait: bool = True) -> None:
-        """End all that runs; `wait` until it has ended."""
+        """Stop the scheduler and the workers; with `wait`, block until they have ended."""
         self._closed = True
         self._loop.stop()
         self._workers.close(wait=wait)
         if wait and self._thread.ident is not None:
-            self._thread.join()  # it may still be noting a race for later ones
+            self._thread.join()  # it may still be recording a race for later ones
 
     # Ports of the scheduler
 
@@ -205,7 +207,7 @@ class Engine:
 
     # Work
 
-    def _told(self, body: bytes) -> None:
+    def _send_to_scheduler(self, body: bytes) -> None:
         self._sources[Role.WORKERS].put(body)
 
     @functools.cached_property
@@ -214,14 +216,14 @@ class Engine:
         return Workbench(self.registry, self.store, self.signer, cache, Silent(), given=self.files)
 
     def _stored(self, task: PoolTask) -> TaskEnd | None:
-        """Return the end of a task of judging a module whose accuracy the store has."""
+        """Return the result of a judging task if the module's accuracy is already stored."""
         if not isinstance(task.work, JudgeTask):
             return None
 
         asked = (task.work.module, task.work.samples.digest, self.store, task.service)
         try:
             found = known_accuracy(*asked, self._bench.pool)
-        except StoreError:  # told by the worker, who needs it too
+        except StoreError:  # the worker needs the store too, and reports the error
             return None
         if found is None:
             return None
@@ -253,4 +255,4 @@ class Engine:
             stage=what,
         )
         name = digest_of([task.task_id, what])[:32]
-        self._told(TaskProgressed(id=name, source=SOURCE, data=standing).encoded())
+        self._send_to_scheduler(TaskProgressed(id=name, source=SOURCE, data=standing).encoded())

@@ -23,7 +23,7 @@ from tinymlaas.workers.user_files.excerpts import UserFile
 
 
 class _Checked(Model):
-    """Stored for samples that go with a model: checking them takes a sandbox, or TensorFlow."""
+    """Stored for samples that match a model: checking them takes a sandbox, or TensorFlow."""
 
     remarks: tuple[str, ...]
 
@@ -36,7 +36,7 @@ def check_labelled(
     A model that cannot be inspected is not refused here: its job says why.
 
     Raises:
-        UsageError: they are no labelled samples of that model.
+        UsageError: they are not labelled samples of that model.
         Failure: there is no sandbox.
     """
     facts = order.model_dump(

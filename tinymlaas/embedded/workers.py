@@ -28,7 +28,7 @@ _KILL_SECONDS = 0.2  # between two kills of a task, which may start another job 
 class Workers:
     """`scheduler.ports.PoolSender` that does the tasks of all pools, two at a time.
 
-    Tasks that are sent are begun by `go`: of those sent together the one with the lowest `place`
+    `go` starts the tasks that were sent: of those sent together, the one with the lowest `place`
     goes first. Threads start with the first task.
     """
 
@@ -39,7 +39,7 @@ class Workers:
         tell: Callable[[bytes], None],
         place: Callable[[str], int],
     ) -> None:
-        """Do tasks by `do`, but for those whose end is `known`; give encoded ends to `tell`.
+        """Run tasks with `do`, except those whose end is `known`; give encoded ends to `tell`.
 
         `place` takes an action.
         """
@@ -70,9 +70,9 @@ class Workers:
         confirmed(None)
 
     def go(self) -> None:
-        """Begin what was sent. Called when the scheduler has nothing more to send for now.
+        """Start the tasks sent. Called when the scheduler has nothing more to send for now.
 
-        What was answered at once may have made the rest needless: the scheduler decides first.
+        A task answered at once may make the others unnecessary: the scheduler decides first.
         """
         if self._answered:
             self._answered = False
@@ -102,7 +102,7 @@ class Workers:
                 self._end(task_id)
 
     def close(self, *, wait: bool) -> None:
-        """Begin nothing more and kill what runs; `wait` until it has ended."""
+        """Start no more tasks and kill the running ones; with `wait`, block until they end."""
         with self._change:
             self._closed = True
             self._waiting.clear()
@@ -112,7 +112,7 @@ class Workers:
                 self._change.wait()
 
     def _end(self, *tasks: str) -> None:
-        """Have `tasks` killed until they have ended."""
+        """Keep killing `tasks` until they have ended."""
         alone = not self._killed
         self._killed |= {*tasks}
         if alone and tasks:

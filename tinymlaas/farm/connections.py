@@ -77,16 +77,16 @@ def awaited(ask: Callable[[], T], stop: Stop) -> T:
         Interrupted: `stop` came first.
         TinymlaasError: a failure that will not pass.
     """
-    said = -_SAY_AGAIN_SECONDS
+    logged_at = -_SAY_AGAIN_SECONDS
     for pause in pauses():
         try:
             return ask()
         except TinymlaasError as error:
             if not error.retryable:
                 raise
-            if time.monotonic() - said >= _SAY_AGAIN_SECONDS:
+            if time.monotonic() - logged_at >= _SAY_AGAIN_SECONDS:
                 _log.warning("trying again until it is there", reasons=error.reasons)
-                said = time.monotonic()
+                logged_at = time.monotonic()
         if stop.wait(pause):
             raise Interrupted
     raise AssertionError  # pragma: no cover - pauses never end

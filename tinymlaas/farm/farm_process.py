@@ -50,7 +50,7 @@ class FarmMember(ServerProcess):
         self._logged = 0
 
     def start(self) -> None:
-        """Start it; `said_last` reads its log from here on.
+        """Start it; `last_log_line` reads its log from here on.
 
         Raises:
             Failure: the program cannot be run.
@@ -96,8 +96,8 @@ class FarmMember(ServerProcess):
             return "does not run"
         if status < 0:
             return f"was killed by {signal.Signals(-status).name}"
-        said = self.said_last()
-        return f"ended with status {status}" + (f": {said}" if said else "")
+        line = self.last_log_line()
+        return f"ended with status {status}" + (f": {line}" if line else "")
 
     def wrong_environment(self) -> Failure | None:
         """Return the failure if it ended because of its environment, so that a restart would not
@@ -105,9 +105,9 @@ class FarmMember(ServerProcess):
         """
         if self.status() != WRONG_ENVIRONMENT:
             return None
-        return Failure(f"{self.name}: {self.said_last() or f'see {self.log}'}")
+        return Failure(f"{self.name}: {self.last_log_line() or f'see {self.log}'}")
 
-    def said_last(self) -> str:
+    def last_log_line(self) -> str:
         """Return the last line of its log since the start, preferably one with an error."""
         try:
             with self.log.open("rb") as log:

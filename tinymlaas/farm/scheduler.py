@@ -142,11 +142,11 @@ class _Scheduler:
         services = open_services(environment.farm, wanted, stop)
         amqp = environment.farm.amqp_url
         self._publisher = Publisher(amqp, "scheduler")
-        told = self._metrics.published
+        on_published = self._metrics.published
         self._source = SchedulerSource(
-            amqp, self._publisher, services.names, pools=pools, observe=told
+            amqp, self._publisher, services.names, pools=pools, observe=on_published
         )
-        sender = FarmPublisher(self._publisher, services.names, observe=told)
+        sender = FarmPublisher(self._publisher, services.names, observe=on_published)
         for name, link in {"publisher": self._publisher, **self._source.links}.items():
             self._metrics.link(name, link)
         clock = SystemClock()
@@ -190,7 +190,7 @@ class _Scheduler:
         while not self._stop.wait(_LOOK_SECONDS) and loop.is_alive():
             self._redeclaring.look()
             self._metrics.active(self._source.is_ready)
-            now = self._ready().said
+            now = self._ready().message
             if now != state:
                 _log.info("state changed", state=now)
                 state = now

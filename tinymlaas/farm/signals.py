@@ -41,7 +41,7 @@ class Stop:
         self._signals = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
         for number in self._signals:
             if signal.getsignal(number) is not signal.SIG_IGN:
-                signal.signal(number, self._heed)
+                signal.signal(number, self._on_signal)
         if hurry is not None:
             threading.Thread(target=self._await_second, name="hurry", daemon=True).start()
 
@@ -55,7 +55,7 @@ class Stop:
         select.select([self._first[0]], [], [], seconds)
         return self._asked
 
-    def _heed(self, number: int, frame: FrameType | None) -> None:
+    def _on_signal(self, number: int, frame: FrameType | None) -> None:
         last = self._asked or self._hurry is None
         for each in self._signals if last else ():
             signal.signal(each, signal.SIG_DFL)

@@ -322,7 +322,7 @@ class _Farm:
 
     def _await_ready(self) -> None:
         waiting = list(self.members)
-        said = time.monotonic()
+        reported_at = time.monotonic()
         while waiting:
             for server in [each for each in self.device_servers if not each.running]:
                 # As for lack of a right or a port; the farm compiles without it.
@@ -335,7 +335,7 @@ class _Farm:
             ended = next((each for each in needed if not each.running), None)
             if wrong or ended:
                 raise wrong or Failure(f"{ended.name} {ended.how_it_ended()}")  # type: ignore[union-attr]
-            late = time.monotonic() - said > _PATIENCE_SECONDS
+            late = time.monotonic() - reported_at > _PATIENCE_SECONDS
             for member in list(waiting):
                 try:
                     member.check_ready()
@@ -343,7 +343,7 @@ class _Farm:
                 except NotReady as error:
                     if late:
                         self.say(f"{member.name}: {error}")
-                        said = time.monotonic()
+                        reported_at = time.monotonic()
             time.sleep(_POLL_SECONDS)
 
     def _drain(self, members: Sequence[FarmMember]) -> None:

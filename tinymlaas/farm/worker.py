@@ -190,13 +190,13 @@ class _Worker:
         self._worker.hello()
         self._pool.start()
         _log.info("takes tasks")
-        said = time.monotonic()
+        heartbeat_at = time.monotonic()
         while not self._stop.wait(_TURN_SECONDS):
             self._turn = time.monotonic()
             self._redeclaring.look()
             self._keep_signer()
-            if self._turn - said >= _HELLO_SECONDS:
-                said = self._turn
+            if self._turn - heartbeat_at >= _HELLO_SECONDS:
+                heartbeat_at = self._turn
                 self._worker.hello()
             if self._idle and (reason := self._useless(self._worker)):
                 self._worker.leave()

@@ -35,7 +35,7 @@ def check(path: Path, client: Client, base: str | None, baseline: Path | None) -
 
     Raises:
         Rejection: a file is missing or malformed, or the commit is unknown.
-        Failure: a compile broke, so nothing can be said.
+        Failure: a compile broke, so there is no verdict.
     """
     config = read_config(path)
     if baseline is not None:

@@ -1,4 +1,4 @@
-"""Free ports for servers that must be told theirs."""
+"""Free ports for servers that cannot choose their own."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from pathlib import Path
 from tinymlaas.contract.errors import RetryableFailure
 
 COMPANION = 10_000  # SeaweedFS listens for gRPC that much above each of its ports
-# Below where Linux takes the ports of outgoing connections from, and the companions are so too.
+# These ports and their companions are below the range that Linux uses for outgoing connections.
 _RANGE = range(11_000, 21_000)
 _TRIES = 500
 _HOST = "127.0.0.1"
@@ -36,9 +36,9 @@ def are_free(ports: tuple[int, ...], *, companions: bool = False) -> bool:
 
 
 def free_ports(count: int, *, companions: bool = False) -> tuple[int, ...]:
-    """Return `count` different ports, by chance, that are free now.
+    """Return `count` different random ports that are free now.
 
-    Whoever starts the server must be ready to ask again: another process may be faster.
+    The caller must be ready to try again: another process may take them first.
 
     Raises:
         RetryableFailure: there are none.
@@ -52,8 +52,9 @@ def free_ports(count: int, *, companions: bool = False) -> tuple[int, ...]:
 
 
 def kept_port(path: Path) -> int:
-    """Return the port that the file at `path` has, if it is free still; else one that is, which the
-    file has from then on: bookmarks and scrapers find a server again after a restart.
+    """Return the port saved at `path` if it is still free; otherwise save and return a free one.
+
+    That way bookmarks and scrapers find a server again after a restart.
 
     Raises:
         RetryableFailure: there is none.
@@ -63,7 +64,7 @@ def kept_port(path: Path) -> int:
         if port in _RANGE and is_free(port):
             return port
     (port,) = free_ports(1)
-    with contextlib.suppress(OSError):  # then it is another one the next time
+    with contextlib.suppress(OSError):  # the next start then gets another port
         path.write_text(f"{port}\n")
     return port
 

@@ -1,4 +1,4 @@
-"""What the private servers have in common: a folder of their own, started, stopped, found again."""
+"""Base class of the private servers: starts and stops a server that has its own state folder."""
 
 from __future__ import annotations
 
@@ -15,17 +15,16 @@ from tinymlaas.services.state import State, locked, remembered
 class PrivateServer(ABC):
     """A server with all its state in one folder; a context manager that starts and stops it.
 
-    What it keeps is found again at the next start, which is on the same ports unless somebody else
-    has taken them.
+    Its data survives a restart, and so do its ports unless another process has taken them.
     """
 
     _TITLE: str
     _PORTS: int
     _STOP_SECONDS: float
-    _COMPANIONS = False  # whether the ports 10,000 above are to be free too
+    _COMPANIONS = False  # whether the ports 10,000 above must be free too
 
     def __init__(self, folder: Path) -> None:
-        """Choose where; nothing is started."""
+        """Set the folder; nothing is started."""
         self._folder = folder.absolute()
         self._hold = contextlib.ExitStack()
         self._state: State | None = None
@@ -53,7 +52,7 @@ class PrivateServer(ABC):
 
     @abstractmethod
     def _tidy(self) -> None:
-        """Remove what a server that has ended leaves outside its folder, or beside itself."""
+        """Remove what a stopped server leaves behind: files outside its folder, other processes."""
 
     @property
     def pid(self) -> int | None:
@@ -64,7 +63,7 @@ class PrivateServer(ABC):
         """Start the server and wait until it serves clients.
 
         Raises:
-            Failure: it cannot be started, in a line that quotes its log.
+            Failure: it cannot be started, and the message quotes its log.
         """
         if self._state is None:
             self._hold.enter_context(locked(self._folder))
@@ -78,19 +77,19 @@ class PrivateServer(ABC):
             raise
 
     def stop(self) -> None:
-        """Stop it in good order and let go of the folder."""
+        """Stop it gracefully and unlock the folder."""
         self.pause()
         self._hold.close()
         self._hold, self._state, self._server = contextlib.ExitStack(), None, None
 
     def pause(self) -> None:
-        """Stop it in good order but keep its ports; `start` brings it back on the same."""
+        """Stop it gracefully but keep its ports; `start` brings it back on them."""
         if self._server is not None:
             self._server.stop(self._STOP_SECONDS)
             self._tidy()
 
     def restart(self) -> None:
-        """Stop it in good order and start it again on the same ports, as an upgrade would."""
+        """Stop it gracefully and start it again on the same ports, as an upgrade would."""
         self.pause()
         self.start()
 

@@ -1,4 +1,4 @@
-"""A server process in a group of its own: started, asked to end, killed; nothing left behind."""
+"""Starts, stops and kills a server in its own process group, leaving no process behind."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ _LONGEST_LOG = 32 << 20
 
 
 class NotReady(Exception):
-    """What a probe raises while the server does not answer as it should; says why."""
+    """Raised by a probe while the server is not ready; the message says why."""
 
 
 class ServerProcess:
-    """One server. It lives no longer than we do, however we end (`workers.processes.guardian`)."""
+    """One server. It ends with this process, however that ends (`workers.processes.guardian`)."""
 
     def __init__(
         self, name: str, command: Sequence[str], environment: Mapping[str, str], folder: Path
@@ -63,14 +63,14 @@ class ServerProcess:
                     stdin=subprocess.DEVNULL,
                     stdout=log,
                     stderr=subprocess.STDOUT,
-                    start_new_session=True,  # a Ctrl-C is for us, who then end it in good order
+                    start_new_session=True,  # Ctrl-C reaches only us; we stop it gracefully
                 )
         except OSError as error:
             raise Failure(f"cannot start {self._command[0]}: {error.strerror or error}") from error
         self._watch.enter_context(guardian.group(self._process.pid))
 
     def await_ready(self, probe: Callable[[], None], seconds: float) -> None:
-        """Return once `probe` raises `NotReady` no more.
+        """Return once `probe` no longer raises `NotReady`.
 
         Raises:
             Failure: the process ended, or `seconds` have passed; the log's end is quoted.
@@ -112,7 +112,7 @@ class ServerProcess:
 
     def shorten_log(self) -> None:
         """Rotate a long log; one older file is kept."""
-        with contextlib.suppress(OSError):  # the disk is full, say: then the log is the least of it
+        with contextlib.suppress(OSError):  # a full disk, say: the log is not worth failing for
             if self._log.stat().st_size > _LONGEST_LOG:
                 shutil.copyfile(self._log, self._log.with_suffix(".log.1"))
                 os.truncate(self._log, 0)  # its writer appends

@@ -24,16 +24,16 @@ _DEBIAN = "/usr/lib/rabbitmq/bin/rabbitmq-server"
 _READY_SECONDS = 90.0
 _DATA = "mnesia"
 
-# Erlang's idle threads would spin before they sleep, which on a machine of few cores is taken from
-# those who work: a start under load took 12 s with it and 9 s without.
+# Erlang's idle threads would spin before they sleep, which on a machine of few cores slows the
+# busy ones: a start under load took 12 s with it and 9 s without.
 # RabbitMQ would also bind them to processors, and make tables for a million Erlang processes.
 _ERLANG = (
     "-kernel inet_dist_use_interface {127,0,0,1} +sbwt none +sbwtdcpu none +sbwtdio none "
     "+stbt u +P 262144"
 )
 
-# Listens on loopback alone. Limits are absolute: a share of the machine would be the machine's,
-# not ours. The consumer timeout is raised over the half hour a compile may not pass otherwise.
+# Listens on loopback alone. Limits are absolute: relative ones refer to the whole machine, not to
+# our share. The consumer timeout is raised, as its default limits a compile to half an hour.
 _CONFIGURATION = """\
 listeners.tcp.1 = 127.0.0.1:{port}
 load_definitions = {users}
@@ -45,7 +45,7 @@ vm_memory_high_watermark.absolute = 512MB
 disk_free_limit.absolute = 64MB
 raft.wal_max_size_bytes = 67108864
 consumer_timeout = 14400000
-# Four times what the farm says at most: JSON within JSON, each character escaped.
+# Four times the farm's largest message: JSON within JSON, each character escaped.
 max_message_size = 33554432
 """
 
@@ -58,7 +58,7 @@ class RabbitMQ(PrivateServer):
     _STOP_SECONDS = 30.0
 
     def __init__(self, folder: Path, roles: Mapping[str, Rights] | None = None) -> None:
-        """Choose where, and users besides the operator, by name; nothing is started."""
+        """Set the folder and the users besides the operator, by name; nothing is started."""
         super().__init__(folder)
         self._roles = dict(roles or {})
         self._mapper: ServerProcess | None = None
@@ -84,23 +84,23 @@ class RabbitMQ(PrivateServer):
         return f"amqp://{user}:{secret}@127.0.0.1:{self._known.ports[0]}/%2F"
 
     def allow(self, roles: Mapping[str, Rights]) -> None:
-        """Have a running server know more roles, or other rights of the same.
+        """Add roles to a running server, or change the rights of existing ones.
 
         Raises:
-            Failure: it cannot be told.
+            Failure: the server did not accept them.
         """
         self._roles |= roles
         path = self._write_users(self._known)
         amqp, distribution, mapper = self._known.ports
-        told = subprocess.run(
+        result = subprocess.run(
             [str(_program().with_name("rabbitmqctl")), "import_definitions", str(path)],
             env=_environment(self._folder, amqp, distribution, mapper),
             capture_output=True,
             text=True,
             check=False,
         )
-        if told.returncode:
-            raise Failure(f"RabbitMQ does not take its users: {told.stderr[-300:]}")
+        if result.returncode:
+            raise Failure(f"RabbitMQ does not take its users: {result.stderr[-300:]}")
 
     def _write_users(self, state: State) -> Path:
         """Write operator and roles where RabbitMQ reads them at each start; return the path."""
@@ -130,10 +130,10 @@ class RabbitMQ(PrivateServer):
         configuration.write_text(_CONFIGURATION.format(port=amqp, users=self._write_users(state)))
         environment = _environment(self._folder, amqp, distribution, mapper)
         if self._mapper is None or not self._mapper.running:
-            # In the foreground and ours: RabbitMQ would start one that outlives it.
+            # Our own, in the foreground: a port mapper that RabbitMQ starts would outlive it.
             command = ["epmd", "-address", "127.0.0.1", "-port", str(mapper)]
             self._mapper = ServerProcess("epmd", command, environment, self._folder)
-            self._hold.callback(self._mapper.kill)  # it goes on while the server is restarted
+            self._hold.callback(self._mapper.kill)  # it survives restarts of the server
             self._mapper.start()
         self._server = ServerProcess("rabbitmq", [str(program)], environment, self._folder)
         self._server.start()
@@ -152,7 +152,7 @@ def _program() -> Path:
 
 
 def _environment(folder: Path, amqp: int, distribution: int, mapper: int) -> dict[str, str]:
-    """All that RabbitMQ reads; nothing of ours leaks into it, and it writes nowhere else."""
+    """Return RabbitMQ's whole environment: ours does not leak in; it writes only in `folder`."""
     return {
         "PATH": os.environ.get("PATH", os.defpath) + ":/usr/sbin:/usr/bin:/sbin:/bin",
         "HOME": str(folder),  # the Erlang cookie
@@ -174,14 +174,15 @@ def _environment(folder: Path, amqp: int, distribution: int, mapper: int) -> dic
     }
 
 
-# In a file of its own each quorum queue has the folder that it was made in, as an Erlang string or,
-# with other letters than ASCII's, a list of their numbers.
+# Each quorum queue records in a file the folder that it was made in: as an Erlang string or, if the
+# path is not ASCII, as a list of code points.
 _PLACE = re.compile(rb'(data_dir\s*=>\s*)("(?:[^"\\]|\\.)*"|\[[0-9,\s]*\])')
 
 
 def _move_queues(data: Path) -> None:
-    """Have the quorum queues found where they are now: in a folder that was moved, or brought back
-    from a backup to another place, RabbitMQ would look for them where they were.
+    """Update the paths that the quorum queues have recorded.
+
+    If the folder was moved, or restored to another place, RabbitMQ would look in the old one.
     """
     for file in data.glob("*/*/*/*/config"):
         place = str(file.parent.parent)
@@ -201,7 +202,7 @@ def _probe(url: str) -> None:
     parameters = pika.URLParameters(url)
     parameters.socket_timeout = parameters.blocked_connection_timeout = 5
     try:
-        # Pika logs page-long errors of every refused connection, so we knock first.
+        # Pika logs page-long errors of every refused connection, so try the port first.
         socket.create_connection((parameters.host, parameters.port), timeout=5).close()
         connection = pika.BlockingConnection(parameters)
         connection.channel().close()

@@ -21,7 +21,7 @@ from tinymlaas.storage.rights import Rights, operator, seaweedfs_actions
 ENDPOINT_VARIABLE = "TINYMLAAS_S3_ENDPOINT"
 BUCKET_VARIABLE = "TINYMLAAS_S3_BUCKET"
 REGION = "us-east-1"
-_READY = ".ready"  # an object outside our layout, of which it must be able to tell
+_READY = ".ready"  # an object outside our layout, which the readiness probe reads
 _READY_SECONDS = 60.0
 _SOCKETS = ("master", "volume", "filer", "admin", "s3")
 
@@ -40,7 +40,7 @@ class SeaweedFS(PrivateServer):
         bucket: str = "tinymlaas",
         roles: Mapping[str, Rights] | None = None,
     ) -> None:
-        """Choose where, the bucket to create, and who may use it besides the operator, by name;
+        """Set the folder, the bucket to create, and who may use it besides the operator, by name;
         nothing is started.
         """
         super().__init__(folder)
@@ -95,8 +95,8 @@ class SeaweedFS(PrivateServer):
     def _probe(self) -> None:
         """Create the bucket and read an object, written if it is not there.
 
-        All else says ready too early; after a crash the object's volume is there later than the
-        rest, and whatever is asked of it until then would be answered with a 500.
+        Other checks pass too early: after a crash the object's volume comes up later than the
+        rest, and until then requests for it get a 500.
         """
         import boto3
         from botocore.config import Config
@@ -156,7 +156,7 @@ def _command(ports: tuple[int, ...]) -> list[str]:
         f"-volume.port={volume}",
         "-volume.max=1000",  # when they run out, writes fail with a 500
         f"-filer.port={filer}",
-        "-filer.localSocket=filer.sock",  # relative, for a socket's path is short
+        "-filer.localSocket=filer.sock",  # relative, as a socket's path must be short
         "-webdav=false",
         "-admin.ui=false",
         f"-admin.port={admin}",

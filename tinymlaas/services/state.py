@@ -1,4 +1,4 @@
-"""What a private server must find again in its folder: its ports and its secret."""
+"""Keeps a private server's ports and secret in its folder."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ class State:
     secret: str
 
     def secret_of(self, role: str) -> str:
-        """Return the secret of a role besides the one that may do everything."""
+        """Return the secret of a role other than the operator, who may do everything."""
         return hmac.new(self.secret.encode(), role.encode(), "sha256").hexdigest()[:32]
 
 
@@ -51,7 +51,7 @@ def remembered(folder: Path, count: int, *, companions: bool = False) -> State:
 
 @contextlib.contextmanager
 def locked(folder: Path) -> Iterator[None]:
-    """Make `folder` (0700, unless it is there) and keep it to ourselves within this context.
+    """Make `folder` (0700, unless it is there) and lock it within this context.
 
     Raises:
         Failure: another process has it, or it cannot be made.

@@ -174,7 +174,7 @@ def revoke(folder: Path, fingerprint: str, reason: str, now: datetime) -> Change
             keyring = merged(keyring, [entry], now)
             _save(folder, keyring)
         done = [f"revoked key {entry.fingerprint[:16]}… of {', '.join(entry.builders)}"]
-        done += [said for builder in entry.builders if (said := _too_few(keyring, builder, now))]
+        done += [note for builder in entry.builders if (note := _too_few(keyring, builder, now))]
         for builder, public in key_folder.public_keys(folder).items():
             if public.fingerprint == entry.fingerprint:
                 key_folder.remove_private(folder, builder)
@@ -274,14 +274,14 @@ def _found(keyring: Keyring, prefix: str) -> KeyEntry:
     if len(prefix) < _SHORTEST_PREFIX or len(found) != 1:
         what = "no key" if not found else "more than one key"
         short = len(prefix) < _SHORTEST_PREFIX
-        said = f"give {_SHORTEST_PREFIX} digits at least" if short else f"{what} begins so"
-        raise UsageError(f"{prefix[:80]!a}: {said}; 'tinymlaas keys list' shows them")
+        problem = f"give {_SHORTEST_PREFIX} digits at least" if short else f"{what} begins so"
+        raise UsageError(f"{prefix[:80]!a}: {problem}; 'tinymlaas keys list' shows them")
     return found[0]
 
 
 @contextlib.contextmanager
 def _locked(folder: Path) -> Iterator[None]:
-    """Hold the folder's lock; whatever the disk refuses is said of the folder."""
+    """Hold the folder's lock; disk errors are reported with the folder's name."""
     try:
         files.make_private_folder(folder)
         with files.locked(folder):

@@ -49,8 +49,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
     asked = parser.parse_args(arguments)
     _log_to_stderr(logging.WARNING if asked.life else logging.INFO, asked.pool or "")
     _keep_to_ourselves()
-    # Before anybody hears that we are ready: who hears it may tell us to end at once.
-    life = sys.stdin.fileno() if asked.life else _until_told()
+    # Before we report that we are ready, since a stop signal may follow at once.
+    life = sys.stdin.fileno() if asked.life else _stop_pipe()
     try:
         builder = pool_builder(asked.pool) if asked.pool else LOCAL_BUILDER
         key = signing_key(asked.keys or from_environment().keys, builder)
@@ -67,17 +67,17 @@ def main(arguments: Sequence[str] | None = None) -> int:
     return 0
 
 
-def _until_told() -> int:
+def _stop_pipe() -> int:
     """Return a pipe that ends with SIGTERM, which the first process of a container must handle
     itself: for that one the kernel has no default.
     """
     life, end = os.pipe()
-    told = False
+    signalled = False
 
     def on_signal(*_: object) -> None:
-        nonlocal told
-        if not told:
-            told = True
+        nonlocal signalled
+        if not signalled:
+            signalled = True
             os.close(end)
 
     signal.signal(signal.SIGTERM, on_signal)

@@ -97,21 +97,21 @@ class SignerProcess:
             )
         except OSError as error:
             raise Failure(f"cannot start the signer: {error.strerror or error}") from error
-        self.ready = self._heard(self._process)
+        self.ready = self._read_ready(self._process)
         if self.ready.wrong:
             self._end()
             raise StoreError(*self.ready.wrong)
 
-    def _heard(self, process: subprocess.Popen[str]) -> Ready:
+    def _read_ready(self, process: subprocess.Popen[str]) -> Ready:
         assert process.stdout is not None  # noqa: S101 - for the type checker: we asked for a pipe
         if not select.select([process.stdout], [], [], _READY_SECONDS)[0]:
             self._end()
             raise Failure(f"the signer was not ready within {_READY_SECONDS:.0f} s")
-        said = Ready.read(process.stdout.readline())
-        if said is None:
+        ready = Ready.read(process.stdout.readline())
+        if ready is None:
             self._end()
-            raise Failure("the signer ended while starting; what it said is on stderr")
-        return said
+            raise Failure("the signer ended while starting; its output is on stderr")
+        return ready
 
     def _end(self) -> None:
         if self._process is not None:
@@ -135,7 +135,7 @@ class UserSigner:
 
     @property
     def made(self) -> Ready | None:
-        """What the process said of a key that it made just now; None if there was one."""
+        """The process's note about a key that it has just made; None if one existed already."""
         return self._made
 
     @property

@@ -25,7 +25,7 @@ COOKIE = "tinymlaas_status"
 SESSION_SECONDS = 12 * 3600
 _TOKEN = re.compile(r"[!-~]{16,256}")
 _HEADER = re.compile(r"[A-Za-z][A-Za-z0-9-]{0,63}")
-# Not by http.cookies, which takes time with the square of what a stranger sends (CVE-2024-7592).
+# Not parsed by http.cookies, which takes quadratic time on untrusted input (CVE-2024-7592).
 _SESSION = re.compile(rf"(?:^|;[ \t]*){COOKIE}=(\d{{1,12}})\.([0-9a-f]{{64}})(?:;|$)")
 _MOST_COOKIES = 4096
 
@@ -34,7 +34,7 @@ Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 
 @dataclass(frozen=True)
 class Access:
-    """By what the page is opened: a token, a `header` that comes from one of `networks`."""
+    """What grants access: a token, or a `header` that comes from one of `networks`."""
 
     token: str = ""
     header: str = ""
@@ -43,17 +43,17 @@ class Access:
 
 @dataclass(frozen=True)
 class Visitor:
-    """Who looks; `name` is what the proxy calls them, `by_cookie` says they can sign out."""
+    """An admitted visitor; `name` comes from the proxy, `by_cookie` means they can sign out."""
 
     name: str = ""
     by_cookie: bool = False
 
 
 def from_environment(environment: Mapping[str, str]) -> Access | None:
-    """Return what the environment says, None if the page is to be off.
+    """Return the access settings in the environment, None if the page is disabled.
 
     Raises:
-        UsageError: something is missing or malformed; all such is named.
+        UsageError: something is missing or malformed; the message lists every fault.
     """
     token, header, sources = (
         environment.get(name, "").strip()
@@ -81,7 +81,7 @@ def from_environment(environment: Mapping[str, str]) -> Access | None:
 
 
 class Guard:
-    """Tells visitors from strangers; all comparisons of secrets take the same time."""
+    """Authenticates visitors; secrets are compared in constant time."""
 
     def __init__(self, access: Access, now: Callable[[], float] = time.time) -> None:
         """Let in the visitors that `access` allows; `now` is in seconds since 1970."""
@@ -94,7 +94,7 @@ class Guard:
         return bool(self._access.token)
 
     def visitor(self, request: Request) -> Visitor | None:
-        """Return who asks, None for a stranger."""
+        """Return the request's visitor, None if it is not authenticated."""
         name = self._vouched(request)
         if name is not None:
             return Visitor(name)
@@ -112,7 +112,7 @@ class Guard:
         )
 
     def cookie(self, request: Request) -> str:
-        """Return the cookie of a session that begins now. The token cannot be told from it."""
+        """Return the cookie of a session that begins now. It does not reveal the token."""
         until = int(self._now()) + SESSION_SECONDS
         secure = request.headers.get("x-forwarded-proto", "").lower() == "https"
         return _cookie(f"{until}.{self._seal(until)}", SESSION_SECONDS, secure=secure)
@@ -124,7 +124,7 @@ class Guard:
 
     def _vouched(self, request: Request) -> str | None:
         if not self._access.header or self._access.header in request.repeated:
-            return None  # of two that say who it is one may be the visitor's own
+            return None  # of two identity headers, the visitor may have sent one
         try:
             peer = ipaddress.ip_address(request.peer.partition("%")[0])
         except ValueError:
@@ -146,8 +146,8 @@ class Guard:
         return hmac.compare_digest(parts[2], self._seal(int(parts[1])))
 
     def _seal(self, until: int) -> str:
-        said = f"tinymlaas status page until {until}".encode()
-        return hmac.new(self._access.token.encode(), said, hashlib.sha256).hexdigest()
+        message = f"tinymlaas status page until {until}".encode()
+        return hmac.new(self._access.token.encode(), message, hashlib.sha256).hexdigest()
 
 
 def _digest(text: str) -> bytes:
@@ -155,6 +155,6 @@ def _digest(text: str) -> bytes:
 
 
 def _cookie(value: str, seconds: int, *, secure: bool) -> str:
-    # Lax, not Strict, by which who follows a link to a job from a chat would have to sign in again.
+    # Lax: with Strict, following a link to a job from a chat would need a new sign-in.
     kept = f"{COOKIE}={value}; Max-Age={seconds}; Path=/; HttpOnly; SameSite=Lax"
     return f"{kept}; Secure" if secure else kept

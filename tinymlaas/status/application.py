@@ -1,7 +1,7 @@
 """Routes requests to a process's metrics and health checks, the status page and the HTTP API.
 
 Each kind of request has its own number of places, so that many or slow clients of one kind never
-keep a probe from its answer.
+block a health probe.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from starlette import requests
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from tinymlaas.status.asgi import Places
-from tinymlaas.status.http import MOST_FORM_BYTES, Answer, Busy, Request, said
+from tinymlaas.status.http import MOST_FORM_BYTES, Answer, Busy, Request, text_answer
 
 _FORM_SECONDS = 10.0
 _PAGES, _FORMS, _SCRAPES, _PROBES = 24, 24, 8, 64  # at a time
@@ -31,7 +31,7 @@ class Health:
     """The result of a health check, with a line of text."""
 
     good: bool
-    said: str
+    message: str
 
 
 @dataclass(frozen=True)
@@ -39,7 +39,7 @@ class Pages:
     """The pages ``/metrics``, ``/healthz`` and ``/readyz``; `site` serves all others.
 
     `metrics` takes the request's Accept header and returns content type and body. `alive` is bad
-    only if a restart would help, so not when RabbitMQ or the store is away. Without a `site`, the
+    only if a restart would help, so not when RabbitMQ or the store is down. Without a `site`, the
     answer to other paths is `otherwise`. `answered` gets the HTTP status of the site's answers.
     `api` serves everything below ``/v1/``.
     """
@@ -82,15 +82,17 @@ class Application:
                 form = b"" if reads else await _form(asked)
                 await reply(await places.call(lambda: self._answer(asked, form)))
         except Busy:
-            busy = said(HTTPStatus.SERVICE_UNAVAILABLE, "too many requests now", Retry_After="2")
+            busy = text_answer(
+                HTTPStatus.SERVICE_UNAVAILABLE, "too many requests now", Retry_After="2"
+            )
             await reply(busy)
         except (TimeoutError, requests.ClientDisconnect):
-            await reply(said(HTTPStatus.REQUEST_TIMEOUT, "the form took too long"))
+            await reply(text_answer(HTTPStatus.REQUEST_TIMEOUT, "the form took too long"))
 
     def _answer(self, asked: requests.Request, form: bytes | None) -> Answer:
         """Return a page; an error is logged, and the answer is one line."""
         if form is None:
-            return said(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, "the form is too long")
+            return text_answer(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, "the form is too long")
         request = Request(
             asked.method,
             asked.scope["path"],
@@ -104,7 +106,7 @@ class Application:
             return self._page(request)
         except Exception:
             _log.exception("a page could not be made: %s %a", request.method, request.path[:200])
-            return said(HTTPStatus.INTERNAL_SERVER_ERROR, "this page failed; see the log")
+            return text_answer(HTTPStatus.INTERNAL_SERVER_ERROR, "this page failed; see the log")
 
     def _page(self, request: Request) -> Answer:
         pages, reads = self._pages, request.method in {"GET", "HEAD"}
@@ -112,12 +114,16 @@ class Application:
             return Answer(HTTPStatus.OK, *pages.metrics(request.headers.get("accept", "")))
         if reads and request.path in {"/healthz", "/readyz"}:
             found = pages.alive() if request.path == "/healthz" else pages.ready()
-            return said(HTTPStatus.OK if found.good else HTTPStatus.SERVICE_UNAVAILABLE, found.said)
+            return text_answer(
+                HTTPStatus.OK if found.good else HTTPStatus.SERVICE_UNAVAILABLE, found.message
+            )
         if pages.site is not None:
             return pages.site(request)
         if reads:
-            return said(HTTPStatus.NOT_FOUND, pages.otherwise)
-        return said(HTTPStatus.METHOD_NOT_ALLOWED, "this page takes no form", Allow="GET, HEAD")
+            return text_answer(HTTPStatus.NOT_FOUND, pages.otherwise)
+        return text_answer(
+            HTTPStatus.METHOD_NOT_ALLOWED, "this page takes no form", Allow="GET, HEAD"
+        )
 
 
 async def _form(request: requests.Request) -> bytes | None:

@@ -17,7 +17,7 @@ _PIECE = 64 << 10
 
 
 class Places:
-    """So many requests at a time, each with a thread for what blocks. For one event loop."""
+    """Limits concurrent requests, each with a thread for blocking calls. For one event loop."""
 
     def __init__(self, count: int) -> None:
         """Begin with `count` free places."""
@@ -40,11 +40,11 @@ class Places:
             self._free += 1
 
     async def call(self, function: Callable[[], T]) -> T:
-        """Return what `function` returns on a thread."""
+        """Run `function` in a thread and return its result."""
         return await to_thread.run_sync(function, limiter=self._threads)
 
     async def send(self, answer: Answer, scope: Scope, receive: Receive, send: Send) -> None:
-        """Send `answer`; a body in pieces is closed, whether the client has stayed or not."""
+        """Send `answer`; a streamed body is closed even if the client disconnects."""
         headers = {"Content-Type": answer.kind, "X-Content-Type-Options": "nosniff"}
         headers |= answer.headers
         body, length = answer.body, answer.length

@@ -19,7 +19,7 @@ from tinymlaas.storage.port import ObjectStore
 
 _ROLLOUTS, _DEVICES, _MODULES = 10, 100, 10  # that are shown
 _FRESH_SECONDS = 1.5
-_REST = 10  # times as long as reading took, a view stays fresh: a large fleet takes seconds
+_REST = 10  # a view is cached for this many times its reading time: a large fleet takes seconds
 _WAIT_SECONDS = 5.0
 _KEPT_BYTES = 4 << 20
 

@@ -10,7 +10,7 @@ TEXT = "text/plain; charset=utf-8"
 HTML = "text/html; charset=utf-8"
 MOST_FORM_BYTES = 4096
 
-# Nothing but what we serve ourselves, no script or style within a page, in no frame of others.
+# Only our own resources, no inline script or style, no framing by other sites.
 SECURE = {
     "Content-Security-Policy": (
         "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; "
@@ -28,7 +28,7 @@ SECURE = {
 
 @dataclass(frozen=True)
 class Request:
-    """What was asked: `headers` by their names in lower case, those that came more than once named
+    """A request: `headers` by their names in lower case, those that came more than once named
     in `repeated`; `peer` is the address it came from.
     """
 
@@ -43,7 +43,7 @@ class Request:
 
 @dataclass(frozen=True)
 class Answer:
-    """What is sent: `body` whole, or piece by piece with its `length` in bytes."""
+    """A response: `body` whole, or piece by piece with its `length` in bytes."""
 
     status: HTTPStatus
     kind: str = TEXT
@@ -52,11 +52,11 @@ class Answer:
     length: int | None = None
 
     def secured(self) -> Answer:
-        """Return it with the headers that every page has; its own go before."""
+        """Return it with the headers that every page has; its own take precedence."""
         return replace(self, headers={**SECURE, **self.headers})
 
 
-def said(status: HTTPStatus, line: str, **headers: str) -> Answer:
+def text_answer(status: HTTPStatus, line: str, **headers: str) -> Answer:
     """Return an answer of one line; underscores in names of headers are hyphens."""
     named = {name.replace("_", "-"): value for name, value in headers.items()}
     return Answer(status, TEXT, f"{line}\n".encode(), named)
@@ -64,8 +64,8 @@ def said(status: HTTPStatus, line: str, **headers: str) -> Answer:
 
 def elsewhere(path: str, **headers: str) -> Answer:
     """Return the answer that sends a browser to a `path` of ours, to GET it."""
-    return said(HTTPStatus.SEE_OTHER, f"see {path}", Location=path, **headers)
+    return text_answer(HTTPStatus.SEE_OTHER, f"see {path}", Location=path, **headers)
 
 
 class Busy(Exception):
-    """More is asked than we do at a time; a moment later it will be done."""
+    """Too many requests at once; the caller should try again in a moment."""

@@ -24,7 +24,7 @@ from tinymlaas.storage import dsse, keys
 from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound, ObjectStore
 
 READS, DOWNLOADS = 6, 4  # at a time
-_END_BYTES, _TAIL_BYTES = 8 << 20, 1 << 20  # that are remembered
+_END_BYTES, _TAIL_BYTES = 8 << 20, 1 << 20  # cache sizes
 _WAIT_SECONDS = 2.0
 _MOST_LOG = 8 << 20
 _TAIL = 16_000  # bytes of a log that a page shows
@@ -47,7 +47,7 @@ class Storage(ObjectStore, Protocol):
 
 @dataclass(frozen=True)
 class Download:
-    """A file on its way: its plain `filename`, its size in bytes, and its pieces."""
+    """A file being downloaded: its plain `filename`, its size in bytes, and its pieces."""
 
     filename: str
     length: int
@@ -55,10 +55,10 @@ class Download:
 
 
 class Pieces(Iterator[bytes]):
-    """Pieces whose place among the downloads is given back once, by `close`, sent or not."""
+    """The pieces of a download; `close` releases its place once, whether sent or not."""
 
     def __init__(self, inner: Iterator[bytes], done: Callable[[], None]) -> None:
-        """Give what `inner` gives; call `done` at the end of it."""
+        """Yield the pieces of `inner`; call `done` at the end."""
         self._inner = inner
         self._done: Callable[[], None] | None = done
 
@@ -76,7 +76,7 @@ class Records:
     """Reads `store`, which must be thread-safe; remembers what will not change any more."""
 
     def __init__(self, store: Storage, downloads: int = DOWNLOADS) -> None:
-        """Read nothing yet; so many `downloads` may be under way at a time."""
+        """Read nothing yet; `downloads` is the limit on concurrent downloads."""
         self._store = store
         self.fleets = Fleets(store)
         self._ends = RecentValues[tuple[str, str], JobEnded](_END_BYTES)
@@ -89,7 +89,7 @@ class Records:
         return self._ends.get((tenant, job_id))
 
     def end(self, tenant: str, job_id: str) -> JobEnded | None:
-        """Return how a job has ended, None if nothing is known of that.
+        """Return how a job has ended, None if there is no record.
 
         Raises:
             Busy: too much is being read.
@@ -107,7 +107,7 @@ class Records:
         return found
 
     def tail(self, end: JobEnd) -> str | None:
-        """Return the end of the log of what ended a job badly, None if there is none (any more).
+        """Return the end of the log of a job's failure, None if there is none (any more).
 
         Raises:
             Busy, StoreError: see `end`.
@@ -133,8 +133,8 @@ class Records:
     def module(self, end: JobEnd) -> Download | None:
         """Return a job's module archive, None if it has none (any more).
 
-        The bytes are hashed on the way: the last piece is held back until they prove to be those
-        that the key names, so what is damaged never arrives whole.
+        The bytes are hashed on the way: the last piece is held back until they match the key's
+        digest, so a damaged archive never arrives whole.
 
         Raises:
             Busy: too many downloads are under way.
@@ -158,7 +158,7 @@ class Records:
         return Download(f"{_filename(end)}.zip", length, sent)
 
     def provenance(self, end: JobEnd) -> Download | None:
-        """Return the module's signed provenance by all who have signed it, None if there is none.
+        """Return the module's provenance with all its signatures, None if there is none.
 
         Raises:
             Busy, StoreError: see `end`.
@@ -220,6 +220,6 @@ def _digest(end: JobEnd) -> str | None:
 
 
 def _filename(end: JobEnd) -> str:
-    """Return the name of the file without its ending; a record may say anything."""
+    """Return the name of the file without its extension; the record is not trusted."""
     name = end.order.name if end.order and _NAME.fullmatch(end.order.name) else "module"
     return f"{name}-{end.board}" if end.board and _BOARD.fullmatch(end.board) else name

@@ -27,7 +27,7 @@ from tinymlaas.storage.port import ObjectNotFound, ObjectStore
 from tinymlaas.workers.source_digest import service_digest
 
 POLICY = "default-src 'none'; style-src 'unsafe-inline'; base-uri 'none'; form-action 'none'"
-_MOST_CLASSES = 20  # in a matrix; of more, so many of the most frequent mistakes are listed
+_MOST_CLASSES = 20  # in a matrix; with more, this many of the most frequent mistakes are listed
 _LIMITS = {"flash_bytes": "--max-flash", "ram_bytes": "--max-ram", "accuracy": "--min-accuracy"}
 _TEMPLATES = Templates()
 
@@ -35,7 +35,7 @@ _TEMPLATES = Templates()
 def page(
     result: CompileResult, order: CompileOrder, store: ObjectStore, pool: str | None = None
 ) -> bytes:
-    """Return the report. What `store` no longer has is said to be missing.
+    """Return the report. What `store` no longer has is shown as missing.
 
     `pool` is the one that has measured the accuracy; by default the chosen compiler's.
 
@@ -80,13 +80,13 @@ def _board(order: CompileOrder) -> DeviceProfile | None:
 
 
 def _matrix(found: Accuracy) -> dict[str, Any]:
-    counts = Counter({(label, said): count for label, said, count in found.confusion})
+    counts = Counter({(label, predicted): count for label, predicted, count in found.confusion})
     classes = sorted({each for pair in counts for each in pair})
     shown = classes if len(classes) <= _MOST_CLASSES else []
     mistakes = [(*pair, count) for pair, count in counts.most_common() if pair[0] != pair[1]]
     return {
         "samples": found.samples,
-        "rows": {label: [counts[label, said] for said in shown] for label in shown},
+        "rows": {label: [counts[label, predicted] for predicted in shown] for label in shown},
         "mistakes": mistakes[:_MOST_CLASSES],
     }
 

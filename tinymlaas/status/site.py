@@ -19,7 +19,7 @@ from tinymlaas.contract.queue_messages import QueueTold
 from tinymlaas.recent_values import RecentValues
 from tinymlaas.status import access, views
 from tinymlaas.status.asking import Asking, Seen
-from tinymlaas.status.http import HTML, Answer, Busy, Request, elsewhere, said
+from tinymlaas.status.http import HTML, Answer, Busy, Request, elsewhere, text_answer
 from tinymlaas.status.records import Download, Records
 from tinymlaas.status.templating import FOLDER, Templates, iso
 from tinymlaas.storage.port import StoreUnavailable
@@ -28,7 +28,7 @@ STATIC = {"style.css": "text/css", "live.js": "text/javascript", "icon.svg": "im
 _MOST_FIELDS = 8
 _PAGE = re.compile(rf"/|/fleets|/(tenants|fleets)/{TENANT}|/jobs/{TENANT}/{JOB_ID}(/report\.html)?")
 _PAGE_BYTES = 4 << 20  # of pages as they were last rendered
-_CALM = 3  # looks a second by pages that keep themselves up to date; above it they slow down
+_CALM = 3  # polls a second by pages that refresh themselves; above it they slow down
 _FASTEST_SECONDS, _SLOWEST_SECONDS = 2, 30
 _WINDOW_SECONDS = 10.0
 _MOST_LOOKS = 4096
@@ -55,7 +55,7 @@ class Site:
         self._looks: deque[float] = deque(maxlen=_MOST_LOOKS)
 
     def asks(self, asking: Asking) -> None:
-        """Have questions asked from now on."""
+        """Use `asking` to query the scheduler from now on."""
         self._asking = asking
 
     def answer(self, request: Request) -> Answer:
@@ -63,19 +63,23 @@ class Site:
         try:
             return self._answer(request).secured()
         except Busy:
-            busy = said(HTTPStatus.SERVICE_UNAVAILABLE, "too many look now", Retry_After="2")
+            busy = text_answer(HTTPStatus.SERVICE_UNAVAILABLE, "too many look now", Retry_After="2")
             return busy.secured()
         except StoreUnavailable as error:
-            return said(HTTPStatus.SERVICE_UNAVAILABLE, str(error), Retry_After="10").secured()
+            return text_answer(
+                HTTPStatus.SERVICE_UNAVAILABLE, str(error), Retry_After="10"
+            ).secured()
         except StoreError as error:
-            return said(HTTPStatus.BAD_GATEWAY, str(error)).secured()
+            return text_answer(HTTPStatus.BAD_GATEWAY, str(error)).secured()
 
     def _answer(self, request: Request) -> Answer:
         path = request.path
         if request.method == "POST" and path in {"/login", "/logout"}:
             return self._form(request)
         if request.method not in {"GET", "HEAD"}:
-            return said(HTTPStatus.METHOD_NOT_ALLOWED, "the page only shows", Allow="GET, HEAD")
+            return text_answer(
+                HTTPStatus.METHOD_NOT_ALLOWED, "the page only shows", Allow="GET, HEAD"
+            )
         if path.startswith("/static/"):
             return self._file(request, path.removeprefix("/static/"))
         visitor = self._guard.visitor(request)
@@ -86,22 +90,24 @@ class Site:
             return self._stranger(request)
         return self._page(request, visitor)
 
-    # Who may look
+    # Access
 
     def _stranger(self, request: Request) -> Answer:
         if not self._guard.has_token:
             line = "sign in at the proxy: this page is opened by the header that it sets"
-            return said(HTTPStatus.FORBIDDEN, line)
+            return text_answer(HTTPStatus.FORBIDDEN, line)
         if "text/html" in request.headers.get("accept", ""):
             return elsewhere(
                 f"/login?next={request.path}" if _PAGE.fullmatch(request.path) else "/login"
             )
         line = "the status page's token is needed: Authorization: Bearer …"
-        return said(HTTPStatus.UNAUTHORIZED, line, WWW_Authenticate='Bearer realm="tinymlaas"')
+        return text_answer(
+            HTTPStatus.UNAUTHORIZED, line, WWW_Authenticate='Bearer realm="tinymlaas"'
+        )
 
     def _form(self, request: Request) -> Answer:
         if request.headers.get("sec-fetch-site") in {"cross-site", "same-site"}:
-            return said(HTTPStatus.FORBIDDEN, "this form is of another site's page")
+            return text_answer(HTTPStatus.FORBIDDEN, "this form is of another site's page")
         return self._sign_in(request) if request.path == "/login" else self._sign_out()
 
     def _login(self, wanted: str, *, wrong: bool = False) -> Answer:
@@ -142,9 +148,9 @@ class Site:
         seen = self._asking.overview(tenant)
         facts: Facts = {"tenant": tenant, "view": None, "notice": _notice(seen)}
         by = ""
-        if isinstance(seen.told, QueueTold):
-            facts |= views.farm(seen.told.data)
-            by = seen.told.data.scheduler
+        if isinstance(seen.event, QueueTold):
+            facts |= views.farm(seen.event.data)
+            by = seen.event.data.scheduler
         return self._live("farm.html", request, visitor, seen, seen_by=by, **facts)
 
     def _fleet(self, request: Request, visitor: access.Visitor, tenant: str | None) -> Answer:
@@ -164,13 +170,13 @@ class Site:
         if (record := records.known(tenant, job_id)) is not None:
             return self._ended(request, visitor, record, records, facts)
         seen = self._asking.job(tenant, job_id)
-        told = seen.told if isinstance(seen.told, JobChanged) else None
-        unfinished = told is not None and told.data.state is not None
+        event = seen.event if isinstance(seen.event, JobChanged) else None
+        unfinished = event is not None and event.data.state is not None
         if not unfinished or seen.stale:
             record = records.end(tenant, job_id)
             if record is not None:
                 return self._ended(request, visitor, record, records, facts)
-        if told is None or not unfinished:
+        if event is None or not unfinished:
             if seen.stale:
                 return self._problem(
                     visitor, HTTPStatus.SERVICE_UNAVAILABLE, "No scheduler answers", _silent(seen)
@@ -180,7 +186,7 @@ class Site:
                 "record is older than the store keeps it, or there never was one."
             )
             return self._problem(visitor, HTTPStatus.NOT_FOUND, "No such job", reason, again=True)
-        facts |= views.unfinished(told) | {"notice": _notice(seen)}
+        facts |= views.unfinished(event) | {"notice": _notice(seen)}
         return self._live("job.html", request, visitor, seen, **facts)
 
     def _ended(
@@ -191,7 +197,7 @@ class Site:
         records: Records,
         facts: Facts,
     ) -> Answer:
-        """Return the page of a job that will not change any more: nothing asks for it again."""
+        """Return the page of a job that will not change any more: browsers do not poll it."""
 
         def render(tag: str) -> bytes:
             shown = views.ended(record, records.tail(record.data))
@@ -203,7 +209,7 @@ class Site:
     def _live(
         self, template: str, request: Request, visitor: access.Visitor, seen: Seen, **facts: Any
     ) -> Answer:
-        """Return a page that is asked for again and again, or that it has not changed."""
+        """Return a page that browsers poll, or 304 if it has not changed."""
         poll, tag = self._poll(), _tag(f"{visitor} {seen.mark} {facts['notice']}".encode())
 
         def render(tag: str) -> bytes:
@@ -231,8 +237,9 @@ class Site:
         return Answer(HTTPStatus.OK, HTML, body, headers)
 
     def _poll(self) -> int:
-        """Return after how many seconds a page is to ask again. The more there are the less often
-        each does: a hundred every 8 s, a thousand every 26 s.
+        """Return the polling interval in seconds.
+
+        It grows with the open pages: a hundred poll every 8 s, a thousand every 26 s.
         """
         now = monotonic()
         with self._lock:
@@ -258,7 +265,9 @@ class Site:
     def _download(self, tenant: str, job_id: str, what: str) -> Answer:
         records = self._records()
         if records is None:
-            return said(HTTPStatus.SERVICE_UNAVAILABLE, "the store is not reached", Retry_After="5")
+            return text_answer(
+                HTTPStatus.SERVICE_UNAVAILABLE, "the store is not reached", Retry_After="5"
+            )
         ended = records.end(tenant, job_id) if what == "/report.html" else None
         if ended is not None and (report := records.report(ended)) is not None:
             return report
@@ -268,7 +277,7 @@ class Site:
             whole = what == "/module.zip"
             found = records.module(record.data) if whole else records.provenance(record.data)
         if found is None:
-            return said(HTTPStatus.NOT_FOUND, "there is no such file, or no longer")
+            return text_answer(HTTPStatus.NOT_FOUND, "there is no such file, or no longer")
         headers = {"Content-Disposition": f'attachment; filename="{found.filename}"'}
         return Answer(
             HTTPStatus.OK, "application/octet-stream", found.pieces, headers, found.length
@@ -277,13 +286,13 @@ class Site:
     def _file(self, request: Request, name: str) -> Answer:
         data = self._static.get(name)
         if data is None:
-            return said(HTTPStatus.NOT_FOUND, "there is no such file")
+            return text_answer(HTTPStatus.NOT_FOUND, "there is no such file")
         headers = {"ETag": _tag(data), "Cache-Control": "no-cache"}
         if request.headers.get("if-none-match") == headers["ETag"]:
             return Answer(HTTPStatus.NOT_MODIFIED, STATIC[name], b"", headers)
         return Answer(HTTPStatus.OK, f"{STATIC[name]}; charset=utf-8", data, headers)
 
-    # What is no page
+    # Error pages
 
     def _missing(self, visitor: access.Visitor, title: str) -> Answer:
         return self._problem(
@@ -303,7 +312,7 @@ class Site:
         *,
         again: bool = False,
     ) -> Answer:
-        """Return a page that says what is wrong; what may pass, or `again`, looks by itself."""
+        """Return an error page; it refreshes itself if the error is temporary, or with `again`."""
         passes = status is HTTPStatus.SERVICE_UNAVAILABLE
         poll = _FASTEST_SECONDS if passes or again else 0
         body = self._render("problem.html", visitor, title=title, reason=reason, poll=poll)
@@ -321,7 +330,7 @@ def _notice(seen: Seen) -> str | None:
 
 
 def _silent(seen: Seen) -> str:
-    if seen.told is None:
+    if seen.event is None:
         return (
             "No scheduler answers: none is active, or RabbitMQ is away. Unfinished jobs are safe "
             "in RabbitMQ, finished ones in the store."
@@ -334,7 +343,7 @@ def _next(query: str) -> str:
 
 
 def _fields(text: str) -> dict[str, list[str]]:
-    """Return the fields of a form; none of one with more than any of ours has."""
+    """Return the fields of a form; none if it has more fields than any of our forms."""
     try:
         return parse_qs(text, max_num_fields=_MOST_FIELDS)
     except ValueError:
@@ -342,7 +351,7 @@ def _fields(text: str) -> dict[str, list[str]]:
 
 
 def _local(path: str) -> str:
-    """Return `path` if it is a page of ours, else the first page: nobody is sent elsewhere."""
+    """Return `path` if it is a page of ours, else the home page: no open redirect."""
     return path if _PAGE.fullmatch(path) else "/"
 
 

@@ -69,7 +69,7 @@ class Templates:
 
 
 def clean(text: str) -> str:
-    """Return `text` with characters that are not seen, or turn text around, written out."""
+    """Return `text` with invisible and direction-changing characters written out."""
     if text.isprintable():  # as nearly all is
         return text
     text = text.replace("\t", _TAB)

@@ -79,9 +79,9 @@ def farm(view: FarmView) -> dict[str, Any]:
     return {"view": view, "counts": counts}
 
 
-def unfinished(told: JobChanged) -> dict[str, Any]:
+def unfinished(event: JobChanged) -> dict[str, Any]:
     """Return what is shown of a job that has not ended."""
-    standing, details = told.data, told.data.details
+    standing, details = event.data, event.data.details
     order = details.order if details else None
     device = order.device.name if order and order.device else None
     return _nothing() | {
@@ -92,7 +92,7 @@ def unfinished(told: JobChanged) -> dict[str, Any]:
         "board": (order.board or device) if order else None,
         "reasons": standing.reasons,
         "log": _lines(details.tail if details else None) or _lines(standing.line),
-        "trace": _trace(told.traceparent),
+        "trace": _trace(event.traceparent),
         "known_for": report_text.seconds(details.seconds) if details else None,
     }
 

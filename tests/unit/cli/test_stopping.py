@@ -19,7 +19,7 @@ def nap():
         time.sleep(0.05)
 
 SETUP
-with stopping.heeded():
+with stopping.handle_signals():
     try:
         print("ready", flush=True)
         nap()

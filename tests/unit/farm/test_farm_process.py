@@ -17,9 +17,9 @@ def member(folder: Path) -> FarmMember:
 
 def test_how_it_ended_is_told_though_somebody_has_removed_its_log(tmp_path: Path) -> None:
     """Who keeps it running asks, and must not end with that."""
-    assert member(tmp_path).said_last() == ""
+    assert member(tmp_path).last_log_line() == ""
     (tmp_path / "scheduler.log").write_text("12:00:00Z scheduler INFO stopped\n")
-    assert member(tmp_path).said_last() == "12:00:00Z scheduler INFO stopped"
+    assert member(tmp_path).last_log_line() == "12:00:00Z scheduler INFO stopped"
 
 
 @pytest.mark.parametrize("status", [b"200 OK", b"503 Service Unavailable"])

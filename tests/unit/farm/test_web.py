@@ -18,7 +18,7 @@ from tinymlaas.farm import http_server
 from tinymlaas.farm.http_server import serve
 from tinymlaas.status import application
 from tinymlaas.status.application import Health, Pages
-from tinymlaas.status.http import TEXT, Answer, Request, said
+from tinymlaas.status.http import TEXT, Answer, Request, text_answer
 
 SECONDS = 120.0  # which no test takes unless something is wrong
 
@@ -56,7 +56,7 @@ def test_no_name_is_looked_up_before_we_serve(monkeypatch: pytest.MonkeyPatch) -
         raise AssertionError("this may take DNS a minute")
 
     monkeypatch.setattr(socket, "getfqdn", slow)
-    url, _ = site_of(said(HTTPStatus.OK, "fine"))
+    url, _ = site_of(text_answer(HTTPStatus.OK, "fine"))
     assert get(url)[::2] == (200, "fine\n")
 
 
@@ -101,7 +101,7 @@ def site_of(*answers: Answer) -> tuple[str, list[int]]:
 def test_a_page_that_breaks_is_a_line_and_a_line_of_the_log(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    url, statuses = site_of(said(HTTPStatus.OK, "fine"))
+    url, statuses = site_of(text_answer(HTTPStatus.OK, "fine"))
     assert get(url)[::2] == (200, "fine\n")
     assert get(f"{url}/x%1b[31m")[::2] == (500, "this page failed; see the log\n")
     assert statuses == [200, 500]
@@ -132,25 +132,25 @@ def test_what_comes_in_pieces_is_sent_in_pieces_and_closed() -> None:
     assert pieces.closed == 2
 
 
-def spoken(url: str, said: bytes) -> bytes:
+def spoken(url: str, request: bytes) -> bytes:
     """Return what a server answers to these bytes."""
     host, port = url.removeprefix("http://").split(":")
     with socket.create_connection((host, int(port)), SECONDS) as connection:
-        connection.sendall(said)
+        connection.sendall(request)
         return b"".join(iter(lambda: connection.recv(65536), b""))
 
 
 def test_a_form_may_be_small_only() -> None:
     url, _ = site_of()
-    said = spoken(url, b"POST /login HTTP/1.0\r\nContent-Length: 5000\r\n\r\n")
-    assert said.startswith(b"HTTP/1.1 413")
+    response = spoken(url, b"POST /login HTTP/1.0\r\nContent-Length: 5000\r\n\r\n")
+    assert response.startswith(b"HTTP/1.1 413")
     for length in (b"x", b"-1", b"0" * 5000):
-        said = spoken(url, b"POST / HTTP/1.0\r\nContent-Length: " + length + b"\r\n\r\n")
-        assert said.startswith(b"HTTP/1.1 400")
+        response = spoken(url, b"POST / HTTP/1.0\r\nContent-Length: " + length + b"\r\n\r\n")
+        assert response.startswith(b"HTTP/1.1 400")
 
 
 def test_who_sends_half_a_form_keeps_nobody_from_the_page() -> None:
-    url, _ = site_of(said(HTTPStatus.OK, "fine"))
+    url, _ = site_of(text_answer(HTTPStatus.OK, "fine"))
     host, port = url.removeprefix("http://").split(":")
     with contextlib.ExitStack() as stack:
         for _ in range(application._PAGES + 4):
@@ -224,7 +224,7 @@ def listening() -> tuple[str, list[Request]]:
 
     def site(request: Request) -> Answer:
         asked.append(request)
-        return said(HTTPStatus.OK, "fine")
+        return text_answer(HTTPStatus.OK, "fine")
 
     well = Health(True, "well")
     url = serve(Pages(lambda a: ("", b""), lambda: well, lambda: well, site), "127.0.0.1", 0)

@@ -209,10 +209,10 @@ class Farm:
             return True
         if kind == QueueAsked.TYPE:
             asked = QueueAsked.model_validate_json(body)
-            self.asking.hear(QueueTold(id=asked.id, source="s", data=self.view).encoded(), True)
+            self.asking.receive(QueueTold(id=asked.id, source="s", data=self.view).encoded(), True)
         else:
             name: JobName = StatusAsked.model_validate_json(body).data
             unknown = JobStanding(tenant=name.tenant, job_id=name.job_id, state=None)
             told = self.standings.get(name.job_id, unknown)
-            self.asking.hear(JobChanged(id="c", source="s", data=told).encoded(), True)
+            self.asking.receive(JobChanged(id="c", source="s", data=told).encoded(), True)
         return True

@@ -268,7 +268,7 @@ def test_who_is_not_answered_sees_what_was_known_and_how_old_it_is(
     farm.page("/")
     farm.silent = True
     for question in farm.asking._known.values():
-        question.told_at -= 60
+        question.answered_at -= 60
         question.asked_at -= 60
     page = farm.page("/")
     assert re.search(r"No scheduler has answered for \d{2,} s", page)
@@ -295,13 +295,13 @@ def test_who_was_silent_once_is_waited_for_again_later(monkeypatch: pytest.Monke
 
     def send(key: str, body: bytes) -> bool:
         told = QueueTold(id="page-", source="s", data=view()).encoded()
-        threading.Timer(0.1, asking.hear, (told, True)).start()
+        threading.Timer(0.1, asking.receive, (told, True)).start()
         return True
 
     asking = Asking(send, lambda: "reply.page")
     asking.overview()
     (question,) = asking._known.values()
-    question.told_at -= 120
+    question.answered_at -= 120
     question.asked_at -= 60  # so that one was not answered
     assert asking.overview().age < 60
 

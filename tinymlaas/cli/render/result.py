@@ -101,5 +101,5 @@ def next_steps(result: CompileResult, board: str) -> Iterator[str]:
         yield f"            tinymlaas verify {shlex.quote(str(module))} --gpu cuda  # or webgpu"
     others = len(result.candidates) - 1
     if others:
-        told = "the other candidate" if others == 1 else f"{others} other candidates"
-        yield f"            --details shows {told} and the memory map"
+        rest = "the other candidate" if others == 1 else f"{others} other candidates"
+        yield f"            --details shows {rest} and the memory map"

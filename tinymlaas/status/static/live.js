@@ -91,12 +91,12 @@
     if (answer.status === 304) return;
     tag = answer.headers.get("ETag");
     const page = new DOMParser().parseFromString(await answer.text(), "text/html");
-    const says = page.getElementById("who-says");
-    const said = document.getElementById("who-says");
-    if (says && !said) return location.reload(); // nobody had answered before: it has no footer
+    const newSource = page.getElementById("who-says");
+    const shownSource = document.getElementById("who-says");
+    if (newSource && !shownSource) return location.reload(); // no answer before, so no footer
     document.title = page.title;
     patchMain(page.querySelector("main"));
-    if (says) patch(said, says);
+    if (newSource) patch(shownSource, newSource);
   }
 
   async function again() {
