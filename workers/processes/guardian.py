@@ -5,7 +5,8 @@ process cannot clean up after a SIGKILL. So a second process, the guardian, know
 and folders. When the pipe from this process closes, for whatever reason, it kills the groups and
 removes the folders that are left.
 
-This is our side; the guardian itself is `guardian_program`.
+Every task has a guardian, and few leave anything behind. So the guardian is a shell, which starts
+ten times faster than Python, and becomes `guardian_program` only if there is work for it.
 """
 
 from __future__ import annotations
@@ -24,6 +25,14 @@ from pathlib import Path
 
 from tinymlaas.workers.processes import guardian_program
 from tinymlaas.workers.processes.guardian_program import FOLDER, GROUP
+
+# Each line lists all that is to be cleaned up. `read` fails for a last line without an end, left by
+# a parent that was killed while it wrote. With TMOUT set, bash's `read` would stop waiting.
+_SCRIPT = """
+trap '' INT TERM HUP; unset TMOUT; left=
+while read -r line; do left=$line; done
+[ -z "$left" ] || exec "$@" $left
+"""
 
 
 @contextlib.contextmanager
@@ -128,7 +137,7 @@ class _Guardian:
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
-        self._things: set[tuple[str, str]] = set()
+        self._things: set[str] = set()
         self._process: subprocess.Popen[bytes] | None = None
         self.idle = False
 
@@ -142,28 +151,27 @@ class _Guardian:
         if self.idle:
             return
         with self._lock:
-            self._things.add((kind, what))
-            if self._process is None or not _tell(self._process, "+", kind, what):
+            self._things.add(guardian_program.argument(kind, what))
+            if self._process is None or not _send(self._process, self._things):
                 self._process = _start()  # the first one, or the previous was killed
-                for thing in self._things:
-                    _tell(self._process, "+", *thing)
+                _send(self._process, self._things)
 
     def discard(self, kind: str, what: str) -> None:
         with self._lock:
-            self._things.discard((kind, what))
+            self._things.discard(guardian_program.argument(kind, what))
             if self._process is not None:
-                _tell(self._process, "-", kind, what)
+                _send(self._process, self._things)
 
     def end(self) -> None:
         if self._process is not None:
             self._process.communicate()
 
 
-def _tell(process: subprocess.Popen[bytes], sign: str, kind: str, what: str) -> bool:
-    """Send one order; return whether the guardian still runs."""
+def _send(process: subprocess.Popen[bytes], things: set[str]) -> bool:
+    """Send all that is to be guarded; return whether the guardian still runs."""
     assert process.stdin is not None  # noqa: S101 - for the type checker: we asked for a pipe
     try:
-        process.stdin.write(f"{sign}{kind} {os.fsencode(what).hex()}\n".encode())
+        process.stdin.write(" ".join(things).encode() + b"\n")
         process.stdin.flush()
     except (BrokenPipeError, ValueError):  # the guardian has died, or this process is about to exit
         return False
@@ -173,8 +181,9 @@ def _tell(process: subprocess.Popen[bytes], sign: str, kind: str, what: str) -> 
 def _start() -> subprocess.Popen[bytes]:
     # In a session of its own, out of reach of signals to our group or terminal. Without our file
     # descriptors, so that nobody who reads our output waits for it.
+    program = [sys.executable, "-I", "-S", guardian_program.__file__]
     return subprocess.Popen(
-        [sys.executable, "-I", "-S", guardian_program.__file__],
+        ["/bin/sh", "-c", _SCRIPT, "guardian", *program],
         stdin=subprocess.PIPE,
         stdout=subprocess.DEVNULL,
         stderr=subprocess.DEVNULL,

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tinymlaas.workers.processes import guardian
+from tinymlaas.workers.processes import guardian, guardian_program
 
 ROOT = Path(__file__).parents[3]
 
@@ -67,6 +67,24 @@ def test_nothing_outlives_us(tmp_path: Path, number: signal.Signals) -> None:
     assert worker.wait() == -number
     assert eventually(lambda: group_is_gone(leader))
     assert eventually(lambda: not list(tmp_path.iterdir()))
+
+
+def test_only_the_last_whole_line_counts_and_names_stay_text(tmp_path: Path) -> None:
+    names = ("released", "* $(exit) 'ä\n", "torn")
+    for name in names:
+        (tmp_path / name).mkdir()
+    lines = (guardian_program.argument("folder", str(tmp_path / name)) for name in names)
+    guardian._start().communicate("\n".join(lines).encode())
+    assert sorted(path.name for path in tmp_path.iterdir()) == ["released", "torn"]
+
+
+def test_a_guardian_outlasts_the_signals_that_end_its_parent(tmp_path: Path) -> None:
+    process = guardian._start()
+    assert guardian._send(process, {"0" * (1 << 17)})  # more than a pipe holds: it is reading
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        process.send_signal(number)
+    process.communicate(f"{guardian_program.argument('folder', str(tmp_path))}\n".encode())
+    assert not tmp_path.exists()
 
 
 def test_a_guardian_that_was_killed_is_replaced(tmp_path: Path) -> None:
