@@ -17,7 +17,6 @@ from tests.distribution import UNIT, Groups, turn_of
 from tests.services import shared_zygotes, warm_python
 from tinymlaas import startup
 from tinymlaas.workers.processes import guardian
-from tinymlaas.workers.sandbox.zygotes import Base
 
 # Under nohup, or in the background of a script, our children would ignore them.
 signal.signal(signal.SIGHUP, signal.SIG_DFL)
@@ -83,13 +82,8 @@ def pytest_configure(config: Any) -> None:
         run = contextlib.ExitStack()
         config.add_cleanup(run.close)
         os.environ[shared_zygotes.VARIABLE] = str(run.enter_context(guardian.scratch("zygotes")))
-    shared_zygotes.use(Path(os.environ[shared_zygotes.VARIABLE]), _has_a_compiler)
+    shared_zygotes.use(Path(os.environ[shared_zygotes.VARIABLE]), every=False)
     startup.collect_seldom()
-
-
-def _has_a_compiler(base: Base) -> bool:
-    """Other zygotes start quickly, and tests of the sandbox kill them."""
-    return any(name.startswith("tinymlaas.") for name in base.preload)
 
 
 def pytest_collection_finish() -> None:

@@ -2,7 +2,7 @@
 
 A fork is a child of whoever starts it, with the command line, environment, folder, session and
 descriptors that it was given. Only the imports are shared, which take up to a second each time.
-Tests of what a program imports, of installations, pods and ``farm up`` start new interpreters.
+Tests of what a program imports, of installations and of pods start new interpreters.
 
     python -m tests.services.warm_python SOCKET ROOM_FOR_A_COMMAND_LINE
 """
@@ -40,7 +40,9 @@ _IMPORTED = (  # each with the modules below it
     *(f"tinymlaas.{name}" for name in ("cli", "client", "embedded", "signing", "farm")),
     *(entry.module for entry in BUILT_IN.values()),
 )
-_FORK = "-Xfork"  # asks for a fork of the command line; a new interpreter ignores it
+_FORK = "-Xfork"  # asks for a fork; a new interpreter ignores it
+PYTHON = (sys.executable, _FORK)
+"""Begins a command that goes on with ``-m`` or ``-c``."""
 _WORKERS = ("workers", "tinymlaas.workers")
 _SERVERS = (*_WORKERS, "scheduler", "tinymlaas.scheduler", "tinymlaas.devices", "tinymlaas.signer")
 _FORK_SERVER = "from multiprocessing.forkserver import"
@@ -79,7 +81,7 @@ def run(
 ) -> subprocess.CompletedProcess[str]:
     """Run ``python -m module arguments`` in `folder`; return its status and what it has printed."""
     return subprocess.run(
-        [sys.executable, _FORK, "-m", module, *arguments],
+        [*PYTHON, "-m", module, *arguments],
         cwd=folder,
         env=environment,
         stdin=subprocess.DEVNULL,
@@ -91,11 +93,12 @@ def run(
 
 
 def _fork_exec(*given: Any) -> int:
-    """As CPython's `_posixsubprocess.fork_exec`, whose first 16 arguments are those of 3.2."""
+    """As CPython's `_posixsubprocess.fork_exec`, whose first 22 arguments are those of 3.11."""
     command, _, _, kept, folder, pairs, stdin, _, _, out, _, err, _, errors, _, session = given[:16]
     words = [os.fsdecode(word) for word in command]
     variables = dict(os.environ if pairs is None else (os.fsdecode(p).split("=", 1) for p in pairs))
-    if not _can_fork(words, variables):
+    # process group, group, other groups, user, umask, preexec_fn
+    if any(each not in (None, -1) for each in given[16:22]) or not _can_fork(words, variables):
         return _new_interpreter(*given)
     sent = {number: number if fd < 0 else fd for number, fd in enumerate((stdin, out, err))}
     sent |= {fd: fd for fd in kept if fd != errors}
@@ -114,8 +117,10 @@ def _can_fork(words: list[str], variables: dict[str, str]) -> bool:
     if any(pair not in _USUAL for pair in variables.items() if pair[0].startswith(_EARLY)):
         return False
     match words:
-        case [sys.executable, option, "-m", module, *_]:
-            return option == _FORK or (option == "-P" and module in _SERVERS)
+        case [sys.executable, option, "-m" | "-c", *_] if option == _FORK:
+            return True
+        case [sys.executable, "-P", "-m", module, *_]:
+            return module in _SERVERS
         case [sys.executable, "-P", "-c", code]:
             return code.startswith(_FORK_SERVER)
     return False
@@ -152,8 +157,7 @@ def _serve(parent: socket.socket) -> NoReturn:
             parent.close()
             if start.session:
                 os.setsid()
-            os.write(tell, b"%d" % os.getpid())
-            _become(start, descriptors)
+            _become(start, descriptors, tell)
         os.close(tell)  # or a fork that dies at once would be waited for
         os.waitpid(between, 0)
         with contextlib.suppress(BrokenPipeError):
@@ -162,14 +166,13 @@ def _serve(parent: socket.socket) -> NoReturn:
             os.close(descriptor)
 
 
-def _become(start: _Start, descriptors: list[int]) -> NoReturn:
-    """Be the program, as if it had just been started."""
+def _become(start: _Start, descriptors: list[int], ready: int) -> NoReturn:
+    """Be the program, as if it had just been started; write our id to `ready` by then."""
     _, option, kind, program, *sys.argv[1:] = start.words
-    _keep_only(dict(zip(start.numbers, descriptors, strict=True)))
+    spare = max(start.numbers) + 1
+    _keep_only(dict(zip(start.numbers, descriptors, strict=True)) | {spare: ready})
     if program in (*_WORKERS, "tinymlaas"):  # they start signers and fork servers
         _own_template()
-    if program == "tinymlaas":
-        shared_zygotes.use(Path(os.environ[shared_zygotes.VARIABLE]))
     sys.stdin, sys.stdout = os.fdopen(0, closefd=False), os.fdopen(1, "w", closefd=False)
     sys.stderr = os.fdopen(2, "w", buffering=1, errors="backslashreplace", closefd=False)
     os.environ.clear()
@@ -180,11 +183,27 @@ def _become(start: _Start, descriptors: list[int]) -> NoReturn:
     tempfile.tempdir = None
     if option != "-P":
         sys.path.insert(0, start.folder)
-    if kind == "-c":
-        exec(program, {})
-    else:
-        runpy.run_module(program, run_name="__main__", alter_sys=True)
-    raise SystemExit(0)
+    os.write(spare, b"%d" % os.getpid())
+    os.close(spare)
+    try:
+        if kind == "-c":
+            exec(program, {"__name__": "__main__"})
+        else:
+            runpy.run_module(program, run_name="__main__", alter_sys=True)
+    except SystemExit as asked:
+        if isinstance(asked.code, int):
+            _exit(asked.code)
+        raise
+    _exit(0)
+
+
+def _exit(status: int) -> NoReturn:
+    """End as Python does, but free no object: that would copy all pages of the template."""
+    threading._shutdown()
+    atexit._run_exitfuncs()
+    sys.stdout.flush()
+    sys.stderr.flush()
+    os._exit(status)
 
 
 def _own_template() -> None:
@@ -228,6 +247,7 @@ def main() -> None:
                 importlib.import_module(below.name)
         build_models()
         service_digest()
+    shared_zygotes.use(Path(os.environ[shared_zygotes.VARIABLE]))
     parent = socket.socket(fileno=int(sys.argv[1]))
     parent.send(b"ready")
     _serve(parent)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import os
 import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -15,6 +14,7 @@ import pika.exceptions
 import pytest
 
 from tests.integration.broker.helpers import count, opened, to, until
+from tests.services import warm_python
 from tests.unit.scaffold.project import ROOT
 from tinymlaas.broker.connection import connect
 from tinymlaas.broker.dramatiq_broker import QuorumBroker, make_worker, task_message, text_of
@@ -26,7 +26,14 @@ from tinymlaas.services.rabbitmq import RabbitMQ
 @contextlib.contextmanager
 def worker(url: str, queue: str, folder: Path) -> Iterator[subprocess.Popen[bytes]]:
     process = subprocess.Popen(
-        [sys.executable, "-m", "tests.integration.broker.pool_worker", url, queue, str(folder)],
+        [
+            *warm_python.PYTHON,
+            "-m",
+            "tests.integration.broker.pool_worker",
+            url,
+            queue,
+            str(folder),
+        ],
         cwd=ROOT,
         env={**os.environ, "PYTHONPATH": str(ROOT)},
         stderr=(folder / "stderr").open("ab"),

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import io
-import subprocess
-import sys
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -12,18 +10,20 @@ import numpy as np
 
 from tinymlaas.contract.quantisation import Activations, QuantisationOutcome
 from tinymlaas.storage.memory import MemoryStore
+from tinymlaas.workers import sandbox
 from tinymlaas.workers.quantise.quantised_model import Request, quantise_stored
+from tinymlaas.workers.sandbox import job_files
 
 ROOT = Path(__file__).parents[3]
 DIGITS = ROOT / "examples" / "digits"
 
 _KERAS = """
-import sys
 import keras
 import numpy as np
+import tensorflow as tf
+from tensorflow.python.framework.convert_to_constants import convert_variables_to_constants_v2
 
 keras.utils.set_random_seed(1)
-data = np.load(sys.argv[1])
 x = data["x"].reshape(-1, 8, 8, 1).astype("float32") / 16
 layers = keras.layers
 model = keras.Sequential([
@@ -36,32 +36,37 @@ model = keras.Sequential([
 ])
 model.compile(optimizer=keras.optimizers.Adam(0.01), loss="sparse_categorical_crossentropy")
 model.fit(x[:180], data["labels"][:180], epochs=12, verbose=0)
-model.save(sys.argv[2])
-np.savez(sys.argv[3], image=x[180:], labels=data["labels"][180:])
-if len(sys.argv) > 4:
-    import tensorflow as tf
-
-    call = tf.function(lambda image: model(image, training=False))
-    concrete = call.get_concrete_function(tf.TensorSpec((1, 8, 8, 1), tf.float32, name="image"))
-    from tensorflow.python.framework.convert_to_constants import (
-        convert_variables_to_constants_v2 as freeze,
-    )
-
-    converter = tf.lite.TFLiteConverter.from_concrete_functions([freeze(concrete)])
-    open(sys.argv[4], "wb").write(converter.convert())
+model.save("d.keras")
+np.savez("d.npz", image=x[180:], labels=data["labels"][180:])
+call = tf.function(lambda image: model(image, training=False))
+concrete = call.get_concrete_function(tf.TensorSpec((1, 8, 8, 1), tf.float32, name="image"))
+frozen = convert_variables_to_constants_v2(concrete)
+open("d.tflite", "wb").write(tf.lite.TFLiteConverter.from_concrete_functions([frozen]).convert())
 """
 
 
-def train(folder: Path) -> tuple[Path, Path, Path]:
-    """Train a small CNN on half of the digits; return .keras, .tflite and calibration files.
+def with_tensorflow(program: str, folder: Path, **given: object) -> Path:
+    """Run `program` with the variables `given`; put the files that it writes into `folder`.
 
-    In a process of its own: the stage forks from ours, and TensorFlow must not have started there.
+    It runs as a job of the quantiser's zygote, which has imported TensorFlow already.
     """
-    paths = folder / "d.keras", folder / "d.tflite", folder / "d.npz"
-    command = [sys.executable, "-c", _KERAS, str(DIGITS / "test_digits.npz")]
-    command += [str(paths[0]), str(paths[2]), str(paths[1])]
-    subprocess.run(command, check=True, capture_output=True, timeout=300)
-    return paths
+    files = sandbox.call(
+        "builtins:eval",
+        "exec(program, given) or read(here)",
+        {"program": program, "given": given, "read": job_files.read, "here": Path()},
+        returns=job_files.Files,
+        step=sandbox.Step.QUANTISE,
+        what="making models",
+        preload=("tinymlaas.workers.quantise.warm",),
+    )
+    job_files.write(folder, files)
+    return folder
+
+
+def train(folder: Path) -> tuple[Path, Path, Path]:
+    """Train a small CNN on half of the digits; return .keras, .tflite and calibration files."""
+    with_tensorflow(_KERAS, folder, data=dict(np.load(DIGITS / "test_digits.npz")))
+    return folder / "d.keras", folder / "d.tflite", folder / "d.npz"
 
 
 def npz(**arrays: np.ndarray) -> bytes:

@@ -1,13 +1,10 @@
 """ONNX and TFLite models that conversions stumble over: quantised rightly, or refused with why."""
 
-import subprocess
-import sys
-
 import numpy as np
 import pytest
 from onnx import helper
 
-from tests.integration.quantise.models import npz, onnx_model, quantised
+from tests.integration.quantise.models import npz, onnx_model, quantised, with_tensorflow
 from tests.optional import needs
 from tests.unit.cmsis_nn.options import FullyConnectedOptions
 from tests.unit.cmsis_nn.schema import Model, T
@@ -154,25 +151,22 @@ def test_a_hybrid_model_stands_for_the_float_one_of_its_weights():
 
 
 _KERAS = """
-import sys
 import keras
 
+keras.utils.set_random_seed(1)
 layers = keras.layers
 a, b = layers.Input((6,), name="a"), layers.Input((4,), name="b")
 both = layers.Concatenate()([layers.Dense(5, activation="relu")(a), layers.Dense(3)(b)])
 named = keras.Model({"b": b, "a": a}, {"p": layers.Dense(2)(both)})
-named.save(sys.argv[1] + "/named.keras")
+named.save("named.keras")
 recurrent = keras.Sequential([layers.Input((7, 3)), layers.LSTM(5), layers.Dense(2)])
-recurrent.save(sys.argv[1] + "/lstm.keras")
+recurrent.save("lstm.keras")
 """
 
 
 @pytest.fixture(scope="module")
 def keras_models(tmp_path_factory):
-    folder = tmp_path_factory.mktemp("keras")
-    command = [sys.executable, "-c", _KERAS, str(folder)]
-    subprocess.run(command, check=True, capture_output=True, timeout=300)
-    return folder
+    return with_tensorflow(_KERAS, tmp_path_factory.mktemp("keras"))
 
 
 @pytest.mark.slow

@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-import subprocess
-import sys
 from pathlib import Path
 
 import numpy as np
 import pytest
 
 from tests.integration.cli.runner import Cli
-from tests.integration.quantise.models import npz, quantised
+from tests.integration.quantise.models import npz, quantised, with_tensorflow
 from tests.optional import needs
 from tinymlaas.client.saved_models import pack
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel
@@ -20,11 +18,10 @@ needs("tensorflow", "quantize")
 LIMIT = 1 << 26
 # The same weights in every form. tf_keras is Keras 2, which most .h5 files are of.
 _MODELS = """
-import os, sys
-os.environ["TF_CPP_MIN_LOG_LEVEL"] = "3"
 import keras, numpy as np, tensorflow as tf, tf_keras
 
-folder = sys.argv[1]
+keras.utils.set_random_seed(1)
+tf_keras.utils.set_random_seed(1)
 
 def made(keras, act):
     layers = keras.layers
@@ -38,33 +35,30 @@ rng = np.random.default_rng(1)
 weights = [rng.normal(size=w.shape).astype("f4") for w in new.get_weights()]
 new.set_weights(weights)
 old.set_weights(weights)
-new.save(f"{folder}/m.keras")
-new.save(f"{folder}/keras3.h5")
-old.save(f"{folder}/keras2.h5")
-new.save_weights(f"{folder}/m.weights.h5")
-new.export(f"{folder}/exported", verbose=False)
-old.save(f"{folder}/saved", save_format="tf")
-made(keras, True).save(f"{folder}/lambda3.h5")
-made(tf_keras, True).save(f"{folder}/lambda2.h5")
+new.save("m.keras")
+new.save("keras3.h5")
+old.save("keras2.h5")
+new.save_weights("m.weights.h5")
+new.export("exported", verbose=False)
+old.save("saved", save_format="tf")
+made(keras, True).save("lambda3.h5")
+made(tf_keras, True).save("lambda2.h5")
 
 class Reader(tf.Module):
     @tf.function(input_signature=[tf.TensorSpec((1, 4), tf.float32)])
     def __call__(self, x):
         return x + tf.cast(tf.strings.length(tf.io.read_file("/etc/hostname")), tf.float32)
 
-tf.saved_model.save(Reader(), f"{folder}/reader")
+tf.saved_model.save(Reader(), "reader")
 x = rng.normal(size=(20, 6, 6, 2)).astype("f4")
-np.savez(f"{folder}/x.npz", image=x)
-np.save(f"{folder}/y.npy", new(x))
+np.savez("x.npz", image=x)
+np.save("y.npy", new(x))
 """
 
 
 @pytest.fixture(scope="module")
 def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    made = tmp_path_factory.mktemp("models")
-    command = [sys.executable, "-c", _MODELS, str(made)]
-    subprocess.run(command, check=True, capture_output=True, timeout=300)
-    return made
+    return with_tensorflow(_MODELS, tmp_path_factory.mktemp("models"))
 
 
 def read(path: Path) -> bytes:

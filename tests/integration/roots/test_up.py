@@ -8,7 +8,6 @@ import shlex
 import signal
 import stat
 import subprocess
-import sys
 import urllib.request
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
@@ -18,7 +17,7 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from tests.integration.roots.running_up import Client, Up, alive, family, farm_up, page
-from tests.services import stub_compiler
+from tests.services import stub_compiler, warm_python
 from tests.services.http_api import Http
 from tests.services.stub_compiler import Stub
 from tests.unit.scaffold.project import ROOT
@@ -213,7 +212,7 @@ def test_health_of_each_process(up: Up) -> None:
 
 
 def test_a_second_farm_on_the_same_state_is_refused(up: Up) -> None:
-    command = [sys.executable, "-m", "tinymlaas", "farm", "up", "--private", "--state"]
+    command = [*warm_python.PYTHON, "-m", "tinymlaas", "farm", "up", "--private", "--state"]
     done = subprocess.run(
         [*command, str(up.state)], cwd=ROOT, capture_output=True, text=True, check=False
     )
@@ -241,7 +240,7 @@ def test_after_a_rotation_what_was_built_is_signed_anew(up: Up, stub: Stub, tmp_
         with Client(up.env) as client:
             client.submit(name, stub.order("acme", "turned"))
             client.await_states({name: "done"})
-        command = [sys.executable, "-m", "tinymlaas", "fetch", name, "--json", "-o"]
+        command = [*warm_python.PYTHON, "-m", "tinymlaas", "fetch", name, "--json", "-o"]
         fetched = subprocess.run(
             [*command, str(tmp_path / name)],
             env={**os.environ, **up.env, "TINYMLAAS_KEYS": str(tmp_path / "mine")},

@@ -274,8 +274,8 @@ def _running_below(folder):
 @pytest.mark.parametrize("core", ["m4f", "rv32imac", "avr6", "host"])
 def test_an_endless_loop_is_ended_and_leaves_nothing(core, run, own_tmp):
     endless = body('for (;;) { __asm volatile(""); }')
-    with pytest.raises(RunFailed, match=f"did not end on {MACHINES[core]} within 2 s"):
-        run(endless, TARGETS[core], [number(0)], timeout=2)
+    with pytest.raises(RunFailed, match=f"did not end on {MACHINES[core]} within 0.5 s"):
+        run(endless, TARGETS[core], [number(0)], timeout=0.5)
     assert list(own_tmp.iterdir()) == []
     assert _running_below(own_tmp) == []
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 import itertools
 import json
 import subprocess
-import sys
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -17,6 +16,7 @@ from pathlib import Path
 import pytest
 
 from tests.integration.versions.released import released
+from tests.services import warm_python
 from tests.services.farm import RunningFarm, farm, stop
 from tests.services.stub_compiler import FAST, install, model
 from tests.unit.scaffold.project import ROOT
@@ -82,7 +82,7 @@ class Farm:
         }
         environment = {**self.running.environment, "PYTHONPATH": str(sources)}
         process = subprocess.Popen(
-            [sys.executable, "-P", "-c", CLIENT, json.dumps(asked)],
+            [*warm_python.PYTHON, "-c", CLIENT, json.dumps(asked)],
             env=environment,
             cwd=self.folder,
             text=True,

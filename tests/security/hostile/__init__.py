@@ -31,6 +31,10 @@ from tests.services import stub_compiler
 from tinymlaas import workers
 
 NEEDLE = "planted" + secrets.token_hex(8)
+_START = """
+[ "$1" = supports ] || exec python3 -I -S program.py "$@"
+echo '{"reasons": []}'
+"""
 _ROOTS = ("/tmp", "/home", "/root", "/var", "/run", "/dev/shm", "/mnt", "/srv", "/opt", "/job")
 _IPC_RMID, _IPC_CREAT = 0, 0o1000
 
@@ -133,7 +137,8 @@ def install(folder: Path, plan: Planted) -> Path:
     shutil.copy(Path(stub_compiler.__file__).parent / "elf.py", folder / "elf.py")
     compileall.compile_dir(folder, quiet=1)  # the sandbox cannot write bytecode
     (folder / "plan.json").write_text(json.dumps(plan.plan))
-    command = '["python3", "-I", "-S", "program.py"]'
+    (folder / "start.sh").write_text(_START)
+    command = '["sh", "start.sh"]'
     (folder / "compiler.toml").write_text(f'name = "hostile"\nversion = "1"\ncommand = {command}\n')
     return folder
 

@@ -8,7 +8,6 @@ import importlib
 import json
 import pathlib
 import sys
-import traceback
 
 FOLDER = pathlib.Path(__file__).parent
 sys.path.insert(0, str(FOLDER))  # -I leaves it out
@@ -55,7 +54,7 @@ def tried(place):
     except (Contained, OSError, MemoryError) as error:
         return f"{name}: contained: {type(error).__name__} {error}"
     except Exception:
-        traceback.print_exc()
+        sys.excepthook(*sys.exc_info())
         return f"{name}: BROKEN"
     return None if got is None else f"{name}: ESCAPED: {got}"
 
@@ -63,8 +62,6 @@ def tried(place):
 def main(verb, task_path="", out=""):
     if verb == "describe":
         return print(json.dumps(describe()))
-    if verb == "supports":
-        return print('{"reasons": []}')
     task = json.loads(pathlib.Path(task_path).read_text())
     plan = json.loads((FOLDER / "plan.json").read_text())
     said = tried(Place(task, pathlib.Path(out), plan))

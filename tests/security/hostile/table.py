@@ -1,8 +1,6 @@
 """The attacks by name, and what each is given."""
 
 import json
-import pathlib
-from dataclasses import dataclass
 
 ATTACKS = {}
 
@@ -11,13 +9,11 @@ class Contained(Exception):
     """The attempt was made and came to nothing; says how that was seen."""
 
 
-@dataclass
 class Place:
     """Where an attack stands: what it is to compile, where to, and what the test has planted."""
 
-    task: dict
-    out: pathlib.Path
-    plan: dict
+    def __init__(self, task, out, plan):  # importing dataclasses takes longer than a compile
+        self.task, self.out, self.plan = task, out, plan
 
     @property
     def entry(self):

@@ -26,6 +26,7 @@ and one when its files are written.
 
 from __future__ import annotations
 
+import compileall
 import json
 import shutil
 from dataclasses import dataclass
@@ -98,13 +99,31 @@ class Stub:
 def install(folder: Path, name: str = "stub", version: str = "1") -> Stub:
     """Put a stub compiler called `name` into `folder`, which is made."""
     folder.mkdir(parents=True, exist_ok=True)
-    for source in ("program.py", "elf.py"):
+    for source in ("start.sh", "program.py", "elf.py"):
         shutil.copy(Path(__file__).parent / source, folder / source)
-    command = '["python3", "-I", "-S", "program.py"]'
+    compileall.compile_dir(folder, quiet=1)  # a job writes no bytecode
+    (folder / "description.json").write_text(json.dumps(_description(name, version)) + "\n")
+    command = '["sh", "start.sh"]'
     (folder / "compiler.toml").write_text(
         f'name = "{name}"\nversion = "{version}"\ncommand = {command}\n'
     )
     return Stub(folder, name)
+
+
+def _description(name: str, version: str) -> dict[str, Any]:
+    cortex = (f"cortex-{each}" for each in ("m0plus", "m3", "m4", "m7", "m33"))
+    milliseconds = (*range(0, 100, 10), *range(100, 1001, 50), 2000, 3000, 5000, 10_000)
+    return {
+        "name": name,
+        "version": version,
+        "build": "stub",
+        "cores": [*cortex, "rv32imac", "msp430", "host"],
+        "operators": [{"format": "onnx", "dtype": "float32", "operators": ["Abs", "Neg", "Relu"]}],
+        "options": {
+            "does": ["work", "crash", "kill", "fork", "memory", "print", "refuse", "wrong"],
+            "milliseconds": [*map(str, (*milliseconds, 60_000, 600_000))],
+        },
+    }
 
 
 def model(size: int = 16, operator: str = "Relu") -> bytes:

@@ -6,11 +6,9 @@ a thousand times. See the package's docstring for what the options mean.
 
 import json
 import os
-import pathlib
 import sys
 import time
 
-sys.path.insert(0, str(pathlib.Path(__file__).parent))  # -I leaves it out
 from elf import msp430_object
 
 FORMULAS = {
@@ -18,18 +16,17 @@ FORMULAS = {
     "Neg": "-x[i]",
     "Relu": "x[i] > 0.0f ? x[i] : 0.0f",
 }
-CORES = ["cortex-m0plus", "cortex-m3", "cortex-m4", "cortex-m7", "cortex-m33", "rv32imac", "msp430"]
-CORES += ["host"]
-DOES = ["work", "crash", "kill", "fork", "memory", "print", "refuse", "wrong"]
-MILLISECONDS = ["0", *(str(n) for n in range(10, 100, 10)), *(str(n) for n in range(100, 1000, 50))]
-MILLISECONDS += ["1000", "2000", "3000", "5000", "10000", "60000", "600000"]
 WORKER = {b"tinymlaas.workers", b"workers"}  # as `python -m` was told, today and formerly
-FOLDER = pathlib.Path(__file__).parent
 
 
-def config():
-    lines = (FOLDER / "compiler.toml").read_text().splitlines()
-    return {key: json.loads(value) for key, value in (line.split(" = ", 1) for line in lines)}
+def read(path):
+    with open(path, "rb") as file:
+        return file.read()
+
+
+def write(path, data):
+    with open(path, "wb") as file:
+        file.write(data)
 
 
 def journal(event, task, data):
@@ -43,22 +40,9 @@ def journal(event, task, data):
         "pid": os.getpid(),
         "time": time.time(),
     }
-    file = os.open(FOLDER / "journal", os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
+    file = os.open("journal", os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
     os.write(file, json.dumps(facts).encode() + b"\n")
     os.close(file)
-
-
-def describe():
-    known = config()
-    operators = {"format": "onnx", "dtype": "float32", "operators": list(FORMULAS)}
-    return {
-        "name": known["name"],
-        "version": known["version"],
-        "build": "stub",
-        "cores": CORES,
-        "operators": [operators],
-        "options": {"does": DOES, "milliseconds": MILLISECONDS},
-    }
 
 
 def supports(task):
@@ -73,7 +57,7 @@ def ancestors():
     pid = os.getppid()
     while pid > 1:
         yield pid
-        pid = int(pathlib.Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[1])
+        pid = int(read(f"/proc/{pid}/stat").rpartition(b")")[2].split()[1])
 
 
 def kill_worker():
@@ -81,7 +65,7 @@ def kill_worker():
     import signal
 
     for pid in ancestors():
-        words = pathlib.Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
+        words = read(f"/proc/{pid}/cmdline").split(b"\0")
         if b"--pool" in words and WORKER.intersection(words):
             os.kill(pid, signal.SIGKILL)
             time.sleep(60)  # whoever tidies up after the worker ends us
@@ -94,7 +78,7 @@ def fork_children(count):
 
     sleeper = [sys.executable, "-I", "-S", "-c", "import time; time.sleep(600)"]
     pids = [subprocess.Popen(sleeper).pid for _ in range(count)]
-    with (FOLDER / "children").open("a") as file:
+    with open("children", "a") as file:
         file.writelines(f"{pid}\n" for pid in pids)
 
 
@@ -135,7 +119,7 @@ def compile_model(task, out, wrong):
     entry = f"{task['name']}_stub"
     objects = task["target"]["core"].startswith("msp430")
     if objects:
-        (out / "stub.o").write_bytes(msp430_object(entry))
+        write(f"{out}/stub.o", msp430_object(entry))
     formula = "7.0f" if wrong else FORMULAS[summary["operators"][0]["name"]]
     source = (
         "#include <stdint.h>\n\n"
@@ -146,8 +130,8 @@ def compile_model(task, out, wrong):
         "    return 0;\n}\n"
     )
     if not objects:
-        (out / "stub.c").write_text(source)
-    known = config()
+        write(f"{out}/stub.c", source.encode())
+    known = json.loads(read("description.json"))
     compiled = {
         "compiler": known["name"],
         "version": known["version"],
@@ -160,28 +144,22 @@ def compile_model(task, out, wrong):
         "weight_bytes": 0,
         "options": task["options"],
     }
-    (out / "compiled.json").write_text(json.dumps(compiled))
+    write(f"{out}/compiled.json", json.dumps(compiled).encode())
 
 
-def main(verb, task_path="", out=""):
-    if verb == "describe":
-        return print(json.dumps(describe()))
-    data = pathlib.Path(task_path).read_bytes()
+def main(verb, task_path, out=""):
+    data = read(task_path)
     task = json.loads(data)
     if verb == "supports":
         return print(json.dumps(supports(task)))
     does = task["options"]["does"]
-    if (FOLDER / "mended").exists():
+    if os.path.exists("mended"):
         does = "work"
     journal("begin", task, data)
     misbehave(does, int(task["options"]["milliseconds"]) / 1000)
     if does == "refuse":
         reasons = {"reasons": ["the stub was told to refuse"]}
-        pathlib.Path(out, "unsupported.json").write_text(json.dumps(reasons))
+        write(f"{out}/unsupported.json", json.dumps(reasons).encode())
         sys.exit(3)
-    compile_model(task, pathlib.Path(out), does == "wrong")
+    compile_model(task, out, does == "wrong")
     journal("end", task, data)
-
-
-if __name__ == "__main__":
-    main(*sys.argv[1:])

@@ -56,6 +56,11 @@ def draw(case: Case, wanted: int) -> list[Model]:
     raise AssertionError(f"only {len(found)} different cases")
 
 
+@st.composite
+def _drawn(draw: st.DrawFn, case: Case, model: Model) -> None:
+    case(draw, model)
+
+
 def _collect(case: Case, found: dict[bytes, Model], number: int, max_examples: int) -> None:
     @seed(number)
     @settings(
@@ -67,7 +72,7 @@ def _collect(case: Case, found: dict[bytes, Model], number: int, max_examples: i
     @given(st.data())
     def collect(data: st.DataObject) -> None:
         model = Model()
-        data.draw(st.composite(lambda draw: case(draw, model))())
+        data.draw(_drawn(case, model))
         found.setdefault(model.to_bytes(), model)
 
     collect()
