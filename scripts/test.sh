@@ -35,7 +35,7 @@ step .venv/bin/python scripts/schemas.py --check
 step .venv/bin/python scripts/dashboards.py --check
 step .venv/bin/python -m scripts.reference --check
 step scripts/docs_site.sh
-step .venv/bin/python -m deploy.check
+[ -z "$lint_only" ] || step .venv/bin/python -m deploy.check # else a test runs it
 # Compiles the tests once, which else each process of pytest would do at the same time.
 [ -n "$lint_only" ] || .venv/bin/pytest --collect-only >/dev/null 2>&1 || true
 printf '== .venv/bin/mypy\n'

@@ -121,25 +121,46 @@ def test_seaweedfs_opens_a_folder_in_which_its_master_resumed(
             assert all(each.get(keys.blob_of(kept)) == kept for each, kept in written)
 
 
-def test_both_are_described_by_variables_and_leave_nothing(tmp_path: Path) -> None:
-    with private_services(tmp_path, "things") as variables:
-        assert len(processes_in(tmp_path)) >= 3  # weed, the Erlang machine, its port mapper
+@pytest.fixture(scope="module")
+def used(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, dict[str, str]]:
+    """The folder and the variables of both servers, which have run and hold a message."""
+    folder = tmp_path_factory.mktemp("both")
+    with private_services(folder, "things") as variables:
+        assert len(processes_in(folder)) >= 3  # weed, the Erlang machine, its port mapper
         with pytest.raises(Failure, match="belong to a process"):
-            RabbitMQ(tmp_path / "rabbitmq").start()
-        assert sorted(variables) == [
-            "AWS_ACCESS_KEY_ID",
-            "AWS_DEFAULT_REGION",
-            "AWS_SECRET_ACCESS_KEY",
-            "TINYMLAAS_AMQP_URL",
-            "TINYMLAAS_S3_BUCKET",
-            "TINYMLAAS_S3_ENDPOINT",
-        ]
-        assert variables["TINYMLAAS_S3_BUCKET"] == "things"
-        pika.BlockingConnection(pika.URLParameters(variables["TINYMLAAS_AMQP_URL"])).close()
-    assert stat.S_IMODE((tmp_path / "rabbitmq").stat().st_mode) == 0o700
+            RabbitMQ(folder / "rabbitmq").start()
+        put_message(variables["TINYMLAAS_AMQP_URL"])
+    return folder, dict(variables)
+
+
+def test_both_are_described_by_variables_and_leave_nothing(used) -> None:
+    folder, variables = used
+    assert sorted(variables) == [
+        "AWS_ACCESS_KEY_ID",
+        "AWS_DEFAULT_REGION",
+        "AWS_SECRET_ACCESS_KEY",
+        "TINYMLAAS_AMQP_URL",
+        "TINYMLAAS_S3_BUCKET",
+        "TINYMLAAS_S3_ENDPOINT",
+    ]
+    assert variables["TINYMLAAS_S3_BUCKET"] == "things"
+    assert stat.S_IMODE((folder / "rabbitmq").stat().st_mode) == 0o700
     with pytest.raises(Failure, match="not started"):
-        _ = RabbitMQ(tmp_path / "rabbitmq").url
-    assert processes_in(tmp_path) == []
+        _ = RabbitMQ(folder / "rabbitmq").url
+    assert processes_in(folder) == []
+
+
+def test_a_folder_that_was_moved_has_all_its_messages(used, tmp_path: Path) -> None:
+    """RabbitMQ's quorum queues remember the folder that they were made in."""
+    folder = first = used[0] / "rabbitmq"
+    try:
+        for name in ('a "new" häuschen', "moved"):
+            folder = folder.rename(tmp_path / name)
+            with RabbitMQ(folder) as server, connect(server.url, "test") as connection:
+                assert connection.channel().basic_get("kept", auto_ack=True)[2] == b"hello"
+                put_message(server.url)
+    finally:
+        folder.rename(first)
 
 
 def test_a_server_that_cannot_start_says_why(
@@ -151,18 +172,6 @@ def test_a_server_that_cannot_start_says_why(
     monkeypatch.undo()
     SeaweedFS(tmp_path)._hold.close()
     assert processes_in(tmp_path) == []
-
-
-def test_a_folder_that_was_moved_has_all_its_messages(tmp_path: Path) -> None:
-    """RabbitMQ's quorum queues remember the folder that they were made in."""
-    folder = tmp_path / "old"
-    with RabbitMQ(folder) as server:
-        put_message(server.url)
-    for name in ('a "new" häuschen', "moved"):
-        folder = folder.rename(tmp_path / name)
-        with RabbitMQ(folder) as server, connect(server.url, "test") as connection:
-            assert connection.channel().basic_get("kept", auto_ack=True)[2] == b"hello"
-            put_message(server.url)
 
 
 def test_a_port_is_kept_while_it_is_free(tmp_path: Path) -> None:

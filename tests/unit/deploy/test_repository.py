@@ -23,7 +23,8 @@ def test_the_three_overlays_of_the_issue_are_there(rendered):
     assert {"dev", "production", "air-gapped"} <= set(rendered)
 
 
-def test_the_repository_passes(capsys):
+def test_the_repository_passes(rendered, monkeypatch, capsys):
+    monkeypatch.setattr(render, "render", lambda folder: rendered[folder.name])
     assert main([]) == 0, capsys.readouterr().out
     assert "all is well" in capsys.readouterr().out
 
