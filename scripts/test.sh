@@ -29,19 +29,20 @@ step .venv/bin/ruff format --check .
 types=$(mktemp)
 .venv/bin/mypy >"$types" 2>&1 &
 checker=$!
-trap 'kill $checker 2>/dev/null || true; rm -f "$types"' EXIT
+# Compiles the tests once, which else each process of pytest would do at the same time.
+[ -n "$lint_only" ] || .venv/bin/pytest --collect-only -qq >/dev/null 2>&1 &
+trap 'kill $(jobs -p) 2>/dev/null || true; rm -f "$types"' EXIT
 step .venv/bin/lint-imports
 step .venv/bin/python scripts/schemas.py --check
 step .venv/bin/python scripts/dashboards.py --check
 step .venv/bin/python -m scripts.reference --check
 step scripts/docs_site.sh
 [ -z "$lint_only" ] || step .venv/bin/python -m deploy.check # else a test runs it
-# Compiles the tests once, which else each process of pytest would do at the same time.
-[ -n "$lint_only" ] || .venv/bin/pytest --collect-only >/dev/null 2>&1 || true
 printf '== .venv/bin/mypy\n'
 wait "$checker" || { cat "$types" && exit 1; }
 cat "$types"
 [ -z "$lint_only" ] || exit 0
+wait
 # Three more than there are processors: many tests wait for a broker, a drain or a lease.
 step .venv/bin/pytest -n 5 --durations=25 ${select[@]+"${select[@]}"}
 [ ${#select[@]} -eq 0 ] || exit 0

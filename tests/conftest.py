@@ -13,7 +13,8 @@ from typing import Any
 import pytest
 from hypothesis import HealthCheck, settings
 
-from tests.distribution import UNIT, Groups, turn_of
+from tests import time_slices
+from tests.distribution import UNIT, Groups, needs_servers, turn_of
 from tests.services import shared_zygotes, warm_python
 from tinymlaas import startup
 from tinymlaas.workers.processes import guardian
@@ -40,6 +41,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item: pytest.Item) -> None:
     warm_python.use(forks=not item.nodeid.startswith((UNIT, "tests/security/")))
+    time_slices.use(long=not needs_servers(item.nodeid))
 
 
 @pytest.hookimpl(trylast=True)
@@ -84,6 +86,7 @@ def pytest_configure(config: Any) -> None:
         os.environ[shared_zygotes.VARIABLE] = str(run.enter_context(guardian.scratch("zygotes")))
     shared_zygotes.use(Path(os.environ[shared_zygotes.VARIABLE]), every=False)
     startup.collect_seldom()
+    time_slices.use(long=True)
 
 
 def pytest_collection_finish() -> None:

@@ -36,6 +36,7 @@ _TOGETHER = (
 # Files whose tests share compiled modules, models or a sandbox, and never wait.
 _WHOLE = (
     *(f"tests/integration/{name}/" for name in ("accelerators", "board", "hosted", "quantise")),
+    "tests/integration/tvm/",
     "tests/security/",
 )
 UNIT = "tests/unit/"
@@ -47,6 +48,11 @@ def group_of(nodeid: str) -> str:
     if shared := next((each for each in (file, file.rpartition("/")[0]) if each in _TOGETHER), ""):
         return shared
     return file if file.startswith((UNIT, *_WHOLE)) else nodeid
+
+
+def needs_servers(nodeid: str) -> bool:
+    """Return whether the test talks to RabbitMQ or the S3 server, and so mostly waits."""
+    return nodeid.startswith((*_SERVED, f"{_INTEGRATION}pods", f"{_INTEGRATION}roots"))
 
 
 def turn_of(nodeid: str) -> int:

@@ -22,6 +22,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
+from tests import time_slices
 from tinymlaas.workers import sandbox
 from tinymlaas.workers.sandbox import zygotes
 from tinymlaas.workers.sandbox.step_limits import DEFAULTS
@@ -103,6 +104,7 @@ def main() -> None:
     path, modules = Path(sys.argv[1]), sys.argv[2:]
     ahead = [name for module in modules for name in _AHEAD.get(module, ())]
     modules += [name for name in ahead if importlib.util.find_spec(name.partition(".")[0])]
+    time_slices.use(long=True)
     zygote = zygotes._Zygote(path, Base(tuple(modules)), bare=path.name.endswith(_BARE))
     for descriptor in (0, 1):
         os.dup2(2, descriptor)

@@ -29,6 +29,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, NamedTuple, NoReturn
 
+from tests import time_slices
 from tests.services import shared_zygotes
 from tinymlaas import startup
 from tinymlaas.contract.base import build_models
@@ -180,6 +181,7 @@ def _become(start: _Start, descriptors: list[int], ready: int) -> NoReturn:
     _show(_ARG_START, start.words)
     _show(_ENV_START, [f"{name}={value}" for name, value in start.environment.items()])
     os.chdir(start.folder)
+    time_slices.use(long=program == "tinymlaas")
     tempfile.tempdir = None
     if option != "-P":
         sys.path.insert(0, start.folder)
