@@ -47,3 +47,6 @@ def _raise(number: int, frame: FrameType | None) -> NoReturn:
         if signal.getsignal(each) is _raise:
             signal.signal(each, signal.SIG_DFL)  # who asks twice need not wait for us to unwind
     raise Stopped(number)
+
+
+heeded = handle_signals  # copies of the digits example use this name

@@ -41,11 +41,6 @@ _PLATFORM = """
     serial server servo spi stack_macros stdio stream stream_buffer system task tasks tim timer
     timers uart usart usb watchdog wdt wire wwdg zephyr
 """
-# Headers that a module's sources, its runners and its harness include, and the Ethos-U's driver.
-_INCLUDED = """
-    arm_nn_math_types arm_nn_tables arm_nn_types arm_nnfunctions arm_nnsupportfunctions cuda_runtime
-    ethosu ethosu_driver harness_uart module_table port wasm_simd128 webgpu
-"""
 # Libraries that a linker looks for by -l, of gcc and of the C libraries.
 _LIBRARIES = """
     anl asan atomic brokenlocale c c_nano c_nonshared dl g g_nano gcc gcc_eh gcc_s gcov gloss gomp
@@ -64,7 +59,10 @@ _WORDS = """
     virtual void volatile wchar_t while xor xor_eq
     arm avr i386 linux mips riscv sun unix vax win32
 """
-TAKEN = frozenset(" ".join((_HEADERS, _PLATFORM, _INCLUDED, _LIBRARIES, _WORDS)).split())
+# A header of the firmware that every module is linked with. Add no name that has ever worked:
+# firmware calls a module by it.
+_OURS = "module_table"
+TAKEN = frozenset(" ".join((_HEADERS, _PLATFORM, _OURS, _LIBRARIES, _WORDS)).split())
 """Names that belong to a platform: no module's header, library or macros may have them."""
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import subprocess
 from pathlib import Path
 
@@ -90,16 +89,9 @@ def test_no_module_hides_a_header_of_a_c_library(gcc: str) -> None:
     assert not found & {header.lower() for header in headers}
 
 
-def test_no_module_hides_a_header_that_we_include_beside_it() -> None:
-    root, headers = Path(__file__).parents[3], set()
-    include = re.compile(r"""(?:#\s*include |["'])[<"](\w+)\.h[>"]""")
-    for file in (*root.glob("workers/**/*"), *root.glob("tinymlaas/exports/**/*")):
-        if file.suffix in (".c", ".h", ".j2", ".py"):
-            headers.update(include.findall(file.read_text()))
-    # The kernel library's headers are pasted into the source.
-    headers -= {file.stem for file in root.glob("workers/compilers/program/kernels/**/nn_*.h")}
-    assert {"webgpu", "arm_nnfunctions", "module_table"} <= headers
-    assert not {symbol_prefix(header) for header in headers} & headers
+def test_only_a_name_that_could_never_be_linked_gives_way_to_our_headers() -> None:
+    assert symbol_prefix("module_table") == "module_table_model"
+    assert [symbol_prefix(name) for name in ("port", "webgpu")] == ["port", "webgpu"]
 
 
 def _libraries(gcc: str) -> set[str]:

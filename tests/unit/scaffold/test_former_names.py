@@ -17,8 +17,9 @@ from {package}.models.reference import open_reference
 from {package}.samples import accuracy
 from {package}.verify import tflm_host
 from {package}.verify.quantising import quantised
+from tinymlaas.cli.stopping import heeded
 assert callable(open_reference) and callable(accuracy) and callable(quantised)
-assert callable(tflm_host.run)
+assert callable(tflm_host.run) and callable(heeded)
 """
 
 
