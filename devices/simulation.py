@@ -105,8 +105,8 @@ def run(devices: Devices, key: PublicKey, folder: Path | None, say: Callable[[st
                     say(line.rstrip())
             finally:
                 process.terminate()
-            said = process.communicate()[1].strip()
-        raise Failure(f"the simulator has ended: {said or f'status {process.returncode}'}")
+            stderr = process.communicate()[1].strip()
+        raise Failure(f"the simulator has ended: {stderr or f'status {process.returncode}'}")
 
 
 @contextlib.contextmanager

@@ -136,6 +136,7 @@ def without_plugins(objects: Path) -> tuple[str, ...]:
     """Return options for `ar` and `nm` on what is made of the objects in this folder.
 
     Unless told the format they load all linker plugins, and LLVM's takes longer than their work.
+    Only an object for link-time optimisation (sections ``.gnu.lto_…``) needs one for its symbols.
     """
     contents = [path.read_bytes() for path in objects.iterdir()]
     formats = {None if b".gnu.lto_" in each else _FORMATS.get(each[:6]) for each in contents}
@@ -198,10 +199,10 @@ def _version(toolchain: Toolchain, gcc: str) -> str:
     here = Path(os.sep)
     if toolchain.probe:
         _find_libc(toolchain, gcc, here)
-    said = tools.run([gcc, "--version"], here, _PROBE_TIMEOUT)
-    if said.returncode != 0 or not said.stdout:
-        raise ToolchainError(f"{Path(gcc).name} --version failed: {said.stderr}")
-    return said.stdout.splitlines()[0].strip()
+    done = tools.run([gcc, "--version"], here, _PROBE_TIMEOUT)
+    if done.returncode != 0 or not done.stdout:
+        raise ToolchainError(f"{Path(gcc).name} --version failed: {done.stderr}")
+    return done.stdout.splitlines()[0].strip()
 
 
 def _find_libc(toolchain: Toolchain, gcc: str, here: Path) -> None:

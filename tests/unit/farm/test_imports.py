@@ -1,4 +1,4 @@
-"""The scheduler's process loads no model library, no compiler and nothing that quantises."""
+"""A farm's processes load no library that they do not need."""
 
 from __future__ import annotations
 
@@ -30,3 +30,11 @@ def test_starting_a_scheduler_loads_no_compiler() -> None:
     assert not {
         name for name in modules.split() if name.startswith("tinymlaas.workers.compilers.tvm")
     }
+
+
+def test_the_zygote_of_an_external_compiler_stays_small() -> None:
+    modules = "tinymlaas.workers.sandbox.zygote, tinymlaas.workers.compilers.external_job"
+    code = f"import sys, {modules}; print(*sys.modules)"
+    loaded = subprocess.check_output([sys.executable, "-c", code], cwd=ROOT, text=True).split()
+    assert "tinymlaas.workers.sandbox.encoder" in loaded
+    assert not {*HEAVY, "pydantic"} & set(loaded)
