@@ -14,7 +14,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from tests import time_slices
-from tests.distribution import UNIT, Groups, needs_servers, turn_of
+from tests.distribution import UNIT, Groups, only_computes, turn_of
 from tests.services import shared_zygotes, warm_python
 from tinymlaas import startup
 from tinymlaas.workers.processes import guardian
@@ -41,7 +41,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item: pytest.Item) -> None:
     warm_python.use(forks=not item.nodeid.startswith((UNIT, "tests/security/")))
-    time_slices.use(long=not needs_servers(item.nodeid))
+    time_slices.use(long=only_computes(item.nodeid))
 
 
 @pytest.hookimpl(trylast=True)

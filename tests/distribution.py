@@ -50,9 +50,10 @@ def group_of(nodeid: str) -> str:
     return file if file.startswith((UNIT, *_WHOLE)) else nodeid
 
 
-def needs_servers(nodeid: str) -> bool:
-    """Return whether the test talks to RabbitMQ or the S3 server, and so mostly waits."""
-    return nodeid.startswith((*_SERVED, f"{_INTEGRATION}pods", f"{_INTEGRATION}roots"))
+def only_computes(nodeid: str) -> bool:
+    """Return whether the test exchanges no messages with servers or with simulated boards."""
+    talking = (f"{_INTEGRATION}{name}" for name in ("board", "devices", "exports", "pods", "roots"))
+    return not nodeid.startswith((*_SERVED, *talking))
 
 
 def turn_of(nodeid: str) -> int:

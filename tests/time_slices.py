@@ -1,7 +1,8 @@
 """Gives processes that only compute long turns on a processor.
 
 A dozen processes share the processors, and Linux changes between them every few milliseconds.
-Each change spoils the caches, which costs about 7% of a run. Farms keep the short turns.
+Each change spoils the caches, which costs such tests about 7% of their time. Processes that
+exchange messages keep the short turns: a simulated UART would wait a turn for each byte.
 """
 
 import ctypes

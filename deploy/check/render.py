@@ -64,7 +64,7 @@ def completed(found: list[Object]) -> list[Object]:
 def objects(folder: Path) -> list[Object]:
     """Return what kustomize makes of `folder`; see `render_all`."""
     command = [_kubectl(), "kustomize", str(folder)]
-    seldom = {"GOGC": "400", **os.environ}  # it spends a third of its time on collecting garbage
+    seldom = {"GOGC": "400", **os.environ}  # it spends a fifth of its time on collecting garbage
     try:
         ran = subprocess.run(
             command, env=seldom, capture_output=True, text=True, check=False, timeout=_SECONDS
