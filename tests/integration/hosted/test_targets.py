@@ -116,13 +116,15 @@ def test_both_loaders_compute_what_tflm_does(results, tmp_path):
     np.testing.assert_array_equal(model.run(sample)[0], want)
     with pytest.raises(ValueError, match="takes int8: round"):
         model.run(sample / 3)
-    for shape in (-1, (8, 8), (2, 4, 8)):
+    for shape in (-1, (8, 8), (16, 4)):
         np.testing.assert_array_equal(model.run(sample.reshape(shape))[0], want)
     other = sample.reshape(16, 4)
-    with pytest.raises(ValueError, match=r"8, 8.*not \[16, 4\]: transpose") as refused:
+    loader["INPUTS"][0]["shape"] = [1, 4, 16]  # a transposed square would not show
+    with pytest.raises(ValueError, match=r"4, 16.*not \[16, 4\]: transpose") as refused:
         model.run(other)
     script = f"""
-        const model = await (await import("./lib/digits_int8.mjs")).load();
+        const loader = await import("./lib/digits_int8.mjs"), model = await loader.load();
+        loader.inputs[0].shape = [1, 4, 16];
         for (const input of [{sample.tolist()}, [1], {(sample / 3).tolist()}, {other.tolist()}]) {{
           try {{ console.log(`[${{model.run(input)[0]}}]`) }} catch (e) {{ console.log(e.message) }}
         }}"""
