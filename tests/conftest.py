@@ -86,7 +86,6 @@ def pytest_configure(config: Any) -> None:
         os.environ[shared_zygotes.VARIABLE] = str(run.enter_context(guardian.scratch("zygotes")))
     shared_zygotes.use(Path(os.environ[shared_zygotes.VARIABLE]), every=False)
     startup.collect_seldom()
-    time_slices.use(long=True)
 
 
 def pytest_collection_finish() -> None:

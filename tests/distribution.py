@@ -40,6 +40,12 @@ _WHOLE = (
     "tests/security/",
 )
 UNIT = "tests/unit/"
+_COMPUTING = (
+    *(f"{UNIT}{name}" for name in ("cmsis_nn", "deploy", "ethos_u", "gpu", "messages", "models")),
+    *(f"{UNIT}{name}" for name in ("observing", "program", "samples", "toolchains", "tvm")),
+    *(f"{_INTEGRATION}{name}" for name in ("cmsis_nn", "hosted", "program", "quantise", "tvm")),
+    "tests/fuzz",
+)
 
 
 def group_of(nodeid: str) -> str:
@@ -52,8 +58,7 @@ def group_of(nodeid: str) -> str:
 
 def only_computes(nodeid: str) -> bool:
     """Return whether the test exchanges no messages with servers or with simulated boards."""
-    talking = (f"{_INTEGRATION}{name}" for name in ("board", "devices", "exports", "pods", "roots"))
-    return not nodeid.startswith((*_SERVED, *talking))
+    return nodeid.startswith(_COMPUTING)
 
 
 def turn_of(nodeid: str) -> int:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -63,6 +64,9 @@ def test_harm_is_seen_from_outside(tmp_path: Path, does: str) -> None:
         assert not plan.harm()
         run(plan, tmp_path, does)
         try:
-            assert plan.harm()
+            deadline = time.monotonic() + 60  # a process ends only some time after its signal
+            while not plan.harm():
+                assert time.monotonic() < deadline, "no harm is seen"
+                time.sleep(0.05)
         finally:
             plan.repair()

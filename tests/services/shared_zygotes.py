@@ -24,7 +24,7 @@ from typing import Any
 
 from tests import time_slices
 from tinymlaas.workers import sandbox
-from tinymlaas.workers.sandbox import zygotes
+from tinymlaas.workers.sandbox import calls, zygotes
 from tinymlaas.workers.sandbox.step_limits import DEFAULTS
 from tinymlaas.workers.sandbox.zygotes import Base, Settings, Zygotes
 
@@ -72,6 +72,8 @@ def use(folder: Path, *, every: bool = True) -> None:
         return own_call(function, *args, preload=preload, **more)
 
     Zygotes.connect, Zygotes.ensure, sandbox.call = connect, ensure, call
+    if every:
+        calls.import_ahead = lambda modules: None  # the shared ones have them
 
 
 def _surroundings() -> tuple[str | None, ...]:

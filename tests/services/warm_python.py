@@ -2,7 +2,7 @@
 
 A fork is a child of whoever starts it, with the command line, environment, folder, session and
 descriptors that it was given. Only the imports are shared, which take up to a second each time.
-Tests of what a program imports, of installations and of pods start new interpreters.
+Tests of what a program imports, of installations, pods and ``farm up`` start new interpreters.
 
     python -m tests.services.warm_python SOCKET ROOM_FOR_A_COMMAND_LINE
 """
@@ -181,7 +181,6 @@ def _become(start: _Start, descriptors: list[int], ready: int) -> NoReturn:
     _show(_ARG_START, start.words)
     _show(_ENV_START, [f"{name}={value}" for name, value in start.environment.items()])
     os.chdir(start.folder)
-    time_slices.use(long=program == "tinymlaas")
     tempfile.tempdir = None
     if option != "-P":
         sys.path.insert(0, start.folder)
@@ -242,6 +241,7 @@ def _show(field: int, words: list[str]) -> None:
 def main() -> None:
     """Import all, and be the first template."""
     signal.signal(signal.SIGINT, signal.default_int_handler)
+    time_slices.use(long=False)  # whichever test has started us
     with startup.importing():
         for name in _IMPORTED:
             found = importlib.import_module(name)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import re
 import subprocess
+import sys
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
@@ -16,7 +17,6 @@ import pytest
 from tests.integration.pods.manifests import Cluster, Object, Pod, chosen, flows, loaded, rendered
 from tests.integration.pods.network import Network, in_url
 from tests.integration.pods.pods import InImage, Node, RunningPod
-from tests.services import warm_python
 from tests.unit.scaffold.project import ROOT
 from tinymlaas import Client
 
@@ -144,15 +144,7 @@ def _start(pods: Sequence[RunningPod]) -> None:
 
 def secrets(folder: Path, checkout: Path) -> list[dict[str, object]]:
     """Make what the farm keeps secret, as docs/kubernetes.md tells an operator to."""
-    command = [
-        *warm_python.PYTHON,
-        "-m",
-        "deploy.secrets",
-        "--out",
-        str(folder),
-        "--tenant",
-        TENANT,
-    ]
+    command = [sys.executable, "-m", "deploy.secrets", "--out", str(folder), "--tenant", TENANT]
     subprocess.run(command, cwd=checkout, check=True, capture_output=True)
     return loaded(folder / "secrets.yaml")
 

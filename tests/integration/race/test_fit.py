@@ -4,19 +4,26 @@ from pathlib import Path
 
 from tests.integration.cli.runner import Cli
 from tests.integration.race.services import DIGITS
+from tests.unit.program.onnx_networks import Net
 
 
-def test_boards_by_estimate_the_cheapest_verified(cli: Cli) -> None:
-    ran = cli(
-        "fit", DIGITS / "digits.onnx", "--verify", "1", "--option", "objective=flash", "--json"
-    )
+def test_the_cheapest_board_is_verified(cli: Cli, tmp_path: Path) -> None:
+    """A small model: a simulated MSP430 takes 1,400 instructions for a product of floats."""
+    net, model = Net(1, 500), tmp_path / "m.onnx"
+    model.write_bytes(net.model(net.dense("x", 4, 500)))
+    ran = cli("fit", model, "--verify", "1", "--option", "objective=flash", "--json")
+    assert ran.status == 0, ran.err
+    (tried,) = [board for board in ran.json["boards"] if board["module_digest"]]
+    assert tried == ran.json["boards"][0]
+    assert tried["board"] == "msp-exp430f5529lp"
+    assert (tried["verdict"], tried["level"]) == ("fits", "simulated")
+
+
+def test_boards_by_estimate(cli: Cli) -> None:
+    ran = cli("fit", DIGITS / "digits.onnx", "--option", "objective=flash", "--json")
     assert ran.status == 0, ran.err
     by_name = {board["board"]: board for board in ran.json["boards"]}
     assert ran.json["boards"][0]["board"] == "msp-exp430f5529lp"
-    tried = [board for board in ran.json["boards"] if board["module_digest"]]
-    assert len(tried) == 1
-    assert all((board["verdict"], board["level"]) == ("fits", "simulated") for board in tried)
-    assert tried == ran.json["boards"][:1]
     assert "host" not in by_name
     assert by_name["nucleo-l4r5zi"]["verdict"] == "fits"
     assert by_name["msp-exp430g2et"]["verdict"] == "no"

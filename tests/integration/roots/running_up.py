@@ -8,6 +8,7 @@ import os
 import shlex
 import signal
 import subprocess
+import sys
 import time
 import urllib.error
 import urllib.request
@@ -18,7 +19,6 @@ from typing import Any
 
 import pika
 
-from tests.services import warm_python
 from tests.unit.scaffold.project import ROOT
 from tinymlaas.contract.messages import (
     CancelRequested,
@@ -77,7 +77,7 @@ def farm_up(
     *arguments: str,
     variables: Mapping[str, str],
     ready: bool = True,
-    program: Sequence[str] = (*warm_python.PYTHON, "-m", "tinymlaas"),
+    program: Sequence[str] = (sys.executable, "-m", "tinymlaas"),
     folder: Path = ROOT,
 ) -> Iterator[Up]:
     """Run ``farm up --state state`` of `program` in `folder`; wait until it is ready.
