@@ -123,7 +123,7 @@ def compile_here(
     model: Source,
     board: str,
     directory: Path,
-    arguments: Wish,
+    wish: Wish,
     progress: Progress | None = None,
     settings: Settings | None = None,
 ) -> Answer:
@@ -138,13 +138,13 @@ def compile_here(
     check_installed(device.core)
     check_directory(directory)
     file = Path(model) if isinstance(model, str | Path) else None
-    name = chosen_name(arguments.name) if arguments.name else module_name(file.stem if file else "")
+    name = chosen_name(wish.name) if wish.name else module_name(file.stem if file else "")
     if file is not None:  # another model's module is in the way before the work, too
         module = directory / f"{name}-{device.name}.zip"
-        Output(settings.store, module, file, named=arguments.name is not None).check()
+        Output(settings.store, module, file, named=wish.name is not None).check()
     where = {"board": device.name} if found.shipped else {"device": device}
     with Client.local(settings, progress=progress) as client:
-        job = client.submit(model, **(vars(arguments) | where))
+        job = client.submit(model, **(vars(wish) | where))
         status = job.result()
         order = client.order(job.id)
         path = job.fetch(directory).module if status.status is JobState.DONE else None

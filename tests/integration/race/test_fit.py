@@ -9,8 +9,8 @@ from tests.unit.program.onnx_networks import Net
 
 def test_the_cheapest_board_is_verified(cli: Cli, tmp_path: Path) -> None:
     """A small model: a simulated MSP430 takes 1,400 instructions for a product of floats."""
-    net, model = Net(1, 500), tmp_path / "m.onnx"
-    model.write_bytes(net.model(net.dense("x", 4, 500)))
+    net, model = Net(1, 1000), tmp_path / "m.onnx"
+    model.write_bytes(net.model(net.dense("x", 2, 1000)))
     ran = cli("fit", model, "--verify", "1", "--option", "objective=flash", "--json")
     assert ran.status == 0, ran.err
     (tried,) = [board for board in ran.json["boards"] if board["module_digest"]]
