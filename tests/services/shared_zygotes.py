@@ -35,7 +35,8 @@ _BARE = "-bare"  # ends the socket's name of a zygote without a sandbox
 _PACKAGES = ("tinymlaas.workers.toolchains", "tinymlaas.workers.verify", "tinymlaas.workers")
 # Modules that jobs import only if they need them, by a module of their zygote.
 _AHEAD = {
-    "tinymlaas.workers": ("tflite_micro",),
+    "tinymlaas.workers": ("tflite_micro", "onnx.reference.ops"),
+    "tinymlaas.workers.toolchains": ("elftools.elf.elffile",),
     "tinymlaas.workers.quantise.warm": ("onnx2tf", "tflite_micro"),
     "tvm": ("tinymlaas.workers.compilers.tvm.schedule.reschedule",),
 }

@@ -14,6 +14,7 @@ import atexit
 import contextlib
 import ctypes
 import fcntl
+import functools
 import importlib
 import json
 import os
@@ -40,6 +41,7 @@ _ROOT = Path(__file__).parents[2]
 _IMPORTED = (  # each with the modules below it
     *(f"tinymlaas.{name}" for name in ("cli", "client", "embedded", "signing", "farm")),
     *(entry.module for entry in BUILT_IN.values()),
+    *("pyseccomp", "tinymlaas.exports", "tinymlaas.workers.sandbox"),
 )
 _FORK = "-Xfork"  # asks for a fork; a new interpreter ignores it
 PYTHON = (sys.executable, _FORK)
@@ -238,6 +240,15 @@ def _show(field: int, words: list[str]) -> None:
     ctypes.memmove(first, os.fsencode("\0".join(words))[: room - 1].ljust(room, b"\0"), room)
 
 
+def _load_s3_driver() -> None:
+    """Read botocore's descriptions of S3 once; each of its sessions would do so again."""
+    import boto3
+    from botocore.loaders import JSONFileLoader
+
+    JSONFileLoader.load_file = staticmethod(functools.cache(JSONFileLoader().load_file))
+    boto3.Session("no key", "no secret", region_name="us-east-1").client("s3").close()
+
+
 def main() -> None:
     """Import all, and be the first template."""
     signal.signal(signal.SIGINT, signal.default_int_handler)
@@ -248,6 +259,7 @@ def main() -> None:
             for below in pkgutil.iter_modules(getattr(found, "__path__", ()), f"{name}."):
                 importlib.import_module(below.name)
         build_models()
+        _load_s3_driver()
         service_digest()
     shared_zygotes.use(Path(os.environ[shared_zygotes.VARIABLE]))
     parent = socket.socket(fileno=int(sys.argv[1]))
