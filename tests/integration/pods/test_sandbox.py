@@ -87,8 +87,7 @@ def test_every_step_runs_inside(board: str, simulator: str, tmp_path: Path) -> N
     report = json.loads(said[said.index("{") :])
     candidates = {(each["compiler"], each["status"]) for each in report["candidates"]}
     assert ("cmsis-nn", "verified") in candidates
-    fits = simulator != "simavr"  # of AVR's 8 KiB the float weights would take all
-    assert (("tvm", "verified") in candidates) == fits
+    assert ("tvm", "verified") in candidates
     assert report["quantisation"] is not None
     chosen = report["candidates"][report["chosen"]]
     assert chosen["sandbox"] == "bubblewrap"
