@@ -17,6 +17,7 @@ from tests.unit.cmsis_nn import (
 )
 from tests.unit.cmsis_nn.random_cases import Case, draw, merged, values
 from tests.unit.cmsis_nn.running import Oracle
+from tests.unit.cmsis_nn.schema import Model
 from tinymlaas.contract.device import CapabilityClass, Core
 
 TARGETS = {
@@ -37,6 +38,7 @@ CASES: list[Case] = [
 _SPECIALISED = [*CASES[:3], test_pools_and_sums.add, test_pools_and_sums.average_pool]
 _DRAWN = 60  # the first that are drawn are the simplest
 _USED = {"avr": 2}
+_AVR_BYTES = 3_500  # two cases, the harness and the stack share 8 KiB
 _ELSEWHERE = 25
 _RUNS = 3
 
@@ -49,10 +51,18 @@ def runs() -> Iterator[object]:
             yield pytest.param(case, core, id=f"{case.__name__}-{core}", marks=marks)
 
 
+def _ram(case: Model) -> int:
+    return sum(
+        np.empty(t.shape, t.dtype).nbytes for t in case.tensors if t.data is None and t.shape
+    )
+
+
 @pytest.mark.parametrize(("case", "core"), list(runs()))
 def test_equals_tflm(case: Case, core: str, tmp_path: Path) -> None:
     target = TARGETS[core]
-    model = merged(draw(case, _DRAWN)[-_USED.get(core, _ELSEWHERE) :])
+    drawn = [each for each in draw(case, _DRAWN) if core != "avr" or _ram(each) <= _AVR_BYTES]
+    assert len(drawn) > _DRAWN // 2
+    model = merged(drawn[-_USED.get(core, _ELSEWHERE) :])
     data, rng = model.to_bytes(), np.random.default_rng(1)
     oracle = Oracle(data)
     samples = [[values(rng, model.tensors[n]) for n in model.inputs] for _ in range(_RUNS)]
