@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import ctypes
-import hashlib
-import pickle
 import subprocess
 from collections.abc import Sequence
 from pathlib import Path
 
-_compiled: dict[bytes, bytes] = {}
+from tinymlaas.workers.toolchains.object_cache import key_of
+
+_compiled: dict[str, bytes] = {}
 
 
 def load(source: Path, flags: Sequence[str]) -> ctypes.CDLL:
@@ -20,9 +20,7 @@ def load(source: Path, flags: Sequence[str]) -> ctypes.CDLL:
     library = source.with_suffix(".so")
     library.unlink(missing_ok=True)  # a loaded one must not be written to
     files = {path.name: path.read_bytes() for path in source.parent.iterdir() if path.is_file()}
-    key = hashlib.sha256(
-        pickle.dumps((source.name, " ".join(flags), sorted(files.items())))
-    ).digest()
+    key = key_of((source.name, *flags), files)
     if key in _compiled:
         library.write_bytes(_compiled[key])
     else:
