@@ -30,7 +30,7 @@ types=$(mktemp)
 .venv/bin/mypy >"$types" 2>&1 &
 checker=$!
 # Compiles the tests once, which else each process of pytest would do at the same time.
-[ -n "$lint_only" ] || .venv/bin/pytest --collect-only -qq >/dev/null 2>&1 &
+if [ -z "$lint_only" ]; then .venv/bin/pytest --collect-only -qq >/dev/null 2>&1 & fi
 trap 'kill $(jobs -p) 2>/dev/null || true; rm -f "$types"' EXIT
 step .venv/bin/lint-imports
 step .venv/bin/python scripts/schemas.py --check

@@ -2,7 +2,8 @@
 
 A fork is a child of whoever starts it, with the command line, environment, folder, session and
 descriptors that it was given. Only the imports are shared, which take up to a second each time.
-Tests of what a program imports, of installations, pods and ``farm up`` start new interpreters.
+A fork skips Python's finalisation. Tests of what a program imports, of installations, of pods and
+of a running ``farm up`` start new interpreters, and so cover it.
 
     python -m tests.services.warm_python SOCKET ROOM_FOR_A_COMMAND_LINE
 """

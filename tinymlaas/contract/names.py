@@ -59,8 +59,8 @@ _WORDS = """
     virtual void volatile wchar_t while xor xor_eq
     arm avr i386 linux mips riscv sun unix vax win32
 """
-# A header of the firmware that every module is linked with. Add no name that has ever worked:
-# firmware calls a module by it.
+# A header of our own test firmware, which a module of this name would hide. Add no name that can
+# be linked: users' firmware calls a module by it.
 _OURS = "module_table"
 TAKEN = frozenset(" ".join((_HEADERS, _PLATFORM, _OURS, _LIBRARIES, _WORDS)).split())
 """Names that belong to a platform: no module's header, library or macros may have them."""

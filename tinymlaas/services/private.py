@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import contextlib
+import logging
 from abc import ABC, abstractmethod
 from pathlib import Path
 from typing import Self
 
 from tinymlaas.contract.errors import Failure
-from tinymlaas.services.process import ServerProcess
+from tinymlaas.services.process import EndedEarly, ServerProcess
 from tinymlaas.services.state import State, locked, remembered
+
+_log = logging.getLogger(__name__)
 
 
 class PrivateServer(ABC):
@@ -60,11 +63,19 @@ class PrivateServer(ABC):
         return self._server.pid if self._server is not None else None
 
     def start(self) -> None:
-        """Start the server and wait until it serves clients.
+        """Start the server and wait until it serves clients; once more if it ends meanwhile.
 
         Raises:
             Failure: it cannot be started, and the message quotes its log.
         """
+        try:
+            self._start_once()
+        except EndedEarly as error:
+            # Another process may take a port between our check and the server's use of it.
+            _log.warning("%s; starting it again", error)
+            self._start_once()
+
+    def _start_once(self) -> None:
         if self._state is None:
             self._hold.enter_context(locked(self._folder))
         try:

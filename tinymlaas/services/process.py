@@ -23,6 +23,10 @@ class NotReady(Exception):
     """Raised by a probe while the server is not ready; the message says why."""
 
 
+class EndedEarly(Failure):
+    """The server's process ended before it was ready."""
+
+
 class ServerProcess:
     """One server. It ends with this process, however that ends (`workers.processes.guardian`)."""
 
@@ -73,12 +77,13 @@ class ServerProcess:
         """Return once `probe` no longer raises `NotReady`.
 
         Raises:
-            Failure: the process ended, or `seconds` have passed; the log's end is quoted.
+            EndedEarly: the process ended; the log's end is quoted.
+            Failure: `seconds` have passed; the log's end is quoted.
         """
         deadline = time.monotonic() + seconds
         while True:
             if not self.running:
-                raise Failure(f"{self._name} ended while starting: {self._tail()}")
+                raise EndedEarly(f"{self._name} ended while starting: {self._tail()}")
             try:
                 return probe()
             except NotReady as error:

@@ -206,7 +206,7 @@ class _Zygote:
 
     def end(self) -> None:
         """Kill it and all its jobs."""
-        if self._process is not None:
+        if self._process is not None and self.runs:  # a dead one's id may be another's by now
             guardian.kill_group(self._process.pid)
         self._thread.join(_DYING_SECONDS)
 
@@ -237,6 +237,7 @@ class _Zygote:
             begun.set()
         with guardian.group(self._process.pid):
             self._process.wait()
+            guardian.kill_group(self._process.pid)  # jobs that have outlived it
 
 
 def _connected(path: Path) -> socket.socket:

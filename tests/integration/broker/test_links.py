@@ -7,6 +7,7 @@ import datetime
 import queue
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pika
@@ -276,15 +277,18 @@ def test_nothing_is_lost_when_the_broker_is_restarted(own_rabbitmq: RabbitMQ, na
     """Published while it is away too; each arrives, some perhaps twice, and none is unanswered."""
     url = own_rabbitmq.url
     told: list[Exception | None] = []
-    with opened(url) as publisher, Received(url, names.pool("p")) as received:
+    with (
+        opened(url) as publisher,
+        Received(url, names.pool("p")) as received,
+        ThreadPoolExecutor(1) as background,
+    ):
         assert received.consumer.await_ready(60)
-        restarting = threading.Thread(target=own_rabbitmq.restart)
         for number in range(300):
             if number == 100:
-                restarting.start()
+                restarting = background.submit(own_rabbitmq.restart)
             publisher.publish(to(names.pool("p"), b"%d" % number), told.append)
             time.sleep(0.01)
-        restarting.join()
+        restarting.result()
         until(lambda: len(told) == 300, 90)
         assert told == [None] * 300
         seen: set[bytes] = set()

@@ -60,7 +60,7 @@ def test_equals_tflm(name: str, core: str, option: str, count: int, tmp_path: Pa
         np.testing.assert_array_equal(got, want)
         distinct.add(want.tobytes())
     assert len(distinct) > 1  # a model that answers the same to everything proves nothing
-    if option == "optimised":  # for latency, kernels may take up to a tenth more memory
+    if option == "optimised":  # for latency, kernels may take up to a tenth more RAM
         assert compiled.arena.size <= 1.1 * ARENA_GOALS[name]
         # The dual MAC's fast kernels store depthwise weights as int16, and more for each channel.
         wider = name == "kws" and core in ("m4", "m7", "m33")

@@ -3,9 +3,11 @@ import pytest
 
 @pytest.fixture
 def own_tmp(tmp_path, monkeypatch):
-    """A folder that all temporary files of the code under test go to."""
+    """A folder that all temporary files of this process go to.
+
+    TMPDIR stays: with another one, this process would start zygotes that outlive the test.
+    """
     folder = tmp_path / "tmp"
     folder.mkdir()
-    monkeypatch.setenv("TMPDIR", str(folder))
-    monkeypatch.setattr("tempfile.tempdir", None)
+    monkeypatch.setattr("tempfile.tempdir", str(folder))
     return folder

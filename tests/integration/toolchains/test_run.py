@@ -1,5 +1,6 @@
 import os
 from pathlib import Path
+from types import SimpleNamespace
 
 import numpy as np
 import pytest
@@ -23,7 +24,7 @@ from tinymlaas.contract.device import Core
 from tinymlaas.contract.manifest import Level
 from tinymlaas.contract.tensors import DType
 from tinymlaas.workers.verify.machines import CannotSimulate
-from tinymlaas.workers.verify.run import RunFailed, run_module
+from tinymlaas.workers.verify.run import RunFailed, run_here, run_module
 
 MACHINES = {
     "m0": "microbit",
@@ -272,12 +273,16 @@ def _running_below(folder):
 
 
 @pytest.mark.parametrize("core", ["m4f", "rv32imac", "avr6", "host"])
-def test_an_endless_loop_is_ended_and_leaves_nothing(core, run, own_tmp):
+def test_an_endless_loop_is_ended_and_leaves_nothing(core, run, own_tmp, tmp_path, monkeypatch):
+    # Outside the sandbox, whose end would take along a simulator that was left running.
+    unboxed = SimpleNamespace(call=lambda _, job, **__: run_here(job))
+    monkeypatch.setattr("tinymlaas.workers.verify.run.sandbox", unboxed)
+    monkeypatch.chdir(tmp_path)
     endless = body('for (;;) { __asm volatile(""); }')
-    with pytest.raises(RunFailed, match=f"did not end on {MACHINES[core]} within 0.5 s"):
-        run(endless, TARGETS[core], [number(0)], timeout=0.5)
+    with pytest.raises(RunFailed, match=f"did not end on {MACHINES[core]} within 1 s"):
+        run(endless, TARGETS[core], [number(0)], timeout=1)
     assert list(own_tmp.iterdir()) == []
-    assert _running_below(own_tmp) == []
+    assert _running_below(tmp_path) == [str(os.getpid())]
 
 
 @pytest.mark.parametrize("core", ["m4f", "avr6", "host"])

@@ -154,7 +154,7 @@ def _pools(report: QueueReport) -> RenderableType:
 def swept(report: StoreReport) -> Iterator[str]:
     """Yield the lines that say what retention has removed."""
     yield f"store       {report.store}"
-    verb = "to remove" if report.dry_run else "removed"
+    verb = "would go" if report.dry_run else "removed"
     yield f"{verb:<12}{report.removed:,} of its objects, {report.removed_bytes:,} B"
     yield f"kept        {report.kept:,}, {report.kept_bytes:,} B"
     if report.aborted_uploads:
