@@ -96,6 +96,7 @@ nav:
   - observability.md
   - security.md
   - how-it-works.md
+  - glossary.md
   - Reference:
       - Commands: reference/cli.md
       - Environment variables: reference/environment.md
