@@ -1,4 +1,4 @@
-"""The cost of the same models as direct CMSIS-NN calls, with which `kernels.py` compares ours.
+"""Measures the models as direct CMSIS-NN calls: the baseline that `kernels.py` compares ours with.
 
 These are hand-written calls of the public API, without an interpreter: instructions of one
 inference in QEMU, measured with gcc 12.2, CMSIS-NN 99f736a, ``-DNDEBUG`` and no error strings.

@@ -1,4 +1,4 @@
-"""The fewest cycles that anybody has published for the MLPerf Tiny models, measured on silicon.
+"""Lists the lowest published cycle counts of the MLPerf Tiny models, measured on real chips.
 
 Each is the board's clock over the median throughput in ``results.txt`` of the closed division in
 github.com/mlcommons/tiny_results_v1.1 and v1.2. The engines are closed, so they are not rebuilt.

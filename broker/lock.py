@@ -1,4 +1,4 @@
-"""Lock of the one active scheduler: a message in a queue with a single active consumer.
+"""Elects the active scheduler, using a message in a queue with a single active consumer as a lock.
 
 It is a quorum queue, so the lock survives the loss of the node that its holder is connected to. The
 holder puts the message back every ten seconds. As long as it is the active consumer, it gets it

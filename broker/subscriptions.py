@@ -1,4 +1,4 @@
-"""What workers and clients subscribe to."""
+"""Defines the subscriptions of workers and clients."""
 
 from __future__ import annotations
 

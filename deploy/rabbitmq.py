@@ -42,7 +42,7 @@ def permissions(found: Mapping[str, Iterable[Mapping[str, str]]]) -> list[dict[s
 
 
 def written(made: Iterable[dict[str, Any]]) -> str:
-    """Return objects as YAML, without its references."""
+    """Return objects as YAML, without anchors and aliases."""
     return yaml.dump_all(made, Dumper=_Plain, sort_keys=False, width=100, allow_unicode=True)
 
 

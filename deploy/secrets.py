@@ -121,10 +121,10 @@ def _given(asked: argparse.Namespace) -> dict[str, Any]:
 
 
 def _wanted(asked: argparse.Namespace, options: Mapping[str, Any]) -> Wanted:
-    """Return the wanted secrets, by the options of this run and of earlier ones.
+    """Return the wanted secrets, from the options of this run and of earlier ones.
 
     Raises:
-        UsageError: an option is malformed, or one lacks another.
+        UsageError: an option is malformed, or needs another that is missing.
     """
     found = dict(options)
     pools = parse_pools(",".join(found.pop("pool", POOLS)))

@@ -1,4 +1,4 @@
-"""Deltas: a new image as differences from the one that a device runs.
+"""Encodes a new image as a delta: its differences from the image that a device runs.
 
 The device reads them with `devices/agent/delta.c`. The encoder is LZMA's range coder (7-zip's lzma
 specification), without its first byte.
@@ -9,13 +9,13 @@ from __future__ import annotations
 import struct
 
 CONTENT_FORMAT = 65042
-"""What a package is sent as that is a delta; of CoAP's range for experiments."""
+"""The CoAP content format of a delta, from the range for experimental use."""
 
 _TOP, _SHIFT, _HALF = 1 << 24, 5, 1024
 
 
 class _Encoder:
-    """Writes bits, each with the chance that it is 0, in 2048ths."""
+    """Writes bits, each with the probability that it is 0, in 2048ths."""
 
     def __init__(self) -> None:
         self.written = bytearray()

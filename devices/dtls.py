@@ -1,4 +1,4 @@
-"""DTLS 1.2 with a pre-shared key for each device, by OpenSSL.
+"""Implements DTLS 1.2 with a pre-shared key for each device, using OpenSSL.
 
 A device's identity is its name. Sources: RFC 6347 (cookies: 4.2.1; a new handshake beside a
 session: 4.2.8), and LwM2M 1.1 transport bindings, 5.2.8.1, for the two cipher suites it requires.
@@ -57,10 +57,10 @@ class Session(Peer):
 class SecurePort(Port):
     """CoAP over DTLS on a UDP port. `shaken` is told whether each handshake succeeded."""
 
-    _current: Session  # whose handshake OpenSSL works on
+    _current: Session  # the session whose handshake OpenSSL is working on
 
     def __init__(self, traffic: Traffic, shaken: Callable[[bool], None]) -> None:
-        """Know no key yet; see `set_keys`."""
+        """Start without keys; see `set_keys`."""
         super().__init__(traffic)
         self._shaken = shaken
         self._keys: Mapping[str, bytes] = {}
@@ -71,7 +71,7 @@ class SecurePort(Port):
         self._context = context = SSL.Context(SSL.DTLS_SERVER_METHOD)
         context.set_min_proto_version(_DTLS_1_2)
         context.set_cipher_list(_CIPHERS)
-        # No resumption: it would let a device in without a look at its present key.
+        # No resumption: it would let a device in without checking its current key.
         context.set_options(SSL.OP_NO_QUERY_MTU | SSL.OP_NO_TICKET | SSL.OP_NO_RENEGOTIATION)
         context.set_session_cache_mode(SSL.SESS_CACHE_OFF)
         context.set_cookie_generate_callback(self._cookie)
@@ -119,7 +119,7 @@ class SecurePort(Port):
         return self._keys.get(session.identity or "") == session.key
 
     def _listen(self, datagram: bytes, address: Address) -> None:
-        """Keep nothing of a client until it has shown by a cookie that the address is its own."""
+        """Keep no state for a client until a cookie proves that it owns its address."""
         session = Session(self, address, self._context, datagram[_RANDOM])
         session.connection.bio_write(datagram)
         try:

@@ -1,4 +1,4 @@
-"""Reads from a device what it is and what it runs."""
+"""Reads a device's properties and the module that it runs."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ async def read(server: Server, device: Device, object_id: int) -> None:
 
 
 async def refresh(server: Server, device: Device) -> bool:
-    """Read a device that has reported; return True if it is `known` only from now on."""
+    """Read a device that has contacted the server; return True if that made it `known`."""
     with contextlib.suppress(NoAnswer):
         await read(server, device, MODULE)
         if not device.known:  # these change only with the firmware, which then registers again

@@ -1,4 +1,4 @@
-"""LwM2M's operations as CoAP messages (LwM2M 1.1 transport bindings, section 6.4)."""
+"""Implements LwM2M's operations as CoAP messages (LwM2M 1.1 transport bindings, section 6.4)."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tinymlaas.devices.registry import Device, Registry
 from tinymlaas.devices.resources import Value
 
 TEXT, OPAQUE, TLV = 0, 42, 11542
-_ANSWER_SECONDS = 100.0  # CoAP's repetitions end within 93 s, but an answer may be only promised
+_ANSWER_SECONDS = 100.0  # CoAP retransmits for up to 93 s; a separate response may never come
 _LARGEST_BLOCK = 6  # as CoAP writes sizes: 16 << 6 bytes
 _MOST_BYTES = 32 << 10  # of a registration or an answer that comes in blocks
 _PAUSE_SECONDS = 5.0
@@ -37,8 +37,8 @@ class Refused(Exception):
 class Server:
     """Takes registrations, and sends requests to devices.
 
-    A request to a device that sleeps or is not registered waits until it reports. Requests raise
-    `NoAnswer` or `Refused`.
+    A request to a device that sleeps or is not registered waits until it contacts the server.
+    Requests raise `NoAnswer` or `Refused`.
     """
 
     def __init__(self, registry: Registry) -> None:
@@ -49,7 +49,8 @@ class Server:
     async def read(self, device: Device, path: str, wanted: Iterable[int]) -> dict[int, Value]:
         """Return the resources of an object instance such as ``3/0``.
 
-        LwM2M 1.1 requires no client to have TLV: then the `wanted` ones are read as text.
+        TLV is optional for clients in LwM2M 1.1. Without it, the `wanted` resources are read as
+        text.
         """
         with contextlib.suppress(Refused, resources.Malformed):
             return dict(resources.values(await self._get(device, path, TLV)))

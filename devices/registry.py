@@ -33,7 +33,7 @@ _NOBODY = Enrolled()
 
 @dataclass(eq=False)
 class Device:
-    """A device and the way to it. It is `silent` from an unanswered request until it is heard.
+    """A device and its address. It is `silent` from an unanswered request until it is heard.
 
     It is `known` once its facts have been read since it registered. `missed` counts the updates
     that did not begin because it did not answer in time.
@@ -98,7 +98,7 @@ class Registry:
         )
 
     def restore(self, listed: Iterable[DeviceStatus], plain: Port | None) -> None:
-        """Take over the devices of the former server. Its DTLS sessions have ended with it."""
+        """Take over the previous server's devices. Their DTLS sessions ended with that server."""
         for status in listed:
             name, found = status.facts.name, status.registration
             self.changed.add(name)
@@ -144,7 +144,7 @@ class Registry:
             secure=peer.identity is not None,
         )
         device = self.devices.setdefault(name, Device(DeviceFacts(name=name)))
-        if device.peer == peer:  # to abandon it would end this very request
+        if device.peer == peer:  # abandoning this peer would cancel the current request
             device.peer = None
         self._deregister(device)
         self._locations[registration.location] = device
@@ -185,7 +185,7 @@ class Registry:
         device.seen, device.silent = time.time(), False
 
     def unanswered(self, device: Device) -> None:
-        """Count a device as away until its next sign of life."""
+        """Mark a device as offline until it is next heard from."""
         device.silent = True
         self.changed.add(device.facts.name)
 

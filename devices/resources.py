@@ -1,4 +1,4 @@
-"""LwM2M's resources as bytes: links of a registration, and TLV as clients answer with it.
+"""Parses LwM2M payloads: the links of a registration, and the TLV that clients answer with.
 
 Sources: LwM2M 1.1 core specification, sections 6.2.1 (registration) and 7.4.3 (TLV); RFC 6690.
 """
@@ -17,7 +17,7 @@ _RESOURCE, _MULTIPLE, _OBJECT = 3, 2, 0
 
 
 class Malformed(ValueError):
-    """A client has sent something else than the specification has."""
+    """A client has sent data that violates the specification."""
 
 
 def objects(links: str) -> tuple[int, ...]:
@@ -28,7 +28,7 @@ def objects(links: str) -> tuple[int, ...]:
 def values(data: bytes) -> dict[int, bytes]:
     """Return the resources of one object instance by their numbers, from its TLV.
 
-    Of a resource with several instances the first is taken.
+    If a resource has several instances, the first is returned.
 
     Raises:
         Malformed: it is no TLV.

@@ -1,8 +1,8 @@
-"""Decides which devices are updated next, and when a rollout widens, stops or goes back.
+"""Decides which devices are updated next, and when a rollout widens, stops or rolls back.
 
 Devices are updated in groups: first the canary, then ever larger shares. A group starts when all
-updates of the one before have ended. A device that is away holds nobody up, and gets the module
-when it returns. There is no I/O here, and no clock: the caller passes the time.
+updates of the one before have ended. An offline device does not delay the rollout, and gets the
+module when it is online again. There is no I/O here, and no clock: the caller passes the time.
 """
 
 from __future__ import annotations
@@ -33,9 +33,9 @@ def group_size(group: str, total: int) -> int:
 
 
 class Rollout:
-    """One module on its way to many devices. `changed` is set whenever its status changes.
+    """The rollout of one module to many devices. `changed` is set whenever its status changes.
 
-    `observe` is called with the step at which a device's update or return has ended.
+    `observe` is called with the step at which a device's update or rollback has ended.
     """
 
     def __init__(
@@ -55,13 +55,13 @@ class Rollout:
         self._at: dict[Step, set[str]] = {step: set() for step in Step}
         for name, progress in self.progress.items():
             self._at[progress.step].add(name)
-        self._needing: dict[str, int] = {}  # online, able to take it; with the version they run
+        self._needing: dict[str, int] = {}  # online and able to take it; value: current version
         self._running: set[str] = set()  # online, and running it
-        self._heard: dict[str, float] = {}  # not stored: a server's absence is no device's silence
+        self._heard: dict[str, float] = {}  # not stored, so server downtime causes no timeouts
 
     @property
     def under_way(self) -> set[str]:
-        """The devices that are updating or returning."""
+        """The devices that are updating or rolling back."""
         return self._at[Step.UPDATING] | self._at[Step.RETURNING]
 
     def counts(self) -> DeviceCounts:
@@ -93,17 +93,17 @@ class Rollout:
         self._needing.pop(name, None)
         self._running.discard(name)
         waits = known is not None and known.step is Step.WAITING
-        had = facts.version if waits else facts.newest  # one that waits in vain stays, and says why
+        had = facts.version if waits else facts.newest  # a blocked device stays listed, with why
         if known is not None and known.former is not None and facts.version == order.version:
             if device.online:
                 self._running.add(name)
-            if known.step in (Step.WAITING, Step.FAILED):  # it got through without our hearing it
+            if known.step in (Step.WAITING, Step.FAILED):  # it succeeded, but we missed the result
                 self._set(name, Step.DONE, now)
         elif facts.core and had < order.version and device.meets(order.to):
             obstacle = order.obstacle(facts)
             if device.online and not obstacle:
                 self._needing[name] = facts.version
-            # One that was done has lost its module, as by a factory reset.
+            # A device that was done has lost its module, for example by a factory reset.
             joins = known is None or known.step is Step.DONE
             differs = known is not None and waits and known.reason != obstacle
             if (joins or differs) and not self.going_back:
@@ -116,7 +116,7 @@ class Rollout:
             self._set(name, Step.BACK, now)
 
     def obey(self, command: Command, now: float) -> None:
-        """Carry out the owner's next command. Nothing turns a rollout round that is going back."""
+        """Carry out the owner's next command. A rollback cannot be undone."""
         self.commands += 1
         self.changed = True
         if command is Command.BACK:
@@ -135,7 +135,7 @@ class Rollout:
             self.changed = True
 
     def ended(self, name: str, now: float, fault: str = "") -> None:
-        """Note that an update or return has ended, with a `fault` if it did not succeed."""
+        """Note that an update or rollback has ended, with a `fault` if it did not succeed."""
         if name in self._at[Step.UPDATING]:
             self._set(name, Step.FAILED if fault else Step.DONE, now, fault)
         elif name in self._at[Step.RETURNING]:
@@ -145,7 +145,7 @@ class Rollout:
         self._observe(Step.FAILED if fault else self.progress[name].step)
 
     def postpone(self, name: str, now: float) -> None:
-        """Note that a device was away when its turn came; that is no failure of the module."""
+        """Note that a device was offline at its turn; that is not a failure of the module."""
         if name in self._at[Step.UPDATING]:
             self._set(name, Step.DONE if name in self._running else Step.WAITING, now)
         elif name in self._at[Step.RETURNING]:
@@ -160,7 +160,7 @@ class Rollout:
         return self._at[Step.WAITING]
 
     def advance(self, now: float, free: Callable[[str], bool]) -> list[str]:
-        """Return the devices whose update or return starts now, among those that are `free`."""
+        """Return the devices whose update or rollback starts now, among those that are `free`."""
         self._end_the_silent(now)
         failed, started = len(self._at[Step.FAILED]), len(self.progress) - len(self._waiting)
         stopped = self.state in (State.STOPPED, State.BACK)
@@ -183,7 +183,7 @@ class Rollout:
                 self.postpone(name, now)
 
     def _widen(self, now: float, free: Callable[[str], bool], started: int) -> list[str]:
-        """Find the group by the counts alone, so devices that join late skip no group."""
+        """Find the current group from the counts alone, so devices that join late skip no group."""
         updating = len(self._at[Step.UPDATING])
         sizes = (group_size(group, len(self.progress)) for group in self.order.groups)
         room = next((size for size in sizes if size > started - updating), 0) - started
@@ -206,7 +206,7 @@ class Rollout:
         return chosen
 
     def _choose(self, names: Iterable[str], most: int) -> list[str]:
-        """Choose by a hash, so that the canary is neither one batch nor the same each time."""
+        """Choose by hash, so the canary devices are not from one batch, nor the same each time."""
         most = min(most, self.order.at_once - len(self.under_way))
         salt = self.order.rollout_id
 
@@ -235,7 +235,7 @@ class Rollout:
 
 
 def advance_all(rollouts: Iterable[Rollout], now: float, awake: Callable[[str], bool]) -> None:
-    """Advance all rollouts. A device is under way in one at a time, and the newest goes first."""
+    """Advance all rollouts. Only one at a time updates a device, and the newest goes first."""
     ordered = sorted(rollouts, key=lambda rollout: -rollout.order.version)
     busy = {name for rollout in ordered for name in rollout.under_way}
     newer: list[Rollout] = []

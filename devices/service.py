@@ -1,4 +1,4 @@
-"""The device server's loop: reads orders from the store, runs updates, and writes the status.
+"""Runs the device server's loop: reads orders from the store, updates devices, writes the status.
 
 A decision is stored before it is carried out, so the process may be killed at any moment.
 """
@@ -39,7 +39,7 @@ from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound
 _TURN_SECONDS = 0.25
 _INBOX_SECONDS = 1.0
 _RETRY_SECONDS = 3.0
-# The documents grow with the fleet, so a large fleet's are written less often.
+# The documents grow with the fleet, so for a large fleet they are written less often.
 _STATUS_DEVICES_A_SECOND, _LISTED_DEVICES_A_SECOND = 5000, 500
 _log = get_logger(__name__)
 
@@ -57,7 +57,7 @@ class Superseded(Failure):
 
 
 class _Withdrawn(Exception):
-    """The rollout is going back, so a transfer ends before its module is activated."""
+    """The rollout is being rolled back, so a transfer ends before its module is activated."""
 
 
 class Service:
@@ -70,7 +70,7 @@ class Service:
     def __init__(
         self, store: FleetStore, metrics: DeviceMetrics, announce: Callable[[RolloutSummary], None]
     ) -> None:
-        """Read and listen to nothing yet; see `run`."""
+        """Do no I/O yet; see `run`."""
         self.registry = Registry(self._reported)
         self.server = Server(self.registry)
         self.problem = "starting"
@@ -96,7 +96,7 @@ class Service:
         Raises:
             UsageError: an address cannot be used.
             StoreError: the fleet cannot be read at the start.
-            Superseded: see there.
+            Superseded: another server has taken over the fleet.
         """
         try:
             await self._start(addresses)
@@ -125,7 +125,7 @@ class Service:
                 await self.server.context.shutdown()
 
     async def _start(self, addresses: Addresses) -> None:
-        # Only one process can have this port, so a server that was killed follows itself at once.
+        # Only one process can bind this port, so a restarted server may take over at once.
         self._id = "{} ({} port {})".format(socket.gethostname(), *addresses.secure)
         before = await self._stand_by()
         await self._read_inbox()  # the keys, before anybody can register
@@ -217,7 +217,7 @@ class Service:
 
     async def _save(self, changed: list[Rollout]) -> None:
         age = time.monotonic() - self._list_written
-        # Whoever sees that a rollout has ended must find its devices listed accordingly.
+        # A client that sees a rollout's end must also see the updated list of devices.
         urgent = any(not rollout.under_way for rollout in changed)
         pause = 0 if urgent else len(self.registry.devices) / _LISTED_DEVICES_A_SECOND
         listing = age > HEARTBEAT_SECONDS or (self._list_changed and age > pause)
@@ -272,7 +272,7 @@ class Service:
         if device is None or (device.peer is None and not progress.answered):
             return rollout.postpone(name, time.time())
         if device.peer is None and device.registration is not None:
-            # Its session ended with the former server, which it notices only when it next reports.
+            # Its session ended with the previous server; it notices that at its next contact.
             rollout.heard(name, time.time() + device.registration.lifetime)
 
         def heard() -> None:
@@ -282,7 +282,7 @@ class Service:
 
         update = Update(self.server, device, rollout.order.version, heard)
         try:
-            if progress.answered:  # to the former server
+            if progress.answered:  # it had answered the previous server
                 await update.refresh()
             elif not await update.reach():
                 return rollout.postpone(name, time.time())

@@ -1,4 +1,4 @@
-"""Runs devices on this machine: the agent's own C code, compiled for it."""
+"""Simulates devices on this machine, by compiling and running the agent's own C code."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A UDP port for aiocoap's messages.
+"""Implements a UDP transport for aiocoap.
 
 aiocoap's own server transports share their port with any other process (SO_REUSEPORT), and its
 DTLS server cannot send requests to a client, which is what LwM2M consists of. This file alone uses
@@ -31,7 +31,7 @@ class Peer(interfaces.EndpointAddress):  # type: ignore[misc]
     identity: str | None = None
 
     def __init__(self, port: Port, address: Address) -> None:
-        """Stand for `address` as `port` reaches it."""
+        """Represent `address`, reached through `port`."""
         self.port, self.address = port, address
 
     @property
@@ -56,7 +56,7 @@ class Peer(interfaces.EndpointAddress):  # type: ignore[misc]
 
     @property
     def blockwise_key(self) -> Peer:
-        """What the blocks of one request have in common."""
+        """The key that groups the blocks of one request."""
         return self
 
     def send(self, message: bytes) -> None:
@@ -145,7 +145,7 @@ class Port(asyncio.DatagramProtocol):
         return isinstance(remote, Peer) and remote.port is self
 
     async def determine_remote(self, message: aiocoap.Message) -> None:
-        """Resolve no URI for aiocoap: requests go only to peers that came to us."""
+        """Do not resolve URIs for aiocoap: requests go only to peers that contacted us."""
 
     async def shutdown(self) -> None:
         """Stop listening."""

@@ -1,7 +1,7 @@
-"""Takes one device to a new module or back, by LwM2M's object 9 (software management).
+"""Updates one device or rolls it back, using LwM2M's object 9 (software management).
 
 Each attempt starts from what the device reports, so that a reset of either side costs at most a
-transfer. Nothing here gives up on a silent device: the rollout does, and the task is cancelled.
+transfer. Nothing here gives up on a silent device: the rollout times it out and cancels the task.
 """
 
 from __future__ import annotations
@@ -74,7 +74,7 @@ class Update:
     ) -> None:
         """Return when the device runs the module. Raises Failed.
 
-        `package_for` gives what to send to a device that runs a version (0: the whole image).
+        `package_for` returns the package for a device's current version (for 0, the whole image).
         """
         base, transfers, problem = self.device.facts.version, 0, ""
         while not self._runs():
@@ -130,7 +130,7 @@ class Update:
         await server.execute(device, _ACTIVATE)
 
     async def _verdict(self, reached: Callable[[], bool]) -> int | None:
-        """Wait for a self-test; return None if it has `reached` its aim, else the result."""
+        """Wait for a self-test; return None once `reached` is true, else the Update Result."""
         seconds = _LOOK_SECONDS
         while True:
             await self.device.report(seconds)

@@ -1,4 +1,4 @@
-"""Sends work to the pools: once for all jobs that need the same, in fair turns.
+"""Sends work to the pools in fair order, only once for all jobs that need the same work.
 
 A piece of work is an *action*, named by the digest of everything that its result depends on. Each
 time an action is sent, that is a new *task*.

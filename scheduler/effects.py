@@ -1,4 +1,4 @@
-"""What the core wants done outside. `scheduler.service` does it, and reports back to the core."""
+"""Defines the I/O that the core asks for. `scheduler.service` performs it and reports back."""
 
 from __future__ import annotations
 

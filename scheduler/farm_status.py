@@ -1,4 +1,4 @@
-"""The status of the whole farm: jobs by tenant, pools, and recently finished jobs."""
+"""Reports the status of the whole farm: jobs by tenant, pools, and recently finished jobs."""
 
 from __future__ import annotations
 

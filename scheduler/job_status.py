@@ -1,4 +1,4 @@
-"""The status of unfinished jobs: counts, messages for clients that watch, and answers."""
+"""Reports the status of unfinished jobs: counts, events for watchers, and answers to queries."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The state of one job: little while the job waits, more once it is planned."""
+"""Holds the state of one job, which stays small until the job is planned."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Has the candidates of a race timed together, where they run on the worker's own processor.
+"""Schedules one timing run for all candidates of a race that run on the worker's own processor.
 
 Times of different runs or machines cannot be compared, so they belong to the set of modules, not
 to the outcome of one build.

@@ -1,6 +1,4 @@
-"""The rules of a race between candidates: limits, who wins, why others lose, and when it ends
-early.
-"""
+"""Decides a race between candidates: limits, the winner, why others lose, and when to end early."""
 
 from __future__ import annotations
 
@@ -54,7 +52,7 @@ def _below_limits(report: CandidateReport, limits: Limits) -> Iterator[str]:
 
 
 def of_form(report: CandidateReport, quantised: QuantisationReport | None) -> CandidateReport:
-    """Return `report` with the error and the mark of a quantised model.
+    """Mark `report` as quantised and add the quantisation error, if the job quantised the model.
 
     A build knows only the model that it was given. The job knows whether that was quantised, and
     how far its outputs then were from the original.

@@ -1,4 +1,4 @@
-"""The objects that planning and building share, and the step by which a job waits for work."""
+"""Holds the state that planning and building share, and makes a job wait for a task."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the core reports for metrics, logs and traces."""
+"""Defines the events that the core reports for metrics, logs and traces."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The page of the boards that tinymlaas ships, from their profiles."""
+"""Writes the reference page of the shipped boards, from their profiles."""
 
 from __future__ import annotations
 

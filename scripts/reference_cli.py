@@ -1,4 +1,4 @@
-"""The page of commands, from the commands themselves."""
+"""Writes the reference page of commands, from their definitions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The page of environment variables, and the table that it is made of."""
+"""Lists the environment variables, and writes their reference page."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The page of messages, from asyncapi.yaml, the JSON Schemas and the recorded examples."""
+"""Writes the reference page of messages, from asyncapi.yaml, JSON Schemas and recorded examples."""
 
 from __future__ import annotations
 

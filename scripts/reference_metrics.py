@@ -1,4 +1,4 @@
-"""The page of metrics, from the table that the farm's own counters are made of."""
+"""Writes the reference page of metrics, from the table that defines them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The page of operators: which ones each compiler takes, by element type."""
+"""Writes the reference page of operators: which ones each compiler supports, by element type."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The stored result of running a module on labelled samples."""
+"""Defines the stored accuracy of a module on labelled samples, and reads it from the store."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class Accuracy(Model):
 def known_accuracy(
     module: str, data: str, store: ObjectStore, service: str, pool: str
 ) -> Accuracy | None:
-    """Return what `pool` has stored for a file of digest `data`; delete a damaged result.
+    """Return the accuracy that `pool` stored for the samples `data`; delete a damaged result.
 
     Raises:
         StoreError: the store does not answer.
@@ -34,5 +34,5 @@ def known_accuracy(
 
 
 def accuracy_key(module: str, data: str, service: str, pool: str) -> keys.Key:
-    """Return where `pool` stores it; `service` is the digest of our sources."""
+    """Return the key of the accuracy in `pool`; `service` is the digest of our source files."""
     return keys.accuracy(pool, digest_of({"module": module, "data": data, "service": service}))

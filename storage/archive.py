@@ -1,6 +1,6 @@
-"""The inference module archive: a manifest and the members it lists, as one deterministic ZIP.
+"""Writes and reads a module's archive: a deterministic ZIP of a manifest and the files it lists.
 
-The format stands here, and not with the workers that fill it, because verifying a signed archive
+The format is defined here, and not in the workers that write it, because verifying a signed archive
 (`storage.verify`) must read it too, and adapters do not import services.
 """
 
@@ -95,7 +95,7 @@ def member_faults(manifest: ModuleManifest, members: Mapping[str, bytes]) -> tup
 
 
 def shown(text: str) -> str:
-    """Return text from outside as it may be printed: no control characters, not long."""
+    """Return untrusted text made safe to print: shortened, with control characters escaped."""
     return ascii(text[:100])[1:-1]
 
 

@@ -1,8 +1,8 @@
 """Finds what was changed in an archive whose digest is not the signed one.
 
-Only for the words of a refusal that is already decided. The archive may be anything here, also one
-repacked by an ordinary tool, so it is read by Python's lenient reader within limits, and whatever
-that raises means "cannot be read".
+The result only explains a verification that has already failed. The archive may be anything, even
+one repacked by an ordinary tool. So Python's lenient reader reads it, within limits, and any
+exception means "cannot be read".
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ def _members(data: bytes) -> tuple[list[str], dict[str, bytes | None]]:
     try:
         archive = zipfile.ZipFile(io.BytesIO(data))
         infos = archive.infolist()
-    except Exception:  # forged bytes make zipfile raise almost anything; all of it means this
+    except Exception:  # zipfile raises almost any exception on forged bytes
         raise VerificationError("it is no readable ZIP file any more") from None
     budget = MAX_ARCHIVE_BYTES
     members: dict[str, bytes | None] = {}

@@ -1,10 +1,10 @@
-"""A signed module's envelope as a Sigstore bundle v0.3, which cosign verifies without a network.
+"""Wraps a module's signed envelope in a Sigstore bundle v0.3, which cosign verifies offline.
 
 Source: sigstore/protobuf-specs, sigstore_bundle.proto (message Bundle) in its JSON mapping.
 
-The envelope has no keyid, though the format would have it equal the hint: cosign's verifier
-(go-securesystemslib) takes a keyid for the fingerprint of the key in SSH's encoding, passes over a
-signature that has another, and so refuses every bundle whose keyid is the hint.
+The envelope has no keyid, although the format says that it should equal the key hint. The reason is
+that cosign's verifier (go-securesystemslib) expects the key's SSH fingerprint as keyid and skips
+signatures with any other, so it refuses every bundle whose keyid is the hint.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ def bundle_name(archive_file: str, fingerprint: str | None = None) -> str:
 
 
 def key_hint(key: PublicKey) -> str:
-    """Return the hint on `key` as cosign gives it: base64 of the SHA-256 of its DER encoding."""
+    """Return the key hint as cosign writes it: base64 of the SHA-256 of the key in DER."""
     return base64.b64encode(bytes.fromhex(key.fingerprint)).decode()
 
 
@@ -52,7 +52,7 @@ def sigstore_bundle(envelope: bytes, key: PublicKey) -> bytes:
 
 
 def envelope_in(bundle: bytes) -> bytes:
-    """Return the envelope in a bundle, unverified; `check_bundle` is to follow once it verified.
+    """Return the unverified envelope in a bundle. After verifying it, call `check_bundle`.
 
     Raises:
         VerificationError: it is no bundle.
@@ -66,10 +66,10 @@ def envelope_in(bundle: bytes) -> bytes:
 
 
 def check_bundle(bundle: bytes, envelope: bytes, key: PublicKey) -> None:
-    """Refuse a bundle of ours that somebody edited around the envelope that `key` signed.
+    """Check that the bundle around the envelope that `key` signed has not been edited.
 
     Raises:
-        VerificationError: it is not to the byte what `sigstore_bundle` gives.
+        VerificationError: it differs from the output of `sigstore_bundle`.
     """
     if sigstore_bundle(envelope, key) != bundle:
         raise VerificationError("the bundle was edited: it is not as tinymlaas writes it")

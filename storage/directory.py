@@ -1,4 +1,4 @@
-"""The object store in a directory: a laptop's bucket.
+"""Implements the object store in a local directory, for use without a farm.
 
 Any number of processes may share one directory; each object appears at once and whole. The root
 and all folders in it are 0700, the files 0600.
@@ -31,8 +31,8 @@ T = TypeVar("T")
 class DirectoryStore:
     """`ObjectStore` under the folder `root`, which is created if it is missing.
 
-    What killed writers have left behind is removed when a store is opened, once it is older than
-    `stale_seconds`: no writer needs that long for bytes it already holds in memory.
+    Opening a store removes the temporary files of killed writers that are older than
+    `stale_seconds`. No writer needs that long for bytes it already holds in memory.
     """
 
     def __init__(self, root: Path, *, stale_seconds: float = STALE_SECONDS) -> None:
@@ -54,7 +54,7 @@ class DirectoryStore:
         with self._errors("write", key.path):
             with contextlib.suppress(FileNotFoundError):
                 if files.read(target) == data:
-                    os.utime(target)  # young again, as any object that was written
+                    os.utime(target)  # reset its age, as a real write would
                     return
             self._into(target, lambda: files.replace(target, data, self._scratch))
 
@@ -120,17 +120,17 @@ class DirectoryStore:
                 os.unlink(path)
             except FileNotFoundError:
                 return False
-            with contextlib.suppress(OSError):  # one that is not empty stays, and all above it
+            with contextlib.suppress(OSError):  # stop at the first folder that is not empty
                 for folder in path.relative_to(self._root).parents[:-1]:
                     os.rmdir(self._root / folder)
         return True
 
     def path(self, key: Key) -> Path:
-        """Return where the object of `key` lies, to be shown to a person or opened for reading."""
+        """Return the path of the object's file, to show to a user or to open for reading."""
         return self._root / key.path
 
     def _into(self, target: Path, write: Callable[[], T]) -> T:
-        """Return what `write` does, in a folder that is there: `delete` removes empty ones."""
+        """Create the folder and call `write`; retry if `delete` has removed the empty folder."""
         for left in reversed(range(_FOLDER_TRIES)):
             try:
                 files.make_private_folder(target.parent)
@@ -149,7 +149,7 @@ class DirectoryStore:
 
     @contextlib.contextmanager
     def _errors(self, verb: str, what: str) -> Iterator[None]:
-        """Turn the file system's errors into ours, here at the edge."""
+        """Translate errors of the file system into StoreError."""
         try:
             yield
         except OSError as error:

@@ -1,10 +1,10 @@
-"""Signed envelopes: DSSE 1.0.2 (Dead Simple Signing Envelope, secure-systems-lab/dsse).
+"""Writes and verifies DSSE 1.0.2 envelopes (Dead Simple Signing Envelope, secure-systems-lab/dsse).
 
-We write one signature and no keyid. A keyid is a hint that nobody has signed: here it never
-selects a key and never earns trust; every trusted key is tried. One that names another key than
-the one that did sign is refused, as somebody has edited it.
+We write one signature and no keyid. A keyid is an unsigned hint, so it is never used to select or
+trust a key: every trusted key is tried. An envelope whose keyid names a key other than its signer's
+has been edited, and is refused.
 
-A file beside an archive holds one envelope a line (JSON Lines): several may sign one module.
+A file beside an archive holds one envelope per line (JSON Lines): several keys may sign one module.
 """
 
 from __future__ import annotations
@@ -55,12 +55,12 @@ def seal(payload_type: str, payload: bytes, signer: Signer) -> bytes:
 
 
 def join(envelopes: Iterable[bytes]) -> bytes:
-    """Return one file's content of several envelopes; each stands in it once, in byte order."""
+    """Return the content of a file with these envelopes, sorted and without duplicates."""
     return b"\n".join(sorted({envelope.removesuffix(b"\n") for envelope in envelopes}))
 
 
 def split(data: bytes) -> tuple[bytes, ...]:
-    """Return the envelopes in a file's content, unparsed: one a line, nothing around them.
+    """Return the envelopes in a file's content, unparsed: one per line, nothing around them.
 
     Raises:
         VerificationError: too many or too large, or there is something else than lines of JSON.
@@ -144,7 +144,7 @@ def _text(value: dict[str, Any], name: str) -> str:
 
 
 def _base64(value: dict[str, Any], name: str) -> bytes:
-    """Decode standard or URL-safe base64; only the one encoding a writer would give."""
+    """Decode standard or URL-safe base64; only the canonical encoding is accepted."""
     text = _text(value, name)
     standard = text.translate(_URL_SAFE)
     try:

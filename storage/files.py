@@ -90,7 +90,7 @@ def read(path: Path) -> bytes:
 
 @contextlib.contextmanager
 def locked(folder: Path) -> Iterator[None]:
-    """Hold the one lock of `folder`; it is free again when its holder ends, however that ends.
+    """Hold an exclusive lock on `folder`; it is released even if the process is killed.
 
     Raises:
         OSError: `folder` cannot be opened, or locked.

@@ -18,11 +18,11 @@ M = TypeVar("M", bound=Model)
 def read_finished(
     store: ObjectStore, key: Key, kind: type[M], about: Callable[[M], Iterable[Key]] = lambda _: ()
 ) -> M | None:
-    """Return the `kind` that is stored under `key`, None if there is none that is of use.
+    """Return the record of type `kind` under `key`, or None if there is no usable one.
 
-    One that is damaged is removed, and so is one of whose objects, which `about` names, one is lost
-    or damaged: it is made anew. What another version has written in a way that we cannot read is
-    no use to us, and stays.
+    `about` lists the objects that a record refers to. If the record is damaged, or one of those
+    objects is missing or damaged, the record is deleted, so that the work is done again. A record
+    that another version wrote in a format we cannot read is ignored, but kept.
 
     Raises:
         StoreError: the store does not answer.

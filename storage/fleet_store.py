@@ -1,7 +1,8 @@
-"""Stores a tenant's devices and rollouts. Clients and the device server meet only here.
+"""Stores a tenant's devices and rollouts. Clients and the device server share only this.
 
-Objects never change, so a document that does is a series of numbered objects, of which the highest
-counts. Everything that clients write for the server lies below one prefix: one request finds it.
+Objects are immutable, so a document that changes is a series of numbered objects, and the highest
+number is current. Everything that clients write for the server is under one prefix, so one list
+request finds it.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ class Unreadable(StoreError):
 
 @dataclass(frozen=True)
 class Inbox:
-    """The version of the enrolment, and the number of commands by the number of each rollout."""
+    """The enrolment's version, and the count of commands for each rollout number."""
 
     enrolment: int
     rollouts: dict[int, int]
@@ -80,7 +81,7 @@ class FleetStore:
         return self._newest(_ENROLMENT, Enrolment)[1] or Enrolment()
 
     def enrol(self, change: Callable[[Enrolment], Enrolment]) -> Enrolment:
-        """Apply `change` until it changes nothing, so that no concurrent writer loses its own."""
+        """Apply `change` until it has no more effect, so that concurrent writers lose no update."""
         for _ in range(_TRIES):
             number, found = self._newest(_ENROLMENT, Enrolment)
             changed = change(found or Enrolment())
@@ -187,8 +188,9 @@ class FleetStore:
         raise self._contended(folder)
 
     def _supersede(self, folder: str, number: int, document: Model) -> bool:
-        """Write the version after `number`. That one stays: a listing is no snapshot, and one that
-        misses the new version must find the old.
+        """Write the version after `number`, and keep version `number`.
+
+        A listing is not a snapshot: one that misses the new version must still find the old one.
         """
         if not self._put(Key(f"{self._root}{folder}{number + 1:010}.json"), document):
             return False

@@ -1,4 +1,4 @@
-"""The image of a module: one file that a device keeps in a slot of its flash and runs in place.
+"""Encodes, signs and verifies a module's image: the file that a device runs from a flash slot.
 
 The header is signed, and holds the digest of all that follows it. docs/image-format.md has the
 layout, and `devices/agent/module.h` the same in C.
@@ -135,16 +135,16 @@ def encode(image: Image) -> bytes:
 
 
 def is_image_header(data: bytes) -> bool:
-    """Return whether `data`, which somebody wants signed, is the header of an image of ours."""
+    """Return whether `data`, which is about to be signed, is the header of an image."""
     head = data[-_HEADER.size :]
     return data == dsse.pae(PAYLOAD_TYPE, head) and head[:8] == _FIRST
 
 
 def decode(data: bytes) -> Image:
-    """Return the image in a file, without a look at its signature.
+    """Return the image in a file, without verifying its signature.
 
     Raises:
-        VerificationError: it is none, is not whole, or was changed.
+        VerificationError: it is not an image, is incomplete, or was changed.
     """
     head = data[SIGNATURE_BYTES:HEADER_BYTES]
     if len(head) != _HEADER.size or not head.startswith(_MAGIC):

@@ -1,12 +1,12 @@
-"""The signing keys in one folder: a private and a public file for each builder.
+"""Keeps signing keys in a folder: a private and a public file for each builder.
 
-    development.key, development.pub      of the laptop's builder
-    builder-<name>.key, builder-<name>.pub   of ``urn:tinymlaas:builder:<name>:v1``, a pool's
+    development.key, development.pub      for the local builder
+    builder-<name>.key, builder-<name>.pub   for a pool: ``urn:tinymlaas:builder:<name>:v1``
     *.next.key                            the key of a rotation that is under way
     root.key, root.pub                    signs the keyring (`storage.keyring`) and nothing else
 
-Nothing else tells which key a builder signs with, so a signer can be given a folder that holds its
-own key alone. Private files are 0600 and appear whole or not at all.
+The file name alone decides which key a builder signs with, so a signer can be given a folder that
+holds only its own key. Private files are 0600 and appear whole or not at all.
 """
 
 from __future__ import annotations
@@ -42,18 +42,18 @@ class SigningKey:
 
 
 def private_path(folder: Path, builder: str) -> Path:
-    """Return where the private key of `builder` lies, if there is one."""
+    """Return the path of the private key of `builder`; the file may not exist."""
     return folder / f"{_stem(builder)}.key"
 
 
 def signing_key(folder: Path, builder: str = LOCAL_BUILDER) -> SigningKey:
     """Return the key that `builder` signs with, making it if there is none.
 
-    Of processes that start at once exactly one makes the key, and all use it.
+    If several processes start at once, exactly one makes the key, and all use it.
 
     Raises:
         StoreError: the key cannot be read or made, or others than its owner may read it.
-        UsageError: `builder` is none of ours.
+        UsageError: `builder` is not a builder id of tinymlaas.
     """
     return _key(folder, _stem(builder))
 
@@ -64,7 +64,7 @@ def root_key(folder: Path) -> SigningKey:
 
 
 def public_key_of(folder: Path, builder: str = LOCAL_BUILDER) -> PublicKey | None:
-    """Return the public key of `builder` without a look at the private one; None without a file.
+    """Return the public key of `builder`, or None if it has no file. The private key is not read.
 
     Raises:
         StoreError: the file cannot be read or holds no key.
@@ -73,7 +73,7 @@ def public_key_of(folder: Path, builder: str = LOCAL_BUILDER) -> PublicKey | Non
 
 
 def root_public_key(folder: Path) -> PublicKey | None:
-    """Return the public key that vouches for this folder's keyring; see `public_key_of`."""
+    """Return the public key that verifies this folder's keyring; see `public_key_of`."""
     return _public_file(folder / f"{ROOT}.pub")
 
 
@@ -105,7 +105,7 @@ def next_key(folder: Path, builder: str) -> SigningKey:
 
 
 def put_next_in_place(folder: Path, builder: str) -> SigningKey:
-    """Make the next key the one that `builder` signs with; the one before is gone for good."""
+    """Make the next key the one that `builder` signs with; the previous key is deleted."""
     stem = _stem(builder)
     with _explained(folder / f"{stem}.key"):
         (folder / f"{stem}.next.key").replace(folder / f"{stem}.key")
@@ -168,7 +168,7 @@ def _public_file(path: Path) -> PublicKey | None:
 
 @contextlib.contextmanager
 def _explained(path: Path) -> Iterator[None]:
-    """Name the key in whatever goes wrong with it."""
+    """Turn any error into a StoreError that names the key file."""
     try:
         yield
     except OSError as error:

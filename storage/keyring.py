@@ -1,4 +1,4 @@
-"""The keyring: which keys may sign for which builders, from when until when, and which never again.
+"""Signs and reads the keyring: which keys may sign for which builders, when, and which are revoked.
 
 It is JSON in a DSSE envelope, signed by a root key that signs nothing else (as TUF's root role,
 with one key: docs/adr/0013-keyring-signed-by-a-root.md). Every change is a new version.
@@ -40,7 +40,7 @@ _WHAT = "the keyring"
 
 
 def whole_second(moment: datetime) -> datetime:
-    """Return `moment` in UTC without its fraction: what a keyring can say."""
+    """Return `moment` in UTC rounded down to the second, as a keyring stores it."""
     return moment.astimezone(UTC).replace(microsecond=0)
 
 
@@ -81,7 +81,7 @@ class KeyStatus(StrEnum):
 
 
 class KeyEntry(Model):
-    """One key, and the builders it may speak for: the named signer-builder pairs.
+    """One key, and the builders it may sign for.
 
     `not_after` is the end of an active key's validity, None for no end.
     """
@@ -115,7 +115,7 @@ class KeyEntry(Model):
         return _loaded(self.public_key)
 
     def refusal(self, now: datetime) -> str | None:
-        """Say why a signature by this key counts for nothing at `now`; None if it counts.
+        """Say why a signature by this key is not accepted at `now`; None if it is.
 
         Revocation comes first: nothing else about the key matters then.
         """
@@ -134,7 +134,7 @@ class KeyEntry(Model):
 
 
 class Keyring(Model):
-    """All keys of one farm (or laptop). `root` is the public key (PEM) of who signs the keyring.
+    """All keys of one farm or user. `root` is the public key (PEM) that signs the keyring.
 
     `threshold` is how many distinct keys must have signed a module. Two keyrings are versions of
     the same one if they have the same root.
@@ -189,8 +189,8 @@ def seal_keyring(keyring: Keyring, root: Signer) -> bytes:
 def open_keyring(data: bytes, root: str | None = None) -> Keyring:
     """Return the keyring in `data`, signed by the root it names.
 
-    `root` is the fingerprint that this must have; without it whoever hands over `data` is believed,
-    and `storage.seen` is what holds the next version to the same root.
+    `root` is the fingerprint that the root key must have. Without it, the source of `data` is
+    trusted; `storage.keyring_versions` then refuses older versions with the same root.
 
     Raises:
         VerificationError: it is malformed, or not signed by that root.
@@ -212,7 +212,7 @@ def open_keyring(data: bytes, root: str | None = None) -> Keyring:
 
 
 def merged(keyring: Keyring, entries: Iterable[KeyEntry], now: datetime) -> Keyring:
-    """Return the next version, in which `entries` stand in place of those of the same keys."""
+    """Return the next version, in which `entries` replace the entries for the same keys."""
     changed = {entry.fingerprint: entry for entry in entries}
     kept = [changed.pop(entry.fingerprint, entry) for entry in keyring.keys]
     update = {
@@ -237,7 +237,7 @@ def _decode(payload: bytes) -> Keyring:
 
 
 def _loaded(pem: str) -> PublicKey:
-    """Return the key; only its own PEM encoding, for there is to be one text for a key."""
+    """Return the key. Only canonical PEM is accepted, so that each key has exactly one text."""
     try:
         key = load_public_key(pem.encode())
     except (VerificationError, UnicodeEncodeError) as error:

@@ -1,6 +1,6 @@
 """Remembers the newest version of each keyring, and refuses older ones.
 
-One file a keyring, named after its root, holding that version's envelope as it came.
+Each keyring has one file, named after its root key, with the newest envelope as it was received.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ def check_version(folder: Path, keyring: Keyring, data: bytes) -> bool:
 
     Raises:
         VerificationError: it is older than one seen, or another one of the same version.
-        StoreError: it cannot be remembered, so that an older one would pass the next time.
+        StoreError: it cannot be saved, so an older version would pass next time.
     """
     root = keyring.root_key.fingerprint
     path = folder / f"{root}.json"
@@ -40,7 +40,7 @@ def check_version(folder: Path, keyring: Keyring, data: bytes) -> bool:
 
 
 def _newer(keyring: Keyring, known: Keyring) -> bool:
-    """Return whether there is something to remember."""
+    """Return whether `keyring` is newer than `known`; refuse an older or conflicting one."""
     if keyring.version < known.version:
         raise VerificationError(
             f"the keyring is version {keyring.version}, and version {known.version} was seen "

@@ -1,12 +1,12 @@
-"""The key layout of the object store, in one place.
+"""Defines the layout of the object store: the key of every kind of object.
 
     blobs/sha256/ab/<sha256>                        any bytes: models, firmware, logs
-    models/<model sha256>/summary/<inspector>.json  what inspecting the model found
-    actions/<pool>/<action digest>/outcome.json     what became of one compile action
-    quantisations/<request digest>/outcome.json     what became of one quantisation
-    references/<pool>/<model sha256>/<facts>.npz    what the reference makes of golden inputs
+    models/<model sha256>/summary/<inspector>.json  the result of inspecting the model
+    actions/<pool>/<action digest>/outcome.json     the outcome of one compile action
+    quantisations/<request digest>/outcome.json     the outcome of one quantisation
+    references/<pool>/<model sha256>/<facts>.npz    the reference's outputs for the golden inputs
     accuracies/<pool>/<request digest>/outcome.json accuracy on labelled samples, or measured times
-    races/<core digest>/<00 to ff>.json             what came of some model's candidates on a core
+    races/<core digest>/<00 to ff>.json             results of a model's candidates on a core
     modules/<archive sha256>/module.zip             the module archive itself
     modules/<archive sha256>/provenance/<key fingerprint>.intoto.jsonl
     modules/<archive sha256>/images/<sha256>.tmi    its image for devices, without a signature
@@ -21,12 +21,14 @@
     fleets/<tenant>/devices/<n>.json                its devices, by the device server
     fleets/<tenant>/status/<rollout>/<n>.json       a rollout's status, by the device server
 
-What no digest of its content names, a worker has below its pool's name: another pool's would be
-believed. On a laptop all candidates share one pool's.
-What a tenant may see is below three prefixes with its name. All else is shared, and shown to none
-of them: a tenant has what its own jobs gave, never what it can name.
+A worker writes results that are not content-addressed under its own pool's name. They cannot be
+checked, so no other pool may write them. Without a farm, all candidates share one pool.
+
+A tenant can read only the three prefixes that contain its name. Everything else is shared and
+hidden from tenants: a tenant gets the results of its own jobs, not any object whose key it knows.
+
 A `Key` can only be made for a path of this layout, so no adapter ever sees a path that leaves its
-root. Keys whose last digest is that of the content carry it (`Key.sha256`); every read checks it.
+root. A content-addressed key has the content's digest as `Key.sha256`; every read checks it.
 """
 
 from __future__ import annotations
@@ -68,7 +70,7 @@ _LAYOUT = tuple(
 _PREFIX = re.compile(r"([a-z0-9][a-z0-9.-]*/)*([a-z0-9][a-z0-9.-]*)?")
 
 
-LOCAL_POOL = "local"  # the one pool of a laptop
+LOCAL_POOL = "local"  # the only pool when there is no farm
 
 
 def _match(path: str) -> re.Match[str]:
@@ -80,7 +82,7 @@ def _match(path: str) -> re.Match[str]:
 
 @dataclass(frozen=True, order=True)
 class Key:
-    """One object's place. Raises StoreError for a path outside the layout."""
+    """The path of one object. Raises StoreError for a path outside the layout."""
 
     path: str
 
@@ -108,7 +110,7 @@ def checked_prefix(prefix: str) -> str:
     """Return `prefix` if some key could begin with it: plain segments, no ``..``, no leading /.
 
     Raises:
-        StoreError: no key begins so.
+        StoreError: no key can begin with it.
     """
     if not _PREFIX.fullmatch(prefix) or ".." in prefix:
         raise StoreError(f"{prefix[:200]!a} is no prefix of object store keys")
@@ -131,9 +133,10 @@ def model_summary(model_digest: str, inspector: str) -> Key:
 
 
 def model_reference(pool: str, model_digest: str, facts_digest: str) -> Key:
-    """Key of a static model's golden vectors, by the digest of all else they depend on.
+    """Key of a static model's golden vectors, using the digest of all else they depend on.
 
-    By them a worker of `pool` judges what it signs, so nobody else writes there.
+    A worker of `pool` verifies modules against them before signing, so no other pool may write
+    here.
     """
     facts = checked_digest(facts_digest)
     return Key(f"references/{pool}/{checked_digest(model_digest)}/{facts}.npz")
@@ -150,12 +153,12 @@ def quantisation_outcome(request_digest: str) -> Key:
 
 
 def times(pool: str, modules: Iterable[str]) -> Key:
-    """Return the key of the times of `modules`; it lies where pools may write measurements."""
+    """Return the key of the times of `modules`; it is under the pool's accuracies."""
     return accuracy(pool, digest_of({"times": sorted(modules)}))
 
 
 def accuracy(pool: str, request_digest: str) -> Key:
-    """Key of how often one module is right on one file of labelled samples, as `pool` found."""
+    """Key of one module's accuracy on one file of labelled samples, as `pool` measured it."""
     return Key(f"accuracies/{pool}/{checked_digest(request_digest)}/outcome.json")
 
 
@@ -165,7 +168,7 @@ def races(core_digest: str) -> str:
 
 
 def race(core_digest: str, model_digest: str) -> Key:
-    """Key of what came of a model's candidates on one kind of core: one of 256 there are."""
+    """Key of the results of a model's candidates on one kind of core; all models share 256 keys."""
     return Key(f"{races(core_digest)}{checked_digest(model_digest)[:2]}.json")
 
 
@@ -177,7 +180,7 @@ def module_archive(archive_digest: str) -> Key:
 def module_envelope(archive_digest: str, key_fingerprint: str) -> Key:
     """Key of the archive's provenance as signed by the key with `key_fingerprint`.
 
-    One envelope a signer: a new signing key never finds an old key's envelope in the cache.
+    Each signer has its own envelope, so a new key never finds an old key's envelope in the cache.
     """
     return Key(f"{envelopes(archive_digest)}{checked_digest(key_fingerprint)}.intoto.jsonl")
 
@@ -201,7 +204,7 @@ def given(tenant: str, key: Key) -> Key:
     """Return where `tenant` finds its copy of an archive, envelope or image.
 
     Raises:
-        StoreError: `key` is of none of them.
+        StoreError: `key` is none of these.
     """
     if not key.path.startswith("modules/"):
         raise StoreError(f"{key.path} is no module's: none is given to tenants")
@@ -214,7 +217,7 @@ def tenant_blob(tenant: str, digest: str) -> Key:
 
 
 def tenant_log(tenant: str, digest: str) -> Key:
-    """Key of a log that a record of the tenant's names."""
+    """Key of a log that one of the tenant's job records refers to."""
     return Key(f"tenants/{tenant}/logs/{checked_digest(digest)}")
 
 
@@ -224,5 +227,5 @@ def job_result(tenant: str, job_id: str) -> Key:
 
 
 def pool_description(pool: str) -> Key:
-    """Key of what is known of a worker pool."""
+    """Key of a worker pool's description."""
     return Key(f"pools/{pool}/description.json")

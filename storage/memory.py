@@ -1,4 +1,4 @@
-"""An object store in memory: the supported fake, and a store for runs that keep nothing."""
+"""Implements the object store in memory, for tests and for runs that keep nothing."""
 
 from __future__ import annotations
 

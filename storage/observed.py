@@ -22,7 +22,7 @@ Observe = Callable[[str, str | None, float], None]
 
 @dataclass(frozen=True)
 class ObservedStore:
-    """An `ObjectStore` that tells `observe` of each request to `inner`."""
+    """An `ObjectStore` that passes each request to `inner` and reports it to `observe`."""
 
     inner: ObjectStore
     observe: Observe
@@ -48,7 +48,7 @@ class ObservedStore:
             return self.inner.head(key)
 
     def list(self, prefix: str = "") -> Iterator[ObjectInfo]:
-        """See `ObjectStore.list`; its time lasts until whoever asked has all, or enough."""
+        """See `ObjectStore.list`; it is timed until the caller stops iterating."""
         with _Request(self.observe, "list"):
             yield from self.inner.list(prefix)
 
@@ -59,7 +59,7 @@ class ObservedStore:
 
 
 class _Request:
-    """One request: tells of it when it is over."""
+    """Times one request, and reports it when it ends."""
 
     def __init__(self, observe: Observe, operation: str) -> None:
         self._observe = observe
@@ -78,7 +78,7 @@ class _Request:
 
 
 def _fault(error: BaseException | None) -> str | None:
-    """Return what kind of failure `error` is; that something is not there is an answer."""
+    """Return the kind of failure that `error` is; a missing object is not a failure."""
     if error is None or isinstance(error, ObjectNotFound) or not isinstance(error, Exception):
         return None
     if isinstance(error, StoreUnavailable):

@@ -1,4 +1,4 @@
-"""The interface of an object store, which a folder, S3 and memory implement."""
+"""Defines the interface of an object store, implemented for a folder, S3 and memory."""
 
 from __future__ import annotations
 
@@ -17,18 +17,18 @@ class ObjectNotFound(StoreError):
 
 
 class ObjectDamaged(StoreError):
-    """An object's bytes are not those its content-addressed key promises."""
+    """An object's bytes do not match the digest in its key."""
 
 
 class StoreUnavailable(StoreError):
-    """The store does not answer, or not now; the same call may succeed later."""
+    """The store is unreachable or busy; the same call may succeed later."""
 
     retryable = True
 
 
 @dataclass(frozen=True)
 class ObjectInfo:
-    """What `head` and `list` tell: the key and the size in bytes."""
+    """The result of `head` and `list`: the key and the size in bytes."""
 
     key: Key
     size: int
@@ -63,7 +63,7 @@ class ObjectStore(Protocol):
 
         Raises:
             ObjectNotFound: there is none.
-            ObjectDamaged: the bytes are not those the key names.
+            ObjectDamaged: the bytes do not match the digest in the key.
         """
         ...
 
@@ -81,8 +81,9 @@ class ObjectStore(Protocol):
 
 
 class AgedStore(ObjectStore, Protocol):
-    """A store that knows when its objects were written; all of ours do. `put` of the same bytes
-    again makes an object young again.
+    """A store that knows when its objects were written, as all of ours do.
+
+    Repeating a `put` resets the object's age.
     """
 
     def written(self, key: Key) -> datetime | None:
@@ -90,12 +91,12 @@ class AgedStore(ObjectStore, Protocol):
         ...
 
     def aged(self, prefix: str = "") -> Iterator[tuple[ObjectInfo, datetime]]:
-        """Yield what `list` does, each with when it was last written."""
+        """Yield the objects that `list` yields, each with the time it was last written."""
         ...
 
 
 def check_content(key: Key, data: bytes) -> None:
-    """Refuse `data` that a content-addressed `key` does not name, before it is stored.
+    """Check that `data` matches the digest in a content-addressed `key`, before it is stored.
 
     Raises:
         StoreError: the digests differ.

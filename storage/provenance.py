@@ -1,4 +1,4 @@
-"""What is signed about a module: an in-toto Statement v1 with SLSA provenance v1.
+"""Builds and signs a module's provenance: an in-toto Statement v1 with SLSA provenance v1.
 
 Sources: in-toto Attestation Framework, spec v1.0 (Statement, ResourceDescriptor); SLSA v1.0,
 "Provenance". Field names on the wire are theirs (lowerCamelCase). There is no time in a statement
@@ -37,7 +37,7 @@ _Sha256 = Annotated[str, Field(pattern=r"^[0-9a-f]{64}$")]
 
 
 class _Wire(BaseModel):
-    """In-toto asks consumers to ignore fields they do not know, so these do."""
+    """Base of the in-toto models. They ignore unknown fields, as in-toto requires."""
 
     model_config = ConfigDict(
         frozen=True,
@@ -73,7 +73,7 @@ class ResourceDescriptor(_Wire):
 
 
 class ExternalParameters(Model):
-    """All that the user decided. SLSA wants unknown ones refused, and `Model` does.
+    """The parameters that the user chose. Unknown ones are refused, as SLSA requires.
 
     `model` is the model's SHA-256, `compiler` what was asked for (``auto`` or a name); `shapes`,
     `options` and `signature` are what the user fixed.
@@ -89,8 +89,10 @@ class ExternalParameters(Model):
 
 
 class InternalParameters(_Wire):
-    """What the service decided. `sandbox` is what the compiler ran in: ``bubblewrap``, or ``none``
-    where a user asked for that; None where it is not recorded.
+    """The parameters that the service chose.
+
+    `sandbox` is what the compiler ran in: ``bubblewrap``, or ``none`` if a user asked for that;
+    None if it is not recorded.
     """
 
     action_digest: str
@@ -179,13 +181,13 @@ def pool_builder(name: str) -> str:
 
 
 def builder_name(builder: str) -> str | None:
-    """Return the name in a builder id of ours, ``local`` or a pool's; None of any other id."""
+    """Return the name in a tinymlaas builder id (``local`` or a pool); None for any other id."""
     found = _BUILDER.fullmatch(builder)
     return found.group(1) if found else None
 
 
 def archive_name(manifest: ModuleManifest) -> str:
-    """Return the file name an archive goes by, and that its statement gives."""
+    """Return the archive's file name, which its statement also uses."""
     return f"{manifest.name}.zip"
 
 
@@ -203,8 +205,9 @@ def statement_of(
     sandbox: str | None = None,
     image: str | None = None,
 ) -> Statement:
-    """Return what is to be signed about `archive`; `sandbox` see `InternalParameters`,
-    `image` see `Statement.image_digest`.
+    """Return the statement to sign for `archive`.
+
+    See `InternalParameters` for `sandbox`, and `Statement.image_digest` for `image`.
     """
     manifest = archive.manifest
     subjects = (
@@ -256,7 +259,7 @@ def decode_statement(payload: bytes) -> Statement:
     """Return the statement in a *verified* payload.
 
     Raises:
-        VerificationError: it is no statement of our kind; the reason says which part is not.
+        VerificationError: it is not a tinymlaas statement; the reason names the wrong part.
     """
     what = "the signed statement"
     value = strict_json.loads(payload, what)

@@ -1,6 +1,6 @@
-"""`Signer` whose private key is in another process, reached by a Unix socket.
+"""Implements a `Signer` whose private key is in another process, reached over a Unix socket.
 
-One request a connection; each message goes after its length, four bytes, big-endian:
+Each connection carries one request. A message starts with its length (four bytes, big-endian):
 
     request   K                      which key signs?
               S and the data         sign this
@@ -27,7 +27,7 @@ DONE, REFUSED = b"=", b"!"
 MAX_FRAME_BYTES = MAX_ENVELOPE_BYTES
 _LENGTH = struct.Struct(">I")
 _PEER = struct.Struct("3i")  # struct ucred: process, user, group
-_PATIENCE_SECONDS = 10.0  # a signer that was killed is there again within a second
+_PATIENCE_SECONDS = 10.0  # a killed signer is restarted within a second
 _PAUSE_SECONDS = 0.05
 
 
@@ -36,10 +36,10 @@ class BrokenFrame(Exception):
 
 
 class RemoteSigner:
-    """`Signer` that asks the process behind the socket `path`; nothing is asked before it must."""
+    """`Signer` that asks the process at the socket `path`; it connects only when needed."""
 
     def __init__(self, path: Path, seconds: float = _PATIENCE_SECONDS) -> None:
-        """Give a signer that is not there `seconds` to come back."""
+        """Wait up to `seconds` for a signer that is unavailable."""
         self._path = path
         self._seconds = seconds
         self._key: PublicKey | None = None
@@ -50,7 +50,7 @@ class RemoteSigner:
 
         Raises:
             RetryableFailure: the signer does not answer.
-            Failure: what it answers is no key.
+            Failure: its answer is not a key.
         """
         if self._key is None:
             try:
@@ -63,7 +63,7 @@ class RemoteSigner:
         """See `Signer.sign`: a signature that `public_key` verifies.
 
         Raises:
-            RetryableFailure: the signer does not answer, or signs with another key since.
+            RetryableFailure: the signer does not answer, or its key has changed.
             Failure: it refuses, and says why.
         """
         key = self.public_key

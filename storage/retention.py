@@ -1,10 +1,10 @@
-"""What may go: objects older than asked that nothing younger needs.
+"""Deletes old objects from the store, unless a recent object still refers to them.
 
-An object is kept if it is young, or if one that is kept names its digest: an outcome its module, a
-provenance its model, a module's manifest its compiler's inputs. Names are found as what they are,
-64 hexadecimal digits, whatever the document around them, so what is added to the layout later is
-safe too. All objects under a digest that is named are kept, so a module has its provenance.
-Fleets are kept whatever their age: a device may return after years.
+An object is kept if it is recent, or if a kept object contains its digest: an outcome refers to its
+module, a provenance to its model, a manifest to its compiler's inputs. Any 64 hexadecimal digits
+count as a reference, in any document, so later additions to the layout are safe too. All objects
+stored under a referenced digest are kept, so a module keeps its provenance. Fleets are kept
+regardless of age, because a device may come online again after years.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.storage.keys import FLEETS, Key
 from tinymlaas.storage.port import AgedStore, ObjectNotFound
 
-SHORTEST = timedelta(hours=1)  # longer than any job looks at what it has found
+SHORTEST = timedelta(hours=1)  # longer than any job uses an object that it has found
 _DIGEST = re.compile(rb"(?<![0-9a-f])[0-9a-f]{64}(?![0-9a-f])")
 _MODULES = "modules/"
 
@@ -40,8 +40,8 @@ def sweep(
 ) -> Swept:
     """Remove what is older than `older_than` and not needed by anything kept.
 
-    Writers may be at work meanwhile: what is written again while the sweep runs is kept. If it is
-    interrupted, no object is left that names one that is gone.
+    Others may write meanwhile: an object that is rewritten during the sweep is kept. An interrupted
+    sweep leaves no object that refers to a deleted one.
 
     Raises:
         UsageError: `older_than` is so short that a running job could lose what it has found.
@@ -64,11 +64,11 @@ def sweep(
 
 
 def _needed(store: AgedStore, ages: dict[Key, datetime], limit: datetime) -> set[Key]:
-    """Return all keys that are young or, directly or not, named by one that is."""
+    """Return the keys of recent objects and of all that they refer to, directly or indirectly."""
     under: dict[bytes, set[Key]] = defaultdict(set)
     for key in ages:
         under[_subject(key)].add(key)
-    under.pop(b"", None)  # keys about no digest have nothing to do with one another
+    under.pop(b"", None)  # keys without a digest are unrelated to each other
     needed = {key for key, written in ages.items() if written >= limit}
     fleets = {key for key in ages if key.path.startswith(FLEETS)}
     todo = list(needed - fleets)
@@ -83,8 +83,10 @@ def _needed(store: AgedStore, ages: dict[Key, datetime], limit: datetime) -> set
 
 
 def _named(store: AgedStore, key: Key, *, signed: bool) -> set[bytes]:
-    """Return the digest the key is about and, but for blobs, which are no documents, those in the
-    object. What a `signed` module names, its provenance does, which is far smaller.
+    """Return the digest in `key`, and the digests that its object contains.
+
+    Blobs are not searched, as they are not documents. Nor is a `signed` module: its provenance has
+    the same references and is far smaller.
     """
     digests = {_subject(key)}
     if key.sha256 is not None and (signed or not key.path.startswith(_MODULES)):
@@ -97,13 +99,13 @@ def _named(store: AgedStore, key: Key, *, signed: bool) -> set[bytes]:
 
 
 def _subject(key: Key) -> bytes:
-    """Return the digest a key is about: its first, for a second one only says who has signed."""
+    """Return the first digest in a key; a second one only identifies the signer."""
     found = _DIGEST.search(key.path.encode())
     return b"" if found is None else found.group()
 
 
 def _signed(data: bytes) -> bytes:
-    """Return what a DSSE envelope holds in base64, or nothing."""
+    """Return the decoded payload of a DSSE envelope; empty if `data` is not one."""
     try:
         return base64.b64decode(json.loads(data)["payload"])
     except (ValueError, KeyError, TypeError):
@@ -115,8 +117,10 @@ def _referrers_first(keys: set[Key]) -> list[Key]:
 
 
 def _remove_all(store: AgedStore, keys: list[Key], limit: datetime) -> list[Key]:
-    """Remove outcomes and records first: what is gone no new job will find. Then look again: a
-    job that has found an outcome just before has ended by now, and needs its module.
+    """Remove outcomes and records, check the references again, then remove content.
+
+    No new job can find a removed outcome. A job that found one just before has ended by then, and
+    still needs its module.
     """
     gone = [key for key in keys if key.sha256 is None and _remove(store, key, limit)]
     content = [key for key in keys if key.sha256 is not None]

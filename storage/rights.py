@@ -1,4 +1,4 @@
-"""Rights of each role in the bucket, as patterns of the keys that `storage.keys` defines.
+"""Defines each role's rights in the bucket, as patterns of the keys in `storage.keys`.
 
 `aws_policy` turns them into an AWS policy, `seaweedfs_actions` into the actions of a SeaweedFS
 identity.
@@ -16,8 +16,8 @@ _PROBE = ".probe/*"  # `storage.s3_probe` tests conditional writes there
 class Rights:
     """Patterns of the keys that may be read, written, listed and deleted; `*` matches any text.
 
-    A role may ask whether its `own` keys exist. AWS answers that only to those who may list them.
-    Keys that roles share by digest are not among them: otherwise each role could find all models.
+    A role may ask whether its `own` keys exist. AWS requires the right to list them for that. Keys
+    that roles share by digest are not among them: otherwise each role could find all models.
     """
 
     read: tuple[str, ...] = ()
@@ -35,7 +35,7 @@ def operator() -> Rights:
 
 def scheduler() -> Rights:
     """Return the rights to read everything, and to write uploads, modules for tenants, records and
-    facts about pools, and the devices and rollouts that come by HTTP.
+    facts about pools, and the devices and rollouts that arrive over HTTP.
     """
     places = ("blobs/*", "jobs/*", "pools/*", "races/*", "tenants/*", "fleets/*", _PROBE)
     written_anew = ("jobs/*", "pools/*", "races/*", "fleets/*", _PROBE)
@@ -44,7 +44,8 @@ def scheduler() -> Rights:
 
 def worker(pool: str) -> Rights:
     """Return the rights of a compiler's pool: to read models, and write its results and modules.
-    It has none on what belongs to tenants.
+
+    It has no rights on tenants' objects.
     """
     own = tuple(f"{kind}/{pool}/*" for kind in ("actions", "references", "accuracies"))
     write = (*own, "modules/*", "blobs/*", _PROBE)

@@ -1,8 +1,9 @@
-"""The object store in an S3 bucket: the farm's. By boto3; small requests go past it (`s3_direct`).
+"""Implements the farm's object store in an S3 bucket, using boto3 (small requests use `s3_direct`).
 
-Writes whose key names their content are plain PUTs, for it does not matter who is first; all
-others are conditional (If-None-Match). The SHA-256 is checked on every read of a content-addressed
-key, and the server checks that of every upload, which is part of the request's signature.
+Content-addressed objects are written with a plain PUT, since it does not matter who is first. All
+other writes are conditional (If-None-Match), and are retried here if they conflict. Every read of a
+content-addressed key checks the SHA-256. The server checks the SHA-256 of every upload, because it
+is part of the request's signature.
 """
 
 from __future__ import annotations
@@ -53,7 +54,7 @@ _log = logging.getLogger(__name__)
 def open_s3(
     bucket: str, *, endpoint: str | None = None, region: str | None = None, create: bool = True
 ) -> S3Store:
-    """Return the store in `bucket`, made if it is missing, on a server found to keep its word.
+    """Open `bucket`, creating it if needed, and check that the server has conditional writes.
 
     `endpoint` None is AWS; boto3 finds the credentials (AWS_ACCESS_KEY_ID and so on).
 
@@ -69,9 +70,9 @@ def open_s3(
 
 
 def reopen_s3(bucket: str, *, endpoint: str | None = None, region: str | None = None) -> S3Store:
-    """Return the store that `open_s3` has opened before on this server: nothing is asked of it.
+    """Return a store that `open_s3` has checked before, without sending any request.
 
-    A process that lives for one task has it within 10 ms: boto3's client is made when it is needed.
+    This takes under 10 ms, which suits a process for one task: boto3's client is made on first use.
 
     Raises:
         StoreError: boto3 is missing.
@@ -93,7 +94,7 @@ class S3Store:
     ) -> None:
         """Use `client`, a boto3 S3 client; larger objects than `part_bytes` go up in parts.
 
-        What `direct` can do is not asked of `client`, which is slower.
+        Requests go through `direct` where possible, because `client` is slower.
         """
         self.client = client
         self.bucket = bucket
@@ -102,7 +103,7 @@ class S3Store:
         self._warned_of_hiding = False
 
     def put(self, key: Key, data: bytes) -> None:
-        """See `ObjectStore.put`. Repeating it makes the object young again for `gc`."""
+        """See `ObjectStore.put`. Repeating it resets the object's age for `gc`."""
         port.check_addressed(key, data)
         with errors("write", key.path):
             if len(data) > self._part_bytes:
@@ -133,13 +134,13 @@ class S3Store:
         for left in reversed(range(_READ_TRIES)):
             try:
                 return port.checked_read(key, self._read(key))
-            except (StoreUnavailable, port.ObjectDamaged):  # broken off, or damaged on the way
+            except (StoreUnavailable, port.ObjectDamaged):  # interrupted, or damaged in transit
                 if not left:
                     raise
         raise AssertionError  # pragma: no cover
 
     def pieces(self, key: Key) -> tuple[int, Iterator[bytes]]:
-        """Return the object's size and its bytes in pieces, which nobody has checked.
+        """Return the object's size and its bytes in chunks; the digest is not checked.
 
         Raises:
             ObjectNotFound: there is none.
@@ -182,9 +183,9 @@ class S3Store:
         return self._list(checked_prefix(prefix))
 
     def abort_uploads(self, before: datetime) -> int:
-        """Give up uploads in parts begun earlier than `before`; return how many there were.
+        """Abort multipart uploads that began before `before`; return how many there were.
 
-        Their writers were killed: what they have sent takes room and is seen by nobody.
+        Their writers were killed, and the uploaded parts take up space without being visible.
         """
         pages = self.client.get_paginator("list_multipart_uploads")
         count = 0
@@ -206,7 +207,7 @@ class S3Store:
         return True
 
     def download_url(self, key: Key, seconds: int) -> str:
-        """Return a URL by which anybody may read the object for `seconds` (at most a week).
+        """Return a URL that lets anybody read the object for `seconds` (at most a week).
 
         Raises:
             StoreError: `seconds` is out of range, or there are no credentials to sign with.
@@ -216,7 +217,7 @@ class S3Store:
     def upload_url(self, key: Key, seconds: int) -> str:
         """Return a URL to which anybody may PUT the object of a content-addressed key.
 
-        What arrives is not checked then, but on every read; a wrong object is never used.
+        The content is checked on every read instead of on upload, so a wrong object is never used.
 
         Raises:
             StoreError: the key is not content-addressed, or as `download_url`.
@@ -247,7 +248,7 @@ class S3Store:
         """Whether `error`, the answer to a read of `key`, says that there is no such object.
 
         Raises:
-            ClientError: it is a refusal; in the place of one without a reason, one that has it.
+            ClientError: access is denied; an error without a reason is replaced by one with it.
         """
         from botocore.exceptions import ClientError
 
@@ -311,7 +312,7 @@ class S3Store:
                 return repeated and self._is_ours(key, writer)
             if known is not None:
                 return True if known.status == 200 else None
-            repeated = True  # it may have been written all the same
+            repeated = True  # the write may have succeeded anyway
         try:
             self.client.put_object(
                 Bucket=self.bucket,
@@ -330,7 +331,7 @@ class S3Store:
         return True
 
     def _is_ours(self, key: Key, writer: str) -> bool:
-        """Whether a write of ours, whose answer was lost, is what is in our way now."""
+        """Whether the existing object is from an earlier try of ours whose response was lost."""
         answer = self._head(key)
         return answer is not None and answer.get("Metadata", {}).get(_WRITER) == writer
 
@@ -358,7 +359,7 @@ class S3Store:
             raise
 
     def _abort(self, place: dict[str, str], upload: str) -> None:
-        """Give the parts' room back; whether that works or not, the first error is what counts."""
+        """Abort the upload to free its parts. Ignore errors, which would hide the first one."""
         from botocore.exceptions import BotoCoreError, ClientError
 
         with contextlib.suppress(BotoCoreError, ClientError):
@@ -379,7 +380,7 @@ def _open_bucket(client: Any, bucket: str, *, create: bool) -> None:
         try:
             client.head_bucket(Bucket=bucket)
         except ClientError as error:
-            if status_of(error) == 403:  # who may not list may write all the same: it is tried next
+            if status_of(error) == 403:  # a role without listing may still write; tested next
                 return
             if status_of(error) != 404:
                 raise
@@ -393,7 +394,7 @@ def _create_bucket(client: Any, bucket: str) -> None:
 
     region = client.meta.region_name
     named: dict[str, Any] = {"Bucket": bucket}
-    if region != "us-east-1":  # the one region that S3 does not want to be named
+    if region != "us-east-1":  # S3 refuses this one region as a LocationConstraint
         named["CreateBucketConfiguration"] = {"LocationConstraint": region}
     try:
         client.create_bucket(**named)

@@ -1,4 +1,7 @@
-"""The S3 driver and its edge: how it is configured, and what its errors are to us."""
+"""Creates the boto3 client, sets its timeouts and retries, and translates its errors.
+
+The retries of conditional writes are in `s3.py`.
+"""
 
 from __future__ import annotations
 
@@ -31,8 +34,10 @@ class Driver:
     """boto3 for one server. Its client, which takes 100 ms to make, is made when it is needed."""
 
     def __init__(self, endpoint: str | None, region: str | None) -> None:
-        """Remember the server; `endpoint` None is the one that AWS_ENDPOINT_URL and its like name
-        to all of AWS's programs, or AWS itself.
+        """Remember the server's address.
+
+        If `endpoint` is None, use AWS_ENDPOINT_URL or AWS's other standard settings, else AWS
+        itself.
 
         Raises:
             StoreError: boto3 is missing, or its configuration (AWS_PROFILE …) is malformed.
@@ -54,10 +59,10 @@ class Driver:
             raise _misconfigured(error) from error
 
     def credentials(self) -> Any:
-        """Return what boto3 finds (AWS_ACCESS_KEY_ID and so on) or None; temporary ones renew.
+        """Return boto3's credentials (AWS_ACCESS_KEY_ID etc.) or None; temporary ones are renewed.
 
         Raises:
-            StoreError: what it finds is malformed.
+            StoreError: the credentials are malformed.
         """
         from botocore.exceptions import BotoCoreError
 
@@ -82,13 +87,13 @@ class Driver:
         from botocore.exceptions import BotoCoreError
 
         config = Config(
-            signature_version="s3v4",  # of URLs too, for which the driver would take an older one
+            signature_version="s3v4",  # also for URLs, where boto3 would use an older version
             retries={"total_max_attempts": _ATTEMPTS, "mode": "standard"},
             connect_timeout=_CONNECT_SECONDS,
             read_timeout=_READ_SECONDS,
             max_pool_connections=_CONNECTIONS,
             # Servers other than AWS know neither the newer checksums nor buckets as host names;
-            # with a signed payload they check what arrives all the same.
+            # with a signed payload they still check the upload.
             request_checksum_calculation="when_required",
             response_checksum_validation="when_required",
             s3={
@@ -132,10 +137,10 @@ def _misconfigured(error: Exception) -> StoreError:
 
 
 class LateClient:
-    """Passes for the client of a driver, which is made when the first of its calls is wanted."""
+    """A proxy for the boto3 client of a `Driver`, which creates the client on first use."""
 
     def __init__(self, driver: Driver) -> None:
-        """Stand for `driver`'s client."""
+        """Forward all calls to `driver`'s client."""
         self._driver = driver
 
     def __getattr__(self, name: str) -> Any:
@@ -144,11 +149,12 @@ class LateClient:
 
 @contextlib.contextmanager
 def errors(verb: str, what: str) -> Iterator[None]:
-    """Turn the driver's errors into ours, here at the edge.
+    """Translate boto3's errors into the store's errors.
 
     Raises:
-        StoreUnavailable: the server was not reached, broke off, or asks to come back later.
-        StoreError: whatever will be the same the next time.
+        StoreUnavailable: the server was unreachable, dropped the connection, or asks to retry
+            later.
+        StoreError: any error that a retry would not fix.
     """
     from botocore.exceptions import (
         BotoCoreError,
@@ -191,9 +197,9 @@ _REFUSED_ACTION = re.compile(r"not authorized to perform: (\S+)")
 def may_be_missing(error: ClientError) -> bool:
     """Return whether a refusal to read may mean that there is no such object.
 
-    To whoever lacks ``s3:ListBucket`` AWS says 403 AccessDenied instead of 404, and does not say
-    which it is (API reference, GetObject, "Permissions"). Newer messages name the action that was
-    refused: any other than listing is a true refusal.
+    Without ``s3:ListBucket``, AWS answers 403 AccessDenied for a missing object instead of 404 (API
+    reference, GetObject, "Permissions"). Newer messages name the action that was refused: any other
+    than listing is a true refusal.
     """
     if code_of(error) != "AccessDenied":
         return False

@@ -1,9 +1,9 @@
-"""Small requests to S3 without the driver: signed here, over connections that stay open.
+"""Sends small S3 requests without boto3: signs them itself, and reuses open connections.
 
-boto3 takes 2 ms of processor time for a request, which is most of what a cached job costs. These
-take 0.3 ms: reading, asking for and writing one object. Whatever is not answered in one of the
-ways expected here (no connection, an error of the server, another region) is None: the caller has
-boto3 do the same again, which knows how to go on and what to say.
+boto3 takes 2 ms of processor time per request, which is most of the cost of a cached job. A GET,
+HEAD or PUT of one object takes 0.3 ms here. Any unexpected result (no connection, a server error,
+another region) returns None. The caller then repeats the request using boto3, which handles retries
+and error messages.
 
 Signature version 4:
 https://docs.aws.amazon.com/AmazonS3/latest/API/sig-v4-header-based-auth.html
@@ -28,9 +28,9 @@ from tinymlaas.storage.s3_client import Driver
 
 _CONNECT_SECONDS = 5.0
 _READ_SECONDS = 60.0
-_IDLE_SECONDS = 4.0  # servers close connections that idle; a fresh one costs less than to find out
+_IDLE_SECONDS = 4.0  # servers close idle connections; a new one is cheaper than a failed try
 _CONNECTIONS = 32
-_REST_SECONDS = 5.0  # after what it does not understand, all goes by boto3 for a while
+_REST_SECONDS = 5.0  # after an unexpected response, use only boto3 for this long
 _EXPECTED = {"GET": {200, 404}, "HEAD": {200, 404}, "PUT": {200, 409, 412}}
 _PLAIN = re.compile(r"[a-z0-9][a-z0-9.-]*")  # bucket names that need no escapes
 _log = logging.getLogger(__name__)
@@ -38,7 +38,7 @@ _log = logging.getLogger(__name__)
 
 @dataclass(frozen=True)
 class Answer:
-    """Of reading: status 200 or 404 (no such object). Of writing: 200, 409 or 412."""
+    """A response: status 200 or 404 (no such object) for a read; 200, 409 or 412 for a write."""
 
     status: int
     body: bytes = b""
@@ -47,7 +47,7 @@ class Answer:
 
 @dataclass(frozen=True)
 class Login:
-    """Names and secret to sign with; `token` is of temporary credentials."""
+    """The access key id and secret to sign with; temporary credentials also have a `token`."""
 
     user: str
     secret: str = field(repr=False)
@@ -55,7 +55,7 @@ class Login:
 
 
 class Signer:
-    """Signs requests for one host and region, as of signature version 4."""
+    """Signs requests for one host and region, using signature version 4."""
 
     def __init__(self, host: str, region: str) -> None:
         """Sign for `host`, with its port where that is in the URL."""
@@ -76,7 +76,7 @@ class Signer:
         stamp = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime(now))
         digest = hashlib.sha256(body).hexdigest()
         headers = {"host": self._host, "x-amz-content-sha256": digest, "x-amz-date": stamp, **extra}
-        if login.token:  # empty is none: so a farm's env file says it of a user's own
+        if login.token:  # a farm's env file sets it empty, to override the user's own token
             headers["x-amz-security-token"] = login.token
         names = sorted(headers)
         listed, signed = "".join(f"{name}:{headers[name]}\n" for name in names), ";".join(names)
@@ -107,9 +107,7 @@ class DirectS3:
     """Requests for objects of one bucket; safe to share between threads."""
 
     def __init__(self, base: str, region: str, credentials: Any, tls: Any = None) -> None:
-        """Use the URL `base`, which a key is put after, botocore's `credentials`, and for https the
-        SSL context `tls`.
-        """
+        """Use the URL prefix `base`, botocore's `credentials`, and `tls`, an SSL context."""
         parts = urlsplit(base)
         self._tls = tls if parts.scheme == "https" else None
         self._host, self._port = parts.hostname or "", parts.port
@@ -128,13 +126,13 @@ class DirectS3:
         return answer
 
     def head(self, path: str) -> Answer | None:
-        """Ask whether there is an object, and of what length."""
+        """Ask whether an object exists, and for its length."""
         return self._request("HEAD", path)
 
     def put(
         self, path: str, data: bytes, headers: Mapping[str, str] | None = None
     ) -> Answer | None:
-        """Write an object; None tells nothing of whether it was written."""
+        """Write an object; after None, it may or may not have been written."""
         return self._request("PUT", path, data, headers)
 
     def _request(
@@ -151,7 +149,7 @@ class DirectS3:
         else:
             if answer.status in _EXPECTED[method]:
                 return answer
-            if answer.status == 403 and method != "PUT":  # perhaps no more than "not there"
+            if answer.status == 403 and method != "PUT":  # may only mean "not found"
                 return None
             reason = f"HTTP {answer.status}"
         _log.info("%s %s is left to boto3: %s", method, path, reason)
@@ -162,7 +160,7 @@ class DirectS3:
         """Send and receive.
 
         Raises:
-            OSError, http.client.HTTPException: there is no whole answer.
+            OSError, http.client.HTTPException: there is no complete response.
         """
         headers = self._signer.headers(self._login(), method, path, body, extra, time.time())
         connection = self._connection()
@@ -180,7 +178,7 @@ class DirectS3:
         return Answer(answer.status, data, int(answer.headers.get("content-length") or 0))
 
     def _login(self) -> Login:
-        """Return whom to sign as.
+        """Return the credentials to sign with.
 
         Raises:
             OSError: temporary credentials cannot be renewed; boto3 will say why.
@@ -194,7 +192,7 @@ class DirectS3:
         return Login(found.access_key, found.secret_key, found.token)
 
     def _connection(self) -> http.client.HTTPConnection:
-        """Return a connection nobody else uses, as fresh as there is."""
+        """Return the most recently used idle connection, or a new one."""
         now = time.monotonic()
         with self._lock:
             at, connection = self._idle.pop() if self._idle else (0.0, None)
@@ -231,7 +229,7 @@ class DirectS3:
 def direct_for(driver: Driver, bucket: str) -> DirectS3 | None:
     """Return direct access to what `driver` reaches in `bucket`.
 
-    None where only boto3 knows the way: without credentials, or through a proxy.
+    Return None if only boto3 can be used: without credentials, or behind a proxy.
     """
     from botocore.utils import get_environ_proxies
 
@@ -243,7 +241,7 @@ def direct_for(driver: Driver, bucket: str) -> DirectS3 | None:
 
 
 def _base(driver: Driver, bucket: str) -> str | None:
-    """Return the URL that a key is put after, as boto3 has it."""
+    """Return the URL prefix for keys, the same that boto3 uses."""
     if not _PLAIN.fullmatch(bucket):
         return None
     endpoint = (driver.endpoint or str(driver.client().meta.endpoint_url)).rstrip("/")

@@ -1,7 +1,8 @@
-"""Does this S3 server keep its word? Conditional writes decide who is first; some servers race.
+"""Checks that the S3 server implements conditional writes (If-None-Match) correctly.
 
-A server without them, or with a race in them, would let two workers both believe that they stored
-an outcome first. So it is tried before the first use, with writers that start together.
+Conditional writes decide which writer is first. If a server lacks them or has a race in them, two
+workers could both believe that they stored an outcome first. So the server is tested before first
+use, with concurrent writers.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ _FOLDER = ".probe"  # no key of the layout begins with a dot
 
 
 def check_conditional_writes(client: Any, bucket: str) -> None:
-    """Return if of concurrent conditional PUTs exactly one wins, in each of a few rounds.
+    """Check that exactly one of several concurrent conditional PUTs wins, in a few rounds.
 
     Raises:
         StoreError: the server does not do that and must not be used.

@@ -1,4 +1,4 @@
-"""The bill of materials of a module's own build: CycloneDX 1.6 (ECMA-424) as JSON.
+"""Writes the bill of materials of a module's build, as CycloneDX 1.6 (ECMA-424) JSON.
 
 It is a member of the archive, so its bytes are under the module's signature, and the provenance
 names it with its digest. There is no time and no serial number in it: the same build from the same
@@ -17,7 +17,7 @@ from tinymlaas.contract.manifest import CompilerUsed, ModuleManifest
 
 SBOM_PATH = "sbom.cdx.json"
 SBOM_TYPE = "application/vnd.cyclonedx+json"
-GENERATED = "generated"  # the compiler's own kernels: no part of their own
+GENERATED = "generated"  # the compiler's own kernels: not a separate component
 _NAMED = re.compile(r"(\S+)(?: \(.*?\))? (\S.*)")  # gcc (Debian 12.2.0-14) 12.2.0
 _SEPARATORS = re.compile(r"[-_.]+")
 
@@ -55,7 +55,7 @@ def bill_of_materials(
 
 
 def _module(manifest: ModuleManifest) -> _Part:
-    """Return what was built; its version is its action, for the same action is the same module."""
+    """Describe the module. Its version is the action digest, which determines the module."""
     options = {f"option:{name}": value for name, value in manifest.compiler.options.items()}
     facts = {
         "action": manifest.action_digest,
@@ -104,7 +104,7 @@ def _service(digest: str) -> _Part:
 
 
 def _texts(compiler: CompilerUsed) -> list[_Part]:
-    """Return toolchain and kernel library, which a manifest names by one text each."""
+    """Return toolchain and kernel library, parsed from their strings in the manifest."""
     found = []
     for role, kind, text in (
         ("toolchain", "application", compiler.toolchain),

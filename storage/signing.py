@@ -1,11 +1,11 @@
-"""Keys: ECDSA on P-256 over SHA-256, the one algorithm that all DSSE and Sigstore tools verify.
+"""Signs and verifies with ECDSA P-256 and SHA-256, which all DSSE and Sigstore tools support.
 
-`Signer` is the port; `LocalSigner` holds a key in memory. A later adapter may leave the key where
-it is (KMS). Signatures are DER (ANSI X9.62 Ecdsa-Sig-Value) and, from `LocalSigner`, deterministic
-(RFC 6979): the same module signed twice gives the same envelope.
+`Signer` is the interface; `LocalSigner` holds a key in memory. Another implementation could keep
+the key in a KMS. Signatures are DER (ANSI X9.62 Ecdsa-Sig-Value) and, from `LocalSigner`,
+deterministic (RFC 6979): the same module signed twice gives the same envelope.
 
-Of the two values of ``s`` that verify (s and n - s) only the lower is accepted, and of the
-encodings only DER: whoever changes a signature, though it be to one that is as good, is refused.
+Two values of ``s`` verify (s and n - s). Only the lower one is accepted, and only in DER, so a
+changed signature is refused even if it is mathematically valid.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ _ORDER = 0xFFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632551  # o
 
 @dataclass(frozen=True)
 class PublicKey:
-    """A P-256 public key. `pem` is its one SubjectPublicKeyInfo encoding, `fingerprint` the
+    """A P-256 public key. `pem` is its canonical SubjectPublicKeyInfo encoding, `fingerprint` the
     SHA-256 of that in DER (what ``openssl pkey -pubin -outform DER | sha256sum`` prints).
     """
 

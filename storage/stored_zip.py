@@ -1,9 +1,9 @@
-"""A ZIP with exactly one encoding: every member stored, sorted by path, no time, no owner.
+"""Writes and reads canonical ZIP files: members uncompressed and sorted, without time or owner.
 
 Any unzip reads it (PKWARE APPNOTE 6.3.9, sections 4.3 and 4.4). Our own reader accepts nothing but
-the bytes `write` would give for the same members, so that there is no room for a second file
-behind the first, for other names in the directory than in the headers, or for bytes nobody reads.
-Nothing is compressed: what is read is never larger than what was received.
+the bytes `write` would give for the same members, which rules out an appended second file, names
+that differ between directory and headers, and hidden bytes. Nothing is compressed, so the content
+is never larger than the archive.
 """
 
 from __future__ import annotations
@@ -133,7 +133,7 @@ def _size_fault(members: Mapping[str, bytes]) -> str | None:
 
 
 def _locals(members: Mapping[str, bytes]) -> list[bytes]:
-    """Return headers and contents, in the one order there is."""
+    """Return headers and contents, sorted by path."""
     parts = []
     for path in sorted(members):
         parts += [_LOCAL.pack(_LOCAL_MAGIC, *_common(path, members[path]), 0), path.encode()]

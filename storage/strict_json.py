@@ -1,4 +1,4 @@
-"""Reads JSON from outside strictly; every fault is a `VerificationError` with its reason."""
+"""Reads untrusted JSON strictly; every fault is a `VerificationError` with its reason."""
 
 from __future__ import annotations
 

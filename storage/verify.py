@@ -1,11 +1,11 @@
-"""Verify a module: the envelopes' signatures, then the archive against the signed statements.
+"""Verifies a module: the envelopes' signatures, then the archive against the signed statements.
 
-The order is the point. Nothing in an envelope counts before its signature is verified by a key the
-caller knows; the payload is parsed once, from the very bytes that were verified; and nothing in the
-archive counts before its digest is the signed one.
+The order matters. Nothing in an envelope is trusted before a known key has verified its signature.
+The payload is parsed once, from exactly the verified bytes. Nothing in the archive is trusted
+before its digest matches the signed one.
 
-Every envelope beside an archive must be by a known key for a builder it may speak for, else the
-whole is refused: there is nothing in the file that somebody could have changed unnoticed.
+Every envelope beside an archive must be signed by a known key, for a builder that the key may sign
+for. Otherwise the module is refused, so no part of the file can be changed unnoticed.
 """
 
 from __future__ import annotations
@@ -27,14 +27,15 @@ from tinymlaas.storage.provenance import (
 )
 from tinymlaas.storage.signing import PublicKey, load_public_key
 
-SANDBOXED = "bubblewrap"  # what a provenance says of a build inside the sandbox
+SANDBOXED = "bubblewrap"  # the provenance's value for a build inside the sandbox
 
 
 @dataclass(frozen=True)
 class TrustedKey:
-    """A key, and the builders it may speak for: a key alone is never trusted for everything.
+    """A key, and the builders it may sign for: a key alone is never trusted for everything.
 
-    `refusal` says why its signatures count for nothing, now or ever: revoked, overlap over.
+    `refusal` says why its signatures are not accepted, such as revocation or the end of its
+    overlap.
     """
 
     key: PublicKey
@@ -44,10 +45,10 @@ class TrustedKey:
 
 @dataclass(frozen=True)
 class VerifiedModule:
-    """A module whose every byte is vouched for by `keys`, the distinct ones that count.
+    """A module whose every byte is signed by `keys`, the distinct keys that were accepted.
 
-    `statement` is that of `key`, the first of them, `envelopes` what each has signed; `remarks` are
-    lines that a user should read.
+    `statement` was signed by `key`, the first of them. `envelopes` has each key's envelope.
+    `remarks` are lines that a user should read.
     """
 
     archive: Archive
@@ -58,7 +59,7 @@ class VerifiedModule:
 
     @property
     def key(self) -> PublicKey:
-        """The key of the first envelope that counts."""
+        """The key of the first accepted envelope."""
         return self.keys[0]
 
     @property
@@ -86,12 +87,12 @@ def verify_module(
 ) -> VerifiedModule:
     """Return the module, proven to be what at least `threshold` distinct trusted keys signed.
 
-    `envelopes` is the content of the file beside the archive, one envelope a line; None where there
-    is no such file. With `require_sandbox` only what was built in the sandbox is accepted.
+    `envelopes` is the content of the file beside the archive, one envelope per line; None where
+    there is no such file. With `require_sandbox` only what was built in the sandbox is accepted.
 
     Raises:
-        VerificationError: it is not; each reason names one thing that is wrong. No other error
-            comes of any `archive` and `envelopes` whatever.
+        VerificationError: it is not; each reason names one thing that is wrong. No `archive` or
+            `envelopes` can cause any other exception.
     """
     if not envelopes:
         raise VerificationError("the module is not signed: its envelope is missing or empty")
@@ -115,7 +116,7 @@ def verify_module(
 def _signed(
     envelopes: bytes, trusted: Sequence[TrustedKey]
 ) -> tuple[dict[PublicKey, tuple[Statement, bytes]], list[str]]:
-    """Return what each key that counts has signed, with its envelope, and why others do not."""
+    """Return each accepted key's statement and envelope, and why other keys were not accepted."""
     keys = [entry.key for entry in trusted]
     signed: dict[PublicKey, tuple[Statement, bytes]] = {}
     remarks = []
@@ -135,7 +136,7 @@ def _signed(
 
 
 def _too_few(count: int, threshold: int, remarks: Sequence[str]) -> str:
-    """Say why `count` are too few; what does not count is the reason where there is any."""
+    """Explain why `count` signatures are too few, including why others were not accepted."""
     because = "; ".join(remarks)
     if threshold == 1:
         return because
@@ -152,7 +153,7 @@ def _check_builder(statement: Statement, allowed: frozenset[str]) -> None:
 
 
 def _check_same(first: Statement, other: Statement) -> None:
-    """Refuse two signers that do not speak of the same bytes made from the same parameters."""
+    """Refuse two statements that differ in their subjects or parameters."""
     one, two = (each.predicate.build_definition for each in (first, other))
     if first.subject != other.subject or one.external_parameters != two.external_parameters:
         raise VerificationError("the signed statements are about different modules or parameters")
@@ -161,7 +162,7 @@ def _check_same(first: Statement, other: Statement) -> None:
 def _sandbox(statement: Statement, *, required: bool) -> list[str]:
     """Return the remark on a build outside the sandbox.
 
-    A statement that says nothing is as good as none here: who does not say so did not do it.
+    A statement that names no sandbox counts as a build outside it.
     """
     sandbox = statement.predicate.build_definition.internal_parameters.sandbox
     if sandbox == SANDBOXED:
@@ -173,7 +174,7 @@ def _sandbox(statement: Statement, *, required: bool) -> list[str]:
 
 
 def _check_agreement(archive: Archive, statement: Statement) -> None:
-    """Refuse a statement and a manifest that a confused builder signed together."""
+    """Refuse a statement that contradicts the manifest, which a faulty builder could sign."""
     asked = statement.predicate.build_definition.external_parameters
     manifest = archive.manifest
     if archive.manifest_digest != statement.manifest_digest:

@@ -1,4 +1,4 @@
-"""The argument of `Client`, under the names that the first release gave it."""
+"""Re-exports `FarmSettings` and its helpers under their old names, for backward compatibility."""
 
 from tinymlaas.settings import (
     AMQP_VARIABLE,

@@ -1,4 +1,4 @@
-"""A client with little work of its own, so that measurements show the farm's."""
+"""Submits jobs with a minimal client, so that measurements show the farm's time only."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Measures jobs whose module is stored over HTTP, taking turns with the Python client on AMQP."""
+"""Compares the time of cached jobs over HTTP with that of the Python client over AMQP."""
 
 from __future__ import annotations
 

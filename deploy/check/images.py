@@ -13,8 +13,9 @@ _DIGEST = re.compile(r"@sha256:[0-9a-f]{64}$")
 
 
 def check(overlay: Overlay) -> Iterator[Finding]:
-    """Yield images that may be another tomorrow, and, where nothing comes from outside, foreign
-    ones. A digest of zeros passes: it says itself that it is not known (`unset`).
+    """Yield images that are not pinned, and public registries in an air-gapped overlay.
+
+    A digest of zeros passes: it is the placeholder for a digest that is not known yet (`unset`).
     """
     registries = set()
     for what, field, image in named(overlay):

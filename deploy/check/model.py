@@ -1,4 +1,4 @@
-"""Rendered objects and their pods, and findings about them."""
+"""Defines the types that the checks share: rendered objects, their pods, and findings."""
 
 from __future__ import annotations
 
@@ -152,7 +152,7 @@ def quantity(text: str | int | float) -> float:
     """Return a quantity of Kubernetes (``500m``, ``2Gi``) as a number.
 
     Raises:
-        ValueError: it is none.
+        ValueError: it is not a valid quantity.
     """
     found = re.fullmatch(r"([0-9.]+)([A-Za-z]*)", str(text))
     if found is None or found[2] not in _UNITS:

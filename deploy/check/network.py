@@ -160,7 +160,7 @@ def _leaves(overlay: Overlay, pod: Pod, ports: Iterable[int]) -> bool:
 
 
 def _flows(overlay: Overlay, source: Labels, target: Labels, port: int) -> bool:
-    """Return whether `source` may connect to `port` of `target`, by the policies of both."""
+    """Return whether `source` may connect to `port` of `target`, under the policies of both."""
     leaves = any(
         _covers(overlay, target, rule, port) and _names(rule.get("to"), target)
         for rule in _rules(overlay, source, "Egress")

@@ -1,4 +1,4 @@
-"""Checks the rights of pods by Pod Security's profile ``restricted``, and stricter rules."""
+"""Checks pods against the Pod Security profile ``restricted``, and against stricter rules."""
 
 from __future__ import annotations
 

@@ -31,7 +31,7 @@ _PRIORITIES = {"system-cluster-critical", "system-node-critical"}
 _SCALER_KEYS = {"protocol", "mode", "value", "queueName", "excludeUnacknowledged", "vhostName"}
 
 _Reference = tuple[str, str, str, str | None]
-"""Where it stands, of what kind and name the object is, and which of its keys is meant."""
+"""The field with the reference, the kind and name of its target, and the key in the target."""
 
 
 def check(overlay: Overlay) -> Iterator[Finding]:

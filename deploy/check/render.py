@@ -62,9 +62,9 @@ def completed(found: list[Object]) -> list[Object]:
 
 
 def objects(folder: Path) -> list[Object]:
-    """Return what kustomize makes of `folder`; see `render_all`."""
+    """Return the objects that kustomize renders from `folder`; see `render_all`."""
     command = [_kubectl(), "kustomize", str(folder)]
-    seldom = {"GOGC": "400", **os.environ}  # it spends a fifth of its time on collecting garbage
+    seldom = {"GOGC": "400", **os.environ}  # by default, a fifth of its time is GC
     try:
         ran = subprocess.run(
             command, env=seldom, capture_output=True, text=True, check=False, timeout=_SECONDS

@@ -1,8 +1,8 @@
-"""Validates objects by the schemas of two Kubernetes versions, and of the operators' kinds.
+"""Validates objects against the schemas of two Kubernetes versions and of the operators.
 
-Kubernetes' are those that the package kubernetes-validate has, in its strict form, read once; what
-it finds is what ``kubernetes-validate --strict`` finds, with every mistake of an object and not the
-first alone. The operators' are in ``operators/``, each with where it is from.
+The Kubernetes schemas are the strict ones of the package kubernetes-validate, loaded once. The
+findings equal those of ``kubernetes-validate --strict``, but include every error of an object, not
+only the first. The operators' schemas are in ``operators/``; each names its source.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Checks the settings of containers, by the code that reads them at run time."""
+"""Checks the settings of containers, using the code that reads them at run time."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tinymlaas.settings import AMQP_VARIABLE, SIGNER_VARIABLE
 
 TOKENS = ("TINYMLAAS_STATUS_TOKEN", "TINYMLAAS_API_TOKENS")
 SECRETS = (AMQP_VARIABLE, "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", *TOKENS)
-# Stands for values that only the cluster knows.
+# Placeholders for values that only the cluster knows.
 _FILLED = {
     AMQP_VARIABLE: "amqp://user:secret@rabbitmq:5672/%2F",
     "TINYMLAAS_API_TOKENS": "acme=what-is-in-the-secret",
@@ -29,7 +29,7 @@ POLICY_KEY = "policy.toml"
 
 @dataclass(frozen=True)
 class ContainerEnvironment:
-    """A container's environment. `plain` are values that stand in the manifests, `secret` the
+    """A container's environment. `plain` are values written in the manifests, `secret` the
     references to Secrets, each a name and a key.
     """
 
@@ -81,7 +81,7 @@ def option(container: Mapping[str, Any], name: str) -> str | None:
 
 
 def build_seconds(overlay: Overlay) -> float | None:
-    """Return the time limit of a task by the overlay's policy, or None without a valid policy."""
+    """Return the time limit of a task in the overlay's policy, or None without a valid policy."""
     try:
         return _policy_seconds(overlay)
     except UsageError:

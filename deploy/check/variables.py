@@ -27,9 +27,7 @@ def variables() -> frozenset[str]:
 
 
 def _read_in(source: bytes, name: str) -> Iterator[str]:
-    """Yield our own names, wherever they stand as such, constants that are called variables, and
-    what is asked of an environment.
-    """
+    """Yield TINYMLAAS_* strings, values of *_VARIABLE constants, and keys read from `environ`."""
     for node in ast.walk(ast.parse(source, name)):
         if isinstance(node, ast.Constant) and isinstance(node.value, str):
             if _OURS.fullmatch(node.value):

@@ -1,4 +1,4 @@
-"""The list of all dashboards."""
+"""Lists all dashboards."""
 
 from deploy.grafana import fleet, life, overview, pool, reliability, tenants
 from deploy.grafana.panel import Book

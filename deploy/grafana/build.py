@@ -1,4 +1,4 @@
-"""Builds Grafana's JSON of the dashboards, by grafana-foundation-sdk."""
+"""Builds Grafana's JSON of the dashboards, using grafana-foundation-sdk."""
 
 from __future__ import annotations
 

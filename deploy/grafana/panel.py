@@ -26,9 +26,10 @@ class Query:
 
 @dataclass(frozen=True)
 class Panel:
-    """One panel. `key` is its name in code, unique among all dashboards; `about` says what it
-    shows. `unit` is Grafana's id of one. From `warn` on it is orange, from `bad` on red; with
-    `low` set it is so from there downwards. `width` is of 24 columns.
+    """One panel. `key` is its name in code, unique among all dashboards.
+
+    `about` says what it shows, and `unit` is a Grafana unit id. Values from `warn` up are orange,
+    from `bad` up red; with `low`, values below them are. `width` is in columns, out of 24.
     """
 
     key: str

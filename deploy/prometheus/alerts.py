@@ -23,10 +23,11 @@ class Links:
 
 @dataclass(frozen=True)
 class Alert:
-    """An alert: fires when `expr` has had an answer for `wait`. `panel` names what shows it.
+    """An alert that fires once `expr` has been true for the duration `wait`.
 
-    `summary`, `description` and `choice` may name labels, as ``{{ $labels.pool }}``, and nothing
-    else. `choice` is what the panel's dashboard is to be of: its variable, and the value.
+    `panel` is the key of the dashboard panel that the alert links to. `choice` sets a variable of
+    that dashboard, as ``name=value``. The only templates allowed in `summary`, `description` and
+    `choice` are labels, such as ``{{ $labels.pool }}``.
     """
 
     name: str

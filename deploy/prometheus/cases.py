@@ -1,7 +1,8 @@
 """Test cases for `promtool test rules`: when each alert fires, and when not.
 
-Values are written as promtool has it: ``0+2x30`` begins at 0 and adds 2 thirty times, one value
-each `MINUTES` of the case's pace. An alert that is silent looks at what just does not make it fire.
+Values use promtool's notation: ``0+2x30`` begins at 0 and adds 2 thirty times. `MINUTES` gives the
+time between values for each pace. A case in which the alert stays silent uses values that just miss
+firing it.
 """
 
 from __future__ import annotations
@@ -52,7 +53,7 @@ def _jobs(bad: str, good: str) -> dict[str, str]:
 
 
 def _waits(slow: str, all_: str) -> dict[str, str]:
-    """Return a histogram by what grows beyond the promise's bound, and altogether."""
+    """Return a histogram of waits: its bucket at the objective's bound, and its total count."""
     name = 'tinymlaas_job_wait_seconds_%s{tenant_class="gold"%s}'
     return {name % ("count", ""): all_, name % ("bucket", ', le="60.0"'): slow}
 
@@ -64,7 +65,7 @@ def _store(errors: str, count: str) -> dict[str, str]:
     }
 
 
-MINUTES = {"minutes": 1, "hours": 30}  # of a step: what looks back for days goes in larger ones
+MINUTES = {"minutes": 1, "hours": 30}  # per step; rules that look back for days use long steps
 _FLEET = {"instance": "d:9100"}
 _WENT_BACK = 'tinymlaas_rollouts_failed_total{instance="d:9100"}'
 _ONLINE = 'tinymlaas_devices{instance="d:9100", state="online"}'
@@ -105,7 +106,7 @@ CASES: tuple[Case, ...] = (
     Case("TinymlaasLoopStuck", {_LOOP: "29x5"}, 5),
     Case("TinymlaasPoolWithoutWorkers", _pool("1x20", "0x20", "running"), 20, [_TVM]),
     Case("TinymlaasPoolWithoutWorkers", _pool("1x20", "0x9 1x11"), 20),
-    # A pool scaled to none; whoever scheduled before still shows what it saw last.
+    # A pool scaled to zero; the previously active scheduler still exports its last values.
     Case("TinymlaasPoolWithoutWorkers", _pool("0x20", "0x20") | _FORMER, 20),
     Case(
         "TinymlaasQueueGrows",

@@ -1,7 +1,7 @@
 """Defines recording rules, for queries that dashboards and alerts share.
 
-What a scheduler shows of now (its gauges) counts only while it is the active one: one that stands
-by may still show what it saw last.
+A scheduler's gauges count only while it is active, because a standby scheduler may still export its
+last values.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ NOW = (
     _now("tinymlaas_oldest_task_seconds", "pool"),
 )
 
-# Of each stage of a job: how many come by, how many end badly, how long they take.
+# For each stage of a job: rate, error rate and duration.
 _STAGES = {
     "request": (
         "sum(rate(tinymlaas_jobs_accepted_total[5m]))"

@@ -12,7 +12,7 @@ PERIOD = "30d"
 WAIT_SECONDS = 60
 LEAST_EVENTS = 10  # in the long window, because one failure among three jobs is no trend
 
-# (budget spent as many times too fast, long window, short window)
+# (burn rate, long window, short window)
 FAST = ((14.4, "1h", "5m"), (6.0, "6h", "30m"))
 SLOW = ((3.0, "1d", "2h"), (1.0, "3d", "6h"))
 WINDOWS = ("5m", "30m", "1h", "2h", "6h", "1d", "3d", PERIOD)

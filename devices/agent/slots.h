@@ -1,4 +1,4 @@
-/* The two slots for modules, and the journal that says which of them counts. */
+/* The two slots for modules, and the journal that says which of them is active. */
 #ifndef TINYMLAAS_SLOTS_H
 #define TINYMLAAS_SLOTS_H
 

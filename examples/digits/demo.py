@@ -52,9 +52,9 @@ class Digits:
 
 @dataclass(frozen=True)
 class Side:
-    """One way to run the digits: the module chosen, what it did, and who is its judge on the host.
+    """The results for one form of the model, float or int8: the chosen module and its run.
 
-    `expected` has the judge's outputs, one array a digit.
+    `judge` names the reference runtime on the host, and `expected` has its output for each digit.
     """
 
     title: str

@@ -1,1 +1,1 @@
-"""The HTTP API of a farm: a client for each request, behind a token for each tenant."""
+"""The HTTP API of a farm: each tenant has a token, and each request calls the Python client."""

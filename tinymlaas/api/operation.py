@@ -1,4 +1,4 @@
-"""What an operation of the API is: one description serves the router and the OpenAPI document."""
+"""Defines an API operation; the router and the OpenAPI document use the same definition."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""For audits: the evidence file of a module, and the modules that a faulty compiler made."""
+"""Supports audits: makes a module's evidence file, and finds the modules of a faulty compiler."""

@@ -1,1 +1,1 @@
-"""Device profiles: the boards we ship, and the loading and checking of anyone's."""
+"""Device profiles: the shipped boards, and the code that loads and checks any profile."""

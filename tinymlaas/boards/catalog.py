@@ -1,4 +1,4 @@
-"""Boards by name: those shipped, one TOML file each, and those of the user's own."""
+"""Looks up boards by name: the shipped ones, one TOML file each, and the user's own."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reading a device profile, and every mistake in it at once, each with its line."""
+"""Reads a device profile, and reports all its mistakes at once, each with its line number."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Makes a device profile of what a device reports about itself."""
+"""Builds a device profile from what a device reports about itself."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What must be true of a device profile beyond the types of its fields.
+"""Checks the rules that a device profile must meet beyond the types of its fields.
 
 Each rule looks at the values that are well formed and yields the path and the text of every
 mistake it finds; a value that is malformed is None here and has been reported already.

@@ -1,4 +1,4 @@
-"""Compiles a model for several boards, for the one table of ``compile`` and ``fit``."""
+"""Compiles a model for several boards, for the comparison table of ``compile`` and ``fit``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the commands for devices and rollouts share: the fleet, conditions and shares."""
+"""Opens the fleet and parses the options that the commands for devices and rollouts share."""
 
 from __future__ import annotations
 

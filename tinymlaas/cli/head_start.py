@@ -1,4 +1,4 @@
-"""Has the sandbox load its modules while a command still loads its own, on another processor."""
+"""Starts the sandbox early, so that it imports its modules in parallel with the command."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a person may do where no module fits the board: named with the estimate of what it takes."""
+"""Suggests what to try if no module fits the board: int8 (with a size estimate), other boards."""
 
 from __future__ import annotations
 

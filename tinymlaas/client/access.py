@@ -1,4 +1,4 @@
-"""Reads and asks for the state of one tenant's jobs; the methods of `Client` are built on it."""
+"""Reads and queries the state of one tenant's jobs; the methods of `Client` are built on it."""
 
 from __future__ import annotations
 

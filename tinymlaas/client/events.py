@@ -1,4 +1,4 @@
-"""Hands a client's events to whoever follows the job, and keeps how recent jobs ended."""
+"""Passes a client's events to the followers of each job, and remembers how recent jobs ended."""
 
 from __future__ import annotations
 

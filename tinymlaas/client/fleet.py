@@ -1,4 +1,4 @@
-"""`Fleet` manages a tenant's devices and rollouts, by the store that the device server reads."""
+"""`Fleet` manages a tenant's devices and rollouts, through the store shared with the server."""
 
 from __future__ import annotations
 
@@ -156,7 +156,8 @@ class Fleet:
         while True:
             number = self._store.next_number()
             later = (order.version + 1 for order in self._orders(self._store.inbox().rollouts))
-            # The time keeps versions rising over the loss of a store; the orders, over bad clocks.
+            # Versions must always rise. The clock ensures that even if the store was lost; the
+            # versions of earlier orders ensure it even if the clock is wrong.
             version = max([int(time.time()), *(each for each in later if each < 1 << 32)])
             files = [self._maker.signed(each, version) for each in made]
             order = self._order(files, plan, name, number)
@@ -189,7 +190,7 @@ class Fleet:
         return self._status(self._find(rollout_id))
 
     def watch(self, rollout_id: str, timeout: float | None = None) -> Iterator[RolloutStatus]:
-        """Yield a rollout's status now and at each change, until it is done, stopped or back.
+        """Yield a rollout's status now and at each change, until done, stopped or rolled back.
 
         Raises:
             UnknownRollout: there is none with this id.
@@ -215,14 +216,14 @@ class Fleet:
         return RolloutList(rollouts=tuple(self._status(o).summary() for o in self._orders(numbers)))
 
     def steer(self, rollout_id: str, command: Command | str, wait: float = 10.0) -> RolloutStatus:
-        """Have a rollout ``pause``, ``resume``, ``stop`` or go ``back``.
+        """Send a rollout the command ``pause``, ``resume``, ``stop`` or ``back`` (roll back).
 
         Return its status once the server has done so, or after `wait` seconds; the command stays
         in the store for it.
 
         Raises:
             UnknownRollout: there is none with this id.
-            UsageError: there is no such command, or the rollout is going back.
+            UsageError: there is no such command, or the rollout is being rolled back.
         """
         if command not in tuple(Command):
             raise UsageError(f"a rollout can {', '.join(Command)}, not {command[:40]!a}")
@@ -257,7 +258,7 @@ class Fleet:
         return found
 
     def _check_version(self, order: RolloutOrder) -> None:
-        """Refuse a version that means something else already: devices tell modules by it."""
+        """Refuse a version that is already used: devices identify modules by their version."""
         for other in self._orders(self._store.inbox().rollouts):
             if other.version == order.version and (
                 other.images != order.images or self._status(other).going_back
@@ -340,7 +341,8 @@ class Fleet:
 def _has_ended(status: RolloutStatus) -> bool:
     if status.devices.updating or status.state in (RolloutState.RUNNING, RolloutState.PAUSED):
         return False
-    if status.state is RolloutState.STOPPED and status.going_back:  # unless sleepers are awaited
+    # A rollback still waits for sleeping devices, unless some device has failed to roll back.
+    if status.state is RolloutState.STOPPED and status.going_back:
         return any(each.step is Step.DONE and each.reason for each in status.progress.values())
     return True
 

@@ -92,7 +92,7 @@ class ImageMaker:
         """Return the winner's image or, if it can have none, that of the next best candidate."""
         try:
             return self._image(race)
-        except (Rejection, ToolchainError):  # the second: the farm made none, and we have no gcc
+        except (Rejection, ToolchainError):  # ToolchainError: no image from the farm, no local gcc
             cost = _COSTS[Objective(arguments["objective"])]
             others = (each for at, each in enumerate(race.candidates) if at != race.chosen)
             verified = [each for each in others if each.status is CandidateStatus.VERIFIED]
@@ -104,7 +104,7 @@ class ImageMaker:
             raise
 
     def _image(self, job: JobStatus) -> Image:
-        """Take the farm's image, which the module's provenance vouches for, or make one here."""
+        """Take the farm's image, whose digest is in the module's provenance, or make one here."""
         if job.status is not JobState.DONE:
             raise (Rejection if job.status is JobState.REJECTED else Failure)(*job.reasons)
         farm = self._farm
@@ -120,7 +120,7 @@ class ImageMaker:
 def _classes(devices: Iterable[DeviceFacts]) -> list[tuple[DeviceFacts, int]]:
     """Return each class as a device with the least memory of all in it, and their number.
 
-    The float ABI makes no class: no float is passed between firmware and image.
+    The float ABI does not matter here: no float is passed between firmware and image.
     """
     classes: dict[object, list[DeviceFacts]] = defaultdict(list)
     for facts in devices:

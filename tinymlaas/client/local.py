@@ -1,4 +1,4 @@
-"""Reaches the farm inside this process; its store is a folder."""
+"""Connects a client to the farm that runs inside this process, with a folder as its store."""
 
 from __future__ import annotations
 

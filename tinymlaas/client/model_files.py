@@ -1,4 +1,4 @@
-"""Reads a model as one file, with weights that it keeps in files beside it."""
+"""Reads a model and its external weight files into a single file."""
 
 from __future__ import annotations
 

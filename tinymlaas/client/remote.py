@@ -1,4 +1,4 @@
-"""Reaches a farm elsewhere: by RabbitMQ for messages, by an S3 bucket for files."""
+"""Connects a client to a remote farm, using RabbitMQ for messages and an S3 bucket for files."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Words and numbers that describe candidates, for the terminal and the status page."""
+"""Formats the texts and numbers that describe candidates, for the terminal and the status page."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The NPUs and GPUs that a board may have beside its core, and whose work they are."""
+"""Lists the supported accelerators (NPUs and GPUs), and the built-in compiler for each."""
 
 from __future__ import annotations
 
@@ -9,6 +9,6 @@ ETHOS_U = (
 )
 GPU = "gpu"
 COMPILER_OF = {**dict.fromkeys(ETHOS_U, "ethos-u"), GPU: "gpu"}
-"""The name of the built-in compiler for each; its pool and its extra are called the same."""
+"""The built-in compiler for each accelerator; its pool and its pip extra have the same name."""
 GPU_STAND_IN = "the CPU"
 """The `machine` of a GPU module whose kernels ran as C."""

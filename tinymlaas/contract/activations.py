@@ -1,4 +1,7 @@
-"""The element types of a quantised model's activations; apart, so that `--help` loads no more."""
+"""Defines the element types of a quantised model's activations.
+
+This is a separate module so that ``--help`` can list them without slow imports.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Moves newer fields out of a message's data, where the first release refuses them, and back."""
+"""Moves newer fields out of a message's data before sending, and back in after receiving.
+
+This is for backward compatibility: older versions refuse unknown fields in the data.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,7 @@ EACH = "__all__"
 
 
 def picked(value: Any, fields: Fields) -> Any:
-    """Return those of `fields` that are set in `value`, nested as there; None if none is."""
+    """Return the `fields` that are set in `value`, with the same nesting; None if none is set."""
     if value is None:
         return None
     if EACH in fields:
@@ -30,7 +33,7 @@ def picked(value: Any, fields: Fields) -> Any:
 
 
 def merged(value: Any, fields: Fields, additions: object) -> Any:
-    """Return `value` with what `picked` has taken. Additions of a newer version are ignored.
+    """Return `value` with the result of `picked` put back. Unknown additions are ignored.
 
     Raises:
         ValueError: an addition is not valid, or does not have the shape of `value`.

@@ -1,4 +1,4 @@
-"""The base class of all models in the contract."""
+"""Defines the base class of all pydantic models in the contract."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ def _whole(value: object) -> object:
 
 
 WHOLE = BeforeValidator(_whole)
-"""Of an integer from outside: 4.0 is one too, for JSON has one kind of number."""
+"""Makes an integer field accept 4.0 too, because JSON has only one type of number."""
 
 
 class Model(BaseModel):
@@ -25,15 +25,15 @@ class Model(BaseModel):
 
 
 def build_models(kind: type[Model] = Model) -> None:
-    """Build the validators of all imported models now, or each fork would build its own."""
+    """Build the validators of all imported models now, so that forks need not build their own."""
     for model in kind.__subclasses__():
         model.model_rebuild(raise_errors=False)
         build_models(model)
 
 
 def added(default: Any) -> Any:
-    """Return the default value for a field that was added after the first release.
+    """Declare a field that is left out of the JSON while it has its `default` value.
 
-    The first release refuses unknown fields, so the field is written only if it has another value.
+    Use it for new fields, for backward compatibility: older versions refuse unknown fields.
     """
     return Field(default, exclude_if=lambda value: value == default)

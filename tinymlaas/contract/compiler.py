@@ -1,4 +1,4 @@
-"""The compiler plugin interface: what goes in (`CompileTask`) and what comes out (`Compiled`)."""
+"""Defines the compiler plugin interface: its input (`CompileTask`) and output (`Compiled`)."""
 
 from __future__ import annotations
 
@@ -59,15 +59,14 @@ class ConditionalVariant(Model):
 class CompilerDescription(Model):
     """Answer of ``describe``. A compiler that names `accelerators` is for boards with one only.
 
-    `build` changes whenever the compiler may produce other bytes from the same task (it goes into
-    the action digest with name and version); `kernels` are the kernel libraries to choose from;
-    `options` are the option names understood with the values allowed, the first being the default;
-    one called ``objective`` is given the job's objective where its values have it. An automatic
-    choice tries the options of each of `variants`, where none are named every ``objective``,
-    and those of the `conditional_variants` that suit.
-    `unavailable` says by name why kernel libraries of `kernels` cannot be used as things are
-    installed here. `estimates` says that ``estimate`` is answered, `taps` that a `CompileTask` that
-    is `tapped` is understood. Those of `cores` that older schedulers would refuse are moved to
+    `build` changes whenever the compiler may produce other bytes from the same task; it is part of
+    the action digest, with name and version. `kernels` are the kernel libraries to choose from.
+    `options` maps each option to its allowed values, the default first. An option called
+    ``objective`` is set to the job's objective if that is an allowed value. An automatic choice
+    tries each of `variants` (or every ``objective`` if there are none), and the
+    `conditional_variants` that apply. `unavailable` maps kernel libraries to the reason why this
+    installation cannot use them. `estimates` says that ``estimate`` is supported, `taps` that a
+    `tapped` `CompileTask` is. Cores that older schedulers would refuse are moved from `cores` to
     `added_cores`.
     """
 
@@ -144,8 +143,8 @@ class Estimate(Model):
     """Answer of ``estimate``: bytes of the whole linked image, predicted before compiling.
 
     `ram_bytes` is arena, static data and stack. Each should be within `ESTIMATE_ERROR` of the
-    linked size. The other two are certain, however wrong the estimate may be: where a board has
-    less, the module is not compiled for it. 0 is always true.
+    linked size. The other two fields are guaranteed lower bounds: the module is not compiled for a
+    board that has less. 0 is always a valid bound.
     """
 
     flash_bytes: Annotated[int, Field(ge=0)]
@@ -158,7 +157,7 @@ ESTIMATE_ERROR = 0.15
 
 
 class ArenaTensor(Model):
-    """A boundary tensor and its place: `offset` bytes from the start of the arena."""
+    """An input or output tensor, at `offset` bytes from the start of the arena."""
 
     spec: TensorSpec
     offset: Annotated[int, Field(ge=0)]
@@ -169,10 +168,10 @@ class Tap(Model):
 
     It is output `output` of operator `layer` of the model as given (in the file's order, of the
     first subgraph; both from 0), in the model's own layout. `operator` names what computes it:
-    several of the model's operators where they are computed in one, the last being `layer`.
-    `channels` are those of the last axis that `tensor` has, where some were left out: else none.
-    If `tensor` has the axes in another order, `axes` is that order. It may hold uint8 as the int8
-    that are 128 less.
+    several of the model's operators where they are computed in one, the last being `layer`. If some
+    channels of the last axis were dropped, `channels` lists those that `tensor` has; else it is
+    empty. If `tensor` has the axes in another order, `axes` is that order. It may store uint8
+    values as int8, minus 128.
     """
 
     layer: Annotated[int, Field(ge=0)]
@@ -187,7 +186,8 @@ LONGEST_LAYER_NAME = 200
 
 
 class CompiledLayer(Model):
-    """A layer whose cycles are counted apart: from the call of its C `function` to the next one's.
+    """A layer whose cycles are counted separately: from the call of its C `function` to the next
+    one's.
 
     The function must not be inlined. Symbols that begin with ``<function>_`` count as its flash.
     `operator` and `name` say what it is in the model, `ram_bytes` how much of the arena is in use.
@@ -220,7 +220,7 @@ class Unlinked(Model):
 
 
 class AcceleratorWork(Model):
-    """An NPU's part of one inference, by its compiler's model; `cycles` are of its own clock."""
+    """An NPU's share of one inference, as its compiler estimates it; `cycles` are NPU cycles."""
 
     cycles: Annotated[int, Field(ge=0, le=1 << 60)]
     macs: Annotated[int, Field(ge=0, le=1 << 60)]
@@ -238,8 +238,8 @@ class Compiled(Model):
     output folder, `include_dirs` are folders there. `weight_bytes` counts read-only data as
     emitted. `cflags` are further compiler flags the sources need, from the service's allow-list.
     `extras` are further files that belong beside the sources (a CMake file). `unlinked` is set
-    where the sources cannot be compiled here. `taps` are of a tapped task, in the order in which
-    they are computed. `layers` are listed by ``compile --profile``.
+    where the sources cannot be compiled here. `taps` are set for a tapped task, in the order in
+    which they are computed. `layers` are listed by ``compile --profile``.
     """
 
     interface: int = INTERFACE_VERSION

@@ -1,4 +1,4 @@
-"""One message as a queue delivers it, and the token that acknowledges it."""
+"""Defines a message as a queue delivers it, and the token that acknowledges it."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from typing import NamedTuple
 class Token(NamedTuple):
     """Identifies a delivery, to acknowledge it.
 
-    `epoch` counts connections. After a new one the token is void: the broker has put the message
-    back into the queue `source` and delivers it again.
+    `epoch` counts connections. After a reconnect the token is invalid: the broker has put the
+    message back into the queue `source` and delivers it again.
     """
 
     source: str
@@ -20,11 +20,11 @@ class Token(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Delivery:
-    """One message as it came.
+    """One message as it was received.
 
     `reply_to` and `correlation_id` are set by its sender, and no more trusted than the body. The
     broker checks the `routing_key` (`broker.topology.sent_by`); it is None for a message of this
-    process. `earlier` deliveries of the message were not acknowledged.
+    process. `earlier` counts its previous, unacknowledged deliveries.
     """
 
     token: Token

@@ -1,4 +1,4 @@
-"""What a device is (`DeviceProfile`) and what a compiler may see of it (`CapabilityClass`)."""
+"""Defines a board (`DeviceProfile`) and the part of it that compilers see (`CapabilityClass`)."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ class Core(StrEnum):
 
 LINUX_CORES = (Core.AARCH64, Core.ARMV7, Core.RV64GC, Core.RV64GCV, Core.X86_64)
 FIRST_CORES = tuple(Core)[: tuple(Core).index(Core.HOST) + 1]
-"""The cores that every release knows."""
+"""The cores that all versions know; others are sent separately, for backward compatibility."""
 
 
 class Fpu(StrEnum):
@@ -123,12 +123,12 @@ def _https(url: str) -> str:
 
 
 class Timing(Model):
-    """How fast a board's flash is at its clock, and the power it takes.
+    """How fast a board's flash is at its clock, and the power that the board draws.
 
     A read of `line_bytes` takes `wait_states` further cycles, unless a cache has them; a line
-    buffer is a cache of one line. With `prefetch` the next line of code is read ahead.
-    `correction` multiplies the modelled cycles. `milliwatts` are taken during an inference, as
-    measured by `milliwatts_source`.
+    buffer is a cache of one line. With `prefetch` the next line of code is read ahead. `correction`
+    multiplies the modelled cycles. `milliwatts` is the power during an inference, as measured by
+    `milliwatts_source`.
     """
 
     wait_states: Annotated[int, Field(ge=0, le=100_000)] = 0
@@ -145,9 +145,9 @@ class DeviceProfile(Model):
     """A board: what it is, where that is written (`datasheet`), and how it can be simulated.
 
     `clock_hz` is the core's maximum clock on this board, None for the host. `simulator` is a QEMU
-    machine that runs this core's code, if there is one; the run's memory map is then the machine's,
-    the fit verdict the board's own. Without `timing` its flash is taken to have no wait states.
-    An NPU runs at the core's clock unless `accelerator_clock_hz` is given.
+    machine that runs this core's code, if there is one; the module then runs with the machine's
+    memory map, but must fit the board's. Without `timing` its flash is taken to have no wait
+    states. An NPU runs at the core's clock unless `accelerator_clock_hz` is given.
     """
 
     name: Annotated[str, Field(pattern=r"^[a-z0-9][a-z0-9-]*$")]

@@ -1,4 +1,4 @@
-"""Digests and the canonical JSON they are taken over."""
+"""Computes SHA-256 digests, and the canonical JSON that they are computed from."""
 
 from __future__ import annotations
 

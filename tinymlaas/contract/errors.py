@@ -1,13 +1,13 @@
-"""Typed errors. Every error says what is wrong in one line and, where it can, what to do next.
+"""Defines the errors. Each says in one line what is wrong and, if possible, what to do next.
 
-Two families decide what becomes of a job: `Rejection` is the input's fault (exit 2, status
-``rejected``), `Failure` is ours (exit 1, status ``failed``). `Retryable` marks failures that a
-second try may cure.
+Two families decide how a job ends: `Rejection` is the input's fault (exit 2, status ``rejected``),
+`Failure` is ours (exit 1, status ``failed``). `RetryableFailure` marks failures that a retry may
+fix.
 """
 
 from __future__ import annotations
 
-_LONGEST = 2000  # characters of a reason: it may quote names from outside, of any length
+_LONGEST = 2000  # characters of a reason: it may quote untrusted names of any length
 
 
 class TinymlaasError(Exception):
@@ -17,7 +17,7 @@ class TinymlaasError(Exception):
     retryable = False
 
     def __init__(self, *reasons: str) -> None:
-        """Keep the reasons, each folded to one line, not too long, that a terminal may be shown."""
+        """Keep the reasons, each as one line of limited length that is safe to print."""
         self.reasons: tuple[str, ...] = tuple(_shortened(one_line(each)) for each in reasons)
         super().__init__("; ".join(self.reasons))
 
@@ -27,7 +27,7 @@ def _shortened(line: str) -> str:
 
 
 def one_line(text: str) -> str:
-    """Return `text`, in which names come from outside, on one line that a terminal may be shown.
+    """Return `text`, which may contain untrusted names, as one line that is safe to print.
 
     Control characters and bytes that are no text are escaped.
     """
@@ -70,7 +70,7 @@ class VerificationError(Rejection):
 
 
 class Failure(TinymlaasError):
-    """Something of ours went wrong; the input may be fine."""
+    """An internal error; the input may be fine."""
 
 
 class CompilerCrashed(Failure):
@@ -86,6 +86,6 @@ class StoreError(Failure):
 
 
 class RetryableFailure(Failure):
-    """A failure that a second try may cure."""
+    """A failure that a retry may fix."""
 
     retryable = True

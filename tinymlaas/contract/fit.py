@@ -1,4 +1,4 @@
-"""Which boards can run a model, by estimate or by a compile that was tried."""
+"""Defines the report on which boards can run a model, from estimates or real compiles."""
 
 from __future__ import annotations
 
@@ -24,11 +24,14 @@ class Verdict(StrEnum):
 
 
 class BoardFit(Model):
-    """One board. Sizes are bytes, of a candidate of the compiler that leaves most room; `level`
-    says how they are known.
+    """The result for one board.
 
-    Capacities are those of all regions, 0 where memory is not limited. `module_digest` is of the
-    module that was verified. `time_level` says how the time of a compared board is known.
+    Sizes are in bytes, for a candidate of the compiler that leaves most room; `level` says how they
+    were obtained.
+
+    Capacities are summed over all regions, 0 where memory is not limited. `module_digest`
+    identifies the module that was verified. `time_level` says how the time of a compared board was
+    obtained.
     """
 
     board: str

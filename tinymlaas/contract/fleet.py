@@ -1,4 +1,4 @@
-"""Devices of a tenant, and rollouts of modules to them. Times are seconds since 1970."""
+"""Defines a tenant's devices, and rollouts of modules to them. Times are seconds since 1970."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ MOST_DEVICES = 100_000
 HEARTBEAT_SECONDS = 30.0
 """A device server writes its list of devices at least this often."""
 KEPT_SECONDS = 90 * 86_400
-"""A device that is away for so long is forgotten, unless it has a key or labels."""
+"""A device that is offline for this long is forgotten, unless it has a key or labels."""
 ABSENT_SECONDS = 3 * HEARTBEAT_SECONDS
 
 
@@ -63,7 +63,7 @@ class Registration(Model):
 
 
 class DeviceStatus(Model):
-    """A device. It is `online` while it is registered and answers; `seen` is 0 if it never was."""
+    """A device. It is `online` while it is registered and answers; `seen` is 0 if never seen."""
 
     facts: DeviceFacts
     labels: dict[str, str] = {}
@@ -90,7 +90,7 @@ class DeviceStatus(Model):
 
 
 class DeviceList(Model):
-    """All devices, as `server` knew them at the time `written`. It is empty if that has stopped."""
+    """All devices, as `server` knew them at the time `written`. `server` is empty once it stops."""
 
     written: float = 0.0
     server: str = ""
@@ -124,7 +124,7 @@ class RolloutImage(Model):
 
     @property
     def extensions(self) -> tuple[int, int, int]:
-        """What it needs of its core, numbered as in the image's header."""
+        """The core extensions that it needs, numbered as in the image's header."""
         return _extensions(self)
 
 
@@ -135,10 +135,10 @@ def _extensions(of: RolloutImage | DeviceFacts) -> tuple[int, int, int]:
 class RolloutPlan(Model):
     """Which devices a rollout is for, and how it proceeds.
 
-    `to` are conditions (`DeviceStatus.meets`). Each of `groups` is how many devices are updated in
-    all by its end, as ``5`` or ``20%``. The rollout goes back when more than the share `stop_at` of
-    the started devices have failed. A device fails if it is silent for `timeout` seconds during its
-    update. At most `at_once` devices are updated at a time.
+    `to` are conditions (`DeviceStatus.meets`). Each of `groups` is the total number of devices
+    updated by the end of that group, as ``5`` or ``20%``. The rollout is rolled back when more than
+    the share `stop_at` of the started devices have failed. A device fails if it is silent for
+    `timeout` seconds during its update. At most `at_once` devices are updated at a time.
     """
 
     to: tuple[str, ...] = ()
@@ -234,7 +234,7 @@ class DeviceProgress(Model):
 
 
 class DeviceCounts(Model):
-    """Devices by their step. Those that are returning count as `updating`."""
+    """Devices by their step. Those that are rolling back count as `updating`."""
 
     waiting: int = 0
     updating: int = 0
@@ -244,7 +244,7 @@ class DeviceCounts(Model):
 
 
 class RolloutSummary(Model):
-    """A rollout's state. `going_back` says why it takes its module back, if it does.
+    """A rollout's state. `going_back` is the reason for its rollback, if there is one.
 
     `reasons` counts devices by the reason why they failed or cannot go on.
     """
@@ -259,13 +259,13 @@ class RolloutSummary(Model):
 
 
 class RolloutStatus(RolloutSummary):
-    """A rollout's state with each device's. The server has carried out `commands` commands."""
+    """The state of a rollout and of each device. `commands` counts the commands carried out."""
 
     commands: int = 0
     progress: dict[str, DeviceProgress] = {}
 
     def summary(self) -> RolloutSummary:
-        """Return it without the single devices."""
+        """Return it without the state of each device."""
         return RolloutSummary(**{name: getattr(self, name) for name in RolloutSummary.model_fields})
 
 

@@ -1,4 +1,4 @@
-"""Results of past races: a similar model's race then begins with the best guess."""
+"""Defines the records of past races, used to try the best candidates first for a similar model."""
 
 from __future__ import annotations
 

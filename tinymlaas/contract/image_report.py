@@ -1,4 +1,4 @@
-"""What `tinymlaas image --json` prints."""
+"""Defines the output of `tinymlaas image --json`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The status of a job, as clients return it and `submit`, `status` and `fetch` print it."""
+"""Defines a job's status, as clients return it and `submit`, `status` and `fetch` print it."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tinymlaas.contract.report import CandidateReport
 
 
 class Submitted(Model):
-    """A request that the broker has; `replays` is the earlier job whose order it repeats."""
+    """A request that the broker accepted; `replays` is the earlier job whose order it repeats."""
 
     job_id: JobId
     tenant: TenantName
@@ -91,7 +91,7 @@ def status_of_standing(standing: JobStanding, state: JobState) -> JobStatus:
 
 
 def status_of_end(end: JobEnd, store: str, notes: tuple[str, ...] = ()) -> JobStatus:
-    """Return the status of a job that has ended; `store` is the URL below which its module is."""
+    """Return the status of a job that has ended; `store` is the base URL of its module."""
     result = end.result
     module = result.module if result else None
     return JobStatus(

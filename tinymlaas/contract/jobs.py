@@ -1,4 +1,4 @@
-"""A candidate to build and its outcome, as scheduler and workers exchange them."""
+"""Defines a candidate to build and its outcome, as scheduler and workers exchange them."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ class Outcome(Model):
     archive_digest: Sha256 | None = None
 
     def answers(self, compiler: str, action_digest: str) -> bool:
-        """Return whether it is of this very action, by this compiler, about the module it names."""
+        """Return whether its report matches this compiler, this action and its own archive."""
         report = self.report
         return (report.compiler, report.action_digest, report.module_digest) == (
             compiler,

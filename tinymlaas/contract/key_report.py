@@ -1,4 +1,4 @@
-"""What `tinymlaas keys … --json` prints."""
+"""Defines the output of `tinymlaas keys … --json`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How many jobs and tasks there are at a moment."""
+"""Defines the current counts of jobs, tasks and workers."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ class PoolNow(NamedTuple):
     """Workers and tasks of a pool.
 
     `busy` workers are among the `workers` alive. Tasks are `waiting` in the scheduler, or sent and
-    `running`. `oldest` is the seconds that the oldest task which no worker has begun has waited.
+    `running`. `oldest` is how many seconds the oldest unstarted task has waited.
     """
 
     workers: int

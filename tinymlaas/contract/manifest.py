@@ -1,4 +1,4 @@
-"""The module manifest: everything a loader, a person or an auditor may ask of an archive."""
+"""Defines the module manifest, which describes an archive to loaders, users and auditors."""
 
 from __future__ import annotations
 
@@ -15,10 +15,10 @@ MODULE_FORMAT = 1
 
 
 class Level(StrEnum):
-    """How a number is known. A number is never printed under another's label.
+    """How a number was obtained. A number is always printed with its own level.
 
-    host: by the same kernels compiled for this machine, not by the module itself. modelled: each
-    executed instruction was priced by a model of the core and its flash.
+    host: by running the same kernels compiled for this machine, not the module itself. modelled:
+    each executed instruction was given its cycles by a model of the core and its flash.
     """
 
     ESTIMATED = "estimated"
@@ -58,7 +58,7 @@ class RegionUse(Model):
 
 
 class Footprint(Model):
-    """What the board's own link says. Bytes.
+    """The memory that the module uses when linked for the board, in bytes.
 
     `flash_bytes` is the whole linked image (start-up code, module, run-time library, initialised
     data); `ram_bytes` is arena + data + bss + stack, the stack by watermark where the module was
@@ -80,10 +80,10 @@ class Footprint(Model):
 class Numerics(Model):
     """Largest differences from the reference over all golden samples.
 
-    `max_rel_error` is `max_abs_error` over the range (max − min) of that output's reference.
-    `tolerance` is the bound on `max_rel_error` that was applied. Of several outputs these are of
-    the one nearest to its bound, or furthest beyond it; `bit_exact` is of all.
-    Of a module that was judged layer by layer, `tolerance` bounds later runs only.
+    `max_rel_error` is `max_abs_error` divided by the range (max − min) of that output's reference.
+    `tolerance` is the bound on `max_rel_error` that was applied. With several outputs, the numbers
+    are for the one nearest to its bound, or furthest beyond it; `bit_exact` covers all. For a
+    module that was verified layer by layer, `tolerance` applies to later runs only.
     """
 
     max_abs_error: float
@@ -95,7 +95,7 @@ class Numerics(Model):
 class LayerNumerics(Model):
     """One tensor between layers: output of operator `layer` of the model, counted from 0.
 
-    `operator` names all that were computed in one to give it, `layer` the last of them.
+    `operator` names all operators that were fused to compute it; `layer` is the last of them.
     """
 
     layer: int
@@ -107,9 +107,9 @@ class LayerNumerics(Model):
 class Layers(Model):
     """The tensors inside a module against the reference's, in the order they are computed.
 
-    Of the model's `tensors` (all outputs of its operators) the `compared` exist in both: what is
-    fused away is in no module. Of these `exact` are the same to the bit. `first` is the first that
-    is not, `beyond` the first that is farther off than rounding there explains.
+    `tensors` counts the outputs of the model's operators. `compared` counts those that the module
+    has too (fused ones do not exist in it), and `exact` those that match to the bit. `first` is the
+    first that differs, `beyond` the first that differs by more than rounding explains.
     """
 
     tensors: int
@@ -121,7 +121,7 @@ class Layers(Model):
 
 PARTLY_STEPWISE = ", each layer within one step, or 15% after a hidden rounding"
 STEPWISE = ", each layer within one step"
-"""Ends `Verification.reference` if that was the test, and not the tolerance of the outputs."""
+"""Suffix of `Verification.reference` if layers were checked instead of the outputs' tolerance."""
 
 
 class Verification(Model):

@@ -1,4 +1,4 @@
-"""The messages between clients and the farm: CloudEvents 1.0 in structured JSON mode.
+"""Defines the messages between clients and the farm: CloudEvents 1.0 in structured JSON mode.
 
 https://github.com/cloudevents/spec/blob/v1.0.2/cloudevents/formats/json-format.md. Unknown
 attributes of the envelope are ignored, as the specification demands. Unknown fields in `data` are
@@ -95,7 +95,7 @@ class JobState(StrEnum):
 
 
 def _plain_json(value: object) -> object:
-    """Accept every name of JSON (RFC 9110, 8.3.1). A missing name means JSON too."""
+    """Accept any JSON media type (RFC 9110, 8.3.1). A missing type means JSON too."""
     if value is None:
         return _JSON
     kind, *parameters = str(value).lower().replace(" ", "").split(";")
@@ -147,9 +147,10 @@ class Event(Model):
 
 
 class ExtendedEvent(Event):
-    """An event whose `data` has the fields `NEWER`, which the first release would refuse.
+    """An event whose `data` has fields (`NEWER`) that older versions would refuse.
 
-    They travel as JSON in the string `additions` of the envelope, where older readers ignore them.
+    For backward compatibility, they are sent as JSON in the string `additions` of the envelope,
+    where older readers ignore them.
     """
 
     NEWER: ClassVar[Fields]
@@ -257,7 +258,7 @@ class CompileOrder(Model):
       the accuracy needs them.
     - `priority` 9 goes first among the tenant's own jobs.
     - `reply` is a queue that gets the result, in addition to the topic exchange.
-    - `signature` selects a signature of a TFLite model. Schedulers of the first release refuse it.
+    - `signature` selects a signature of a TFLite model. Older schedulers refuse it.
     """
 
     tenant: TenantName

@@ -1,4 +1,4 @@
-"""What a model is, as an inspecting worker reports it; the scheduler never parses a model."""
+"""Defines a model's summary, as a worker reports it; the scheduler never parses a model."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _LISTED = 8
 
 
 class OperatorUse(Model):
-    """Where one operator stands in a model and on which element type it computes.
+    """Where one operator occurs in a model and on which element type it computes.
 
     `indices` are its places in the order of the static model, from 0. `name` is the format's own
     (``Conv``, ``CONV_2D``); `dtype` is that of its first output, or of its first non-constant input
@@ -36,7 +36,7 @@ class OperatorUse(Model):
 
     @property
     def unsupported(self) -> str:
-        """What to say where a compiler does not have the operator: which and where it stands."""
+        """The error message for a compiler that lacks this operator: its name and positions."""
         several = len(self.indices) > 1
         where = ", ".join(map(str, self.indices[:_LISTED]))
         more = ", …" if len(self.indices) > _LISTED else ""
@@ -47,15 +47,15 @@ class OperatorUse(Model):
 
 
 class ModelSummary(Model):
-    """A model's facts: boundary tensors, operators, work and size.
+    """A model's facts: inputs and outputs, operators, work and size.
 
-    `macs` are multiply-accumulates per inference, `weight_bytes` those of all constants as stored
-    in the model, `multiplied_bytes` those of the constants that no compiler can do without,
+    `macs` are multiply-accumulates per inference. `weight_bytes` is the size of all constants as
+    stored in the model, `multiplied_bytes` that of the constants that every compiler must keep.
     `estimated_flash_bytes` and `estimated_ram_bytes` are known before compiling and are labelled
-    ``estimated`` wherever shown. `estimated_fused_ram_bytes` is the same for a compiler that
-    computes element-wise operators, of two operands too, in the operator before, overwrites what
-    dies there, and keeps quantised values as real numbers between operators; None where nobody has
-    asked. `dtype` is the dominant element type of activations.
+    ``estimated`` wherever shown. `estimated_fused_ram_bytes` is the RAM for a compiler that fuses
+    element-wise operators (binary ones too) into the preceding operator, overwrites tensors at
+    their last use, and keeps quantised values as real numbers between operators; None if it was not
+    requested. `dtype` is the dominant element type of activations.
     """
 
     digest: str

@@ -1,4 +1,4 @@
-"""Names of modules: what a model's file is called, as a C identifier that hides nothing.
+"""Derives a module's C name from its model's file name, avoiding names that the platform uses.
 
 A module's header is ``<name>.h``, its library ``lib<name>.a``, and all its symbols begin with
 ``<name>_``. Firmware searches the module's folders before those of its platform, so a header
@@ -59,18 +59,18 @@ _WORDS = """
     virtual void volatile wchar_t while xor xor_eq
     arm avr i386 linux mips riscv sun unix vax win32
 """
-# A header of our own test firmware, which a module of this name would hide. Add no name that can
-# be linked: users' firmware calls a module by it.
+# A header of our own test firmware, which a module of this name would hide. Do not add names that
+# link today: users' firmware calls its modules by them.
 _OURS = "module_table"
 TAKEN = frozenset(" ".join((_HEADERS, _PLATFORM, _OURS, _LIBRARIES, _WORDS)).split())
-"""Names that belong to a platform: no module's header, library or macros may have them."""
+"""Names that a platform uses: a module's header, library and macros must avoid them."""
 
 
 def module_name(stem: str) -> str:
-    """Return a C identifier made of `stem`, which is a model file's name without its ending.
+    """Return a C identifier made of `stem`, which is a model file's name without its extension.
 
-    Letters other than a to z part words. Where there are no others they are spelled by their
-    numbers, so that two such files have two names.
+    Letters other than a to z separate words. If the name has only such letters, they are written as
+    code points, so that different files get different names.
     """
     name = _plain(stem)
     if not re.search("[a-z]", name) and not stem.isascii():
@@ -80,7 +80,7 @@ def module_name(stem: str) -> str:
 
 
 def chosen_name(text: str) -> str:
-    """Return the C identifier that somebody who wrote `text` for a name will mean.
+    """Return the C identifier for a name that the user wrote as `text`.
 
     Raises:
         UsageError: there is neither letter nor digit in it, or it is too long.
@@ -93,9 +93,9 @@ def chosen_name(text: str) -> str:
 
 
 def symbol_prefix(name: str) -> str:
-    """Return what the header, the library and all symbols of the module `name` are called by.
+    """Return the prefix of the header, the library and all symbols of the module `name`.
 
-    That is `name`, but for one that would hide something of the platform's.
+    It is `name`, with ``_model`` appended if the platform already uses that name.
     """
     return f"{name}_model" if name in TAKEN else name
 
@@ -105,7 +105,7 @@ def _plain(text: str) -> str:
 
 
 def _spelled(text: str) -> str:
-    """Return `text` with each letter as the one from a to z in it, or as its number."""
+    """Return `text` with each letter replaced by its base letter (a to z) or its code point."""
     name = _plain("".join(map(_letter, unicodedata.normalize("NFKC", text))))
     if len(name) <= _LONGEST:
         return name

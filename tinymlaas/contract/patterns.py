@@ -1,4 +1,4 @@
-"""Patterns of the names of tenants, pools, jobs, boards and devices, in messages, keys and URLs."""
+"""Defines the patterns for names of tenants, pools, jobs, boards, rollouts and devices."""
 
 TENANT = "[a-z0-9][a-z0-9-]{0,31}"
 POOL = "[a-z][a-z0-9-]{0,31}"

@@ -1,4 +1,4 @@
-"""Messages between the scheduler and worker pools; CloudEvents as in `messages`."""
+"""Defines the messages between the scheduler and worker pools; CloudEvents as in `messages`."""
 
 from __future__ import annotations
 
@@ -129,9 +129,9 @@ class TaskStatus(StrEnum):
     """How a task ended.
 
     done: it has an outcome, which may be a rejection. failed: an internal error. retry: an internal
-    error that may pass. killed: no job needed it. stale: the worker has another version of the
-    compiler or the service. suspect: not run, because it was delivered too often without finishing;
-    the scheduler determines why. quarantined: the scheduler found that it kills workers.
+    error that may be temporary. killed: no job needed it. stale: the worker has another version of
+    the compiler or the service. suspect: not run, because it was delivered too often without
+    finishing; the scheduler determines why. quarantined: the scheduler found that it kills workers.
     """
 
     DONE = "done"

@@ -1,4 +1,4 @@
-"""What long work reports to a person."""
+"""Defines how long-running work reports its progress to the user."""
 
 from __future__ import annotations
 
@@ -29,8 +29,8 @@ class Silent(Progress):
 class Named(Silent):
     """Reports the stages of one candidate under another `name`.
 
-    What builds a candidate knows neither which form of the model it has, nor which of several
-    boards it is for. The end is reported by the race, not by the build.
+    The code that builds a candidate knows neither which form of the model it has, nor which of
+    several boards it is for. The end is reported by the race, not by the build.
     """
 
     def __init__(self, progress: Progress, name: str) -> None:

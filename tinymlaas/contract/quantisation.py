@@ -1,4 +1,4 @@
-"""Post-training quantisation: what is asked, what came out, how near it is to the float model."""
+"""Defines the results of post-training quantisation, with the error against the float model."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The question about a farm's queue, and its answer; CloudEvents as in `messages`."""
+"""Defines the query for a farm's queue, and its answer; CloudEvents as in `messages`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How candidates are compared: the weight of each objective, and limits for the winner."""
+"""Defines how candidates are compared: the weight of each objective, and limits for the winner."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _NUMBER = {
 
 
 class Numbers(Protocol):
-    """What is known of a candidate; None where it is not."""
+    """A candidate's measurements; None where unknown."""
 
     @property
     def instructions(self) -> int | None:
@@ -39,7 +39,7 @@ class Numbers(Protocol):
 
 
 def number_of(candidate: Numbers, objective: Objective) -> int | None:
-    """Return the number of `candidate` that `objective` is to make small."""
+    """Return the number of `candidate` that `objective` minimises."""
     number: int | None = getattr(candidate, _NUMBER[objective])
     return number
 

@@ -1,4 +1,4 @@
-"""The result of building a module again."""
+"""Defines the result of rebuilding a module."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Requests, candidates and results: what a user asks and what they get."""
+"""Defines the reports that users get: on candidates, compiles, verifications and runs."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tinymlaas.contract.timing import ModelCheck, ModuleProfile, Work
 
 
 class Objective(StrEnum):
-    """What to make small: cycles per inference, flash or RAM."""
+    """What to minimise: cycles per inference, flash or RAM."""
 
     LATENCY = "latency"
     FLASH = "flash"
@@ -39,9 +39,9 @@ class CandidateStatus(StrEnum):
 
 
 NEAR = "near"
-"""What a verified candidate is called that only comes near its reference."""
+"""The status shown for a verified candidate whose outputs are only close to the reference's."""
 ROUNDING = 1e-4
-"""An error, as a share of the output's range, that is rounding in float32 and no more."""
+"""The largest error, as a share of the output's range, that counts as float32 rounding."""
 
 _VERDICT = {
     "const": NEAR,
@@ -53,7 +53,7 @@ _VERDICT = {
 
 
 def _printed(value: object) -> object:
-    """Take the verdict that ``--json`` has printed: it is worked out again."""
+    """Accept and drop the verdict that ``--json`` has printed; it is computed again."""
     return None if value == NEAR else value
 
 
@@ -64,24 +64,23 @@ def _with_verdict(schema: dict[str, Any]) -> None:
 class CandidateReport(Model):
     """One compiler's attempt. Byte counts and instructions are None where they are not known.
 
-    `size_level` says how flash, arena and sections are known, and RAM but for the stack in it;
-    `level` how stack, instructions and errors are, or the sizes if the module was not run. The
-    errors are against the model that was compiled; of one quantised on the way (`quantised`)
-    `quantisation_error` is its own largest difference from the model as given, as a share of the
-    output's range. `accuracy` is of labelled samples run as `level` says, None without labels.
-    `estimated_flash_bytes` and `estimated_ram_bytes` were predicted before compiling.
-    `sandbox` is what the compiler ran in: ``bubblewrap``, or ``none`` where a user asked for that.
+    `size_level` says how flash, arena, sections and RAM (except the stack) were obtained. `level`
+    says the same for stack, instructions and errors, or for the sizes if the module was not run.
+    The errors are against the model that was compiled. If the job quantised it (`quantised`),
+    `quantisation_error` is its largest difference from the original, as a share of the output's
+    range. `accuracy` is measured on labelled samples, as `level` says; None without labels.
+    `estimated_flash_bytes` and `estimated_ram_bytes` were predicted before compiling. `sandbox` is
+    what the compiler ran in: ``bubblewrap``, or ``none`` if a user asked for that.
 
-    `cycles`, `milliseconds` and `microjoules` are of one inference on the job's board, known as
-    `cycle_level` says, and left out where they are not. A worker knows no board: it reports `work`,
-    which the scheduler replaces by them. Linux and WebAssembly have a time without cycles.
+    `cycles`, `milliseconds` and `microjoules` are for one inference on the job's board, obtained as
+    `cycle_level` says, and left out if unknown. A worker does not know the board: it reports
+    `work`, from which the scheduler computes them. Linux and WebAssembly have a time but no cycles.
 
-    The last three are of the race: whether no other verified candidate is at least as good in
-    flash, RAM and speed and better in one; one line on why it was not chosen (empty where
-    `reasons` tell, and for the chosen one); and one on why it was (empty for all others).
+    `pareto` is true if no other verified candidate is at least as good in flash, RAM and speed and
+    better in one. `lost` says in one line why it was not chosen (empty if `reasons` say it, and for
+    the winner). `won` says why it was chosen (empty for all others).
 
-    `verdict` is worked out and never stored or sent: readers of an older version refuse fields
-    that they do not know.
+    `verdict` is computed, and never stored or sent, because older versions refuse unknown fields.
     """
 
     model_config = ConfigDict(json_schema_extra=_with_verdict)
@@ -139,7 +138,7 @@ class CandidateReport(Model):
 
 
 def printed(value: Model) -> dict[str, Any]:
-    """Return `value` as ``--json`` prints it: its candidates that are only near say so."""
+    """Return `value` as ``--json`` prints it: with the verdict of ``near`` candidates."""
     if isinstance(value, Comparison):
         return {"boards": {name: printed(result) for name, result in value.boards.items()}}
     fields: dict[str, Any] = json.loads(value.model_dump_json())
@@ -151,10 +150,11 @@ def printed(value: Model) -> dict[str, Any]:
 
 
 def total_error(report: CandidateReport) -> float | None:
-    """Return how far outputs were found to be from the model as given, a share of the range.
+    """Return the measured error against the original model, as a share of the output's range.
 
-    For a quantised candidate it is the sum of what quantising and compiling did, each the largest
-    difference on its own samples and over its own range: an estimate, no bound for other inputs.
+    For a quantised candidate it is the sum of the errors of quantising and compiling, each the
+    largest difference on its own samples and over its own range: an estimate, not a bound for other
+    inputs.
     """
     if report.max_rel_error is None or (report.quantised and report.quantisation_error is None):
         return None
@@ -175,7 +175,7 @@ def candidate_name(
 
 
 def name_of(report: CandidateReport) -> str:
-    """Return what a candidate is called: one rejected by facts alone stands for all variants."""
+    """Return a candidate's name; one rejected without a build stands for all its variants."""
     by_facts = report.status is CandidateStatus.REJECTED and report.action_digest is None
     options = {} if by_facts else report.options
     return candidate_name(report.compiler, report.kernels, options, quantised=report.quantised)
@@ -225,9 +225,10 @@ class ErrorReport(Model):
 class VerifyReport(Model):
     """What `tinymlaas verify --json` prints; `verification` is None for a module never run.
 
-    `signer` is the first of `signers`, the fingerprints of the distinct keys that count; `builder`
-    is the one they speak for. `remarks` are lines that a user should read. `layers` are all tensors
-    compared, with ``--layers``. `model_check` is there if a board was timed, with ``--serial``.
+    `signer` is the first of `signers`, the fingerprints of the distinct accepted keys; `builder` is
+    the builder that they signed for. `remarks` are lines that a user should read. `layers` are all
+    tensors compared, with ``--layers``. `model_check` is there if a board was timed, with
+    ``--serial``.
     """
 
     status: str = "ok"
@@ -244,9 +245,9 @@ class VerifyReport(Model):
 class RunReport(Model):
     """What `tinymlaas run --json` prints.
 
-    `accuracy` is the share of samples whose largest output is the label's (of a single output,
-    whether it is a half or more), None without labels; `instructions` is the largest count of one
-    sample. `remarks` are lines that a user should read, and are left out where there are none.
+    `accuracy` is the share of samples whose largest output is the label's (a single output counts
+    as class 1 from 0.5 up), None without labels; `instructions` is the largest count of one sample.
+    `remarks` are lines that a user should read, and are left out where there are none.
     """
 
     samples: int

@@ -1,4 +1,4 @@
-"""What `tinymlaas store gc --json` prints."""
+"""Defines the output of `tinymlaas store gc --json`."""
 
 from __future__ import annotations
 

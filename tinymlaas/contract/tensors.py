@@ -1,4 +1,4 @@
-"""Tensors as every stage names them: shape, dtype and affine quantisation."""
+"""Defines how all stages describe a tensor: shape, dtype and affine quantisation."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tinymlaas.contract.base import Model
 
 
 class DType(StrEnum):
-    """Element types a module may have at its boundary, named as in NumPy."""
+    """Element types of a module's inputs and outputs, named as in NumPy."""
 
     FLOAT32 = "float32"
     FLOAT16 = "float16"

@@ -1,4 +1,4 @@
-"""Text as people's editors save it: with a byte-order mark or without."""
+"""Decodes text files as editors save them: with or without a byte-order mark."""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""The work of an inference, which is the same on all boards with one core, and its time on one."""
+"""Defines the types for the work of an inference and for its time.
+
+The work (cycles and flash reads) is the same on all boards with the same core. The time depends on
+the board.
+"""
 
 from __future__ import annotations
 
@@ -14,9 +18,9 @@ CACHE_BYTES = (0, *(8 << step for step in range(15)))
 LINE_BYTES = (8, 16, 32)
 """The widths of flash for which misses of constants are counted."""
 WORK_PATH = "verify/work.json"
-"""Where a module's archive has its `ModuleWork`."""
+"""The path of `ModuleWork` in a module's archive."""
 NATIVE_MACHINES = ("host", "node")
-"""Where modules run at their real speed, so that time can be measured."""
+"""The machines that run modules at their real speed, so that time can be measured."""
 
 Count = Annotated[int, Field(ge=0, le=1 << 60)]
 ByCache = Annotated[
@@ -25,7 +29,7 @@ ByCache = Annotated[
 
 
 class FlashReads(Model):
-    """What has to come from flash behind a cache of each size: 0, 8, 16, 32 … 131,072 bytes.
+    """The flash reads that miss a cache, for each cache size: 0, 8, 16, 32 … 131,072 bytes.
 
     `code_bytes` are instructions, `jumps` are taken branches to such instructions. `lines` are
     reads of constants, for a flash that is 8, 16 and 32 bytes wide.
@@ -37,7 +41,7 @@ class FlashReads(Model):
 
 
 class Work(Model):
-    """Executed code. `cycles` are the core's, with memory that never makes it wait.
+    """The work of executed code. `cycles` are core cycles, assuming memory without wait states.
 
     `instructions` are None where the simulator counts the cycles itself (AVR), `flash` where
     reads are not traced (AVR, MSP430). The core also waits for `accelerator_cycles` of an NPU.
@@ -110,7 +114,7 @@ class ModuleProfile(Model):
 
 
 class ModelCheck(Model):
-    """The modelled time beside a measured one. `error` is the model's, as a share of the latter.
+    """The modelled time compared with a measured one; `error` is relative to the measured time.
 
     With `correction` in the `timing` of the board's profile, the two are equal.
     """

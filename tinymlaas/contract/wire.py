@@ -86,7 +86,7 @@ def loads(data: bytes, limit: int = MAX_BYTES) -> Any:
 
 
 def unambiguous_json(data: bytes) -> Any:
-    """Parse UTF-8 JSON, but nothing that two readers might take differently.
+    """Parse UTF-8 JSON, refusing anything that two parsers might read differently.
 
     Raises:
         ValueError: it is no JSON, repeats a key, or has NaN or a number beyond float64.

@@ -1,4 +1,4 @@
-"""Caches the descriptions of built-in compilers, which load all of their code to describe it."""
+"""Caches the descriptions of built-in compilers, since describing one imports all its code."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The build systems, and where each wants which file. Each names the source of its format."""
+"""Defines the file layout for each firmware build system, with the source of its format."""
 
 from __future__ import annotations
 

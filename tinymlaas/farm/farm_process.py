@@ -1,4 +1,4 @@
-"""Runs a scheduler or worker as a child process, with its log in a file and its pages on a port."""
+"""Runs a scheduler or worker as a child process, with a log file and an HTTP port."""
 
 from __future__ import annotations
 

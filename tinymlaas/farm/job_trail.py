@@ -1,4 +1,4 @@
-"""Logs and traces each job's way through the scheduler.
+"""Logs and traces each job as it passes through the scheduler.
 
 A job is a trace with the root span `request`. Below it are `wait`, `plan`, a span for each task
 that the job waits for (`prepare`, `candidate`, `judge`) and `publish`. The traces of the client and

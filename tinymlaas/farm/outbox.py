@@ -1,4 +1,4 @@
-"""Sends a worker's messages to the scheduler, by the broker."""
+"""Sends a worker's messages to the scheduler, through the broker."""
 
 from __future__ import annotations
 

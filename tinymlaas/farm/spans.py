@@ -1,4 +1,4 @@
-"""Opens the tracing of a process of the farm, and names the attributes of its spans."""
+"""Sets up tracing for a farm process, and names the attributes of its spans."""
 
 from __future__ import annotations
 

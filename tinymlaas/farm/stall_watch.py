@@ -1,4 +1,4 @@
-"""Detects a consumer that has stopped for good although the broker is there."""
+"""Detects a consumer that has stalled although the broker is reachable."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Loads in a worker's fork server what the process of every task needs, once for all."""
+"""Preloads in a worker's fork server the modules that every task's process needs."""
 
 import importlib
 

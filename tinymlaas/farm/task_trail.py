@@ -1,4 +1,4 @@
-"""Logs and traces each task's way through a worker.
+"""Logs and traces each task as it passes through a worker.
 
 A task is a trace of its own, with links to the traces of the jobs that wait for it. The task's
 process reports its stages (`workers.tasks.observations`), and the spans are made here: a forked

@@ -1,4 +1,4 @@
-"""Opens the workbench of a task inside the task's own process.
+"""Opens what a task works with (compiler, store, signer), inside the task's own process.
 
 The fork server imports this module's imports once, not once for each task.
 """

@@ -1,4 +1,4 @@
-"""Compiles the models of today and of an earlier commit; the store answers for unchanged ones."""
+"""Compiles the models of the working tree and of an earlier commit; unchanged ones are cached."""
 
 from __future__ import annotations
 

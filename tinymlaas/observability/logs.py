@@ -1,4 +1,4 @@
-"""Sets up the log of a farm process, by structlog, for the loggers of all libraries.
+"""Sets up the log of a farm process, using structlog, for the loggers of all libraries.
 
 One event is one line: a constant phrase and then fields, among them the process (service, process,
 pool) and its purpose (job, task, trace). docs/observability.md lists them.

@@ -1,4 +1,4 @@
-"""Starts and ends the spans of jobs and tasks, by OpenTelemetry's API."""
+"""Starts and ends the spans of jobs and tasks, using OpenTelemetry's API."""
 
 from __future__ import annotations
 

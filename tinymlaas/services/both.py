@@ -1,4 +1,4 @@
-"""Broker and object store together, as a farm needs them."""
+"""Starts the private broker and object store together, as a farm needs them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Free ports for servers that cannot choose their own."""
+"""Finds free ports for servers that cannot choose their own."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A RabbitMQ server of our own: Debian's, with everything it writes in one folder."""
+"""Runs a private RabbitMQ server (Debian's package), with all its files in one folder."""
 
 from __future__ import annotations
 

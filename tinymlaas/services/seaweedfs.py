@@ -1,4 +1,4 @@
-"""An S3 server of our own: SeaweedFS from PyPI, one process, everything in one folder."""
+"""Runs a private S3 server (SeaweedFS from PyPI): one process, all its files in one folder."""
 
 from __future__ import annotations
 

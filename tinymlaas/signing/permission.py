@@ -1,5 +1,6 @@
-"""What a signer may sign: statements of its own builder about its own compiler's modules.
-Images for devices and evidence files are signed by a user's own key only, never by a pool's.
+"""Decides what a signer may sign: statements of its own builder about its own compiler's modules.
+
+Images for devices and evidence files are signed only by a user's own key, never by a pool's.
 """
 
 from __future__ import annotations

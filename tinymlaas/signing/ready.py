@@ -1,4 +1,4 @@
-"""The first line of a signing process: where its key is, or what is wrong."""
+"""Defines the line that a signer prints at its start: the paths of its key, or an error."""
 
 from __future__ import annotations
 

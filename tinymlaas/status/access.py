@@ -1,4 +1,4 @@
-"""Checks who may see the status page: by a token, or by an authenticating proxy's header."""
+"""Checks who may see the status page, using a token or an authenticating proxy's header."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reads what the fleet pages show from the store, seldom enough for any number of visitors."""
+"""Reads the data of the fleet pages from the store, with a cache that all visitors share."""
 
 from __future__ import annotations
 

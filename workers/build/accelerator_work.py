@@ -1,4 +1,4 @@
-"""Adds what a compiler says of an NPU's work to what was traced of the core's."""
+"""Adds an NPU's work, as its compiler reports it, to the traced work of the core."""
 
 from __future__ import annotations
 

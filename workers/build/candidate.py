@@ -134,7 +134,7 @@ def envelope_by(signer: PublicKey, archive: str, store: ObjectStore) -> bytes | 
 
 
 def _stored(key: keys.Key, bench: Workbench) -> Outcome | None:
-    """Return the stored outcome if it and its archive are intact; see `storage.kept`.
+    """Return the stored outcome if it and its archive are intact; see `storage.finished_work`.
 
     If there is a sandbox, an outcome made without one is deleted, with its signature.
     """

@@ -1,4 +1,4 @@
-"""Judges the module of a quantised ONNX model: each layer within one step of onnxruntime."""
+"""Verifies a quantised ONNX module: each layer within one quantisation step of onnxruntime."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Makes the image of a finished module from its archive, and proves it in the simulator."""
+"""Makes the image of a finished module from its archive, and verifies it in the simulator."""
 
 from __future__ import annotations
 

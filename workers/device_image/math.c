@@ -1,4 +1,4 @@
-/* The functions of libm that modules call, without tables: those of C libraries are at fixed addresses.
+/* The libm functions that modules call, without lookup tables: a C library's tables need fixed addresses.
  * Each is within two units in the last place of the true value. */
 #include <stdint.h>
 

@@ -1,4 +1,4 @@
-/* What gcc calls by itself, for the host: its C library's own cannot be part of an image. */
+/* memcpy and the like, which gcc calls implicitly; an image cannot contain the host's libc. */
 #include <stddef.h>
 
 void *memcpy(void *restrict to, const void *restrict from, size_t bytes)

@@ -1,4 +1,4 @@
-"""Has onnxruntime compute each layer of a quantised model from a module's tensors before it.
+"""Runs each layer of a quantised model in onnxruntime, on the module's own inputs to that layer.
 
 A value that rounds the other way moves all later ones, the probabilities of MLPerf Tiny's kws by
 a third. Here nothing adds up, so every layer can be held to one step.

@@ -1,4 +1,4 @@
-"""Checks data in protobuf's wire format by a schema, before any protobuf library parses it.
+"""Checks data in protobuf's wire format against a schema, before any protobuf library parses it.
 
 Written from https://protobuf.dev/programming-guides/encoding/. A library makes an object for every
 field, follows any depth of nesting, merges repeated fields and keeps unknown ones. This check makes

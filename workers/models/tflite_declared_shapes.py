@@ -1,4 +1,4 @@
-"""Rewrites contradictory TFLite files to what microcontrollers read in them.
+"""Rewrites self-contradictory TFLite files to mean what TensorFlow Lite Micro reads in them.
 
 TFLM takes the shape of a transposed convolution from its output tensor, whatever its first input
 says, and the scales of biases in order, whatever dimension they name. LiteRT refuses such files.

@@ -1,4 +1,4 @@
-"""Defines what a reader of each source format provides: boundary, float outputs, and int8 form."""
+"""Defines what each source format's reader provides: tensors, float outputs, the int8 model."""
 
 from __future__ import annotations
 

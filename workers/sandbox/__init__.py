@@ -1,4 +1,4 @@
-"""Runs parsers, compilers, linkers and simulators in a sandbox, away from everything valuable.
+"""Runs parsers, compilers, linkers and simulators in a sandbox, isolated from the host.
 
 `call` runs a function as a job. Its process is forked from a zygote within bubblewrap, and has
 namespaces, a tmpfs and limits of its own. Only bytes go in and come out.

@@ -1,4 +1,4 @@
-"""Starts and keeps zygotes for the outside: each on first use, and again after it died.
+"""Starts zygotes from outside the sandbox: each on first use, and again if it has died.
 
 A process has its own zygotes, or uses those of its parent (`Settings.folder`). The processes of
 tasks are short-lived, while their worker keeps the zygotes.

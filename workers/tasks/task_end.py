@@ -1,4 +1,4 @@
-"""Makes the message about a task's end, and checks the one that the task's process returns."""
+"""Builds the message that reports a task's result, and checks the one that its process returns."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Runs a module in QEMU, with data by semihosting and a timer that counts instructions."""
+"""Runs a module in QEMU, with semihosting for its data and a timer that counts instructions."""
 
 from __future__ import annotations
 

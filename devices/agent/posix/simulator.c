@@ -1,4 +1,4 @@
-/* Devices on this machine: each is an agent with a socket, a flash of its own in a file, and inferences.
+/* Simulates devices on this machine: each is an agent with a socket and a file as flash, and runs inferences.
  *
  *     simulator FOLDER KEY ADDRESS PORT COUNT FIRST LOSS LIFETIME
  *

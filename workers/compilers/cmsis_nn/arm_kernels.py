@@ -24,8 +24,8 @@ _HEADER = '"arm_nnfunctions.h"'
 _TIMEOUT = 120.0
 
 
-# For Arm's kernels that may need scratch: its size, over the structs that their calls declare.
-# The gap is for the suffix of a kind of core.
+# For each Arm kernel that may need scratch memory: the C expression for its size, using the structs
+# that the call declares. `{}` is replaced by the suffix for the kind of core.
 _OF_WINDOWS = "_get_buffer_size{}(&params, &input, &filter, &output)"
 _SIZES = {
     "arm_avgpool_s8": "arm_avgpool_s8_get_buffer_size{}(output.w, output.c)",

@@ -1,4 +1,4 @@
-"""The middle that the built-in compilers share: from a model's operators to one C module.
+"""The pipeline that the built-in compilers share: turns a model's operators into one C module.
 
 A model passes these modules in turn: `tflite_reader` or `onnx_reader` (a `graph` of operators) →
 `operators` (`steps` of typed `layers` and `float_layers`) → `passes` (optimisations) → `assembly`.

@@ -1,4 +1,4 @@
-"""The compiler's options: what to make small, and which optimisations run."""
+"""Defines the compiler's options: what to minimise, and which optimisations run."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Keeps constants in an AVR's flash whose kernels read only RAM: each layer copies its own."""
+"""Keeps constants in AVR flash for kernels that read only RAM: each layer copies its own to RAM."""
 
 from __future__ import annotations
 

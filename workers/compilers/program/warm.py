@@ -1,4 +1,4 @@
-"""Does, when the sandbox's zygote imports it, what every job would otherwise do again."""
+"""Loads the C templates when the sandbox's zygote imports this, so that no job has to."""
 
 import onnx.inliner  # noqa: F401
 

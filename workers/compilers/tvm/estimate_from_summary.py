@@ -1,4 +1,4 @@
-"""Estimates flash and RAM of a module with layers from TVM: by the summary, without running TVM.
+"""Estimates flash and RAM of a module with TVM layers from the summary, without running TVM.
 
 Flash is the constants, a base, and a number of bytes for each convolution, dense layer and softmax.
 Quantised layers take more, since each also rounds and clamps its results. The coefficients

@@ -1,4 +1,4 @@
-"""A model as the shared program reads it, and any part of it as TVM compiles it."""
+"""Reads a model for the shared program, and compiles any part of it with TVM."""
 
 from __future__ import annotations
 

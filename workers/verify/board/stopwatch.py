@@ -1,4 +1,4 @@
-"""Times an inference on a board by this machine's clock, so that the board needs no timer."""
+"""Times an inference on a board with this machine's clock, so that the board needs no timer."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""The cycle model: traces an inference in QEMU and prices each executed instruction."""
+"""The cycle model: traces an inference in QEMU and adds up the cycles of its instructions."""

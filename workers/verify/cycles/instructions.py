@@ -1,4 +1,4 @@
-"""Reads a line of objdump's listing into what decides the time of an instruction."""
+"""Parses a line of objdump's listing into the facts that decide an instruction's cycles."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Prices MSP430 instructions by TI's SLAU445, tables 4-9 and 4-10.
+"""Gives the cycles of MSP430 instructions, from TI's SLAU445, tables 4-9 and 4-10.
 
 The time of an instruction follows from its first word alone, even that of a jump.
 """

@@ -1,4 +1,4 @@
-"""Prices instructions in the pipeline of each core, with memory that never makes it wait.
+"""Gives the cycles of instructions in each core's pipeline, assuming memory without wait states.
 
 Arm publishes no timings of the Cortex-M7 and M33. Theirs are from measurements on silicon by Jan
 Oleksiewicz (github.com/jnk0le/random, "pipeline cycle test"), called "measured" below.

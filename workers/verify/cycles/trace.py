@@ -1,4 +1,4 @@
-"""Sets up the trace of an inference and prices its result, in the sandbox.
+"""Sets up the trace of an inference and converts it to cycles, in the sandbox.
 
 ``trace_plugin.c`` describes the two files.
 """

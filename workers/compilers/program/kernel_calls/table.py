@@ -1,4 +1,4 @@
-"""Which template or function writes the C of which layer."""
+"""Maps each type of layer to the template or function that writes its C."""
 
 from __future__ import annotations
 

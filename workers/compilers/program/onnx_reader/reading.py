@@ -1,4 +1,4 @@
-"""Reads the nodes of an ONNX model in turn. A node that no function takes becomes a foreign one."""
+"""Reads the nodes of an ONNX model in order. A node that has no reader is marked as foreign."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which function reads which ONNX operator, and which operators make up an integer model."""
+"""Maps ONNX operators to their readers. List a new ONNX operator here if it has our own kernel."""
 
 from __future__ import annotations
 

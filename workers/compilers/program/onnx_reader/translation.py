@@ -1,4 +1,4 @@
-"""The graph that is being made of an ONNX model, and where each of the model's values is in it.
+"""Holds the graph being built from an ONNX model, and maps the model's values to its tensors.
 
 A value is stored as its producer leaves it, and converted only when a reader needs it otherwise:
 its axes may be in another order, a float may be the int8 that it is dequantised from, and a uint8

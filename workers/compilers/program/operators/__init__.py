@@ -1,4 +1,4 @@
-"""The operators of a graph as layers: a function for each, listed in `table` or in `float32`.
+"""Lowers TFLite operators to layers. New ONNX operators are listed in `onnx_reader.table` instead.
 
-`lowering` calls them in turn. docs/add-an-operator.md shows how to add one.
+`lowering` calls the functions in `table` and `float32`. To add one, see docs/add-an-operator.md.
 """

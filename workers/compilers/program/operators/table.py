@@ -1,4 +1,4 @@
-"""Which function turns which TFLite operator into layers, and for which element types."""
+"""Maps each TFLite operator to the function that lowers it, and to its element types."""
 
 from __future__ import annotations
 

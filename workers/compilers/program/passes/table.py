@@ -1,4 +1,4 @@
-"""The passes by the option that switches them off, in the order in which they run."""
+"""Lists the passes in the order in which they run, each under the option that switches it off."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the kernels of all layers with weights have in common: constants, and how sums end."""
+"""Builds the parts that all kernels of layers with weights share: constants and requantisation."""
 
 from __future__ import annotations
 

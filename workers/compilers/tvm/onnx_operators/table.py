@@ -1,7 +1,7 @@
-"""Which function replaces which ONNX operator by simpler ones before TVM imports the model.
+"""Maps ONNX operators to rewrites for TVM. One with our own kernel goes in `onnx_reader.table`.
 
-Such a function is called with a node and the `Walk`. It adds other nodes, or nothing to keep the
-node. It raises UnsupportedModel if no correct code is possible.
+A rewrite gets a node and the `Walk`, before TVM imports the model. It adds simpler nodes, or
+nothing to keep the node. It raises UnsupportedModel if no correct code is possible.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-/* What modules use of math.h. Only expf and tanhf are defined here: a module that calls another
+/* A minimal math.h for modules. Only expf and tanhf are defined here: a module that calls another
  * function is linked by its user, with the vendor's C library. */
 #ifndef TINYMLAAS_MATH_H
 #define TINYMLAAS_MATH_H

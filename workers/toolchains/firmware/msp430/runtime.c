@@ -1,4 +1,4 @@
-/* What clang's code for MSP430 calls: memory, and the integer helpers of the EABI (TI SLAA534,
+/* Run-time library for clang's MSP430 code: memory functions, EABI integer helpers (TI SLAA534,
  * section 6). Nothing here may use the operation that it defines. */
 #include <stdint.h>
 #include <string.h>

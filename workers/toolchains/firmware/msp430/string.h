@@ -1,4 +1,4 @@
-/* What modules use of string.h. No C library for MSP430 is packaged. */
+/* The part of string.h that modules use. No C library for MSP430 is packaged. */
 #ifndef TINYMLAAS_STRING_H
 #define TINYMLAAS_STRING_H
 #include <stddef.h>
