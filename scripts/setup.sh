@@ -102,6 +102,22 @@ install_onnx2tf() {
 # The example reads a data file of this package, and imports nothing of it.
 install_recordings() { [ "$WANTED" != motion ] || "$@" --no-deps seglearn; }
 
+install_project() {
+  "$@" --no-build-isolation --editable ".[$EXTRAS]" &&
+    install_onnx2tf "$@" && install_recordings "$@"
+}
+
+# uv installs everything in less than half of pip's time, but does not read pip's configuration:
+# it is not used where that names another index.
+install_with_uv() {
+  [ "$WANTED" = all ] || return
+  [[ ! $("$VENV/bin/python" -m pip config list) =~ \.(index-url|no-index)= ]] || return
+  "$@" uv && install_project "$VENV/bin/python" -m uv pip install --quiet --compile-bytecode \
+    --python "$VENV/bin/python" --constraint constraints.txt && return
+  say "uv could not install the packages; trying pip"
+  return 1
+}
+
 # The build back end comes first, so that the editable install needs no isolated build.
 install_python_packages() {
   say "installing Python packages (a few minutes the first time)"
@@ -109,8 +125,7 @@ install_python_packages() {
   local pip=("$VENV/bin/python" -m pip install --quiet --constraint constraints.txt)
   {
     "${pip[@]}" hatchling editables &&
-      "${pip[@]}" --no-build-isolation --editable ".[$EXTRAS]" &&
-      install_onnx2tf "${pip[@]}" && install_recordings "${pip[@]}"
+      { install_with_uv "${pip[@]}" || install_project "${pip[@]}"; }
   } >&2 || die "pip could not install the packages; see its message above"
   # The sandbox can write no bytecode, and would compile our sources at each start.
   $VENV/bin/python -m compileall -q tinymlaas storage workers >&2 || true

@@ -41,6 +41,8 @@ case "$*" in
   "-m venv --clear .venv")
     rm -rf .venv; mkdir -p .venv/bin; cp "$0" .venv/bin/python
     echo "#!$PWD/.venv/bin/python" >.venv/bin/pip ;;
+  "-m pip config list") echo "${PIP_CONFIGURED:-}" ;;
+  "-m uv "*) [ -z "${UV_FAILS:-}" ] || exit 1 ;;&
   *"--editable"*) touch .venv/bin/tinymlaas; chmod +x .venv/bin/tinymlaas; exit "${PIP_FAILS:-0}" ;;
 esac
 """
@@ -217,14 +219,30 @@ def test_the_first_run_sets_up_and_the_second_does_nothing(machine: Machine) -> 
     first = machine.run()
     assert first.returncode == 0, first.stderr
     installs = [call for call in machine.calls("python") if " pip install " in call]
-    assert len(installs) == 3
+    assert [call.split()[2] for call in installs] == ["pip", "pip", "uv", "uv"]
     assert all("--constraint constraints.txt" in call for call in installs)
     extras = "laptop,ethos-u,gpu,quantize,farm,devices,plot,examples,docs,deploy,dev"
-    assert installs[1].endswith(f"--no-build-isolation --editable .[{extras}]")
-    assert installs[2].endswith("--no-deps onnx2tf")
+    assert installs[2].endswith(f"--no-build-isolation --editable .[{extras}]")
+    assert installs[3].endswith("--no-deps onnx2tf")
     second = machine.run()
     assert (second.returncode, second.stderr) == (0, "")
     assert not [call for call in machine.calls("python") if "-m " in call]
+
+
+@pytest.mark.parametrize(
+    ("variables", "installers"),
+    [
+        ({"UV_FAILS": "1"}, ["uv", "pip"]),
+        ({"PIP_CONFIGURED": "global.no-index='true'"}, ["pip"]),
+        ({"PIP_CONFIGURED": "global.timeout='60'"}, ["uv"]),
+    ],
+)
+def test_pip_installs_where_uv_fails_or_would_ignore_its_index(
+    machine: Machine, variables: dict[str, str], installers: list[str]
+) -> None:
+    assert machine.run(**variables).returncode == 0
+    installs = [call for call in machine.calls("python") if "--editable" in call]
+    assert [call.split()[2] for call in installs] == installers
 
 
 @pytest.mark.parametrize("name", ["pyproject.toml", "constraints.txt", "scripts/setup.sh"])
