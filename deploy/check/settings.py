@@ -73,7 +73,7 @@ def environment_of(overlay: Overlay, container: Mapping[str, Any]) -> ContainerE
 
 
 def option(container: Mapping[str, Any], name: str) -> str | None:
-    """Return the value after ``--name`` among the container's arguments."""
+    """Return the value after `name`, such as ``--pool``, among the container's arguments."""
     arguments = [str(each) for each in container.get("args") or ()]
     if name in arguments[:-1]:
         return arguments[arguments.index(name) + 1]

@@ -38,7 +38,7 @@ def _container(
                 why = "is missing"
                 yield overlay.finding(pod, f"{path}.resources.{part}.{kind}", why)
         if asked is not None and most is not None and _amount(asked) > _amount(most):
-            why = f"requests {asked} and may have {most}"
+            why = f"requests {asked}, above its limit of {most}"
             yield overlay.finding(pod, f"{path}.resources.requests.{kind}", why)
     yield from _job(overlay, pod, path, container)
 
@@ -66,7 +66,7 @@ def _job(overlay: Overlay, pod: Pod, path: str, container: Mapping[str, Any]) ->
 
 def _simulates(container: Mapping[str, Any]) -> bool:
     """Return whether the container runs modules, as all compilers' workers do."""
-    return module(container) == "workers" and option(container, "pool") != PREPARE_POOL
+    return module(container) == "workers" and option(container, "--pool") != PREPARE_POOL
 
 
 def _volumes(overlay: Overlay, pod: Pod) -> Iterator[Finding]:

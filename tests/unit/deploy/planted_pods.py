@@ -56,7 +56,7 @@ PODS = {
         lambda o: container(find(o, WORKER))["resources"]["requests"].update(memory="64Gi"),
         WORKER,
         "resources.requests.memory",
-        "requests 64Gi and may have 6Gi",
+        "requests 64Gi, above its limit of 6Gi",
     ),
     "too little memory for a simulator": (
         "dev",

@@ -1,5 +1,6 @@
 """What is in the repository passes its own check, and the check is what it says it is."""
 
+import copy
 import json
 import re
 import shutil
@@ -11,7 +12,7 @@ import pytest
 import yaml
 
 from deploy import generate, secrets, set_images
-from deploy.check import components, render, schemas, variables
+from deploy.check import components, render, schemas, sizes, variables
 from deploy.check.__main__ import check, main, report
 from deploy.check.model import Overlay
 from tinymlaas.contract.errors import Failure, UsageError
@@ -19,7 +20,7 @@ from tinymlaas.contract.errors import Failure, UsageError
 ROOT = Path(__file__).parents[3]
 
 
-def test_the_three_overlays_of_the_issue_are_there(rendered):
+def test_the_three_overlays_are_there(rendered):
     assert {"dev", "production", "air-gapped"} <= set(rendered)
 
 
@@ -112,6 +113,15 @@ def test_mistakes_in_the_files_are_found_in_what_they_render_to(tmp_path, file, 
     (k8s / file).write_text(text.replace(old, new))
     found = check(render.render(k8s / "overlays" / "dev"))
     assert any(said in each.line() for each in found), [each.line() for each in found]
+
+
+def test_the_pool_that_simulates_nothing_may_have_less_memory(rendered):
+    overlay = copy.deepcopy(rendered["dev"])
+    (pod,) = [each for each in overlay.pods if each.labels.get("tinymlaas.dev/pool") == "prepare"]
+    worker = next(each for each in pod.spec["containers"] if each["name"] == "worker")
+    (memory,) = [each for each in worker["env"] if each["name"] == "TINYMLAAS_JOB_MEMORY"]
+    memory["value"] = "3GiB"
+    assert [each.line() for each in sizes.check(overlay)] == []
 
 
 def test_what_is_generated_differs_when_its_source_does(tmp_path):
