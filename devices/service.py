@@ -107,7 +107,9 @@ class Service:
                     self.problem = ""
                 except StoreError as error:
                     if str(error) != self.problem:
-                        _log.warning("no update starts without the store", reasons=error.reasons)
+                        _log.warning(
+                            "the store is unavailable; no update starts", reasons=error.reasons
+                        )
                     self.problem = str(error)
                     await asyncio.sleep(_RETRY_SECONDS)
                 devices = len(self.registry.devices)
@@ -199,7 +201,7 @@ class Service:
                     read = asyncio.to_thread(self._store.command, number, rollout.commands + 1)
                     rollout.obey(await read, time.time())
             except (Unreadable, ObjectNotFound) as error:
-                _log.error("a rollout is left as it is", reasons=error.reasons)
+                _log.error("skipping a rollout that cannot be read", reasons=error.reasons)
                 self._unreadable.add(number)
                 self._rollouts.pop(number, None)
         self._inbox_read = time.monotonic()
@@ -323,7 +325,7 @@ def _spawn(
         if tasks.get(name) is task:
             del tasks[name]
         if not task.cancelled() and task.exception() is not None:
-            _log.error("work on a device broke", device=name, exc_info=task.exception())
+            _log.error("a task for a device failed", device=name, exc_info=task.exception())
 
     if name in tasks:
         tasks[name].cancel()

@@ -60,7 +60,7 @@ def _members(data: bytes) -> tuple[list[str], dict[str, bytes | None]]:
         archive = zipfile.ZipFile(io.BytesIO(data))
         infos = archive.infolist()
     except Exception:  # zipfile raises almost any exception on forged bytes
-        raise VerificationError("it is no readable ZIP file any more") from None
+        raise VerificationError("it is no longer a readable ZIP file") from None
     budget = MAX_ARCHIVE_BYTES
     members: dict[str, bytes | None] = {}
     for info in infos:

@@ -48,6 +48,6 @@ def _newer(keyring: Keyring, known: Keyring) -> bool:
         )
     if keyring.version == known.version and keyring != known:
         raise VerificationError(
-            f"there are two keyrings of version {keyring.version} by one root: ask who keeps it"
+            f"there are two keyrings of version {keyring.version} with one root: ask their owner"
         )
     return keyring.version > known.version

@@ -77,7 +77,7 @@ def _match(path: str) -> re.Match[str]:
     for pattern in _LAYOUT:
         if found := pattern.fullmatch(path):
             return found
-    raise StoreError(f"{path[:200]!a} is no key of the object store's layout")
+    raise StoreError(f"{path[:200]!a} is not a key of the object store's layout")
 
 
 @dataclass(frozen=True, order=True)
@@ -207,7 +207,7 @@ def given(tenant: str, key: Key) -> Key:
         StoreError: `key` is none of these.
     """
     if not key.path.startswith("modules/"):
-        raise StoreError(f"{key.path} is no module's: none is given to tenants")
+        raise StoreError(f"{key.path} is not part of a module, so tenants cannot get it")
     return Key(f"tenants/{tenant}/{key.path}")
 
 

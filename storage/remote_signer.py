@@ -70,12 +70,12 @@ class RemoteSigner:
         signature = self._ask(ASK_SIGNATURE + data)
         if not key.verifies(signature, data):
             self._key = None
-            raise RetryableFailure("the signer has another key since: to be tried again")
+            raise RetryableFailure("the signer's key has changed; try again")
         return signature
 
     def _ask(self, request: bytes) -> bytes:
         if len(request) > MAX_FRAME_BYTES:
-            raise Failure(f"nothing of {len(request):,} bytes is signed")
+            raise Failure(f"{len(request):,} bytes are too many to sign")
         deadline = time.monotonic() + self._seconds
         while True:
             try:
@@ -99,7 +99,7 @@ class RemoteSigner:
             line.connect(str(self._path))
             user = peer_user(line)
             if user not in {0, os.getuid()}:
-                raise Failure(f"what listens at {self._path} is no signer but user {user}'s")
+                raise Failure(f"the socket {self._path} belongs to user {user}, not to the signer")
             write_frame(line, request)
             return read_frame(line, self._seconds)
 

@@ -45,8 +45,8 @@ _READ_TRIES = 3
 _URL_SECONDS = range(1, 7 * 24 * 3600 + 1)  # what signature version 4 allows
 _WRITER = "writer"
 _HIDDEN = (
-    "S3 refuses to say whether %s is there (HTTP 403): it is taken as not there. Where it is, this "
-    "role may not read it; let the role do s3:ListBucket, as 'tinymlaas farm roles' prints it"
+    "S3 answered HTTP 403 for %s, which is treated as missing. If the object exists, this "
+    "role may not read it; grant it s3:ListBucket, as 'tinymlaas farm roles' prints"
 )
 _log = logging.getLogger(__name__)
 
@@ -127,7 +127,7 @@ class S3Store:
             if answer is not None:
                 return answer
             time.sleep(_CONFLICT_SECONDS * (number + 1))
-        raise StoreUnavailable(f"{key.path} is being written by others without end; try again")
+        raise StoreUnavailable(f"{key.path} has too many concurrent writes; try again")
 
     def get(self, key: Key) -> bytes:
         """See `ObjectStore.get`."""

@@ -49,10 +49,10 @@ def _round(client: Any, bucket: str, pool: ThreadPoolExecutor) -> None:
         finally:
             client.delete_object(Bucket=bucket, Key=key)
     if not won and not late:  # the winner's answer was lost, and its retry met its own object
-        raise StoreUnavailable("the S3 server loses answers just now; try again")
+        raise StoreUnavailable("a response of the S3 server was lost; try again")
     if len(won) != 1 or late or held != b"%d" % won[0]:
         raise StoreError(
-            f"the S3 server does not keep conditional writes (If-None-Match): of {_WRITERS} "
+            f"the S3 server does not honour conditional writes (If-None-Match): of {_WRITERS} "
             f"writers at once {len(won)} won, {'and' if late else 'but not'} one that came later; "
             "use a server that does, such as AWS S3 or SeaweedFS"
         )

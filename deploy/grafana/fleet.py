@@ -39,7 +39,7 @@ _DEVICES = Row(
         Panel(
             "fleet.devices",
             "Devices",
-            "A device is away once its lifetime has passed or a request went unanswered.",
+            "A device is offline once its lifetime has passed or a request went unanswered.",
             (Query("sum by (state) (tinymlaas_devices)", "{{state}}"),),
             show=Show.STACK,
         ),

@@ -60,7 +60,7 @@ _NOW = Row(
         Panel(
             "farm.budget",
             "Error budget left",
-            "For 30 days, of the objective with the smaller rest.",
+            "Over 30 days, for the objective with the least budget left.",
             (Query("min(slo:tinymlaas_error_budget:remaining30d)"),),
             unit="percentunit",
             show=Show.NUMBER,

@@ -20,7 +20,7 @@ from tinymlaas.sandbox_settings import UNSAFE_FLAG, UNSAFE_NOTICE, UNSAFE_VARIAB
 _COMMANDS = {
     "From a model to a module": {
         "compile": ("compile", "Compile a model into a verified, signed C module for a board."),
-        "fit": ("fit", "List the boards that can run a model, the cheapest first."),
+        "fit": ("fit", "List the boards that can run a model, the smallest first."),
         "inspect": ("inspect", "Show a model's operators, tensors, work and size."),
         "quantize": ("quantize", "Quantise a float model to integers, with samples of your own."),
         "integer-io": ("integer_io", "Give a quantised ONNX model int8 inputs and outputs."),

@@ -1,4 +1,4 @@
-"""The command ``fit``: which boards can run a model, the cheapest first."""
+"""The command ``fit``: which boards can run a model, the smallest first."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def fit(
     verify: Annotated[
         int,
         typer.Option(
-            min=0, metavar="N", help="Compile for and run on the N cheapest that can be linked."
+            min=0, metavar="N", help="Compile for and run on the N smallest that can be linked."
         ),
     ] = 0,
     compare: Annotated[
@@ -50,9 +50,9 @@ def fit(
     ] = None,
     as_json: JsonOption = False,
 ) -> None:
-    """List the boards that can run a model, the cheapest first.
+    """List the boards that can run a model, the smallest first.
 
-    By estimate; the smallest board is taken for the cheapest.
+    Sizes are estimated. The board with the least memory is usually the cheapest.
     """
     from tinymlaas.boards import catalog
     from tinymlaas.cli.render.fit import board_fits

@@ -68,4 +68,6 @@ def share(text: str, option: str) -> float:
         return number / 100
     if 0 <= number < 1:
         return number
-    raise UsageError(f"{option} {shlex.quote(text[:40])} is no share: write 0% to 100%, as in 2%")
+    raise UsageError(
+        f"{option} {shlex.quote(text[:40])} is not a share: write 0% to 100%, as in 2%"
+    )

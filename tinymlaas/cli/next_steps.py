@@ -43,7 +43,7 @@ def steps(
     """
     reasons = tuple(reasons)
     if not quantised and reasons and all(_FORMAT.search(reason) for reason in reasons):
-        yield "as int8 it may do: add --int8 --calibration SAMPLES.npz"
+        yield "it may work as int8: add --int8 --calibration SAMPLES.npz"
     if not too_large(reasons):
         return
     from tinymlaas.boards import catalog

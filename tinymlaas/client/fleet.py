@@ -229,7 +229,7 @@ class Fleet:
             raise UsageError(f"a rollout can {', '.join(Command)}, not {command[:40]!a}")
         order = self._find(rollout_id)
         if command != Command.BACK and (why := self._status(order).going_back):
-            raise UsageError(f"{rollout_id} was taken back ({why}): start a new rollout")
+            raise UsageError(f"{rollout_id} was rolled back ({why}): start a new rollout")
         number = self._store.add_command(number_of(order.rollout_id), Command(command))
         deadline = time.monotonic() + wait * self._served(self._store.devices())
         while (status := self._status(order)).commands < number:
@@ -239,8 +239,8 @@ class Fleet:
             time.sleep(_LOOK_SECONDS)
         if status.state is RolloutState.BACK and status.devices.done:
             self.remarks.append(
-                f"{status.devices.done:,} of its devices are away or run a newer module: they go "
-                "back when they are online with this one"
+                f"{status.devices.done:,} of its devices are offline or run a newer module: they "
+                "roll back when they are online with this one"
             )
         return status
 
@@ -364,7 +364,7 @@ def _check_conditions(conditions: Sequence[str], enrolled: Iterable[Enrolled]) -
         name, equals, _ = condition.lower().partition("=")
         if not equals or name not in known:
             raise UsageError(
-                f"{condition[:80]!a} is no condition: write NAME=PATTERN, with a label that "
+                f"{condition[:80]!a} is not a condition: write NAME=PATTERN, with a label that "
                 f"'tinymlaas devices label' has set or a fact ({', '.join(known[:40])})"
             )
 
@@ -375,12 +375,12 @@ def _check_enrolment(names: Sequence[str], labels: Mapping[str, str]) -> None:
     for name in names:
         if not re.fullmatch(DEVICE, name):
             raise UsageError(
-                f"{name[:130]!a} is no device's name: 1 to 120 ASCII characters, without blanks"
+                f"{name[:130]!a} is not a device name: 1 to 120 ASCII characters, without blanks"
             )
     for label, value in labels.items():
         if label in DeviceFacts.model_fields:
             raise UsageError(f"devices report '{label}' themselves: choose another label")
         if not re.fullmatch(_LABEL, label):
-            raise UsageError(f"{label[:80]!a} is no label: a letter, then up to 62 of a-z0-9_.-")
+            raise UsageError(f"{label[:80]!a} is not a label: a letter, then up to 62 of a-z0-9_.-")
         if len(value) > _LONGEST_VALUE or not value.isprintable():
             raise UsageError(f"label {label} takes up to {_LONGEST_VALUE} printable characters")

@@ -228,7 +228,7 @@ groups:
     labels:
       severity: warning
     annotations:
-      summary: A rollout on {{ $labels.instance }} went back
+      summary: A rollout on {{ $labels.instance }} was rolled back
       description: More devices failed than the rollout allows; the others return to their former module.
       runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasrolloutfailed
       dashboard_url: https://grafana.example.com/d/tinymlaas-fleet?viewPanel=2
@@ -240,7 +240,7 @@ groups:
     labels:
       severity: warning
     annotations:
-      summary: Many devices of {{ $labels.instance }} are away
+      summary: Many devices of {{ $labels.instance }} are offline
       description: More than a fifth of the devices that were online within two hours are not.
       runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasdevicesaway
       dashboard_url: https://grafana.example.com/d/tinymlaas-fleet?viewPanel=4

@@ -643,7 +643,7 @@ tests:
         severity: warning
         instance: d:9100
       exp_annotations:
-        summary: A rollout on d:9100 went back
+        summary: A rollout on d:9100 was rolled back
         description: More devices failed than the rollout allows; the others return to their former module.
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasrolloutfailed
         dashboard_url: https://grafana.example.com/d/tinymlaas-fleet?viewPanel=2
@@ -670,7 +670,7 @@ tests:
         instance: d:9100
         state: online
       exp_annotations:
-        summary: Many devices of d:9100 are away
+        summary: Many devices of d:9100 are offline
         description: More than a fifth of the devices that were online within two hours are not.
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasdevicesaway
         dashboard_url: https://grafana.example.com/d/tinymlaas-fleet?viewPanel=4

@@ -67,7 +67,7 @@ def test_a_wrong_condition_never_means_all(fleet: Fleet, to: str) -> None:
 def test_shares() -> None:
     assert {share(text, "-") for text in ("2%", " 2,0 %", "0.02", ".02")} == {0.02}
     for text in ("2", "1", "101%", "-1%", "nan", ""):
-        with pytest.raises(UsageError, match="is no share"):
+        with pytest.raises(UsageError, match="is not a share"):
             share(text, "-")
 
 

@@ -68,7 +68,7 @@ def test_int8_models_are_judged_by_the_interpreter_of_microcontrollers(capfd):
     assert (lite.name.split()[0], lite.exact) == ("LiteRT", False)
     (one,), (again,), (other,) = micro.run([sample]), micro.run([sample]), lite.run([sample])
     assert np.array_equal(one, again)
-    # LiteRT rounds once where TFLM rounds twice; the issue this was found in says up to 3 steps.
+    # LiteRT rounds once where TFLM rounds twice, which adds up to 3 steps.
     assert 0 < np.abs(one.astype(int) - other.astype(int)).max() <= 3
     with pytest.raises(UnsupportedModel, match="TFLM cannot run the model"):
         micro.run([sample[:, :5]])

@@ -108,7 +108,7 @@ def test_each_builder_has_a_key_of_its_own(tmp_path: Path) -> None:
     "builder", ["", "tvm", "urn:other", "urn:tinymlaas:builder:../../x:v1", pool_builder("A")]
 )
 def test_keys_are_made_for_our_builders_only(tmp_path: Path, builder: str) -> None:
-    with pytest.raises(UsageError, match="no builder of ours"):
+    with pytest.raises(UsageError, match="is not a builder id"):
         signing_key(tmp_path, builder)
     assert list(tmp_path.iterdir()) == []
 

@@ -29,7 +29,7 @@ def test_a_tenant_has_what_is_its_own_below_its_name() -> None:
     assert keys.given("acme", archive).sha256 == DIGEST
     assert keys.given("acme", envelope).path == f"tenants/acme/{envelope.path}"
     assert keys.tenant_log("acme", DIGEST).sha256 == DIGEST
-    with pytest.raises(StoreError, match="no module's"):
+    with pytest.raises(StoreError, match="not part of a module"):
         keys.given("acme", keys.blob(DIGEST))
     with pytest.raises(StoreError, match="layout"):
         keys.given("../acme", archive)
