@@ -80,6 +80,7 @@ _UNSEEN_SENDINGS = 10  # then the task fails: perhaps no worker can read it
 _UNWANTED_SECONDS = 30.0  # an unwanted task may go on if jobs are still to be planned
 _FIRST_RETRY_SECONDS = 0.5
 _MAX_RETRY_SECONDS = 30.0
+_MISDELIVERIES = 1000  # then its jobs are planned again: perhaps the right workers take no tasks
 
 
 class Actions:
@@ -285,23 +286,46 @@ class Actions:
         if action is None:
             return None
         older = action.sent is None or end.task_id != action.task_id
-        if older and status in _NO_END:  # the result of the latest task is still to come
+        misdelivered = status is TaskStatus.STALE and self._is_for_another(action, end.worker)
+        if older and (misdelivered or status in _NO_END):  # the latest task's result is to come
             return None
         pool.out.discard(digest)
         if status is TaskStatus.DONE and end.seconds > 0:
             pool.took(end.seconds)
+        again = status is TaskStatus.RETRY and action.tries <= self._policy.retries
         if not action.waiters:
             self._forget(digest)
-            return None
-        if status is TaskStatus.SUSPECT:
+        elif status is TaskStatus.SUSPECT:
             self._suspects.add(action, now)
-            return None
-        again = status is TaskStatus.RETRY and action.tries <= self._policy.retries
-        if again or status is TaskStatus.KILLED:
+        elif misdelivered:
+            self._pass_on(action, end.worker, now)
+        elif again or status is TaskStatus.KILLED:
             self._again(action, status, now)
-            return None
-        self._forget(digest)
-        return action
+        else:
+            self._forget(digest)
+            return action
+        return None
+
+    def _is_for_another(self, action: Action, worker: str) -> bool:
+        others = self.pool(action.need.pool).workers.others_for(action.need, worker)
+        return bool(others) and action.misdelivered < _MISDELIVERIES
+
+    def _pass_on(self, action: Action, worker: str, now: float) -> None:
+        """Send an action again that `worker` cannot do, during an update of its pool.
+
+        RabbitMQ serves idle workers in turn. A job that was planned again for the version of
+        `worker` would therefore reach the other version next, time after time.
+        """
+        workers = self.pool(action.need.pool).workers
+        action.sent, action.killed = None, False
+        action.tries -= 1
+        action.misdelivered += 1
+        idle = any(each.action is None for each in workers.others_for(action.need, worker))
+        if idle and action.misdelivered % (workers.count() + 1):  # pause after a round in vain
+            self._requeue(action)
+        else:
+            action.retry_at = now + _FIRST_RETRY_SECONDS
+            self._retries[action.need.action] = action
 
     def _again(self, action: Action, status: TaskStatus, now: float) -> None:
         action.sent, action.killed = None, False

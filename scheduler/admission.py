@@ -32,9 +32,9 @@ class Policy:
     Workers: a pool is sent `per_worker` tasks for each worker. A worker counts as gone after
     `worker_seconds` without a heartbeat. A task is sent again if no idle worker has begun it after
     `unseen_seconds`. A task may take `build_seconds` (RabbitMQ's own limit is 1800) and is repeated
-    up to `retries` times. A job is planned again up to `replans` times if workers of a new version
-    appear. Pools that have never had a worker are waited for up to `pool_seconds`. A scheduler that
-    becomes active sends nothing for `settle_seconds`, in which workers report what they are doing.
+    up to `retries` times. A job is planned again up to `replans` times if no worker of its version
+    is left. Pools that have never had a worker are waited for up to `pool_seconds`. A scheduler
+    that becomes active sends nothing for `settle_seconds`, in which workers report their tasks.
     """
 
     tenants: frozenset[str] | None = None

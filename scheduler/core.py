@@ -326,7 +326,7 @@ class Core:
         action = self.actions.ended(end, self._clock.seconds())
         self._meter.task_ended(end, wanted.need.work.kind if wanted else kind_of(end))
         if action is None:
-            again = end.status in (TaskStatus.RETRY, TaskStatus.SUSPECT)
+            again = end.status in (TaskStatus.RETRY, TaskStatus.SUSPECT, TaskStatus.STALE)
             self._events["retried" if again else "unwanted"] += 1
             return
         self._events[end.status] += 1

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from tinymlaas.contract.compiler import CompilerDescription
 from tinymlaas.contract.pool_messages import (
     PREPARE_POOL,
+    BuildTask,
     PoolDescription,
     TaskStanding,
     WorkerStanding,
@@ -27,14 +28,26 @@ _DOUBTFUL = 2 / 3  # of the time after which a worker counts as gone: two heartb
 class LiveWorker:
     """One worker: its last heartbeat's time, and the task that it has reported since `since`.
 
-    `kill_sent` is True once the worker was told to give up that task.
+    `service` is its version of tinymlaas, and `compiler` its compiler's version and build.
+    `kill_sent` is True once the worker was told to give up its task.
     """
 
     seen: float
     action: str | None
     task: str
     since: float
+    service: str
+    compiler: tuple[str, str] | None
     kill_sent: bool = False
+
+    def can_do(self, need: Need) -> bool:
+        """Return whether the worker has the versions that `need` was planned for."""
+        work = need.work
+        same_compiler = not isinstance(work, BuildTask) or self.compiler == (
+            work.version,
+            work.build,
+        )
+        return same_compiler and self.service == need.service
 
 
 class LiveWorkers:
@@ -52,7 +65,11 @@ class LiveWorkers:
             return
         known, task = self._workers.get(standing.worker), standing.task_id or ""
         since = known.since if known is not None and known.task == task else now
-        self._workers[standing.worker] = LiveWorker(now, standing.action, task, since)
+        described = standing.description
+        compiler = (described.version, described.build) if described else None
+        self._workers[standing.worker] = LiveWorker(
+            now, standing.action, task, since, standing.service, compiler
+        )
 
     def forget_silent(self, now: float) -> list[tuple[str, str | None]]:
         """Remove workers that are gone. Return each with the action that it was working on.
@@ -88,6 +105,10 @@ class LiveWorkers:
     def busy(self) -> list[LiveWorker]:
         """Return the workers that have a task."""
         return [worker for worker in self._workers.values() if worker.action is not None]
+
+    def others_for(self, need: Need, worker: str) -> list[LiveWorker]:
+        """Return the workers besides `worker` that have the versions for `need`."""
+        return [w for name, w in self._workers.items() if name != worker and w.can_do(need)]
 
     def finished(self, worker: str, action: str) -> None:
         """Record that `worker` has finished a task, before its next heartbeat says so."""
@@ -174,7 +195,8 @@ class Action:
     present task, and `died` that of workers that died while they worked on the action. `suspected`
     is the time since which the action is suspected of killing its workers. The broker delivers the
     task `patience` times before a worker returns it untried. `idle_since` is the time since which
-    no worker has been working on the action.
+    no worker has been working on the action. `misdelivered` counts the tasks that reached a worker
+    of another version.
     """
 
     need: Need
@@ -192,6 +214,7 @@ class Action:
     deliveries: int = 0
     patience: int = DEATHS
     unseen: int = 0
+    misdelivered: int = 0
     idle_since: float | None = None
 
     @property

@@ -43,7 +43,7 @@ def test_no_job_is_lost(tmp_path):
                 workers = [each for each in farm.pods.values() if each.pod.name == OURS[-1]]
                 deadline = time.monotonic() + 300
                 while not any(each.page(9100, "/readyz")[1].strip() == "busy" for each in workers):
-                    assert time.monotonic() < deadline
+                    assert time.monotonic() < deadline, [job.status() for job in jobs[-2:]]
                     time.sleep(0.05)
 
             submit()

@@ -161,6 +161,9 @@ def test_a_worker_of_another_version_has_both_planned_anew() -> None:
     world.settle()
     first = next(w for w in world.workers if w.task and w.task.work.kind == "quantise")
     world.seconds_of = lambda task: 1.0
+    for worker in world.workers:
+        worker.service = "service-2"
+    world.beat()
     world.end(first, TaskStatus.STALE)
     _, candidates = ended(world)
     assert [each.quantised for each in candidates] == [False, True]

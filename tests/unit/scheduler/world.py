@@ -85,6 +85,7 @@ class Worker:
     task: PoolTask | None = None
     deliveries: int = 0
     life: int = 0
+    service: str = SERVICE
 
 
 @dataclass
@@ -277,7 +278,7 @@ class World:
             WorkerStanding(
                 pool=worker.pool,
                 worker=worker.name,
-                service=SERVICE,
+                service=worker.service,
                 description=described,
                 action=task.action if task else None,
                 task_id=task.task_id if task else None,

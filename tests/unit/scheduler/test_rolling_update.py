@@ -1,0 +1,118 @@
+"""Pools whose workers have two versions, as during a rolling update."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from tests.unit.scheduler.facts import compiler
+from tests.unit.scheduler.world import SERVICE, Worker, World, ended, request
+from tinymlaas.contract.messages import JobState
+from tinymlaas.contract.pool_messages import PREPARE_POOL, TaskStatus
+from tinymlaas.scheduler.admission import Policy
+
+NEW = "service-2"
+
+
+class Updating(World):
+    """Workers refuse tasks of another version, and send a heartbeat before and after each task.
+
+    Idle workers get tasks in turn (rabbitmq.com/tutorials/tutorial-two-python, "Round-robin
+    dispatching").
+    """
+
+    refusals = 0
+    deaf = ""  # a worker that sends heartbeats but takes no task
+
+    def dispatch(self) -> None:
+        for worker in [*self.workers]:
+            queue = self.queues.get(worker.pool)
+            if worker.task is None and queue and worker.name != self.deaf:
+                self.workers.remove(worker)
+                self.workers.append(worker)
+                worker.task, worker.deliveries = queue.popleft()[0], 1
+                self._hello(worker)
+                self._start(worker)
+
+    def _start(self, worker: Worker) -> None:
+        assert worker.task is not None
+        if worker.task.service == worker.service:
+            super()._start(worker)
+            return
+        self.refusals += 1
+        life = worker.life
+        self.at(self.now + 0.02, lambda: worker.life == life and self.end(worker, TaskStatus.STALE))
+
+    def end(self, worker: Worker, status: TaskStatus, **facts: Any) -> None:
+        super().end(worker, status, **facts)
+        self._hello(worker)
+
+
+def updating(old: int, new: int, **more: Any) -> Updating:
+    world = Updating(pools={"cc": old + new, PREPARE_POOL: old + new}, **more)
+    for worker in world.workers:
+        worker.service = NEW if int(worker.name.rpartition("-")[2]) >= old else SERVICE
+    world.beat()
+    world.beats(3000, every=1)
+    return world
+
+
+@pytest.mark.parametrize("jobs", [1, 20])
+@pytest.mark.parametrize(("old", "new"), [(1, 1), (5, 1), (1, 5), (3, 3)])
+def test_no_job_fails_or_is_planned_again(old: int, new: int, jobs: int) -> None:
+    world = updating(
+        old,
+        new,
+        policy=Policy(replans=0, retries=0),
+        inspected=False,
+        described=lambda name: compiler(name, kernels=("a", "b", "c")),
+    )
+    for number in range(jobs):
+        world.submit(request("a", str(number), model=f"model {number}"))
+    world.run()
+    assert [event.data.state for event in world.events] == [JobState.DONE] * jobs
+    assert sum(world.compiled.values()) == 3 * jobs
+    assert world.refusals > 0
+    assert len(world.core.actions) == 0
+
+
+def test_a_busy_worker_is_waited_for_without_haste() -> None:
+    world = updating(1, 1, seconds_of=lambda task: 60.0)
+    world.submit(request("a", "1", model="one"))
+    world.submit(request("a", "2", model="two"))
+    world.run()
+    assert [event.data.state for event in world.events] == [JobState.DONE] * 2
+    assert 30 < world.refusals < 70  # about one in each second
+
+
+def test_a_job_is_planned_again_when_the_last_worker_of_its_version_leaves() -> None:
+    world = updating(1, 1)
+    world.deaf = "cc-1"
+    world.submit(request("a", "1"))
+    world.run(until=10)
+    assert not world.started
+    (leaving,) = [each for each in world.workers if each.name == world.deaf]
+    world.workers.remove(leaving)
+    world._hello(leaving, leaving=True)
+    assert ended(world)[0].state is JobState.DONE
+    assert [task.service for _, _, task in world.started] == [SERVICE]
+
+
+def test_a_worker_that_takes_no_tasks_is_not_waited_for_for_ever() -> None:
+    world = updating(1, 1)
+    world.deaf = "cc-1"
+    world.submit(request("a", "1"))
+    assert ended(world)[0].state is JobState.DONE
+    assert world.refusals == 1001
+
+
+def test_another_build_of_the_compiler_counts_as_another_version() -> None:
+    world = World(pools={"cc": 2}, seconds_of=lambda task: 1e9)
+    world.submit(request("a", "1"))
+    world.settle()
+    world.described = lambda name: compiler(name).model_copy(update={"build": "another"})
+    world.beat()
+    world.end(world.workers[0], TaskStatus.STALE)
+    world.settle()
+    assert world.started[-1][2].work.build == "another"
