@@ -80,7 +80,7 @@ _UNSEEN_SENDINGS = 10  # then the task fails: perhaps no worker can read it
 _UNWANTED_SECONDS = 30.0  # an unwanted task may go on if jobs are still to be planned
 _FIRST_RETRY_SECONDS = 0.5
 _MAX_RETRY_SECONDS = 30.0
-_MISDELIVERIES = 1000  # then its jobs are planned again: perhaps the right workers take no tasks
+_MISDELIVERIES = 20  # and one for each worker; about as many seconds
 
 
 class Actions:
@@ -307,8 +307,13 @@ class Actions:
         return None
 
     def _is_for_another(self, action: Action, worker: str) -> bool:
-        others = self.pool(action.need.pool).workers.others_for(action.need, worker)
-        return bool(others) and action.misdelivered < _MISDELIVERIES
+        """Return whether to wait for a worker that can do what `worker` has refused.
+
+        Not for long, as that one may be draining and take no more tasks.
+        """
+        workers = self.pool(action.need.pool).workers
+        patient = action.misdelivered < _MISDELIVERIES + workers.count()
+        return patient and bool(workers.others_for(action.need, worker))
 
     def _pass_on(self, action: Action, worker: str, now: float) -> None:
         """Send an action again that `worker` cannot do, during an update of its pool.
@@ -317,10 +322,15 @@ class Actions:
         `worker` would therefore reach the other version next, time after time.
         """
         workers = self.pool(action.need.pool).workers
+        others = workers.others_for(action.need, worker)
         action.sent, action.killed = None, False
+        action.begun.pop(worker, None)
         action.tries -= 1
         action.misdelivered += 1
-        idle = any(each.action is None for each in workers.others_for(action.need, worker))
+        running = [self._actions[each.action] for each in others if each.action in self._actions]
+        if any(not each.waiters.keys().isdisjoint(action.waiters) for each in running):
+            action.misdelivered = 0  # its job makes progress, which planning it again would discard
+        idle = any(each.action is None for each in others)
         if idle and action.misdelivered % (workers.count() + 1):  # pause after a round in vain
             self._requeue(action)
         else:

@@ -33,7 +33,7 @@ class Policy:
     `worker_seconds` without a heartbeat. A task is sent again if no idle worker has begun it after
     `unseen_seconds`. A task may take `build_seconds` (RabbitMQ's own limit is 1800) and is repeated
     up to `retries` times. A job is planned again up to `replans` times if no worker of its version
-    is left. Pools that have never had a worker are waited for up to `pool_seconds`. A scheduler
+    takes it. Pools that have never had a worker are waited for up to `pool_seconds`. A scheduler
     that becomes active sends nothing for `settle_seconds`, in which workers report their tasks.
     """
 

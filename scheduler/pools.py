@@ -43,11 +43,9 @@ class LiveWorker:
     def can_do(self, need: Need) -> bool:
         """Return whether the worker has the versions that `need` was planned for."""
         work = need.work
-        same_compiler = not isinstance(work, BuildTask) or self.compiler == (
-            work.version,
-            work.build,
-        )
-        return same_compiler and self.service == need.service
+        if isinstance(work, BuildTask) and self.compiler != (work.version, work.build):
+            return False
+        return self.service == need.service
 
 
 class LiveWorkers:
@@ -196,7 +194,7 @@ class Action:
     is the time since which the action is suspected of killing its workers. The broker delivers the
     task `patience` times before a worker returns it untried. `idle_since` is the time since which
     no worker has been working on the action. `misdelivered` counts the tasks that reached a worker
-    of another version.
+    of another version since its jobs last made progress.
     """
 
     need: Need

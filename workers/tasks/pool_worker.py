@@ -279,7 +279,8 @@ class PoolWorker:
             return f"worker {self._who.worker} is of another version of tinymlaas"
         if not isinstance(task.work, BuildTask):
             return None
-        if ours is None or (ours.version, ours.build) != (task.work.version, task.work.build):
+        wanted = (task.work.version, task.work.build)
+        if ours is None or self.outdated or (ours.version, ours.build) != wanted:
             return f"worker {self._who.worker} has another version of {task.pool}"
         return None
 

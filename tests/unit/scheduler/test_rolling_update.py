@@ -60,11 +60,11 @@ def updating(old: int, new: int, **more: Any) -> Updating:
 
 @pytest.mark.parametrize("jobs", [1, 20])
 @pytest.mark.parametrize(("old", "new"), [(1, 1), (5, 1), (1, 5), (3, 3)])
-def test_no_job_fails_or_is_planned_again(old: int, new: int, jobs: int) -> None:
+def test_no_job_fails_and_nothing_is_built_twice(old: int, new: int, jobs: int) -> None:
     world = updating(
         old,
         new,
-        policy=Policy(replans=0, retries=0),
+        policy=Policy(retries=0),
         inspected=False,
         described=lambda name: compiler(name, kernels=("a", "b", "c")),
     )
@@ -77,34 +77,48 @@ def test_no_job_fails_or_is_planned_again(old: int, new: int, jobs: int) -> None
     assert len(world.core.actions) == 0
 
 
-def test_a_busy_worker_is_waited_for_without_haste() -> None:
-    world = updating(1, 1, seconds_of=lambda task: 60.0)
+def test_a_worker_that_is_busy_with_another_job_is_not_waited_for_long() -> None:
+    world = updating(1, 1, seconds_of=lambda task: 600.0)
     world.submit(request("a", "1", model="one"))
     world.submit(request("a", "2", model="two"))
     world.run()
     assert [event.data.state for event in world.events] == [JobState.DONE] * 2
-    assert 30 < world.refusals < 70  # about one in each second
+    assert [when < 30 for when, _, _ in world.started] == [True, True]
+
+
+def test_a_worker_that_is_busy_with_the_same_job_is_waited_for() -> None:
+    world = updating(
+        1,
+        1,
+        seconds_of=lambda task: 100.0,
+        described=lambda name: compiler(name, kernels=("a", "b")),
+    )
+    world.submit(request("a", "1"))
+    assert ended(world)[0].state is JobState.DONE
+    assert len(world.started) == 2
+    assert 50 < world.refusals < 110  # about one in each second
 
 
 def test_a_job_is_planned_again_when_the_last_worker_of_its_version_leaves() -> None:
     world = updating(1, 1)
     world.deaf = "cc-1"
     world.submit(request("a", "1"))
-    world.run(until=10)
+    world.run(until=3)
     assert not world.started
     (leaving,) = [each for each in world.workers if each.name == world.deaf]
     world.workers.remove(leaving)
     world._hello(leaving, leaving=True)
     assert ended(world)[0].state is JobState.DONE
+    assert world.now < 7
     assert [task.service for _, _, task in world.started] == [SERVICE]
 
 
-def test_a_worker_that_takes_no_tasks_is_not_waited_for_for_ever() -> None:
+def test_a_draining_worker_is_not_waited_for_long() -> None:
     world = updating(1, 1)
     world.deaf = "cc-1"
     world.submit(request("a", "1"))
     assert ended(world)[0].state is JobState.DONE
-    assert world.refusals == 1001
+    assert world.now < 30
 
 
 def test_another_build_of_the_compiler_counts_as_another_version() -> None:

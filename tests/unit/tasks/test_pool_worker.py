@@ -244,6 +244,8 @@ def test_a_compiler_that_was_changed_since_builds_nothing_under_the_old_name(ben
     assert end.status is TaskStatus.STALE, end.reasons
     assert "has changed" in end.reasons[0]
     assert bench.worker.outdated
+    again = bench.do("changed", task_id="2" * 32)
+    assert "has another version" in again.reasons[0]  # without a process for the task
     assert bench.store.head(keys.action_outcome("changed", end.action)) is None
 
 
