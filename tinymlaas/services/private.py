@@ -68,24 +68,26 @@ class PrivateServer(ABC):
         Raises:
             Failure: it cannot be started, and the message quotes its log.
         """
+        restarting = self._state is not None
         try:
-            self._start_once()
-        except EndedEarly as error:
-            # Another process may take a port between our check and the server's use of it.
-            _log.warning("%s; starting it again", error)
-            self._start_once()
+            try:
+                self._start_once()
+            except EndedEarly as error:
+                _log.warning("%s; starting it again", error)
+                if restarting:  # clients know its ports
+                    self.kill()
+                else:  # another process may have taken a port since we found it free
+                    self.stop()
+                self._start_once()
+        except BaseException:
+            self.stop()
+            raise
 
     def _start_once(self) -> None:
         if self._state is None:
             self._hold.enter_context(locked(self._folder))
-        try:
-            self._state = self._state or remembered(
-                self._folder, self._PORTS, companions=self._COMPANIONS
-            )
-            self._launch(self._state)
-        except BaseException:
-            self.stop()
-            raise
+            self._state = remembered(self._folder, self._PORTS, companions=self._COMPANIONS)
+        self._launch(self._state)
 
     def stop(self) -> None:
         """Stop it gracefully and unlock the folder."""

@@ -23,13 +23,13 @@ time.sleep(600)
 
 
 class Robbed(PrivateServer):
-    """A server whose port is taken just before its first `times` starts."""
+    """A server whose port is taken just before the starts with these numbers, from 1."""
 
     _TITLE, _PORTS, _STOP_SECONDS = "the server", 1, 30.0
 
-    def __init__(self, folder: Path, times: int, thief: contextlib.ExitStack) -> None:
+    def __init__(self, folder: Path, starts: set[int], thief: contextlib.ExitStack) -> None:
         super().__init__(folder)
-        self._times, self._thief = times, thief
+        self._starts, self._thief = starts, thief
         self.tried: list[int] = []
 
     @property
@@ -39,7 +39,8 @@ class Robbed(PrivateServer):
     def _launch(self, state: State) -> None:
         (port,) = state.ports
         self.tried.append(port)
-        if len(self.tried) <= self._times:
+        (self._folder / "server.log").unlink(missing_ok=True)
+        if len(self.tried) in self._starts:
             self._thief.enter_context(socket.create_server(("127.0.0.1", port)))
         command = [sys.executable, "-S", "-c", _PROGRAM, str(port)]
         self._server = ServerProcess("server", command, {}, self._folder)
@@ -55,15 +56,22 @@ class Robbed(PrivateServer):
 
 
 def test_it_gets_another_port(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    with contextlib.ExitStack() as thief, Robbed(tmp_path, 1, thief) as server:
+    with contextlib.ExitStack() as thief, Robbed(tmp_path, {1}, thief) as server:
         assert server.pid is not None
         assert len(set(server.tried)) == 2
     assert "Address already in use" in caplog.text
 
 
+def test_a_restart_keeps_to_the_port_that_clients_know(tmp_path: Path) -> None:
+    with contextlib.ExitStack() as thief, Robbed(tmp_path, {2}, thief) as server:
+        with pytest.raises(Failure, match="ended while starting"):
+            server.restart()
+        assert server.tried == [server.tried[0]] * 3
+
+
 def test_the_second_end_is_reported(tmp_path: Path) -> None:
     with contextlib.ExitStack() as thief:
-        server = Robbed(tmp_path, 3, thief)
+        server = Robbed(tmp_path, {1, 2, 3}, thief)
         with pytest.raises(Failure, match=r"(?s)ended while starting.*Address already in use"):
             server.start()
     assert len(server.tried) == 2
