@@ -168,6 +168,24 @@ def test_outputs_that_are_inputs_constants_or_each_other(tmp_path):
     assert len(set(places)) == len(outputs)
 
 
+@pytest.mark.parametrize(
+    "idle",
+    [
+        [node("Identity", ["a"], ["b"])],
+        [node("Dropout", ["a"], ["t"]), node("Cast", ["t"], ["b"], to=1)],
+        [node("Reshape", ["a", "same"], ["b"])],
+        [node("Transpose", ["a"], ["t"]), node("Transpose", ["t"], ["b"])],
+    ],
+    ids=lambda nodes: nodes[0].op_type,
+)
+@pytest.mark.parametrize("outputs", [["y"], ["y", "b"]], ids=["inner", "output"])
+def test_a_tensor_with_two_names_between_operators_of_tvm(idle, outputs, tmp_path):
+    nodes = [node("MatMul", ["x", "w"], ["m"]), node("Sin", ["m"], ["a"]), *idle]
+    nodes.append(node("Cos", ["b"], ["y"]))
+    model = build(nodes, {"x": (2, 3)}, outputs, {"w": f32(3, 4), "same": i64(2, 4)})
+    check(model, [f32(2, 3)], tmp_path)
+
+
 def test_constants_that_are_no_numbers(tmp_path):
     constants = {"k": np.float32([np.nan, np.inf, -np.inf, -0.0, 1e-42, 3.4e38])}
     model = build([node("Add", ["x", "k"], ["y"])], {"x": (6,)}, ["y"], constants)

@@ -139,7 +139,9 @@ def _completed(program: Program, parts: _Parts, supplier: Supplier) -> Program:
             assert isinstance(step.layer, ForeignLayer)  # noqa: S101 - for the type checker
             reads.update(zip(step.layer.reads, step.inputs, strict=True))
             writes.update(zip(step.layer.writes, step.outputs, strict=True))
-        inputs = {key: number for key, number in reads.items() if key not in writes}
+        # By number: behind an operator that changes nothing, one value has a second name.
+        made = set(writes.values())
+        inputs = {key: number for key, number in reads.items() if number not in made}
         outputs = {key: number for key, number in writes.items() if number in later}
         part = parts.compiled(parts.part(list(inputs), list(outputs)), supplier)
         steps += _spliced(part, [*inputs.values(), *outputs.values()], values, run[0].origin)
