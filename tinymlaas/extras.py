@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import importlib.util
 import json
+import platform
 import re
 import shlex
 import shutil
@@ -37,6 +38,7 @@ MODULES = {
     ),
     "devices": ("aiocoap", "OpenSSL"),
 }
+_PACKAGES = {"tflite_micro": "tflite-micro", "ethosu": "ethos-u-vela"}
 
 
 def command(extra: str) -> str:
@@ -52,13 +54,41 @@ def command(extra: str) -> str:
     return f"{installer()} {_from(origin, extra) or _requirements(installed, extra)}"
 
 
+def lacking(library: str, extra: str) -> str:
+    """Say how to get the package or module `library` by `extra`, or that this cannot be done."""
+    return without_wheel(library) or f"{library} is not installed: {command(extra)}"
+
+
+def without_wheel(library: str) -> str | None:
+    """Say that the markers of our requirements leave `library` out here; None if they do not."""
+    from importlib.metadata import PackageNotFoundError, requires
+
+    from packaging.requirements import Requirement
+
+    name = _PACKAGES.get(library, library)
+    try:
+        texts = [text for text in requires(NAME) or () if text.startswith(name)]
+    except PackageNotFoundError:
+        return None
+    found = [Requirement(text) for text in texts]
+    markers = [each.marker for each in found if each.name == name]
+    if not markers or any(
+        marker is None or marker.evaluate({"extra": extra})
+        for marker in markers
+        for extra in _EXTRA.findall(str(marker)) or [""]
+    ):
+        return None
+    python = f"Python {sys.version_info.major}.{sys.version_info.minor}"
+    return f"{name} has no wheel for {python} on {platform.system()} {platform.machine()}"
+
+
 def missing(error: ModuleNotFoundError) -> str | None:
     """Say what to install where `error` is of a library that an extra brings; None if it is not."""
     extra = of_module(error.name)
     module = (error.name or "").partition(".")[0]
     if extra is None or importlib.util.find_spec(module) is not None:
         return None
-    return f"{module} is not installed: {command(extra)}"
+    return lacking(module, extra)
 
 
 def of_module(name: str | None) -> str | None:

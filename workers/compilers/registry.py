@@ -84,7 +84,7 @@ def _installed(table: dict[str, BuiltIn]) -> tuple[dict[str, Compiler], dict[str
     unavailable: dict[str, str] = {}
     for name, entry in table.items():
         if importlib.util.find_spec(entry.requires) is None:
-            unavailable[name] = f"{entry.requires} is not installed: {extras.command(entry.extra)}"
+            unavailable[name] = extras.lacking(entry.requires, entry.extra)
         else:
             compilers[name] = BuiltInCompiler(entry.module, entry.preload)
     return compilers, unavailable

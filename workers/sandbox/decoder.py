@@ -88,6 +88,8 @@ class _Parts:
 def _typed(kind: Any, value: Any, parts: _Parts) -> Any:  # noqa: PLR0911 - one line a kind
     """Convert `value` to the type `kind`."""
     origin = typing.get_origin(kind)
+    if type(origin or kind).__name__ == "TypeAliasType":  # as NDArray is from numpy 2.5 on
+        return _typed((origin or kind).__value__, value, parts)
     if origin is typing.Annotated:
         return _typed(typing.get_args(kind)[0], value, parts)
     if origin in (Union, types.UnionType):

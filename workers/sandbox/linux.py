@@ -7,6 +7,7 @@ linux/capability.h). See unshare(2), mount(2), prctl(2), capset(2).
 from __future__ import annotations
 
 import ctypes
+import functools
 import os
 
 CLONE_NEWNS = 0x00020000
@@ -35,8 +36,13 @@ _PR_SET_PDEATHSIG, _PR_SET_DUMPABLE, _PR_SET_NO_NEW_PRIVS = 1, 4, 38
 _PR_CAPBSET_DROP, _PR_CAP_AMBIENT, _PR_CAP_AMBIENT_CLEAR_ALL = 24, 47, 4
 _CAPABILITY_VERSION_3 = 0x20080522
 _LAST_CAPABILITY = 63
+_SYS_PIDFD_OPEN = 434  # on all processors
 
-_libc = ctypes.CDLL(None, use_errno=True)
+
+@functools.cache
+def libc() -> ctypes.CDLL:
+    """Return the C library. It is loaded at first use, as other systems import this module too."""
+    return ctypes.CDLL(None, use_errno=True)
 
 
 def _checked(result: int, what: str) -> None:
@@ -47,52 +53,59 @@ def _checked(result: int, what: str) -> None:
 
 def unshare(flags: int) -> None:
     """Move to new namespaces of the kinds in `flags`. Raises OSError."""
-    _checked(_libc.unshare(flags), "unshare")
+    _checked(libc().unshare(flags), "unshare")
 
 
 def mount(kind: str, where: str, flags: int, options: str = "") -> None:
     """Mount a file system of `kind` at `where`. Raises OSError."""
     data = options.encode() or None
     _checked(
-        _libc.mount(kind.encode(), where.encode(), kind.encode(), flags, data), f"mount {where}"
+        libc().mount(kind.encode(), where.encode(), kind.encode(), flags, data), f"mount {where}"
     )
 
 
 def bind(source: str, where: str) -> None:
     """Make `source` visible at `where` too. Raises OSError."""
-    _checked(_libc.mount(source.encode(), where.encode(), None, _MS_BIND, None), f"bind {where}")
+    _checked(libc().mount(source.encode(), where.encode(), None, _MS_BIND, None), f"bind {where}")
 
 
 def bind_read_only(source: str, where: str, flags: int) -> None:
     """Make `source` visible at `where` too, read-only. Raises OSError."""
     bind(source, where)
     flags |= MS_REMOUNT | _MS_BIND | MS_RDONLY
-    _checked(_libc.mount(None, where.encode(), None, flags, None), f"remount {where}")
+    _checked(libc().mount(None, where.encode(), None, flags, None), f"remount {where}")
 
 
 def move_mount(source: str, where: str) -> None:
     """Move the mount at `source` to `where`. Raises OSError."""
-    _checked(_libc.mount(source.encode(), where.encode(), None, _MS_MOVE, None), f"move {where}")
+    _checked(libc().mount(source.encode(), where.encode(), None, _MS_MOVE, None), f"move {where}")
 
 
 def make_mounts_private() -> None:
     """Keep our mounts invisible to other namespaces."""
-    _checked(_libc.mount(b"none", b"/", None, MS_REC | MS_PRIVATE, None), "mount --make-rprivate")
+    _checked(libc().mount(b"none", b"/", None, MS_REC | MS_PRIVATE, None), "mount --make-rprivate")
 
 
 def die_with_parent(signal: int) -> None:
     """Have the kernel send us `signal` when our parent ends."""
-    _checked(_libc.prctl(_PR_SET_PDEATHSIG, signal, 0, 0, 0), "prctl PR_SET_PDEATHSIG")
+    _checked(libc().prctl(_PR_SET_PDEATHSIG, signal, 0, 0, 0), "prctl PR_SET_PDEATHSIG")
+
+
+def pidfd_open(pid: int) -> int:
+    """Return a descriptor of a process; conda's Pythons lack `os.pidfd_open`. Raises OSError."""
+    found = int(libc().syscall(_SYS_PIDFD_OPEN, pid, 0))
+    _checked(min(found, 0), "pidfd_open")
+    return found
 
 
 def be_opaque() -> None:
     """Prevent other processes of our user from tracing us or reading our memory."""
-    _checked(_libc.prctl(_PR_SET_DUMPABLE, 0, 0, 0, 0), "prctl PR_SET_DUMPABLE")
+    _checked(libc().prctl(_PR_SET_DUMPABLE, 0, 0, 0, 0), "prctl PR_SET_DUMPABLE")
 
 
 def gain_nothing_by_exec() -> None:
     """Ignore set-user-id bits in programs that we start; a seccomp filter requires it."""
-    _checked(_libc.prctl(_PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0), "prctl PR_SET_NO_NEW_PRIVS")
+    _checked(libc().prctl(_PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0), "prctl PR_SET_NO_NEW_PRIVS")
 
 
 class _Header(ctypes.Structure):
@@ -110,10 +123,10 @@ class _Sets(ctypes.Structure):
 def drop_capabilities() -> None:
     """Give up all capabilities for good."""
     for capability in range(_LAST_CAPABILITY + 1):
-        _libc.prctl(_PR_CAPBSET_DROP, capability, 0, 0, 0)  # fails for unknown ones
-    _libc.prctl(_PR_CAP_AMBIENT, _PR_CAP_AMBIENT_CLEAR_ALL, 0, 0, 0)
+        libc().prctl(_PR_CAPBSET_DROP, capability, 0, 0, 0)  # fails for unknown ones
+    libc().prctl(_PR_CAP_AMBIENT, _PR_CAP_AMBIENT_CLEAR_ALL, 0, 0, 0)
     header, none = _Header(_CAPABILITY_VERSION_3, 0), (_Sets * 2)()
-    _checked(_libc.capset(ctypes.byref(header), none), "capset")
+    _checked(libc().capset(ctypes.byref(header), none), "capset")
 
 
 def pids_have_a_limit_of_their_own() -> bool:

@@ -112,7 +112,7 @@ class Processes:
         if len(status.inside) != self._depth:
             return False
         try:
-            found = os.pidfd_open(status.inside[-1])
+            found = linux.pidfd_open(status.inside[-1])
         except OSError as error:
             if error.errno in _NO_PROCESS:  # a thread of ours, or no process
                 return False

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import ctypes
 import errno
-import fcntl
 import functools
 import os
 import struct
@@ -117,7 +116,6 @@ def _known(libseccomp: Any, name: str) -> bool:
 
 _SYS_SECCOMP = {"x86_64": 317, "aarch64": 277, "riscv64": 277}
 _SET_MODE_FILTER, _NEW_LISTENER = 1, 8
-_libc = ctypes.CDLL(None, use_errno=True)
 
 
 class _Program(ctypes.Structure):
@@ -134,7 +132,7 @@ def install(program: bytes) -> int:
     kept = ctypes.create_string_buffer(program, len(program))
     header = _Program(len(program) // 8, ctypes.addressof(kept))
     number = _SYS_SECCOMP[os.uname().machine]
-    found = _libc.syscall(number, _SET_MODE_FILTER, _NEW_LISTENER, ctypes.byref(header))
+    found = linux.libc().syscall(number, _SET_MODE_FILTER, _NEW_LISTENER, ctypes.byref(header))
     if found < 0:
         code = ctypes.get_errno()
         raise OSError(code, f"seccomp: {os.strerror(code)}")
@@ -150,6 +148,8 @@ _SEND = 0xC0182101  # SECCOMP_IOCTL_NOTIF_SEND
 
 def refuse(listener: int) -> int | None:
     """Answer the waiting call at `listener` with EPERM; return its number (None: it is gone)."""
+    import fcntl  # other systems import this module too
+
     buffer = bytearray(_NOTIFICATION.size)
     try:
         fcntl.ioctl(listener, _RECEIVE, buffer)

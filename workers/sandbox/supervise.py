@@ -128,7 +128,7 @@ class _Job:
             os.set_blocking(pipe, False)
         self._job_socket: socket.socket | None = ours
         self._listener: int | None = None
-        self._process = os.pidfd_open(self._pid)
+        self._process = linux.pidfd_open(self._pid)
 
     def run(self) -> None:
         """Pass on the job's output until it ends or exceeds a limit."""

@@ -9,7 +9,6 @@ from __future__ import annotations
 import faulthandler
 import importlib.util
 import os
-import resource
 import signal
 import tempfile
 from collections.abc import Sequence
@@ -45,7 +44,7 @@ def name() -> str:
         UsageError: it is not installed.
     """
     if not available():
-        raise UsageError(f"{DISTRIBUTION} is not installed: {extras.command('tflm')}")
+        raise UsageError(extras.lacking(DISTRIBUTION, "tflm"))
     return f"{DISTRIBUTION} {version(DISTRIBUTION)}"
 
 
@@ -138,6 +137,8 @@ def _complaint(data: bytes, arena: int) -> str | None:
 
 def _try(data: bytes, arena: int, log_fd: int) -> NoReturn:
     """End this process, a fork, with status 0 if TFLM can plan `data` in `arena` bytes."""
+    import resource  # Windows imports this module too
+
     status = 1
     faulthandler.disable()
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))

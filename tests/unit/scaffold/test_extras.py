@@ -114,3 +114,15 @@ def test_a_library_that_is_there_is_not_called_missing() -> None:
     assert extras.missing(ModuleNotFoundError(name="onnx")) is None
     assert extras.missing(ModuleNotFoundError(name=None)) is None
     assert isinstance(error_transfer.decode({"error": "lacking", "reasons": []}), Failure)
+
+
+def test_what_has_no_wheel_here_is_not_told_to_be_installed(monkeypatch) -> None:
+    required = [
+        "tflite>=2; extra == 'models'",
+        "tflite-micro>=0; (platform_machine == 'vax') and extra == 'models'",
+        "ethos-u-vela==5; (python_version >= '3') and extra == 'ethos-u'",
+    ]
+    monkeypatch.setattr("importlib.metadata.requires", lambda _: required)
+    assert extras.lacking("tflite_micro", "tflm").startswith("tflite-micro has no wheel for Python")
+    assert extras.lacking("tflite", "models").startswith("tflite is not installed: ")
+    assert extras.lacking("ethosu", "ethos-u").startswith("ethosu is not installed: ")
