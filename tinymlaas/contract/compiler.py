@@ -239,7 +239,9 @@ class Compiled(Model):
     emitted. `cflags` are further compiler flags the sources need, from the service's allow-list.
     `extras` are further files that belong beside the sources (a CMake file). `unlinked` is set
     where the sources cannot be compiled here. `taps` are set for a tapped task, in the order in
-    which they are computed. `layers` are listed by ``compile --profile``.
+    which they are computed. `layers` are listed by ``compile --profile``. `stateful` says that an
+    inference leaves something in the arena for the next; `init` must then restore all of that each
+    time it is called, and the service adds ``<name>_reset``.
     """
 
     interface: int = INTERFACE_VERSION
@@ -261,6 +263,7 @@ class Compiled(Model):
     taps: tuple[Tap, ...] = ()
     layers: tuple[CompiledLayer, ...] = added(())
     accelerator: AcceleratorWork | None = added(None)
+    stateful: bool = added(False)
 
 
 class Unsupported(Model):

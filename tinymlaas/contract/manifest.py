@@ -167,7 +167,10 @@ class FileDigest(Model):
 
 
 class ModuleManifest(Model):
-    """``manifest.json`` of an inference module archive. All offsets and sizes are bytes."""
+    """``manifest.json`` of an inference module archive. All offsets and sizes are bytes.
+
+    A `stateful` module keeps state from one inference to the next, until ``<name>_reset``.
+    """
 
     format: int = MODULE_FORMAT
     name: CIdentifier
@@ -181,3 +184,4 @@ class ModuleManifest(Model):
     footprint: Footprint
     verification: Verification | None
     files: tuple[FileDigest, ...]
+    stateful: bool = added(False)

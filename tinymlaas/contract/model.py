@@ -19,6 +19,19 @@ class ModelFormat(StrEnum):
 
 
 _LISTED = 8
+STATEFUL_OPERATORS = frozenset(
+    {
+        "ASSIGN_VARIABLE",
+        "BIDIRECTIONAL_SEQUENCE_LSTM",
+        "BIDIRECTIONAL_SEQUENCE_RNN",
+        "LSTM",
+        "RNN",
+        "SVDF",
+        "UNIDIRECTIONAL_SEQUENCE_LSTM",
+        "UNIDIRECTIONAL_SEQUENCE_RNN",
+    }
+)
+"""TFLite's operators that write a variable, which keeps its content between inferences."""
 
 
 class OperatorUse(Model):
@@ -72,3 +85,9 @@ class ModelSummary(Model):
     estimated_flash_bytes: int
     estimated_ram_bytes: int
     estimated_fused_ram_bytes: int | None = None
+
+    @property
+    def stateful(self) -> bool:
+        """True if the model keeps state between inferences. ONNX's LSTM and RNN keep none."""
+        names = {use.name for use in self.operators}
+        return self.format is ModelFormat.TFLITE and not names.isdisjoint(STATEFUL_OPERATORS)

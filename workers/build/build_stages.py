@@ -371,6 +371,7 @@ class Stages:
             footprint=proof.footprint,
             verification=proof.verification,
             files=(),
+            stateful=compiled.stateful,
         )
 
 

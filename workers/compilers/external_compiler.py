@@ -96,7 +96,12 @@ class CommandCompiler:
         if ended.status == EXIT_UNSUPPORTED:
             raise read_unsupported(ended.files, self.name)
         self._check(ended, "compile")
-        return read_compiled(ended.files, self.describe())
+        output = read_compiled(ended.files, self.describe())
+        compiled = output.compiled
+        # A compiler need not declare what the model shows, unless its init has the reset's name.
+        if task.summary.stateful and compiled.init not in (None, f"{task.name}_reset"):
+            return Output(compiled.model_copy(update={"stateful": True}), output.files)
+        return output
 
     def warm_up(self) -> None:
         """Start the process that jobs are forked from.

@@ -20,7 +20,7 @@ from tinymlaas.storage.image import Image
 from tinymlaas.workers import sandbox
 from tinymlaas.workers.device_image.linking import Linked, Recipe
 from tinymlaas.workers.packing.golden_vectors import decode_golden, samples_of
-from tinymlaas.workers.replay.archive_run import judge
+from tinymlaas.workers.replay.archive_run import judge, may_keep_state
 from tinymlaas.workers.sandbox import Step
 from tinymlaas.workers.toolchains.static_library import build_library
 from tinymlaas.workers.toolchains.toolchain import cannot_link
@@ -99,8 +99,12 @@ def make_image(archive: Archive, cache: Path, address: int | None = None) -> Mad
     golden = decode_golden(archive.members)
     seed = int(manifest.model_digest[:8], 16) | 1
     own = drawn(seed, [tensor.spec for tensor in manifest.inputs])
-    samples = [own, *samples_of(golden.inputs, golden.samples)]
-    ran = _run(bare, archive, samples, cache)
+    samples = samples_of(golden.inputs, golden.samples)
+    if may_keep_state(archive):  # the self-test and the golden samples each begin after a setup
+        first, ran = (_run(bare, archive, each, cache) for each in ([own], samples))
+        ran = replace(ran, outputs=first.outputs + ran.outputs)
+    else:
+        ran = _run(bare, archive, [own, *samples], cache)
     judge(archive, golden, replace(ran, outputs=ran.outputs[1:]))
     exact = all(array.dtype.kind in "iub" for array in ran.outputs[0])
     expected = [array.astype(array.dtype.newbyteorder("<")).tobytes() for array in ran.outputs[0]]

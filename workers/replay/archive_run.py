@@ -9,16 +9,19 @@ from typing import Any
 
 from numpy.typing import NDArray
 
+from tinymlaas.contract.accelerators import GPU
 from tinymlaas.contract.device import LINUX_CORES, Core
 from tinymlaas.contract.errors import UsageError, VerificationError
 from tinymlaas.contract.manifest import Level, Verification
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.storage.archive import Archive
 from tinymlaas.storage.sbom import SBOM_PATH
+from tinymlaas.workers.compilers.tflm.supported_operators import STATEFUL_METHODS
 from tinymlaas.workers.packing.archive_layout import header_path, library_path
 from tinymlaas.workers.packing.float_origin import made_from_float
 from tinymlaas.workers.packing.golden_vectors import Golden, decode_golden, samples_of
 from tinymlaas.workers.samples import Ends
+from tinymlaas.workers.toolchains.c_interface import calls_init
 from tinymlaas.workers.verify import harness_streams, host
 from tinymlaas.workers.verify.board.harness_export import counts_instructions
 from tinymlaas.workers.verify.board.links import opened
@@ -44,8 +47,15 @@ def ends_of(archive: Archive, *, quantised: bool | None = None) -> Ends:
     return Ends(inputs, outputs[0], beside_float, quantised)
 
 
-def run_archive(archive: Archive, samples: Sequence[Sequence[Array]], cache: Path) -> RunResult:
-    """Link the archive's library with the harness and run it on `samples`.
+def run_archive(
+    archive: Archive,
+    samples: Sequence[Sequence[Array]],
+    cache: Path,
+    *,
+    sequence: bool = True,
+    thorough: bool = False,
+) -> RunResult:
+    """Link the archive's library with the harness and run it on `samples`; see `run_module`.
 
     Raises:
         CannotSimulate: no simulator here runs the module's core.
@@ -53,9 +63,32 @@ def run_archive(archive: Archive, samples: Sequence[Sequence[Array]], cache: Pat
         ToolchainError: a toolchain or simulator is missing or failed.
         VerificationError: the archive has no library.
     """
-    manifest = archive.manifest
+    manifest = archive.manifest.model_copy(update={"stateful": may_keep_state(archive)})
     module = _Members(_member(archive, library_path), _member(archive, header_path))
-    return run_module(module, manifest.name, manifest.target, manifest, samples, cache=cache)
+    return run_module(
+        module,
+        manifest.name,
+        manifest.target,
+        manifest,
+        samples,
+        cache=cache,
+        sequence=sequence,
+        thorough=thorough,
+    )
+
+
+def may_keep_state(archive: Archive) -> bool:
+    """Return whether a module keeps state; older manifests do not say, but the sources show it.
+
+    The answer is certain for the built-in compilers. Another one's init may have other work too.
+    """
+    manifest = archive.manifest
+    if manifest.stateful or manifest.target.accelerator == GPU:
+        return manifest.stateful
+    if manifest.compiler.name == "tflm":
+        source = archive.members.get(f"src/{manifest.name}_model.cc", b"")
+        return any(f".{method}()".encode() in source for method in STATEFUL_METHODS)
+    return calls_init(archive.members.get(f"src/{manifest.name}_module.c", b""))
 
 
 @dataclass(frozen=True)

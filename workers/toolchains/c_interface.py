@@ -1,7 +1,8 @@
 """Generates the fixed C interface of a module: one header and one source.
 
 Four functions need no handle: they keep the arena in one pointer, the module's only writable global
-(docs/adr/0002). Two more take the arena, for several instances.
+(docs/adr/0002). Two more take the arena, for several instances. A module that keeps state also has
+a reset.
 """
 
 from __future__ import annotations
@@ -54,7 +55,7 @@ extern "C" {{
 #define {upper}_ARENA_ALIGN {align}u
 #define {upper}_INPUT_COUNT {inputs}u
 #define {upper}_OUTPUT_COUNT {outputs}u
-{tensors}
+{state}{tensors}
 /* Use `arena`, {upper}_ARENA_BYTES bytes at a multiple of {upper}_ARENA_ALIGN.
  * Returns 0, or -1 for a null or misaligned arena. */
 int32_t {name}_init(void *arena);
@@ -67,7 +68,7 @@ int32_t {name}_invoke(void);
 
 /* Output i, or a null pointer before {name}_init or for an i out of range. */
 {output}
-
+{reset}
 /* More instances, each in an arena of its own, also at the same time: {name}_setup once for
  * each arena, then {name}_run for each inference. Inputs and outputs lie in the arena at their
  * _OFFSET. Both return 0 if all is well, and check nothing of the arena. */
@@ -79,6 +80,24 @@ int32_t {name}_run(uint8_t *arena);
 #endif
 
 #endif /* {guard} */
+"""
+
+_STATE = """
+/* This module keeps state: its outputs depend on all inferences since {name}_init or {name}_reset.
+ * Reset it between samples that do not continue each other. */
+#define {upper}_STATEFUL 1
+"""
+
+_RESET = """
+/* Forget all earlier inferences; {name}_setup does that for a further instance. Write the inputs
+ * afterwards. Returns 0, or -1 before {name}_init. */
+int32_t {name}_reset(void);
+"""
+
+_RESET_SOURCE = """
+int32_t {name}_reset(void) {{
+  return module_arena == NULL ? -1 : {name}_setup(module_arena);
+}}
 """
 
 # C++ does not convert void pointers, so there it has the common type of these tensors.
@@ -122,7 +141,7 @@ int32_t {name}_invoke(void) {{
 
 const void *{name}_output(uint32_t i) {{
 {output_body}}}
-"""
+{reset}"""
 
 _FORWARD = """\
 int32_t {function}(uint8_t *arena) {{
@@ -164,9 +183,21 @@ def header(name: str, compiled: Compiled) -> str:
         outputs=len(compiled.outputs),
         tensors=_tensors(f"{upper}_INPUT", compiled.inputs)
         + _tensors(f"{upper}_OUTPUT", compiled.outputs),
+        state=_STATE.format(name=name, upper=upper) * compiled.stateful,
+        reset=_RESET.format(name=name) * compiled.stateful,
         input=_accessor(name, "input", "", compiled.inputs),
         output=_accessor(name, "output", "const ", compiled.outputs),
     )
+
+
+def has_reset(name: str, text: bytes) -> bool:
+    """Return whether the header `text` declares ``<name>_reset``."""
+    return f"#define {name.upper()}_STATEFUL ".encode() in text
+
+
+def calls_init(text: bytes) -> bool:
+    """Return whether the source `text` calls an init function of the compiler."""
+    return _INIT_CALL.partition("{")[0].encode() in text
 
 
 def _accessor(name: str, side: str, const: str, tensors: Sequence[ArenaTensor]) -> str:
@@ -214,11 +245,15 @@ def source(name: str, compiled: Compiled) -> str:
         tables=tables,
         input_body=bodies[0],
         output_body=bodies[1],
+        reset=_RESET_SOURCE.format(name=name) * compiled.stateful,
     )
 
 
 def _check(name: str, compiled: Compiled) -> None:
-    taken = {f"{name}_{suffix}" for suffix in ("init", "input", "invoke", "output")}
+    suffixes = ("init", "input", "invoke", "output", *["reset"] * compiled.stateful)
+    taken = {f"{name}_{suffix}" for suffix in suffixes}
+    if compiled.stateful and compiled.init is None:
+        raise CompilerCrashed("the module keeps state, but compiled.json names no init to reset it")
     for symbol in (compiled.entry, compiled.init):
         if symbol in taken:
             raise CompilerCrashed(f"compiled.json names the symbol {symbol}, which the ABI needs")

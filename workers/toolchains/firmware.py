@@ -39,11 +39,20 @@ _TABLE = """\
 #include "{name}.h"
 #include "module_table.h"
 #define ARENA_BYTES ({upper}_ARENA_BYTES ? {upper}_ARENA_BYTES : 1u)
-uint8_t tinymlaas_arena[ARENA_BYTES]
+#define GUARD_BYTES (({guard}u + {upper}_ARENA_ALIGN - 1u) & ~({upper}_ARENA_ALIGN - 1u))
+uint8_t tinymlaas_arena[ARENA_BYTES + 2u * GUARD_BYTES]
     __attribute__((section(".bss.tinymlaas_arena"), aligned({upper}_ARENA_ALIGN)));
 const struct module_table tinymlaas_module = {{
-    tinymlaas_arena, {upper}_ARENA_BYTES, {name}_init, {name}_input, {name}_invoke, {name}_output,
+    tinymlaas_arena + GUARD_BYTES, {upper}_ARENA_BYTES,
+    {name}_init, {name}_input, {name}_invoke, {name}_output,
 }};
+int32_t tinymlaas_restart(void) {{
+#ifdef {upper}_STATEFUL
+  return {name}_reset();
+#else
+  return {name}_init(tinymlaas_arena + GUARD_BYTES);
+#endif
+}}
 """
 
 
@@ -150,23 +159,26 @@ def _compile_part(core: Core, source: Path, flags: tuple[str, ...]) -> bytes:
     return made.read_bytes()
 
 
-def table_source(name: str) -> str:
-    """Return the C source of the table with the module's functions, and of its arena."""
-    return _TABLE.format(name=name, upper=name.upper())
+def table_source(name: str, guard: int = 0) -> str:
+    """Return the C source of the table with the module's functions, and of its arena.
+
+    At least `guard` bytes on each side of the arena belong to nothing else.
+    """
+    return _TABLE.format(name=name, upper=name.upper(), guard=guard)
 
 
-def lay_out(module: Linkable, folder: Path) -> list[str]:
+def lay_out(module: Linkable, folder: Path, guard: int = 0) -> list[str]:
     """Write the module and the objects around it into the empty `folder`; return the objects'
     paths.
 
-    A table with the module's functions and its arena is added.
+    A table with the module's functions and its arena is added; see `table_source` for `guard`.
     """
     parts = {f"parts/{name}": made for name, made in module.parts.items()}
     source, made = "module_table.c", "module_table.o"
     written = {
         _LIBRARY.format(name=module.name): module.library,
         f"include/{module.name}.h": module.header,
-        source: table_source(module.name).encode(),
+        source: table_source(module.name, guard).encode(),
     }
     job_files.write(folder, written | parts)
     toolchain = toolchain_for(module.target.core)

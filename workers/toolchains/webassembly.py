@@ -12,6 +12,7 @@ from tinymlaas.contract.manifest import ModuleManifest
 from tinymlaas.workers import sandbox
 from tinymlaas.workers.processes import tools
 from tinymlaas.workers.sandbox import Step
+from tinymlaas.workers.toolchains.c_interface import has_reset
 from tinymlaas.workers.toolchains.elf_image import ModuleShare, Section
 from tinymlaas.workers.toolchains.firmware import ARENA_SYMBOL, Linkable, ModuleFiles, lay_out
 from tinymlaas.workers.toolchains.footprint import Linked
@@ -34,6 +35,7 @@ def link(module: Linkable, folder: Path) -> Path:
     """
     toolchain, name = toolchain_for(module.target.core), module.name
     exported = [f"{name}_{each}" for each in ("init", "input", "invoke", "output")]
+    exported += [f"{name}_reset"] * has_reset(name, module.header)
     exported += [ARENA_SYMBOL, "tinymlaas_module", "__global_base"]
     command = [
         *(toolchain.tool("clang"), *toolchain.specs, "-nostdlib", "-o", f"{name}.wasm"),

@@ -15,11 +15,29 @@ Array = npt.NDArray[np.generic]
 Sample = Sequence[Array]
 
 _MEASUREMENT = struct.Struct("<iIII")
+_OFFSET = struct.Struct("<i")
+_SCRIPTED, _SAVED = 1 << 31, 1 << 30
 STACK_UNKNOWN = 0xFFFFFFFF
+RESET, FILL, _LOAD = (bit << 16 for bit in (1, 2, 4))
+"""Orders. `FILL` is combined with a byte or a seed; it fills the arena, then calls init."""
 
 
 class BrokenStream(Exception):
     """The harness wrote less than a whole answer."""
+
+
+@dataclass(frozen=True)
+class Script:
+    """An order for each sample, which the harness obeys before it; 0 asks for nothing.
+
+    `guard` bytes on each side of the arena are watched. The run continues in the `arena` of an
+    earlier one, if that is given; with `saved`, the answer is followed by its own.
+    """
+
+    orders: tuple[int, ...]
+    guard: int = 0
+    arena: bytes = b""
+    saved: bool = False
 
 
 @dataclass(frozen=True)
@@ -39,25 +57,40 @@ class Measurement:
 
 @dataclass(frozen=True)
 class Answer:
-    """The harness's output: an empty call, init, and each sample's measurement and outputs."""
+    """The harness's output: an empty call, init, and each sample's measurement and outputs.
+
+    A script adds the `offsets` of inputs and outputs, and for each sample the offset at which the
+    guard has changed, or 0.
+    """
 
     empty: Measurement
     init: Measurement
     samples: tuple[Measurement, ...]
     outputs: tuple[tuple[Array, ...], ...]
+    offsets: tuple[int, ...] = ()
+    trespasses: tuple[int, ...] = ()
 
 
 def encode(
-    samples: Sequence[Sample], inputs: Sequence[TensorSpec], outputs: Sequence[TensorSpec]
+    samples: Sequence[Sample],
+    inputs: Sequence[TensorSpec],
+    outputs: Sequence[TensorSpec],
+    script: Script | None = None,
 ) -> bytes:
     """Return the input stream for `samples`.
 
     Raises:
         ValueError: an array does not have its tensor's shape or type.
     """
-    parts = [struct.pack("<III", len(samples), len(inputs), len(outputs))]
+    flags = 0 if script is None else _SCRIPTED | _SAVED * script.saved
+    parts = [struct.pack("<III", len(samples) | flags, len(inputs), len(outputs))]
+    if script is not None:
+        parts.append(struct.pack("<I", script.guard))
     sizes = struct.pack(f"<{len(outputs)}I", *(spec.nbytes for spec in outputs))
-    for sample in samples:
+    for number, sample in enumerate(samples):
+        if script is not None:
+            arena = b"" if number else script.arena
+            parts += [struct.pack("<I", script.orders[number] | _LOAD * bool(arena)), arena]
         for data in raw(sample, inputs):
             parts += [struct.pack("<I", len(data)), data]
         parts.append(sizes)
@@ -81,23 +114,34 @@ def raw(sample: Sample, inputs: Sequence[TensorSpec]) -> list[bytes]:
     return found
 
 
-def decode(stream: bytes, samples: int, outputs: Sequence[TensorSpec]) -> Answer:
+def decode(
+    stream: bytes, samples: int, outputs: Sequence[TensorSpec], tensors: int | None = None
+) -> Answer:
     """Return the harness's output for `samples` samples.
+
+    For a run with a script, `tensors` is the number of inputs and outputs.
 
     Raises:
         BrokenStream: the stream is too long or too short.
     """
-    size = sum(spec.nbytes for spec in outputs)
-    if len(stream) != (2 + samples) * _MEASUREMENT.size + samples * size:
+    head = 2 * _MEASUREMENT.size
+    first = head + _OFFSET.size * (tensors or 0)
+    size = _MEASUREMENT.size + sum(spec.nbytes for spec in outputs)
+    step = size if tensors is None else size + _OFFSET.size
+    if len(stream) != first + samples * step:
         raise BrokenStream(f"{len(stream)} bytes")
-    measurements, found, at = [], [], 0
-    for index in range(2 + samples):
-        measurements.append(Measurement(*_MEASUREMENT.unpack_from(stream, at)))
-        at += _MEASUREMENT.size
-        if index >= 2:
-            found.append(arrays(stream, at, outputs))
-            at += size
-    return Answer(measurements[0], measurements[1], tuple(measurements[2:]), tuple(found))
+    starts = range(first, len(stream), step)
+    empty, init, *measured = (
+        Measurement(*_MEASUREMENT.unpack_from(stream, at)) for at in (0, _MEASUREMENT.size, *starts)
+    )
+    return Answer(
+        empty,
+        init,
+        tuple(measured),
+        tuple(arrays(stream, at + _MEASUREMENT.size, outputs) for at in starts),
+        tuple(offset for (offset,) in _OFFSET.iter_unpack(stream[head:first])),
+        tuple(_OFFSET.unpack_from(stream, at + size)[0] for at in starts if step > size),
+    )
 
 
 def arrays(stream: bytes, at: int, outputs: Sequence[TensorSpec]) -> tuple[Array, ...]:

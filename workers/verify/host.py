@@ -65,7 +65,7 @@ def _asked(core: Core, option: str) -> str:
 def _prepared(job: Job) -> tuple[Bench, list[str]]:
     """Link `job` and write its samples; return the command that runs it. Runs in the sandbox."""
     bench, core = Bench.of(job, 0), job.target.core
-    bench.write_inputs(job.samples)
+    bench.write_inputs(job.samples, job.script)
     if core is Core.WASM32:
         webassembly.link(bench.module, bench.folder)
         # Without V8's baseline compiler the first inference is as fast as later ones.

@@ -116,9 +116,10 @@ def _work(bench: Bench, instructions: int) -> ModuleWork | None:
 def _commands(job: Job) -> Iterator[str]:
     """Yield what to do at each stop, in the order in which harness/harness_streams.c gets there."""
     loaded = read = 0
-    stream = harness_streams.encode(job.samples, job.inputs, job.outputs)
-    sample = [(sum(4 + spec.nbytes for spec in job.inputs), 1), (4 * len(job.outputs), 0)]
-    for size, calls in [(12, _FIRST_INFERENCE), *sample * len(job.samples)]:
+    stream = harness_streams.encode(job.samples, job.inputs, job.outputs, job.script)
+    word = 4 if job.script else 0  # the guard's size, and each sample's order
+    sample = [(word + sum(4 + spec.nbytes for spec in job.inputs), 1), (4 * len(job.outputs), 0)]
+    for size, calls in [(12 + word, _FIRST_INFERENCE), *sample * len(job.samples)]:
         read += size
         while loaded < read:
             yield from ("run", f"mw port_piece {stream[loaded : loaded + _PIECE].hex(' ')}")

@@ -15,14 +15,9 @@ from tinymlaas.workers.toolchains.firmware import FIRMWARE, LinkOverflow
 from tinymlaas.workers.verify.cycles.trace import Trace
 from tinymlaas.workers.verify.harness_streams import Answer
 from tinymlaas.workers.verify.machines import CannotSimulate, Clock, Machine
-from tinymlaas.workers.verify.run_job import Bench, Job, Ran, RunFailed
+from tinymlaas.workers.verify.run_job import NO_STACK, Bench, Job, Ran, RunFailed, StackTooDeep
 
 _FAULT = re.compile(r"(?:HardFault|trap): [^=]*= (0x[0-9a-f]+)")
-_NO_STACK = "the stack is deeper than there is room for"  # as in harness/measure.c
-
-
-class StackTooDeep(RunFailed):
-    """The module needs more stack than this machine has left beside its data."""
 
 
 def sources(machine: Machine) -> tuple[str, ...]:
@@ -47,7 +42,7 @@ def run_in_qemu(job: Job) -> Ran:
     machines = [p.where for p in job.places if isinstance(p.where, Machine)]
     for number, machine in enumerate(machines):
         bench = Bench.of(job, number)
-        bench.write_inputs(job.samples)
+        bench.write_inputs(job.samples, job.script)
         try:
             with _npu(bench):
                 work = _run_on(bench, machine, _link_for(bench, machine))
@@ -95,7 +90,7 @@ def _run_on(bench: Bench, machine: Machine, program: Path) -> ModuleWork | None:
     if done.returncode != 0:
         lines = [line for line in done.stderr.splitlines() if line and "warning:" not in line]
         line = lines[0] if lines else f"exit status {done.returncode}, no message"
-        error = StackTooDeep if line.startswith(_NO_STACK) else RunFailed
+        error = StackTooDeep if line.startswith(NO_STACK) else RunFailed
         raise error(f"the module failed on {machine.name}: {line}{_culprit(line, bench)}")
     return trace.work() if trace else None
 

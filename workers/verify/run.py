@@ -7,11 +7,12 @@ the harness's output, the cycles and the number of the machine are used; all els
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Protocol
 
 from tinymlaas.contract.accelerators import ETHOS_U, GPU, GPU_STAND_IN
-from tinymlaas.contract.compiler import ArenaTensor, CompiledLayer
+from tinymlaas.contract.compiler import ArenaPlan, ArenaTensor, CompiledLayer
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.manifest import Level
 from tinymlaas.contract.timing import NATIVE_MACHINES
@@ -19,21 +20,23 @@ from tinymlaas.workers import sandbox
 from tinymlaas.workers.sandbox import Step
 from tinymlaas.workers.toolchains.firmware import ModuleFiles, firmware_parts, startup_sources
 from tinymlaas.workers.toolchains.toolchain import cannot_link, check_installed
-from tinymlaas.workers.verify import harness_streams, host, mspdebug, qemu, simavr
+from tinymlaas.workers.verify import harness_streams, host, mspdebug, qemu, repeats, simavr
 from tinymlaas.workers.verify.avr_chips import SIMAVR, Chip
 from tinymlaas.workers.verify.cycles.plugin import plugin_for
 from tinymlaas.workers.verify.cycles.trace import Tracing
-from tinymlaas.workers.verify.harness_streams import Answer, Sample
+from tinymlaas.workers.verify.harness_streams import RESET, Answer, Sample, Script
 from tinymlaas.workers.verify.machines import CannotSimulate, Machine, machines_for
 from tinymlaas.workers.verify.run_job import HARNESS_DIR, Job, Place, Ran, RunFailed, RunResult
 
 __all__ = ["CannotSimulate", "RunFailed", "RunResult", "run_module"]
 
 _DEFAULT_TIMEOUT = 300.0
+# Bytes on each side of the arena. The small cores have little RAM to spare.
+_GUARD, _SMALL_GUARD = 256, 16
 
 
 class Boundary(Protocol):
-    """The tensors at a module's boundary; `Compiled` and `ModuleManifest` have these."""
+    """What a module shows to its caller; `Compiled` and `ModuleManifest` have this."""
 
     @property
     def inputs(self) -> tuple[ArenaTensor, ...]:
@@ -42,6 +45,14 @@ class Boundary(Protocol):
     @property
     def outputs(self) -> tuple[ArenaTensor, ...]:
         """The module's outputs, in order."""
+
+    @property
+    def arena(self) -> ArenaPlan:
+        """The module's memory."""
+
+    @property
+    def stateful(self) -> bool:
+        """Whether an inference leaves something behind for the next."""
 
 
 def run_module(
@@ -54,6 +65,8 @@ def run_module(
     cache: Path | None = None,
     timeout: float = _DEFAULT_TIMEOUT,
     layers: tuple[CompiledLayer, ...] | None = None,
+    sequence: bool = True,
+    thorough: bool = False,
 ) -> RunResult:
     """Run ``lib<name>.a`` on `samples`, each with one array per input, on the core of `target`.
 
@@ -61,9 +74,14 @@ def run_module(
     `cache` keeps harness objects between calls. No process and no file is left behind. With
     `layers`, even none, the first sample is traced for the cycle model.
 
+    The samples are one `sequence` from init, or else a module with state is reset before each.
+    A `thorough` run also guards the arena and repeats a few samples (see `repeats`). Its
+    instructions and stack are those of the first five samples.
+
     Raises:
         CannotSimulate: no simulator here runs code for the target, or no machine has enough memory.
-        RunFailed: the module crashed, reported an error or did not end in time.
+        RunFailed: the module crashed, reported an error or did not end in time; or a thorough
+            run found that it leaves its arena, or gives other outputs for the same sample.
         ToolchainError: a toolchain or simulator is missing or failed.
         ValueError: a sample does not have the shapes and types of the inputs.
     """
@@ -78,7 +96,30 @@ def run_module(
     places = tuple(_places(target, cache))
     library, header = module.library, module.header
     tracing = None if layers is None else _tracing(places[0], layers, cache)
-    job = Job(name, target, library, header, inputs, outputs, samples, places, timeout, tracing)
+    stateful = boundary.stateful
+    again: tuple[repeats.Repeat, ...] = ()
+    if thorough:
+        slow = target.accelerator in ETHOS_U or target.core is Core.MSP430
+        again = repeats.plan(len(samples), stateful=stateful, sequence=sequence, brief=slow)
+    script = None
+    if thorough or stateful:
+        order = RESET if stateful and not sequence else 0
+        orders = (*(order if n else 0 for n in range(len(samples))), *(r.order for r in again))
+        script = Script(orders, _guard(target.core) if thorough else 0)
+    job = Job(
+        name,
+        target,
+        library,
+        header,
+        inputs,
+        outputs,
+        [*samples, *(samples[repeat.sample] for repeat in again)],
+        places,
+        timeout,
+        tracing,
+        script,
+        state_bytes=boundary.arena.size if stateful and sequence else 0,
+    )
     ran: Ran = sandbox.call(
         "tinymlaas.workers.verify.run:run_here",
         job,
@@ -86,7 +127,19 @@ def run_module(
         step=Step.SIMULATE,
         what="running the module",
     )
-    return _result(ran, job)
+    answers = _answers(ran, job)
+    if not thorough:
+        return _result(ran, job, answers, len(samples))
+    result = _result(ran, job, answers, min(len(samples), repeats.FIRST))
+    for answer in answers:
+        tensors = (*boundary.inputs, *boundary.outputs)
+        repeats.check_memory(answer, tensors, boundary.arena.size, result.machine)
+    repeats.check_repeats(result.outputs, again, boundary.outputs, result.machine)
+    return replace(result, outputs=result.outputs[: len(samples)])
+
+
+def _guard(core: Core) -> int:
+    return _SMALL_GUARD if core in (Core.AVR, Core.MSP430) else _GUARD
 
 
 def run_here(job: Job) -> Ran:
@@ -141,8 +194,8 @@ def _parts(
     return firmware_parts(paths, target, defines=defines, cache=cache)
 
 
-def _result(ran: Ran, job: Job) -> RunResult:
-    """Return the result in `ran`, after checking it.
+def _answers(ran: Ran, job: Job) -> list[Answer]:
+    """Return the harness's answers in `ran`, after checking them.
 
     Raises:
         RunFailed: a stream is incomplete, or its content is impossible.
@@ -151,13 +204,18 @@ def _result(ran: Ran, job: Job) -> RunResult:
         raise RunFailed("the module was run on an unknown machine")
     if sum(part.samples for part in ran.parts) != len(job.samples):
         raise RunFailed("the module was run on other samples than requested")
-    answers = [_decoded(part.stream, part.samples, job) for part in ran.parts]
+    return [_decoded(part.stream, part.samples, job) for part in ran.parts]
+
+
+def _result(ran: Ran, job: Job, answers: Sequence[Answer], measured: int) -> RunResult:
+    """Return all outputs, with the figures of the first `measured` samples."""
     where = job.places[ran.place].where
     counts = ran.instructions if job.target.core is Core.MSP430 or job.places[0].counter else ()
     if isinstance(where, Machine):
         counts = tuple(n for each in answers for n in qemu.instructions(each, where.clock))
     if min(counts, default=0) < 0:
         raise RunFailed("the harness has counted fewer instructions than an empty call takes")
+    counts = counts[:measured]
     machine, simulator = _names(where, job.target)
     level = Level.MEASURED if machine in NATIVE_MACHINES else Level.SIMULATED
     if job.target.accelerator == GPU:
@@ -166,7 +224,7 @@ def _result(ran: Ran, job: Job) -> RunResult:
         outputs=tuple(outputs for answer in answers for outputs in answer.outputs),
         instructions=max(counts, default=None),
         instructions_by_sample=counts,
-        stack_bytes=_deepest(answers),
+        stack_bytes=_deepest(answers, measured),
         machine=machine,
         simulator=simulator,
         level=level,
@@ -189,13 +247,15 @@ def _names(where: Machine | Chip | None, target: CapabilityClass) -> tuple[str, 
 def _decoded(stream: bytes, samples: int, job: Job) -> Answer:
     if samples < 0:
         raise RunFailed("the module was run on other samples than requested")
+    tensors = len(job.inputs) + len(job.outputs) if job.script else None
     try:
-        return harness_streams.decode(stream, samples, job.outputs)
+        return harness_streams.decode(stream, samples, job.outputs, tensors)
     except harness_streams.BrokenStream as error:
         raise RunFailed(f"the harness ended early, after {error} of its answer") from None
 
 
-def _deepest(answers: Sequence[Answer]) -> int | None:
-    """Return the deepest stack of all calls; None if one went deeper than could be measured."""
-    depths = [m.stack for answer in answers for m in (answer.init, *answer.samples)]
+def _deepest(answers: Sequence[Answer], samples: int) -> int | None:
+    """Return the deepest stack of init and the first `samples`; None if it cannot be measured."""
+    depths = [m.stack for answer in answers for m in answer.samples][:samples]
+    depths += [answer.init.stack for answer in answers]
     return None if harness_streams.STACK_UNKNOWN in depths else max(depths, default=None)

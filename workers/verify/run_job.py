@@ -22,7 +22,7 @@ from tinymlaas.workers.toolchains.firmware import Linkable, lay_out, link_image
 from tinymlaas.workers.verify import harness_streams
 from tinymlaas.workers.verify.avr_chips import Chip
 from tinymlaas.workers.verify.cycles.trace import Tracing
-from tinymlaas.workers.verify.harness_streams import Array, Sample
+from tinymlaas.workers.verify.harness_streams import Array, Sample, Script
 from tinymlaas.workers.verify.machines import Machine
 
 HARNESS_DIR = Path(__file__).parent / "harness"
@@ -30,10 +30,15 @@ HARNESS_DIR = Path(__file__).parent / "harness"
 _ENTRY = "-Wl,--defsym=main=tinymlaas_harness"
 INPUTS = "inputs.bin"
 OUTPUTS = "outputs.bin"
+NO_STACK = "the stack is deeper than there is room for"  # as in harness/measure.c
 
 
 class RunFailed(ToolchainError):
     """The module started but did not finish: a fault, a crash, or a timeout."""
+
+
+class StackTooDeep(RunFailed):
+    """The module needs more stack than this machine has left beside its data."""
 
 
 @dataclass(frozen=True)
@@ -88,7 +93,10 @@ class Ran:
 
 @dataclass(frozen=True)
 class Job:
-    """A module to run, and the places for it, the most similar to the target first."""
+    """A module to run, and the places for it, the most similar to the target first.
+
+    `state_bytes` is the size of the arena if one sample passes state on to the next, else 0.
+    """
 
     name: str
     target: CapabilityClass
@@ -100,6 +108,8 @@ class Job:
     places: tuple[Place, ...]
     timeout: float
     tracing: Tracing | None = None
+    script: Script | None = None
+    state_bytes: int = 0
 
 
 @dataclass(frozen=True)
@@ -117,11 +127,12 @@ class Bench:
         place = job.places[number]
         module = Linkable(job.name, place.target, job.library, job.header, place.parts)
         folder = Path(f"place{number}")
-        return cls(job, module, folder, tuple(lay_out(module, folder)))
+        guard = job.script.guard if job.script else 0
+        return cls(job, module, folder, tuple(lay_out(module, folder, guard)))
 
-    def write_inputs(self, samples: Sequence[Sample]) -> None:
+    def write_inputs(self, samples: Sequence[Sample], script: Script | None) -> None:
         """Write the input stream."""
-        stream = harness_streams.encode(samples, self.job.inputs, self.job.outputs)
+        stream = harness_streams.encode(samples, self.job.inputs, self.job.outputs, script)
         (self.folder / INPUTS).write_bytes(stream)
 
     def link(

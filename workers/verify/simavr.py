@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from pathlib import Path
 
 from tinymlaas.contract.timing import ModuleWork, Work
@@ -16,9 +17,18 @@ from tinymlaas.workers.toolchains.firmware import LinkOverflow
 from tinymlaas.workers.toolchains.library_job import compile_source
 from tinymlaas.workers.toolchains.toolchain import toolchain_for
 from tinymlaas.workers.verify.avr_chips import Chip, simulator
-from tinymlaas.workers.verify.harness_streams import Sample
+from tinymlaas.workers.verify.harness_streams import Sample, Script
 from tinymlaas.workers.verify.machines import CannotSimulate
-from tinymlaas.workers.verify.run_job import HARNESS_DIR, Bench, Job, Part, Ran, RunFailed
+from tinymlaas.workers.verify.run_job import (
+    HARNESS_DIR,
+    NO_STACK,
+    Bench,
+    Job,
+    Part,
+    Ran,
+    RunFailed,
+    StackTooDeep,
+)
 
 SOURCES = ("harness_streams.c", "measure.c", "port_simavr.c", "ticks_simavr.c")
 _FREQUENCY = "1000000"  # a cycle is a microsecond, which every version's trace resolves
@@ -43,25 +53,44 @@ def run_in_simavr(job: Job) -> Ran:
     for number, chip in enumerate(chips):
         try:
             bench = Bench.of(job, number)
-            runs = [(part, _work(bench)) for part in _parts(bench, chip, job.samples)]
+            runs = [(part, _work(bench)) for part in _parts(bench, chip)]
         except LinkOverflow:
+            continue
+        except StackTooDeep:
+            if chip is chips[-1]:
+                raise
             continue
         return Ran(number, tuple(part for part, _ in runs), runs[0][1])
     raise CannotSimulate(f"the module is too large for {' and '.join(c.cpu for c in chips)}")
 
 
-def _parts(bench: Bench, chip: Chip, samples: Sequence[Sample]) -> Iterator[Part]:
-    """Run the samples, which are in flash beside the program, in as many runs as necessary."""
-    try:
-        program = _link(bench, chip, samples)
-    except LinkOverflow:
-        half = len(samples) // 2
-        if half == 0:
-            raise
-        yield from _parts(bench, chip, samples[:half])
-        yield from _parts(bench, chip, samples[half:])
-    else:
-        yield Part(len(samples), _run(bench, chip, program))
+def _parts(bench: Bench, chip: Chip) -> Iterator[Part]:
+    """Run the samples, which are in flash beside the program, in as many runs as necessary.
+
+    A module with state takes its arena along from one run to the next.
+    """
+    job = bench.job
+    total = len(job.samples)
+    begin, count, arena = 0, total, b""
+    while True:
+        end = min(begin + count, total)
+        saved = job.state_bytes if end < total else 0
+        script = job.script and replace(
+            job.script, orders=job.script.orders[begin:end], arena=arena, saved=bool(saved)
+        )
+        try:
+            program = _link(bench, chip, job.samples[begin:end], script)
+        except LinkOverflow:
+            if end - begin <= 1:
+                raise
+            count = (end - begin + 1) // 2
+            continue
+        stream = _run(bench, chip, program)
+        cut = len(stream) - saved
+        yield Part(end - begin, stream[:cut])
+        if end == total:
+            return
+        begin, arena = end, stream[cut:]
 
 
 def _work(bench: Bench) -> ModuleWork | None:
@@ -79,8 +108,8 @@ def _work(bench: Bench) -> ModuleWork | None:
     return ModuleWork(total=Work(cycles=round(ticks / 1000) if scale[2] == "n" else ticks))
 
 
-def _link(bench: Bench, chip: Chip, samples: Sequence[Sample]) -> Path:
-    bench.write_inputs(samples)
+def _link(bench: Bench, chip: Chip, samples: Sequence[Sample], script: Script | None) -> Path:
+    bench.write_inputs(samples, script)
     target = bench.module.target
     toolchain = toolchain_for(target.core)
     inputs, source = "inputs.o", HARNESS_DIR / "inputs_avr.S"
@@ -114,5 +143,6 @@ def _run(bench: Bench, chip: Chip, program: Path) -> bytes:
         )
     why = lines[-1][1].strip()
     if why:
-        raise RunFailed(f"the module failed on {chip.name}: {why}")
+        error = StackTooDeep if why.startswith(NO_STACK) else RunFailed
+        raise error(f"the module failed on {chip.name}: {why}")
     return bytes.fromhex("".join(line for kind, line in lines if kind == "D"))

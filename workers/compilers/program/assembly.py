@@ -127,6 +127,7 @@ class Built:
             options=dict(task.options),
             taps=tuple(taps.taps(self.module.kept, self.program)),
             layers=layer_list(self.module, self.switches),
+            stateful=bool(self.layout.persistent),
         )
 
     def _placed(self, spec: TensorSpec, number: int) -> ArenaTensor:

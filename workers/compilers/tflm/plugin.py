@@ -20,7 +20,11 @@ from tinymlaas.contract.model import ModelFormat
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.workers.compilers.tflm import source_tree
 from tinymlaas.workers.compilers.tflm.cpp_source import Module, cmake, source
-from tinymlaas.workers.compilers.tflm.supported_operators import METHODS, OPERATORS
+from tinymlaas.workers.compilers.tflm.supported_operators import (
+    METHODS,
+    OPERATORS,
+    STATEFUL_METHODS,
+)
 from tinymlaas.workers.models.tflite_model import read_tflite
 from tinymlaas.workers.verify import tflm_host
 
@@ -144,6 +148,7 @@ def _compiled(task: CompileTask, module: Module, out: Path) -> Compiled:
         include_dirs=includes,
         cflags=CFLAGS,
         weight_bytes=len(module.model),
+        stateful=not STATEFUL_METHODS.isdisjoint(module.methods),
         unlinked=None
         if root
         else Unlinked(reason=_UNLINKED, interpreter="tflite-micro", arena=module.tensor_arena),

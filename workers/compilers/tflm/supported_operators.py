@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from tinymlaas.contract.model import STATEFUL_OPERATORS
 from tinymlaas.contract.tensors import DType
 
 # Operators whose method is not called like the operator in camel case.
@@ -37,6 +38,7 @@ def _camel(operator: str) -> str:
 
 METHODS = {name: _camel(name) for name in _REGULAR.split()} | _IRREGULAR
 """TFLite's operator name → the resolver's method."""
+STATEFUL_METHODS = frozenset(METHODS[name] for name in STATEFUL_OPERATORS & METHODS.keys())
 
 _SEEN = ("CONCATENATION", "RESHAPE", "SQUEEZE")
 _COUNTED = ("MAXIMUM", "MINIMUM", "PACK")

@@ -15,4 +15,7 @@ struct module_table {
 
 extern const struct module_table tinymlaas_module;
 
+/* The module's reset, or init if it has none. It is not in the table, which a footprint counts. */
+int32_t tinymlaas_restart(void);
+
 #endif

@@ -2,11 +2,12 @@
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
 
 const PAINT = 0xa5;
+const [SCRIPTED, RESET, FILL] = [2 ** 31, 1 << 16, 2 << 16];
 const name = process.argv[2];
 const stream = readFileSync("inputs.bin");
 const budget = existsSync("stopwatch") ? Number(readFileSync("stopwatch", "ascii")) / 1e3 : 0;
 const { exports } = new WebAssembly.Instance(new WebAssembly.Module(readFileSync(`${name}.wasm`)));
-const [init, input, invoke, output] = ["init", "input", "invoke", "output"].map(
+const [init, input, invoke, output, reset] = ["init", "input", "invoke", "output", "reset"].map(
   (what) => exports[`${name}_${what}`],
 );
 const memory = Buffer.from(exports.memory.buffer);
@@ -18,6 +19,30 @@ let at = 0;
 
 const read = (size) => stream.subarray(at, (at += size));
 const number = () => read(4).readUInt32LE();
+const writeOffset = (at) => answer.push(Buffer.from(Int32Array.of(at - arena.byteOffset).buffer));
+
+function check(what, status) {
+  if (status !== 0) throw new Error(`${what} returned ${status}`);
+}
+
+/** Fills the arena and its guard; returns a function that finds a changed byte of the guard. */
+function fill(garbage, guard) {
+  const bytes = Buffer.alloc(Math.max(arena.length, guard), garbage);
+  for (let i = 0, state = garbage; garbage > 255 && i < bytes.length; i++) {
+    state ^= (state << 7) & 0xffff;
+    state ^= state >> 9;
+    bytes[i] = state ^= (state << 8) & 0xffff;
+  }
+  const guards = [arena.byteOffset + arena.length, arena.byteOffset - guard];
+  bytes.copy(arena);
+  for (const begin of guards) bytes.copy(memory, begin, 0, guard);
+  return () => {
+    for (const begin of guards) {
+      for (let i = 0; i < guard; i++) if (memory[begin + i] !== bytes[i]) return begin + i;
+    }
+    return arena.byteOffset;
+  };
+}
 
 function shortest() {
   const kept = Buffer.from(arena);
@@ -34,8 +59,7 @@ function shortest() {
 
 function measure(what, call, nanoseconds = 0) {
   stack.fill(PAINT);
-  const status = call();
-  if (status !== 0) throw new Error(`${what} returned ${status}`);
+  check(what, call());
   let untouched = 0;
   while (stack[untouched] === PAINT) untouched++;
   const words = Uint32Array.of(0, nanoseconds, nanoseconds / 2 ** 32, stack.length - untouched);
@@ -44,15 +68,28 @@ function measure(what, call, nanoseconds = 0) {
 
 try {
   const [samples, inputs, outputs] = [number(), number(), number()];
-  arena.fill(PAINT);
+  const scripted = samples >= SCRIPTED;
+  const guard = scripted ? number() : 0;
+  const start = () => init(arena.byteOffset);
+  let changed = fill(PAINT, guard);
   measure("nothing", () => 0);
-  measure("init", () => init(arena.byteOffset));
-  for (let sample = 0; sample < samples; sample++) {
+  measure("init", start);
+  for (let i = 0; scripted && i < inputs + outputs; i++) {
+    writeOffset(i < inputs ? input(i) : output(i - inputs));
+  }
+  for (let sample = 0; sample < samples % SCRIPTED; sample++) {
+    const order = scripted ? number() : 0;
+    if (order & FILL) {
+      changed = fill(order & 0xffff, guard);
+      check("init", start());
+    }
+    if (order & RESET) check("init", (reset ?? start)());
     for (let i = 0; i < inputs; i++) memory.set(read(number()), input(i));
     measure("invoke", invoke, budget && shortest());
     for (let i = 0; i < outputs; i++) {
       answer.push(Buffer.from(memory.subarray(output(i), output(i) + number())));
     }
+    if (scripted) writeOffset(changed());
   }
   writeFileSync("outputs.bin", Buffer.concat(answer));
 } catch (error) {
