@@ -26,6 +26,8 @@ _OPTIMISATION = re.compile(
     r"-f((?:no-)?(?:strict-aliasing|wrapv|unroll-loops|tree-[a-z-]+|ivopts|gcse|schedule-insns2?)"
     r"|fp-contract=[a-z]+)"
 )
+# Results may depend on these; the others are for speed.
+_NEEDED = ("-fno-strict-aliasing", "-fwrapv", "-ffp-contract=off")
 _DEFINITION = re.compile(r"-D(\w+)(?:=([\w.+-]*))?", re.ASCII)
 _INCLUDE = re.compile(rb'^([ \t]*#[ \t]*include[ \t]*")([^"\n]+)"', re.MULTILINE)
 
@@ -70,6 +72,8 @@ def files_of(archive: Archive, system: System, release: Release) -> dict[str, by
         )
     libraries = _below(archive, "lib/") if system.takes_library else {}
     flags = manifest.compiler.cflags
+    level = next((flag[1:] for flag in reversed(flags) if re.fullmatch("-O[0-3s]", flag)), "O2")
+    needed = [flag for flag in _NEEDED if flag in flags]
     facts = {
         **names,
         "NAME": manifest.name.upper(),
@@ -81,8 +85,10 @@ def files_of(archive: Archive, system: System, release: Release) -> dict[str, by
         "units": [f"{system.sources}/{file}" for file in sources if file.endswith(".c")],
         "private": [f"{system.sources}/{file}" for file in sources if not file.endswith(".c")],
         "other_abi": next((path.partition("/")[0] for path in libraries if "/" in path), None),
-        "level": next((f[1:] for f in reversed(flags) if re.fullmatch("-O[0-3s]", f)), "O2"),
+        "level": level,
+        "options": " ".join((f"-{level}", *needed)),
         "optimisations": [found[1] for found in map(_OPTIMISATION.fullmatch, flags) if found],
+        "needed": needed,
         "definitions": [found.groups("1") for found in map(_DEFINITION.fullmatch, flags) if found],
     }
 
