@@ -47,7 +47,7 @@ DIRECT = {
 }
 # The goal for vww's data is 60 kB, without its dead channels. Direct calls have 240,952 B.
 SIZES = {
-    "ad_int8": Size(3_600, 768, 270_880),
+    "ad_int8": Size(3_600, 1_280, 270_880),  # direct calls: 768 B, with the output on the input
     "kws_int8": Size(15_200, 16_000, 28_976),
     "ic_int8": Size(15_600, 49_728, 81_432),
     "vww_int8": Size(18_700, 64_512, 60_000),

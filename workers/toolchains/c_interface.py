@@ -182,7 +182,8 @@ def header(name: str, compiled: Compiled) -> str:
         inputs=len(compiled.inputs),
         outputs=len(compiled.outputs),
         tensors=_tensors(f"{upper}_INPUT", compiled.inputs)
-        + _tensors(f"{upper}_OUTPUT", compiled.outputs),
+        + _tensors(f"{upper}_OUTPUT", compiled.outputs)
+        + _overlaps(upper, compiled),
         state=_STATE.format(name=name, upper=upper) * compiled.stateful,
         reset=_RESET.format(name=name) * compiled.stateful,
         input=_accessor(name, "input", "", compiled.inputs),
@@ -272,6 +273,23 @@ def _float(value: float) -> str:
     nearest = struct.pack("f", value)
     text = next((text for text in texts if struct.pack("f", float(text)) == nearest), f"{value!r}")
     return f"{text}f" if "." in text or "e" in text else f"{text}.0f"
+
+
+def _overlaps(upper: str, compiled: Compiled) -> str:
+    """Return a warning that names the outputs which share bytes with an input, if there are any."""
+    shared = [
+        f" *   writing input {i} changes output {o}\n"
+        for i, a in enumerate(compiled.inputs)
+        for o, b in enumerate(compiled.outputs)
+        if a.offset < b.offset + b.spec.nbytes and b.offset < a.offset + a.spec.nbytes
+    ]
+    if not shared:
+        return ""
+    return (
+        f"\n/* WARNING: outputs share bytes with inputs.\n{''.join(shared)}"
+        " * Copy these outputs out of the arena before you write any input. */\n"
+        f"#define {upper}_OUTPUTS_OVERLAP_INPUTS 1\n"
+    )
 
 
 def _tensors(prefix: str, tensors: Sequence[ArenaTensor]) -> str:

@@ -22,7 +22,7 @@ _TABLES = 32
 # Per model on Cortex-M4, not to be exceeded: modelled cycles, code, constants and arena in bytes.
 # Direct calls of CMSIS-NN 99f736a at -O2 (gcc 12.2) need that much code.
 GOALS = {
-    "ad": (550_000, 6_000, 270_880, 768),
+    "ad": (550_000, 6_000, 270_880, 1_280),  # the arena is its input and its output
     "kws": (4_200_000, 18_800, 34_200, 9_700),
     "ic": (18_200_000, 19_800, 83_000, 51_000),
     "vww": (7_000_000, 22_300, 48_000, 57_000),

@@ -18,7 +18,7 @@ M4 = "mps2-an386"
 # Million instructions and bytes of arena that TVM's own scheduled loops need.
 TVM_ALONE = {
     "kws": (6.78, 64_000),
-    "ad": (0.659, 3_072),
+    "ad": (0.659, 5_120),  # its input and its output
     "ic": (19.0, 131_072),
     "vww": (13.8, 221_184),
 }
@@ -68,5 +68,6 @@ def test_an_onnx_twin_costs_what_the_tflite_model_does(name, cache, tmp_path):
         most = 1.05 * getattr(theirs, figure)
         assert getattr(ours, figure) <= most, figure
         if figure == "ram" and inputs[0].nbytes > most:  # the float input alone: of ad and vww
-            most = 1.05 * (inputs[0].nbytes * 5 // 4 + theirs.ram - theirs.arena)
+            beside = inputs[0].nbytes // (1 if name == "ad" else 4)  # its output, or its int8 form
+            most = 1.05 * (inputs[0].nbytes + beside + theirs.ram - theirs.arena)
         assert getattr(floats, figure) <= most, figure

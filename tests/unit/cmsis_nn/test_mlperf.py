@@ -65,8 +65,12 @@ def test_equals_tflm(name: str, options: dict[str, str], tmp_path: Path) -> None
 
 @pytest.mark.parametrize("name", MODELS)
 def test_sizes_stay_within_the_goals(name: str) -> None:
+    tight = build(content(name), "m_run", HOST, parse({"specialise": "off", "overlap-io": "on"}))
+    assert tight.layout.size <= ARENA_GOALS[name]
     built = build(content(name), "m_run", HOST, parse({"specialise": "off"}))
-    assert built.layout.size <= ARENA_GOALS[name]
+    ends = (*built.program.inputs, *built.program.outputs)
+    apart = sum(built.program.values[number].nbytes for number in ends)
+    assert built.layout.size == max(tight.layout.size, apart)
     assert built.weight_bytes <= DATA_GOALS[name]
 
 

@@ -235,7 +235,7 @@ def test_split_parts_stay_where_they_are(tmp_path: Path) -> None:
     with_, without = both(model, tmp_path, "placement")
     assert kinds(with_) == [AddLayer]
     assert MoveLayer in kinds(without)
-    assert with_.layout.size == 16  # the sum lies on the first half
+    assert with_.layout.size == 16 + 8  # the input and the sum
 
 
 @pytest.mark.parametrize("switch", ["in-place", "reshape-removal"])
@@ -246,8 +246,8 @@ def test_values_share_a_buffer(switch: str, tmp_path: Path) -> None:
     two = model.op("RESHAPE", (one, int32(model, [10, 10])), T((10, 10), "int8", 1 / 256, -128))
     model.outputs.append(model.op("TANH", (two,), T((10, 10), "int8", 1 / 128, 0)))
     with_, without = both(model, tmp_path, switch)
-    assert with_.layout.size == 100
-    assert without.layout.size == 200
+    places = [{built.layout.values[n] for n in (source, one, two)} for built in (with_, without)]
+    assert list(map(len, places)) == [1, 2]
 
 
 def test_every_pass_has_a_switch_that_is_on() -> None:

@@ -68,8 +68,8 @@ def test_is_found_and_compiles_in_a_process_of_its_own(tmp_path: Path) -> None:
     assert compiler.supports(task, data).ok
     compiled = compiler.compile(task, data).compiled
     assert compiled.entry == "net_run"
-    assert compiled.arena.size == 32
-    assert [t.offset for t in (*compiled.inputs, *compiled.outputs)] == [0, 0]
+    assert compiled.arena.size == 32 + 32
+    assert [t.offset for t in (*compiled.inputs, *compiled.outputs)] == [0, 32]
 
 
 def test_same_task_same_bytes(tmp_path: Path) -> None:

@@ -72,11 +72,11 @@ class Module:
     def run(self, inputs: Sequence[np.ndarray]) -> list[np.ndarray]:
         program = self.made.built.program
         for number, value in zip(program.inputs, inputs, strict=True):
-            self._tensor(number)[...] = value
+            self.tensor(number)[...] = value
         assert self.call("m_run") == 0
-        return [self._tensor(number).copy() for number in program.outputs]
+        return [self.tensor(number).copy() for number in program.outputs]
 
-    def _tensor(self, number: int) -> np.ndarray:
+    def tensor(self, number: int) -> np.ndarray:
         value, start = self.made.built.program.values[number], self.made.built.layout.values[number]
         return np.ndarray(value.shape, value.dtype.value, self.arena, start)
 

@@ -37,6 +37,12 @@ def equals_tflm(model: Model, accelerator: str, folder: Path) -> Module:
     return module
 
 
+def origins(module: Module) -> list[str]:
+    """Return the operators of the steps that compute."""
+    steps = module.made.built.program.steps
+    return [step.origin.split()[0] for step in steps if step.origin != "copy"]
+
+
 def alone(name: str, *kind: object) -> Model:
     model = Model()
     model.outputs.append(model.op(name, [model.input(T((1, 8), *KIND))], T((1, 8), *kind)))
@@ -46,17 +52,29 @@ def alone(name: str, *kind: object) -> Model:
 @pytest.mark.parametrize("accelerator", ETHOS_U)
 def test_a_residual_block_with_softmax_is_one_stream(accelerator: str, tmp_path: Path) -> None:
     module = equals_tflm(network(), accelerator, tmp_path)
-    assert (module.calls, len(module.made.built.program.steps)) == (3, 1)
+    assert (module.calls, origins(module)) == (3, ["DRIVER"])
 
 
 def test_the_core_works_between_two_streams_and_a_failure_is_returned(tmp_path: Path) -> None:
     module = equals_tflm(network(mixed=True), "ethos-u55-128", tmp_path)
-    steps = module.made.built.program.steps
-    assert [step.origin.split()[0] for step in steps] == ["DRIVER", "TANH", "DRIVER"]
+    assert origins(module) == ["DRIVER", "TANH", "DRIVER"]
     module.calls, module.status = 0, -1
     assert (module.call("m_run"), module.calls) == (-2, 1)
     module.status = 0
     assert module.call("m_run") == 0
+
+
+@pytest.mark.parametrize("overlap", [False, True])
+def test_writing_an_input_changes_an_output_only_if_allowed(overlap: bool, tmp_path: Path) -> None:
+    model = alone("HARD_SWISH", *KIND)
+    model.outputs.append(model.inputs[0])
+    data, sample = model.to_bytes(), values(np.random.default_rng(1), model.tensors[0])
+    module = Module(data, "ethos-u55-128", tmp_path, overlap=overlap)
+    wanted = Oracle(data).run([sample], 2)
+    assert_equal(module.run([sample]), wanted)
+    program = module.made.built.program
+    module.tensor(program.inputs[0])[...] = ~sample
+    assert all(map(np.array_equal, map(module.tensor, program.outputs), wanted)) != overlap
 
 
 def test_a_streaming_model_keeps_its_state(tmp_path: Path) -> None:
@@ -110,7 +128,7 @@ def test_mlperf_tiny_runs_wholly_on_the_npu(name: str, npu: str, form: str, tmp_
     data = content(name) if form == "whole" else without_last_layers(content(name))
     module, oracle = Module(data, f"ethos-{npu}", tmp_path, least_ram=form != "whole"), Oracle(data)
     program = module.made.built.program
-    assert len(program.steps) == 1
+    assert origins(module) == ["DRIVER"]
     for sample in samples(program.values[program.inputs[0]].shape)[
         : None if form == "whole" else 5
     ]:

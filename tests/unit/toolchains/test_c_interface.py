@@ -27,6 +27,14 @@ def test_header_says_sizes_types_and_quantisation():
     assert "KWS_INPUT1_SCALE" not in text
 
 
+@pytest.mark.parametrize(("offset", "shared"), [(0, [0]), (4, [0, 1]), (15, [1]), (16, [])])
+def test_header_warns_of_outputs_that_lie_on_inputs(offset, shared):
+    inputs = (tensor("a", (8,), DType.INT8, 0), tensor("b", (8,), DType.INT8, 8))
+    text = c_interface.header("kws", compiled(inputs, (tensor("y", (8,), DType.INT8, offset),), 32))
+    assert [i for i in (0, 1) if f"writing input {i} changes output 0" in text] == shared
+    assert ("#define KWS_OUTPUTS_OVERLAP_INPUTS 1" in text) == ("WARNING" in text) == bool(shared)
+
+
 def test_a_tensor_name_cannot_leave_its_comment():
     evil = tensor("*/ int x; /* \n#error", (1,), DType.INT8, 0)
     text = c_interface.header("kws", compiled((evil,), (), 16))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -18,6 +19,7 @@ from tinymlaas.workers.compilers.program.assembly import Built, assemble
 from tinymlaas.workers.compilers.program.c_code import Constant, define
 from tinymlaas.workers.compilers.program.compiler_options import parse
 from tinymlaas.workers.compilers.program.layers import ForeignLayer, ReshapeLayer, SuppliedLayer
+from tinymlaas.workers.compilers.program.layout_check import check_layout
 from tinymlaas.workers.compilers.program.operators.lowering import lower
 from tinymlaas.workers.compilers.program.steps import Program, Step
 from tinymlaas.workers.compilers.program.tflite_reader import read_model
@@ -26,7 +28,8 @@ CACHE_LINE = 32  # of the Cortex-M55 and M85
 NPU_FILE = "npu.c"
 _BESIDE_ARENA = 4096  # bytes of RAM that are left for stack, data and our kernels' scratch
 _DRIVER_INPUTS = 4  # of an NPU operator: payload, weights, arena, fast memory
-_UNSHARED = {"in-place": "off", "placement": "off", "reshape-removal": "off"}
+# Our own layout is replaced by Vela's, so it need not be small, nor keep outputs off inputs.
+_UNSHARED = {"in-place": "off", "placement": "off", "reshape-removal": "off", "overlap-io": "on"}
 
 
 @dataclass(frozen=True, eq=False)
@@ -67,8 +70,17 @@ class NpuModule:
         (folder / NPU_FILE).write_text(source + "\n")
 
 
-def build(data: bytes, name: str, target: CapabilityClass, *, least_ram: bool = False) -> NpuModule:
+def build(
+    data: bytes,
+    name: str,
+    target: CapabilityClass,
+    *,
+    least_ram: bool = False,
+    overlap: bool = False,
+) -> NpuModule:
     """Compile the TFLite file `data` for the core and the NPU of `target`.
+
+    With `overlap`, outputs stay where Vela puts them, even if that is on an input.
 
     Raises:
         UnsupportedModel: neither takes an operator, or the NPU takes none.
@@ -83,12 +95,16 @@ def build(data: bytes, name: str, target: CapabilityClass, *, least_ram: bool = 
         raise UnsupportedModel(f"none of its operators runs on an {target.accelerator}")
     optimised = replace(optimised, model=unmasked(optimised.model, given))
     program = _program(optimised, name)
+    offsets = {n: at for n, at in optimised.offsets.items() if n in program.values}
+    if not overlap:
+        program, offsets = _off_the_inputs(program, offsets)
     built = assemble(program, f"{name}_cpu_run", target, parse(_UNSHARED))
-    tensors, offsets = optimised.model.main.tensors, optimised.offsets
+    tensors = optimised.model.main.tensors
     ends = [tensors[each.inputs[2]].shape[0] for each in optimised.streams]
     ends += [offsets[n] + program.values[n].nbytes for n in built.layout.values if n in offsets]
     shared = _whole_lines(max(ends))
-    layout = _layout(built, optimised, shared + CACHE_LINE)
+    layout = _layout(built, offsets, shared + CACHE_LINE)
+    check_layout(program, built.module.codes, layout, overlap=overlap, self_planned=_calls(program))
     built = replace(built, module=replace(built.module, layout=layout), arena_bytes=layout.size)
     return NpuModule(name, target.accelerator, built, optimised, shared)
 
@@ -133,18 +149,45 @@ def _program(optimised: vela.Optimised, name: str) -> Program:
     return replace(program, steps=tuple(map(called, program.steps)))
 
 
-def _layout(built: Built, optimised: vela.Optimised, end: int) -> Layout:
+def _calls(program: Program) -> set[int]:
+    return {i for i, step in enumerate(program.steps) if isinstance(step.layer, SuppliedLayer)}
+
+
+def _off_the_inputs(program: Program, offsets: dict[int, int]) -> tuple[Program, dict[int, int]]:
+    """Move outputs that Vela puts on an input, after the last step, to the first free place."""
+
+    def spans(numbers: Iterable[int]) -> list[tuple[int, int]]:
+        placed = (number for number in numbers if number in offsets)
+        return sorted((offsets[n], offsets[n] + program.values[n].nbytes) for n in placed)
+
+    offsets, inputs, outputs = dict(offsets), spans(program.inputs), list(program.outputs)
+    hit = [
+        position
+        for position, number in enumerate(outputs)
+        if any(a < d and c < b for a, b in spans([number]) for c, d in inputs)
+    ]
+    program = program.with_copies(hit)
+    for position in hit:
+        outputs[position] = copy = program.outputs[position]
+        start = 0
+        for low, high in spans((*program.inputs, *outputs)):
+            if start + program.values[copy].nbytes > low:
+                start = max(start, _whole_lines(high))
+        offsets[copy] = start
+    return program, offsets
+
+
+def _layout(built: Built, offsets: dict[int, int], end: int) -> Layout:
     """Return Vela's plan, and from `end` what only our kernels need: state and scratch."""
     ours, steps = built.layout, built.program.steps
-    places = {n: optimised.offsets[n] for n in ours.values if n in optimised.offsets}
+    places = {n: offsets[n] for n in ours.values if n in offsets}
     for number in sorted({*ours.values, *ours.persistent} - set(places)):
         places[number], end = end, end + _whole_lines(built.program.values[number].nbytes)
-    calls = [i for i, step in enumerate(steps) if isinstance(step.layer, SuppliedLayer)]
     return replace(
         ours,
         values={number: places[number] for number in ours.values},
         persistent={number: places[number] for number in ours.persistent},
-        scratch=dict.fromkeys(ours.scratch, end) | dict.fromkeys(calls, 0),
+        scratch=dict.fromkeys(ours.scratch, end) | dict.fromkeys(_calls(built.program), 0),
         size=end + _whole_lines(max(code.scratch_bytes for code in built.module.codes)),
         elided=frozenset(
             index

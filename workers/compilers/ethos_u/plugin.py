@@ -18,6 +18,7 @@ from tinymlaas.contract.compiler import (
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.model import ModelFormat
 from tinymlaas.workers.compilers.ethos_u.compile_model import CACHE_LINE, NPU_FILE, build
+from tinymlaas.workers.compilers.program.compiler_options import OVERLAP, parse
 from tinymlaas.workers.compilers.program.operators.table import BEYOND_TFLM, OPERATORS
 
 NAME = "ethos-u"
@@ -41,7 +42,7 @@ def describe() -> CompilerDescription:
             for dtype, names in OPERATORS.items()
             for exact in (True, False)
         ),
-        options={"objective": ("latency", "ram")},
+        options={"objective": ("latency", "ram"), **OVERLAP},
     )
 
 
@@ -59,7 +60,8 @@ def compile(task: CompileTask, model: bytes, out: Path) -> Compiled:
     Raises:
         UnsupportedModel: see `compile_model.build`.
     """
-    module = build(model, task.name, task.target, least_ram=task.options.get("objective") == "ram")
+    asked = parse(task.options)
+    module = build(model, task.name, task.target, least_ram=asked.least_ram, overlap=asked.overlap)
     answer = module.built.compiled(task, NAME, metadata.version(_VELA))
     module.write(out)
     work = AcceleratorWork(

@@ -18,7 +18,11 @@ from tinymlaas.contract.tensors import DType
 from tinymlaas.workers.compilers.gpu import float_kernels, integer_kernels
 from tinymlaas.workers.compilers.gpu.kernel import BLOCK, Constants, Kernel, Tensor, offset
 from tinymlaas.workers.compilers.program import float_layers, layers
+from tinymlaas.workers.compilers.program.arena import Layout
+from tinymlaas.workers.compilers.program.c_code import KernelCode
+from tinymlaas.workers.compilers.program.layout_check import check_layout
 from tinymlaas.workers.compilers.program.memory_plan import Buffer, plan
+from tinymlaas.workers.compilers.program.step_check import check_steps
 from tinymlaas.workers.compilers.program.steps import Program, Step
 from tinymlaas.workers.compilers.program.taps import Kept
 
@@ -57,8 +61,10 @@ class Launches:
 
         Raises:
             UnsupportedModel: a layer has no kernel, or the model is too large.
+            Failure: the program or its layout would compute wrong results.
         """
         _check(program)
+        check_steps(program)
         self.kernels: list[Kernel] = []
         self.kept: list[Kept] = []
         self.constants = Constants()
@@ -67,6 +73,7 @@ class Launches:
         self.ends = [0, *accumulate(sizes)]
         self._places, self.words = _planned(program, self.ends[-1])
         _check_buffer("tensors", 4 * self.words)
+        _check_places(program, self._places, self.words)
         for number, start in zip(program.inputs, self.ends, strict=False):
             self._unpack(number, start)
         for index, step in enumerate(program.steps):
@@ -159,6 +166,14 @@ def _check(program: Program) -> None:
 def _check_buffer(what: str, size: int) -> None:
     if size > _MOST_BYTES:
         raise UnsupportedModel(f"its {what} take {size:,} B on a GPU; the limit is {_MOST_BYTES:,}")
+
+
+def _check_places(program: Program, places: dict[int, int], words: int) -> None:
+    """Check the plan, in which each element takes a word. The caller's tensors are not in it."""
+    wide = {number: replace(value, dtype=DType.INT32) for number, value in program.values.items()}
+    layout = Layout({n: 4 * word for n, word in places.items()}, {}, 4 * words, frozenset(), {})
+    codes = [KernelCode("", "")] * len(program.steps)
+    check_layout(replace(program, values=wide), codes, layout, overlap=True)
 
 
 def _planned(program: Program, start: int) -> tuple[dict[int, int], int]:

@@ -2,11 +2,12 @@
 
 Values share a buffer where that saves a copy: a reshape and its input, an element-wise result and
 an operand that nothing reads afterwards, a concatenation and its parts, a tensor and its slices.
+An output never shares bytes with an input, unless the option ``overlap-io`` allows it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import accumulate
 from math import prod
@@ -39,8 +40,10 @@ class Layout:
 class _Groups:
     """Groups of values that share a buffer. Each value has a root, and an offset in its bytes."""
 
-    def __init__(self, program: Program, codes: Sequence[KernelCode]) -> None:
+    def __init__(self, program: Program, codes: Sequence[KernelCode], *, overlap: bool) -> None:
         self.program = program
+        self.inputs = frozenset(() if overlap else program.inputs)  # these always stay roots
+        self.outputs = frozenset(() if overlap else program.outputs)
         self.first: dict[int, int] = {}
         self.last: dict[int, int] = {}
         self.align: dict[int, int] = {}
@@ -80,6 +83,7 @@ class _Groups:
         """Put root `target` at `offset` bytes of `source`; False if it cannot lie there."""
         root, start = self.root(source)
         fits = self.planned(source) and (start + offset) % self.align[target] == 0
+        fits &= not (target in self.outputs and root in self.inputs)
         if fits:
             self.join(target, root, start + offset)
         return fits
@@ -116,8 +120,12 @@ def occupancy(program: Program, codes: Sequence[KernelCode], switches: Switches)
 def _share(
     program: Program, codes: Sequence[KernelCode], switches: Switches
 ) -> tuple[_Groups, frozenset[int]]:
-    groups = _Groups(program, codes)
+    groups = _Groups(program, codes, overlap=switches.overlap)
     elided: set[int] = set()
+    results = set(groups.outputs)  # and the same bytes under other shapes
+    for step in reversed(program.steps):
+        if isinstance(step.layer, ReshapeLayer) and step.outputs[0] in results:
+            results.add(step.inputs[0])
     for index, (step, code) in enumerate(zip(program.steps, codes, strict=True)):
         layer, target = step.layer, step.outputs[0]
         if not groups.planned(target) or target in groups.parent:
@@ -131,18 +139,22 @@ def _share(
             if any(share(groups, step, layer) for share in ways):
                 elided.add(index)
         elif switches.on("in-place") and code.in_place:
-            _share_operand(groups, step, index, code.preserved)
+            # A result on an input would have to be copied afterwards.
+            barred = groups.inputs if target in results else ()
+            _share_operand(groups, step, index, code.preserved, barred)
     return groups, frozenset(elided)
 
 
-def _share_operand(groups: _Groups, step: Step, index: int, preserved: Sequence[int]) -> None:
-    """Place the output on an operand that nothing reads afterwards."""
+def _share_operand(
+    groups: _Groups, step: Step, index: int, preserved: Sequence[int], barred: Collection[int]
+) -> None:
+    """Place the output on an operand that nothing reads afterwards, but not in a `barred` root."""
     target = step.outputs[0]
     for source in step.inputs:
         if not groups.planned(source) or groups.size(source) < groups.size(target):
             continue
         root, _ = groups.root(source)
-        free = groups.last[root] == index and root != target
+        free = groups.last[root] == index and root != target and root not in barred
         clear = all(_same_or_apart(groups, source, n) for n in step.inputs)
         clear &= all(groups.root(step.inputs[at])[0] != root for at in preserved)
         if free and clear and groups.place(target, source):
@@ -194,8 +206,10 @@ def _share_concat(groups: _Groups, step: Step, layer: MoveLayer) -> bool:
 
 def _solve(groups: _Groups, codes: Sequence[KernelCode], elided: frozenset[int]) -> Layout:
     roots = [n for n in groups.first if n not in groups.parent]
+    ends = {groups.root(number)[0] for number in groups.inputs | groups.outputs}
     buffers = [
-        Buffer(groups.size(n), groups.first[n], groups.last[n], groups.align[n]) for n in roots
+        Buffer(groups.size(n), groups.first[n], groups.last[n], groups.align[n], caller=n in ends)
+        for n in roots
     ]
     needy = [
         index for index, code in enumerate(codes) if code.scratch_bytes and index not in elided

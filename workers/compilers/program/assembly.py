@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
@@ -12,7 +12,7 @@ from tinymlaas.contract.device import CapabilityClass, Core, MemoryKind
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.workers.compilers.program import taps
-from tinymlaas.workers.compilers.program.arena import Layout, lay_out
+from tinymlaas.workers.compilers.program.arena import Layout, lay_out, occupancy
 from tinymlaas.workers.compilers.program.c_code import KernelCode
 from tinymlaas.workers.compilers.program.compiler_options import Switches
 from tinymlaas.workers.compilers.program.fetched_constants import fetching
@@ -22,14 +22,17 @@ from tinymlaas.workers.compilers.program.kernel_calls.table import kernel_call
 from tinymlaas.workers.compilers.program.kernel_choice import Chooser
 from tinymlaas.workers.compilers.program.layer_list import layer_list
 from tinymlaas.workers.compilers.program.layers import DepthwiseLayer, SuppliedLayer
+from tinymlaas.workers.compilers.program.layout_check import check_layout
 from tinymlaas.workers.compilers.program.module_source import Module, emit, emit_weights
 from tinymlaas.workers.compilers.program.special_kernels import small_cores
 from tinymlaas.workers.compilers.program.special_kernels.rows import in_rows
+from tinymlaas.workers.compilers.program.step_check import check_steps
 from tinymlaas.workers.compilers.program.steps import Program
 from tinymlaas.workers.compilers.program.vector_kernels.table import with_vectors
 
 MODEL_FILE = "model.c"
 _STACK = 256  # bytes that a module needs beside its arena on a small core, at most
+_WORTH_A_COPY = 64  # bytes of RAM; the copy takes about as many of flash
 _ADDRESSES = 1 << 16  # of an MSP430
 # For these cores gcc computes values early and then keeps them on the stack.
 _SPILLING = (Core.CORTEX_M0, Core.CORTEX_M0PLUS, Core.RV32IMAC, Core.RV32IMC)
@@ -163,7 +166,9 @@ def assemble(
 
     Raises:
         UnsupportedModel: the module is larger than the target's C allows.
+        Failure: the program or its layout would compute wrong results.
     """
+    check_steps(program)
     small = codes is None and target.core in (Core.AVR, Core.MSP430)
     if codes is None:
         codes = generic_kernels(program, entry, target, switches)
@@ -178,11 +183,42 @@ def assemble(
             ]
     if small:
         program, codes = _in_less_ram(program, codes, target, switches)
-    layout = lay_out(program, codes, switches)
+    program, codes, layout = _laid_out(program, codes, entry, target, switches)
+    check_layout(program, codes, layout, overlap=switches.overlap)
     kept, size = taps.place(program, layout) if tapped else ((), layout.size)
     built = Built(Module(entry, program, codes, layout, kept), switches, size, target.core)
     _check_room(built, target)
     return built
+
+
+def _laid_out(
+    program: Program,
+    codes: Sequence[KernelCode],
+    entry: str,
+    target: CapabilityClass,
+    switches: Switches,
+) -> tuple[Program, Sequence[KernelCode], Layout]:
+    """Return the form of a program that keeps its outputs off its inputs in the least RAM.
+
+    An output that is computed where it stays may push other tensors aside. It may be cheaper to
+    compute it anywhere, and to copy it when all others are no longer needed.
+    """
+
+    def copying(positions: Iterable[int]) -> tuple[Program, Sequence[KernelCode], Layout]:
+        longer, machine = program.with_copies(positions), Machine.of(target, switches.objective)
+        added = enumerate(longer.steps[len(codes) :])
+        more = [*codes, *(kernel_call(s.layer, f"{entry}_out{i}", machine) for i, s in added)]
+        return longer, more, lay_out(longer, more, switches)
+
+    if switches.overlap:
+        return copying(())
+    inputs = set(program.inputs)
+    direct = copying(at for at, number in enumerate(program.outputs) if number in inputs)
+    enough = direct[2].size - _WORTH_A_COPY
+    if max(occupancy(program, codes, replace(switches, overlap=True)), default=enough) >= enough:
+        return direct
+    copied = copying(range(len(program.outputs)))
+    return copied if copied[2].size < enough else direct
 
 
 def _in_less_ram(

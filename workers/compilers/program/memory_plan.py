@@ -3,6 +3,9 @@
 Each buffer goes into the gap that leaves the least room (best fit). The result depends on the order
 in which buffers are placed, so several orders are tried and the smallest arena wins. The plan is
 deterministic.
+
+The caller may write inputs while it still needs the outputs. That is one more moment, at which
+only these buffers are needed.
 """
 
 from __future__ import annotations
@@ -18,12 +21,16 @@ _WORK = 1_000_000  # the most comparisons of two buffers, which limits the time 
 
 @dataclass(frozen=True)
 class Buffer:
-    """`size` bytes that are needed from step `first` to step `last`, both included."""
+    """`size` bytes that are needed from step `first` to step `last`, both included.
+
+    Those of the `caller` are also needed between two inferences.
+    """
 
     size: int
     first: int
     last: int
     alignment: int = 4
+    caller: bool = False
 
 
 @dataclass(frozen=True)
@@ -53,6 +60,8 @@ def lower_bound(buffers: Sequence[Buffer]) -> int:
     """
     unit = min((buffer.alignment for buffer in buffers), default=1)
     changes = [(b.first, 1, b.size) for b in buffers] + [(b.last + 1, -1, b.size) for b in buffers]
+    between = max((b.last for b in buffers), default=0) + 1
+    changes += [(between, 1, b.size) for b in buffers if b.caller]
     total = most = 0
     lacking = [0] * unit  # how many live buffers lack so many bytes to whole units
     for _, together in groupby(sorted(changes), key=lambda change: change[0]):
@@ -94,6 +103,9 @@ def _beside(buffers: Sequence[Buffer]) -> list[list[int]]:
             beside[other].append(number)
         beside[number] += live
         live.append(number)
+    callers = {number for number, buffer in enumerate(buffers) if buffer.caller}
+    for number in callers:
+        beside[number] += sorted(callers.difference(beside[number], [number]))
     return beside
 
 

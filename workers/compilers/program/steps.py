@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from math import prod
 
@@ -78,17 +78,23 @@ class Program:
 
     def with_outputs_apart(self) -> Program:
         """Return the program with copies of outputs that are constants, inputs or other outputs."""
-        values, steps, outputs = dict(self.values), list(self.steps), list(self.outputs)
-        same = {s.outputs[0]: s.inputs[0] for s in steps if isinstance(s.layer, ReshapeLayer)}
-        taken = set(self.inputs)
+        same = {s.outputs[0]: s.inputs[0] for s in self.steps if isinstance(s.layer, ReshapeLayer)}
+        values, taken, shared = self.values, set(self.inputs), []
         for position, number in enumerate(self.outputs):
             root = number
             while root in same and not values[root].persistent:
                 root = same[root]
             if root in taken or values[number].data is not None:
-                outputs[position] = copy = max(values) + 1
-                values[copy] = replace(values[number], data=None, source=None)
-                layer = ReshapeLayer(values[copy].nbytes, apart=True)
-                steps.append(Step(layer, (number,), (copy,), "copy"))
+                shared.append(position)
             taken.add(root)
+        return self.with_copies(shared)
+
+    def with_copies(self, positions: Iterable[int]) -> Program:
+        """Return the program with one more step for each of these outputs, which copies it."""
+        values, steps, outputs = dict(self.values), list(self.steps), list(self.outputs)
+        for copy, position in enumerate(positions, max(values, default=0) + 1):
+            number, outputs[position] = outputs[position], copy
+            values[copy] = replace(values[number], data=None, source=None)
+            layer = ReshapeLayer(values[copy].nbytes, apart=True)
+            steps.append(Step(layer, (number,), (copy,), "copy"))
         return Program(values, tuple(steps), self.inputs, tuple(outputs))

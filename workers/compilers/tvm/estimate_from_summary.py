@@ -19,6 +19,7 @@ from tinymlaas.contract.compiler import CompileTask, Estimate
 from tinymlaas.contract.device import Core, Fpu
 from tinymlaas.contract.model import ModelSummary
 from tinymlaas.contract.tensors import DType
+from tinymlaas.workers.compilers.program.compiler_options import parse
 from tinymlaas.workers.models.memory_estimate import STACK_BYTES
 
 _DENSE = ("FULLY_CONNECTED", "BATCH_MATMUL", "Gemm", "MatMul")
@@ -85,7 +86,8 @@ def sizes(task: CompileTask) -> Estimate:
     activations = summary.estimated_fused_ram_bytes or summary.estimated_ram_bytes
     constants = summary.weight_bytes
     stack = _STACK_CONVOLUTION if convolutions else _STACK_HARD if hard else _STACK
-    flash, ram = constants + text, activations - STACK_BYTES + stack
+    ends = _boundary(summary, overlap=parse(task.options).overlap)
+    flash, ram = constants + text, max(activations - STACK_BYTES, ends) + stack
     # Integer layers lose the weights of channels that are constant or never read.
     integer = any(use.dtype in (DType.INT8, DType.UINT8) for use in summary.operators)
     certain = 0 if integer else summary.multiplied_bytes
@@ -93,16 +95,18 @@ def sizes(task: CompileTask) -> Estimate:
         flash_bytes=flash,
         ram_bytes=ram,
         flash_at_least=certain,
-        ram_at_least=_largest_boundary(summary),
+        ram_at_least=ends,
     )
 
 
-def _largest_boundary(summary: ModelSummary) -> int:
-    """Return the bytes of the largest input or output: all others may share its memory.
+def _boundary(summary: ModelSummary, *, overlap: bool) -> int:
+    """Return the bytes that inputs and outputs take at least. Outputs may be parts of each other.
 
     The memory between layers is uncertain, since TVM fuses, folds and works in place.
     """
-    return max((tensor.nbytes for tensor in (*summary.inputs, *summary.outputs)), default=0)
+    inputs = sum(tensor.nbytes for tensor in summary.inputs)
+    output = max((tensor.nbytes for tensor in summary.outputs), default=0)
+    return max(inputs, output) if overlap else inputs + output
 
 
 def _quantised(summary: ModelSummary) -> bool:
