@@ -16,7 +16,7 @@ laptop:  ## install what compiling for a Cortex-M board takes, and no more
 	@scripts/setup.sh laptop
 
 demo: laptop  ## compile the digits model for a Cortex-M4 board, run it there, show the result
-	@$(PYTHON_IN_VENV) examples/digits/demo.py
+	@$(PYTHON_IN_VENV) scripts/allow_sandbox.py && $(PYTHON_IN_VENV) examples/digits/demo.py
 
 motion:  ## from sensor recordings to a sketch that classifies them on a simulated Arduino
 	@scripts/setup.sh motion && $(PYTHON_IN_VENV) -m examples.motion

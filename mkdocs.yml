@@ -70,6 +70,7 @@ not_in_nav: |
 nav:
   - Home: index.md
   - quickstart.md
+  - doctor.md
   - compile.md
   - firmware.md
   - exports.md

@@ -196,6 +196,13 @@ VARIABLES = (
         "`tflm` modules",
     ),
     Variable(
+        "TINYMLAAS_TOOLCHAIN",
+        "command line, workers",
+        "folders with [toolchains](../doctor.md#your-own-toolchain) of your own, separated as in "
+        "`PATH`",
+        "the system's",
+    ),
+    Variable(
         "TINYMLAAS_UNSAFE_NO_SANDBOX",
         "command line, workers",
         "`1` runs parsers and compilers without the sandbox, as `--unsafe-no-sandbox` does",

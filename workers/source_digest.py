@@ -9,6 +9,8 @@ from collections.abc import Iterable
 from functools import cache
 from pathlib import Path
 
+from tinymlaas.workers.processes import tool_paths
+
 # All sources that can change a module's bytes or numbers; part of the action digest.
 _SERVICE = ("tinymlaas.workers", "tinymlaas.storage", "tinymlaas.contract")
 _INDENT = 40
@@ -64,6 +66,17 @@ def without_prose(source: bytes) -> bytes:
     return _QUOTES.join([*kept, _COMMENTS.sub(b"", code)])
 
 
-def service_digest() -> str:
-    """Return this service's version: the digest of its sources."""
+def service_sources() -> str:
+    """Return the digest of this service's sources."""
     return source_digest(*_SERVICE)
+
+
+def service_digest() -> str:
+    """Return this service's version: its sources, and compilers that replace the system's.
+
+    Raises:
+        UsageError: the user's choice of toolchains is wrong.
+    """
+    own = tool_paths.own_compilers()
+    sources = service_sources()
+    return hashlib.sha256(f"{sources} {own}".encode()).hexdigest() if own else sources

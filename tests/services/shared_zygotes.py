@@ -79,7 +79,7 @@ def use(folder: Path, *, every: bool = True) -> None:
 
 
 def _surroundings() -> tuple[str | None, ...]:
-    return shutil.which("bwrap"), os.environ.get("TMPDIR")
+    return shutil.which("bwrap"), *map(os.environ.get, ("TMPDIR", "TINYMLAAS_TOOLCHAIN"))
 
 
 def _connected(path: Path, base: Base, environment: dict[str, str]) -> socket.socket:

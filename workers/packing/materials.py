@@ -7,7 +7,7 @@ from importlib import metadata
 from tinymlaas.contract.manifest import ModuleManifest
 from tinymlaas.storage.sbom import bill_of_materials
 from tinymlaas.workers.packing.float_origin import MARK
-from tinymlaas.workers.source_digest import service_digest
+from tinymlaas.workers.source_digest import service_sources
 
 _ALWAYS = ("tinymlaas", "numpy", "pydantic", "pyelftools")
 # The packages that read a model and compute its reference, by format.
@@ -34,7 +34,7 @@ def bill_of(manifest: ModuleManifest, model_format: str, *, from_float: bool = F
         *_BY_COMPILER.get(manifest.compiler.name, ()),
     }
     origin = MARK if from_float else ""
-    return bill_of_materials(manifest, service_digest(), installed(names), origin)
+    return bill_of_materials(manifest, service_sources(), installed(names), origin)
 
 
 def installed(names: set[str]) -> dict[str, str]:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import shutil
 import subprocess
 import time
 from collections.abc import Callable, Sequence
@@ -12,7 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tinymlaas.contract.errors import ToolchainError
-from tinymlaas.workers.processes import guardian
+from tinymlaas.workers.processes import guardian, tool_paths
 
 _POLL = 0.02  # seconds between two calls of `until`
 _PASSED_ON = ("PATH", "HOME")
@@ -38,15 +37,20 @@ def child_environment() -> dict[str, str]:
 
 
 def require(tool: str, package: str) -> str:
-    """Return the path of `tool`.
+    """Return the path of the `tool` that jobs run.
 
     Raises:
         ToolchainError: it is not installed; names the Debian package that has it.
     """
-    found = shutil.which(tool)
-    if found is None:
-        raise ToolchainError(f"{tool} is not installed: apt-get install {package}")
-    return found
+    found = tool_paths.find(tool)
+    if found is not None:
+        return found
+    if tool in tool_paths.COMPILERS and (theirs := tool_paths.passed_over(tool)):
+        raise ToolchainError(
+            f"{tool} is not installed where jobs see it: {tool_paths.VARIABLE}={theirs} chooses "
+            f"yours, or apt-get install {package}"
+        )
+    raise ToolchainError(f"{tool} is not installed: apt-get install {package}")
 
 
 def run(

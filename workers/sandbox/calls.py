@@ -33,7 +33,7 @@ from tinymlaas.workers.sandbox.frames import (
 )
 from tinymlaas.workers.sandbox.seccomp import Profile
 from tinymlaas.workers.sandbox.step_limits import VARIABLE, Limits, Step
-from tinymlaas.workers.sandbox.zygotes import Base, Settings, Zygotes
+from tinymlaas.workers.sandbox.zygotes import Base, NoNesting, Settings, Zygotes, alone
 
 _PROFILES = {Step.INSPECT: Profile.PARSE, Step.REFERENCE: Profile.PARSE}
 # Modules that functions of these steps import; the zygote imports them once for all jobs.
@@ -88,6 +88,11 @@ def kind() -> str:
     return NONE if _zygotes.settings.unsafe else BUBBLEWRAP
 
 
+def forks_jobs() -> bool:
+    """Return False if an earlier job has shown that each needs a bubblewrap of its own."""
+    return _zygotes.nest
+
+
 def shared() -> Settings:
     """Return settings for a child process that is to use our zygotes."""
     return _zygotes.shared()
@@ -108,7 +113,7 @@ def import_ahead(modules: Sequence[str]) -> None:
     Raises:
         Failure: there is no sandbox.
     """
-    with _zygotes.connect(Base())[0] as connection, contextlib.suppress(OSError):
+    with contextlib.suppress(NoNesting, OSError), _zygotes.connect(Base())[0] as connection:
         send_modules(connection, modules)
 
 
@@ -166,21 +171,42 @@ def call(
     program = b"" if ours.unsafe else seccomp.compiled(_PROFILES.get(step, Profile.TOOLS))
     order = Order(function, limits, program, pickle.dumps(args, pickle.HIGHEST_PROTOCOL))
     base = Base(tuple(preload), tuple(readable))
-    connection, zygote = _zygotes.connect(base)
-    connection.settimeout(limits.seconds)
-    with connection, _cancellable(connection), fork_server.log_of(log).open("ab") as sink:
-        with contextlib.suppress(OSError):  # the answer says what went wrong
-            modules = (function.partition(":")[0], *imports, *_LIBRARIES.get(step, ()))
-            send_modules(connection, modules)
-            send_order(connection, order)
-        answer = _Conversation(what, step, limits, sink).listen(connection)
+    modules = (function.partition(":")[0], *imports, *_LIBRARIES.get(step, ()))
+
+    def converse(connection: socket.socket) -> bytearray | None:
+        connection.settimeout(limits.seconds)
+        with connection, _cancellable(connection), fork_server.log_of(log).open("ab") as sink:
+            with contextlib.suppress(OSError):  # the answer says what went wrong
+                send_modules(connection, modules)
+                send_order(connection, order)
+            return _Conversation(what, step, limits, sink).listen(connection)
+
+    try:
+        answer, why = _forked(base, converse)
+    except NoNesting:
+        with alone(base, limits) as (connection, reason):
+            answer = converse(connection)
+            why = reason() if answer is None else None
     if answer is None:
-        raise Failure(
-            zygote.why()
-            if zygote and zygote.has_died()
-            else f"{what} was stopped: its sandbox was killed"
-        )
+        raise Failure(why or f"{what} was stopped: its sandbox was killed")
     return _value(answer, returns, what)
+
+
+def _forked(
+    base: Base, converse: Callable[[socket.socket], bytearray | None]
+) -> tuple[bytearray | None, str | None]:
+    """Return the answer of a zygote's fork, or why there is none if that is known.
+
+    Raises:
+        NoNesting: the job has not begun, and no zygote can run it.
+    """
+    connection, zygote = _zygotes.connect(base)
+    answer = converse(connection)
+    if answer is not None or zygote is None:
+        return answer, None
+    if zygote.cannot_nest:
+        raise NoNesting
+    return None, zygote.why() if zygote.has_died() else None
 
 
 @contextlib.contextmanager
@@ -261,7 +287,7 @@ class _Conversation:
                 f"there is no sandbox: {text}; docs/security.md#requirements says what it needs"
             )
         if reason is not None:
-            known = reason if reason in REASONS else "sandbox"
+            known = reason if reason in REASONS else "memory" if reason == "files" else "sandbox"
             raise self._stopped(known, f" {self._excess(reason)}")
         if status == 0:
             return
@@ -280,6 +306,7 @@ class _Conversation:
             f"{VARIABLE}={self.step}.memory={_more(limits.memory)} lets it have more",
             "processes": f"started more than {limits.processes} processes and was stopped",
             "threads": f"started more than {limits.threads} threads and was stopped",
+            "files": "made too many files and was stopped",
             "answer": f"answered with more than {limits.answer // _MIB:,} MiB",
             "time": f"took longer than {limits.seconds} s and was stopped",
         }

@@ -85,7 +85,7 @@ class _Parts:
         return self._data[start:end]
 
 
-def _typed(kind: Any, value: Any, parts: _Parts) -> Any:  # noqa: PLR0911 - one line a kind
+def _typed(kind: Any, value: Any, parts: _Parts) -> Any:  # noqa: PLR0911, PLR0912 - a line a kind
     """Convert `value` to the type `kind`."""
     origin = typing.get_origin(kind)
     if type(origin or kind).__name__ == "TypeAliasType":  # as NDArray is from numpy 2.5 on

@@ -19,6 +19,7 @@ from tinymlaas.workers.sandbox.step_limits import Limits
 
 LOG, ANSWER, REFUSED, END = b"L", b"A", b"R", b"E"
 VALUE, ERROR = b"V", b"X"  # the first byte of an answer
+NO_NESTING = "no namespaces can be made inside bubblewrap"  # what a zygote prints as it ends
 CHUNK = 1 << 16
 _HEAD = struct.Struct("<cI")
 _LENGTH = struct.Struct("<Q")

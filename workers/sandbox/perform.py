@@ -17,7 +17,7 @@ from typing import NoReturn
 
 from tinymlaas import extras
 from tinymlaas.contract.errors import CompilerCrashed, TinymlaasError
-from tinymlaas.workers.processes import guardian
+from tinymlaas.workers.processes import guardian, tool_paths
 from tinymlaas.workers.sandbox import encoder, error_transfer, linux, seccomp
 from tinymlaas.workers.sandbox.frames import ERROR, VALUE, Order
 from tinymlaas.workers.sandbox.procfs import Processes
@@ -31,6 +31,7 @@ _VARIABLES = (
     "PYTHONHASHSEED",
     "PYTHONDONTWRITEBYTECODE",
     "ORT_DISABLE_TELEMETRY",
+    tool_paths.VARIABLE,
 )
 
 

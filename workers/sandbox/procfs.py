@@ -184,6 +184,11 @@ def mount(staging: str, threads: int) -> Processes:
             Path(PROC, "sys/kernel/pid_max").write_text(str(max(threads, _LEAST_PIDS)))
     # Read-only, since root on the machine could write to /proc/sys.
     linux.mount("proc", PROC, _PLAIN | linux.MS_RDONLY | linux.MS_REMOUNT)
+    return own()
+
+
+def own() -> Processes:
+    """Return the view of a /proc that was mounted for this job alone. Raises OSError."""
     return Processes(os.open(PROC, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC), own=True)
 
 

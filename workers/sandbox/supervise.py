@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import NoReturn
 
 from tinymlaas.workers.sandbox import linux, perform, procfs, seccomp
-from tinymlaas.workers.sandbox.bubblewrap import JOB
+from tinymlaas.workers.sandbox.bubblewrap import JOB, SHM, SHM_BYTES
 from tinymlaas.workers.sandbox.frames import (
     ANSWER,
     CHUNK,
@@ -36,20 +36,23 @@ from tinymlaas.workers.sandbox.step_limits import Limits
 _LOOK_SECONDS = 0.05
 _GRACE_SECONDS = 10  # the outside ends a late job; this is for an outside that hangs
 _INODES_PER_MIB = 64
-_SHARED_MEMORY = 64 << 20
+_SHM_INODES = 1024
 _PIPE_BYTES = 2 << 20  # twice the maximum size of a pipe without privileges
-_SHM = "/dev/shm"  # noqa: S108 - the job's own
 _NOTHING = linux.MS_NOSUID | linux.MS_NODEV
 
 
-def supervise(connection: socket.socket, bare: Path | None) -> NoReturn:
-    """Run one job, then end the process; `bare` is its folder if there are no namespaces."""
+def supervise(connection: socket.socket, bare: Path | None, *, mounted: bool = False) -> NoReturn:
+    """Run one job, then end the process.
+
+    `bare` is its folder if there are no namespaces. `mounted` says that bubblewrap has made its
+    namespaces and mounts.
+    """
     linux.die_with_parent(signal.SIGKILL)
     linux.be_opaque()
     try:
         order = receive_order(connection)
         try:
-            folder, processes = (bare, None) if bare else _prepare(order.limits)
+            folder, processes = (bare, None) if bare else _prepare(order.limits, mounted)
         except OSError as error:
             _end(connection, {"reason": "setup", "said": str(error)})
         else:
@@ -77,13 +80,35 @@ def enter_namespaces() -> None:
     Path("/proc/self/gid_map").write_text(f"{group} {group} 1")
 
 
-def _prepare(limits: Limits) -> tuple[Path, procfs.Processes]:
-    """Mount the job's own folders; return its folder and the view of its processes."""
-    linux.make_mounts_private()
-    processes = procfs.mount(JOB, limits.threads)
+def may_nest() -> bool:
+    """Return whether a fork of this process may enter namespaces, and mount in them."""
+    pid = os.fork()
+    if pid == 0:
+        status = 1
+        try:
+            enter_namespaces()
+            linux.make_mounts_private()
+            status = 0
+        finally:
+            os._exit(status)
+    return os.waitpid(pid, 0)[1] == 0
+
+
+def _rooms(limits: Limits) -> dict[str, tuple[int, int]]:
+    """Return the bytes and the number of files of each folder that a job may write to."""
     inodes = limits.files // (1 << 20) * _INODES_PER_MIB
-    linux.mount("tmpfs", JOB, _NOTHING, f"size={limits.files},nr_inodes={inodes},mode=0700")
-    linux.mount("tmpfs", _SHM, _NOTHING, f"size={_SHARED_MEMORY},nr_inodes=1024,mode=0700")
+    return {JOB: (limits.files, inodes), SHM: (SHM_BYTES, _SHM_INODES)}
+
+
+def _prepare(limits: Limits, mounted: bool) -> tuple[Path, procfs.Processes]:
+    """Mount the job's own folders; return its folder and the view of its processes."""
+    if mounted:
+        processes = procfs.own()
+    else:
+        linux.make_mounts_private()
+        processes = procfs.mount(JOB, limits.threads)
+        for place, (size, inodes) in _rooms(limits).items():
+            linux.mount("tmpfs", place, _NOTHING, f"size={size},nr_inodes={inodes},mode=0700")
     folder = Path(JOB, "work")
     folder.mkdir()
     return folder, processes
@@ -223,8 +248,10 @@ class _Job:
         if self._others is None:
             return ""
         processes, threads, memory = self._count()
-        for place in (JOB, _SHM):
+        for place, (_, inodes) in _rooms(self._limits).items():
             facts = os.statvfs(place)
+            if facts.f_files - facts.f_ffree > inodes:  # bubblewrap's tmpfs has no such limit
+                return "files"
             memory += (facts.f_blocks - facts.f_bfree) * facts.f_frsize
         if processes > self._limits.processes:
             return "processes"

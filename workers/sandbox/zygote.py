@@ -24,7 +24,7 @@ from pathlib import Path
 
 from tinymlaas import startup
 from tinymlaas.workers.sandbox import linux, supervise
-from tinymlaas.workers.sandbox.frames import END, Broken, frame, receive_modules
+from tinymlaas.workers.sandbox.frames import END, NO_NESTING, Broken, frame, receive_modules
 
 _PATIENCE_SECONDS = 5.0
 _LIFELINE = 0  # a pipe from our parent, which closes when the parent ends
@@ -42,6 +42,8 @@ class _Running:
 def main(arguments: list[str]) -> None:
     """Serve until the parent has ended."""
     descriptor, bare, *modules = arguments
+    if not bare and not supervise.may_nest():
+        sys.exit(NO_NESTING)
     with startup.importing():
         for module in modules:
             importlib.import_module(module)

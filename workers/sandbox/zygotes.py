@@ -12,19 +12,25 @@ import re
 import socket
 import subprocess
 import sys
+import tempfile
 import threading
-from collections.abc import Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from tinymlaas.contract.errors import Failure
-from tinymlaas.workers.processes import guardian
-from tinymlaas.workers.sandbox import bubblewrap, error_transfer
+from tinymlaas.workers.processes import guardian, tool_paths
+from tinymlaas.workers.sandbox import bubblewrap, error_transfer, namespace_rights
+from tinymlaas.workers.sandbox.frames import NO_NESTING
 from tinymlaas.workers.sandbox.step_limits import DEFAULTS, Limits, Step
 
 _BACKLOG = 64
 _DYING_SECONDS = 1.0
 _LACKS = re.compile(r"ModuleNotFoundError: No module named '([\w.]+)'")
+
+
+class NoNesting(Exception):
+    """Zygotes can make no namespaces on this machine: use `alone`."""
 
 
 @dataclass(frozen=True)
@@ -44,11 +50,12 @@ class Base:
 
     preload: tuple[str, ...] = ()
     readable: tuple[Path, ...] = ()
+    toolchains: tuple[Path, ...] = field(default_factory=tool_paths.chosen)
 
     @property
     def socket_name(self) -> str:
         """The name of its socket. It is short, as paths of sockets are limited."""
-        facts = repr((self.preload, [str(path) for path in self.readable]))
+        facts = repr((self.preload, self.readable, self.toolchains))
         return hashlib.sha256(facts.encode()).hexdigest()[:16]
 
 
@@ -67,6 +74,12 @@ class Zygotes:
     def settings(self) -> Settings:
         """How jobs run."""
         return self._settings
+
+    @property
+    def nest(self) -> bool:
+        """Whether their forks can make namespaces, as far as is known."""
+        with self._lock:
+            return not any(zygote.cannot_nest for zygote in self._started.values())
 
     def configure(self, settings: Settings) -> None:
         """Use `settings` for all jobs; end zygotes with other settings."""
@@ -96,6 +109,7 @@ class Zygotes:
 
         Raises:
             Failure: none can be started; says what to install or allow.
+            NoNesting: none is of use here.
         """
         theirs = self._settings.folder
         if theirs is not None:
@@ -105,12 +119,15 @@ class Zygotes:
             zygote = self._running(base)
         with contextlib.suppress(OSError):
             return _connected(zygote.path), zygote
-        raise Failure(zygote.why())
+        raise NoNesting if zygote.cannot_nest else Failure(zygote.why())
 
     def _running(self, base: Base) -> _Zygote:
         zygote = self._started.get(base)
         if zygote is not None and zygote.runs:
             return zygote
+        for each in self._started.values():
+            if not each.runs and each.cannot_nest:  # no other would fare better
+                return each
         place = self._place()
         path = place / base.socket_name
         path.unlink(missing_ok=True)
@@ -191,18 +208,14 @@ class _Zygote:
         """Whether it runs."""
         return self._process is not None and self._process.poll() is None
 
+    @property
+    def cannot_nest(self) -> bool:
+        """Whether it has given up because its forks can make no namespaces."""
+        return NO_NESTING in self._output()
+
     def why(self) -> str:
         """Return why it accepts no jobs."""
-        lines = [line for line in self._output().split("\n") if line.strip()]
-        reason = lines[-1][:300] if lines else "its zygote has ended"
-        lacks = _LACKS.search(reason)
-        if lacks and (unseen := error_transfer.unseen(lacks[1])):
-            return f"there is no sandbox: {unseen}"
-        hint = (
-            "allow user namespaces here (docs/security.md#requirements; on Kubernetes "
-            "deploy/node/README.md)"
-        )
-        return f"there is no sandbox: {reason}; {hint}"
+        return _why(self._output())
 
     def end(self) -> None:
         """Kill it and all its jobs."""
@@ -238,6 +251,56 @@ class _Zygote:
         with guardian.group(self._process.pid):
             self._process.wait()
             guardian.kill_group(self._process.pid)  # jobs that have outlived it
+
+
+@contextlib.contextmanager
+def alone(base: Base, limits: Limits) -> Iterator[tuple[socket.socket, Callable[[], str | None]]]:
+    """Start a bubblewrap for one job (`lone_job`), and end it with the context.
+
+    Yields the connection, and a function that says why it has broken, if that is known.
+
+    Raises:
+        Failure: bubblewrap is not installed.
+    """
+    ours, theirs = socket.socketpair()
+    with ours, theirs, tempfile.TemporaryFile() as log:
+        program = [sys.executable, "-P", "-m", "tinymlaas.workers.sandbox.lone_job"]
+        program += [str(theirs.fileno()), *base.preload]
+        process = subprocess.Popen(
+            bubblewrap.command(program, base.readable, limits),
+            env={},
+            stdin=subprocess.DEVNULL,
+            stdout=log,
+            stderr=log,
+            pass_fds=[theirs.fileno()],
+            start_new_session=True,
+        )
+        theirs.close()
+
+        def why() -> str | None:
+            log.seek(0)
+            said = log.read().decode(errors="replace")
+            return _why(said) if said.strip() else None
+
+        with guardian.group(process.pid):
+            try:
+                yield ours, why
+            finally:
+                guardian.kill_group(process.pid)
+                process.wait()
+
+
+def _why(output: str) -> str:
+    """Return why there is no sandbox, from what bubblewrap or its program printed."""
+    lines = [line.strip() for line in output.split("\n") if line.strip()]
+    reason = lines[-1][:300] if lines else "its zygote has ended"
+    lacks = _LACKS.search(reason)
+    if lacks and (unseen := error_transfer.unseen(lacks[1])):
+        return f"there is no sandbox: {unseen}"
+    if reason.startswith("bwrap: "):
+        first = reason.partition(". ")[0].rstrip(".")  # then come addresses of pages
+        return f"there is no sandbox: {first}; {namespace_rights.obstacle()}"
+    return f"there is no sandbox: {reason}"
 
 
 def _connected(path: Path) -> socket.socket:

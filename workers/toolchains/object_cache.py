@@ -13,6 +13,7 @@ from pathlib import Path
 
 from tinymlaas.contract.errors import ToolchainError
 from tinymlaas.storage import files
+from tinymlaas.workers.processes import tool_paths
 
 PREBUILT = Path(sys.prefix, "share", "tinymlaas", "objects")
 """Objects that are part of the installation, as in an image. Jobs never add to them."""
@@ -21,6 +22,7 @@ PREBUILT = Path(sys.prefix, "share", "tinymlaas", "objects")
 def key_of(words: Sequence[str], contents: Mapping[str, bytes]) -> str:
     """Return the key for files by path, processed with `words` (toolchain, flags, names)."""
     digest = hashlib.sha256("\0".join(words).encode())
+    digest.update(tool_paths.own_compilers().encode())  # one may have the system's version line
     for path in sorted(contents):
         digest.update(f"\0{path}\0".encode() + hashlib.sha256(contents[path]).digest())
     return digest.hexdigest()

@@ -5,13 +5,12 @@ from __future__ import annotations
 import functools
 import os
 import platform
-import shutil
 from dataclasses import dataclass
 from pathlib import Path
 
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.errors import ToolchainError
-from tinymlaas.workers.processes import tools
+from tinymlaas.workers.processes import tool_paths, tools
 from tinymlaas.workers.toolchains import cflags
 
 _PROBE_TIMEOUT = 30.0
@@ -42,7 +41,10 @@ class Toolchain:
         Raises:
             ToolchainError: it is not installed; the reason names the Debian packages.
         """
-        return tools.require(self.prefix + name, self.packages)
+        found = tools.require(self.prefix + name, self.packages)
+        if name == "g++" and Path(found).parent != (own := Path(self.tool("gcc")).parent):
+            raise ToolchainError(f"{own} has {self.prefix}gcc, but no {self.prefix}g++ for C++")
+        return found
 
     def version(self) -> str:
         """Return the compiler's version line.
@@ -143,6 +145,14 @@ def without_plugins(objects: Path) -> tuple[str, ...]:
     return (f"--target={formats.pop()}",) if len(formats) == 1 and None not in formats else ()
 
 
+def cores_by_toolchain() -> dict[Toolchain, list[Core]]:
+    """Return all toolchains, installed or not, each with its cores."""
+    found: dict[Toolchain, list[Core]] = {}
+    for core, toolchain in _TOOLCHAINS.items():
+        found.setdefault(toolchain, []).append(core)
+    return found
+
+
 def runner_of(core: Core) -> str | None:
     """Return the program that runs a hosted core's code; None if this machine does so itself."""
     return _RUNNERS.get(core)
@@ -170,7 +180,7 @@ def cannot_link(core: Core, *, objects: bool = False) -> str | None:
     """
     if core is not Core.MSP430:
         return None
-    if not all(map(shutil.which, ("clang", "ld.lld", "mspdebug"))):
+    if not all(map(tool_paths.find, ("clang", "ld.lld", "mspdebug"))):
         return f"modules for {core.value} cannot be linked: apt-get install clang lld mspdebug"
     return (
         f"modules for {core.value} cannot be linked from objects, only from C" if objects else None
@@ -209,6 +219,8 @@ def _find_libc(toolchain: Toolchain, gcc: str, here: Path) -> None:
     target = [flag for flag in toolchain.specs if flag.startswith("--target")]
     found = tools.run([gcc, *target, f"-print-file-name={toolchain.probe}"], here, _PROBE_TIMEOUT)
     if found.returncode != 0 or not os.path.isabs(found.stdout.strip()):
+        if any(map(Path(gcc).is_relative_to, tool_paths.chosen())):
+            raise ToolchainError(f"{gcc} finds no {toolchain.probe}: it lacks that C library")
         raise ToolchainError(
             f"{Path(gcc).name} has no C library: apt-get install {toolchain.packages}"
         )

@@ -64,6 +64,23 @@ def corrupt() -> None:
     os.kill(os.getpid(), signal.SIGSEGV)
 
 
+def many_files() -> None:
+    for number in range(100_000):
+        Path(str(number)).touch()
+    time.sleep(10)
+
+
+def writable(places: tuple[str, ...]) -> list[str]:
+    """Return those of `places` whose file system is not mounted read-only."""
+    return [place for place in places if not os.statvfs(place).f_flag & os.ST_RDONLY]
+
+
+def installed(module: str, folder: str) -> list[str]:
+    """Return what is seen of the `folder` that `module` is imported from."""
+    __import__(module)
+    return sorted(os.listdir(folder))
+
+
 def nap(seconds: float) -> None:
     time.sleep(seconds)
 

@@ -220,3 +220,19 @@ def test_without_a_sandbox_nothing_runs_and_the_reason_is_told(
 def test_onnxruntime_reports_nothing_whoever_imports_it(unsafe: bool) -> None:
     """A converter imports it by itself, and without a sandbox there is a network."""
     assert "ORT_DISABLE_TELEMETRY" in facts()["environment"].split()
+
+
+def test_packages_on_pythonpath_are_seen_but_not_what_lies_beside_them(
+    small: None, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    """The layout is that of `pip install --target` (packaging.python.org, "The RECORD file")."""
+    (tmp_path / "theirs").mkdir()
+    (tmp_path / "theirs" / "__init__.py").write_text("import single")
+    (tmp_path / "single.py").touch()
+    (tmp_path / "theirs-1.dist-info").mkdir()
+    record = "theirs/__init__.py,,\nsingle.py,,\n../../bin/theirs,,\n"
+    (tmp_path / "theirs-1.dist-info" / "RECORD").write_text(record)
+    (tmp_path / "private.key").touch()
+    monkeypatch.syspath_prepend(tmp_path)
+    seen = job("installed", "theirs", str(tmp_path), returns=list[str], preload=("theirs",))
+    assert seen == ["single.py", "theirs", "theirs-1.dist-info"]

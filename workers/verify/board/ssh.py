@@ -6,6 +6,7 @@ import io
 import math
 import re
 import shlex
+import shutil
 import subprocess
 import tarfile
 from collections.abc import Mapping
@@ -53,7 +54,8 @@ def run_over_ssh(job: Job, place: str, patience: float) -> RunResult:
     """
     seconds = max(math.ceil(patience), 1)
     options = (f"ConnectTimeout={seconds}", f"ServerAliveInterval={seconds}")
-    command = [tools.require("ssh", "openssh-client"), "-T", *(f"-o{each}" for each in options)]
+    ssh = shutil.which("ssh") or tools.require("ssh", "openssh-client")  # the user's own: no job
+    command = [ssh, "-T", *(f"-o{each}" for each in options)]
     command += ["--", destination(place), f"sh -c {shlex.quote(_SCRIPT)}"]
     program: bytes = sandbox.call(
         "tinymlaas.workers.verify.host:static_program",

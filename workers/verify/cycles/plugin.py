@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import os
 import re
-import shutil
 from pathlib import Path
 
 from tinymlaas.contract.errors import ToolchainError
 from tinymlaas.workers import sandbox
-from tinymlaas.workers.processes import tools
+from tinymlaas.workers.processes import tool_paths, tools
 from tinymlaas.workers.sandbox import Step
 from tinymlaas.workers.toolchains import object_cache
 
@@ -28,7 +27,7 @@ def plugin_for(emulator: str, cache: Path | None, source: Path = _SOURCE) -> byt
     api = 2 if major and int(major[1]) >= _SECOND_API else 1
     key = object_cache.key_of((emulator, os.uname().machine), {source.name: source.read_bytes()})
     made = object_cache.kept(cache, key)
-    if made is None and shutil.which("gcc"):
+    if made is None and tool_paths.find("gcc"):
         made = sandbox.call(
             "tinymlaas.workers.verify.cycles.plugin:compile_plugin",
             api,

@@ -1,0 +1,53 @@
+"""Checks the sandbox before `make demo`; where namespaces are forbidden, offers to allow them."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+
+from tinymlaas.contract.errors import TinymlaasError
+from tinymlaas.sandbox_settings import contain
+from tinymlaas.workers import sandbox
+from tinymlaas.workers.sandbox import namespace_rights
+
+
+def lack() -> str | None:
+    """Return why there is no sandbox; None if there is one."""
+    try:
+        contain()
+        sandbox.check()
+    except TinymlaasError as error:
+        return str(error)
+    return None
+
+
+def agrees(command: str) -> bool:
+    """Ask someone at a terminal; anything but a yes is a no."""
+    if not sys.stdin.isatty():
+        return False
+    try:
+        answer = input(f"This changes a setting of the machine:\n  {command}\nRun it now? [y/N] ")
+    except (EOFError, KeyboardInterrupt):
+        return False
+    return answer.strip().lower() in ("y", "yes")
+
+
+def main() -> int:
+    """Return 0 if there is a sandbox in the end."""
+    reason = lack()
+    if reason is None:
+        return 0
+    print(f"error: {reason}", file=sys.stderr)
+    command = namespace_rights.obstacle().command
+    if command is None or command not in reason or not agrees(command):
+        return 1
+    as_root = command.removeprefix("sudo ") if os.geteuid() == 0 else command
+    subprocess.run(["sh", "-c", as_root], check=False)
+    if reason := lack():
+        print(f"error: {reason}", file=sys.stderr)
+    return 1 if reason else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

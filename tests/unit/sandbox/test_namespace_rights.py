@@ -1,0 +1,53 @@
+"""Where namespaces are forbidden the message has the command, and it is run only after a yes."""
+
+from __future__ import annotations
+
+import io
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from scripts import allow_sandbox
+from tinymlaas.workers.sandbox.namespace_rights import Obstacle, obstacle
+
+APPARMOR = "proc/sys/kernel/apparmor_restrict_unprivileged_userns"
+LOADED = "etc/apparmor.d/bwrap-userns-restrict"
+
+
+@pytest.mark.parametrize(
+    ("files", "has", "has_not"),
+    [
+        ({APPARMOR: "1"}, "install -y apparmor-profiles", "sysctl"),
+        ({APPARMOR: "1", LOADED: ""}, f"apparmor_parser -r /{LOADED}", "apt-get"),
+        ({"proc/sys/user/max_user_namespaces": "0"}, "user.max_user_namespaces=15000", "apparmor"),
+        ({"proc/sys/kernel/unprivileged_userns_clone": "0"}, "userns_clone=1", "apparmor"),
+        ({APPARMOR: "1", ".dockerenv": ""}, "--security-opt seccomp=", "sudo"),
+        ({APPARMOR: "0"}, "docs/security.md", "sudo"),
+    ],
+)
+def test_each_obstacle_has_its_command(tmp_path: Path, files: dict, has: str, has_not: str) -> None:
+    for name, text in files.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(f"{text}\n")
+    found = obstacle(tmp_path)
+    assert has in str(found)
+    assert has_not not in str(found)
+    subprocess.run(["sh", "-n", "-c", found.command or ""], check=True)
+
+
+@pytest.mark.parametrize(
+    ("terminal", "typed", "runs"),
+    [(True, "y\n", True), (True, "\n", False), (True, "", False), (False, "y\n", False)],
+)
+def test_the_demo_runs_it_only_after_a_yes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, terminal: bool, typed: str, runs: bool
+) -> None:
+    allowed = tmp_path / "allowed"
+    found = Obstacle("forbidden", f"touch {allowed}")
+    keys = io.StringIO(typed)
+    keys.isatty = lambda: terminal
+    monkeypatch.setattr("sys.stdin", keys)
+    monkeypatch.setattr(allow_sandbox.namespace_rights, "obstacle", lambda: found)
+    monkeypatch.setattr(allow_sandbox, "lack", lambda: None if allowed.exists() else str(found))
+    assert (allow_sandbox.main(), allowed.exists()) == (0 if runs else 1, runs)

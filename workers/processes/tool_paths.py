@@ -1,0 +1,141 @@
+"""Finds compilers and simulators, the same ones inside the sandbox and outside it.
+
+Jobs do not have the user's PATH, so a gcc that is first on it does not build. What names a tool in
+a manifest must therefore search as jobs do.
+"""
+
+from __future__ import annotations
+
+import functools
+import hashlib
+import os
+import shutil
+import sys
+from pathlib import Path
+
+from tinymlaas.contract.errors import UsageError
+
+VARIABLE = "TINYMLAAS_TOOLCHAIN"
+COMPILERS = (
+    "arm-none-eabi-gcc",
+    "riscv64-unknown-elf-gcc",
+    "avr-gcc",
+    "aarch64-linux-gnu-gcc",
+    "arm-linux-gnueabihf-gcc",
+    "riscv64-linux-gnu-gcc",
+    "x86_64-linux-gnu-gcc",
+    "gcc",
+    "clang",
+)
+"""The compilers of all cores."""
+_SYSTEM = (Path("/usr/bin"), Path("/bin"))
+_SYSTEM_FOLDERS = ("/usr", "/bin", "/sbin", "/lib")
+# Where Nix and Guix keep every package, readable by all users.
+_PACKAGE_STORES = ("/nix/store", "/gnu/store")
+
+
+def chosen() -> tuple[Path, ...]:
+    """Return the folders of the user's own toolchains; jobs can read all of each.
+
+    Raises:
+        UsageError: one holds no compiler that jobs could run, or holds the home folder.
+    """
+    return tuple(_checked(text) for text in os.environ.get(VARIABLE, "").split(os.pathsep) if text)
+
+
+def root_of(path: Path) -> Path:
+    """Return the folder of a toolchain, given this, its `bin` or its compiler."""
+    path = path.expanduser().resolve()
+    folder = path.parent if path.is_file() else path
+    libraries = (folder.parent / name for name in ("lib/gcc", "libexec/gcc", "lib/clang"))
+    return folder.parent if folder.name == "bin" and any(map(Path.is_dir, libraries)) else folder
+
+
+def _checked(text: str) -> Path:
+    root = root_of(Path(text))
+    if not root.is_dir():
+        raise UsageError(f"{VARIABLE} names {text}, which does not exist")
+    if Path(os.path.expanduser("~")).resolve().is_relative_to(root):
+        raise UsageError(
+            f"{VARIABLE} names {root}, which holds your home folder, and jobs can read all of "
+            "it: name the toolchain's own folder"
+        )
+    compilers = _compilers_in(_programs(root))
+    if not compilers:
+        raise UsageError(f"{VARIABLE} names {root}, which has none of {', '.join(COMPILERS)}")
+    for compiler in compilers:
+        if not _is_below(compiler, (root, *map(Path, _SYSTEM_FOLDERS))):
+            raise UsageError(
+                f"{compiler} is a link out of {root}, which jobs cannot follow: "
+                f"{VARIABLE}={root_of(compiler)}"
+            )
+    return root
+
+
+def _programs(root: Path) -> Path:
+    return root / "bin" if (root / "bin").is_dir() else root
+
+
+def _compilers_in(folder: Path) -> list[Path]:
+    return [folder / name for name in COMPILERS if os.path.isfile(folder / name)]
+
+
+def _is_below(path: Path, folders: tuple[Path, ...]) -> bool:
+    return any(map(path.resolve().is_relative_to, folders))
+
+
+def python_folders() -> set[Path]:
+    """Return the folders of Python's environment, which jobs can read. Raises nothing."""
+    prefixes = {sys.prefix, sys.base_prefix, sys.exec_prefix, sys.base_exec_prefix}
+    stores = {store for store in _PACKAGE_STORES if sys.base_prefix.startswith(f"{store}/")}
+    return set(map(Path, prefixes | stores))
+
+
+def folders() -> list[Path]:
+    """Return the search path of jobs. Raises as `chosen`."""
+    return [
+        *map(_programs, chosen()),
+        Path(sys.executable).parent,
+        Path("/usr/local/bin"),
+        *_SYSTEM,
+    ]
+
+
+def find(tool: str) -> str | None:
+    """Return the path of the `tool` that jobs run; None if there is none. Raises as `chosen`.
+
+    Unless it is of a chosen toolchain, the user's PATH must have a tool of that name too.
+    """
+    roots = chosen()
+    visible = (*roots, *map(Path, _SYSTEM_FOLDERS), *map(Path.resolve, python_folders()))
+    for folder in folders() if shutil.which(tool) else map(_programs, roots):
+        found = shutil.which(tool, path=folder)
+        if found is not None and _is_below(Path(found), visible):
+            return found
+    return None
+
+
+def passed_over(compiler: str) -> Path | None:
+    """Return the toolchain whose `compiler` is first on the user's PATH, if jobs use another."""
+    theirs, ours = shutil.which(compiler), find(compiler)
+    if theirs is None or (ours is not None and os.path.samefile(theirs, ours)):
+        return None
+    if Path(theirs).resolve().name in ("ccache", "sccache"):  # it only calls the next one
+        return None
+    return root_of(Path(theirs))
+
+
+def own_compilers() -> str:
+    """Return a digest of the compilers that jobs find before the system's; empty without any.
+
+    Raises as `chosen`.
+    """
+    own = [each for folder in folders() if folder not in _SYSTEM for each in _compilers_in(folder)]
+    facts = [f"{each.name}:{_digest(each, each.stat().st_mtime_ns)}" for each in own]
+    return hashlib.sha256(" ".join(facts).encode()).hexdigest() if facts else ""
+
+
+@functools.cache
+def _digest(program: Path, _changed: int) -> str:
+    with program.open("rb") as file:
+        return hashlib.file_digest(file, "sha256").hexdigest()
