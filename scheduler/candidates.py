@@ -465,8 +465,9 @@ def judging_need(order: CompileOrder, module: str, pool: str, service: str) -> N
     data = order.data
     assert data is not None  # noqa: S101 - for the type checker: the caller has asked
     facts = {"judge": module, "samples": data.digest, "service": service}
-    task = JudgeTask(module=module, samples=_file(data, "data"))
-    return Need(digest_of(facts), pool, task, service)
+    task = JudgeTask(module=module, samples=_file(data, "data"), sequence=order.sequence)
+    action = digest_of({**facts, "sequence": True} if order.sequence else facts)
+    return Need(action, pool, task, service)
 
 
 def candidate_of(need: Need) -> CandidateJob:

@@ -23,16 +23,20 @@ class Accuracy(Model):
 
 
 def known_accuracy(
-    module: str, data: str, store: ObjectStore, service: str, pool: str
+    module: str, data: str, store: ObjectStore, service: str, pool: str, *, sequence: bool = False
 ) -> Accuracy | None:
     """Return the accuracy that `pool` stored for the samples `data`; delete a damaged result.
 
     Raises:
         StoreError: the store does not answer.
     """
-    return read_finished(store, accuracy_key(module, data, service, pool), Accuracy)
+    key = accuracy_key(module, data, service, pool, sequence=sequence)
+    return read_finished(store, key, Accuracy)
 
 
-def accuracy_key(module: str, data: str, service: str, pool: str) -> keys.Key:
+def accuracy_key(
+    module: str, data: str, service: str, pool: str, *, sequence: bool = False
+) -> keys.Key:
     """Return the key of the accuracy in `pool`; `service` is the digest of our source files."""
-    return keys.accuracy(pool, digest_of({"module": module, "data": data, "service": service}))
+    facts = {"module": module, "data": data, "service": service}
+    return keys.accuracy(pool, digest_of({**facts, "sequence": True} if sequence else facts))

@@ -70,6 +70,7 @@ class NewJob(Model):
     priority: Priority = 4
     deadline: str | None = None
     signature: str | None = None
+    sequence: bool = False
 
 
 class _Waiting(Model):

@@ -94,6 +94,12 @@ DataOption = Annotated[
         help="Labelled samples to judge by: .npz or CSV.",
     ),
 ]
+SequenceOption = Annotated[
+    bool,
+    typer.Option(
+        "--sequence", rich_help_panel=CHOICE, help="Do not reset a model's state between them."
+    ),
+]
 BudgetOption = Annotated[
     str | None,
     typer.Option(

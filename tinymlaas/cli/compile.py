@@ -30,6 +30,7 @@ from tinymlaas.cli.arguments import (
     NameOption,
     ObjectiveOption,
     OutputOption,
+    SequenceOption,
     SetOption,
     ShapeOption,
     SignatureOption,
@@ -69,6 +70,7 @@ def compile(
     max_error: MaxErrorOption = None,
     min_accuracy: MinAccuracyOption = None,
     data: DataOption = None,
+    sequence: SequenceOption = False,
     budget: BudgetOption = None,
     first: FirstOption = False,
     plot: Annotated[
@@ -126,6 +128,7 @@ def compile(
             calibration=calibration,
             quantised_only=int8,
             data=data,
+            sequence=sequence,
             signature=signature,
         )
         if (boards := parse_boards(board)) != [board]:

@@ -45,6 +45,9 @@ def run(
             help="Integers of the input's own type are quantised already, or not.",
         ),
     ] = None,
+    sequence: Annotated[
+        bool, typer.Option("--sequence", help="Do not reset a module's state between samples.")
+    ] = False,
     key: KeyOption = None,
     as_json: JsonOption = False,
 ) -> None:
@@ -56,7 +59,7 @@ def run(
     from tinymlaas.client import modules
 
     output = Output(as_json)
-    report = modules.run_samples(module, data, limit, key, quantised)
+    report = modules.run_samples(module, data, limit, key, quantised, sequence=sequence)
     output.notices(report.remarks)
     if as_json:
         output.json(report)

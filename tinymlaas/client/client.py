@@ -192,6 +192,7 @@ class Client:
         priority: int = 4,
         deadline: Deadline | None = None,
         signature: str | None = None,
+        sequence: bool = False,
     ) -> Job:
         """Send `model`, a file or its bytes, to be compiled for `board`; return when RabbitMQ has
         the request.
@@ -224,6 +225,7 @@ class Client:
             priority=priority,
             deadline=deadline,
             signature=signature,
+            sequence=sequence,
         )
         order = self._farm.order(model, arguments)
         return self._send(order, job_id, traceparent, deadline_seconds(deadline))

@@ -68,6 +68,7 @@ def compile(
     quantised_only: bool = False,
     data: Samples | None = None,
     signature: str | None = None,
+    sequence: bool = False,
 ) -> CompiledModel:
     """Compile `model` for `board` on this machine and write the module into `directory`.
 
@@ -89,6 +90,7 @@ def compile(
         quantised_only: Compile the integer form alone.
         data: Labelled samples to judge candidates by: ``{"x": samples, "labels": classes}``.
         signature: Which of a TFLite model's signatures is meant.
+        sequence: The samples of `data` continue each other: a module with state is not reset.
 
     Raises:
         Rejection: model, board or an argument is not acceptable, or no module fits.
@@ -108,6 +110,7 @@ def compile(
         quantised_only=quantised_only,
         data=data,
         signature=signature,
+        sequence=sequence,
     )
     answer = compile_here(model, str(board), Path(directory), arguments)
     result = answer.result

@@ -30,7 +30,7 @@ from tinymlaas.storage.verify import verify_module
 from tinymlaas.workers.packing.archive_layout import write_new
 from tinymlaas.workers.replay import archive_run
 from tinymlaas.workers.samples import MAX_SAMPLES_BYTES, accuracy
-from tinymlaas.workers.samples.labels import no_probability
+from tinymlaas.workers.samples.labels import doubt
 from tinymlaas.workers.samples.sandboxed import read_samples
 from tinymlaas.workers.user_files.excerpts import UserFile
 from tinymlaas.workers.verify.board.harness_export import Port, exported
@@ -246,11 +246,14 @@ def run_samples(
     limit: int | None = None,
     key: Path | None = None,
     quantised: bool | None = None,
+    *,
+    sequence: bool = False,
 ) -> RunReport:
     """Run the module at `path`, verified as by `verify`, on the samples in file `data`.
 
     `quantised` says of integers of the input's own type whether they are quantised already; None
-    leaves that to the module and the file (see docs/compile.md).
+    leaves that to the module and the file (see docs/compile.md). A module that keeps state is reset
+    before each sample, unless they are a `sequence`.
 
     Raises:
         UsageError: the samples do not go with the module; says how.
@@ -260,17 +263,24 @@ def run_samples(
     contain()
     ends = archive_run.ends_of(archive, quantised=quantised)
     loaded = read_samples(UserFile.at(data, "data", MAX_SAMPLES_BYTES), ends, limit)
-    ran = archive_run.run_archive(archive, loaded.samples, from_environment().toolchain_cache)
-    firsts = [sample[0] for sample in ran.outputs]
-    doubt = None if loaded.labels is None else no_probability(firsts, ends.output)
+    cache = from_environment().toolchain_cache
+    ran = archive_run.run_archive(archive, loaded.samples, cache, sequence=sequence)
+    judged = (loaded.judged(ran.outputs), loaded.labels, ends.outputs[loaded.output])
+    remarks = [*loaded.remarks, doubt(*judged)]
+    if not sequence and len(loaded.samples) > 1 and archive_run.may_keep_state(archive):
+        keeps = "keeps" if archive.manifest.stateful else "may keep"
+        remarks.append(
+            f"the module {keeps} state and was reset before each sample: give --sequence if they "
+            "continue each other"
+        )
     outputs = [[tensor.ravel().tolist() for tensor in sample] for sample in ran.outputs]
     return RunReport(
         samples=len(loaded.samples),
-        accuracy=accuracy(firsts, loaded.labels, ends.output),
+        accuracy=accuracy(*judged),
         instructions=ran.instructions,
         stack_bytes=ran.stack_bytes,
         machine=ran.machine,
         level=ran.level,
         outputs=tuple(tuple(tuple(values) for values in sample) for sample in outputs),
-        remarks=(*loaded.remarks, *((doubt,) if doubt else ())),
+        remarks=tuple(filter(None, remarks)),
     )

@@ -59,7 +59,8 @@ class Wish:
     `name` None is made of the model's file name. With a `calibration` the model races quantised
     too, or, `quantised_only`, in no other form. `budget` is in seconds of building, from when that
     is begun; with `first` the first candidate that may win ends the job. `data` are labelled
-    samples to judge candidates by. `signature` chooses one of a TFLite model's.
+    samples to judge candidates by. `signature` chooses one of a TFLite model's. With
+    `sequence`, a module with state is not reset between the samples of `data`.
     """
 
     board: str | None = None
@@ -79,6 +80,7 @@ class Wish:
     priority: int = 4
     deadline: Deadline | None = None
     signature: str | None = None
+    sequence: bool = False
 
 
 def order_of(
@@ -131,6 +133,8 @@ def _files(
         )
     if arguments.quantised_only and arguments.calibration is None:
         raise UsageError("--int8 needs samples to quantise with: give --calibration FILE.npz")
+    if arguments.sequence and arguments.data is None:
+        raise UsageError("--sequence is about labelled samples: give --data FILE.npz")
     if arguments.calibration is not None:
         found.append(samples(arguments.calibration, "calibration file", False))
     if arguments.data is not None:
@@ -164,6 +168,7 @@ def _order(
         "priority": arguments.priority,
         "deadline": _moment(arguments.deadline),
         "signature": arguments.signature,
+        "sequence": arguments.sequence,
     }
     if arguments.data is not None:
         labelled = samples.pop()

@@ -259,6 +259,8 @@ class CompileOrder(Model):
     - `priority` 9 goes first among the tenant's own jobs.
     - `reply` is a queue that gets the result, in addition to the topic exchange.
     - `signature` selects a signature of a TFLite model. Older schedulers refuse it.
+    - `sequence` says that the samples of `data` continue each other, so that a module with state is
+      not reset between them. Older schedulers refuse it.
     """
 
     tenant: TenantName
@@ -279,6 +281,7 @@ class CompileOrder(Model):
     deadline: Deadline | None = None
     reply: ReplyQueue | None = None
     signature: TensorName | None = added(None)
+    sequence: bool = added(False)
 
     @model_validator(mode="after")
     def _sound(self) -> CompileOrder:

@@ -64,11 +64,15 @@ class BuildTask(Model):
 
 
 class JudgeTask(Model):
-    """Run a finished `module` on labelled samples, on the machine that verified it."""
+    """Run a finished `module` on labelled samples, on the machine that verified it.
+
+    A module with state is reset before each sample, unless they are a `sequence`.
+    """
 
     kind: Literal["judge"] = "judge"
     module: Sha256
     samples: ModelFile
+    sequence: bool = added(False)
 
 
 class TimeTask(Model):

@@ -245,8 +245,9 @@ class VerifyReport(Model):
 class RunReport(Model):
     """What `tinymlaas run --json` prints.
 
-    `accuracy` is the share of samples whose largest output is the label's (a single output counts
-    as class 1 from 0.5 up), None without labels; `instructions` is the largest count of one sample.
+    `accuracy` is the share of samples whose class is the label: that of the largest score, the
+    class number that the model gives, or class 1 from a single probability of 0.5 up. It is None
+    without labels. `instructions` is the largest count of one sample.
     `remarks` are lines that a user should read, and are left out where there are none.
     """
 

@@ -222,7 +222,7 @@ class Engine:
 
         asked = (task.work.module, task.work.samples.digest, self.store, task.service)
         try:
-            found = known_accuracy(*asked, self._bench.pool)
+            found = known_accuracy(*asked, self._bench.pool, sequence=task.work.sequence)
         except StoreError:  # the worker needs the store too, and reports the error
             return None
         if found is None:

@@ -14,6 +14,7 @@ from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import read_finished
 from tinymlaas.storage.port import ObjectStore
 from tinymlaas.workers.build.model_inspection import ModelSource, inspect_stored
+from tinymlaas.workers.models import class_names
 from tinymlaas.workers.packing.float_origin import made_from_float
 from tinymlaas.workers.quantise.first_look import Given, looked_at
 from tinymlaas.workers.replay.accuracy import labelled_samples
@@ -66,6 +67,7 @@ def _remarks(
     except Rejection:
         return ()
     facts = inspection.summary
-    was_float = made_from_float(store.get(keys.blob(inspection.static_digest)))
-    ends = Ends(facts.inputs, facts.outputs[0], beside_float=was_float)
+    static = store.get(keys.blob(inspection.static_digest))
+    classes = class_names.of_model(static)
+    ends = Ends.of(facts.inputs, facts.outputs, classes, beside_float=made_from_float(static))
     return labelled_samples(data, ends).remarks

@@ -148,6 +148,7 @@ def _submit(client: Client, entry: Entry, board: str, files: Mapping[str, Path])
         calibration=files.get(entry.calibration or ""),
         quantised_only=entry.int8,
         data=files.get(entry.data or ""),
+        sequence=entry.sequence,
     )
 
 

@@ -94,6 +94,7 @@ class Entry(Model):
     calibration: File | None = None
     int8: bool = False
     data: File | None = None
+    sequence: bool = False
     max_flash: Size | None = None
     max_ram: Size | None = None
     max_instructions: int | None = None

@@ -53,7 +53,8 @@ def page(
         facts["signers"] = [info.key.path.rpartition("/")[2].split(".")[0] for info in envelopes]
         if order.data is not None:
             whose = pool or chosen.compiler
-            found = known_accuracy(digest, order.data.digest, store, service_digest(), whose)
+            asked = (digest, order.data.digest, store, service_digest(), whose)
+            found = known_accuracy(*asked, sequence=order.sequence)
             facts["matrix"] = found and _matrix(found)
     sheets = (FOLDER / "static" / name for name in ("style.css", "report.css"))
     return _TEMPLATES.page(
@@ -115,5 +116,7 @@ def _command(order: CompileOrder) -> Iterator[str]:
             yield from (option, str(value))
     if order.calibration and order.calibration.only:
         yield "--int8"
+    if order.sequence:
+        yield "--sequence"
     if order.first:
         yield "--first"

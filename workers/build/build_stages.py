@@ -48,6 +48,7 @@ from tinymlaas.workers.build.reference_outputs import Reference, reference_of, s
 from tinymlaas.workers.build.size_estimate import check_room, hint
 from tinymlaas.workers.build.stepwise_proof import prove
 from tinymlaas.workers.compilers.interface import Compiler, Output
+from tinymlaas.workers.models import class_names
 from tinymlaas.workers.models.onnx_quantised import rounds_between
 from tinymlaas.workers.packing.archive_layout import header_path, library_path, pack
 from tinymlaas.workers.packing.float_origin import made_from_float
@@ -119,6 +120,7 @@ class Stages:
         self._pool = pool
         self.estimate: Estimate | None = None
         self._from_float = False
+        self._classes: tuple[str, ...] = ()
 
     def run(self, data: bytes) -> Product:
         """Build the module of the static model `data`.
@@ -134,6 +136,7 @@ class Stages:
         task = self._task
         check_installed(task.target.core)
         self._from_float = made_from_float(data)
+        self._classes = class_names.of_model(data)
         self._say("compiling")
         output = self._compile(data)
         compiled = output.compiled
@@ -219,6 +222,7 @@ class Stages:
             members |= encode_golden(proof.reference.golden, summary.inputs, summary.outputs)
         if proof.work is not None:
             members[WORK_PATH] = proof.work.model_dump_json().encode()
+        members |= class_names.members(self._classes)
         members[SBOM_PATH] = bill_of(
             manifest, self._task.summary.format, from_float=self._from_float
         )

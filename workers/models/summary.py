@@ -14,6 +14,11 @@ from tinymlaas.workers.models.model_limits import DEFAULT_LIMITS, ModelLimits
 from tinymlaas.workers.models.onnx_quantised import float_io_notes
 from tinymlaas.workers.models.static_shapes import Fixed, Shapes
 
+_STATE = (
+    "the model keeps state from one inference to the next: call the module's NAME_reset() between "
+    "samples that do not continue each other"
+)
+
 
 @dataclass(frozen=True)
 class Inspected:
@@ -53,6 +58,8 @@ def inspect(
         from tinymlaas.workers.models.onnx_equivalence import check_same
 
         check_same(right, model, summary)
+    if summary.stateful:
+        notes = (*notes, _STATE)
     return Inspected(format, model, summary, (*left, *notes, *float_io_notes(summary)))
 
 

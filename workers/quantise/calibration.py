@@ -9,7 +9,7 @@ from typing import Any
 from numpy.typing import NDArray
 
 from tinymlaas.contract.tensors import TensorSpec
-from tinymlaas.workers.samples import Ends, Samples, load
+from tinymlaas.workers.samples import Ends, Samples, accuracy, load
 from tinymlaas.workers.user_files.excerpts import Excerpt, ExcerptReader
 
 Array = NDArray[Any]
@@ -30,9 +30,19 @@ class Calibration:
         """One class for each sample, or None."""
         return self.samples.labels
 
+    def accuracy(
+        self, outputs: Sequence[Sequence[Array]], specs: Sequence[TensorSpec]
+    ) -> float | None:
+        """Return the accuracy of each sample's real `outputs`; `specs` are the float model's."""
+        return accuracy(self.samples.judged(outputs), self.labels, specs[self.samples.output])
+
 
 def load_calibration(
-    file: bytes | ExcerptReader, name: str, inputs: Sequence[TensorSpec], first_output: TensorSpec
+    file: bytes | ExcerptReader,
+    name: str,
+    inputs: Sequence[TensorSpec],
+    *outputs: TensorSpec,
+    classes: Sequence[str] = (),
 ) -> Calibration:
     """Read at most `MOST_SAMPLES` samples of `file`; `name` is for error messages.
 
@@ -40,9 +50,9 @@ def load_calibration(
         UsageError: see `workers.samples.load`.
     """
     opened = ExcerptReader(Excerpt.whole(file)) if isinstance(file, bytes) else file
-    found = load(opened, name, Ends(inputs, first_output), MOST_SAMPLES + 1).samples()
+    found = load(opened, name, Ends.of(inputs, outputs, classes), MOST_SAMPLES + 1).samples()
     labels = None if found.labels is None else found.labels[:MOST_SAMPLES]
-    samples = Samples(found.samples[:MOST_SAMPLES], labels)
+    samples = Samples(found.samples[:MOST_SAMPLES], labels, output=found.output)
     warnings = [*found.remarks, *_warnings(samples, inputs)]
     if len(found.samples) > MOST_SAMPLES:
         warnings.insert(0, f"only the first {MOST_SAMPLES} samples were used")

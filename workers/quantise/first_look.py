@@ -81,10 +81,10 @@ def look(given: Given, excerpt: Excerpt, name: str, judged: bool) -> Look:
         data, _ = chosen(given.model, source, given.signature)
         _, boundary = read_float(data, given.name, given.shapes)
         if judged:
-            found = load(file, name, Ends(boundary.inputs, boundary.outputs[0]))
+            found = load(file, name, Ends.of(boundary.inputs, boundary.outputs, boundary.classes))
             labelled(found.labels, name, found.unlabelled)
             return
-        load_calibration(file, name, boundary.inputs, boundary.outputs[0])
+        load_calibration(file, name, boundary.inputs, *boundary.outputs, classes=boundary.classes)
 
     return Look(attempt(excerpt, read))
 

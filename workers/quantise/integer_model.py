@@ -7,6 +7,7 @@ from typing import Any
 
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.workers.models import class_names
 from tinymlaas.workers.packing.float_origin import MARK
 from tinymlaas.workers.quantise.source_model import Boundary
 
@@ -39,7 +40,7 @@ def finish(data: bytes, boundary: Boundary) -> bytes:
         ("output", graph.outputs, boundary.outputs),
     ):
         _rename(graph.tensors, indices, specs, kind)
-    model.description = MARK
+    model.description = MARK + class_names.mark(boundary.classes)
     model.metadata = None
     model.metadataBuffer = None
     model.signatureDefs = None

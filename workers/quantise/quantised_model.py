@@ -35,7 +35,6 @@ from tinymlaas.workers.quantise.from_saved_model import SavedModel, is_saved_mod
 from tinymlaas.workers.quantise.from_tflite import TfliteModel
 from tinymlaas.workers.quantise.integer_model import finish
 from tinymlaas.workers.quantise.source_model import FloatModel, refuse_no_numbers
-from tinymlaas.workers.samples import accuracy
 from tinymlaas.workers.source_digest import source_digest
 from tinymlaas.workers.user_files.excerpts import Excerpt, ExcerptReader, UserFile
 
@@ -135,7 +134,9 @@ def quantise(request: Request, scratch: Path) -> Quantised:
     model = _SOURCES[source](data, request.model_name, request.shapes or {}, scratch)
     inputs, outputs = model.boundary.inputs, model.boundary.outputs
     file = ExcerptReader(request.excerpt)
-    known = load_calibration(file, request.calibration_name, inputs, outputs[0])
+    known = load_calibration(
+        file, request.calibration_name, inputs, *outputs, classes=model.boundary.classes
+    )
     samples = known.samples.samples
     expected = [model.run(sample) for sample in samples]
     refuse_no_numbers(expected, outputs, request.calibration_name)
@@ -152,8 +153,8 @@ def quantise(request: Request, scratch: Path) -> Quantised:
         outputs=summary.outputs,
         float_bytes=len(request.model),
         quantised_bytes=len(made),
-        float_accuracy=accuracy([sample[0] for sample in expected], known.labels),
-        quantised_accuracy=accuracy([sample[0] for sample in got], known.labels),
+        float_accuracy=known.accuracy(expected, outputs),
+        quantised_accuracy=known.accuracy(got, outputs),
         errors=errors,
         float_reference=model.reference,
         quantised_reference=reference.name,

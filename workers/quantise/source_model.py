@@ -12,6 +12,7 @@ from numpy.typing import NDArray
 from tinymlaas.contract.errors import UnsupportedModel, UsageError
 from tinymlaas.contract.quantisation import Activations
 from tinymlaas.contract.tensors import DType, TensorSpec
+from tinymlaas.workers.models import class_names
 from tinymlaas.workers.models.static_shapes import Shapes
 from tinymlaas.workers.models.summary import inspect
 
@@ -27,6 +28,7 @@ class Boundary:
     inputs: tuple[TensorSpec, ...]
     outputs: tuple[TensorSpec, ...]
     notes: tuple[str, ...] = ()
+    classes: tuple[str, ...] = ()
 
 
 _INTEGERS = (DType.INT8, DType.UINT8, DType.INT16)
@@ -46,7 +48,8 @@ def read_float(data: bytes, name: str, shapes: Shapes) -> tuple[bytes, Boundary]
     integers = any(spec.quantization is not None for spec in specs) or summary.dtype in _INTEGERS
     if integers or any(use.name in _ONNX_INTEGERS for use in summary.operators):
         raise UsageError(f"{name}: is quantised already; give the float model it was made from")
-    return found.model, Boundary(summary.inputs, summary.outputs, found.notes)
+    classes = class_names.of_model(found.model)
+    return found.model, Boundary(summary.inputs, summary.outputs, found.notes, classes)
 
 
 NEAR = 1e-3

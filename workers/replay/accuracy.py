@@ -16,34 +16,40 @@ from tinymlaas.workers.user_files.excerpts import UserFile
 
 
 def accuracy_of(
-    module: str, data: UserFile, store: ObjectStore, cache: Path, service: str, pool: str
+    module: str,
+    data: UserFile,
+    store: ObjectStore,
+    cache: Path,
+    service: str,
+    pool: str,
+    sequence: bool = False,
 ) -> Accuracy:
     """Return the stored accuracy of `module` (a digest), or run the module on labelled samples.
+
+    A module with state is reset before each, unless they are a `sequence`.
 
     Raises:
         UsageError: the file has no labels, or its samples do not match the module's inputs.
         StoreError: the module is missing from the store.
         Failure: the module crashed, or a tool is missing or failed.
     """
-    known = known_accuracy(module, data.digest, store, service, pool)
+    known = known_accuracy(module, data.digest, store, service, pool, sequence=sequence)
     if known is not None:
         return known
     archive = read_archive(store.get(keys.module_archive(module)))
     ends = ends_of(archive)
     loaded = labelled_samples(data, ends)
-    ran = run_archive(archive, loaded.samples, cache)
-    firsts = [sample[0] for sample in ran.outputs]
-    share = accuracy(firsts, loaded.labels, ends.output)
+    ran = run_archive(archive, loaded.samples, cache, sequence=sequence)
+    judged = (loaded.judged(ran.outputs), loaded.labels, ends.outputs[loaded.output])
     found = Accuracy(
         module=module,
         data=data.digest,
         samples=len(loaded.samples),
-        accuracy=share or 0.0,
-        confusion=confusion(firsts, loaded.labels, ends.output),
+        accuracy=accuracy(*judged) or 0.0,
+        confusion=confusion(*judged),
     )
-    store.put_if_absent(
-        accuracy_key(module, data.digest, service, pool), found.model_dump_json().encode()
-    )
+    key = accuracy_key(module, data.digest, service, pool, sequence=sequence)
+    store.put_if_absent(key, found.model_dump_json().encode())
     return found
 
 

@@ -17,6 +17,7 @@ from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.storage.archive import Archive
 from tinymlaas.storage.sbom import SBOM_PATH
 from tinymlaas.workers.compilers.tflm.supported_operators import STATEFUL_METHODS
+from tinymlaas.workers.models import class_names
 from tinymlaas.workers.packing.archive_layout import header_path, library_path
 from tinymlaas.workers.packing.float_origin import made_from_float
 from tinymlaas.workers.packing.golden_vectors import Golden, decode_golden, samples_of
@@ -44,7 +45,8 @@ def ends_of(archive: Archive, *, quantised: bool | None = None) -> Ends:
     """Return the module's inputs and outputs; `quantised` says what the user's samples are."""
     inputs, outputs = _specs(archive)
     beside_float = made_from_float(archive.members.get(SBOM_PATH, b""))
-    return Ends(inputs, outputs[0], beside_float, quantised)
+    classes = class_names.of_archive(archive.members)
+    return Ends.of(inputs, outputs, classes, beside_float=beside_float, quantised=quantised)
 
 
 def run_archive(

@@ -10,7 +10,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from tinymlaas.contract.errors import UsageError, one_line
-from tinymlaas.workers.samples.naming import ANONYMOUS, LABELS, example, is_label
+from tinymlaas.workers.samples.naming import ANONYMOUS, LABELS, OF_OUTPUT, example, is_label
 from tinymlaas.workers.samples.tables import NoTable, NoText, Table, read_table
 from tinymlaas.workers.user_files.excerpts import ExcerptReader
 from tinymlaas.workers.user_files.npz import MAGIC, BadNpy, Head, Npz, read_head, read_rows
@@ -183,10 +183,12 @@ def _columns(table: Table, size: int | None) -> Arrays:
     """Return a table's numbers, with the column of labels separate."""
     column = _label_column(table.columns, table.values.shape[1], size)
     if column is None:
-        return _Held({ANONYMOUS: table.values}, table.remarks, table.unlabelled)
+        words = {} if table.words is None else {LABELS: table.words}
+        return _Held({ANONYMOUS: table.values, **words}, table.remarks, table.unlabelled)
     rest = np.delete(table.values, column, axis=1)
-    weak = table.columns[column].casefold() in _WEAK
-    name = table.columns[column] if weak else LABELS
+    name = table.columns[column]
+    if name.casefold() not in _WEAK and not name.startswith(OF_OUTPUT):
+        name = LABELS
     return _Held({ANONYMOUS: rest, name: table.values[:, column]}, table.remarks)
 
 

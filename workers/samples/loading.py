@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import io
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from math import prod
 from typing import Any
 
@@ -16,7 +16,7 @@ from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.workers.samples import naming, numbers
 from tinymlaas.workers.samples.array_layout import Layout, Unfit, layout, moved, written
 from tinymlaas.workers.samples.file_formats import MAX_SAMPLES_BYTES, Arrays, open_arrays
-from tinymlaas.workers.samples.labels import NoClasses, OtherClasses, classes
+from tinymlaas.workers.samples.labels import Labels, NoClasses, OtherClasses, is_text, read_labels
 from tinymlaas.workers.user_files.excerpts import Excerpt, ExcerptReader, Lack, attempt
 from tinymlaas.workers.user_files.npz import Head
 
@@ -30,17 +30,38 @@ _MOST_OUT = 256 << 20  # of samples that leave the sandbox to be run
 
 @dataclass(frozen=True)
 class Ends:
-    """The tensors that samples are for: a model's `inputs`, and the `output` with the class.
+    """The tensors that samples are for: a model's `inputs`, its first `output` and the others.
 
     `beside_float` means that the model was quantised here from a float one, so its users expect
     real numbers. `quantised` is the user's statement about integers of the input's type: quantised
-    already (True) or real numbers (False).
+    already (True) or real numbers (False). `classes` are the model's names for its classes, if
+    it has any.
     """
 
     inputs: Sequence[TensorSpec]
     output: TensorSpec | None = None
     beside_float: bool = False
     quantised: bool | None = None
+    further_outputs: Sequence[TensorSpec] = ()
+    classes: Sequence[str] = ()
+
+    @classmethod
+    def of(
+        cls,
+        inputs: Sequence[TensorSpec],
+        outputs: Sequence[TensorSpec],
+        classes: Sequence[str] = (),
+        *,
+        beside_float: bool = False,
+        quantised: bool | None = None,
+    ) -> Ends:
+        """Return the ends of a model with these `outputs`."""
+        return cls(inputs, outputs[0], beside_float, quantised, outputs[1:], classes)
+
+    @property
+    def outputs(self) -> tuple[TensorSpec, ...]:
+        """All outputs; none while the model is unknown."""
+        return () if self.output is None else (self.output, *self.further_outputs)
 
 
 @dataclass(frozen=True)
@@ -48,13 +69,18 @@ class Samples:
     """Samples, each with one array for each input, in its shape; `labels` has one class per sample.
 
     `remarks` tell the user how the file was read. `unlabelled` says why possible labels were not
-    read.
+    read. `output` is the number of the output that the labels are for.
     """
 
     samples: list[list[Array]]
     labels: Array | None
     remarks: tuple[str, ...] = ()
     unlabelled: str = ""
+    output: int = 0
+
+    def judged(self, outputs: Sequence[Sequence[Array]]) -> list[Array]:
+        """Return, of each sample's `outputs`, the one that the labels are for."""
+        return [sample[self.output] for sample in outputs]
 
 
 @dataclass(frozen=True)
@@ -66,12 +92,13 @@ class Loaded:
     remarks: list[str]
     unlabelled: str = ""
     lack: Lack | None = None
+    output: int = 0
 
     def samples(self) -> Samples:
         """Return the samples one by one."""
         count = len(self.inputs[0]) if self.inputs else 0
         each = [[array[index] for array in self.inputs] for index in range(count)]
-        return Samples(each, self.labels, tuple(self.remarks), self.unlabelled)
+        return Samples(each, self.labels, tuple(self.remarks), self.unlabelled, self.output)
 
 
 def load_samples(
@@ -114,7 +141,7 @@ def load(
         _layout(arrays.head(array), array, spec, specs, name)
         for array, spec in zip(chosen.inputs, specs, strict=True)
     ]
-    labels, unlabelled = _labels(arrays, chosen, ends.output, name, limit)
+    labels, unlabelled = _labels(arrays, chosen, ends, name, limit)
     counts = {each.count for each in layouts}
     if labels is not None and chosen.labels is not None:
         counts.add(arrays.head(chosen.labels).shape[0])
@@ -143,7 +170,10 @@ def load(
                 f"input's {written(spec.shape)}"
             )
         inputs.append(numbers.converted(rows, each, spec, name, real=real)[:count])
-    return Loaded(inputs, None if labels is None else labels[:count], remarks, unlabelled)
+    if labels is None:
+        return Loaded(inputs, None, remarks, unlabelled)
+    remarks += [labels.remark] if labels.remark else []
+    return Loaded(inputs, labels.classes[:count], remarks, output=labels.output)
 
 
 def labelled(labels: Array | None, name: str, why: str = "") -> Array:
@@ -176,9 +206,11 @@ def check_file(data: bytes, name: str, *, need_labels: bool = False) -> None:
     chosen = naming.choose(arrays.names, (), lambda _: True, name)
     if not chosen.rest and chosen.labels is None:
         raise UsageError(f"{name}: holds no arrays; {naming.example()} makes a file that does")
-    labels, unlabelled = _labels(arrays, chosen, None, name)
+    if _has_words(arrays, chosen):
+        return
+    labels, unlabelled = _labels(arrays, chosen, Ends(()), name)
     if need_labels:
-        labelled(labels, name, unlabelled)
+        labelled(None if labels is None else labels.classes, name, unlabelled)
 
 
 def packed(arrays: Any, rows: int | None = None) -> bytes:
@@ -193,7 +225,9 @@ def packed(arrays: Any, rows: int | None = None) -> bytes:
     held: dict[str, Any] = {}
     for name, given in named.items():
         array = np.asarray(given)
-        if array.dtype.kind not in "biufU":
+        if array.dtype.kind == "O" and all(isinstance(each, str) for each in array.flat):
+            array = array.astype(str)  # as pandas and scikit-learn keep the names of classes
+        if array.dtype.kind not in "biufUS":
             raise UsageError(f"samples: '{name}' is no array of numbers but {array.dtype}")
         held[str(name)] = array if rows is None or not array.ndim else array[:rows]
     file = io.BytesIO()
@@ -214,7 +248,14 @@ def touch(file: ExcerptReader, name: str, rows: int) -> None:
             arrays.get(array, rows)
         except UsageError:  # this array may not be needed
             continue
-    _labels(arrays, chosen, None, name, rows)
+    if not _has_words(arrays, chosen, rows):
+        _labels(arrays, chosen, Ends(()), name, rows)
+
+
+def _has_words(arrays: Arrays, chosen: naming.Chosen, rows: int | None = None) -> bool:
+    """Return whether the labels are words; only the model shows whether they name its classes."""
+    array = None if chosen.labels is None else arrays.get(chosen.labels, rows)
+    return array is not None and is_text(array)
 
 
 def _fits(arrays: Arrays, array: str, spec: TensorSpec) -> bool:
@@ -255,10 +296,10 @@ def _layout(
 def _labels(
     arrays: Arrays,
     chosen: naming.Chosen,
-    output: TensorSpec | None,
+    ends: Ends,
     name: str,
     rows: int | None = None,
-) -> tuple[Array | None, str]:
+) -> tuple[Labels | None, str]:
     """Return the labels of the first `rows` samples, or None and the reason why there are none.
 
     Raises:
@@ -266,19 +307,37 @@ def _labels(
     """
     if chosen.labels is None:
         return None, arrays.unlabelled or chosen.unlabelled
-    sure = chosen.labels == naming.LABELS
+    outputs, first = ends.outputs, 0
+    named = chosen.labels.startswith(naming.OF_OUTPUT)
+    if named and outputs:
+        first = _named_output(chosen.labels, outputs, name)
+        outputs = outputs[first : first + 1]
+    sure = named or chosen.labels == naming.LABELS
     try:
         array = arrays.get(chosen.labels, rows)
         assert array is not None  # noqa: S101 - it was chosen from the names
-        return classes(array, output), ""
+        found = read_labels(array, outputs, ends.classes)
+        return replace(found, output=first + found.output), ""
     except NoClasses as error:
+        if arrays.unlabelled:  # a table's words, for a model that has no names for its classes
+            return None, arrays.unlabelled
         problem = f"'{chosen.labels}' {error}"
     except OtherClasses as error:
         problem = f"'{chosen.labels}': {error}"
-        sure = sure or output is None or output.size > 1  # else perhaps a regression's targets
-    if sure:
+        sure = sure or outputs[0].size > 1  # else perhaps a regression's targets
+    if sure and not arrays.unlabelled:  # a table's words cost the accuracy alone
         raise UsageError(f"{name}: {problem}")
     return None, problem
+
+
+def _named_output(array: str, outputs: Sequence[TensorSpec], name: str) -> int:
+    """Return the number of the output that the name of the labels' `array` asks for."""
+    names, wanted = [spec.name for spec in outputs], array.removeprefix(naming.OF_OUTPUT)
+    if wanted not in names:
+        raise UsageError(
+            f"{name}: '{array}' is for no output of the model, which has {naming.listed(names)}"
+        )
+    return names.index(wanted)
 
 
 def _passed_over(chosen: naming.Chosen, unlabelled: str) -> list[str]:

@@ -10,6 +10,8 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.tensors import TensorSpec
 
 LABELS = "labels"
+OF_OUTPUT = "labels:"
+"""Before an output's name, it names the labels of that output."""
 ANONYMOUS = "x"
 _DATA = ("x", "x_test", "x_train", "x_val", "x_valid", "data", "arr_0")
 _CLASSES = (
@@ -36,7 +38,7 @@ class Chosen:
 
 def is_label(name: str) -> bool:
     """Return whether an array or column of this name holds classes."""
-    return name.strip().casefold() in _CLASSES
+    return name.strip().casefold() in _CLASSES or name.startswith(OF_OUTPUT)
 
 
 def says_quantised(names: Sequence[str]) -> str | None:
@@ -121,6 +123,7 @@ def _labels(
     if LABELS in left:
         return LABELS, ""
     found = [name for name in left if is_label(name)]
+    found = [name for name in found if name.startswith(OF_OUTPUT)] or found
     if not found and sorted(names) == ["arr_0", "arr_1"] and "arr_1" not in inputs:
         return "arr_1", ""  # from np.savez(file, samples, classes)
     if len(found) > 1:  # x_test belongs to y_test

@@ -29,6 +29,7 @@ _BLOCK = 1 << 20
 _LOOKED_AT = 60  # lines from which separator and header are found
 _ENOUGH = 1000  # lines after which a decimal mark that was found is certain
 _SPARE = 100  # extra lines to read, for headers and empty lines
+_LONGEST_WORD = 200  # NumPy gives every cell the room of the longest
 _MARKS = (
     (codecs.BOM_UTF8, "utf-8-sig"),
     (codecs.BOM_UTF32_LE, "utf-32"),
@@ -60,13 +61,14 @@ class NoText(NoTable):
 class Table:
     """Rows of numbers; `columns` are the names in the header, if any.
 
-    `unlabelled` says why a column of labels was left out.
+    `unlabelled` says why a column of labels has no numbers; `words` are its cells.
     """
 
     columns: tuple[str, ...]
     values: Array
     remarks: tuple[str, ...] = ()
     unlabelled: str = ""
+    words: Array | None = None
 
 
 def read_table(file: ExcerptReader, rows: int | None = None) -> Table:
@@ -84,7 +86,8 @@ def read_table(file: ExcerptReader, rows: int | None = None) -> Table:
     names = tuple(form.columns[column] for column in form.used) if form.columns else ()
     worded = f"column '{form.unread_labels}' holds no numbers: number the classes from 0"
     unlabelled = worded if form.unread_labels else ""
-    return _in_order(_without_index(Table(names, values, form.remarks, unlabelled)))
+    words = _words(body, form, len(values)) if form.unread_labels else None
+    return _in_order(_without_index(Table(names, values, form.remarks, unlabelled, words)))
 
 
 # ------------------------------------------------------------------------------- bytes to text
@@ -369,6 +372,14 @@ def _values(body: Sequence[str], form: _Form, rows: int | None) -> Array:
 
 def _lines(body: Sequence[str], form: _Form) -> Iterator[str]:
     return (line for line in body if not form.skips(line))
+
+
+def _words(body: Sequence[str], form: _Form, rows: int) -> Array | None:
+    """Return the cells of the column of labels; None if one is too long for a class's name."""
+    column = form.columns.index(form.unread_labels)
+    lines = itertools.islice(_lines(body, form), rows)
+    cells = ["".join(form.cells(line)[column : column + 1]) for line in lines]
+    return np.array(cells) if max(map(len, cells), default=0) <= _LONGEST_WORD else None
 
 
 def _rewritten(body: Sequence[str], form: _Form) -> Iterator[str]:

@@ -117,6 +117,7 @@ def _judge(work: JudgeTask, service: str, bench: Workbench) -> float:
         bench.toolchain_cache,
         service,
         bench.pool,
+        work.sequence,
     )
     return found.accuracy
 

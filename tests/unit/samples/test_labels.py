@@ -7,8 +7,9 @@ import pytest
 
 from tests.unit.samples.files import int8, npz, read, spec
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.tensors import DType
 from tinymlaas.workers.samples import accuracy
-from tinymlaas.workers.samples.labels import no_probability
+from tinymlaas.workers.samples.labels import doubt, no_probability
 
 X = np.zeros((3, 4))
 TRUE = np.array([2, 0, 1])
@@ -78,3 +79,67 @@ def test_one_output_tells_two_classes_apart() -> None:
     ages = read(npz(x=X, y=[31, 50, 7]), spec(4), output=ONE)  # what a regression aims at
     assert ages.labels is None
     assert "no accuracy" in ages.remarks[0]
+
+
+NUMBER = spec(1, name="output_label", dtype=DType.INT64)
+WIDE = spec(1, 8, name="embedding")
+
+
+def judged(labels: Any, *outputs: Any, name: str = "labels", **said: Any) -> Any:
+    data = npz(x=X, **{name: labels})
+    return read(data, spec(4), output=outputs[0], further_outputs=outputs[1:], **said)
+
+
+@pytest.mark.parametrize("output", [NUMBER, spec(1, 1, name="label")], ids=["int64", "float"])
+def test_an_output_may_hold_the_class_itself(output: Any) -> None:
+    found = judged([30, -1, 7], output, THREE)
+    assert (found.output, found.labels.tolist()) == (0, [30, -1, 7])
+    outputs = [np.array([value], output.dtype.value) for value in (30, -1, 30)]
+    assert accuracy(outputs, found.labels, output) == pytest.approx(2 / 3)
+    assert doubt(outputs, found.labels, output) is None
+    assert "gives class -1, which no label has" in str(doubt(outputs, found.labels + 1, output))
+
+
+@pytest.mark.parametrize(
+    ("outputs", "chosen", "said"),
+    [
+        ((NUMBER, THREE), 0, ""),
+        ((THREE, NUMBER), 1, ""),
+        ((WIDE, THREE), 1, "output 'classes'; for another, save them as 'labels:NAME'"),
+        ((ONE, THREE), 1, "output 'classes'"),
+        ((WIDE, spec(1, name="count", dtype=DType.INT32)), 0, "output 'embedding'; for another"),
+    ],
+)
+def test_among_several_outputs_one_is_chosen(outputs: Any, chosen: int, said: str) -> None:
+    found = judged(TRUE, *outputs)
+    assert found.output == chosen
+    assert said in found.remarks[0] if said else not found.remarks
+
+
+def test_labels_may_name_their_output() -> None:
+    assert judged(TRUE, NUMBER, THREE, WIDE, name="labels:embedding").output == 2
+    table = b"a,b,labels:classes\n1,2,0\n"
+    assert read(table, spec(2), output=WIDE, further_outputs=[THREE], name="d.csv").output == 1
+    with pytest.raises(UsageError, match="no output of the model, which has embedding, classes"):
+        judged(TRUE, WIDE, THREE, name="labels:other")
+
+
+def test_classes_may_be_given_by_the_models_names() -> None:
+    names = ("walk", "größe", "run")
+    words = np.array(["run", "walk", "größe"])
+    for labels in (words, np.char.encode(words, "utf-8"), words[:, None], TRUE):
+        assert judged(labels, THREE, classes=names).labels.tolist() == [2, 0, 1]
+    table = "a;label;b\n1; run ;2\n3;größe;4\n".encode("cp1252")
+    found = read(table, spec(2), output=THREE, classes=names, name="d.csv")
+    assert found.labels is not None
+    assert found.labels.tolist() == [2, 1]
+    with pytest.raises(UsageError, match="label 'fly' is none of the model's classes: 'walk', "):
+        judged(["run", "fly", "run"], THREE, classes=names)
+
+
+def test_numbered_classes_are_places_for_scores_and_themselves_for_a_class_output() -> None:
+    names = ("1", "2", "5")
+    assert judged([5, 1, 2], THREE, classes=names).labels.tolist() == [2, 0, 1]
+    assert judged(np.eye(3)[TRUE], NUMBER, THREE, classes=names).labels.tolist() == [5, 1, 2]
+    with pytest.raises(UsageError, match="label '9' is none of the model's classes"):
+        judged([5, 1, 9], NUMBER, THREE, classes=names)

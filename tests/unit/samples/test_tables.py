@@ -119,8 +119,7 @@ def test_labels_in_words_cost_the_accuracy_alone() -> None:
     assert values(found).tolist() == [[1, 2], [3, 4]]
     reason = "column 'label' holds no numbers: number the classes from 0"
     assert found.remarks == (f"no accuracy: {reason}",)
-    with pytest.raises(UsageError, match=reason):
-        check_labelled(data, "d.csv")
+    check_labelled(data, "d.csv")  # a model may have these names for its classes
 
 
 def test_true_and_false_are_classes() -> None:

@@ -1,0 +1,108 @@
+"""Models that keep state, and classifiers that name their classes, as a user meets them."""
+
+import zipfile
+from dataclasses import replace
+
+import numpy as np
+import onnx
+import onnxruntime
+import pytest
+from onnx import helper
+
+from tests.unit.cmsis_nn.options import AddOptions, VarHandleOptions
+from tests.unit.cmsis_nn.schema import Model, Op, T
+from tinymlaas.storage.archive import read_archive
+from tinymlaas.workers.device_image.making import make_image
+from tinymlaas.workers.replay.archive_run import may_keep_state, run_archive
+
+BOARD = ("--board", "nucleo-l4r5zi")
+VOTES = np.array([[0, 3, 0], [1, 0, 0], [0, 0, 2], [4, 0, 0]], np.int8)
+
+
+def tally() -> bytes:
+    """A TFLite model that gives the sum of all its inputs so far."""
+    model, row = Model(), T((1, 3), "int8", 1.0, 0)
+    source, handle = model.input(row), model.add(T((), "resource"))
+    model.operators.append(Op("VAR_HANDLE", (), (handle,), VarHandleOptions("", "sum")))
+    before = model.op("READ_VARIABLE", (handle,), row)
+    total = model.op("ADD", (before, source), row, AddOptions(0, False))
+    model.operators.append(Op("ASSIGN_VARIABLE", (handle, total), ()))
+    model.outputs.append(total)
+    return model.to_bytes()
+
+
+def test_state_is_said_and_is_reset_between_samples_but_not_in_a_sequence(cli, cache):
+    (cli.home / "tally.tflite").write_bytes(tally())
+    np.savez(cli.home / "votes.npz", x=VOTES, labels=VOTES.argmax(1))
+    order = (
+        "compile",
+        "tally.tflite",
+        *BOARD,
+        "--option",
+        "objective=latency",
+        "--data",
+        "votes.npz",
+    )
+    order += ("--min-accuracy", "1")
+    built = cli(*order, "--compiler", "cmsis-nn/portable")
+    assert built.status == 0, built.err
+    assert "keeps state" in built.err
+    path = cli.home / "tally-nucleo-l4r5zi.zip"
+    archive = read_archive(path.read_bytes())
+    assert archive.manifest.stateful
+    assert b"int32_t tally_reset(void);" in archive.members["include/tally.h"]
+
+    apart = cli("run", path, "votes.npz", "--json").json
+    assert [y for (y,) in apart["outputs"]] == VOTES.tolist()
+    assert "--sequence" in apart["remarks"][0]
+    joined = cli("run", path, "votes.npz", "--json", "--sequence").json
+    assert [y for (y,) in joined["outputs"]] == VOTES.cumsum(0).tolist()
+    assert (apart["accuracy"], joined["accuracy"]) == (1, 0.5)
+    refused = cli(*order, "--compiler", "cmsis-nn/portable", "--sequence")
+    assert refused.status == 2
+    assert "50" in refused.out + refused.err
+
+    # Earlier versions said nothing of state in the manifest.
+    old = replace(archive, manifest=archive.manifest.model_copy(update={"stateful": False}))
+    assert may_keep_state(old)
+    ran = run_archive(old, [[row[None]] for row in VOTES], cache, sequence=False)
+    assert np.array_equal([y[0] for (y,) in ran.outputs], VOTES)
+    make_image(archive, cache)  # its self-test must not disturb the golden sequence
+
+
+def classifier(path, classes):
+    """Save a classifier as skl2onnx does; return samples, and onnxruntime's labels for them."""
+    text = isinstance(classes[0], str)
+    generator, value = np.random.default_rng(5), helper.make_tensor_value_info
+    node = helper.make_node(
+        "LinearClassifier",
+        ["x"],
+        ["label", "scores"],
+        domain="ai.onnx.ml",
+        coefficients=generator.normal(size=12).tolist(),
+        intercepts=[0.0] * 3,
+        **{"classlabels_strings" if text else "classlabels_ints": classes},
+    )
+    outputs = [value("label", 8 if text else 7, [None]), value("scores", 1, [None, 3])]
+    graph = helper.make_graph([node], "g", [value("x", 1, [None, 4])], outputs)
+    sets = [helper.make_opsetid("", 17), helper.make_opsetid("ai.onnx.ml", 1)]
+    onnx.save(helper.make_model(graph, opset_imports=sets, ir_version=8), path)
+    x = generator.normal(size=(20, 4)).astype(np.float32)
+    labels = np.array(onnxruntime.InferenceSession(path).run(None, {"x": x})[0].tolist())
+    assert set(labels) == set(classes)
+    return x, labels
+
+
+@pytest.mark.parametrize("classes", [[30, -1, 7], ["walk", "über", 'a "run"']], ids=str)
+def test_the_models_own_classes_are_labels(cli, classes):
+    x, labels = classifier(cli.home / "m.onnx", classes)
+    labels[:2] = [next(each for each in classes if each != label) for label in labels[:2]]
+    np.savez(cli.home / "x.npz", x=x, labels=labels)
+    order = ("compile", "m.onnx", *BOARD, "--compiler", "tvm", "--option", "objective=latency")
+    assert cli(*order, "--data", "x.npz", "--min-accuracy", "0.9").status == 0
+    assert cli(*order, "--data", "x.npz", "--min-accuracy", "0.91").status == 2
+    module = cli.home / "m-nucleo-l4r5zi.zip"
+    assert cli("run", module, "x.npz", "--json").json["accuracy"] == 0.9
+    assert ("verify/classes.json" in zipfile.ZipFile(module).namelist()) == isinstance(
+        classes[0], str
+    )

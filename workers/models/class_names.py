@@ -1,0 +1,37 @@
+"""Keeps the names of a classifier's classes, which its numeric outputs do not show.
+
+They travel as a mark in the text of the model's file, so also through quantisation, and reach the
+module's archive as a JSON list. Labels may then be given by name.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Mapping, Sequence
+
+CLASSES_PATH = "verify/classes.json"
+_MARK = "classes by tinymlaas: "
+_NAME = rb'"(?:[ !#-\[\]-~]|\\["\\bfnrt]|\\u[0-9a-f]{4})*+"'  # as `json.dumps` writes one
+_MARKED = re.compile(rb"%b(\[%b(?:, %b)*+\])" % (_MARK.encode(), _NAME, _NAME))
+
+
+def mark(names: Sequence[str]) -> str:
+    """Return the text for a model's file; it is empty without `names`."""
+    return _MARK + json.dumps(list(names)) if names else ""
+
+
+def of_model(data: bytes) -> tuple[str, ...]:
+    """Return the names that are marked in a model's file, in the order of its scores."""
+    found = _MARKED.search(data)
+    return tuple(json.loads(found[1])) if found else ()
+
+
+def members(names: Sequence[str]) -> dict[str, bytes]:
+    """Return the archive's file for `names`, if there are any."""
+    return {CLASSES_PATH: json.dumps(list(names)).encode()} if names else {}
+
+
+def of_archive(files: Mapping[str, bytes]) -> tuple[str, ...]:
+    """Return the names in an archive's `files`."""
+    return of_model(_MARK.encode() + files.get(CLASSES_PATH, b""))
