@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.workers.models.library_output import first_line, quiet
 from tinymlaas.workers.models.static_shapes import UNNAMED, DeclaredInput, Fixed, Shapes, resolve
+from tinymlaas.workers.models.tflite_batch_padding import padded_apart
 from tinymlaas.workers.models.tflite_declared_shapes import as_declared
 from tinymlaas.workers.models.tflite_model import TfliteGraph, TfliteTensor, read_tflite
 from tinymlaas.workers.models.tflite_shape_folding import (
@@ -36,9 +37,25 @@ def fix_tflite_shapes(data: bytes, shapes: Shapes) -> Fixed:
     resized = any(resolved[tensor.name] != tensor.shape for tensor in inputs)
     if resized and len(model.graphs) > 1:
         raise UnsupportedModel("a TFLite model with several subgraphs cannot be resized")
-    if resized or foldable(graph):
+    if resized or foldable(graph) or _stale(data, graph, resolved):
         data = _settled(data, graph, resolved, resized=resized)
-    return Fixed(data, notes)
+    return Fixed(padded_apart(data), notes)
+
+
+def _stale(data: bytes, graph: TfliteGraph, resolved: dict[str, tuple[int, ...]]) -> bool:
+    """Return whether a tensor's declared shape is not the one that its operator computes.
+
+    An open batch is stored as 1 even where SPACE_TO_BATCH_ND or RESHAPE has multiplied it. LiteRT
+    computes all shapes again, but compilers and TensorFlow Lite Micro trust the file.
+    """
+    try:
+        computed = _propagate(data, graph, resolved)
+    except UnsupportedModel:
+        return False  # LiteRT lacks an operator: use the file's shapes
+    return any(
+        [n for n in tensor.shape if n != 1] != [n for n in shape if n != 1]
+        for tensor, shape in zip(graph.tensors, computed, strict=True)
+    )
 
 
 def _declared(tensor: TfliteTensor, shapes: Shapes) -> DeclaredInput:
@@ -101,7 +118,7 @@ def _propagate(
         raise UnsupportedModel(
             f"the model cannot take these shapes: {first_line(error)}"
         ) from error
-    return [tuple(int(dim) for dim in details[index]) for index in range(len(graph.tensors))]
+    return [tuple(map(int, details.get(n, each.shape))) for n, each in enumerate(graph.tensors)]
 
 
 def _refuse_data_dependence(graph: TfliteGraph) -> None:
