@@ -148,6 +148,8 @@ class ExprPrinter:
                 raise NoCodeError(f"needs {kind.lower()} of {dtype}, which has no C form here")
             case "FloorDiv" | "FloorMod" if dtype.startswith("uint"):
                 return f"({self(expr.a)} {_INFIX[kind.removeprefix('Floor')]} {self(expr.b)})"
+            case "Min" | "Max" if dtype.startswith("float"):
+                return self._extreme(f"{kind.lower()}_{dtype}", expr.a, expr.b)
             case "FloorDiv" | "FloorMod" | "Min" | "Max":
                 return self._helper(f"{kind.lower()}_{dtype}", expr.a, expr.b)
         if kind not in _INFIX:
@@ -176,6 +178,13 @@ class ExprPrinter:
         self.helpers.add(name)
         return f"{name}({', '.join(map(self, args))})"
 
+    def _extreme(self, name: str, a: Any, b: Any) -> str:
+        """Return a minimum or maximum that passes NaN on. With a bound, one comparison does so."""
+        for bound, other in ((a, b), (b, a)):
+            if type(bound).__name__ == "FloatImm" and not np.isnan(bound.value):
+                return self._helper(name, bound, other)
+        return self._helper(f"nan{name}", a, b)
+
     def _call(self, op: str, dtype: str, *args: Any) -> str:
         name = op.split(".", 1)[-1]
         if name in ("call_pure_extern", "call_extern"):
@@ -201,7 +210,7 @@ def _narrowed(text: str, dtype: str) -> str:
 def helper(name: str) -> str:
     """Return the C definition of a helper in `ExprPrinter.helpers`.
 
-    Minimum and maximum treat NaN as TVM does on a CPU: ``a < b ? a : b``.
+    ``min`` and ``max`` pass on a NaN in their second argument, ``nanmin`` and ``nanmax`` in either.
     """
     which, dtype = name.split("_", 1)
     c = C_TYPES[dtype]
@@ -210,6 +219,8 @@ def helper(name: str) -> str:
     head = f"static inline {c} {name}({c} a, {c} b) {{"
     if which in ("min", "max"):
         return f"{head} return a {'<' if which == 'min' else '>'} b ? a : b; }}"
+    if which in ("nanmin", "nanmax"):
+        return f"{head} return a {'<=' if which == 'nanmin' else '>='} b || a != a ? a : b; }}"
     if which == "floordiv":
         return f"{head} {c} q = a / b; return (a % b != 0 && (a < 0) != (b < 0)) ? q - 1 : q; }}"
     return f"{head} {c} r = a % b; return (r != 0 && (r < 0) != (b < 0)) ? r + b : r; }}"

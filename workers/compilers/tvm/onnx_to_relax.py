@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import functools
 import warnings
+from math import prod
 from typing import Any
 
 import numpy as np
 import onnx
 import tvm
-from tvm import relax
+from tvm import relax, topi
 from tvm.ir import GenericConst
 from tvm.relax.frontend.onnx.onnx_frontend import ONNXGraphImporter
 
@@ -34,7 +35,29 @@ class _Importer(ONNXGraphImporter):  # type: ignore[misc]
         bounds = list(inputs)[1:] if op_name == "Clip" else []  # attributes, before opset 11
         if bounds and all(each is None or isinstance(each, GenericConst) for each in bounds):
             return self._clip(*inputs)
-        return super()._convert_operator(op_name, inputs, attrs, opset)
+        expr = super()._convert_operator(op_name, inputs, attrs, opset)
+        return self._mean(expr) if op_name == "ReduceMean" else expr
+
+    def _operands(self, expr: Any, operation: str) -> Any:
+        """Return the operands of `expr` if it is the result of `operation`, else none."""
+        call = self.bb.lookup_binding(expr) if isinstance(expr, relax.Var) else expr
+        return call.args if getattr(getattr(call, "op", None), "name", "") == operation else ()
+
+    def _mean(self, mean: Any) -> Any:
+        """Take a mean of differences, or of their squares, in one loop. TVM would store them."""
+        terms = self._operands(mean, "relax.mean")
+        factors = self._operands(terms[0], "relax.multiply") if terms else ()
+        squared = bool(factors) and factors[0].same_as(factors[1])
+        pair = self._operands((factors if squared else terms)[0], "relax.subtract") if terms else ()
+        if not pair or str(pair[0].ty.dtype) != "float32" or not mean.attrs.axis:
+            return mean
+
+        def mean_of_differences(a: Any, b: Any) -> Any:
+            each, axes = topi.subtract(a, b), [int(axis) for axis in mean.attrs.axis]
+            total = topi.sum(each * each if squared else each, axes, mean.attrs.keepdims)
+            return topi.divide(total, float(prod(int(each.shape[axis]) for axis in axes)))
+
+        return self.bb.emit_te(mean_of_differences, *pair)
 
     def _clip(self, expr: Any, *bounds: Any) -> Any:
         """Clip by constant bounds. TVM would compile code for this machine to fold each of them."""

@@ -107,9 +107,22 @@ class _Converter(OperatorConverter):  # type: ignore[misc]
                 for axis, after in enumerate(context.integers(1, "size"), 1):
                     places = nearest_places(context.input().shape[axis], after, how)
                     expr = relax.op.take(expr, relax.const(places, "int32"), axis=axis)
+            case "GATHER":  # TVM would read wherever an index points
+                indices = self.get_tensor_expr(self.get_input_tensors(op)[1])
+                expr = _gathered(context, operand(), indices)
             case "AVERAGE_POOL_2D" if result.qnn_params:
                 expr = _average(context, operand())
         return expr
+
+
+def _gathered(context: Context, table: Any, indices: Any) -> Any:
+    """Return rows of `table`. An index out of range, which TFLite refuses, takes the nearest."""
+    shape, known = context.input().shape, context.input(1).data
+    axis = context.options.axis % len(shape)
+    if known is not None and ((known < 0) | (known >= shape[axis])).any():
+        raise UnsupportedModel("GATHER: a constant index lies outside its tensor")
+    rows = relax.op.take(table, indices, axis=axis, mode="clip")
+    return relax.op.reshape(rows, context.output().shape)
 
 
 def _average(context: Context, steps: Any) -> Any:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.workers.compilers.program.onnx_reader.graph_walk import Walk
 from tinymlaas.workers.compilers.program.onnx_reader.nodes import Node, attributes, used_outputs
+from tinymlaas.workers.compilers.tvm.onnx_operators.indexing import keep_inside
 
 
 def conv_transpose(node: Node, walk: Walk) -> None:
@@ -43,3 +44,4 @@ def roi_align(node: Node, walk: Walk) -> None:
     """Keep RoiAlign, but refuse its maximum, which TVM takes over other points than ONNX."""
     if attributes(node).get("mode", "avg") == "max":
         raise UnsupportedModel("RoiAlign: mode max is computed wrongly by TVM's importer")
+    keep_inside(node, walk, 2, 0, walk.shape(node.input[0])[0] - 1)

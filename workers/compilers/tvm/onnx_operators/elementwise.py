@@ -22,6 +22,22 @@ def dropout(node: Node, walk: Walk) -> None:
         walk.const(np.ones(walk.shape(x), dtype=np.bool_), node.output[1])
 
 
+def sign(node: Node, walk: Walk) -> None:
+    """Let Sign pass NaN on, for which TVM's gives 0."""
+    (x,) = node.input
+    if walk.dtype(x).kind == "f":
+        walk.keep(plain := walk.node("Sign", x))
+        walk.op("Where", walk.op("IsNaN", x), x, plain.output[0], outputs=node.output)
+
+
+def thresholded_relu(node: Node, walk: Walk) -> None:
+    """Replace ThresholdedRelu by a choice. TVM multiplies by 0, which leaves NaN of NaN and −∞."""
+    (x,) = node.input
+    alpha = attributes(node).get("alpha", 1.0)
+    least, zero = (walk.const(np.array(each, walk.dtype(x))) for each in (alpha, 0))
+    walk.op("Where", walk.op("Greater", x, least), x, zero, outputs=node.output)
+
+
 def binarizer(node: Node, walk: Walk) -> None:
     """Replace ai.onnx.ml.Binarizer by a comparison: 1 above the threshold, else 0."""
     dtype = walk.dtype(node.input[0])

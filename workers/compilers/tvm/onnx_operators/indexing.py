@@ -1,8 +1,9 @@
-"""Rewrites of OneHot, Compress and CumSum."""
+"""Rewrites of operators that take indices, and of Compress and CumSum."""
 
 from __future__ import annotations
 
 import numpy as np
+from numpy.typing import ArrayLike
 
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.workers.compilers.program.onnx_reader.graph_walk import Walk
@@ -11,6 +12,49 @@ from tinymlaas.workers.compilers.tvm.onnx_operators.graph_pieces import reshape
 
 _MAX_CUMSUM = 256
 """The longest axis for CumSum, whose matrix has this number of elements squared."""
+# Operators whose results are elements of these inputs, and how many in a row are followed.
+_PICKED_FROM, _MOST_DEPTH = {"Gather": (0,), "Where": (1, 2)}, 3
+
+
+def along_axis(node: Node, walk: Walk) -> None:
+    """Keep the indices of Gather, GatherElements and ScatterElements inside their axis."""
+    size = walk.shape(node.input[0])[attributes(node).get("axis", 0)]
+    keep_inside(node, walk, 1, -size, size - 1)
+
+
+def by_coordinates(node: Node, walk: Walk) -> None:
+    """Keep each coordinate of GatherND and ScatterND inside its axis."""
+    axes = walk.shape(node.input[0])[attributes(node).get("batch_dims", 0) :]
+    sizes = np.array(axes[: walk.shape(node.input[1])[-1]])
+    keep_inside(node, walk, 1, -sizes, sizes - 1)
+
+
+def keep_inside(node: Node, walk: Walk, position: int, low: ArrayLike, high: ArrayLike) -> None:
+    """Limit the indices at input `position`: TVM would read or write wherever they point.
+
+    Raises:
+        UnsupportedModel: they are constants outside these limits.
+    """
+    name = node.input[position]
+    if _inside(walk, name, low, high, _MOST_DEPTH):
+        return
+    if walk.constant(name) is not None:
+        raise UnsupportedModel(f"{node.op_type}: a constant index lies outside its tensor")
+    for operation, bound in (("Max", low), ("Min", high)):
+        name = walk.op(operation, name, walk.const(np.array(bound, walk.dtype(name))))
+    inputs = [*node.input[:position], name, *node.input[position + 1 :]]
+    walk.keep(walk.node(node.op_type, *inputs, outputs=node.output, **attributes(node)))
+
+
+def _inside(walk: Walk, name: str, low: ArrayLike, high: ArrayLike, depth: int) -> bool:
+    """Return whether `name` is made of constants within the limits, as the steps of a tree are."""
+    if (known := walk.constant(name)) is not None:
+        return bool(((known >= low) & (known <= high)).all())
+    maker = next((each for each in reversed(walk.nodes) if name in each.output), None)
+    if not depth or np.ndim(low) or maker is None or maker.op_type not in _PICKED_FROM:
+        return False
+    sources = (maker.input[position] for position in _PICKED_FROM[maker.op_type])
+    return all(_inside(walk, source, low, high, depth - 1) for source in sources)
 
 
 def one_hot(node: Node, walk: Walk) -> None:
