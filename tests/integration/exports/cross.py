@@ -56,7 +56,8 @@ class Cross:
         (folder / "main.c").write_text(_MAIN.format(name=name, NAME=name.upper()))
         command = [*self.compiler(compiler), *flags.split(), "-Wall", "-Werror", f"-I{sources}"]
         run(*command, "-c", *sources.glob("*.c"), cwd=folder)
-        language = ("-xc++", "-std=gnu++11", "-fno-exceptions") if "-Os" in flags else ()
+        sketch = "-Os" in flags and self.target.core is not Core.MSP430  # its headers are only C
+        language = ("-xc++", "-std=gnu++11", "-fno-exceptions") if sketch else ()
         run(*command, *language, "-c", "main.c", cwd=folder)
         return self._link_and_run([*folder.glob("*.o"), *self._start_up], name, folder)
 
@@ -74,7 +75,8 @@ class Cross:
         read = _output(*gcc, "-M", "-include", "string.h", "-xc", "/dev/null")
         libc = re.search(r"(\S+)/string\.h", read)[1]
         more = ["-fshort-enums"] * ("eabi" in triple)  # as newlib is built
-        more += ["-Wno-avr-rtlib-linking-quirks"] * (triple == "avr")
+        if triple == "avr":  # clang would turn exp into expf, which avr-libc 2.0 lacks
+            more += ["-fno-builtin", "-Wno-avr-rtlib-linking-quirks"]
         return "clang", f"--target={triple}", *machine, "-nostdlibinc", f"-isystem{libc}", *more
 
     @functools.cached_property
