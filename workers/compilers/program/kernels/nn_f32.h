@@ -25,6 +25,10 @@ static __attribute__((noinline, unused)) float nn_far(const NN_FLASH float *at) 
 
 /* Rounds halves away from zero. Doubling is exact, and the rest needs only integers. */
 NN_INLINE int32_t nn_round(float value) {
-  const int32_t twice = (int32_t)(value + value);
+  value += value;
+#if defined(__clang__) && defined(__GNUC__) && defined(__ARM_FEATURE_MVE) && defined(__ARM_FP)
+  __asm("" : "+t"(value)); /* clang 14 merges this into a vector's VCVT, with a wrong operand */
+#endif
+  const int32_t twice = (int32_t)value;
   return (twice + 1 + (twice >> 31)) >> 1;
 }
