@@ -17,13 +17,14 @@ import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
+import mlperf
+
 from tinymlaas.client.compilation import compile_here
 from tinymlaas.client.orders import Wish
 from tinymlaas.contract.compiler import ESTIMATE_ERROR
 from tinymlaas.contract.manifest import Level
 from tinymlaas.contract.report import CandidateReport, name_of
 
-FOLDER = Path(__file__).parents[2] / "shared" / "models" / "mlperf-tiny"
 NAMES = tuple(f"{name}_{kind}" for name in ("ad", "ic", "kws", "vww") for kind in ("int8", "fp32"))
 BOARDS = ("nucleo-l4r5zi", "rpi-pico", "mps3-an547", "esp32-c3-devkitm-1")
 
@@ -85,10 +86,11 @@ def main() -> int:
     parser.add_argument("models", nargs="*", type=Path)
     parser.add_argument("--board", action="append", dest="boards")
     parser.add_argument("--json", action="store_true", help="one JSON object a line")
+    mlperf.add_option(parser)
     arguments = parser.parse_args()
-    models = arguments.models or [FOLDER / f"{name}.tflite" for name in NAMES]
+    models = arguments.models or [arguments.mlperf / f"{name}.tflite" for name in NAMES]
     if missing := [str(model) for model in models if not model.is_file()]:
-        sys.exit(f"there is no model {', '.join(missing)}: name others")
+        sys.exit(f"there is no model {', '.join(missing)}: name others, or --mlperf DIR")
     worst = {"flash_error": 0.0, "ram_error": 0.0}
     linked = away = 0
     for row in measured(models, arguments.boards or list(BOARDS)):

@@ -18,13 +18,13 @@ import zipfile
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
+import mlperf
 import numpy as np
 from ai_edge_litert.interpreter import Interpreter
 
 import tinymlaas
 from tinymlaas.storage.archive import read_archive
 
-FOLDER = Path(__file__).resolve().parents[2] / "shared" / "models" / "mlperf-tiny"
 MODELS = [f"{name}_{kind}" for kind in ("int8", "fp32") for name in ("kws", "ic", "vww", "ad")]
 LIMIT = 1.5
 _ROUNDS, _TURN = 30, 10
@@ -84,8 +84,9 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("models", nargs="*", type=Path, help="default: MLPerf Tiny's eight")
     parser.add_argument("--threads", action="store_true", help="also what OpenMP gains (wall time)")
+    mlperf.add_option(parser)
     asked = parser.parse_args()
-    models = asked.models or [FOLDER / f"{name}.tflite" for name in MODELS]
+    models = asked.models or [asked.mlperf / f"{name}.tflite" for name in MODELS]
     if missing := [model for model in models if not model.is_file()]:
         sys.exit(f"there is no {missing[0]}: name TFLite files")
     print(f"{'model':10} {'ours µs':>9} {'XNNPACK µs':>11} {'ratio':>6}")

@@ -25,6 +25,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 
+import mlperf
 import published
 from direct_cmsis import DIRECT, SIZES, SOURCE
 
@@ -37,7 +38,6 @@ from tinymlaas.contract.errors import TinymlaasError
 from tinymlaas.contract.report import CandidateReport, CandidateStatus
 from tinymlaas.storage.archive import read_archive
 
-FOLDER = Path(__file__).parents[2] / "shared" / "models" / "mlperf-tiny"
 MODELS = ("ad_int8", "kws_int8", "ic_int8", "vww_int8")
 # A board with room for every model, for each core that can be simulated.
 BOARDS = {
@@ -100,22 +100,22 @@ class Row:
     variant: str = ""
 
 
-def measure(model: str, core: str, compiler: str, folder: Path) -> list[Row]:
+def measure(file: Path, core: str, compiler: str, folder: Path) -> list[Row]:
     """Return a row for each kernel library and variant of `compiler`."""
-    if compiler == "tvm" and core in ("m4", "m33") and model.endswith("fp32"):
-        return [r for v in ("", "fma=off") for r in _compiled(model, core, compiler, folder, v)]
+    if compiler == "tvm" and core in ("m4", "m33") and file.stem.endswith("fp32"):
+        return [r for v in ("", "fma=off") for r in _compiled(file, core, compiler, folder, v)]
     if compiler != "cmsis-nn":
-        return _compiled(model, core, compiler, folder)
+        return _compiled(file, core, compiler, folder)
     variants = ["", "flash"] if core == "m4" else [""]
-    variants += ["winograd"] * (model == "ic_int8" and core in ("m4", "m7", "m33"))
-    rows = [r for v in variants for r in _compiled(model, core, "cmsis-nn/portable", folder, v)]
-    return rows + _compiled(model, core, "cmsis-nn/arm", folder)
+    variants += ["winograd"] * (file.stem == "ic_int8" and core in ("m4", "m7", "m33"))
+    rows = [r for v in variants for r in _compiled(file, core, "cmsis-nn/portable", folder, v)]
+    return rows + _compiled(file, core, "cmsis-nn/arm", folder)
 
 
-def _compiled(model: str, core: str, compiler: str, folder: Path, variant: str = "") -> list[Row]:
-    wish = Wish(compiler=compiler, options=_VARIANTS[variant])
+def _compiled(file: Path, core: str, compiler: str, folder: Path, variant: str = "") -> list[Row]:
+    model, wish = file.stem, Wish(compiler=compiler, options=_VARIANTS[variant])
     try:
-        result = compile_here(FOLDER / f"{model}.tflite", BOARDS[core], folder, wish).result
+        result = compile_here(file, BOARDS[core], folder, wish).result
     except TinymlaasError as error:
         status = CandidateStatus.REJECTED
         reason = str(error)
@@ -263,17 +263,19 @@ def _arguments(compilers: Sequence[str]) -> argparse.Namespace:
     parser.add_argument("--models", default=",".join(MODELS), help="default: %(default)s")
     parser.add_argument("--cores", default=",".join(BOARDS), help="default: %(default)s")
     parser.add_argument("--compilers", default=",".join(compilers), help="default: %(default)s")
+    mlperf.add_option(parser)
     parser.add_argument("--json", action="store_true", help="one JSON list instead of the table")
     return parser.parse_args()
 
 
 def main() -> int:
     """Print the table, a line as soon as it is known; return the exit status."""
-    if not FOLDER.is_dir():
-        sys.exit("the reference models are not beside the project")
     offered = [entry.description.name for entry in this_machine.compilers().compilers]
     arguments = _arguments(offered)
-    models = _chosen(arguments.models, sorted(p.stem for p in FOLDER.glob("*.tflite")), "model")
+    if not arguments.mlperf.is_dir():
+        sys.exit(mlperf.MISSING)
+    files = {path.stem: path for path in arguments.mlperf.glob("*.tflite")}
+    models = _chosen(arguments.models, sorted(files), "model")
     cores = _chosen(arguments.cores, list(BOARDS), "core")
     compilers = _chosen(arguments.compilers, offered, "compiler")
     rows: list[Row] = []
@@ -283,7 +285,7 @@ def main() -> int:
         for model in models:
             for core in cores:
                 for compiler in compilers:
-                    found = measure(model, core, compiler, Path(folder))
+                    found = measure(files[model], core, compiler, Path(folder))
                     rows += found
                     if not arguments.json:
                         _show(row for row in found if row.status != CandidateStatus.REJECTED)

@@ -22,6 +22,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any
 
+import mlperf
 from rich.console import Console
 from rich.table import Table
 
@@ -30,7 +31,6 @@ from tinymlaas.workers.models.summary import Inspected, inspect
 from tinymlaas.workers.sandbox import Settings, Step, bubblewrap
 from tinymlaas.workers.sandbox.inside import nothing
 
-MODELS = Path(__file__).resolve().parents[2] / "shared" / "models" / "mlperf-tiny"
 MOST_MS = 60.0
 _COLD_ROUNDS = 5
 
@@ -87,8 +87,9 @@ def main() -> int:
     parser = argparse.ArgumentParser(description="what the sandbox costs a warm job")
     parser.add_argument("--rounds", type=int, default=40)
     parser.add_argument("--json", action="store_true")
+    mlperf.add_option(parser)
     asked = parser.parse_args()
-    rows = [_measured(job, asked.rounds) for job in _jobs()]
+    rows = [_measured(job, asked.rounds) for job in _jobs(asked.mlperf)]
     if asked.json:
         print(json.dumps([asdict(row) | {"adds": row.adds} for row in rows]))
     else:
@@ -96,9 +97,9 @@ def main() -> int:
     return int(any(row.adds > MOST_MS for row in rows))
 
 
-def _jobs() -> list[Job]:
+def _jobs(models: Path) -> list[Job]:
     jobs = [Job("nothing", nothing, (), None), Job("nothing (tvm)", nothing, (), None, ("tvm",))]
-    for path in sorted(MODELS.glob("*int8*.tflite"))[:2]:
+    for path in sorted(models.glob("*int8*.tflite"))[:2]:
         arguments = (path.read_bytes(), path.name)
         jobs.append(Job(f"inspect {path.stem[:24]}", inspect, arguments, Inspected))
     return jobs

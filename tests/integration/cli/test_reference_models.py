@@ -5,17 +5,16 @@ from typing import Any
 
 import pytest
 
+from benchmarks import mlperf
 from tests.integration.cli.runner import Cli
 from tinymlaas.contract.compiler import ESTIMATE_ERROR
 
-MODELS = Path(__file__).parents[4] / "shared" / "models" / "mlperf-tiny"
+MODELS = mlperf.FOLDER
 BOARD = "nucleo-l4r5zi"
 
 pytestmark = [
     pytest.mark.shared,
-    pytest.mark.skipif(
-        not MODELS.is_dir(), reason="the reference models are not beside the project"
-    ),
+    pytest.mark.skipif(not MODELS.is_dir(), reason=mlperf.MISSING),
 ]
 
 # Instructions per inference on Cortex-M4, and arena + stack in bytes, that must not be exceeded

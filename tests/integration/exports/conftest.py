@@ -8,10 +8,11 @@ from pathlib import Path
 
 import pytest
 
+from benchmarks import mlperf
 from tests.integration.cli.runner import Cli
 from tests.unit.scaffold.project import ROOT
 
-KWS = ROOT.parent / "shared" / "models" / "mlperf-tiny" / "kws_int8.tflite"
+KWS = mlperf.FOLDER / "kws_int8.tflite"
 MODELS = {
     "digits": (ROOT / "examples/digits/digits_int8.tflite", "cmsis-nn/portable"),
     "real": (ROOT / "examples/digits/digits.onnx", "tvm"),
@@ -32,7 +33,7 @@ def modules(user: Cli) -> Modules:
     def compiled(name: str, board: str) -> Path:
         model, compiler = MODELS[name]
         if not model.exists():
-            pytest.skip("the reference models are not beside the project")
+            pytest.skip(mlperf.MISSING)
         wish = ("--board", board, "--compiler", compiler, "--name", name, "--first", "--json")
         ran = user("compile", model, *wish)
         assert ran.status == 0, ran.err

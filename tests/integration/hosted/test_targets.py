@@ -13,6 +13,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from benchmarks import mlperf
 from tests.integration.cli.runner import Cli
 from tests.integration.race.services import DIGITS, MLPERF
 from tests.services.sshd import sshd
@@ -179,7 +180,7 @@ def test_ssh_says_in_one_line_why_not(user, results, board, target, place, said)
 
 @pytest.mark.slow
 @pytest.mark.shared
-@pytest.mark.skipif(not MLPERF.is_dir(), reason="the reference models are not beside the project")
+@pytest.mark.skipif(not MLPERF.is_dir(), reason=mlperf.MISSING)
 @pytest.mark.parametrize("kind", ["int8", "fp32"])
 @pytest.mark.parametrize("name", ["kws", "ic", "vww", "ad"])
 def test_mlperf_tiny_on_every_core(cli, name, kind):

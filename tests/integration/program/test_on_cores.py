@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from benchmarks import mlperf
 from tests.integration.program.measuring import measure
 from tests.integration.program.twins import twin
 from tests.integration.tvm.test_models import FOLDER
@@ -30,7 +31,7 @@ def slow_but(quick, names):
 
 def shared(name: str) -> bytes:
     if not FOLDER.is_dir():
-        pytest.skip("the reference models are not beside the project (../shared/models)")
+        pytest.skip(mlperf.MISSING)
     return (FOLDER / f"{name}.tflite").read_bytes()
 
 

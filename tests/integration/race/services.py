@@ -6,13 +6,14 @@ from pathlib import Path
 import numpy as np
 from onnx import TensorProto, helper, numpy_helper
 
+from benchmarks import mlperf
 from tinymlaas.client.compilation import Answer, compile_here
 from tinymlaas.client.orders import Wish
 from tinymlaas.settings import Settings
 
 PLUGIN = Path(__file__).parents[3] / "examples" / "plugin"
 DIGITS = Path(__file__).parents[3] / "examples" / "digits"
-MLPERF = Path(__file__).parents[4] / "shared" / "models" / "mlperf-tiny"
+MLPERF = mlperf.FOLDER
 
 
 @dataclass(frozen=True)

@@ -2,17 +2,16 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import numpy as np
 import pytest
 
+from benchmarks import mlperf
 from tests.integration.tvm import harness
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.model import ModelFormat
 from tinymlaas.workers.compilers.tvm.generate import generate
 
-FOLDER = Path(__file__).parents[4] / "shared" / "models" / "mlperf-tiny"
+FOLDER = mlperf.FOLDER
 HOST = CapabilityClass(core=Core.HOST)
 
 
@@ -24,7 +23,7 @@ HOST = CapabilityClass(core=Core.HOST)
 def test_like_the_reference(model, kind, tmp_path):
     path = FOLDER / f"{model}_{kind}.tflite"
     if not path.exists():
-        pytest.skip("the reference models are not beside the project (../shared/models)")
+        pytest.skip(mlperf.MISSING)
     from ai_edge_litert.interpreter import Interpreter, OpResolverType
 
     interpreter = Interpreter(str(path), experimental_op_resolver_type=OpResolverType.BUILTIN_REF)

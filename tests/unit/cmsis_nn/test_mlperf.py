@@ -7,11 +7,12 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from benchmarks import mlperf
 from tests.unit.cmsis_nn.running import ALL_OFF, HOST, Oracle, assert_equal, compiled
 from tinymlaas.workers.compilers.cmsis_nn.compile_model import build
 from tinymlaas.workers.compilers.program.compiler_options import OPTIONS, parse
 
-FOLDER = Path(__file__).parents[4] / "shared" / "models" / "mlperf-tiny"
+FOLDER = mlperf.FOLDER
 MODELS = ("ad", "kws", "ic", "vww")
 _RANDOM = 20
 # arena bytes of direct CMSIS-NN calls without an interpreter: ours may not be larger
@@ -24,7 +25,7 @@ pytestmark = pytest.mark.shared
 def content(name: str) -> bytes:
     path = FOLDER / f"{name}_int8.tflite"
     if not path.is_file():
-        pytest.skip(f"{path.name} is not there: the reference models lie beside the project")
+        pytest.skip(mlperf.MISSING)
     return path.read_bytes()
 
 

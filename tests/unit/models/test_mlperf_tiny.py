@@ -1,16 +1,15 @@
-"""The MLPerf Tiny reference models beside the project, against what their README states."""
-
-from pathlib import Path
+"""The MLPerf Tiny reference models, against their published figures."""
 
 import pytest
 
+from benchmarks import mlperf
 from tinymlaas.contract.tensors import DType
 from tinymlaas.workers.models.reference import open_reference
 from tinymlaas.workers.models.sample_inputs import golden_inputs
 from tinymlaas.workers.models.summary import inspect
 from tinymlaas.workers.verify.numerics import compare
 
-MODELS = Path(__file__).parents[4] / "shared" / "models" / "mlperf-tiny"
+MODELS = mlperf.FOLDER
 MACS = {"kws": 2_656_768, "ic": 12_501_632, "vww": 7_489_664, "ad": 264_192}
 INPUTS = {
     **{"kws": ("input_1", (1, 49, 10, 1)), "ic": ("input_1", (1, 32, 32, 3))},
@@ -20,7 +19,7 @@ OUTPUTS = {"kws": 12, "ic": 10, "vww": 2, "ad": 640}
 
 pytestmark = [
     pytest.mark.shared,
-    pytest.mark.skipif(not MODELS.is_dir(), reason=f"no reference models in {MODELS}"),
+    pytest.mark.skipif(not MODELS.is_dir(), reason=mlperf.MISSING),
 ]
 
 

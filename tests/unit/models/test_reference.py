@@ -2,12 +2,12 @@
 
 import subprocess
 import sys
-from pathlib import Path
 
 import numpy as np
 import pytest
 from onnx import TensorProto, helper
 
+from benchmarks import mlperf
 from tests.unit.models.builders import onnx_model, tflite_builder, tiny_onnx, tiny_tflite
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel
 from tinymlaas.contract.model import ModelFormat
@@ -15,7 +15,7 @@ from tinymlaas.contract.tensors import DType
 from tinymlaas.workers.models.reference import open_reference
 
 FLOAT = TensorProto.FLOAT
-MLPERF = Path(__file__).parents[4] / "shared" / "models" / "mlperf-tiny"
+MLPERF = mlperf.FOLDER
 
 
 def test_onnx_against_numpy():
@@ -58,7 +58,7 @@ def test_one_session_answers_many_samples(data, format, name, shape, capfd):
 
 
 @pytest.mark.shared
-@pytest.mark.skipif(not MLPERF.is_dir(), reason="the reference models are not beside the project")
+@pytest.mark.skipif(not MLPERF.is_dir(), reason=mlperf.MISSING)
 def test_int8_models_are_judged_by_the_interpreter_of_microcontrollers(capfd):
     data = (MLPERF / "ad_int8.tflite").read_bytes()
     sample = np.arange(640, dtype="i4").astype("i1").reshape(1, 640)

@@ -10,6 +10,7 @@ from typing import Any
 import numpy as np
 import pytest
 
+from benchmarks import mlperf
 from tests.optional import needs
 from tests.unit.cmsis_nn.running import HOST, Module
 from tests.unit.program.tflite_files import HybridFile
@@ -164,9 +165,9 @@ def test_inputs_on_ties_are_rounded_before_the_zero_point_is_added(
 @pytest.mark.shared
 def test_keyword_spotting_has_the_same_bits_before_softmax() -> None:
     """Whole network: a flipped rounding anywhere would show in the probabilities."""
-    path = Path(__file__).parents[4] / "shared/models/mlperf-tiny/kws_fp32.tflite"
+    path = mlperf.FOLDER / "kws_fp32.tflite"
     if not path.exists():
-        pytest.skip("the reference models are not beside the project")
+        pytest.skip(mlperf.MISSING)
     inputs = [
         (_RNG.standard_normal((1, 49, 10, 1)) * width + offset).astype(np.float32)
         for width in (0.3, 1.0, 4.0, 30.0)
