@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -29,3 +30,18 @@ def __getattr__(name: str) -> object:
 def __dir__() -> list[str]:
     """Return all names, so that an interactive Python completes those not loaded yet."""
     return sorted({*globals(), *_PLACES})
+
+
+class _Retired:
+    """The last of Python's finders: it is asked for a module only if no file has it."""
+
+    @staticmethod
+    def find_spec(name: str, *_: object) -> object:
+        if name.rpartition(".")[0] != __name__ or name == "tinymlaas.retired":
+            return None
+        from importlib import import_module
+
+        return import_module("tinymlaas.retired").find_spec(name)
+
+
+sys.meta_path.append(_Retired)  # type: ignore[arg-type]

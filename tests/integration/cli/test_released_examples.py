@@ -1,0 +1,39 @@
+"""The digits examples of earlier releases run as they were written."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.integration.cli.runner import Cli
+from tests.unit.scaffold.project import ROOT
+
+RELEASES = ("0f2ca88e", "cb6172c6", "72baa79f", "6a0176d7")  # each imports other names
+
+
+def python(cli: Cli, *arguments: str | Path) -> subprocess.CompletedProcess[str]:
+    command, options = [sys.executable, *arguments], {"capture_output": True, "text": True}
+    return subprocess.run(command, cwd=cli.home, env=cli.environment, check=False, **options)
+
+
+def test_a_retired_module_works_and_warns(cli: Cli) -> None:
+    ran = python(cli, "-c", "from tinymlaas.words import number; print(number(1234, ' B'))")
+    assert ran.stdout == "1,234 B\n"
+    assert "DeprecationWarning: tinymlaas.words is retired" in ran.stderr
+    assert "ModuleNotFoundError" in python(cli, "-c", "import tinymlaas.wordz").stderr
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("release", RELEASES)
+def test_the_demo_of_a_release(release: str, cli: Cli) -> None:
+    command = ["git", "archive", release, "examples/digits"]
+    files = subprocess.run(command, cwd=ROOT, capture_output=True, check=False)
+    if files.returncode:
+        pytest.skip("this checkout has no history")
+    subprocess.run(["tar", "-x"], cwd=cli.home, input=files.stdout, check=True)
+    ran = python(cli, "examples/digits/demo.py", "--digits", "4")
+    assert ran.returncode == 0, ran.stderr
+    assert "bit-exact on 4 of 4" in ran.stdout

@@ -1,0 +1,106 @@
+"""Keeps the modules that examples of earlier releases imported from `tinymlaas`, with a warning.
+
+Each has the names that those examples used, and no others. Nothing in tinymlaas imports them.
+"""
+
+from __future__ import annotations
+
+import warnings
+from collections.abc import Callable
+from importlib.machinery import ModuleSpec
+from pathlib import Path
+from types import ModuleType, SimpleNamespace
+from typing import Any
+
+_Names = dict[str, Any]
+
+
+def _local() -> _Names:
+    from tinymlaas.client.compilation import compile_here
+    from tinymlaas.client.orders import Wish
+    from tinymlaas.contract.progress import Progress
+
+    def open_service(progress: Progress | None = None) -> SimpleNamespace:
+        def compile(path: Path, board: str, wish: Wish, directory: Path) -> SimpleNamespace:
+            answer = compile_here(path, board, directory, wish, progress)
+            return SimpleNamespace(result=answer.result, notices=answer.remarks)
+
+        return SimpleNamespace(compile=compile)
+
+    return {"Wish": Wish, "open_service": open_service}
+
+
+def _modules() -> _Names:
+    from tinymlaas.client.modules import run_samples
+
+    return {"run_samples": run_samples}
+
+
+def _quantising() -> _Names:
+    from tinymlaas.client.quantisation import quantise_file, write
+
+    return {"quantise_file": quantise_file, "write": write}
+
+
+def _terminal() -> _Names:
+    from tinymlaas.cli.terminal import console
+
+    return {"console": console, "show": lambda on, *parts: on.print(*parts, sep="\n")}
+
+
+def _render() -> _Names:
+    from tinymlaas.cli.render.reports import compile_result, quantisation
+
+    return _terminal() | _words() | {"compile_result": compile_result, "quantisation": quantisation}
+
+
+def _render_result() -> _Names:
+    from tinymlaas.cli.render.result import brief
+
+    return {"brief": lambda *given: "\n".join(f"{k:<12}{text}" for k, text in brief(*given))}
+
+
+def _words() -> _Names:
+    from tinymlaas.client.report_text import number
+
+    return {"number": number}
+
+
+def _stopping() -> _Names:
+    from tinymlaas.cli.stopping import handle_signals
+
+    return {"heeded": handle_signals}
+
+
+def _cli_options() -> _Names:
+    from tinymlaas.cli.output import Output
+
+    return {"Output": lambda out, err, as_json: Output(as_json)}  # it finds the consoles itself
+
+
+_MODULES: dict[str, Callable[[], _Names]] = {
+    f"tinymlaas.{names.__name__[1:]}": names
+    for names in (
+        *(_local, _modules, _quantising, _terminal, _render),
+        *(_render_result, _words, _stopping, _cli_options),
+    )
+}
+
+
+class _Loader:
+    def create_module(self, spec: ModuleSpec) -> None:
+        return None
+
+    def exec_module(self, module: ModuleType) -> None:
+        # Python shows this category only if it is blamed on the program, past importlib's frames.
+        warnings.warn(
+            f"{module.__name__} is retired: use tinymlaas.compile and tinymlaas.Client",
+            DeprecationWarning,
+            stacklevel=2,
+        )
+        vars(module).update(_MODULES[module.__name__]())
+
+
+def find_spec(name: str) -> ModuleSpec | None:
+    """Return how to import the module `name`; None unless it is a retired one."""
+    return ModuleSpec(name, _Loader()) if name in _MODULES else None  # type: ignore[arg-type]
