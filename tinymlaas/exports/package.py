@@ -15,6 +15,7 @@ from tinymlaas.contract.manifest import Level
 from tinymlaas.exports.example import example_of
 from tinymlaas.exports.systems import System
 from tinymlaas.storage.archive import Archive
+from tinymlaas.storage.notice import NOTICE_PATH, notice
 from tinymlaas.storage.sbom import SBOM_PATH
 
 _TEMPLATES = Path(__file__).parent / "templates"
@@ -98,6 +99,7 @@ def files_of(archive: Archive, system: System, release: Release) -> dict[str, by
     files = {path.format(**names): rendered(template) for path, template in system.files.items()}
     files["README.md"] = rendered("README.md")
     files["LICENSE.txt"] = rendered("LICENSE") + (_TEMPLATES / "Apache-2.0").read_bytes()
+    files[NOTICE_PATH] = archive.members.get(NOTICE_PATH) or notice()  # older modules have none
     headers = _below(archive, "include/") | {f"{manifest.name}_golden.h": rendered("golden.h")}
     files |= {f"{system.headers}/{file}": content for file, content in headers.items()}
     files |= {f"lib/{path}": content for path, content in libraries.items()}

@@ -12,6 +12,7 @@ import pytest
 from tests.integration.cli.runner import Cli
 from tests.integration.exports.conftest import M4, MODELS, Modules
 from tests.integration.exports.test_systems import exported
+from tests.unit.scaffold.project import ROOT
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.exports.package import Release, files_of
 from tinymlaas.exports.systems import systems_named
@@ -29,6 +30,17 @@ def test_version_and_licence_are_the_users(user: Cli, modules: Modules, tmp_path
         licence = packed.read("digits/LICENSE.txt")
     assert b"licence MIT" in licence
     assert b"TERMS AND CONDITIONS" in licence
+
+
+def test_borrowed_constants_come_with_their_notice(modules: Modules) -> None:
+    archive = read_archive(modules("digits").read_bytes())
+    assert b"The Gemmlowp Authors" in archive.members["src/digits_model.c"]  # for its softmax
+    older = replace(
+        archive, members={k: v for k, v in archive.members.items() if "NOTICE" not in k}
+    )
+    for module in (archive, older):
+        files = files_of(module, *systems_named(["arduino"]), Release())
+        assert files["NOTICE.txt"] == (ROOT / "NOTICE").read_bytes()
 
 
 def test_compile_exports_the_same_bytes(user: Cli, tmp_path: Path) -> None:

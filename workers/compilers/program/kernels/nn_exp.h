@@ -1,4 +1,5 @@
-/* exp and 1/(1+x) in 32-bit fixed point: the polynomials TFLite's softmax is defined by. */
+/* exp and 1/(1+x) in 32-bit fixed point: the polynomials TFLite's softmax is defined by.
+   Constants and steps are gemmlowp's: Copyright 2015 The Gemmlowp Authors, Apache License 2.0. */
 #include "nn_support.h"
 
 /* exp(x), x in [-1/4, 0) as Q0.31: Taylor's series around -1/8 to the fourth power. */

@@ -1,5 +1,6 @@
 /* sigmoid(i / 24) as Q0.16 with the small errors that TFLite's table has: they are part of the
-   numbers a model was verified with, so exact rounding would be wrong. */
+   numbers a model was verified with, so exact rounding would be wrong.
+   The values are TensorFlow Lite's: Copyright The TensorFlow Authors, Apache License 2.0. */
 #include <stdint.h>
 #include "nn_compiler.h"
 
