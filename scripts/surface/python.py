@@ -1,0 +1,158 @@
+"""Reads the Python names that are exported, documented, or imported by an example.
+
+The data types in their signatures are offered too, with their members. Such a type keeps the name
+that the released list has for it, so a class that nobody can have imported may be renamed.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import enum
+import importlib
+import inspect
+import re
+import sys
+import warnings
+from collections.abc import Iterator
+from typing import Any
+
+from pydantic import BaseModel
+
+from scripts.surface.listing import Part, plain
+from scripts.surface.tree import Tree
+
+_EXPORTING = ("tinymlaas", "tinymlaas.client")
+# The manual names these in its prose, where no import shows them.
+_IN_PROSE = (
+    *(f"tinymlaas:{name}" for name in ("Client", "compile", "RolloutPlan", "__version__")),
+    *(f"tinymlaas.contract.errors:{name}" for name in ("Rejection", "UsageError", "StoreError")),
+    "tinymlaas.contract.errors:VerificationError",
+    "tinymlaas.broker.errors:BrokerUnavailable",
+    "tinymlaas.storage.port:StoreUnavailable",
+    "tinymlaas.client.fleet:Fleet",
+)
+_FOR_CONTRIBUTORS = ("how-it-works.md", "add-an-operator.md")
+_MADE_BY_THE_CLIENT = ("class Job.__init__", "class Fleet.__init__")
+_IMPLEMENTED_BY_USERS = ("Progress",)
+_PROTOCOL = ("__init__", "__enter__", "__exit__", "__iter__")
+
+
+def python(tree: Tree) -> Part:
+    """Return the names as ``module:name``, and their classes as ``class Name``."""
+    released = tree.released.get("python", {})
+    names = {name for name in released if ":" in name and " " not in name} or set(_offered(tree))
+    reader = _Reader(released)
+    for name in sorted(names):
+        try:
+            value = _imported(name)
+        except ImportError:
+            continue
+        reader.thing(name, value)
+    return reader.found
+
+
+def _offered(tree: Tree) -> Iterator[str]:
+    yield from _IN_PROSE
+    for module in _EXPORTING:
+        exported = getattr(importlib.import_module(module), "__all__", ())
+        yield from (f"{module}:{name}" for name in exported)
+    pages = [page for page in tree.root.glob("docs/*.md") if page.name not in _FOR_CONTRIBUTORS]
+    for path in (tree.root / "README.md", *pages, *tree.root.glob("examples/**/*.py")):
+        text = path.read_text(encoding="utf-8")
+        for module, line in re.findall(r"from (tinymlaas[\w.]*) import ([\w, ]+)", text):
+            for words in filter(None, map(str.split, line.split(","))):
+                yield (name := f"{module}:{words[0]}")
+                if inspect.ismodule(_imported(name)):
+                    used = re.findall(rf"(?<![\w.]){words[-1]}\.(\w+)\(", text)
+                    yield from (f"{module}.{words[0]}:{each}" for each in used)
+
+
+def _imported(name: str) -> Any:
+    module, _, attribute = name.partition(":")
+    with warnings.catch_warnings(action="ignore"):  # what is retired still works
+        parent = importlib.import_module(module)
+        if hasattr(parent, attribute):
+            return getattr(parent, attribute)
+        return importlib.import_module(f"{module}.{attribute}")
+
+
+@dataclasses.dataclass
+class _Reader:
+    released: Part
+    found: Part = dataclasses.field(default_factory=dict)
+
+    def thing(self, name: str, value: Any) -> None:
+        self.found[name] = {}
+        if inspect.isclass(value):
+            self._follow(name, [value])
+        elif inspect.isfunction(value):
+            self._function(name, value)
+
+    def _follow(self, owner: str, classes: list[type]) -> None:
+        """Note the types of `owner`, and read them."""
+        by_name = {each.__name__: each for each in classes}
+        if self.released:
+            before = self.released.get(owner, {}).get("types", [])
+            renamed = iter(kind for name, kind in by_name.items() if name not in before)
+            named = ((name, by_name.get(name) or next(renamed, None)) for name in before)
+            by_name = {name: kind for name, kind in named if kind is not None}
+        if by_name:
+            self.found[owner]["types"] = list(by_name)
+        for name, kind in by_name.items():
+            if f"class {name}" not in self.found:
+                self._class(f"class {name}", kind)
+
+    def _class(self, name: str, kind: Any) -> None:
+        self.found[name] = {}
+        if issubclass(kind, enum.Enum):
+            self.found[name]["accepts"] = sorted(f"{each.name}={each.value}" for each in kind)
+            return
+        if issubclass(kind, BaseException):
+            self.found[name]["bases"] = sorted(base.__name__ for base in kind.__mro__[1:-1])
+        fields = {key: field.annotation for key, field in getattr(kind, "model_fields", {}).items()}
+        if dataclasses.is_dataclass(kind):
+            fields = {field.name: field.type for field in dataclasses.fields(kind)}
+        for field, annotation in fields.items():
+            if not field.startswith("_"):
+                self.found[f"{name}.{field}"] = {}
+                self._follow(f"{name}.{field}", _data_types(annotation, kind.__module__))
+        ours = [base for base in kind.__mro__ if base.__module__.startswith("tinymlaas")]
+        for member in sorted({member for base in ours for member in vars(base)}):
+            if not member.startswith(("_", "model_")) or member in _PROTOCOL:
+                self._member(f"{name}.{member}", inspect.getattr_static(kind, member))
+
+    def _member(self, name: str, value: Any) -> None:
+        getter = getattr(value, "fget", None) or getattr(value, "func", None)
+        if getter is not None:  # a property, which may as well become a field
+            self.found[name] = {}
+            self._follow(name, _data_types(getter.__annotations__.get("return"), getter.__module__))
+        elif inspect.isroutine(value) and name not in _MADE_BY_THE_CLIENT:
+            self._function(name, getattr(value, "__func__", value))
+
+    def _function(self, name: str, function: Any) -> None:
+        signature = inspect.signature(function)
+        given = [each for each in signature.parameters.values() if each.name not in ("self", "cls")]
+        named = [each for each in given if each.kind not in (each.VAR_POSITIONAL, each.VAR_KEYWORD)]
+        order = [each.name for each in named if each.kind is not each.KEYWORD_ONLY]
+        self.found[name] = {"order": order, "starred": len(named) < len(given)}
+        self._follow(name, _data_types(signature.return_annotation, function.__module__))
+        for each in named:
+            key, required = f"{name} :: {each.name}", each.default is each.empty
+            default = None if required else plain(each.default)
+            self.found[key] = {"required": required, "default": default}
+            self._follow(key, _data_types(each.annotation, function.__module__))
+
+
+def _data_types(annotation: Any, module: str) -> list[type]:
+    """Return our models, dataclasses and enumerations in an annotation, which may be text."""
+    if isinstance(annotation, str):
+        known = vars(sys.modules[module])
+        parts = [known.get(word) for word in re.findall(r"\w+", annotation)]
+        parts = [part for part in parts if not isinstance(part, str)]
+    else:
+        parts = list(getattr(annotation, "__args__", ()))
+    if parts or not inspect.isclass(annotation):
+        return [kind for part in parts for kind in _data_types(part, module)]
+    data = issubclass(annotation, BaseModel | enum.Enum) or dataclasses.is_dataclass(annotation)
+    data = data or annotation.__name__ in _IMPLEMENTED_BY_USERS
+    return [annotation] * (data and annotation.__module__.startswith("tinymlaas"))
