@@ -2,7 +2,7 @@
  *
  * It knows no operating system, no heap and no driver: what it needs are the functions of a port. One thread,
  * the agent's, hands it every datagram of the server (tinymlaas_agent_receive) and calls tinymlaas_agent_tick
- * a few times a second. Any other thread may infer; see below. docs/devices.md says how to begin. */
+ * a few times a second. Any other thread may infer; see below. docs/agent.md says how to begin. */
 #ifndef TINYMLAAS_AGENT_H
 #define TINYMLAAS_AGENT_H
 

@@ -38,3 +38,11 @@ def test_decisions_are_numbered_and_short() -> None:
         assert text.startswith(f"# {record.name[:4]}: ")
         assert len(text.splitlines()) < 25
         assert all(f"**{part}" in text for part in ("Decided.", "Why.", "Follows."))
+
+
+def test_the_index_lists_every_decision() -> None:
+    folder = ROOT / "docs" / "adr"
+    index = (folder / "index.md").read_text(encoding="utf-8")
+    for record in folder.glob("[0-9]*.md"):
+        title = record.read_text(encoding="utf-8").partition("\n")[0].partition(": ")[2]
+        assert f"| [{record.name[:4]}]({record.name}) | {title} |" in index
