@@ -29,6 +29,7 @@ from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import Failure, TinymlaasError
 from tinymlaas.contract.model import ModelFormat
 from tinymlaas.contract.report import CandidateReport, ResultStatus, RunReport
+from tinymlaas.contract.tensors import DType
 from tinymlaas.workers.models.reference import open_reference
 from tinymlaas.workers.models.tflite_summary import summarise_tflite
 from tinymlaas.workers.samples import accuracy
@@ -115,9 +116,9 @@ def run_int8(board: str, directory: Path, digits: Digits, output: Output) -> Sid
     samples = directory / "test_digits_int8.npz"
     np.savez_compressed(samples, x=images, labels=digits.labels)
     ran = modules.run_samples(module, samples)
-    host = tflm_host.load(model)
-    expected = [tflm_host.run(host, [image], 1)[0] for image in images]
-    return Side("int8", module, chosen, ran, tflm_host.name(), expected, digits.labels)
+    host = open_reference(model, ModelFormat.TFLITE, DType.INT8)
+    expected = [host.run([image])[0] for image in images]
+    return Side("int8", module, chosen, ran, host.name, expected, digits.labels)
 
 
 def comparison(sides: list[Side]) -> Table:
@@ -163,7 +164,10 @@ def verdict(plain: Side, integer: Side) -> list[str]:
     wrong = []
     if plain.ran.accuracy != _host_accuracy(plain):
         wrong.append(f"the float module is not as accurate as {plain.judge}")
-    if integer.same != len(integer.labels):
+    if not tflm_host.available():  # LiteRT stands in, which rounds in its own way
+        if integer.ran.accuracy != _host_accuracy(integer):
+            wrong.append(f"the int8 module is not as accurate as {integer.judge}")
+    elif integer.same != len(integer.labels):
         wrong.append(f"the int8 module differs from {integer.judge}")
     return wrong
 

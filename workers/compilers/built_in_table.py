@@ -13,11 +13,17 @@ class BuiltIn:
     requires: str  # the library it needs
     extra: str  # the extra of tinymlaas that installs this library
     preload: tuple[str, ...] = ()  # modules that its jobs find already imported
+    without: str = ""  # what else changes where that library is missing
 
 
 BUILT_IN = {
     "cmsis-nn": BuiltIn("tinymlaas.workers.compilers.cmsis_nn.plugin", "tflite", "models"),
-    "tflm": BuiltIn("tinymlaas.workers.compilers.tflm.plugin", "tflite_micro", "tflm"),
+    "tflm": BuiltIn(
+        "tinymlaas.workers.compilers.tflm.plugin",
+        "tflite_micro",
+        "tflm",
+        without="LiteRT judges integer TFLite models, within a tolerance and not bit for bit",
+    ),
     "tvm": BuiltIn(
         "tinymlaas.workers.compilers.tvm.plugin",
         "tvm",

@@ -85,6 +85,8 @@ def _installed(table: dict[str, BuiltIn]) -> tuple[dict[str, Compiler], dict[str
     for name, entry in table.items():
         if importlib.util.find_spec(entry.requires) is None:
             unavailable[name] = extras.lacking(entry.requires, entry.extra)
+            if entry.without and extras.without_wheel(entry.requires):
+                unavailable[name] += f"; {entry.without}"
         else:
             compilers[name] = BuiltInCompiler(entry.module, entry.preload)
     return compilers, unavailable

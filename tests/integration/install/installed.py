@@ -61,16 +61,14 @@ def _stamp(source: Path) -> bytes:
 class Installed:
     """An environment of its own, and a user who has never run tinymlaas before."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, python: str = sys.executable) -> None:
         self.folder = folder
         self.home = folder / "home"
         self.home.mkdir()
         self.environment = {"HOME": str(self.home), "PATH": "/usr/bin:/bin", "LANG": "C.UTF-8"}
         self.python = str(folder / "v" / "bin" / "python")
         self.tinymlaas = str(folder / "v" / "bin" / "tinymlaas")
-        subprocess.run(
-            [UV, "venv", "--quiet", "--python", sys.executable, folder / "v"], check=True
-        )
+        subprocess.run([UV, "venv", "--quiet", "--python", python, folder / "v"], check=True)
 
     def install(self, *words: str) -> None:
         """Install the newest packages; they come from uv's cache by hard links."""
@@ -79,7 +77,8 @@ class Installed:
         if ran.returncode and any(said in ran.stderr for said in _NO_INDEX):
             pytest.skip("no package index answers")
         assert ran.returncode == 0, ran.stderr
-        _share_bytecode(next(self.folder.glob("v/lib/*/site-packages")))
+        for same in self.folder.glob(f"v/lib/python{sysconfig.get_python_version()}/site-packages"):
+            _share_bytecode(same)
 
     def run(self, *command: str, cwd: Path | None = None, **variables: str) -> str:
         """Run a command outside the checkout, in the home by default; return what it prints."""

@@ -4,10 +4,14 @@ from __future__ import annotations
 
 import json
 import os
+import shutil
 import subprocess
 from pathlib import Path
 
+import pytest
+
 from tests.integration.install.installed import Installed, build, project
+from tests.integration.install.pythons import NEWEST, OLDEST, python
 from tests.unit.scaffold.project import ROOT
 
 DIGITS = ROOT / "examples" / "digits"
@@ -19,31 +23,59 @@ def origin(installed: Installed) -> dict:
     return json.loads(said.read_text())
 
 
-def compile_and_run(installed: Installed, model: str, compiler: str) -> None:
-    """Compile a model of the digits, verify the module and run test digits with it."""
-    wish = ("--board", BOARD, "--compiler", compiler, "-o", "out")
-    module = installed.json("compile", DIGITS / model, *wish)["module"]
-    assert installed.json("verify", module)["signer"]
-    ran = installed.json("run", module, DIGITS / "test_digits.npz", "--limit", "100")
+def compile_and_run(installed: Installed, *wish: object) -> dict:
+    """Compile the digits, verify the module and run test digits; return the chosen candidate."""
+    words = ("--board", BOARD, "--first", "-o", "out", *wish)
+    result = installed.json("compile", DIGITS / "digits.onnx", *words)
+    assert installed.json("verify", result["module"])["signer"]
+    ran = installed.json("run", result["module"], DIGITS / "test_digits.npz", "--limit", "100")
     assert ran["accuracy"] >= 0.98
+    return result["candidates"][result["chosen"]]
 
 
-def test_digits_from_a_wheel_and_from_a_repository(tmp_path: Path) -> None:
-    """Of both, the second only exchanges tinymlaas itself: all that it needs is there."""
-    sources = project(tmp_path / "project")
-    wheel = build("wheel", sources, tmp_path / "wheel")
-    installed = Installed(tmp_path)
+def float_and_int8(installed: Installed) -> None:
+    plain = compile_and_run(installed, "--compiler", "tvm")
+    integer = compile_and_run(
+        installed, "--int8", "--calibration", DIGITS / "calibration_digits.npz"
+    )
+    assert plain["status"] == integer["status"] == "verified"
+    assert integer["ram_bytes"] < plain["ram_bytes"]
 
+
+@pytest.mark.parametrize("version", [OLDEST, NEWEST])
+def test_digits_from_a_wheel(tmp_path: Path, version: str) -> None:
+    wheel = build("wheel", project(tmp_path / "project"), tmp_path / "wheel")
+    installed = Installed(tmp_path, python(version))
     installed.install(f"tinymlaas[laptop] @ {wheel.as_uri()}")
     assert "archive_info" in origin(installed)
-    compile_and_run(installed, "digits.onnx", "tvm")
+    assert installed.run(installed.python, "--version").startswith(f"Python {version}.")
+    float_and_int8(installed)
 
+
+@pytest.mark.slow
+@pytest.mark.parametrize("version", [OLDEST, NEWEST])
+def test_digits_from_a_repository(tmp_path: Path, version: str) -> None:
+    sources = project(tmp_path / "project")
     identity = ("-c", "user.name=test", "-c", "user.email=test@example.org")
     for words in (("init", "-q"), ("add", "-A"), (*identity, "commit", "-q", "-m", "all")):
         subprocess.run(["git", *words], cwd=sources, check=True, env=clean())
+    installed = Installed(tmp_path, python(version))
     installed.install(f"tinymlaas[laptop] @ git+{sources.as_uri()}")
     assert origin(installed)["vcs_info"]["vcs"] == "git"
-    compile_and_run(installed, "digits_int8.tflite", "cmsis-nn")
+    float_and_int8(installed)
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(os.geteuid() != 0, reason="debootstrap needs root")
+def test_the_demo_on_debian_13_from_nothing(tmp_path: Path) -> None:
+    command = [ROOT / "scripts" / "in-debian-13.sh", tmp_path / "debian", "make", "demo"]
+    try:
+        ran = subprocess.run(command, env=clean(), capture_output=True, text=True, check=False)
+        assert ran.returncode == 0, ran.stdout + ran.stderr[-4000:]
+        assert (tmp_path / "debian/etc/debian_version").read_text().startswith("13")
+        assert "bit-exact on 360 of 360" in ran.stdout
+    finally:
+        shutil.rmtree(tmp_path / "debian", ignore_errors=True)  # 3 GB
 
 
 def clean() -> dict[str, str]:
