@@ -1,8 +1,6 @@
-"""Runs a scheduler: ``python -m scheduler``. The wheel has this file as `scheduler.py`."""
+"""Runs a scheduler: ``python -m tinymlaas.scheduler``."""
 
-from tinymlaas import scheduler, startup
-
-__path__ = scheduler.__path__  # for programs that import `scheduler.core` and the like
+from tinymlaas import startup
 
 if __name__ == "__main__":
     with startup.importing():

@@ -1,8 +1,6 @@
-"""Runs a worker: ``python -m workers --pool NAME``. The wheel has this file as `workers.py`."""
+"""Runs a worker: ``python -m tinymlaas.workers --pool NAME``."""
 
-from tinymlaas import startup, workers
-
-__path__ = workers.__path__  # for programs that import `workers.models` and the like
+from tinymlaas import startup
 
 if __name__ == "__main__":
     with startup.importing():

@@ -27,15 +27,20 @@ def test_our_packages_are_imported_from_here(package: str) -> None:
     assert Path(import_module(name).__path__[0]).resolve() == ROOT / package
 
 
-def test_the_wheel_holds_every_tracked_file_and_nothing_else(tmp_path: Path) -> None:
+@pytest.mark.parametrize("links", [True, False])
+def test_the_wheel_holds_every_tracked_file_and_nothing_else(tmp_path: Path, links: bool) -> None:
     expected = tracked(*packages())
     installed = {
         (path if path.parts[0] == "tinymlaas" else Path("tinymlaas", path)).as_posix()
         for path in expected
-        if not (ROOT / path).is_symlink()
+        if not (ROOT / path).is_symlink() and path.parent.name != "former_names"
     }
     rest = [Path(name) for name in ("pyproject.toml", "README.md", "LICENSE", ".gitignore")]
     project = copy([*expected, *rest], tmp_path / "project")
+    for link in () if links else filter(Path.is_symlink, list((project / "tinymlaas").iterdir())):
+        target = link.readlink()  # as git checks it out with core.symlinks=false
+        link.unlink()
+        link.write_text(str(target))
     subprocess.run(
         [sys.executable, "-m", "hatchling", "build", "-t", "wheel", "-d", str(tmp_path / "out")],
         cwd=project,
