@@ -71,6 +71,7 @@ nav:
   - Home: index.md
   - quickstart.md
   - doctor.md
+  - windows-macos.md
   - compile.md
   - firmware.md
   - exports.md

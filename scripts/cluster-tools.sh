@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
-# Install what the slow tests of images, chart and manifests run; programs go to .cache/cluster-tools/bin.
+# Install what the slow tests of images, chart, manifests and Windows run; programs go to .cache/cluster-tools/bin.
 # Tests whose program is missing are skipped, and name this script.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 readonly TOOLS=$PWD/.cache/cluster-tools
 
-if [ "$(id -u)" = 0 ] && ! hash buildah debootstrap 2>/dev/null; then
-  apt-get update && apt-get install --yes --no-install-recommends buildah debootstrap
+if [ "$(id -u)" = 0 ] && ! hash buildah debootstrap wine 2>/dev/null; then
+  apt-get update && apt-get install --yes --no-install-recommends buildah debootstrap wine wine64
 fi
 if ! command -v micromamba >/dev/null; then
   echo "cluster-tools.sh: install micromamba, or put helm, kube-apiserver, etcd, actionlint, docker-buildx and checkov on PATH" >&2

@@ -26,7 +26,7 @@ VARIABLES = (
         "clients, farm",
         "RabbitMQ: `amqp://user:secret@host:port/%2F` or `amqps://…`",
     ),
-    Variable("TINYMLAAS_API_TOKEN", "your scripts", "the tenant's token, from `farm up --private`"),
+    Variable("TINYMLAAS_API_TOKEN", "clients", "the tenant's token, from `farm up --private`"),
     Variable(
         "TINYMLAAS_API_TOKENS",
         "scheduler",
@@ -34,7 +34,12 @@ VARIABLES = (
         "or spaces; a token has 16 to 256 ASCII characters",
         "no API",
     ),
-    Variable("TINYMLAAS_API_URL", "your scripts", "the address of the HTTP API, from `farm up`"),
+    Variable(
+        "TINYMLAAS_API_URL",
+        "clients",
+        "the address of the HTTP API, from `farm up`; "
+        "`compile` [then uses that farm](../http.md#with-tinymlaas)",
+    ),
     Variable(
         "TINYMLAAS_BOARDS",
         "command line",

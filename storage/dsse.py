@@ -107,6 +107,21 @@ def open_envelope(
     )
 
 
+def signed_by(data: bytes, keys: Sequence[PublicKey]) -> tuple[bytes, ...]:
+    """Return those of the envelopes in a file's content that one of `keys` has signed.
+
+    Raises:
+        VerificationError: see `split` and `parse`.
+    """
+    parsed = {line: parse(line) for line in split(data)}
+    return tuple(
+        line
+        for line, each in parsed.items()
+        if not form_fault(each.signature)
+        and any(key.verifies(each.signature, pae(each.payload_type, each.payload)) for key in keys)
+    )
+
+
 def parse(data: bytes) -> Envelope:
     """Return the envelope in `data`, unverified.
 

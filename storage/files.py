@@ -8,18 +8,22 @@ power cut too.
 from __future__ import annotations
 
 import contextlib
-import fcntl
 import os
 import secrets
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
 PRIVATE_FILE = 0o600
 PRIVATE_FOLDER = 0o700
+# Windows cannot refuse a link, and would translate line ends.
+PLAIN = getattr(os, "O_NOFOLLOW", 0) | getattr(os, "O_BINARY", 0)
 
 
 def sync_folder(folder: Path) -> None:
-    """Flush the folder's entries to the disk."""
+    """Flush the folder's entries to the disk. Windows cannot open a folder for that."""
+    if sys.platform == "win32":
+        return
     descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
     try:
         os.fsync(descriptor)
@@ -45,7 +49,7 @@ def temporary(folder: Path, data: bytes) -> Iterator[Path]:
         OSError: it could not be written.
     """
     path = folder / f"{os.getpid()}-{secrets.token_hex(12)}.tmp"
-    flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW
+    flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | PLAIN
     descriptor = os.open(path, flags, PRIVATE_FILE)
     try:
         with os.fdopen(descriptor, "wb") as file:
@@ -67,15 +71,21 @@ def replace(target: Path, data: bytes, scratch: Path) -> None:
 def create(target: Path, data: bytes, scratch: Path) -> bool:
     """Make `target` hold `data` unless it exists; True for exactly one of concurrent callers.
 
-    A hard link, unlike a rename, never replaces.
+    A hard link, unlike a rename, never replaces. On Windows a rename does not either, and needs
+    no links of the file system.
     """
     with temporary(scratch, data) as source:
         try:
-            os.link(source, target)
+            (os.rename if sys.platform == "win32" else os.link)(source, target)
         except FileExistsError:
             return False
     sync_folder(target.parent)
     return True
+
+
+def open_to_others(path: Path) -> bool:
+    """Return whether others than its owner have rights to a file. Windows has no such modes."""
+    return sys.platform != "win32" and bool(path.stat().st_mode & 0o077)
 
 
 def read(path: Path) -> bytes:
@@ -84,7 +94,7 @@ def read(path: Path) -> bytes:
     Raises:
         OSError: there is none, or it cannot be read.
     """
-    with os.fdopen(os.open(path, os.O_RDONLY | os.O_NOFOLLOW), "rb") as file:
+    with os.fdopen(os.open(path, os.O_RDONLY | PLAIN), "rb") as file:
         return file.read()
 
 
@@ -95,6 +105,18 @@ def locked(folder: Path) -> Iterator[None]:
     Raises:
         OSError: `folder` cannot be opened, or locked.
     """
+    if sys.platform == "win32":
+        import msvcrt
+
+        with (folder / ".lock").open("wb") as file:
+            msvcrt.locking(file.fileno(), msvcrt.LK_LOCK, 1)  # tries for ten seconds
+            try:
+                yield
+            finally:
+                msvcrt.locking(file.fileno(), msvcrt.LK_UNLCK, 1)
+        return
+    import fcntl
+
     descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX)

@@ -14,7 +14,6 @@ from __future__ import annotations
 import contextlib
 import errno
 import re
-import stat
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -139,7 +138,7 @@ def _key(folder: Path, stem: str, *, published: bool = True) -> SigningKey:
             files.make_private_folder(folder)
             created = files.create(private, LocalSigner.generate().private_pem(), folder)
         pem = files.read(private)
-        if stat.S_IMODE(private.stat().st_mode) & 0o077:
+        if files.open_to_others(private):
             raise StoreError(f"others may read it, run chmod 600 {private}")
         signer = load_signer(pem)
         if published:

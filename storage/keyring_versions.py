@@ -39,6 +39,21 @@ def check_version(folder: Path, keyring: Keyring, data: bytes) -> bool:
     return known is None
 
 
+def newest(folder: Path, root: str) -> Keyring | None:
+    """Return the newest version seen of the keyring with the root `root`; None if there is none.
+
+    Raises:
+        StoreError: it cannot be read.
+    """
+    path = folder / f"{root}.json"
+    try:
+        return open_keyring(files.read(path), root)
+    except FileNotFoundError:
+        return None
+    except (OSError, VerificationError) as error:
+        raise StoreError(f"cannot read {path}: {error}") from error
+
+
 def _newer(keyring: Keyring, known: Keyring) -> bool:
     """Return whether `keyring` is newer than `known`; refuse an older or conflicting one."""
     if keyring.version < known.version:

@@ -19,6 +19,7 @@ _SERVED = (
     "tests/contract/storage",
     "tests/integration/devices/test_on_a_farm.py",
     "tests/integration/install/test_names.py",
+    "tests/integration/remote",
     "tests/integration/roots/test_processes.py",
     "tests/integration/versions",
 )

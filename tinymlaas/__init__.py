@@ -8,11 +8,13 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from tinymlaas.client import Client as Client
     from tinymlaas.client.compilation import compile as compile
+    from tinymlaas.client.http_client import HttpClient as HttpClient
     from tinymlaas.contract.fleet import RolloutPlan as RolloutPlan
 
 __version__ = "0.1.0"
 _PLACES = {
     "Client": "tinymlaas.client",
+    "HttpClient": "tinymlaas.client.http_client",
     "compile": "tinymlaas.client.compilation",
     "RolloutPlan": "tinymlaas.contract.fleet",
 }

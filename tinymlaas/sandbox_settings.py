@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.host_system import need_linux
 
 if TYPE_CHECKING:  # loaded when something is contained: the command line names only the variable
     from tinymlaas.workers import sandbox
@@ -49,7 +50,9 @@ def contain() -> None:
 
     Raises:
         UsageError: see `from_environment`.
+        NeedsLinux: this system has no sandbox.
     """
+    need_linux("reading a model or running a module")
     from tinymlaas.workers import sandbox
 
     sandbox.configure(from_environment())

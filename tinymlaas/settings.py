@@ -23,6 +23,8 @@ ENDPOINT_VARIABLE = "TINYMLAAS_S3_ENDPOINT"
 BUCKET_VARIABLE = "TINYMLAAS_S3_BUCKET"
 PREFIX_VARIABLE = "TINYMLAAS_QUEUE_PREFIX"
 TENANT_VARIABLE = "TINYMLAAS_TENANT"
+API_URL_VARIABLE = "TINYMLAAS_API_URL"
+API_TOKEN_VARIABLE = "TINYMLAAS_API_TOKEN"  # noqa: S105 - the name of it
 REQUIRED = (AMQP_VARIABLE, BUCKET_VARIABLE)
 LOCAL_TENANT = "local"
 """The tenant of all jobs and devices on the user's own machine."""
@@ -114,6 +116,11 @@ def names_a_farm(environment: Mapping[str, str] = os.environ) -> bool:
     return any(environment.get(name) for name in REQUIRED)
 
 
+def api_url(environment: Mapping[str, str] = os.environ) -> str | None:
+    """Return the address of a farm's HTTP API, if `environment` names one."""
+    return environment.get(API_URL_VARIABLE, "").strip() or None
+
+
 def farm_from_environment(environment: Mapping[str, str] = os.environ) -> FarmSettings:
     """Return the settings that `environment` asks for; docs/reference/environment.md has all.
 
@@ -125,6 +132,7 @@ def farm_from_environment(environment: Mapping[str, str] = os.environ) -> FarmSe
         raise UsageError(
             f"no farm: set {' and '.join(missing)}; 'tinymlaas farm up --private --state DIR' "
             "starts one here and writes them to DIR/env"
+            + (f"; {API_URL_VARIABLE} is not enough for this" if api_url(environment) else "")
         )
     tenant = checked_tenant(environment.get(TENANT_VARIABLE) or "default", TENANT_VARIABLE)
     return FarmSettings(

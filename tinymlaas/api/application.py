@@ -9,6 +9,7 @@ import logging
 from collections.abc import Callable
 from dataclasses import replace
 from http import HTTPStatus
+from pathlib import Path
 
 from starlette.requests import ClientDisconnect, Request
 from starlette.routing import compile_path
@@ -56,8 +57,14 @@ _log = logging.getLogger(__name__)
 class Api:
     """Serves the tenants that have `tokens`."""
 
-    def __init__(self, tokens: Tokens, answered: Callable[[int], None]) -> None:
-        """Answer 503 until `open` is called; `answered` gets the status of each answer."""
+    def __init__(
+        self, tokens: Tokens, answered: Callable[[int], None], keyring: Path | None = None
+    ) -> None:
+        """Answer 503 until `open` is called; `answered` gets the status of each answer.
+
+        `keyring` is the file that names the farm's keys.
+        """
+        self._keyring = keyring
         self._tokens = tokens
         self._answered = answered
         self._farm: tuple[Callable[[str], Client], Records] | None = None
@@ -114,7 +121,15 @@ class Api:
         async with self._bodies.read(request, operation.body) as body:
             return await self._places.call(
                 lambda: operation.run(
-                    Call(client_of(tenant), records, names, request.headers, query, body)
+                    Call(
+                        client_of(tenant),
+                        records,
+                        names,
+                        request.headers,
+                        query,
+                        body,
+                        self._keyring,
+                    )
                 )
             )
 

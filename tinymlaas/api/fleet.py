@@ -20,6 +20,7 @@ from tinymlaas.contract.fleet import (
     Enrolment,
     RolloutCommand,
     RolloutList,
+    RolloutOrder,
     RolloutPlan,
     RolloutStatus,
     RolloutSummary,
@@ -101,6 +102,11 @@ def get_rollout(call: Call) -> Answer:
     return as_json(call.client.fleet.status(call.path["id"]))
 
 
+def get_rollout_order(call: Call) -> Answer:
+    """Show what a rollout was started with."""
+    return as_json(call.client.fleet.order(call.path["id"]))
+
+
 def steer_rollout(call: Call) -> Answer:
     """Have a rollout pause, resume, stop or go back.
 
@@ -148,6 +154,7 @@ OPERATIONS = (
         "POST", "/v1/rollouts", start_rollout, {HTTPStatus.ACCEPTED: RolloutStatus}, body=NewRollout
     ),
     Operation("GET", _ROLLOUT, get_rollout, {_OK: RolloutStatus}),
+    Operation("GET", f"{_ROLLOUT}/order", get_rollout_order, {_OK: RolloutOrder}),
     Operation("DELETE", _ROLLOUT, stop_rollout, {_OK: RolloutStatus}),
     Operation(
         "POST", f"{_ROLLOUT}/commands", steer_rollout, {_OK: RolloutStatus}, body=RolloutCommand

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import re
 import time
 from collections.abc import Callable, Iterator
 from http import HTTPStatus
@@ -30,17 +31,26 @@ from tinymlaas.contract.base import Model
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import TinymlaasError, UnknownBoard, UsageError
 from tinymlaas.contract.job_status import JobStatus
-from tinymlaas.contract.messages import Budget, JobEnd, JobId, JobState, Priority, Shape
+from tinymlaas.contract.messages import (
+    Budget,
+    CompileOrder,
+    JobEnd,
+    JobId,
+    JobState,
+    Priority,
+    Shape,
+)
 from tinymlaas.contract.quantisation import Activations
 from tinymlaas.contract.queue_messages import MOST_LISTED, JobList
 from tinymlaas.contract.race import Race
 from tinymlaas.contract.report import Objective
 from tinymlaas.inputs import parse_deadline
+from tinymlaas.settings import KEYRING_VARIABLE
 from tinymlaas.status.http import Answer
 from tinymlaas.status.records import Download
 
 _AGAIN_SECONDS = 1.0
-_ZIP, _LINES = "application/zip", "application/jsonl"
+_ZIP, _LINES, _BYTES = "application/zip", "application/jsonl", "application/octet-stream"
 
 
 class NewJob(Model):
@@ -184,6 +194,29 @@ def get_report(call: Call) -> Answer:
     return found
 
 
+def get_image(call: Call) -> Answer:
+    """Download the module's unsigned image for devices, by the digest in its provenance."""
+    if not re.fullmatch(r"[0-9a-f]{64}", call.path["digest"]):
+        raise UsageError("an image's digest has 64 digits of 0-9a-f")
+    return _download(call, lambda end: call.records.image(end, call.path["digest"]), _BYTES)
+
+
+def get_order(call: Call) -> Answer:
+    """Show what an ended job was asked to do."""
+    order = call.client.order(call.path["id"])
+    if order is None:
+        raise HttpError(HTTPStatus.NOT_FOUND, f"there is no record of job {call.path['id']}")
+    return as_json(order)
+
+
+def get_keyring(call: Call) -> Answer:
+    """Download the farm's keyring, signed by its root: the keys whose modules are the farm's."""
+    if call.keyring is None or not call.keyring.is_file():
+        reason = f"the scheduler has no keyring: its operator names one in {KEYRING_VARIABLE}"
+        raise HttpError(HTTPStatus.NOT_FOUND, reason)
+    return Answer(HTTPStatus.OK, _LINES, call.keyring.read_bytes())
+
+
 def _download(call: Call, read: Callable[[JobEnd], Download | None], kind: str) -> Answer:
     job = call.client.status(call.path["id"])
     if job.status is not JobState.DONE:
@@ -215,4 +248,7 @@ OPERATIONS = (
     Operation("GET", "/v1/jobs/{id}/module", get_module, {_OK: _ZIP}),
     Operation("GET", "/v1/jobs/{id}/provenance", get_provenance, {_OK: _LINES}),
     Operation("GET", "/v1/jobs/{id}/report", get_report, {_OK: "text/html"}),
+    Operation("GET", "/v1/jobs/{id}/images/{digest}", get_image, {_OK: _BYTES}),
+    Operation("GET", "/v1/jobs/{id}/order", get_order, {_OK: CompileOrder}),
+    Operation("GET", "/v1/keyring", get_keyring, {_OK: _LINES}),
 )

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from http import HTTPStatus
+from pathlib import Path
 from typing import Any
 
 from tinymlaas.client import Client
@@ -33,6 +34,7 @@ class Call:
     headers: Mapping[str, str]
     query: Any
     body: Any
+    keyring: Path | None = None
 
 
 @dataclass(frozen=True)

@@ -9,11 +9,11 @@ from dataclasses import dataclass, field
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.patterns import TENANT
+from tinymlaas.settings import API_TOKEN_VARIABLE, API_URL_VARIABLE
 
 TOKENS_VARIABLE = "TINYMLAAS_API_TOKENS"
 # What `farm up` writes for a tenant's own scripts.
-URL_VARIABLE = "TINYMLAAS_API_URL"
-TOKEN_VARIABLE = "TINYMLAAS_API_TOKEN"  # noqa: S105 - the name of it
+URL_VARIABLE, TOKEN_VARIABLE = API_URL_VARIABLE, API_TOKEN_VARIABLE
 _PAIR = re.compile(rf"({TENANT})=([!-~]{{16,256}})")
 
 

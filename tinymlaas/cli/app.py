@@ -77,6 +77,8 @@ _SANDBOXED = frozenset(
         "verify",
     ]
 )
+# The others do a part of their work on any system, and refuse the rest.
+_ONLY_ON_LINUX = _SANDBOXED - {"compile", "evidence", "verify"}
 
 
 class _Root(LazyGroup):
@@ -87,7 +89,7 @@ class _Root(LazyGroup):
         super().__init__(**attributes)
         for panel, commands in _COMMANDS.items():
             for name, (module, summary) in commands.items():
-                self.add_command(Entry(name, module, summary, panel))
+                self.add_command(Entry(name, module, summary, panel, name in _ONLY_ON_LINUX))
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         """Accept the option without a sandbox after a command's name, too."""

@@ -204,6 +204,10 @@ RequireSandboxOption = Annotated[
         help="Refuse what was built outside the sandbox.",
     ),
 ]
+FarmOption = Annotated[
+    str | None,
+    typer.Option("--farm", metavar="URL", help="A farm's HTTP API; token: $TINYMLAAS_API_TOKEN."),
+]
 DetailsOption = Annotated[
     bool,
     typer.Option("--details", help="Show every candidate, the memory map and the provenance."),

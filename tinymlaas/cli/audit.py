@@ -35,6 +35,7 @@ def evidence(
     from tinymlaas.audit import evidence as audit
     from tinymlaas.client import modules
     from tinymlaas.client.delivery import check_file, write_file
+    from tinymlaas.host_system import need_linux
     from tinymlaas.settings import from_environment
     from tinymlaas.signing.ready import notice
     from tinymlaas.signing.signer_process import UserSigner
@@ -44,6 +45,7 @@ def evidence(
         found = audit.verify(module, key)
         headline = f"ok: {module.name} is signed by key {found.signer} and unchanged"
     else:
+        need_linux("making evidence")
         if module.name.endswith(".evidence.zip"):
             raise UsageError(f"{module.name} is an evidence file: --verify checks it")
         checked = modules.verify(module, key)

@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from tinymlaas.boards import catalog
 from tinymlaas.boards.speed import with_time
 from tinymlaas.cli.errors import explain
 from tinymlaas.cli.output import Output
-from tinymlaas.client.compilation import compile_here
+from tinymlaas.client.compilation import compile_on
 from tinymlaas.client.orders import Wish
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import TinymlaasError, UsageError
@@ -19,6 +20,9 @@ from tinymlaas.contract.progress import OnBoard
 from tinymlaas.contract.report import CandidateStatus, CompileResult
 from tinymlaas.contract.timing import NATIVE_MACHINES
 from tinymlaas.settings import from_environment
+
+if TYPE_CHECKING:
+    from tinymlaas.client.http_client import HttpClient
 
 CLASSES = (
     "arduino-uno",
@@ -43,7 +47,12 @@ class Compared:
 
 
 def compare(
-    model: Path, boards: Sequence[str], directory: Path, arguments: Wish, output: Output
+    model: Path,
+    boards: Sequence[str],
+    directory: Path,
+    arguments: Wish,
+    output: Output,
+    farm: HttpClient | None = None,
 ) -> list[Compared]:
     """Compile for each board in turn. What fails for one does not stop the others.
 
@@ -59,10 +68,10 @@ def compare(
     with output.progress() as progress:
         for given, board in named.values():
             try:
-                done = compile_here(
-                    model, given, directory, arguments, OnBoard(progress, board.name)
+                done = compile_on(
+                    farm, model, given, directory, arguments, OnBoard(progress, board.name)
                 )
-                result = _timed(done.result, board)
+                result = done.result if farm else _timed(done.result, board)
                 remarks += done.remarks
             except TinymlaasError as error:
                 errors.append(error)

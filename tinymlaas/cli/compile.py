@@ -47,9 +47,12 @@ from tinymlaas.cli.options import (
 from tinymlaas.cli.output import Output
 from tinymlaas.cli.plot import check_plot, draw_plot
 from tinymlaas.contract.errors import TinymlaasError, UsageError
+from tinymlaas.host_system import is_linux
+from tinymlaas.settings import api_url
 
 if TYPE_CHECKING:
     from tinymlaas.client.compilation import Answer
+    from tinymlaas.client.http_client import HttpClient
     from tinymlaas.client.orders import Wish
     from tinymlaas.contract.report import CompileResult
     from tinymlaas.contract.timing import ModuleProfile
@@ -89,6 +92,14 @@ def compile(
     directory: OutputOption = Path(),
     name: NameOption = None,
     signature: SignatureOption = None,
+    farm_url: Annotated[
+        str | None,
+        typer.Option(
+            "--farm",
+            metavar="URL",
+            help="Compile there, with $TINYMLAAS_API_TOKEN. Default: $TINYMLAAS_API_URL; or none.",
+        ),
+    ] = None,
     details: DetailsOption = False,
     profile: Annotated[
         bool, typer.Option("--profile", help="List cycles, flash and RAM of each layer.")
@@ -98,12 +109,14 @@ def compile(
     """Compile a model into a verified, signed C module for a board."""
     output = Output(as_json)
     silence_logs()
-    head_start.for_building(model)
+    if is_linux() and farm_url is None and api_url() is None:
+        head_start.for_building(model)
     try:
-        from tinymlaas.client.compilation import compile_here
+        from tinymlaas.client.compilation import compile_on, farm_at
         from tinymlaas.client.orders import Wish
         from tinymlaas.client.saved_models import only_quantised
 
+        farm = farm_at(farm_url)
         heaviest, race = parse_race(
             objective, max_flash, max_ram, max_instructions, max_error, min_accuracy
         )
@@ -134,12 +147,14 @@ def compile(
         if (boards := parse_boards(board)) != [board]:
             if plot or report_file or export or profile:
                 raise UsageError("--plot, --report, --export and --profile take one board")
-            raise typer.Exit(_compare(model, boards, directory, arguments, output, details=details))
+            raise typer.Exit(
+                _compare(farm, model, boards, directory, arguments, output, details=details)
+            )
         check_plot(plot)
         _check_report(report_file)
         systems = systems_for(export or (), board)
         with output.progress() as progress:
-            done = compile_here(model, board, directory, arguments, progress)
+            done = compile_on(farm, model, board, directory, arguments, progress)
     except Exception as error:
         if debugging() or isinstance(error, typer.Exit):
             raise
@@ -166,7 +181,7 @@ def compile(
             result,
             board,
             lambda: draw_plot(plot, result, f"{model.name} on {board}"),
-            lambda: _write_report(output, report_file, done),
+            lambda: _write_report(output, report_file, done, farm),
             lambda: export_compiled(output, result, systems),
             details=details,
             hints=hints,
@@ -174,6 +189,7 @@ def compile(
 
 
 def _compare(
+    farm: HttpClient | None,
     model: Path,
     boards: list[str],
     directory: Path,
@@ -187,7 +203,8 @@ def _compare(
     from tinymlaas.cli.render.comparison import comparison
     from tinymlaas.contract.report import Comparison, ResultStatus
 
-    results = {r.board.name: r.result for r in compare(model, boards, directory, arguments, output)}
+    rows = compare(model, boards, directory, arguments, output, farm)
+    results = {row.board.name: row.result for row in rows}
     if output.as_json:
         output.json(Comparison(boards=results))
     else:
@@ -264,7 +281,7 @@ def _check_report(file: Path | None) -> None:
     check_file(file)
 
 
-def _write_report(output: Output, file: Path | None, done: Answer) -> None:
+def _write_report(output: Output, file: Path | None, done: Answer, farm: HttpClient | None) -> None:
     if file is None or done.order is None:
         return
     from tinymlaas.client.delivery import write_file
@@ -273,8 +290,12 @@ def _write_report(output: Output, file: Path | None, done: Answer) -> None:
     from tinymlaas.storage.directory import DirectoryStore
     from tinymlaas.storage.keys import LOCAL_POOL
 
-    store = DirectoryStore(from_environment().store)
-    write_file(file, report.page(done.result, done.order, store, LOCAL_POOL))
+    if farm is not None and done.job_id is not None and done.result.module is not None:
+        page = farm.report(done.job_id)  # it takes facts from the farm's store
+    else:
+        store = DirectoryStore(from_environment().store)
+        page = report.page(done.result, done.order, store, LOCAL_POOL)
+    write_file(file, page)
     if not output.as_json:
         output.line(f"report      {file}")
 

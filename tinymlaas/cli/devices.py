@@ -12,6 +12,7 @@ from tinymlaas.cli.arguments import JsonOption
 from tinymlaas.cli.fleet_options import ToOption, opened, pairs, share
 from tinymlaas.cli.output import Output
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.host_system import need_linux
 
 if TYPE_CHECKING:
     from tinymlaas.contract.fleet import DeviceStatus
@@ -133,6 +134,7 @@ def simulate(
     ] = None,
 ) -> None:
     """Run devices on this machine until Ctrl-C: the agent's own C code, each with a flash."""
+    need_linux("simulating devices")
     from tinymlaas.client.images import own_key
     from tinymlaas.devices import simulation
 

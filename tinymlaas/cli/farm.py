@@ -10,6 +10,7 @@ from typing import Annotated
 import typer
 
 from tinymlaas.cli.output import Output
+from tinymlaas.host_system import need_linux
 
 app = typer.Typer(
     help="Run a farm on this machine, declare its queues.",
@@ -40,8 +41,19 @@ def up(
     ] = DEFAULT_STATE,
     pool: PoolOption = None,
     tenant: TenantsOption = None,
+    listen: Annotated[
+        str | None,
+        typer.Option(metavar="[HOST:]PORT", help="Of status page and HTTP API. Default: any port."),
+    ] = None,
+    print_tokens: Annotated[
+        bool, typer.Option("--print-tokens", help="Print the tokens that --private makes.")
+    ] = False,
 ) -> None:
     """Run a scheduler and a worker for each compiler until Ctrl-C."""
+    need_linux("a farm")
+    from tinymlaas.farm.init_process import leave_the_first_process
+
+    leave_the_first_process()
     from tinymlaas.farm import up as farm
 
     output = Output()
@@ -51,8 +63,9 @@ def up(
             output.line(line)
 
     tenants = farm.parse_tenants(tenant or ())
-    wanted = farm.Wanted(state.expanduser(), private, farm.parse_workers(pool or ()), tenants)
-    farm.up(wanted, say)
+    address = None if listen is None else farm.parse_listen(listen)
+    workers = farm.parse_workers(pool or ())
+    farm.up(farm.Wanted(state.expanduser(), private, workers, tenants, address, print_tokens), say)
 
 
 @app.command("declare")

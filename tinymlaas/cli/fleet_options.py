@@ -6,15 +6,18 @@ import contextlib
 import re
 import shlex
 from collections.abc import Iterator
+from importlib.util import find_spec
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from tinymlaas import settings
 from tinymlaas.cli.output import Output
 from tinymlaas.contract.errors import UsageError
 
 if TYPE_CHECKING:
     from tinymlaas.client.fleet import Fleet
+    from tinymlaas.client.http_fleet import HttpFleet
 
 ToOption = Annotated[
     list[str] | None,
@@ -22,15 +25,29 @@ ToOption = Annotated[
 ]
 
 
+def by_http() -> bool:
+    """Return whether the environment's farm is to be reached by its HTTP API.
+
+    RabbitMQ and S3 come first, where they are named too and their libraries are installed.
+    """
+    direct = settings.names_a_farm() and all(map(find_spec, ("pika", "boto3")))
+    return settings.api_url() is not None and not direct
+
+
 @contextlib.contextmanager
-def opened(output: Output) -> Iterator[Fleet]:
+def opened(output: Output) -> Iterator[Fleet | HttpFleet]:
     """Yield the fleet on the environment's farm, or else on this machine; print its remarks."""
-    from tinymlaas import settings
     from tinymlaas.cli.errors import silence_logs
     from tinymlaas.client import Client
+    from tinymlaas.client.http_client import HttpClient
 
     silence_logs()
-    with Client(patience=10.0) if settings.names_a_farm() else Client.local() as client:
+    client: Client | HttpClient
+    if by_http():
+        client = HttpClient()
+    else:
+        client = Client(patience=10.0) if settings.names_a_farm() else Client.local()
+    with client:
         try:
             yield client.fleet
         finally:

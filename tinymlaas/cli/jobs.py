@@ -18,6 +18,7 @@ from tinymlaas.cli.arguments import (
     CompilerOption,
     DataOption,
     DetailsOption,
+    FarmOption,
     FirstOption,
     Int8Option,
     JsonOption,
@@ -37,6 +38,7 @@ from tinymlaas.cli.arguments import (
     SignatureOption,
 )
 from tinymlaas.cli.errors import silence_logs
+from tinymlaas.cli.fleet_options import by_http
 from tinymlaas.cli.options import parse_options, parse_race, parse_seconds, parse_shapes
 from tinymlaas.cli.output import Output
 from tinymlaas.contract.errors import Rejection, UnknownBoard, UsageError
@@ -45,6 +47,8 @@ from tinymlaas.inputs import parse_deadline, read_input
 
 if TYPE_CHECKING:
     from tinymlaas.client import Client
+    from tinymlaas.client.client import Jobs
+    from tinymlaas.client.http_client import HttpClient
     from tinymlaas.contract.device import DeviceProfile
     from tinymlaas.contract.job_status import JobStatus
 
@@ -90,6 +94,7 @@ def submit(
         ),
     ] = None,
     tenant: TenantOption = None,
+    farm: FarmOption = None,
     job_id: Annotated[
         str | None,
         typer.Option(
@@ -101,6 +106,8 @@ def submit(
     as_json: JsonOption = False,
 ) -> None:
     """Have a farm compile a model; print the job's id at once."""
+    from tinymlaas.client import Client
+
     heaviest, race = parse_race(
         objective, max_flash, max_ram, max_instructions, max_error, min_accuracy
     )
@@ -130,12 +137,12 @@ def submit(
     output = Output(as_json)
     output.notices(remarks)
     trace = _trace_of_environment()
-    with _client(tenant) as client:
+    with _client(tenant, farm) as client:
         job = client.submit(model, named, job_id=job_id, traceparent=trace, **arguments)
         if wait:
             _follow(output, client, job.id, quiet=as_json, details=details)
             return
-        if job_id is not None:
+        if job_id is not None and isinstance(client, Client):  # the HTTP API has checked it
             client.check(job_id)
         if as_json:
             from tinymlaas.contract.job_status import Submitted
@@ -180,7 +187,12 @@ def _board(text: str) -> tuple[str | None, DeviceProfile | None, tuple[str, ...]
     return None, found.profile, found.remarks
 
 
-def status(job: JobArgument, tenant: TenantOption = None, as_json: JsonOption = False) -> None:
+def status(
+    job: JobArgument,
+    tenant: TenantOption = None,
+    farm: FarmOption = None,
+    as_json: JsonOption = False,
+) -> None:
     """Show a job's status: why it waits, or how it ended.
 
     For a finished job it shows all candidates.
@@ -188,7 +200,7 @@ def status(job: JobArgument, tenant: TenantOption = None, as_json: JsonOption = 
     from tinymlaas.cli.render import jobs as render_jobs
 
     output = Output(as_json)
-    with _client(tenant) as client:
+    with _client(tenant, farm) as client:
         found = client.status(job)
     if as_json:
         output.json(found)
@@ -202,6 +214,7 @@ def status(job: JobArgument, tenant: TenantOption = None, as_json: JsonOption = 
 def watch(
     job: JobArgument,
     tenant: TenantOption = None,
+    farm: FarmOption = None,
     details: DetailsOption = False,
     as_json: Annotated[
         bool, typer.Option("--json", help="One JSON object a line for each change.")
@@ -212,16 +225,21 @@ def watch(
     The exit status is that of `compile`.
     """
     output = Output(as_json)
-    with _client(tenant) as client:
+    with _client(tenant, farm) as client:
         _follow(output, client, job, quiet=False, details=details)
 
 
-def cancel(job: JobArgument, tenant: TenantOption = None, as_json: JsonOption = False) -> None:
+def cancel(
+    job: JobArgument,
+    tenant: TenantOption = None,
+    farm: FarmOption = None,
+    as_json: JsonOption = False,
+) -> None:
     """End a job that is no longer wanted."""
     from tinymlaas.contract.messages import JobState
 
     output = Output(as_json)
-    with _client(tenant) as client:
+    with _client(tenant, farm) as client:
         found = client.cancel(job)
     if as_json:
         output.json(found)
@@ -238,6 +256,7 @@ def fetch(
     directory: OutputOption = Path(),
     key: KeyOption = None,
     tenant: TenantOption = None,
+    farm: FarmOption = None,
     as_json: JsonOption = False,
 ) -> None:
     """Write a finished job's module and provenance into a folder.
@@ -247,8 +266,9 @@ def fetch(
     from tinymlaas.cli.render import jobs as render_jobs
 
     output = Output(as_json)
-    with _client(tenant) as client:
+    with _client(tenant, farm) as client:
         found = client.fetch(job, directory, key)
+    output.notices(client.remarks)
     if as_json:
         output.json(found)
         return
@@ -262,7 +282,7 @@ def replay(job: JobArgument, tenant: TenantOption = None, as_json: JsonOption = 
     It also repeats a dead letter.
     """
     output = Output(as_json)
-    with _client(tenant) as client:
+    with _by_amqp(tenant) as client:
         new = client.replay(job)
         if as_json:
             from tinymlaas.contract.job_status import Submitted
@@ -276,13 +296,14 @@ def replay(job: JobArgument, tenant: TenantOption = None, as_json: JsonOption = 
 def jobs(
     most: Annotated[int, typer.Option("--most", min=1, max=200, help="How many of each.")] = 20,
     tenant: TenantOption = None,
+    farm: FarmOption = None,
     as_json: JsonOption = False,
 ) -> None:
     """List your unfinished and recently finished jobs."""
     from tinymlaas.cli.render import jobs as render_jobs
 
     output = Output(as_json)
-    with _client(tenant) as client:
+    with _client(tenant, farm) as client:
         found = client.jobs(most)
     if as_json:
         output.json(found)
@@ -295,7 +316,7 @@ def queue(everybody: AllOption = False, as_json: JsonOption = False) -> None:
     from tinymlaas.cli.render import jobs as render_jobs
 
     output = Output(as_json)
-    with _client(None) as client:
+    with _by_amqp(None) as client:
         report = client.queue(everybody=everybody)
     if as_json:
         output.json(report)
@@ -305,7 +326,7 @@ def queue(everybody: AllOption = False, as_json: JsonOption = False) -> None:
         output.notices(("no scheduler answers: start one ('python -m tinymlaas.scheduler')",))
 
 
-def _follow(output: Output, client: Client, job: str, *, quiet: bool, details: bool) -> None:
+def _follow(output: Output, client: Jobs, job: str, *, quiet: bool, details: bool) -> None:
     """Show a job's changes up to its end, then that, and leave with its exit status."""
     from tinymlaas.cli.render import jobs as render_jobs
     from tinymlaas.cli.watch import shown
@@ -361,8 +382,18 @@ def _known(board: str | None) -> DeviceProfile | None:
         return None
 
 
-def _client(tenant: str | None) -> Client:
-    """Return a client of the farm that the environment names."""
+def _client(tenant: str | None, farm: str | None) -> Client | HttpClient:
+    """Return a client of the farm at the URL `farm`, or of the one that the environment names."""
+    if farm is None and not by_http():
+        return _by_amqp(tenant)
+    from tinymlaas.client.http_client import HttpClient
+
+    if tenant is not None:
+        raise UsageError("--tenant: over HTTP, your token says who the tenant is")
+    return HttpClient(farm)
+
+
+def _by_amqp(tenant: str | None) -> Client:
     from tinymlaas.client import Client
 
     silence_logs()

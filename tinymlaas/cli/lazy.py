@@ -8,14 +8,17 @@ from typing import Any
 import typer
 from typer.core import TyperCommand, TyperGroup
 
+from tinymlaas.host_system import is_linux, need_linux
+
 
 class Entry(TyperCommand):
     """A command as `tinymlaas --help` lists it, with the first line of its own help."""
 
-    def __init__(self, name: str, module: str, summary: str, panel: str) -> None:
+    def __init__(self, name: str, module: str, summary: str, panel: str, needs_linux: bool) -> None:
         """List the command `name` of `tinymlaas.cli.<module>` under the heading `panel`."""
         super().__init__(name, help=summary, rich_help_panel=panel)
         self._module = module
+        self._needs_linux = needs_linux
 
     def load(self) -> Any:
         """Return the command: the module's `app` if it has a group, else its function `name`."""
@@ -24,7 +27,10 @@ class Entry(TyperCommand):
         if app is None:
             app = typer.Typer(add_completion=False)
             app.command(self.name)(getattr(module, str(self.name).replace("-", "_")))
-        return typer.main.get_command(app)
+        command = typer.main.get_command(app)
+        if self._needs_linux and not is_linux():  # its help is shown all the same
+            command.callback = lambda **_: need_linux(f"'tinymlaas {self.name}'")
+        return command
 
 
 class LazyGroup(TyperGroup):
@@ -33,10 +39,27 @@ class LazyGroup(TyperGroup):
     def resolve_command(self, ctx: Any, args: list[str]) -> tuple[str | None, Any, list[str]]:
         """Load the command that `args` name."""
         name, command, rest = super().resolve_command(ctx, args)
-        return name, command.load() if isinstance(command, Entry) else command, rest
+        if isinstance(command, Entry):
+            command = command.load()
+            _untyped_flags(command, ctx)
+        return name, command, rest
+
+    def format_help(self, ctx: Any, formatter: Any) -> None:
+        """Write the help of the group itself."""
+        _untyped_flags(self, ctx)
+        super().format_help(ctx, formatter)
 
     def load_all(self) -> None:
         """Load every command, to list the options of all of them."""
         for name, command in self.commands.items():
             if isinstance(command, Entry):
                 self.commands[name] = command.load()
+
+
+def _untyped_flags(command: Any, ctx: Any) -> None:
+    """Keep Typer from showing ``<bool>`` behind flags, as if they took a value."""
+    for parameter in command.get_params(ctx):
+        if getattr(parameter, "is_flag", False):
+            parameter.metavar = ""
+    for below in getattr(command, "commands", {}).values():
+        _untyped_flags(below, ctx)

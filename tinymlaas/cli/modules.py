@@ -20,6 +20,7 @@ from tinymlaas.cli.arguments import (
 from tinymlaas.cli.options import parse_seconds
 from tinymlaas.cli.output import Output
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.host_system import need_linux
 
 if TYPE_CHECKING:
     from tinymlaas.client.modules import Checked
@@ -199,6 +200,7 @@ def _numbers(found: Verification | None, how: str, output: Output) -> None:
 
 
 def _layers(checked: Checked, model: Path | None, name: str, output: Output) -> None:
+    need_linux("--layers")
     from tinymlaas.cli.render import layers as render_layers
     from tinymlaas.client import layer_comparison
 

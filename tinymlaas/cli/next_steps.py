@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import re
-import shlex
 from collections.abc import Iterable, Iterator, Mapping
+from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from tinymlaas.contract.errors import TinymlaasError
+from tinymlaas.host_system import command_line, is_linux
 
 if TYPE_CHECKING:
     from tinymlaas.contract.device import DeviceProfile
@@ -16,6 +17,7 @@ if TYPE_CHECKING:
 
 _TOO_LARGE = re.compile(r"(^|: )needs [^;]*\b(flash|RAM)\b")
 _FORMAT = re.compile(r"(^|: )does not read (float )?onnx models$")
+_TRY_INT8 = "add --int8 --calibration SAMPLES.npz"
 _INT8_OF_FLOAT = 4  # tensors of float32 take so many times the bytes of int8
 
 
@@ -26,7 +28,7 @@ def too_large(reasons: Iterable[str]) -> bool:
 
 def where_it_fits(model: Path) -> str:
     """Return the line on how to find another board."""
-    return f"'{shlex.join(['tinymlaas', 'fit', str(model)])}' lists the boards that have room"
+    return f"'{command_line(['tinymlaas', 'fit', str(model)])}' lists the boards that have room"
 
 
 def steps(
@@ -43,8 +45,12 @@ def steps(
     """
     reasons = tuple(reasons)
     if not quantised and reasons and all(_FORMAT.search(reason) for reason in reasons):
-        yield "it may work as int8: add --int8 --calibration SAMPLES.npz"
+        yield f"it may work as int8: {_TRY_INT8}"
     if not too_large(reasons):
+        return
+    if not is_linux() or find_spec("onnx") is None:  # a farm has read the model; we cannot
+        if not quantised:
+            yield f"a float model may fit as int8: {_TRY_INT8}"
         return
     from tinymlaas.boards import catalog
     from tinymlaas.client.this_machine import Machine, Question
@@ -72,4 +78,4 @@ def _as_int8(summary: ModelSummary, device: DeviceProfile) -> str:
         room is not None and used > room for used, room in zip((flash, ram), rooms, strict=True)
     ):
         return f"as int8 it is too large for {device.name}, too: it takes {needs}"
-    return f"as int8 it takes {needs}: add --int8 --calibration SAMPLES.npz"
+    return f"as int8 it takes {needs}: {_TRY_INT8}"

@@ -15,7 +15,12 @@ from collections.abc import Iterator
 from types import FrameType
 from typing import NoReturn
 
-_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+# Windows has SIGBREAK in place of SIGHUP.
+_SIGNALS = tuple(
+    getattr(signal, name)
+    for name in ("SIGINT", "SIGTERM", "SIGHUP", "SIGBREAK")
+    if hasattr(signal, name)
+)
 
 
 class Stopped(BaseException):
@@ -39,6 +44,8 @@ def handle_signals() -> Iterator[None]:
         yield
     except Stopped as stop:
         print(f"stopped by {stop}", file=sys.stderr, flush=True)
+        if sys.platform == "win32":  # there `kill` makes the number our status, and 2 is "rejected"
+            os._exit(128 + stop.number)
         os.kill(os.getpid(), stop.number)
 
 

@@ -2,6 +2,7 @@
 
 from tinymlaas.client.client import Client, Job
 from tinymlaas.client.errors import (
+    FarmUnavailable,
     JobLost,
     NoModule,
     NoScheduler,
@@ -16,6 +17,7 @@ from tinymlaas.contract.job_status import FetchedModule, JobStatus
 
 __all__ = [
     "Client",
+    "FarmUnavailable",
     "FetchedModule",
     "Job",
     "JobLost",

@@ -134,12 +134,7 @@ class Access:
         Raises:
             UsageError: it is no job's id.
         """
-        if not re.fullmatch(JOB_ID, job_id):
-            raise UsageError(
-                f"{job_id[:80]!a} is no job's id: up to 64 of A-Z, a-z, 0-9, _ and -, the first "
-                "a letter or digit"
-            )
-        return self.farm.tenant, job_id
+        return self.farm.tenant, checked_job_id(job_id)
 
     def record(self, key: Key) -> JobEnded | None:
         """Return a job's record, None if it has not ended or is unknown.
@@ -289,6 +284,20 @@ class Access:
         return NoScheduler(
             f"no scheduler answers: start one ('python -m tinymlaas.scheduler'); {known}, {waiting}"
         )
+
+
+def checked_job_id(job_id: str) -> str:
+    """Return `job_id` if a job may be called so.
+
+    Raises:
+        UsageError: none may.
+    """
+    if not re.fullmatch(JOB_ID, job_id):
+        raise UsageError(
+            f"{job_id[:80]!a} is no job's id: up to 64 of A-Z, a-z, 0-9, _ and -, the first "
+            "a letter or digit"
+        )
+    return job_id
 
 
 def _requests(count: int) -> str:

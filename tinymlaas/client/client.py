@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol
 
 from tinymlaas.client import job_replay, module_download
 from tinymlaas.client.access import SOURCE, Access, Farm
@@ -41,6 +41,7 @@ from tinymlaas.contract.queue_messages import (
 )
 from tinymlaas.contract.race import Race
 from tinymlaas.contract.report import Objective
+from tinymlaas.host_system import need_linux
 from tinymlaas.inputs import read_input
 from tinymlaas.settings import FarmSettings, Settings, checked_tenant, farm_from_environment
 from tinymlaas.settings import from_environment as own_settings
@@ -54,12 +55,33 @@ _ANSWER_SECONDS = 5.0
 _SOON_SECONDS = 0.5
 
 
+class Jobs(Protocol):
+    """What a job needs of the client that has submitted it; see `Client`."""
+
+    def status(self, job_id: str) -> JobStatus:
+        """Return how a job stands."""
+
+    def watch(self, job_id: str, timeout: float | None = None) -> Iterator[JobStatus]:
+        """Yield how a job stands, until it has ended."""
+
+    def result(self, job_id: str, timeout: float | None = None) -> JobStatus:
+        """Return how a job ends."""
+
+    def cancel(self, job_id: str) -> JobStatus:
+        """Have a job ended."""
+
+    def fetch(
+        self, job_id: str, directory: Path | str, key: Path | bytes | None = None
+    ) -> FetchedModule:
+        """Write a job's module into `directory`."""
+
+
 @dataclass(frozen=True)
 class Job:
     """A job that was submitted; its methods are the client's."""
 
     id: str
-    client: Client = field(repr=False, compare=False)
+    client: Jobs = field(repr=False, compare=False)
 
     def status(self) -> JobStatus:
         """See `Client.status`."""
@@ -124,6 +146,7 @@ class Client:
             UsageError: a variable is malformed.
             StoreError: the store cannot be used.
         """
+        need_linux("working without a farm")
         from tinymlaas.client.local import LocalFarm
 
         return cls.on(LocalFarm(settings or own_settings(), progress or Silent()))
@@ -166,8 +189,9 @@ class Client:
         from tinymlaas.client.fleet_images import ImageMaker
         from tinymlaas.storage.fleet_store import FleetStore
 
-        store = FleetStore(self._farm.store, self.tenant)
-        return Fleet(store, ImageMaker(self._farm, self.submit), self._farm.remarks)
+        farm = self._farm
+        maker = ImageMaker(self.submit, lambda *_: farm.read, farm.trust, farm.remarks)
+        return Fleet(FleetStore(farm.store, self.tenant), maker, farm.remarks)
 
     def submit(
         self,

@@ -1,28 +1,47 @@
-"""`tinymlaas.compile`: compiles a model on this machine and writes the module into a folder."""
+"""`tinymlaas.compile`: compiles a model here or on a farm, and writes the module into a folder."""
 
 from __future__ import annotations
 
+import contextlib
+import threading
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from tinymlaas.boards import catalog
+from tinymlaas.client import module_download
 from tinymlaas.client.client import Client
 from tinymlaas.client.delivery import check_directory
+from tinymlaas.client.errors import FarmUnavailable
 from tinymlaas.client.orders import Samples, Source, Wish
 from tinymlaas.client.written_modules import Output
-from tinymlaas.contract.errors import Failure, Rejection
+from tinymlaas.contract.errors import Failure, Rejection, TinymlaasError, UsageError, one_line
 from tinymlaas.contract.job_status import JobStatus
 from tinymlaas.contract.messages import CompileOrder, JobState
 from tinymlaas.contract.names import chosen_name, module_name, symbol_prefix
-from tinymlaas.contract.progress import Progress
+from tinymlaas.contract.progress import Progress, Silent
 from tinymlaas.contract.quantisation import Activations
 from tinymlaas.contract.race import Race
-from tinymlaas.contract.report import CandidateReport, CompileResult, Objective, ResultStatus
-from tinymlaas.settings import Settings, from_environment
+from tinymlaas.contract.report import (
+    CandidateReport,
+    CompileResult,
+    Objective,
+    ResultStatus,
+    name_of,
+)
+from tinymlaas.host_system import is_linux, need_linux
+from tinymlaas.settings import Settings, api_url, from_environment
 from tinymlaas.storage.provenance import envelope_name
-from tinymlaas.workers.toolchains.toolchain import check_installed
 
+if TYPE_CHECKING:
+    from tinymlaas.client.http_client import HttpClient
+
+HERE = "none"
+"""In place of a farm's URL: on this machine, whatever the environment names."""
+_AWAY_SECONDS = 120.0  # for which a farm may be away while it has our job, as for a restart
+_CANCEL_SECONDS = 2.0
+_FARM = "farm"
 _STATUS = {JobState.DONE: ResultStatus.DONE, JobState.REJECTED: ResultStatus.REJECTED}
 
 
@@ -43,11 +62,12 @@ class CompiledModel:
 
 @dataclass(frozen=True)
 class Answer:
-    """How a compile ended, well or not, and lines that the user should read."""
+    """How a compile ended, well or not, and lines that the user should read; `job_id` on a farm."""
 
     result: CompileResult
     remarks: tuple[str, ...]
     order: CompileOrder | None = None
+    job_id: str | None = None
 
 
 def compile(
@@ -69,8 +89,10 @@ def compile(
     data: Samples | None = None,
     signature: str | None = None,
     sequence: bool = False,
+    farm: str | None = None,
+    token: str | None = None,
 ) -> CompiledModel:
-    """Compile `model` for `board` on this machine and write the module into `directory`.
+    """Compile `model` for `board`, here or on a farm, and write the module into `directory`.
 
     Args:
         model: The model's file, its bytes, or an ONNX model in memory.
@@ -91,10 +113,13 @@ def compile(
         data: Labelled samples to judge candidates by: ``{"x": samples, "labels": classes}``.
         signature: Which of a TFLite model's signatures is meant.
         sequence: The samples of `data` continue each other: a module with state is not reset.
+        farm: The URL of a farm's HTTP API, or ``none`` for this machine. By default the farm that
+            TINYMLAAS_API_URL names, and without it this machine.
+        token: Yours for that farm; by default TINYMLAAS_API_TOKEN.
 
     Raises:
         Rejection: model, board or an argument is not acceptable, or no module fits.
-        Failure: something broke on this machine.
+        Failure: something broke on this machine or on the farm.
     """
     arguments = Wish(
         name=name,
@@ -112,7 +137,7 @@ def compile(
         signature=signature,
         sequence=sequence,
     )
-    answer = compile_here(model, str(board), Path(directory), arguments)
+    answer = compile_on(farm_at(farm, token), model, str(board), Path(directory), arguments)
     result = answer.result
     if result.module is None or result.chosen is None:
         kind = Rejection if result.status is ResultStatus.REJECTED else Failure
@@ -120,6 +145,55 @@ def compile(
     path = Path(result.module)
     beside = path.with_name(envelope_name(path.name))
     return CompiledModel(path, beside, result.candidates[result.chosen], result, answer.remarks)
+
+
+def farm_at(url: str | None, token: str | None = None) -> HttpClient | None:
+    """Return a client of the farm that is meant by `url`, as in `compile`; None is this machine.
+
+    Raises:
+        UsageError: URL or token is malformed.
+        NeedsLinux: this machine is meant, and cannot compile.
+    """
+    url = api_url() if url is None else url
+    if url is None or url.strip().lower() == HERE:
+        if token is not None:
+            raise UsageError("a token goes with a farm: give its URL too")
+        need_linux("compiling")
+        return None
+    from tinymlaas.client.http_client import HttpClient
+
+    return HttpClient(url, token, patience=_AWAY_SECONDS)
+
+
+def compile_on(
+    farm: HttpClient | None,
+    model: Source,
+    board: str,
+    directory: Path,
+    wish: Wish,
+    progress: Progress | None = None,
+) -> Answer:
+    """Compile `model` on `farm`, or else here, and return how that ended.
+
+    Raises:
+        TinymlaasError: see `compile_here`; or the farm cannot be used, or its module not trusted.
+    """
+    if farm is None:
+        return compile_here(model, board, directory, wish, progress)
+    plan = _Plan(model, board, directory, wish, from_environment())
+    try:
+        farm.trust()  # before the work, and before a stranger gets the model
+    except FarmUnavailable as error:
+        hint = (f"--farm {HERE} compiles on this machine",) * is_linux()
+        raise FarmUnavailable(*error.reasons, *hint) from None
+    job, order = farm.send(model, plan.wish)
+    status = _with_names(_followed(farm, job.id, progress or Silent()), model, wish)
+    path, remarks = None, tuple[str, ...]()
+    if status.status is JobState.DONE:
+        module = farm.module(status, farm.trust(), order)
+        written = module_download.write(module, status, directory / module.filename, plan.output)
+        path, remarks = written[0].module, written[1]
+    return plan.answer(status, path, (*farm.remarks, *remarks), order, job.id)
 
 
 def compile_here(
@@ -135,30 +209,112 @@ def compile_here(
     Raises:
         TinymlaasError: nothing was tried: an argument is malformed, or the store cannot be used.
     """
+    need_linux("compiling")
+    from tinymlaas.workers.toolchains.toolchain import check_installed
+
     settings = settings or from_environment()
-    found = catalog.find(board)
-    device = found.profile
-    check_installed(device.core)
-    check_directory(directory)
-    file = Path(model) if isinstance(model, str | Path) else None
-    name = chosen_name(wish.name) if wish.name else module_name(file.stem if file else "")
-    if file is not None:  # another model's module is in the way before the work, too
-        module = directory / f"{name}-{device.name}.zip"
-        Output(settings.store, module, file, named=wish.name is not None).check()
-    where = {"board": device.name} if found.shipped else {"device": device}
+    check_installed(catalog.get(board).core)
+    plan = _Plan(model, board, directory, wish, settings)
     with Client.local(settings, progress=progress) as client:
-        job = client.submit(model, **(vars(wish) | where))
+        job = client.submit(model, **vars(plan.wish))
         status = job.result()
         order = client.order(job.id)
         path = job.fetch(directory).module if status.status is JobState.DONE else None
-    result = _result(status, path, file)
-    warnings = result.quantisation.warnings if result.quantisation else ()
-    own = (*found.remarks, *client.remarks, *_renamed(name))
-    return Answer(result, tuple(dict.fromkeys((*result.notes, *warnings, *own))), order)
+    return plan.answer(status, path, client.remarks, order)
+
+
+class _Plan:
+    """What is the same wherever a model is compiled: the checks before, and the answer after."""
+
+    def __init__(
+        self, model: Source, board: str, directory: Path, wish: Wish, settings: Settings
+    ) -> None:
+        found = catalog.find(board)
+        device = found.profile
+        check_directory(directory)
+        self._file = file = Path(model) if isinstance(model, str | Path) else None
+        self._name = chosen_name(wish.name) if wish.name else module_name(file.stem if file else "")
+        self._remarks = found.remarks
+        self.output: Output | None = None
+        if file is not None:  # another model's module is in the way before the work, too
+            module = directory / f"{self._name}-{device.name}.zip"
+            self.output = Output(settings.store, module, file, named=wish.name is not None)
+            self.output.check()
+        shipped = found.shipped
+        self.wish = replace(wish, board=device.name) if shipped else replace(wish, device=device)
+
+    def answer(
+        self,
+        status: JobStatus,
+        module: str | None,
+        remarks: Sequence[str],
+        order: CompileOrder | None,
+        job_id: str | None = None,
+    ) -> Answer:
+        result = _result(status, module, self._file)
+        warnings = result.quantisation.warnings if result.quantisation else ()
+        lines = (*result.notes, *warnings, *self._remarks, *remarks, *_renamed(self._name))
+        return Answer(result, tuple(dict.fromkeys(lines)), order, job_id)
+
+
+def _followed(farm: HttpClient, job_id: str, progress: Progress) -> JobStatus:
+    """Pass a job's stages on to `progress`, and return its end. Ctrl-C cancels the job."""
+    shown: dict[str, str] = {}
+    try:
+        for status in farm.watch(job_id):
+            if status.stage:
+                who, what = status.candidate or _FARM, status.stage
+            elif status.waits_for:
+                who, what = _FARM, f"waits for {', '.join(status.waits_for)}"
+            else:
+                who, what = _FARM, f"{status.status} at {farm.url}"
+            if not status.final and shown.get(who) != what:
+                progress.stage(who, what)
+                shown[who] = what
+    except BaseException as error:
+        if not isinstance(error, Exception):
+            _cancel(farm, job_id)
+        raise
+    progress.expect([name_of(each) for each in status.candidates])
+    for each in status.candidates:
+        progress.end(name_of(each), each.verdict + ", in the store" * each.cached)
+    progress.end(_FARM, str(status.status))
+    return status
+
+
+def _with_names(status: JobStatus, model: Source, wish: Wish) -> JobStatus:
+    """Call files by their names in the reasons: a farm's workers, whom tenants share, know none."""
+    files = {
+        "model": model,
+        "model.tflite": model,
+        "calibration": wish.calibration,
+        "data": wish.data,
+    }
+
+    def named(reason: str) -> str:
+        what, colon, rest = reason.partition(": ")
+        file = files.get(what)
+        return (
+            one_line(f"{Path(file).name}{colon}{rest}") if isinstance(file, str | Path) else reason
+        )
+
+    return status.model_copy(update={"reasons": tuple(map(named, status.reasons))})
+
+
+def _cancel(farm: HttpClient, job_id: str) -> None:
+    """Tell the farm that nobody waits for the job; whoever pressed Ctrl-C waits only briefly."""
+
+    def tell() -> None:
+        with contextlib.suppress(TinymlaasError):
+            farm.cancel(job_id)
+
+    telling = threading.Thread(target=tell, name="cancel", daemon=True)
+    telling.start()
+    telling.join(_CANCEL_SECONDS)
 
 
 def _result(status: JobStatus, module: str | None, model: Path | None) -> CompileResult:
-    """Return what a job on this machine has come to; its `module` is the file's path."""
+    """Return what a job has come to; its `module` is the file's path."""
     quantisation = status.quantisation
     if quantisation is not None and model is not None:
         quantisation = quantisation.model_copy(update={"model": model.name})

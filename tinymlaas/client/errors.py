@@ -21,6 +21,10 @@ class NoScheduler(RetryableFailure):
     """No scheduler answers. What was sent waits for one."""
 
 
+class FarmUnavailable(RetryableFailure):
+    """A farm's HTTP API cannot be reached, or is too busy."""
+
+
 class NotFinished(RetryableFailure):
     """The job has not ended within the time given; it goes on."""
 

@@ -6,6 +6,7 @@ import contextlib
 import logging
 import queue
 import threading
+import time
 from collections import OrderedDict, defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -17,6 +18,7 @@ from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, MalformedMessage, loads, 
 Key = tuple[str, str]  # tenant and job id, or "" and a question's id
 BYTES = 8 * 1024 * 1024
 _REFUSAL = "refusal-"
+_SLICE_SECONDS = 1.0  # Windows interrupts no wait for Ctrl-C
 _log = logging.getLogger(__name__)
 
 
@@ -47,9 +49,13 @@ class Inbox:
 
     def get(self, seconds: float) -> Received | None:
         """Return the next event, or None if there is none within `seconds`."""
-        with contextlib.suppress(queue.Empty):
-            return self._events.get(timeout=max(0.0, seconds))
-        return None
+        until = time.monotonic() + seconds
+        while True:
+            left = max(0.0, until - time.monotonic())
+            with contextlib.suppress(queue.Empty):
+                return self._events.get(timeout=min(left, _SLICE_SECONDS))
+            if left <= _SLICE_SECONDS:
+                return None
 
 
 class Ends:

@@ -189,6 +189,10 @@ class Fleet:
         self._served(self._store.devices())
         return self._status(self._find(rollout_id))
 
+    def order(self, rollout_id: str) -> RolloutOrder:
+        """Return what a rollout was started with. Raises UnknownRollout."""
+        return self._find(rollout_id)
+
     def watch(self, rollout_id: str, timeout: float | None = None) -> Iterator[RolloutStatus]:
         """Yield a rollout's status now and at each change, until done, stopped or rolled back.
 
@@ -251,11 +255,7 @@ class Fleet:
         return served
 
     def _chosen(self, plan: RolloutPlan) -> list[DeviceFacts]:
-        found = [each.facts for each in self.devices(plan.to).devices if each.facts.core]
-        if not found:
-            which = f"with {' '.join(plan.to)}" if plan.to else "with the agent"
-            raise UsageError(f"no device {which} has registered: see 'tinymlaas devices list'")
-        return found
+        return chosen_devices(self.devices(plan.to), plan)
 
     def _check_version(self, order: RolloutOrder) -> None:
         """Refuse a version that is already used: devices identify modules by their version."""
@@ -336,6 +336,19 @@ class Fleet:
 
         enrolled = self._store.enrol(change).devices
         return Enrolment(devices={name: enrolled[name] for name in names})
+
+
+def chosen_devices(meeting: DeviceList, plan: RolloutPlan) -> list[DeviceFacts]:
+    """Return those of the devices `meeting` a plan's conditions that can take a module.
+
+    Raises:
+        UsageError: there is none.
+    """
+    found = [each.facts for each in meeting.devices if each.facts.core]
+    if not found:
+        which = f"with {' '.join(plan.to)}" if plan.to else "with the agent"
+        raise UsageError(f"no device {which} has registered: see 'tinymlaas devices list'")
+    return found
 
 
 def _has_ended(status: RolloutStatus) -> bool:

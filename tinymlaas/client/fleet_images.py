@@ -10,17 +10,20 @@ from typing import Any, Protocol
 
 from tinymlaas.boards.reported import profile_of
 from tinymlaas.client import images, module_download
-from tinymlaas.client.access import Farm
 from tinymlaas.client.orders import Source
 from tinymlaas.contract.errors import Failure, Rejection, ToolchainError
 from tinymlaas.contract.fleet import DeviceFacts
 from tinymlaas.contract.job_status import JobStatus
 from tinymlaas.contract.messages import JobState
 from tinymlaas.contract.report import CandidateStatus, Objective
+from tinymlaas.host_system import NeedsLinux
+from tinymlaas.signing.trust import Trust
 from tinymlaas.storage import image, keys
 from tinymlaas.storage.image import Image
 from tinymlaas.storage.port import ObjectNotFound
 
+# The last two: the farm has made no image, and this machine cannot.
+_NO_IMAGE = (Rejection, ToolchainError, NeedsLinux)
 _COSTS = {
     Objective.LATENCY: "cycles",
     Objective.FLASH: "flash_bytes",
@@ -33,11 +36,17 @@ class _Job(Protocol):
 
 
 class ImageMaker:
-    """Gets images from a farm; `submit` is `Client.submit`."""
+    """Gets images from a farm."""
 
-    def __init__(self, farm: Farm, submit: Callable[..., _Job]) -> None:
-        """Compile nothing yet."""
-        self._farm, self._submit = farm, submit
+    def __init__(
+        self,
+        submit: Callable[..., _Job],
+        reader: Callable[[JobStatus, Trust], module_download.Read],
+        trust: Callable[[], Trust],
+        remarks: list[str],
+    ) -> None:
+        """Send jobs by `submit`, which is a client's, and get their modules by `reader`."""
+        self._submit, self._reader, self._trust, self._remarks = submit, reader, trust, remarks
 
     def make(
         self,
@@ -67,7 +76,7 @@ class ImageMaker:
     def signed(self, made: Image, version: int) -> bytes:
         """Return the file of an image with this version, signed with the user's own key."""
         data, remarks = images.sign(replace(made, version=version))
-        self._farm.remarks += remarks
+        self._remarks += remarks
         return data
 
     def _job(self, model: Source, facts: DeviceFacts, arguments: Mapping[str, Any]) -> _Job:
@@ -92,14 +101,14 @@ class ImageMaker:
         """Return the winner's image or, if it can have none, that of the next best candidate."""
         try:
             return self._image(race)
-        except (Rejection, ToolchainError):  # ToolchainError: no image from the farm, no local gcc
+        except _NO_IMAGE:
             cost = _COSTS[Objective(arguments["objective"])]
             others = (each for at, each in enumerate(race.candidates) if at != race.chosen)
             verified = [each for each in others if each.status is CandidateStatus.VERIFIED]
             for each in sorted(verified, key=lambda each: getattr(each, cost) or 0):
                 compiler = "/".join(filter(None, (each.compiler, each.kernels)))
                 alone = {**arguments, "compiler": compiler, "options": each.options}
-                with contextlib.suppress(Rejection, ToolchainError):
+                with contextlib.suppress(*_NO_IMAGE):
                     return self._image(self._job(model, facts, alone).result())
             raise
 
@@ -107,13 +116,14 @@ class ImageMaker:
         """Take the farm's image, whose digest is in the module's provenance, or make one here."""
         if job.status is not JobState.DONE:
             raise (Rejection if job.status is JobState.REJECTED else Failure)(*job.reasons)
-        farm = self._farm
-        module = module_download.load(farm.read, job, farm.trust()).verified
+        trust = self._trust()
+        read = self._reader(job, trust)
+        module = module_download.load(read, job, trust).verified
         digest = module.statement.image_digest
         if digest is not None:
             key = keys.given(job.tenant, keys.module_image(module.archive.digest, digest))
             with contextlib.suppress(ObjectNotFound):
-                return image.decode(farm.read(key))
+                return image.decode(read(key))
         return images.make(module.archive).image
 
 

@@ -11,6 +11,7 @@ from tinymlaas.client.delivery import check_directory
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.image_report import ImageReport
+from tinymlaas.sandbox_settings import contain
 from tinymlaas.settings import from_environment
 from tinymlaas.signing.ready import notice
 from tinymlaas.signing.signer_process import UserSigner
@@ -28,10 +29,9 @@ _LARGEST_VERSION = (1 << 32) - 1
 
 def make(archive: Archive, address: int | None = None) -> Made:
     """Make a module's image on this machine; see `make_image`."""
-    from tinymlaas.sandbox_settings import contain
+    contain()
     from tinymlaas.workers.device_image.making import make_image
 
-    contain()
     return make_image(archive, from_environment().toolchain_cache, address)
 
 

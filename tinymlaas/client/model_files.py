@@ -10,6 +10,7 @@ from pathlib import Path
 from tinymlaas.client.saved_models import pack
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.inputs import read_input
+from tinymlaas.storage.files import PLAIN
 from tinymlaas.workers.models.onnx_external_data import Range, with_external_data
 
 _ONE_FILE = "save the model as one file (onnx.save(onnx.load('model.onnx'), 'one.onnx'))"
@@ -64,7 +65,9 @@ class _Beside:
                 f"the model {self._model} is too large: the weights beside it may have "
                 f"{self._limit:,} bytes"
             )
-        data = os.pread(file, length, wanted.offset)
+        with open(file, "rb", closefd=False) as stream:
+            stream.seek(wanted.offset)
+            data = stream.read(length)
         if len(data) != length:
             raise UsageError(f"cannot read {wanted.name} beside {self._model}: it has changed")
         return data
@@ -80,7 +83,7 @@ class _Beside:
             folders = (self._model.parent.resolve(), self._model.resolve().parent)
             if place.parent not in folders:
                 raise UsageError(f"{says}, a link to another folder: copy the file itself there")
-            file = os.open(place, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
+            file = os.open(place, os.O_RDONLY | PLAIN | getattr(os, "O_NONBLOCK", 0))
         except FileNotFoundError:
             raise UsageError(
                 f"{says}, which is not beside it: copy it there too, or {_ONE_FILE}"

@@ -11,6 +11,7 @@ from pathlib import Path
 from tinymlaas.client.access import Farm
 from tinymlaas.client.delivery import check_directory, deliver
 from tinymlaas.client.errors import NoModule
+from tinymlaas.client.written_modules import Output
 from tinymlaas.contract.errors import VerificationError
 from tinymlaas.contract.job_status import FetchedModule, JobStatus
 from tinymlaas.contract.messages import CompileOrder, JobState
@@ -88,7 +89,13 @@ def fetch(
     check_directory(directory)
     module = load(farm.read, job, trust, order)
     path = directory / module.filename
-    output = farm.output(path, order) if order is not None else None
+    return write(module, job, path, farm.output(path, order) if order is not None else None)
+
+
+def write(
+    module: Module, job: JobStatus, path: Path, output: Output | None
+) -> tuple[FetchedModule, tuple[str, ...]]:
+    """Write a module to `path`, and its provenance beside it; see `fetch`."""
     remarks = output.check() if output is not None else ()
     deliver(module.archive, module.envelope, path)
     if output is not None:

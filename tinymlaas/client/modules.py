@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -11,7 +12,8 @@ from tinymlaas.contract.manifest import Verification
 from tinymlaas.contract.report import RunReport
 from tinymlaas.inputs import read_input
 from tinymlaas.sandbox_settings import contain
-from tinymlaas.settings import from_environment
+from tinymlaas.settings import Settings, from_environment
+from tinymlaas.signing import known_farms
 from tinymlaas.signing.trust import Trust, key_trust, keyring_trust, own_trust
 from tinymlaas.storage import files
 from tinymlaas.storage.archive import Archive
@@ -22,7 +24,7 @@ from tinymlaas.storage.bundle import (
     envelope_in,
     sigstore_bundle,
 )
-from tinymlaas.storage.dsse import MAX_ENVELOPE_BYTES
+from tinymlaas.storage.dsse import MAX_ENVELOPE_BYTES, signed_by
 from tinymlaas.storage.provenance import ExternalParameters, envelope_name
 from tinymlaas.storage.signing import PublicKey
 from tinymlaas.storage.stored_zip import MAX_ARCHIVE_BYTES
@@ -93,7 +95,7 @@ def verify(path: Path, key: Path | None = None, demands: Demands | None = None) 
             )
         beside = envelope_name(path.name)
         raise VerificationError(f"the module is not signed: {beside} is missing beside it")
-    trust = _trust(demands)
+    trust = _trust(demands, envelope)
     verified = verify_module(
         archive,
         envelope,
@@ -122,7 +124,7 @@ def _beside(path: Path) -> bytes | None:
     return read_input(beside, "signature envelope", MAX_ENVELOPE_BYTES)
 
 
-def _trust(demands: Demands) -> Trust:
+def _trust(demands: Demands, envelopes: bytes) -> Trust:
     """Return the trusted keys; a threshold may be raised above the keyring's, not lowered."""
     settings = from_environment()
     if demands.key is not None and demands.keyring is not None:
@@ -136,13 +138,25 @@ def _trust(demands: Demands) -> Trust:
     elif demands.keyring is not None:
         trust = keyring_trust(settings, demands.keyring, root=demands.root)
     else:
-        trust = own_trust(settings)
+        trust = _usual_trust(settings, envelopes)
     threshold = demands.threshold
     if threshold is None:
         return trust
     if threshold < trust.threshold:
         raise UsageError(f"--threshold {threshold}: the keyring asks for {trust.threshold}")
     return replace(trust, threshold=threshold)
+
+
+def _usual_trust(settings: Settings, envelopes: bytes) -> Trust:
+    """Return the trust in the user's own keys or, if these have not signed, in a farm they use."""
+    farm = None if settings.keyring else known_farms.trust_for(settings, envelopes)
+    if farm is None:
+        return own_trust(settings)
+    with contextlib.suppress(UsageError):  # there are no own keys
+        own = own_trust(settings)
+        if signed_by(envelopes, [entry.key for entry in own.trusted]):  # they may have revoked it
+            return own
+    return farm
 
 
 def write_bundles(checked: Checked, path: Path, output: Path | None) -> list[Path]:

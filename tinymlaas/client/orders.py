@@ -35,6 +35,7 @@ from tinymlaas.workers.user_files.excerpts import UserFile
 _FILE_NAME = 80
 _LONGEST = timedelta(days=36_500)  # that a message takes for a deadline
 _MODEL = "model"
+_ANY_TENANT = "default"
 # Samples of an array that are sent: one more than are used, so that a note says so.
 _CALIBRATED_WITH = 1001
 
@@ -105,6 +106,17 @@ def order_of(
         for payload, file in payloads
         if payload.inline is None
     ]
+
+
+def form_order(model: Source, arguments: Wish) -> tuple[CompileOrder, list[bytes]]:
+    """Return an order for the HTTP API, where a token names the tenant, and all its files.
+
+    Raises:
+        UsageError: see `order_of`.
+    """
+    files = _files(model, arguments, _for_farm)
+    order = _order(_ANY_TENANT, arguments, files, functools.partial(_referred, _ANY_TENANT))
+    return order, [file.data or b"" for file in files]
 
 
 def own_order(tenant: str, model: Source, arguments: Wish) -> tuple[CompileOrder, list[UserFile]]:

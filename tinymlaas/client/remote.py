@@ -10,11 +10,9 @@ from typing import TYPE_CHECKING
 
 from tinymlaas.client.connection import BrokerConnection
 from tinymlaas.client.orders import Source, Wish, order_of
-from tinymlaas.client.written_modules import Output
+from tinymlaas.client.written_modules import Output, output_on_farm
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.messages import CompileOrder
-from tinymlaas.contract.names import module_name
 from tinymlaas.settings import FarmSettings, from_environment
 from tinymlaas.signing.trust import Trust, own_trust
 from tinymlaas.storage import keys
@@ -95,10 +93,4 @@ class RemoteFarm:
 
     def output(self, module: Path, order: CompileOrder) -> Output | None:
         """See `Farm.output`; None if there is no folder to note it in."""
-        try:
-            kept = from_environment().store
-        except UsageError:
-            return None
-        model = Path(order.model.filename)
-        named = order.name != module_name(model.stem)
-        return Output(kept, module, model, named=named, on_farm=True)
+        return output_on_farm(module, order)

@@ -42,7 +42,9 @@ def pack(folder: Path, limit: int) -> bytes:
         for member in members:
             data = read_input(member, "model", left)
             left -= len(data)
-            archive.writestr(zipfile.ZipInfo(member.relative_to(folder).as_posix()), data)
+            entry = zipfile.ZipInfo(member.relative_to(folder).as_posix())
+            entry.create_system = 3  # Unix, on any system
+            archive.writestr(entry, data)
     return sink.getvalue()
 
 

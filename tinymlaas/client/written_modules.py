@@ -15,6 +15,9 @@ from pydantic import ValidationError
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.digest import Sha256, sha256
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.messages import CompileOrder
+from tinymlaas.contract.names import module_name
+from tinymlaas.settings import from_environment
 from tinymlaas.storage import files
 
 _FOLDER = "outputs"
@@ -85,3 +88,13 @@ class Output:
 
     def _place(self) -> Path:
         return self._folder / f"{sha256(str(self._module.resolve()).encode())}.json"
+
+
+def output_on_farm(module: Path, order: CompileOrder) -> Output | None:
+    """Return the file `module` as one of a farm's order; None if there is no folder to note it."""
+    try:
+        kept = from_environment().store
+    except UsageError:
+        return None
+    model = Path(order.model.filename)
+    return Output(kept, module, model, named=order.name != module_name(model.stem), on_farm=True)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import io
-import shlex
 import zipfile
 from collections.abc import Mapping
 from pathlib import Path
@@ -14,6 +13,7 @@ from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.exports.package import Release, files_of, names_of
 from tinymlaas.exports.systems import System
+from tinymlaas.host_system import command_line
 from tinymlaas.storage.archive import Archive
 
 _SUMS = "SHA256SUMS"
@@ -45,7 +45,7 @@ def export(archive: Archive, system: System, directory: Path, release: Release) 
         _write_folder(path, files)
     else:
         write_file(path, _zipped(files, system.zipped_below.format(**names)))
-    install = system.install.format(**names, path=shlex.quote(str(path)))
+    install = system.install.format(**names, path=command_line([str(path)]))
     return Export(system=system.name, path=str(path), install=install)
 
 
@@ -53,12 +53,16 @@ def _zipped(files: Mapping[str, bytes], below: str) -> bytes:
     sink = io.BytesIO()
     folders = {folder for path in files for folder in Path(below + path).parents[:-1]}
     with zipfile.ZipFile(sink, "w") as archive:
-        for folder in sorted(folders):  # Arduino IDE 1 makes none by itself
+        for folder in sorted(
+            folders, key=lambda each: each.parts
+        ):  # Arduino IDE 1 makes none by itself
             archive.mkdir(folder.as_posix(), 0o755)
         for path, content in files.items():
             member = zipfile.ZipInfo(below + path)
             member.external_attr = 0o100644 << 16
             archive.writestr(member, content, zipfile.ZIP_DEFLATED)
+        for member in archive.infolist():
+            member.create_system = 3  # Unix, on any system: else these modes mean nothing
     return sink.getvalue()
 
 
@@ -81,7 +85,7 @@ def _write_folder(folder: Path, files: Mapping[str, bytes]) -> None:
 
 def _sums(folder: Path) -> dict[str, str]:
     file = folder / _SUMS
-    lines = file.read_text(errors="replace").splitlines() if file.is_file() else []
+    lines = file.read_text("utf-8", "replace").splitlines() if file.is_file() else []
     listed = (line.partition("  ") for line in lines)
     return {
         path: digest

@@ -32,15 +32,20 @@ class FarmMember(ServerProcess):
     """
 
     def __init__(
-        self, name: str, arguments: Sequence[str], environment: Mapping[str, str], folder: Path
+        self,
+        name: str,
+        arguments: Sequence[str],
+        environment: Mapping[str, str],
+        folder: Path,
+        port: int | None = None,
     ) -> None:
-        """Choose a port for its pages, if possible the last one; do not start it. The log is
+        """Choose a `port` for its pages, by default the last one; do not start it. The log is
         ``<name>.log`` in `folder`.
 
         Raises:
             RetryableFailure: no port is free.
         """
-        port = kept_port(folder / f"{name}.port")
+        port = port or kept_port(folder / f"{name}.port")
         # -P: import modules from our own path, not from the folder with the logs.
         command = [sys.executable, "-P", "-m", *arguments, "--http-port", str(port)]
         super().__init__(name, command, environment, folder)

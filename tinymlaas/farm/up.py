@@ -23,7 +23,12 @@ from tinymlaas.api import tokens as api
 from tinymlaas.broker.topology import Names
 from tinymlaas.contract.errors import Failure, UsageError
 from tinymlaas.contract.pool_messages import PREPARE_POOL
-from tinymlaas.farm.environment import POOLS_VARIABLE, from_environment, parse_pools
+from tinymlaas.farm.environment import (
+    HTTP_HOST_VARIABLE,
+    POOLS_VARIABLE,
+    from_environment,
+    parse_pools,
+)
 from tinymlaas.farm.farm_process import FarmMember
 from tinymlaas.farm.private_servers import DIRECT, Private, isolate, private_servers
 from tinymlaas.farm.roles import SCHEDULER, Role, roles, tenant_role, worker_role
@@ -68,13 +73,27 @@ _CLIENTS = (
 @dataclass(frozen=True)
 class Wanted:
     """What `farm up` runs: `workers` is the number for each pool, `tenants` are the users of
-    private servers.
+    private servers, `listen` is host and port of the status page and the HTTP API.
     """
 
     state: Path
     private: bool
     workers: Mapping[str, int]
     tenants: tuple[str, ...] = ()
+    listen: tuple[str, int] | None = None
+    print_tokens: bool = False
+
+
+def parse_listen(text: str) -> tuple[str, int]:
+    """Return host and port of ``HOST:PORT``, or of ``PORT`` on this machine alone.
+
+    Raises:
+        UsageError: it is neither.
+    """
+    host, _, port = text.rpartition(":")
+    if not re.fullmatch(r"[0-9]{1,5}", port) or not 1 <= int(port) <= 65535:
+        raise UsageError(f"--listen {text[:80]}: write PORT or HOST:PORT, as in 0.0.0.0:9100")
+    return host.strip("[]") or "127.0.0.1", int(port)
 
 
 def parse_workers(pools: Sequence[str]) -> dict[str, int]:
@@ -279,6 +298,8 @@ class _Farm:
         host = self.environment.get(settings.DEVICES_HOST_VARIABLE) or "127.0.0.1"
         for tenant, port in self._device_ports.items():
             self.say(f"devices of {tenant} register at {host}, port {port + 1} (DTLS)")
+        if self.wanted.print_tokens:
+            self._print_tokens()
         self.say(f"ready: . {self.wanted.state.absolute() / ENV_FILE}   (Ctrl-C drains)")
         try:
             while not stop.wait(1.0):
@@ -293,6 +314,15 @@ class _Farm:
             if self._hurry.is_set() and self.private is not None:
                 self.private.kill()
         self.say("stopped; unfinished jobs continue when the farm is started again")
+
+    def _print_tokens(self) -> None:
+        """Print the tokens that this farm has made: a container's files are hard to get at."""
+        for token in self.opened.values():
+            self.say(f"token of the status page: {token}")
+        for tenant in self.wanted.tenants if self.private else ():
+            self.say(f"for tenant {tenant}: {api.URL_VARIABLE}={self.scheduler.url}")
+            token = _api_token(self.wanted.state, tenant)
+            self.say(f"for tenant {tenant}: {api.TOKEN_VARIABLE}={token}")
 
     def keyring(self) -> Path:
         """Return the keyring with the keys of all pools; their signers have made these.
@@ -313,12 +343,15 @@ class _Farm:
     def _member(self, name: str, arguments: list[str], role: str, **variables: str) -> FarmMember:
         own = self.private.variables_of(role) if self.private is not None else {}
         environment = {**self.environment, **own, **variables}
+        port = None
         if role == SCHEDULER:
             environment |= self.opened
+            if self.wanted.listen is not None:
+                environment[HTTP_HOST_VARIABLE], port = self.wanted.listen
         else:  # this token shows the jobs of all tenants
             environment.pop(TOKEN_VARIABLE, None)
             environment.pop(api.TOKENS_VARIABLE, None)
-        return FarmMember(name, arguments, environment, self.wanted.state.absolute() / "log")
+        return FarmMember(name, arguments, environment, self.wanted.state.absolute() / "log", port)
 
     def _await_ready(self) -> None:
         waiting = list(self.members)

@@ -12,13 +12,14 @@ import threading
 from pathlib import Path
 
 from tinymlaas.contract.errors import Failure, StoreError, TinymlaasError
+from tinymlaas.host_system import is_linux, need_linux
 from tinymlaas.observability.log_lines import LOG_FORMAT_VARIABLE
 from tinymlaas.settings import Settings
 from tinymlaas.signing.ready import Ready
-from tinymlaas.storage.key_folder import public_key_of
+from tinymlaas.storage.key_folder import public_key_of, signing_key
 from tinymlaas.storage.provenance import LOCAL_BUILDER
 from tinymlaas.storage.remote_signer import RemoteSigner
-from tinymlaas.storage.signing import PublicKey
+from tinymlaas.storage.signing import PublicKey, Signer
 from tinymlaas.workers.processes import guardian
 
 _READY_SECONDS = 30.0
@@ -127,6 +128,8 @@ class UserSigner:
 
     def __init__(self, settings: Settings) -> None:
         """Use the key that `settings` name, or the signer that runs elsewhere already."""
+        if settings.signer:
+            need_linux("a signer in another process")
         self._settings = settings
         self._own = None if settings.signer else _kept(settings.keys.absolute())
         self._made: Ready | None = None
@@ -173,7 +176,12 @@ class UserSigner:
         if self._own is not None:
             self._own.close()
 
-    def _signer(self) -> RemoteSigner:
+    def _signer(self) -> Signer:
+        if self._own is not None and not is_linux():  # no model is parsed here, to keep it from
+            key = signing_key(self._settings.keys)
+            if key.created:
+                self._made = Ready(str(key.private_path), str(key.public_path), created=True)
+            return key.signer
         if self._own is not None:
             runs = self._own.pid is not None
             self._remote = RemoteSigner(self._own.ensure())

@@ -18,7 +18,7 @@ from tinymlaas.storage.provenance import LOCAL_BUILDER, pool_builder
 from tinymlaas.storage.verify import TrustedKey, trusted_key
 
 MAX_KEY_BYTES = 1 << 16
-_SEEN = "seen"
+SEEN = "seen"  # below the folder of keys: the newest version of each keyring
 
 
 @dataclass(frozen=True)
@@ -74,7 +74,7 @@ def keyring_trust(
     data = read_input(path, "keyring", MAX_KEYRING_BYTES)
     wanted = None if root is None else checked_fingerprint(root)
     keyring = open_keyring(data, wanted)
-    first = check_version(settings.keys / _SEEN, keyring, data)
+    first = check_version(settings.keys / SEEN, keyring, data)
     remarks: tuple[str, ...] = ()
     own = key_folder.root_public_key(settings.keys)
     if first and wanted is None and own != keyring.root_key:

@@ -177,6 +177,23 @@ class Records:
         data = dsse.join(found)
         return Download(f"{_filename(end)}.zip.intoto.jsonl", len(data), iter((data,)))
 
+    def image(self, end: JobEnd, image_digest: str) -> Download | None:
+        """Return the module's image for devices that has this digest, None if there is none.
+
+        Raises:
+            Busy, StoreError: see `end`.
+        """
+        digest = _digest(end)
+        if digest is None:
+            return None
+        try:
+            with self._place():
+                key = keys.given(end.tenant, keys.module_image(digest, image_digest))
+                data = self._store.get(key)
+        except ObjectNotFound:
+            return None
+        return Download(f"{_filename(end)}.tmi", len(data), iter((data,)))
+
     def report(self, record: JobEnded) -> Answer | None:
         """Return the report of a job, None if nothing was compiled for it.
 

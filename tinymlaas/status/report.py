@@ -59,7 +59,7 @@ def page(
     sheets = (FOLDER / "static" / name for name in ("style.css", "report.css"))
     return _TEMPLATES.page(
         "report.html",
-        style=Markup("".join(sheet.read_text() for sheet in sheets)),  # noqa: S704 - our own files
+        style=Markup("".join(sheet.read_text("utf-8") for sheet in sheets)),  # noqa: S704 - our own files
         policy=POLICY,
         version=__version__,
         result=result,

@@ -14,23 +14,24 @@ import tempfile
 import threading
 import types
 from collections.abc import Iterator
-from multiprocessing import forkserver
-from multiprocessing.context import ForkServerProcess
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from tinymlaas.contract.errors import CompilerCrashed
 from tinymlaas.workers.processes import guardian
 
+if TYPE_CHECKING:  # Windows has no fork server, and imports this module all the same
+    from multiprocessing.context import ForkServerProcess
+
 _LOG_TAIL = 400
 
-_context = multiprocessing.get_context("forkserver")
 _main_hidden = threading.Lock()
 _one_log: Path | None = None
 
 
 def preload(*modules: str) -> None:
     """Have the fork server import `modules` at its start; no effect if it runs already."""
-    _context.set_forkserver_preload([__name__, *modules])
+    multiprocessing.set_forkserver_preload([__name__, *modules])
 
 
 def all_logs_to(log: Path) -> None:
@@ -85,6 +86,8 @@ def launch(process: ForkServerProcess) -> None:
 
 def warm_up() -> None:
     """Start the fork server now, so that the first task need not wait for its imports."""
+    from multiprocessing import forkserver
+
     _guard_server()
     with _no_main():
         forkserver.ensure_running()

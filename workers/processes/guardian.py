@@ -139,7 +139,7 @@ class _Guardian:
         self._lock = threading.Lock()
         self._things: set[str] = set()
         self._process: subprocess.Popen[bytes] | None = None
-        self.idle = False
+        self.idle = sys.platform == "win32"  # no shell there, and nothing that starts processes
 
     def begin(self) -> None:
         """Start the guardian if it does not run."""

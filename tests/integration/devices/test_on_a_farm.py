@@ -12,7 +12,7 @@ import pytest
 
 from tests.integration.build.networks import five_layers
 from tests.services.farm import farm
-from tinymlaas import Client, RolloutPlan
+from tinymlaas import Client, HttpClient, RolloutPlan
 from tinymlaas.broker.connection import connect
 from tinymlaas.client import images, modules
 from tinymlaas.contract.digest import sha256
@@ -21,13 +21,19 @@ from tinymlaas.contract.fleet import DeviceCounts, RolloutChanged
 from tinymlaas.devices.simulation import Devices
 from tinymlaas.storage import image
 
+TOKEN = "the-token-of-the-tenant"
 
+
+@pytest.mark.parametrize("way", ["amqp", pytest.param("http", marks=pytest.mark.slow)])
 def test_a_model_reaches_the_chosen_devices(
-    tmp_path: Path, simulator: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, simulator: Path, monkeypatch: pytest.MonkeyPatch, way: str
 ) -> None:
     model = tmp_path / "net.tflite"
     model.write_bytes(five_layers(3))
-    with farm(tmp_path / "farm", ["cmsis-nn"]) as running, connect(running.amqp_url, "t") as broker:
+    with (
+        farm(tmp_path / "farm", ["cmsis-nn"], TINYMLAAS_API_TOKENS=f"default={TOKEN}") as running,
+        connect(running.amqp_url, "t") as broker,
+    ):
         port = running.device_server()
         keys = {
             "TINYMLAAS_KEYRING": f"{running.environment['TINYMLAAS_KEYS']}/keyring.json",
@@ -42,7 +48,8 @@ def test_a_model_reaches_the_chosen_devices(
         queue = channel.queue_declare("", exclusive=True).method.queue
         channel.queue_bind(queue, running.names.fleets, "default.*.done")
         try:
-            with Client() as client, monkeypatch.context() as without_toolchain:
+            client = Client() if way == "amqp" else HttpClient(running.schedulers[0].url, TOKEN)
+            with client, monkeypatch.context() as without_toolchain:
                 without_toolchain.setattr(images, "make", Mock(side_effect=ToolchainError("gcc")))
                 fleet, deadline = client.fleet, time.monotonic() + 120
                 fleet.label(["sim-1", "sim-3"], {"site": "oslo"})
@@ -56,6 +63,10 @@ def test_a_model_reaches_the_chosen_devices(
                 body = next(channel.consume(queue, inactivity_timeout=120))[2]
                 assert RolloutChanged.model_validate_json(body).data.devices == DeviceCounts(done=2)
                 assert [d.facts.module for d in fleet.devices().devices] == ["net", "", "net"]
+                *_, last = fleet.watch(order.rollout_id, 60)
+                assert (last.summary(),) == fleet.rollouts().rollouts
+                assert fleet.steer(order.rollout_id, "stop").commands == 1
+                fleet.remove(["sim-2"])
                 module = Path(client.fetch(client.jobs().ended[0].job_id, tmp_path).module)
         finally:
             devices.kill()

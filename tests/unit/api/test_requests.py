@@ -6,6 +6,7 @@ import inspect
 import tempfile
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from datetime import UTC, datetime
 from typing import Any
 from unittest.mock import Mock
 
@@ -14,16 +15,18 @@ from openapi_spec_validator import OpenAPIV31SpecValidator
 
 from tests.services.http_api import SECONDS, Http
 from tests.unit.farm.test_web import get, spoken
-from tinymlaas import Client
+from tinymlaas import Client, HttpClient
 from tinymlaas.api import application, bodies, tokens
 from tinymlaas.api.application import Api
 from tinymlaas.api.jobs import NewJob
+from tinymlaas.boards import catalog
 from tinymlaas.client.errors import NoScheduler, NotFinished
 from tinymlaas.client.orders import Wish, order_of
 from tinymlaas.client.uploads import Upload
 from tinymlaas.contract.errors import StoreError, UsageError
 from tinymlaas.contract.job_status import JobStatus
 from tinymlaas.contract.queue_messages import JobList
+from tinymlaas.contract.race import Limits, Race
 from tinymlaas.farm.http_server import serve
 from tinymlaas.status.application import Health, Pages
 
@@ -138,6 +141,37 @@ def test_a_large_file_is_ordered_from_disk_as_its_bytes_would_be() -> None:
     model, on_disk, order, to_store = seen
     assert (model.data, on_disk, model.stream.closed, to_store) == (None, True, True, [model])
     assert order.model == order_of("acme", content, wish)[0].model
+
+
+def test_the_http_client_orders_what_the_python_client_would() -> None:
+    wish = {
+        "device": catalog.get("rpi-pico").model_copy(update={"name": "mine"}),
+        "name": "Net_1",
+        "compiler": "cmsis-nn/portable",
+        "objective": "ram",
+        "race": Race(weights={"ram": 2, "flash": 1}, limits=Limits(ram_bytes=9, accuracy=0.5)),
+        "first": True,
+        "budget": 1.5,
+        "shapes": {"größe": (1, 2)},
+        "options": {"fma": "on"},
+        "calibration": b"samples\r\n",
+        "activations": "int16x8",
+        "quantised_only": True,
+        "data": b"labelled",
+        "priority": 0,
+        "deadline": datetime(2100, 1, 1, tzinfo=UTC),
+        "signature": "7",
+        "sequence": True,
+    }
+    assert {"board", *wish} == set(vars(Wish()))
+    seen = []
+
+    def submit(model: Any, job_id: str, traceparent: str | None, **given: Any) -> Any:
+        seen.append(order_of("acme", model, Wish(**given))[0])
+        return Mock(id=job_id)
+
+    HttpClient(served(Mock(submit=submit, tenant="acme")), ACME).submit(b"model", **wish)
+    assert seen == [order_of("acme", b"model", Wish(**wish))[0]]
 
 
 def test_an_upload_without_room_says_so(http: Http, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -187,7 +187,7 @@ def test_compile_has_those_that_make_sense_on_ones_own_machine() -> None:
     assert list(given)[:3] == ["model", "board", "directory"]
     elsewhere = {"board", "device", "priority", "deadline"}
     wishes = {each.name: each for each in fields(Wish) if each.name not in elsewhere}
-    assert set(given) == {"model", "board", "directory", *wishes}
+    assert set(given) == {"model", "board", "directory", "farm", "token", *wishes}
     for name, each in wishes.items():
         assert (given[name].default, given[name].annotation) == (each.default, each.type)
     assert {"Client", "compile"} <= set(dir(tinymlaas))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import shlex
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -13,6 +13,9 @@ from tinymlaas.contract.manifest import Level
 from tinymlaas.contract.names import symbol_prefix
 from tinymlaas.contract.quantisation import QuantisationReport
 from tinymlaas.contract.report import CandidateReport, CandidateStatus, CompileResult, name_of
+from tinymlaas.host_system import command_line
+
+_PYTHON = "python" if sys.platform == "win32" else "python3"
 
 
 def brief(result: CompileResult, board: DeviceProfile | None) -> Iterator[tuple[str, str]]:
@@ -91,14 +94,14 @@ def next_steps(result: CompileResult, board: str) -> Iterator[str]:
         return
     module = Path(result.module)
     name = module.stem.removesuffix(f"-{board}")
-    unpack = shlex.join(["python3", "-m", "zipfile", "-e", str(module), name])
+    unpack = command_line([_PYTHON, "-m", "zipfile", "-e", str(module), name])
     yield f"module      {module}"
     yield f"next        {unpack}"
     loaded = any(report.machine == "node" for report in result.candidates)
     interface = ("lib/{}.mjs" if loaded else "include/{}.h").format(symbol_prefix(name))
     yield f"            unpacks it; {name}/{interface} says how to call it"
     if any(report.machine == GPU_STAND_IN for report in result.candidates):
-        yield f"            tinymlaas verify {shlex.quote(str(module))} --gpu cuda  # or webgpu"
+        yield f"            tinymlaas verify {command_line([str(module)])} --gpu cuda  # or webgpu"
     others = len(result.candidates) - 1
     if others:
         rest = "the other candidate" if others == 1 else f"{others} other candidates"

@@ -6,7 +6,10 @@ import contextlib
 import os
 import select
 import socket
-from collections.abc import Iterator
+import sys
+import time
+from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Protocol
 
 from tinymlaas.contract.errors import Failure, UsageError
@@ -16,6 +19,7 @@ _TCP_BAUD = 9_600  # the speed of a UART behind a TCP connection is unknown, so 
 _BITS = 10  # for each byte on the line: start bit, 8 data bits, stop bit
 _TCP = ("tcp://", "socket://")
 _CHUNK = 4096
+_POLL_SECONDS = 0.02
 
 
 class LinkFailed(Failure):
@@ -44,7 +48,7 @@ class Link(Protocol):
 
 @contextlib.contextmanager
 def opened(place: str) -> Iterator[Link]:
-    """Open ``/dev/ttyACM0``, ``/dev/ttyACM0:57600`` (baud; default 115200) or ``tcp://host:port``.
+    """Open ``/dev/ttyACM0``, ``COM3``, ``COM3:57600`` (baud; default 115200) or ``tcp://host:port``.
 
     Raises:
         UsageError: `place` has another form, the device does not exist, may not be used or does not
@@ -65,14 +69,17 @@ class _Descriptor:
         self.name = name
         self.speed = speed
         self._descriptor = descriptor
+        self._read: Callable[[int], bytes] = partial(os.read, descriptor)
+        self._write: Callable[[bytes], int] = partial(os.write, descriptor)
+        self._close: Callable[[], None] = partial(os.close, descriptor)
         os.set_blocking(descriptor, False)
 
     def send(self, data: bytes, seconds: float) -> None:
         """See `Link.send`."""
         while data:
             self._wait_to_write(seconds)
-            with self._broken(), contextlib.suppress(BlockingIOError):
-                data = data[os.write(self._descriptor, data[:_CHUNK]) :]
+            with _broken(self.name), contextlib.suppress(BlockingIOError):
+                data = data[self._write(data[:_CHUNK]) :]
 
     def receive(self, seconds: float) -> bytes:
         """See `Link.receive`."""
@@ -80,8 +87,8 @@ class _Descriptor:
         if not ready:
             return b""
         try:
-            with self._broken():
-                data = os.read(self._descriptor, _CHUNK)
+            with _broken(self.name):
+                data = self._read(_CHUNK)
         except BlockingIOError:  # another process has the device open and was faster
             return b""
         if not data:
@@ -90,21 +97,67 @@ class _Descriptor:
 
     def close(self) -> None:
         """Close the descriptor."""
-        os.close(self._descriptor)
+        self._close()
 
     def _wait_to_write(self, seconds: float) -> None:
         _, ready, _ = select.select([], [self._descriptor], [], max(0.0, seconds))
         if not ready:
             raise LinkFailed(f"{self.name} accepts no bytes: is flow control on, and nobody reads?")
 
-    @contextlib.contextmanager
-    def _broken(self) -> Iterator[None]:
+
+class _Socket(_Descriptor):
+    """A link over TCP. On Windows a socket is no file descriptor."""
+
+    def __init__(self, name: str, connection: socket.socket) -> None:
+        self.name, self.speed = name, _TCP_BAUD / _BITS
+        self._descriptor = connection.fileno()
+        self._read, self._write, self._close = connection.recv, connection.send, connection.close
+        connection.setblocking(False)
+
+
+class _ComPort:
+    """A link over a serial port of Windows, which `select` cannot wait for."""
+
+    def __init__(self, name: str, path: str, baud: int) -> None:
+        import serial
+
+        self.name, self.speed = name, baud / _BITS
         try:
-            yield
-        except BlockingIOError:
-            raise
-        except OSError as error:
-            raise LinkFailed(f"{self.name}: {error.strerror or error}") from None
+            self._port = serial.Serial(path, baud, timeout=_POLL_SECONDS)
+        except (OSError, ValueError) as error:
+            raise UsageError(
+                f"--serial {name}: {path} cannot be opened: {error}; is the board plugged in, and "
+                "does no other program use the port?"
+            ) from None
+
+    def send(self, data: bytes, seconds: float) -> None:
+        """See `Link.send`."""
+        with _broken(self.name):
+            self._port.write_timeout = seconds + len(data) / self.speed
+            self._port.write(data)
+
+    def receive(self, seconds: float) -> bytes:
+        """See `Link.receive`."""
+        until = time.monotonic() + seconds
+        with _broken(self.name):
+            while True:
+                data: bytes = self._port.read(self._port.in_waiting or 1)
+                if data or time.monotonic() >= until:
+                    return data
+
+    def close(self) -> None:
+        """Close the port."""
+        self._port.close()
+
+
+@contextlib.contextmanager
+def _broken(name: str) -> Iterator[None]:
+    try:
+        yield
+    except BlockingIOError:
+        raise
+    except OSError as error:
+        raise LinkFailed(f"{name}: {error.strerror or error}") from None
 
 
 def _tcp(place: str) -> _Descriptor:
@@ -121,15 +174,17 @@ def _tcp(place: str) -> _Descriptor:
         reason = getattr(error, "strerror", None) or error
         raise LinkFailed(f"{place} cannot be reached: {reason}") from None
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    return _Descriptor(place, connection.detach(), _TCP_BAUD / _BITS)
+    return _Socket(place, connection)
 
 
-def _tty(place: str) -> _Descriptor:
-    import termios
-
+def _tty(place: str) -> _Descriptor | _ComPort:
     path, _, speed = place.rpartition(":")
     if not path or not speed.isdecimal():
         path, speed = place, str(_BAUD)
+    if sys.platform == "win32":
+        return _ComPort(place, path, int(speed) or _BAUD)
+    import termios
+
     baud = getattr(termios, f"B{speed}", None)
     if baud is None or speed == "0":
         raise UsageError(f"--serial {place}: {speed} is no speed a serial device here can have")

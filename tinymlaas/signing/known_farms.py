@@ -1,0 +1,79 @@
+"""Trusts a farm's keyring on first use and refuses another root later, as SSH does with hosts.
+
+Each farm has a file below the folder of keys, which holds its URL and the fingerprint of its root.
+The newest keyring of that root is kept by `storage.keyring_versions`.
+"""
+
+from __future__ import annotations
+
+import re
+from datetime import UTC, datetime
+from pathlib import Path
+
+from tinymlaas.contract.digest import sha256
+from tinymlaas.contract.errors import StoreError, VerificationError
+from tinymlaas.settings import Settings
+from tinymlaas.signing.trust import SEEN, Trust
+from tinymlaas.storage import dsse, files
+from tinymlaas.storage.keyring import Keyring, open_keyring
+from tinymlaas.storage.keyring_versions import check_version, newest
+
+_FOLDER = "farms"
+
+
+def meet(settings: Settings, url: str, data: bytes) -> Trust:
+    """Return the trust in the keyring `data` that the farm at `url` has sent, and remember it.
+
+    Raises:
+        VerificationError: it is not sound, older than one seen before, or of another root.
+        StoreError: it cannot be remembered.
+    """
+    keyring = open_keyring(data)
+    root = keyring.root_key.fingerprint
+    readable = re.sub(r"[^a-z0-9.]+", "-", url.partition("://")[2].lower())[:60]
+    path = settings.keys / _FOLDER / f"{readable}-{sha256(url.encode())[:8]}.txt"
+    try:
+        files.make_private_folder(path.parent)
+        first = not path.exists() and files.create(path, f"{url} {root}\n".encode(), path.parent)
+    except OSError as error:
+        raise StoreError(
+            f"cannot remember the farm's keys in {path.parent} ({error.strerror or error}): give a "
+            "folder that can be written in TINYMLAAS_KEYS"
+        ) from error
+    if (known := _read(path)[1]) != root:
+        raise VerificationError(
+            f"the farm at {url} has other keys than before (root {root[:16]}…, was {known[:16]}…): "
+            f"if it was set up anew, delete {path}; if not, somebody else answers in its place"
+        )
+    check_version(settings.keys / SEEN, keyring, data)
+    new = f"the farm at {url} is new here: its keys are trusted from now on (root {root})"
+    return _trust(keyring, (new,) if first else ())
+
+
+def trust_for(settings: Settings, envelopes: bytes) -> Trust | None:
+    """Return the trust in the known farm whose key has signed one of `envelopes`; None if none.
+
+    Raises:
+        StoreError: what is known of a farm cannot be read.
+    """
+    for path in sorted((settings.keys / _FOLDER).glob("*.txt")):
+        url, root = _read(path)
+        keyring = newest(settings.keys / SEEN, root)
+        if keyring is not None and dsse.signed_by(envelopes, [each.key for each in keyring.keys]):
+            return _trust(keyring, (f"the module is signed by the farm at {url}",))
+    return None
+
+
+def _trust(keyring: Keyring, remarks: tuple[str, ...]) -> Trust:
+    return Trust(keyring.trusted(datetime.now(UTC)), keyring.threshold, remarks)
+
+
+def _read(path: Path) -> tuple[str, str]:
+    """Return the URL and the root in a farm's file."""
+    try:
+        found = re.fullmatch(rb"([!-~]+) ([0-9a-f]{64})\s*", files.read(path))
+    except OSError as error:
+        raise StoreError(f"cannot read {path}: {error.strerror or error}") from error
+    if found is None:
+        raise StoreError(f"{path} is damaged: delete it, and the farm is met anew")
+    return found[1].decode(), found[2].decode()
