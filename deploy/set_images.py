@@ -22,6 +22,7 @@ from tinymlaas.contract.errors import TinymlaasError, UsageError
 
 UNSET = "sha256:" + 64 * "0"
 OVERLAYS = Path(__file__).parent / "k8s" / "overlays"
+_NO_POD = "private-farm"  # built with the others, but no part of a cluster
 _OURS = "tinymlaas/"
 _DIGEST = re.compile(r"sha256:[0-9a-f]{64}")
 _HEAD = """\
@@ -93,7 +94,7 @@ def _built(path: Path) -> dict[str, tuple[str, str]]:
         found = {
             f"{_OURS}{target}": (_repository(built["image.name"]), built["containerimage.digest"])
             for target, built in targets.items()
-            if isinstance(built, dict) and "containerimage.digest" in built
+            if isinstance(built, dict) and "containerimage.digest" in built and target != _NO_POD
         }
     except (OSError, ValueError, AttributeError, KeyError) as error:
         raise UsageError(

@@ -89,6 +89,7 @@ jobs:
           helm lint --strict out/chart
           helm package out/chart --destination out
           grep -F "$REGISTRY/" out/chart/images.txt >out/images.txt
+          echo "$REGISTRY/private-farm@$(jq --raw-output '."private-farm"."containerimage.digest"' out/images.json)" >>out/images.txt
 
       - name: Scan the images
         run: |

@@ -117,6 +117,20 @@ ARG TFLM_PREBUILD
 RUN python -B -m tinymlaas.workers.compilers.tflm.prebuild ${TFLM_PREBUILD}
 ENTRYPOINT ["python", "-m", "tinymlaas.workers", "--pool", "tflm"]
 
+# A whole farm with its own RabbitMQ and S3 server, for one machine. Its state is in the volume /farm.
+FROM with-msp430 AS private-farm
+COPY prune/debian.sh /tmp/
+RUN apt-get update \
+    && apt-get install --yes --no-install-recommends rabbitmq-server \
+    && sh /tmp/debian.sh \
+    && install --directory --owner 10001 --group 10001 --mode 700 /farm
+COPY --from=packages /opt/tinymlaas /opt/tinymlaas
+COPY --from=ours /ours/opt /opt
+ENV HOME=/farm \
+    TINYMLAAS_DEVICES_HOST=0.0.0.0
+EXPOSE 9100
+ENTRYPOINT ["tinymlaas", "farm", "up", "--private", "--state", "/farm/state", "--listen", "0.0.0.0:9100", "--print-tokens"]
+
 FROM ${IMAGE} AS image
 ARG BASE_IMAGE
 ARG IMAGE

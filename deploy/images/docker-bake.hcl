@@ -48,6 +48,7 @@ variable "SOURCE_DATE_EPOCH" {
 }
 
 # Workers are for linux/amd64 only: tflite-micro, which judges modules, has no other wheel.
+# The private farm has these platforms too, as Apple silicon would else emulate its sandbox.
 variable "SCHEDULER_PLATFORMS" {
   default = "linux/amd64"
 }
@@ -59,7 +60,7 @@ group "default" {
 target "farm" {
   name = image
   matrix = {
-    image = ["scheduler", "worker-tvm", "worker-tflm", "worker-cmsis-nn", "worker-prepare"]
+    image = ["scheduler", "worker-tvm", "worker-tflm", "worker-cmsis-nn", "worker-prepare", "private-farm"]
   }
   context = "deploy/images"
   contexts = merge(
@@ -76,7 +77,7 @@ target "farm" {
     SOURCE_DATE_EPOCH = SOURCE_DATE_EPOCH
     TFLM_PREBUILD     = TFLM_PREBUILD
   }
-  platforms = split(",", image == "scheduler" ? SCHEDULER_PLATFORMS : "linux/amd64")
+  platforms = split(",", contains(["scheduler", "private-farm"], image) ? SCHEDULER_PLATFORMS : "linux/amd64")
   tags      = ["${REGISTRY}/${image}:${TAG}"]
   attest    = ["type=provenance,mode=max"]
 }

@@ -17,6 +17,7 @@ from pathlib import Path
 import pytest
 
 from scripts.image_locks import IMAGES
+from tests.integration.images import private_farm
 from tests.integration.images.buildah import Builder, Image, output
 from tests.integration.pods.container import Container
 from tests.integration.pods.farm import Farm, opened
@@ -44,6 +45,7 @@ MOST_MB = {
     "worker-cmsis-nn": 1650,
     "worker-tflm": 2400,
     "worker-tvm": 1850,
+    "private-farm": 3300,
     "worker-prepare": 1350,
 }
 
@@ -157,6 +159,10 @@ def test_the_scheduler_serves_a_job_and_its_pages(farm, client, tmp_path):
     assert curl(token, "/v1/jobs/web/module", "-o", tmp_path / "zip", "-w%{http_code}") == "200"
     for path in ("/", "/jobs/acme/web"):
         assert "acme" in curl(farm.cluster.data("Secret", "status-page")["token"], path)
+
+
+def test_the_private_farm_does_what_its_page_says(images, cli):
+    private_farm.check(images["private-farm"], cli)
 
 
 @pytest.mark.skipif(not CMSIS_NN, reason="TINYMLAAS_TEST_CMSIS_NN names no tree")

@@ -50,6 +50,6 @@ def test_buildx_reads_the_bake_file():
         assert target["args"]["IMAGE"] == name
         assert target["args"]["SOURCE_DATE_EPOCH"] == "1790000000"
         assert target["tags"] == [f"tinymlaas/{name}:1.0"]
-        assert ("linux/arm64" in target["platforms"]) == (name == "scheduler")
+        assert ("linux/arm64" in target["platforms"]) == (name in ("scheduler", "private-farm"))
         tree = {name.removeprefix("worker-")} & {"tflm", "cmsis-nn"}
         assert set(target["contexts"]) == {"wheel", *tree}
