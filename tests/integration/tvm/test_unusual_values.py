@@ -112,6 +112,17 @@ def test_an_index_of_onnx_out_of_range_takes_the_nearest_end(name: str, tmp_path
     np.testing.assert_allclose(run(model, [FAR], tmp_path)[0], wanted.ravel(), atol=1e-6)
 
 
+def test_an_index_may_be_chosen_by_a_comparison_as_in_a_tree(tmp_path) -> None:
+    nodes = [
+        node("LessOrEqual", ["x", "threshold"], ["holds"]),
+        node("Where", ["holds", "leaf", "beyond"], ["at"]),
+        node("Gather", ["votes", "at"], ["y"]),
+    ]
+    constants = {"threshold": np.float32(0), "leaf": np.int64([1]), "beyond": np.int64([7])}
+    model = build(nodes, {"x": (2,)}, ["y"], constants | {"votes": np.float32([3, 4, 5])})
+    assert run(model, [np.float32([-1, 1])], tmp_path)[0].tolist() == [4, 5]
+
+
 def test_a_token_out_of_range_takes_the_nearest_row(tmp_path) -> None:
     """Keras' Embedding, with its token numbers as floats."""
     table = f32(5, 3)

@@ -12,6 +12,7 @@ from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.workers.compilers.program.graph import Array
 from tinymlaas.workers.compilers.program.onnx_reader.node_evaluation import NOT_FOLDED, evaluate
 from tinymlaas.workers.compilers.program.onnx_reader.nodes import Node, operator_name
+from tinymlaas.workers.models.onnx_stand_ins import stand_in
 
 if TYPE_CHECKING:
     import onnx
@@ -202,8 +203,9 @@ class Walk:
         from onnx import defs, numpy_helper
         from onnx.shape_inference import infer_node_outputs
 
+        like = stand_in(node)
         try:
-            schema = defs.get_schema(node.op_type, self.opset, node.domain)
+            schema = defs.get_schema(like.op_type, self.opset, like.domain)
         except defs.SchemaError:
             return {}
         known = {name: self.types[name] for name in node.input if name in self.types}
@@ -215,7 +217,7 @@ class Walk:
             if name in self._arrays and self._arrays[name].size <= _SHAPE_VALUES
         }
         try:
-            return dict(infer_node_outputs(schema, node, known, small, opset_imports=self.opsets))
+            return dict(infer_node_outputs(schema, like, known, small, opset_imports=self.opsets))
         except Exception as error:
             reason = str(error).strip().splitlines()[0] if str(error) else type(error).__name__
             raise UnsupportedModel(f"{node.op_type}: {reason}") from error
