@@ -36,8 +36,11 @@ class Repeat:
 
 
 def plan(samples: int, *, stateful: bool, sequence: bool, brief: bool) -> tuple[Repeat, ...]:
-    """Return the repeats after a run of `samples` samples; `brief` ones try one kind of garbage."""
-    first = min(samples, FIRST)
+    """Return the repeats after a run of `samples` samples.
+
+    A `brief` plan, for a slow simulator, has one kind of garbage and sequences of two samples.
+    """
+    first = min(samples, 2 if brief else FIRST)
     if first == 0:
         return ()
     # With state, a sample gives the same only after the same predecessors. What a reset or init
