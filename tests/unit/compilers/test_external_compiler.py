@@ -12,6 +12,7 @@ import pytest
 from tests.contract.compilers.cases import task_of
 from tinymlaas.contract.compiler import Estimate
 from tinymlaas.contract.errors import CompilerCrashed, UnsupportedModel, UsageError
+from tinymlaas.contract.model import ModelFormat
 from tinymlaas.workers.compilers import external_compiler
 from tinymlaas.workers.compilers.interface import Output
 from tinymlaas.workers.compilers.registry import discover
@@ -272,3 +273,22 @@ def test_an_estimate_is_asked_of_who_makes_them(tmp_path: Path) -> None:
 def test_a_broken_estimate_is_named(tmp_path: Path, verb: str, reason: str) -> None:
     with pytest.raises(CompilerCrashed, match=reason):
         estimated(tmp_path, verb)
+
+
+@pytest.mark.parametrize(
+    ("said", "operator", "stateful"),
+    [
+        ({"init": "start", "stateful": True}, "ADD", True),
+        ({"init": "start"}, "SVDF", True),
+        ({"init": "start"}, "ADD", False),
+    ],
+)
+def test_state_is_declared_or_seen_in_the_model(
+    tmp_path: Path, said: dict[str, object], operator: str, stateful: bool
+) -> None:
+    body = f"(out/'m.c').touch()\n(out/'compiled.json').write_text(json.dumps(good | {said!r}))"
+    task, model = task_of(["Relu"])
+    use = task.summary.operators[0].model_copy(update={"name": operator})
+    summary = task.summary.model_copy(update={"format": ModelFormat.TFLITE, "operators": (use,)})
+    task = task.model_copy(update={"summary": summary})
+    assert plugin(tmp_path / "plugin", body).compile(task, model).compiled.stateful == stateful

@@ -57,3 +57,9 @@ def test_a_tensor_must_lie_well_in_the_arena(offset, arena, said):
     broken = compiled((tensor("x", (1,), DType.INT32, offset),), (), arena)
     with pytest.raises(CompilerCrashed, match=f"tensor x .*{said}"):
         c_interface.source("kws", broken)
+
+
+def test_only_a_module_with_state_has_a_reset_and_that_needs_an_init():
+    assert "reset" not in c_interface.header("kws", DENSE.compiled)
+    with pytest.raises(CompilerCrashed, match="no init to reset it"):
+        c_interface.source("kws", DENSE.compiled.model_copy(update={"stateful": True}))

@@ -67,8 +67,9 @@ def exported(archive: Archive, port: Port, file: str) -> dict[str, bytes]:
     files |= libraries
     golden = decode_golden(archive.members)
     if port is Port.SEMIHOSTING:
-        specs = ([t.spec for t in side] for side in (manifest.inputs, manifest.outputs))
-        files[INPUTS] = harness_streams.encode(samples_of(golden.inputs, golden.samples), *specs)
+        inputs, outputs = ([t.spec for t in side] for side in (manifest.inputs, manifest.outputs))
+        samples = samples_of(golden.inputs, golden.samples)
+        files[INPUTS] = harness_streams.encode(samples, inputs, outputs)
     table = "".join(_table(manifest, archive.digest, port))
     files["tinymlaas_module.c"] = table.encode()
     files["harness.mk"] = harness_texts.fragment(
