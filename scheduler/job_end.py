@@ -68,6 +68,8 @@ def end_event(
     order = job.plan.order if job.plan else read_order(job.order)
     device = order.device.name if order.device else None
     notes = job.plan.notes if job.plan else ()
+    chosen = result.candidates[result.chosen] if result and result.chosen is not None else None
+    notes += chosen.coverage.notes if chosen and chosen.coverage else ()
     end = JobEnd(
         tenant=job.tenant,
         job_id=job.job_id,

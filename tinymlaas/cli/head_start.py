@@ -18,7 +18,7 @@ _BUILD = (
     "compilers.cmsis_nn.compile_model",
     "toolchains.library_job",
     "toolchains.board_fit_job",
-    "build.reference_outputs",
+    "reference.jobs",
     "verify.run",
 )
 

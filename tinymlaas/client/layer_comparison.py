@@ -13,8 +13,8 @@ from tinymlaas.settings import from_environment
 from tinymlaas.signing.signer_process import UserSigner
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore
-from tinymlaas.workers.build.build_stages import promises_exactness
 from tinymlaas.workers.build.candidate import Workbench
+from tinymlaas.workers.build.judging import promises_exactness
 from tinymlaas.workers.build.layer_probe import Found, Probe, can_probe
 from tinymlaas.workers.compilers.registry import discover
 from tinymlaas.workers.packing.golden_vectors import decode_golden, samples_of

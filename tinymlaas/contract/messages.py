@@ -179,7 +179,9 @@ class ExtendedEvent(Event):
 
 
 _NEWER_IN_ORDER: Fields = {"device": {"timing": True}}
-_NEWER_IN_REPORT = dict.fromkeys(("cycles", "milliseconds", "microjoules", "cycle_level"), True)
+_NEWER_IN_REPORT = dict.fromkeys(
+    ("cycles", "milliseconds", "microjoules", "cycle_level", "coverage"), True
+)
 
 
 class Payload(Model):

@@ -177,7 +177,7 @@ class TaskEnded(ExtendedEvent):
     """A worker has finished with a task; sent again after a redelivery."""
 
     TYPE: ClassVar[str] = "tinymlaas.pool.outcome.v1"
-    NEWER: ClassVar[Fields] = {"outcome": {"report": {"work": True}}}
+    NEWER: ClassVar[Fields] = {"outcome": {"report": {"work": True, "coverage": True}}}
     type: Literal["tinymlaas.pool.outcome.v1"] = "tinymlaas.pool.outcome.v1"
     data: TaskEnd
 

@@ -10,6 +10,7 @@ from typing import Annotated, Any
 from pydantic import BeforeValidator, ConfigDict, Field
 
 from tinymlaas.contract.base import Model, added
+from tinymlaas.contract.coverage import Coverage
 from tinymlaas.contract.manifest import LayerNumerics, Level, RegionUse, SectionUse, Verification
 from tinymlaas.contract.quantisation import QuantisationReport
 from tinymlaas.contract.timing import ModelCheck, ModuleProfile, Work
@@ -72,6 +73,8 @@ class CandidateReport(Model):
     `estimated_flash_bytes` and `estimated_ram_bytes` were predicted before compiling. `sandbox` is
     what the compiler ran in: ``bubblewrap``, or ``none`` if a user asked for that.
 
+    `coverage` says on how many inputs the errors were measured, and whether that check is weak.
+
     `cycles`, `milliseconds` and `microjoules` are for one inference on the job's board, obtained as
     `cycle_level` says, and left out if unknown. A worker does not know the board: it reports
     `work`, from which the scheduler computes them. Linux and WebAssembly have a time but no cycles.
@@ -107,6 +110,7 @@ class CandidateReport(Model):
     max_abs_error: float | None = None
     max_rel_error: float | None = None
     bit_exact: bool | None = None
+    coverage: Coverage | None = added(None)
     machine: str | None = None
     level: Level | None = None
     size_level: Level | None = None

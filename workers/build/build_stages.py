@@ -10,32 +10,24 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-import numpy as np
 from numpy.typing import NDArray
 
 from tinymlaas.contract.accelerators import GPU
-from tinymlaas.contract.compiler import Compiled, CompilerDescription, CompileTask, Estimate
+from tinymlaas.contract.compiler import Compiled, Estimate
+from tinymlaas.contract.coverage import COVERAGE_PATH, Coverage
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.errors import (
     CompilerCrashed,
-    Failure,
-    Rejection,
-    TinymlaasError,
     UnsupportedModel,
 )
 from tinymlaas.contract.jobs import CandidateJob
 from tinymlaas.contract.manifest import (
-    PARTLY_STEPWISE,
-    STEPWISE,
     CompilerUsed,
     Footprint,
-    Layers,
     Level,
     ModuleManifest,
-    Numerics,
     Verification,
 )
-from tinymlaas.contract.model import ModelSummary
 from tinymlaas.contract.progress import Progress
 from tinymlaas.contract.report import candidate_name
 from tinymlaas.contract.timing import WORK_PATH, ModuleWork
@@ -43,17 +35,23 @@ from tinymlaas.storage.port import ObjectStore
 from tinymlaas.storage.sbom import SBOM_PATH
 from tinymlaas.workers import sandbox
 from tinymlaas.workers.build.accelerator_work import with_accelerator
-from tinymlaas.workers.build.layer_probe import CannotProbe, Probe, can_probe
+from tinymlaas.workers.build.judging import (
+    Judge,
+    Verdict,
+    by_second_reference,
+    is_its_own_reference,
+    promises_exactness,
+)
 from tinymlaas.workers.build.reference_outputs import Reference, reference_of, stored_reference
 from tinymlaas.workers.build.size_estimate import check_room, hint
-from tinymlaas.workers.build.stepwise_proof import prove
 from tinymlaas.workers.compilers.interface import Compiler, Output
 from tinymlaas.workers.models import class_names
-from tinymlaas.workers.models.onnx_quantised import rounds_between
 from tinymlaas.workers.packing.archive_layout import header_path, library_path, pack
 from tinymlaas.workers.packing.float_origin import made_from_float
-from tinymlaas.workers.packing.golden_vectors import Golden, encode_golden, samples_of
+from tinymlaas.workers.packing.golden_vectors import Golden, encode_golden
 from tinymlaas.workers.packing.materials import bill_of
+from tinymlaas.workers.reference import budget
+from tinymlaas.workers.reference.runners import ModelFiles
 from tinymlaas.workers.sandbox import Step
 from tinymlaas.workers.toolchains import float_abi, webassembly
 from tinymlaas.workers.toolchains.board_fit import link, object_footprint
@@ -62,19 +60,12 @@ from tinymlaas.workers.toolchains.footprint import with_stack
 from tinymlaas.workers.toolchains.static_library import Library, build_library
 from tinymlaas.workers.toolchains.toolchain import cannot_link, check_installed
 from tinymlaas.workers.verify import mspdebug, tflm_host
-from tinymlaas.workers.verify.layer_differences import describe_layers
 from tinymlaas.workers.verify.machines import CannotSimulate
-from tinymlaas.workers.verify.numerics import (
-    FLOAT32_TOLERANCE,
-    QUANTIZED_TOLERANCE,
-    compare,
-    tolerances,
-    within,
-)
 from tinymlaas.workers.verify.run import RunResult, run_module
 
 Array = NDArray[Any]
 _NO_GPU = "not executed on a GPU: 'tinymlaas verify MODULE --gpu cuda' (or webgpu) does that"
+_ONLY_ITSELF = "its numbers are not verified: only its own interpreter runs this model"
 
 
 @dataclass(frozen=True)
@@ -83,9 +74,10 @@ class Proof:
 
     footprint: Footprint
     verification: Verification | None = None
-    reference: Reference | None = None
+    golden: Golden | None = None
     remark: str = ""
     work: ModuleWork | None = None
+    coverage: Coverage | None = None
 
 
 @dataclass(frozen=True)
@@ -96,6 +88,7 @@ class Product:
     archive: bytes
     remark: str = ""
     work: ModuleWork | None = None
+    coverage: Coverage | None = None
 
 
 class Stages:
@@ -122,8 +115,8 @@ class Stages:
         self._from_float = False
         self._classes: tuple[str, ...] = ()
 
-    def run(self, data: bytes) -> Product:
-        """Build the module of the static model `data`.
+    def run(self, files: ModelFiles) -> Product:
+        """Build the module of a model.
 
         `estimate` is set as soon as it is known, even if the build fails later.
 
@@ -133,7 +126,7 @@ class Stages:
                 measured stack.
             Failure: a compiler or tool failed, or the module computes wrong numbers.
         """
-        task = self._task
+        task, data = self._task, files.static
         check_installed(task.target.core)
         self._from_float = made_from_float(data)
         self._classes = class_names.of_model(data)
@@ -144,7 +137,7 @@ class Stages:
         library = build_library(output.files, compiled, task.name, task.target, cache=self._cache)
         unlinkable = cannot_link(task.target.core, objects=bool(compiled.objects))
         if compiled.unlinked:
-            return self._product(output, library, self._on_host(data, compiled, library))
+            return self._product(output, library, self._on_host(files, compiled, library))
         try:
             if unlinkable:
                 raise CannotLink(unlinkable)
@@ -153,22 +146,17 @@ class Stages:
         except CannotLink as error:
             footprint = object_footprint(library, compiled, task.target)
             return self._product(output, library, Proof(footprint, remark=str(error)))
-        reference = self._reference(data)
-        proof = self._prove(data, compiled, library, footprint, reference)
-        return self._product(output, library, proof)
+        return self._product(output, library, self._prove(files, compiled, library, footprint))
 
-    def _on_host(self, data: bytes, compiled: Compiled, library: Library) -> Proof:
+    def _on_host(self, files: ModelFiles, compiled: Compiled, library: Library) -> Proof:
         """Verify a module that stays source code by running its interpreter on the host."""
         unlinked = compiled.unlinked
         assert unlinked is not None  # noqa: S101 - for the type checker
-        reference = self._reference(data)
+        reference = self._reference(files)
         self._say("running on the host")
-        golden = reference.golden
-        samples = samples_of(golden.inputs, golden.samples)
-        arguments = (data, samples, len(self._task.summary.outputs), unlinked.arena)
         outputs = sandbox.call(
             "tinymlaas.workers.verify.tflm_host:run_samples",
-            *arguments,
+            *(files.static, reference.samples, len(files.summary.outputs), unlinked.arena),
             returns=list[list[Array]],
             step=Step.REFERENCE,
             what=unlinked.interpreter,
@@ -183,32 +171,27 @@ class Stages:
             level=Level.HOST,
         )
         footprint = object_footprint(library, compiled, self._task.target)
-        return Proof(footprint, self._judge(ran, reference), reference, unlinked.reason)
+        proof = Proof(footprint, golden=reference.golden, remark=unlinked.reason)
+        return self._judged(proof, files, reference, ran)
 
     def _prove(
-        self,
-        data: bytes,
-        compiled: Compiled,
-        library: Library,
-        footprint: Footprint,
-        reference: Reference,
+        self, files: ModelFiles, compiled: Compiled, library: Library, footprint: Footprint
     ) -> Proof:
         """Run the module if a simulator can, and check its numbers and its stack."""
+        reference, target = self._reference(files), self._task.target
         try:
             ran = self._run(compiled, library, reference)
         except CannotSimulate as error:
             if compiled.accelerator is not None:
                 raise UnsupportedModel(f"its command streams cannot be verified: {error}") from None
-            return Proof(footprint, None, reference, f"linked but not run: {error}")
-        if rounds_between(self._task.summary):
-            verification, reference = self._judge_stepwise(ran, reference, data)
-        else:
-            verification = self._judge(ran, reference, data)
-        if verification.stack_bytes is not None:
-            footprint = with_stack(footprint, verification.stack_bytes, self._task.target)
-        remark = _NO_GPU if self._task.target.accelerator == GPU else ""
+            return Proof(footprint, golden=reference.golden, remark=f"linked but not run: {error}")
+        remark = _NO_GPU if target.accelerator == GPU else ""
         work = with_accelerator(ran.work, compiled.accelerator)
-        return Proof(footprint, verification, reference, remark, work)
+        proof = Proof(footprint, golden=reference.golden, remark=remark, work=work)
+        proof = self._judged(proof, files, reference, ran)
+        if ran.stack_bytes is None:
+            return proof
+        return replace(proof, footprint=with_stack(footprint, ran.stack_bytes, target))
 
     def _product(self, output: Output, library: Library, proof: Proof) -> Product:
         """Pack the module, with golden vectors if the reference has run."""
@@ -217,16 +200,18 @@ class Stages:
         manifest = self._manifest(output.compiled, library, proof)
         if self._task.target.core is Core.WASM32 and not output.compiled.unlinked:
             members |= webassembly.members(library, manifest)
-        if proof.reference is not None:
+        if proof.golden is not None:
             summary = self._task.summary
-            members |= encode_golden(proof.reference.golden, summary.inputs, summary.outputs)
+            members |= encode_golden(proof.golden, summary.inputs, summary.outputs)
         if proof.work is not None:
             members[WORK_PATH] = proof.work.model_dump_json().encode()
         members |= class_names.members(self._classes)
+        if proof.coverage is not None:
+            members[COVERAGE_PATH] = proof.coverage.model_dump_json().encode()
         members[SBOM_PATH] = bill_of(
             manifest, self._task.summary.format, from_float=self._from_float
         )
-        return Product(manifest, pack(manifest, members), proof.remark, proof.work)
+        return Product(manifest, pack(manifest, members), proof.remark, proof.work, proof.coverage)
 
     def _other_library(self, output: Output, library: Library) -> dict[str, bytes]:
         """Return the library for firmware with the other float ABI, if the target has two.
@@ -260,98 +245,54 @@ class Stages:
         _check_boundary(output.compiled, self._job)
         return output
 
-    def _reference(self, data: bytes) -> Reference:
+    def _reference(self, files: ModelFiles) -> Reference:
+        """Return as many of the model's inputs as the target's simulator has time for."""
         self._say("running the reference")
-        return stored_reference(
-            self._job, self._pool, self._store, lambda: reference_of(data, self._job)
-        )
+        found = stored_reference(self._job, self._pool, self._store, lambda: reference_of(files))
+        further = budget.further(self._task.summary, self._task.target)
+        return found.first(budget.GOLDEN_SAMPLES + further)
 
     def _run(self, compiled: Compiled, library: Library, reference: Reference) -> RunResult:
         if self._task.target.core is Core.MSP430:
             mspdebug.check_duration(self._task.summary)
         self._say("running in the simulator")
-        task, golden = self._task, reference.golden
         return run_module(
             library,
-            task.name,
-            task.target,
+            self._task.name,
+            self._task.target,
             compiled,
-            samples_of(golden.inputs, golden.samples),
+            reference.samples,
             cache=self._cache,
             layers=compiled.layers,
+            thorough=True,
         )
 
-    def _judge(self, ran: RunResult, reference: Reference, data: bytes = b"") -> Verification:
-        """Compare the outputs of `ran` with the reference's; fail if they differ too much.
-
-        With the model's `data`, differences beyond rounding are traced to their layer.
-        """
-        self._say("comparing with the reference")
-        task, golden = self._task, reference.golden
-        expected = samples_of(golden.outputs, golden.samples)
-        stepped = rounds_between(task.summary)
-        bounds = tolerances(task.summary.outputs, expected, stepped=stepped)
-        exact = reference.exact and promises_exactness(self._compiler.describe(), task.summary)
-        if exact:
-            bounds = [0.0] * len(bounds)
-        numerics = compare(expected, ran.outputs, bounds)
-        layers, finding = None, ""
-        if data and not numerics.bit_exact and numerics.max_rel_error > FLOAT32_TOLERANCE:
-            layers, finding = self._layers(
-                data, ran, golden, exact=exact, failed=not within(numerics)
-            )
-        if not within(numerics):
-            raise Failure(
-                f"{self._job.compiler} computes other numbers than {reference.name}: off by "
-                f"{numerics.max_rel_error:.2g} of the range on {ran.machine}, allowed "
-                f"{numerics.tolerance:.2g}",
-                *([finding] if finding else []),
-            )
-        return _verification(ran, reference, numerics, layers)
-
-    def _judge_stepwise(
-        self, ran: RunResult, reference: Reference, data: bytes
-    ) -> tuple[Verification, Reference]:
-        """Judge a quantised ONNX model by its layers; add the proven outputs to `reference`."""
-        self._say("comparing layer by layer")
-        summary, golden = self._task.summary, reference.golden
-        proof = prove(
-            Probe(self._job, self._compiler, data, False, self._cache), reference, ran.outputs
+    def _judged(
+        self, proof: Proof, files: ModelFiles, reference: Reference, ran: RunResult
+    ) -> Proof:
+        """Return `proof` with the verdict on `ran`; fail if its numbers are wrong."""
+        job = self._job
+        exact = promises_exactness(self._compiler.describe(), files.summary)
+        judge = Judge(job, files, self._compiler, exact, self._cache, ran.machine, self._say)
+        verdict: Verdict | None = judge.generated(reference, ran.outputs)
+        if verdict is not None and is_its_own_reference(job.compiler, reference):
+            verdict = by_second_reference(verdict, reference, ran.outputs)
+        if verdict is None:
+            return replace(proof, remark="; ".join(filter(None, (proof.remark, _ONLY_ITSELF))))
+        verification = Verification(
+            level=ran.level,
+            machine=ran.machine,
+            simulator=ran.simulator,
+            reference=verdict.reference,
+            samples=verdict.golden.samples,
+            instructions=ran.instructions,
+            stack_bytes=ran.stack_bytes,
+            numerics=verdict.numerics,
+            layers=verdict.layers,
         )
-        if proof is None:
-            return self._judge(ran, reference), reference
-        # How far the steps have added up is a fact to report, and room for whoever repeats the run.
-        expected = samples_of(golden.outputs, golden.samples)
-        numerics = compare(expected, ran.outputs, [1.0] * len(summary.outputs))
-        room = max(QUANTIZED_TOLERANCE, numerics.max_rel_error + FLOAT32_TOLERANCE)
-        numerics = numerics.model_copy(update={"tolerance": room})
-        how = STEPWISE if proof.whole else PARTLY_STEPWISE
-        reference = replace(reference, name=reference.name + how)
-        if proof.whole and _on_integers(self._task):
-            proven = tuple(map(np.stack, zip(*ran.outputs, strict=True)))
-            reference = replace(reference, golden=replace(golden, proven=proven))
-        return _verification(ran, reference, numerics, proof.layers), reference
-
-    def _layers(
-        self, data: bytes, ran: RunResult, golden: Golden, *, exact: bool, failed: bool
-    ) -> tuple[Layers | None, str]:
-        """Return where the numbers begin to differ, or why that is unknown.
-
-        The same inputs must always give the same archive, so a crash, time limit or kill must not
-        just leave this out. Only a candidate that has `failed`, and is not stored, continues
-        without it.
-        """
-        if not can_probe(self._compiler):
-            return None, ""
-        self._say("comparing layer by layer")
-        probe = Probe(self._job, self._compiler, data, exact, self._cache)
-        try:
-            found = probe.look(golden, ran.outputs).layers
-        except TinymlaasError as error:
-            if not failed and not isinstance(error, Rejection | CannotProbe | CannotSimulate):
-                raise
-            return None, f"its layers could not be compared: {error}"
-        return found, describe_layers(found)
+        return replace(
+            proof, verification=verification, golden=verdict.golden, coverage=verdict.coverage
+        )
 
     def _manifest(self, compiled: Compiled, library: Library, proof: Proof) -> ModuleManifest:
         description = self._compiler.describe()
@@ -377,41 +318,6 @@ class Stages:
             files=(),
             stateful=compiled.stateful,
         )
-
-
-def _verification(
-    ran: RunResult, reference: Reference, numerics: Numerics, layers: Layers | None
-) -> Verification:
-    return Verification(
-        level=ran.level,
-        machine=ran.machine,
-        simulator=ran.simulator,
-        reference=reference.name,
-        samples=reference.golden.samples,
-        instructions=ran.instructions,
-        stack_bytes=ran.stack_bytes,
-        numerics=numerics,
-        layers=layers,
-    )
-
-
-def _on_integers(task: CompileTask) -> bool:
-    """Return whether a quantised ONNX model computes the same with every C compiler."""
-    from tinymlaas.workers.compilers.program.onnx_reader.table import INTEGER_OPERATORS
-
-    known = all(use.name in INTEGER_OPERATORS.get(use.dtype, ()) for use in task.summary.operators)
-    return known and task.options.get("integer-onnx") != "off"
-
-
-def promises_exactness(compiler: CompilerDescription, summary: ModelSummary) -> bool:
-    """Return whether `compiler` promises the reference's bits for all operators of the model."""
-    exact = {
-        (support.dtype, operator)
-        for support in compiler.operators
-        if support.exact and support.format == summary.format
-        for operator in support.operators
-    }
-    return all((use.dtype, use.name) in exact for use in summary.operators)
 
 
 def _check_boundary(compiled: Compiled, job: CandidateJob) -> None:

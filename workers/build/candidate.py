@@ -196,16 +196,17 @@ def _stored_image(data: bytes, bench: Workbench) -> str | None:
 def _built(job: CandidateJob, bench: Workbench, expected: tuple[str, str] | None) -> Outcome:
     """Run all stages and store the module."""
     from tinymlaas.workers.build.build_stages import Stages
+    from tinymlaas.workers.build.reference_outputs import model_files
 
     compiler = bench.compilers.get(job.compiler)
     if expected is not None:  # a user's folder of compilers may change while a worker runs
         found = compiler.describe()
         if (found.version, found.build) != expected:
             raise OtherCompiler(f"{job.compiler} has changed since this worker started")
-    data = bench.store.get(keys.blob(job.static_digest))
+    files = model_files(job, bench.store)
     stages = Stages(job, compiler, bench.store, bench.toolchain_cache, bench.progress, bench.pool)
     try:
-        product = stages.run(data)
+        product = stages.run(files)
     except DoesNotFit as error:
         return Outcome(report=_too_large(job, error, stages.estimate))
     digest = sha256(product.archive)
@@ -259,6 +260,7 @@ def _report(job: CandidateJob, product: Product, digest: str) -> CandidateReport
             "bit_exact": found.numerics.bit_exact,
             "machine": found.machine,
             "level": found.level,
+            "coverage": product.coverage,
         }
     if on_host and not job.task.target.accelerator:  # the sizes would leave out the interpreter
         numbers |= {"flash_bytes": None, "ram_bytes": None, "sections": (), "regions": ()}

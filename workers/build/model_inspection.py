@@ -73,6 +73,8 @@ def inspect_stored(
     _check(found)
     progress.end("model", "inspected")
     store.put(keys.blob_of(found.model), found.model)
+    if found.model != data:
+        store.put(keys.blob_of(data), data)  # the reference runs it
     inspection = Inspection(
         source_digest=model.digest,
         static_digest=sha256(found.model),

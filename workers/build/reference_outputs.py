@@ -1,28 +1,23 @@
-"""Computes the reference's outputs for a model, once for all its candidates.
+"""Gets inputs for a model and the references' outputs from the sandbox, once for all candidates.
 
-Each pool has its own, since its workers judge by them what they sign.
+Each pool stores its own, since its workers judge by them what they sign.
 """
 
 from __future__ import annotations
 
 import io
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from importlib import metadata
 from typing import Annotated, Any
 
 import numpy as np
 from numpy.typing import NDArray
-from pydantic import Field
+from pydantic import Field, ValidationError
 
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.digest import digest_of
-from tinymlaas.contract.errors import (
-    CompilerCrashed,
-    InvalidModel,
-    UnsupportedModel,
-    UsageError,
-)
+from tinymlaas.contract.errors import CompilerCrashed, Rejection, UsageError
 from tinymlaas.contract.jobs import CandidateJob
 from tinymlaas.contract.model import ModelFormat, ModelSummary
 from tinymlaas.contract.tensors import TensorSpec
@@ -30,139 +25,173 @@ from tinymlaas.storage import keys
 from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound, ObjectStore
 from tinymlaas.workers import sandbox
 from tinymlaas.workers.build.model_inspection import check_boundary
-from tinymlaas.workers.models.onnx_quantised import rounds_between
-from tinymlaas.workers.packing.golden_vectors import Golden
+from tinymlaas.workers.packing.golden_vectors import Golden, samples_of
+from tinymlaas.workers.reference import budget
+from tinymlaas.workers.reference.budget import GOLDEN_SAMPLES
+from tinymlaas.workers.reference.jobs import Effort, Findings
+from tinymlaas.workers.reference.runners import ModelFiles
 from tinymlaas.workers.sandbox import Step
 from tinymlaas.workers.source_digest import service_digest
 from tinymlaas.workers.user_files.npz import Npz
 from tinymlaas.workers.user_files.zip_files import ZipLimits
-from tinymlaas.workers.verify.numerics import WORST
 
-GOLDEN_SAMPLES = 5
-_LONGEST_NAME = 100
-_NAME = "name"
-_BESIDES_BYTES = 2048  # for each array: its header, its directory entries, and all of `_Name`
-_LIBRARIES = ("onnxruntime", "ai-edge-litert", "tflite-micro", "numpy")  # what outputs depend on
+_FACTS = "facts"
+_BESIDES_BYTES = 2048  # for each array: its header, its directory entries, and all of `Facts`
+_LIBRARIES = ("onnx", "onnxruntime", "ai-edge-litert", "tflite-micro", "numpy")
 _IMPORTS = {
-    ModelFormat.ONNX: ("tinymlaas.workers.models.ort",),
-    ModelFormat.TFLITE: ("ai_edge_litert.interpreter", "tflite_micro"),
+    ModelFormat.ONNX: ("tinymlaas.workers.models.ort", "onnx.reference.ops"),
+    ModelFormat.TFLITE: ("ai_edge_litert.interpreter", "tflite_micro", "tflite"),
 }
 
 Array = NDArray[Any]
+_Line = Annotated[str, Field(max_length=400, pattern=r"^[ -~]*$")]
+_Name = Annotated[_Line, Field(min_length=1, max_length=100)]
+
+
+class Facts(Model):
+    """The reference's `name`, whether the bits must match, and the rest of its `Findings`."""
+
+    name: _Name
+    exact: bool = False
+    second: _Name | None = None
+    as_given: bool = True
+    needed: int = 0
+    remark: _Line = ""
 
 
 @dataclass(frozen=True)
 class Reference:
-    """Golden vectors and the implementation that computed them; `exact` if the bits must match."""
+    """Inputs with the reference's outputs, and the `second` reference's for the first few."""
 
-    name: str
-    golden: Golden
-    exact: bool = False
+    facts: Facts
+    vectors: Golden
+    second: tuple[Array, ...] = ()
+
+    @property
+    def name(self) -> str:
+        """The implementation and its version."""
+        return self.facts.name
+
+    @property
+    def golden(self) -> Golden:
+        """The first of the generated inputs, which modules carry with them."""
+        return self.vectors.part(slice(GOLDEN_SAMPLES))
+
+    @property
+    def samples(self) -> list[list[Array]]:
+        """The inputs one by one."""
+        return samples_of(self.vectors.inputs, self.vectors.samples)
+
+    def first(self, count: int) -> Reference:
+        """Return it with only the first `count` inputs."""
+        second = tuple(each[:count] for each in self.second)
+        return replace(self, vectors=self.vectors.part(slice(count)), second=second)
 
 
-@dataclass(frozen=True)
-class Answers:
-    """A reference's name, its outputs for each sample, and whether the bits must match."""
+def model_files(job: CandidateJob, store: ObjectStore) -> ModelFiles:
+    """Return the job's model; without the user's file if the store has lost it."""
+    static, source = store.get(keys.blob(job.static_digest)), None
+    if job.source_digest != job.static_digest:
+        try:
+            source = store.get(keys.blob(job.source_digest))
+        except ObjectNotFound:
+            source = b""  # no reference runs it, so the result says that it is not as given
+    return ModelFiles(job.task.summary, static, source, job.signature)
 
-    name: str
-    outputs: list[list[Array]]
-    exact: bool
 
-
-def reference_of(data: bytes, job: CandidateJob) -> Reference:
-    """Return golden inputs for the job's model `data`, and the reference's outputs.
-
-    The reference reads the model in the sandbox. The inputs are chosen outside, and the outputs
-    must have the types and shapes of the model's. Two inputs are extreme. If the reference has no
-    finite result for one of them (as in a division by a norm of 0), or refuses it, another sample
-    replaces it.
+def reference_of(files: ModelFiles) -> Reference:
+    """Return the golden inputs and the further ones, as one sequence, with the outputs for them.
 
     Raises:
         UnsupportedModel: the reference lacks an operator, or refuses the model.
-        CompilerCrashed: it crashed, or returned outputs that are not the model's; or the job's
-            summary is beyond the limits.
+        CompilerCrashed: it crashed, or returned tensors that are not the model's; or the summary is
+            beyond the limits.
     """
-    from tinymlaas.workers.models.sample_inputs import edge_inputs, golden_inputs
-
-    summary = job.task.summary
+    summary = files.summary
     check_boundary(summary)
-    usual = golden_inputs(summary, GOLDEN_SAMPLES)
-    if rounds_between(summary):
-        _fill_ranges(data, summary, usual[1:3])
-    edges = edge_inputs(summary)
-    inputs = [*usual[: -len(edges)], *edges]
+    found = _tried(lambda effort: _call("generated", files, effort), *Effort)
+    return _checked(found, summary, range(GOLDEN_SAMPLES, _most(summary) + 1))
+
+
+def reference_for(files: ModelFiles, samples: Sequence[Sequence[Array]]) -> Reference:
+    """Return the user's `samples` that the model has finite outputs for, with these outputs.
+
+    Raises:
+        UnsupportedModel: there are none. For other errors see `reference_of`.
+    """
+    found = _tried(lambda effort: _call("given", files, samples, effort), Effort.BOTH, Effort.ONE)
+    return _checked(found, files.summary, range(1, len(samples) + 1))
+
+
+def leeway_of(files: ModelFiles, name: str, vectors: Golden, *, sequence: bool) -> Array:
+    """Return for each sample and output how far rounding alone moves the reference `name`."""
+    samples = samples_of(vectors.inputs, vectors.samples)
+    found: Array = _call("leeway_of", files, samples, name, sequence, returns=Array)
+    if found.shape != (vectors.samples, len(vectors.outputs)) or not (found >= 0).all():
+        raise CompilerCrashed("the reference returned another leeway than requested")
+    return found
+
+
+def _call(function: str, files: ModelFiles, *arguments: Any, returns: Any = Findings) -> Any:
+    return sandbox.call(
+        f"tinymlaas.workers.reference.jobs:{function}",
+        files,
+        *arguments,
+        returns=returns,
+        step=Step.REFERENCE,
+        what="the reference",
+        imports=_IMPORTS[files.summary.format],
+    )
+
+
+def _tried(ask: Callable[[Effort], Findings], *efforts: Effort) -> Findings:
+    """Ask with less and less effort: the second reference or an unusual input may be to blame."""
+    for effort in efforts[:-1]:
+        try:
+            return ask(effort)
+        except (Rejection, CompilerCrashed):
+            continue
+    return ask(efforts[-1])
+
+
+def _most(summary: ModelSummary) -> int:
+    return GOLDEN_SAMPLES + budget.further(summary)
+
+
+def _checked(found: Findings, summary: ModelSummary, counts: range) -> Reference:
+    second = found.second
     try:
-        answers = _asked(data, job, inputs)
-        numbers = [_finite(outputs) for outputs in answers.outputs]
-    except (UnsupportedModel, InvalidModel, CompilerCrashed):  # perhaps only for the extremes
-        numbers = [False] * len(inputs)
-    if not all(numbers[-len(edges) :]):
-        kept = [
-            sample for sample, known in zip(edges, numbers[-len(edges) :], strict=True) if known
-        ]
-        inputs = [*usual[: GOLDEN_SAMPLES - len(kept)], *kept]
-        answers = _asked(data, job, inputs)
-    golden = Golden(_stacked(inputs), _stacked(answers.outputs))
-    return Reference(answers.name, golden, answers.exact)
+        facts = Facts(
+            name=found.answers.name,
+            exact=found.answers.exact,
+            second=second and second.name,
+            as_given=found.as_given,
+            needed=found.needed,
+            remark=found.remark,
+        )
+    except ValidationError:
+        raise CompilerCrashed("the reference returned an invalid name or remark") from None
+    vectors = Golden(tuple(found.inputs), tuple(found.answers.outputs))
+    reference = Reference(facts, vectors, tuple(second.outputs) if second else ())
+    if (fault := _fault(reference, summary, counts)) is not None:
+        raise CompilerCrashed(f"the reference returned {fault}")
+    return reference
 
 
-def _fill_ranges(data: bytes, summary: ModelSummary, samples: list[list[Array]]) -> None:
-    """Draw floats anew over the range that they are quantised to: values near 1 may be one step."""
-    ranges: dict[str, tuple[float, float]] = sandbox.call(
-        "tinymlaas.workers.models.onnx_stepwise:input_ranges",
-        *(data, samples[0]),
-        returns=dict[str, tuple[float, float]],
-        step=Step.REFERENCE,
-        what="the reference",
-    )
-    rng = np.random.default_rng(int(summary.digest, 16))
-    for position, spec in enumerate(summary.inputs):
-        low, high = ranges.get(spec.name, (0.0, 0.0))
-        for sample in samples if -WORST < low < high < WORST else ():
-            sample[position] = rng.uniform(low, high, spec.shape).astype(spec.dtype.value)
-
-
-def _asked(data: bytes, job: CandidateJob, inputs: list[list[Array]]) -> Answers:
-    answers: Answers = sandbox.call(
-        "tinymlaas.workers.build.reference_outputs:answers_of",
-        data,
-        job,
-        inputs,
-        returns=Answers,
-        step=Step.REFERENCE,
-        what="the reference",
-        imports=_IMPORTS[job.task.format],
-    )
-    _check(answers, job.task.summary.outputs)
-    return answers
-
-
-def _finite(outputs: list[Array]) -> bool:
-    return all(bool(np.isfinite(each).all()) for each in outputs)
-
-
-def answers_of(data: bytes, job: CandidateJob, inputs: list[list[Array]]) -> Answers:
-    """Return the reference's outputs for `inputs`; runs in the sandbox."""
-    from tinymlaas.workers.models.reference import open_reference
-
-    reference = open_reference(data, job.task.format, job.task.summary.dtype)
-    outputs = [reference.run(each) for each in inputs]
-    return Answers(reference.name, outputs, reference.exact)
-
-
-def _check(answers: Answers, specs: Sequence[TensorSpec]) -> None:
-    wanted = [(np.dtype(spec.dtype.value), spec.shape) for spec in specs]
-    for sample in answers.outputs:
-        if [(array.dtype, array.shape) for array in sample] != wanted:
-            raise CompilerCrashed("the reference returned outputs that are not the model's")
-    if len(answers.outputs) != GOLDEN_SAMPLES:
-        raise CompilerCrashed("the reference returned other samples than requested")
-    if not answers.name.isprintable() or not 0 < len(answers.name) <= _LONGEST_NAME:
-        raise CompilerCrashed("the reference returned an invalid name")
-
-
-def _stacked(samples: list[list[Array]]) -> tuple[Array, ...]:
-    return tuple(np.stack(tensor) for tensor in zip(*samples, strict=True))
+def _fault(reference: Reference, summary: ModelSummary, counts: range) -> str | None:
+    """Return what is wrong with the arrays of a reference, if anything."""
+    vectors, second = reference.vectors, reference.second
+    sides = [(vectors.inputs, summary.inputs), (vectors.outputs, summary.outputs)]
+    sides += [(second, summary.outputs)] * (reference.facts.second is not None)
+    for arrays, specs in sides:
+        forms = [(each.dtype, each.shape[1:]) for each in arrays if each.ndim]
+        if len(arrays) != len(specs) or forms != [(s.dtype.value, s.shape) for s in specs]:
+            return "tensors that are not the model's"
+    lengths = {len(each) for each in (*vectors.inputs, *vectors.outputs)}
+    seconds = {len(each) for each in second}
+    if len(lengths) != 1 or vectors.samples not in counts or len(seconds) > 1:
+        return "other samples than requested"
+    return None if all(0 < n <= vectors.samples for n in seconds) else "too many samples"
 
 
 def stored_reference(
@@ -175,7 +204,7 @@ def stored_reference(
     """
     key = _key(job, pool)
     try:
-        return _stored(key, job, store)
+        return _stored(key, job.task.summary, store)
     except ObjectNotFound:
         pass
     except (ObjectDamaged, ValueError):
@@ -188,7 +217,7 @@ def stored_reference(
 def _key(job: CandidateJob, pool: str) -> keys.Key:
     facts = {
         "service": service_digest(),
-        "samples": GOLDEN_SAMPLES,
+        "source": job.source_digest,
         "summary": job.task.summary.model_dump(mode="json"),
         "libraries": {name: _version(name) for name in _LIBRARIES},
     }
@@ -202,33 +231,28 @@ def _version(distribution: str) -> str:
         return ""
 
 
-class _Name(Model):
-    """The reference's name in a stored file."""
-
-    name: Annotated[str, Field(min_length=1, max_length=_LONGEST_NAME)]
-    exact: bool
-
-
 def _encoded(reference: Reference) -> bytes:
-    arrays = {f"input_{i}": array for i, array in enumerate(reference.golden.inputs)}
-    arrays |= {f"output_{i}": array for i, array in enumerate(reference.golden.outputs)}
-    name = _Name(name=reference.name, exact=reference.exact).model_dump_json().encode()
+    vectors = reference.vectors
+    sides = {"input": vectors.inputs, "output": vectors.outputs, "second": reference.second}
+    arrays: dict[str, Any] = {
+        f"{side}_{i}": each for side, tensors in sides.items() for i, each in enumerate(tensors)
+    }
+    arrays[_FACTS] = np.frombuffer(reference.facts.model_dump_json().encode(), np.uint8)
     file = io.BytesIO()
-    np.savez(file, **{_NAME: np.frombuffer(name, np.uint8)}, **arrays)
+    np.savez(file, **arrays)
     return file.getvalue()
 
 
-def _stored(key: keys.Key, job: CandidateJob, store: ObjectStore) -> Reference:
-    """Return the stored reference; refuse to read more bytes than this job's can have.
+def _stored(key: keys.Key, summary: ModelSummary, store: ObjectStore) -> Reference:
+    """Return the stored reference; refuse to read more bytes than this model's can have.
 
     Raises:
         ObjectNotFound: there is none.
         ValueError: it is damaged, or belongs to another model.
     """
-    summary = job.task.summary
-    specs = (*summary.inputs, *summary.outputs)
+    specs = (*summary.inputs, *summary.outputs, *summary.outputs)
     members = len(specs) + 1
-    bound = GOLDEN_SAMPLES * sum(spec.nbytes for spec in specs) + members * _BESIDES_BYTES
+    bound = _most(summary) * sum(spec.nbytes for spec in specs) + members * _BESIDES_BYTES
     found = store.head(key)
     if found is None:
         raise ObjectNotFound(f"{key.path} is not there")
@@ -236,22 +260,20 @@ def _stored(key: keys.Key, job: CandidateJob, store: ObjectStore) -> Reference:
         raise ValueError(f"no reference: {found.size} bytes")
     try:
         file = Npz(store.get(key), key.path, ZipLimits(members=members, unpacked_bytes=bound))
-        name = _Name.model_validate_json(_array(file, _NAME).tobytes())
+        facts = Facts.model_validate_json(_array(file, _FACTS).tobytes())
         inputs = _tensors(file, "input", summary.inputs)
         outputs = _tensors(file, "output", summary.outputs)
+        second = _tensors(file, "second", summary.outputs) if facts.second else ()
     except UsageError as error:
         raise ValueError(f"no reference: {error}") from error
-    if not name.name.isprintable():
-        raise ValueError("no reference: its name is none")
-    return Reference(name.name, Golden(inputs, outputs), name.exact)
+    reference = Reference(facts, Golden(inputs, outputs), second)
+    if fault := _fault(reference, summary, range(GOLDEN_SAMPLES, _most(summary) + 1)):
+        raise ValueError(f"no reference: {fault}")
+    return reference
 
 
 def _tensors(file: Npz, side: str, specs: Sequence[TensorSpec]) -> tuple[Array, ...]:
-    found = tuple(_array(file, f"{side}_{i}") for i in range(len(specs)))
-    for array, spec in zip(found, specs, strict=True):
-        if array.dtype != spec.dtype.value or array.shape != (GOLDEN_SAMPLES, *spec.shape):
-            raise ValueError(f"{side} {spec.name!a} is {array.dtype} {array.shape}")
-    return found
+    return tuple(_array(file, f"{side}_{i}") for i in range(len(specs)))
 
 
 def _array(file: Npz, name: str) -> Array:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 from tinymlaas.contract.errors import Failure
@@ -15,24 +16,32 @@ _IN_FLOAT = "--compiler tvm --option integer-onnx=off computes in float32, as th
 
 @dataclass(frozen=True)
 class StepwiseProof:
-    """The compared `layers`. The proof is `whole` if the module shows all its roundings."""
+    """The compared `layers`, and the `outputs` that the reference computes from the last of them.
+
+    `loose` says for each output, and then each layer, whether a hidden rounding comes before it.
+    """
 
     layers: Layers
-    whole: bool
+    outputs: Outputs
+    loose: Sequence[bool]
 
 
-def prove(probe: Probe, reference: Reference, outputs: Outputs) -> StepwiseProof | None:
+def prove(
+    probe: Probe, reference: Reference, outputs: Outputs, golden: int
+) -> StepwiseProof | None:
     """Return the proof of a module's `outputs`; None if it does not show its layers.
+
+    The outputs themselves are checked here for the first `golden` samples only.
 
     Raises:
         Failure: a layer is wrong; names the first.
     """
-    golden, specs = reference.golden, probe.job.task.summary.outputs
+    specs = probe.job.task.summary.outputs
     tight = unrounded(specs)
     if not can_probe(probe.compiler):
         return None
     try:
-        found = probe.look(golden, outputs)
+        found = probe.look(reference.vectors, outputs)
     except OtherNumbers as error:
         raise _wrong(probe, reference, str(error)) from None
     except CannotProbe:
@@ -44,16 +53,16 @@ def prove(probe: Probe, reference: Reference, outputs: Outputs) -> StepwiseProof
             f"from the same inputs, layer {layer.layer} {layer.operator} {layer.tensor!r} is off "
             f"by {layer.numerics.max_abs_error:g} steps",
         )
-    wide = tolerances(specs, found.outputs, stepped=True)
+    wide = tolerances(specs, found.outputs[: golden or None], stepped=True)
     bounds = [wide[n] if found.loose[n] else tight[n] for n in range(len(specs))]
-    if not within(rest := compare(found.outputs, outputs, bounds)):
+    if golden and not within(rest := compare(found.outputs[:golden], outputs[:golden], bounds)):
         raise _wrong(
             probe,
             reference,
             f"after its last quantised layer it is off by {rest.max_rel_error:.2g} of the range, "
             f"allowed {rest.tolerance:.2g}",
         )
-    return StepwiseProof(found.layers, whole=not any(found.loose))
+    return StepwiseProof(found.layers, found.outputs, found.loose)
 
 
 def _wrong(probe: Probe, reference: Reference, how: str) -> Failure:

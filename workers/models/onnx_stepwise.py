@@ -14,11 +14,10 @@ import numpy as np
 from numpy.typing import NDArray
 
 from tinymlaas.contract.compiler import Tap
-from tinymlaas.workers.models.onnx_graph import reads, real_inputs
+from tinymlaas.workers.models.onnx_graph import reads
 from tinymlaas.workers.models.onnx_quantised import ROUNDING, STATIC_ROUNDING
 
 Array = NDArray[Any]
-_MOVING = ("Flatten", "Identity", "Reshape", "Squeeze", "Transpose", "Unsqueeze")
 Samples = Sequence[Sequence[Array]]
 
 
@@ -67,32 +66,6 @@ def stepwise(data: bytes, inputs: Samples, taps: Sequence[Tap], kept: Samples) -
     loose = _after_unseen_rounding(graph, set(fed))
     tensors = sum(bool(name) for node in graph.node for name in node.output)
     return Stepwise([*fed.values()], results, [v.name in loose for v in graph.output], tensors)
-
-
-def input_ranges(data: bytes, sample: Sequence[Array]) -> dict[str, tuple[float, float]]:
-    """Return the least and the largest value that the model's first rounding leaves of inputs."""
-    import onnx
-
-    from tinymlaas.workers.models.reference import OnnxReference
-
-    model = onnx.load_from_string(data)
-    graph, ends = model.graph, {}
-    origins = {value.name: value.name for value in real_inputs(graph)}
-    for node in graph.node:
-        if node.op_type in _MOVING and node.input[0] in origins:
-            origins[node.output[0]] = origins[node.input[0]]
-        elif node.op_type == "QuantizeLinear" and node.input[0] in origins:
-            ends[origins[node.input[0]]] = [node.output[0], *filter(None, node.input[1:])]
-    del graph.output[:]
-    names = sorted({name for each in ends.values() for name in each})
-    graph.output.extend(map(onnx.helper.make_empty_tensor_value_info, names))
-    results = OnnxReference(model.SerializeToString()).run(sample) if names else []
-    found = {}
-    for name, tensors in ends.items():
-        steps, scale, *zero = (results[names.index(each)] for each in tensors)
-        limits, step, middle = np.iinfo(steps.dtype), float(scale.min()), float(np.mean(zero or 0))
-        found[name] = (limits.min - middle) * step, (limits.max - middle) * step
-    return found
 
 
 def _as_declared(tap: Tap, array: Array, like: Array) -> Array:

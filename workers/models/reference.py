@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from functools import partial
 from importlib.metadata import version
 from typing import Any, Protocol
 
@@ -11,7 +12,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.model import ModelFormat, ModelSummary
 from tinymlaas.contract.tensors import DType
 from tinymlaas.workers.models.library_output import first_line, quiet
 from tinymlaas.workers.models.onnx_exact_products import exact_products
@@ -36,6 +37,10 @@ class Reference(Protocol):
     @property
     def exact(self) -> bool:
         """Whether a compiler can promise the same bits."""
+        ...
+
+    def reset(self) -> None:
+        """Forget what earlier runs have left in the model's variables."""
         ...
 
     def run(self, inputs: Sequence[Array]) -> list[Array]:
@@ -118,6 +123,9 @@ class OnnxReference:
         """False: sums of floats depend on their order."""
         return False
 
+    def reset(self) -> None:
+        """See `Reference.reset`; an ONNX model has no variables."""
+
     def run(self, inputs: Sequence[Array]) -> list[Array]:
         """See `Reference.run`."""
         try:
@@ -137,19 +145,33 @@ class TfliteReference:
     with one of these uses them, still without a delegate.
     """
 
-    def __init__(self, data: bytes, keep: Sequence[Place] = ()) -> None:
-        """Load a TFLite flatbuffer and allocate its tensors; see `open_reference`."""
+    def __init__(
+        self,
+        data: bytes,
+        keep: Sequence[Place] = (),
+        *,
+        like: ModelSummary | None = None,
+        fast: bool = False,
+    ) -> None:
+        """Load a TFLite flatbuffer and allocate its tensors; see `open_reference`.
+
+        The model need not be static if it is to have the shapes of the summary `like`.
+        """
         graph = read_tflite(data).graphs[0]
-        self._declared = [graph.tensors[index].shape for index in graph.outputs]
-        self._kernels = _REFERENCE
+        outputs = [graph.tensors[index] for index in graph.outputs]
+        self._declared = [each.shape for each in (like.outputs if like else outputs)]
+        wanted = zip(graph.inputs, like.inputs if like else (), strict=False)
+        resized = {n: spec.shape for n, spec in wanted if spec.shape != graph.tensors[n].shape}
+        self._open = partial(_interpreter, data, resized, preserve=bool(keep))
+        self._kernels = _FAST if fast else _REFERENCE
         try:
             try:
-                self._interpreter = _interpreter(data, _REFERENCE, preserve=bool(keep))
+                self._interpreter = self._open(self._kernels)
             except ValueError as error:
                 if "Didn't find op" not in str(error):
                     raise
                 self._kernels = _FAST
-                self._interpreter = _interpreter(data, _FAST, preserve=bool(keep))
+                self._interpreter = self._open(_FAST)
         except (RuntimeError, ValueError) as error:
             raise _refused(self.name, error) from error
         self._inputs = [each["index"] for each in self._interpreter.get_input_details()]
@@ -165,6 +187,10 @@ class TfliteReference:
     def exact(self) -> bool:
         """False: it rounds integers differently from the kernels on microcontrollers."""
         return False
+
+    def reset(self) -> None:
+        """See `Reference.reset`. Its own reset would leave resource variables as they are."""
+        self._interpreter = self._open(self._kernels)
 
     def run(self, inputs: Sequence[Array]) -> list[Array]:
         """See `Reference.run`."""
@@ -184,7 +210,9 @@ class TfliteReference:
         return outputs + [np.array(self._interpreter.get_tensor(index)) for index in self._kept]
 
 
-def _interpreter(data: bytes, kernels: str, *, preserve: bool) -> Any:
+def _interpreter(
+    data: bytes, resized: dict[int, tuple[int, ...]], kernels: str, *, preserve: bool
+) -> Any:
     from ai_edge_litert.interpreter import Interpreter, OpResolverType
 
     with quiet():
@@ -194,6 +222,8 @@ def _interpreter(data: bytes, kernels: str, *, preserve: bool) -> Any:
             num_threads=1,
             experimental_preserve_all_tensors=preserve,
         )
+        for index, shape in resized.items():
+            interpreter.resize_tensor_input(index, shape)
         interpreter.allocate_tensors()
     return interpreter
 
@@ -218,6 +248,10 @@ class TflmReference:
     def exact(self) -> bool:
         """True for integers: its kernels use portable integer arithmetic."""
         return True
+
+    def reset(self) -> None:
+        """See `Reference.reset`."""
+        self._interpreter.reset()
 
     def run(self, inputs: Sequence[Array]) -> list[Array]:
         """See `Reference.run`."""

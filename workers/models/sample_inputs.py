@@ -14,7 +14,7 @@ from tinymlaas.contract.tensors import DType, TensorSpec
 
 Array = NDArray[Any]
 
-_INDEX_LIMIT = 4
+INDEX_LIMIT = 4
 """int32 and int64 inputs are mostly indices or counts, and small ones are nearly always valid."""
 
 # (distribution, scale) for each sample in turn. Unit scales show errors best, since saturated
@@ -52,7 +52,7 @@ def _everywhere(spec: TensorSpec, full: bool) -> Array:
         case DType.FLOAT32 | DType.FLOAT16 | DType.BOOL:
             value = int(full)
         case DType.INT32 | DType.INT64:
-            value = full * (_INDEX_LIMIT - 1)
+            value = full * (INDEX_LIMIT - 1)
         case _ if full:
             value = np.iinfo(spec.dtype.value).max
         case _:
@@ -67,7 +67,7 @@ def _values(bits: np.random.Philox, spec: TensorSpec, sample: int) -> Array:
         case DType.BOOL:
             return _integers(bits, 0, 1, spec.shape)
         case DType.INT32 | DType.INT64:
-            return _integers(bits, 0, _INDEX_LIMIT - 1, spec.shape)
+            return _integers(bits, 0, INDEX_LIMIT - 1, spec.shape)
         case _:
             limits = np.iinfo(spec.dtype.value)
             return _integers(bits, limits.min, limits.max, spec.shape)

@@ -8,6 +8,7 @@ The archive's layout is the same for all compilers:
     lib/lib<name>.a       objects for the target
     lib/<abi>/…           the same for firmware of the other float ABI, where that matters
     verify/...            golden inputs and outputs (`workers.packing.golden_vectors`)
+    verify/coverage.json  how thoroughly it was verified (`contract.coverage`)
     verify/work.json      cycles and reads of flash, by layer (`contract.timing`)
     sbom.cdx.json         what it was built from and with (`storage.sbom`)
 """

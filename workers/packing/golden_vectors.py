@@ -45,6 +45,11 @@ class Golden:
         """Number of samples; 0 for a module without tensors."""
         return next((len(array) for array in (*self.inputs, *self.outputs)), 0)
 
+    def part(self, chosen: slice | Array) -> Golden:
+        """Return the inputs and outputs of the `chosen` samples."""
+        inputs, outputs = (tuple(each[chosen] for each in s) for s in (self.inputs, self.outputs))
+        return Golden(inputs, outputs)
+
 
 class _Vector(Model):
     """The file of one tensor; `shape` is that of one sample."""
@@ -117,6 +122,11 @@ def decode_golden(members: Mapping[str, bytes]) -> Golden:
 def samples_of(tensors: Sequence[Array], count: int) -> list[list[Array]]:
     """Split tensors with `count` samples each into a list of arrays for each sample."""
     return [[tensor[index] for tensor in tensors] for index in range(count)]
+
+
+def stacked(samples: Sequence[Sequence[Array]]) -> tuple[Array, ...]:
+    """Join the arrays of each sample into tensors of shape (samples, …); see `samples_of`."""
+    return tuple(np.stack(tensor) for tensor in zip(*samples, strict=True))
 
 
 def _stored(dtype: DType) -> np.dtype[Any]:

@@ -56,7 +56,7 @@ def compare(
     if not found:
         return Numerics(max_abs_error=0.0, max_rel_error=0.0, bit_exact=True, tolerance=0.0)
     exact = all(each.bit_exact for each in found)
-    return max(found, key=_exhaustion).model_copy(update={"bit_exact": exact})
+    return max(found, key=exhaustion).model_copy(update={"bit_exact": exact})
 
 
 def _compare_output(expected: Outputs, actual: Outputs, bound: float) -> Numerics:
@@ -69,7 +69,7 @@ def _compare_output(expected: Outputs, actual: Outputs, bound: float) -> Numeric
     )
 
 
-def _exhaustion(numerics: Numerics) -> tuple[float, float, float]:
+def exhaustion(numerics: Numerics) -> tuple[float, float, float]:
     """Return the share of its tolerance that an output uses; more than 1 is too much."""
     error, bound = numerics.max_rel_error, numerics.tolerance
     return (error / bound if bound else float("inf") if error else 0.0), error, bound
@@ -114,6 +114,11 @@ def unrounded(outputs: Sequence[TensorSpec]) -> list[float]:
     """Return how far each output may differ if no value on its way has rounded to another step."""
     floats = {DType.FLOAT32: FLOAT32_TOLERANCE, DType.FLOAT16: FLOAT16_TOLERANCE}
     return [floats.get(spec.dtype, 0.0) for spec in outputs]
+
+
+def is_discrete(spec: TensorSpec) -> bool:
+    """Return whether a tensor holds classes, counts or truth values, and no real numbers."""
+    return spec.quantization is None and spec.dtype not in (DType.FLOAT32, DType.FLOAT16)
 
 
 def value_range(values: Outputs) -> float:

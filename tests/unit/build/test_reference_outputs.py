@@ -5,6 +5,7 @@ from __future__ import annotations
 import io
 import tracemalloc
 import zipfile
+from dataclasses import replace
 from typing import Any
 
 import numpy as np
@@ -16,22 +17,23 @@ from tests.integration.cli.models import small_onnx
 from tests.unit.models.builders import onnx_model
 from tinymlaas.boards import catalog
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.errors import CompilerCrashed, UnsupportedModel
+from tinymlaas.contract.errors import CompilerCrashed
 from tinymlaas.contract.jobs import CandidateJob, Inspection
 from tinymlaas.scheduler.candidates import Candidate, job_for
 from tinymlaas.storage.keys import Key
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.workers import sandbox
 from tinymlaas.workers.build.reference_outputs import (
-    GOLDEN_SAMPLES,
-    Answers,
+    Facts,
     Reference,
     reference_of,
     stored_reference,
 )
-from tinymlaas.workers.models.sample_inputs import edge_inputs, golden_inputs
 from tinymlaas.workers.models.summary import inspect
 from tinymlaas.workers.packing.golden_vectors import Golden
+from tinymlaas.workers.reference.budget import GOLDEN_SAMPLES
+from tinymlaas.workers.reference.jobs import Answers, Findings
+from tinymlaas.workers.reference.runners import ModelFiles
 
 
 @pytest.fixture(scope="module")
@@ -57,7 +59,7 @@ def reference(job: CandidateJob) -> Reference:
         tuple(np.ones((GOLDEN_SAMPLES, *spec.shape), spec.dtype.value) for spec in side)
         for side in (job.task.summary.inputs, job.task.summary.outputs)
     )
-    return Reference("an implementation", Golden(inputs, outputs), exact=True)
+    return Reference(Facts(name="an implementation", exact=True), Golden(inputs, outputs))
 
 
 def test_whatever_bit_of_a_directory_entry_flips_the_reference_is_computed_anew_or_right(
@@ -81,7 +83,7 @@ def test_whatever_bit_of_a_directory_entry_flips_the_reference_is_computed_anew_
             store.delete(info.key)
             store.put_if_absent(info.key, bytes(damaged))
             found = stored_reference(job, "tvm", store, compute)
-            assert (found.name, found.exact) == (wanted.name, wanted.exact)
+            assert found.facts == wanted.facts
             assert (found.golden.outputs[0] == wanted.golden.outputs[0]).all()
             assert store.get(info.key) in (whole, bytes(damaged))
     assert asked > 1
@@ -166,33 +168,43 @@ def test_what_another_pool_has_stored_is_not_believed(job: CandidateJob) -> None
     """Who took over one pool's worker would choose what another pool signs as verified."""
     store, ours = MemoryStore(), reference(job)
     golden = Golden(ours.golden.inputs, tuple(7 * each for each in ours.golden.outputs))
-    stored_reference(job, "tflm", store, lambda: Reference("forged", golden))
+    stored_reference(job, "tflm", store, lambda: Reference(Facts(name="forged"), golden))
     found = stored_reference(job, "tvm", store, lambda: ours)
     assert (found.name, found.golden.outputs[0].max()) == (ours.name, 1)
     assert stored_reference(job, "tvm", store, pytest.fail).name == ours.name
 
 
-def _outputs(job: CandidateJob, count: int = GOLDEN_SAMPLES) -> list[list[np.ndarray]]:
-    specs = job.task.summary.outputs
-    return [[np.ones(spec.shape, spec.dtype.value) for spec in specs] for _ in range(count)]
+def _findings(job: CandidateJob, name: str = "one") -> Findings:
+    vectors = reference(job).vectors
+    return Findings(list(vectors.inputs), Answers(name, list(vectors.outputs), exact=True))
+
+
+def files_of(job: CandidateJob, model: bytes = b"") -> ModelFiles:
+    return ModelFiles(job.task.summary, model)
 
 
 @pytest.mark.parametrize(
     ("change", "said"),
     [
-        (lambda outputs: outputs[:-1], "other samples"),
-        (lambda outputs: [[], *outputs[1:]], "are not the model's"),
-        (lambda outputs: [[each[0].astype("f8")] for each in outputs], "are not the model's"),
-        (lambda outputs: [[each[0].reshape(-1)] for each in outputs], "are not the model's"),
+        (lambda arrays: [each[:-1] for each in arrays], "other samples"),
+        (lambda arrays: [np.repeat(each, 1000, axis=0) for each in arrays], "samples"),
+        (lambda arrays: [], "are not the model's"),
+        (lambda arrays: [each.astype("f8") for each in arrays], "are not the model's"),
+        (lambda arrays: [each.reshape(-1) for each in arrays], "are not the model's"),
     ],
 )
+@pytest.mark.parametrize("side", ["inputs", "outputs"])
 def test_a_job_that_was_led_astray_gives_no_reference(
-    job: CandidateJob, monkeypatch: pytest.MonkeyPatch, change: Any, said: str
+    job: CandidateJob, monkeypatch: pytest.MonkeyPatch, change: Any, said: str, side: str
 ) -> None:
-    forged = Answers("one", change(_outputs(job)), exact=True)
+    right = _findings(job)
+    forged = replace(right, inputs=change(right.inputs))
+    if side == "outputs":
+        outputs = change(right.answers.outputs)
+        forged = replace(right, answers=replace(right.answers, outputs=outputs))
     monkeypatch.setattr(sandbox, "call", lambda *_, **__: forged)
     with pytest.raises(CompilerCrashed, match=said):
-        reference_of(b"", job)
+        reference_of(files_of(job))
 
 
 def test_nothing_is_allocated_by_a_summary_that_is_out_of_all_bounds(
@@ -203,24 +215,18 @@ def test_nothing_is_allocated_by_a_summary_that_is_out_of_all_bounds(
     vast = job.task.summary.model_copy(
         update={"inputs": (first.model_copy(update={"shape": (2**36,)}),)}
     )
-    forged = job.model_copy(update={"task": job.task.model_copy(update={"summary": vast})})
     with pytest.raises(CompilerCrashed, match="inputs and outputs take more than"):
-        reference_of(b"", forged)
+        reference_of(ModelFiles(vast, b""))
 
 
-def test_the_inputs_of_a_reference_are_not_the_jobs_to_choose(
-    job: CandidateJob, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize("text", ["\x1b[31m", "two\nlines", "n" * 401])
+def test_the_words_of_a_reference_are_one_plain_line(
+    job: CandidateJob, monkeypatch: pytest.MonkeyPatch, text: str
 ) -> None:
-    answers = Answers("one", _outputs(job), exact=True)
-    monkeypatch.setattr(sandbox, "call", lambda *_, **__: answers)
-    found = reference_of(b"", job).golden
-    ours = [*golden_inputs(job.task.summary, GOLDEN_SAMPLES - 2), *edge_inputs(job.task.summary)]
-    np.testing.assert_array_equal(found.inputs[0], np.stack([each[0] for each in ours]))
-    for name in ("\x1b[31m", "", "n" * 101):
-        forged = Answers(name, _outputs(job), exact=True)
+    for forged in (_findings(job, text), _findings(job, ""), replace(_findings(job), remark=text)):
         monkeypatch.setattr(sandbox, "call", lambda *_, forged=forged, **__: forged)
         with pytest.raises(CompilerCrashed, match="an invalid name"):
-            reference_of(b"", job)
+            reference_of(files_of(job))
 
 
 NORMED = helper.make_node("LpNormalization", ["x"], ["y"])
@@ -240,7 +246,7 @@ def test_what_is_at_the_edge_is_kept_where_the_reference_has_a_number(
 ) -> None:
     io = ((1, 4), TensorProto.FLOAT)
     model = onnx_model(list(nodes), {"x": io}, {"y": io}).SerializeToString()
-    found = reference_of(model, job_of(model)).golden
+    found = reference_of(files_of(job_of(model), model)).golden
     assert found.samples == GOLDEN_SAMPLES
     assert np.isfinite(found.outputs[0]).all()
     given, answers = found.inputs[0], found.outputs[0]
@@ -251,17 +257,17 @@ def test_what_is_at_the_edge_is_kept_where_the_reference_has_a_number(
         )
 
 
-def test_a_reference_that_refuses_what_is_at_the_edge_is_asked_for_other_samples(
-    job: CandidateJob, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    edge = edge_inputs(job.task.summary)[0][0]
-
-    def call(_function: str, _data: bytes, _job: CandidateJob, inputs: Any, **_: Any) -> Answers:
-        if any(np.array_equal(sample[0], edge) for sample in inputs):
-            raise UnsupportedModel("the reference divides by it")
-        return Answers("one", _outputs(job), exact=True)
-
-    monkeypatch.setattr(sandbox, "call", call)
-    found = reference_of(b"", job).golden
-    ours = golden_inputs(job.task.summary, GOLDEN_SAMPLES)
-    np.testing.assert_array_equal(found.inputs[0], np.stack([each[0] for each in ours]))
+def test_a_reference_that_crashes_on_an_unusual_input_is_asked_for_plain_ones() -> None:
+    """An integer division by zero ends onnxruntime with SIGFPE, or is refused."""
+    nodes = [
+        helper.make_node("Mul", ["x", "x"], ["square"]),
+        helper.make_node("ReduceMax", ["square"], ["most"]),
+        helper.make_node("Ceil", ["most"], ["whole"]),
+        helper.make_node("Cast", ["whole"], ["divisor"], to=TensorProto.INT32),
+        helper.make_node("Div", ["divisor", "divisor"], ["y"]),
+    ]
+    given, made = {"x": ((1, 4), TensorProto.FLOAT)}, {"y": ((1, 1), TensorProto.INT32)}
+    model = onnx_model(nodes, given, made).SerializeToString()
+    found = reference_of(files_of(job_of(model), model)).vectors
+    assert found.samples >= GOLDEN_SAMPLES
+    assert found.inputs[0].any(axis=(1, 2)).all()

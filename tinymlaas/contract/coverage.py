@@ -1,0 +1,55 @@
+"""Defines how thoroughly a module was verified."""
+
+from __future__ import annotations
+
+from tinymlaas.contract.base import Model
+
+COVERAGE_PATH = "verify/coverage.json"
+_LISTED, _LONGEST = 3, 60
+_STRONGER = "give real samples with --data FILE, or with --calibration FILE if they have no labels"
+
+
+class Coverage(Model):
+    """What a module was compared on, and with what.
+
+    `inputs` counts the generated inputs, `samples` the user's own. For `inconclusive` of them the
+    module differs by more than its tolerance, but rounding moves the reference just as far.
+    `references` ran the model; the module is held to the first, which ran the user's file itself if
+    `as_given`. `unvaried` names outputs that were the same for all inputs. `exhaustive` says that
+    every leaf of the model's trees and every row of its tables was reached. A check is `weak` if
+    a wrong module could well pass it. `remarks` tell where the references disagree.
+    """
+
+    inputs: int
+    samples: int = 0
+    inconclusive: int = 0
+    references: tuple[str, ...]
+    as_given: bool = True
+    unvaried: tuple[str, ...] = ()
+    exhaustive: bool = True
+    weak: bool = False
+    remarks: tuple[str, ...] = ()
+
+    def weighed(self) -> Coverage:
+        """Return it with `weak` set by its other fields."""
+        return self.model_copy(update={"weak": bool(self._weakness())})
+
+    @property
+    def notes(self) -> tuple[str, ...]:
+        """The lines that a user should read."""
+        weakness = self._weakness()
+        advice = "give more varied samples" if self.samples else _STRONGER
+        weak = f"the check is weak: {weakness}, so a wrong module could pass; {advice}"
+        return (*([weak] if weakness else []), *self.remarks)
+
+    def _weakness(self) -> str:
+        total = self.inputs + self.samples
+        if self.unvaried:
+            names = ", ".join(repr(name[:_LONGEST]) for name in self.unvaried[:_LISTED])
+            more = ", …" * (len(self.unvaried) > _LISTED)
+            return f"all {total:,} inputs give the same output {names}{more}"
+        if 2 * self.inconclusive > total:
+            return f"rounding alone changes the outputs of {self.inconclusive} of {total:,} inputs"
+        if not self.exhaustive and not self.samples:
+            return f"{total:,} inputs do not reach all leaves of the trees or rows of the tables"
+        return ""

@@ -1,0 +1,327 @@
+"""Judges a module's outputs by the reference's, and says how much that proves."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+import numpy as np
+
+from tinymlaas.contract.compiler import CompilerDescription
+from tinymlaas.contract.coverage import Coverage
+from tinymlaas.contract.errors import Failure, Rejection, TinymlaasError
+from tinymlaas.contract.jobs import CandidateJob
+from tinymlaas.contract.manifest import PARTLY_STEPWISE, STEPWISE, Layers, Numerics
+from tinymlaas.contract.model import ModelSummary
+from tinymlaas.workers.build.layer_probe import CannotProbe, Outputs, Probe, can_probe
+from tinymlaas.workers.build.reference_outputs import Reference, leeway_of
+from tinymlaas.workers.build.stepwise_proof import prove
+from tinymlaas.workers.compilers.interface import Compiler
+from tinymlaas.workers.models.onnx_quantised import rounds_between
+from tinymlaas.workers.packing.golden_vectors import Array, Golden, samples_of, stacked
+from tinymlaas.workers.reference.budget import GOLDEN_SAMPLES
+from tinymlaas.workers.reference.runners import ModelFiles
+from tinymlaas.workers.verify import tflm_host
+from tinymlaas.workers.verify.layer_differences import describe_layers
+from tinymlaas.workers.verify.machines import CannotSimulate
+from tinymlaas.workers.verify.numerics import (
+    FLOAT32_TOLERANCE,
+    QUANTIZED_TOLERANCE,
+    compare,
+    exhaustion,
+    is_discrete,
+    tolerances,
+    unrounded,
+    value_range,
+    within,
+)
+from tinymlaas.workers.verify.sample_errors import Errors, differences, sample_errors
+
+_SHOWN = 5  # wrong samples whose layers are compared
+
+
+class WrongNumbers(Failure):
+    """A module does not compute what the reference does."""
+
+
+@dataclass(frozen=True)
+class Verdict:
+    """The result of a module that has passed: the `reference` that its `numerics` are against, the
+    `golden` vectors that it carries, and its `layers` if they were compared.
+    """
+
+    reference: str
+    numerics: Numerics
+    golden: Golden
+    coverage: Coverage
+    layers: Layers | None = None
+
+
+@dataclass(frozen=True)
+class Compared:
+    """The errors on samples that have passed, but for those that are `inconclusive`."""
+
+    numerics: Numerics
+    inconclusive: int = 0
+
+
+@dataclass(frozen=True)
+class Judge:
+    """Judges the modules of one job, which ran on `machine`.
+
+    Without the `compiler`, no layers can be compared. `say` reports progress.
+    """
+
+    job: CandidateJob
+    files: ModelFiles
+    compiler: Compiler | None
+    exact: bool
+    cache: Path
+    machine: str
+    say: Callable[[str], None]
+
+    @property
+    def _summary(self) -> ModelSummary:
+        return self.files.summary
+
+    def generated(self, reference: Reference, outputs: Outputs) -> Verdict:
+        """Judge the `outputs` for the generated inputs, which were run as one sequence.
+
+        Raises:
+            Failure: they are wrong; names the layer where that can be found.
+        """
+        golden, got = reference.golden, outputs[:GOLDEN_SAMPLES]
+        expected = samples_of(golden.outputs, golden.samples)
+        name, stepwise = reference.name, self._stepwise(reference, outputs, golden)
+        if stepwise is not None:
+            further, layers, whole = stepwise
+            # How far the steps add up is a fact to report, and room for whoever repeats the run.
+            numerics = _with_room(expected, got, further.numerics)
+            name += STEPWISE if whole else PARTLY_STEPWISE
+            if whole and self._on_integers():
+                golden = replace(golden, proven=stacked(got))
+        else:
+            self.say("comparing with the reference")
+            bounds = self._bounds(reference, expected)
+            numerics, layers = self._golden(reference, expected, got, bounds)
+            further = self._each(reference, reference.vectors, outputs, golden, sequence=True)
+            numerics = _worse(numerics, further.numerics, bounds)
+        facts = reference.facts
+        coverage = Coverage(
+            inputs=len(outputs),
+            inconclusive=further.inconclusive,
+            references=(facts.name, *filter(None, [facts.second])),
+            as_given=facts.as_given,
+            unvaried=unvaried(self._summary, reference.vectors.outputs),
+            exhaustive=len(outputs) >= facts.needed,
+            remarks=tuple(filter(None, [facts.remark])),
+        )
+        return Verdict(name, numerics, golden, coverage.weighed(), layers)
+
+    def given(self, reference: Reference, outputs: Outputs, golden: Golden) -> Compared:
+        """Judge the `outputs` for a user's samples; `golden` are the module's own vectors.
+
+        Raises:
+            Failure: they are wrong.
+        """
+        stepwise = self._stepwise(reference, outputs, golden, sequence=False)
+        if stepwise is not None:
+            return stepwise[0]
+        return self._each(reference, reference.vectors, outputs, golden, sequence=False)
+
+    def _bounds(self, reference: Reference, expected: Outputs) -> list[float]:
+        bounds = tolerances(self._summary.outputs, expected, stepped=rounds_between(self._summary))
+        return [0.0] * len(bounds) if self.exact and reference.facts.exact else bounds
+
+    def _golden(
+        self, reference: Reference, expected: Outputs, got: Outputs, bounds: Sequence[float]
+    ) -> tuple[Numerics, Layers | None]:
+        """Compare the golden outputs. Firmware repeats this check, so it has no leeway."""
+        numerics = compare(expected, got, bounds)
+        layers, finding = None, ""
+        if not numerics.bit_exact and numerics.max_rel_error > FLOAT32_TOLERANCE:
+            failed = not within(numerics)
+            layers, finding = self._layers(reference, reference.golden, got, failed=failed)
+        if not within(numerics):
+            raise self._wrong(reference, numerics.max_rel_error, numerics.tolerance, "", finding)
+        return numerics, layers
+
+    def _each(
+        self,
+        reference: Reference,
+        vectors: Golden,
+        outputs: Outputs,
+        golden: Golden,
+        *,
+        sequence: bool,
+        bounds: Sequence[float] | None = None,
+    ) -> Compared:
+        """Hold each sample to its own range, plus what rounding does to the reference."""
+        got = stacked(outputs)
+        if bounds is None:
+            bounds = self._bounds(reference, [vectors.outputs, golden.outputs])
+        errors = sample_errors(vectors.outputs, got, golden.outputs, stepped=self.files.stepped)
+        beyond = errors.beyond(bounds)
+        wrong, doubtful = beyond.copy(), np.flatnonzero(beyond.any(axis=1))
+        linked = sequence and self._summary.stateful
+        if doubtful.size and not (self.exact and reference.facts.exact):
+            asked = np.arange(doubtful[-1] + 1) if linked else doubtful
+            leeway = np.zeros(beyond.shape)
+            part = vectors.part(asked)
+            leeway[asked] = leeway_of(self.files, reference.name, part, sequence=sequence)
+            wrong = errors.beyond(bounds, leeway)
+        if wrong.any():
+            failed = np.flatnonzero(wrong.any(axis=1))
+            shown = np.arange(failed[0] + 1) if linked else failed[:_SHOWN]
+            finding = ""
+            if not rounds_between(self._summary) and (sequence or not self._summary.stateful):
+                ran = [outputs[n] for n in shown]
+                finding = self._layers(reference, vectors.part(shown), ran, failed=True)[1]
+            worst = np.where(wrong, errors.relative, -1).max(axis=0)
+            where = f" for {failed.size} of {len(outputs)} {'inputs' if sequence else 'samples'}"
+            raise self._wrong(reference, worst.max(), bounds[worst.argmax()], where, finding)
+        same = compare([vectors.outputs], [got], bounds).bit_exact
+        counted = Errors(np.where(beyond, 0.0, errors.absolute), errors.scale)
+        return Compared(_numerics(counted, bounds, bit_exact=same), doubtful.size)
+
+    def _stepwise(
+        self, reference: Reference, outputs: Outputs, golden: Golden, *, sequence: bool = True
+    ) -> tuple[Compared, Layers, bool] | None:
+        """Judge a quantised ONNX model by its layers, if the module shows them.
+
+        Returns the errors against the whole model, the layers, and whether all roundings show.
+        """
+        if self.compiler is None or not rounds_between(self._summary):
+            return None
+        self.say("comparing layer by layer")
+        probe = Probe(self.job, self.compiler, self.files.static, False, self.cache)
+        proof = prove(probe, reference, outputs, GOLDEN_SAMPLES if sequence else 0)
+        if proof is None:
+            return None
+        specs, vectors = self._summary.outputs, reference.vectors
+        # After a rounding that the module does not show, a class may well be another.
+        bounds = [
+            tight if not loose else np.inf if is_discrete(spec) else QUANTIZED_TOLERANCE
+            for spec, tight, loose in zip(specs, unrounded(specs), proof.loose, strict=False)
+        ]
+        last = replace(vectors, outputs=stacked(proof.outputs))
+        rest = self._each(reference, last, outputs, golden, sequence=sequence, bounds=bounds)
+        total = compare([vectors.outputs], [stacked(outputs)], [1.0] * len(specs))
+        return replace(rest, numerics=total), proof.layers, not any(proof.loose)
+
+    def _on_integers(self) -> bool:
+        """Return whether a quantised ONNX model computes the same with every C compiler."""
+        from tinymlaas.workers.compilers.program.onnx_reader.table import INTEGER_OPERATORS
+
+        uses = self._summary.operators
+        known = all(use.name in INTEGER_OPERATORS.get(use.dtype, ()) for use in uses)
+        return known and self.job.task.options.get("integer-onnx") != "off"
+
+    def _layers(
+        self, reference: Reference, vectors: Golden, outputs: Outputs, *, failed: bool
+    ) -> tuple[Layers | None, str]:
+        """Return where the numbers begin to differ, or why that is unknown.
+
+        The same inputs must always give the same archive, so a crash, time limit or kill must not
+        just leave this out. Only a candidate that has `failed`, and is not stored, continues
+        without it.
+        """
+        if self.compiler is None or not can_probe(self.compiler):
+            return None, ""
+        self.say("comparing layer by layer")
+        exact = self.exact and reference.facts.exact
+        probe = Probe(self.job, self.compiler, self.files.static, exact, self.cache)
+        try:
+            found = probe.look(vectors, outputs).layers
+        except TinymlaasError as error:
+            if not failed and not isinstance(error, Rejection | CannotProbe | CannotSimulate):
+                raise
+            return None, f"its layers could not be compared: {error}"
+        return found, describe_layers(found)
+
+    def _wrong(
+        self, reference: Reference, error: float, allowed: float, where: str, finding: str
+    ) -> WrongNumbers:
+        return WrongNumbers(
+            f"{self.job.compiler} computes other numbers than {reference.name}: off by "
+            f"{error:.2g} of the range on {self.machine}{where}, allowed {allowed:.2g}",
+            *filter(None, (finding, reference.facts.remark)),
+        )
+
+
+def promises_exactness(compiler: CompilerDescription, summary: ModelSummary) -> bool:
+    """Return whether `compiler` promises the reference's bits for all operators of the model."""
+    exact = {
+        (support.dtype, operator)
+        for support in compiler.operators
+        if support.exact and support.format == summary.format
+        for operator in support.operators
+    }
+    return all((use.dtype, use.name) in exact for use in summary.operators)
+
+
+def is_its_own_reference(compiler: str, reference: Reference) -> bool:
+    """Return whether the reference's kernels are those in the module."""
+    return compiler == "tflm" and reference.name.startswith(tflm_host.DISTRIBUTION)
+
+
+def by_second_reference(verdict: Verdict, reference: Reference, outputs: Outputs) -> Verdict | None:
+    """Return `verdict` with the errors against the other reference; None if there is none.
+
+    Equalling itself proves nothing about a module, except what later runs must repeat.
+    """
+    name, count = reference.facts.second, min(map(len, reference.second), default=0)
+    if name is None or count < GOLDEN_SAMPLES:
+        return None
+    expected = samples_of(reference.second, count)
+    total = compare(expected, outputs[:count], [1.0] * len(reference.second))
+    golden = Golden(
+        verdict.golden.inputs, stacked(expected[:GOLDEN_SAMPLES]), verdict.golden.outputs
+    )
+    coverage = verdict.coverage.model_copy(update={"inputs": count, "references": (name,)})
+    numerics = _with_room(expected[:GOLDEN_SAMPLES], outputs[:GOLDEN_SAMPLES], total)
+    return Verdict(name, numerics, golden, coverage.weighed())
+
+
+def unvaried(summary: ModelSummary, outputs: Sequence[Array]) -> tuple[str, ...]:
+    """Return the names of the outputs for which one constant would pass on all samples."""
+    if not any(spec.size for spec in summary.inputs):
+        return ()
+    moved = differences(outputs, [np.broadcast_to(each[0], each.shape) for each in outputs])
+    bounds = unrounded(summary.outputs)
+    return tuple(
+        spec.name
+        for number, spec in enumerate(summary.outputs)
+        if spec.size and moved[:, number].max() <= bounds[number] * value_range([outputs[number]])
+    )
+
+
+def _numerics(errors: Errors, bounds: Sequence[float], *, bit_exact: bool) -> Numerics:
+    """Return the errors of the sample and output that come nearest to their bound."""
+    relative = errors.relative
+    found = (
+        Numerics(
+            max_abs_error=errors.absolute[sample, number],
+            max_rel_error=relative[sample, number],
+            bit_exact=bit_exact,
+            tolerance=min(bounds[number], 1.0),
+        )
+        for number, sample in enumerate(relative.argmax(axis=0))
+    )
+    return max(found, key=exhaustion)
+
+
+def _worse(golden: Numerics, further: Numerics, bounds: Sequence[float]) -> Numerics:
+    """Return the larger errors, with a tolerance that holds when the golden inputs run again."""
+    worse = max(golden, further, key=exhaustion)
+    tolerance = golden.tolerance if len(bounds) == 1 else worse.tolerance
+    return worse.model_copy(update={"bit_exact": further.bit_exact, "tolerance": tolerance})
+
+
+def _with_room(expected: Outputs, got: Outputs, total: Numerics) -> Numerics:
+    """Return the `total` errors, with a tolerance that these golden outputs pass."""
+    golden = compare(expected, got, [1.0] * len(expected[0]))
+    room = max(QUANTIZED_TOLERANCE, golden.max_rel_error + FLOAT32_TOLERANCE)
+    worse = max(golden, total, key=lambda each: each.max_rel_error)
+    return worse.model_copy(update={"bit_exact": total.bit_exact, "tolerance": room})

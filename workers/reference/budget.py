@@ -1,0 +1,64 @@
+"""Says how many inputs a model is run on. It counts work, not time, so that builds repeat."""
+
+from __future__ import annotations
+
+from tinymlaas.contract.device import CapabilityClass, Core, Fpu
+from tinymlaas.contract.model import ModelSummary
+from tinymlaas.contract.tensors import DType
+
+GOLDEN_SAMPLES = 5
+MOST_FURTHER = 2000
+"""The most inputs besides the golden ones; only trees and long tables need more than `varied`."""
+MOST_GIVEN = 1000
+"""The most samples that are taken of each of a user's files."""
+
+_FEWEST, _MOST_VARIED, _MOST_TRIES = 4, 48, 240
+_WORK = 24_000_000  # a third of a second in QEMU
+_GIVEN_WORK = 20 * _WORK
+_BYTES, _GIVEN_BYTES = 8 << 20, 32 << 20
+# How much longer a simulator takes for the same work than QEMU does on a Cortex-M4.
+_SLOW_CORES = {Core.AVR: 20, Core.MSP430: 200}
+_SOFT_FLOAT = 10
+
+
+def work(summary: ModelSummary) -> int:
+    """Return about how many operations an inference takes, also of a model without products."""
+    operators = sum(len(use.indices) for use in summary.operators)
+    return summary.macs + operators * (summary.estimated_ram_bytes // 8 + 16) + _bytes(summary)
+
+
+def further(summary: ModelSummary, target: CapabilityClass | None = None) -> int:
+    """Return the most inputs besides the golden ones, for `target` or for the fastest simulator."""
+    return _within(summary, target, _WORK, _BYTES, MOST_FURTHER)
+
+
+def varied(summary: ModelSummary) -> int:
+    """Return how many of the further inputs are drawn at random."""
+    return min(further(summary), _MOST_VARIED)
+
+
+def tries(summary: ModelSummary) -> int:
+    """Return on how many inputs a fast interpreter is run, to choose the varied ones."""
+    return min(6 * further(summary), _MOST_TRIES)
+
+
+def given(summary: ModelSummary, target: CapabilityClass) -> int:
+    """Return on how many samples of a user's file a module for `target` is compared."""
+    return max(1, _within(summary, target, _GIVEN_WORK, _GIVEN_BYTES, MOST_GIVEN))
+
+
+def _within(
+    summary: ModelSummary, target: CapabilityClass | None, total: int, room: int, most: int
+) -> int:
+    each = work(summary) * (1 if target is None else _slowness(summary, target))
+    return min(max(total // max(each, 1), _FEWEST), room // max(_bytes(summary), 1), most)
+
+
+def _slowness(summary: ModelSummary, target: CapabilityClass) -> int:
+    real = summary.dtype in (DType.FLOAT32, DType.FLOAT16)
+    soft = real and not target.core.hosted and target.fpu is Fpu.NONE
+    return _SLOW_CORES.get(target.core, 1) * (_SOFT_FLOAT if soft else 1)
+
+
+def _bytes(summary: ModelSummary) -> int:
+    return sum(spec.nbytes for spec in (*summary.inputs, *summary.outputs))

@@ -1,0 +1,194 @@
+"""Follows a model's inputs through its first operators, to learn what real inputs look like.
+
+A scaler says where a feature lies, a comparison where it matters, a quantiser how far it reaches,
+and a table which indices exist. `onnx_hints` and `tflite_hints` tell a `Tracer` their operators.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+from tinymlaas.contract.tensors import TensorSpec
+
+Array = NDArray[Any]
+Name = Hashable
+
+_MOST_TRACED = 1 << 23  # elements of all traced tensors together
+_MOST_SOLVED = 1 << 15  # weights of a layer whose middle is solved for
+_FARTHEST = 1e12
+
+
+@dataclass
+class Hints:
+    """Facts about each element of all inputs, flattened and joined in the model's order.
+
+    Real inputs lie about `spread` around `centre`. `low` and `high` are NaN, or the range that
+    the model quantises; for an element that is an `index`, they are its only valid values. `real`
+    marks integers that are read as real numbers. `thresholds` has places, and values that they
+    are compared with. `middle` is the centre and spread at which the first dense layer is near 0.
+    `leaves` are inputs that reach leaves of trees, NaN where any value will do; `all_leaves`
+    says that none was left out.
+    """
+
+    centre: Array
+    spread: Array
+    low: Array
+    high: Array
+    index: Array
+    real: Array
+    thresholds: list[tuple[Array, Array]] = field(default_factory=list)
+    middle: tuple[Array, Array] | None = None
+    leaves: list[Array] = field(default_factory=list)
+    all_leaves: bool = True
+
+
+@dataclass(frozen=True)
+class Affine:
+    """A tensor whose elements are `gain` × the input's element at `places` + `offset`.
+
+    If it is not `shaped`, the tensor holds some of these elements, in an unknown order.
+    """
+
+    places: Array
+    gain: Array
+    offset: Array
+    shaped: bool = True
+
+    def moved(self, move: Callable[[Array], Array]) -> Affine:
+        """Return the tensor after `move` has rearranged its elements."""
+        if not self.shaped:
+            return self
+        return Affine(move(self.places), move(self.gain), move(self.offset))
+
+    def inputs_for(self, values: Array | float) -> Array:
+        """Return the input's elements for which the tensor has `values`."""
+        return np.asarray((values - self.offset) / self.gain)
+
+
+class Tracer:
+    """Collects `hints`. Each method ignores tensors that are no affine image of the inputs."""
+
+    def __init__(self, specs: Sequence[TensorSpec], names: Sequence[Name]) -> None:
+        """Start at the inputs `specs`, which the graph calls `names`."""
+        size = sum(spec.size for spec in specs)
+        nothing, no = np.full(size, np.nan), np.zeros(size, bool)
+        self.hints = Hints(np.zeros(size), np.ones(size), nothing, nothing.copy(), no, no.copy())
+        self.traced: dict[Name, Affine] = {}
+        self._room, start = _MOST_TRACED, 0
+        for spec, name in zip(specs, names, strict=True):
+            places = np.arange(start, start + spec.size).reshape(spec.shape)
+            self._keep(name, Affine(places, np.ones(spec.shape), np.zeros(spec.shape)))
+            start += spec.size
+
+    def _keep(self, name: Name, tensor: Affine) -> None:
+        self._room -= tensor.places.size
+        if self._room >= 0 and tensor.places.size:
+            self.traced[name] = tensor
+
+    def move(self, result: Name, source: Name, move: Callable[[Array], Array] | None) -> None:
+        """Note that `result` is `source` rearranged by `move`; None if that is unknown."""
+        if (tensor := self.traced.get(source)) is not None:
+            self._keep(result, tensor.moved(move) if move else replace(tensor, shaped=False))
+
+    def cast(self, result: Name, source: Name, *, real: bool) -> None:
+        """Note that `result` is `source` in another type."""
+        if (tensor := self.traced.get(source)) is not None:
+            self.hints.real[tensor.places] |= real
+            self.traced[result] = tensor
+
+    def join(self, result: Name, sources: Sequence[Name], axis: int) -> None:
+        """Note that `result` is `sources` concatenated."""
+        parts = [self.traced.get(source) for source in sources]
+        known = [part for part in parts if part is not None and part.shaped]
+        if len(known) == len(parts):
+            fields = zip(*((part.places, part.gain, part.offset) for part in known), strict=True)
+            places, gain, offset = (np.concatenate(each, axis) for each in fields)
+            self._keep(result, Affine(places, gain, offset))
+
+    def arithmetic(self, kind: str, result: Name, source: Name, value: Array, first: bool) -> None:
+        """Note an Add, Sub, Mul or Div of `source`, which may come `first`, and a `value`."""
+        if kind == "Mul" or (kind == "Div" and first):
+            self.scale(result, source, value if kind == "Mul" else 1 / value, 0.0)
+        elif kind == "Sub" and not first:
+            self.scale(result, source, -1.0, value)
+        elif kind != "Div":
+            self.scale(result, source, 1.0, value if kind == "Add" else -value)
+
+    def scale(self, result: Name, source: Name, gain: Array | float, offset: Array | float) -> None:
+        """Note that `result` is `gain` × `source` + `offset`: near 0 for real inputs, probably."""
+        tensor = self._uniform(source, gain, offset)
+        if tensor is None:
+            return
+        changed = (tensor.places, tensor.gain * gain, tensor.offset * gain + offset)
+        if np.broadcast(*changed).size > self._room:
+            return
+        places, gains, offsets = np.broadcast_arrays(*changed)
+        scaled = Affine(places, gains, offsets, tensor.shaped)
+        self._keep(result, scaled)
+        self._lies(places, scaled.inputs_for(0.0), 1 / np.abs(gains))
+
+    def _uniform(self, source: Name, *constants: Array | float) -> Affine | None:
+        """Return `source`, unless the constants differ by element and its order is unknown."""
+        tensor = self.traced.get(source)
+        if tensor is None or tensor.shaped or all(np.size(each) == 1 for each in constants):
+            return tensor
+        return None
+
+    def _lies(self, places: Array, centre: Array, spread: Array) -> None:
+        usable = (np.abs(centre) < _FARTHEST) & (spread < _FARTHEST) & (spread > 1 / _FARTHEST)
+        self.hints.centre[places[usable]] = centre[usable]
+        self.hints.spread[places[usable]] = spread[usable]
+
+    def bounded(self, source: Name, low: float, high: float, *, index: bool = False) -> None:
+        """Note that `source` is quantised to this range, or is an `index` and must lie in it."""
+        tensor, hints = self.traced.get(source), self.hints
+        if tensor is None or not low <= high:
+            return
+        ends = (tensor.inputs_for(low), tensor.inputs_for(high))
+        least, most = np.minimum(*ends), np.maximum(*ends)
+        usable = (np.abs(least) < _FARTHEST) & (np.abs(most) < _FARTHEST)
+        places = tensor.places[usable]
+        np.fmax.at(hints.low, places, least[usable])
+        np.fmin.at(hints.high, places, most[usable])
+        hints.index[places] |= index
+
+    def compared(self, source: Name, values: Array) -> None:
+        """Note that `source` is compared with the constant `values`."""
+        tensor = self._uniform(source, values)
+        if tensor is not None and np.broadcast(tensor.places, values).size <= self._room:
+            places, found = np.broadcast_arrays(tensor.places, tensor.inputs_for(values))
+            self.thresholds(places.ravel(), found.ravel())
+
+    def thresholds(self, places: Array, values: Array) -> None:
+        """Note that the input's elements at `places` are compared with `values`."""
+        usable = np.abs(values) < _FARTHEST
+        self._room -= places.size
+        if usable.any():
+            self.hints.thresholds.append((places[usable], values[usable]))
+
+    def dense(self, source: Name, weights: Array, bias: Array | float) -> None:
+        """Note a layer `source` × `weights` + `bias`. Converters fold scalers into the first."""
+        tensor, hints = self.traced.get(source), self.hints
+        if tensor is None or hints.middle is not None or not tensor.shaped:
+            return
+        if weights.ndim != 2 or len(weights) != tensor.places.size or weights.size > _MOST_SOLVED:
+            return
+        places = tensor.places.ravel()
+        slopes = tensor.gain.reshape(-1, 1) * weights
+        start = hints.centre[places]
+        at_start = start @ slopes + tensor.offset.ravel() @ weights + np.ravel(bias)
+        widths = np.sqrt((slopes**2).mean(axis=1) * len(slopes))
+        if not (np.isfinite(at_start).all() and np.isfinite(widths).all()):
+            return
+        widths[widths < 1 / _FARTHEST] = 1.0
+        steps = np.linalg.lstsq((slopes / widths[:, None]).T, -at_start, rcond=1e-6)[0]
+        centre, spread = hints.centre.copy(), hints.spread.copy()
+        # Rounded, as linear algebra libraries differ in their last digits.
+        centre[places] = np.float32(start + np.round(steps, 1) / widths)
+        spread[places] = np.float32(1 / widths)
+        hints.middle = centre, spread
