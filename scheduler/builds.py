@@ -63,16 +63,15 @@ class Builds:
             self._build(job, _ordered(needs, plan, races), judges)
 
     def _take_report(self, plan: Plan, place: Place, report: CandidateReport) -> list[Need]:
-        """Set a candidate's report. If its accuracy must be measured first, return that work
-        instead.
-        """
-        module, verified = report.module_digest, report.status is CandidateStatus.VERIFIED
-        if plan.order.data is None or module is None or not verified:
+        """Set a candidate's report. If it must first run on the user's samples, return that."""
+        need = None
+        if place.need is not None and plan.order.has_samples:
+            service = self._shared.pools.service(report.compiler)
+            need = judging_need(plan.order, candidate_of(place.need), report, service)
+        if need is None:
             place.take(report)
             return []
         place.built = report
-        service = self._shared.pools.service(report.compiler)
-        need = judging_need(plan.order, module, report.compiler, service)
         plan.judging = plan.judging or {}
         plan.judging.setdefault(need.action, []).append(place)
         return [need]
@@ -126,7 +125,7 @@ class Builds:
                     self._stop(job)
 
     def ended(self, job: Job, action: Action, end: TaskEnd) -> None:
-        """Process the end of a task that `job` waits for: a build, or a measurement of accuracy."""
+        """Process the end of a task that `job` waits for: a build, or a run on samples."""
         plan = plan_of(job)
         if isinstance(action.need.work, TimeTask):
             take_times(plan, end)
@@ -141,7 +140,7 @@ class Builds:
             if end.refused:  # the samples are unusable, which is the user's mistake
                 self._shared.ending.end(job, JobState.REJECTED, end.reasons)
                 return
-            _judged(plan, end)
+            _judged(plan, action.need.work, end)
         else:
             place = plan.places[end.action]
             needs = self._take_report(plan, place, report_of(action, end))
@@ -183,16 +182,20 @@ class Builds:
         self._shared.ending.conclude(job)
 
 
-def _judged(plan: Plan, end: TaskEnd) -> None:
-    """Set the accuracy of candidates. A module that crashes on a sample has failed."""
+def _judged(plan: Plan, work: JudgeTask, end: TaskEnd) -> None:
+    """Add what the user's samples showed. A module that crashes or is wrong on one has failed."""
+    comparing = work.comparing
+    lacking = (end.accuracy is None and not (comparing and comparing.only)) or (
+        comparing is not None and end.check is None
+    )
     failed = {
         "status": CandidateStatus.FAILED,
         "reasons": end.reasons or ("the worker returned no accuracy",),
     }
-    found = failed if end.accuracy is None else {"accuracy": end.accuracy}
     for place in (plan.judging or {}).pop(end.action, []):
-        if place.built is not None:
-            place.take(place.built.model_copy(update=found))
+        if (report := place.built) is not None:
+            report = report if end.check is None else report.with_samples(end.check)
+            place.take(report.model_copy(update=failed if lacking else {"accuracy": end.accuracy}))
 
 
 def _ordered(needs: list[Need], plan: Plan, races: Sequence[RaceRecord]) -> list[Need]:

@@ -1,7 +1,7 @@
 """Lists the candidates for an order: compiler × kernel library × options, without impossible ones.
 
 Also defines the work that pools do for an order: inspect or quantise its model, build a candidate,
-and measure its accuracy.
+and run it on the user's samples.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from tinymlaas.contract.names import symbol_prefix
 from tinymlaas.contract.pool_messages import (
     PREPARE_POOL,
     BuildTask,
+    Comparing,
     InspectTask,
     JudgeTask,
     ModelFile,
@@ -458,16 +459,30 @@ def _build(job: CandidateJob, compiler: CompilerDescription, service: str) -> Ne
     return Need(job.action_digest, compiler.name, task, service)
 
 
-def judging_need(order: CompileOrder, module: str, pool: str, service: str) -> Need:
-    """Return the work of measuring a module's accuracy, for the pool that has built it. The order
-    must have labelled samples.
+def judging_need(
+    order: CompileOrder, job: CandidateJob, report: CandidateReport, service: str
+) -> Need | None:
+    """Return the work of running a verified module on the order's samples, if there is any.
+
+    Its accuracy is measured on labelled ones, and it is compared with the reference on all. A
+    worker that reports no coverage is of a version that cannot compare.
     """
-    data = order.data
-    assert data is not None  # noqa: S101 - for the type checker: the caller has asked
-    facts = {"judge": module, "samples": data.digest, "service": service}
-    task = JudgeTask(module=module, samples=_file(data, "data"), sequence=order.sequence)
-    action = digest_of({**facts, "sequence": True} if order.sequence else facts)
-    return Need(action, pool, task, service)
+    module, calibration = report.module_digest, order.calibration and order.calibration.samples
+    given = {"data": order.data, "calibration": calibration}
+    files = [_file(each, name) for name, each in given.items() if each is not None]
+    if module is None or report.status is not CandidateStatus.VERIFIED or not files:
+        return None
+    facts: dict[str, object] = {"judge": module, "samples": files[0].digest, "service": service}
+    facts |= {"sequence": True} if order.sequence else {}
+    comparing = None
+    if report.coverage is not None:
+        distinct = tuple({each.digest: each for each in files}.values())
+        comparing = Comparing(job=job, files=distinct, only=order.data is None)
+        facts |= {"compared": [each.digest for each in distinct], "only": comparing.only}
+    elif order.data is None:
+        return None
+    task = JudgeTask(module=module, samples=files[0], sequence=order.sequence, comparing=comparing)
+    return Need(digest_of(facts), report.compiler, task, service)
 
 
 def candidate_of(need: Need) -> CandidateJob:

@@ -240,7 +240,7 @@ class Planner:
             shared.step(job, Step.LOOKING_UP)
             shared.turns.asking(job.key)
             core = core_of(candidate_of(plan.open()[0]).task.target) if plan.early_end.any else None
-            judged = plan.order.data is not None
+            judged = plan.order.has_samples
             spares = [each.spare.need for each in plan.table if each.spare and each.spare.need]
             actions = {each.action: each.pool for each in (*plan.open(), *spares)}
             shared.effects.append(ReadOutcomes(job.key, actions, core, judged))

@@ -5,7 +5,7 @@
     actions/<pool>/<action digest>/outcome.json     the outcome of one compile action
     quantisations/<request digest>/outcome.json     the outcome of one quantisation
     references/<pool>/<model sha256>/<facts>.npz    the reference's outputs for the golden inputs
-    accuracies/<pool>/<request digest>/outcome.json accuracy on labelled samples, or measured times
+    accuracies/<pool>/<request digest>/outcome.json results on the user's samples, or measured times
     races/<core digest>/<00 to ff>.json             results of a model's candidates on a core
     modules/<archive sha256>/module.zip             the module archive itself
     modules/<archive sha256>/provenance/<key fingerprint>.intoto.jsonl

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from tinymlaas.contract.accelerators import COMPILER_OF, GPU_STAND_IN
+from tinymlaas.contract.coverage import Coverage
 from tinymlaas.contract.manifest import Level
 from tinymlaas.contract.report import (
     CandidateReport,
@@ -71,6 +72,14 @@ def mark(result: CompileResult, index: int) -> str:
     """Return the marks of a candidate: an arrow for the chosen one, a star if Pareto-optimal."""
     star = "*" if result.candidates[index].pareto else " "
     return f"{'➜' if index == result.chosen else ' '}{star}"
+
+
+def checked(coverage: Coverage) -> str:
+    """Return on what a module was compared, and with which references."""
+    own = f" and {coverage.samples:,} of yours" if coverage.samples else ""
+    first, *others = (name.split()[0] for name in coverage.references)
+    second = f", a few by {others[0]} too" if others else ""
+    return f"{'weakly, ' * coverage.weak}on {coverage.inputs:,} inputs{own}, by {first}{second}"
 
 
 def judged(reports: Sequence[CandidateReport]) -> bool:

@@ -19,14 +19,17 @@ EACH = "__all__"
 
 
 def picked(value: Any, fields: Fields) -> Any:
-    """Return the `fields` that are set in `value`, with the same nesting; None if none is set."""
+    """Return the `fields` that are set in `value`, with the same nesting; None if none is set.
+
+    Where `value` may be of several kinds, not all need have the field.
+    """
     if value is None:
         return None
     if EACH in fields:
         items = [picked(item, fields[EACH]) for item in value]
         return items if any(items) else None
     found = {
-        name: getattr(value, name) if inner is True else picked(getattr(value, name), inner)
+        name: getattr(value, name, None) if inner is True else picked(getattr(value, name), inner)
         for name, inner in fields.items()
     }
     return {name: each for name, each in found.items() if each is not None} or None
@@ -49,7 +52,7 @@ def merged(value: Any, fields: Fields, additions: object) -> Any:
         if inner is True
         else merged(getattr(value, name), inner, additions[name])
         for name, inner in fields.items()
-        if name in additions
+        if name in additions and name in value.__class__.model_fields
     }
     return value.model_copy(update=update)
 

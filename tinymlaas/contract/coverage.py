@@ -3,10 +3,21 @@
 from __future__ import annotations
 
 from tinymlaas.contract.base import Model
+from tinymlaas.contract.manifest import Numerics
 
 COVERAGE_PATH = "verify/coverage.json"
 _LISTED, _LONGEST = 3, 60
 _STRONGER = "give real samples with --data FILE, or with --calibration FILE if they have no labels"
+
+
+class SampleCheck(Model):
+    """The result of a module that has passed on the user's samples; see `Coverage`."""
+
+    samples: int = 0
+    inconclusive: int = 0
+    numerics: Numerics | None = None
+    unvaried: tuple[str, ...] = ()
+    remarks: tuple[str, ...] = ()
 
 
 class Coverage(Model):
@@ -33,6 +44,17 @@ class Coverage(Model):
     def weighed(self) -> Coverage:
         """Return it with `weak` set by its other fields."""
         return self.model_copy(update={"weak": bool(self._weakness())})
+
+    def with_samples(self, check: SampleCheck) -> Coverage:
+        """Return it with a `check` on the user's samples added."""
+        unvaried = (name for name in self.unvaried if name in check.unvaried or not check.samples)
+        both = {
+            "samples": check.samples,
+            "inconclusive": self.inconclusive + check.inconclusive,
+            "unvaried": tuple(unvaried),
+            "remarks": tuple(dict.fromkeys((*self.remarks, *check.remarks))),
+        }
+        return self.model_copy(update=both).weighed()
 
     @property
     def notes(self) -> tuple[str, ...]:

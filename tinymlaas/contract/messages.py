@@ -301,6 +301,11 @@ class CompileOrder(Model):
         return self
 
     @property
+    def has_samples(self) -> bool:
+        """Whether there are samples of the user's, on which each verified module is run."""
+        return self.data is not None or self.calibration is not None
+
+    @property
     def float_races(self) -> bool:
         """Whether the model is compiled as given, and not only quantised."""
         return self.calibration is None or not self.calibration.only

@@ -10,6 +10,7 @@ from pydantic import Field
 from tinymlaas.contract.additions import Fields
 from tinymlaas.contract.base import Model, added
 from tinymlaas.contract.compiler import CompilerDescription
+from tinymlaas.contract.coverage import SampleCheck
 from tinymlaas.contract.digest import Sha256
 from tinymlaas.contract.jobs import CandidateJob, Inspection, Outcome
 from tinymlaas.contract.messages import Event, ExtendedEvent, Shape, TensorName, Traceparent
@@ -63,8 +64,19 @@ class BuildTask(Model):
     build: str
 
 
+class Comparing(Model):
+    """Compare a module with the reference on `files` of samples; `job` has built it.
+
+    With `only`, its accuracy is not wanted.
+    """
+
+    job: CandidateJob
+    files: Annotated[tuple[ModelFile, ...], Field(min_length=1, max_length=2)]
+    only: bool = False
+
+
 class JudgeTask(Model):
-    """Run a finished `module` on labelled samples, on the machine that verified it.
+    """Run a finished `module` on the user's samples, on the machine that verified it.
 
     A module with state is reset before each sample, unless they are a `sequence`.
     """
@@ -73,6 +85,7 @@ class JudgeTask(Model):
     module: Sha256
     samples: ModelFile
     sequence: bool = added(False)
+    comparing: Comparing | None = added(None)
 
 
 class TimeTask(Model):
@@ -106,10 +119,11 @@ class PoolTask(Model):
     links: Annotated[tuple[Traceparent, ...], Field(max_length=MAX_LINKS)] = ()
 
 
-class TaskSent(Event):
+class TaskSent(ExtendedEvent):
     """The scheduler sends a task to a pool."""
 
     TYPE: ClassVar[str] = "tinymlaas.pool.task.v1"
+    NEWER: ClassVar[Fields] = {"work": {"comparing": True}}
     type: Literal["tinymlaas.pool.task.v1"] = "tinymlaas.pool.task.v1"
     data: PoolTask
 
@@ -171,13 +185,17 @@ class TaskEnd(Model):
     quantisation: QuantisationOutcome | None = None
     accuracy: Annotated[float, Field(ge=0, le=1)] | None = None
     times: Times | None = added(None)
+    check: SampleCheck | None = added(None)
 
 
 class TaskEnded(ExtendedEvent):
     """A worker has finished with a task; sent again after a redelivery."""
 
     TYPE: ClassVar[str] = "tinymlaas.pool.outcome.v1"
-    NEWER: ClassVar[Fields] = {"outcome": {"report": {"work": True, "coverage": True}}}
+    NEWER: ClassVar[Fields] = {
+        "outcome": {"report": {"work": True, "coverage": True}},
+        "check": True,
+    }
     type: Literal["tinymlaas.pool.outcome.v1"] = "tinymlaas.pool.outcome.v1"
     data: TaskEnd
 

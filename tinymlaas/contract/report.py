@@ -10,7 +10,7 @@ from typing import Annotated, Any
 from pydantic import BeforeValidator, ConfigDict, Field
 
 from tinymlaas.contract.base import Model, added
-from tinymlaas.contract.coverage import Coverage
+from tinymlaas.contract.coverage import Coverage, SampleCheck
 from tinymlaas.contract.manifest import LayerNumerics, Level, RegionUse, SectionUse, Verification
 from tinymlaas.contract.quantisation import QuantisationReport
 from tinymlaas.contract.timing import ModelCheck, ModuleProfile, Work
@@ -127,6 +127,16 @@ class CandidateReport(Model):
     printed: Annotated[None, BeforeValidator(_printed)] = Field(
         default=None, validation_alias="verdict", exclude=True, repr=False
     )
+
+    def with_samples(self, check: SampleCheck) -> CandidateReport:
+        """Return the report with a `check` on the user's samples added to its errors."""
+        coverage = self.coverage and self.coverage.with_samples(check)
+        found: dict[str, object] = {"coverage": coverage}
+        if (numerics := check.numerics) is not None:
+            found["bit_exact"] = bool(self.bit_exact) and numerics.bit_exact
+            if numerics.max_rel_error > (self.max_rel_error or 0.0):
+                found |= numerics.model_dump(include={"max_abs_error", "max_rel_error"})
+        return self.model_copy(update=found)
 
     @property
     def equal(self) -> bool:

@@ -80,7 +80,7 @@ class Display(Untrailed):
 
     def _built(self, job: Job, need: Need, report: CandidateReport) -> None:
         """Report the result of a build, unless the candidate is still to be judged."""
-        if plan_of(job).order.data is None or report.status is not CandidateStatus.VERIFIED:
+        if not plan_of(job).order.has_samples or report.status is not CandidateStatus.VERIFIED:
             self._end(self._names[need.action], report)
 
     def _end(self, name: str, report: CandidateReport) -> None:

@@ -42,7 +42,7 @@ from tinymlaas.scheduler.ports import Confirmed
 from tinymlaas.scheduler.service import Ports, Role, Service
 from tinymlaas.settings import Settings
 from tinymlaas.signing.signer_process import UserSigner
-from tinymlaas.storage.accuracies import known_accuracy
+from tinymlaas.storage.accuracies import known_accuracy, known_check
 from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.workers.build.candidate import Workbench
 from tinymlaas.workers.compilers.registry import discover
@@ -216,18 +216,21 @@ class Engine:
         return Workbench(self.registry, self.store, self.signer, cache, Silent(), given=self.files)
 
     def _stored(self, task: PoolTask) -> TaskEnd | None:
-        """Return the result of a judging task if the module's accuracy is already stored."""
-        if not isinstance(task.work, JudgeTask):
+        """Return the result of a judging task if all of it is already stored."""
+        work, pool, facts = task.work, self._bench.pool, dict[str, object]()
+        if not isinstance(work, JudgeTask):
             return None
-
-        asked = (task.work.module, task.work.samples.digest, self.store, task.service)
         try:
-            found = known_accuracy(*asked, self._bench.pool, sequence=task.work.sequence)
+            if work.comparing is not None:
+                files = [each.digest for each in work.comparing.files]
+                facts["check"] = known_check(self.store, work.module, files, task.service, pool)
+            if work.comparing is None or not work.comparing.only:
+                asked = (work.module, work.samples.digest, self.store, task.service, pool)
+                found = known_accuracy(*asked, sequence=work.sequence)
+                facts["accuracy"] = found and found.accuracy
         except StoreError:  # the worker needs the store too, and reports the error
             return None
-        if found is None:
-            return None
-        return end_of(task, task.pool, accuracy=found.accuracy)
+        return None if None in facts.values() else end_of(task, task.pool, **facts)
 
     def _do(self, task: PoolTask) -> TaskEnd:
         """Do a task in the calling thread."""

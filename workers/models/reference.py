@@ -142,7 +142,8 @@ class TfliteReference:
     """LiteRT with its reference kernels: no delegate, no SIMD kernels.
 
     A few operators exist only in its fast kernels (TILE of int8, from Keras' UpSampling2D). A model
-    with one of these uses them, still without a delegate.
+    with one of these uses them, still without a delegate. So does one with a quantised SUM, whose
+    reference kernel ignores the scales and overflows.
     """
 
     def __init__(
@@ -163,6 +164,8 @@ class TfliteReference:
         wanted = zip(graph.inputs, like.inputs if like else (), strict=False)
         resized = {n: spec.shape for n, spec in wanted if spec.shape != graph.tensors[n].shape}
         self._open = partial(_interpreter, data, resized, preserve=bool(keep))
+        sums = (each.outputs[0] for each in graph.operators if each.name == "SUM" and each.outputs)
+        fast |= any(graph.tensors[index].quantization.scales for index in sums)
         self._kernels = _FAST if fast else _REFERENCE
         try:
             try:

@@ -193,11 +193,18 @@ class _Examiner:
             return found
         both = samples[: len(second.outputs[0])]
         remark, gross = self._disagreement(first, second, both)
-        if gross and first.exact:
+        if gross and first.exact and (third := self._third(first, both)) is not None:
+            second = third
+        elif gross and first.exact:
             # LiteRT on the user's file defines the model; TFLM only says how to round.
             first, second = self._answers(self.openers[1], samples), first.first(len(both))
         remark = remark and f"{remark}; modules are held to {first.name}"
         return replace(found, answers=first, second=second, remark=remark)
+
+    def _third(self, first: Answers, samples: list[Sample]) -> Answers | None:
+        """Return the answers of LiteRT's fast kernels if these agree with TFLM's."""
+        third = self._answers(lambda: self._runners.standard(fast=True), samples)
+        return None if self._disagreement(first, third, samples)[1] else third
 
     def _disagreement(
         self, first: Answers, second: Answers, samples: list[Sample]

@@ -61,7 +61,7 @@ def _facts(task: PoolTask, bench: Workbench) -> dict[str, object]:
         case BuildTask() as work:
             return _build(work, bench)
         case JudgeTask() as work:
-            return {"accuracy": _judge(work, task.service, bench)}
+            return _judge(work, task.service, bench)
         case TimeTask() as work:
             return {"times": _time(work, bench)}
 
@@ -106,7 +106,19 @@ def _quantise(work: QuantiseTask, seconds: float, bench: Workbench) -> object:
     return quantise_stored(request, bench.store, seconds, bench.progress)
 
 
-def _judge(work: JudgeTask, service: str, bench: Workbench) -> float:
+def _judge(work: JudgeTask, service: str, bench: Workbench) -> dict[str, object]:
+    comparing, found = work.comparing, dict[str, object]()
+    if comparing is None or not comparing.only:
+        found["accuracy"] = _accuracy(work, service, bench)
+    if comparing is not None:
+        from tinymlaas.workers.build.sample_check import check_samples
+
+        files = [_file(each, bench) for each in comparing.files]
+        found["check"] = check_samples(work.module, comparing.job, files, service, bench)
+    return found
+
+
+def _accuracy(work: JudgeTask, service: str, bench: Workbench) -> float:
     from tinymlaas.workers.replay.accuracy import accuracy_of
 
     bench.progress.stage(work.module[:12], "running labelled samples")

@@ -60,7 +60,8 @@ def _wrong(end: TaskEnd, task: PoolTask, worker: str, store: ObjectStore) -> str
     if claimed != (task.task_id, task.action, task.pool, worker):
         return "the end of another task"
     given = {name for name in _RESULTS.values() if getattr(end, name) is not None}
-    if given - {_RESULTS[type(task.work)]}:
+    stray = end.check is not None and not isinstance(task.work, JudgeTask)
+    if stray or given - {_RESULTS[type(task.work)]}:
         return "a result of the wrong kind"
     if end.outcome is None or not isinstance(task.work, BuildTask):
         return None

@@ -101,7 +101,7 @@ def test_a_right_module_is_built_once_and_signed_for_whoever_asks(bench: Bench) 
         ("sum", "", "computes other numbers than onnxruntime"),
         (f"({RIGHT}) + 1e-2f", "", "computes other numbers than onnxruntime"),
         ("NAN", "", "computes other numbers than onnxruntime"),
-        (RIGHT, "y[0] += 1; return 0;", "computes other numbers than onnxruntime"),
+        (RIGHT, "y[0] += 1; return 0;", "this is a bug in the compiler"),
         (RIGHT, "return 7;", "invoke returned"),
         (RIGHT, "*(volatile int *)0 = 1;", "crashed on host: SIGSEGV"),
         (RIGHT, "extern void *no_such_thing(void); no_such_thing();", "needs no_such_thing"),

@@ -116,7 +116,7 @@ def _replaced(store: MemoryStore, key: Key, data: bytes) -> None:
 
 @pytest.mark.parametrize(
     ("forged", "reads"),
-    [(bomb(4 << 20), 1), (bomb(64 << 20), 0), (bytes(64 << 20), 0)],
+    [(bomb(4 << 20), 1), (bomb(64 << 20), 1), (bytes(64 << 20), 0)],
     ids=["a bomb", "a large bomb", "too large"],
 )
 def test_what_cannot_be_a_reference_is_not_unpacked_here(
@@ -159,7 +159,7 @@ def test_a_reference_whose_name_is_none_is_computed_anew(job: CandidateJob, name
     _replaced(store, info.key, changed.getvalue())
     assert stored_reference(job, "tvm", store, pytest.fail).name == wanted.name
     changed = io.BytesIO()
-    np.savez(changed, **arrays | {"name": name})
+    np.savez(changed, **arrays | {"facts": name})
     _replaced(store, info.key, changed.getvalue())
     assert stored_reference(job, "tvm", store, lambda: wanted) is wanted
 

@@ -29,6 +29,8 @@ def _facts(
 ) -> Iterator[tuple[str, str]]:
     where = f"; run on {chosen.machine}" if chosen.machine else ""
     yield "chosen", f"{name_of(chosen)}: {_proven(chosen)}{where}"
+    if chosen.coverage is not None:
+        yield "checked", report_text.checked(chosen.coverage)
     yield "why", chosen.won or "the only candidate that can be used"
     yield from (("NPU", why) for why in report_text.unused_accelerator(result))
     level = "" if chosen.size_level is None else f", {chosen.size_level}"

@@ -1,0 +1,98 @@
+"""Compares a finished module with the reference on the user's own samples.
+
+This is no part of a build: a module is the same whatever samples came with its order, and holds
+none of them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import numpy as np
+
+from tinymlaas.contract.coverage import SampleCheck
+from tinymlaas.contract.errors import Rejection
+from tinymlaas.contract.jobs import CandidateJob
+from tinymlaas.storage import keys
+from tinymlaas.storage.accuracies import check_key, known_check
+from tinymlaas.storage.archive import Archive, read_archive
+from tinymlaas.workers.build.candidate import Workbench
+from tinymlaas.workers.build.judging import Judge, promises_exactness, unvaried
+from tinymlaas.workers.build.reference_outputs import model_files, reference_for
+from tinymlaas.workers.packing.golden_vectors import Array, decode_golden
+from tinymlaas.workers.reference import budget
+from tinymlaas.workers.replay.archive_run import ends_of, run_archive
+from tinymlaas.workers.samples.sandboxed import read_samples
+from tinymlaas.workers.user_files.excerpts import UserFile
+
+_READ_BYTES, _MOST_READ = 64 << 20, 50_000
+
+
+def check_samples(
+    module: str, job: CandidateJob, files: Sequence[UserFile], service: str, bench: Workbench
+) -> SampleCheck:
+    """Return the stored check of `module` (a digest), which `job` has built, or run it.
+
+    Raises:
+        Failure: the module crashed or computes wrong numbers, or a tool failed.
+        StoreError: the module or its model is missing from the store.
+    """
+    asked = (module, [file.digest for file in files], service, bench.pool)
+    known = known_check(bench.store, *asked)
+    if known is None:
+        archive = read_archive(bench.store.get(keys.module_archive(module)))
+        known = _check(archive, job, files, bench)
+        bench.store.put_if_absent(check_key(*asked), known.model_dump_json().encode())
+    return known
+
+
+def _check(
+    archive: Archive, job: CandidateJob, files: Sequence[UserFile], bench: Workbench
+) -> SampleCheck:
+    def say(what: str) -> None:
+        bench.progress.stage(archive.digest[:12], what)
+
+    model, compiler = model_files(job, bench.store), bench.compilers.get(job.compiler)
+    samples: list[list[Array]] = []
+    remarks: list[str] = []
+    say("running the reference")
+    for file in files:
+        try:
+            samples += _spread(file, archive, job)
+        except Rejection as error:  # where that is an error, quantising or the accuracy says so
+            remarks.append(f"the module was not compared on {error}")
+    try:
+        reference = reference_for(model, samples) if samples else None
+    except Rejection as error:
+        reference, remarks = None, [*remarks, f"the module was not compared on samples: {error}"]
+    if reference is None:
+        return SampleCheck(remarks=tuple(remarks))
+    if left := len(samples) - reference.vectors.samples:
+        remarks.append(
+            f"{left:,} of {len(samples):,} samples were not compared: the reference refuses them, "
+            "or its outputs are not finite"
+        )
+    say("running in the simulator")
+    ran = run_archive(archive, reference.samples, bench.toolchain_cache, sequence=False)
+    exact = promises_exactness(compiler.describe(), model.summary)
+    judge = Judge(job, model, compiler, exact, bench.toolchain_cache, ran.machine, say)
+    golden = decode_golden(archive.members)
+    found = judge.given(reference, ran.outputs, golden)
+    pairs = zip(golden.outputs, reference.vectors.outputs, strict=True)
+    return SampleCheck(
+        samples=reference.vectors.samples,
+        inconclusive=found.inconclusive,
+        numerics=found.numerics,
+        unvaried=unvaried(model.summary, [np.concatenate(pair) for pair in pairs]),
+        remarks=(*remarks, *filter(None, [reference.facts.remark])),
+    )
+
+
+def _spread(file: UserFile, archive: Archive, job: CandidateJob) -> list[list[Array]]:
+    """Return as many samples as there is time for, from all over the file: it may be sorted."""
+    summary = job.task.summary
+    size = max(sum(spec.nbytes for spec in summary.inputs), 1)
+    limit = max(min(_READ_BYTES // size, _MOST_READ), 1)
+    samples = read_samples(file, ends_of(archive), limit).samples
+    count = min(len(samples), budget.given(summary, job.task.target))
+    return [samples[number * len(samples) // count] for number in range(count)]
