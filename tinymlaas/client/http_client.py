@@ -204,9 +204,8 @@ class HttpClient:
         order = self.order(job_id)
         module = self.module(status, trust, order)
         path = Path(directory, module.filename)
-        found, remarks = module_download.write(
-            module, status, path, order and output_on_farm(path, order)
-        )
+        output = None if order is None else output_on_farm(path, order)
+        found, remarks = module_download.write(module, status, path, output)
         self._remarks += remarks
         return found
 

@@ -45,7 +45,7 @@ MOST_MB = {
     "worker-cmsis-nn": 1650,
     "worker-tflm": 2400,
     "worker-tvm": 1850,
-    "private-farm": 3300,
+    "private-farm": 3100,
     "worker-prepare": 1350,
 }
 

@@ -19,7 +19,7 @@ _TCP_BAUD = 9_600  # the speed of a UART behind a TCP connection is unknown, so 
 _BITS = 10  # for each byte on the line: start bit, 8 data bits, stop bit
 _TCP = ("tcp://", "socket://")
 _CHUNK = 4096
-_POLL_SECONDS = 0.02
+_POLL_SECONDS = 0.002
 
 
 class LinkFailed(Failure):
@@ -123,7 +123,7 @@ class _ComPort:
 
         self.name, self.speed = name, baud / _BITS
         try:
-            self._port = serial.Serial(path, baud, timeout=_POLL_SECONDS)
+            self._port = serial.Serial(path, baud)
         except (OSError, ValueError) as error:
             raise UsageError(
                 f"--serial {name}: {path} cannot be opened: {error}; is the board plugged in, and "
@@ -140,10 +140,11 @@ class _ComPort:
         """See `Link.receive`."""
         until = time.monotonic() + seconds
         with _broken(self.name):
-            while True:
-                data: bytes = self._port.read(self._port.in_waiting or 1)
-                if data or time.monotonic() >= until:
-                    return data
+            while not (waiting := self._port.in_waiting):
+                if time.monotonic() >= until:
+                    return b""
+                time.sleep(_POLL_SECONDS)
+            return bytes(self._port.read(waiting))
 
     def close(self) -> None:
         """Close the port."""
