@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tests.integration.exports.builds import STAND_INS, run
-from tinymlaas.contract.device import CapabilityClass, Core, MemoryKind, MemoryRegion
+from tinymlaas.contract.device import LINUX_CORES, CapabilityClass, Core, MemoryKind, MemoryRegion
 from tinymlaas.workers.toolchains import linker_scripts
 from tinymlaas.workers.toolchains.cflags import machine_flags
 from tinymlaas.workers.toolchains.firmware import FIRMWARE_DIR, startup_sources
@@ -56,7 +56,8 @@ class Cross:
         (folder / "main.c").write_text(_MAIN.format(name=name, NAME=name.upper()))
         command = [*self.compiler(compiler), *flags.split(), "-Wall", "-Werror", f"-I{sources}"]
         run(*command, "-c", *sources.glob("*.c"), cwd=folder)
-        sketch = "-Os" in flags and self.target.core is not Core.MSP430  # its headers are only C
+        core = self.target.core  # Linux cores and MSP430 have no C++ compiler or headers here
+        sketch = "-Os" in flags and core not in (*LINUX_CORES, Core.MSP430)
         language = ("-xc++", "-std=gnu++11", "-fno-exceptions") if sketch else ()
         run(*command, *language, "-c", "main.c", cwd=folder)
         return self._link_and_run([*folder.glob("*.o"), *self._start_up], name, folder)
@@ -69,11 +70,11 @@ class Cross:
             return toolchain.tool(kind), *toolchain.specs, *machine, *headers
         gcc = self.compiler("gcc")
         triple = _output(*gcc, "-dumpmachine").strip()
-        if self.target.core.hosted:
-            return "clang", f"--target={triple}", *machine
-        triple = triple.replace("riscv64", "riscv32")
         read = _output(*gcc, "-M", "-include", "string.h", "-xc", "/dev/null")
         libc = re.search(r"(\S+)/string\.h", read)[1]
+        if self.target.core.hosted:
+            return "clang", f"--target={triple}", *machine, f"-isystem{libc}"
+        triple = triple.replace("riscv64", "riscv32")
         more = ["-fshort-enums"] * ("eabi" in triple)  # as newlib is built
         if triple == "avr":  # clang would turn exp into expf, which avr-libc 2.0 lacks
             more += ["-fno-builtin", "-Wno-avr-rtlib-linking-quirks"]
