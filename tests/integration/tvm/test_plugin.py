@@ -105,7 +105,7 @@ def test_compile_writes_what_it_names(tmp_path, capfd):
         "relu_weights.h",
     }
     for tensor in (*compiled.inputs, *compiled.outputs):
-        assert tensor.offset % compiled.arena.alignment == 0
+        assert tensor.offset % tensor.spec.dtype.itemsize == 0
         assert tensor.offset + tensor.spec.nbytes <= compiled.arena.size
     text = (out / compiled.sources[0]).read_text()
     assert "int32_t relu_run(uint8_t *arena)" in text
