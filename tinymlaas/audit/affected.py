@@ -85,7 +85,7 @@ def versions(text: str) -> Callable[[str], bool]:
 def search(store: ObjectStore, where: str, compiler: str, version: str, build: str) -> Affected:
     """Return the modules of `compiler` (or ``compiler/kernels``) in this range of versions.
 
-    `build` is how their build's digest begins.
+    Without a name all compilers count. `build` is how their build's digest begins.
 
     Raises:
         UsageError: `version` is no range.
@@ -108,7 +108,7 @@ def search(store: ObjectStore, where: str, compiler: str, version: str, build: s
         modules=tuple(
             module
             for module in known
-            if compiler.lower() in (module.compiler, f"{module.compiler}/{module.kernels}")
+            if compiler.lower() in ("", module.compiler, f"{module.compiler}/{module.kernels}")
             and within(module.version)
             and module.build.startswith(build.lower())
         ),

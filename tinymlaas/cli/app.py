@@ -36,6 +36,7 @@ _COMMANDS = {
         "rebuild": ("modules", "Compile a module again from its provenance, and compare."),
         "evidence": ("audit", "Test and rebuild a module; put all proof in one signed file."),
         "affected": ("audit", "List the stored modules that a faulty compiler has made."),
+        "recheck": ("audit", "Verify the stored modules again; list those that fail."),
     },
     "On a farm": {
         "submit": ("jobs", "Have a farm compile a model; print the job's id at once."),

@@ -1,8 +1,9 @@
-"""The commands `tinymlaas evidence` and `tinymlaas affected`."""
+"""The commands `tinymlaas evidence`, `affected` and `recheck`."""
 
 from __future__ import annotations
 
 import os
+from collections import Counter
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -13,7 +14,12 @@ from tinymlaas.cli.output import Output
 from tinymlaas.contract.errors import StoreError, UsageError, one_line
 
 if TYPE_CHECKING:
-    from tinymlaas.audit.affected import Affected
+    from tinymlaas.audit.affected import Affected, Module
+    from tinymlaas.storage.port import ObjectStore
+
+_LocalOption = Annotated[
+    bool, typer.Option("--local", help="Use the local store, not the farm's bucket.")
+]
 
 
 def evidence(
@@ -77,23 +83,17 @@ def affected(
     build: Annotated[
         str, typer.Option(metavar="DIGEST", show_default=False, help="A prefix of its build id.")
     ] = "",
-    local: Annotated[
-        bool, typer.Option("--local", help="Use the local store, not the farm's bucket.")
-    ] = False,
+    local: _LocalOption = False,
     as_json: JsonOption = False,
 ) -> None:
     """List the stored modules that a faulty compiler has made."""
     output = Output(as_json)
-    found = _search(local, compiler, version, build)
+    _, found = _search(local, compiler, version, build)
     if as_json:
         output.json(found)
     else:
         for each in found.modules:
-            tenants = f", given to {', '.join(each.tenants)}" if each.tenants else ""
-            made = f"{each.compiler} {each.version} (build {each.build[:12]})"
-            output.line(
-                one_line(f"{each.digest[:16]} {each.name} for {each.core}: {made}{tenants}")
-            )
+            output.line(one_line(_named(each)))
         output.line(
             f"affected: {len(found.modules):,} of {found.searched:,} modules in {found.store}"
         )
@@ -104,7 +104,47 @@ def affected(
         raise typer.Exit(1)
 
 
-def _search(local: bool, *wanted: str) -> Affected:
+def recheck(
+    compiler: Annotated[
+        str, typer.Option(metavar="NAME", show_default=False, help="Only those of this compiler.")
+    ] = "",
+    local: _LocalOption = False,
+    as_json: JsonOption = False,
+) -> None:
+    """Verify the stored modules again by today's rules, and list those that fail."""
+    from tinymlaas.audit import recheck as audit
+    from tinymlaas.sandbox_settings import contain
+    from tinymlaas.settings import from_environment
+
+    output = Output(as_json)
+    contain()
+    store, found = _search(local, compiler, "", "")
+    with output.progress() as progress:
+        cache = from_environment().toolchain_cache
+        checked = tuple(audit.recheck(store, found.modules, cache, progress))
+    counts = Counter(each.finding for each in checked)
+    if as_json:
+        output.json(audit.Recheck(store=found.store, modules=checked, unreadable=found.unreadable))
+    else:
+        for each in checked:
+            if each.reasons:
+                output.line(one_line(f"{each.finding}: {_named(each.module)}"))
+                for reason in each.reasons:
+                    output.line(f"  {one_line(reason)}")
+        total = ", ".join(f"{counts[finding]:,} {finding}" for finding in audit.Finding)
+        output.line(f"{total} of {len(checked):,} modules in {found.store}")
+    output.reasons("error", (f"cannot read module {digest}" for digest in found.unreadable))
+    if found.unreadable or counts[audit.Finding.WRONG]:
+        raise typer.Exit(1)
+
+
+def _named(module: Module) -> str:
+    tenants = f", given to {', '.join(module.tenants)}" if module.tenants else ""
+    made = f"{module.compiler} {module.version} (build {module.build[:12]})"
+    return f"{module.digest[:16]} {module.name} for {module.core}: {made}{tenants}"
+
+
+def _search(local: bool, *wanted: str) -> tuple[ObjectStore, Affected]:
     from tinymlaas import settings
     from tinymlaas.audit.affected import search
     from tinymlaas.storage.directory import DirectoryStore
@@ -112,12 +152,12 @@ def _search(local: bool, *wanted: str) -> Affected:
     bucket = os.environ.get(settings.BUCKET_VARIABLE)
     if local or not bucket:
         folder = settings.from_environment().store
-        return search(DirectoryStore(folder), str(folder), *wanted)
+        return (own := DirectoryStore(folder)), search(own, str(folder), *wanted)
     from tinymlaas.storage.s3 import reopen_s3
 
     store = reopen_s3(bucket, endpoint=os.environ.get(settings.ENDPOINT_VARIABLE) or None)
     try:
-        return search(store, f"s3://{bucket}", *wanted)
+        return store, search(store, f"s3://{bucket}", *wanted)
     except StoreError as error:
         hint = "searching a farm takes the operator's credentials; --local searches your own store"
         raise StoreError(*error.reasons, *(() if error.retryable else (hint,))) from None

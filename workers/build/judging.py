@@ -107,17 +107,28 @@ class Judge:
             numerics, layers = self._golden(reference, expected, got, bounds)
             further = self._each(reference, reference.vectors, outputs, golden, sequence=True)
             numerics = _worse(numerics, further.numerics, bounds)
-        facts = reference.facts
-        coverage = Coverage(
-            inputs=len(outputs),
-            inconclusive=further.inconclusive,
+        return Verdict(name, numerics, golden, self._coverage(reference, further), layers)
+
+    def again(self, reference: Reference, outputs: Outputs) -> Coverage:
+        """Judge a module that was built earlier, and so has other golden vectors.
+
+        Raises:
+            WrongNumbers: its `outputs` for the inputs of `reference` are wrong.
+        """
+        found = self._each(reference, reference.vectors, outputs, reference.golden, sequence=True)
+        return self._coverage(reference, found)
+
+    def _coverage(self, reference: Reference, found: Compared) -> Coverage:
+        facts, vectors = reference.facts, reference.vectors
+        return Coverage(
+            inputs=vectors.samples,
+            inconclusive=found.inconclusive,
             references=(facts.name, *filter(None, [facts.second])),
             as_given=facts.as_given,
-            unvaried=unvaried(self._summary, reference.vectors.outputs),
-            exhaustive=len(outputs) >= facts.needed,
+            unvaried=unvaried(self._summary, vectors.outputs),
+            exhaustive=vectors.samples >= facts.needed,
             remarks=tuple(filter(None, [facts.remark])),
-        )
-        return Verdict(name, numerics, golden, coverage.weighed(), layers)
+        ).weighed()
 
     def given(self, reference: Reference, outputs: Outputs, golden: Golden) -> Compared:
         """Judge the `outputs` for a user's samples; `golden` are the module's own vectors.
