@@ -123,7 +123,7 @@ def _may_be(place: tuple[str, ...], wrong: Any) -> bool:
         left_out = {"calibration", "device", "deadline", "reply", "reference", "budget", "data"}
         return key in {*left_out, "signature"}
     if wrong is True:
-        return key == "first"
+        return key in {"first", "sequence"}
     if wrong == {}:
         return key in {"race", "shapes", "options"}
     if wrong == 5:
