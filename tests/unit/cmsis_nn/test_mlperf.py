@@ -66,7 +66,7 @@ def test_equals_tflm(name: str, options: dict[str, str], tmp_path: Path) -> None
 
 @pytest.mark.parametrize("name", MODELS)
 def test_sizes_stay_within_the_goals(name: str) -> None:
-    tight = build(content(name), "m_run", HOST, parse({"specialise": "off", "overlap-io": "on"}))
+    tight = build(content(name), "m_run", HOST, parse({"specialise": "off", "separate-io": "off"}))
     assert tight.layout.size <= ARENA_GOALS[name]
     built = build(content(name), "m_run", HOST, parse({"specialise": "off"}))
     ends = (*built.program.inputs, *built.program.outputs)

@@ -15,7 +15,7 @@ from tinymlaas.workers.compilers.program.assembly import Built
 from tinymlaas.workers.compilers.tvm.generate import generate
 
 RNG = np.random.default_rng(0)
-TIGHT = {"overlap-io": "on"}
+TIGHT = {"separate-io": "off"}
 
 
 def f32(*shape: int) -> np.ndarray:

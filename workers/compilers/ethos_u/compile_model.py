@@ -29,7 +29,7 @@ NPU_FILE = "npu.c"
 _BESIDE_ARENA = 4096  # bytes of RAM that are left for stack, data and our kernels' scratch
 _DRIVER_INPUTS = 4  # of an NPU operator: payload, weights, arena, fast memory
 # Our own layout is replaced by Vela's, so it need not be small, nor keep outputs off inputs.
-_UNSHARED = {"in-place": "off", "placement": "off", "reshape-removal": "off", "overlap-io": "on"}
+_UNSHARED = {"in-place": "off", "placement": "off", "reshape-removal": "off", "separate-io": "off"}
 
 
 @dataclass(frozen=True, eq=False)

@@ -18,7 +18,7 @@ from tinymlaas.contract.compiler import (
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.model import ModelFormat
 from tinymlaas.workers.compilers.ethos_u.compile_model import CACHE_LINE, NPU_FILE, build
-from tinymlaas.workers.compilers.program.compiler_options import OVERLAP, parse
+from tinymlaas.workers.compilers.program.compiler_options import parse
 from tinymlaas.workers.compilers.program.operators.table import BEYOND_TFLM, OPERATORS
 
 NAME = "ethos-u"
@@ -42,7 +42,7 @@ def describe() -> CompilerDescription:
             for dtype, names in OPERATORS.items()
             for exact in (True, False)
         ),
-        options={"objective": ("latency", "ram"), **OVERLAP},
+        options={"objective": ("latency", "ram"), "separate-io": ("on", "off")},
     )
 
 

@@ -2,7 +2,7 @@
 
 Values share a buffer where that saves a copy: a reshape and its input, an element-wise result and
 an operand that nothing reads afterwards, a concatenation and its parts, a tensor and its slices.
-An output never shares bytes with an input, unless the option ``overlap-io`` allows it.
+An output never shares bytes with an input, unless the option ``separate-io`` is off.
 """
 
 from __future__ import annotations

@@ -215,7 +215,8 @@ def _laid_out(
     inputs = set(program.inputs)
     direct = copying(at for at, number in enumerate(program.outputs) if number in inputs)
     enough = direct[2].size - _WORTH_A_COPY
-    if max(occupancy(program, codes, replace(switches, overlap=True)), default=enough) >= enough:
+    tight = replace(switches, off=switches.off | {"separate-io"})
+    if max(occupancy(program, codes, tight), default=enough) >= enough:
         return direct
     copied = copying(range(len(program.outputs)))
     return copied if copied[2].size < enough else direct

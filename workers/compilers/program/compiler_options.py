@@ -19,12 +19,11 @@ _SWITCHES = (
     "reshape-removal",
     "in-place",
     "placement",
+    "separate-io",
 )
-OVERLAP: dict[str, tuple[str, ...]] = {"overlap-io": ("off", "on")}
 OPTIONS: dict[str, tuple[str, ...]] = {
     "objective": ("latency", "flash", "ram"),
     "convolution": ("direct", "winograd"),
-    **OVERLAP,
     **dict.fromkeys(_SWITCHES, ("on", "off")),
 }
 # Layers share generic kernels, while a specialised kernel serves one layer. So generic kernels are
@@ -41,7 +40,6 @@ class Switches:
     """The options as the compiler uses them: `off` are the optimisations that do not run.
 
     A `stepwise` module has the result of each of ONNX's roundings, whole and as a value of its own.
-    With `overlap`, outputs may lie on inputs.
     """
 
     objective: Literal["latency", "flash"] = "latency"
@@ -50,7 +48,11 @@ class Switches:
     winograd: bool = False
     fma: bool = True
     stepwise: bool = False
-    overlap: bool = False
+
+    @property
+    def overlap(self) -> bool:
+        """True if outputs may lie on inputs."""
+        return not self.on("separate-io")
 
     def on(self, name: str) -> bool:
         """Return whether optimisation `name` runs."""
@@ -68,7 +70,6 @@ def parse(options: Mapping[str, str]) -> Switches:
         winograd=options.get("convolution") == "winograd",
         fma=options.get("fma") != "off",
         stepwise="stepwise" in options,
-        overlap=options.get("overlap-io") == "on",
     )
 
 

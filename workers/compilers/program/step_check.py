@@ -108,10 +108,10 @@ def _counts(layer: Any) -> _Counts:  # noqa: PLR0911, PLR0912 - one case for eac
             depth, state = (layer.batch * weights.shape[1] for weights in layer.weights)
             first = layer.steps * state if layer.sequence else 1
             return [layer.steps * depth, state, state], [first, state, state]
-        case object(input_shape=source, output_shape=target):  # type: ignore[misc]
+        case object(input_shape=source, output_shape=target):
             residual = [prod(target)] * getattr(layer, "residual", False)
             return [prod(source), *residual], [prod(target)]
-        case object(size=size):  # type: ignore[misc]
+        case object(size=size):
             count = size * getattr(layer, "rows", 1)
             return [count, count], [count]
     return (), ()  # another compiler's function, whose values are those of its parameters

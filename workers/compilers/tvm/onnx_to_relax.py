@@ -46,7 +46,7 @@ class _Importer(ONNXGraphImporter):  # type: ignore[misc]
     def _mean(self, mean: Any) -> Any:
         """Take a mean of differences, or of their squares, in one loop. TVM would store them."""
         terms = self._operands(mean, "relax.mean")
-        factors = self._operands(terms[0], "relax.multiply") if terms else ()
+        factors: Any = self._operands(terms[0], "relax.multiply") if terms else ()
         squared = bool(factors) and factors[0].same_as(factors[1])
         pair = self._operands((factors if squared else terms)[0], "relax.subtract") if terms else ()
         if not pair or str(pair[0].ty.dtype) != "float32" or not mean.attrs.axis:

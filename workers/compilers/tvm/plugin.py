@@ -15,7 +15,7 @@ from tinymlaas.contract.compiler import (
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.tensors import DType
-from tinymlaas.workers.compilers.program.compiler_options import OVERLAP, options_of, parse
+from tinymlaas.workers.compilers.program.compiler_options import options_of, parse
 from tinymlaas.workers.compilers.tvm import estimate_from_summary
 from tinymlaas.workers.compilers.tvm.supported_operators import refusals, supported
 from tinymlaas.workers.toolchains.toolchain import cannot_link
@@ -49,7 +49,7 @@ def describe() -> CompilerDescription:
             "objective": tuple(_OPTIMISE),
             "integer-onnx": ("on", "off"),
             "fma": ("on", "off"),
-            **OVERLAP,
+            "separate-io": ("on", "off"),
         },
         conditional_variants=(_UNFUSED,),
         estimates=True,
