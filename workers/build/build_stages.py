@@ -31,6 +31,7 @@ from tinymlaas.contract.manifest import (
 from tinymlaas.contract.progress import Progress
 from tinymlaas.contract.report import candidate_name
 from tinymlaas.contract.timing import WORK_PATH, ModuleWork
+from tinymlaas.storage.notice import NOTICE_PATH, notice
 from tinymlaas.storage.port import ObjectStore
 from tinymlaas.storage.sbom import SBOM_PATH
 from tinymlaas.workers import sandbox
@@ -208,6 +209,7 @@ class Stages:
         members |= class_names.members(self._classes)
         if proof.coverage is not None:
             members[COVERAGE_PATH] = proof.coverage.model_dump_json().encode()
+        members[NOTICE_PATH] = notice()
         members[SBOM_PATH] = bill_of(
             manifest, self._task.summary.format, from_float=self._from_float
         )

@@ -11,6 +11,7 @@ The archive's layout is the same for all compilers:
     verify/coverage.json  how thoroughly it was verified (`contract.coverage`)
     verify/work.json      cycles and reads of flash, by layer (`contract.timing`)
     sbom.cdx.json         what it was built from and with (`storage.sbom`)
+    NOTICE.txt            whose code and constants it may contain, under which licences
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ from pathlib import Path
 from tinymlaas.contract.errors import Failure
 from tinymlaas.contract.manifest import ModuleManifest
 from tinymlaas.storage.archive import write_archive
+from tinymlaas.storage.notice import NOTICE_PATH
 from tinymlaas.storage.sbom import SBOM_PATH
 
 FOLDERS = ("include", "lib", "src", "verify")
@@ -49,7 +51,8 @@ def pack(manifest: ModuleManifest, members: Mapping[str, bytes]) -> bytes:
             archive cannot be written (see `storage.archive.write_archive`).
     """
     for path in sorted(members):
-        if path != SBOM_PATH and (path.partition("/")[0] not in FOLDERS or "/" not in path):
+        in_folder = "/" in path and path.partition("/")[0] in FOLDERS
+        if not in_folder and path not in (SBOM_PATH, NOTICE_PATH):
             raise Failure(f"cannot pack {path!a}: it lies in none of {', '.join(FOLDERS)}")
     for path in (header_path(manifest.name), library_path(manifest.name)):
         if path not in members:

@@ -35,6 +35,7 @@ def test_version_and_licence_are_the_users(user: Cli, modules: Modules, tmp_path
 def test_borrowed_constants_come_with_their_notice(modules: Modules) -> None:
     archive = read_archive(modules("digits").read_bytes())
     assert b"The Gemmlowp Authors" in archive.members["src/digits_model.c"]  # for its softmax
+    assert archive.members["NOTICE.txt"] == (ROOT / "NOTICE").read_bytes()
     older = replace(
         archive, members={k: v for k, v in archive.members.items() if "NOTICE" not in k}
     )
