@@ -80,7 +80,7 @@ def test_in_a_changed_tree_breaks_are_found_and_moves_are_not(tmp_path: Path) ->
 
     replace("tinymlaas.api", "tinymlaas.http_api")
     replace("CompiledModel", "BuiltModel")  # returned by `compile`, but exported nowhere
-    replace('"--max-error"', '"--most-error"')
+    replace('"--as"', '"--for"')
     replace("quantised_only: bool = False,\n    data", "quantised_only: bool = True,\n    data")
     replace("TINYMLAAS_DEBUG", "TINYMLAAS_TRACEBACK")
     replace("uint32_t tinymlaas_agent_tick(", "void tinymlaas_agent_tick(")
@@ -88,6 +88,6 @@ def test_in_a_changed_tree_breaks_are_found_and_moves_are_not(tmp_path: Path) ->
     (tmp_path / "tinymlaas/api").rename(tmp_path / "tinymlaas/http_api")
     status, lines = compared(tmp_path)
     assert status == 1
-    signs = ("--max-error", "quantised_only", "TINYMLAAS_DEBUG", "agent_tick", "NET_ARENA_ALIGN")
+    signs = ("export :: --", "quantised_only", "TINYMLAAS_DEBUG", "agent_tick", "NET_ARENA_ALIGN")
     assert [sign for sign in signs if sign not in "".join(lines)] == []
     assert [line for line in lines if not any(sign in line for sign in signs)] == []

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from math import prod
 
 import numpy as np
+from tflite import TensorType
 
 from tests.unit.cmsis_nn import networks
 from tests.unit.cmsis_nn.options import (
@@ -52,7 +53,7 @@ def int8() -> bytes:
         m.outputs.append(
             m.op(pool, (y,), T((1, 3, 3, 5), *kind), Pool2DOptions(_VALID, 2, 2, 2, 2, 0))
         )
-    x = _dense(m, _dense(m, x, 20, kind), 10, kind)
+    x = _dense(m, _dense(m, x, 24, kind), 10, kind)
     m.outputs += [x, m.op("SOFTMAX", (x,), T((1, 10), "int8", 1 / 256, -128), SoftmaxOptions(1.0))]
     return m.to_bytes()
 
@@ -71,7 +72,7 @@ def int16() -> bytes:
         )
 
     for bias in ("int64", "int32"):
-        options = Conv2DOptions(_SAME, 1, 1, 1, 1, 0)
+        options = Conv2DOptions(_SAME, 1, 1, 1, 1, 0, getattr(TensorType, bias.upper()))
         numbers = weighted(_weights(8, 3, 3, 8), 0, bias)
         x = m.op("CONV_2D", (x, *numbers), T((1, 5, 5, 8), *kind), options)
     options = networks.DepthwiseConv2DOptions(_VALID, 1, 1, 1, 1, 1, 0)

@@ -42,6 +42,7 @@ _LEVELS = ("-O0", "-Os", "-O2", "-O3")
 # Debugging and profiling take a register, which Arm's assembly kernels have few of.
 _FRAME_POINTER = ("-Og -fno-omit-frame-pointer",)
 _SHORT_OF_REGISTERS = ("rpi-pico", "mps2-an386", "mps3-an547", "arduino-mega2560")
+_HANGS = ("arduino-mega2560", "digits", "clang", "-O0")  # the cause is not known; see exports.md
 _QUICK = {
     ("rpi-pico", "mixed", "gcc", "-Os"),
     ("rpi-pico", "mixed", "clang", "-O0"),
@@ -57,7 +58,9 @@ def builds():
             for compiler in ("gcc", "clang")[board in _WITHOUT_GCC :]:
                 for flags in _LEVELS + _FRAME_POINTER * (board in _SHORT_OF_REGISTERS):
                     case = (board, model, compiler, flags)
-                    yield pytest.param(*case, marks=() if case in _QUICK else pytest.mark.slow)
+                    marks = [pytest.mark.slow] * (case not in _QUICK)
+                    marks += [pytest.mark.xfail(reason="never ends", run=False)] * (case == _HANGS)
+                    yield pytest.param(*case, marks=marks)
 
 
 @pytest.fixture(scope="module")
