@@ -7,11 +7,13 @@ from typing import Any
 
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel
 from tinymlaas.workers.models.library_output import first_line
+from tinymlaas.workers.models.onnx_ceil_mode import without_idle_windows
 from tinymlaas.workers.models.onnx_graph import parse_onnx, reads, real_inputs, stated
 from tinymlaas.workers.models.onnx_kernel_sizes import check_kernels
 from tinymlaas.workers.models.onnx_operator_sets import default_opset
 from tinymlaas.workers.models.onnx_same_padding import NOTE, explicit_pads, set_pads
 from tinymlaas.workers.models.onnx_shape_folding import fold_shapes
+from tinymlaas.workers.models.onnx_stand_ins import with_stand_ins
 from tinymlaas.workers.models.onnx_upgrade import bring_up_to_date
 from tinymlaas.workers.models.static_shapes import UNNAMED, DeclaredInput, Fixed, Shapes, resolve
 
@@ -45,6 +47,7 @@ def fix_onnx_shapes(data: bytes, shapes: Shapes) -> Fixed:
     if not inputs_were_static:
         for value in real_inputs(model.graph):
             _set_dims(value, resolved[value.name])
+    pooled = _settle_pools(model)
     inferred = infer(model, forget=True)
     names = [each.name for each in declared]
     known = static_shapes(inferred.graph)
@@ -59,10 +62,30 @@ def fix_onnx_shapes(data: bytes, shapes: Shapes) -> Fixed:
     for value in model.graph.output:
         _settle(value, outputs[value.name], inferred, trust=inputs_were_static)
     changed = not inputs_were_static or model.graph.output != parse_onnx(data).graph.output
-    if not changed and not pads:
+    if not (changed or pads or pooled):
         return Fixed(data, notes, right)
     del model.graph.value_info[:]  # may still have the names of dimensions that are fixed now
     return Fixed(bytes(model.SerializeToString(deterministic=True)), notes, right)
+
+
+def _settle_pools(model: Any) -> bool:
+    """Apply `without_idle_windows` to all pools of `model`; return whether any has changed."""
+    changed = False
+    if any(each.name == "ceil_mode" and each.i for n in model.graph.node for each in n.attribute):
+        # Not strictly, since the layers after such a pool do not fit its inferred shape.
+        while without_idle_windows(model.graph, static_shapes(_lenient(model).graph)):
+            changed = True
+    return changed
+
+
+def _lenient(model: Any) -> Any:
+    import onnx
+
+    copy = with_stand_ins(_forgetful(model))
+    try:
+        return onnx.shape_inference.infer_shapes(copy)
+    except Exception:  # `infer` reports it
+        return copy
 
 
 def infer(model: Any, *, forget: bool) -> Any:
@@ -74,12 +97,7 @@ def infer(model: Any, *, forget: bool) -> Any:
     Raises:
         InvalidModel: operators, types and shapes contradict each other.
     """
-    copy = _copy(model)
-    if forget:
-        del copy.graph.value_info[:]
-        for value in copy.graph.output:
-            if value.type.HasField("tensor_type"):
-                value.type.tensor_type.ClearField("shape")
+    copy = _forgetful(model) if forget else _copy(model)
     row = _long_row(_infer(copy, propagate=False).graph)
     inferred, settled = _settled(copy, propagate=row is None)
     if row is not None and not settled:
@@ -92,6 +110,21 @@ def infer(model: Any, *, forget: bool) -> Any:
     inferred.graph.ClearField("initializer")
     inferred.graph.initializer.extend(model.graph.initializer)
     return inferred
+
+
+def _forgetful(model: Any) -> Any:
+    """Return a copy of `model` without the declared shapes of computed values."""
+    copy = _copy(model)
+    del copy.graph.value_info[:]
+    # For a value that no node computes, onnx takes the output's shape in place of its own.
+    given = {value.name: _static_dims(value) for value in copy.graph.input}
+    given |= {each.name: tuple(each.dims) for each in copy.graph.initializer}
+    for value in copy.graph.output:
+        if (dims := given.get(value.name)) is not None:
+            _set_dims(value, dims)
+        elif value.type.HasField("tensor_type"):
+            value.type.tensor_type.ClearField("shape")
+    return copy
 
 
 def _settled(copy: Any, *, propagate: bool) -> tuple[Any, bool]:
@@ -139,6 +172,7 @@ def _copy(model: Any) -> Any:
 def _infer(model: Any, propagate: bool) -> Any:
     import onnx
 
+    model = with_stand_ins(model)
     try:
         return onnx.shape_inference.infer_shapes(
             model, check_type=True, strict_mode=True, data_prop=propagate

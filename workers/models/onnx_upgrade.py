@@ -98,6 +98,7 @@ def raise_opset(model: Any) -> Any:
     if opset is None or opset >= OPSET:
         return model
     _without_idle_values(model)
+    _flatten_for_hardmax(model.graph)
     try:
         converted = _convert(model)
     except Exception as error:  # ConvertError, or pybind's translation of other C++ exceptions
@@ -127,6 +128,28 @@ def _without_idle_values(model: Any) -> None:
         mode = attributes.get("mode")
         if node.op_type == "Pad" and "value" in attributes and mode and mode.s != b"constant":
             node.attribute.remove(attributes["value"])
+
+
+def _flatten_for_hardmax(graph: Any) -> None:
+    """Write out that an old Hardmax takes all axes from its own on as one. onnx would forget it."""
+    from onnx.helper import make_node
+
+    nodes = []
+    for node in graph.node:
+        axis = next((each.i for each in node.attribute if each.name == "axis"), 1)
+        if node.op_type != "Hardmax" or node.domain not in DEFAULT_DOMAINS or axis == -1:
+            nodes.append(node)
+            continue
+        shape, flat, best = (f"tinymlaas_{part}_{len(nodes)}" for part in ("shape", "flat", "best"))
+        nodes += [
+            make_node("Shape", node.input, [shape]),
+            make_node("Flatten", node.input, [flat], axis=axis),
+            make_node("Hardmax", [flat], [best], node.name, axis=-1),
+            make_node("Reshape", [best, shape], node.output),
+        ]
+    if len(nodes) > len(graph.node):
+        del graph.node[:]
+        graph.node.extend(nodes)
 
 
 def _say_how_resized(model: Any) -> None:

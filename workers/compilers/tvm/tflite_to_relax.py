@@ -14,7 +14,11 @@ import tflite
 import tvm
 from tvm import relax
 from tvm.error import OpNotImplemented
-from tvm.relax.frontend.tflite.tflite_frontend import OperatorConverter, from_tflite
+from tvm.relax.frontend.tflite.tflite_frontend import (
+    OperatorConverter,
+    from_tflite,
+    get_tensor_name,
+)
 
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.workers.compilers.program.float_layers import UNBOUNDED
@@ -26,6 +30,8 @@ from tinymlaas.workers.compilers.program.operators.resizing import nearest_place
 from tinymlaas.workers.compilers.program.operators.variables import Variables
 from tinymlaas.workers.compilers.program.tflite_reader import read_model
 from tinymlaas.workers.compilers.tvm.supported_operators import TFLITE_MOVES
+from tinymlaas.workers.compilers.tvm.tflite_products import batch_matmul, transpose_conv
+from tinymlaas.workers.models.tflite_editing import pack, unpack
 
 
 def import_tflite(data: bytes) -> tvm.IRModule:
@@ -34,11 +40,22 @@ def import_tflite(data: bytes) -> tvm.IRModule:
     for tensor in ours.main.tensors.values():
         if tensor.sparse:
             raise UnsupportedModel(f"tensor {tensor.name!a} must not be stored sparse")
-    mod = from_tflite(tflite.Model.GetRootAs(data), op_converter=partial(_Converter, ours))
-    if any(operator.name == "TRANSPOSE_CONV" for operator in ours.main.operators):
-        # TVM has loops only for this layout.
-        mod = relax.transform.ConvertLayout({"relax.nn.conv2d_transpose": ["NCHW", "IOHW"]})(mod)
-    return mod
+    model = tflite.Model.GetRootAs(_named_apart(data, ours))
+    return from_tflite(model, op_converter=partial(_Converter, ours))
+
+
+def _named_apart(data: bytes, ours: Model) -> bytes:
+    """Return the file with a name of its own for each tensor.
+
+    TVM knows tensors by name. TFLite knows them by number, so names may be stripped or equal.
+    """
+    names = {tensor.name for tensor in ours.main.tensors.values()}
+    if len(names - {""}) == len(ours.main.tensors):
+        return data
+    tree = unpack(data)
+    for number, tensor in enumerate(tree.subgraphs[0].tensors):
+        tensor.name = f"t{number}".encode()
+    return pack(tree)
 
 
 class _Converter(OperatorConverter):  # type: ignore[misc]
@@ -60,6 +77,8 @@ class _Converter(OperatorConverter):  # type: ignore[misc]
         context = self._contexts[tuple(map(op.Outputs, range(op.OutputsLength())))]
         if context.operator.name in TFLITE_MOVES:
             self._check_same_quantisation(context.operator.name, op)
+        if getattr(context.operator.options, "offset", False):  # which TVM ignores
+            raise OpNotImplemented("STRIDED_SLICE whose ends are offsets")
         if (expr := self._corrected(context, op)) is None:
             expr = convert(op=op)
         if expr is None or len(context.operator.outputs) != 1:
@@ -75,6 +94,12 @@ class _Converter(OperatorConverter):  # type: ignore[misc]
             for tensor in tensors:
                 if not other.qnn_params or not self.has_same_qnn_params(tensor, other):
                     raise OpNotImplemented(f"{name} that changes the quantisation")
+
+    def get_expr(self, input_tensor_idx: int) -> Any:
+        """Return a tensor, also a constant one: many of TVM's conversions expect none."""
+        if self.has_expr(input_tensor_idx):
+            return super().get_expr(input_tensor_idx)
+        return self.get_tensor_expr(self.get_tensors([input_tensor_idx])[0])
 
     def dequantize(self, expr: Any, tensor: Any) -> Any:
         """Return floats, also for int64: the biases of layers with int16 activations."""
@@ -110,9 +135,35 @@ class _Converter(OperatorConverter):  # type: ignore[misc]
             case "GATHER":  # TVM would read wherever an index points
                 indices = self.get_tensor_expr(self.get_input_tensors(op)[1])
                 expr = _gathered(context, operand(), indices)
+            case "MIRROR_PAD" if options and options.mode == tflite.MirrorPadMode.SYMMETRIC:
+                expr = _mirrored(context, operand())
+            case "L2_NORMALIZATION" if not result.qnn_params and context.bounds() == UNBOUNDED:
+                expr = _normalised(operand())
+            case "BATCH_MATMUL" | "FULLY_CONNECTED" | "TRANSPOSE_CONV":
+                expr = self._product(context, op)
             case "AVERAGE_POOL_2D" if result.qnn_params:
                 expr = _average(context, operand())
         return expr
+
+    def _product(self, context: Context, op: Any) -> Any:
+        """Return our own conversion of a product, or None for TVM's."""
+        if context.operator.name == "FULLY_CONNECTED":
+            return self._on_rows(context, op)
+        if self.is_quantized(op):
+            return None
+        operands = [self.get_expr(number) for number in context.operator.inputs if number >= 0]
+        if context.operator.name == "BATCH_MATMUL":
+            return batch_matmul(context, *operands)
+        return transpose_conv(context, *operands[1:])
+
+    def _on_rows(self, context: Context, op: Any) -> Any:
+        """Return FULLY_CONNECTED, whose input is cut into rows as long as those of its weights."""
+        number, table = context.operator.inputs[0], self.exp_tab.exprs
+        name, whole = get_tensor_name(self.subgraph, number), self.get_expr(number)
+        if context.input().shape[-1:] != (depth := context.input(1).shape[-1:]):
+            table[name] = self.bb.normalize(relax.op.reshape(whole, (-1, *depth)))
+        expr, table[name] = self.convert_fully_connected(op), whole
+        return relax.op.reshape(expr, context.output().shape)
 
 
 def _gathered(context: Context, table: Any, indices: Any) -> Any:
@@ -123,6 +174,21 @@ def _gathered(context: Context, table: Any, indices: Any) -> Any:
         raise UnsupportedModel("GATHER: a constant index lies outside its tensor")
     rows = relax.op.take(table, indices, axis=axis, mode="clip")
     return relax.op.reshape(rows, context.output().shape)
+
+
+def _normalised(expr: Any) -> Any:
+    """Return L2_NORMALIZATION. TFLite divides by at least 1e-6; TVM adds that to the norm."""
+    norm = relax.op.sqrt(relax.op.sum(relax.op.square(expr), axis=-1, keepdims=True))
+    return relax.op.divide(expr, relax.op.maximum(norm, relax.const(1e-6, "float32")))
+
+
+def _mirrored(context: Context, expr: Any) -> Any:
+    """Return MIRROR_PAD in the mode that repeats the border, which TVM lacks."""
+    amounts = np.reshape(context.integers(1, "paddings"), (-1, 2))
+    for axis in np.flatnonzero(amounts.any(axis=1)).tolist():
+        rows = np.pad(np.arange(context.input().shape[axis]), amounts[axis], "symmetric")
+        expr = relax.op.take(expr, relax.const(rows, "int32"), axis=axis)
+    return expr
 
 
 def _average(context: Context, steps: Any) -> Any:

@@ -129,7 +129,8 @@ def pad(context: Context) -> None:
     context.check_shapes(tuple(map(sum, zip(flat[::2], inner, flat[1::2], strict=True))) == outer)
     offset = sum(map(mul, contiguous(outer), flat[::2]))
     region = Region(0, inner, contiguous(inner), contiguous(outer), 0, offset)
-    context.add(MoveLayer(prod(outer), itemsize, (region,), _pad_value(context, itemsize)))
+    fill = _pad_value(context, itemsize) if any(flat) else None
+    context.add(MoveLayer(prod(outer), itemsize, (region,), fill))
 
 
 def _pad_value(context: Context, itemsize: int) -> int:

@@ -1,10 +1,10 @@
-"""Rewrites of convolutions and pooling."""
+"""Rewrites of ConvTranspose and RoiAlign."""
 
 from __future__ import annotations
 
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.workers.compilers.program.onnx_reader.graph_walk import Walk
-from tinymlaas.workers.compilers.program.onnx_reader.nodes import Node, attributes, used_outputs
+from tinymlaas.workers.compilers.program.onnx_reader.nodes import Node, attributes
 from tinymlaas.workers.compilers.tvm.onnx_operators.indexing import keep_inside
 
 
@@ -32,12 +32,6 @@ def conv_transpose(node: Node, walk: Walk) -> None:
         ends.append(total - begins[-1])
     attrs.update(pads=begins + ends, output_padding=extra)
     walk.op("ConvTranspose", *node.input, outputs=node.output, **attrs)
-
-
-def max_pool(node: Node, walk: Walk) -> None:
-    """Keep MaxPool, but refuse its second output, the indices of the maxima."""
-    if used_outputs(node) > 1:
-        raise UnsupportedModel("MaxPool: its second output (Indices) is not supported")
 
 
 def roi_align(node: Node, walk: Walk) -> None:

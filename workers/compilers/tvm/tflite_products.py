@@ -1,0 +1,51 @@
+"""Converts the TFLite products that TVM's converter gets wrong for some shapes or options."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from tvm import relax
+
+from tinymlaas.workers.compilers.program.float_layers import UNBOUNDED
+from tinymlaas.workers.compilers.program.operators.context import Context
+from tinymlaas.workers.compilers.program.operators.tensor_checks import shape4
+from tinymlaas.workers.compilers.program.operators.windows import sliding
+
+
+def batch_matmul(context: Context, left: Any, right: Any) -> Any:
+    """Return BATCH_MATMUL. TVM gives its result the batch of the left operand alone."""
+
+    def turned(expr: Any, position: int) -> Any:
+        *batch, rows, columns = range(len(context.input(position).shape))
+        return relax.op.permute_dims(expr, [*batch, columns, rows])
+
+    options = context.operator.options
+    return relax.op.matmul(
+        turned(left, 0) if options and options.adj_x else left,
+        turned(right, 1) if options and options.adj_y else right,
+    )
+
+
+def transpose_conv(context: Context, weights: Any, data: Any, bias: Any = None) -> Any:
+    """Return a float TRANSPOSE_CONV.
+
+    TVM ignores its fused activation, and leaves out last rows and columns that no weight reaches.
+    """
+    source, target, kernel = (
+        shape4(t) for t in (context.input(2), context.output(), context.input(1))
+    )
+    # The padding is that of the convolution from the output back to the input.
+    stride, _, padding = sliding(context, target, source, kernel[1:3])
+    unreached = [
+        max(0, target[1 + a] - (source[1 + a] - 1) * stride[a] - kernel[1 + a]) for a in (0, 1)
+    ]
+    expr = relax.op.nn.conv2d_transpose(  # TVM has loops only for this layout
+        relax.op.permute_dims(data, [0, 3, 1, 2]),
+        relax.op.permute_dims(weights, [3, 0, 1, 2]),
+        stride,
+        padding,
+        unreached,
+    )
+    expr = relax.op.permute_dims(expr, [0, 2, 3, 1])
+    expr = expr if bias is None else relax.op.add(expr, bias)
+    return expr if context.bounds() == UNBOUNDED else relax.op.clip(expr, *context.bounds())
