@@ -30,7 +30,8 @@ test-all: setup  ## the same with the slow tests
 soak: setup  ## the farm's long tests only: 300 jobs under random kills, brokers killed, drains
 	@.venv/bin/pytest -m slow tests/integration/chaos tests/integration/farm tests/integration/broker tests/integration/client tests/integration/cluster tests/integration/roots
 
-fuzz: setup  ## 50,000 mutated models, sample files, messages and archives; CASES=, SEED= for others
+fuzz: setup  ## 3,000 random graphs, then 50,000 mutated files and messages; GRAPHS=, CASES=, SEED= for others
+	@$(PYTHON_IN_VENV) -m tests.fuzz.graphs --cases $(or $(GRAPHS),3000) --seed $(or $(SEED),0)
 	@$(PYTHON_IN_VENV) -m tests.fuzz --cases $(or $(CASES),50000) --seed $(or $(SEED),0)
 
 lint: setup  ## everything `make test` does before pytest

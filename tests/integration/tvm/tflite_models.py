@@ -13,13 +13,15 @@ Array = npt.NDArray[np.generic]
 
 @dataclass(frozen=True)
 class Tensor:
-    """A tensor: `data` makes it a constant, `scale` makes it quantised."""
+    """A tensor: `data` makes it a constant, `scale` makes it quantised (several: along `axis`)."""
 
     shape: tuple[int, ...]
     dtype: str = "float32"
     data: Array | None = None
-    scale: float | None = None
+    scale: float | Array | None = None
     zero_point: int = 0
+    axis: int = 0
+    name: str | None = None
 
 
 @dataclass(frozen=True)
@@ -47,7 +49,7 @@ def build(
     graph.tensors = []
     for number, tensor in enumerate(tensors):
         made = schema.TensorT()
-        made.name = f"t{number}".encode()
+        made.name = (f"t{number}" if tensor.name is None else tensor.name).encode()
         made.shape = list(tensor.shape)
         made.type = getattr(schema.TensorType, tensor.dtype.upper())
         made.buffer = 0
@@ -59,8 +61,9 @@ def build(
             made.buffer = len(model.buffers) - 1
         if tensor.scale is not None:
             made.quantization = schema.QuantizationParametersT()
-            made.quantization.scale = [tensor.scale]
-            made.quantization.zeroPoint = [tensor.zero_point]
+            made.quantization.scale = np.ravel(tensor.scale).tolist()
+            made.quantization.zeroPoint = [tensor.zero_point] * np.size(tensor.scale)
+            made.quantization.quantizedDimension = tensor.axis
         graph.tensors.append(made)
     graph.inputs, graph.outputs = list(inputs), list(outputs)
     names = list(dict.fromkeys(op.name for op in ops))

@@ -1,0 +1,198 @@
+"""Draws a case from a seed, takes it through the product, and says how that ended."""
+
+from __future__ import annotations
+
+import ctypes
+import re
+import tempfile
+import traceback
+from dataclasses import dataclass, field
+from pathlib import Path
+
+import numpy as np
+
+from tests import libraries
+from tests.fuzz.graphs import onnx_moves, tflite_moves
+from tests.fuzz.graphs.comparison import difference
+from tests.fuzz.graphs.graph import Graph, NoReference
+from tests.fuzz.graphs.tflite_graph import TfliteGraph
+from tests.integration.cmsis_nn.simulate import CORES
+from tests.unit.cmsis_nn.running import Oracle
+from tinymlaas.contract.compiler import Compiled, CompileTask
+from tinymlaas.contract.device import CapabilityClass, Core
+from tinymlaas.contract.errors import Rejection, UnsupportedModel
+from tinymlaas.workers.compilers.cmsis_nn import plugin as cmsis_nn
+from tinymlaas.workers.compilers.tvm import plugin as tvm
+from tinymlaas.workers.models.summary import inspect
+from tinymlaas.workers.sandbox import job_files
+from tinymlaas.workers.toolchains.static_library import build_library
+from tinymlaas.workers.verify.run import run_module
+
+RIGHT, REFUSED, NO_REFERENCE = "right", "refused", "no reference"
+WRONG, CRASHED, UNEXPLAINED = "wrong", "crashed", "refused without a cause"
+FAULTS = (WRONG, CRASHED, UNEXPLAINED)
+SUPPLIED = "with kernels of TVM"
+COMPILERS = {"cmsis-nn": cmsis_nn, "tvm": tvm}
+# The C for each of these has a plain form, which this machine can run.
+TARGETS = {**CORES, **{c.value: CapabilityClass(core=c) for c in (Core.AVR, Core.HOST)}}
+_SIMULATED = 0.02  # the share of cases that run on a Cortex-M4 or M55, with its own instructions
+_GUARD = 256
+
+
+@dataclass(frozen=True)
+class Case:
+    """A graph, and how it is compiled. The first of `compilers` that takes it is used."""
+
+    graph: Graph
+    compilers: tuple[str, ...] = ("tvm",)
+    target: str = "m4"
+    options: dict[str, str] = field(default_factory=dict)
+    simulated: bool = False
+
+    def __str__(self) -> str:
+        where = f"{self.target}{', simulated' * self.simulated}"
+        opset = f"opset {self.graph.opset}, " if hasattr(self.graph, "opset") else ""
+        return f"{opset}{' or '.join(self.compilers)} for {where} {self.options}\n{self.graph}"
+
+
+@dataclass(frozen=True)
+class Verdict:
+    """How a case ended. `ways` says which compiler took it, and whose kernels the module has."""
+
+    kind: str
+    why: str = ""
+    ways: tuple[str, ...] = ()
+
+
+def drawn(seed: int) -> Case:
+    """Return the case of `seed`."""
+    rng = np.random.default_rng(seed)
+
+    def pick(*items):
+        return items[rng.integers(len(items))]
+
+    moves, quantised = (
+        pick(onnx_moves, onnx_moves, onnx_moves, tflite_moves, tflite_moves),
+        pick(0, 1),
+    )
+    graph = moves.grown(rng, quantised=bool(quantised), mixed=rng.random() < 0.65 - 0.3 * quantised)
+    options = {"objective": pick("latency", "latency", "flash", "ram")}
+    options |= pick(*[{}] * 6, {"convolution": "winograd"}, {"specialise": "off"}, {"fma": "off"})
+    # Both make the same module of what both take, but `tvm` lacks a few int8 operators.
+    compilers = pick(*[("cmsis-nn", "tvm")] * 4, ("tvm", "cmsis-nn")) if quantised else ("tvm",)
+    if rng.random() < _SIMULATED:
+        return Case(graph, compilers, pick("m4", "m55"), options, simulated=True)
+    target = "host" if rng.random() < 0.03 else pick("m4", "m4", "m55", "m0+", "rv32", "m7", "avr")
+    return Case(graph, compilers, target, options)
+
+
+def verdict(case: Case) -> Verdict:
+    """Inspect, compile and run the case as a build does, but judge it by our own comparison."""
+    graph = case.graph
+    try:
+        graph.reference()(graph.samples()[0])
+    except NoReference as error:
+        return Verdict(NO_REFERENCE, str(error))
+    with tempfile.TemporaryDirectory() as name:
+        try:
+            task, compiled = _compiled(case, folder := Path(name))
+            ways = (compiled.compiler, *_kernels(folder), *["simulated"] * case.simulated)
+            got = (_simulated if case.simulated else _here)(task, compiled, folder, graph.samples())
+        except Rejection as error:
+            named = isinstance(error, UnsupportedModel) and all(
+                _names_a_cause(reason, graph) for reason in error.reasons
+            )
+            return Verdict(REFUSED if named else UNEXPLAINED, "; ".join(error.reasons))
+        except Exception as error:
+            place = traceback.extract_tb(error.__traceback__)[-1]
+            where = f"{Path(place.filename).name}:{place.lineno}"
+            return Verdict(CRASHED, f"{type(error).__name__} in {where}: {str(error)[:300]}")
+    found = difference(graph, got)
+    if not found and compiled.compiler == "cmsis-nn" and isinstance(graph, TfliteGraph):
+        found = _unlike_tflm(graph, got)
+    return Verdict(WRONG if found else RIGHT, found, ways)
+
+
+def _compiled(case: Case, folder: Path) -> tuple[CompileTask, Compiled]:
+    found, refusal = inspect(case.graph.file(), "model"), None
+    for plugin in map(COMPILERS.get, case.compilers):
+        task = CompileTask(
+            name="net",
+            model="model",
+            format=found.format,
+            summary=found.summary,
+            target=TARGETS[case.target],
+            kernels=plugin.describe().kernels[0],
+            options=options_for(case, plugin.describe().options),
+        )
+        try:
+            if reasons := plugin.supports(task).reasons:
+                raise UnsupportedModel(*reasons)
+            return task, plugin.compile(task, found.model, folder)
+        except UnsupportedModel as error:
+            refusal = error if plugin is tvm else refusal or error
+    raise refusal
+
+
+def options_for(case: Case, allowed) -> dict[str, str]:
+    return {name: value for name, value in case.options.items() if value in allowed.get(name, ())}
+
+
+def _kernels(folder: Path) -> tuple[str, ...]:
+    supplied = re.search(r"void k\d+_\w*\(", (folder / "model.c").read_text())
+    return (SUPPLIED,) if supplied else ()
+
+
+def _names_a_cause(reason: str, graph: Graph) -> bool:
+    words = set(re.findall(r"[\w.]+", reason))
+    return any(node.op in words for node in graph.nodes) or bool(
+        re.search(r"needs [\d,]+ B", reason)
+    )
+
+
+def _here(task: CompileTask, compiled: Compiled, folder: Path, samples) -> list[list[np.ndarray]]:
+    """Run the samples back to back, in an arena that begins as garbage and has guards around it."""
+    flags = [flag for flag in compiled.cflags if flag != "-DNN_MEMX"]
+    library = libraries.load(folder / "model.c", ["-std=c11", *flags, "-O0", "-pipe"])
+    before = np.random.default_rng(0).integers(0, 256, compiled.arena.size + 2 * _GUARD, np.uint8)
+    memory = before.copy()
+    start = _GUARD - memory.ctypes.data % compiled.arena.alignment
+    arena, results = memory[start : (end := start + compiled.arena.size)], []
+    address = ctypes.c_void_p(arena.ctypes.data)
+    assert not compiled.init or getattr(library, compiled.init)(address) == 0
+    for sample in samples:
+        for tensor, value in zip(compiled.inputs, sample, strict=True):
+            arena[tensor.offset :][: value.nbytes] = np.frombuffer(value.tobytes(), np.uint8)
+        assert getattr(library, compiled.entry)(address) == 0
+        results.append(
+            [
+                np.ndarray(out.spec.shape, out.spec.dtype.value, arena, out.offset).copy()
+                for out in compiled.outputs
+            ]
+        )
+    memory[start:end] = before[start:end]
+    assert (memory == before).all(), "the module wrote outside its arena"
+    return results
+
+
+def _simulated(task: CompileTask, compiled: Compiled, folder: Path, samples):
+    cache = Path(_cache.name)
+    library = build_library(job_files.read(folder), compiled, "net", task.target, cache=cache)
+    return run_module(library, "net", task.target, compiled, samples, cache=cache).outputs
+
+
+def _unlike_tflm(graph: TfliteGraph, got) -> str:
+    """`cmsis-nn` also promises the bits of TensorFlow Lite Micro, where that has the operators."""
+    try:
+        oracle = Oracle(graph.file())
+        wanted = [oracle.run(sample, len(graph.outputs)) for sample in graph.samples()]
+    except RuntimeError:
+        return ""
+    for number, pair in enumerate(zip(got, wanted, strict=True)):
+        for name, ours, theirs in zip(graph.outputs, *pair, strict=True):
+            if ours.tobytes() != theirs.tobytes():
+                return f"sample {number}: {name} has other bits than in TensorFlow Lite Micro"
+    return ""
+
+
+_cache = tempfile.TemporaryDirectory()  # of the harness's objects

@@ -1,0 +1,118 @@
+"""Compares a module's outputs with the reference's. It shares nothing with the product's check.
+
+No fixed tolerance fits random graphs: a Floor or a division makes much of a rounding error, and
+what is left of large numbers after a subtraction has few digits. So where the outputs are not close
+at once, the reference runs again node by node with rounding errors added. An element may differ by
+a small multiple of what these move it.
+"""
+
+from __future__ import annotations
+
+import numpy as np
+
+from tests.fuzz.graphs.graph import Graph, Node, NoReference
+
+_CLOSE = 2e-5  # of an output's largest value in that sample
+_ROUNDING = 1e-6  # eight units in the last place of a float32
+_TRIALS = 60
+_MARGIN = 2
+# These only move, choose or compare values, so they add no error. Lower case, without "_".
+_EXACT = frozenset(
+    """abs and argmax argmin cast ceil clip concat concatenation depthtospace dropout equal expand
+    expanddims flatten floor gather gatherelements gathernd globalmaxpool greater greaterequal
+    greaterorequal hardmax identity less lessequal lessorequal max maximum maxpool maxpool2d min
+    minimum mirrorpad neg notequal onehot pack pad padv2 reducemax reducemin relu relu6 reshape
+    resizenearestneighbor reversev2 round selectv2 sign slice spacetodepth split splitv squeeze
+    stridedslice thresholdedrelu tile transpose trilu unpack unsqueeze where zeroslike""".split()  # noqa: SIM905
+)
+# The references approximate these to an absolute error, also where the result is near zero.
+_APPROXIMATED = frozenset(
+    """celu cos elu erf gelu gru hardsigmoid log logistic logsoftmax lstm mish reducelogsumexp rnn
+    selu sigmoid sin softplus tanh""".split()  # noqa: SIM905
+)
+
+
+def difference(graph: Graph, got: list[list[np.ndarray]]) -> str:
+    """Return how `got`, the outputs for each sample, is wrong; nothing if it is right."""
+    reference, shaken = graph.reference(), None
+    for number, (sample, outputs) in enumerate(zip(graph.samples(), got, strict=True)):
+        wanted = reference(sample)
+        for name, ours, theirs in zip(graph.outputs, outputs, wanted, strict=True):
+            if (ours.shape, ours.dtype) != (theirs.shape, theirs.dtype):
+                return f"{name} is {ours.dtype}{ours.shape}, not {theirs.dtype}{theirs.shape}"
+        room = [_CLOSE * np.abs(each).max() if each.dtype.kind == "f" else 0 for each in wanted]
+        if not _beyond(graph, outputs, wanted, room):
+            continue
+        shaken = shaken or _Shaken(graph)
+        for _ in range(_TRIALS):
+            moved = map(_distance, shaken.run(sample), wanted)
+            room = [np.maximum(r, _MARGIN * m) for r, m in zip(room, moved, strict=True)]
+            if not (found := _beyond(graph, outputs, wanted, room)):
+                break
+        else:
+            second = graph.arbiter(sample) if hasattr(graph, "arbiter") else None
+            alike = second and [*map(np.shape, second)] == [*map(np.shape, wanted)]
+            if not alike or _beyond(graph, outputs, second, room):
+                return f"sample {number}: {found}"
+    return ""
+
+
+def _wide(array) -> np.ndarray:
+    return np.asarray(array, "f8")
+
+
+def _distance(one, other) -> np.ndarray:
+    return np.nan_to_num(np.abs(_wide(one) - _wide(other)), nan=np.inf, posinf=np.inf)
+
+
+def _beyond(graph: Graph, outputs, wanted, room) -> str:
+    for name, ours, theirs, allowed in zip(graph.outputs, outputs, wanted, room, strict=True):
+        if (wrong := _distance(ours, theirs) > allowed).any():
+            at = int(np.argmax(np.where(wrong, _distance(ours, theirs), 0)))
+            return (
+                f"{wrong.sum()} of {wrong.size} elements of {name} differ; element {at} is "
+                f"{ours.flat[at]}, not {np.asarray(theirs).flat[at]} "
+                f"± {np.broadcast_to(allowed, wrong.shape).flat[at]:.2g}"
+            )
+    return ""
+
+
+class _Shaken:
+    """Runs the reference node by node, each with the errors that a right kernel may have."""
+
+    def __init__(self, graph: Graph) -> None:
+        self._graph, self._rng = graph, np.random.default_rng(0)
+        self._parts = [(part, part.reference()) for part in map(graph.alone, graph.nodes)]
+
+    def run(self, sample) -> list[np.ndarray]:
+        values = dict(zip(self._graph.inputs, sample, strict=True))
+        for part, run in self._parts:
+            (node,) = part.nodes
+            given = [values[name] for name in part.inputs]
+            exact = _plain(node) in _EXACT or not given
+            try:
+                results = run(given if exact else [self._off(each, 0) for each in given])
+            except NoReference:
+                results = run(given)
+            if not exact or self._graph.rounds(node):
+                results = [self._result(node, each) for each in results]
+            values.update(zip(node.outputs, results, strict=True))
+        return [values[name] for name in self._graph.outputs]
+
+    def _result(self, node: Node, array: np.ndarray) -> np.ndarray:
+        if array.dtype.kind == "f":
+            return self._off(array, np.abs(array).max() + (_plain(node) in _APPROXIMATED))
+        if not self._graph.rounds(node):
+            return array
+        limits, steps = np.iinfo(array.dtype), self._rng.integers(-1, 2, array.shape)
+        return np.asarray(np.clip(array + steps, limits.min, limits.max), array.dtype)
+
+    def _off(self, array: np.ndarray, floor: float) -> np.ndarray:
+        if array.dtype.kind != "f":
+            return array
+        error = _ROUNDING * (np.abs(array) + floor) * self._rng.uniform(-1, 1, array.shape)
+        return np.asarray(array + error, array.dtype)
+
+
+def _plain(node: Node) -> str:
+    return node.op.lower().replace("_", "")

@@ -1,0 +1,112 @@
+"""One small graph for each kind of fault that random graphs have shown."""
+
+from __future__ import annotations
+
+import numpy as np
+import pytest
+
+from tests.fuzz.graphs.cases import RIGHT, Case, verdict
+from tests.fuzz.graphs.onnx_graph import OnnxGrower
+from tests.fuzz.graphs.tflite_graph import TfliteGrower
+
+
+def onnx(opset: int = 17, *, quantised: bool = False) -> OnnxGrower:
+    n = OnnxGrower(np.random.default_rng(0), quantised=quantised)
+    n.opset = n.graph.opset = opset
+    n.gaps, n.graph.as_nodes = 0, False
+    return n
+
+
+def tflite(*, quantised: bool = False) -> TfliteGrower:
+    n = TfliteGrower(np.random.default_rng(0), quantised=quantised)
+    n.float_ends = n.graph.nameless = False
+    return n
+
+
+def assert_right(n, *outputs: str, **how) -> None:
+    n.graph.outputs = list(outputs)
+    found = verdict(Case(n.graph, **how))
+    assert found.kind == RIGHT, found.why
+
+
+def test_an_input_that_is_an_output_and_is_read():
+    n = onnx()
+    n.graph.open_batch = True
+    assert_right(n, x := n.input([1, 4]), n("Relu", x))
+
+
+def test_a_pad_by_nothing():
+    n = onnx()
+    assert_right(n, n("Tanh", n("Pad", n("Relu", n.input([1, 4])), [0] * 4)))
+
+
+def test_shapes_after_operators_that_onnx_infers_none_for():
+    n = onnx(21)
+    n.graph.open_batch = True
+    x = n("GroupNormalization", n.input([1, 4, 3]), *n.weights(2, 4), num_groups=2)
+    both = n("And", n("LessOrEqual", x, 0.5), n("GreaterOrEqual", x, -0.5))
+    assert_right(n, n("Flatten", n("Where", both, x, 2.0)))
+
+
+def test_hardmax_before_opset_13_takes_all_later_axes():
+    n = onnx(11)
+    assert_right(n, n("Hardmax", n.input([2, 3, 2])))
+
+
+def test_tvms_pools_with_same_padding_and_ceil_mode():
+    n = onnx(19)
+    x, window = n("Abs", n.input([1, 1, 5, 6])), {"kernel_shape": [3, 3], "strides": [2, 2]}
+    ceiling = {"ceil_mode": 1, "pads": [0, 1, 0, 1], **window}
+    pools = (
+        n("MaxPool", x, auto_pad="SAME_LOWER", **window),
+        n("AveragePool", x, count_include_pad=1, **ceiling),
+        n("LpPool", x, **ceiling),
+    )
+    assert_right(n, *(n("Neg", each) for each in pools))
+
+
+@pytest.mark.parametrize("op", ["MaxPool", "AveragePool"])
+def test_ceil_mode_leaves_out_a_window_that_begins_in_the_padding(op):
+    """As PyTorch exports MaxPool2d(2, padding=1, ceil_mode=True) of an odd size."""
+    n = onnx()
+    how = {"kernel_shape": [2, 3], "strides": [2, 2], "pads": [1] * 4, "ceil_mode": 1}
+    how |= {"count_include_pad": 1} if op == "AveragePool" else {}
+    x = n(op, n.input([1, 1, 5, 6]), **how)
+    assert n.shape(x) == (1, 1, 3, 4)
+    assert_right(n, n("GlobalAveragePool", x))
+
+
+def test_float_transpose_conv_has_its_activation_and_its_last_rows():
+    n = tflite()
+    how = {"table": "TransposeConv", "strideH": 2, "strideW": 2, "fusedActivationFunction": 1}
+    x = n.input([1, 2, 3, 2])
+    assert_right(
+        n,
+        n("TRANSPOSE_CONV", [1, 4, 6, 3], n.weights(3, 3, 2, 2), x, n.weights(3), **how),
+        n("TRANSPOSE_CONV", [1, 4, 6, 3], n.weights(3, 3, 1, 2), x, **how),
+    )
+
+
+def test_tflite_tensors_without_names():
+    n = tflite()
+    n.graph.nameless = True
+    sine = n("SIN", n.input([1, 4]))
+    assert_right(n, n("SQUARED_DIFFERENCE", sine, n("COS", sine)))
+
+
+def test_batch_matmul_with_a_constant_or_a_smaller_batch():
+    n = tflite()
+    x = n.input([2, 3, 4])
+    right = n("BATCH_MATMUL", x, n.weights(4, 2), table="BatchMatMul")
+    assert_right(n, right, n("BATCH_MATMUL", n.weights(3, 2), x, table="BatchMatMul", adjX=True))
+
+
+def test_tvms_fully_connected_flattens_its_input():
+    n = tflite()
+    x, weights = n.input([1, 2, 3]), n("SIN", n.input([4, 6]))
+    assert_right(n, n("FULLY_CONNECTED", x, weights, "", table="FullyConnected"))
+
+
+def test_symmetric_mirror_pad():
+    n = tflite()
+    assert_right(n, n("MIRROR_PAD", n.input([3, 4]), [[2, 0], [1, 3]], table="MirrorPad", mode=1))

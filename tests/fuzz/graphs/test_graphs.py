@@ -1,0 +1,73 @@
+"""The first random graphs are compiled right, and the hunt finds and shrinks planted faults."""
+
+from __future__ import annotations
+
+import os
+from dataclasses import replace
+
+import numpy as np
+import pytest
+
+from tests.fuzz.graphs import cases
+from tests.fuzz.graphs.__main__ import Apart
+from tests.fuzz.graphs.cases import FAULTS, RIGHT, WRONG, Case, drawn, verdict
+from tests.fuzz.graphs.comparison import difference
+from tests.fuzz.graphs.shrinking import shrunk
+from tests.fuzz.graphs.test_found import onnx, tflite
+from tinymlaas.workers.compilers.program.onnx_reader import elementwise
+
+_QUICK = 60
+
+
+def test_random_graphs():
+    found = {number: verdict(drawn(number)) for number in range(_QUICK)}
+    # `python -m tests.fuzz.graphs --only NUMBER` shrinks one.
+    assert not {number: each for number, each in found.items() if each.kind in FAULTS}
+    right = [each for each in found.values() if each.kind == RIGHT]
+    assert len(right) > 0.9 * _QUICK
+    assert {way for each in right for way in each.ways} >= {*cases.COMPILERS, cases.SUPPLIED}
+
+
+def test_a_number_always_gives_the_same_case():
+    assert all(drawn(number).graph.file() == drawn(number).graph.file() for number in range(5))
+
+
+def test_a_planted_fault_is_found_and_shrunk_to_its_operator(monkeypatch):
+    kind, _, bounds = elementwise.ACTIVATIONS["LeakyRelu"]
+    monkeypatch.setitem(elementwise.ACTIVATIONS, "LeakyRelu", (kind, {"alpha": 0.011}, bounds))
+    n = onnx()
+    x = n("Conv", n.input([1, 2, 4, 4]), n.weights(2, 2, 1, 1))
+    n.graph.outputs = [n("Relu", x), n("Add", n("Identity", n("LeakyRelu", x)), x)]
+    found = verdict(case := Case(n.graph))
+    assert found.kind == WRONG
+    small, _ = shrunk(case, found, verdict)
+    assert [node.op for node in small.graph.nodes] == ["LeakyRelu"]
+
+
+@pytest.mark.parametrize(
+    ("grower", "op", "error"),
+    [(onnx(), "Tanh", 1e-3), (onnx(), "Tanh", np.nan), (tflite(quantised=True), "TANH", 3)],
+    ids=["float", "nan", "int8"],
+)
+def test_one_element_of_one_sample_is_enough(grower, op, error):
+    graph = replace(grower.graph, outputs=[y := grower(op, grower.input([1, 50]))])
+    outputs = [[each.copy()] for each in graph.values[y]]
+    assert not difference(graph, outputs)
+    outputs[3][0][0, 7] += error
+    assert "sample 3: 1 of 50 elements" in difference(graph, outputs)
+
+
+def test_a_floor_may_go_either_way_only_next_to_a_whole_number():
+    n = onnx()
+    x = n.given([np.array([0.3, 0.35], "f4")] * len(n.magnitudes))
+    n.graph.outputs = [n("Floor", n("Mul", x, 10.0))]
+    assert not difference(n.graph, [[np.array([2, 3], "f4")]] * len(n.magnitudes))
+    assert difference(n.graph, [[np.array([3, 2], "f4")]] * len(n.magnitudes))
+
+
+@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+def test_the_hunt_goes_on_after_a_case_has_ended_its_process():
+    apart = Apart()
+    assert apart(os._exit, 1) is None
+    assert apart(abs, -2) == 2
+    apart.close()

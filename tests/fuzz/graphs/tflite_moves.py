@@ -1,0 +1,288 @@
+"""The operators of random TFLite graphs. `OWN` mostly become our kernels, `OTHERS` mostly TVM's."""
+
+from __future__ import annotations
+
+import numpy as np
+
+from tests.fuzz.graphs.graph import Graph, NoReference
+from tests.fuzz.graphs.tflite_graph import TfliteGrower as G
+
+_SAME, _VALID = 0, 1
+
+
+def ranked(n: G, x: str, rank: int) -> str:
+    return x if len(n.shape(x)) == rank else n("RESHAPE", x, n.factors(x, rank))
+
+
+def at_most_4(n: G, x: str) -> str:
+    """Many of LiteRT's kernels end the process on five dimensions."""
+    return ranked(n, x, min(len(n.shape(x)), 4))
+
+
+def fused(n: G) -> dict:
+    return {"fusedActivationFunction": n.pick(0, 0, 0, 1, 1, 2, 3)}
+
+
+def window(n: G, x: str, *, dilated: bool = False) -> tuple[list[int], dict]:
+    size = [n.pick(1, 1, 2, 3, 3, 5) for _ in "HW"]
+    how = {f"stride{side}": n.pick(1, 1, 1, 2, 3) for side in "HW"} | fused(n)
+    gaps = [n.pick(1, 1, 1, 1, 2, 3) if dilated else 1 for _ in "HW"]
+    fits = all((k - 1) * d < s for k, d, s in zip(size, gaps, n.shape(x)[1:3], strict=True))
+    how["padding"] = n.pick(_SAME, _VALID) if fits else _SAME
+    if dilated:
+        how |= {"dilationHFactor": gaps[0], "dilationWFactor": gaps[1]}
+    return size, how
+
+
+def conv(n: G, x: str) -> str:
+    depth = n.shape(x := ranked(n, x, 4))[3]
+    (size, how), count = window(n, x, dilated=True), n.pick(1, 3, 4, 8, 9, 16, depth, depth)
+    return n("CONV_2D", x, n.weights(count, *size, depth), n.weights(count), table="Conv2D", **how)
+
+
+def depthwise(n: G, x: str) -> str:
+    times, x = n.pick(1, 1, 1, 2, 3), ranked(n, x, 4)
+    (size, how), count = window(n, x, dilated=True), n.shape(x)[3] * times
+    operands = n.weights(count, *size, 1).transpose(3, 1, 2, 0), n.weights(count)
+    how |= {"table": "DepthwiseConv2D", "depthMultiplier": times}
+    return n("DEPTHWISE_CONV_2D", x, *operands, **how)
+
+
+def residual(n: G, x: str) -> str:
+    depth, size = n.shape(x := ranked(n, x, 4))[3], n.pick(1, 3)
+    operands = n.weights(depth, size, size, depth), n.weights(depth)
+    n.reals.append(y := n("CONV_2D", x, *operands, table="Conv2D", strideH=1, strideW=1))
+    return n("ADD", *n.pick((x, y), (y, x), (y, n.twin(y))), table="Add", **fused(n))
+
+
+def dense(n: G, x: str) -> str:
+    count, keep = n.pick(1, 2, 5, 8, 17), n.chance(0.4)
+    depth = n.shape(x)[-1] if keep or n.chance(0.5) else int(np.prod(n.shape(x)[1:]))
+    operands = n.weights(count, depth), n.weights(count) if n.chance(0.8) else ""
+    return n("FULLY_CONNECTED", x, *operands, table="FullyConnected", keepNumDims=keep, **fused(n))
+
+
+def pool(n: G, x: str, ops=("MAX_POOL_2D", "AVERAGE_POOL_2D")) -> str:
+    (height, width), how = window(n, x := ranked(n, x, 4))
+    return n(n.pick(*ops), x, table="Pool2D", filterHeight=height, filterWidth=width, **how)
+
+
+def activation(n: G, x: str) -> str:
+    return n.pick(
+        lambda: n(n.pick("RELU", "RELU6", "LOGISTIC", "TANH", "HARD_SWISH"), x),
+        lambda: n(n.pick("RELU", "RELU6", "LOGISTIC", "TANH", "HARD_SWISH"), x),
+        lambda: n("LEAKY_RELU", x, table="LeakyRelu", alpha=n.pick(0.01, 0.3, 1.5)),
+        lambda: n("SOFTMAX", x, table="Softmax", beta=n.pick(1.0, 1.0, 0.5)),
+    )()
+
+
+def pair(n: G, x: str) -> tuple:
+    y = n.partner(x := at_most_4(n, x))
+    return (x, at_most_4(n, y) if isinstance(y, str) else y)[:: n.pick(1, 1, -1)]
+
+
+def arithmetic(n: G, x: str) -> str:
+    if n.chance(0.15):
+        return n(n.pick("MAXIMUM", "MINIMUM"), *pair(n, x))
+    op = n.pick("Add", "Add", "Sub", "Mul", "Mul")
+    return n(op.upper(), *pair(n, x), table=op, **fused(n))
+
+
+def nothing(n: G, x: str) -> str:
+    """Add an operator that changes nothing."""
+    shape = n.shape(x)
+    return n.pick(
+        lambda: n("RESHAPE", x, shape),
+        lambda: n("TRANSPOSE", x, range(len(shape))),
+        lambda: n("CONCATENATION", x, table="Concatenation", axis=n.axis(x)),
+        lambda: n("SLICE", x, [0] * len(shape), [-1] * len(shape)),
+        lambda: n("PAD", x, [[0, 0]] * len(shape)),
+        lambda: n("SQUEEZE", n("EXPAND_DIMS", x, 0), table="Squeeze", squeezeDims=[0]),
+        lambda: (
+            n.narrow(n.wide(x)) if n.quantised else n("SPLIT", 0, x, table="Split", numSplits=1)
+        ),
+    )()
+
+
+def reshape(n: G, x: str) -> str:
+    return n.pick(
+        lambda: n("RESHAPE", x, n.factors(x, n.between(1, 4))),
+        lambda: n("RESHAPE", x, [n.shape(x)[0], -1]),
+        lambda: n("EXPAND_DIMS", x, n.axis(x)),
+        lambda: n("SQUEEZE", x, table="Squeeze"),
+    )()
+
+
+def transpose(n: G, x: str) -> str:
+    return n("TRANSPOSE", x, n.rng.permutation(len(n.shape(x))))
+
+
+def concat(n: G, x: str) -> str:
+    x = at_most_4(n, x)
+    parts = [x, *(n.twin(x) for _ in range(n.pick(1, 1, 2)))]
+    parts += [n.weights(*n.shape(x))] * n.chance(0.15)
+    if n.chance(0.3):
+        return n("PACK", *parts, table="Pack", valuesCount=len(parts), axis=n.axis(x))
+    return n("CONCATENATION", *parts[:: n.pick(1, -1)], table="Concatenation", axis=n.axis(x))
+
+
+def cut(n: G, x: str) -> str:
+    shape = n.shape(x)
+    starts = [n.pick(0, n.between(0, side - 1)) for side in shape]
+    sizes = [n.between(1, side - start) for side, start in zip(shape, starts, strict=True)]
+    if n.chance(0.3):
+        return n("SLICE", x, starts, [n.pick(size, -1) for size in sizes])
+    shrunk = n.pick(0, 0, 1 << n.between(0, len(shape) - 1))
+    steps = [1 if shrunk >> axis & 1 else n.pick(1, 1, 1, 2, -1) for axis in range(len(shape))]
+    ends = np.add(starts, np.multiply(sizes, np.sign(steps)))
+    masks = {f"{end}Mask": n.between(0, 2 ** len(shape) - 1) & ~shrunk for end in ("begin", "end")}
+    starts = [start - side * n.chance(0.2) for side, start in zip(shape, starts, strict=True)]
+    how = {"table": "StridedSlice", "shrinkAxisMask": shrunk, **masks}
+    return n("STRIDED_SLICE", x, starts, ends, steps, **how)
+
+
+def split(n: G, x: str) -> str:
+    side = n.shape(x := at_most_4(n, x))[axis := n.axis(x)]
+    if side < 2 or len(n.shape(x)) < 2:
+        raise NoReference("nothing to split")
+    sizes = [first := n.between(1, side - 1), n.pick(-1, side - first)]
+    if side <= 3:
+        parts = n("UNPACK", x, table="Unpack", num=side, axis=axis, results=side)
+    elif side % 2 or n.chance(0.5):
+        parts = n("SPLIT_V", x, sizes, axis, table="SplitV", numSplits=2, results=2)
+    else:
+        parts = n("SPLIT", axis, x, table="Split", numSplits=2, results=2)
+    n.reals += parts[:: n.pick(1, -1)]
+    return n.reals.pop()
+
+
+def pad(n: G, x: str) -> str:
+    axes = range(len(n.shape(x)))
+    amounts = [[n.pick(0, 1, 2) * (a in (1, 2) or n.chance(0.2)) for _ in "<>"] for a in axes]
+    return n("PAD", x, amounts) if n.chance(0.7) else n("PADV2", x, amounts, n.pick(0.0, -0.5))
+
+
+def mean(n: G, x: str, ops=("MEAN", "MEAN", "SUM")) -> str:
+    axes = [1, 2] if len(n.shape(x)) == 4 and n.chance(0.5) else n.axes(x)
+    return n(n.pick(*ops), x, axes, table="Reducer", keepDims=n.chance(0.5))
+
+
+def resized(n: G, x: str) -> str:
+    op, table = n.pick(("BILINEAR", "Bilinear"), ("NEAREST_NEIGHBOR", "NearestNeighbor"))
+    how = n.pick({}, {"alignCorners": True}, {"halfPixelCenters": True})
+    size = [n.between(1, 8), n.between(1, 8)]
+    return n(f"RESIZE_{op}", ranked(n, x, 4), size, table=f"Resize{table}", **how)
+
+
+def transposed_conv(n: G, x: str) -> str:
+    batch, *sides, depth = n.shape(x := ranked(n, x, 4))
+    size, stride = [n.between(1, 3) for _ in sides], [n.pick(1, 2) for _ in sides]
+    count, padding = n.pick(1, 3, 4), n.pick(_SAME, _VALID)
+    after = np.multiply(sides, stride) + padding * np.maximum(np.subtract(size, stride), 0)
+    operands = [batch, *after, count], n.weights(count, *size, depth), x
+    how = {"padding": padding, "strideH": stride[0], "strideW": stride[1], **fused(n)}
+    bias = [n.weights(count)] * n.chance(0.7)
+    return n("TRANSPOSE_CONV", *operands, *bias, table="TransposeConv", **how)
+
+
+def function(n: G, x: str) -> str:
+    plain = "ABS NEG COS SIN EXP FLOOR SIGN SQUARE RELU_0_TO_1 RELU_N1_TO_1 LOG_SOFTMAX ZEROS_LIKE"
+    return n.pick(
+        lambda: n(n.pick(*plain.split()), x),
+        lambda: n(n.pick(*plain.split()), x),
+        lambda: n("GELU", x, table="Gelu", approximate=n.chance(0.5)),
+        lambda: n(n.pick("LOG", "SQRT", "RSQRT"), positive(n, x)),
+        lambda: n("L2_NORMALIZATION", at_most_4(n, x), table="L2Norm"),
+    )()
+
+
+def positive(n: G, x: str) -> str:
+    return n("ADD", n("SQUARE", at_most_4(n, x)), 0.5, table="Add")
+
+
+def binary(n: G, x: str) -> str:
+    x = at_most_4(n, x)
+    return n.pick(
+        lambda: n("SQUARED_DIFFERENCE", *pair(n, x)),
+        lambda: n("DIV", n.twin(x), positive(n, x), table="Div", **fused(n)),
+        lambda: n(n.pick("FLOOR_DIV", "FLOOR_MOD"), x, n.pick(1.5, -2.0)),
+        lambda: n("POW", *n.pick((x, 2.0), (x, 3.0), (positive(n, x), -0.7))),
+        lambda: n("PRELU", x, n.weights(*n.shape(x)[n.pick(-1, 1) :])),
+        lambda: n("ADD_N", x, n.twin(x), n.twin(x)),
+        lambda: n("ATAN2", x, positive(n, n.twin(x))),
+    )()
+
+
+def condition(n: G, x: str) -> str:
+    ops = ("GREATER", "GREATER_EQUAL", "LESS", "LESS_EQUAL", "EQUAL", "NOT_EQUAL")
+    truth = n(n.pick(*ops), *pair(n, x := at_most_4(n, x)), dtype="bool")
+    if n.chance(0.3):
+        both = n("LOGICAL_NOT", truth, dtype="bool"), n("LESS", n.twin(x), 0.5, dtype="bool")
+        truth = n(n.pick("LOGICAL_AND", "LOGICAL_OR"), *both, dtype="bool")
+    n.extras.append(truth)
+    return n("CAST", truth) if n.chance(0.3) else n("SELECT_V2", truth, *pair(n, x))
+
+
+def classes(n: G, x: str) -> str:
+    side, op = n.shape(x)[axis := n.axis(x)], n.pick("Max", "Min")
+    best = n(f"ARG_{op.upper()}", x, axis, dtype="int32", table=f"Arg{op}", outputType=2)
+    n.extras.append(best)
+    return n.pick(
+        lambda: n("GATHER", n.weights(side, 3), best, table="Gather"),
+        lambda: n("ONE_HOT", best, side, 2.0, -1.0, table="OneHot", axis=n.pick(-1, 0)),
+        lambda: n("CAST", best),
+    )()
+
+
+def rearranged(n: G, x: str) -> str:
+    shape, axis = n.shape(x := at_most_4(n, x)), n.axis(x)
+    size = n.pick((), (1,), (3,), (2, 2))
+    mirrored = [[n.between(0, min(side - 1, 2)) for _ in "<>"] for side in shape]
+
+    def gather() -> str:
+        given = n.chance(0.4) and size
+        places = n.rng.integers(0, shape[axis], size)
+        places = n.indices(size, 0, shape[axis], "i4") if given else places
+        return n("GATHER", x, places, table="Gather", axis=axis)
+
+    return n.pick(
+        gather,
+        lambda: n("TILE", x, [n.pick(1, 1, 2) for _ in shape]),
+        lambda: n("REVERSE_V2", x, [axis]),
+        lambda: n("MIRROR_PAD", x, mirrored, table="MirrorPad", mode=n.pick(0, 1)),
+        lambda: n("DEPTH_TO_SPACE", ranked(n, x, 4), table="DepthToSpace", blockSize=2),
+        lambda: n("SPACE_TO_DEPTH", ranked(n, x, 4), table="SpaceToDepth", blockSize=2),
+    )()
+
+
+def reduced(n: G, x: str) -> str:
+    if n.chance(0.2):
+        return pool(n, x, ["L2_POOL_2D"])
+    return mean(n, x, ("REDUCE_MAX", "REDUCE_MIN", "REDUCE_PROD"))
+
+
+def product(n: G, x: str) -> str:
+    if n.chance(0.4):
+        return n("BATCH_MATMUL", x, n.weights(n.shape(x)[-1], 3), table="BatchMatMul")
+    left = n.chance(0.5)
+    return n("BATCH_MATMUL", x, n.twin(x), table="BatchMatMul", adjX=left, adjY=not left)
+
+
+OWN = (
+    *(conv, conv, conv, depthwise, depthwise, residual, dense, dense, pool, pool, activation),
+    *(activation, arithmetic, arithmetic, arithmetic, nothing, nothing, reshape, transpose, concat),
+    *(concat, cut, split, pad, pad, mean),
+)
+OTHERS = (
+    *(function, function, function, binary, binary, condition, classes, rearranged, rearranged),
+    *(reduced, product, resized, resized, transposed_conv, transposed_conv, nothing, nothing),
+)
+
+
+def grown(rng: np.random.Generator, *, quantised: bool, mixed: bool) -> Graph:
+    """Return a random graph; a `mixed` one also has operators for which we have no kernel."""
+    n = G(rng, quantised=quantised)
+    sides = n.image()
+    n.input(n.pick(sides, sides, sides, sides[:3], [sides[0], n.between(2, 20)]))
+    n.grow(OWN + OTHERS * mixed, n.between(2, 6 if mixed else 9))
+    return n.graph
