@@ -64,6 +64,7 @@ def main() -> int:
     parser.add_argument("--cases", type=int, default=3000)
     parser.add_argument("--seed", type=int, default=0, help=f"begin with case SEED * {_APART}")
     parser.add_argument("--only", type=int, nargs="+", help="the numbers of single cases")
+    parser.add_argument("--seconds", type=float, default=np.inf, help="begin no case after these")
     parser.add_argument("--shrink", nargs="*", default=FAULTS, help="the verdicts to shrink")
     options = parser.parse_args()
     for name in _WARM:
@@ -76,6 +77,8 @@ def main() -> int:
 
     first = options.seed * _APART
     for number in options.only or range(first, first + options.cases):
+        if time.monotonic() - began > options.seconds:
+            break
         case = apart(cases.drawn, number)
         found = judge(case) if case else Verdict(NO_REFERENCE, "it ended the process")
         counts.update([found.kind, *(f"{found.kind}: {way}" for way in found.ways)])

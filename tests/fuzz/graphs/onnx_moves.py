@@ -344,6 +344,8 @@ def reduced(n: G, x: str) -> str:
 
 def normalised(n: G, x: str) -> str:
     shape = n.shape(x := ranked(n, x, 2, 3, 4))
+    if n.opset < 17:
+        raise NoReference("onnxruntime runs LayerNormalization in versions that lack it")
     axis, small = n.axis(x), n.pick(None, 1e-3)
     tail = [n.weights(*shape[axis:]) for _ in range(n.pick(1, 2))]
     channels, groups = n.weights(2, shape[1]), n.pick(1, 2, shape[1])

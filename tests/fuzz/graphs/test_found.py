@@ -110,3 +110,13 @@ def test_tvms_fully_connected_flattens_its_input():
 def test_symmetric_mirror_pad():
     n = tflite()
     assert_right(n, n("MIRROR_PAD", n.input([3, 4]), [[2, 0], [1, 3]], table="MirrorPad", mode=1))
+
+
+def test_l2_normalization_of_tiny_values():
+    n = tflite()
+    assert_right(n, n("L2_NORMALIZATION", n("SQUARE", n.input([3, 2])), table="L2Norm"))
+
+
+def test_the_mean_of_int32_is_int32():
+    n = onnx()
+    assert_right(n, n("ReduceMean", n.indices([3, 4], -9, 9, "i4"), axes=[0]))

@@ -123,8 +123,9 @@ def test_an_old_opset_gives_the_numbers_that_onnxruntime_gives_for_it(
     np.testing.assert_allclose(run(found.model, x), run(old, x), rtol=1e-6, atol=1e-6)
 
 
-def test_what_onnx_converts_to_other_numbers_is_refused():
+def test_what_onnx_converts_to_other_numbers_is_refused(monkeypatch):
     """Hardmax works on all that follows the axis until opset 12; onnx leaves it as it is."""
+    monkeypatch.setattr("tinymlaas.workers.models.onnx_upgrade._flatten_for_hardmax", id)
     old = model(node("Hardmax", axis=1), (2, 3, 4), 11).SerializeToString()
     with pytest.raises(UnsupportedModel, match=r"other numbers .*: export it again"):
         inspect(old, "old.onnx")

@@ -32,6 +32,9 @@ class _Importer(ONNXGraphImporter):  # type: ignore[misc]
         """Return one operator in Relax. Inputs that are left out are None."""
         if operation := _PAIRWISE.get(op_name):
             return functools.reduce(lambda a, b: self.bb.normalize(operation(a, b)), inputs)
+        if op_name == "ReduceMean" and str(inputs[0].ty.dtype) == "int32":  # TVM's is int64
+            mean = super()._convert_operator(op_name, inputs, attrs, opset)
+            return relax.op.astype(mean, "int32")
         bounds = list(inputs)[1:] if op_name == "Clip" else []  # attributes, before opset 11
         if bounds and all(each is None or isinstance(each, GenericConst) for each in bounds):
             return self._clip(*inputs)
