@@ -1,8 +1,7 @@
 """Removes the last window of a pool with ``ceil_mode`` where it would begin beyond the input.
 
-ONNX leaves that window out ("sliding windows that would start in the right padded region are
-ignored", MaxPool-22), as onnxruntime and PyTorch do in every version. But before opset 22 onnx's
-shape inference counts it. So such a pool gets attributes on which all agree.
+onnxruntime leaves that window out, but before opset 22 onnx's shape inference counts it. So such a
+pool gets attributes on which both agree.
 """
 
 from __future__ import annotations

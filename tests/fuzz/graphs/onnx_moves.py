@@ -349,10 +349,14 @@ def normalised(n: G, x: str) -> str:
     axis, small = n.axis(x), n.pick(None, 1e-3)
     tail = [n.weights(*shape[axis:]) for _ in range(n.pick(1, 2))]
     channels, groups = n.weights(2, shape[1]), n.pick(1, 2, shape[1])
+
+    def by_groups() -> str:
+        return n.real("GroupNormalization", x, *channels, num_groups=groups, epsilon=small)
+
     return n.pick(
         lambda: n.real("LayerNormalization", x, *tail, axis=axis, epsilon=small),
         lambda: n.real("InstanceNormalization", x, *channels, epsilon=small),
-        lambda: n.real("GroupNormalization", x, *channels, num_groups=groups, epsilon=small),
+        *[by_groups] * (n.opset >= 21),  # onnx's checker refuses the one of opset 18
         lambda: n.real("LpNormalization", x, axis=axis, p=n.pick(1, 2)),
         lambda: n.real("LRN", x, size=n.pick(1, 3, 5), alpha=0.1, bias=n.pick(None, 2.0)),
     )()

@@ -177,7 +177,7 @@ def _gathered(context: Context, table: Any, indices: Any) -> Any:
 
 
 def _normalised(expr: Any) -> Any:
-    """Return L2_NORMALIZATION. TFLite divides by at least 1e-6; TVM adds that to the norm."""
+    """Return L2_NORMALIZATION. TFLite divides by at least 1e-6; TVM adds 1e-12 to the sum."""
     norm = relax.op.sqrt(relax.op.sum(relax.op.square(expr), axis=-1, keepdims=True))
     return relax.op.divide(expr, relax.op.maximum(norm, relax.const(1e-6, "float32")))
 
