@@ -55,6 +55,10 @@ _COMMANDS = {
         "rollout": ("rollout", "Bring a module to many devices."),
     },
     "Boards, compilers, keys": {
+        "doctor": (
+            "doctor",
+            "Show what this machine can do, and the command that mends each lack.",
+        ),
         "compilers": ("compilers", "List the compilers and what each can do."),
         "boards": ("boards", "Boards: list them, show one, check a profile of your own."),
         "keys": ("keys", "Signing keys, and the keyring to verify with."),

@@ -154,6 +154,11 @@ def qemu_machines(target: CapabilityClass) -> tuple[Machine, ...]:
     return _MACHINES.get(target.core, ())
 
 
+def first_machine(core: Core) -> Machine | None:
+    """Return QEMU's machine that is most similar to `core`; None if it has none."""
+    return next(iter(_MACHINES.get(core, ())), None)
+
+
 def machines_for(target: CapabilityClass) -> tuple[Machine | Chip, ...]:
     """Return the simulated machines that run code for `target`, the most similar first; none for
     the host.

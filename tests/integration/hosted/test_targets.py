@@ -74,7 +74,7 @@ def test_a_misspelt_board_is_told_before_any_work(cli):
 
 def test_a_machine_without_the_tools_says_what_to_install(cli):
     ran = cli("compile", MODEL, "--board", "beaglebone-black", PATH=str(cli.home))
-    assert ran.err.splitlines() == [
+    assert ran.lines == [
         "failed: the tools for armv7 are not installed: apt-get install gcc-arm-linux-gnueabihf "
         "libc6-dev-armhf-cross qemu-user"
     ]

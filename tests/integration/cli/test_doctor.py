@@ -1,0 +1,69 @@
+"""`tinymlaas doctor` says what compiling finds, and its commands are those that mend it."""
+
+from __future__ import annotations
+
+import shutil
+import socket
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from tests.integration.cli.runner import Cli
+from tests.integration.toolchains.test_own_toolchain import VERSION, toolchain
+from tests.unit.scaffold.project import ROOT
+from tinymlaas.client import doctor
+
+
+def by_name(report: dict) -> dict[str, dict]:
+    return {each["name"]: each for each in report["findings"]}
+
+
+def test_a_machine_that_is_set_up_can_do_all(cli: Cli) -> None:
+    ran = cli("doctor", "--json")
+    assert (ran.status, ran.json["compiles"], ran.json.get("farm")) == (0, True, None)
+    found = by_name(ran.json)
+    assert all(each["ok"] for each in found.values() if each["area"] != "compilers")
+    for program in ("arm-none-eabi-gcc", "qemu-system-arm"):
+        said = subprocess.check_output([program, "--version"], text=True).splitlines()[0]
+        assert found[program]["detail"].startswith(said)
+
+
+def test_a_lack_has_its_command_and_an_error_points_to_it(cli: Cli, tmp_path: Path) -> None:
+    folder = tmp_path / "bin"
+    folder.mkdir()
+    (folder / "bwrap").symlink_to(shutil.which("bwrap"))
+    ran = cli("doctor", "--json", PATH=str(folder))
+    assert (ran.status, ran.json["compiles"]) == (1, False)
+    found = by_name(ran.json)
+    assert found["sandbox"]["ok"]
+    tools = [each for each in found.values() if each["area"] in ("toolchains", "simulators")]
+    assert all("apt-get install " in each["remedy"] for each in tools)
+    package = subprocess.check_output(["dpkg", "-S", "/usr/bin/arm-none-eabi-gcc"], text=True)
+    assert package.partition(":")[0] in found["arm-none-eabi-gcc"]["remedy"].split()
+
+    assert "apt-get install bubblewrap\n" in cli("doctor", PATH=str(tmp_path)).out
+    failed = cli("inspect", ROOT / "examples/digits/digits.onnx", PATH=str(tmp_path))
+    assert "tinymlaas doctor" in failed.err.splitlines()[-1]
+
+
+def test_a_toolchain_on_the_path_is_offered_and_a_chosen_one_is_shown(
+    cli: Cli, tmp_path: Path
+) -> None:
+    own = toolchain(tmp_path / "vendor")
+    ran = cli("doctor", "--json", PATH=f"{own}/bin:/usr/bin")
+    assert [note.rpartition(" ")[2] for note in ran.json["notes"]] == [f"TINYMLAAS_TOOLCHAIN={own}"]
+    chosen = by_name(cli("doctor", "--json", TINYMLAAS_TOOLCHAIN=str(own)).json)
+    assert chosen["arm-none-eabi-gcc"]["detail"] == f"{VERSION} in {own}/bin"
+
+
+def test_on_another_system_only_the_farm_counts(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(doctor.host_system, "is_linux", lambda: False)
+    with socket.socket() as ours:  # bound, and never listening
+        ours.bind(("127.0.0.1", 0))
+        monkeypatch.setenv("TINYMLAAS_API_URL", f"http://127.0.0.1:{ours.getsockname()[1]}")
+        monkeypatch.setenv("TINYMLAAS_API_TOKEN", "a-token-of-some-length")
+        found = doctor.examine()
+    assert (found.compiles, found.farm, found.ok) == (False, False, False)
+    assert [each.area for each in found.findings] == ["system", "farm"]
+    assert "a-token" not in found.model_dump_json()

@@ -1,0 +1,243 @@
+"""Examines what this machine can do, and finds the command that mends each lack."""
+
+from __future__ import annotations
+
+import importlib.util
+import os
+import platform
+import re
+import shlex
+from collections.abc import Callable, Iterator
+from functools import partial
+from pathlib import Path
+from typing import Literal
+
+from tinymlaas import extras, host_system, settings
+from tinymlaas.contract.base import Model
+from tinymlaas.contract.device import Core
+from tinymlaas.contract.errors import Failure, TinymlaasError
+from tinymlaas.sandbox_settings import UNSAFE_VARIABLE, contain
+from tinymlaas.workers.compilers.built_in_table import BUILT_IN, FOR_ACCELERATORS
+
+Area = Literal["system", "sandbox", "toolchains", "simulators", "compilers", "farm"]
+_COMMAND = re.compile(r"(?:: |, or )((?:sudo sh -c|apt-get install) .*)$")
+_FARM_SECONDS = 5.0
+_PROBE_SECONDS = 30.0
+# What the boards of `make laptop` need besides the sandbox and a compiler.
+_CORTEX_M = ("arm-none-eabi-gcc", "qemu-system-arm")
+
+
+class Finding(Model):
+    """One part of the machine. `detail` is its version, or what is wrong; `serves` is what needs
+    it. `remedy` is the command that mends it, if there is one.
+    """
+
+    area: Area
+    name: str
+    ok: bool
+    detail: str
+    serves: str = ""
+    remedy: str | None = None
+
+
+class Diagnosis(Model):
+    """What `tinymlaas doctor --json` prints.
+
+    `compiles` says that modules for Cortex-M are built and verified here. `farm` says whether the
+    farm that the environment names answers; None if it names none.
+    """
+
+    system: str
+    compiles: bool
+    farm: bool | None
+    findings: tuple[Finding, ...]
+    notes: tuple[str, ...] = ()
+
+    @property
+    def ok(self) -> bool:
+        """Whether there is a way to a module, and the user's farm, if any, is one."""
+        return self.compiles if self.farm is None else self.farm
+
+
+def examine() -> Diagnosis:
+    """Try each part. No other host is asked than the farm that the environment names.
+
+    Raises:
+        UsageError: a variable is malformed.
+    """
+    found = [*_this_machine()]
+    works = {each.name for each in found if each.ok}
+    has_compiler = any(each.ok and each.area == "compilers" for each in found)
+    farm = _farm()
+    return Diagnosis(
+        system=f"{platform.system()} {platform.machine()}, Python {platform.python_version()}",
+        compiles=has_compiler and works >= {"sandbox", *_CORTEX_M},
+        farm=farm.ok if farm else None,
+        findings=(*found, farm) if farm else tuple(found),
+        notes=tuple(_notes()),
+    )
+
+
+def _this_machine() -> Iterator[Finding]:
+    if not host_system.is_linux():
+        yield Finding(
+            area="system",
+            name="Linux",
+            ok=False,
+            detail="use WSL, a container or a farm (docs/windows-macos.md); all commands that "
+            "compile and simulate nothing work here",
+            serves="compiling on this machine",
+            remedy="wsl --install" if os.name == "nt" else None,
+        )
+        return
+    from tinymlaas.workers.processes import tool_paths
+
+    tool_paths.chosen()  # a wrong choice is one error, not one for each tool
+    contain()
+    yield _tried("sandbox", "sandbox", "every model", _sandbox)
+    yield from _toolchains()
+    yield from _simulators()
+    yield from _compilers()
+
+
+def _tried(area: Area, name: str, serves: str, attempt: Callable[[], str]) -> Finding:
+    """Return what `attempt` says, or its error with the command that this ends with."""
+    try:
+        return Finding(area=area, name=name, ok=True, detail=attempt(), serves=serves)
+    except TinymlaasError as error:
+        detail, remedy = str(error), None
+    except OSError as error:  # a program for another system
+        detail, remedy = f"{error.filename}: {error.strerror}", None
+    if command := _COMMAND.search(detail):
+        detail, remedy = detail[: command.start()], command[1].removeprefix("sudo ")
+        remedy = remedy if os.geteuid() == 0 else f"sudo {remedy}"
+    return Finding(area=area, name=name, ok=False, detail=detail, serves=serves, remedy=remedy)
+
+
+def _sandbox() -> str:
+    from tinymlaas.workers import sandbox
+
+    sandbox.check()
+    if sandbox.kind() == sandbox.NONE:
+        return f"none, as {UNSAFE_VARIABLE} asks"
+    if sandbox.forks_jobs():
+        return "bubblewrap"
+    return "bubblewrap, started anew for each job: namespaces cannot be nested here"
+
+
+def _toolchains() -> Iterator[Finding]:
+    from tinymlaas.workers.toolchains import toolchain
+
+    def version(core: Core) -> str:
+        toolchain.check_installed(core)
+        found = toolchain.toolchain_for(core)
+        return f"{found.version()} in {Path(found.tool(found.compiler)).parent}"
+
+    for each, cores in toolchain.cores_by_toolchain().items():
+        name = each.prefix + each.compiler + (f" for {cores[0]}" if each.compiler != "gcc" else "")
+        yield _tried("toolchains", name, ", ".join(cores), partial(version, cores[0]))
+
+
+def _simulators() -> Iterator[Finding]:
+    from tinymlaas.workers.processes import tools
+    from tinymlaas.workers.toolchains.toolchain import cores_by_toolchain, runner_of
+    from tinymlaas.workers.verify import avr_chips, machines, mspdebug
+
+    served: dict[tuple[str, str], list[Core]] = {}
+    for toolchain, cores in cores_by_toolchain().items():
+        for core in cores:
+            if machine := machines.first_machine(core):
+                served.setdefault((machine.emulator, machine.package), []).append(core)
+            elif runner := runner_of(core):
+                served.setdefault((runner, toolchain.packages), []).append(core)
+    served[avr_chips.SIMAVR, avr_chips.SIMAVR] = [Core.AVR]
+    served[mspdebug.SIMULATOR, mspdebug.SIMULATOR] = [Core.MSP430]
+
+    def version(program: str, package: str) -> str:
+        path = tools.require(program, package)
+        if program == avr_chips.SIMAVR:  # it does not tell its version
+            return path
+        done = tools.run([path, "--version"], Path(os.sep), _PROBE_SECONDS)
+        if done.returncode != 0:
+            raise Failure(f"{path} does not start: apt-get install --reinstall {package}")
+        return done.stdout.partition("\n")[0]
+
+    for (program, package), cores in served.items():
+        yield _tried("simulators", program, ", ".join(cores), partial(version, program, package))
+
+
+def _compilers() -> Iterator[Finding]:
+    from tinymlaas.workers.compilers.interface import Compiler
+    from tinymlaas.workers.compilers.registry import discover, for_accelerators
+
+    def version(compiler: Compiler) -> str:
+        return compiler.describe().version
+
+    for registry in (discover(settings.from_environment().compilers), for_accelerators()):
+        for name, compiler in registry.compilers.items():
+            yield _tried("compilers", name, "", partial(version, compiler))
+        for name, reason in registry.unavailable.items():
+            yield _lacking_compiler(name, reason)
+    installed = importlib.util.find_spec("tensorflow") is not None
+    yield Finding(
+        area="compilers",
+        name="tensorflow",
+        ok=installed,
+        detail="installed" if installed else "tensorflow is not installed",
+        serves="Keras models and SavedModels",
+        remedy=None if installed else extras.command("quantize"),
+    )
+
+
+def _lacking_compiler(name: str, reason: str) -> Finding:
+    entry = (BUILT_IN | FOR_ACCELERATORS).get(name)
+    remedy = None
+    if entry is not None and not extras.without_wheel(entry.requires):
+        reason = "; ".join(filter(None, (f"{entry.requires} is not installed", entry.without)))
+        remedy = extras.command(entry.extra)
+    return Finding(area="compilers", name=name, ok=False, detail=reason, remedy=remedy)
+
+
+def _farm() -> Finding | None:
+    """Ask the farm that the environment names; None if it names none."""
+    if url := settings.api_url():
+        return _tried("farm", "farm", "", partial(_by_http, url))
+    if not settings.names_a_farm():
+        return None
+    if importlib.util.find_spec("pika") is None:
+        lack, remedy = "pika is not installed", extras.command("client")
+        return Finding(area="farm", name="farm", ok=False, detail=lack, remedy=remedy)
+    return _tried("farm", "farm", "", _by_broker)
+
+
+def _by_http(url: str) -> str:
+    from tinymlaas.client.http_client import HttpClient
+
+    with HttpClient(url, patience=_FARM_SECONDS) as client:
+        client.jobs(1)
+    return f"answers at {settings.API_URL_VARIABLE}, and accepts your token"
+
+
+def _by_broker() -> str:
+    from tinymlaas.client.client import Client
+
+    with Client(patience=_FARM_SECONDS) as client:
+        report = client.queue(_FARM_SECONDS)
+    if not report.scheduler:
+        raise Failure(
+            "its broker answers, but no scheduler: 'python -m tinymlaas.scheduler' is one"
+        )
+    return f"answers; pools: {', '.join(pool.pool for pool in report.pools) or 'none'}"
+
+
+def _notes() -> Iterator[str]:
+    if not host_system.is_linux():
+        return
+    from tinymlaas.workers.processes import tool_paths
+
+    for name in tool_paths.COMPILERS:
+        if theirs := tool_paths.passed_over(name):
+            yield (
+                f"the {name} first on your PATH does not build modules; this chooses it: "
+                f"export {tool_paths.VARIABLE}={shlex.quote(str(theirs))}"
+            )
