@@ -122,13 +122,14 @@ _MICROBIT = _arm(
     _flash(0, 256 * _KIB),
     _ram(0x20000000, 16 * _KIB),
 )
-# The F and D extensions are off, so that code for a core without them cannot use them unseen.
+# SiFive's E31 is RV32IMAC in every QEMU, so code cannot use another extension unseen. The generic
+# core gains extensions with each version, and from 8.1 on does not start with only F and D off.
 # minstret counts in nanoseconds of virtual time, hence one a nanosecond (shift 0).
 _VIRT = Machine(
     name="virt",
     emulator="qemu-system-riscv32",
     package="qemu-system-misc",
-    arguments=("-M", "virt", "-cpu", "rv32,f=off,d=off", "-bios", "none", "-m", "128M"),
+    arguments=("-M", "virt", "-cpu", "sifive-e31", "-bios", "none", "-m", "128M"),
     clock=Clock("ticks_instret.c", 1_000_000_000, None, shift=0),
     flash=_flash(0x80000000, 32 * _MIB),
     ram=_ram(0x82000000, 64 * _MIB),

@@ -23,7 +23,7 @@ def quantised(value: Array, spec: TensorSpec) -> Array:
         steps = value.astype(np.float64) / spec.quantization.scale
     rounded = np.copysign(np.floor(np.abs(steps) + 0.5), steps) + spec.quantization.zero_point
     limits = np.iinfo(spec.dtype.value)
-    return np.clip(rounded, limits.min, limits.max).astype(spec.dtype.value)
+    return np.asarray(np.clip(rounded, limits.min, limits.max), spec.dtype.value)
 
 
 def dequantised(value: Array, spec: TensorSpec) -> Array:

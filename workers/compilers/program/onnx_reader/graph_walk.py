@@ -104,7 +104,8 @@ class Walk:
         """Return the element type of `name`."""
         from onnx.helper import tensor_dtype_to_np_dtype
 
-        return np.dtype(tensor_dtype_to_np_dtype(self.types[name].tensor_type.elem_type))
+        found: np.dtype[Any] = tensor_dtype_to_np_dtype(self.types[name].tensor_type.elem_type)
+        return np.dtype(found)
 
     # Actions of rewrites.
 
