@@ -109,7 +109,8 @@ def _sections(elf: Any) -> Iterator[Section]:
             address=address,
             load=address + shift,
             size=section["sh_size"],
-            writable=bool(flags & _SHF_WRITE),
+            # An AVR's .data is in RAM also if it has only constants, which newer linkers mark.
+            writable=bool(flags & _SHF_WRITE) or section.name == ".data",
             stored=section["sh_type"] != "SHT_NOBITS",
             executable=bool(flags & _SHF_EXECINSTR),
         )

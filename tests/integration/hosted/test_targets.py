@@ -24,6 +24,10 @@ from tinymlaas.contract.report import CompileResult
 MODEL = DIGITS / "digits_int8.tflite"
 SOME = ("--compiler", "cmsis-nn/portable", "--board", "raspberry-pi-4, WASM,host,wasm")
 ALL = "x86-64,raspberry-pi-4,beaglebone-black,visionfive-2,banana-pi-f3,wasm"
+counted = pytest.mark.skipif(
+    "-plugin" not in subprocess.getoutput("qemu-aarch64 --help"),
+    reason="this qemu-user takes no plugins, as Debian 13's: it counts no instructions",
+)
 
 
 def chosen(result):
@@ -42,6 +46,7 @@ def results(user):
     return ran.json["boards"]
 
 
+@counted
 def test_each_board_says_how_its_time_is_known(results):
     pi, wasm, host = reports = [chosen(result) for result in results.values()]
     assert [(r["machine"], r["level"], r["cycle_level"], r["bit_exact"]) for r in reports] == [
@@ -99,6 +104,7 @@ def test_a_measured_time_says_whose_it_is(user):
     assert "an inference, measured" in (user.home / "host.html").read_text()
 
 
+@counted
 def test_the_gate_says_where_it_checks_no_time(user, results):
     entry = f'file = "{MODEL}"\ncompiler = "{SOME[1]}"\nboards = ["host", "raspberry-pi-4"]'
     (user.home / "tinymlaas.toml").write_text(f"[[model]]\n{entry}")
