@@ -8,7 +8,6 @@ read -rd '' -a packages <<<"${PACKAGES:-}" || true
 scripts/system-packages.sh laptop "${packages[@]}"
 scripts/setup.sh laptop
 if [ "${QUANTIZE:-}" = true ]; then
-  pip=(.venv/bin/python -m pip install --quiet --constraint constraints.txt)
-  "${pip[@]}" --no-build-isolation --editable '.[quantize]'
-  "${pip[@]}" --no-deps onnx2tf
+  .venv/bin/python -m pip install --quiet --constraint constraints.txt --no-build-isolation \
+    --editable '.[quantize]'
 fi

@@ -92,19 +92,11 @@ create_venv() {
   "$python" -m venv --clear $VENV >&2 || die "could not create $VENV with $python"
 }
 
-# Its own requirements pin an old onnxruntime; those that matter are in the extra `quantize`.
-install_onnx2tf() {
-  [ "$WANTED" = all ] || return 0
-  "$VENV/bin/python" -c 'import sys; sys.exit(sys.version_info >= (3, 13))' || return 0
-  "$@" --no-deps onnx2tf
-}
-
 # The example reads a data file of this package, and imports nothing of it.
 install_recordings() { [ "$WANTED" != motion ] || "$@" --no-deps seglearn; }
 
 install_project() {
-  "$@" --no-build-isolation --editable ".[$EXTRAS]" &&
-    install_onnx2tf "$@" && install_recordings "$@"
+  "$@" --no-build-isolation --editable ".[$EXTRAS]" && install_recordings "$@"
 }
 
 # uv installs everything in less than half of pip's time, but does not read pip's configuration:

@@ -29,7 +29,7 @@ MODULES = {
     "tvm": ("tvm",),
     "gpu": ("wgpu",),
     "ethos-u": ("ethosu",),
-    "quantize": ("tensorflow", "keras", "h5py", "onnx_graphsurgeon", "sne4onnx", "sng4onnx"),
+    "quantize": ("tensorflow", "keras", "tf_keras", "h5py"),
     "plot": ("matplotlib",),
     "client": ("boto3", "botocore", "pika"),
     "farm": (

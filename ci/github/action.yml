@@ -12,7 +12,7 @@ inputs:
     description: More Ubuntu packages, such as the toolchains for AVR and RISC-V
     default: ""
   quantize:
-    description: Whether a model has calibration samples, which takes TensorFlow
+    description: Whether a model is a Keras file or a SavedModel, which takes TensorFlow
     default: "false"
 
 runs:

@@ -18,7 +18,6 @@ READERS = {
     "flatbuffers",
     "keras",
     "onnx",
-    "onnx2tf",
     "onnxruntime",
     "tensorflow",
     "tflite",

@@ -37,7 +37,6 @@ _PACKAGES = ("tinymlaas.workers.toolchains", "tinymlaas.workers.verify", "tinyml
 _AHEAD = {
     "tinymlaas.workers": ("tflite_micro", "onnx.reference.ops"),
     "tinymlaas.workers.toolchains": ("elftools.elf.elffile",),
-    # Not onnx2tf: importing it seeds TensorFlow, which jobs for other formats must do without.
     "tinymlaas.workers.quantise.warm": ("tf_keras", "tflite_micro"),
     "tvm": ("tinymlaas.workers.compilers.tvm.schedule.reschedule",),
 }

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
@@ -114,7 +113,6 @@ def compile(
     try:
         from tinymlaas.client.compilation import compile_on, farm_at
         from tinymlaas.client.orders import Wish
-        from tinymlaas.client.saved_models import only_quantised
 
         farm = farm_at(farm_url)
         heaviest, race = parse_race(
@@ -122,12 +120,6 @@ def compile(
         )
         if min_accuracy is not None and data is None:
             raise UsageError("--min-accuracy needs labelled samples: give --data FILE.npz")
-        if calibration is None and only_quantised(model):
-            command = ["tinymlaas", "compile", str(model), "--board", board]
-            raise UsageError(
-                f"{model.name}: a model of Keras or TensorFlow is quantised to be compiled, which "
-                f"takes samples of its input: {shlex.join(command)} --calibration SAMPLES.npz"
-            )
         shapes = parse_shapes(shape or ())
         arguments = Wish(
             name=name,

@@ -121,8 +121,7 @@ class LocalFarm:
             and not arguments.quantised_only
         ):
             self.remarks.append(
-                f"{files[0].name} is compiled as int8: for a float module export it to ONNX or "
-                "TFLite"
+                f"{files[0].name} is compiled as int8: for a float module leave out --calibration"
             )
         if order.compiler == AUTO:
             missing = sorted(self._engine.registry.unavailable.items())

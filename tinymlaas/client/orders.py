@@ -138,11 +138,6 @@ def _files(
 ) -> list[UserFile]:
     """Return the model, and the samples to calibrate with and to judge by, as far as given."""
     found = [_read(model, _MODEL)]
-    if _of_keras(found[0]) and arguments.calibration is None:
-        raise UsageError(
-            f"{found[0].name or 'the model'}: a model of Keras or TensorFlow is quantised to be "
-            "compiled: give samples of its input, with --calibration SAMPLES.npz"
-        )
     if arguments.quantised_only and arguments.calibration is None:
         raise UsageError("--int8 needs samples to quantise with: give --calibration FILE.npz")
     if arguments.sequence and arguments.data is None:

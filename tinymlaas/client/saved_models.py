@@ -1,7 +1,4 @@
-"""Recognises models of Keras and TensorFlow, and packs a SavedModel into one file.
-
-They are quantised to be compiled, so samples have to come with them.
-"""
+"""Recognises models of Keras and TensorFlow, and packs a SavedModel into one file."""
 
 from __future__ import annotations
 
@@ -17,7 +14,6 @@ _GRAPH = "saved_model.pb"
 _HDF5 = b"\x89HDF\r\n\x1a\n"
 # A ZIP file begins with a header of 30 bytes and the name of its first member.
 _FIRST_MEMBERS = tuple(name.encode() for name in (_GRAPH, "metadata.json", "config.json"))
-_BEGINNING = 64
 _VARIABLES = re.compile(r"variables\.(index|data-\d{5}-of-\d{5})")
 
 
@@ -53,14 +49,3 @@ def saved_by_keras(beginning: bytes, name: str) -> bool:
     if not beginning.startswith(b"PK\x03\x04"):
         return beginning.startswith(_HDF5)
     return beginning[30:].startswith(_FIRST_MEMBERS) or name.lower().endswith(".keras")
-
-
-def only_quantised(path: Path) -> bool:
-    """Return whether the model in `path` is one that is compiled only once it is quantised."""
-    if path.is_dir():
-        return (path / _GRAPH).is_file()
-    try:
-        with path.open("rb") if path.is_file() else io.BytesIO() as file:
-            return saved_by_keras(file.read(_BEGINNING), path.name)
-    except OSError:  # reported when the file is read
-        return False

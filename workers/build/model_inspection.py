@@ -4,19 +4,23 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from typing import Any
 
 from tinymlaas.contract.digest import digest_of, sha256
 from tinymlaas.contract.errors import CompilerCrashed, UnsupportedModel
 from tinymlaas.contract.jobs import Inspection
 from tinymlaas.contract.model import ModelSummary
 from tinymlaas.contract.progress import Progress
+from tinymlaas.contract.quantisation import FloatFormat
 from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import read_finished
 from tinymlaas.storage.port import ObjectStore
 from tinymlaas.workers import sandbox
+from tinymlaas.workers.models.other_files import of_tensorflow
 from tinymlaas.workers.models.summary import Inspected, check_reasonable
 from tinymlaas.workers.models.tflite_schema import IDENTIFIER
 from tinymlaas.workers.processes import guardian
+from tinymlaas.workers.quantise import libraries
 
 _MOST_NOTES, _LONGEST_NOTE = 16, 1000
 
@@ -56,19 +60,16 @@ def inspect_stored(
     if stored is not None:
         return stored
     data = model.read()
+    function, needs = _reader(data)
     progress.stage("model", "inspecting")
     with guardian.scratch("inspect") as scratch:
         found = sandbox.call(
-            "tinymlaas.workers.models.summary:inspect",
-            data,
-            model.name,
-            dict(shapes),
-            signature,
+            function,
+            *(data, model.name, dict(shapes), signature),
             returns=Inspected,
-            step=sandbox.Step.INSPECT,
             log=scratch / "log",
             what="inspecting the model",
-            imports=["tflite"] if data[4:8] == IDENTIFIER else [],
+            **needs,
         )
     _check(found)
     progress.end("model", "inspected")
@@ -84,6 +85,20 @@ def inspect_stored(
     )
     store.put_if_absent(key, inspection.model_dump_json().encode())
     return inspection
+
+
+def _reader(data: bytes) -> tuple[str, dict[str, Any]]:
+    """Return the function that inspects `data`, and what its job needs of the sandbox.
+
+    Raises:
+        UsageError: the model is TensorFlow's, which is not installed.
+    """
+    if of_tensorflow(data):
+        libraries.require(FloatFormat.KERAS)
+        needs = {"step": sandbox.Step.QUANTISE, "preload": (libraries.WARM,)}
+        return "tinymlaas.workers.quantise.from_tensorflow:inspect_converted", needs
+    needs = {"step": sandbox.Step.INSPECT, "imports": ("tflite",) * (data[4:8] == IDENTIFIER)}
+    return "tinymlaas.workers.models.summary:inspect", needs
 
 
 def check_boundary(summary: ModelSummary) -> None:

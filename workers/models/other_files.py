@@ -1,18 +1,15 @@
-"""Recognises files that are no models by their first bytes, and says what to do instead."""
+"""Recognises files that are neither ONNX nor TFLite, and says what to do with them."""
 
 from __future__ import annotations
 
+_HDF5 = b"\x89HDF\r\n\x1a\n"
 _PREFIXES: tuple[tuple[bytes, str], ...] = (
+    (_HDF5, "an HDF5 file"),
     (b"\x89PNG", "a PNG image"),
     (b"\xff\xd8\xff", "a JPEG image"),
     (b"GIF8", "a GIF image"),
     (b"BM", "a BMP image"),
     (b"%PDF", "a PDF document"),
-    (
-        b"\x89HDF\r\n\x1a\n",
-        "an HDF5 file: 'tinymlaas quantize MODEL --calibration SAMPLES.npz' makes a TFLite model "
-        "of one by Keras",
-    ),
     (b"\x1f\x8b", "a gzip archive: unpack it first"),
     (b"BZh", "a bzip2 archive: unpack it first"),
     (b"\xfd7zXZ", "an xz archive: unpack it first"),
@@ -34,21 +31,18 @@ _PREFIXES: tuple[tuple[bytes, str], ...] = (
 _ZIP = b"PK\x03\x04"
 # Members of archives of these kinds; their names appear in the file uncompressed.
 _ARCHIVES: tuple[tuple[bytes, str], ...] = (
-    (
-        b"model.weights.h5",
-        "a Keras model: 'tinymlaas quantize MODEL --calibration SAMPLES.npz' makes a TFLite model "
-        "of it",
-    ),
-    (
-        b"saved_model.pb",
-        "a SavedModel: 'tinymlaas quantize FOLDER --calibration SAMPLES.npz' makes a TFLite model "
-        "of it",
-    ),
     (b"data.pkl", "a PyTorch model: export it with torch.onnx.export"),
 )
+_OF_TENSORFLOW = (b"model.weights.h5", b"saved_model.pb")
 _TAR_MAGIC_AT = 257
 _TEXT_BYTES = frozenset(range(32, 127)) | {9, 10, 13}
 _TEXT_PROBE = 256
+
+
+def of_tensorflow(data: bytes) -> bool:
+    """Return whether `data` looks like a model of Keras or a packed SavedModel."""
+    packed = data.startswith(_ZIP) and any(member in data for member in _OF_TENSORFLOW)
+    return packed or data.startswith(_HDF5)
 
 
 def lookalike(data: bytes) -> str | None:

@@ -13,7 +13,6 @@ import numpy as np
 from numpy.typing import NDArray
 
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel
-from tinymlaas.contract.quantisation import Activations
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.workers.models.library_output import first_line
 from tinymlaas.workers.models.model_limits import DEFAULT_LIMITS
@@ -39,8 +38,6 @@ def is_keras(data: bytes) -> bool:
 
 class KerasModel:
     """A functional or sequential model, run by Keras itself on TensorFlow."""
-
-    remarks: tuple[str, ...] = ()
 
     def __init__(self, data: bytes, name: str, shapes: Shapes, scratch: Path) -> None:
         """Load a ``.keras`` or HDF5 file without running any code in it.
@@ -96,10 +93,12 @@ class KerasModel:
         """See `FloatModel.run`."""
         return [np.asarray(output) for output in self._call(*inputs)]
 
-    def quantise(self, samples: Sequence[Sequence[Array]], activations: Activations) -> bytes:
-        """See `FloatModel.quantise`."""
-        given = self.boundary.inputs
-        return convert(self._tf, self._call, given, samples, activations)
+    def tflite(self, *, unrolled: bool) -> bytes:
+        """Return it as a float TFLite file; if `unrolled`, recurrent layers have no loop."""
+        for layer in self._model._flatten_layers() if unrolled else ():
+            if hasattr(layer, "unroll"):
+                layer.unroll = True
+        return convert(self._tf, self._call, self.boundary)
 
 
 def check(data: bytes, name: str) -> Any:

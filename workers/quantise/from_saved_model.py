@@ -11,7 +11,6 @@ import numpy as np
 from numpy.typing import NDArray
 
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel
-from tinymlaas.contract.quantisation import Activations
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.workers.models.library_output import first_line
 from tinymlaas.workers.models.static_shapes import Shapes
@@ -44,8 +43,6 @@ def is_saved_model(data: bytes) -> bool:
 
 class SavedModel:
     """A signature of a SavedModel, run by TensorFlow."""
-
-    remarks: tuple[str, ...] = ()
 
     def __init__(self, data: bytes, name: str, shapes: Shapes, scratch: Path) -> None:
         """Load it; `scratch` is a folder to unpack it in.
@@ -93,9 +90,9 @@ class SavedModel:
         """See `FloatModel.run`."""
         return [np.asarray(output) for output in self._call(*inputs)]
 
-    def quantise(self, samples: Sequence[Sequence[Array]], activations: Activations) -> bytes:
-        """See `FloatModel.quantise`."""
-        return convert(self._tf, self._call, self.boundary.inputs, samples, activations)
+    def tflite(self, *, unrolled: bool) -> bytes:
+        """Return it as a float TFLite file; a saved graph keeps its loops."""
+        return convert(self._tf, self._call, self.boundary)
 
 
 def _unpack(data: bytes, name: str, folder: Path) -> None:

@@ -1,4 +1,4 @@
-"""Finds and imports the libraries that quantisation needs."""
+"""Finds and imports the libraries that read and run the models to quantise."""
 
 from __future__ import annotations
 
@@ -7,19 +7,14 @@ import os
 from importlib import metadata
 from typing import Any
 
-from tinymlaas import extras
+from tinymlaas import __version__, extras
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.quantisation import FloatFormat
 
 EXTRA = "quantize"
-# Not part of the extra, as it pins an old onnxruntime exactly.
-_ONNX2TF = "--no-deps onnx2tf==1.29.24"
-# import name → package, for each format that needs it
-_NEEDS = {
-    FloatFormat.ONNX: {"tensorflow": "tensorflow", "onnx2tf": "onnx2tf"},
-    FloatFormat.KERAS: {"tensorflow": "tensorflow", "keras": "keras"},
-    FloatFormat.TFLITE: {"tensorflow": "tensorflow"},
-}
+WARM = "tinymlaas.workers.quantise.warm"
+"""What the zygote of jobs with TensorFlow imports."""
+_OF_KERAS = ("tensorflow", "keras", "h5py")
 _REFERENCES = {
     "onnxruntime": "onnxruntime",
     "ai_edge_litert": "ai-edge-litert",
@@ -38,19 +33,18 @@ _ENVIRONMENT = {
 
 
 def require(source: FloatFormat) -> str:
-    """Return names and versions of the libraries that quantise models of format `source`.
+    """Return names and versions of what converts models of format `source` to integers.
 
     Raises:
-        UsageError: one is not installed; names the extra to install.
+        UsageError: a library is not installed; names the extra to install.
     """
-    needs = _NEEDS[source]
-    missing = [dist for module, dist in needs.items() if importlib.util.find_spec(module) is None]
-    if missing:
+    readers = _OF_KERAS if source is FloatFormat.KERAS else ()
+    if missing := [name for name in readers if importlib.util.find_spec(name) is None]:
         raise UsageError(
-            f"quantising {source.value} needs {', '.join(missing)}, which is not installed: "
-            f"{' and then '.join(_commands(missing))}"
+            f"reading a model of Keras or TensorFlow needs {', '.join(missing)}: "
+            f"{extras.command(EXTRA)}; or export the model to ONNX or TFLite"
         )
-    return ", ".join(f"{dist} {version(dist)}" for dist in needs.values())
+    return ", ".join((f"tinymlaas {__version__}", *(f"{n} {version(n)}" for n in readers[:2])))
 
 
 def version(distribution: str) -> str:
@@ -61,12 +55,6 @@ def version(distribution: str) -> str:
         if distribution != "tensorflow":
             raise
         return metadata.version("tensorflow-cpu")
-
-
-def _commands(missing: list[str]) -> list[str]:
-    """Return the commands that install all of `missing`, in order."""
-    found = [extras.command(EXTRA)] if missing != ["onnx2tf"] else []
-    return found + ([f"{extras.installer()} {_ONNX2TF}"] if "onnx2tf" in missing else [])
 
 
 def references() -> str:

@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any
 
 from tinymlaas.contract.digest import digest_of, sha256
 from tinymlaas.contract.model import ModelFormat
@@ -23,17 +22,15 @@ from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import read_finished
 from tinymlaas.storage.port import ObjectStore
 from tinymlaas.workers import sandbox
-from tinymlaas.workers.models.reference import open_reference
 from tinymlaas.workers.models.summary import summarise
 from tinymlaas.workers.processes import guardian
 from tinymlaas.workers.quantise import deviation, libraries
 from tinymlaas.workers.quantise.calibration import load_calibration
 from tinymlaas.workers.quantise.first_look import Given, chosen, format_of, looked_at
-from tinymlaas.workers.quantise.from_keras import KerasModel
 from tinymlaas.workers.quantise.from_onnx import OnnxModel
-from tinymlaas.workers.quantise.from_saved_model import SavedModel, is_saved_model
+from tinymlaas.workers.quantise.from_tensorflow import ConvertedModel
 from tinymlaas.workers.quantise.from_tflite import TfliteModel
-from tinymlaas.workers.quantise.integer_model import finish
+from tinymlaas.workers.quantise.integer_model import integer_model, integer_outputs
 from tinymlaas.workers.quantise.source_model import FloatModel, refuse_no_numbers
 from tinymlaas.workers.source_digest import source_digest
 from tinymlaas.workers.user_files.excerpts import Excerpt, ExcerptReader, UserFile
@@ -43,6 +40,8 @@ WHO = "quantise"
 _SERVICE = (
     *(
         "tinymlaas.workers.quantise",
+        "tinymlaas.workers.compilers.program.onnx_reader",
+        "tinymlaas.workers.compilers.tvm.onnx_operators",
         "tinymlaas.workers.models",
         "tinymlaas.workers.samples",
         "tinymlaas.workers.user_files.npz",
@@ -53,15 +52,10 @@ _SERVICE = (
 _SILENT = Silent()
 
 
-def _of_tensorflow(data: bytes, *rest: Any) -> FloatModel:
-    """Return the model in a file of TensorFlow or Keras."""
-    return (SavedModel if is_saved_model(data) else KerasModel)(data, *rest)
-
-
 _SOURCES: Mapping[FloatFormat, Callable[..., FloatModel]] = {
     FloatFormat.ONNX: OnnxModel,
     FloatFormat.TFLITE: TfliteModel,
-    FloatFormat.KERAS: _of_tensorflow,
+    FloatFormat.KERAS: ConvertedModel,
 }
 
 
@@ -140,10 +134,9 @@ def quantise(request: Request, scratch: Path) -> Quantised:
     samples = known.samples.samples
     expected = [model.run(sample) for sample in samples]
     refuse_no_numbers(expected, outputs, request.calibration_name)
-    made = finish(model.quantise(samples, request.activations), model.boundary)
+    made = integer_model(model, samples, request.activations)
     summary = summarise(made, ModelFormat.TFLITE)
-    reference = open_reference(made, ModelFormat.TFLITE, summary.dtype)
-    got = deviation.run_quantised(reference, samples, summary.inputs, summary.outputs)
+    got, reference, remarks = integer_outputs(made, summary, samples)
     errors = deviation.output_errors(expected, got, outputs)
     report = QuantisationReport(
         source=source,
@@ -157,13 +150,14 @@ def quantise(request: Request, scratch: Path) -> Quantised:
         quantised_accuracy=known.accuracy(got, outputs),
         errors=errors,
         float_reference=model.reference,
-        quantised_reference=reference.name,
+        quantised_reference=reference,
         converter=converter,
         warnings=(
             *notes,
             *model.boundary.notes,
             *known.warnings,
             *model.remarks,
+            *remarks,
             *deviation.far_off(errors),
         ),
     )
@@ -217,7 +211,7 @@ def quantise_stored(
             seconds=seconds,
             log=scratch / "log",
             what="quantising",
-            preload=("tinymlaas.workers.quantise.warm",),
+            preload=(libraries.WARM,) if source is FloatFormat.KERAS else (),
         )
     progress.end(WHO, "done")
     store.put(keys.blob_of(done.model), done.model)

@@ -1,4 +1,4 @@
-"""Defines what each source format's reader provides: tensors, float outputs, the int8 model."""
+"""Defines what each source format's reader provides: tensors, float outputs, a float graph."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ import numpy as np
 from numpy.typing import NDArray
 
 from tinymlaas.contract.errors import UnsupportedModel, UsageError
-from tinymlaas.contract.quantisation import Activations
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.workers.models import class_names
 from tinymlaas.workers.models.static_shapes import Shapes
 from tinymlaas.workers.models.summary import inspect
+from tinymlaas.workers.quantise.graph import Graph
 
 Array = NDArray[Any]
 
@@ -55,10 +55,11 @@ def read_float(data: bytes, name: str, shapes: Shapes) -> tuple[bytes, Boundary]
 NEAR = 1e-3
 """Largest accepted difference of a rebuilt float model from its source, by the output's range.
 """
+_LEAST_SPREAD = 0.01
 
 
-def difference(got: Array, want: Array) -> float:
-    """Return the largest difference, relative to the range of `want`.
+def difference(got: Array, want: Array, least: float = 0.0) -> float:
+    """Return the largest difference, relative to the range of `want` or to `least` if larger.
 
     It is infinite if the shapes differ, or if one of the two has a NaN or infinity.
     """
@@ -68,7 +69,7 @@ def difference(got: Array, want: Array) -> float:
         return 0.0
     one, other = got.astype(np.float64), want.astype(np.float64)
     spread = float(np.ptp(other)) or float(np.abs(other).max()) or 1.0
-    off = float(np.abs(one - other).max()) / spread
+    off = float(np.abs(one - other).max()) / max(spread, least)
     return float("inf") if np.isnan(off) else off
 
 
@@ -89,21 +90,24 @@ def probe(samples: Sequence[Sequence[Array]]) -> list[Array]:
 
 
 def refuse_other_numbers(
-    by: str, got: Sequence[Array], want: Sequence[Array], reference: str
+    got: Sequence[Array], want: Sequence[Array], reference: str, spreads: Sequence[float] = ()
 ) -> None:
     """Refuse a conversion that computes other numbers.
+
+    `spreads` are the outputs' ranges over many inputs. For one input an output may have hardly any,
+    as where a sigmoid saturates.
 
     Raises:
         UnsupportedModel: an output differs by more than `NEAR`.
     """
     if len(got) != len(want):
         count = f"{len(got)} outputs, not {len(want)}"
-        raise UnsupportedModel(f"rebuilt for {by} the model has {count}")
-    worst = max(difference(one, other) for one, other in zip(got, want, strict=True))
+        raise UnsupportedModel(f"converted to TFLite the model has {count}")
+    worst = max(map(difference, got, want, spreads or [_LEAST_SPREAD] * len(want)))
     if worst > NEAR:
         raise UnsupportedModel(
-            f"rebuilt for {by} the model computes other numbers than {reference} (off by "
-            f"{worst:.2g} of the output's range): it cannot be quantised this way"
+            f"converted to TFLite the model computes other numbers than {reference} (off by "
+            f"{worst:.2g} of the output's range)"
         )
 
 
@@ -135,10 +139,10 @@ class FloatModel(Protocol):
         """Return the float outputs of one sample."""
         ...
 
-    def quantise(self, samples: Sequence[Sequence[Array]], activations: Activations) -> bytes:
-        """Return a TFLite file with ranges from `samples`.
+    def graph(self) -> Graph:
+        """Return the model in TFLite's operators, with the inputs and outputs of `boundary`.
 
         Raises:
-            UnsupportedModel: a part of the model has no integer form.
+            UnsupportedModel: a part of the model cannot be written in them.
         """
         ...

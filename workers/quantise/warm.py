@@ -1,4 +1,4 @@
-"""Imports TensorFlow, so that a zygote does it once for all quantisations."""
+"""Imports TensorFlow, so that a zygote does it once for all models of Keras and TensorFlow."""
 
 import importlib.util
 

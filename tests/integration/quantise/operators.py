@@ -1,20 +1,22 @@
 """Small float models, converted to TFLite by TensorFlow, one for each operator and its options.
 
-`differences` runs in a process of its own: TensorFlow must not start in the one that forks.
+`qualities` runs in a process of its own: TensorFlow must not start in the one that forks.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 import numpy as np
 
-from tinymlaas.workers.models.reference import TfliteReference
+from tests.integration.quantise.models import npz
+from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.contract.quantisation import Activations
 from tinymlaas.workers.models.tflite_model import read_tflite
 from tinymlaas.workers.quantise import libraries
-from tinymlaas.workers.quantise.from_tflite import rebuild
-from tinymlaas.workers.quantise.source_model import difference
+from tinymlaas.workers.quantise.quantised_model import Request, quantise
 
 Cases = dict[str, tuple[Callable[..., Any], list[tuple[int, ...]]]]
 IMAGE = (1, 7, 6, 4)
@@ -174,21 +176,19 @@ def converted(tf: Any, function: Callable[..., Any], shapes: list[tuple[int, ...
     return bytes(converter.convert())
 
 
-def differences() -> dict[str, tuple[list[str], float | str]]:
-    """Return, by case, its operators and the largest difference from LiteRT, or the refusal."""
+def qualities() -> dict[str, dict[str, float | str]]:
+    """Return, by activations and case, the least SQNR in dB against LiteRT, or the refusal."""
     tf = libraries.tensorflow()
-    found: dict[str, tuple[list[str], float | str]] = {}
+    found: dict[str, dict[str, float | str]] = {kind: {} for kind in Activations}
     for name, (function, shapes) in (spatial(tf) | elementwise(tf) | arranging(tf)).items():
-        data = converted(tf, function, shapes)
-        operators = [operator.name for operator in read_tflite(data).graphs[0].operators]
-        generator = _generator()
-        given = [2 * generator.normal(size=shape).astype(np.float32) for shape in shapes]
-        try:
-            want = TfliteReference(data).run(given)
-            got = [np.asarray(v) for v in rebuild(tf, data)(*map(tf.constant, given))]
-        except Exception as error:
-            found[name] = operators, f"{type(error).__name__}: {error}"
-            continue
-        pairs = zip(got, want, strict=True)
-        found[name] = operators, max(difference(one, other) for one, other in pairs)
+        data, generator = converted(tf, function, shapes), _generator()
+        graph = read_tflite(data).graphs[0]
+        inputs = [graph.tensors[index] for index in graph.inputs]
+        given = npz(**{x.name: 2 * generator.normal(size=(8, *x.shape)) for x in inputs})
+        for kind in Activations:
+            try:
+                errors = quantise(Request(data, "m", given, "c.npz", kind), Path()).report.errors
+                found[kind][name] = min(error.sqnr_db or 100 for error in errors)
+            except UnsupportedModel as error:
+                found[kind][name] = str(error)
     return found

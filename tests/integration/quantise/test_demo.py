@@ -10,7 +10,6 @@ from tests.integration.quantise.models import DIGITS
 from tests.optional import needs
 
 needs("tvm", "tvm")
-needs("tensorflow", "quantize")
 needs("tflite_micro", "tflm")
 
 

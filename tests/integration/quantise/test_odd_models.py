@@ -4,14 +4,12 @@ import numpy as np
 import pytest
 from onnx import helper
 
-from tests.integration.quantise.models import npz, onnx_model, quantised, with_tensorflow
+from tests.integration.quantise.models import npz, onnx_model, quantised
 from tests.optional import needs
 from tests.unit.cmsis_nn.options import FullyConnectedOptions
 from tests.unit.cmsis_nn.schema import Model, T
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel, UsageError
 from tinymlaas.contract.tensors import DType
-
-needs("tensorflow", "quantize")
 
 node = helper.make_node
 
@@ -31,7 +29,7 @@ def refusal(model, samples, kind=UnsupportedModel):
 def test_names_layouts_and_the_order_of_inputs_are_kept():
     """Two inputs, one square (channels could lie anywhere), whose first sample tells nothing.
 
-    ``kernel_shape`` is left out and names are such as TensorFlow does not take.
+    ``kernel_shape`` is left out, and names are no identifiers.
     """
     image, scale, out = "in:0/é x", "in_0/e x", "out/π:1"
     nodes = [
@@ -59,8 +57,9 @@ def test_names_layouts_and_the_order_of_inputs_are_kept():
 
 
 def test_a_map_and_scores_from_weights_that_are_worked_out_first():
-    """Outputs of two ranks; a weight that is reshaped, transposed and scaled in the graph, which
-    onnx2tf has no tensor for. Exporters leave such nodes: ONNX's own mnist-8 begins with one.
+    """Outputs of two ranks; a weight that is reshaped, transposed and scaled in the graph.
+
+    Exporters leave such nodes: ONNX's own mnist-8 begins with one.
     """
     nodes = [
         node("Conv", ["a", "k"], ["map"], pads=[1, 1, 1, 1]),
@@ -90,9 +89,9 @@ def test_a_map_and_scores_from_weights_that_are_worked_out_first():
 @pytest.mark.parametrize(
     ("operator", "reason"),
     [
-        ("Erf", "no integer form for tf.Erf"),
-        pytest.param("Sin", "SIN, of the converted model has no", marks=pytest.mark.slow),
-        pytest.param("Identity", "nothing to quantise", marks=pytest.mark.slow),
+        ("Sin", "operator 0, Sin, cannot be quantised: Sin has no integer form"),
+        ("Reciprocal", "operator 0, Reciprocal, cannot be quantised: dividing by negative"),
+        ("Identity", "nothing to quantise"),
     ],
 )
 def test_an_operator_without_integer_form_is_refused_by_name(operator, reason):
@@ -100,15 +99,27 @@ def test_an_operator_without_integer_form_is_refused_by_name(operator, reason):
     assert reason in refusal(model, npz(a=normal(4, 8)))
 
 
-def test_what_onnx2tf_cannot_convert_is_refused_with_its_place():
+def test_each_kind_of_operator_without_integer_form_is_named_with_its_place():
     nodes = [
         node("Relu", ["a"], ["b"]),
-        node("GRU", ["b", "w", "r"], ["y"], name="memory", hidden_size=5),
+        node("Floor", ["b"], ["c"], name="whole"),
+        node("Cos", ["c"], ["d"]),
+        node("Floor", ["d"], ["y"]),
     ]
-    shapes = [("a", (7, 1, 3))], [("y", (7, 1, 1, 5))]
-    model = onnx_model(nodes, *shapes, w=normal(1, 15, 3), r=normal(1, 15, 5))
-    reason = refusal(model, npz(a=normal(4, 7, 1, 3)))
-    assert reason.startswith("operator 1, GRU 'memory', cannot be quantised: onnx2tf cannot")
+    with pytest.raises(UnsupportedModel) as error:
+        quantised(onnx_model(nodes, [("a", (1, 8))], [("y", (1, 8))]), npz(a=normal(4, 8)))
+    assert error.value.reasons == (
+        "operator 1, Floor 'whole', cannot be quantised: Floor has no integer form",
+        "operator 2, Cos, cannot be quantised: Cos has no integer form",
+    )
+
+
+def test_a_result_that_tflm_does_not_run_comes_with_a_warning():
+    needs("tflite_micro", "tflm")
+    model = onnx_model([node("Exp", ["a"], ["y"])], [("a", (1, 8))], [("y", (1, 8))])
+    report = quantised(model, npz(a=normal(4, 8)))[1].report
+    assert report.quantised_reference.startswith("LiteRT")
+    assert any("may not compile" in warning and "EXP" in warning for warning in report.warnings)
 
 
 def test_samples_without_an_answer_are_refused():
@@ -148,36 +159,3 @@ def test_a_hybrid_model_stands_for_the_float_one_of_its_weights():
     assert report.errors[0].sqnr_db > 30
     assert any("1 weight tensors were int8 already" in warning for warning in report.warnings)
     assert len(made) < 4000
-
-
-_KERAS = """
-import keras
-
-keras.utils.set_random_seed(1)
-layers = keras.layers
-a, b = layers.Input((6,), name="a"), layers.Input((4,), name="b")
-both = layers.Concatenate()([layers.Dense(5, activation="relu")(a), layers.Dense(3)(b)])
-named = keras.Model({"b": b, "a": a}, {"p": layers.Dense(2)(both)})
-named.save("named.keras")
-recurrent = keras.Sequential([layers.Input((7, 3)), layers.LSTM(5), layers.Dense(2)])
-recurrent.save("lstm.keras")
-"""
-
-
-@pytest.fixture(scope="module")
-def keras_models(tmp_path_factory):
-    return with_tensorflow(_KERAS, tmp_path_factory.mktemp("keras"))
-
-
-@pytest.mark.slow
-def test_keras_inputs_may_be_named(keras_models):
-    samples = npz(a=normal(9, 6), b=normal(9, 4))
-    report = quantised((keras_models / "named.keras").read_bytes(), samples)[1].report
-    assert [(t.name, t.shape) for t in report.inputs] == [("a", (1, 6)), ("b", (1, 4))]
-    assert report.errors[0].sqnr_db > 30
-
-
-@pytest.mark.slow
-def test_a_loop_is_refused_before_it_crashes_the_converter(keras_models):
-    model = (keras_models / "lstm.keras").read_bytes()
-    assert "unroll=True" in refusal(model, npz(x=normal(9, 7, 3)))

@@ -1,4 +1,4 @@
-"""Every float TFLite operator that we rebuild computes what LiteRT computes."""
+"""Each float operator that TensorFlow writes is quantised to what LiteRT computes in floats."""
 
 import json
 import subprocess
@@ -8,43 +8,46 @@ import pytest
 
 from tests.integration.quantise.models import ROOT
 from tests.optional import needs
-from tinymlaas.workers.quantise.tflite_ops import KERNELS
 
 pytestmark = pytest.mark.slow
 needs("tensorflow", "quantize")
 
-# LiteRT's reference kernels lack the first two, we the rest.
-REFUSED = {"elu", "floor ceil round", "compare", "floor div", "cast"}
-# The converter writes others in their place, or writes them only for half-precision weights.
-UNTRIED = {"BROADCAST_TO", "DEQUANTIZE", "EXPAND_DIMS", "PRELU", "RELU_0_TO_1", "SQUEEZE"}
+REFUSED = {
+    **{"cast": "CAST", "cumulative": "CUMSUM", "fill": "nothing to quantise", "power": "POW"},
+    **{"floor ceil round": "FLOOR", "floor div": "FLOOR_DIV", "sin cos": "SIN"},
+}
+# Near a tie the rounded numbers choose otherwise. TFLM pads the batches with the integer 0.
+COARSE = ("select", "compare", "arg", "space to batch")
 
 _RUN = """
 import json
-from tests.integration.quantise.operators import differences
-print(json.dumps(differences()))
+from tests.integration.quantise.operators import qualities
+print(json.dumps(qualities()))
 """
 
 
 @pytest.fixture(scope="module")
 def found():
     command = [sys.executable, "-c", _RUN]
-    done = subprocess.run(command, check=True, cwd=ROOT, capture_output=True, timeout=300)
+    done = subprocess.run(command, check=True, cwd=ROOT, capture_output=True, timeout=900)
     return json.loads(done.stdout.splitlines()[-1])
 
 
-def test_rebuilt_operators_compute_what_litert_computes(found):
-    off = {case: off for case, (_, off) in found.items() if case not in REFUSED}
-    assert len(off) > 75
-    assert {case: worst for case, worst in off.items() if worst > 1e-5} == {}
+def test_int8_is_near_the_float_result(found):
+    taken = {case: ratio for case, ratio in found["int8"].items() if case not in REFUSED}
+    assert len(taken) > 75
+    least = {case: 10 if case.startswith(COARSE) else 28 for case in taken}
+    assert {c: db for c, db in taken.items() if isinstance(db, str) or db < least[c]} == {}
 
 
-def test_every_operator_is_tried(found):
-    tried = {name for operators, _ in found.values() for name in operators}
-    assert set(KERNELS) - tried == UNTRIED
+def test_int16_is_nearer_or_says_to_take_int8(found):
+    for case, ratio in found["int16x8"].items():
+        if isinstance(ratio, str):
+            assert case in REFUSED or "use --activations int8" in ratio, case
+        else:
+            assert ratio > max(40, found["int8"][case]), case
 
 
 @pytest.mark.parametrize("case", sorted(REFUSED))
-def test_what_cannot_be_rebuilt_is_refused_by_name(found, case):
-    operators, reason = found[case]
-    assert reason.startswith("UnsupportedModel")
-    assert any(name in reason for name in operators)
+def test_what_has_no_integer_form_is_refused_by_name(found, case):
+    assert REFUSED[case] in found["int8"][case]

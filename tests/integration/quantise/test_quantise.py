@@ -1,8 +1,6 @@
 import functools
-import socket
 import subprocess
 import sys
-import threading
 
 import numpy as np
 import pytest
@@ -16,11 +14,10 @@ from tinymlaas.contract.tensors import DType
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.workers.models.summary import inspect
 
-needs("tensorflow", "quantize")
-
 
 @pytest.fixture(scope="module")
 def trained(tmp_path_factory):
+    needs("tensorflow", "quantize")
     return train(tmp_path_factory.mktemp("trained"))
 
 
@@ -29,7 +26,7 @@ def digits():
 
 
 once = functools.cache(quantised)
-"""The same question is answered once; every answer takes TensorFlow some seconds."""
+"""The same question is answered once."""
 
 
 def test_the_digits_model_keeps_its_accuracy_its_names_and_its_layout():
@@ -123,7 +120,6 @@ def test_one_sample_is_a_warning_in_the_report():
     assert report.float_accuracy is None
 
 
-@pytest.mark.slow
 def test_channels_stay_where_the_onnx_model_has_them():
     images = np.random.default_rng(1).random((4, 1, 3, 10, 12), np.float32)
     report = quantised(rgb_model(), npz(a=images))[1].report
@@ -132,44 +128,20 @@ def test_channels_stay_where_the_onnx_model_has_them():
     assert report.errors[0].sqnr_db > 25
 
 
-_OFFLINE = """
+_WITHOUT_TENSORFLOW = """
 import sys
 from pathlib import Path
+
+sys.modules["tensorflow"] = sys.modules["keras"] = sys.modules["tvm"] = None
 from tinymlaas.workers.quantise.quantised_model import Request, quantise
 
-if __name__ == "__main__":
-    folder = Path(sys.argv[1])
-    model, samples = (folder / name for name in ("m.onnx", "c.npz"))
-    quantise(Request(model.read_bytes(), "m", samples.read_bytes(), "c"), folder)
+model, samples = (Path(name).read_bytes() for name in sys.argv[1:])
+print(quantise(Request(model, "m", samples, "c"), Path()).report.quantised_accuracy)
 """
 
 
-@pytest.mark.slow
-def test_nothing_is_downloaded(tmp_path, monkeypatch):
-    """An image model, for which onnx2tf would fetch sample images: a proxy counts connections."""
-    (tmp_path / "m.onnx").write_bytes(rgb_model())
-    images = np.random.default_rng(1).random((2, 1, 3, 10, 12), np.float32)
-    (tmp_path / "c.npz").write_bytes(npz(a=images))
-    seen = []
-    with socket.create_server(("127.0.0.1", 0)) as server:
-
-        def listen():
-            while True:
-                try:
-                    connection, _ = server.accept()
-                except OSError:
-                    return
-                seen.append(connection.recv(200))
-                connection.close()
-
-        threading.Thread(target=listen, daemon=True).start()
-        proxy = f"http://127.0.0.1:{server.getsockname()[1]}"
-        for name in ("http_proxy", "https_proxy", "HTTP_PROXY", "HTTPS_PROXY", "all_proxy"):
-            monkeypatch.setenv(name, proxy)
-        monkeypatch.delenv("no_proxy", raising=False)
-        command = [sys.executable, "-c", _OFFLINE, str(tmp_path)]
-        subprocess.run(command, check=True, cwd=ROOT, capture_output=True, timeout=300)
-        probe = "import requests; requests.get('https://example.invalid', timeout=5)"
-        subprocess.run([sys.executable, "-c", probe], check=False, capture_output=True, timeout=60)
-        server.shutdown(socket.SHUT_RDWR)
-    assert len(seen) == 1, "only the probe, which shows that the proxy would have seen a download"
+def test_onnx_is_quantised_without_tensorflow_and_tvm():
+    files = DIGITS / "digits.onnx", DIGITS / "test_digits.npz"
+    command = [sys.executable, "-c", _WITHOUT_TENSORFLOW, *files]
+    done = subprocess.run(command, check=True, cwd=ROOT, capture_output=True, timeout=300)
+    assert float(done.stdout) > 0.99

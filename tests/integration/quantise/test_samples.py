@@ -5,7 +5,6 @@ import numpy as np
 from tests.integration.quantise.models import DIGITS
 from tests.optional import needs
 
-needs("tensorflow", "quantize")
 needs("tflite_micro", "tflm")
 
 MODEL = DIGITS / "digits.onnx"

@@ -44,6 +44,12 @@ old.save("saved", save_format="tf")
 made(keras, True).save("lambda3.h5")
 made(tf_keras, True).save("lambda2.h5")
 
+layers = keras.layers
+a, b = layers.Input((6,), name="a"), layers.Input((4,), name="b")
+both = layers.Concatenate()([layers.Dense(5, activation="relu")(a), layers.Dense(3)(b)])
+keras.Model({"b": b, "a": a}, {"p": layers.Dense(2)(both)}).save("named.keras")
+keras.Sequential([layers.Input((4, 3)), layers.LSTM(5), layers.Dense(2)]).save("lstm.keras")
+
 class Reader(tf.Module):
     @tf.function(input_signature=[tf.TensorSpec((1, 4), tf.float32)])
     def __call__(self, x):
@@ -95,14 +101,42 @@ def test_code_and_files_of_the_models_own_are_refused(
         quantised(read(folder / name), npz(x=np.ones((2, 1, 4), np.float32)))
 
 
-def test_a_keras_file_compiles_with_samples_and_names_the_command_without(
+def normal(*shape: int) -> np.ndarray:
+    return np.random.default_rng(0).normal(size=shape).astype(np.float32)
+
+
+@pytest.mark.slow
+def test_keras_inputs_may_be_named(folder: Path) -> None:
+    report = quantised(read(folder / "named.keras"), npz(a=normal(9, 6), b=normal(9, 4)))[1].report
+    assert [(t.name, t.shape) for t in report.inputs] == [("a", (1, 6)), ("b", (1, 4))]
+    assert report.errors[0].sqnr_db > 30
+
+
+@pytest.mark.slow
+def test_a_recurrent_layer_is_unrolled(folder: Path) -> None:
+    report = quantised(read(folder / "lstm.keras"), npz(x=normal(20, 4, 3)))[1].report
+    assert report.errors[0].sqnr_db > 25
+
+
+def test_without_samples_it_is_a_float_model_like_any_other(
     folder: Path, cli: Cli, tmp_path: Path
 ) -> None:
     model = folder / "m.keras"
-    command = f"tinymlaas compile {model} --board host --calibration SAMPLES.npz"
-    refused = cli("compile", model, "--board", "host")
-    assert refused.status == 2
-    assert command in refused.err
+    seen = cli("inspect", model, "--json")
+    assert seen.status == 0, seen.err
+    assert '"image"' in seen.out
+    built = cli("compile", model, "--board", "host", "--first", "-o", tmp_path, "--json")
+    assert built.status == 0, built.err
+    assert not built.json["candidates"][built.json["chosen"]]["quantised"]
+    classes = np.load(folder / "y.npy").argmax(axis=1)
+    assert len(set(classes)) > 1
+    np.savez(tmp_path / "keras.npz", image=np.load(folder / "x.npz")["image"], labels=classes)
+    ran = cli("run", built.json["module"], tmp_path / "keras.npz", "--json")
+    assert ran.status == 0, ran.err
+    assert ran.json["accuracy"] == 1
+
+
+def test_with_samples_it_is_compiled_as_int8(folder: Path, cli: Cli, tmp_path: Path) -> None:
     given = ("--calibration", folder / "x.npz", "--first", "-o", tmp_path, "--json")
     ran = cli("compile", folder / "exported", "--board", "host", *given)
     assert ran.status == 0, ran.err

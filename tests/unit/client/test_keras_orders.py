@@ -1,13 +1,11 @@
-"""A model of Keras goes to a farm with samples, and is wanted quantised alone."""
+"""A model of Keras is compiled as int8 alone if it comes with samples, otherwise as float."""
 
 import io
 import zipfile
 
 import numpy as np
-import pytest
 
 from tinymlaas.client.orders import Wish, order_of
-from tinymlaas.contract.errors import UsageError
 
 
 def keras_file() -> bytes:
@@ -34,6 +32,7 @@ def test_it_is_compiled_as_int8_alone():
     assert not order.calibration.only
 
 
-def test_it_is_not_sent_without_samples():
-    with pytest.raises(UsageError, match=r"give samples of its input, with --calibration"):
-        order_of("one", keras_file(), Wish(board="host", name="har"))
+def test_without_samples_it_is_sent_as_any_float_model():
+    order, _ = order_of("one", keras_file(), Wish(board="host", name="har"))
+    assert order.calibration is None
+    assert order.float_races

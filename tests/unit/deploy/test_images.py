@@ -74,7 +74,7 @@ def test_a_stale_lock_is_told(tmp_path, monkeypatch):
 
 
 def test_no_image_has_a_compiler_but_its_own():
-    own = {"worker-tvm": {"apache-tvm"}, "worker-prepare": {"tensorflow", "onnx2tf", "keras"}}
+    own = {"worker-tvm": {"apache-tvm"}, "worker-prepare": {"tensorflow", "keras"}}
     compilers = set.union(*own.values())
     for name in set(NAMES) - {image_locks.PRIVATE_FARM}:
         assert set(image_locks.pins(name)) & compilers == own.get(name, set())

@@ -1,16 +1,14 @@
-from types import SimpleNamespace
-
 import numpy as np
 import pytest
 
-from tinymlaas.workers.quantise.hybrid import _real
+from tinymlaas.workers.models.tflite_model import TfliteQuantization
+from tinymlaas.workers.quantise.graph_file import _real
 
 STORED = np.array([[-2, 0], [3, 127]], np.int8)
 
 
 def tensor(scales, zeros, dimension=0):
-    quantization = SimpleNamespace(scale=scales, zeroPoint=zeros, quantizedDimension=dimension)
-    return SimpleNamespace(shape=[2, 2], quantization=quantization)
+    return TfliteQuantization(scales, zeros, dimension)
 
 
 @pytest.mark.parametrize(
@@ -24,6 +22,6 @@ def tensor(scales, zeros, dimension=0):
     ids=["one scale", "zero point", "by row", "by column"],
 )
 def test_weights_stand_for_scale_times_step(given, want):
-    values = _real(STORED.view(np.uint8).reshape(-1), given)
+    values = _real(STORED, given)
     assert values.dtype == np.float32
     assert values.tolist() == want

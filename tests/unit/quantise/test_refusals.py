@@ -53,8 +53,9 @@ def test_a_file_of_no_known_format_is_refused():
         format_of(b"not a model at all", "m.onnx")
 
 
-@pytest.mark.parametrize("source", list(FloatFormat))
-def test_a_missing_library_is_named_with_the_extra_that_installs_it(source, monkeypatch):
+def test_only_models_of_keras_need_tensorflow_and_are_told_its_extra(monkeypatch):
     monkeypatch.setattr(importlib.util, "find_spec", lambda name: None)
+    assert "tensorflow" not in libraries.require(FloatFormat.ONNX)
+    assert "tensorflow" not in libraries.require(FloatFormat.TFLITE)
     with pytest.raises(UsageError, match=r"tensorflow.*pip install .*\[quantize\]"):
-        libraries.require(source)
+        libraries.require(FloatFormat.KERAS)

@@ -1,7 +1,9 @@
 from tflite import BuiltinOperator
 
-from tinymlaas.workers.quantise.tflite_ops import KERNELS
+from tinymlaas.workers.quantise import substitutes
+from tinymlaas.workers.quantise.operator_kinds import INT8_ONLY, INTEGER
 
 
 def test_every_operator_named_exists_in_the_schema():
-    assert set(KERNELS) <= {name for name in vars(BuiltinOperator) if name.isupper()}
+    named = {*INTEGER, *INT8_ONLY, *substitutes.BEFORE_FUSION, *substitutes.AFTER_FUSION}
+    assert named <= {name for name in vars(BuiltinOperator) if name.isupper()}

@@ -219,11 +219,10 @@ def test_the_first_run_sets_up_and_the_second_does_nothing(machine: Machine) -> 
     first = machine.run()
     assert first.returncode == 0, first.stderr
     installs = [call for call in machine.calls("python") if " pip install " in call]
-    assert [call.split()[2] for call in installs] == ["pip", "pip", "uv", "uv"]
+    assert [call.split()[2] for call in installs] == ["pip", "pip", "uv"]
     assert all("--constraint constraints.txt" in call for call in installs)
     extras = "laptop,ethos-u,gpu,quantize,farm,devices,plot,examples,docs,deploy,dev"
     assert installs[2].endswith(f"--no-build-isolation --editable .[{extras}]")
-    assert installs[3].endswith("--no-deps onnx2tf")
     second = machine.run()
     assert (second.returncode, second.stderr) == (0, "")
     assert not [call for call in machine.calls("python") if "-m " in call]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from dataclasses import fields
-from typing import Any
 
 import numpy as np
 
@@ -24,14 +23,13 @@ def resize(node: Node, walk: Walk) -> None:
     constant matrix, which usually has a few entries in each row.
     """
     attrs = attributes(node)
-    names = {field.name for field in fields(resampling.Sampling)}
-    sampling = resampling.Sampling(**{k: v for k, v in attrs.items() if k in names})
+    sampling = sampling_of(node)
     outside = attrs.get("extrapolation_value", 0.0)
     crops = sampling.coordinate_transformation_mode == "tf_crop_and_resize"
     x = node.input[0]
     if sampling.mode != "nearest" and walk.dtype(x) != np.float32:
         raise UnsupportedModel(f"Resize: mode {sampling.mode} is supported for float32 only")
-    for number, axis in _axes(node, walk, attrs).items():
+    for number, axis in changed_axes(node, walk).items():
         matrix = resampling.weights(axis, sampling)
         bias = np.zeros(axis.after)
         if crops:
@@ -42,8 +40,15 @@ def resize(node: Node, walk: Walk) -> None:
     walk.op("Identity", x, outputs=node.output)
 
 
-def _axes(node: Node, walk: Walk, attrs: dict[str, Any]) -> dict[int, resampling.Axis]:
-    """Return the axes that change, by number."""
+def sampling_of(node: Node) -> resampling.Sampling:
+    """Return how a Resize samples."""
+    names = {field.name for field in fields(resampling.Sampling)}
+    return resampling.Sampling(**{k: v for k, v in attributes(node).items() if k in names})
+
+
+def changed_axes(node: Node, walk: Walk) -> dict[int, resampling.Axis]:
+    """Return the axes that a Resize changes, by number."""
+    attrs = attributes(node)
     before = walk.shape(node.input[0])
     after = walk.infer_shape(node)
     numbers = [a % len(before) for a in attrs.get("axes") or range(len(before))]
