@@ -104,7 +104,7 @@ def reference_to(span: Span) -> Reference | None:
     found = span.get_span_context()
     if not found.is_valid:
         return None
-    flags = f"{found.trace_flags:02x}"
+    flags = f"{found.trace_flags & 1:02x}"  # Trace Context Level 1 knows only "sampled"
     return Reference(f"00-{found.trace_id:032x}-{found.span_id:016x}-{flags}")
 
 
