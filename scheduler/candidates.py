@@ -467,7 +467,8 @@ def judging_need(
     Its accuracy is measured on labelled ones, and it is compared with the reference on all. A
     worker that reports no coverage is of a version that cannot compare.
     """
-    module, calibration = report.module_digest, order.calibration and order.calibration.samples
+    module = report.module_digest
+    calibration = order.calibration.samples if order.calibration else None
     given = {"data": order.data, "calibration": calibration}
     files = [_file(each, name) for name, each in given.items() if each is not None]
     if module is None or report.status is not CandidateStatus.VERIFIED or not files:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Iterator
 from enum import StrEnum
 from pathlib import Path
@@ -9,8 +10,9 @@ from pathlib import Path
 from tinymlaas.audit.affected import Module
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.compiler import CompileTask
+from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import TinymlaasError
-from tinymlaas.contract.jobs import CandidateJob
+from tinymlaas.contract.jobs import CandidateJob, Inspection
 from tinymlaas.contract.manifest import Level, ModuleManifest
 from tinymlaas.contract.progress import Progress, Silent
 from tinymlaas.storage import dsse, keys
@@ -18,7 +20,7 @@ from tinymlaas.storage.archive import Archive, read_archive
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.storage.port import ObjectNotFound, ObjectStore
 from tinymlaas.storage.provenance import decode_statement
-from tinymlaas.workers.build.judging import Judge, WrongNumbers
+from tinymlaas.workers.build.judging import Judge, WrongNumbers, is_its_own_reference
 from tinymlaas.workers.build.model_inspection import ModelSource, inspect_stored
 from tinymlaas.workers.build.reference_outputs import (
     model_files,
@@ -31,7 +33,7 @@ from tinymlaas.workers.reference import budget
 from tinymlaas.workers.reference.runners import ModelFiles
 from tinymlaas.workers.replay.archive_run import run_archive
 from tinymlaas.workers.source_digest import service_digest
-from tinymlaas.workers.verify.run_job import RunFailed
+from tinymlaas.workers.verify.run_job import RunFailed, RunTimedOut
 
 _OVERLAP = "its outputs share bytes with its inputs: read all outputs before you write an input"
 
@@ -72,6 +74,8 @@ def recheck(
         try:
             archive = read_archive(store.get(keys.Key(module.key)))
             finding, reasons = _check(archive, store, scratch, cache)
+        except RunTimedOut as error:
+            finding, reasons = Finding.UNCHECKED, error.reasons
         except (WrongNumbers, RunFailed) as error:
             finding, reasons = Finding.WRONG, error.reasons
         except TinymlaasError as error:
@@ -84,9 +88,8 @@ def _check(
     archive: Archive, store: ObjectStore, scratch: ObjectStore, cache: Path
 ) -> tuple[Finding, tuple[str, ...]]:
     manifest = archive.manifest
-    try:
-        data = store.get(keys.blob(manifest.model_digest))
-    except ObjectNotFound:
+    data = _model(manifest, store)
+    if data is None:
         return Finding.UNCHECKED, ("the store no longer has its model",)
     job = _job(archive, data, store, scratch)
     files, summary = model_files(job, scratch), job.task.summary
@@ -103,8 +106,26 @@ def _check(
     ran = run_archive(archive, reference.samples, cache, thorough=True)
     exact = before is not None and before.numerics.tolerance == 0
     judge = Judge(job, files, None, exact, cache, ran.machine, lambda _: None)
-    coverage = judge.again(reference, ran.outputs)
+    coverage = judge.again(reference, ran.outputs, before.numerics.tolerance if before else 0.0)
+    if is_its_own_reference(job.compiler, reference) and reference.facts.second is None:
+        return Finding.UNCHECKED, ("only its own interpreter runs its model",)
     return Finding.RIGHT, (*coverage.notes, *[_OVERLAP] * _overlaps(manifest))
+
+
+def _model(manifest: ModuleManifest, store: ObjectStore) -> bytes | None:
+    """Return the module's model. Earlier versions kept only its static form on a laptop."""
+    digests, inputs = [manifest.model_digest], tuple(each.spec for each in manifest.inputs)
+    outputs = tuple(each.spec for each in manifest.outputs)
+    for info in store.list(f"models/{keys.checked_digest(manifest.model_digest)}/"):
+        with contextlib.suppress(ObjectNotFound, ValueError):
+            found = Inspection.model_validate_json(store.get(info.key))
+            # Of several signatures with the same tensors, none is known to be the module's.
+            if (found.summary.inputs, found.summary.outputs) == (inputs, outputs):
+                digests += [found.static_digest] * (found.signature is None)
+    for digest in digests:
+        with contextlib.suppress(ObjectNotFound):
+            return store.get(keys.blob(digest))
+    return None
 
 
 def _check_source(
@@ -126,7 +147,7 @@ def _job(archive: Archive, data: bytes, store: ObjectStore, scratch: ObjectStore
     """Return a job for the module's model, with the shapes that the module has."""
     manifest = archive.manifest
     shapes = {each.spec.name: each.spec.shape for each in manifest.inputs if each.spec.size}
-    source = ModelSource(manifest.model_digest, "its model", lambda: data)
+    source = ModelSource(sha256(data), "its model", lambda: data)
     signature = _signature(archive, store)
     found = inspect_stored(source, shapes, service_digest(), scratch, Silent(), signature=signature)
     task = CompileTask(

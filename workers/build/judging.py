@@ -27,6 +27,7 @@ from tinymlaas.workers.verify.layer_differences import describe_layers
 from tinymlaas.workers.verify.machines import CannotSimulate
 from tinymlaas.workers.verify.numerics import (
     FLOAT32_TOLERANCE,
+    QUANTIZED_STEPS,
     QUANTIZED_TOLERANCE,
     compare,
     exhaustion,
@@ -94,6 +95,7 @@ class Judge:
         golden, got = reference.golden, outputs[:GOLDEN_SAMPLES]
         expected = samples_of(golden.outputs, golden.samples)
         name, stepwise = reference.name, self._stepwise(reference, outputs, golden)
+        layers: Layers | None
         if stepwise is not None:
             further, layers, whole = stepwise
             # How far the steps add up is a fact to report, and room for whoever repeats the run.
@@ -109,13 +111,17 @@ class Judge:
             numerics = _worse(numerics, further.numerics, bounds)
         return Verdict(name, numerics, golden, self._coverage(reference, further), layers)
 
-    def again(self, reference: Reference, outputs: Outputs) -> Coverage:
+    def again(self, reference: Reference, outputs: Outputs, room: float = 0.0) -> Coverage:
         """Judge a module that was built earlier, and so has other golden vectors.
+
+        `room` is how far the steps of its layers were found to add up then.
 
         Raises:
             WrongNumbers: its `outputs` for the inputs of `reference` are wrong.
         """
-        found = self._each(reference, reference.vectors, outputs, reference.golden, sequence=True)
+        vectors, golden = reference.vectors, reference.golden
+        bounds = [each and max(each, room) for each in self._bounds(reference, [vectors.outputs])]
+        found = self._each(reference, vectors, outputs, golden, sequence=True, bounds=bounds)
         return self._coverage(reference, found)
 
     def _coverage(self, reference: Reference, found: Compared) -> Coverage:
@@ -125,7 +131,7 @@ class Judge:
             inconclusive=found.inconclusive,
             references=(facts.name, *filter(None, [facts.second])),
             as_given=facts.as_given,
-            unvaried=unvaried(self._summary, vectors.outputs),
+            unvaried=unvaried(self._summary, vectors.outputs, exact=self.exact and facts.exact),
             exhaustive=vectors.samples >= facts.needed,
             remarks=tuple(filter(None, [facts.remark])),
         ).weighed()
@@ -219,7 +225,12 @@ class Judge:
         last = replace(vectors, outputs=stacked(proof.outputs))
         rest = self._each(reference, last, outputs, golden, sequence=sequence, bounds=bounds)
         total = compare([vectors.outputs], [stacked(outputs)], [1.0] * len(specs))
-        return replace(rest, numerics=total), proof.layers, not any(proof.loose)
+        apart = differences(last.outputs, stacked(outputs))[:, np.isinf(bounds)].any(axis=1)
+        return (
+            Compared(total, rest.inconclusive + int(apart.sum())),
+            proof.layers,
+            not any(proof.loose),
+        )
 
     def _on_integers(self) -> bool:
         """Return whether a quantised ONNX model computes the same with every C compiler."""
@@ -295,16 +306,21 @@ def by_second_reference(verdict: Verdict, reference: Reference, outputs: Outputs
     return Verdict(name, numerics, golden, coverage.weighed())
 
 
-def unvaried(summary: ModelSummary, outputs: Sequence[Array]) -> tuple[str, ...]:
+def unvaried(summary: ModelSummary, outputs: Sequence[Array], *, exact: bool) -> tuple[str, ...]:
     """Return the names of the outputs for which one constant would pass on all samples."""
     if not any(spec.size for spec in summary.inputs):
         return ()
     moved = differences(outputs, [np.broadcast_to(each[0], each.shape) for each in outputs])
-    bounds = unrounded(summary.outputs)
+    bounds = [
+        bound * value_range([each]) if exact or spec.quantization is None else QUANTIZED_STEPS
+        for spec, bound, each in zip(
+            summary.outputs, unrounded(summary.outputs), outputs, strict=True
+        )
+    ]
     return tuple(
         spec.name
         for number, spec in enumerate(summary.outputs)
-        if spec.size and moved[:, number].max() <= bounds[number] * value_range([outputs[number]])
+        if spec.size and moved[:, number].max() <= bounds[number]
     )
 
 

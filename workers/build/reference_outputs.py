@@ -164,7 +164,7 @@ def _checked(found: Findings, summary: ModelSummary, counts: range) -> Reference
         facts = Facts(
             name=found.answers.name,
             exact=found.answers.exact,
-            second=second and second.name,
+            second=second.name if second else None,
             as_given=found.as_given,
             needed=found.needed,
             remark=found.remark,

@@ -11,13 +11,18 @@ from collections.abc import Sequence
 import numpy as np
 
 from tinymlaas.contract.coverage import SampleCheck
-from tinymlaas.contract.errors import Rejection
+from tinymlaas.contract.errors import Failure, Rejection
 from tinymlaas.contract.jobs import CandidateJob
 from tinymlaas.storage import keys
 from tinymlaas.storage.accuracies import check_key, known_check
 from tinymlaas.storage.archive import Archive, read_archive
 from tinymlaas.workers.build.candidate import Workbench
-from tinymlaas.workers.build.judging import Judge, promises_exactness, unvaried
+from tinymlaas.workers.build.judging import (
+    Judge,
+    is_its_own_reference,
+    promises_exactness,
+    unvaried,
+)
 from tinymlaas.workers.build.reference_outputs import model_files, reference_for
 from tinymlaas.workers.packing.golden_vectors import Array, decode_golden
 from tinymlaas.workers.reference import budget
@@ -73,17 +78,23 @@ def _check(
             "or its outputs are not finite"
         )
     say("running in the simulator")
-    ran = run_archive(archive, reference.samples, bench.toolchain_cache, sequence=False)
+    cache = bench.toolchain_cache
+    ran = run_archive(archive, reference.samples, cache, sequence=False, thorough=True)
     exact = promises_exactness(compiler.describe(), model.summary)
-    judge = Judge(job, model, compiler, exact, bench.toolchain_cache, ran.machine, say)
+    judge = Judge(job, model, compiler, exact, cache, ran.machine, say)
     golden = decode_golden(archive.members)
-    found = judge.given(reference, ran.outputs, golden)
+    try:
+        found = judge.given(reference, ran.outputs, golden)
+    except Rejection as error:  # no fault of the samples, so only this candidate is lost
+        raise Failure(*error.reasons) from error
+    if is_its_own_reference(job.compiler, reference):
+        remarks.append("on your samples the module was held to TFLM, whose kernels it has")
     pairs = zip(golden.outputs, reference.vectors.outputs, strict=True)
     return SampleCheck(
         samples=reference.vectors.samples,
         inconclusive=found.inconclusive,
         numerics=found.numerics,
-        unvaried=unvaried(model.summary, [np.concatenate(pair) for pair in pairs]),
+        unvaried=unvaried(model.summary, [np.concatenate(pair) for pair in pairs], exact=exact),
         remarks=(*remarks, *filter(None, [reference.facts.remark])),
     )
 

@@ -73,7 +73,10 @@ class Drawing:
 
     def sample(self, point: Array) -> Sample:
         """Return the valid input that is nearest to `point`."""
-        valid = np.clip(np.where(self._whole, np.round(point), point), self._least, self._most)
+        whole = np.where(self._whole, np.round(point), point)
+        return self._typed(np.clip(whole, self._least, self._most))
+
+    def _typed(self, valid: Array) -> Sample:
         return [
             part.astype(spec.dtype.value).reshape(spec.shape)
             for part, spec in zip(np.split(valid, self._ends), self._summary.inputs, strict=True)
@@ -170,7 +173,12 @@ class Drawing:
         size[self._discrete] = 0
         size[self._places[point[self._places] == self._values]] = 0
         change = size * self.random.choice((-1, 1), point.size)
-        return self.sample(point + change), self.sample(point - change)
+        # A user's sample may lie outside of what is drawn here, and must not be moved there.
+        inside = (self._least <= point) & (point <= self._most) & (size > 0)
+        one, other = (point_of(self.sample(point + side * change)) for side in (1, -1))
+        return self._typed(np.where(inside, one, point)), self._typed(
+            np.where(inside, other, point)
+        )
 
 
 def point_of(sample: Sample) -> Array:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Sequence
 from dataclasses import dataclass, field, replace
+from operator import itemgetter
 from typing import Any
 
 import numpy as np
@@ -94,6 +95,15 @@ class Tracer:
         """Note that `result` is `source` rearranged by `move`; None if that is unknown."""
         if (tensor := self.traced.get(source)) is not None:
             self._keep(result, tensor.moved(move) if move else replace(tensor, shaped=False))
+
+    def split(self, results: Sequence[Name], source: Name, shapes: Sequence[Sequence[int]]) -> None:
+        """Note that `source` is cut along one axis into `results`, which have these `shapes`."""
+        if (tensor := self.traced.get(source)) is None:
+            return
+        axis = int(np.argmax(np.not_equal(tensor.places.shape, shapes[0]))) if tensor.shaped else 0
+        ends = np.cumsum([shape[axis] for shape in shapes]).tolist()
+        for result, start, end in zip(results, [0, *ends], ends, strict=False):
+            self.move(result, source, itemgetter((*[slice(None)] * axis, slice(start, end))))
 
     def cast(self, result: Name, source: Name, *, real: bool) -> None:
         """Note that `result` is `source` in another type."""

@@ -15,7 +15,7 @@ from tinymlaas.workers.reference.hints import Array, Hints, Tracer
 from tinymlaas.workers.reference.tree_leaves import trace_trees
 
 _RESHAPES = ("Dropout", "Flatten", "Identity", "Reshape", "Squeeze", "Unsqueeze")
-_MOVES = ("DepthToSpace", "Expand", "Pad", "Slice", "SpaceToDepth", "Split", "Tile")
+_MOVES = ("DepthToSpace", "Expand", "Pad", "Slice", "SpaceToDepth", "Tile")
 _COMPARISONS = ("Clip", "Equal", "Greater", "GreaterOrEqual", "Less", "LessOrEqual", "Max", "Min")
 _INDEXED = ("Gather", "GatherElements", "GatherND", "ScatterElements", "ScatterND")
 _REAL = (1, 10, 11)  # onnx.TensorProto: FLOAT, FLOAT16, DOUBLE
@@ -119,6 +119,8 @@ class _Graph:
             tracer.join(result, node.input, given["axis"])
         elif kind == "Slice" and self._constants.keys() >= set(node.input[1:]):
             tracer.move(result, source, lambda x: x[self._slices(node, x.ndim)])
+        elif kind == "Split":
+            tracer.split(node.output, source, [self._shapes[each] for each in node.output])
         elif kind in _MOVES:
             for each in node.output:
                 tracer.move(each, source, None)

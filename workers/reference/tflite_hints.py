@@ -12,7 +12,8 @@ from tinymlaas.workers.models.tflite_model import TfliteOperator, read_tflite
 from tinymlaas.workers.reference.hints import Array, Hints, Tracer
 
 _RESHAPES = ("EXPAND_DIMS", "RESHAPE", "SQUEEZE")
-_MOVES = ("PAD", "PADV2", "SLICE", "SPLIT_V", "STRIDED_SLICE", "TILE", "UNPACK")
+_MOVES = ("PAD", "PADV2", "TILE", "UNPACK")
+_UNUSABLE = (ArithmeticError, AttributeError, LookupError, TypeError, ValueError)
 _COMPARISONS = (
     *("EQUAL", "GREATER", "GREATER_EQUAL", "LESS", "LESS_EQUAL"),
     *("MAXIMUM", "MINIMUM", "NOT_EQUAL"),
@@ -25,7 +26,7 @@ def tflite_hints(static: bytes, summary: ModelSummary) -> Hints:
     with np.errstate(all="ignore"):
         for place, operator in enumerate(graph.graph.operators):
             if any(index in graph.tracer.traced for index in operator.inputs):
-                with contextlib.suppress(ArithmeticError, LookupError, TypeError, ValueError):
+                with contextlib.suppress(*_UNUSABLE):
                     graph.trace(place, operator)  # a hint is only a help
     return graph.tracer.hints
 
@@ -49,14 +50,18 @@ class _Graph:
         return np.asarray(raw.view(tensor.type.lower()).reshape(tensor.shape))
 
     def _axis(self, place: int, kind: str) -> int:
+        options = self._options(place, kind)
+        return 0 if options is None else int(options.Axis())
+
+    def _options(self, place: int, kind: str) -> Any:
         import tflite
 
         table = self._model.Subgraphs(0).Operators(place).BuiltinOptions()
         if table is None:
-            return 0
+            return None
         options: Any = getattr(tflite, kind)()
         options.Init(table.Bytes, table.Pos)
-        return int(options.Axis())
+        return options
 
     def trace(self, place: int, operator: TfliteOperator) -> None:
         """Tell the tracer what the operator at `place` does with the inputs."""
@@ -114,6 +119,32 @@ class _Graph:
             tracer.move(result, source, lambda x: x.transpose(order))
         elif kind == "CONCATENATION":
             tracer.join(result, operator.inputs, self._axis(place, "ConcatenationOptions"))
-        elif kind in (*_MOVES, "GATHER", "SPLIT"):
+        elif kind in ("SLICE", "STRIDED_SLICE"):
+            parts = self._slices(place, operator)
+            tracer.move(result, source, lambda x: x[parts].reshape(tensor.shape))
+        elif kind in ("SPLIT", "SPLIT_V"):
+            shapes = [self.graph.tensors[each].shape for each in operator.outputs]
+            tracer.split(operator.outputs, operator.inputs[kind == "SPLIT"], shapes)
+        elif kind == "GATHER":
+            places, axis = self._constant(operator.inputs[1]), self._axis(place, "GatherOptions")
+            tracer.move(result, source, lambda x: np.asarray(x.take(places, axis)))
+        elif kind in _MOVES:
             for each in operator.outputs:
-                tracer.move(each, operator.inputs[kind == "SPLIT"], None)
+                tracer.move(each, source, None)
+
+    def _slices(self, place: int, operator: TfliteOperator) -> tuple[slice, ...]:
+        starts, ends, *rest = (self._constant(each).tolist() for each in operator.inputs[1:])
+        if not rest:  # SLICE has sizes
+            sizes = self.graph.tensors[operator.outputs[0]].shape
+            return tuple(slice(at, at + size) for at, size in zip(starts, sizes, strict=True))
+        options = self._options(place, "StridedSliceOptions")
+        return tuple(
+            slice(start, start + 1 or None)
+            if options.ShrinkAxisMask() >> axis & 1
+            else slice(
+                None if options.BeginMask() >> axis & 1 else start,
+                None if options.EndMask() >> axis & 1 else end,
+                step,
+            )
+            for axis, (start, end, step) in enumerate(zip(starts, ends, rest[0], strict=True))
+        )

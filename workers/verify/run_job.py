@@ -37,6 +37,10 @@ class RunFailed(ToolchainError):
     """The module started but did not finish: a fault, a crash, or a timeout."""
 
 
+class RunTimedOut(RunFailed):
+    """The module did not end in time, perhaps only because the machine is busy."""
+
+
 class StackTooDeep(RunFailed):
     """The module needs more stack than this machine has left beside its data."""
 
@@ -160,7 +164,7 @@ class Bench:
         try:
             done = tools.run(command, self.folder, timeout, output=output, until=until)
         except tools.TimedOut:
-            raise RunFailed(
+            raise RunTimedOut(
                 f"the module did not end on {where} within {timeout:g} s "
                 f"({len(self.job.samples)} samples)"
             ) from None
