@@ -74,11 +74,17 @@ def _is_tie(scores: Array, axis: int, sign: int) -> bool:
 def _choices(files: ModelFiles) -> list[tuple[Place, int, int]]:
     """Return the computed tensors of which the largest (1) or least (-1) is chosen on an axis."""
     if files.summary.format is ModelFormat.TFLITE:
-        from tinymlaas.workers.models.tflite_model import read_tflite
+        from tinymlaas.workers.models.tflite_model import constant_bytes, read_tflite
 
-        operators = read_tflite(files.static).graphs[0].operators
+        graph, buffers = read_tflite(files.static).graphs[0], constant_bytes(files.static)
+        operators = graph.operators
         results = [[str(index) for index in each.outputs] for each in operators]
-        readers = [(each.name, str(each.inputs[0]), -1) for each in operators if each.inputs]
+        readers = [
+            (each.name, str(each.inputs[0]), int.from_bytes(axis, "little", signed=True))
+            for each in operators
+            if each.name.startswith("ARG_")
+            and (axis := buffers[graph.tensors[each.inputs[-1]].buffer])
+        ]
     else:
         from tinymlaas.workers.models.onnx_graph import parse_onnx
 

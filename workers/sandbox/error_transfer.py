@@ -31,6 +31,7 @@ _PLACES = {
     "TimedOut": "tinymlaas.workers.processes.tools",
     "CannotSimulate": "tinymlaas.workers.verify.machines",
     "RunFailed": "tinymlaas.workers.verify.run_job",
+    "RunTimedOut": "tinymlaas.workers.verify.run_job",
     "StackTooDeep": "tinymlaas.workers.verify.qemu",
     "CannotProbe": "tinymlaas.workers.build.layer_probe",
     "NoImage": "tinymlaas.workers.device_image.linking",
