@@ -185,7 +185,9 @@ def _fault(reference: Reference, summary: ModelSummary, counts: range) -> str | 
     sides += [(second, summary.outputs)] * (reference.facts.second is not None)
     for arrays, specs in sides:
         forms = [(each.dtype, each.shape[1:]) for each in arrays if each.ndim]
-        if len(arrays) != len(specs) or forms != [(s.dtype.value, s.shape) for s in specs]:
+        if len(arrays) != len(specs) or forms != [
+            (np.dtype(s.dtype.value), s.shape) for s in specs
+        ]:
             return "tensors that are not the model's"
     lengths = {len(each) for each in (*vectors.inputs, *vectors.outputs)}
     seconds = {len(each) for each in second}

@@ -15,6 +15,7 @@ from pathlib import Path
 
 from tinymlaas.contract.errors import UsageError
 
+_PRIVATE = ("TINYMLAAS_KEYS", "TINYMLAAS_STORE")  # what no job may see
 VARIABLE = "TINYMLAAS_TOOLCHAIN"
 COMPILERS = (
     "arm-none-eabi-gcc",
@@ -60,6 +61,12 @@ def _checked(text: str) -> Path:
             f"{VARIABLE} names {root}, which holds your home folder, and jobs can read all of "
             "it: name the toolchain's own folder"
         )
+    for name in _PRIVATE:
+        if (place := os.environ.get(name)) and Path(place).resolve().is_relative_to(root):
+            raise UsageError(
+                f"{VARIABLE} names {root}, which holds {name}, and jobs can read all of it: keep "
+                "them apart"
+            )
     compilers = _compilers_in(_programs(root))
     if not compilers:
         raise UsageError(f"{VARIABLE} names {root}, which has none of {', '.join(COMPILERS)}")

@@ -44,7 +44,8 @@ def build_with(
     """Build the model `data`, of a file called `name`, with `compiler` alone, in a new store."""
     store = MemoryStore()
     found = inspect(data, name)
-    store.put(keys.blob_of(found.model), found.model)
+    for blob in (data, found.model):
+        store.put(keys.blob_of(blob), blob)
     inspection = Inspection(
         source_digest=sha256(data), static_digest=sha256(found.model), summary=found.summary
     )

@@ -32,7 +32,7 @@ def normal(seed: int, *shape: int) -> np.ndarray:
 
 def classifier(fault: str = "") -> bytes:
     """A scaler and two dense layers, with a label and scores, as scikit-learn exports them."""
-    last, mean = normal(2, 8, 4), MEAN.copy()
+    last, mean = normal(2, 8, 4) + 2 * np.eye(8, 4, dtype="f4"), MEAN.copy()
     last[5, 3] += 0.5 * (fault == "a class beyond the first")
     mean[1] += 0.1 * (fault == "one offset of the scaler")
     order = [0, 2, 1, 3] if fault == "two features swapped" else [0, 1, 2, 3]
@@ -143,13 +143,15 @@ def integers(fault: str = "") -> bytes:
     graph = tree.subgraphs[0]
     first, depthwise, _, _, last = graph.operators
     if fault == "a zero point":
-        graph.tensors[first.inputs[0]].quantization.zeroPoint += 1
+        given = graph.tensors[first.inputs[0]].quantization
+        given.zeroPoint = given.zeroPoint + 1
     if fault == "one weight":
         weights = tree.buffers[graph.tensors[last.inputs[1]].buffer]
         weights.data = np.where(np.arange(720) == 400, weights.data ^ 64, weights.data)
     if fault == "the scale of one channel":
         for index in depthwise.inputs[1:]:
-            graph.tensors[index].quantization.scale *= np.float32([1, 1, 1.25, 1])
+            given = graph.tensors[index].quantization
+            given.scale = given.scale * np.float32([1, 1, 1.25, 1])
     if fault == "an activation too many":
         depthwise.builtinOptions.fusedActivationFunction = 1
     return pack(tree)
