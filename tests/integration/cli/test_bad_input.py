@@ -132,7 +132,8 @@ def test_misfit_shows_sections_against_regions(cli: Cli, tmp_path: Path) -> None
     model = write(
         tmp_path, "m.onnx", small_onnx(shape=(205, 16), operator="Abs").SerializeToString()
     )
-    ran = cli("compile", model, "--board", BOARD, "--compiler", "tvm", "--json")
+    tight = ("--option", "separate-io=off")  # else input and output alone are known to be too large
+    ran = cli("compile", model, "--board", BOARD, "--compiler", "tvm", *tight, "--json")
     assert ran.status == 2
     (candidate,) = ran.json["candidates"]
     assert candidate["status"] == "rejected"

@@ -38,7 +38,11 @@ def test_the_exact_compiler_is_chosen(cli: Cli, tmp_path: Path) -> None:
     assert estimates_hold(ran.json["candidates"]) == 3
     others = {c["compiler"]: c for c in ran.json["candidates"] if c["kernels"] != "arm"}
     assert (others["tflm"]["status"], others["tflm"]["level"]) == ("built", "host")
-    assert others["tflm"]["bit_exact"]
+    # Its errors are against LiteRT, which rounds this model otherwise, and not against itself.
+    (reference,) = others["tflm"]["coverage"]["references"]
+    assert reference.startswith("LiteRT")
+    assert 0 < others["tflm"]["max_abs_error"] <= 8
+    assert not others["tflm"]["bit_exact"]
 
 
 @pytest.mark.parametrize("name", GOALS)

@@ -61,7 +61,8 @@ def test_equals_tflm(name: str, core: str, option: str, count: int, tmp_path: Pa
         distinct.add(want.tobytes())
     assert len(distinct) > 1  # a model that answers the same to everything proves nothing
     if option == "optimised":  # for latency, kernels may take up to a tenth more RAM
-        assert compiled.arena.size <= 1.1 * ARENA_GOALS[name]
+        ends = sum(each.spec.nbytes for each in (*compiled.inputs, *compiled.outputs))
+        assert compiled.arena.size <= max(1.1 * ARENA_GOALS[name], ends)  # these share no bytes
         # The dual MAC's fast kernels store depthwise weights as int16, and more for each channel.
         wider = name == "kws" and core in ("m4", "m7", "m33")
         assert compiled.weight_bytes <= (1.18 if wider else 1.1) * DATA_GOALS[name]

@@ -129,7 +129,7 @@ def test_constant_operands_take_ram_only_while_their_layer_runs(cache):
     n, x = Net(1, 150), "x"
     for operator in ("Add", "Mul", "Sub", "PRelu"):
         x = n(operator, x, n.weights(150))
-    found = measure(tvm, n.model(x), UNO, cache)
+    found = measure(tvm, n.model(x), UNO, cache, **{"separate-io": "off"})
     assert found.error < 1e-6
     assert found.ram < 2 * 600 + 100
 

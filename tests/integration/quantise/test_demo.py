@@ -40,7 +40,7 @@ def test_int8_on_the_simulated_m4_is_int8_on_the_host_for_every_digit(cli, tmp_p
 
 
 def test_the_example_s_integer_model_is_what_quantize_makes(cli, tmp_path):
-    """It lies there so that the demo needs no TensorFlow."""
+    """The demo, the manual and other tests use this file."""
     calibration = DIGITS / "calibration_digits.npz"
     made = tmp_path / "made.tflite"
     ran = cli("quantize", DIGITS / "digits.onnx", "--calibration", calibration, "-o", made)
