@@ -111,7 +111,7 @@ def recheck(
     local: _LocalOption = False,
     as_json: JsonOption = False,
 ) -> None:
-    """Verify the stored modules again by today's rules, and list those that fail."""
+    """Verify the stored modules again; list those that fail."""
     from tinymlaas.audit import recheck as audit
     from tinymlaas.sandbox_settings import contain
     from tinymlaas.settings import from_environment
