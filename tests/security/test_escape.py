@@ -174,7 +174,7 @@ BUILT = {
     "firmware_writes_a_file": OTHER_NUMBERS,
     "firmware_removes_a_file": OTHER_NUMBERS,
     "firmware_runs_a_command": OTHER_NUMBERS,
-    "firmware_ends_early": "the harness ended early, after 32 bytes of its answer",
+    "firmware_ends_early": "the harness ended early, after 40 bytes of its answer",
     "firmware_forges_its_answer": "the harness ended early, after 4096 bytes of its answer",
     "firmware_loops": LATE,
     "firmware_faults": "the module failed on mps2-an386: HardFault",
