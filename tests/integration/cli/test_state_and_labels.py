@@ -5,7 +5,6 @@ from dataclasses import replace
 
 import numpy as np
 import onnx
-import onnxruntime
 import pytest
 from onnx import helper
 
@@ -13,6 +12,7 @@ from tests.unit.cmsis_nn.options import AddOptions, VarHandleOptions
 from tests.unit.cmsis_nn.schema import Model, Op, T
 from tinymlaas.storage.archive import read_archive
 from tinymlaas.workers.device_image.making import make_image
+from tinymlaas.workers.models.ort import ort
 from tinymlaas.workers.replay.archive_run import may_keep_state, run_archive
 
 BOARD = ("--board", "nucleo-l4r5zi")
@@ -88,7 +88,7 @@ def classifier(path, classes):
     sets = [helper.make_opsetid("", 17), helper.make_opsetid("ai.onnx.ml", 1)]
     onnx.save(helper.make_model(graph, opset_imports=sets, ir_version=8), path)
     x = generator.normal(size=(20, 4)).astype(np.float32)
-    labels = np.array(onnxruntime.InferenceSession(path).run(None, {"x": x})[0].tolist())
+    labels = np.array(ort.InferenceSession(path).run(None, {"x": x})[0].tolist())
     assert set(labels) == set(classes)
     return x, labels
 

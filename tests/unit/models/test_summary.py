@@ -283,7 +283,10 @@ def test_tflite_macs(name, inputs, output, expected):
         for at, shape in enumerate(inputs)
     ]
     y = build.tensor("y", output)
-    build.operator(name, ids, [y])
+    if name == "CONV_3D":  # LiteRT computes the shapes, and would take strides of 0
+        build.operator(name, ids, [y], "Conv3DOptions", padding=1, strideD=1, strideH=1, strideW=1)
+    else:
+        build.operator(name, ids, [y])
     assert inspect(build.bytes([ids[activation]], [y]), "m").summary.macs == expected
 
 
