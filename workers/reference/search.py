@@ -22,6 +22,7 @@ NEVER = 2 * budget.MOST_FURTHER
 """More inputs than there ever are."""
 _WATCHED = 64  # elements of each output
 _HALVINGS = 4
+_NARROW = 0.01  # range over magnitude at which the tolerance is eight of a float's last places
 _FIRST = 3  # varied inputs before those for leaves and rows
 _ENOUGH_KINDS = 3  # of outputs, among the golden ones
 
@@ -170,7 +171,9 @@ class Search:
         if len(known) < len(golden):  # where a model gives NaN, so must its module
             return golden
         alike = [n for n in range(len(known)) if self._is_among(known[n], known[:n], known)]
-        if len(known) - len(alike) >= _ENOUGH_KINDS:
+        if _is_narrow(known):  # the first input is traced for the cycles, and stays
+            alike = sorted({*alike, 1, 2})
+        elif len(known) - len(alike) >= _ENOUGH_KINDS:
             return golden
         for trial in novel:
             everything = [*known, trial.outputs]
@@ -203,6 +206,13 @@ class Search:
             within(compare([*everything, other], [*everything, outputs], bounds))
             for other in others
         )
+
+
+def _is_narrow(samples: list[list[Array]]) -> bool:
+    """Return whether a float output moves so little that its last digits exceed its tolerance."""
+    outputs = (np.stack(each) for each in zip(*samples, strict=True))
+    real = (each for each in outputs if each.dtype == np.float32 and each.size)
+    return any(0 < np.ptp(each) < _NARROW * np.abs(each).max() for each in real)
 
 
 def _real(values: Array, spec: TensorSpec) -> Array:

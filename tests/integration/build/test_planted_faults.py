@@ -121,6 +121,16 @@ def test_golden_outputs_differ_where_features_lie_far_from_zero() -> None:
     assert len(np.unique(scores.round(3), axis=0)) == 5
 
 
+def test_golden_outputs_have_a_range_where_inputs_near_zero_hardly_move_them() -> None:
+    """Otherwise a right module fails by the rounding of a large constant."""
+    nodes = [node("Sub", ["x", "mean"], ["a"]), node("Div", ["a", "spread"], ["y"])]
+    constants = {"mean": np.float32(101325), "spread": np.float32(600)}
+    model = onnx_model(nodes, {"x": ((1, 1), FLOAT)}, {"y": ((1, 1), FLOAT)}, constants)
+    found = inspect(model.SerializeToString(), "model")
+    (outputs,) = reference_of(ModelFiles(found.summary, found.model)).golden.outputs
+    assert np.ptp(outputs) > 100
+
+
 def test_a_weak_check_says_so_until_samples_make_it_strong(tmp_path: Path, cache: Path) -> None:
     """A narrow bump at 900, which nothing in the model's first operators gives away."""
     nodes = [
