@@ -62,7 +62,7 @@ def _rewrite(graph: Any, types: dict[str, int], mark: int | str) -> None:
         signed = weights and types.get(node.input[weights]) == TensorProto.INT8
         # The types of values of onnxruntime's own operators are unknown; their zero points have
         # one.
-        left = [types.get(name) for name in (node.input[0], *node.input[2:3]) if weights]
+        left = [types.get(name) for name in (*node.input[:1], *node.input[2:3]) if weights]
         if signed and TensorProto.UINT8 in left:
             node.input.extend([""] * (zero_point + 1 - len(node.input)))
             for place in (weights, zero_point):

@@ -103,3 +103,13 @@ def test_a_model_without_such_products_is_not_touched() -> None:
     data = onnx_model([helper.make_node("Relu", ["x"], ["y"])], {"x": io}, {"y": io})
     data = data.SerializeToString()
     assert exact_products(data) is data
+
+
+def test_a_node_without_inputs_may_stand_beside_a_product() -> None:
+    weights = numpy_helper.from_array(np.full((2, 1), 127, np.int8))
+    nodes = [
+        helper.make_node("Constant", [], ["b"], value=weights),
+        helper.make_node("MatMulInteger", ["a", "b"], ["y"]),
+    ]
+    model = onnx_model(nodes, {"a": ((1, 2), U8)}, {"y": ((1, 1), I32)})
+    assert answer(model, np.full((1, 2), 255, np.uint8)).item() == 64_770
