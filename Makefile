@@ -28,7 +28,7 @@ test-all: setup  ## the same with the slow tests
 	@scripts/cluster-tools.sh && scripts/test.sh --all
 
 soak: setup  ## the farm's long tests only: 300 jobs under random kills, brokers killed, drains
-	@.venv/bin/pytest -m slow tests/integration/chaos tests/integration/farm tests/integration/broker tests/integration/client tests/integration/cluster tests/integration/roots
+	@.venv/bin/pytest -m slow tests/integration/farm/chaos tests/integration/farm/jobs tests/integration/broker tests/integration/client/amqp tests/integration/farm/cluster tests/integration/farm/processes
 
 fuzz: setup  ## 3,000 random graphs, then 50,000 mutated files and messages; GRAPHS=, CASES=, SEED= for others
 	@$(PYTHON_IN_VENV) -m tests.fuzz.graphs --cases $(or $(GRAPHS),3000) --seed $(or $(SEED),0)

@@ -23,8 +23,8 @@ from tests.integration.devices.fleets import Site  # noqa: E402
 from tinymlaas.client import images  # noqa: E402
 from tinymlaas.contract.fleet import DeviceCounts  # noqa: E402
 from tinymlaas.devices.simulation import compiled  # noqa: E402
-from tinymlaas.storage import image  # noqa: E402
-from tinymlaas.storage.archive import read_archive  # noqa: E402
+from tinymlaas.module import image  # noqa: E402
+from tinymlaas.module.archive import read_archive  # noqa: E402
 
 TRAFFIC = 'tinymlaas_device_traffic_bytes_total{direction="%s"}'
 

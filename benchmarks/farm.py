@@ -22,10 +22,10 @@ sys.path.insert(0, str(Path(__file__).parents[1]))  # what tests and benchmarks 
 
 from benchmarks.farm_figures import cold, crowd, memory, must_hold, over_http, overhead, watchers
 from benchmarks.farm_figures.figure import Figure, table
-from tests.integration.farm.desk import Desk
-from tests.services.farm import RunningFarm, farm
-from tests.services.stub_compiler import Stub, install
-from tinymlaas.workers.processes import guardian
+from tests.integration.farm.jobs.desk import Desk
+from tests.support.farm import RunningFarm, farm
+from tests.support.stub_compiler import Stub, install
+from tinymlaas.system import guardian
 
 _POLICY = "waiting = 20000\n"
 

@@ -23,7 +23,7 @@ import numpy as np
 from ai_edge_litert.interpreter import Interpreter
 
 import tinymlaas
-from tinymlaas.storage.archive import read_archive
+from tinymlaas.module.archive import read_archive
 
 MODELS = [f"{name}_{kind}" for kind in ("int8", "fp32") for name in ("kws", "ic", "vww", "ad")]
 LIMIT = 1.5

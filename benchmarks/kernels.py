@@ -29,14 +29,14 @@ import mlperf
 import published
 from direct_cmsis import DIRECT, SIZES, SOURCE
 
-from tinymlaas.boards import catalog
 from tinymlaas.client import report_text, this_machine
 from tinymlaas.client.compilation import compile_here
 from tinymlaas.client.orders import Wish
 from tinymlaas.client.profiles import profile_of
 from tinymlaas.contract.errors import TinymlaasError
 from tinymlaas.contract.report import CandidateReport, CandidateStatus
-from tinymlaas.storage.archive import read_archive
+from tinymlaas.module.archive import read_archive
+from tinymlaas.targets import catalog
 
 MODELS = ("ad_int8", "kws_int8", "ic_int8", "vww_int8")
 # A board with room for every model, for each core that can be simulated.

@@ -26,10 +26,10 @@ import mlperf
 from rich.console import Console
 from rich.table import Table
 
-from tinymlaas.workers import sandbox
-from tinymlaas.workers.models.summary import Inspected, inspect
-from tinymlaas.workers.sandbox import Settings, Step, bubblewrap
-from tinymlaas.workers.sandbox.inside import nothing
+from tinymlaas import sandbox
+from tinymlaas.models.summary import Inspected, inspect
+from tinymlaas.sandbox import Settings, Step, bubblewrap
+from tinymlaas.sandbox.inside import nothing
 
 MOST_MS = 60.0
 _COLD_ROUNDS = 5

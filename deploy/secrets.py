@@ -28,10 +28,11 @@ from tinymlaas.contract.pool_messages import PREPARE_POOL
 from tinymlaas.farm.environment import parse_pools
 from tinymlaas.farm.roles import SCHEDULER, Role, roles, tenant_role
 from tinymlaas.settings import PREFIX_VARIABLE, checked_tenant, prefix_from_environment
+from tinymlaas.signing import key_folder
 from tinymlaas.signing.own_keyring import adopt
-from tinymlaas.storage import files, key_folder
+from tinymlaas.signing.provenance import pool_builder
 from tinymlaas.storage import rights as in_bucket
-from tinymlaas.storage.provenance import pool_builder
+from tinymlaas.system import files
 
 POOLS = ("tvm", "tflm", "cmsis-nn", PREPARE_POOL)
 OPERATOR, SCALER = "operator", "scaler"

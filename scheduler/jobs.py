@@ -8,7 +8,6 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from enum import IntEnum
 
-from tinymlaas.boards.speed import timed
 from tinymlaas.contract.delivery import Token
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.jobs import Inspection
@@ -20,6 +19,7 @@ from tinymlaas.contract.report import CandidateReport, CandidateStatus
 from tinymlaas.scheduler.candidates import Need
 from tinymlaas.scheduler.effects import Key
 from tinymlaas.scheduler.race_rules import EarlyEnd, of_form
+from tinymlaas.targets.speed import timed
 
 QUANTISE = "quantise"
 

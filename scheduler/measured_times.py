@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 
-from tinymlaas.boards.speed import with_time
 from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.jobs import Outcome
 from tinymlaas.contract.manifest import Level
@@ -18,6 +17,7 @@ from tinymlaas.contract.timing import NATIVE_MACHINES, Times
 from tinymlaas.scheduler.candidates import Need
 from tinymlaas.scheduler.jobs import Plan
 from tinymlaas.scheduler.pools import KnownPools
+from tinymlaas.targets.speed import with_time
 
 
 def _rivals(reports: Iterable[CandidateReport]) -> dict[str, str]:

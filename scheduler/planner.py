@@ -21,7 +21,6 @@ from tinymlaas.contract.pool_messages import (
     TaskStatus,
 )
 from tinymlaas.contract.report import CandidateReport
-from tinymlaas.recent_values import RecentValues
 from tinymlaas.scheduler.candidates import (
     AUTO,
     Boards,
@@ -40,6 +39,7 @@ from tinymlaas.scheduler.race_history import core_of
 from tinymlaas.scheduler.requests import same_order
 from tinymlaas.scheduler.spares import without_spares
 from tinymlaas.scheduler.state import SharedState
+from tinymlaas.system.recent_values import RecentValues
 
 _CACHE_BYTES, _CACHE_SECONDS = 8 << 20, 60.0  # of candidates, for jobs with the same order
 _LISTED_BYTES = 2000  # of a candidate or a kind of operator, about

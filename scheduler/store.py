@@ -23,15 +23,15 @@ from tinymlaas.contract.pool_messages import PoolDescription
 from tinymlaas.contract.report import CompileResult
 from tinymlaas.contract.timing import Times
 from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, is_damaged, stored
-from tinymlaas.recent_values import RecentValues
+from tinymlaas.module.stored_zip import MAX_ARCHIVE_BYTES
 from tinymlaas.scheduler.candidates import inspection_facts
 from tinymlaas.scheduler.measured_times import with_stored_times
 from tinymlaas.scheduler.ports import Facts, NotRemembered
 from tinymlaas.scheduler.race_history import keep_race, past_races
+from tinymlaas.signing.dsse import MAX_ENVELOPE_BYTES
 from tinymlaas.storage import keys
-from tinymlaas.storage.dsse import MAX_ENVELOPE_BYTES
 from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound, ObjectStore
-from tinymlaas.storage.stored_zip import MAX_ARCHIVE_BYTES
+from tinymlaas.system.recent_values import RecentValues
 
 _FILES_AT_ONCE = 4  # large files read at a time: uploads up to `MAX_FILE_BYTES`, and archives
 _ENVELOPES = 64  # signatures copied for a tenant if the signers are not known

@@ -6,10 +6,10 @@ import os
 import subprocess
 import sys
 
+from tinymlaas import sandbox
 from tinymlaas.contract.errors import TinymlaasError
-from tinymlaas.sandbox_settings import contain
-from tinymlaas.workers import sandbox
-from tinymlaas.workers.sandbox import namespace_rights
+from tinymlaas.sandbox import namespace_rights
+from tinymlaas.settings.sandbox import contain
 
 
 def lack() -> str | None:

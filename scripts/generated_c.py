@@ -17,7 +17,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from scripts import commits
-from tests.integration.exports.kernel_models import FAMILIES, RECIPES
+from tests.integration.module.exports.kernel_models import FAMILIES, RECIPES
 
 
 def generated(tree: Path, home: Path, model: Path, board: str) -> dict[str, bytes]:

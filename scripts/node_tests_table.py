@@ -13,8 +13,8 @@ sys.path.insert(0, str(ROOT))
 
 from rich.progress import track  # noqa: E402
 
-from tests.integration.nodes.driver import PASSED, REJECTED, Driver, Result  # noqa: E402
-from tests.integration.tvm.node_cases import collect  # noqa: E402
+from tests.integration.compiler.onnx_nodes.driver import PASSED, REJECTED, Driver, Result  # noqa: E402
+from tests.integration.workers.compilers.tvm.node_cases import collect  # noqa: E402
 
 TABLE = ROOT / "docs" / "reference" / "onnx-node-tests.md"
 _HEAD = """\

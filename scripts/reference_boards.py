@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from tinymlaas.boards import profile_files
-from tinymlaas.boards.check import load_file
 from tinymlaas.contract.device import Core, DeviceProfile, Fpu, MemoryKind, Mve
+from tinymlaas.targets import profile_files
+from tinymlaas.targets.check import load_file
 
 HEAD = """\
 # Boards shipped

@@ -6,8 +6,10 @@ import json
 import sys
 from pathlib import Path
 
-from tinymlaas.audit.affected import Affected
-from tinymlaas.audit.evidence import Evidence
+from tinymlaas.client.audit.affected import Affected
+from tinymlaas.client.audit.evidence import Evidence
+from tinymlaas.client.exporting import Exports
+from tinymlaas.client.gate.verdict import CheckReport
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.compiler import (
     Compiled,
@@ -59,8 +61,6 @@ from tinymlaas.contract.report import (
     VerifyReport,
 )
 from tinymlaas.contract.store_report import StoreReport
-from tinymlaas.exports.writing import Exports
-from tinymlaas.gate.verdict import CheckReport
 
 FOLDER = Path(__file__).parents[1] / "tinymlaas" / "contract" / "schemas"
 SCHEMAS: dict[str, type[Model]] = {

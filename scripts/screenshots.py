@@ -15,10 +15,10 @@ from typing import Any
 
 sys.path.insert(0, str(Path(__file__).parents[1]))
 
-from tests.services.browser import chromium, console, emulate
-from tests.services.farm import farm
+from tests.support.browser import chromium, console, emulate
+from tests.support.farm import farm
 from tinymlaas import Client
-from tinymlaas.workers.processes import guardian
+from tinymlaas.system import guardian
 
 ROOT = Path(__file__).parents[1]
 FOLDER = ROOT / "docs" / "screenshots"

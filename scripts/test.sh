@@ -49,4 +49,4 @@ step .venv/bin/pytest -n 5 --durations=25 ${select[@]+"${select[@]}"}
 # A farm speaks another RabbitMQ too than the one that this machine has.
 TINYMLAAS_RABBITMQ_SERVER=$(scripts/rabbitmq4.sh out/rabbitmq4)
 export TINYMLAAS_RABBITMQ_SERVER
-step .venv/bin/pytest -n 3 tests/integration/broker tests/integration/client tests/integration/farm tests/integration/rights
+step .venv/bin/pytest -n 3 tests/integration/broker tests/integration/client/amqp tests/integration/farm/jobs tests/integration/farm/rights

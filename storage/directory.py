@@ -16,9 +16,10 @@ from pathlib import Path
 from typing import TypeVar
 
 from tinymlaas.contract.errors import StoreError
-from tinymlaas.storage import files, port
+from tinymlaas.storage import port
 from tinymlaas.storage.keys import Key, checked_prefix
 from tinymlaas.storage.port import ObjectInfo, ObjectNotFound
+from tinymlaas.system import files
 
 STALE_SECONDS = 3600.0
 _FOLDER_TRIES = 20

@@ -13,9 +13,9 @@ from collections.abc import Iterator
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
-from tinymlaas import extras
 from tinymlaas.contract.errors import StoreError
 from tinymlaas.storage.port import StoreUnavailable
+from tinymlaas.system import extras
 
 if TYPE_CHECKING:
     from botocore.exceptions import ClientError

@@ -13,11 +13,9 @@ from typing import Any
 import pytest
 from hypothesis import HealthCheck, settings
 
-from tests import time_slices
-from tests.distribution import UNIT, Groups, only_computes, turn_of
-from tests.services import shared_zygotes, warm_python
-from tinymlaas import startup
-from tinymlaas.workers.processes import guardian
+from tests.support import shared_zygotes, time_slices, warm_python
+from tests.support.distribution import UNIT, Groups, only_computes, turn_of
+from tinymlaas.system import guardian, startup
 
 # Under nohup, or in the background of a script, our children would ignore them.
 signal.signal(signal.SIGHUP, signal.SIG_DFL)
@@ -47,7 +45,7 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 @pytest.hookimpl(trylast=True)
 def pytest_runtest_teardown(item: pytest.Item, nextitem: pytest.Item | None) -> None:
     """Stop RabbitMQ and the S3 server before the unit tests: idle ones still take their share."""
-    running = sys.modules.get("tests.services.running")
+    running = sys.modules.get("tests.support.running")
     if running and nextitem and UNIT in nextitem.nodeid and UNIT not in item.nodeid:
         running.close()
 

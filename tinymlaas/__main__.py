@@ -1,7 +1,7 @@
 """Starts the command line, and handles Ctrl-C from the first moment on."""
 
-from tinymlaas import startup
 from tinymlaas.cli.stopping import handle_signals
+from tinymlaas.system import startup
 
 
 def main() -> None:

@@ -1,6 +1,6 @@
 """Runs the signer, `tinymlaas.signing.signer`: ``python -m tinymlaas.signer``."""
 
-from tinymlaas import startup
+from tinymlaas.system import startup
 
 if __name__ == "__main__":
     startup.collect_seldom()

@@ -1,6 +1,6 @@
 """Runs a worker: ``python -m tinymlaas.workers --pool NAME``."""
 
-from tinymlaas import startup
+from tinymlaas.system import startup
 
 if __name__ == "__main__":
     with startup.importing():

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from benchmarks.farm_figures.figure import Figure
 from benchmarks.farm_figures.load import Client, connected
-from tests.services.farm import RunningFarm
+from tests.support.farm import RunningFarm
 from tinymlaas.contract.messages import CompileOrder, Payload
 
 ROOT = Path(__file__).parents[2]

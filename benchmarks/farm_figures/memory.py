@@ -6,8 +6,8 @@ import time
 
 from benchmarks.farm_figures.figure import Figure
 from benchmarks.farm_figures.load import Client, connected, rss_bytes
-from tests.services.farm import RunningFarm
-from tests.services.stub_compiler import Stub, model
+from tests.support.farm import RunningFarm
+from tests.support.stub_compiler import Stub, model
 from tinymlaas.broker.connection import connect
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.messages import CompileRequested, Payload, reference

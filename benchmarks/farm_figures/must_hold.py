@@ -5,13 +5,13 @@ from __future__ import annotations
 import time
 
 from benchmarks.farm_figures.figure import Figure
-from tests.integration.chaos import chaos
-from tests.integration.chaos.outcome import told
-from tests.integration.chaos.takeover import TAKEOVER_SECONDS, kill_active_scheduler
-from tests.integration.farm.desk import Desk
-from tests.services.farm import RunningFarm
-from tests.services.stub_compiler import Stub
-from tests.unit.messages.malformed import kinds
+from tests.integration.farm.chaos import chaos
+from tests.integration.farm.chaos.outcome import told
+from tests.integration.farm.chaos.takeover import TAKEOVER_SECONDS, kill_active_scheduler
+from tests.integration.farm.jobs.desk import Desk
+from tests.support.farm import RunningFarm
+from tests.support.stub_compiler import Stub
+from tests.unit.contract.malformed import kinds
 from tinymlaas.broker.topology import COMPILE_KEY, sent_by
 from tinymlaas.contract.messages import JobState
 

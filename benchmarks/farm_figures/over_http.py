@@ -11,8 +11,8 @@ from http.client import HTTPConnection
 from unittest.mock import patch
 
 from benchmarks.farm_figures.figure import Figure
-from tests.services.farm import RunningFarm
-from tests.services.stub_compiler import FAST, model
+from tests.support.farm import RunningFarm
+from tests.support.stub_compiler import FAST, model
 from tinymlaas import Client
 
 TOKEN = "a-token-for-this-benchmark"

@@ -9,9 +9,9 @@ from typing import Any
 
 from benchmarks.farm_figures.figure import Figure
 from benchmarks.farm_figures.load import Client, Sent, connected, cpu_seconds, p50_ms
-from tests.services import running
-from tests.services.farm import RunningFarm
-from tests.services.stub_compiler import Stub
+from tests.support import running
+from tests.support.farm import RunningFarm
+from tests.support.stub_compiler import Stub
 from tinymlaas.broker.topology import task_arguments
 from tinymlaas.contract.messages import CompileRequested
 from tinymlaas.storage import keys

@@ -14,9 +14,9 @@ from pathlib import Path
 
 from benchmarks.farm_figures.figure import Figure
 from benchmarks.farm_figures.load import Client, Sent, connected, cpu_seconds
-from tests.services import running
-from tests.services.farm import RunningFarm
-from tests.services.stub_compiler import Stub
+from tests.support import running
+from tests.support.farm import RunningFarm
+from tests.support.stub_compiler import Stub
 from tinymlaas.contract.messages import CompileOrder, CompileRequested, JobState
 
 _WATCHERS, _PROCESSES, _VIEWERS = 1000, 4, 200

@@ -13,8 +13,8 @@ from pathlib import Path
 import yaml
 
 from deploy.check.model import Object, Overlay
-from tinymlaas import extras
 from tinymlaas.contract.errors import Failure, UsageError
+from tinymlaas.system import extras
 
 _HERE = Path(__file__).parent
 K8S = _HERE.parent / "k8s"

@@ -14,8 +14,8 @@ from deploy.check.variables import variables
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.farm import environment as farm
 from tinymlaas.farm.policy import read_policy
-from tinymlaas.sandbox_settings import UNSAFE_VARIABLE
 from tinymlaas.settings import AMQP_VARIABLE, SIGNER_VARIABLE
+from tinymlaas.settings.sandbox import UNSAFE_VARIABLE
 
 TOKENS = ("TINYMLAAS_STATUS_TOKEN", "TINYMLAAS_API_TOKENS")
 SECRETS = (AMQP_VARIABLE, "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", *TOKENS)

@@ -17,7 +17,6 @@ from numpy.typing import NDArray
 from rich import box
 from rich.table import Table
 
-from tinymlaas.boards import catalog
 from tinymlaas.cli import stopping
 from tinymlaas.cli.output import Output
 from tinymlaas.cli.render import result as render_result
@@ -30,11 +29,12 @@ from tinymlaas.contract.errors import Failure, TinymlaasError
 from tinymlaas.contract.model import ModelFormat
 from tinymlaas.contract.report import CandidateReport, ResultStatus, RunReport
 from tinymlaas.contract.tensors import DType
-from tinymlaas.workers.models.reference import open_reference
-from tinymlaas.workers.models.tflite_summary import summarise_tflite
-from tinymlaas.workers.samples import accuracy
-from tinymlaas.workers.verify import tflm_host
-from tinymlaas.workers.verify.quantising import quantised
+from tinymlaas.models.quantising import quantised
+from tinymlaas.models.reference import open_reference
+from tinymlaas.models.samples import accuracy
+from tinymlaas.models.tflite import tflm_host
+from tinymlaas.models.tflite.summary import summarise_tflite
+from tinymlaas.targets import catalog
 
 HERE = Path(__file__).parent
 MODEL, DIGITS = HERE / "digits.onnx", HERE / "test_digits.npz"

@@ -13,7 +13,7 @@ from onnx import TensorProto, helper, numpy_helper
 
 from examples.motion.recordings import AXES, WINDOW
 from examples.motion.training import CONVOLUTIONS, Layers
-from tinymlaas.workers.models.ort import ort  # with its telemetry off
+from tinymlaas.models.onnx.ort import ort  # with its telemetry off
 
 
 def save(layers: Layers, path: Path) -> None:

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 from tests.fuzz import json_
 from tests.fuzz.bytes_ import BYTES, apply
-from tinymlaas.storage import stored_zip
+from tinymlaas.module import stored_zip
 
 _NAMES = (
     *(

@@ -8,13 +8,13 @@ from pathlib import Path
 
 from tests.fuzz.inside import UNTYPED
 from tinymlaas.contract.errors import CompilerCrashed
-from tinymlaas.workers.sandbox import calls
-from tinymlaas.workers.sandbox.step_limits import Step
+from tinymlaas.sandbox import calls
+from tinymlaas.sandbox.step_limits import Step
 
 ROOT = Path(__file__).parents[2]
 _PRELOAD = (
-    "tinymlaas.workers.models.summary",
-    "tinymlaas.workers.models.reference",
+    "tinymlaas.models.summary",
+    "tinymlaas.models.reference",
     "onnx",
     "tflite",
     "onnxruntime",

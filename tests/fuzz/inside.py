@@ -49,8 +49,8 @@ def _inspected(mutant: bytes) -> str:
 
 
 def _run(mutant: bytes) -> None:
-    from tinymlaas.workers.models.reference import open_reference
-    from tinymlaas.workers.models.summary import inspect
+    from tinymlaas.models.reference import open_reference
+    from tinymlaas.models.summary import inspect
 
     found = inspect(mutant, "mutant")
     if found.summary.macs > _MACS:

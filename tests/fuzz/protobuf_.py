@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 
 from tests.fuzz.bytes_ import BYTES, apply, interesting
-from tinymlaas.workers.models.onnx_wire import ROOT, onnx_schema
+from tinymlaas.models.onnx.wire import ROOT, onnx_schema
 
 
 @dataclass

@@ -1,6 +1,6 @@
 """A pytest plugin that keeps the messages a farm says, as seeds.
 
-``pytest -p tests.fuzz.record tests/unit/scheduler/test_service.py tests/unit/tasks`` writes the
+``pytest -p tests.fuzz.record tests/unit/scheduler/test_service.py tests/unit/workers/tasks`` writes the
 shortest and the longest of every kind to ``out/messages``; those worth it go to seeds/messages.
 """
 

@@ -71,7 +71,7 @@ def _tflite() -> dict[str, bytes]:
     from ai_edge_litert import schema_py_generated as schema
 
     from tests.unit.models.builders import pack, tflite_builder, tiny_tflite
-    from tests.unit.models.test_tflite_checks import sparse
+    from tests.unit.models.tflite.test_checks import sparse
 
     build, inputs, outputs = tflite_builder(False)
     tree = build.tree(inputs, outputs)

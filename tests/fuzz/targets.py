@@ -12,19 +12,20 @@ import numpy as np
 
 from tests.fuzz import archives_, json_, protobuf_, seeds_, tflite_
 from tests.fuzz.bytes_ import BYTES, Mutation
-from tests.unit.storage import modules
+from tests.unit.module import modules
 from tinymlaas.contract import messages, pool_messages, queue_messages, wire
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.jobs import Inspection
 from tinymlaas.contract.tensors import DType, Quantization, TensorSpec
-from tinymlaas.storage import archive, archive_changes, dsse
-from tinymlaas.storage.provenance import PAYLOAD_TYPE
-from tinymlaas.storage.signing import LocalSigner
-from tinymlaas.storage.verify import trusted_key, verify_module
-from tinymlaas.workers.models.model_limits import DEFAULT_LIMITS
-from tinymlaas.workers.models.summary import Inspected
-from tinymlaas.workers.samples import check_file, check_labelled, load_samples
-from tinymlaas.workers.sandbox import decoder, encoder, error_transfer
+from tinymlaas.models.model_limits import DEFAULT_LIMITS
+from tinymlaas.models.samples import check_file, check_labelled, load_samples
+from tinymlaas.models.summary import Inspected
+from tinymlaas.module import archive, archive_changes
+from tinymlaas.sandbox import decoder, encoder, error_transfer
+from tinymlaas.signing import dsse
+from tinymlaas.signing.keys import LocalSigner
+from tinymlaas.signing.provenance import PAYLOAD_TYPE
+from tinymlaas.signing.verify import trusted_key, verify_module
 
 
 @dataclass(frozen=True)
@@ -44,9 +45,9 @@ class Target:
 
 def _onnx(data: bytes) -> None:
     """What the walk lets pass, protobuf must read in the same way."""
-    from tinymlaas.workers.models import onnx_graph
-    from tinymlaas.workers.models.onnx_operator_sets import check_domains
-    from tinymlaas.workers.models.onnx_wire import check_onnx_wire
+    from tinymlaas.models.onnx import graph as onnx_graph
+    from tinymlaas.models.onnx.operator_sets import check_domains
+    from tinymlaas.models.onnx.wire import check_onnx_wire
 
     walked = check_onnx_wire(data, DEFAULT_LIMITS)
     model = onnx_graph.parse_onnx(data)
@@ -59,8 +60,8 @@ def _onnx(data: bytes) -> None:
 
 def _tflite(data: bytes) -> None:
     """What is verified, all of our own code may read."""
-    from tinymlaas.workers.models.file_check import sniff
-    from tinymlaas.workers.models.summary import summarise
+    from tinymlaas.models.file_check import sniff
+    from tinymlaas.models.summary import summarise
 
     summarise(data, sniff(data, "mutant.tflite"))
 
@@ -160,7 +161,7 @@ def _answer(data: bytes) -> None:
             refused = error
     try:
         error = error_transfer.decode(json.loads(data[4:]))
-    except (ValueError, RecursionError):  # as `workers.sandbox.calls` does
+    except (ValueError, RecursionError):  # as `sandbox.calls` does
         assert refused is not None
         raise refused from None
     assert all(reason.isprintable() for reason in error.reasons)
@@ -168,7 +169,7 @@ def _answer(data: bytes) -> None:
 
 def _answers() -> tuple[bytes, ...]:
     from tests.unit.models.builders import tiny_onnx
-    from tinymlaas.workers.models.summary import inspect
+    from tinymlaas.models.summary import inspect
 
     values: Sequence[object] = (
         inspect(tiny_onnx(), "m"),

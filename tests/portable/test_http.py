@@ -16,7 +16,7 @@ from tinymlaas import HttpClient
 from tinymlaas.client import FarmUnavailable
 from tinymlaas.contract.errors import Failure, UsageError, VerificationError
 from tinymlaas.signing import own_keyring
-from tinymlaas.storage.provenance import LOCAL_BUILDER
+from tinymlaas.signing.provenance import LOCAL_BUILDER
 
 TOKEN = "a-token-of-sixteen-or-more"
 

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.install.installed import UV
+from tests.integration.project.install.installed import UV
 
 PYTHON = "3.12"
 

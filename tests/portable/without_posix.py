@@ -14,7 +14,7 @@ import sys
 import types
 from pathlib import Path
 
-from tinymlaas.extras import MODULES
+from tinymlaas.system.extras import MODULES
 
 # These know both systems, and would look for the real Windows.
 LIBRARIES = (

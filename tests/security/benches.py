@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 from tinymlaas.contract.progress import Silent
+from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.storage.directory import DirectoryStore
-from tinymlaas.storage.signing import LocalSigner
 from tinymlaas.workers.build.candidate import Workbench
 from tinymlaas.workers.compilers import external_compiler
 from tinymlaas.workers.compilers.registry import Registry

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import functools
 
-from tests.services.stub_compiler import FAST, model
-from tinymlaas.boards import catalog
+from tests.support.stub_compiler import FAST, model
 from tinymlaas.contract.compiler import CompilerDescription, CompileTask
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.jobs import CandidateJob, Inspection
+from tinymlaas.models.summary import inspect
 from tinymlaas.scheduler.candidates import Candidate, job_for
-from tinymlaas.workers.models.summary import inspect
+from tinymlaas.targets import catalog
 
 BOARD = "nucleo-l4r5zi"  # linked, and run in QEMU
 

@@ -15,7 +15,7 @@ from _pytest.mark import ParameterSet
 from tests.security.hostile import NEEDLE
 from tests.security.tasks import BOARD
 from tests.security.yard import HURRY, LIMITS, Yard, opened
-from tests.services.stub_compiler import FAST
+from tests.support.stub_compiler import FAST
 from tinymlaas.contract.jobs import Outcome
 from tinymlaas.contract.report import CandidateStatus
 from tinymlaas.storage import keys
@@ -245,7 +245,7 @@ def test_output_that_runs_on_our_own_processor(yard: Yard, does: str) -> None:
 
 
 def test_what_it_packs_takes_no_name_of_ours(yard: Yard) -> None:
-    from tinymlaas.storage.archive import read_archive
+    from tinymlaas.module.archive import read_archive
 
     outcome = yard.build("extras_replace_the_manifest")
     assert outcome.archive_digest is not None

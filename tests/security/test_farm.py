@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.farm.desk import Desk
+from tests.integration.farm.jobs.desk import Desk
 from tests.security.hostile import NEEDLE, install, planted
-from tests.services.farm import farm
-from tests.services.stub_compiler import FAST, model
+from tests.support.farm import farm
+from tests.support.stub_compiler import FAST, model
 from tinymlaas.contract.messages import CompileOrder, JobState, Payload
 
 HOSTILE = {

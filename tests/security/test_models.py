@@ -17,15 +17,15 @@ import pytest
 from onnx import TensorProto, helper
 
 from tests.security.hostile import NEEDLE
-from tests.services.stub_compiler import model
+from tests.support.stub_compiler import model
 from tests.unit.models.builders import TfliteBuilder
+from tinymlaas import sandbox
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import Rejection
 from tinymlaas.contract.progress import Silent
+from tinymlaas.sandbox.step_limits import parse
 from tinymlaas.storage.memory import MemoryStore
-from tinymlaas.workers import sandbox
 from tinymlaas.workers.build.model_inspection import ModelSource, inspect_stored
-from tinymlaas.workers.sandbox.step_limits import parse
 
 
 @pytest.fixture(scope="module", autouse=True)

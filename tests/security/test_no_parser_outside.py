@@ -9,7 +9,7 @@ import sys
 from pathlib import Path
 
 from tests.unit.models.builders import tiny_onnx
-from tests.unit.scaffold.project import ROOT
+from tests.unit.project.project import ROOT
 
 # Libraries that read what users or compilers have written.
 READERS = {

@@ -12,17 +12,17 @@ from pathlib import Path
 
 from tests.security.hostile import NEEDLE, Planted, install, planted
 from tests.security.tasks import inspected, job
-from tests.services.stub_compiler import FAST
+from tests.support.stub_compiler import FAST
+from tinymlaas import sandbox
 from tinymlaas.contract.jobs import Outcome
 from tinymlaas.contract.progress import Silent
+from tinymlaas.sandbox.step_limits import parse
+from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore
-from tinymlaas.storage.signing import LocalSigner
-from tinymlaas.workers import sandbox
 from tinymlaas.workers.build.candidate import Workbench, build
 from tinymlaas.workers.compilers import external_compiler
 from tinymlaas.workers.compilers.registry import Registry
-from tinymlaas.workers.sandbox.step_limits import parse
 
 # Small, so that to reach them takes seconds; every attack that gives up by itself does so beyond.
 LIMITS = "compile.memory=512MiB,compile.files=64MiB,compile.processes=48,"

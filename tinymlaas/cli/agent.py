@@ -27,9 +27,9 @@ def agent(
     """Write the C sources that let a firmware take modules over the air."""
     from tinymlaas.client.images import own_key
     from tinymlaas.devices.export import export
-    from tinymlaas.inputs import read_input
+    from tinymlaas.signing.keys import load_public_key
     from tinymlaas.signing.trust import MAX_KEY_BYTES
-    from tinymlaas.storage.signing import load_public_key
+    from tinymlaas.system.inputs import read_input
 
     output = Output()
     trusted = [load_public_key(read_input(path, "key", MAX_KEY_BYTES)) for path in key or ()]

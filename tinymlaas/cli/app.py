@@ -14,7 +14,7 @@ from tinymlaas import __version__
 from tinymlaas.cli.errors import debugging, explain
 from tinymlaas.cli.lazy import Entry, LazyGroup
 from tinymlaas.cli.output import Output
-from tinymlaas.sandbox_settings import UNSAFE_FLAG, UNSAFE_NOTICE, UNSAFE_VARIABLE
+from tinymlaas.settings.sandbox import UNSAFE_FLAG, UNSAFE_NOTICE, UNSAFE_VARIABLE
 
 # By heading, in the order of `--help`: each command's module here, and the first line of its help.
 _COMMANDS = {
@@ -142,7 +142,7 @@ def root(
         os.environ[UNSAFE_VARIABLE] = "1"
     if context.invoked_subcommand not in _SANDBOXED:
         return
-    from tinymlaas import cache_folder
+    from tinymlaas.settings import cache_folder
 
     ending = contextlib.ExitStack()
     context.call_on_close(ending.close)

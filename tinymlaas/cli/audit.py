@@ -14,7 +14,7 @@ from tinymlaas.cli.output import Output
 from tinymlaas.contract.errors import StoreError, UsageError, one_line
 
 if TYPE_CHECKING:
-    from tinymlaas.audit.affected import Affected, Module
+    from tinymlaas.client.audit.affected import Affected, Module
     from tinymlaas.storage.port import ObjectStore
 
 _LocalOption = Annotated[
@@ -38,13 +38,13 @@ def evidence(
     as_json: JsonOption = False,
 ) -> None:
     """Test and rebuild a module; put all proof in one signed file."""
-    from tinymlaas.audit import evidence as audit
     from tinymlaas.client import modules
+    from tinymlaas.client.audit import evidence as audit
     from tinymlaas.client.delivery import check_file, write_file
-    from tinymlaas.host_system import need_linux
     from tinymlaas.settings import from_environment
     from tinymlaas.signing.ready import notice
     from tinymlaas.signing.signer_process import UserSigner
+    from tinymlaas.system.host import need_linux
 
     output = Output(as_json)
     if verify:
@@ -112,9 +112,9 @@ def recheck(
     as_json: JsonOption = False,
 ) -> None:
     """Verify the stored modules again; list those that fail."""
-    from tinymlaas.audit import recheck as audit
-    from tinymlaas.sandbox_settings import contain
+    from tinymlaas.client.audit import recheck as audit
     from tinymlaas.settings import from_environment
+    from tinymlaas.settings.sandbox import contain
 
     output = Output(as_json)
     contain()
@@ -146,7 +146,7 @@ def _named(module: Module) -> str:
 
 def _search(local: bool, *wanted: str) -> tuple[ObjectStore, Affected]:
     from tinymlaas import settings
-    from tinymlaas.audit.affected import search
+    from tinymlaas.client.audit.affected import search
     from tinymlaas.storage.directory import DirectoryStore
 
     bucket = os.environ.get(settings.BUCKET_VARIABLE)

@@ -22,8 +22,8 @@ app = typer.Typer(
 def boards(context: typer.Context, as_json: JsonOption = False) -> None:
     """List the boards known."""
     if context.invoked_subcommand is None:
-        from tinymlaas.boards import catalog
         from tinymlaas.cli.render import catalog as render_catalog
+        from tinymlaas.targets import catalog
 
         profiles = catalog.all_boards()
         output = Output(as_json)
@@ -47,8 +47,8 @@ def boards_show(
     as_json: JsonOption = False,
 ) -> None:
     """Show one board in full."""
-    from tinymlaas.boards import catalog
     from tinymlaas.cli.render import catalog as render_catalog
+    from tinymlaas.targets import catalog
 
     if as_toml and as_json:
         raise UsageError("give one of --toml and --json")
@@ -68,7 +68,7 @@ def boards_check(
     file: Annotated[Path, typer.Argument(metavar="FILE.toml", readable=False)],
 ) -> None:
     """List all mistakes of a board profile, each with its line."""
-    from tinymlaas.boards import check
+    from tinymlaas.targets import check
 
     found = check.check_file(file)
     for mistake in found:

@@ -35,7 +35,7 @@ def check(
     It prints a table in Markdown.
     """
     from tinymlaas.client import Client
-    from tinymlaas.gate import checking, verdict
+    from tinymlaas.client.gate import checking, verdict
 
     if base is not None and baseline is not None:
         raise UsageError("give --base or --baseline, not both")

@@ -7,8 +7,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from tinymlaas.boards import catalog
-from tinymlaas.boards.speed import with_time
 from tinymlaas.cli.errors import explain
 from tinymlaas.cli.output import Output
 from tinymlaas.client.compilation import compile_on
@@ -20,6 +18,8 @@ from tinymlaas.contract.progress import OnBoard
 from tinymlaas.contract.report import CandidateStatus, CompileResult
 from tinymlaas.contract.timing import NATIVE_MACHINES
 from tinymlaas.settings import from_environment
+from tinymlaas.targets import catalog
+from tinymlaas.targets.speed import with_time
 
 if TYPE_CHECKING:
     from tinymlaas.client.http_client import HttpClient
@@ -93,8 +93,8 @@ def _timed(result: CompileResult, board: DeviceProfile) -> CompileResult:
     native = chosen.status is CandidateStatus.VERIFIED and chosen.machine in NATIVE_MACHINES
     if chosen.milliseconds is not None or not native:
         return result
-    from tinymlaas.storage.archive import read_archive
-    from tinymlaas.workers.replay.stopwatch import milliseconds
+    from tinymlaas.module.archive import read_archive
+    from tinymlaas.verify.replay.stopwatch import milliseconds
 
     archive = read_archive(Path(result.module).read_bytes())
     (took,) = milliseconds([archive], from_environment().toolchain_cache)

@@ -46,8 +46,8 @@ from tinymlaas.cli.options import (
 from tinymlaas.cli.output import Output
 from tinymlaas.cli.plot import check_plot, draw_plot
 from tinymlaas.contract.errors import TinymlaasError, UsageError
-from tinymlaas.host_system import is_linux
 from tinymlaas.settings import api_url
+from tinymlaas.system.host import is_linux
 
 if TYPE_CHECKING:
     from tinymlaas.client.compilation import Answer
@@ -210,10 +210,10 @@ def _compare(
 
 
 def _profile(output: Output, module: str, board: str) -> ModuleProfile | None:
-    from tinymlaas.boards import catalog
     from tinymlaas.client.profiles import profile_of
     from tinymlaas.contract.device import Core
-    from tinymlaas.storage.archive import read_archive
+    from tinymlaas.module.archive import read_archive
+    from tinymlaas.targets import catalog
 
     archive = read_archive(Path(module).read_bytes())
     found = profile_of(archive, catalog.get(board))
@@ -278,9 +278,9 @@ def _write_report(output: Output, file: Path | None, done: Answer, farm: HttpCli
         return
     from tinymlaas.client.delivery import write_file
     from tinymlaas.settings import from_environment
-    from tinymlaas.status import report
     from tinymlaas.storage.directory import DirectoryStore
     from tinymlaas.storage.keys import LOCAL_POOL
+    from tinymlaas.web.status import report
 
     if farm is not None and done.job_id is not None and done.result.module is not None:
         page = farm.report(done.job_id)  # it takes facts from the farm's store
@@ -293,8 +293,8 @@ def _write_report(output: Output, file: Path | None, done: Answer, farm: HttpCli
 
 
 def _show_briefly(output: Output, result: CompileResult, board: str) -> None:
-    from tinymlaas.boards import catalog
     from tinymlaas.cli.render import result as render_result
+    from tinymlaas.targets import catalog
 
     device = catalog.get(board)
     output.facts(render_result.brief(result, device))

@@ -7,8 +7,8 @@ import tomllib
 from collections.abc import Iterator
 from pathlib import Path
 
-from tinymlaas.boards import profile_files
 from tinymlaas.contract.text import decoded
+from tinymlaas.targets import profile_files
 from tinymlaas.workers.compilers.built_in_table import BUILT_IN, FOR_ACCELERATORS
 
 

@@ -12,7 +12,7 @@ from tinymlaas.cli.arguments import JsonOption
 from tinymlaas.cli.fleet_options import ToOption, opened, pairs, share
 from tinymlaas.cli.output import Output
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.host_system import need_linux
+from tinymlaas.system.host import need_linux
 
 if TYPE_CHECKING:
     from tinymlaas.contract.fleet import DeviceStatus

@@ -36,7 +36,7 @@ def explain(error: Exception) -> Explanation:
     if isinstance(error, typer.TyperException):
         return _explanation("error", error.exit_code, error.format_message())
     if isinstance(error, ModuleNotFoundError):
-        from tinymlaas import extras
+        from tinymlaas.system import extras
 
         if message := extras.missing(error):
             return _explanation("error", 1, message)

@@ -12,9 +12,9 @@ from tinymlaas.cli.arguments import JsonOption, KeyOption, ModulePath
 from tinymlaas.cli.output import Output
 
 if TYPE_CHECKING:
+    from tinymlaas.client.exporting import Export
     from tinymlaas.contract.report import CompileResult
-    from tinymlaas.exports.systems import System
-    from tinymlaas.exports.writing import Export
+    from tinymlaas.module.exports.systems import System
 
 SYSTEMS = "arduino, zephyr, cmsis-pack, esp-idf, platformio, cmake or stm32cubeide"
 
@@ -37,10 +37,10 @@ def export(
 
     The module is verified first.
     """
+    from tinymlaas.client import exporting as writing
     from tinymlaas.client import modules
-    from tinymlaas.exports import writing
-    from tinymlaas.exports.package import Release
-    from tinymlaas.exports.systems import systems_named
+    from tinymlaas.module.exports.package import Release
+    from tinymlaas.module.exports.systems import systems_named
 
     output = Output(as_json)
     wanted, release = systems_named(systems), Release(version.removeprefix("v"), license)
@@ -63,8 +63,8 @@ def systems_for(names: Sequence[str], board: str) -> list[System]:
     Raises:
         Rejection: one is unknown, or does not build for the board.
     """
-    from tinymlaas.boards import catalog
-    from tinymlaas.exports.systems import systems_named
+    from tinymlaas.module.exports.systems import systems_named
+    from tinymlaas.targets import catalog
 
     systems = systems_named(names)
     for system in systems:
@@ -76,9 +76,9 @@ def export_compiled(output: Output, result: CompileResult, systems: Sequence[Sys
     """Write the packages of a module that was just compiled and verified, beside it."""
     if result.module is None or not systems:
         return
-    from tinymlaas.exports import writing
-    from tinymlaas.exports.package import Release
-    from tinymlaas.storage.archive import read_archive
+    from tinymlaas.client import exporting as writing
+    from tinymlaas.module.archive import read_archive
+    from tinymlaas.module.exports.package import Release
 
     module = Path(result.module)
     archive = read_archive(module.read_bytes())

@@ -10,7 +10,7 @@ from typing import Annotated
 import typer
 
 from tinymlaas.cli.output import Output
-from tinymlaas.host_system import need_linux
+from tinymlaas.system.host import need_linux
 
 app = typer.Typer(
     help="Run a farm on this machine, declare its queues.",

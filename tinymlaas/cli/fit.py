@@ -54,12 +54,12 @@ def fit(
 
     Sizes are estimated. The board with the least memory is usually the cheapest.
     """
-    from tinymlaas.boards import catalog
     from tinymlaas.cli.render.fit import board_fits
     from tinymlaas.client.this_machine import Machine, Question
     from tinymlaas.contract.fit import FitReport, Verdict
     from tinymlaas.contract.tensors import DType
     from tinymlaas.scheduler.fitting import cheapest_first
+    from tinymlaas.targets import catalog
 
     output = Output(as_json)
     silence_logs()
@@ -128,9 +128,9 @@ def _arguments(asked: Question) -> Wish:
 
 def estimated(machine: Machine, asked: Question) -> list[BoardFit]:
     """Return the verdict for each board shipped; boards with the same core are asked once."""
-    from tinymlaas.boards import catalog
     from tinymlaas.scheduler.fitting import Estimated
     from tinymlaas.scheduler.fitting import fit as judged
+    from tinymlaas.targets import catalog
 
     known: dict[str, list[Estimated]] = {}
     found = []
@@ -157,7 +157,7 @@ def tried(
     from tinymlaas.contract.progress import OnBoard
     from tinymlaas.contract.report import CompileResult
     from tinymlaas.scheduler.fitting import verified
-    from tinymlaas.workers.toolchains.toolchain import cannot_link
+    from tinymlaas.toolchain.cross_compilers import cannot_link
 
     arguments = _arguments(asked)
     done = []

@@ -7,8 +7,8 @@ import hashlib
 from pathlib import Path
 
 from tinymlaas.contract.errors import TinymlaasError
-from tinymlaas.sandbox_settings import contain
 from tinymlaas.settings import from_environment
+from tinymlaas.settings.sandbox import contain
 
 _LARGEST = 16 << 20  # bytes of a model; reading a larger one twice costs what this saves
 _BUILD = (
@@ -32,7 +32,7 @@ def for_building(model: Path) -> None:
             return
         summary = keys.model_summary(hashlib.sha256(model.read_bytes()).hexdigest(), "any")
         if not (from_environment().store / summary.path).parent.exists():
-            from tinymlaas.workers.sandbox.calls import import_ahead
+            from tinymlaas.sandbox.calls import import_ahead
 
             contain()
             import_ahead([f"tinymlaas.workers.{name}" for name in _BUILD])

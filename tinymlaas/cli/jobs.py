@@ -43,7 +43,7 @@ from tinymlaas.cli.options import parse_options, parse_race, parse_seconds, pars
 from tinymlaas.cli.output import Output
 from tinymlaas.contract.errors import Rejection, UnknownBoard, UsageError
 from tinymlaas.contract.patterns import BOARD
-from tinymlaas.inputs import parse_deadline, read_input
+from tinymlaas.system.inputs import parse_deadline, read_input
 
 if TYPE_CHECKING:
     from tinymlaas.client import Client
@@ -164,7 +164,7 @@ def _trace_of_environment() -> str | None:
 def _check_labelled(data: Path) -> None:
     """Refuse here what else is refused only once something has been built to judge by it."""
     from tinymlaas.contract.messages import MAX_FILE_BYTES
-    from tinymlaas.workers.samples import check_labelled
+    from tinymlaas.models.samples import check_labelled
 
     check_labelled(read_input(data, "data", MAX_FILE_BYTES), data.name)
 
@@ -174,7 +174,7 @@ def _board(text: str) -> tuple[str | None, DeviceProfile | None, tuple[str, ...]
 
     What no board here is called may be one of the farm's: its scheduler decides.
     """
-    from tinymlaas.boards import catalog
+    from tinymlaas.targets import catalog
 
     try:
         found = catalog.find(text)
@@ -374,7 +374,7 @@ def _show_end(output: Output, found: JobStatus, *, details: bool) -> None:
 
 def _known(board: str | None) -> DeviceProfile | None:
     """Return the profile of a job's board, if there is one of that name here."""
-    from tinymlaas.boards import catalog
+    from tinymlaas.targets import catalog
 
     try:
         return None if board is None else catalog.get(board)

@@ -11,7 +11,7 @@ import typer
 
 from tinymlaas.cli.arguments import JsonOption
 from tinymlaas.cli.output import Output
-from tinymlaas.inputs import parse_duration
+from tinymlaas.system.inputs import parse_duration
 
 if TYPE_CHECKING:
     from tinymlaas.contract.key_report import KeysReport
@@ -37,8 +37,8 @@ def keys() -> None:
 def show() -> None:
     """Print the public key that others need to verify your modules."""
     from tinymlaas.settings import from_environment
+    from tinymlaas.signing.key_folder import signing_key
     from tinymlaas.signing.ready import notice
-    from tinymlaas.storage.key_folder import signing_key
 
     key = signing_key(from_environment().keys)
     Output().notices(notice(key))

@@ -8,7 +8,7 @@ from typing import Any
 import typer
 from typer.core import TyperCommand, TyperGroup
 
-from tinymlaas.host_system import is_linux, need_linux
+from tinymlaas.system.host import is_linux, need_linux
 
 
 class Entry(TyperCommand):

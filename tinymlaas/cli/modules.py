@@ -20,7 +20,7 @@ from tinymlaas.cli.arguments import (
 from tinymlaas.cli.options import parse_seconds
 from tinymlaas.cli.output import Output
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.host_system import need_linux
+from tinymlaas.system.host import need_linux
 
 if TYPE_CHECKING:
     from tinymlaas.client.modules import Checked

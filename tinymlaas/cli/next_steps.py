@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from tinymlaas.contract.errors import TinymlaasError
-from tinymlaas.host_system import command_line, is_linux
+from tinymlaas.system.host import command_line, is_linux
 
 if TYPE_CHECKING:
     from tinymlaas.contract.device import DeviceProfile
@@ -52,9 +52,9 @@ def steps(
         if not quantised:
             yield f"a float model may fit as int8: {_TRY_INT8}"
         return
-    from tinymlaas.boards import catalog
     from tinymlaas.client.this_machine import Machine, Question
     from tinymlaas.contract.tensors import DType
+    from tinymlaas.targets import catalog
 
     if not quantised:
         try:

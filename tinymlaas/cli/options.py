@@ -9,7 +9,7 @@ from math import isfinite
 from typing import TYPE_CHECKING
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.inputs import parse_bytes
+from tinymlaas.system.inputs import parse_bytes
 
 if TYPE_CHECKING:
     from tinymlaas.contract.race import Race

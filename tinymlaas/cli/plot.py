@@ -28,7 +28,7 @@ def check_plot(path: Path | None) -> None:
     if path.suffix.lower() != ".png" or path.is_dir():
         raise UsageError(f"--plot {path}: name a file that ends in .png")
     if importlib.util.find_spec("matplotlib") is None:
-        from tinymlaas import extras
+        from tinymlaas.system import extras
 
         raise UsageError(f"--plot needs matplotlib: {extras.command('plot')}")
     check_directory(path.parent)

@@ -14,7 +14,7 @@ from tinymlaas.cli.fleet_options import ToOption, opened, pairs, share
 from tinymlaas.cli.output import Output
 from tinymlaas.contract.errors import Rejection, UsageError
 from tinymlaas.contract.patterns import GROUP
-from tinymlaas.inputs import parse_duration, read_input
+from tinymlaas.system.inputs import parse_duration, read_input
 
 if TYPE_CHECKING:
     from tinymlaas.contract.fleet import RolloutStatus, RolloutSummary

@@ -2,7 +2,7 @@
 
 Worker threads wait for compilers and simulators and cannot be interrupted. So nothing here waits
 for them: the main thread unwinds, the process dies, and the guardian
-(`workers.processes.guardian`) ends and removes what it had started.
+(`system.guardian`) ends and removes what it had started.
 """
 
 from __future__ import annotations

@@ -11,7 +11,7 @@ import typer
 
 from tinymlaas.cli.arguments import JsonOption
 from tinymlaas.cli.output import Output
-from tinymlaas.inputs import parse_duration
+from tinymlaas.system.inputs import parse_duration
 
 if TYPE_CHECKING:
     from tinymlaas.contract.store_report import StoreReport

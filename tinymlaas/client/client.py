@@ -41,11 +41,11 @@ from tinymlaas.contract.queue_messages import (
 )
 from tinymlaas.contract.race import Race
 from tinymlaas.contract.report import Objective
-from tinymlaas.host_system import need_linux
-from tinymlaas.inputs import read_input
 from tinymlaas.settings import FarmSettings, Settings, checked_tenant, farm_from_environment
 from tinymlaas.settings import from_environment as own_settings
 from tinymlaas.signing.trust import MAX_KEY_BYTES
+from tinymlaas.system.host import need_linux
+from tinymlaas.system.inputs import read_input
 
 if TYPE_CHECKING:
     from tinymlaas.client.fleet import Fleet

@@ -9,7 +9,6 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from tinymlaas.boards import catalog
 from tinymlaas.client import module_download
 from tinymlaas.client.client import Client
 from tinymlaas.client.delivery import check_directory
@@ -30,9 +29,10 @@ from tinymlaas.contract.report import (
     ResultStatus,
     name_of,
 )
-from tinymlaas.host_system import is_linux, need_linux
 from tinymlaas.settings import Settings, api_url, from_environment
-from tinymlaas.storage.provenance import envelope_name
+from tinymlaas.signing.provenance import envelope_name
+from tinymlaas.system.host import is_linux, need_linux
+from tinymlaas.targets import catalog
 
 if TYPE_CHECKING:
     from tinymlaas.client.http_client import HttpClient
@@ -210,7 +210,7 @@ def compile_here(
         TinymlaasError: nothing was tried: an argument is malformed, or the store cannot be used.
     """
     need_linux("compiling")
-    from tinymlaas.workers.toolchains.toolchain import check_installed
+    from tinymlaas.toolchain.cross_compilers import check_installed
 
     settings = settings or from_environment()
     check_installed(catalog.get(board).core)

@@ -7,9 +7,8 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from tinymlaas.contract.errors import Failure, UsageError
-from tinymlaas.storage import files
-from tinymlaas.storage.provenance import envelope_name
-from tinymlaas.workers.processes import guardian
+from tinymlaas.signing.provenance import envelope_name
+from tinymlaas.system import files, guardian
 
 
 def check_directory(directory: Path) -> None:

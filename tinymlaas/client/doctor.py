@@ -12,11 +12,13 @@ from functools import partial
 from pathlib import Path
 from typing import Literal
 
-from tinymlaas import extras, host_system, settings
+from tinymlaas import settings
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.errors import Failure, TinymlaasError
-from tinymlaas.sandbox_settings import UNSAFE_VARIABLE, contain
+from tinymlaas.settings.sandbox import UNSAFE_VARIABLE, contain
+from tinymlaas.system import extras
+from tinymlaas.system import host as host_system
 from tinymlaas.workers.compilers.built_in_table import BUILT_IN, FOR_ACCELERATORS
 
 Area = Literal["system", "sandbox", "toolchains", "simulators", "compilers", "farm"]
@@ -90,7 +92,7 @@ def _this_machine() -> Iterator[Finding]:
             remedy="wsl --install" if os.name == "nt" else None,
         )
         return
-    from tinymlaas.workers.processes import tool_paths
+    from tinymlaas.system import tool_paths
 
     tool_paths.chosen()  # a wrong choice is one error, not one for each tool
     contain()
@@ -115,7 +117,7 @@ def _tried(area: Area, name: str, serves: str, attempt: Callable[[], str]) -> Fi
 
 
 def _sandbox() -> str:
-    from tinymlaas.workers import sandbox
+    from tinymlaas import sandbox
 
     sandbox.check()
     if sandbox.kind() == sandbox.NONE:
@@ -126,7 +128,7 @@ def _sandbox() -> str:
 
 
 def _toolchains() -> Iterator[Finding]:
-    from tinymlaas.workers.toolchains import toolchain
+    from tinymlaas.toolchain import cross_compilers as toolchain
 
     def version(core: Core) -> str:
         toolchain.check_installed(core)
@@ -139,9 +141,9 @@ def _toolchains() -> Iterator[Finding]:
 
 
 def _simulators() -> Iterator[Finding]:
-    from tinymlaas.workers.processes import tools
-    from tinymlaas.workers.toolchains.toolchain import cores_by_toolchain, runner_of
-    from tinymlaas.workers.verify import avr_chips, machines, mspdebug
+    from tinymlaas.system import tools
+    from tinymlaas.toolchain.cross_compilers import cores_by_toolchain, runner_of
+    from tinymlaas.verify import avr_chips, machines, mspdebug
 
     served: dict[tuple[str, str], list[Core]] = {}
     for toolchain, cores in cores_by_toolchain().items():
@@ -233,7 +235,7 @@ def _by_broker() -> str:
 def _notes() -> Iterator[str]:
     if not host_system.is_linux():
         return
-    from tinymlaas.workers.processes import tool_paths
+    from tinymlaas.system import tool_paths
 
     for name in tool_paths.COMPILERS:
         if theirs := tool_paths.passed_over(name):

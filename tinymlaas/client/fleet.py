@@ -33,7 +33,7 @@ from tinymlaas.contract.fleet import (
 )
 from tinymlaas.contract.patterns import DEVICE, ROLLOUT
 from tinymlaas.contract.report import Objective
-from tinymlaas.storage import image
+from tinymlaas.module import image
 from tinymlaas.storage.fleet_store import FleetStore, Unreadable, number_of
 from tinymlaas.storage.port import ObjectNotFound
 

@@ -8,7 +8,6 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from typing import Any, Protocol
 
-from tinymlaas.boards.reported import profile_of
 from tinymlaas.client import images, module_download
 from tinymlaas.client.orders import Source
 from tinymlaas.contract.errors import Failure, Rejection, ToolchainError
@@ -16,11 +15,13 @@ from tinymlaas.contract.fleet import DeviceFacts
 from tinymlaas.contract.job_status import JobStatus
 from tinymlaas.contract.messages import JobState
 from tinymlaas.contract.report import CandidateStatus, Objective
-from tinymlaas.host_system import NeedsLinux
+from tinymlaas.module import image
+from tinymlaas.module.image import Image
 from tinymlaas.signing.trust import Trust
-from tinymlaas.storage import image, keys
-from tinymlaas.storage.image import Image
+from tinymlaas.storage import keys
 from tinymlaas.storage.port import ObjectNotFound
+from tinymlaas.system.host import NeedsLinux
+from tinymlaas.targets.reported import profile_of
 
 # The last two: the farm has made no image, and this machine cannot.
 _NO_IMAGE = (Rejection, ToolchainError, NeedsLinux)

@@ -27,19 +27,19 @@ from tinymlaas.contract.errors import UsageError, VerificationError
 from tinymlaas.contract.job_status import FetchedModule, JobStatus
 from tinymlaas.contract.messages import CompileOrder
 from tinymlaas.contract.queue_messages import MOST_LISTED, JobList
-from tinymlaas.inputs import read_input
+from tinymlaas.module.stored_zip import MAX_ARCHIVE_BYTES
 from tinymlaas.settings import (
     API_TOKEN_VARIABLE,
     API_URL_VARIABLE,
     KEYRING_VARIABLE,
     from_environment,
 )
-from tinymlaas.signing import known_farms
+from tinymlaas.signing import dsse, known_farms
+from tinymlaas.signing.keyring import MAX_KEYRING_BYTES
 from tinymlaas.signing.trust import MAX_KEY_BYTES, Trust, own_trust
-from tinymlaas.storage import dsse, keys
-from tinymlaas.storage.keyring import MAX_KEYRING_BYTES
+from tinymlaas.storage import keys
 from tinymlaas.storage.port import ObjectNotFound, checked_read
-from tinymlaas.storage.stored_zip import MAX_ARCHIVE_BYTES
+from tinymlaas.system.inputs import read_input
 
 if TYPE_CHECKING:
     from tinymlaas.client.http_fleet import HttpFleet

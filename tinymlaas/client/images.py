@@ -11,18 +11,19 @@ from tinymlaas.client.delivery import check_directory
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.image_report import ImageReport
-from tinymlaas.sandbox_settings import contain
+from tinymlaas.module import image
+from tinymlaas.module.archive import Archive
+from tinymlaas.module.image import Image
 from tinymlaas.settings import from_environment
+from tinymlaas.settings.sandbox import contain
 from tinymlaas.signing.ready import notice
 from tinymlaas.signing.signer_process import UserSigner
-from tinymlaas.storage import files, image
-from tinymlaas.storage.archive import Archive
-from tinymlaas.storage.image import Image
+from tinymlaas.system import files
 
 if TYPE_CHECKING:
     from tinymlaas.client.modules import Checked
-    from tinymlaas.storage.signing import PublicKey
-    from tinymlaas.workers.device_image.making import Made
+    from tinymlaas.signing.keys import PublicKey
+    from tinymlaas.workers.build.device_image import Made
 
 _LARGEST_VERSION = (1 << 32) - 1
 
@@ -30,7 +31,7 @@ _LARGEST_VERSION = (1 << 32) - 1
 def make(archive: Archive, address: int | None = None) -> Made:
     """Make a module's image on this machine; see `make_image`."""
     contain()
-    from tinymlaas.workers.device_image.making import make_image
+    from tinymlaas.workers.build.device_image import make_image
 
     return make_image(archive, from_environment().toolchain_cache, address)
 

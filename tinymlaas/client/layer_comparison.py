@@ -8,18 +8,18 @@ from tinymlaas.client.module_rebuild import job_again
 from tinymlaas.client.modules import Checked
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.progress import Progress
-from tinymlaas.sandbox_settings import contain
+from tinymlaas.models.tflite import tflm_host
+from tinymlaas.module.golden_vectors import decode_golden, samples_of
 from tinymlaas.settings import from_environment
+from tinymlaas.settings.sandbox import contain
 from tinymlaas.signing.signer_process import UserSigner
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore
+from tinymlaas.verify.replay import archive_run
 from tinymlaas.workers.build.candidate import Workbench
 from tinymlaas.workers.build.judging import promises_exactness
 from tinymlaas.workers.build.layer_probe import Found, Probe, can_probe
 from tinymlaas.workers.compilers.registry import discover
-from tinymlaas.workers.packing.golden_vectors import decode_golden, samples_of
-from tinymlaas.workers.replay import archive_run
-from tinymlaas.workers.verify import tflm_host
 
 
 def layers(checked: Checked, model: Path | None, progress: Progress) -> Found:

@@ -6,7 +6,7 @@ import contextlib
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 
-from tinymlaas.boards import catalog
+from tinymlaas.client.embedded.engine import REPLY, Engine
 from tinymlaas.client.events import Events, Inbox, Key
 from tinymlaas.client.orders import Source, Wish, own_order
 from tinymlaas.client.written_modules import Output
@@ -15,16 +15,16 @@ from tinymlaas.contract.errors import InvalidBoard, UnknownBoard, UsageError
 from tinymlaas.contract.messages import CompileOrder, CompileRequested, Event
 from tinymlaas.contract.names import module_name
 from tinymlaas.contract.progress import Progress
-from tinymlaas.embedded.engine import REPLY, Engine
 from tinymlaas.scheduler.candidates import AUTO
 from tinymlaas.scheduler.service import Role
 from tinymlaas.settings import LOCAL_TENANT, Settings
+from tinymlaas.signing.provenance import LOCAL_BUILDER
 from tinymlaas.signing.ready import notice
 from tinymlaas.signing.trust import Trust
+from tinymlaas.signing.verify import TrustedKey
 from tinymlaas.storage import keys
 from tinymlaas.storage.port import ObjectNotFound
-from tinymlaas.storage.provenance import LOCAL_BUILDER
-from tinymlaas.storage.verify import TrustedKey
+from tinymlaas.targets import catalog
 
 
 class LocalConnection(Events):

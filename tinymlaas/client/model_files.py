@@ -9,9 +9,9 @@ from pathlib import Path
 
 from tinymlaas.client.saved_models import pack
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.inputs import read_input
-from tinymlaas.storage.files import PLAIN
-from tinymlaas.workers.models.onnx_external_data import Range, with_external_data
+from tinymlaas.models.onnx.external_data import Range, with_external_data
+from tinymlaas.system.files import PLAIN
+from tinymlaas.system.inputs import read_input
 
 _ONE_FILE = "save the model as one file (onnx.save(onnx.load('model.onnx'), 'one.onnx'))"
 

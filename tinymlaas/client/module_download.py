@@ -17,11 +17,12 @@ from tinymlaas.contract.job_status import FetchedModule, JobStatus
 from tinymlaas.contract.messages import CompileOrder, JobState
 from tinymlaas.contract.names import symbol_prefix
 from tinymlaas.contract.patterns import BOARD
+from tinymlaas.signing import dsse
+from tinymlaas.signing.provenance import LOCAL_BUILDER, envelope_name, pool_builder
 from tinymlaas.signing.trust import Trust
-from tinymlaas.storage import dsse, keys
+from tinymlaas.signing.verify import TrustedKey, VerifiedModule, trusted_key, verify_module
+from tinymlaas.storage import keys
 from tinymlaas.storage.port import ObjectNotFound
-from tinymlaas.storage.provenance import LOCAL_BUILDER, envelope_name, pool_builder
-from tinymlaas.storage.verify import TrustedKey, VerifiedModule, trusted_key, verify_module
 
 Read = Callable[[keys.Key], bytes]
 _ARCHIVE = re.compile(r"tenants/[a-z0-9-]+/modules/([0-9a-f]{64})/module\.zip")

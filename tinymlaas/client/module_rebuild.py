@@ -13,21 +13,21 @@ from tinymlaas.contract.jobs import CandidateJob
 from tinymlaas.contract.progress import Progress, Silent
 from tinymlaas.contract.rebuild import Difference, RebuildReport
 from tinymlaas.contract.report import CandidateStatus
-from tinymlaas.sandbox_settings import contain
+from tinymlaas.models.model_limits import DEFAULT_LIMITS
+from tinymlaas.module.archive import Archive, read_archive
+from tinymlaas.module.source_digest import service_digest
 from tinymlaas.scheduler.candidates import Candidate, job_for
 from tinymlaas.settings import Settings, from_environment
+from tinymlaas.settings.sandbox import contain
+from tinymlaas.signing.provenance import ExternalParameters
 from tinymlaas.signing.signer_process import UserSigner
 from tinymlaas.storage import keys
-from tinymlaas.storage.archive import Archive, read_archive
 from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.storage.port import ObjectNotFound
-from tinymlaas.storage.provenance import ExternalParameters
 from tinymlaas.workers.build.candidate import Workbench, build
 from tinymlaas.workers.build.model_inspection import ModelSource, inspect_stored
 from tinymlaas.workers.compilers.registry import discover
-from tinymlaas.workers.models.model_limits import DEFAULT_LIMITS
-from tinymlaas.workers.source_digest import service_digest
 
 _LISTED = 20
 _LONGEST = 160

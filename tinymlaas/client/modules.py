@@ -10,32 +10,32 @@ from tinymlaas.client.delivery import check_directory
 from tinymlaas.contract.errors import UsageError, VerificationError
 from tinymlaas.contract.manifest import Verification
 from tinymlaas.contract.report import RunReport
-from tinymlaas.inputs import read_input
-from tinymlaas.sandbox_settings import contain
+from tinymlaas.models.samples import MAX_SAMPLES_BYTES, accuracy
+from tinymlaas.models.samples.labels import doubt
+from tinymlaas.models.samples.sandboxed import read_samples
+from tinymlaas.models.user_files.excerpts import UserFile
+from tinymlaas.module.archive import Archive
+from tinymlaas.module.archive_layout import write_new
+from tinymlaas.module.stored_zip import MAX_ARCHIVE_BYTES
 from tinymlaas.settings import Settings, from_environment
+from tinymlaas.settings.sandbox import contain
 from tinymlaas.signing import known_farms
-from tinymlaas.signing.trust import Trust, key_trust, keyring_trust, own_trust
-from tinymlaas.storage import files
-from tinymlaas.storage.archive import Archive
-from tinymlaas.storage.bundle import (
+from tinymlaas.signing.bundle import (
     MAX_BUNDLE_BYTES,
     bundle_name,
     check_bundle,
     envelope_in,
     sigstore_bundle,
 )
-from tinymlaas.storage.dsse import MAX_ENVELOPE_BYTES, signed_by
-from tinymlaas.storage.provenance import ExternalParameters, envelope_name
-from tinymlaas.storage.signing import PublicKey
-from tinymlaas.storage.stored_zip import MAX_ARCHIVE_BYTES
-from tinymlaas.storage.verify import verify_module
-from tinymlaas.workers.packing.archive_layout import write_new
-from tinymlaas.workers.replay import archive_run
-from tinymlaas.workers.samples import MAX_SAMPLES_BYTES, accuracy
-from tinymlaas.workers.samples.labels import doubt
-from tinymlaas.workers.samples.sandboxed import read_samples
-from tinymlaas.workers.user_files.excerpts import UserFile
-from tinymlaas.workers.verify.board.harness_export import Port, exported
+from tinymlaas.signing.dsse import MAX_ENVELOPE_BYTES, signed_by
+from tinymlaas.signing.keys import PublicKey
+from tinymlaas.signing.provenance import ExternalParameters, envelope_name
+from tinymlaas.signing.trust import Trust, key_trust, keyring_trust, own_trust
+from tinymlaas.signing.verify import verify_module
+from tinymlaas.system import files
+from tinymlaas.system.inputs import read_input
+from tinymlaas.verify.board.harness_export import Port, exported
+from tinymlaas.verify.replay import archive_run
 
 MAX_OUTPUTS_BYTES = 1 << 30
 _ZIP = b"PK"  # what an archive begins with
@@ -203,7 +203,7 @@ def replay_on_board(checked: Checked, place: str, patience: float) -> Verificati
 
 def replay_on_gpu(checked: Checked, api: str) -> Verification:
     """Run the golden inputs of a verified module by ``cuda`` or ``webgpu``; see `gpu_run`."""
-    from tinymlaas.workers.replay import gpu_run
+    from tinymlaas.verify.replay import gpu_run
 
     return gpu_run.replay_on_gpu(checked.archive, api.lower())
 

@@ -29,8 +29,8 @@ from tinymlaas.contract.quantisation import Activations
 from tinymlaas.contract.race import Race
 from tinymlaas.contract.report import Objective
 from tinymlaas.contract.wire import faults
-from tinymlaas.inputs import read_input
-from tinymlaas.workers.user_files.excerpts import UserFile
+from tinymlaas.models.user_files.excerpts import UserFile
+from tinymlaas.system.inputs import read_input
 
 _FILE_NAME = 80
 _LONGEST = timedelta(days=36_500)  # that a message takes for a deadline
@@ -209,7 +209,7 @@ def _for_farm(source: Samples, what: str, judged: bool) -> UserFile:
         return _read(source, what)
     if isinstance(source, bytes | bytearray | memoryview):
         return _read(bytes(source), what)
-    from tinymlaas.workers.samples import check_file, packed
+    from tinymlaas.models.samples import check_file, packed
 
     if isinstance(source, str | Path):
         _check_size(Path(source), what)
@@ -226,7 +226,7 @@ def _for_here(source: Samples, what: str, judged: bool) -> UserFile:
     Raises:
         UsageError: they cannot be read.
     """
-    from tinymlaas.workers.samples import MAX_SAMPLES_BYTES, packed
+    from tinymlaas.models.samples import MAX_SAMPLES_BYTES, packed
 
     if isinstance(source, str | Path):
         return UserFile.at(Path(source), what, MAX_SAMPLES_BYTES)

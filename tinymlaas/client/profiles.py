@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from pydantic import ValidationError
 
-from tinymlaas.boards import catalog, speed
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.timing import (
@@ -17,7 +16,8 @@ from tinymlaas.contract.timing import (
     Work,
 )
 from tinymlaas.contract.wire import stored
-from tinymlaas.storage.archive import Archive
+from tinymlaas.module.archive import Archive
+from tinymlaas.targets import catalog, speed
 
 
 def profile_of(archive: Archive, board: DeviceProfile) -> ModuleProfile | None:

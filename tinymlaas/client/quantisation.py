@@ -13,13 +13,13 @@ from tinymlaas.contract.errors import Failure, UsageError
 from tinymlaas.contract.model import ModelSummary
 from tinymlaas.contract.progress import Progress, Silent
 from tinymlaas.contract.quantisation import Activations, QuantisationReport
-from tinymlaas.sandbox_settings import contain
+from tinymlaas.models.model_limits import DEFAULT_LIMITS
+from tinymlaas.models.user_files.excerpts import UserFile
 from tinymlaas.settings import from_environment
+from tinymlaas.settings.sandbox import contain
 from tinymlaas.storage import keys
 from tinymlaas.storage.directory import DirectoryStore
-from tinymlaas.workers.models.model_limits import DEFAULT_LIMITS
-from tinymlaas.workers.processes import guardian
-from tinymlaas.workers.user_files.excerpts import UserFile
+from tinymlaas.system import guardian
 
 _SILENT = Silent()
 SUFFIX = {Activations.INT8: "int8", Activations.INT16X8: "int16x8"}
@@ -48,8 +48,8 @@ def quantise_file(
         Rejection: the model is not accepted or has no integer form.
         Failure: a step of ours broke.
     """
-    from tinymlaas.workers.quantise.quantised_model import Request, quantise_stored
-    from tinymlaas.workers.samples import MAX_SAMPLES_BYTES
+    from tinymlaas.models.samples import MAX_SAMPLES_BYTES
+    from tinymlaas.workers.build.quantised_model import Request, quantise_stored
 
     contain()
     store = DirectoryStore(from_environment().store)
@@ -96,12 +96,12 @@ def write_with_integer_io(
         Rejection: the model is not there, is not accepted, or has nothing to change.
         Failure: the file cannot be written.
     """
-    from tinymlaas.workers import sandbox
-    from tinymlaas.workers.models.summary import Inspected
+    from tinymlaas import sandbox
+    from tinymlaas.models.summary import Inspected
 
     contain()
     found: Inspected = sandbox.call(
-        "tinymlaas.workers.quantise.integer_io:with_integer_io",
+        "tinymlaas.compiler.integer_io:with_integer_io",
         *(read_model(model, DEFAULT_LIMITS.file_bytes), model.name, dict(shapes)),
         returns=Inspected,
         step=sandbox.Step.INSPECT,

@@ -8,7 +8,7 @@ import zipfile
 from pathlib import Path
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.inputs import read_input
+from tinymlaas.system.inputs import read_input
 
 _GRAPH = "saved_model.pb"
 _HDF5 = b"\x89HDF\r\n\x1a\n"

@@ -16,7 +16,8 @@ from tinymlaas.contract.errors import Rejection, TinymlaasError
 from tinymlaas.contract.jobs import Inspection
 from tinymlaas.contract.names import module_name, symbol_prefix
 from tinymlaas.contract.progress import Progress, Silent
-from tinymlaas.sandbox_settings import contain
+from tinymlaas.models.model_limits import DEFAULT_LIMITS
+from tinymlaas.module.source_digest import service_digest
 from tinymlaas.scheduler.candidates import (
     AUTO,
     Candidate,
@@ -27,12 +28,11 @@ from tinymlaas.scheduler.candidates import (
 )
 from tinymlaas.scheduler.fitting import Estimated
 from tinymlaas.settings import from_environment
+from tinymlaas.settings.sandbox import contain
 from tinymlaas.storage import keys
 from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.workers.build.model_inspection import ModelSource, inspect_stored
 from tinymlaas.workers.compilers.registry import Registry, discover, for_accelerators
-from tinymlaas.workers.models.model_limits import DEFAULT_LIMITS
-from tinymlaas.workers.source_digest import service_digest
 
 _THREADS = 2
 
@@ -109,7 +109,7 @@ class Machine:
 
         Raises:
             UsageError: there is no such file.
-            Rejection: the model is not accepted; see `workers.models.summary.inspect`.
+            Rejection: the model is not accepted; see `models.summary.inspect`.
         """
         data = read_model(asked.model, DEFAULT_LIMITS.file_bytes)
         model = ModelSource(sha256(data), asked.model.name, lambda: data)

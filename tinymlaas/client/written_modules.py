@@ -18,7 +18,7 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.messages import CompileOrder
 from tinymlaas.contract.names import module_name
 from tinymlaas.settings import from_environment
-from tinymlaas.storage import files
+from tinymlaas.system import files
 
 _FOLDER = "outputs"
 _KEPT = 1000  # files; the oldest go first

@@ -21,14 +21,14 @@ from tinymlaas.devices.service import Addresses, Service, Superseded
 from tinymlaas.farm.environment import pages_and_log
 from tinymlaas.farm.http_server import serve
 from tinymlaas.farm.signals import Stop, guarded
+from tinymlaas.module.source_digest import service_digest
 from tinymlaas.observability.logs import DEVICES_SERVICE, configure, get_logger
 from tinymlaas.observability.metrics import DeviceMetrics
 from tinymlaas.settings import COAP_PORT, FarmSettings
-from tinymlaas.status.application import Health, Pages
 from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.storage.fleet_store import FleetStore
 from tinymlaas.storage.observed import ObservedStore
-from tinymlaas.workers.source_digest import service_digest
+from tinymlaas.web.status.application import Health, Pages
 
 _LOOPBACK = "127.0.0.1"
 _LOOK_SECONDS = 0.2

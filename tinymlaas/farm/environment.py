@@ -10,16 +10,16 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TypeVar
 
-from tinymlaas import sandbox_settings, settings
-from tinymlaas.api import tokens
+from tinymlaas import sandbox, settings
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.patterns import POOL
 from tinymlaas.observability.log_lines import CONSOLE, FORMATS, LOG_FORMAT_VARIABLE
 from tinymlaas.observability.logs import Style
 from tinymlaas.observability.trace_settings import traces_wanted
 from tinymlaas.settings import FarmSettings, Settings
-from tinymlaas.status import access as status
-from tinymlaas.workers import sandbox
+from tinymlaas.settings import sandbox as sandbox_settings
+from tinymlaas.web.api import tokens
+from tinymlaas.web.status import access as status
 
 POOLS_VARIABLE = "TINYMLAAS_POOLS"
 POLICY_VARIABLE = "TINYMLAAS_POLICY"

@@ -15,9 +15,9 @@ from pathlib import Path
 
 from tinymlaas.contract.errors import Failure
 from tinymlaas.farm.environment import HTTP_HOST_VARIABLE
+from tinymlaas.farm.services.ports import kept_port
+from tinymlaas.farm.services.process import NotReady, ServerProcess
 from tinymlaas.farm.signals import WRONG_ENVIRONMENT
-from tinymlaas.services.ports import kept_port
-from tinymlaas.services.process import NotReady, ServerProcess
 
 _PAGE_SECONDS = 5.0
 _TAIL_BYTES = 4000

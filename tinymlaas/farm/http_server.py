@@ -12,7 +12,7 @@ import uvicorn
 from uvicorn.protocols.http.h11_impl import H11Protocol
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.status.application import Application, Pages
+from tinymlaas.web.status.application import Application, Pages
 
 _REQUEST_SECONDS = 10.0  # for a request's headers
 _SEND_SECONDS = 20.0  # in which a client must read on

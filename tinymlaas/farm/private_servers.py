@@ -9,8 +9,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tinymlaas.farm.roles import Role
-from tinymlaas.services.rabbitmq import AMQP_VARIABLE, RabbitMQ
-from tinymlaas.services.seaweedfs import SeaweedFS
+from tinymlaas.farm.services.rabbitmq import AMQP_VARIABLE, RabbitMQ
+from tinymlaas.farm.services.seaweedfs import SeaweedFS
 
 # Variables of the user that would point to other servers than the private ones.
 _FOREIGN = ("AWS_PROFILE", "AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3")

@@ -10,8 +10,6 @@ import threading
 from collections.abc import Sequence
 from dataclasses import replace
 
-from tinymlaas.api.application import Api
-from tinymlaas.boards import catalog
 from tinymlaas.broker.farm_publisher import FarmPublisher
 from tinymlaas.broker.publisher import Publisher
 from tinymlaas.broker.scheduler_source import SchedulerSource
@@ -28,6 +26,7 @@ from tinymlaas.farm.job_trail import JobTrail
 from tinymlaas.farm.policy import read_policy
 from tinymlaas.farm.signals import Stop, guarded
 from tinymlaas.farm.spans import open_tracing
+from tinymlaas.module.source_digest import service_digest
 from tinymlaas.observability.logs import SCHEDULER_SERVICE, configure, get_logger
 from tinymlaas.observability.metrics import SchedulerMetrics
 from tinymlaas.scheduler.core import Core
@@ -35,14 +34,15 @@ from tinymlaas.scheduler.in_memory import SystemClock
 from tinymlaas.scheduler.service import Ports, Role, Service
 from tinymlaas.scheduler.store import StoreLibrary
 from tinymlaas.signing.trust import signers_of
-from tinymlaas.status.access import OFF, Guard
-from tinymlaas.status.application import Health, Pages
-from tinymlaas.status.asking import Line
-from tinymlaas.status.records import Records
-from tinymlaas.status.site import Site
 from tinymlaas.storage.observed import ObservedStore
+from tinymlaas.targets import catalog
+from tinymlaas.web.api.application import Api
+from tinymlaas.web.status.access import OFF, Guard
+from tinymlaas.web.status.application import Health, Pages
+from tinymlaas.web.status.asking import Line
+from tinymlaas.web.status.records import Records
+from tinymlaas.web.status.site import Site
 from tinymlaas.workers.compilers import registry
-from tinymlaas.workers.source_digest import service_digest
 
 _LOOK_SECONDS = 0.5
 _STALE_SECONDS = 30.0

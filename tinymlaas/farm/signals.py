@@ -24,7 +24,7 @@ class Stop:
     """Handles SIGTERM, SIGINT and SIGHUP: the first asks to stop, the second to hurry, the third
     kills.
 
-    If the process dies while it works, the guardian (`workers.processes.guardian`) ends its
+    If the process dies while it works, the guardian (`system.guardian`) ends its
     children, and another process does the work.
     """
 

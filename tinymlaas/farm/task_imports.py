@@ -2,12 +2,12 @@
 
 import importlib
 
-from tinymlaas import startup
+from tinymlaas.system import startup
 
 _MODULES = (
     "tinymlaas.workers.tasks.task_process",
     "tinymlaas.workers.build.build_stages",
-    "tinymlaas.workers.device_image.making",
+    "tinymlaas.workers.build.device_image",
     "tinymlaas.farm.workbench",
 )
 

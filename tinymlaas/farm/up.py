@@ -18,8 +18,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from tinymlaas import extras, settings
-from tinymlaas.api import tokens as api
+from tinymlaas import settings
 from tinymlaas.broker.topology import Names
 from tinymlaas.contract.errors import Failure, UsageError
 from tinymlaas.contract.pool_messages import PREPARE_POOL
@@ -32,16 +31,17 @@ from tinymlaas.farm.environment import (
 from tinymlaas.farm.farm_process import FarmMember
 from tinymlaas.farm.private_servers import DIRECT, Private, isolate, private_servers
 from tinymlaas.farm.roles import SCHEDULER, Role, roles, tenant_role, worker_role
+from tinymlaas.farm.services.ports import kept_udp_ports
+from tinymlaas.farm.services.process import NotReady
+from tinymlaas.farm.services.state import locked
 from tinymlaas.farm.signals import Stop
 from tinymlaas.farm.supervision import Keeper, Kept, Say
-from tinymlaas.services.ports import kept_udp_ports
-from tinymlaas.services.process import NotReady
-from tinymlaas.services.state import locked
 from tinymlaas.settings import checked_tenant
 from tinymlaas.signing.own_keyring import KEYRING_NAME, adopt
-from tinymlaas.status import access as status
-from tinymlaas.status.access import TOKEN_VARIABLE
-from tinymlaas.storage import files
+from tinymlaas.system import extras, files
+from tinymlaas.web.api import tokens as api
+from tinymlaas.web.status import access as status
+from tinymlaas.web.status.access import TOKEN_VARIABLE
 from tinymlaas.workers.compilers import registry
 
 ENV_FILE = "env"

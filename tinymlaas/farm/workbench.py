@@ -13,11 +13,11 @@ import boto3  # noqa: F401 - loaded here, before the forks
 from tinymlaas.contract.errors import Failure
 from tinymlaas.contract.progress import Silent
 from tinymlaas.settings import Settings
+from tinymlaas.signing.keys import PublicKey
+from tinymlaas.signing.provenance import LOCAL_BUILDER, pool_builder
+from tinymlaas.signing.remote_signer import RemoteSigner
 from tinymlaas.storage.keys import LOCAL_POOL
-from tinymlaas.storage.provenance import LOCAL_BUILDER, pool_builder
-from tinymlaas.storage.remote_signer import RemoteSigner
 from tinymlaas.storage.s3 import reopen_s3
-from tinymlaas.storage.signing import PublicKey
 from tinymlaas.workers.build.candidate import Workbench
 from tinymlaas.workers.compilers import registry
 

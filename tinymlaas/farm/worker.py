@@ -19,7 +19,7 @@ from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
 
-from tinymlaas import cache_folder
+from tinymlaas import sandbox
 from tinymlaas.broker.consumer import Consumer
 from tinymlaas.broker.dramatiq_broker import QuorumBroker, finish, make_actor, make_worker
 from tinymlaas.broker.farm_publisher import FarmPublisher
@@ -42,19 +42,19 @@ from tinymlaas.farm.spans import open_tracing
 from tinymlaas.farm.stall_watch import Patience
 from tinymlaas.farm.task_trail import TaskTrail
 from tinymlaas.farm.workbench import Place
+from tinymlaas.module.source_digest import service_digest
 from tinymlaas.observability.logs import WORKER_SERVICE, configure, get_logger, identify
 from tinymlaas.observability.metrics import WorkerMetrics
-from tinymlaas.sandbox_settings import UNSAFE_NOTICE, UNSAFE_VARIABLE
+from tinymlaas.settings import cache_folder
+from tinymlaas.settings.sandbox import UNSAFE_NOTICE, UNSAFE_VARIABLE
+from tinymlaas.signing.remote_signer import RemoteSigner
 from tinymlaas.signing.signer_process import SignerProcess
-from tinymlaas.status.application import Health, Pages
 from tinymlaas.storage import keys
 from tinymlaas.storage.observed import ObservedStore
-from tinymlaas.storage.remote_signer import RemoteSigner
-from tinymlaas.workers import sandbox
+from tinymlaas.system import fork_server
+from tinymlaas.web.status.application import Health, Pages
 from tinymlaas.workers.compilers import registry
 from tinymlaas.workers.compilers.built_in_table import BUILT_IN
-from tinymlaas.workers.processes import fork_server
-from tinymlaas.workers.source_digest import service_digest
 from tinymlaas.workers.tasks.observations import STAGES, Note, What
 from tinymlaas.workers.tasks.pool_worker import Identity, Limits, PoolWorker
 from tinymlaas.workers.tasks.task_process import Opener

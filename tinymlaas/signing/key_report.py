@@ -7,9 +7,9 @@ from pathlib import Path
 
 from tinymlaas.contract.key_report import KeyRow, KeysReport
 from tinymlaas.settings import from_environment
+from tinymlaas.signing import key_folder
+from tinymlaas.signing.keyring import KeyEntry
 from tinymlaas.signing.own_keyring import KEYRING_NAME, read_keyring
-from tinymlaas.storage import key_folder
-from tinymlaas.storage.keyring import KeyEntry
 
 _UNLISTED = "unlisted"
 

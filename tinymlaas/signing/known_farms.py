@@ -1,7 +1,7 @@
 """Trusts a farm's keyring on first use and refuses another root later, as SSH does with hosts.
 
 Each farm has a file below the folder of keys, which holds its URL and the fingerprint of its root.
-The newest keyring of that root is kept by `storage.keyring_versions`.
+The newest keyring of that root is kept by `signing.keyring_versions`.
 """
 
 from __future__ import annotations
@@ -13,10 +13,11 @@ from pathlib import Path
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import StoreError, VerificationError
 from tinymlaas.settings import Settings
+from tinymlaas.signing import dsse
+from tinymlaas.signing.keyring import Keyring, open_keyring
+from tinymlaas.signing.keyring_versions import check_version, newest
 from tinymlaas.signing.trust import SEEN, Trust
-from tinymlaas.storage import dsse, files
-from tinymlaas.storage.keyring import Keyring, open_keyring
-from tinymlaas.storage.keyring_versions import check_version, newest
+from tinymlaas.system import files
 
 _FOLDER = "farms"
 

@@ -14,8 +14,8 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 from tinymlaas.contract.errors import StoreError, UsageError, VerificationError
-from tinymlaas.storage import files, key_folder
-from tinymlaas.storage.keyring import (
+from tinymlaas.signing import key_folder
+from tinymlaas.signing.keyring import (
     KeyEntry,
     Keyring,
     KeyStatus,
@@ -24,7 +24,8 @@ from tinymlaas.storage.keyring import (
     seal_keyring,
     whole_second,
 )
-from tinymlaas.storage.signing import PublicKey
+from tinymlaas.signing.keys import PublicKey
+from tinymlaas.system import files
 
 KEYRING_NAME = "keyring.json"
 _PUBLIC_MODE = 0o644

@@ -8,9 +8,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from tinymlaas.contract.errors import Rejection, VerificationError
-from tinymlaas.storage import dsse
-from tinymlaas.storage.image import is_image_header
-from tinymlaas.storage.provenance import PAYLOAD_TYPE, Statement, decode_statement, encode_statement
+from tinymlaas.module.image import is_image_header
+from tinymlaas.signing import dsse
+from tinymlaas.signing.provenance import PAYLOAD_TYPE, Statement, decode_statement, encode_statement
 
 EVIDENCE_TYPE = "application/vnd.tinymlaas.evidence+json"
 _EVIDENCE_HEAD = dsse.pae(EVIDENCE_TYPE, b"").removesuffix(b"0 ")

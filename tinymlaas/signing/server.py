@@ -11,9 +11,9 @@ from pathlib import Path
 from typing import Any
 
 from tinymlaas.contract.errors import Failure, TinymlaasError
+from tinymlaas.signing.keys import Signer
 from tinymlaas.signing.permission import Permission
-from tinymlaas.storage import files
-from tinymlaas.storage.remote_signer import (
+from tinymlaas.signing.remote_signer import (
     ASK_KEY,
     ASK_SIGNATURE,
     DONE,
@@ -23,7 +23,7 @@ from tinymlaas.storage.remote_signer import (
     read_frame,
     write_frame,
 )
-from tinymlaas.storage.signing import Signer
+from tinymlaas.system import files
 
 _REQUEST_SECONDS = 5.0  # all of a request: who is slower keeps others waiting
 _WAITING = 64  # connections that wait for their turn

@@ -23,11 +23,11 @@ from tinymlaas.observability.log_lines import (
     secrets_of,
 )
 from tinymlaas.settings import from_environment
+from tinymlaas.signing.key_folder import signing_key
 from tinymlaas.signing.permission import Permission
+from tinymlaas.signing.provenance import LOCAL_BUILDER, pool_builder
 from tinymlaas.signing.ready import Ready
 from tinymlaas.signing.server import Server, leave_nothing, listen
-from tinymlaas.storage.key_folder import signing_key
-from tinymlaas.storage.provenance import LOCAL_BUILDER, pool_builder
 
 _PR_SET_DUMPABLE = 4
 _WRONG_ENVIRONMENT = 2

@@ -12,15 +12,15 @@ import threading
 from pathlib import Path
 
 from tinymlaas.contract.errors import Failure, StoreError, TinymlaasError
-from tinymlaas.host_system import is_linux, need_linux
 from tinymlaas.observability.log_lines import LOG_FORMAT_VARIABLE
 from tinymlaas.settings import Settings
+from tinymlaas.signing.key_folder import public_key_of, signing_key
+from tinymlaas.signing.keys import PublicKey, Signer
+from tinymlaas.signing.provenance import LOCAL_BUILDER
 from tinymlaas.signing.ready import Ready
-from tinymlaas.storage.key_folder import public_key_of, signing_key
-from tinymlaas.storage.provenance import LOCAL_BUILDER
-from tinymlaas.storage.remote_signer import RemoteSigner
-from tinymlaas.storage.signing import PublicKey, Signer
-from tinymlaas.workers.processes import guardian
+from tinymlaas.signing.remote_signer import RemoteSigner
+from tinymlaas.system import guardian
+from tinymlaas.system.host import is_linux, need_linux
 
 _READY_SECONDS = 30.0
 # The only environment variables that the process gets.

@@ -8,14 +8,15 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from tinymlaas.contract.errors import StoreError, UsageError, VerificationError
-from tinymlaas.inputs import read_input
 from tinymlaas.settings import Settings
+from tinymlaas.signing import key_folder
+from tinymlaas.signing.keyring import MAX_KEYRING_BYTES, KeyStatus, open_keyring
+from tinymlaas.signing.keyring_versions import check_version
 from tinymlaas.signing.own_keyring import read_keyring
-from tinymlaas.storage import files, key_folder
-from tinymlaas.storage.keyring import MAX_KEYRING_BYTES, KeyStatus, open_keyring
-from tinymlaas.storage.keyring_versions import check_version
-from tinymlaas.storage.provenance import LOCAL_BUILDER, pool_builder
-from tinymlaas.storage.verify import TrustedKey, trusted_key
+from tinymlaas.signing.provenance import LOCAL_BUILDER, pool_builder
+from tinymlaas.signing.verify import TrustedKey, trusted_key
+from tinymlaas.system import files
+from tinymlaas.system.inputs import read_input
 
 MAX_KEY_BYTES = 1 << 16
 SEEN = "seen"  # below the folder of keys: the newest version of each keyring

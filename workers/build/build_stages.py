@@ -12,6 +12,7 @@ from typing import Any
 
 from numpy.typing import NDArray
 
+from tinymlaas import sandbox
 from tinymlaas.contract.accelerators import GPU
 from tinymlaas.contract.compiler import Compiled, Estimate
 from tinymlaas.contract.coverage import COVERAGE_PATH, Coverage
@@ -31,10 +32,27 @@ from tinymlaas.contract.manifest import (
 from tinymlaas.contract.progress import Progress
 from tinymlaas.contract.report import candidate_name
 from tinymlaas.contract.timing import WORK_PATH, ModuleWork
-from tinymlaas.storage.notice import NOTICE_PATH, notice
+from tinymlaas.models import class_names
+from tinymlaas.models.float_origin import made_from_float
+from tinymlaas.models.tflite import tflm_host
+from tinymlaas.module.archive_layout import header_path, library_path, pack
+from tinymlaas.module.golden_vectors import Golden, encode_golden
+from tinymlaas.module.materials import bill_of
+from tinymlaas.module.notice import NOTICE_PATH, notice
+from tinymlaas.module.sbom import SBOM_PATH
+from tinymlaas.sandbox import Step
 from tinymlaas.storage.port import ObjectStore
-from tinymlaas.storage.sbom import SBOM_PATH
-from tinymlaas.workers import sandbox
+from tinymlaas.toolchain import float_abi, webassembly
+from tinymlaas.toolchain.board_fit import link, object_footprint
+from tinymlaas.toolchain.cross_compilers import cannot_link, check_installed
+from tinymlaas.toolchain.firmware import CannotLink
+from tinymlaas.toolchain.footprint import with_stack
+from tinymlaas.toolchain.static_library import Library, build_library
+from tinymlaas.verify import mspdebug
+from tinymlaas.verify.machines import CannotSimulate
+from tinymlaas.verify.reference import budget
+from tinymlaas.verify.reference.runners import ModelFiles
+from tinymlaas.verify.run import RunResult, run_module
 from tinymlaas.workers.build.accelerator_work import with_accelerator
 from tinymlaas.workers.build.judging import (
     Judge,
@@ -46,23 +64,6 @@ from tinymlaas.workers.build.judging import (
 from tinymlaas.workers.build.reference_outputs import Reference, reference_of, stored_reference
 from tinymlaas.workers.build.size_estimate import check_room, hint
 from tinymlaas.workers.compilers.interface import Compiler, Output
-from tinymlaas.workers.models import class_names
-from tinymlaas.workers.packing.archive_layout import header_path, library_path, pack
-from tinymlaas.workers.packing.float_origin import made_from_float
-from tinymlaas.workers.packing.golden_vectors import Golden, encode_golden
-from tinymlaas.workers.packing.materials import bill_of
-from tinymlaas.workers.reference import budget
-from tinymlaas.workers.reference.runners import ModelFiles
-from tinymlaas.workers.sandbox import Step
-from tinymlaas.workers.toolchains import float_abi, webassembly
-from tinymlaas.workers.toolchains.board_fit import link, object_footprint
-from tinymlaas.workers.toolchains.firmware import CannotLink
-from tinymlaas.workers.toolchains.footprint import with_stack
-from tinymlaas.workers.toolchains.static_library import Library, build_library
-from tinymlaas.workers.toolchains.toolchain import cannot_link, check_installed
-from tinymlaas.workers.verify import mspdebug, tflm_host
-from tinymlaas.workers.verify.machines import CannotSimulate
-from tinymlaas.workers.verify.run import RunResult, run_module
 
 Array = NDArray[Any]
 _NO_GPU = "not executed on a GPU: 'tinymlaas verify MODULE --gpu cuda' (or webgpu) does that"
@@ -156,7 +157,7 @@ class Stages:
         reference = self._reference(files)
         self._say("running on the host")
         outputs = sandbox.call(
-            "tinymlaas.workers.verify.tflm_host:run_samples",
+            "tinymlaas.models.tflite.tflm_host:run_samples",
             *(files.static, reference.samples, len(files.summary.outputs), unlinked.arena),
             returns=list[list[Array]],
             step=Step.REFERENCE,

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from tinymlaas import sandbox
 from tinymlaas.contract.compiler import Estimate
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import DoesNotFit, Failure, Rejection, VerificationError
@@ -15,21 +16,21 @@ from tinymlaas.contract.jobs import CandidateJob, Outcome
 from tinymlaas.contract.manifest import Footprint, Level
 from tinymlaas.contract.progress import Progress
 from tinymlaas.contract.report import CandidateReport, CandidateStatus
-from tinymlaas.storage import dsse, keys
-from tinymlaas.storage.finished_work import read_finished
-from tinymlaas.storage.keys import LOCAL_POOL
-from tinymlaas.storage.port import ObjectNotFound, ObjectStore
-from tinymlaas.storage.provenance import (
+from tinymlaas.models.user_files.excerpts import UserFile
+from tinymlaas.signing import dsse
+from tinymlaas.signing.keys import PublicKey, Signer
+from tinymlaas.signing.provenance import (
     LOCAL_BUILDER,
     PAYLOAD_TYPE,
     Builder,
     ExternalParameters,
     sign_module,
 )
-from tinymlaas.storage.signing import PublicKey, Signer
-from tinymlaas.workers import sandbox
+from tinymlaas.storage import keys
+from tinymlaas.storage.finished_work import read_finished
+from tinymlaas.storage.keys import LOCAL_POOL
+from tinymlaas.storage.port import ObjectNotFound, ObjectStore
 from tinymlaas.workers.compilers.registry import Registry
-from tinymlaas.workers.user_files.excerpts import UserFile
 
 if TYPE_CHECKING:  # the stages and their imports are loaded for a build only
     from tinymlaas.workers.build.build_stages import Product
@@ -177,9 +178,9 @@ def _stored_image(data: bytes, bench: Workbench) -> str | None:
     A farm makes it because its clients may have no toolchain. A module is good without one, and
     `tinymlaas image` says why there is none.
     """
-    from tinymlaas.storage import image
-    from tinymlaas.storage.archive import read_archive
-    from tinymlaas.workers.device_image.making import COMPILERS, make_image
+    from tinymlaas.module import image
+    from tinymlaas.module.archive import read_archive
+    from tinymlaas.workers.build.device_image import COMPILERS, make_image
 
     if bench.pool not in COMPILERS:
         return None
@@ -228,7 +229,7 @@ def _plain(job: CandidateJob, status: CandidateStatus, reasons: tuple[str, ...])
 
 
 def _too_large(job: CandidateJob, error: DoesNotFit, estimate: Estimate | None) -> CandidateReport:
-    from tinymlaas.workers.toolchains.footprint import ModuleDoesNotFit
+    from tinymlaas.toolchain.footprint import ModuleDoesNotFit
 
     numbers = _numbers(error.footprint) if isinstance(error, ModuleDoesNotFit) else {}
     report = _plain(job, CandidateStatus.REJECTED, error.reasons)

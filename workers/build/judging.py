@@ -14,18 +14,7 @@ from tinymlaas.contract.errors import Failure, Rejection, TinymlaasError
 from tinymlaas.contract.jobs import CandidateJob
 from tinymlaas.contract.manifest import PARTLY_STEPWISE, STEPWISE, Layers, Numerics
 from tinymlaas.contract.model import ModelSummary
-from tinymlaas.workers.build.layer_probe import CannotProbe, Outputs, Probe, can_probe
-from tinymlaas.workers.build.reference_outputs import Reference, leeway_of
-from tinymlaas.workers.build.stepwise_proof import prove
-from tinymlaas.workers.compilers.interface import Compiler
-from tinymlaas.workers.models.onnx_quantised import rounds_between
-from tinymlaas.workers.packing.golden_vectors import Array, Golden, samples_of, stacked
-from tinymlaas.workers.reference.budget import GOLDEN_SAMPLES
-from tinymlaas.workers.reference.runners import ModelFiles
-from tinymlaas.workers.verify import tflm_host
-from tinymlaas.workers.verify.layer_differences import describe_layers
-from tinymlaas.workers.verify.machines import CannotSimulate
-from tinymlaas.workers.verify.numerics import (
+from tinymlaas.models.numerics import (
     FLOAT32_TOLERANCE,
     QUANTIZED_STEPS,
     QUANTIZED_TOLERANCE,
@@ -37,7 +26,18 @@ from tinymlaas.workers.verify.numerics import (
     value_range,
     within,
 )
-from tinymlaas.workers.verify.sample_errors import Errors, differences, sample_errors
+from tinymlaas.models.onnx.quantised import rounds_between
+from tinymlaas.models.tflite import tflm_host
+from tinymlaas.module.golden_vectors import Array, Golden, samples_of, stacked
+from tinymlaas.verify.layer_differences import describe_layers
+from tinymlaas.verify.machines import CannotSimulate
+from tinymlaas.verify.reference.budget import GOLDEN_SAMPLES
+from tinymlaas.verify.reference.runners import ModelFiles
+from tinymlaas.verify.sample_errors import Errors, differences, sample_errors
+from tinymlaas.workers.build.layer_probe import CannotProbe, Outputs, Probe, can_probe
+from tinymlaas.workers.build.reference_outputs import Reference, leeway_of
+from tinymlaas.workers.build.stepwise_proof import prove
+from tinymlaas.workers.compilers.interface import Compiler
 
 _SHOWN = 5  # wrong samples whose layers are compared
 
@@ -234,7 +234,7 @@ class Judge:
 
     def _on_integers(self) -> bool:
         """Return whether a quantised ONNX model computes the same with every C compiler."""
-        from tinymlaas.workers.compilers.program.onnx_reader.table import INTEGER_OPERATORS
+        from tinymlaas.compiler.onnx_reader.table import INTEGER_OPERATORS
 
         uses = self._summary.operators
         known = all(use.name in INTEGER_OPERATORS.get(use.dtype, ()) for use in uses)

@@ -14,23 +14,23 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from tinymlaas import sandbox
 from tinymlaas.contract.compiler import Compiled, Tap
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.errors import CompilerCrashed, Failure, Rejection, ToolchainError
 from tinymlaas.contract.jobs import CandidateJob
 from tinymlaas.contract.manifest import LayerNumerics, Layers
-from tinymlaas.workers import sandbox
+from tinymlaas.models.numerics import compare
+from tinymlaas.models.onnx.quantised import rounds_between
+from tinymlaas.module.golden_vectors import Golden, samples_of
+from tinymlaas.sandbox import Step
+from tinymlaas.toolchain.firmware import CannotLink
+from tinymlaas.toolchain.static_library import build_library
+from tinymlaas.verify.layer_differences import compare_layers, rounding, summarise
+from tinymlaas.verify.machines import CannotSimulate
+from tinymlaas.verify.reference.stepwise import Stepwise
+from tinymlaas.verify.run import run_module
 from tinymlaas.workers.compilers.interface import Compiler
-from tinymlaas.workers.models.onnx_quantised import rounds_between
-from tinymlaas.workers.models.onnx_stepwise import Stepwise
-from tinymlaas.workers.packing.golden_vectors import Golden, samples_of
-from tinymlaas.workers.sandbox import Step
-from tinymlaas.workers.toolchains.firmware import CannotLink
-from tinymlaas.workers.toolchains.static_library import build_library
-from tinymlaas.workers.verify.layer_differences import compare_layers, rounding, summarise
-from tinymlaas.workers.verify.machines import CannotSimulate
-from tinymlaas.workers.verify.numerics import compare
-from tinymlaas.workers.verify.run import run_module
 
 Array = NDArray[Any]
 Outputs = Sequence[Sequence[Array]]
@@ -119,7 +119,7 @@ class Probe:
 
     def _stepwise(self, compiled: Compiled, samples: Outputs, got: Outputs) -> Found:
         found: Stepwise = sandbox.call(
-            "tinymlaas.workers.models.onnx_stepwise:stepwise",
+            "tinymlaas.verify.reference.stepwise:stepwise",
             *(self.data, samples, compiled.taps, got),
             returns=Stepwise,
             step=Step.REFERENCE,
@@ -188,7 +188,7 @@ def tensors_of(
     data: bytes, job: CandidateJob, samples: Outputs, places: Sequence[tuple[int, int]]
 ) -> tuple[list[list[Array]], int]:
     """Return the reference's tensors at `places` for each sample, and their number in the model."""
-    from tinymlaas.workers.models.reference import open_reference, tensors_between
+    from tinymlaas.models.reference import open_reference, tensors_between
 
     task = job.task
     reference = open_reference(data, task.format, task.summary.dtype, places)

@@ -6,21 +6,21 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from tinymlaas import sandbox
 from tinymlaas.contract.digest import digest_of, sha256
 from tinymlaas.contract.errors import CompilerCrashed, UnsupportedModel
 from tinymlaas.contract.jobs import Inspection
 from tinymlaas.contract.model import ModelSummary
 from tinymlaas.contract.progress import Progress
 from tinymlaas.contract.quantisation import FloatFormat
+from tinymlaas.models.other_files import of_tensorflow
+from tinymlaas.models.quantise import libraries
+from tinymlaas.models.summary import Inspected, check_reasonable
+from tinymlaas.models.tflite.schema import IDENTIFIER
 from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import read_finished
 from tinymlaas.storage.port import ObjectStore
-from tinymlaas.workers import sandbox
-from tinymlaas.workers.models.other_files import of_tensorflow
-from tinymlaas.workers.models.summary import Inspected, check_reasonable
-from tinymlaas.workers.models.tflite_schema import IDENTIFIER
-from tinymlaas.workers.processes import guardian
-from tinymlaas.workers.quantise import libraries
+from tinymlaas.system import guardian
 
 _MOST_NOTES, _LONGEST_NOTE = 16, 1000
 
@@ -49,7 +49,7 @@ def inspect_stored(
     several signatures.
 
     Raises:
-        Rejection: the model is not accepted; see `workers.models.summary.inspect`.
+        Rejection: the model is not accepted; see `models.summary.inspect`.
         CompilerCrashed: the sandbox returned something that no inspection can find.
         StoreError: the store fails, or the model is missing from it.
     """
@@ -96,9 +96,9 @@ def _reader(data: bytes) -> tuple[str, dict[str, Any]]:
     if of_tensorflow(data):
         libraries.require(FloatFormat.KERAS)
         needs = {"step": sandbox.Step.QUANTISE, "preload": (libraries.WARM,)}
-        return "tinymlaas.workers.quantise.from_tensorflow:inspect_converted", needs
+        return "tinymlaas.models.quantise.from_tensorflow:inspect_converted", needs
     needs = {"step": sandbox.Step.INSPECT, "imports": ("tflite",) * (data[4:8] == IDENTIFIER)}
-    return "tinymlaas.workers.models.summary:inspect", needs
+    return "tinymlaas.models.summary:inspect", needs
 
 
 def check_boundary(summary: ModelSummary) -> None:

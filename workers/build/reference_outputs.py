@@ -15,31 +15,31 @@ import numpy as np
 from numpy.typing import NDArray
 from pydantic import Field, ValidationError
 
+from tinymlaas import sandbox
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.errors import CompilerCrashed, Rejection, UsageError
 from tinymlaas.contract.jobs import CandidateJob
 from tinymlaas.contract.model import ModelFormat, ModelSummary
 from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.models.user_files.npz import Npz
+from tinymlaas.models.user_files.zip_files import ZipLimits
+from tinymlaas.module.golden_vectors import Golden, samples_of
+from tinymlaas.module.source_digest import service_digest
+from tinymlaas.sandbox import Step
 from tinymlaas.storage import keys
 from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound, ObjectStore
-from tinymlaas.workers import sandbox
+from tinymlaas.verify.reference import budget
+from tinymlaas.verify.reference.budget import GOLDEN_SAMPLES
+from tinymlaas.verify.reference.jobs import Effort, Findings
+from tinymlaas.verify.reference.runners import ModelFiles
 from tinymlaas.workers.build.model_inspection import check_boundary
-from tinymlaas.workers.packing.golden_vectors import Golden, samples_of
-from tinymlaas.workers.reference import budget
-from tinymlaas.workers.reference.budget import GOLDEN_SAMPLES
-from tinymlaas.workers.reference.jobs import Effort, Findings
-from tinymlaas.workers.reference.runners import ModelFiles
-from tinymlaas.workers.sandbox import Step
-from tinymlaas.workers.source_digest import service_digest
-from tinymlaas.workers.user_files.npz import Npz
-from tinymlaas.workers.user_files.zip_files import ZipLimits
 
 _FACTS = "facts"
 _BESIDES_BYTES = 2048  # for each array: its header, its directory entries, and all of `Facts`
 _LIBRARIES = ("onnx", "onnxruntime", "ai-edge-litert", "tflite-micro", "numpy")
 _IMPORTS = {
-    ModelFormat.ONNX: ("tinymlaas.workers.models.ort", "onnx.reference.ops"),
+    ModelFormat.ONNX: ("tinymlaas.models.onnx.ort", "onnx.reference.ops"),
     ModelFormat.TFLITE: ("ai_edge_litert.interpreter", "tflite_micro", "tflite"),
 }
 
@@ -134,7 +134,7 @@ def leeway_of(files: ModelFiles, name: str, vectors: Golden, *, sequence: bool) 
 
 def _call(function: str, files: ModelFiles, *arguments: Any, returns: Any = Findings) -> Any:
     return sandbox.call(
-        f"tinymlaas.workers.reference.jobs:{function}",
+        f"tinymlaas.verify.reference.jobs:{function}",
         files,
         *arguments,
         returns=returns,

@@ -13,9 +13,14 @@ import numpy as np
 from tinymlaas.contract.coverage import SampleCheck
 from tinymlaas.contract.errors import Failure, Rejection
 from tinymlaas.contract.jobs import CandidateJob
+from tinymlaas.models.samples.sandboxed import read_samples
+from tinymlaas.models.user_files.excerpts import UserFile
+from tinymlaas.module.archive import Archive, read_archive
+from tinymlaas.module.golden_vectors import Array, decode_golden
 from tinymlaas.storage import keys
 from tinymlaas.storage.accuracies import check_key, known_check
-from tinymlaas.storage.archive import Archive, read_archive
+from tinymlaas.verify.reference import budget
+from tinymlaas.verify.replay.archive_run import ends_of, run_archive
 from tinymlaas.workers.build.candidate import Workbench
 from tinymlaas.workers.build.judging import (
     Judge,
@@ -24,11 +29,6 @@ from tinymlaas.workers.build.judging import (
     unvaried,
 )
 from tinymlaas.workers.build.reference_outputs import model_files, reference_for
-from tinymlaas.workers.packing.golden_vectors import Array, decode_golden
-from tinymlaas.workers.reference import budget
-from tinymlaas.workers.replay.archive_run import ends_of, run_archive
-from tinymlaas.workers.samples.sandboxed import read_samples
-from tinymlaas.workers.user_files.excerpts import UserFile
 
 _READ_BYTES, _MOST_READ = 64 << 20, 50_000
 

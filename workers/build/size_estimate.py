@@ -5,8 +5,8 @@ from __future__ import annotations
 from tinymlaas.contract.compiler import CompileTask, Estimate
 from tinymlaas.contract.device import CapabilityClass, MemoryKind
 from tinymlaas.contract.errors import DoesNotFit, Failure, UnsupportedModel
+from tinymlaas.toolchain.footprint import kilobytes
 from tinymlaas.workers.compilers.interface import Compiler
-from tinymlaas.workers.toolchains.footprint import kilobytes
 
 
 def check_room(estimate: Estimate, target: CapabilityClass) -> None:

@@ -7,9 +7,9 @@ from dataclasses import dataclass
 
 from tinymlaas.contract.errors import Failure
 from tinymlaas.contract.manifest import Layers
+from tinymlaas.models.numerics import compare, tolerances, unrounded, within
 from tinymlaas.workers.build.layer_probe import CannotProbe, OtherNumbers, Outputs, Probe, can_probe
 from tinymlaas.workers.build.reference_outputs import Reference
-from tinymlaas.workers.verify.numerics import compare, tolerances, unrounded, within
 
 _IN_FLOAT = "--compiler tvm --option integer-onnx=off computes in float32, as the reference does"
 

@@ -7,15 +7,15 @@ import os
 from pathlib import Path
 from typing import Protocol, cast
 
+from tinymlaas import sandbox
 from tinymlaas.contract.compiler import CompilerDescription, CompileTask, Estimate, Support
-from tinymlaas.workers import sandbox
+from tinymlaas.module.source_digest import source_digest
+from tinymlaas.sandbox import Step
+from tinymlaas.sandbox.job_files import Files
 from tinymlaas.workers.compilers.interface import UNSUPPORTED_FILE, Output, task_files
 from tinymlaas.workers.compilers.output_check import read_compiled, read_unsupported
-from tinymlaas.workers.sandbox import Step
-from tinymlaas.workers.sandbox.job_files import Files
-from tinymlaas.workers.source_digest import source_digest
 
-_PROGRAM = "tinymlaas.workers.compilers.program"
+_PROGRAM = "tinymlaas.compiler"
 
 
 class _Plugin(Protocol):
@@ -114,7 +114,7 @@ class BuiltInCompiler:
 
     def _imports(self, task: CompileTask) -> tuple[str, ...]:
         """Return the modules that a job finds imported, and see to it that this is quick."""
-        from tinymlaas.workers.compilers.program.c_templates import precompile
+        from tinymlaas.compiler.c_templates import precompile
 
         precompile()
         library = task.format.value  # each format's is named after it

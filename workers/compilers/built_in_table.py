@@ -30,7 +30,7 @@ BUILT_IN = {
         "tvm",
         (
             "tvm",
-            "tinymlaas.workers.compilers.tvm.onnx_operators.table",
+            "tinymlaas.models.onnx.operators.table",
             "tinymlaas.workers.compilers.tvm.onnx_to_relax",
             "tinymlaas.workers.compilers.tvm.supplied_steps",
         ),

@@ -9,11 +9,13 @@ from typing import Annotated
 
 from pydantic import Field, ValidationError
 
+from tinymlaas import sandbox
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.compiler import CompilerDescription, CompileTask, Estimate, Support
 from tinymlaas.contract.errors import CompilerCrashed, UsageError
 from tinymlaas.contract.text import decoded
-from tinymlaas.workers import sandbox
+from tinymlaas.sandbox import Step
+from tinymlaas.sandbox.job_files import Files
 from tinymlaas.workers.compilers.external_job import Ended
 from tinymlaas.workers.compilers.interface import EXIT_UNSUPPORTED, Output, task_files
 from tinymlaas.workers.compilers.output_check import (
@@ -22,8 +24,6 @@ from tinymlaas.workers.compilers.output_check import (
     read_unsupported,
     shortened,
 )
-from tinymlaas.workers.sandbox import Step
-from tinymlaas.workers.sandbox.job_files import Files
 
 CONFIG_FILE = "compiler.toml"
 _ASK_SECONDS = 30.0

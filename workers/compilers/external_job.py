@@ -11,10 +11,10 @@ from pathlib import Path
 from typing import IO
 
 from tinymlaas.contract.errors import CompilerCrashed
+from tinymlaas.sandbox import job_files
+from tinymlaas.sandbox.job_files import Files
+from tinymlaas.system import guardian
 from tinymlaas.workers.compilers.interface import MAX_JSON_BYTES, TASK_FILE
-from tinymlaas.workers.processes import guardian
-from tinymlaas.workers.sandbox import job_files
-from tinymlaas.workers.sandbox.job_files import Files
 
 TASK, OUT = Path("task"), Path("out")
 MAX_OUTPUT_BYTES = 512 << 20

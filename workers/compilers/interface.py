@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Protocol
 
-from tinymlaas.workers.sandbox.job_files import Files
+from tinymlaas.sandbox.job_files import Files
 
 if TYPE_CHECKING:  # see `external_job`
     from tinymlaas.contract.compiler import (

@@ -16,13 +16,13 @@ from tinymlaas.contract.compiler import (
     Unsupported,
 )
 from tinymlaas.contract.errors import CompilerCrashed, UnsupportedModel, one_line
+from tinymlaas.sandbox.job_files import Files
 from tinymlaas.workers.compilers.interface import (
     COMPILED_FILE,
     MAX_JSON_BYTES,
     UNSUPPORTED_FILE,
     Output,
 )
-from tinymlaas.workers.sandbox.job_files import Files
 
 _MOST_REASONS, _LONGEST_REASON = 20, 400
 

@@ -7,8 +7,8 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from tinymlaas import extras
 from tinymlaas.contract.errors import CompilerCrashed, UsageError
+from tinymlaas.system import extras
 from tinymlaas.workers.compilers import external_compiler
 from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler
 from tinymlaas.workers.compilers.built_in_table import BUILT_IN, FOR_ACCELERATORS, BuiltIn

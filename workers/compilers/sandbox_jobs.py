@@ -10,9 +10,9 @@ from typing import Any
 
 from tinymlaas.contract.compiler import Compiled, CompileTask, Estimate, Unsupported
 from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.sandbox.job_files import Files
 from tinymlaas.workers.compilers.external_job import OUT, TASK, read_out, write_task
 from tinymlaas.workers.compilers.interface import COMPILED_FILE, TASK_FILE, UNSUPPORTED_FILE
-from tinymlaas.workers.sandbox.job_files import Files
 
 
 def compile_built_in(module: str, task: Files, variables: Mapping[str, str]) -> Files:

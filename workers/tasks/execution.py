@@ -19,12 +19,12 @@ from tinymlaas.contract.pool_messages import (
 )
 from tinymlaas.contract.report import CandidateStatus
 from tinymlaas.contract.timing import Times
+from tinymlaas.models.user_files.excerpts import UserFile
 from tinymlaas.storage import keys
 from tinymlaas.storage.observed import ObservedStore
 from tinymlaas.workers.build.candidate import OtherCompiler, Workbench, build, module_of
 from tinymlaas.workers.build.model_inspection import ModelSource, inspect_stored
 from tinymlaas.workers.tasks.task_end import end_of
-from tinymlaas.workers.user_files.excerpts import UserFile
 
 # Faults of the store itself, after which another try may succeed. A damaged object is none.
 _STORE_AWAY = {"unavailable", "refused"}
@@ -91,7 +91,7 @@ def _inspect(work: InspectTask, service: str, bench: Workbench) -> Inspection:
 
 
 def _quantise(work: QuantiseTask, seconds: float, bench: Workbench) -> object:
-    from tinymlaas.workers.quantise.quantised_model import Request, quantise_stored
+    from tinymlaas.workers.build.quantised_model import Request, quantise_stored
 
     model, samples = _file(work.model, bench), _file(work.samples, bench)
     request = Request(
@@ -119,7 +119,7 @@ def _judge(work: JudgeTask, service: str, bench: Workbench) -> dict[str, object]
 
 
 def _accuracy(work: JudgeTask, service: str, bench: Workbench) -> float:
-    from tinymlaas.workers.replay.accuracy import accuracy_of
+    from tinymlaas.verify.replay.accuracy import accuracy_of
 
     bench.progress.stage(work.module[:12], "running labelled samples")
     found = accuracy_of(
@@ -135,7 +135,7 @@ def _accuracy(work: JudgeTask, service: str, bench: Workbench) -> float:
 
 
 def _time(work: TimeTask, bench: Workbench) -> Times:
-    from tinymlaas.workers.replay.stopwatch import times_of
+    from tinymlaas.verify.replay.stopwatch import times_of
 
     return times_of(work.modules, bench.store, bench.toolchain_cache, bench.pool)
 

@@ -8,10 +8,10 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import NamedTuple
 
+from tinymlaas import sandbox
 from tinymlaas.contract.errors import TinymlaasError
+from tinymlaas.signing.keys import PublicKey, Signer
 from tinymlaas.storage.observed import ObservedStore
-from tinymlaas.storage.signing import PublicKey, Signer
-from tinymlaas.workers import sandbox
 from tinymlaas.workers.build.candidate import Workbench
 
 # All stages of a task. There are few, as each is the value of a metric's label.

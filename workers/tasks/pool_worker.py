@@ -39,10 +39,10 @@ from tinymlaas.contract.pool_messages import (
     WorkerStanding,
 )
 from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, parse, stored
-from tinymlaas.recent_values import RecentValues
 from tinymlaas.storage import keys
 from tinymlaas.storage.port import ObjectNotFound, ObjectStore
-from tinymlaas.workers.processes import fork_server
+from tinymlaas.system import fork_server
+from tinymlaas.system.recent_values import RecentValues
 from tinymlaas.workers.tasks.observations import Note
 from tinymlaas.workers.tasks.task_end import checked, end_of
 from tinymlaas.workers.tasks.task_process import Opener, Watch, run_task

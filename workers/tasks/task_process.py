@@ -21,12 +21,12 @@ from multiprocessing.connection import Connection
 from pathlib import Path
 from typing import Any
 
+from tinymlaas import sandbox
 from tinymlaas.contract.pool_messages import MAX_TAIL, PoolTask, TaskEnd, TaskStatus
 from tinymlaas.contract.progress import Silent
-from tinymlaas.workers import sandbox
+from tinymlaas.system import fork_server, guardian
+from tinymlaas.system.fork_server import last_line, launch
 from tinymlaas.workers.build.candidate import Workbench
-from tinymlaas.workers.processes import fork_server, guardian
-from tinymlaas.workers.processes.fork_server import last_line, launch
 from tinymlaas.workers.tasks.execution import perform
 from tinymlaas.workers.tasks.observations import Note, What, noted
 from tinymlaas.workers.tasks.task_end import end_of

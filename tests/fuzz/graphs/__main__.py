@@ -23,7 +23,7 @@ from tests.fuzz.__main__ import OUT
 from tests.fuzz.graphs import cases
 from tests.fuzz.graphs.cases import CRASHED, FAULTS, NO_REFERENCE, REFUSED, Case, Verdict
 from tests.fuzz.graphs.shrinking import shrunk
-from tinymlaas import startup
+from tinymlaas.system import startup
 
 _APART = 1_000_000
 _SECONDS = 60  # of the processor, for one case

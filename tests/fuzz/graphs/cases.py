@@ -11,22 +11,22 @@ from pathlib import Path
 
 import numpy as np
 
-from tests import libraries
 from tests.fuzz.graphs import onnx_moves, tflite_moves
 from tests.fuzz.graphs.comparison import difference
 from tests.fuzz.graphs.graph import Graph, NoReference
 from tests.fuzz.graphs.tflite_graph import TfliteGraph
-from tests.integration.cmsis_nn.simulate import CORES
-from tests.unit.cmsis_nn.running import Oracle
+from tests.integration.compiler.operators.simulate import CORES
+from tests.support import libraries
+from tests.unit.compiler.operators.running import Oracle
 from tinymlaas.contract.compiler import Compiled, CompileTask
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.errors import Rejection, UnsupportedModel
+from tinymlaas.models.summary import inspect
+from tinymlaas.sandbox import job_files
+from tinymlaas.toolchain.static_library import build_library
+from tinymlaas.verify.run import run_module
 from tinymlaas.workers.compilers.cmsis_nn import plugin as cmsis_nn
 from tinymlaas.workers.compilers.tvm import plugin as tvm
-from tinymlaas.workers.models.summary import inspect
-from tinymlaas.workers.sandbox import job_files
-from tinymlaas.workers.toolchains.static_library import build_library
-from tinymlaas.workers.verify.run import run_module
 
 RIGHT, REFUSED, NO_REFERENCE = "right", "refused", "no reference"
 WRONG, CRASHED, UNEXPLAINED = "wrong", "crashed", "refused without a cause"

@@ -8,7 +8,7 @@ import numpy as np
 from onnx import TensorProto, helper, numpy_helper
 
 from tests.fuzz.graphs.graph import Graph, Grower, Node, NoReference, fitted, symmetric
-from tinymlaas.workers.models.ort import ort  # with its telemetry off
+from tinymlaas.models.onnx.ort import ort  # with its telemetry off
 
 _ROUNDING = ("QuantizeLinear", "DynamicQuantizeLinear", "QLinearConv", "QLinearMatMul")
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 import pika
 import pytest
 
-from tests.services.fixtures import amqp_url, own_rabbitmq  # noqa: F401
+from tests.support.fixtures import amqp_url, own_rabbitmq  # noqa: F401
 from tinymlaas.broker.declaration import declare, remove
 from tinymlaas.broker.topology import Names, topology
 

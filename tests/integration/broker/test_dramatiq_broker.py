@@ -14,13 +14,13 @@ import pika.exceptions
 import pytest
 
 from tests.integration.broker.helpers import count, opened, to, until
-from tests.services import warm_python
-from tests.unit.scaffold.project import ROOT
+from tests.support import warm_python
+from tests.unit.project.project import ROOT
 from tinymlaas.broker.connection import connect
 from tinymlaas.broker.dramatiq_broker import QuorumBroker, make_worker, task_message, text_of
 from tinymlaas.broker.errors import BrokerError
 from tinymlaas.broker.topology import Names, topology
-from tinymlaas.services.rabbitmq import RabbitMQ
+from tinymlaas.farm.services.rabbitmq import RabbitMQ
 
 
 @contextlib.contextmanager

@@ -26,7 +26,7 @@ from tinymlaas.broker.scheduler_source import SchedulerSource
 from tinymlaas.broker.subscriptions import events_of, kills_of
 from tinymlaas.broker.topology import REQUEST_DELIVERIES, TASK_DELIVERIES, Names, Queue, topology
 from tinymlaas.contract.delivery import Delivery
-from tinymlaas.services.rabbitmq import RabbitMQ
+from tinymlaas.farm.services.rabbitmq import RabbitMQ
 
 
 def test_declaring_twice_is_harmless_and_a_difference_is_named(amqp_url: str, names: Names) -> None:

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from tests.services import warm_python
+from tests.support import warm_python
 
 
 @dataclass(frozen=True)

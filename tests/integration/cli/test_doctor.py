@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from tests.integration.cli.runner import Cli
-from tests.integration.toolchains.test_own_toolchain import VERSION, toolchain
-from tests.unit.scaffold.project import ROOT
+from tests.integration.toolchain.test_own_toolchain import VERSION, toolchain
+from tests.unit.project.project import ROOT
 from tinymlaas.client import doctor
 
 

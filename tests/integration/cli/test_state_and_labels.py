@@ -8,12 +8,12 @@ import onnx
 import pytest
 from onnx import helper
 
-from tests.unit.cmsis_nn.options import AddOptions, VarHandleOptions
-from tests.unit.cmsis_nn.schema import Model, Op, T
-from tinymlaas.storage.archive import read_archive
-from tinymlaas.workers.device_image.making import make_image
-from tinymlaas.workers.models.ort import ort
-from tinymlaas.workers.replay.archive_run import may_keep_state, run_archive
+from tests.unit.compiler.operators.options import AddOptions, VarHandleOptions
+from tests.unit.compiler.operators.schema import Model, Op, T
+from tinymlaas.models.onnx.ort import ort
+from tinymlaas.module.archive import read_archive
+from tinymlaas.verify.replay.archive_run import may_keep_state, run_archive
+from tinymlaas.workers.build.device_image import make_image
 
 BOARD = ("--board", "nucleo-l4r5zi")
 VOTES = np.array([[0, 3, 0], [1, 0, 0], [0, 0, 2], [4, 0, 0]], np.int8)

@@ -15,11 +15,11 @@ from aiocoap import Message
 from tests.integration.devices.lines import Line, pumping
 from tinymlaas.contract.device import CapabilityClass, Core, FloatAbi, Fpu
 from tinymlaas.devices.simulation import AGENT, digits_of
-from tinymlaas.storage.signing import PublicKey
-from tinymlaas.workers.toolchains import linker_scripts
-from tinymlaas.workers.toolchains.firmware import startup_sources
-from tinymlaas.workers.toolchains.toolchain import toolchain_for
-from tinymlaas.workers.verify.machines import qemu_machines
+from tinymlaas.signing.keys import PublicKey
+from tinymlaas.toolchain import linker_scripts
+from tinymlaas.toolchain.cross_compilers import toolchain_for
+from tinymlaas.toolchain.firmware import startup_sources
+from tinymlaas.verify.machines import qemu_machines
 
 M4 = CapabilityClass(core=Core.CORTEX_M4, fpu=Fpu.SINGLE, dsp=True, float_abi=FloatAbi.HARD)
 _END, _ESCAPE = b"\xc0", b"\xdb"

@@ -9,14 +9,14 @@ import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from tests.services.farm import FarmProcess
+from tests.support.farm import FarmProcess
 from tinymlaas.client.fleet import Fleet
 from tinymlaas.contract.fleet import DeviceStatus, RolloutPlan, RolloutStatus
 from tinymlaas.devices.simulation import Devices
-from tinymlaas.services.ports import free_ports
+from tinymlaas.farm.services.ports import free_ports
+from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.storage.fleet_store import FleetStore
-from tinymlaas.storage.signing import LocalSigner
 
 
 class Site:

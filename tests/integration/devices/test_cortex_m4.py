@@ -11,12 +11,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.device_image.test_images import module
 from tests.integration.devices.boards import Board, firmware
 from tests.integration.devices.fleets import Site
+from tests.integration.module.image.test_images import module
 from tests.unit.devices.images import signed
-from tinymlaas.storage.signing import LocalSigner
-from tinymlaas.workers.device_image.making import make_image
+from tinymlaas.signing.keys import LocalSigner
+from tinymlaas.workers.build.device_image import make_image
 
 
 @pytest.fixture(params=["switcher", "freertos", "threadx"])

@@ -13,7 +13,7 @@ from tests.integration.devices.lines import Line, SecureLine, relay
 from tests.unit.devices import images
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.fleet import DeviceCounts
-from tinymlaas.storage.image import Image
+from tinymlaas.module.image import Image
 
 GROUPS = ("1", "100%")
 

@@ -10,8 +10,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from tests.integration.build.networks import five_layers
-from tests.services.farm import farm
+from tests.integration.workers.build.networks import five_layers
+from tests.support.farm import farm
 from tinymlaas import Client, HttpClient, RolloutPlan
 from tinymlaas.broker.connection import connect
 from tinymlaas.client import images, modules
@@ -19,7 +19,7 @@ from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import ToolchainError
 from tinymlaas.contract.fleet import DeviceCounts, RolloutChanged
 from tinymlaas.devices.simulation import Devices
-from tinymlaas.storage import image
+from tinymlaas.module import image
 
 TOKEN = "the-token-of-the-tenant"
 

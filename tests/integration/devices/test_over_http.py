@@ -7,13 +7,13 @@ from types import SimpleNamespace
 from typing import Any
 
 from tests.integration.devices.fleets import Site
-from tests.services.http_api import Http
-from tests.unit.api.test_requests import ACME, served
+from tests.support.http_api import Http
 from tests.unit.devices import images
-from tests.unit.status.facts import Farm
-from tests.unit.status.test_pages import text_of
-from tinymlaas.status.fleets import Fleets
+from tests.unit.web.api.test_requests import ACME, served
+from tests.unit.web.status.facts import Farm
+from tests.unit.web.status.test_pages import text_of
 from tinymlaas.storage.directory import DirectoryStore
+from tinymlaas.web.status.fleets import Fleets
 
 
 def test_a_good_and_a_bad_rollout(site: Site, simulator: Path, tmp_path: Path) -> None:

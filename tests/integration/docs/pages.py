@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from tests.unit.scaffold.project import ROOT
+from tests.unit.project.project import ROOT
 
 FENCE = re.compile(r"^( *)```(\w+)\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
 # What sets up a machine, and takes the whole clone: the tests run in what it has set up.

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from tests.integration.docs.pages import blocks, environment_of, missing, newcomer, run, steps
-from tests.unit.gate.test_gate import commit
-from tests.unit.scaffold.project import ROOT
-from tinymlaas.workers.processes import guardian
+from tests.unit.client.gate.test_gate import commit
+from tests.unit.project.project import ROOT
+from tinymlaas.system import guardian
 
 SECONDS = 900.0
 

@@ -15,11 +15,11 @@ import pytest
 
 from tests.integration.sandbox import test_sandbox as forked
 from tests.integration.sandbox.test_sandbox import SMALL, facts, job
-from tests.unit.scaffold.project import ROOT
+from tests.unit.project.project import ROOT
+from tinymlaas import sandbox
 from tinymlaas.contract.errors import CompilerCrashed
-from tinymlaas.workers import sandbox
-from tinymlaas.workers.sandbox import Step, calls
-from tinymlaas.workers.sandbox.step_limits import DEFAULTS
+from tinymlaas.sandbox import Step, calls
+from tinymlaas.sandbox.step_limits import DEFAULTS
 
 
 def without_nesting(folder: Path) -> str:

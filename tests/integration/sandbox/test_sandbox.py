@@ -15,11 +15,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.scaffold.project import ROOT
+from tests.unit.project.project import ROOT
+from tinymlaas import sandbox
 from tinymlaas.contract.errors import CompilerCrashed, Failure, UnsupportedModel
-from tinymlaas.workers import sandbox
-from tinymlaas.workers.sandbox import Step, calls
-from tinymlaas.workers.sandbox.step_limits import DEFAULTS
+from tinymlaas.sandbox import Step, calls
+from tinymlaas.sandbox.step_limits import DEFAULTS
 
 _MIB = 1 << 20
 SMALL = replace(

@@ -19,10 +19,10 @@ from tests.security.forged.world import (
     sampled_flips,
     verified,
 )
-from tests.unit.storage import modules
-from tinymlaas.storage import stored_zip
-from tinymlaas.storage.archive import MANIFEST_PATH, encode_manifest, read_archive
-from tinymlaas.storage.sbom import SBOM_PATH
+from tests.unit.module import modules
+from tinymlaas.module import stored_zip
+from tinymlaas.module.archive import MANIFEST_PATH, encode_manifest, read_archive
+from tinymlaas.module.sbom import SBOM_PATH
 
 CONTENTS = {**MEMBERS, MANIFEST_PATH: stored_zip.read(ARCHIVE)[MANIFEST_PATH]}
 

@@ -34,12 +34,12 @@ from tests.security.forged.world import (
     trusting,
     verified,
 )
-from tests.unit.storage.keyrings import entry
+from tests.unit.signing.keyrings import entry
 from tinymlaas.contract.errors import VerificationError
-from tinymlaas.storage import dsse
-from tinymlaas.storage.keyring import KEYRING_TYPE
-from tinymlaas.storage.provenance import LOCAL_BUILDER, PAYLOAD_TYPE
-from tinymlaas.storage.signing import LocalSigner
+from tinymlaas.signing import dsse
+from tinymlaas.signing.keyring import KEYRING_TYPE
+from tinymlaas.signing.keys import LocalSigner
+from tinymlaas.signing.provenance import LOCAL_BUILDER, PAYLOAD_TYPE
 
 ORDER = 0xFFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632551
 SIGNATURE = base64.b64decode(json.loads(ENVELOPE)["signatures"][0]["sig"])

@@ -25,14 +25,14 @@ from tests.security.forged.world import (
     trusting,
     verified,
 )
-from tests.unit.storage.keyrings import DAY, NOW, ROOT, entry, keyring, retiring, revoked
+from tests.unit.signing.keyrings import DAY, NOW, ROOT, entry, keyring, retiring, revoked
 from tinymlaas.contract.digest import canonical_json
 from tinymlaas.contract.errors import VerificationError
-from tinymlaas.storage import dsse
-from tinymlaas.storage.bundle import check_bundle, envelope_in, sigstore_bundle
-from tinymlaas.storage.keyring import KEYRING_TYPE, Keyring, merged, open_keyring, seal_keyring
-from tinymlaas.storage.keyring_versions import check_version
-from tinymlaas.storage.verify import verify_module
+from tinymlaas.signing import dsse
+from tinymlaas.signing.bundle import check_bundle, envelope_in, sigstore_bundle
+from tinymlaas.signing.keyring import KEYRING_TYPE, Keyring, merged, open_keyring, seal_keyring
+from tinymlaas.signing.keyring_versions import check_version
+from tinymlaas.signing.verify import verify_module
 
 RING = keyring(entry(SIGNER, TVM), retiring(SECOND, NOW + DAY, TVM))
 KEYRING = seal_keyring(RING, ROOT)

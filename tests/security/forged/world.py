@@ -9,13 +9,16 @@ from typing import Any
 
 import pytest
 
-from tests.unit.storage import modules
-from tests.unit.storage.keyrings import NOW, entry, keyring
+from tests.unit.module import modules
+from tests.unit.signing.keyrings import NOW, entry, keyring
 from tinymlaas.contract.errors import VerificationError
-from tinymlaas.storage import dsse
-from tinymlaas.storage.archive import read_archive
-from tinymlaas.storage.keyring import KeyEntry
-from tinymlaas.storage.provenance import (
+from tinymlaas.module.archive import read_archive
+from tinymlaas.module.archive_layout import pack
+from tinymlaas.module.sbom import SBOM_PATH, bill_of_materials
+from tinymlaas.signing import dsse
+from tinymlaas.signing.keyring import KeyEntry
+from tinymlaas.signing.keys import LocalSigner
+from tinymlaas.signing.provenance import (
     PAYLOAD_TYPE,
     Builder,
     encode_statement,
@@ -23,10 +26,7 @@ from tinymlaas.storage.provenance import (
     sign_module,
     statement_of,
 )
-from tinymlaas.storage.sbom import SBOM_PATH, bill_of_materials
-from tinymlaas.storage.signing import LocalSigner
-from tinymlaas.storage.verify import TrustedKey, VerifiedModule, verify_module
-from tinymlaas.workers.packing.archive_layout import pack
+from tinymlaas.signing.verify import TrustedKey, VerifiedModule, verify_module
 
 TVM = pool_builder("tvm")
 TFLM = pool_builder("tflm")

@@ -27,7 +27,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from tests.services import stub_compiler
+from tests.support import stub_compiler
 from tinymlaas import workers
 
 NEEDLE = "planted" + secrets.token_hex(8)

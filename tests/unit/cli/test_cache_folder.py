@@ -10,8 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tinymlaas import cache_folder
-from tinymlaas.settings import from_environment
+from tinymlaas.settings import cache_folder, from_environment
 
 
 def test_the_usual_folder_is_taken_where_it_can_be_made(tmp_path: Path) -> None:

@@ -4,7 +4,7 @@ from pathlib import Path
 import pytest
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.inputs import parse_duration, parse_moment, read_input
+from tinymlaas.system.inputs import parse_duration, parse_moment, read_input
 
 
 def test_files_and_pipes_up_to_the_limit(tmp_path: Path) -> None:

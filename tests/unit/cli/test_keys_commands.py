@@ -11,11 +11,11 @@ from typing import Any
 import pytest
 from typer.testing import CliRunner
 
-from tests.unit.storage import modules
+from tests.unit.module import modules
 from tinymlaas.cli.app import app
 from tinymlaas.contract.errors import TinymlaasError
-from tinymlaas.storage.key_folder import signing_key
-from tinymlaas.storage.provenance import Builder, pool_builder, sign_module
+from tinymlaas.signing.key_folder import signing_key
+from tinymlaas.signing.provenance import Builder, pool_builder, sign_module
 
 TVM = pool_builder("tvm")
 

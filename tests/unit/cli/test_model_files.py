@@ -16,8 +16,8 @@ from tinymlaas.client.model_files import read_model
 from tinymlaas.client.orders import Wish, order_of
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.workers.models import onnx_external_data
-from tinymlaas.workers.models.summary import inspect
+from tinymlaas.models.onnx import external_data as onnx_external_data
+from tinymlaas.models.summary import inspect
 
 LIMIT = 1 << 20
 BESIDE = "model.onnx.data"
@@ -67,7 +67,7 @@ def everywhere() -> onnx.ModelProto:
 
 
 def tensors_of(message) -> list[np.ndarray]:
-    from tinymlaas.workers.models.onnx_graph import walk
+    from tinymlaas.models.onnx.graph import walk
 
     found = [each for each in walk(message) if each.DESCRIPTOR.name == "TensorProto"]
     return sorted((numpy_helper.to_array(each) for each in found), key=lambda each: each.tobytes())

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from tests.integration.cli.models import small_onnx, write
-from tests.unit.models.test_tflite_signatures import signed
-from tinymlaas.boards import profile_files
+from tests.unit.models.tflite.test_signatures import signed
 from tinymlaas.cli import next_steps as cli_next
+from tinymlaas.targets import profile_files
 
 LARGE = ("tvm: needs 11 kB RAM of 2,048 bytes (estimated)",)
 

@@ -7,10 +7,10 @@ import pytest
 from rich.console import Console
 from rich.progress import Progress as Bar
 
-from tinymlaas.boards.catalog import BoardList
 from tinymlaas.cli.live import _Spinners
 from tinymlaas.cli.output import Output
 from tinymlaas.contract.progress import Named, OnBoard
+from tinymlaas.targets.catalog import BoardList
 
 
 class Stream(io.StringIO):
@@ -89,7 +89,7 @@ def test_progress_is_silent_where_json_is_wanted_and_nobody_watches(
 
 
 def test_json_is_ascii_whatever_it_holds(capsys: pytest.CaptureFixture[str]) -> None:
-    from tinymlaas.boards import catalog
+    from tinymlaas.targets import catalog
 
     board = catalog.get("microbit").model_copy(update={"title": "µ → ✓"})
     Output(as_json=True).json(BoardList(boards=(board,)))

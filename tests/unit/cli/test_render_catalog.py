@@ -2,8 +2,8 @@
 
 from tests.unit.cli.test_render import shown
 from tests.unit.scheduler.facts import compiler
-from tinymlaas.boards import catalog
 from tinymlaas.cli.render.catalog import boards, compilers
+from tinymlaas.targets import catalog
 
 
 def test_boards_are_named_whole(monkeypatch) -> None:

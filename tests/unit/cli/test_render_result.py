@@ -8,11 +8,11 @@ import textwrap
 
 import pytest
 
-from tinymlaas.boards import catalog
 from tinymlaas.cli.output import Output
 from tinymlaas.cli.render import result as render_result
 from tinymlaas.contract.manifest import Level, RegionUse
 from tinymlaas.contract.report import CandidateReport, CandidateStatus, CompileResult, ResultStatus
+from tinymlaas.targets import catalog
 
 BOARD = catalog.get("nucleo-l4r5zi")
 WON = CandidateReport(

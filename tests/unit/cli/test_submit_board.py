@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from tinymlaas.boards import profile_files
 from tinymlaas.cli.jobs import _board
 from tinymlaas.contract.errors import UnknownBoard
+from tinymlaas.targets import profile_files
 
 
 def test_a_shipped_board_goes_by_its_name() -> None:

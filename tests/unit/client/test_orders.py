@@ -16,14 +16,14 @@ from hypothesis import strategies as st
 
 import tinymlaas
 from tinymlaas import Client
-from tinymlaas.boards import catalog
 from tinymlaas.client.orders import MAX_FILE_BYTES, Wish, deadline_seconds, order_of
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.messages import MAX_INLINE, CompileOrder, CompileRequested
 from tinymlaas.contract.quantisation import Activations
 from tinymlaas.contract.race import Limits, Race
-from tinymlaas.inputs import parse_duration, parse_moment
+from tinymlaas.system.inputs import parse_duration, parse_moment
+from tinymlaas.targets import catalog
 
 HOST = Wish(board="host")
 

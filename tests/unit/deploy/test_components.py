@@ -14,7 +14,7 @@ from deploy.check.__main__ import check
 from deploy.check.model import name_of
 from deploy.check.references import BY_HAND
 from tests.unit.deploy.planting import SCHEDULER, WORKER, find, pod
-from tests.unit.scaffold.project import ROOT
+from tests.unit.project.project import ROOT
 
 NODE = ROOT / "deploy" / "node"
 

@@ -12,7 +12,7 @@ from aiocoap import Code, Message, Type
 from aiocoap.optiontypes import BlockOption
 
 from tinymlaas.devices.simulation import AGENT, digits_of
-from tinymlaas.storage.signing import PublicKey
+from tinymlaas.signing.keys import PublicKey
 
 FLASH_BYTES = 2 * 65536 + 2 * 256
 CUT = 42  # what the process ends with when power is cut

@@ -9,11 +9,11 @@ from pathlib import Path
 from tinymlaas.contract.compiler import ArenaTensor
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.tensors import DType, TensorSpec
-from tinymlaas.storage import image
-from tinymlaas.storage.image import HEADER_BYTES, Image
-from tinymlaas.storage.signing import LocalSigner
-from tinymlaas.workers.device_image.linking import Recipe, link
-from tinymlaas.workers.device_image.making import drawn
+from tinymlaas.module import image
+from tinymlaas.module.image import HEADER_BYTES, Image
+from tinymlaas.signing.keys import LocalSigner
+from tinymlaas.toolchain.image.linking import Recipe, link
+from tinymlaas.workers.build.device_image import drawn
 
 _SOURCE = """\
 #include <stdint.h>

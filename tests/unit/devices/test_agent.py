@@ -18,8 +18,8 @@ from tests.unit.devices import images
 from tests.unit.devices.bench import FLASH_BYTES, Device, PowerCut, compile_bench
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.devices import delta
-from tinymlaas.storage.image import Image
-from tinymlaas.storage.signing import LocalSigner
+from tinymlaas.module.image import Image
+from tinymlaas.signing.keys import LocalSigner
 
 SIGNER = LocalSigner.generate()
 

@@ -11,7 +11,7 @@ from aiocoap import Code
 from tests.unit.devices import images
 from tests.unit.devices.bench import Device, compile_bench
 from tinymlaas.devices import delta
-from tinymlaas.storage.signing import LocalSigner
+from tinymlaas.signing.keys import LocalSigner
 
 SIGNER = LocalSigner.generate()
 DELTA = 65042

@@ -10,7 +10,7 @@ import pytest
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.devices.export import export
-from tinymlaas.storage.signing import LocalSigner
+from tinymlaas.signing.keys import LocalSigner
 
 M4 = ("-mthumb", "-mcpu=cortex-m4", "-mfpu=fpv4-sp-d16", "-mfloat-abi=hard")
 WARNINGS = ("-Wall", "-Wextra", "-Wconversion", "-Werror", "-pedantic")

@@ -12,17 +12,17 @@ import pytest
 from tests.unit.devices.images import signed
 from tests.unit.devices.test_image_format import IMAGE
 from tinymlaas import RolloutPlan
-from tinymlaas.boards import catalog
-from tinymlaas.boards.reported import profile_of
 from tinymlaas.cli.fleet_options import pairs, share
 from tinymlaas.client import UnknownDevice, UnknownRollout
 from tinymlaas.client.fleet import Fleet
 from tinymlaas.contract.errors import Rejection, StoreError, UsageError
 from tinymlaas.contract.fleet import DeviceFacts, DeviceList, DeviceStatus
+from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.storage.fleet_store import FleetStore, tenants
 from tinymlaas.storage.retention import sweep
-from tinymlaas.storage.signing import LocalSigner
+from tinymlaas.targets import catalog
+from tinymlaas.targets.reported import profile_of
 
 SIGNER = LocalSigner.generate()
 M55 = {"core": "cortex-m55", "fpu": "double", "mve": "float", "dsp": True, "newest": 3}

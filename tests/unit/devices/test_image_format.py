@@ -8,16 +8,17 @@ import subprocess
 
 import pytest
 
-from tests.unit.scaffold.project import ROOT
+from tests.unit.project.project import ROOT
 from tinymlaas.contract.compiler import ArenaTensor
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.errors import VerificationError
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.devices.simulation import AGENT
+from tinymlaas.module import image
+from tinymlaas.signing import dsse
+from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.signing.permission import NotSigned, Permission
-from tinymlaas.storage import dsse, image
-from tinymlaas.storage.provenance import LOCAL_BUILDER, pool_builder
-from tinymlaas.storage.signing import LocalSigner
+from tinymlaas.signing.provenance import LOCAL_BUILDER, pool_builder
 
 PAGE = (ROOT / "docs" / "image-format.md").read_text()
 FIELDS = [(int(a), int(n), f) for a, n, f in re.findall(r"\| (\d+) \| (\d+) \| `(\w+)`", PAGE)]

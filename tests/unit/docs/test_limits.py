@@ -6,10 +6,10 @@ import re
 
 import pytest
 
-from tests.unit.scaffold.project import ROOT
+from tests.unit.project.project import ROOT
 from tinymlaas.contract import wire
-from tinymlaas.workers.models.model_limits import DEFAULT_LIMITS as MODEL
-from tinymlaas.workers.sandbox.step_limits import DEFAULTS
+from tinymlaas.models.model_limits import DEFAULT_LIMITS as MODEL
+from tinymlaas.sandbox.step_limits import DEFAULTS
 
 PAGE = (ROOT / "docs" / "security.md").read_text(encoding="utf-8")
 SIZES = {"MiB": 1 << 20, "GiB": 1 << 30}

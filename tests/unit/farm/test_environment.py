@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
+from tinymlaas import sandbox
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.farm.environment import from_environment, parse_pools
 from tinymlaas.observability.logs import Style
-from tinymlaas.workers import sandbox
-from tinymlaas.workers.sandbox.step_limits import DEFAULTS
+from tinymlaas.sandbox.step_limits import DEFAULTS
 
 SOUND = {"TINYMLAAS_AMQP_URL": "amqp://broker", "TINYMLAAS_S3_BUCKET": "modules", "HOME": "/home/x"}
 

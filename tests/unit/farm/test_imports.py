@@ -5,7 +5,7 @@ from __future__ import annotations
 import subprocess
 import sys
 
-from tests.unit.scaffold.project import ROOT
+from tests.unit.project.project import ROOT
 
 HEAVY = {"ai_edge_litert", "numpy", "onnx", "onnxruntime", "tensorflow", "tflite", "tvm"}
 CODE = """
@@ -33,8 +33,8 @@ def test_starting_a_scheduler_loads_no_compiler() -> None:
 
 
 def test_the_zygote_of_an_external_compiler_stays_small() -> None:
-    modules = "tinymlaas.workers.sandbox.zygote, tinymlaas.workers.compilers.external_job"
+    modules = "tinymlaas.sandbox.zygote, tinymlaas.workers.compilers.external_job"
     code = f"import sys, {modules}; print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-c", code], cwd=ROOT, text=True).split()
-    assert "tinymlaas.workers.sandbox.encoder" in loaded
+    assert "tinymlaas.sandbox.encoder" in loaded
     assert not {*HEAVY, "pydantic"} & set(loaded)

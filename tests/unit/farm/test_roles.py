@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from tests.unit.scaffold.project import ROOT
+from tests.unit.project.project import ROOT
 from tinymlaas.broker.rights import definitions
 from tinymlaas.broker.topology import Names, topology
 from tinymlaas.farm.roles import Role, roles, shown

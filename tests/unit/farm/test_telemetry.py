@@ -7,7 +7,7 @@ from pathlib import Path
 
 from prometheus_client.parser import text_string_to_metric_families
 
-from tests.unit.scaffold.project import ROOT
+from tests.unit.project.project import ROOT
 from tinymlaas.contract.jobs import Outcome
 from tinymlaas.contract.load import JobsNow, PoolNow
 from tinymlaas.contract.messages import JobState

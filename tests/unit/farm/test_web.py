@@ -16,9 +16,9 @@ import pytest
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.farm import http_server
 from tinymlaas.farm.http_server import serve
-from tinymlaas.status import application
-from tinymlaas.status.application import Health, Pages
-from tinymlaas.status.http import TEXT, Answer, Request, text_answer
+from tinymlaas.web.status import application
+from tinymlaas.web.status.application import Health, Pages
+from tinymlaas.web.status.http import TEXT, Answer, Request, text_answer
 
 SECONDS = 120.0  # which no test takes unless something is wrong
 

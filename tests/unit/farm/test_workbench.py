@@ -8,8 +8,8 @@ import pytest
 
 from tinymlaas.farm.workbench import Place, open_bench
 from tinymlaas.settings import from_environment
+from tinymlaas.signing.provenance import LOCAL_BUILDER, pool_builder
 from tinymlaas.storage.keys import LOCAL_POOL
-from tinymlaas.storage.provenance import LOCAL_BUILDER, pool_builder
 
 
 @pytest.mark.parametrize(

@@ -12,10 +12,11 @@ from onnx import TensorProto, helper, numpy_helper
 from tests.unit.models.builders import cnn, onnx_model, tiny_onnx, tiny_tflite
 from tinymlaas.contract.errors import InvalidModel
 from tinymlaas.contract.model import ModelFormat
-from tinymlaas.workers.models import onnx_checks, onnx_graph
-from tinymlaas.workers.models.file_check import sniff
-from tinymlaas.workers.models.model_limits import ModelLimits
-from tinymlaas.workers.models.onnx_wire import check_onnx_wire
+from tinymlaas.models.file_check import sniff
+from tinymlaas.models.model_limits import ModelLimits
+from tinymlaas.models.onnx import checks as onnx_checks
+from tinymlaas.models.onnx import graph as onnx_graph
+from tinymlaas.models.onnx.wire import check_onnx_wire
 
 FLOAT = TensorProto.FLOAT
 

@@ -4,10 +4,10 @@ import pytest
 
 from benchmarks import mlperf
 from tinymlaas.contract.tensors import DType
-from tinymlaas.workers.models.reference import open_reference
-from tinymlaas.workers.models.sample_inputs import golden_inputs
-from tinymlaas.workers.models.summary import inspect
-from tinymlaas.workers.verify.numerics import compare
+from tinymlaas.models.numerics import compare
+from tinymlaas.models.reference import open_reference
+from tinymlaas.models.sample_inputs import golden_inputs
+from tinymlaas.models.summary import inspect
 
 MODELS = mlperf.FOLDER
 MACS = {"kws": 2_656_768, "ic": 12_501_632, "vww": 7_489_664, "ad": 264_192}

@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 from onnx import TensorProto, helper, numpy_helper
 
-from tinymlaas.workers.models.summary import inspect
+from tinymlaas.models.summary import inspect
 
 W, W2 = (
     np.random.default_rng(1).standard_normal((10, 4)).astype(np.float32),

@@ -7,12 +7,12 @@ import sys
 from pathlib import Path
 
 from tests.unit.models.builders import tiny_onnx
-from tests.unit.scaffold.project import ROOT, tracked
+from tests.unit.project.project import ROOT, tracked
 
 RUN = """
 import sys
 from pathlib import Path
-from tinymlaas.workers.models.ort import ort
+from tinymlaas.models.onnx.ort import ort
 ort.InferenceSession(Path(sys.argv[1]).read_bytes())
 """
 
@@ -34,7 +34,7 @@ def test_it_leaves_no_trace(tmp_path: Path) -> None:
 def test_it_is_imported_in_one_place() -> None:
     direct = re.compile(r"^\s*(import|from) onnxruntime\b", re.MULTILINE)
     found = [path for path in tracked() if path.suffix == ".py" and direct.search(_text(path))]
-    assert found == [Path("workers/models/ort.py")]
+    assert found == [Path("tinymlaas/models/onnx/ort.py")]
 
 
 def _text(path: Path) -> str:

@@ -12,7 +12,7 @@ from tests.unit.models.builders import onnx_model, tflite_builder, tiny_onnx, ti
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel
 from tinymlaas.contract.model import ModelFormat
 from tinymlaas.contract.tensors import DType
-from tinymlaas.workers.models.reference import open_reference
+from tinymlaas.models.reference import open_reference
 
 FLOAT = TensorProto.FLOAT
 MLPERF = mlperf.FOLDER
@@ -111,7 +111,7 @@ def test_outputs_of_another_shape_than_declared():
 _NO_ROOM = """
 import resource, sys
 from tests.unit.models.builders import tiny_tflite
-from tinymlaas.workers.verify import tflm_host
+from tinymlaas.verify import tflm_host
 import tflite_micro
 resource.setrlimit(resource.RLIMIT_DATA, (200 << 20, 200 << 20))
 try:

@@ -6,8 +6,8 @@ import pytest
 from tests.unit.models.builders import tiny_onnx
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.tensors import DType, Quantization, TensorSpec
-from tinymlaas.workers.models.sample_inputs import edge_inputs, golden_inputs
-from tinymlaas.workers.models.summary import inspect
+from tinymlaas.models.sample_inputs import edge_inputs, golden_inputs
+from tinymlaas.models.summary import inspect
 
 SUMMARY = inspect(tiny_onnx(), "tiny").summary
 

@@ -22,15 +22,15 @@ from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import Rejection, UnsupportedModel
 from tinymlaas.contract.model import ModelFormat, ModelSummary
 from tinymlaas.contract.tensors import DType, Quantization
-from tinymlaas.workers.models.memory_estimate import (
+from tinymlaas.models.memory_estimate import (
     STACK_BYTES,
     Step,
     estimated_flash,
     estimated_ram,
     fused_ram,
 )
-from tinymlaas.workers.models.model_limits import ModelLimits
-from tinymlaas.workers.models.summary import inspect
+from tinymlaas.models.model_limits import ModelLimits
+from tinymlaas.models.summary import inspect
 
 FLOAT, INT64 = TensorProto.FLOAT, TensorProto.INT64
 

@@ -16,8 +16,8 @@ from hypothesis import strategies as st
 from numpy.typing import NDArray
 
 from tinymlaas.contract.base import Model
-from tinymlaas.workers.sandbox import decoder, encoder
-from tinymlaas.workers.sandbox.decoder import Malformed
+from tinymlaas.sandbox import decoder, encoder
+from tinymlaas.sandbox.decoder import Malformed
 
 
 class Colour(StrEnum):

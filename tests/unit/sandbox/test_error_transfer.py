@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tinymlaas.workers.sandbox import error_transfer
+from tinymlaas.sandbox import error_transfer
 
 
 def test_what_only_pythonpath_has_is_said_to_lie_there(

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tinymlaas.contract.errors import CompilerCrashed
-from tinymlaas.workers.sandbox import job_files
+from tinymlaas.sandbox import job_files
 
 
 def test_files_go_in_and_come_out(tmp_path: Path) -> None:

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from scripts import allow_sandbox
-from tinymlaas.workers.sandbox.namespace_rights import Obstacle, obstacle
+from tinymlaas.sandbox.namespace_rights import Obstacle, obstacle
 
 APPARMOR = "proc/sys/kernel/apparmor_restrict_unprivileged_userns"
 LOADED = "etc/apparmor.d/bwrap-userns-restrict"

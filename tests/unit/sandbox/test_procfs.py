@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tinymlaas.workers.sandbox.procfs import Processes, Usage
+from tinymlaas.sandbox.procfs import Processes, Usage
 
 STATUS = "Name:\tRssAnon: 9\nThreads:\t{}\nNSpid:\t{}\n"
 SIZES = "RssAnon:\t{} kB\nVmPTE:\t4 kB\nVmSwap:\t0 kB\n"

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.workers.sandbox import Step
-from tinymlaas.workers.sandbox.step_limits import DEFAULTS, at_most, parse
+from tinymlaas.sandbox import Step
+from tinymlaas.sandbox.step_limits import DEFAULTS, at_most, parse
 
 
 def test_every_step_has_limits() -> None:

@@ -5,8 +5,6 @@ from dataclasses import replace
 import pytest
 
 from tests.unit.scheduler.facts import compiler, inspection, summary
-from tinymlaas.boards import catalog, speed
-from tinymlaas.boards.check import check_file
 from tinymlaas.client.report_text import unused_accelerator
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.errors import UsageError
@@ -14,6 +12,8 @@ from tinymlaas.contract.messages import CompileOrder, Payload
 from tinymlaas.contract.report import CandidateReport, CompileResult
 from tinymlaas.contract.timing import Work
 from tinymlaas.scheduler.candidates import build_needs, candidate_of
+from tinymlaas.targets import catalog, speed
+from tinymlaas.targets.check import check_file
 from tinymlaas.workers.compilers import registry
 
 CORES = (Core.CORTEX_M55, Core.HOST)

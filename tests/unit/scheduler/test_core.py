@@ -7,7 +7,7 @@ from datetime import timedelta
 
 import pytest
 
-from tests.unit.messages.malformed import kinds
+from tests.unit.contract.malformed import kinds
 from tests.unit.scheduler.facts import compiler
 from tests.unit.scheduler.world import START, Worker, World, request
 from tinymlaas.broker.scheduler_source import REQUESTS_AT_ONCE

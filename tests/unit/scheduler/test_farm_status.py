@@ -6,7 +6,7 @@ import json
 
 import jsonschema
 
-from tests.unit.messages.test_asyncapi import payload
+from tests.unit.contract.test_asyncapi import payload
 from tests.unit.scheduler.world import World, request
 from tinymlaas.contract.delivery import Delivery, Token
 from tinymlaas.contract.messages import JobName, JobStanding, JobState

@@ -1,6 +1,6 @@
 """Tests that the cache of recent values keeps to its size and drops old values."""
 
-from tinymlaas.recent_values import RecentValues
+from tinymlaas.system.recent_values import RecentValues
 
 
 def test_the_oldest_values_make_room_for_the_newest() -> None:

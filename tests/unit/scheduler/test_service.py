@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from tests.unit.messages.malformed import kinds
+from tests.unit.contract.malformed import kinds
 from tests.unit.scheduler.farm import Farm, scheduler
 from tests.unit.scheduler.memory_ports import MemoryPublisher
 from tests.unit.scheduler.world import MODEL, SERVICE, board, request

@@ -18,8 +18,8 @@ from tinymlaas.contract.report import (
 from tinymlaas.contract.wire import MAX_TRUSTED_BYTES
 from tinymlaas.scheduler import store as store_module
 from tinymlaas.scheduler.store import StoreLibrary
+from tinymlaas.signing.dsse import MAX_ENVELOPE_BYTES
 from tinymlaas.storage import keys
-from tinymlaas.storage.dsse import MAX_ENVELOPE_BYTES
 from tinymlaas.storage.memory import MemoryStore
 
 RECORD = JobEnded(

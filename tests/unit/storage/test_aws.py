@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from tests.services.aws import BUCKET, Aws, serving
+from tests.support.aws import BUCKET, Aws, serving
 from tinymlaas.broker.topology import Names
 from tinymlaas.contract.errors import StoreError
 from tinymlaas.farm.roles import roles, shown

@@ -13,7 +13,7 @@ from tinymlaas.contract.manifest import Level
 from tinymlaas.contract.names import symbol_prefix
 from tinymlaas.contract.quantisation import QuantisationReport
 from tinymlaas.contract.report import CandidateReport, CandidateStatus, CompileResult, name_of
-from tinymlaas.host_system import command_line
+from tinymlaas.system.host import command_line
 
 _PYTHON = "python" if sys.platform == "win32" else "python3"
 

@@ -12,13 +12,13 @@ from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 
+from tinymlaas.compiler.c_code import Constant, KernelCode
+from tinymlaas.compiler.kernel_calls.cmsis_api import CONTEXT, SHAPE_STRUCT
+from tinymlaas.compiler.layers import ConvLayer, Convolution, DenseLayer, Layer
+from tinymlaas.compiler.special_kernels import specialise
 from tinymlaas.contract.device import CapabilityClass, Mve
 from tinymlaas.contract.errors import ToolchainError
 from tinymlaas.workers.compilers.cmsis_nn.arm_source_tree import ArmTree
-from tinymlaas.workers.compilers.program.c_code import Constant, KernelCode
-from tinymlaas.workers.compilers.program.kernel_calls.cmsis_api import CONTEXT, SHAPE_STRUCT
-from tinymlaas.workers.compilers.program.layers import ConvLayer, Convolution, DenseLayer, Layer
-from tinymlaas.workers.compilers.program.special_kernels import specialise
 
 _HEADER = '"arm_nnfunctions.h"'
 _TIMEOUT = 120.0

@@ -10,7 +10,7 @@ from functools import cached_property
 from pathlib import Path
 
 from tinymlaas.contract.errors import ToolchainError, UsageError
-from tinymlaas.workers.source_digest import files_digest
+from tinymlaas.module.source_digest import files_digest
 
 _COMMENT = re.compile(r"/\*.*?\*/|//[^\n]*", re.DOTALL)
 _FUNCTION = re.compile(

@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
+from tinymlaas.compiler.assembly import Built, assemble, generic_kernels
+from tinymlaas.compiler.compiler_options import Switches
+from tinymlaas.compiler.onnx_reader.reading import OnnxModel
+from tinymlaas.compiler.operators.lowering import lower
+from tinymlaas.compiler.passes.table import optimise
+from tinymlaas.compiler.tflite_reader import read_model
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.model import ModelFormat
 from tinymlaas.workers.compilers.cmsis_nn import arm_kernels
 from tinymlaas.workers.compilers.cmsis_nn.arm_source_tree import ArmTree
-from tinymlaas.workers.compilers.program.assembly import Built, assemble, generic_kernels
-from tinymlaas.workers.compilers.program.compiler_options import Switches
-from tinymlaas.workers.compilers.program.onnx_reader.reading import OnnxModel
-from tinymlaas.workers.compilers.program.operators.lowering import lower
-from tinymlaas.workers.compilers.program.passes.table import optimise
-from tinymlaas.workers.compilers.program.tflite_reader import read_model
 
 
 def build(

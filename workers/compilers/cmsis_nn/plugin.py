@@ -4,6 +4,14 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from tinymlaas.compiler.compiler_options import (
+    OPTIONS,
+    VARIANTS,
+    options_of,
+    parse,
+)
+from tinymlaas.compiler.onnx_reader.table import INTEGER_OPERATORS
+from tinymlaas.compiler.operators.table import BEYOND_TFLM, OPERATORS
 from tinymlaas.contract.compiler import (
     Compiled,
     CompilerDescription,
@@ -17,16 +25,8 @@ from tinymlaas.contract.device import Core
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.model import ModelFormat
 from tinymlaas.contract.tensors import DType
+from tinymlaas.toolchain.cross_compilers import cannot_link
 from tinymlaas.workers.compilers.cmsis_nn.arm_source_tree import ROOT_VARIABLE, ArmTree, configured
-from tinymlaas.workers.compilers.program.compiler_options import (
-    OPTIONS,
-    VARIANTS,
-    options_of,
-    parse,
-)
-from tinymlaas.workers.compilers.program.onnx_reader.table import INTEGER_OPERATORS
-from tinymlaas.workers.compilers.program.operators.table import BEYOND_TFLM, OPERATORS
-from tinymlaas.workers.toolchains.toolchain import cannot_link
 
 NAME = "cmsis-nn"
 VERSION = "7.0"
@@ -34,8 +34,8 @@ BUILD = "1"
 PORTABLE, ARM = "portable", "arm"
 TREE_VARIABLE = ROOT_VARIABLE
 IMPORTS = (  # only jobs need them
-    "tinymlaas.workers.compilers.program.warm",
-    "tinymlaas.workers.compilers.program.estimate_from_source",
+    "tinymlaas.compiler.warm",
+    "tinymlaas.compiler.estimate_from_source",
     "tinymlaas.workers.compilers.cmsis_nn.compile_model",
 )
 _NO_TREE = f"kernels {ARM} are not installed: set {ROOT_VARIABLE} to a CMSIS-NN tree"
@@ -115,8 +115,8 @@ def estimate_model(task: CompileTask, model: bytes) -> Estimate | None:
     Raises:
         UnsupportedModel: the model cannot be compiled; see `compile_model.build`.
     """
+    from tinymlaas.compiler.estimate_from_source import sizes
     from tinymlaas.workers.compilers.cmsis_nn.compile_model import build
-    from tinymlaas.workers.compilers.program.estimate_from_source import sizes
 
     if task.kernels != PORTABLE:
         return None

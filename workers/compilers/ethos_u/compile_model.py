@@ -9,20 +9,20 @@ from pathlib import Path
 import numpy as np
 from jinja2 import StrictUndefined, Template
 
+from tinymlaas.compiler.arena import Layout
+from tinymlaas.compiler.assembly import Built, assemble
+from tinymlaas.compiler.c_code import Constant, define
+from tinymlaas.compiler.compiler_options import parse
+from tinymlaas.compiler.layers import ForeignLayer, ReshapeLayer, SuppliedLayer
+from tinymlaas.compiler.layout_check import check_layout
+from tinymlaas.compiler.operators.lowering import lower
+from tinymlaas.compiler.steps import Program, Step
+from tinymlaas.compiler.tflite_reader import read_model
 from tinymlaas.contract.device import CapabilityClass, MemoryKind
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.workers.compilers.ethos_u import vela
 from tinymlaas.workers.compilers.ethos_u.masking import masked, unmasked
 from tinymlaas.workers.compilers.ethos_u.placement import on_cpu
-from tinymlaas.workers.compilers.program.arena import Layout
-from tinymlaas.workers.compilers.program.assembly import Built, assemble
-from tinymlaas.workers.compilers.program.c_code import Constant, define
-from tinymlaas.workers.compilers.program.compiler_options import parse
-from tinymlaas.workers.compilers.program.layers import ForeignLayer, ReshapeLayer, SuppliedLayer
-from tinymlaas.workers.compilers.program.layout_check import check_layout
-from tinymlaas.workers.compilers.program.operators.lowering import lower
-from tinymlaas.workers.compilers.program.steps import Program, Step
-from tinymlaas.workers.compilers.program.tflite_reader import read_model
 
 CACHE_LINE = 32  # of the Cortex-M55 and M85
 NPU_FILE = "npu.c"

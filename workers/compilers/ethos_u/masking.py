@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import replace
 
-from tinymlaas.workers.compilers.program.graph import Graph, Model, Operator
-from tinymlaas.workers.models.tflite_editing import pack, unpack
+from tinymlaas.compiler.graph import Graph, Model, Operator
+from tinymlaas.models.tflite.editing import pack, unpack
 
 _MASK = "tinymlaas:"  # and the operator's index
 _SETUP = "CALL_ONCE"  # gives variables their first values; Vela sees neither it nor its subgraph

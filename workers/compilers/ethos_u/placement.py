@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from tinymlaas.compiler.graph import Graph, Operator
 from tinymlaas.contract.tensors import DType
-from tinymlaas.workers.compilers.program.graph import Graph, Operator
 
 _ALWAYS = {
     *("LOGISTIC", "RESIZE_BILINEAR", "TANH"),  # a step off, or by circuits that are not documented

@@ -5,6 +5,8 @@ from __future__ import annotations
 from importlib import metadata
 from pathlib import Path
 
+from tinymlaas.compiler.compiler_options import parse
+from tinymlaas.compiler.operators.table import BEYOND_TFLM, OPERATORS
 from tinymlaas.contract.accelerators import ETHOS_U
 from tinymlaas.contract.compiler import (
     AcceleratorWork,
@@ -18,8 +20,6 @@ from tinymlaas.contract.compiler import (
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.model import ModelFormat
 from tinymlaas.workers.compilers.ethos_u.compile_model import CACHE_LINE, NPU_FILE, build
-from tinymlaas.workers.compilers.program.compiler_options import parse
-from tinymlaas.workers.compilers.program.operators.table import BEYOND_TFLM, OPERATORS
 
 NAME = "ethos-u"
 _VELA = "ethos-u-vela"

@@ -6,10 +6,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
+from tinymlaas.compiler.graph import Model, Operator
+from tinymlaas.compiler.tflite_reader import read_model
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.workers.compilers.program.graph import Model, Operator
-from tinymlaas.workers.compilers.program.tflite_reader import read_model
-from tinymlaas.workers.models.library_output import first_line, quiet
+from tinymlaas.models.library_output import first_line, quiet
 
 NPU_OPERATOR = "CUSTOM.ethos-u"
 """Its first inputs are the driver's payload, the weights, and its part of the arena."""

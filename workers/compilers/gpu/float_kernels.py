@@ -7,11 +7,11 @@ from math import isfinite, prod
 
 from tvm import tirx
 
+from tinymlaas.compiler import float_layers as layers
+from tinymlaas.compiler.layers import DequantizeLayer, QuantizeLayer
+from tinymlaas.compiler.operator_scales import RANGES
 from tinymlaas.workers.compilers.gpu.kernel import Expr, Kernel, Tensor, clamp, offset, select
 from tinymlaas.workers.compilers.gpu.windows import convolved, pooled, reduced
-from tinymlaas.workers.compilers.program import float_layers as layers
-from tinymlaas.workers.compilers.program.layers import DequantizeLayer, QuantizeLayer
-from tinymlaas.workers.compilers.program.operator_scales import RANGES
 
 _BINARY: dict[str, Callable[[Expr, Expr], Expr]] = {
     "add": lambda a, b: a + b,

@@ -7,12 +7,12 @@ from math import prod
 import numpy as np
 from tvm import tirx
 
+from tinymlaas.compiler import layers
+from tinymlaas.compiler.arithmetic import doubling_high_mul
+from tinymlaas.compiler.fixed_point import exp_negative
+from tinymlaas.compiler.operator_scales import RANGES
 from tinymlaas.workers.compilers.gpu.kernel import Expr, Kernel, Tensor, clamp, offset, select
 from tinymlaas.workers.compilers.gpu.windows import convolved, pooled, reduced
-from tinymlaas.workers.compilers.program import layers
-from tinymlaas.workers.compilers.program.arithmetic import doubling_high_mul
-from tinymlaas.workers.compilers.program.fixed_point import exp_negative
-from tinymlaas.workers.compilers.program.operator_scales import RANGES
 
 _HALF = 0xFFFF
 _LARGEST = (1 << 31) - 1

@@ -13,18 +13,18 @@ from math import prod
 
 import numpy as np
 
+from tinymlaas.compiler import float_layers, layers
+from tinymlaas.compiler.arena import Layout
+from tinymlaas.compiler.c_code import KernelCode
+from tinymlaas.compiler.layout_check import check_layout
+from tinymlaas.compiler.memory_plan import Buffer, plan
+from tinymlaas.compiler.step_check import check_steps
+from tinymlaas.compiler.steps import Program, Step
+from tinymlaas.compiler.taps import Kept
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.tensors import DType
 from tinymlaas.workers.compilers.gpu import float_kernels, integer_kernels
 from tinymlaas.workers.compilers.gpu.kernel import BLOCK, Constants, Kernel, Tensor, offset
-from tinymlaas.workers.compilers.program import float_layers, layers
-from tinymlaas.workers.compilers.program.arena import Layout
-from tinymlaas.workers.compilers.program.c_code import KernelCode
-from tinymlaas.workers.compilers.program.layout_check import check_layout
-from tinymlaas.workers.compilers.program.memory_plan import Buffer, plan
-from tinymlaas.workers.compilers.program.step_check import check_steps
-from tinymlaas.workers.compilers.program.steps import Program, Step
-from tinymlaas.workers.compilers.program.taps import Kept
 
 _WRITERS: dict[type, Callable[..., None]] = {
     layers.AddLayer: integer_kernels.elementwise,

@@ -5,6 +5,15 @@ from __future__ import annotations
 from importlib import metadata
 from pathlib import Path
 
+from tinymlaas.compiler.compiler_options import options_of, parse
+from tinymlaas.compiler.onnx_reader.reading import OnnxModel
+from tinymlaas.compiler.onnx_reader.table import FOLDED, INTEGER_OPERATORS, READERS
+from tinymlaas.compiler.operators import float32
+from tinymlaas.compiler.operators.lowering import lower
+from tinymlaas.compiler.operators.table import BEYOND_TFLM, OPERATORS
+from tinymlaas.compiler.passes.table import optimise
+from tinymlaas.compiler.taps import taps
+from tinymlaas.compiler.tflite_reader import read_model
 from tinymlaas.contract.accelerators import GPU
 from tinymlaas.contract.compiler import (
     ArenaPlan,
@@ -19,16 +28,7 @@ from tinymlaas.contract.device import Core
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.model import ModelFormat
 from tinymlaas.contract.tensors import DType
-from tinymlaas.workers.compilers.program.compiler_options import options_of, parse
-from tinymlaas.workers.compilers.program.onnx_reader.reading import OnnxModel
-from tinymlaas.workers.compilers.program.onnx_reader.table import FOLDED, INTEGER_OPERATORS, READERS
-from tinymlaas.workers.compilers.program.operators import float32
-from tinymlaas.workers.compilers.program.operators.lowering import lower
-from tinymlaas.workers.compilers.program.operators.table import BEYOND_TFLM, OPERATORS
-from tinymlaas.workers.compilers.program.passes.table import optimise
-from tinymlaas.workers.compilers.program.taps import taps
-from tinymlaas.workers.compilers.program.tflite_reader import read_model
-from tinymlaas.workers.sandbox import job_files
+from tinymlaas.sandbox import job_files
 
 NAME = "gpu"
 _TVM = "apache-tvm"

@@ -12,10 +12,10 @@ import numpy as np
 import tvm
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 
+from tinymlaas.compiler.c_code import Constant, define
+from tinymlaas.verify import gpu_runner
 from tinymlaas.workers.compilers.gpu.kernel import BLOCK, Kernel
 from tinymlaas.workers.compilers.gpu.launches import Launches
-from tinymlaas.workers.compilers.program.c_code import Constant, define
-from tinymlaas.workers.verify import gpu_runner
 
 _CUDA_HEAD = re.compile(r'extern "C" __global__ void (?:__launch_bounds__\(\d+\) )?')
 

@@ -8,19 +8,19 @@ from math import prod
 
 from tvm import tirx
 
-from tinymlaas.workers.compilers.gpu.kernel import Expr, Kernel, Tensor, offset
-from tinymlaas.workers.compilers.program.float_layers import (
+from tinymlaas.compiler.float_layers import (
     ConvolutionF32,
     DepthwiseF32Layer,
     PoolF32Layer,
     ReduceF32Layer,
 )
-from tinymlaas.workers.compilers.program.layers import (
+from tinymlaas.compiler.layers import (
     Convolution,
     DepthwiseLayer,
     PoolLayer,
     ReduceLayer,
 )
+from tinymlaas.workers.compilers.gpu.kernel import Expr, Kernel, Tensor, offset
 
 
 @contextmanager

@@ -18,15 +18,15 @@ from tinymlaas.contract.device import FIRST_CORES, Core
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.model import ModelFormat
 from tinymlaas.contract.tensors import DType, TensorSpec
-from tinymlaas.workers.compilers.tflm import source_tree
-from tinymlaas.workers.compilers.tflm.cpp_source import Module, cmake, source
-from tinymlaas.workers.compilers.tflm.supported_operators import (
+from tinymlaas.models.tflite import tflm_host
+from tinymlaas.models.tflite.model import read_tflite
+from tinymlaas.models.tflite.tflm_operators import (
     METHODS,
     OPERATORS,
     STATEFUL_METHODS,
 )
-from tinymlaas.workers.models.tflite_model import read_tflite
-from tinymlaas.workers.verify import tflm_host
+from tinymlaas.workers.compilers.tflm import source_tree
+from tinymlaas.workers.compilers.tflm.cpp_source import Module, cmake, source
 
 NAME = "tflm"
 TREE_VARIABLE = source_tree.VARIABLE

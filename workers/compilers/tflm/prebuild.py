@@ -14,17 +14,17 @@ from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from tinymlaas.boards import catalog
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.errors import CompilerCrashed, TinymlaasError, UsageError
+from tinymlaas.models.tflite.tflm_operators import METHODS
+from tinymlaas.sandbox import job_files
+from tinymlaas.targets import catalog
+from tinymlaas.toolchain import cflags, float_abi, object_cache
+from tinymlaas.toolchain.cross_compilers import toolchain_for
+from tinymlaas.toolchain.kernel_objects import Compilation, KernelLibrary
+from tinymlaas.toolchain.library_job import compile_source
 from tinymlaas.workers.compilers.tflm import source_tree
 from tinymlaas.workers.compilers.tflm.plugin import CFLAGS
-from tinymlaas.workers.compilers.tflm.supported_operators import METHODS
-from tinymlaas.workers.sandbox import job_files
-from tinymlaas.workers.toolchains import cflags, float_abi, object_cache
-from tinymlaas.workers.toolchains.kernel_objects import Compilation, KernelLibrary
-from tinymlaas.workers.toolchains.library_job import compile_source
-from tinymlaas.workers.toolchains.toolchain import toolchain_for
 
 
 def main(arguments: Sequence[str] | None = None) -> int:

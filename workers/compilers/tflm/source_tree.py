@@ -10,7 +10,7 @@ from functools import cache
 from pathlib import Path
 
 from tinymlaas.contract.errors import ToolchainError
-from tinymlaas.workers.source_digest import files_digest
+from tinymlaas.module.source_digest import files_digest
 
 VARIABLE = "TINYMLAAS_TFLM_ROOT"
 FOLDER = "tflm"

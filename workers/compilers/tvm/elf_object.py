@@ -15,10 +15,10 @@ import tvm
 from tvm import tirx
 from tvm.ir import PointerType, PrimType
 
-from tinymlaas.workers.compilers.program.c_code import parameter_names
-from tinymlaas.workers.compilers.program.graph import Array
-from tinymlaas.workers.compilers.program.layers import SuppliedLayer
-from tinymlaas.workers.compilers.program.module_source import Module
+from tinymlaas.compiler.c_code import parameter_names
+from tinymlaas.compiler.graph import Array
+from tinymlaas.compiler.layers import SuppliedLayer
+from tinymlaas.compiler.module_source import Module
 from tinymlaas.workers.compilers.tvm.c_function import Kernel
 
 MSP430 = {"kind": "llvm", "mtriple": "msp430-unknown-elf", "vector-width": 16}

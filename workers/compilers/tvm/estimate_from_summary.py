@@ -15,12 +15,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from tinymlaas.compiler.compiler_options import parse
 from tinymlaas.contract.compiler import CompileTask, Estimate
 from tinymlaas.contract.device import Core, Fpu
 from tinymlaas.contract.model import ModelSummary
 from tinymlaas.contract.tensors import DType
-from tinymlaas.workers.compilers.program.compiler_options import parse
-from tinymlaas.workers.models.memory_estimate import STACK_BYTES
+from tinymlaas.models.memory_estimate import STACK_BYTES
 
 _DENSE = ("FULLY_CONNECTED", "BATCH_MATMUL", "Gemm", "MatMul")
 _SOFTMAX = ("SOFTMAX", "LOG_SOFTMAX", "Softmax", "LogSoftmax")

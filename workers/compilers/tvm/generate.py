@@ -9,21 +9,21 @@ from dataclasses import replace
 from itertools import groupby
 from typing import TYPE_CHECKING
 
-from tinymlaas.contract.device import CapabilityClass
-from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.contract.model import ModelFormat
-from tinymlaas.contract.tensors import DType
-from tinymlaas.workers.compilers.program.assembly import Built, assemble
-from tinymlaas.workers.compilers.program.compiler_options import Switches, parse
-from tinymlaas.workers.compilers.program.float_layers import (
+from tinymlaas.compiler.assembly import Built, assemble
+from tinymlaas.compiler.compiler_options import Switches, parse
+from tinymlaas.compiler.float_layers import (
     ActivationF32Layer,
     BinaryF32Layer,
     QuantizeRowsLayer,
     ReduceF32Layer,
 )
-from tinymlaas.workers.compilers.program.layers import ForeignLayer, MoveLayer, ReshapeLayer
-from tinymlaas.workers.compilers.program.passes.table import optimise
-from tinymlaas.workers.compilers.program.steps import Program, Step, Value
+from tinymlaas.compiler.layers import ForeignLayer, MoveLayer, ReshapeLayer
+from tinymlaas.compiler.passes.table import optimise
+from tinymlaas.compiler.steps import Program, Step, Value
+from tinymlaas.contract.device import CapabilityClass
+from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.tensors import DType
 from tinymlaas.workers.compilers.tvm.model_parts import OnnxParts, TfliteParts
 
 if TYPE_CHECKING:

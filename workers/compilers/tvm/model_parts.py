@@ -6,17 +6,17 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
+from tinymlaas.compiler.graph import Operator
+from tinymlaas.compiler.layers import ForeignLayer
+from tinymlaas.compiler.onnx_reader.reading import OnnxModel
+from tinymlaas.compiler.operators.lowering import lower
+from tinymlaas.compiler.steps import Program
+from tinymlaas.compiler.tflite_reader import read_model
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.workers.compilers.program.graph import Operator
-from tinymlaas.workers.compilers.program.layers import ForeignLayer
-from tinymlaas.workers.compilers.program.onnx_reader.graph_walk import Walk
-from tinymlaas.workers.compilers.program.onnx_reader.nodes import operator_name
-from tinymlaas.workers.compilers.program.onnx_reader.reading import OnnxModel
-from tinymlaas.workers.compilers.program.operators.lowering import lower
-from tinymlaas.workers.compilers.program.steps import Program
-from tinymlaas.workers.compilers.program.tflite_reader import read_model
+from tinymlaas.models.onnx.graph_walk import Walk
+from tinymlaas.models.onnx.node_fields import operator_name
+from tinymlaas.models.tflite.editing import pack, unpack
 from tinymlaas.workers.compilers.tvm.c_expression import NoCodeError
-from tinymlaas.workers.models.tflite_editing import pack, unpack
 
 if TYPE_CHECKING:
     from tinymlaas.workers.compilers.tvm.supplied_steps import Supplier
@@ -54,7 +54,7 @@ class OnnxParts:
 
     def compiled(self, data: bytes, supplier: Supplier) -> Program:
         """Return TVM's program for the model or part `data`, or name the operators at fault."""
-        from tinymlaas.workers.compilers.tvm.onnx_operators.table import REWRITES
+        from tinymlaas.models.onnx.operators.table import REWRITES
         from tinymlaas.workers.compilers.tvm.onnx_to_relax import import_onnx
 
         def attempt(inputs: Collection[str], outputs: Sequence[str]) -> Program:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from tinymlaas.compiler.compiler_options import options_of, parse
 from tinymlaas.contract.compiler import (
     Compiled,
     CompilerDescription,
@@ -15,17 +16,16 @@ from tinymlaas.contract.compiler import (
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.tensors import DType
-from tinymlaas.workers.compilers.program.compiler_options import options_of, parse
+from tinymlaas.toolchain.cross_compilers import cannot_link
 from tinymlaas.workers.compilers.tvm import estimate_from_summary
 from tinymlaas.workers.compilers.tvm.supported_operators import refusals, supported
-from tinymlaas.workers.toolchains.toolchain import cannot_link
 
 NAME = "tvm"
 VERSION = "0.27.0.post1"
 
 # Values of the option "objective", the default first.
 _OPTIMISE = {"latency": "-O2", "flash": "-Os"}
-IMPORTS = ("tinymlaas.workers.compilers.program.warm", "tinymlaas.workers.compilers.tvm.generate")
+IMPORTS = ("tinymlaas.compiler.warm", "tinymlaas.workers.compilers.tvm.generate")
 _OBJECT_FILE = "model.o"
 # On these cores VFMA takes three cycles, VMUL and VADD one each.
 _UNFUSED = ConditionalVariant(
@@ -69,12 +69,12 @@ def _as_object(task: CompileTask) -> bool:
 
 def needs_preload(task: CompileTask) -> bool:
     """Return whether compiling `task` will start TVM, as far as its summary shows."""
-    from tinymlaas.workers.compilers.program.onnx_reader.table import (
+    from tinymlaas.compiler.onnx_reader.table import (
         FOLDED,
         INTEGER_OPERATORS,
         READERS,
     )
-    from tinymlaas.workers.compilers.program.operators import float32, table
+    from tinymlaas.compiler.operators import float32, table
 
     own = {*FOLDED, *READERS, *INTEGER_OPERATORS[DType.INT8], *table.LOWERINGS, *float32.LOWERINGS}
     return _as_object(task) or any(u.name not in own for u in task.summary.operators)
@@ -82,8 +82,8 @@ def needs_preload(task: CompileTask) -> bool:
 
 def estimate_model(task: CompileTask, model: bytes) -> Estimate:
     """Return the flash and RAM that the module of `task` will need, without importing TVM."""
-    from tinymlaas.workers.compilers.program import estimate_from_source
-    from tinymlaas.workers.compilers.program.assembly import assemble
+    from tinymlaas.compiler import estimate_from_source
+    from tinymlaas.compiler.assembly import assemble
     from tinymlaas.workers.compilers.tvm.generate import without_tvm
 
     program = without_tvm(model, task.format, task.options)

@@ -10,10 +10,10 @@ from typing import Any
 import tvm
 from tvm.relax.analysis import has_reshape_pattern
 
+from tinymlaas.compiler.compiler_options import Switches
+from tinymlaas.compiler.steps import Program, Step, Value
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.tensors import DType
-from tinymlaas.workers.compilers.program.compiler_options import Switches
-from tinymlaas.workers.compilers.program.steps import Program, Step, Value
 from tinymlaas.workers.compilers.tvm.c_expression import NoCodeError, nbytes
 from tinymlaas.workers.compilers.tvm.c_function import FunctionWriter, Kernel
 from tinymlaas.workers.compilers.tvm.loop_lowering import lower

@@ -6,10 +6,10 @@ from typing import Any
 
 from tvm import relax
 
-from tinymlaas.workers.compilers.program.float_layers import UNBOUNDED
-from tinymlaas.workers.compilers.program.operators.context import Context
-from tinymlaas.workers.compilers.program.operators.tensor_checks import shape4
-from tinymlaas.workers.compilers.program.operators.windows import sliding
+from tinymlaas.compiler.float_layers import UNBOUNDED
+from tinymlaas.compiler.operators.context import Context
+from tinymlaas.compiler.operators.tensor_checks import shape4
+from tinymlaas.compiler.operators.windows import sliding
 
 
 def batch_matmul(context: Context, left: Any, right: Any) -> Any:

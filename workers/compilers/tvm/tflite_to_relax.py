@@ -20,18 +20,18 @@ from tvm.relax.frontend.tflite.tflite_frontend import (
     get_tensor_name,
 )
 
+from tinymlaas.compiler.float_layers import UNBOUNDED
+from tinymlaas.compiler.graph import Model
+from tinymlaas.compiler.operator_options import Options
+from tinymlaas.compiler.operators import pooling
+from tinymlaas.compiler.operators.context import Context
+from tinymlaas.compiler.operators.resizing import nearest_places
+from tinymlaas.compiler.operators.variables import Variables
+from tinymlaas.compiler.tflite_reader import read_model
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.workers.compilers.program.float_layers import UNBOUNDED
-from tinymlaas.workers.compilers.program.graph import Model
-from tinymlaas.workers.compilers.program.operator_options import Options
-from tinymlaas.workers.compilers.program.operators import pooling
-from tinymlaas.workers.compilers.program.operators.context import Context
-from tinymlaas.workers.compilers.program.operators.resizing import nearest_places
-from tinymlaas.workers.compilers.program.operators.variables import Variables
-from tinymlaas.workers.compilers.program.tflite_reader import read_model
+from tinymlaas.models.tflite.editing import pack, unpack
 from tinymlaas.workers.compilers.tvm.supported_operators import TFLITE_MOVES
 from tinymlaas.workers.compilers.tvm.tflite_products import batch_matmul, transpose_conv
-from tinymlaas.workers.models.tflite_editing import pack, unpack
 
 
 def import_tflite(data: bytes) -> tvm.IRModule:

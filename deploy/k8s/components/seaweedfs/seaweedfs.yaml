@@ -44,7 +44,7 @@ spec:
       containers:
         - name: seaweedfs
           image: seaweedfs
-          # The flags that tinymlaas/services/seaweedfs.py starts it with, which our tests run. It is
+          # The flags that tinymlaas/farm/services/seaweedfs.py starts it with, which our tests run. It is
           # known to itself as 127.0.0.1, for the address of a pod changes.
           command: [weed, -logtostderr=true, mini]
           args:

@@ -1,1 +1,0 @@
-from tests.services.fixtures import s3_store  # noqa: F401

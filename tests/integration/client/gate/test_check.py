@@ -1,0 +1,89 @@
+"""`tinymlaas check` in a real repository, by itself and as CI runners call it."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+import yaml
+
+from tests.integration.cli.runner import Cli
+from tests.support.stub_compiler import model
+from tests.unit.client.gate.test_gate import commit, git
+from tests.unit.project.project import ROOT
+
+CONFIG = """
+[[model]]
+file = "m.onnx"
+boards = ["nucleo-l4r5zi"]
+compiler = "tvm"
+options = { objective = "flash" }
+"""
+
+
+@pytest.fixture
+def project(tmp_path: Path) -> Path:
+    """A repository whose second commit makes its model larger."""
+    folder = tmp_path / "project"
+    folder.mkdir()
+    (folder / "tinymlaas.toml").write_text(CONFIG)
+    for size in (16, 256):
+        (folder / "m.onnx").write_bytes(model(size))
+        commit(folder)
+    return folder
+
+
+def test_a_model_that_got_worse_fails_until_it_is_allowed(cli: Cli, project: Path) -> None:
+    worse = cli("check", "--json", cwd=project)
+    (row,) = worse.json["rows"]
+    assert (worse.status, worse.json["base"]) == (1, git(project, "rev-parse", "HEAD~1")[:12])
+    assert row["now"]["ram_bytes"] - row["before"]["ram_bytes"] >= 4 * (256 - 16)
+    assert {"RAM", "time"} <= {fault.split()[0] for fault in row["faults"]}
+    assert git(project, "status", "--porcelain") == ""
+
+    config = project / "tinymlaas.toml"
+    config.write_text(CONFIG + '[allow]\nflash = "1k"\nram = "4k"\ntime = "5000%"')
+    allowed = cli("check", config, "--base", "HEAD~1")
+    assert (allowed.status, allowed.out[:26]) == (0, "**tinymlaas check passed**")
+
+    config.write_text(CONFIG + "max_ram = 900")
+    (project / "before.json").write_text(worse.out)
+    (limited,) = cli("check", "--baseline", "before.json", "--json", cwd=project).json["rows"]
+    assert limited["before"] == row["now"]
+    assert "900" in " ".join(limited["faults"])
+
+
+@pytest.mark.slow
+def test_a_model_outside_git_is_said_to_be_uncompared(cli: Cli, project: Path) -> None:
+    git(project, "rm", "-q", "--cached", "m.onnx")
+    (project / ".gitignore").write_text("m.onnx")
+    ran = cli("check", "--base", commit(project), cwd=project)
+    assert (ran.status, "--baseline" in ran.out) == (0, True)
+    shutil.rmtree(project / ".git")
+    assert "by limits alone" in cli("check", project).out
+    (project / "m.onnx").unlink()
+    assert cli("check", project).status == 2
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("system", ["github", "gitlab"])
+def test_a_runners_steps_fail_in_a_shallow_clone(system: str, cli: Cli, project: Path) -> None:
+    base, clone = git(project, "rev-parse", "HEAD~1"), cli.home / "clone"
+    git(cli.home, "clone", "-q", "--depth=1", project.as_uri(), str(clone))
+    if system == "github":
+        action = yaml.safe_load((ROOT / "ci/github/action.yml").read_text())
+        step = action["runs"]["steps"][-1]
+        script, given = step["run"], {"CONFIG": action["inputs"]["config"]["default"], "BASE": base}
+        assert given.keys() <= step["env"].keys()
+        given |= {"GITHUB_ACTION_PATH": f"{ROOT}/ci/github", "GITHUB_STEP_SUMMARY": "tinymlaas.md"}
+    else:
+        (job,) = yaml.safe_load((ROOT / "ci/gitlab.yml").read_text()).values()
+        script = "\n".join(job["script"])
+        given = job["variables"] | {"tool": str(ROOT), "CI_COMMIT_BEFORE_SHA": "0" * 40}
+    shell = ["bash", "-eo", "pipefail", "-c", script]
+    assert subprocess.call(shell, cwd=clone, env=given | cli.environment, timeout=600) == 1
+    summary = (clone / "tinymlaas.md").read_text()
+    assert f"failed**, compared with {base[:12]}" in summary
+    assert "RAM grew" in summary

@@ -1,0 +1,124 @@
+"""`compile --farm` beside a compile on this machine, and the other commands over HTTP."""
+
+from __future__ import annotations
+
+import os
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+import tinymlaas
+from tests.integration.cli.runner import Cli
+from tests.integration.client.amqp.farms import Proxy, until
+from tests.integration.client.remote.conftest import DIGITS, INT8, TOKEN, WISH, toured
+from tests.portable.tour import BOARD, MODULE, digests
+from tests.support.farm import RunningFarm
+from tinymlaas import HttpClient
+from tinymlaas.client import NotFinished, Refused, UnknownJob
+
+
+def test_the_client_needs_nothing_of_posix(given: Path, tmp_path: Path) -> None:
+    assert "this is win32" in toured("without_posix.py", given, tmp_path / "tour")
+
+
+def test_it_is_the_same_command(laptop: Cli, user: Cli, url: str) -> None:
+    words = ("compile", INT8, *WISH, "-o", "out", "--export", "cmake", "--report", "report.html")
+    here, there = laptop(*words, "--profile"), user(*words, "--profile", "--farm", url)
+    assert (there.status, there.out) == (here.status, here.out) == (0, here.out), there.err
+    ours, theirs = digests(laptop.home / "out"), digests(user.home / "out")
+    assert ours.pop(f"{MODULE}.intoto.jsonl") != theirs.pop(f"{MODULE}.intoto.jsonl")
+    assert MODULE in ours
+    assert ours == theirs
+    assert ours[MODULE] in (user.home / "report.html").read_text()
+    assert "is new here" in there.err
+
+    user.environment["TINYMLAAS_API_URL"] = url
+    here, there = laptop(*words, "--json"), user(*words, "--json")
+    assert there.json == here.json
+    assert "is new here" not in there.err
+    checked = user("verify", f"out/{MODULE}")
+    assert (checked.status, f"signed by the farm at {url}" in checked.err) == (0, True)
+    assert laptop("verify", user.home / "out" / MODULE).status == 2, "who has not met the farm"
+
+
+@pytest.mark.parametrize(
+    "words", [(INT8, "--max-flash", "1k"), (DIGITS / "README.md",), ("missing.onnx",)]
+)
+def test_it_refuses_the_same(laptop: Cli, user: Cli, url: str, words: tuple[str, ...]) -> None:
+    here, there = laptop("compile", *words, *WISH), user("compile", *words, *WISH, "--farm", url)
+    assert (there.status, there.out, there.lines) == (2, here.out, here.lines)
+    assert here.status == 2
+
+
+def test_what_is_wrong_with_the_farm_is_told(user: Cli, url: str, running: RunningFarm) -> None:
+    def reason(status: int, *more: str, **variables: str) -> str:
+        ran = user("compile", INT8, *WISH, "--farm", *more, **variables)
+        assert ran.status == status
+        assert not list(user.home.glob("*.zip"))
+        return " ".join(ran.lines)
+
+    assert "does not know your" in reason(2, url, TINYMLAAS_API_TOKEN="x" * 20)
+    assert "not the HTTP API" in reason(1, running.workers["prepare"][0].url)
+    assert user("keys", "new").status == 0
+    own = str(user.home / ".config/tinymlaas/keyring.json")
+    assert "not signed by a trusted key" in reason(2, url, TINYMLAAS_KEYRING=own)
+
+
+def test_jobs_by_url_and_token(user: Cli, url: str) -> None:
+    user.environment["TINYMLAAS_API_URL"] = f"{url}/v1/"
+    assert user("submit", INT8, *WISH, "--job-id", "one", "--deadline", "30m").status == 0
+    assert "status      done" in user("watch", "one").out
+    assert "one" in user("jobs").out
+    fetched = user("fetch", "one", "-o", "out", "--json").json
+    assert (fetched["tenant"], fetched["module"]) == ("acme", f"out/{MODULE}")
+    assert "has no job" in user("status", "two").err
+
+
+@pytest.fixture
+def home(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Path:
+    for name in ("KEYS", "STORE"):
+        monkeypatch.setenv(f"TINYMLAAS_{name}", str(tmp_path / name))
+    return tmp_path
+
+
+def test_from_python(url: str, home: Path, given: Path) -> None:
+    wish = {"compiler": "cmsis-nn", "name": "digits_int8"}
+    made = tinymlaas.compile(INT8.read_bytes(), BOARD, home, farm=url, token=TOKEN, **wish)
+    assert made.path.read_bytes() == (given / MODULE).read_bytes()
+    with HttpClient(url, TOKEN) as farm:
+        assert farm.submit(INT8, BOARD, job_id="mine", **wish).result().status == "done"
+        with pytest.raises(Refused, match="another order"):
+            farm.submit(INT8, "rpi-pico", job_id="mine", **wish)
+        with pytest.raises(UnknownJob):
+            farm.result("never")
+
+
+def test_a_job_outlasts_its_connection_but_not_ctrl_c(
+    user: Cli, url: str, running: RunningFarm, home: Path
+) -> None:
+    worker, farm = running.workers["cmsis-nn"][0], HttpClient(url, TOKEN)
+    proxy = Proxy(url)
+    near = f"127.0.0.1:{proxy.port}"
+    command = [sys.executable, "-m", "tinymlaas", "compile", INT8, *WISH, "--farm", near]
+    os.kill(worker.pid, signal.SIGSTOP)
+    try:
+        with subprocess.Popen(
+            [*command, "--name", "held"], env=user.environment, cwd=home, stderr=subprocess.PIPE
+        ) as process:
+            assert any(b"farm: " in line for line in process.stderr)
+            (job,) = farm.jobs().jobs
+            with pytest.raises(NotFinished):
+                farm.result(job.job_id, 0.1)
+            before = proxy.connections
+            proxy.cut()
+            proxy.mend()
+            until(lambda: proxy.connections > before)
+            process.send_signal(signal.SIGINT)
+            assert process.wait() == -signal.SIGINT
+    finally:
+        os.kill(worker.pid, signal.SIGCONT)
+        proxy.close()
+    assert farm.result(job.job_id, 90).status == "cancelled"

@@ -1,0 +1,116 @@
+"""The wheel of a checkout as Git for Windows makes it, in Windows' Python, against a real farm."""
+
+from __future__ import annotations
+
+import json
+import os
+import pty
+import shutil
+import socket
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.integration.cli.runner import Cli
+from tests.integration.client.remote.conftest import DIGITS, INT8, TOKEN, WISH
+from tests.integration.project.install.installed import build
+from tests.portable import wine
+from tests.portable.tour import BOARD, MODULE, digests
+from tests.support.farm import RunningFarm
+from tests.unit.project.project import ROOT
+from tinymlaas.system import guardian
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(scope="module")
+def windows() -> Iterator[wine.Windows]:
+    with guardian.scratch("wine") as folder, wine.windows(folder) as made:
+        settings = ("-c", "core.symlinks=false", "-c", "core.autocrlf=true")
+        subprocess.run(["git", "clone", "-q", *settings, ROOT, folder / "clone"], check=True)
+        made.install(str(build("wheel", folder / "clone", folder / "wheel")))
+        yield made
+
+
+def tinymlaas(
+    windows: wine.Windows, cwd: Path, *words: object, status: int = 0, **more: str
+) -> str:
+    more = {"TINYMLAAS_API_TOKEN": TOKEN} | more
+    ran = windows.python("-m", "tinymlaas", *words, cwd=cwd, **more)
+    assert ran.returncode == status, ran.stdout + ran.stderr
+    return (ran.stderr if status else ran.stdout).decode("cp1252").replace("\r\n", "\n")
+
+
+def test_the_tour(windows: wine.Windows, given: Path, tmp_path: Path) -> None:
+    places = (ROOT / "tests/portable/tour.py", given, tmp_path / "Jörg's tour")
+    ran = windows.python(*map(wine.path, places), cwd=tmp_path)
+    assert b"this is win32" in ran.stdout, ran.stderr.decode("cp1252")
+
+
+def test_compile_is_the_same(windows: wine.Windows, cli: Cli, url: str, tmp_path: Path) -> None:
+    work = tmp_path / "Jörg's models"
+    for folder in (work, cli.home):
+        shutil.copytree(DIGITS, folder / "in")
+    assert "three ways" in tinymlaas(windows, work, "compile", INT8.name, *WISH, status=1)
+    for model, *more in (
+        (INT8.name, "--profile", "--export", "arduino", "--report", "report.html"),
+        ("digits.onnx", "--int8", "--calibration", "in/calibration_digits.npz"),
+    ):
+        words = (*WISH, "-o", "out", *more)
+        here = cli("compile", f"in/{model}", *words).out
+        there = tinymlaas(windows, work, "compile", f"in\\{model}", *words, "--farm", url)
+        assert "µJ" in here
+        assert there.splitlines()[:7] == here.splitlines()[:7]
+    ours, theirs = (
+        {name: digest for name, digest in digests(home / "out").items() if "intoto" not in name}
+        for home in (cli.home, work)
+    )
+    assert len(ours) == 3
+    assert theirs == ours
+    assert "and unchanged" in tinymlaas(windows, work, "verify", f"out\\{MODULE}")
+    small = ("compile", "in\\digits_int8.tflite", *WISH, "--max-flash", "1k", "--farm", url)
+    assert "rejected: " in tinymlaas(windows, work, *small, status=2)
+
+
+def test_a_board_is_reached_by_a_com_port_and_by_tcp(
+    windows: wine.Windows, given: Path, tmp_path: Path
+) -> None:
+    """Nothing answers there, so the bytes that arrive and the message show that both work."""
+    words = ("verify", wine.path(given / MODULE), "--key", wine.path(given / "signer.pub"))
+    words += ("--timeout", "1s", "--serial")
+    board, port = pty.openpty()
+    (windows.folder / "prefix/dosdevices/com77").symlink_to(os.ttyname(port))
+    assert "answer" in tinymlaas(windows, tmp_path, *words, "COM77:57600", status=1)
+    os.set_blocking(board, False)
+    sent = os.read(board, 4)
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        place = f"tcp://127.0.0.1:{server.getsockname()[1]}"
+        assert "answer" in tinymlaas(windows, tmp_path, *words, place, status=1)
+        assert server.accept()[0].recv(4) == sent
+    assert "cannot be opened" in tinymlaas(windows, tmp_path, *words, "COM78", status=2)
+
+
+@pytest.mark.parametrize("way", ["http", "amqp"])
+def test_jobs_and_devices(
+    windows: wine.Windows, running: RunningFarm, url: str, given: Path, tmp_path: Path, way: str
+) -> None:
+    variables = {"TINYMLAAS_API_URL": url}
+    if way == "amqp":
+        windows.install(f"tinymlaas[client] @ {next(windows.folder.glob('wheel/*')).as_uri()}")
+        named = ("AWS_", "TINYMLAAS_AMQP", "TINYMLAAS_S3", "TINYMLAAS_QUEUE")
+        variables = {k: v for k, v in running.environment.items() if k.startswith(named)}
+        variables["TINYMLAAS_KEYRING"] = wine.path(running.folder / "keys/keyring.json")
+
+    def run(*words: object) -> str:
+        return tinymlaas(windows, tmp_path, *words, **variables)
+
+    run("submit", wine.path(INT8), *WISH, "--job-id", way)
+    assert "status      done" in run("watch", way)
+    run("fetch", way, "-o", "out")
+    assert (tmp_path / "out" / MODULE).read_bytes() == (given / MODULE).read_bytes()
+    assert json.loads(run("status", way, "--json"))["board"] == BOARD
+    run("devices", "add", "pump-1", "--label", "site=oslo")
+    assert "site=oslo" in run("devices", "list")
+    assert "no rollout" in run("rollout", "list")

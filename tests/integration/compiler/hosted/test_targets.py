@@ -1,0 +1,198 @@
+"""Linux boards, WebAssembly and the host, from the command line."""
+
+from __future__ import annotations
+
+import json
+import os
+import platform
+import runpy
+import subprocess
+import zipfile
+from pathlib import Path
+
+import numpy as np
+import pytest
+
+from benchmarks import mlperf
+from tests.integration.cli.runner import Cli
+from tests.integration.scheduler.services import DIGITS, MLPERF
+from tests.support.sshd import sshd
+from tests.unit.compiler.operators.running import Oracle
+from tinymlaas.cli.plot import _figure
+from tinymlaas.contract.report import CompileResult
+
+MODEL = DIGITS / "digits_int8.tflite"
+SOME = ("--compiler", "cmsis-nn/portable", "--board", "raspberry-pi-4, WASM,host,wasm")
+ALL = "x86-64,raspberry-pi-4,beaglebone-black,visionfive-2,banana-pi-f3,wasm"
+counted = pytest.mark.skipif(
+    "-plugin" not in subprocess.getoutput("qemu-aarch64 --help"),
+    reason="this qemu-user takes no plugins, as Debian 13's: it counts no instructions",
+)
+
+
+def chosen(result):
+    return result["candidates"][result["chosen"]]
+
+
+@pytest.fixture(scope="module")
+def user(tmp_path_factory, caches) -> Cli:
+    return Cli(tmp_path_factory.mktemp("home"), caches)
+
+
+@pytest.fixture(scope="module")
+def results(user):
+    ran = user("compile", MODEL, *SOME, "-o", user.home, "--json")
+    assert ran.status == 0, ran.out
+    return ran.json["boards"]
+
+
+@counted
+def test_each_board_says_how_its_time_is_known(results):
+    pi, wasm, host = reports = [chosen(result) for result in results.values()]
+    assert [(r["machine"], r["level"], r["cycle_level"], r["bit_exact"]) for r in reports] == [
+        ("qemu-aarch64", "simulated", "estimated", True),
+        ("node", "measured", "measured", True),
+        ("host", "measured", "measured", True),
+    ]
+    assert 5_000 < pi["instructions"] < 40_000  # a Cortex-M4 takes 55,000
+    assert pi["milliseconds"] == pytest.approx(pi["instructions"] / 1.5e6, abs=1e-6)
+    assert pi["microjoules"] == pytest.approx(3000 * pi["milliseconds"])
+    assert min(wasm["milliseconds"], host["milliseconds"]) > 0
+
+
+def test_one_table_also_where_a_board_is_too_small(user, results):
+    boards = (*SOME[:3], "msp-exp430g2et,raspberry-pi-4")
+    compiled, fitted = user("compile", MODEL, *boards), user("fit", MODEL, *boards)
+    assert (compiled.status, fitted.status) == (2, 0)
+    assert compiled.out.startswith(fitted.out)
+    small, pi = (line.split() for line in fitted.out.splitlines()[2:4])
+    assert small[:2] == ["msp-exp430g2et", "rejected"]
+    assert pi[1:3] == ["verified", f"{chosen(results['raspberry-pi-4'])['flash_bytes']:,}"]
+    assert "RAM of 512" in " ".join(fitted.out.split())
+
+
+def test_a_misspelt_board_is_told_before_any_work(cli):
+    ran = cli("compile", MODEL, "--board", "host,rasberry-pi-4")
+    assert (ran.status, list(cli.home.glob("*.zip"))) == (2, [])
+    assert "did you mean raspberry-pi-4" in ran.err
+
+
+def test_a_machine_without_the_tools_says_what_to_install(cli):
+    ran = cli("compile", MODEL, "--board", "beaglebone-black", PATH=str(cli.home))
+    assert ran.lines == [
+        "failed: the tools for armv7 are not installed: apt-get install gcc-arm-linux-gnueabihf "
+        "libc6-dev-armhf-cross qemu-user"
+    ]
+
+
+def test_a_race_on_the_host_is_timed_once(user):
+    first, again = (
+        user("compile", DIGITS / "digits.onnx", "--board", "host", "--json").json for _ in "12"
+    )
+    times = [[each.get("milliseconds") for each in r["candidates"]] for r in (first, again)]
+    assert times[0] == times[1]
+    assert "measured nanoseconds" in chosen(first)["won"]
+    assert chosen(first)["milliseconds"] <= 1.021 * min(filter(None, times[0]))
+    (axes,) = _figure(CompileResult.model_validate(first), "digits").axes
+    assert axes.get_xlabel() == "milliseconds per inference (measured)"
+    assert [line.get_xdata()[0] for line in axes.lines] == [*filter(None, times[0])]
+
+
+def test_a_measured_time_says_whose_it_is(user):
+    ran = user("compile", DIGITS / "digits.onnx", "--board", "host", "--report", "host.html")
+    assert " ms on the machine that compiled, measured" in ran.out
+    assert "an inference, measured" in (user.home / "host.html").read_text()
+
+
+@counted
+def test_the_gate_says_where_it_checks_no_time(user, results):
+    entry = f'file = "{MODEL}"\ncompiler = "{SOME[1]}"\nboards = ["host", "raspberry-pi-4"]'
+    (user.home / "tinymlaas.toml").write_text(f"[[model]]\n{entry}")
+    (note,) = (n for n in user("check", "--json").json["notes"] if "time is not checked" in n)
+    assert " on host: " in note
+
+
+def test_both_loaders_compute_what_tflm_does(results, tmp_path):
+    zipfile.ZipFile(results["wasm"]["module"]).extractall(tmp_path)
+    assert (tmp_path / "lib/digits_int8.wasm").stat().st_size == chosen(results["wasm"])[
+        "flash_bytes"
+    ]
+    loader = runpy.run_path(str(tmp_path / "lib/digits_int8.py"))
+    sample = np.random.default_rng(0).integers(-128, 128, loader["INPUTS"][0]["shape"], np.int8)
+    (want,), model = Oracle(MODEL.read_bytes()).run([sample], 1), loader["Model"]()
+    np.testing.assert_array_equal(model.run(sample)[0], want)
+    with pytest.raises(ValueError, match="takes int8: round"):
+        model.run(sample / 3)
+    for shape in (-1, (8, 8), (16, 4)):
+        np.testing.assert_array_equal(model.run(sample.reshape(shape))[0], want)
+    other = sample.reshape(16, 4)
+    loader["INPUTS"][0]["shape"] = [1, 4, 16]  # a transposed square would not show
+    with pytest.raises(ValueError, match=r"4, 16.*not \[16, 4\]: transpose") as refused:
+        model.run(other)
+    script = f"""
+        const loader = await import("./lib/digits_int8.mjs"), model = await loader.load();
+        loader.inputs[0].shape = [1, 4, 16];
+        for (const input of [{sample.tolist()}, [1], {(sample / 3).tolist()}, {other.tolist()}]) {{
+          try {{ console.log(`[${{model.run(input)[0]}}]`) }} catch (e) {{ console.log(e.message) }}
+        }}"""
+    said = subprocess.check_output(["node", "--input-type=module", "-e", script], cwd=tmp_path)
+    right, short, real, misshapen = said.decode().splitlines()
+    assert json.loads(right) == want.ravel().tolist()
+    assert short.endswith("takes 64 numbers, not 1")
+    assert "takes int8: round" in real
+    assert misshapen == str(refused.value)
+
+
+@pytest.fixture(scope="module")
+def board(tmp_path_factory):
+    with sshd(tmp_path_factory.mktemp("sshd")) as server:
+        yield server
+
+
+def test_ssh_runs_measures_and_cleans_up(user, results, board):
+    os.utime(board.home, (0, 0))
+    ran = user("verify", results["host"]["module"], "--ssh", board.place, "--json", PATH=board.path)
+    assert ran.status == 0, ran.err
+    found = ran.json["verification"]
+    assert (found["level"], found["numerics"]["bit_exact"]) == ("measured", True)
+    assert found["milliseconds"] > 0
+    assert board.home.stat().st_mtime > 0
+    assert list(board.home.iterdir()) == []
+
+
+@pytest.mark.skipif(
+    platform.machine() != "x86_64" or Path("/proc/sys/fs/binfmt_misc/qemu-aarch64").exists(),
+    reason="this machine runs aarch64 programs",
+)
+def test_ssh_to_another_processor(user, results, board):
+    ran = user("verify", results["raspberry-pi-4"]["module"], "--ssh", board.place, PATH=board.path)
+    assert (ran.status, list(board.home.iterdir())) == (2, [])
+    assert "(x86_64) cannot run a module for aarch64" in ran.err
+
+
+@pytest.mark.parametrize(
+    ("target", "place", "said"),
+    [
+        ("host", "stranger@{}", "Permission denied"),
+        ("host", "-V", "write [USER@]HOST[:PORT]"),
+        ("wasm", "{}", "--ssh is for Linux boards"),
+    ],
+)
+def test_ssh_says_in_one_line_why_not(user, results, board, target, place, said):
+    asked = f"--ssh={place.format(board.place)}"
+    (line,) = user("verify", results[target]["module"], asked, PATH=board.path).lines
+    assert said in line
+
+
+@pytest.mark.slow
+@pytest.mark.shared
+@pytest.mark.skipif(not MLPERF.is_dir(), reason=mlperf.MISSING)
+@pytest.mark.parametrize("kind", ["int8", "fp32"])
+@pytest.mark.parametrize("name", ["kws", "ic", "vww", "ad"])
+def test_mlperf_tiny_on_every_core(cli, name, kind):
+    asked = ("--compiler", "cmsis-nn/portable" if kind == "int8" else "tvm", "--board", ALL)
+    ran = cli("compile", MLPERF / f"{name}_{kind}.tflite", *asked, "--json")
+    assert ran.status == 0, [result["reasons"] for result in ran.json["boards"].values()]
+    for report in map(chosen, ran.json["boards"].values()):
+        assert report["status"] == "verified"
+        assert report["bit_exact"] if kind == "int8" else report["max_rel_error"] <= 1e-4

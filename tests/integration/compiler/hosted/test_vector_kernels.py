@@ -1,0 +1,206 @@
+"""On every instruction set, vector kernels give the bits of the generic ones, for random layers."""
+
+from __future__ import annotations
+
+import platform
+import subprocess
+from dataclasses import astuple, dataclass, field, replace
+from math import inf, prod
+from pathlib import Path
+
+import numpy as np
+import pytest
+
+from tests.unit.compiler.kernels import random_layers, reference
+from tests.unit.compiler.operators.running import HOST, Module, assert_equal
+from tinymlaas.compiler.assembly import assemble, generic_kernels
+from tinymlaas.compiler.compiler_options import Switches
+from tinymlaas.compiler.float_layers import (
+    ConvF32Layer,
+    DepthwiseF32Layer,
+    PoolF32Layer,
+    QuantizeRowsLayer,
+)
+from tinymlaas.compiler.layers import ConvLayer, Requantisation
+from tinymlaas.compiler.steps import Program, Step, Value
+from tinymlaas.compiler.vector_kernels.instruction_sets import vectors_of
+from tinymlaas.compiler.vector_kernels.table import vector_kernel
+from tinymlaas.contract.device import CapabilityClass, Core
+from tinymlaas.contract.tensors import DType
+from tinymlaas.toolchain.cross_compilers import runner_of, toolchain_for
+from tinymlaas.verify.host import CPUS
+
+CORES = [Core.X86_64, Core.AARCH64, Core.ARMV7, Core.RV64GCV, Core.WASM32]
+on_x86 = pytest.mark.skipif(platform.machine() != "x86_64", reason="needs an x86-64 machine")
+MAIN = """
+#include "model.c"
+_Alignas(16) uint8_t arena[SIZE];
+#ifndef __wasm__
+#include <stdio.h>
+int main(void) {
+  return !fread(arena, SIZE, 1, stdin) || m_run(arena) || !fwrite(arena, SIZE, 1, stdout);
+}
+#endif
+"""
+NODE = """
+const { exports } = new WebAssembly.Instance(new WebAssembly.Module(fs.readFileSync("main")));
+const given = fs.readFileSync(0);
+const arena = new Uint8Array(exports.memory.buffer, exports.arena.value, given.length);
+arena.set(given), exports.m_run(arena.byteOffset), process.stdout.write(arena);
+"""
+
+
+@dataclass
+class Layers:
+    """Layers side by side in one program, each with inputs and an output of its own."""
+
+    rng: np.random.Generator
+    values: list[Value] = field(default_factory=list)
+    steps: list[Step] = field(default_factory=list)
+    inputs: dict[int, np.ndarray] = field(default_factory=dict)
+    outputs: list[int] = field(default_factory=list)
+    expected: list[np.ndarray] = field(default_factory=list)
+
+    def value(self, shape, dtype) -> int:
+        self.values.append(Value("v", tuple(shape), DType(str(dtype))))
+        return len(self.values) - 1
+
+    def given(self, data) -> int:
+        number = self.value(data.shape, data.dtype)
+        self.inputs[number] = data
+        return number
+
+    def add(self, layer, inputs, shape, dtype) -> None:
+        self.outputs.append(self.value(shape, dtype))
+        self.steps.append(Step(layer, tuple(inputs), (self.outputs[-1],), "layer"))
+
+    def normal(self, shape) -> np.ndarray:
+        return self.rng.standard_normal(shape).astype(np.float32)
+
+    def integer(self, layer) -> None:
+        data = random_layers.inputs(self.rng, layer)
+        self.add(layer, map(self.given, data), reference.evaluate(layer, *data).shape, "int8")
+
+    def real(self, like, turn: int) -> None:
+        """Add a layer of the geometry of `like`: float, with a residual, or of dynamic range."""
+        kind = ConvF32Layer if isinstance(like, ConvLayer) else DepthwiseF32Layer
+        shapes, bounds = (like.input_shape, like.output_shape), [(-inf, inf), (0.0, 6.0)][turn % 2]
+        numbers = (self.normal(like.weights.shape), self.normal(like.bias.shape))
+        layer = kind(*shapes, *numbers, bounds, like.stride, like.dilation, like.padding)
+        inputs = [self.given(self.normal(shapes[0]))]
+        if turn % 3 == 1 and kind is ConvF32Layer:
+            layer = replace(layer, residual=True)
+            inputs.append(self.given(self.normal(shapes[1])))
+        elif turn % 3 == 2:
+            scales = abs(self.normal(like.bias.shape)) / 100
+            layer = replace(layer, weights=like.weights, scales=scales, in_turn=turn % 2 == 0)
+            rows = QuantizeRowsLayer(shapes[0][0], prod(shapes[0][1:]), turn % 2 == 0)
+            made = (self.value(shapes[0], "int16"), self.value(shapes[0][:1], "float32"))
+            self.steps.append(Step(rows, tuple(inputs), made, "rows"))
+            inputs = list(made)
+        self.add(layer, inputs, shapes[1], "float32")
+
+    def built(self, core: Core | None):
+        ends = (tuple(self.inputs), tuple(self.outputs))
+        program = Program(dict(enumerate(self.values)), tuple(self.steps), *ends)
+        codes = generic_kernels(program, "m_run", HOST, Switches())
+        if core is not None:
+            codes = [
+                vector_kernel(step.layer, vectors_of(core), code.function, fused=False) or code
+                for step, code in zip(self.steps, codes, strict=True)
+            ]
+        return assemble(program, "m_run", HOST, Switches(), codes)
+
+    def expect(self, folder: Path) -> Layers:
+        plain = Module(self.built(None), folder, ["-O0", "-ffp-contract=off"])
+        self.expected = plain.run(list(self.inputs.values()))
+        return self
+
+    def check(self, core: Core, folder: Path, *flags: str, runners=None) -> None:
+        built, toolchain = self.built(core), toolchain_for(core)
+        built.write(folder)
+        (folder / "main.c").write_text(MAIN)
+        command = [
+            toolchain.tool(toolchain.compiler),
+            *toolchain.cflags(CapabilityClass(core=core)),
+        ]
+        command += ["-std=c11", "-Wall", "-Wextra", "-Wconversion", "-Werror", "-ffp-contract=off"]
+        command += [*flags, f"-DSIZE={built.layout.size}", "main.c", "-o", "main", "-lm"]
+        runner = [runner_of(core), "-cpu", CPUS.get(core)] if runner_of(core) else []
+        if core is Core.WASM32:
+            command += ["-nostdlib", "-Wl,--no-entry,--export=m_run,--export=arena", "-lc"]
+            runner = ["node", "-e", NODE]
+        subprocess.run([*command, *["-static"] * bool(runner)], cwd=folder, check=True)
+        arena, places = bytearray(b"\xff" * built.layout.size), built.layout.values
+        for number, data in self.inputs.items():
+            arena[places[number] : places[number] + data.nbytes] = data.tobytes()
+        for each in runners or [runner]:
+            after = subprocess.check_output([*each, "./main"], input=arena, cwd=folder)
+            pairs = zip(self.outputs, self.expected, strict=True)
+            got = [np.frombuffer(after, want.dtype, want.size, places[n]) for n, want in pairs]
+            assert_equal(got, self.expected, str(each))
+
+
+def drawn(seed: int, turns: int) -> Layers:
+    layers = Layers(np.random.default_rng(seed))
+    for kind in ("conv", "depthwise", "dense", "add", "pool"):
+        turn = 0
+        while turn < turns:
+            layer = random_layers.MAKERS[kind](layers.rng)
+            if vector_kernel(layer, vectors_of(Core.X86_64), "f") is not None:
+                layers.integer(layer)
+                if kind in ("conv", "depthwise"):
+                    layers.real(layer, turn)
+                if kind == "pool":
+                    real = PoolF32Layer(*astuple(layer)[:6], (-0.5, inf))
+                    given = layers.given(layers.normal(real.input_shape))
+                    layers.add(real, [given], real.output_shape, "float32")
+                turn += 1
+    return layers
+
+
+@pytest.fixture(scope="module")
+def few(tmp_path_factory) -> Layers:
+    return drawn(1, 3).expect(tmp_path_factory.mktemp("plain"))
+
+
+@pytest.fixture(scope="module")
+def many(tmp_path_factory) -> Layers:
+    return drawn(2, 24).expect(tmp_path_factory.mktemp("plain"))
+
+
+@pytest.mark.parametrize("core", CORES[1:])
+def test_some_layers(few, core, tmp_path):
+    few.check(core, tmp_path)
+
+
+@on_x86
+def test_one_program_runs_with_and_without_avx2(few, tmp_path):
+    older = [["qemu-x86_64", "-cpu", cpu] for cpu in ("core2duo", "SandyBridge", "Haswell,-fma")]
+    few.check(Core.X86_64, tmp_path, runners=[[], *older])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("core", CORES)
+def test_many_layers(many, core, tmp_path):
+    many.check(core, tmp_path)
+
+
+@on_x86
+@pytest.mark.slow
+@pytest.mark.parametrize("flag", ["-DNN_NO_VECTORS", "-DNDEBUG"])
+def test_no_undefined_behaviour(many, flag, tmp_path):
+    checks = ("-O0", "-w", "-fsanitize=address,undefined", "-fno-sanitize-recover")
+    many.check(Core.X86_64, tmp_path, flag, *checks)
+
+
+@on_x86
+def test_threads_share_a_large_layer(tmp_path):
+    layers = Layers(np.random.default_rng(3))
+    weights = layers.rng.integers(-127, 128, (19, 3, 3, 16)).astype(np.int8)
+    quant = Requantisation(3, -4, np.int32([1500000000]), np.int32([-10]))
+    shapes = ((1, 31, 31, 16), (1, 29, 29, 19))
+    layers.integer(ConvLayer(*shapes, weights, np.zeros(19, np.int32), quant))
+    three = [["env", "OMP_NUM_THREADS=3"]]
+    layers.expect(tmp_path / "plain").check(Core.X86_64, tmp_path, "-fopenmp", runners=three)
+    assert b"GOMP_parallel" in (tmp_path / "main").read_bytes()

@@ -1,0 +1,76 @@
+"""Every ONNX backend node test with static float32 inputs: passes, or is rejected with a reason.
+
+docs/reference/onnx-node-tests.md lists the result of each. A row that is no longer true fails here.
+"""
+
+import re
+from pathlib import Path
+
+import pytest
+
+from scripts.node_tests_table import TABLE, outcome
+from tests.integration.compiler.onnx_nodes.driver import PASSED, REJECTED, Driver
+from tests.integration.workers.compilers.tvm.node_cases import NodeCase, collect
+
+CHUNKS, DAILY = 80, 1
+ROW = re.compile(r"^\| (test_\S+) \| (.+) \|$")
+
+
+@pytest.fixture(scope="session")
+def cases() -> list[NodeCase]:
+    return collect()
+
+
+@pytest.fixture(scope="session")
+def documented() -> dict[str, str]:
+    rows = (ROW.match(line) for line in TABLE.read_text().splitlines())
+    return {row[1]: row[2] for row in rows if row}
+
+
+@pytest.fixture(scope="session")
+def host(tmp_path_factory: pytest.TempPathFactory, cache: Path) -> Driver:
+    return Driver("host", tmp_path_factory.mktemp("nodes"), cache)
+
+
+def _chunks() -> list[object]:
+    """Each test run has an eightieth of the cases, `make test-all` has all of them.
+
+    A chunk is spread over all cases, since neighbours test the same operator.
+    """
+    return [
+        pytest.param(chunk, marks=() if chunk < DAILY else pytest.mark.slow)
+        for chunk in range(CHUNKS)
+    ]
+
+
+@pytest.mark.parametrize("chunk", _chunks())
+def test_host(host: Driver, cases: list[NodeCase], documented: dict[str, str], chunk: int) -> None:
+    for case in cases[chunk::CHUNKS]:
+        result = host.run(case)
+        assert result.status in (PASSED, REJECTED), f"{case.name}: {result.reason}"
+        assert result.status == PASSED or result.reason
+        assert documented.get(case.name) == outcome(result), case.name
+
+
+def test_the_page_covers_all_and_most_pass(
+    cases: list[NodeCase], documented: dict[str, str]
+) -> None:
+    assert documented.keys() == {case.name for case in cases}
+    passed = sum(row == PASSED for row in documented.values())
+    assert passed >= 0.6 * len(cases)
+
+
+def _sample(cases: list[NodeCase], documented: dict[str, str]) -> list[NodeCase]:
+    """Ten of the cases that pass, spread evenly over all of them."""
+    passing = [case for case in cases if documented[case.name] == PASSED]
+    return passing[:: max(1, len(passing) // 10)][:10]
+
+
+@pytest.mark.slow
+def test_a_sample_on_cortex_m4(
+    cases: list[NodeCase], documented: dict[str, str], tmp_path: Path
+) -> None:
+    driver = Driver("mps2-an386", tmp_path, tmp_path / "cache")
+    results = [driver.run(case) for case in _sample(cases, documented)]
+    assert len(results) == 10
+    assert [(r.name, r.status, r.reason) for r in results if r.status != PASSED] == []

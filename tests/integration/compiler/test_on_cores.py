@@ -1,0 +1,74 @@
+"""Float layers and quantised ONNX on simulated cores: their numbers, and what they cost."""
+
+from __future__ import annotations
+
+import pytest
+
+from benchmarks import mlperf
+from tests.integration.compiler.measuring import measure
+from tests.integration.compiler.twins import twin
+from tests.integration.workers.compilers.tvm.test_models import FOLDER
+from tests.unit.compiler.test_dynamic_range import CASES
+from tests.unit.compiler.test_float_layers import ALL
+from tests.unit.compiler.test_quantised_onnx import assert_every_layer_within_one_step
+from tinymlaas.compiler.integer_io import with_integer_io
+from tinymlaas.workers.compilers.cmsis_nn import plugin as cmsis_nn
+from tinymlaas.workers.compilers.tvm import plugin as tvm
+
+M4 = "mps2-an386"
+# Million instructions and bytes of arena that TVM's own scheduled loops need.
+TVM_ALONE = {
+    "kws": (6.78, 64_000),
+    "ad": (0.659, 5_120),  # its input and its output
+    "ic": (19.0, 131_072),
+    "vww": (13.8, 221_184),
+}
+
+
+def slow_but(quick, names):
+    return [pytest.param(name, marks=() if name == quick else pytest.mark.slow) for name in names]
+
+
+def shared(name: str) -> bytes:
+    if not FOLDER.is_dir():
+        pytest.skip(mlperf.MISSING)
+    return (FOLDER / f"{name}.tflite").read_bytes()
+
+
+@pytest.mark.parametrize("board", slow_but(M4, (M4, "mps3-an547", "rpi-pico")))
+@pytest.mark.parametrize("name", slow_but("residual", ALL))
+def test_float_layers(name, board, cache):
+    assert measure(tvm, ALL[name](), board, cache).error < 1e-5
+
+
+@pytest.mark.parametrize("name", slow_but("conv", CASES))
+def test_dynamic_range_has_litert_s_bits(name, cache):
+    assert measure(tvm, CASES[name].data(), M4, cache).error == 0
+
+
+@pytest.mark.slow
+@pytest.mark.shared
+@pytest.mark.parametrize("name", TVM_ALONE)
+def test_float_models_need_no_more_than_with_tvm_alone(name, cache):
+    found, (instructions, arena) = measure(tvm, shared(f"{name}_fp32"), M4, cache), TVM_ALONE[name]
+    assert found.error < 1e-5
+    assert found.instructions <= instructions * 1e6
+    assert found.arena <= arena
+
+
+@pytest.mark.slow
+@pytest.mark.shared
+@pytest.mark.parametrize("name", TVM_ALONE)
+def test_an_onnx_twin_costs_what_the_tflite_model_does(name, cache, tmp_path):
+    data = shared(f"{name}_int8")
+    model, inputs = twin(data)
+    assert_every_layer_within_one_step(model, tmp_path, inputs)
+    models = (model, with_integer_io(model, "twin", {}).model, data)
+    floats, ours, theirs = (measure(cmsis_nn, each, M4, cache) for each in models)
+    for figure in ("instructions", "flash", "ram"):
+        most = 1.05 * getattr(theirs, figure)
+        assert getattr(ours, figure) <= most, figure
+        if figure == "ram" and inputs[0].nbytes > most:  # the float input alone: of ad and vww
+            beside = inputs[0].nbytes // (1 if name == "ad" else 4)  # its output, or its int8 form
+            most = 1.05 * (inputs[0].nbytes + beside + theirs.ram - theirs.arena)
+        assert getattr(floats, figure) <= most, figure

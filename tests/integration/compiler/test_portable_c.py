@@ -1,0 +1,111 @@
+"""The C of our own kernels compiles without a warning, with gcc and clang, and without GNU C."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+from functools import cache
+
+import pytest
+
+from tests.integration.compiler.operators.test_operators_on_cores import CASES, TARGETS
+from tests.integration.compiler.test_on_cores import shared
+from tests.unit.compiler import test_dynamic_range
+from tests.unit.compiler.onnx_networks import quantised
+from tests.unit.compiler.operators import test_int16
+from tests.unit.compiler.operators.random_cases import draw, merged
+from tests.unit.compiler.operators.running import Module, Oracle, assert_equal
+from tests.unit.compiler.operators.test_pools_and_sums import add
+from tests.unit.compiler.test_float_layers import ALL
+from tests.unit.project.project import ROOT
+from tinymlaas.contract.device import CapabilityClass, Core
+from tinymlaas.models.file_check import sniff
+from tinymlaas.models.sample_inputs import golden_inputs
+from tinymlaas.models.summary import inspect
+from tinymlaas.toolchain.cflags import machine_flags
+from tinymlaas.toolchain.cross_compilers import MSP430_RUNTIME, toolchain_for
+from tinymlaas.workers.compilers.tvm.generate import generate
+
+CORES = {**TARGETS, "msp430": CapabilityClass(core=Core.MSP430, cpu="msp430f5529")}
+TRIPLES = {
+    "rv32": "riscv32",
+    "msp430": "msp430",
+    **dict.fromkeys(("m0+", "m4", "m55"), "arm-none-eabi"),
+}
+STRICT = ["-std=c11", "-Wall", "-Wextra", "-Wconversion", "-Werror"]
+MODELS = {
+    "cnn": lambda: [ALL["residual"](), quantised(ALL["residual"]())],
+    "floats": lambda: [make() for make in ALL.values()],
+    "dynamic range": lambda: [case.data() for case in test_dynamic_range.CASES.values()][::3],
+    "int8": lambda: [merged([draw(case, 12)[-1] for case in CASES]).to_bytes()],
+    "int16": lambda: [
+        merged([draw(case, 3)[-1] for case in test_int16.CASES[n::3]]).to_bytes() for n in range(3)
+    ],
+    "large": lambda: [shared("kws_int8")],
+}
+
+
+@cache
+def models(kind: str) -> list[bytes]:
+    return MODELS[kind]()
+
+
+def output(*command) -> str:
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
+def runs():
+    for kind in MODELS:
+        for core in CORES:
+            marks = [] if kind == "cnn" and core in ("m0+", "m4") else [pytest.mark.slow]
+            yield pytest.param(kind, core, marks=marks + [pytest.mark.shared] * (kind == "large"))
+
+
+@pytest.mark.parametrize(("kind", "core"), list(runs()))
+def test_no_warning(kind, core, tmp_path):
+    target, toolchain = CORES[core], toolchain_for(CORES[core].core)
+    variants = [{}, {"specialise": "off"}] if kind == "int8" else [{}]
+    for data, options in ((data, options) for data in models(kind) for options in variants):
+        built = generate(data, sniff(data, "model"), target, options=options)
+        flags = [*STRICT, *machine_flags(target), *built.cflags, built.write(tmp_path)]
+        assert "-fno-strict-aliasing" not in flags
+        if toolchain.compiler == "gcc":
+            output(toolchain.tool("gcc"), *toolchain.specs, *flags, "-O2", "-fsyntax-only")
+        if core in TRIPLES:
+            clang = [
+                "clang",
+                f"--target={TRIPLES[core]}",
+                "-nostdlibinc",
+                f"-isystem{MSP430_RUNTIME}",
+                *flags,
+            ]
+            output(*clang, "-O1", "-c", "-o", tmp_path / "model.o")
+            output(*clang, "-fgnuc-version=0", "-pedantic", "-Wno-unused-function", "-fsyntax-only")
+            parts = output(*clang, "-fgnuc-version=0", "-E").split("\n# ")
+            plain = "".join(part for part in parts if str(tmp_path) in part.partition("\n")[0])
+            assert "model_run" in plain
+            assert not re.findall(
+                r"__asm|__attribute__|__builtin_(?!inff|nanf|arm_mve)\w+|#pragma", plain
+            )
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        "digits",
+        *(pytest.param(case, marks=pytest.mark.slow) for case in (*CASES[:3], add)),
+        *(pytest.param(n, marks=[pytest.mark.slow, pytest.mark.shared]) for n in ("ic", "vww")),
+    ],
+)
+def test_helium_kernels_equal_tflm_as_plain_c(name, tmp_path):
+    if name == "digits":
+        data = (ROOT / "examples" / "digits" / "digits_int8.tflite").read_bytes()
+    else:
+        data = merged(draw(name, 60)[-25:]).to_bytes() if callable(name) else shared(f"{name}_int8")
+    built, found = generate(data, sniff(data, "m"), CORES["m55"], "m"), inspect(data, "m").summary
+    assert "NN_HELIUM" in built.source
+    module, oracle = Module(built, tmp_path, ("-O0", "-Wconversion")), Oracle(data)
+    for sample in golden_inputs(found, 2):
+        assert_equal(module.run(sample), oracle.run(sample, len(found.outputs)))

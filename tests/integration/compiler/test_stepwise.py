@@ -1,0 +1,155 @@
+"""Quantised ONNX is verified layer by layer: right modules pass, slightly wrong ones do not."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import replace
+
+import numpy as np
+import pytest
+
+from tests.integration.compiler.test_on_cores import M4, shared
+from tests.integration.compiler.twins import twin
+from tests.integration.workers.build.networks import build_with
+from tests.integration.workers.build.test_layers import InThisProcess
+from tests.unit.compiler.onnx_networks import NETWORKS, Net, quantised
+from tests.unit.compiler.test_quantised_onnx import FORMS
+from tinymlaas.compiler.layers import ConvLayer, DequantizeLayer
+from tinymlaas.contract.errors import VerificationError
+from tinymlaas.contract.manifest import PARTLY_STEPWISE, STEPWISE, Level
+from tinymlaas.module.archive import read_archive
+from tinymlaas.module.exports.example import example_of
+from tinymlaas.module.golden_vectors import decode_golden, samples_of
+from tinymlaas.storage import keys
+from tinymlaas.verify.replay.archive_run import judge
+from tinymlaas.verify.run import RunResult
+from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler
+from tinymlaas.workers.compilers.cmsis_nn import compile_model
+from tinymlaas.workers.compilers.tvm import plugin as tvm
+
+
+def archive_of(model: bytes, cache, board="host", compiler=None):
+    compiler = compiler or InThisProcess()
+    kernels = compiler.describe().kernels[0]
+    outcome, store, _ = build_with(compiler, model, "m.onnx", cache, kernels, board)
+    assert outcome.archive_digest is not None, outcome.report.reasons
+    return read_archive(store.get(keys.module_archive(outcome.archive_digest)))
+
+
+def stepped(n: Net, x: str, scale: float = 1.0) -> str:
+    return n("DequantizeLinear", n("QuantizeLinear", x, scale), scale)
+
+
+def halves() -> bytes:
+    """Averages end in halves, which TFLM rounds up and ONNX to even; then a step becomes 100."""
+    n = Net(1, 2, 8, 8)
+    x = stepped(n, n("AveragePool", stepped(n, "x"), kernel_shape=[2, 1]))
+    return n.model(stepped(n, stepped(n, n("Relu", stepped(n, x))), 0.01))
+
+
+def test_steps_may_add_up_but_a_later_run_must_repeat_them(cache):
+    archive = archive_of(halves(), cache)
+    found, golden = archive.manifest.verification, decode_golden(archive.members)
+    assert found.reference.endswith(STEPWISE)
+    assert found.numerics.max_rel_error > 0.3
+    assert 200 < golden.inputs[0].max() <= 255
+    assert (found.layers.compared, found.layers.exact, found.layers.beyond) == (5, 4, None)
+
+    def again(error: float):
+        outputs = samples_of([golden.proven[0] + np.float32(error)], golden.samples)
+        return judge(archive, golden, RunResult(outputs, 1, (), 1, "board", "", Level.MEASURED))
+
+    assert again(0).numerics == found.numerics
+    with pytest.raises(VerificationError, match=r"more than the 0\.0001 allowed"):
+        again(-0.01)
+    assert example_of(archive).outputs[0].bound < 0.001
+
+
+def three_percent_less(layer):
+    if isinstance(layer, DequantizeLayer):
+        return replace(layer, scale=layer.scale * 0.97)
+    multipliers = (layer.quant.multipliers * 0.97).astype(np.int32)
+    return replace(layer, quant=replace(layer.quant, multipliers=multipliers))
+
+
+def planted(monkeypatch, model: bytes, cache, kind, *, probe_too=True) -> tuple[str, str]:
+    """Return why the module fails whose last layer of `kind` is wrong, and that layer's result."""
+    honest, names = compile_model.optimise, []
+
+    def optimise(program, switches):
+        done = honest(program, switches)
+        last = [step for step in done.steps if isinstance(step.layer, kind)][-1]
+        names.append(done.values[last.outputs[0]].name)
+        wrong = replace(last, layer=three_percent_less(last.layer))
+        steps = tuple(wrong if step is last else step for step in done.steps)
+        return replace(done, steps=steps) if probe_too or not switches.stepwise else done
+
+    monkeypatch.setattr(compile_model, "optimise", optimise)
+    report = build_with(InThisProcess(), model, "m.onnx", cache, "portable", "host")[0].report
+    assert report.status == "failed"
+    return report.reasons[0], names[-1]
+
+
+@pytest.mark.parametrize(
+    "model",
+    [
+        lambda: quantised(NETWORKS["classifier"](), kind="QUInt8"),
+        pytest.param(
+            lambda: twin(shared("kws_int8"))[0], marks=[pytest.mark.slow, pytest.mark.shared]
+        ),
+    ],
+    ids=["classifier", "kws"],
+)
+def test_a_layer_that_is_three_percent_off_is_named(model, monkeypatch, cache):
+    reason, name = planted(monkeypatch, model(), cache, ConvLayer)
+    assert re.search(rf"Conv\+QuantizeLinear '{name}' is off by [2-8] steps", reason)
+
+
+@pytest.mark.slow
+def test_a_fault_after_the_last_rounding_is_found(monkeypatch, cache):
+    assert (
+        "is off by 0.03 of the range" in planted(monkeypatch, halves(), cache, DequantizeLayer)[0]
+    )
+
+
+@pytest.mark.slow
+def test_a_fault_that_the_probe_lacks_is_found(monkeypatch, cache):
+    reason, _ = planted(monkeypatch, halves(), cache, DequantizeLayer, probe_too=False)
+    assert "other numbers when it keeps its tensors" in reason
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("form", FORMS)
+@pytest.mark.parametrize("name", NETWORKS)
+def test_right_modules_pass(name, form, cache):
+    model = quantised(NETWORKS[name](), **FORMS[form])
+    found = archive_of(model, cache, compiler=BuiltInCompiler(tvm.__name__)).manifest.verification
+    assert found.reference.endswith(STEPWISE)
+
+
+@pytest.mark.slow
+def test_a_rounding_that_the_module_does_not_show_is_not_called_proven(cache):
+    n = Net(1, 2, 8, 8)
+    x = stepped(n, n("AveragePool", stepped(n, "x"), kernel_shape=[2, 1]))
+    model = n.model(n("DequantizeLinear", *n("DynamicQuantizeLinear", x, results=3)))
+    archive = archive_of(model, cache, compiler=BuiltInCompiler(tvm.__name__))
+    assert archive.manifest.verification.reference.endswith(PARTLY_STEPWISE)
+    assert not decode_golden(archive.members).proven
+
+
+@pytest.mark.slow
+def test_a_core_without_room_for_the_probe(cache):
+    n = Net(1, 2, 20, 20)
+    x = stepped(n, n("AveragePool", stepped(n, "x"), kernel_shape=[2, 1]))
+    for _ in range(24):
+        x = stepped(n, x)
+    found = archive_of(n.model(x), cache, "arduino-mega2560").manifest.verification
+    assert (found.level, found.layers.compared) == (Level.SIMULATED, 26)
+
+
+@pytest.mark.slow
+@pytest.mark.shared
+@pytest.mark.parametrize("name", ["kws", "vww"])
+def test_the_twins_of_reference_models_pass(name, cache):
+    found = archive_of(twin(shared(f"{name}_int8"))[0], cache, M4).manifest.verification
+    assert found.reference.endswith(STEPWISE)

@@ -1,0 +1,178 @@
+"""The images, built from their Dockerfile, run as the pods of the overlay `dev`.
+
+TINYMLAAS_TEST_TFLM and TINYMLAAS_TEST_CMSIS_NN name real source trees. Without them the images get
+outlines, and the jobs that need a tree are skipped. TINYMLAAS_TEST_LAYERS names a folder that keeps
+the layers for the next run.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import sys
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from scripts.image_locks import IMAGES
+from tests.integration.deploy.images import private_farm
+from tests.integration.deploy.images.buildah import Builder, Image, output
+from tests.integration.deploy.pods.container import Container
+from tests.integration.deploy.pods.farm import Farm, opened
+from tests.integration.deploy.pods.manifests import overlay
+from tests.integration.workers.compilers.tflm import fake_tree
+from tests.unit.project.project import ROOT
+from tinymlaas import Client
+from tinymlaas.client import modules
+from tinymlaas.contract.device import Core
+from tinymlaas.contract.messages import JobState
+from tinymlaas.models.tflite.model import read_tflite
+from tinymlaas.system import guardian
+from tinymlaas.targets import catalog
+from tinymlaas.toolchain import float_abi
+from tinymlaas.toolchain.cross_compilers import toolchain_for
+
+pytestmark = pytest.mark.slow
+
+DIGITS = ROOT / "examples" / "digits"
+INT8, FLOAT = DIGITS / "digits_int8.tflite", DIGITS / "digits.onnx"
+M55 = "mps3-an547"
+TFLM, CMSIS_NN = (os.environ.get(f"TINYMLAAS_TEST_{name}") for name in ("TFLM", "CMSIS_NN"))
+MOST_MB = {
+    "scheduler": 187,
+    "worker-cmsis-nn": 1650,
+    "worker-tflm": 2400,
+    "worker-tvm": 1850,
+    "private-farm": 3100,
+    "worker-prepare": 1350,
+}
+
+
+def contexts(folder: Path) -> dict[str, Path]:
+    output(sys.executable, "-m", "hatchling", "build", "-t", "wheel", "-d", folder / "wheel")
+    (folder / "arm" / "Include").mkdir(parents=True)
+    (folder / "arm" / "Include" / "arm_nnfunctions.h").touch()
+    return {
+        "wheel": folder / "wheel",
+        "tflm": Path(TFLM or fake_tree.make(folder / "tflm")),
+        "cmsis-nn": Path(CMSIS_NN or folder / "arm"),
+    }
+
+
+@pytest.fixture(scope="module")
+def images() -> Iterator[dict[str, Image]]:
+    if os.geteuid() != 0 or not (shutil.which("buildah") and shutil.which("debootstrap")):
+        pytest.skip("needs root, and scripts/cluster-tools.sh")
+    operators = sorted({each.name for each in read_tflite(INT8.read_bytes()).graphs[0].operators})
+    some = " ".join([f"--board={M55}", *(f"--operator={name}" for name in operators)])
+    with guardian.scratch("images") as folder:
+        builder = Builder(Path(os.environ.get("TINYMLAAS_TEST_LAYERS") or folder))
+        file, given = ROOT / "deploy" / "images" / "Dockerfile", contexts(folder)
+        try:
+            yield {n: builder.build(file, given, IMAGE=n, TFLM_PREBUILD=some) for n in IMAGES}
+        finally:
+            builder.close()
+
+
+@pytest.fixture(scope="module")
+def farm(images: dict[str, Image]) -> Iterator[Farm]:
+    def in_image(name: str, container: Container) -> Container:
+        image = images[name]
+        return replace(
+            container, root=image.root, variables={**image.variables, **container.variables}
+        )
+
+    with (
+        guardian.scratch("test-pods") as folder,
+        opened(folder, overlay("dev"), None, in_image) as f,
+    ):
+        yield f
+
+
+@pytest.fixture
+def client(farm: Farm, tmp_path: Path) -> Iterator[Client]:
+    with farm.client(tmp_path) as made:
+        yield made
+
+
+def check_job(client: Client, out: Path, model: Path, board: str, compiler: str, **more) -> None:
+    job = client.submit(model, board, compiler=compiler, **more)
+    done = job.result(900)
+    assert done.status is JobState.DONE, done.reasons
+    module = Path(job.fetch(out / "out").module)
+    checked = modules.verify(module, demands=modules.Demands(require_sandbox=True))
+    manifest = checked.archive.manifest
+    assert manifest.compiler.name == compiler.partition("/")[0]
+    assert manifest.verification.level == ("measured" if board == "host" else "simulated")
+
+
+@pytest.mark.parametrize("name", IMAGES)
+def test_an_image_is_small_and_has_nothing_of_its_build(images, name):
+    image = images[name]
+    print(f"{name}: {image.size / 1e6:.0f} MB")
+    assert image.size <= MOST_MB[name] * 1e6
+    assert image.config["User"] == "10001:10001"
+    unwanted = ("-name", ".git", "-o", "-name", "pip", "-o", "-type", "f", "-perm", "/6000")
+    assert output("find", image.root, *unwanted) == ""
+    assert "pkg:pypi/tinymlaas@" in (image.root / "usr/share/tinymlaas/sbom.cdx.json").read_text()
+
+
+def test_every_board_keeps_its_c_library(images):
+    boards = [each.capability_class() for each in catalog.all_boards()]
+    targets = [t for board in boards for t in (board, float_abi.other(board)) if t]
+    for target in (
+        each for each in targets if not each.core.hosted and each.core is not Core.MSP430
+    ):
+        toolchain = toolchain_for(target.core)
+        asked = (f"{toolchain.prefix}gcc", *toolchain.cflags(target), "-print-libgcc-file-name")
+        gcc = ("chroot", images["worker-tvm"].root, *asked[:-1])
+        assert f"/{output(*gcc, '-print-multi-directory')}/" in output(*gcc, asked[-1])
+
+
+@pytest.mark.parametrize(
+    "board", [M55, "rpi-pico", "esp32-c3-devkitm-1", "arduino-mega2560", "msp-exp430fr5994", "host"]
+)
+def test_every_toolchain_and_simulator_works(client, tmp_path, board):
+    check_job(client, tmp_path, INT8, board, "cmsis-nn")
+
+
+def test_tvm_compiles_a_float_model(client, tmp_path):
+    check_job(client, tmp_path, FLOAT, M55, "tvm")
+
+
+def test_a_model_is_quantised(client, tmp_path):
+    more = {"calibration": DIGITS / "calibration_digits.npz", "quantised_only": True}
+    check_job(client, tmp_path, FLOAT, "nucleo-l4r5zi", "cmsis-nn", **more)
+
+
+def test_the_scheduler_serves_a_job_and_its_pages(farm, client, tmp_path):
+    def curl(token, path, *more):
+        url = f"http://{farm.pods['scheduler'].host}:9100{path}"
+        return output("curl", "-fsS", "--noproxy", "*", "--oauth2-bearer", token, url, *more)
+
+    token = farm.cluster.data("Secret", "tenant-acme")["api-token"]
+    fields = ("job_id=web", "board=nucleo-l4r5zi", "compiler=cmsis-nn", f"model=@{INT8}")
+    curl(token, "/v1/jobs", *(f"-F{each}" for each in fields), f"-Fdata=@{DIGITS}/test_digits.npz")
+    assert client.result("web", 900).status is JobState.DONE
+    assert curl(token, "/v1/jobs/web/module", "-o", tmp_path / "zip", "-w%{http_code}") == "200"
+    for path in ("/", "/jobs/acme/web"):
+        assert "acme" in curl(farm.cluster.data("Secret", "status-page")["token"], path)
+
+
+def test_the_private_farm_does_what_its_page_says(images, cli):
+    private_farm.check(images["private-farm"], cli)
+
+
+@pytest.mark.skipif(not CMSIS_NN, reason="TINYMLAAS_TEST_CMSIS_NN names no tree")
+def test_arms_kernels_are_there(client, tmp_path):
+    check_job(client, tmp_path, INT8, "nucleo-l4r5zi", "cmsis-nn/arm")
+
+
+@pytest.mark.skipif(not TFLM, reason="TINYMLAAS_TEST_TFLM names no tree")
+def test_a_new_pod_compiles_nothing_of_tflms_library(farm, client, tmp_path):
+    check_job(client, tmp_path, INT8, M55, "tflm")
+    compiled = [each.read_bytes() for each in farm.pods["worker-tflm"].folder.rglob("*.o")]
+    assert compiled, "the firmware's objects are kept there"
+    assert not [each for each in compiled if b"tflite" in each]

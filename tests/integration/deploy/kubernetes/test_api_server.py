@@ -1,0 +1,95 @@
+"""A real API server admits the manifests, also over those of the first released version."""
+
+import json
+
+import pytest
+import yaml
+
+from deploy.check import render
+from deploy.check.model import title
+from tests.integration.deploy.kubernetes.api_server import api_server
+from tests.integration.deploy.kubernetes.programs import output, run
+from tests.integration.farm.versions.released import released
+
+pytestmark = pytest.mark.slow
+
+OF_OPERATORS = {path.stem.split("_")[-1] for path in render.VARIANTS.parent.glob("operators/*")}
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    with api_server(tmp_path_factory.mktemp("cluster")) as config:
+        yield config
+
+
+def apply(cluster, objects, *options) -> str:
+    """Return errors and warnings, among them those of Pod Security."""
+    own = [each for each in objects if each["kind"] not in OF_OPERATORS]
+    own.sort(key=lambda each: each["kind"] != "Namespace")
+    text = yaml.safe_dump_all(own)
+    ran = run("kubectl", "apply", *options, "-f", "-", given=text, KUBECONFIG=cluster)
+    assert ran.stderr or len(ran.stdout.splitlines()) == len(own)
+    return ran.stderr
+
+
+def moved(objects, namespace):
+    for each in objects:
+        if each["kind"] == "Namespace":
+            each["metadata"]["name"] = namespace
+        elif each["metadata"].get("namespace") == "tinymlaas":
+            each["metadata"]["namespace"] = namespace
+    return objects
+
+
+@pytest.mark.parametrize("folder", render.overlays(), ids=lambda folder: folder.name)
+def test_an_overlay_is_admitted(cluster, folder):
+    assert apply(cluster, moved(render.render(folder).objects, folder.name)) == ""
+
+
+@pytest.mark.parametrize("name", ["dev", "production", "air-gapped"])
+def test_an_upgrade_changes_nothing_immutable_and_prunes_nothing(cluster, name):
+    with released() as checkout:
+        old = moved(render.objects(checkout / "deploy/k8s/overlays" / name), f"old-{name}")
+    new = moved(render.objects(render.K8S / "overlays" / name), f"old-{name}")
+    for objects in (old, new, old):
+        assert apply(cluster, objects) == ""
+    now = {title(each): each for each in new}
+    # What the webhooks and controllers of RabbitMQ's operators refuse to change.
+    fixed = ("persistence", "vhost", "userReference", "rabbitmqClusterReference")
+    for each in (each for each in old if each["kind"] != "ConfigMap"):
+        before, after = each.get("spec", {}), now[title(each)].get("spec", {})
+        assert [*map(before.get, fixed)] == [*map(after.get, fixed)]
+
+
+def test_the_server_would_notice(cluster):
+    objects = moved(render.objects(render.K8S / "overlays" / "dev"), "wrong")
+    assert apply(cluster, objects) == ""
+    one, other, *_ = (each["spec"] for each in objects if each["kind"] == "Deployment")
+    one["selector"]["matchLabels"].popitem()
+    other["template"]["spec"]["hostPID"] = True
+    refused = apply(cluster, objects)
+    assert "field is immutable" in refused
+    assert "would violate PodSecurity" in refused
+
+
+def test_helm_installs_upgrades_and_rolls_back(tmp_path, chart):
+    with api_server(tmp_path) as config:
+
+        def ask(name, *arguments):
+            return output(name, "-n", "farm", *arguments, KUBECONFIG=config)
+
+        def replicas():
+            found = json.loads(ask("kubectl", "get", "deployment/worker-tvm", "-o", "json"))
+            return found["spec"]["replicas"]
+
+        ask("helm", "install", "farm", chart, "--create-namespace")
+        ask(
+            "helm",
+            "upgrade",
+            "farm",
+            chart,
+            "--set=workers.replicas=3,components.node-seccomp=true",
+        )
+        assert replicas() == 3
+        ask("helm", "rollback", "farm")
+        assert replicas() == 1

@@ -1,0 +1,156 @@
+"""Helm renders the same farm as kustomize, and each value does what values.yaml says."""
+
+import tomllib
+
+import pytest
+import yaml
+
+from deploy.chart import SOURCE, unhashed
+from deploy.check import images, render
+from deploy.check.__main__ import check
+from deploy.check.model import Overlay, title
+from tests.integration.deploy.kubernetes.programs import output, run
+from tests.unit.deploy.planting import SCHEDULER, WORKER, container, find, pod, variable
+
+pytestmark = pytest.mark.slow
+
+FOLDERS = {each.name: each for each in render.overlays()}
+VALUES = {path.stem: path.read_text() for path in sorted((SOURCE / "examples").iterdir())}
+VALUES["outside"] = VALUES["dev"] + (
+    "components: {rabbitmq-tls: true, seaweedfs-tls: true, ipv6: true, openshift: true}"
+)
+
+
+def rendered(chart, values: str, namespace: str = "tinymlaas", closed: bool = False) -> Overlay:
+    text = output("helm", "template", "farm", chart, "-n", namespace, "-f", "-", given=values)
+    objects = list(filter(None, yaml.load_all(text, yaml.CSafeLoader)))
+    return Overlay("chart", render.completed(objects), closed=closed)
+
+
+def plain(value, field=""):
+    """Without what may differ: images, checksums, comments, and orders without a meaning."""
+    if field == "policy.toml":
+        return tomllib.loads(value)
+    if isinstance(value, list):
+        found = [plain(each) for each in value]
+        unordered = {"env", "volumes", "volumeMounts", "ports", "topologySpreadConstraints"}
+        return sorted(found, key=str) if field in unordered else found
+    if not isinstance(value, dict):
+        return value
+    own = ("checksum/", "checkov.io/", "app.kubernetes.io/part-of")
+    kept = {k: plain(v, k) for k, v in sorted(value.items()) if not k.startswith(own)}
+    if kept.get("kind") in ("SeccompProfile", "SecurityContextConstraints"):
+        kept["metadata"].pop("namespace", None)  # kustomize does not know that they have none
+    for subject in kept.get("subjects", ()):
+        subject.setdefault("namespace", kept["metadata"]["namespace"])  # as RBAC reads it
+    empty = [name for name in ("annotations", "labels") if not kept.get(name)]
+    return {k: v for k, v in kept.items() if k not in ("image", *empty)}
+
+
+def by_title(objects) -> dict:
+    return {title(each): plain(each) for each in objects}
+
+
+@pytest.mark.parametrize("name", VALUES)
+def test_with_an_overlays_settings_it_is_that_overlay(chart, name):
+    overlay = render.render(FOLDERS[name])
+    made = rendered(chart, VALUES[name], closed=overlay.closed)
+    assert [each.line() for each in check(made)] == []
+    ours, theirs = by_title(made.objects), by_title(unhashed(overlay.objects))
+    if name in ("dev", "outside"):  # the overlay deletes the budgets, the chart lets them allow all
+        assert ours["PodDisruptionBudget/scheduler"]["spec"]["minAvailable"] == 0
+        ours = {k: v for k, v in ours.items() if v["kind"] != "PodDisruptionBudget"}
+    assert sorted(ours) == sorted(theirs)
+    for key, each in ours.items():
+        assert yaml.safe_dump(each) == yaml.safe_dump(theirs[key]), key
+
+
+def test_profiles_reach_the_nodes_as_with_the_overlay(chart):
+    made = rendered(chart, "components: {node-seccomp: true, node-apparmor: true, apparmor: true}")
+    ours = [each for each in made.objects if each["metadata"].get("namespace") == "kube-system"]
+    assert by_title(ours) == by_title(unhashed(render.objects(FOLDERS["nodes"])))
+
+
+def test_values_arrive(chart):
+    values = """
+    components: {rabbitmq: false, external-rabbitmq: true, seaweedfs: false, external-s3: true,
+                 irsa: true, ingress: true, company-ca: true, external-secrets: true, keda: true}
+    roleArnPrefix: "arn:aws:iam::1:role/x-"
+    companyCa: "a: {{ b }}\\n'c\\" <ü>"
+    host: farm.example.org
+    proxyNamespace: traefik
+    registry: mirror.example.org:5000/x/
+    labels: {team: "007"}
+    settings: {OTEL_EXPORTER_OTLP_TIMEOUT: 20000000}
+    network: {s3: {cidrs: ["fd00:1::/64"]}, rabbitmq: {cidrs: [10.1.0.0/16]}}
+    externalSecrets: {store: {kind: ClusterSecretStore}, keyPrefix: farm-}
+    workers: {maxReplicas: 7, nodeSelector: {pool: builds}}
+    pools: {tvm: {minReplicas: 1, resources: {limits: {memory: 8Gi}},
+                  env: [{name: TINYMLAAS_JOB_MEMORY, value: 5GiB}]}}
+    patches: [{target: {kind: Deployment, name: s.*}, patch: {spec: {revisionHistoryLimit: null}}}]
+    """
+    made = rendered(chart, values, "farm")
+    assert [each.line() for each in check(made)] == []
+    assert all(i.startswith("mirror.example.org:5000/x/") for _, _, i in images.named(made))
+    assert all(each.labels["team"] == "007" for each in made.pods)
+    account = find(made, "ServiceAccount/worker-tvm")["metadata"]
+    assert account["namespace"] == "farm"
+    assert (
+        account["annotations"]["eks.amazonaws.com/role-arn"] == "arn:aws:iam::1:role/x-worker-tvm"
+    )
+    assert "AWS_ACCESS_KEY_ID" not in str(made.objects)
+    assert find(made, "ConfigMap/company-ca")["data"]["ca.crt"] == "a: {{ b }}\n'c\" <ü>"
+    assert find(made, "ConfigMap/farm")["data"]["OTEL_EXPORTER_OTLP_TIMEOUT"] == "20000000"
+    ingress = find(made, "Ingress/status-page")["spec"]
+    assert "ingressClassName" not in ingress
+    assert [ingress["rules"][0]["host"]] == ingress["tls"][0]["hosts"] == ["farm.example.org"]
+    assert "traefik" in str(find(made, "NetworkPolicy/status-page"))
+    for name, cidr in (("s3", "fd00:1::/64"), ("rabbitmq", "10.1.0.0/16")):
+        (rule,) = find(made, f"NetworkPolicy/to-{name}")["spec"]["egress"]
+        assert rule["to"] == [{"ipBlock": {"cidr": cidr}}]
+    secret = find(made, "ExternalSecret/scaler")["spec"]
+    assert secret["dataFrom"] == [{"extract": {"key": "farm-scaler"}}]
+    for name, least, memory in (("tvm", 1, "8Gi"), ("tflm", 0, "6Gi")):
+        scaled = find(made, f"ScaledObject/worker-{name}")["spec"]
+        assert (scaled["minReplicaCount"], scaled["maxReplicaCount"]) == (least, 7)
+        worker = find(made, f"Deployment/worker-{name}")
+        assert container(worker)["resources"]["limits"]["memory"] == memory
+        assert {"pool", "kubernetes.io/arch"} < set(pod(worker)["nodeSelector"])
+    assert variable(find(made, WORKER), "TINYMLAAS_JOB_MEMORY")["value"] == "5GiB"
+    assert "revisionHistoryLimit" not in find(made, SCHEDULER)["spec"]
+
+
+def test_a_setting_restarts_only_the_pods_that_read_it(chart):
+    before, after = rendered(chart, ""), rendered(chart, "policy: '# changed'")
+    assert find(before, WORKER) == find(after, WORKER)
+    assert find(before, SCHEDULER)["spec"]["template"] != find(after, SCHEDULER)["spec"]["template"]
+
+
+def test_volumes_have_their_size_and_class(chart):
+    made = rendered(chart, "seaweedfs: {storage: 1Ti, storageClassName: fast}")
+    (claim,) = find(made, "StatefulSet/seaweedfs")["spec"]["volumeClaimTemplates"]
+    assert claim["spec"]["resources"] == {"requests": {"storage": "1Ti"}}
+    assert claim["spec"]["storageClassName"] == "fast"
+
+
+@pytest.mark.parametrize(
+    ("values", "message"),
+    [
+        ("components: {kdea: true}", "kdea"),
+        ("components: {rabbitmq-operator: true}", "exactly one of rabbitmq"),
+        ("components: {irsa: true}", "irsa needs external-s3"),
+        ("components: {ingress: true}", "needs the value host"),
+        ("host: https://farm.example.org", "host"),
+        ("settings: {TINYMLAAS_LOG_LEVL: DEBUG}", "TINYMLAAS_LOG_LEVL"),
+        ("settings: {TINYMLAAS_AMQP_URL: secret}", "TINYMLAAS_AMQP_URL"),
+        ("settings: {TINYMLAAS_JOB_MEMORY: 5GiB}", "set it in env"),
+        ("policy: build_seconds = 9000", "by the value buildSeconds"),
+        ("network: {clients: []}", "clients"),
+        ("pools: {tvm: {maxReplicas: 3}}", "need the component keda"),
+        ("patches: [{target: {name: nobody}, patch: {}}]", "no object matches"),
+    ],
+)
+def test_values_that_would_not_work_are_refused(chart, values, message):
+    ran = run("helm", "template", "farm", chart, "-f", "-", given=values)
+    assert ran.returncode == 1
+    assert message in ran.stderr

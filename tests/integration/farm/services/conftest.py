@@ -1,0 +1,1 @@
+from tests.support.fixtures import own_rabbitmq  # noqa: F401

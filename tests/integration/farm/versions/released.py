@@ -1,0 +1,32 @@
+"""The first released version, from the repository's history."""
+
+from __future__ import annotations
+
+import contextlib
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.unit.project.project import ROOT
+from tinymlaas.system import guardian
+
+RELEASED = "0f2ca88"
+_FOLDERS = ("broker", "deploy", "scheduler", "storage", "tinymlaas", "workers")
+
+
+@contextlib.contextmanager
+def released() -> Iterator[Path]:
+    """Return a folder with its packages and manifests."""
+    asked = ["git", "archive", "--format=tar", RELEASED, *_FOLDERS]
+    found = subprocess.run(asked, cwd=ROOT, capture_output=True, check=False)
+    if found.returncode:
+        pytest.skip(f"this checkout has no history: {found.stderr.decode().strip()[:200]}")
+    with guardian.scratch("released") as folder:
+        folder.mkdir(parents=True, exist_ok=True)
+        subprocess.run(["tar", "-x"], input=found.stdout, cwd=folder, check=True)
+        # It ran with protobuf 4. Here it gets today's libraries, and protobuf 7 has no `label`.
+        wire = folder / "tinymlaas/models/onnx/wire.py"
+        wire.write_text(wire.read_text().replace("each.label == _REPEATED", "each.is_repeated"))
+        yield folder

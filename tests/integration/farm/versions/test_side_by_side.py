@@ -1,0 +1,142 @@
+"""Processes and clients of the first released version beside today's, with jobs under way.
+
+The old ones are the sources of that commit, from the repository's history, in the environment of
+the tests.
+"""
+
+from __future__ import annotations
+
+import itertools
+import json
+import subprocess
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+from tests.integration.farm.versions.released import released
+from tests.support import warm_python
+from tests.support.farm import RunningFarm, farm, stop
+from tests.support.stub_compiler import FAST, install, model
+from tests.unit.project.project import ROOT
+
+SECONDS = 120
+
+CLIENT = """
+import json, sys
+from pathlib import Path
+from tinymlaas import Client
+asked = json.loads(sys.argv[1])
+with Client() as client:
+    for job in asked["jobs"]:
+        wish = dict(compiler="stub", name=job.replace("-", "_"), options=asked["options"])
+        client.submit(Path(asked["model"]), asked["board"], job_id=job, **wish)
+    print("sent", flush=True)
+    for job in asked["jobs"]:
+        status = client.result(job, 100)
+        fetched = client.fetch(job, Path(asked["out"]) / job)
+        print(json.dumps([job, status.status, Path(fetched.module).exists(), status.reasons]))
+"""
+
+
+@dataclass
+class Asker:
+    """A client that waits for its jobs."""
+
+    jobs: list[str]
+    process: subprocess.Popen[str]
+
+    def check(self) -> None:
+        said, wrong = self.process.communicate(timeout=SECONDS)
+        assert self.process.returncode == 0, wrong[-2000:]
+        ends = [json.loads(line) for line in said.splitlines() if line != "sent"]
+        assert ends == [[job, "done", True, []] for job in self.jobs]
+
+
+@pytest.fixture(scope="module")
+def old() -> Iterator[Path]:
+    """A folder with the packages as they were released."""
+    with released() as folder:
+        yield folder
+
+
+class Farm:
+    """A farm whose parts are of either version."""
+
+    def __init__(self, running: RunningFarm, folder: Path) -> None:
+        self.running = running
+        self.folder = folder
+        self.numbers = itertools.count()
+        (folder / "model.onnx").write_bytes(model())
+
+    def ask(self, sources: Path, jobs: int, milliseconds: int = 1000) -> Asker:
+        """Have a client send `jobs` jobs; return once RabbitMQ has them."""
+        names = [f"job-{next(self.numbers)}" for _ in range(jobs)]
+        asked = {
+            "jobs": names,
+            "board": FAST,
+            "model": str(self.folder / "model.onnx"),
+            "options": {"does": "work", "milliseconds": str(milliseconds)},
+            "out": str(self.folder / "out"),
+        }
+        environment = {**self.running.environment, "PYTHONPATH": str(sources)}
+        process = subprocess.Popen(
+            [*warm_python.PYTHON, "-c", CLIENT, json.dumps(asked)],
+            env=environment,
+            cwd=self.folder,
+            text=True,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+        )
+        assert process.stdout is not None
+        assert process.stdout.readline() == "sent\n", process.communicate()[1][-2000:]
+        return Asker(names, process)
+
+
+def test_a_farm_is_upgraded_and_taken_back_with_jobs_under_way(old: Path, tmp_path: Path) -> None:
+    stub = install(tmp_path / "stub")
+    former = {"PYTHONPATH": str(old)}
+    with farm(tmp_path / "farm", ["stub"], compilers=[stub.folder], **former) as running:
+        both = Farm(running, tmp_path)
+        asked = [both.ask(old, 3), both.ask(ROOT, 3)]
+        first = running.schedulers[0]
+        running.scheduler(PYTHONPATH=str(ROOT)).await_page("/readyz", "standby")
+        stop([first])
+        running.schedulers.remove(first)
+        running.await_ready()
+        asked += [both.ask(old, 2), both.ask(ROOT, 2)]
+        before = running.processes()[1:]
+        for pool in ("stub", "prepare"):
+            running.worker(pool, PYTHONPATH=str(ROOT)).await_page("/readyz")
+        stop(before)
+        asked += [both.ask(old, 2), both.ask(ROOT, 2)]
+        for each in asked:
+            each.check()
+        # The former scheduler finds what the new one has left.
+        stop(running.schedulers)
+        running.schedulers.clear()
+        running.scheduler(PYTHONPATH=str(old))
+        running.await_ready()
+        again = both.ask(old, 1)
+        again.check()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("client", ["old", "new"])
+@pytest.mark.parametrize("scheduler", ["old", "new"])
+@pytest.mark.parametrize("worker", ["old", "new"])
+def test_every_combination_does_its_jobs(
+    old: Path, tmp_path: Path, client: str, scheduler: str, worker: str
+) -> None:
+    sources = {"old": old, "new": ROOT}
+    stub = install(tmp_path / "stub")
+    pythonpath = str(sources[worker])
+    folder = tmp_path / "farm"
+    with farm(folder, ["stub"], compilers=[stub.folder], PYTHONPATH=pythonpath) as running:
+        if scheduler != worker:
+            first = running.schedulers.pop()
+            running.scheduler(PYTHONPATH=str(sources[scheduler]))
+            stop([first])
+            running.await_ready()
+        Farm(running, tmp_path).ask(sources[client], 4, 100).check()

@@ -1,0 +1,174 @@
+"""Small models that together reach every kernel with assembly, intrinsics or vectors."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from math import prod
+
+import numpy as np
+from tflite import TensorType
+
+from tests.unit.compiler import onnx_networks
+from tests.unit.compiler.operators import networks
+from tests.unit.compiler.operators.options import (
+    AddOptions,
+    Conv2DOptions,
+    FullyConnectedOptions,
+    Pool2DOptions,
+    SoftmaxOptions,
+)
+from tests.unit.compiler.operators.schema import Model, T
+from tests.unit.project.project import ROOT
+
+_SAME, _VALID = 0, 1
+
+
+def _weights(*shape: int, taps: int = 0) -> np.ndarray:
+    """Return weights with which a layer's outputs are about as large as its inputs."""
+    most = min(127, int(577 / (taps or prod(shape[1:])) ** 0.5))
+    return np.random.default_rng(prod(shape)).integers(-most, most + 1, shape).astype(np.int8)
+
+
+def _dense(model: Model, x: int, channels: int, kind: tuple) -> int:
+    data, scale = _weights(channels, prod(model.tensors[x].shape)), 0.003
+    weights = model.add(T(data.shape, "int8", scale, 0, data))
+    return model.op(
+        "FULLY_CONNECTED", (x, weights, -1), T((1, channels), *kind), FullyConnectedOptions(0)
+    )
+
+
+def int8() -> bytes:
+    """Each kind of layer twice: large enough for a fast kernel, and too small for one."""
+    m, kind = Model(), networks.KIND
+    x = networks.conv(m, m.input(T((1, 12, 12, 8), *kind)), _weights(28, 1, 1, 8), (1, 12, 12, 28))
+    y = networks.depthwise(m, x, _weights(1, 3, 3, 28, taps=9), (1, 12, 12, 28))
+    x = m.op("ADD", (x, y), T((1, 12, 12, 28), *kind), AddOptions(0))
+    x = networks.conv(m, x, _weights(12, 3, 3, 28), (1, 6, 6, 12), stride=2)
+    x = networks.conv(m, x, _weights(12, 3, 3, 12), (1, 6, 6, 12))  # Winograd's, if asked for
+    y = networks.depthwise(m, x, _weights(1, 3, 3, 12, taps=9), (1, 6, 6, 12))
+    x = m.op("ADD", (x, y), T((1, 6, 6, 12), *kind), AddOptions(0))
+    y = networks.conv(m, x, _weights(5, 3, 3, 12), (1, 6, 6, 5))
+    for pool in ("MAX_POOL_2D", "AVERAGE_POOL_2D"):
+        m.outputs.append(
+            m.op(pool, (y,), T((1, 3, 3, 5), *kind), Pool2DOptions(_VALID, 2, 2, 2, 2, 0))
+        )
+    x = _dense(m, _dense(m, x, 24, kind), 10, kind)
+    m.outputs += [x, m.op("SOFTMAX", (x,), T((1, 10), "int8", 1 / 256, -128), SoftmaxOptions(1.0))]
+    return m.to_bytes()
+
+
+def int16() -> bytes:
+    """With biases of 64 bits sums are scaled in 32, with those of 32 bits in 64."""
+    m, kind = Model(), ("int16", 2.0**-10, 0)
+    x = m.input(T((1, 5, 5, 8), *kind))
+
+    def weighted(data: np.ndarray, axis: int, bias: str) -> tuple[int, int]:
+        channels = data.shape[axis]
+        scales, biases = np.full(channels, 0.003, np.float32), np.arange(channels) * 999
+        return (
+            m.add(T(data.shape, "int8", list(scales), 0, data, axis)),
+            m.add(T((channels,), bias, list(scales * kind[1]), 0, biases)),
+        )
+
+    for bias in ("int64", "int32"):
+        options = Conv2DOptions(_SAME, 1, 1, 1, 1, 0, getattr(TensorType, bias.upper()))
+        numbers = weighted(_weights(8, 3, 3, 8), 0, bias)
+        x = m.op("CONV_2D", (x, *numbers), T((1, 5, 5, 8), *kind), options)
+    options = networks.DepthwiseConv2DOptions(_VALID, 1, 1, 1, 1, 1, 0)
+    numbers = weighted(_weights(1, 3, 3, 8, taps=9), 3, "int64")
+    m.outputs.append(m.op("DEPTHWISE_CONV_2D", (x, *numbers), T((1, 3, 3, 8), *kind), options))
+    return m.to_bytes()
+
+
+def real() -> bytes:
+    """Our float kernels, and between them operators that TVM generates."""
+    n = onnx_networks.Net(1, 3, 6, 6)
+    x = n("Relu", n.conv("x", 8, 3, 3, 3, pads=[1, 1, 1, 1]))
+    y = n.conv(n.conv(x, 8, 1, 3, 3, group=8, auto_pad="SAME_UPPER"), 8, 8, 1, 1)
+    x = n("MaxPool", n("Add", y, x), kernel_shape=[2, 2], strides=[2, 2])
+    x = n.dense(n("Flatten", x), 12, 72)
+    x = n("LayerNormalization", n("Erf", x), n.weights(12), n.weights(12))
+    return n.model(n("Softmax", x), n("Tanh", x))
+
+
+def hybrid() -> bytes:
+    """Dynamic range: the second layer rounds the first one's floats, so their last bit matters."""
+    m = Model()
+    x = m.input(T((1, 8, 8, 4), "float32"))
+    for depth, channels in ((4, 8), (8, 6)):
+        data, bias = _weights(channels, 3, 3, depth), np.linspace(-1, 1, channels)
+        numbers = (
+            m.add(T(data.shape, "int8", 0.003, 0, data)),
+            m.add(T(bias.shape, "float32", data=bias)),
+        )
+        options = Conv2DOptions(_SAME, 1, 1, 1, 1, 0)
+        x = m.op("CONV_2D", (x, *numbers), T((1, 8, 8, channels), "float32"), options)
+    m.outputs.append(x)
+    return m.to_bytes()
+
+
+def qdq() -> bytes:
+    """Quantised ONNX, with floats at both ends."""
+    return onnx_networks.quantised(onnx_networks.classifier())
+
+
+def digits() -> bytes:
+    return (ROOT / "examples/digits/digits_int8.tflite").read_bytes()
+
+
+def tiny() -> bytes:
+    """Floats for a core with 16-bit addresses."""
+    n = onnx_networks.Net(1, 2, 4, 4)
+    return n.model(n("Softmax", n.dense(n("Flatten", n("Relu", n.conv("x", 3, 2, 3, 3))), 4, 12)))
+
+
+@dataclass(frozen=True)
+class Recipe:
+    """A model, and how it is compiled."""
+
+    make: Callable[[], bytes]
+    suffix: str
+    compiler: str
+    options: tuple[str, ...] = ()
+    objective: str = "latency"
+
+    def arguments(self, board: str) -> list[str]:
+        """Return the options of `tinymlaas compile`; they leave it one candidate."""
+        pinned = (f"objective={self.objective}", *self.options)
+        if self.compiler == "cmsis-nn" and "specialise=off" not in pinned:
+            pinned += ("specialise=on",)
+        options = (f"--option={option}" for option in pinned)
+        return ["--board", board, "--compiler", self.compiler, *options, "--first", "--json"]
+
+
+RECIPES = {
+    "mixed": Recipe(int8, "tflite", "cmsis-nn", ("convolution=winograd",)),
+    "generic": Recipe(int8, "tflite", "cmsis-nn", ("specialise=off",)),
+    "wide": Recipe(int16, "tflite", "cmsis-nn"),
+    "real": Recipe(real, "onnx", "tvm"),
+    "hybrid": Recipe(hybrid, "tflite", "tvm"),
+    "small": Recipe(qdq, "onnx", "cmsis-nn", objective="flash"),
+    "digits": Recipe(digits, "tflite", "cmsis-nn"),
+    "tiny": Recipe(tiny, "onnx", "tvm", objective="flash"),
+}
+_USUAL = ("mixed", "real", "hybrid")
+_ALL = (*_USUAL, "wide", "small")
+# A board for each family of cores, and the models whose kernels differ there.
+FAMILIES = {
+    "rpi-pico": _ALL,
+    "mps2-an385": ("mixed", "real"),
+    "mps2-an386": (*_ALL, "generic"),
+    "mps2-an500": _USUAL,
+    "mps2-an505": ("mixed", "real"),
+    "mps3-an547": _ALL,
+    "esp32-c3-devkitm-1": _ALL,
+    "arduino-mega2560": ("digits", "tiny"),
+    "msp-exp430fr5994": ("digits", "tiny"),
+    "x86-64": _USUAL,
+    "raspberry-pi-4": _USUAL,
+    "beaglebone-black": _USUAL,
+    "banana-pi-f3": _USUAL,
+    "visionfive-2": ("mixed", "real"),
+    "wasm": _USUAL,
+}

@@ -1,0 +1,90 @@
+"""`tinymlaas export` and `compile --export`."""
+
+from __future__ import annotations
+
+import json
+import zipfile
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from tests.integration.cli.runner import Cli
+from tests.integration.module.exports.conftest import M4, MODELS, Modules
+from tests.integration.module.exports.test_systems import exported
+from tests.unit.project.project import ROOT
+from tinymlaas.client.exporting import export
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.module.archive import read_archive
+from tinymlaas.module.exports.package import Release, files_of
+from tinymlaas.module.exports.systems import systems_named
+
+
+def test_version_and_licence_are_the_users(user: Cli, modules: Modules, tmp_path: Path) -> None:
+    wish = ("--as", "PlatformIO, arduino", "--version", "v2.1.0", "--license", "MIT", "--json")
+    first, second = user("export", modules("digits"), *wish, "-o", tmp_path).json["exports"]
+    library = json.loads(Path(first["path"], "library.json").read_text())
+    assert (library["version"], library["license"]) == ("2.1.0", "MIT")
+    with zipfile.ZipFile(second["path"]) as packed:
+        assert b"\nversion=2.1.0\n" in packed.read("digits/library.properties")
+        licence = packed.read("digits/LICENSE.txt")
+    assert b"licence MIT" in licence
+    assert b"TERMS AND CONDITIONS" in licence
+
+
+def test_borrowed_constants_come_with_their_notice(modules: Modules) -> None:
+    archive = read_archive(modules("digits").read_bytes())
+    assert b"The Gemmlowp Authors" in archive.members["src/digits_model.c"]  # for its softmax
+    assert archive.members["NOTICE.txt"] == (ROOT / "NOTICE").read_bytes()
+    older = replace(
+        archive, members={k: v for k, v in archive.members.items() if "NOTICE" not in k}
+    )
+    for module in (archive, older):
+        files = files_of(module, *systems_named(["arduino"]), Release())
+        assert files["NOTICE.txt"] == (ROOT / "NOTICE").read_bytes()
+
+
+def test_compile_exports_the_same_bytes(user: Cli, tmp_path: Path) -> None:
+    model, compiler = MODELS["digits"]
+    wish = ("compile", model, "--board", M4, "--compiler", compiler, "--name", "digits", "--first")
+    refused = user(*wish, "--export", "esp-idf", cwd=tmp_path)
+    assert (refused.status, list(tmp_path.iterdir())) == (2, [])
+    assert "esp32-c3" in refused.lines[0]
+    assert "digits-arduino.zip" in user(*wish, "--export", "arduino", cwd=tmp_path).out
+    again = exported(tmp_path / f"digits-{M4}.zip", "arduino", tmp_path / "again")
+    assert again.read_bytes() == (tmp_path / again.name).read_bytes()
+
+
+def test_malformed_wishes() -> None:
+    with pytest.raises(UsageError, match="choose from arduino"):
+        systems_named(["mbed"])
+    with pytest.raises(UsageError, match="three numbers"):
+        Release("1.02.0")
+    with pytest.raises(UsageError, match="SPDX"):
+        Release(license='MIT", "x')
+
+
+def test_a_new_export_replaces_the_old_and_nothing_else(modules: Modules, tmp_path: Path) -> None:
+    archive = read_archive(modules("digits").read_bytes())
+    more = {"src/old.c": b'#include "old.h"\n', "src/old.h": b""}
+    older = replace(archive, members={**archive.members, **more})
+    folder = Path(export(older, *systems_named(["cmake"]), tmp_path, Release()).path)
+    assert '"digits_old.h"' in (folder / "src/digits_old.c").read_text()
+    (folder / "mine.c").write_text("mine")
+    exported(modules("digits"), "cmake", tmp_path)
+    assert not list(folder.glob("src/*old*"))
+    (folder / "example/main.c").write_text("mine")
+    with pytest.raises(UsageError, match=r"main\.c is not as it was exported"):
+        exported(modules("digits"), "cmake", tmp_path)
+    assert (folder / "mine.c").read_text() == (folder / "example/main.c").read_text() == "mine"
+
+
+def test_a_module_with_a_library_tree_is_only_linked(modules: Modules) -> None:
+    archive = read_archive(modules("digits").read_bytes())
+    tree = replace(archive, members={**archive.members, "src/kernels/conv.cc": b""})
+    zephyr, cmake = systems_named(["zephyr", "cmake"])
+    with pytest.raises(UsageError, match="export it as cmake"):
+        files_of(tree, zephyr, Release())
+    files = files_of(tree, cmake, Release())
+    assert "lib/libdigits.a" in files
+    assert b"src/" not in files["CMakeLists.txt"]

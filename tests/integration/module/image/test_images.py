@@ -1,0 +1,90 @@
+"""Modules as images: linked for no address, run in the simulator, signed."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import numpy as np
+import pytest
+import tflite
+
+from tests.integration.cli.runner import Cli
+from tests.integration.scheduler.services import MLPERF
+from tests.integration.workers.build.networks import build_with, five_layers
+from tests.unit.devices.images import signed
+from tinymlaas.contract.errors import Rejection
+from tinymlaas.devices import delta
+from tinymlaas.module import image
+from tinymlaas.module.archive import Archive, read_archive
+from tinymlaas.signing.key_folder import signing_key
+from tinymlaas.signing.keys import LocalSigner
+from tinymlaas.signing.provenance import LOCAL_BUILDER
+from tinymlaas.storage import keys
+from tinymlaas.workers.build.device_image import make_image
+from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler
+
+
+def module(board: str, cache: Path, model: bytes | None = None) -> Archive:
+    compiler = BuiltInCompiler("tinymlaas.workers.compilers.cmsis_nn.plugin")
+    model = model or five_layers(3)
+    outcome, store, _ = build_with(compiler, model, "net.tflite", cache, "portable", board)
+    assert outcome.archive_digest is not None, outcome.report.reasons
+    return read_archive(store.get(keys.module_archive(outcome.archive_digest)))
+
+
+@pytest.mark.parametrize(
+    "board", ["rpi-pico", "nucleo-f103rb", "nucleo-l4r5zi", "mps3-an547", "hifive1-revb", "host"]
+)
+def test_an_image_computes_what_its_module_does(board: str, cache: Path) -> None:
+    archive = module(board, cache)
+    made = make_image(archive, cache)  # which holds its outputs against the golden ones
+    before = archive.manifest.verification
+    assert before is not None
+    assert made.ran.machine == before.machine
+    if before.instructions is not None:
+        assert made.ran.instructions == pytest.approx(before.instructions, rel=0.02, abs=200)
+    assert made.image.arena_bytes == archive.manifest.arena.size
+
+
+def test_an_image_for_avr_runs_at_its_slots_address(cache: Path) -> None:
+    archive = module("arduino-mega2560", cache)
+    low, high = (make_image(archive, cache, address).image for address in (0x2100, 0x30000))
+    assert (low.address, high.address) == (0x2100, 0x30000)
+    assert low.content != high.content
+    for address, said in ((None, "with --address"), (0x2001, "multiple"), (0x3FE00, "beyond")):
+        with pytest.raises(Rejection, match=said):
+            make_image(archive, cache, address)
+
+
+def test_the_command_signs_with_the_own_key(caches: Path, tmp_path: Path) -> None:
+    cli, own = Cli(tmp_path, caches), {"TINYMLAAS_KEYS": str(tmp_path / "keys")}
+    digits = Path(__file__).parents[4] / "examples" / "digits" / "digits.onnx"
+    cli("compile", digits, "--board", "nucleo-l4r5zi", "--first", **own)
+    file = tmp_path / "digits.tmi"
+    done = cli("image", "digits-nucleo-l4r5zi.zip", "-o", file, "--version", "5", "--json", **own)
+    assert done.status == 0, done.err
+    assert (done.json["version"], done.json["bytes"]) == (5, file.stat().st_size)
+    key = signing_key(tmp_path / "keys", LOCAL_BUILDER).signer.public_key
+    image.verify(file.read_bytes(), [key])
+
+
+@pytest.mark.shared
+@pytest.mark.skipif(not MLPERF.is_dir(), reason="the reference models are not here")
+def test_a_delta_for_weights_off_by_one_is_a_small_part_of_kws(cache: Path) -> None:
+    before = (MLPERF / "kws_int8.tflite").read_bytes()
+    after, chance = bytearray(before), np.random.default_rng(0)
+    model = tflite.Model.GetRootAs(after)
+    for tensor in map(model.Subgraphs(0).Tensors, range(model.Subgraphs(0).TensorsLength())):
+        buffer = model.Buffers(tensor.Buffer())
+        if tensor.Type() == tflite.TensorType.INT8 and buffer.DataLength():
+            weights = buffer.DataAsNumpy().view(np.int8)
+            steps = chance.choice([-1, 0, 1], weights.size, p=[0.15, 0.7, 0.15])
+            weights[:] = np.clip(weights + steps, -127, 127)
+    signer = LocalSigner.generate()
+    old, new = (
+        signed(make_image(module("nucleo-l4r5zi", cache, bytes(each)), cache).image, signer)
+        for each in (before, after)
+    )
+    size = len(delta.encode(old, new, 1))
+    print(f"{size} of {len(new)} bytes")
+    assert 2000 < size <= 0.15 * len(new)

@@ -1,0 +1,36 @@
+"""The oldest and the newest supported Python, whichever one runs the tests."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+
+import pytest
+
+from tests.integration.project.install.installed import UV
+from tests.unit.project.project import ROOT
+
+OLDEST, NEWEST = "3.11", "3.14"
+_KEPT = ROOT / ".cache" / "pythons"
+
+
+def python(version: str) -> str:
+    """Return ours if it has this version, else conda-forge's, else the one that uv offers."""
+    if version == f"{sys.version_info.major}.{sys.version_info.minor}":
+        return sys.executable
+    folder = _KEPT / version
+    if (folder / "bin" / "python").exists():
+        return str(folder / "bin" / "python")
+    if conda := shutil.which("micromamba"):
+        wish = ("-c", "conda-forge", "--override-channels", f"python={version}")
+        subprocess.run([conda, "create", "-q", "-y", "-p", folder, *wish], check=True)
+        return str(folder / "bin" / "python")
+    variables = {**os.environ, "UV_PYTHON_INSTALL_DIR": str(_KEPT / "uv")}
+    for words in (("install", "--no-bin"), ("find", "--no-project")):
+        command = [UV, "python", *words, version]
+        ran = subprocess.run(command, env=variables, capture_output=True, text=True, check=False)
+    if ran.returncode:
+        pytest.skip(f"there is no Python {version}: uv cannot fetch it, and there is no micromamba")
+    return ran.stdout.strip()

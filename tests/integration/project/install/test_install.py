@@ -1,0 +1,83 @@
+"""tinymlaas installs as people install it: no checkout, no constraints, today's newest packages."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from tests.integration.project.install.installed import Installed, build, project
+from tests.integration.project.install.pythons import NEWEST, OLDEST, python
+from tests.unit.project.project import ROOT
+
+DIGITS = ROOT / "examples" / "digits"
+BOARD = "nucleo-l4r5zi"
+
+
+def origin(installed: Installed) -> dict:
+    (said,) = installed.folder.glob("v/lib/*/site-packages/tinymlaas-*/direct_url.json")
+    return json.loads(said.read_text())
+
+
+def compile_and_run(installed: Installed, *wish: object) -> dict:
+    """Compile the digits, verify the module and run test digits; return the chosen candidate."""
+    words = ("--board", BOARD, "--first", "-o", "out", *wish)
+    result = installed.json("compile", DIGITS / "digits.onnx", *words)
+    assert installed.json("verify", result["module"])["signer"]
+    ran = installed.json("run", result["module"], DIGITS / "test_digits.npz", "--limit", "100")
+    assert ran["accuracy"] >= 0.98
+    return result["candidates"][result["chosen"]]
+
+
+def float_and_int8(installed: Installed) -> None:
+    plain = compile_and_run(installed, "--compiler", "tvm")
+    integer = compile_and_run(
+        installed, "--int8", "--calibration", DIGITS / "calibration_digits.npz"
+    )
+    assert plain["status"] == integer["status"] == "verified"
+    assert integer["ram_bytes"] < plain["ram_bytes"]
+
+
+@pytest.mark.parametrize("version", [OLDEST, NEWEST])
+def test_digits_from_a_wheel(tmp_path: Path, version: str) -> None:
+    wheel = build("wheel", project(tmp_path / "project"), tmp_path / "wheel")
+    installed = Installed(tmp_path, python(version))
+    installed.install(f"tinymlaas[laptop] @ {wheel.as_uri()}")
+    assert "archive_info" in origin(installed)
+    assert installed.run(installed.python, "--version").startswith(f"Python {version}.")
+    float_and_int8(installed)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("version", [OLDEST, NEWEST])
+def test_digits_from_a_repository(tmp_path: Path, version: str) -> None:
+    sources = project(tmp_path / "project")
+    identity = ("-c", "user.name=test", "-c", "user.email=test@example.org")
+    for words in (("init", "-q"), ("add", "-A"), (*identity, "commit", "-q", "-m", "all")):
+        subprocess.run(["git", *words], cwd=sources, check=True, env=clean())
+    installed = Installed(tmp_path, python(version))
+    installed.install(f"tinymlaas[laptop] @ git+{sources.as_uri()}")
+    assert origin(installed)["vcs_info"]["vcs"] == "git"
+    float_and_int8(installed)
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(os.geteuid() != 0, reason="debootstrap needs root")
+def test_the_demo_on_debian_13_from_nothing(tmp_path: Path) -> None:
+    command = [ROOT / "scripts" / "in-debian-13.sh", tmp_path / "debian", "make", "demo"]
+    try:
+        ran = subprocess.run(command, env=clean(), capture_output=True, text=True, check=False)
+        assert ran.returncode == 0, ran.stdout + ran.stderr[-4000:]
+        assert (tmp_path / "debian/etc/debian_version").read_text().startswith("13")
+        assert "bit-exact on 360 of 360" in ran.stdout
+    finally:
+        shutil.rmtree(tmp_path / "debian", ignore_errors=True)  # 3 GB
+
+
+def clean() -> dict[str, str]:
+    """Return our environment without what a git hook that runs us would have set."""
+    return {key: value for key, value in os.environ.items() if not key.startswith("GIT_")}

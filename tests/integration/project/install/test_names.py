@@ -1,0 +1,139 @@
+"""tinymlaas works beside other packages called broker, scheduler, storage and workers."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+
+import pytest
+
+from tests.integration.farm.processes.running_up import farm_up
+from tests.integration.project.install.installed import Installed, build, project
+from tests.support import running
+from tests.support.fixtures import s3_store  # noqa: F401 - a fixture
+from tests.unit.project.project import ROOT
+from tinymlaas.broker.connection import connect
+from tinymlaas.broker.declaration import remove
+from tinymlaas.broker.topology import Names, topology
+from tinymlaas.storage.s3 import S3Store
+from tinymlaas.system import guardian
+
+FORMER = ("broker", "scheduler", "storage", "workers")
+POOL = "cmsis-nn"
+
+# Prints where each package was found; that `workers` of PyPI is written for Python 2 is its own.
+WHERE = """
+import importlib.util, json, sys
+import tinymlaas.broker.topology, tinymlaas.scheduler.core, tinymlaas.storage.keys
+import tinymlaas.workers.tasks.pool_worker
+names = sys.argv[1:]
+for name in names:
+    if name != "workers":
+        importlib.import_module(name)
+print(json.dumps([importlib.util.find_spec(name).origin for name in names]))
+"""
+
+# A user's program, beside packages of its own.
+PROGRAM = """
+import json, sys
+import broker, scheduler, storage, workers
+from tinymlaas import Client
+model, out = sys.argv[1:]
+with Client() as client:
+    client.submit(model, "nucleo-l4r5zi", job_id="digits", compiler="cmsis-nn")
+    status = client.result("digits", 300)
+    module = client.fetch("digits", out).module
+whose = {each.WHOSE for each in (broker, scheduler, storage, workers)}
+print(json.dumps([status.status, str(module), *whose]))
+"""
+
+
+@pytest.fixture(scope="module")
+def installed() -> Iterator[Installed]:
+    """PyPI's packages of these names, and tinymlaas from an sdist."""
+    with guardian.scratch("names") as folder:
+        sdist = build("sdist", project(folder / "project"), folder / "sdist")
+        subprocess.run(["tar", "-xf", sdist], cwd=folder, check=True)
+        sources = folder / sdist.name.removesuffix(".tar.gz")
+        wheel = build("wheel", sources, folder / "wheel")
+        made = Installed(folder)
+        made.install("broker", "scheduler")
+        made.install("--no-deps", "storage", "workers")
+        made.install(f"tinymlaas[farm,models] @ {wheel.as_uri()}")
+        yield made
+
+
+@pytest.fixture(scope="module")
+def folder(installed: Installed) -> Path:
+    """A user's project with packages of these names."""
+    made = installed.folder / "mine"
+    for name in FORMER:
+        (made / name).mkdir(parents=True)
+        (made / name / "__init__.py").write_text('WHOSE = "mine"\n')
+    (made / "program.py").write_text(PROGRAM)
+    return made
+
+
+@pytest.fixture
+def services(s3_store: S3Store) -> Iterator[Mapping[str, str]]:  # noqa: F811
+    """The variables of a broker and a bucket for one farm."""
+    names = Names(f"{s3_store.bucket}.")
+    yield {
+        **running.s3_variables(),
+        "TINYMLAAS_AMQP_URL": running.amqp_url(),
+        "TINYMLAAS_S3_BUCKET": s3_store.bucket,
+        "TINYMLAAS_QUEUE_PREFIX": names.prefix,
+    }
+    with connect(running.amqp_url(), "test") as connection:
+        remove(connection, topology([POOL, "prepare"], names))
+
+
+def test_installed_packages_of_these_names_stay_what_they_are(installed: Installed) -> None:
+    found = json.loads(installed.run(installed.python, "-c", WHERE, *FORMER))
+    for name, origin in zip(FORMER, found, strict=True):
+        assert Path(origin).match(f"site-packages/{name}/__init__.py")
+        distribution = next(Path(origin).parents[1].glob(f"{name}-*.dist-info"))
+        assert f"{name}/__init__.py," in (distribution / "RECORD").read_text()
+
+
+@pytest.mark.parametrize("name", ["scheduler", "workers", "signer"])
+def test_our_programs_start_beside_them(installed: Installed, folder: Path, name: str) -> None:
+    said = installed.run(installed.python, "-m", f"tinymlaas.{name}", "--help", cwd=folder)
+    assert f"usage: python -m tinymlaas.{name}" in said
+
+
+def test_a_signer_signs_in_a_project_with_these_names(installed: Installed, folder: Path) -> None:
+    (folder / "signer").mkdir(mode=0o700)
+    places = ("--keys", str(folder / "keys"), "--socket", str(folder / "signer" / "socket"))
+    said = installed.run(
+        *(installed.python, "-m", "tinymlaas.signer", "--life", "--pool", "tvm", *places),
+        cwd=folder,
+    )
+    assert (folder / "keys" / "builder-tvm.key").exists(), said
+
+
+def test_a_farm_does_a_job_for_a_project_with_these_names(
+    installed: Installed, folder: Path, services: Mapping[str, str]
+) -> None:
+    """Its folder comes before all installed packages, for the farm's processes too."""
+    variables = {**services, **installed.environment, "PYTHONPATH": str(folder)}
+    asked = ("--pool", POOL)
+    program = (installed.tinymlaas,)
+    state = folder / "farm"
+    with farm_up(state, *asked, variables=variables, program=program, folder=folder) as up:
+        model = ROOT / "examples" / "digits" / "digits_int8.tflite"
+        said = installed.run(
+            *(installed.python, "program.py", str(model), str(folder / "out")),
+            cwd=folder,
+            **up.env,
+        )
+        status, module, whose = json.loads(said)
+        assert (status, whose) == ("done", "mine")
+        told = installed.run(installed.tinymlaas, "verify", module, "--json", cwd=folder, **up.env)
+        assert json.loads(told)["signer"]
+        status = installed.run(
+            installed.tinymlaas, "status", "digits", "--json", cwd=folder, **up.env
+        )
+        assert json.loads(status)["status"] == "done"

@@ -1,0 +1,93 @@
+"""What a release offered to programs is still there; and the comparison would notice if not."""
+
+from __future__ import annotations
+
+import copy
+import json
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from scripts.surface.__main__ import RELEASED
+from scripts.surface.listing import breaks
+from tests.unit.project import project
+
+OLD = json.loads(RELEASED.read_bytes())
+
+
+def compared(root: Path) -> tuple[int, list[str]]:
+    command = [sys.executable, "-m", "scripts.surface"]
+    done = subprocess.run(command, cwd=root, capture_output=True, text=True, check=False)
+    assert done.stdout, done.stderr
+    return done.returncode, done.stdout.splitlines()[:-1]
+
+
+def test_all_that_was_released_is_still_offered() -> None:
+    assert compared(project.ROOT) == (0, [])
+
+
+@pytest.mark.parametrize("part", OLD)
+def test_a_removal_is_told_once(part: str) -> None:
+    name = min(OLD[part])
+    new = OLD | {part: {k: v for k, v in OLD[part].items() if k.split(" :: ")[0] != name}}
+    assert breaks(OLD, new) == [f"{part}: {name} is gone"]
+
+
+_COMPILE, _ORDER = "tinymlaas:compile", OLD["python"]["tinymlaas:compile"]["order"]
+_LABELLED = next(name for name, facts in OLD["metrics"].items() if facts["labels"])
+
+
+@pytest.mark.parametrize(
+    ("part", "name", "facts", "compatible"),
+    [
+        ("commands", "tinymlaas compile :: --new", {"required": False}, True),
+        ("commands", "tinymlaas compile :: --new", {"required": True}, False),
+        ("commands", "tinymlaas new :: --new", {"required": True}, True),
+        ("commands", "tinymlaas compile :: --board", {"required": False, "default": "host"}, True),
+        ("commands", "tinymlaas compile :: --compiler", {"default": "tvm"}, False),
+        ("commands", "tinymlaas compile :: --first", {"flag": False}, False),
+        ("commands", "tinymlaas compile :: --shape", {"accepts": []}, False),
+        ("commands", "tinymlaas compile :: --name", {"maximum": 9}, False),
+        ("python", _COMPILE, {"order": [*_ORDER, "new"]}, True),
+        ("python", _COMPILE, {"order": _ORDER[::-1]}, False),
+        ("python", f"{_COMPILE} :: name", {"required": True}, False),
+        ("python", "class UsageError", {"bases": ["Exception"]}, False),
+        ("schemas", "event-compile :: data.new", {"required": True}, False),
+        ("schemas", "module-manifest :: name", {"yields": ["null", "string"]}, False),
+        ("schemas", "module-manifest :: name", {"always": False}, False),
+        ("metrics", _LABELLED, {"labels": []}, False),
+        ("agent", "agent.h struct tinymlaas_port", {"order": ["int new", "void *context"]}, False),
+    ],
+)
+def test_which_changes_are_compatible(part: str, name: str, facts: dict, compatible: bool) -> None:
+    new = OLD | {part: copy.copy(OLD[part])}
+    new[part][name] = OLD[part].get(name, {}) | facts
+    assert len(breaks(OLD, new)) == (0 if compatible else 1)
+
+
+@pytest.mark.slow
+def test_in_a_changed_tree_breaks_are_found_and_moves_are_not(tmp_path: Path) -> None:
+    project.copy(project.tracked(), tmp_path)
+    texts = [p for p in tmp_path.rglob("*") if p.suffix in (".py", ".h", ".j2") and p.is_file()]
+
+    def replace(old: str, new: str) -> None:
+        found = [p for p in texts if old.encode() in p.read_bytes() and p.name != RELEASED.name]
+        assert found, old
+        for path in found:
+            path.write_bytes(path.read_bytes().replace(old.encode(), new.encode()))
+
+    replace("tinymlaas.web.api", "tinymlaas.http_api")
+    replace("CompiledModel", "BuiltModel")  # returned by `compile`, but exported nowhere
+    replace('"--as"', '"--for"')
+    replace("quantised_only: bool = False,\n    data", "quantised_only: bool = True,\n    data")
+    replace("TINYMLAAS_DEBUG", "TINYMLAAS_TRACEBACK")
+    replace("uint32_t tinymlaas_agent_tick(", "void tinymlaas_agent_tick(")
+    replace("_ARENA_ALIGN", "_ARENA_ALIGNMENT")
+    (tmp_path / "tinymlaas/web/api").rename(tmp_path / "tinymlaas/http_api")
+    status, lines = compared(tmp_path)
+    assert status == 1
+    signs = ("export :: --", "quantised_only", "TINYMLAAS_DEBUG", "agent_tick", "NET_ARENA_ALIGN")
+    assert [sign for sign in signs if sign not in "".join(lines)] == []
+    assert [line for line in lines if not any(sign in line for sign in signs)] == []

@@ -1,1 +1,0 @@
-from tests.services.fixtures import own_rabbitmq  # noqa: F401

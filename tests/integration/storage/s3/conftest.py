@@ -1,0 +1,1 @@
+from tests.support.fixtures import own_seaweedfs, s3_store  # noqa: F401

@@ -1,0 +1,171 @@
+"""A thorough run, on modules written by hand with one fault each; and modules that keep state."""
+
+from dataclasses import replace
+
+import numpy as np
+import pytest
+
+from tests.unit.toolchain.handmade import (
+    HOST,
+    LOOP,
+    M4F,
+    MSP430,
+    NAME,
+    STACK,
+    TARGETS,
+    Handmade,
+    body,
+    compiled,
+    tensor,
+)
+from tinymlaas.contract.device import CapabilityClass, Core
+from tinymlaas.contract.tensors import DType
+from tinymlaas.verify.run import RunFailed, run_module
+
+PORTS = {
+    "qemu": M4F,
+    "simavr": TARGETS["avr5"],
+    "mspdebug": MSP430,
+    "node": CapabilityClass(core=Core.WASM32),
+    "host": HOST,
+    "riscv": TARGETS["rv32imac"],
+    "qemu-user": CapabilityClass(core=Core.AARCH64),
+}
+# These have the harness's code in common with another.
+_ALIKE = ("riscv", "qemu-user")
+every_port = pytest.mark.parametrize(
+    "port", [pytest.param(p, marks=pytest.mark.slow) if p in _ALIKE else p for p in PORTS]
+)
+
+
+@pytest.fixture
+def run(cache):
+    def run(module, target, values, **more):
+        samples = [[np.array([value], np.int32)] for value in values]
+        library = module.build(target)
+        return run_module(library, NAME, target, module.compiled, samples, cache=cache, **more)
+
+    return run
+
+
+def numbers(result):
+    return [int(y[0]) for (y,) in result.outputs]
+
+
+def summing(setup="memset(arena + 24, 0, 4);", **more):
+    """A module that gives the sum of all its inputs so far."""
+    return body(
+        "int32_t *sum = (int32_t *)(arena + 24); y[0] = *sum += x[0];",
+        f"int32_t hand_setup(uint8_t *arena) {{ {setup} return 0; }}",
+        **{"arena": 32, "init": "hand_setup", "stateful": True, **more},
+    )
+
+
+# Byte 8 of the arena is never written. With the first garbage, each gives x.
+UNWRITTEN = "float u = *(volatile float *)(arena + 8); "
+FAULTS = {
+    "a float is added": (UNWRITTEN + "y[0] = x[0] + (1.0f + u != 1.0f);", "reads memory that"),
+    "only NaN shows": (UNWRITTEN + "y[0] = x[0] + (u != u);", "held NaNs"),
+    "a ReLU hides all but a large one": (UNWRITTEN + "y[0] = x[0] + (u > 1e38f);", "held huge"),
+    "equal bytes hide it": ("y[0] = x[0] + arena[8] - arena[9];", "held random bytes"),
+    "a read behind the arena": ("y[0] = x[0] + (arena[20] != 0xA5);", "reads memory that"),
+    "a sum is never cleared": ("y[0] = x[0] + arena[8]++ - 0xA5;", "after other inferences"),
+    "a write behind": ("y[0] = x[0]; arena[20] = 0;", "arena of 20 bytes, at offset 20;"),
+    "a write before": ("y[0] = x[0]; arena[-1] = 0;", "arena of 20 bytes, at offset -1;"),
+    "a write of the guard's own byte": ("y[0] = x[0]; arena[35] = 0xA5;", "at offset 35;"),
+    "a write for the last sample": ("y[0] = x[0]; if (x[0] == 6) arena[21] = 0;", "at offset 21;"),
+}
+
+
+@pytest.mark.parametrize("fault", FAULTS)
+def test_luck_is_found(fault, run):
+    text, said = FAULTS[fault]
+    with pytest.raises(RunFailed, match=f"{said}.*a bug in the compiler"):
+        run(body(text), HOST, range(7), thorough=True)
+
+
+@every_port
+@pytest.mark.parametrize("fault", ["equal bytes hide it", "a write before"])
+def test_luck_is_found_on_every_port(port, fault, run):
+    text, said = FAULTS[fault]
+    with pytest.raises(RunFailed, match=said):
+        run(body(text), PORTS[port], range(3), thorough=True)
+
+
+@every_port
+def test_state_is_carried_and_reset_on_every_port(port, run):
+    """40 samples are several pieces of input for mspdebug."""
+    values = range(1, 41)
+    carried = run(summing(), PORTS[port], values, thorough=True)
+    assert numbers(carried) == [n * (n + 1) // 2 for n in values]
+    assert numbers(run(summing(), PORTS[port], values, sequence=False)) == list(values)
+
+
+def test_a_module_without_a_reset_is_reset_by_init(cache):
+    old = summing(stateful=False)
+    samples = [[np.array([value], np.int32)] for value in (1, 2, 3)]
+    known = summing().compiled
+    result = run_module(old.build(HOST), NAME, HOST, known, samples, cache=cache, sequence=False)
+    assert numbers(result) == [1, 2, 3]
+
+
+def test_state_that_is_not_declared_is_found(run):
+    with pytest.raises(RunFailed, match="keeps state without saying so"):
+        run(summing(stateful=False), HOST, [1, 2], thorough=True)
+
+
+@pytest.mark.parametrize("sequence", [True, False])
+def test_a_reset_that_forgets_something_is_found(run, sequence):
+    once = summing("if (arena[28] != 1) memset(arena + 24, 0, 4); arena[28] = 1;")
+    with pytest.raises(RunFailed, match="the reset does not restore its state"):
+        run(once, HOST, [1, 2], thorough=True, sequence=sequence)
+
+
+def test_unwritten_state_that_shows_late_is_found(run):
+    delay = body(
+        "y[0] = arena[27]; memmove(arena + 25, arena + 24, 3); arena[24] = (uint8_t)x[0];",
+        "int32_t hand_setup(uint8_t *arena) { memset(arena + 25, 0, 3); return 0; }",
+        arena=32,
+        init="hand_setup",
+        stateful=True,
+    )
+    with pytest.raises(RunFailed, match="reads memory that nothing wrote"):
+        run(delay, HOST, [1, 2, 3, 4, 0xA5], thorough=True)
+
+
+def test_an_input_that_is_not_where_the_manifest_says_is_found(cache):
+    sound = body("y[0] = x[0];")
+    onto_output = sound.compiled.model_copy(update={"inputs": sound.compiled.outputs})
+    library = replace(sound, compiled=onto_output).build(HOST)
+    sample = [np.array([1], np.int32)]
+    with pytest.raises(RunFailed, match="x at offset 16 of its arena, its manifest says 0"):
+        run_module(library, NAME, HOST, sound.compiled, [sample], cache=cache, thorough=True)
+
+
+@pytest.mark.parametrize("module", [LOOP, STACK], ids=["instructions", "stack"])
+def test_the_figures_are_those_of_the_first_five_samples(run, module):
+    five = [16, 24, 32, 40, 48]
+    plain = run(module, M4F, five, layers=())
+    thorough = run(module, M4F, [*five, 900], layers=(), thorough=True)
+    assert replace(thorough, outputs=()) == replace(plain, outputs=())
+    assert len(thorough.outputs) == 6
+
+
+def test_state_outlasts_the_turns_of_an_avr(cache):
+    """60 samples of 1 kB each; the flash has 32 kB."""
+    source = summing("memset(arena + 1028, 0, 4);").source
+    module = Handmade(
+        source.replace("arena + 16", "arena + 1024").replace("arena + 24", "arena + 1028"),
+        compiled(
+            (tensor("x", (256,), DType.INT32, 0),),
+            (tensor("y", (1,), DType.INT32, 1024),),
+            1032,
+            init="hand_setup",
+            stateful=True,
+        ),
+    )
+    target, samples = TARGETS["avr5"], [[np.full(256, n, np.int32)] for n in range(60)]
+    library = module.build(target)
+    result = run_module(library, NAME, target, module.compiled, samples, cache=cache, thorough=True)
+    assert result.machine == "simavr-atmega328p"
+    assert numbers(result) == [n * (n + 1) // 2 for n in range(60)]

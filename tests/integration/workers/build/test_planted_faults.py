@@ -1,0 +1,163 @@
+"""Verification finds planted faults, by its own inputs and by a user's; right modules pass."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import numpy as np
+import pytest
+from onnx.helper import make_node as node
+
+from tests.integration.cli.runner import Cli
+from tests.integration.workers.build import planted
+from tests.integration.workers.build.networks import build_with
+from tests.integration.workers.build.planted import CASES, FLOAT, Case
+from tests.unit.models.builders import onnx_model
+from tinymlaas.client.audit import affected, recheck
+from tinymlaas.contract.coverage import SampleCheck
+from tinymlaas.contract.errors import Failure
+from tinymlaas.contract.progress import Silent
+from tinymlaas.contract.report import CandidateStatus
+from tinymlaas.models.samples import packed
+from tinymlaas.models.summary import inspect
+from tinymlaas.models.user_files.excerpts import UserFile
+from tinymlaas.signing.keys import LocalSigner
+from tinymlaas.storage import keys
+from tinymlaas.verify.reference.runners import ModelFiles
+from tinymlaas.workers.build.build_stages import Proof, Stages
+from tinymlaas.workers.build.candidate import Workbench
+from tinymlaas.workers.build.reference_outputs import reference_of
+from tinymlaas.workers.build.sample_check import check_samples
+from tinymlaas.workers.compilers.interface import Compiler
+from tinymlaas.workers.compilers.registry import Registry
+
+FOUND = "computes other numbers than|this is a bug in the compiler"
+
+
+@pytest.fixture(scope="module")
+def cache(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return tmp_path_factory.mktemp("cache")
+
+
+def built(case: Case, compiler: Compiler, cache: Path):
+    return build_with(compiler, case.model(), "model", cache, case.kernels, "host")
+
+
+def unverified(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let builds pass without a run, so that only later checks can find a fault."""
+
+    def prove(stages, files, compiled, library, footprint) -> Proof:
+        return Proof(footprint, golden=stages._reference(files).golden)
+
+    monkeypatch.setattr(Stages, "_prove", prove)
+
+
+def on_samples(case: Case, compiler: Compiler, cache: Path) -> SampleCheck:
+    outcome, store, job = built(case, compiler, cache)
+    registry = Registry({job.compiler: compiler}, {})
+    bench = Workbench(registry, store, LocalSigner.generate(), cache, Silent())
+    file = UserFile.of(packed(case.samples), "samples.npz")
+    return check_samples(outcome.archive_digest, job, [file], "test", bench)
+
+
+@pytest.mark.parametrize(
+    ("name", "fault"), [(name, fault) for name, case in CASES.items() for fault in case.faults]
+)
+def test_a_fault_is_found_without_samples_and_by_samples_alone(
+    name: str, fault: str, cache: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    case = CASES[name]
+    compiler = case.compiler(fault)
+    report = built(case, compiler, cache)[0].report
+    assert report.status is CandidateStatus.FAILED, report
+    assert any(each in report.reasons[0] for each in FOUND.split("|")), report.reasons
+    unverified(monkeypatch)
+    with pytest.raises(Failure, match=FOUND):
+        on_samples(case, compiler, cache)
+
+
+@pytest.mark.parametrize("name", CASES)
+def test_without_a_fault_the_same_module_passes_a_strong_check(name: str, cache: Path) -> None:
+    case = CASES[name]
+    compiler = case.compiler("")
+    report = built(case, compiler, cache)[0].report
+    assert report.status is CandidateStatus.VERIFIED, report.reasons
+    assert (report.coverage.weak, report.coverage.remarks) == (False, ())
+    assert (len(report.coverage.references), report.coverage.as_given) == (2, True)
+    assert on_samples(case, compiler, cache).samples == len(case.samples)
+
+
+def test_recheck_finds_a_wrong_module_in_a_store_and_passes_a_right_one(
+    cache: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    unverified(monkeypatch)
+    for fault, finding in (("one leaf of a tree", "wrong"), ("", "right")):
+        case = CASES["forest"]
+        _, store, job = built(case, case.compiler(fault), cache)
+        modules = affected.search(store, "", "", "", "").modules
+        store.delete(keys.blob(job.source_digest))
+        (lost,) = recheck.recheck(store, modules, cache, Silent())
+        store.put(keys.blob(job.source_digest), case.model())
+        (found,) = recheck.recheck(store, modules, cache, Silent())
+        assert (lost.finding, found.finding) == ("unchecked", finding)
+
+
+def test_the_reference_runs_the_users_file_and_not_our_rewriting_of_it() -> None:
+    given, spoilt = planted.forest(), inspect(planted.forest("one leaf of a tree"), "spoilt")
+    found = reference_of(ModelFiles(spoilt.summary, spoilt.model, given))
+    rewritten = reference_of(ModelFiles(spoilt.summary, spoilt.model, b""))
+    assert (found.facts.as_given, rewritten.facts.as_given) == (True, False)
+    from tinymlaas.models.onnx.ort import ort
+
+    session = ort.InferenceSession(given)
+    wanted = [session.run(None, {"x": each})[0] for each in found.vectors.inputs[0]]
+    np.testing.assert_array_equal(found.vectors.outputs[0], wanted)
+
+
+def test_golden_outputs_differ_where_features_lie_far_from_zero() -> None:
+    found = inspect(planted.classifier(), "model")
+    scores = reference_of(ModelFiles(found.summary, found.model)).golden.outputs[1]
+    assert len(np.unique(scores.round(3), axis=0)) == 5
+
+
+def test_golden_outputs_have_a_range_where_inputs_near_zero_hardly_move_them() -> None:
+    """Otherwise a right module fails by the rounding of a large constant."""
+    nodes = [node("Sub", ["x", "mean"], ["a"]), node("Div", ["a", "spread"], ["y"])]
+    constants = {"mean": np.float32(101325), "spread": np.float32(600)}
+    model = onnx_model(nodes, {"x": ((1, 1), FLOAT)}, {"y": ((1, 1), FLOAT)}, constants)
+    found = inspect(model.SerializeToString(), "model")
+    (outputs,) = reference_of(ModelFiles(found.summary, found.model)).golden.outputs
+    assert np.ptp(outputs) > 100
+
+
+def test_a_weak_check_says_so_until_samples_make_it_strong(tmp_path: Path, cache: Path) -> None:
+    """A narrow bump at 900, which nothing in the model's first operators gives away."""
+    nodes = [
+        node("Abs", ["x"], ["a"]),
+        node("Sub", ["a", "middle"], ["b"]),
+        node("Mul", ["b", "b"], ["c"]),
+        node("ReduceSum", ["c"], ["d"]),
+        node("Less", ["d", "near"], ["e"]),
+        node("Cast", ["e"], ["y"], to=FLOAT),
+    ]
+    constants = {"middle": np.float32(900), "near": np.float32(4)}
+    model = onnx_model(nodes, {"x": ((1, 4), FLOAT)}, {"y": ((1, 1), FLOAT)}, constants)
+    (tmp_path / "bump.onnx").write_bytes(model.SerializeToString())
+    samples = 900 + planted.normal(11, 30, 4)
+    np.savez(tmp_path / "x.npz", x=samples, labels=((samples - 900) ** 2).sum(1) < 4)
+    cli = Cli(tmp_path, cache)
+    order = ("compile", tmp_path / "bump.onnx", "--board", "host", "--compiler", "tvm")
+    order += ("-o", tmp_path)
+    ran = cli(*order)
+    assert "weakly" in ran.out
+    assert "the check is weak" in ran.err
+    weak, strong = (
+        json.loads(cli(*order, "--json", *more).out)
+        for more in ((), ("--data", tmp_path / "x.npz"))
+    )
+    assert weak["candidates"][0]["coverage"]["weak"]
+    assert "--data" in weak["notes"][0]
+    coverage = strong["candidates"][0]["coverage"]
+    assert (coverage["weak"], coverage["samples"], strong.get("notes")) == (False, 30, None)
+    assert cli("recheck").out.splitlines()[-1].startswith("1 right, 0 wrong, 0 unchecked")

@@ -1,0 +1,135 @@
+"""A GPU module from the command line, and its runners in Python and C."""
+
+from __future__ import annotations
+
+import os
+import runpy
+import shutil
+import subprocess
+import zipfile
+from importlib.resources import files
+from pathlib import Path
+
+import numpy as np
+import pytest
+
+from tests.integration.cli.runner import Cli
+from tests.support.optional import needs
+from tests.unit.compiler.operators.running import Oracle, assert_equal
+from tests.unit.compiler.operators.test_mlperf import FOLDER, MODELS, content
+from tests.unit.workers.compilers.ethos_u.graphs import GRAPHS
+from tests.unit.workers.compilers.ethos_u.running import network
+
+needs("wgpu", "gpu")
+MODEL, ZIP = network(mixed=True).to_bytes(), "net-gpu.zip"
+IMAGE = np.random.default_rng(4).integers(-128, 128, (1, 12, 10, 3), np.int8)
+MAIN = """
+#include <stdio.h>
+#include "net.h"
+static _Alignas(NET_ARENA_ALIGN) uint8_t arena[NET_ARENA_BYTES];
+int main(void) {
+  if (net_init(arena)) return 1;
+  while (fread(net_input(0), NET_INPUT0_BYTES, 1, stdin))
+    if (net_invoke() || !fwrite(net_output(0), NET_OUTPUT0_BYTES, 1, stdout)) return 2;
+}
+"""
+with_nvcc = pytest.mark.skipif(not shutil.which("nvcc"), reason="nvcc is not installed")
+
+
+@pytest.fixture(scope="module")
+def cli(tmp_path_factory: pytest.TempPathFactory) -> Cli:
+    """Its home has the module, also unpacked."""
+    home = tmp_path_factory.mktemp("gpu")
+    cli = Cli(home, home / "cache")
+    (home / "net.tflite").write_bytes(MODEL)
+    (home / "main.c").write_text(MAIN)
+    ran = cli("compile", "net.tflite", "--board", "gpu", "-o", ".")
+    assert "gpu: built, not executed on a GPU; bit-exact; run on the CPU" in ran.out, ran.err
+    zipfile.ZipFile(home / ZIP).extractall(home)
+    return cli
+
+
+def test_it_is_only_built_and_has_no_time(cli: Cli) -> None:
+    (report,) = cli("compile", "net.tflite", "--board", "gpu", "--json").json["candidates"]
+    assert (report["status"], report["level"], report["bit_exact"]) == ("built", "host", True)
+    assert "milliseconds" not in report
+    assert "--gpu is webgpu or cuda" in cli("verify", ZIP, "--gpu", "opencl").err
+    assert "is not exported" in cli("export", ZIP, "--as", "cmake").err
+
+
+def test_only_a_real_gpu_executes_it(cli: Cli) -> None:
+    said = cli("verify", ZIP, "--gpu", "WebGPU").out
+    assert "bit-exact yes" in " ".join(said.split())
+    assert ("executed" in said) == ("ms per inference" in said) == ("llvmpipe" not in said)
+
+
+@pytest.mark.slow
+def test_a_module_is_not_blamed_for_the_loops_that_llvmpipe_cuts_short(cli: Cli) -> None:
+    """Mesa's limit is LP_MAX_TGSI_LOOP_ITERATIONS; other devices give the right outputs."""
+    (cli.home / "long.tflite").write_bytes(GRAPHS["long_rows"].to_bytes())
+    made = cli("compile", "long.tflite", "--board", "gpu", "--json").json
+    ran = cli("verify", made["module"], "--gpu", "webgpu")
+    assert ran.status == 0 or "a layer of this model has 70,001: run it on a GPU" in ran.err
+
+
+def test_the_c_runner_for_webgpu(cli: Cli) -> None:
+    native = Path(str(files("wgpu"))) / "resources"
+    command = ["gcc", "-std=c11", "-Wall", "-Wextra", "-Werror", "-Iinclude", f"-I{native}"]
+    command += ["main.c", "src/net_module.c", "src/gpu/webgpu.c", *native.glob("libwgpu*.so")]
+    subprocess.run(command, cwd=cli.home, check=True)
+    images = np.stack([IMAGE, ~IMAGE])
+    got = subprocess.check_output([cli.home / "a.out"], input=images.tobytes())
+    assert got == b"".join(Oracle(MODEL).run([image], 1)[0].tobytes() for image in images)
+
+
+def test_both_runners_for_cuda_on_a_mock(cli: Cli, tmp_path: Path, monkeypatch) -> None:
+    nvcc, here = tmp_path / "nvcc", Path(__file__).parent
+    nvcc.write_text(f'#!/bin/sh\nshift 3\nexec g++ -shared -fPIC "-I{here}" -xc++ "$@"\n')
+    nvcc.chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
+    module = runpy.run_path(str(cli.home / "src/gpu/run.py"))["Module"](cli.home, "cuda")
+    assert_equal(module(IMAGE[0].tolist()), Oracle(MODEL).run([IMAGE], 1))
+    for wrong in (IMAGE / 7, IMAGE.transpose(0, 3, 1, 2)):
+        with pytest.raises(ValueError, match=r"the input is int8\[1, 12, 10, 3\]"):
+            module(wrong)
+
+
+@pytest.mark.slow
+@with_nvcc
+def test_nvcc_links_the_c_runner(cli: Cli) -> None:
+    lines = (cli.home / "src/gpu/cuda.cu").read_text().splitlines()
+    (command,) = [line.split() for line in lines if line.strip().startswith("nvcc ")]
+    assert subprocess.run([*command, "-o", "cuda.out"], cwd=cli.home, check=False).returncode == 0
+
+
+@with_nvcc
+@pytest.mark.skipif(not Path("/dev/nvidia0").exists(), reason="there is no NVIDIA GPU")
+def test_cuda_on_a_gpu(cli: Cli) -> None:
+    found = cli("verify", ZIP, "--gpu", "cuda", "--json").json["verification"]
+    assert (found["level"], found["numerics"]["bit_exact"]) == ("measured", True)
+
+
+@pytest.mark.slow
+@pytest.mark.shared
+@pytest.mark.parametrize("name", MODELS)
+@pytest.mark.parametrize("kind", ["int8", "fp32"])
+def test_mlperf_tiny_on_the_cpu_and_by_webgpu(cli: Cli, name: str, kind: str) -> None:
+    content(name)  # skips without the models
+    made = cli("compile", FOLDER / f"{name}_{kind}.tflite", "--board", "gpu", "--json").json
+    assert made["status"] == "done", made
+    again = cli("verify", made["module"], "--gpu", "webgpu", "--json").json
+    assert again["status"] == "ok", again
+    for found in (made["candidates"][0], again["verification"]["numerics"]):
+        assert found["max_rel_error"] <= (0 if kind == "int8" else 1e-4)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["residual", "gated", "branches"])
+def test_quantised_onnx_is_judged_layer_by_layer(cli: Cli, name: str) -> None:
+    from tests.unit.compiler import onnx_networks
+
+    (cli.home / f"{name}.onnx").write_bytes(onnx_networks.quantised(getattr(onnx_networks, name)()))
+    made = cli("compile", f"{name}.onnx", "--board", "gpu", "--json").json
+    assert made["status"] == "done", made
+    assert cli("verify", made["module"], "--json").json["verification"]["layers"]["compared"] > 2
+    assert cli("verify", made["module"], "--gpu", "webgpu").status == 0

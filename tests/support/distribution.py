@@ -1,0 +1,89 @@
+"""Which tests a process of pytest-xdist runs, and in which order."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from xdist.scheduler import LoadScopeScheduling
+
+_INTEGRATION = "tests/integration/"
+# Begun last, these would be waited for: half a minute or more each.
+_LONG = tuple(
+    f"{_INTEGRATION}{name}"
+    for name in ("chaos", "client", "farm", "install", "observing", "pods", "roots", "versions")
+)
+# Folders and files whose tests need RabbitMQ or the S3 server, of which each process has its own.
+_SERVED = (
+    *(f"{_INTEGRATION}{name}" for name in ("broker", "chaos", "client", "farm", "observing")),
+    *(f"{_INTEGRATION}{name}" for name in ("rights", "services", "status", "storage", "tracing")),
+    "tests/integration/storage/port",
+    "tests/integration/devices/test_on_a_farm.py",
+    "tests/integration/project/install/test_names.py",
+    "tests/integration/client/remote",
+    "tests/integration/farm/processes/test_processes.py",
+    "tests/integration/farm/versions",
+)
+_WITH_SERVERS = ("gw0", "gw1", "gw2")
+# These share a farm, a browser or an environment, so one process runs all tests of one name.
+_TOGETHER = (
+    *_SERVED,
+    "tests/integration/module/exports",
+    "tests/integration/devices/test_fleet.py",
+    "tests/integration/devices/test_protocol.py",
+    "tests/integration/deploy/pods/test_farm.py",
+    "tests/integration/farm/processes/test_up.py",
+    "tests/unit/deploy",
+)
+# Files whose tests share compiled modules, models or a sandbox, and never wait.
+_WHOLE = (
+    *(f"tests/integration/{name}/" for name in ("accelerators", "board", "hosted", "quantise")),
+    "tests/integration/workers/compilers/tvm/",
+    "tests/security/",
+)
+UNIT = "tests/unit/"
+_COMPUTING = (
+    *(f"{UNIT}{name}" for name in ("cmsis_nn", "deploy", "ethos_u", "gpu", "messages", "models")),
+    *(f"{UNIT}{name}" for name in ("observing", "program", "samples", "toolchains", "tvm")),
+    *(f"{_INTEGRATION}{name}" for name in ("cmsis_nn", "hosted", "program", "quantise", "tvm")),
+    "tests/fuzz",
+)
+
+
+def group_of(nodeid: str) -> str:
+    """Return what one process runs as a whole: a group above, a file of unit tests, or one test."""
+    file = nodeid.partition("::")[0]
+    if shared := next((each for each in (file, file.rpartition("/")[0]) if each in _TOGETHER), ""):
+        return shared
+    return file if file.startswith((UNIT, *_WHOLE)) else nodeid
+
+
+def only_computes(nodeid: str) -> bool:
+    """Return whether the test exchanges no messages with servers or with simulated boards."""
+    return nodeid.startswith(_COMPUTING)
+
+
+def turn_of(nodeid: str) -> int:
+    """Return a lower number for tests that begin earlier; small ones fill the gaps at the end."""
+    if nodeid.startswith(_LONG):
+        return 0
+    if nodeid.startswith(UNIT):
+        return 3
+    return 2 if group_of(nodeid) == nodeid or nodeid.startswith(_WHOLE) else 1
+
+
+class Groups(LoadScopeScheduling):
+    """Gives each group to the process that is free next.
+
+    Three processes begin with the tests that need servers and mostly wait, the others with those
+    that compute: so the processors are busy all the time.
+    """
+
+    def _split_scope(self, nodeid: str) -> str:
+        return group_of(nodeid)
+
+    def _assign_work_unit(self, node: Any) -> None:
+        for group in self.workqueue:
+            if (group in _SERVED) == (node.gateway.id in _WITH_SERVERS):
+                self.workqueue.move_to_end(group, last=False)
+                break
+        super()._assign_work_unit(node)

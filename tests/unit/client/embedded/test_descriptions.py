@@ -1,0 +1,44 @@
+"""What a compiler says of itself is asked again only when that may have changed."""
+
+from __future__ import annotations
+
+from typing import Any, cast
+
+import pytest
+
+from tests.unit.scheduler.facts import compiler
+from tinymlaas.client.embedded import descriptions
+from tinymlaas.contract.compiler import CompilerDescription
+from tinymlaas.storage import keys
+from tinymlaas.storage.memory import MemoryStore
+
+
+class Asked:
+    def __init__(self) -> None:
+        self.times = 0
+
+    def describe(self) -> CompilerDescription:
+        self.times += 1
+        return compiler("tvm")
+
+
+def test_it_is_asked_again_where_the_answer_may_be_another(monkeypatch: pytest.MonkeyPatch) -> None:
+    store, asked = MemoryStore(), Asked()
+    monkeypatch.delenv("TINYMLAAS_CMSIS_NN_ROOT", raising=False)
+    monkeypatch.delenv("TINYMLAAS_TFLM_ROOT", raising=False)
+
+    def told(name: str = "tvm", service: str = "s") -> int:
+        found = descriptions.describe(name, cast(Any, asked), store, service)
+        assert found == compiler("tvm")
+        return asked.times
+
+    assert [told(), told()] == [1, 1]
+    assert [told(service="another"), told(service="another")] == [2, 2]
+    monkeypatch.setattr(descriptions, "_installed", lambda _: ["upgraded"])
+    assert told(service="another") == 3
+    store.delete(keys.pool_description("tvm"))
+    store.put_if_absent(keys.pool_description("tvm"), b"{damaged")
+    assert [told(service="another"), told(service="another")] == [4, 4]
+    assert [told("elsewhere"), told("elsewhere")] == [5, 6], "one from outside may change any time"
+    monkeypatch.setenv("TINYMLAAS_TFLM_ROOT", "/a/tree")
+    assert [told(), told()] == [7, 8]

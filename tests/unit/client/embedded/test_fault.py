@@ -1,0 +1,33 @@
+"""A client whose scheduler has stumbled says so: there is no other one that would go on."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from pathlib import Path
+
+import pytest
+
+from tests.unit.client.embedded.test_race import BOARD, MODEL, Race
+from tinymlaas import Client
+from tinymlaas.contract.errors import Failure
+from tinymlaas.contract.messages import JobState
+from tinymlaas.contract.progress import Silent
+
+
+class Broken(Silent):
+    """Raises where the scheduler calls it."""
+
+    def expect(self, names: Iterable[str]) -> None:
+        raise KeyError
+
+
+def test_no_job_waits_for_ever(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    race = Race(monkeypatch, tmp_path, quick=0)
+    with Client.local(race.settings, progress=Broken()) as client:
+        done = client.submit(MODEL, BOARD).result(60)
+        assert (done.status, done.reasons) == (
+            JobState.FAILED,
+            ("a fault of the scheduler: KeyError",),
+        )
+        with pytest.raises(Failure, match="make another client"):
+            client.submit(MODEL, BOARD)

@@ -1,0 +1,162 @@
+"""A race on one's own machine whose candidates are stored, but are to be judged by labelled
+samples.
+"""
+
+from __future__ import annotations
+
+import threading
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.unit.scheduler.facts import compiler, inspection, summary
+from tests.unit.scheduler.test_choice import report
+from tinymlaas import Client
+from tinymlaas.client.embedded import engine
+from tinymlaas.contract.digest import digest_of, sha256
+from tinymlaas.contract.errors import Failure
+from tinymlaas.contract.jobs import CandidateJob, Outcome
+from tinymlaas.contract.messages import CompileOrder, Payload
+from tinymlaas.contract.report import CandidateReport, CandidateStatus
+from tinymlaas.contract.tensors import DType
+from tinymlaas.models.user_files.excerpts import UserFile
+from tinymlaas.scheduler.candidates import Making, inspection_facts, jobs_of
+from tinymlaas.settings import Settings
+from tinymlaas.signing import dsse
+from tinymlaas.signing.keys import LocalSigner
+from tinymlaas.signing.provenance import PAYLOAD_TYPE
+from tinymlaas.storage import keys
+from tinymlaas.storage.directory import DirectoryStore
+from tinymlaas.storage.keys import LOCAL_POOL
+from tinymlaas.storage.memory import MemoryStore
+from tinymlaas.storage.port import ObjectStore
+from tinymlaas.system import guardian
+from tinymlaas.targets import catalog
+from tinymlaas.verify.replay import accuracy
+from tinymlaas.workers.compilers.registry import Registry
+
+BOARD = "nucleo-l4r5zi"
+MODEL, DATA = b"model", b"labelled"
+NAMES = ("aa", "bb", "cc", "dd")
+SKIPPED, VERIFIED = CandidateStatus.SKIPPED, CandidateStatus.VERIFIED
+
+
+class Described:
+    """A compiler that is only asked what it is."""
+
+    def __init__(self, name: str) -> None:
+        self.describe = lambda: compiler(name)
+
+
+class Signer(LocalSigner):
+    made = None
+
+
+class Race:
+    """Four candidates that are stored. Judging takes as long as the race goes on, but `quick`."""
+
+    def __init__(self, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, quick: int) -> None:
+        self.settings = Settings(tmp_path / "store", tmp_path, tmp_path, ())
+        self.store = DirectoryStore(self.settings.store)
+        self.quick = quick
+        self.judged: list[str] = []
+        self.over, self.guard = threading.Event(), threading.Lock()
+        signer = Signer.generate()
+        self._keep(signer)
+        found = Registry({name: Described(name) for name in NAMES}, {})  # type: ignore[misc]
+        monkeypatch.setattr(engine, "discover", lambda _: found)
+        monkeypatch.setattr(engine, "UserSigner", lambda _: signer)
+        monkeypatch.setattr(engine, "service_digest", lambda: "s")
+        monkeypatch.setattr(engine.Engine, "check_labelled", lambda *_: ())
+        monkeypatch.setattr(accuracy, "accuracy_of", self.judge)
+        monkeypatch.setattr(guardian.Scope, "kill_all", lambda _: self.over.set())
+
+    def _keep(self, signer: Signer) -> None:
+        """Have the store know the model, and of each candidate but how often it is right."""
+        static = b"static"
+        facts = inspection(summary(Relu=DType.FLOAT32))
+        facts = facts.model_copy(update={"static_digest": sha256(static)})
+        order = CompileOrder(tenant="t", model=Payload.of(MODEL, "t"), board=BOARD)
+        self.store.put(keys.blob_of(static), static)
+        inspector = inspection_facts(order, "s")[:40]
+        self._put(keys.model_summary(sha256(MODEL), inspector), facts.model_dump_json())
+        making = Making(catalog.get(BOARD).capability_class(), race=True)
+        for job in jobs_of(facts, [compiler(name) for name in NAMES], making, lambda _: "s"):
+            assert isinstance(job, CandidateJob)
+            module = job.compiler.encode()
+            named = {"action_digest": job.action_digest, "module_digest": sha256(module)}
+            stored = report(VERIFIED, 9, 9, 9, job.compiler).model_copy(update=named)
+            outcome = Outcome(report=stored, archive_digest=sha256(module))
+            self.store.put(keys.module_archive(sha256(module)), module)
+            place = keys.module_envelope(sha256(module), signer.public_key.fingerprint)
+            self._put(place, dsse.seal(PAYLOAD_TYPE, b"{}", signer).decode())
+            self._put(
+                keys.action_outcome(job.compiler, job.action_digest), outcome.model_dump_json()
+            )
+
+    def _put(self, key: keys.Key, text: str) -> None:
+        assert self.store.put_if_absent(key, text.encode())
+
+    def know(self, name: str) -> None:
+        """Have the store know how often a module is right."""
+        facts = {"module": sha256(name.encode()), "data": sha256(DATA), "service": "s"}
+        found = accuracy.Accuracy(module=facts["module"], data=facts["data"], samples=1, accuracy=1)
+        self._put(keys.accuracy(LOCAL_POOL, digest_of(facts)), found.model_dump_json())
+
+    def judge(
+        self, module: str, data: UserFile, store: ObjectStore, *_: object
+    ) -> accuracy.Accuracy:
+        with self.guard:
+            self.judged.append(module)
+            slow = len(self.judged) > self.quick
+        if slow:
+            assert self.over.wait(20), "the race waits for what it need not wait for"
+            raise Failure("killed")
+        return accuracy.Accuracy(module=module, data=data.digest, samples=1, accuracy=0.9)
+
+    def run(self, **hurry: Any) -> list[CandidateReport]:
+        with Client.local(self.settings) as client:
+            done = client.submit(MODEL, BOARD, data=DATA, **hurry).result(60)
+            return list(done.candidates)
+
+
+def test_how_often_another_pool_found_a_module_right_is_not_believed() -> None:
+    store, found = MemoryStore(), accuracy.Accuracy(module="m", data="d", samples=1, accuracy=1)
+    digest = digest_of({"module": "m", "data": sha256(DATA), "service": "s"})
+    store.put_if_absent(keys.accuracy("tflm", digest), found.model_dump_json().encode())
+    assert accuracy.known_accuracy("m", sha256(DATA), store, "s", "tvm") is None
+    assert accuracy.known_accuracy("m", sha256(DATA), store, "s", "tflm") == found
+
+
+def test_the_first_stored_one_that_is_judged_ends_the_race(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    race = Race(monkeypatch, tmp_path, quick=1)
+    reports = race.run(first=True)
+    assert sorted(each.status for each in reports) == [SKIPPED] * 3 + [VERIFIED]
+    assert [each.accuracy for each in reports if each.status is VERIFIED] == [0.9]
+    assert len(race.judged) < len(NAMES)
+
+
+def test_judging_what_is_stored_takes_of_the_budget(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    race = Race(monkeypatch, tmp_path, quick=0)
+    race.know("cc")
+    reports = dict(zip(NAMES, race.run(budget=0.2), strict=True))
+    assert reports.pop("cc").accuracy == 1.0, "it takes none"
+    assert {each.reasons[0].partition(" within")[2] for each in reports.values()} == {
+        " the budget of 0.2 s"
+    }
+    assert [each.status for each in reports.values()] == [SKIPPED] * 3
+
+
+def test_where_one_is_known_to_be_right_nothing_is_judged(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    race = Race(monkeypatch, tmp_path, quick=0)
+    race.know("dd")
+    reports = race.run(first=True)
+    assert [each.status for each in reports] == [SKIPPED] * 3 + [VERIFIED]
+    assert race.judged == []

@@ -1,0 +1,133 @@
+"""Threads that do the tasks of an embedded farm."""
+
+from __future__ import annotations
+
+import json
+import threading
+from collections.abc import Callable, Iterator
+
+import pytest
+
+from tinymlaas.client.embedded.workers import Workers
+from tinymlaas.contract.digest import sha256
+from tinymlaas.contract.pool_messages import (
+    InspectTask,
+    ModelFile,
+    PoolTask,
+    TaskEnd,
+    TaskSent,
+    TaskStatus,
+)
+from tinymlaas.scheduler.actions import kill_message
+
+SECONDS = 60.0
+
+
+def task(name: str) -> PoolTask:
+    digest = sha256(name.encode())
+    work = InspectTask(model=ModelFile(digest=digest, filename=name))
+    facts = {"action": digest, "pool": "prepare", "service": "s", "seconds": 1.0}
+    return PoolTask(task_id=digest[:32], work=work, **facts)
+
+
+def ended(asked: PoolTask, status: TaskStatus = TaskStatus.DONE) -> TaskEnd:
+    return TaskEnd(
+        task_id=asked.task_id, action=asked.action, pool=asked.pool, worker="w", status=status
+    )
+
+
+class Room:
+    """Workers whose tasks go on until they are `released` or killed; `order` is by their names."""
+
+    def __init__(self, order: str = "") -> None:
+        self.begun: list[str] = []
+        self.ends: dict[str, str] = {}
+        self.released = threading.Event()
+        self.change = threading.Condition()
+        places = {task(name).action: place for place, name in enumerate(order)}
+        self.workers = Workers(self.do, self.known, self.told, lambda action: places.get(action, 0))
+
+    def do(self, asked: PoolTask) -> TaskEnd:
+        assert isinstance(asked.work, InspectTask)
+        with self.change:
+            self.begun.append(asked.work.model.filename)
+            self.change.notify_all()
+        assert self.released.wait(SECONDS)
+        return ended(asked)
+
+    def known(self, asked: PoolTask) -> TaskEnd | None:
+        assert isinstance(asked.work, InspectTask)
+        return ended(asked) if asked.work.model.filename.startswith("known") else None
+
+    def told(self, body: bytes) -> None:
+        end = json.loads(body)["data"]
+        with self.change:
+            self.ends[end["task_id"]] = end["status"]
+            self.change.notify_all()
+
+    def send(self, *names: str) -> None:
+        for name in names:
+            sent = TaskSent(id="t", source="s", data=task(name)).encoded()
+            self.workers.send("prepare", sent, lambda error: None)
+
+    def kill(self, name: str) -> None:
+        self.workers.kill("prepare", kill_message(task(name).task_id, task(name).action))
+
+    def end_of(self, name: str) -> str | None:
+        return self.ends.get(task(name).task_id)
+
+    def until(self, holds: Callable[[], object]) -> None:
+        with self.change:
+            assert self.change.wait_for(holds, SECONDS)
+
+
+@pytest.fixture
+def room() -> Iterator[Room]:
+    made = Room("abcd")
+    yield made
+    made.released.set()
+    made.workers.close(wait=True)
+
+
+def test_the_most_promising_of_those_sent_together_go_first(room: Room) -> None:
+    room.send("d", "b", "a", "c")
+    assert not room.begun, "there may be more to come"
+    room.workers.go()
+    room.until(lambda: len(room.begun) == 2)
+    assert sorted(room.begun) == ["a", "b"]
+    room.released.set()
+    room.until(lambda: len(room.ends) == 4)
+    assert set(room.ends.values()) == {"done"}
+
+
+def test_what_is_known_is_answered_before_anything_is_begun(room: Room) -> None:
+    room.send("a", "known")
+    assert room.end_of("known") == "done"
+    room.workers.go()
+    assert not room.begun, "the scheduler decides first whether it is still wanted"
+    room.workers.go()
+    room.until(lambda: room.begun == ["a"])
+
+
+def test_what_is_killed_ends_whatever_it_was_at(room: Room) -> None:
+    room.send("a", "b", "c")
+    room.workers.go()
+    room.until(lambda: len(room.begun) == 2)
+    room.kill("c")
+    assert room.end_of("c") == "killed"
+    room.kill("a")
+    room.released.set()
+    room.until(lambda: len(room.ends) == 3)
+    assert (room.end_of("a"), room.end_of("b")) == ("killed", "done")
+    assert "c" not in room.begun
+
+
+def test_whoever_is_stopped_waits_for_no_task(room: Room) -> None:
+    room.send("a", "b", "c")
+    room.workers.go()
+    room.until(lambda: len(room.begun) == 2)
+    room.workers.close(wait=False)
+    assert room.ends == {}
+    room.released.set()
+    room.until(lambda: len(room.ends) == 2)
+    assert "c" not in room.begun

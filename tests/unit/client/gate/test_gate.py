@@ -1,0 +1,123 @@
+"""The file, the comparison and the history of `tinymlaas check`."""
+
+from __future__ import annotations
+
+import subprocess
+from pathlib import Path
+
+import pytest
+from markdown_it import MarkdownIt
+
+from tinymlaas.client.gate.config import Allowance, read_config
+from tinymlaas.client.gate.history import Repository
+from tinymlaas.client.gate.verdict import CheckReport, Figures, Row, markdown, regressions
+from tinymlaas.contract.errors import UsageError
+
+MODEL = "[[model]]\nfile = 'models\\kws.tflite'\nboard = 'host'\n"
+
+
+def git(folder: Path, *arguments: str) -> str:
+    who = ("-c", "user.name=test", "-c", "user.email=test@example.com", "-c", "commit.gpgsign=0")
+    return subprocess.check_output(["git", *who, *arguments], cwd=folder, text=True).strip()
+
+
+def commit(folder: Path) -> str:
+    git(folder, "init", "-q")
+    git(folder, "add", "-A")
+    git(folder, "commit", "-qm", "change", "--allow-empty")
+    return git(folder, "rev-parse", "HEAD")
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_a_file_as_people_write_it(tmp_path: Path, encoding: str) -> None:
+    own = "max-flash = '64 KiB'\ndata = 'x.npz'\nmin_accuracy = '97%'\nallow.ram = '1k'"
+    file = tmp_path / "t.toml"
+    file.write_text(f"[allow]\nflash = '2,5 %'\nram = '9%'\n{MODEL}{own}", encoding, newline="\r\n")
+    config = read_config(file)
+    limits, allow = config.model[0].race().limits, config.allowance("kws", "host")
+    assert (limits.flash_bytes, limits.accuracy) == (65536, 0.97)
+    assert (allow.flash.share, allow.ram.share, allow.ram.bytes) == (0.025, 0, 1024)
+
+
+@pytest.mark.parametrize(
+    ("text", "reason"),
+    [
+        ("", "names no model"),
+        ("[[model]", "is not TOML"),
+        (MODEL * 2, "kws on host twice"),
+        (MODEL + "max_flsh = 1", "max_flsh"),
+        (MODEL + "max_ram = 'much'", "max_ram: write bytes"),
+        (MODEL + "max_instructions = -1", "instructions"),
+        (MODEL + "min_accuracy = 0.9", "labelled samples"),
+        (MODEL + "[allow]\naccuracy = 0.5", "allow.accuracy: write a percentage"),
+        (MODEL + "[allow]\nflash = 0.02", "allow.flash: write a percentage"),
+        (MODEL + "[allow]\ntime = 'nan%'", "allow.time"),
+    ],
+)
+def test_a_mistake_is_named(tmp_path: Path, text: str, reason: str) -> None:
+    (tmp_path / "t.toml").write_text(text)
+    with pytest.raises(UsageError, match=reason):
+        read_config(tmp_path / "t.toml")
+
+
+@pytest.mark.parametrize(
+    ("field", "allowed", "beyond", "word"),
+    [
+        ("flash_bytes", 129, 130, "flash"),
+        ("ram_bytes", 116, 117, "RAM"),
+        ("instructions", 100, 101, "time"),
+        ("instructions", 1, None, "time"),
+        ("accuracy", 0.895, 0.894, "accuracy"),
+        ("accuracy", 1.0, None, "accuracy"),
+    ],
+)
+def test_an_allowance_is_exact(field: str, allowed: float, beyond: float, word: str) -> None:
+    before = Figures(flash_bytes=100, ram_bytes=100, instructions=100, accuracy=0.9)
+    allow = Allowance.model_validate({"flash": "29%", "ram": 16, "accuracy": "0.5%"})
+    assert not list(regressions(before, before.model_copy(update={field: allowed}), allow))
+    (fault,) = regressions(before, before.model_copy(update={field: beyond}), allow)
+    assert fault.startswith(word)
+
+
+def test_time_is_cycles_where_both_know_them() -> None:
+    now = Figures(instructions=11, cycles=19)
+    assert not list(regressions(Figures(instructions=10, cycles=20), now, Allowance()))
+    assert list(regressions(Figures(instructions=10), now, Allowance()))
+
+
+def test_names_stay_text_in_the_table() -> None:
+    row = Row(model="a|b <i> _c_ d_e", board="[x](y)", faults=("`no`\n# way",))
+    text = "\n".join(markdown(CheckReport(passed=False, base=None, rows=(row,))))
+    page = MarkdownIt().enable("table").render(text)
+    assert "<td>a|b &lt;i&gt; _c_ d_e</td>\n<td>[x](y)</td>" in page
+    assert "`no` # way</li>" in page
+
+
+@pytest.mark.parametrize("below", [".", "modèles [1]"])
+def test_a_model_is_copied_as_it_was_with_its_weights(tmp_path: Path, below: str) -> None:
+    root = tmp_path / "repo"
+    folder = root / below
+    folder.mkdir(parents=True)
+    for name, text in {"m.onnx": "see w.bin", "w.bin": "old", "other.bin": ""}.items():
+        (folder / name).write_text(text)
+    first, repository = commit(root), Repository(root)
+    assert repository.former([folder / "w.bin"]) is None
+    second = commit(root)
+    (folder / "w.bin").write_text("new")
+    assert repository.former([folder / "m.onnx"]) == first
+    assert repository.former([folder / "w.bin"]) == second
+    copy = repository.copy(first, folder / "m.onnx", tmp_path / "copy")
+    assert copy is not None
+    copied = {each.name: each.read_text() for each in copy.parent.iterdir()}
+    assert copied == {"m.onnx": "see w.bin", "w.bin": "old"}
+    assert repository.copy(first, tmp_path / "outside.onnx", tmp_path / "copy") is None
+    with pytest.raises(UsageError, match="knows no commit"):
+        repository.commit("--all")
+
+
+def test_a_shallow_clone_is_not_taken_for_a_first_commit(tmp_path: Path) -> None:
+    commit(tmp_path)
+    commit(tmp_path)
+    git(tmp_path, "clone", "-q", "--depth=1", tmp_path.as_uri(), "clone")
+    with pytest.raises(UsageError, match="fetch-depth"):
+        Repository(tmp_path / "clone").former([])

@@ -1,0 +1,93 @@
+"""Every operator in the table is compared with TFLM by some test."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import numpy as np
+import pytest
+
+from tests.integration.workers.compilers.tvm import harness, tflite_cases
+from tests.unit.compiler.operators import (
+    test_int16,
+    test_pools_and_sums,
+    test_single_input_operators,
+    test_state,
+    test_weighted_operators,
+)
+from tests.unit.compiler.operators.options import Pool2DOptions, ReducerOptions, VarHandleOptions
+from tests.unit.compiler.operators.random_cases import draw, values
+from tests.unit.compiler.operators.running import Oracle, assert_equal, compiled
+from tests.unit.compiler.operators.schema import Model, Op, T
+from tinymlaas.compiler.operators.table import MOVES, OPERATORS
+from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.tensors import DType
+from tinymlaas.models.summary import summarise
+
+_RANDOM = (
+    test_int16,
+    test_pools_and_sums,
+    test_single_input_operators,
+    test_state,
+    test_weighted_operators,
+)
+# These operators name or fill a variable, and read no tensor with an element type.
+_UNTYPED = {"ASSIGN_VARIABLE", "CALL_ONCE", "VAR_HANDLE"}
+
+
+def _used(model: bytes) -> set[tuple[DType, str]]:
+    return {(use.dtype, use.name) for use in summarise(model, ModelFormat.TFLITE).operators}
+
+
+def _by_chance() -> Model:
+    """Return the operators whose name or type a random case draws, so that it may miss them."""
+    model, shape = Model(), (1, 4, 4, 3)
+    for kind in (("int8", 0.05, -7), ("int16", 0.001, 0)):
+        x, y = (model.input(T(shape, *kind)) for _ in range(2))
+        axes, pixel = model.add(T((2,), "int32", data=np.int32([1, 2]))), T((1, 1, 1, 3), *kind)
+        handle, window = model.add(T((), "resource")), Pool2DOptions(1, 1, 1, 4, 4, 0)
+        model.operators.append(Op("VAR_HANDLE", (), (handle,), VarHandleOptions("", kind[0])))
+        model.operators.append(Op("ASSIGN_VARIABLE", (handle, x), ()))
+        model.outputs += [
+            model.op("READ_VARIABLE", (handle,), T(shape, *kind)),
+            model.op("DEQUANTIZE", (x,), T(shape, "float32")),
+            model.op("QUANTIZE", (x,), T(shape, "int8", 0.21, 5)),
+            *(model.op("QUANTIZE", (x,), T(shape, to, 0.0007, 0)) for to in ("int16", "int32")),
+            *(model.op(name, (x, y), T(shape, *kind)) for name in ("MINIMUM", "MAXIMUM")),
+            *(model.op(name, (x, axes), pixel, ReducerOptions(True)) for name in ("MEAN", "SUM")),
+            *(model.op(f"{name}_POOL_2D", (x,), pixel, window) for name in ("AVERAGE", "MAX")),
+        ]
+    return model
+
+
+def test_what_random_cases_may_miss_equals_tflm(tmp_path: Path) -> None:
+    model, rng = _by_chance(), np.random.default_rng(0)
+    oracle, module = Oracle(model.to_bytes()), compiled(model.to_bytes(), tmp_path)
+    for _ in range(5):
+        inputs = [values(rng, model.tensors[number]) for number in model.inputs]
+        assert_equal(module.run(inputs), oracle.run(inputs, len(model.outputs)))
+
+
+def test_what_is_computed_has_cases_against_tflm() -> None:
+    drawn = (model for module in _RANDOM for case in module.CASES for model in draw(case, 2))
+    seen = set().union(*(_used(model.to_bytes()) for model in (_by_chance(), *drawn)))
+    for dtype in (DType.INT8, DType.INT16):
+        assert {(dtype, name) for name in {*OPERATORS[dtype]} - {*MOVES, *_UNTYPED}} <= seen
+
+
+@pytest.mark.parametrize("dtype", [each for each in DType if each is not DType.FLOAT16], ids=str)
+def test_whatever_is_moved_arrives(dtype: DType, tmp_path: Path) -> None:
+    """The reference is LiteRT, since TFLM moves only a few types."""
+    moved, lacking = set(), set()
+    for name, _, model in tflite_cases.cases(dtype.value):
+        if name not in MOVES or name in moved or (dtype, name) not in _used(model):
+            continue
+        try:
+            inputs, expected = harness.reference(model, np.random.default_rng(0))
+        except RuntimeError:
+            lacking.add(name)
+            continue
+        assert_equal(compiled(model, tmp_path / name).run(inputs), expected, name)
+        moved.add(name)
+    assert moved | lacking == set(MOVES)
+    assert {"CONCATENATION", "RESHAPE", "SLICE", "TRANSPOSE"} <= moved

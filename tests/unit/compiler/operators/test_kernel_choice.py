@@ -1,0 +1,52 @@
+"""Scratch takes spare bytes; only for latency up to a tenth more, if the board has it."""
+
+import numpy as np
+import pytest
+
+from tests.unit.compiler.operators.schema import Model, T
+from tests.unit.compiler.operators.test_passes import conv
+from tinymlaas.compiler.c_code import KernelCode
+from tinymlaas.compiler.compiler_options import parse
+from tinymlaas.compiler.kernel_choice import Chooser
+from tinymlaas.contract.device import CapabilityClass, Core, MemoryKind, MemoryRegion
+from tinymlaas.workers.compilers.cmsis_nn.compile_model import build
+
+
+def built(side, ram=1 << 20, depth=16, **options):
+    model, shape = Model(), (1, side, side, 16)
+    weights = np.random.default_rng(1).integers(-127, 128, (16, 3, 3, depth)).astype(np.int8)
+    source = model.input(T((1, side, side, depth), "int8", 0.05, -7))
+    model.outputs.append(conv(model, source, weights, shape))
+    region = MemoryRegion(name="ram", kind=MemoryKind.RAM, origin=0, length=ram)
+    target = CapabilityClass(core=Core.CORTEX_M4, dsp=True, memory=(region,))
+    return build(model.to_bytes(), "m_run", target, parse(options))
+
+
+def test_only_latency_spends_ram():
+    least = built(32, objective="ram").arena_bytes
+    assert built(32, objective="flash").arena_bytes == least
+    direct, winograd = built(32), built(32, convolution="winograd")
+    assert least < direct.arena_bytes < winograd.arena_bytes <= 1.1 * least
+    assert ["Winograd" in each.source for each in (direct, winograd)] == [False, True]
+    assert built(32, ram=least + 500).arena_bytes == least
+
+
+def test_a_small_arena_does_not_grow_by_more_than_a_tenth():
+    assert built(8).arena_bytes == built(8, objective="ram").arena_bytes
+
+
+@pytest.mark.parametrize(
+    ("depth", "taken"),
+    [
+        # 144 taps: four, two or one column of int16, and at last one of bytes.
+        (16, {5000: 1152, 1152: 1152, 1151: 576, 575: 288, 287: 144, 0: 144}),
+        # If none fits, the fastest within the first budget that holds any: 64 bytes here.
+        (1, {0: 60, 12: 12}),
+        # Beyond the last budget, the generic kernel.
+        (512, {4608: 4608, 4607: 0}),
+    ],
+)
+def test_scratch_by_spare_bytes(depth, taken):
+    program, m4 = built(4, depth=depth).program, CapabilityClass(core=Core.CORTEX_M4, dsp=True)
+    chooser = Chooser(program, [KernelCode("generic", "")], m4, parse({}))
+    assert {spare: chooser._tight(0, spare).scratch_bytes for spare in taken} == taken

@@ -1,0 +1,145 @@
+"""Float networks on our own layers, and with TVM's between them, against the references."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+
+import numpy as np
+import pytest
+
+from tests.integration.workers.compilers.tvm import harness
+from tests.unit.compiler.onnx_networks import NETWORKS, Net, recurrent, samples
+from tests.unit.compiler.operators.options import FullyConnectedOptions
+from tests.unit.compiler.operators.running import HOST, Module
+from tests.unit.compiler.operators.schema import Model, T
+from tinymlaas.compiler.onnx_reader.reading import OnnxModel
+from tinymlaas.compiler.operators.lowering import lower
+from tinymlaas.contract.device import CapabilityClass, Core
+from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.contract.model import ModelFormat
+from tinymlaas.models.reference import open_reference
+from tinymlaas.models.summary import inspect
+from tinymlaas.workers.compilers.tvm.generate import generate
+
+ALL = {**NETWORKS, "recurrent": recurrent}
+# The C for a core without an FPU is plain, so this machine can run it.
+WAYS = {
+    "tiles": (HOST, "latency"),
+    "soft": (CapabilityClass(core=Core.RV32IMC), "latency"),
+    "small": (HOST, "flash"),
+}
+
+
+def layers(built) -> list[str]:
+    return [type(step.layer).__name__.removesuffix("Layer") for _, step, _ in built.module.live()]
+
+
+def checked(model: bytes, folder: Path, target=HOST, objective="latency"):
+    built = generate(model, ModelFormat.ONNX, target, "m", {"objective": objective})
+    module = Module(built, folder)
+    for x in samples(model, 2):
+        for got, wanted in zip(
+            module.run([x]), open_reference(model, ModelFormat.ONNX).run([x]), strict=True
+        ):
+            np.testing.assert_allclose(got.reshape(wanted.shape), wanted, rtol=1e-5, atol=2e-6)
+    return built
+
+
+@pytest.mark.parametrize("way", WAYS)
+@pytest.mark.parametrize("name", ALL)
+def test_like_onnxruntime(name, way, tmp_path):
+    assert "Supplied" not in layers(checked(ALL[name](), tmp_path, *WAYS[way]))
+
+
+def test_only_the_input_is_transposed_and_clamps_and_sums_are_fused():
+    conv, depthwise = "ConvF32", "DepthwiseF32"
+    found = {
+        n: layers(generate(ALL[n](), ModelFormat.ONNX, HOST)) for n in ("classifier", "residual")
+    }
+    assert found["classifier"] == ["Move", conv, "PoolF32", conv, conv, conv, "SoftmaxF32"]
+    assert found["residual"] == ["Move", conv, depthwise, *[conv] * 4, depthwise, "PoolF32", conv]
+
+
+def test_an_ordinary_network_does_not_start_tvm():
+    program = """
+import sys
+from tests.unit.compiler.test_float_layers import ALL, HOST, ModelFormat, generate
+generate(ALL["classifier"](), ModelFormat.ONNX, HOST).source
+sys.exit("tvm" in sys.modules)
+"""
+    subprocess.run([sys.executable, "-c", program], check=True, cwd=Path(__file__).parents[3])
+
+
+def test_tvm_supplies_what_is_missing_between_our_layers(tmp_path):
+    n = Net(1, 1, 5, 5)
+    x = n.conv("x", 4, 1, 3, 3)
+    y = n.conv(n("Sin", n("Mul", n("Cos", x), 2.0)), 4, 4, 1, 1)
+    y = n.conv(n("Add", y, x), 6, 2, 2, 2, group=2)  # read, and then refused
+    y = n.dense(n("Flatten", y), 3, 24)
+    found = layers(checked(n.model(y, n("ArgMax", y, axis=1)), tmp_path))
+    assert [name for name in found if name != "Move"] == ["ConvF32", "Supplied"] * 3
+
+
+def test_tvm_supplies_an_operator_of_an_int8_tflite_model(tmp_path):
+    model, rng = Model(), np.random.default_rng(0)
+    x = model.input(T((1, 8), scale=0.1))
+    for _ in range(2):
+        weights = model.add(T((8, 8), scale=0.004, data=rng.integers(-127, 128, (8, 8))))
+        options = FullyConnectedOptions(0, 0, False)
+        x = model.op("FULLY_CONNECTED", [x, weights, -1], T((1, 8), scale=0.1), options)
+        x = model.op("ABS", [x], T((1, 8), scale=0.1))
+    model.outputs.append(x)
+    built = generate(model.to_bytes(), ModelFormat.TFLITE, HOST, "m")
+    assert layers(built) == ["Dense", "Supplied"] * 2
+    inputs, (wanted,) = harness.reference(model.to_bytes(), rng)
+    np.testing.assert_allclose(Module(built, tmp_path).run(inputs)[0], wanted, atol=1)
+
+
+def test_what_nobody_supplies_is_named():
+    n = Net(1, 1, 5, 5)
+    with pytest.raises(UnsupportedModel, match=r"^Det: "):
+        generate(n.model(n("Det", n.conv("x", 4, 1, 3, 3))), ModelFormat.ONNX, HOST)
+
+
+def test_a_layer_is_introduced_by_its_tensors_whatever_they_are_called(tmp_path):
+    n = Net(1, 4)
+    n.dense("x", 3, 4)
+    n.nodes[0].output[0] = "a */ b\n#error ??/"
+    built = checked(n.model(n.nodes[0].output[0]), tmp_path)
+    assert (
+        "/* Gemm 0\n   in  float32[1, 4] x\n   out float32[1, 3] a _/ b__error __/ */"
+        in built.source
+    )
+    assert "m_run_l0_weights[12] = {" in (tmp_path / "m_weights.h").read_text()
+
+
+def test_a_factor_is_folded_only_into_weights_that_stay_finite(tmp_path):
+    n = Net(1, 2)
+    x, weights = n("Mul", "x", 1e-9), [[1e3, 2e3], [-3e3, 4e3]]
+    results = [n("Mul", n("MatMul", x, weights), factor) for factor in (np.inf, [1, -3e38], 1e6)]
+    found = layers(checked(n.model(*results), tmp_path))
+    assert found == ["BinaryF32", "ConvF32"] * 3
+
+
+def test_an_alpha_that_overflows_the_weights_is_left_to_tvm():
+    n = Net(1, 2)
+    model = OnnxModel(n.model(n("Gemm", "x", n.weights(2, 2), alpha=np.inf)))
+    with pytest.raises(UnsupportedModel, match="weights times alpha are beyond float32"):
+        lower(model.read())
+
+
+def test_same_padding_never_crops(tmp_path):
+    """As in ONNX's shape inference (``total_pad`` in onnx/defs/nn/defs.cc), unlike onnxruntime."""
+    n, x = Net(1, 1, 2, 12), np.arange(24, dtype="f4").reshape(1, 1, 2, 12)
+    ones, window = np.ones((1, 1, 2, 1)), {"kernel_shape": [2, 1], "strides": [1, 6]}
+    model = n.model(
+        n("Conv", "x", ones, auto_pad="SAME_UPPER", **window),
+        n("Conv", "x", ones, auto_pad="SAME_LOWER", **window),
+        n("MaxPool", "x", auto_pad="SAME_LOWER", **window),
+    )
+    wanted = [[12, 24, 12, 18], [0, 6, 12, 24], [0, 6, 12, 18]]
+    module = Module(generate(model, ModelFormat.ONNX, HOST, "m"), tmp_path)
+    for each in (module, open_reference(inspect(model, "m").model, ModelFormat.ONNX)):
+        assert [y.ravel().tolist() for y in each.run([x])] == wanted

@@ -1,0 +1,15 @@
+"""The page on adding an operator quotes the code as it is."""
+
+from tests.integration.docs.pages import blocks
+from tests.unit.project.project import ROOT
+
+
+def test_every_excerpt_is_in_the_sources():
+    page = (ROOT / "docs" / "add-an-operator.md").read_text()
+    files = (ROOT / "workers" / "compilers" / "program").rglob("*")
+    code = " ".join(" ".join(f.read_text().split()) for f in files if f.suffix in (".py", ".j2"))
+    excerpts = [
+        " ".join(each.split()) for each in (*blocks(page, "python"), *blocks(page, "jinja"))
+    ]
+    assert len(excerpts) == 5
+    assert [each for each in excerpts if each not in code] == []

@@ -1,0 +1,227 @@
+"""Quantised ONNX on the integer kernels: one step from onnxruntime, and TFLM's to the bit."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import numpy as np
+import onnx
+import pytest
+
+from tests.unit.compiler.onnx_networks import (
+    NETWORKS,
+    Net,
+    quantised,
+    samples,
+    with_integer_boundary,
+)
+from tests.unit.compiler.operators import options, schema
+from tests.unit.compiler.operators.running import (
+    ALL_OFF,
+    HOST,
+    UNOPTIMISED,
+    Module,
+    Oracle,
+    assert_equal,
+)
+from tests.unit.compiler.test_float_layers import layers
+from tinymlaas.compiler.compiler_options import parse
+from tinymlaas.compiler.graph import Graph
+from tinymlaas.compiler.layers import ReshapeLayer
+from tinymlaas.compiler.onnx_reader.reading import OnnxModel
+from tinymlaas.compiler.onnx_reader.table import INTEGER_OPERATORS
+from tinymlaas.compiler.operator_options import Padding
+from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.contract.model import ModelFormat
+from tinymlaas.models.reference import open_reference
+from tinymlaas.models.summary import summarise
+from tinymlaas.models.tflite.schema import options_of
+from tinymlaas.workers.compilers.cmsis_nn.compile_model import build
+from tinymlaas.workers.compilers.tvm.generate import generate
+
+ONNX = ModelFormat.ONNX
+FORMS = {
+    "int8": {},
+    "uint8 per tensor": {"kind": "QUInt8", "per_channel": False},
+    "operators": {"form": "QOperator", "kind": "QUInt8"},
+    "as trained": {"AddQDQPairToWeight": True, "QuantizeBias": False, "ActivationSymmetric": True},
+}
+
+
+def integer_model(model: bytes) -> bool:
+    return all(
+        u.name in INTEGER_OPERATORS.get(u.dtype, ()) for u in summarise(model, ONNX).operators
+    )
+
+
+def assert_every_layer_within_one_step(data: bytes, folder, inputs=None) -> None:
+    """onnxruntime computes each rounded tensor from our tensors before it, so nothing adds up."""
+    model, walk = onnx.load_from_string(data), OnnxModel(data).walk
+    rounding = [n for n in model.graph.node if n.op_type.startswith(("QuantizeLinear", "QLinear"))]
+    rounding = [node for node in rounding if walk.constant(node.output[0]) is None]
+    values = [onnx.helper.make_value_info(n.output[0], walk.types[n.output[0]]) for n in rounding]
+    own = len(model.graph.output)
+    model.graph.output.extend(values)
+    opened = Module(
+        build(model.SerializeToString(), "m_run", HOST, parse(ALL_OFF), fmt=ONNX),
+        folder / "all",
+        UNOPTIMISED,
+    )
+    whole = Module(build(data, "m_run", HOST, parse({}), fmt=ONNX), folder / "whole", UNOPTIMISED)
+    model.graph.input.extend(values)
+    for node, value in zip(rounding, model.graph.output[own:], strict=True):
+        node.output[0] = value.name = f"{value.name} again"
+    reference = open_reference(model.SerializeToString(), ONNX)
+    for x in inputs or samples(data, 8):
+        ours = opened.run([x])
+        assert_equal(whole.run([x]), ours[:own])
+        for value, got, wanted in zip(
+            model.graph.output, ours, reference.run([x, *ours[own:]]), strict=True
+        ):
+            most = 1e-5 if got.dtype.kind == "f" else 1
+            assert np.abs(got.astype(float) - wanted).max() <= most, value.name
+
+
+@pytest.mark.parametrize("form", FORMS)
+@pytest.mark.parametrize("name", NETWORKS)
+def test_every_layer_is_within_one_step_of_onnxruntime(name, form, tmp_path):
+    model = quantised(NETWORKS[name](), **FORMS[form])
+    assert_every_layer_within_one_step(model, tmp_path)
+    if name in ("classifier", "residual"):
+        assert integer_model(model)
+        assert "F32" not in "".join(layers(build(model, "m_run", HOST, parse({}), fmt=ONNX)))
+
+
+def test_results_saturate_however_fine_their_steps_are(tmp_path):
+    n, zero = Net(4, 8), np.int8(0)
+    x = n("DequantizeLinear", n("QuantizeLinear", "x", 1 / 16, zero), 1 / 16, zero)
+    w = n("DequantizeLinear", n.rng.integers(-99, 99, (8, 1), np.int8), 1 / 16, zero)
+    results = n("MatMul", x, w), n("Mul", x, n("Transpose", w)), n("ReduceSum", x, [1])
+    rounded = (n("QuantizeLinear", each, 1e-10, zero) for each in results)
+    outputs = [n("DequantizeLinear", each, 1.0, zero) for each in rounded]
+    assert_every_layer_within_one_step(n.model(*outputs), tmp_path)
+
+
+def as_tflite(graph: Graph) -> bytes:
+    """Return a graph as the TFLite file with the same scales, weights and operators."""
+    model = schema.Model(inputs=list(graph.inputs), outputs=list(graph.outputs))
+    for t in graph.tensors.values():
+        scales, zeros, axis = vars(t.affine).values() if t.affine else (None, 0, 0)
+        model.add(schema.T(t.shape, t.dtype.value, scales, zeros, t.data, axis))
+    for operator in graph.operators:
+        inputs = list(operator.inputs)
+        if any(padding := getattr(operator.options, "padding", ())):
+            amounts = np.array([(0, 0), padding[::2], padding[1::2], (0, 0)])
+            source = model.tensors[inputs[0]]
+            padded = replace(source, shape=tuple(source.shape + amounts.sum(axis=1)))
+            inputs[0] = model.op(
+                "PAD", [inputs[0], model.add(schema.T((4, 2), "int32", data=amounts))], padded
+            )
+        if len(inputs) == 3:
+            scale = model.tensors[inputs[0]].scale * model.tensors[inputs[1]].scale
+            model.tensors[inputs[2]] = replace(model.tensors[inputs[2]], scale=scale)
+        given = vars(operator.options) | {"padding": Padding.VALID}
+        name = "RESHAPE" if isinstance(given.get("layer"), ReshapeLayer) else operator.name
+        kind = getattr(options, options_of(name) or "", None)
+        table = kind and kind(*(given.get(field, 0) for field in vars(kind())))
+        model.operators.append(schema.Op(name, tuple(inputs), operator.outputs, table))
+    return model.to_bytes()
+
+
+@pytest.mark.parametrize("form", ["int8", "uint8 per tensor"])
+def test_the_arithmetic_is_tflms_to_the_bit(form, tmp_path):
+    model = with_integer_boundary(quantised(NETWORKS["residual"](), **FORMS[form]))
+    oracle, reference = Oracle(as_tflite(OnnxModel(model).read().main)), open_reference(model, ONNX)
+    module = Module(build(model, "m_run", HOST, parse({}), fmt=ONNX), tmp_path)
+    for x in samples(model, 200):
+        assert_equal(module.run([x]), oracle.run([x], 1))
+        np.testing.assert_allclose(module.run([x])[0].astype(int), reference.run([x])[0], atol=4)
+
+
+def test_the_pattern_of_pytorchs_exporter(tmp_path):
+    """As ``quantize_helper``, ``dequantize_helper`` and ``requantize_bias_helper`` of
+    torch/onnx/symbolic_helper.py write it: casts, uint8, and a Relu before the rounding.
+    """
+    n = Net(1, 2, 6, 6)
+
+    def stepped(x, scale, zero):
+        steps = n("Cast", n("QuantizeLinear", x, scale, np.uint8(zero)), to=onnx.TensorProto.UINT8)
+        return n("DequantizeLinear", steps, scale, np.uint8(zero))
+
+    scales = np.array([0.002, 0.003, 0.004])
+    weights = n(
+        "Constant",
+        value=onnx.numpy_helper.from_array(n.rng.integers(-128, 128, (3, 2, 3, 3), np.int8)),
+    )
+    weights = n("DequantizeLinear", weights, scales, np.zeros(3, np.int8), axis=0)
+    zeros = n("Cast", n("ConstantOfShape", [3]), to=onnx.TensorProto.INT32)
+    bias = n("DequantizeLinear", np.int32([900, -4000, 7]), scales * 0.05, zeros, axis=0)
+    model = n.model(stepped(n("Relu", n("Conv", stepped("x", 0.05, 64), weights, bias)), 0.02, 9))
+    assert integer_model(model)
+    assert_every_layer_within_one_step(model, tmp_path)
+    found = layers(build(model, "m_run", HOST, parse({}), fmt=ONNX))
+    assert found == ["Quantize", "Move", "Conv", "Move", "Dequantize"]
+
+
+@pytest.mark.parametrize("bounds", [("", np.uint8(127)), (np.int8(-60), np.int8(63))])
+def test_the_clip_of_pytorchs_quantisation_aware_training_is_fused(bounds, tmp_path):
+    """PyTorch 2.13 exports a FakeQuantize with ``reduce_range`` so."""
+    n, zero = Net(1, 8), type(bounds[1])(9)
+
+    def stepped(x):
+        return n(
+            "DequantizeLinear", n("Clip", n("QuantizeLinear", x, 0.01, zero), *bounds), 0.01, zero
+        )
+
+    weights = n("DequantizeLinear", n.rng.integers(-128, 128, (8, 8), np.int8), 0.01)
+    model = n.model(stepped(n("MatMul", stepped("x"), weights)))
+    assert_every_layer_within_one_step(model, tmp_path)
+    found = layers(build(model, "m_run", HOST, parse({}), fmt=ONNX))
+    assert found == ["Quantize", "Lut", "Dense", "Dequantize"]
+
+
+def test_quantize_linear_rounds_halves_to_even_and_saturates(tmp_path):
+    x = np.float32([0.25, 0.75, 1.25, -0.25, -0.75, 70, -70, 3e6, -7e6, 1e30, -1e30, np.inf])
+    n = Net(len(x))
+    model = n.model(n("QuantizeLinear", "x", 0.5, np.int8(1)))
+    (got,) = Module(build(model, "m_run", HOST, parse({}), fmt=ONNX), tmp_path).run([x])
+    assert got.tolist() == [1, 3, 3, 1, -1, 127, -128, 127, -128, 127, -128, 127]
+
+
+def test_weights_that_int8_cannot_hold_are_computed_in_float(tmp_path):
+    n = Net(1, 4)
+    x = n("DequantizeLinear", n("QuantizeLinear", "x", 0.02, np.int8(0)), 0.02, np.int8(0))
+    weights = n(
+        "DequantizeLinear", np.uint8([[0, 255], [9, 200], [70, 1], [30, 31]]), 0.01, np.uint8(30)
+    )
+    model = n.model(n("DequantizeLinear", n("QuantizeLinear", n("MatMul", x, weights), 0.05), 0.05))
+    assert_every_layer_within_one_step(model, tmp_path)
+    assert "ConvF32" in layers(build(model, "m_run", HOST, parse({}), fmt=ONNX))
+
+
+def test_an_operator_without_a_layer_is_named_and_tvm_supplies_it(tmp_path):
+    n = Net(1, 1, 5, 5)
+    model = quantised(n.model(n.conv(n("Sin", n.conv("x", 4, 1, 3, 3)), 2, 4, 3, 3)))
+    assert not integer_model(model)
+    with pytest.raises(UnsupportedModel, match=r"^operator \d+ \(Sin\): not supported$"):
+        build(model, "m_run", HOST, parse({}), fmt=ONNX)
+    built, x = generate(model, ONNX, HOST, "m"), samples(model, 1)
+    assert [each for each in layers(built) if each in ("Conv", "Supplied")] == [
+        "Conv",
+        "Supplied",
+        "Conv",
+    ]
+    np.testing.assert_allclose(
+        Module(built, tmp_path).run(x), open_reference(model, ONNX).run(x), atol=0.02
+    )
+
+
+def test_a_float_model_is_no_integer_model():
+    assert not integer_model(NETWORKS["classifier"]())
+
+
+def test_an_option_computes_in_float_as_onnx_defines_it(tmp_path):
+    model = quantised(NETWORKS["classifier"]())
+    built, x = generate(model, ONNX, HOST, "m", {"integer-onnx": "off"}), samples(model, 1)
+    assert layers(built).count("ConvF32") == 4
+    assert_equal(Module(built, tmp_path).run(x), open_reference(model, ONNX).run(x))

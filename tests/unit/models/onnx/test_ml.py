@@ -1,0 +1,225 @@
+"""Classical learning: trees, linear models and their outputs of text, as skl2onnx writes them."""
+
+from __future__ import annotations
+
+import numpy as np
+import onnx
+import pytest
+from onnx import TensorProto, helper
+
+from tests.integration.workers.compilers.tvm.onnx_models import reference
+from tinymlaas.contract.errors import InvalidModel, UnsupportedModel
+from tinymlaas.models.summary import inspect
+
+FEATURES = 4
+RNG = np.random.default_rng(17)
+
+
+def leaves_and_branches(depth: int) -> list[tuple[int, int, int]]:
+    """(number, true, false) of a full tree's nodes in its own numbering; a leaf leads to 0."""
+    inner = 2**depth - 1
+    return [
+        (index, 2 * index + 1, 2 * index + 2) if index < inner else (index, 0, 0)
+        for index in range(2 * inner + 1)
+    ]
+
+
+def trees(kind: str, depths=(3, 1, 0, 2), mode="BRANCH_LEQ", columns=3, **more) -> dict:
+    """The attributes of an ensemble with thresholds and votes drawn at random."""
+    nodes = [(tree, *node) for tree, d in enumerate(depths) for node in leaves_and_branches(d)]
+    leaves = [(tree, number) for tree, number, true, _ in nodes if not true]
+    votes = [(*leaf, column) for leaf in leaves for column in range(columns)]
+    attributes = {
+        "nodes_treeids": [node[0] for node in nodes],
+        "nodes_nodeids": [node[1] for node in nodes],
+        "nodes_truenodeids": [node[2] for node in nodes],
+        "nodes_falsenodeids": [node[3] for node in nodes],
+        "nodes_featureids": [int(RNG.integers(FEATURES)) for _ in nodes],
+        "nodes_values": [float(value) for value in RNG.normal(size=len(nodes)).astype("f4")],
+        "nodes_modes": [mode if node[2] else "LEAF" for node in nodes],
+        f"{kind}_treeids": [vote[0] for vote in votes],
+        f"{kind}_nodeids": [vote[1] for vote in votes],
+        f"{kind}_ids": [vote[2] for vote in votes],
+        f"{kind}_weights": [float(value) for value in RNG.random(len(votes)).astype("f4")],
+    }
+    return attributes | more
+
+
+def model(nodes, outputs, batch: int | str = 1) -> bytes:
+    graph = helper.make_graph(
+        nodes,
+        "learnt",
+        [helper.make_tensor_value_info("x", TensorProto.FLOAT, (batch, FEATURES))],
+        outputs,
+    )
+    sets = [helper.make_opsetid("", 17), helper.make_opsetid("ai.onnx.ml", 3)]
+    return helper.make_model(graph, opset_imports=sets, ir_version=8).SerializeToString()
+
+
+def ml(operator: str, inputs="x", outputs="y", **attributes) -> onnx.NodeProto:
+    return helper.make_node(
+        operator, inputs.split(), outputs.split(), domain="ai.onnx.ml", **attributes
+    )
+
+
+def value(name: str, kind=TensorProto.FLOAT, shape=None) -> onnx.ValueInfoProto:
+    return helper.make_tensor_value_info(name, kind, shape)
+
+
+def run(data: bytes, x: np.ndarray) -> list:
+    return reference(data, [x])
+
+
+def check(data: bytes, near: float = 1e-6) -> tuple[str, ...]:
+    """Compare every row with what onnxruntime makes of the operators themselves."""
+    found = inspect(data, "m.onnx")
+    assert not any("." in use.name for use in found.summary.operators)
+    for x in RNG.normal(size=(50, 1, FEATURES)).astype("f4"):
+        for got, wanted in zip(run(found.model, x), run(data, x), strict=True):
+            np.testing.assert_allclose(got, wanted, rtol=1e-5, atol=near)
+    return found.notes
+
+
+@pytest.mark.parametrize("mode", ["BRANCH_LEQ", "BRANCH_LT", "BRANCH_GTE", "BRANCH_GT"])
+@pytest.mark.parametrize("how", ["SUM", "AVERAGE"])
+def test_a_forest_that_gives_numbers(mode, how):
+    node = ml(
+        "TreeEnsembleRegressor",
+        **trees("target", mode=mode, n_targets=3, aggregate_function=how, base_values=[1.0, 2, 3]),
+    )
+    assert check(model([node], [value("y", shape=(1, 3))])) == ()
+
+
+@pytest.mark.parametrize("transform", ["NONE", "LOGISTIC", "SOFTMAX"])
+def test_a_forest_that_gives_classes(transform):
+    labels = {"classlabels_int64s": [2, 5, 7], "post_transform": transform}
+    node = ml("TreeEnsembleClassifier", outputs="label y", **trees("class", **labels))
+    outputs = [value("label", TensorProto.INT64, (1,)), value("y", shape=(1, 3))]
+    assert check(model([node], outputs)) == ()
+
+
+@pytest.mark.parametrize("transform", ["NONE", "LOGISTIC"])
+@pytest.mark.parametrize("sign", [1, -1])
+def test_two_classes_with_one_score(transform, sign):
+    """As gradient boosting has them: what the other class gets depends on the votes' signs."""
+    attributes = trees("class", columns=1, classlabels_int64s=[0, 1], post_transform=transform)
+    weights = [weight / 4 for weight in attributes["class_weights"]]
+    attributes["class_weights"] = [w * sign if i % 2 else w for i, w in enumerate(weights)]
+    node = ml("TreeEnsembleClassifier", outputs="label y", **attributes)
+    outputs = [value("label", TensorProto.INT64, (1,)), value("y", shape=(1, 2))]
+    check(model([node], outputs))
+
+
+def test_what_is_missing_goes_where_the_tree_says():
+    ways = [int(bit) for bit in RNG.integers(2, size=26)]
+    attributes = trees("target", n_targets=3)
+    attributes["nodes_missing_value_tracks_true"] = (ways * 2)[: len(attributes["nodes_modes"])]
+    data = model([ml("TreeEnsembleRegressor", **attributes)], [value("y", shape=(1, 3))])
+    found = inspect(data, "m.onnx")
+    for x in RNG.normal(size=(40, 1, FEATURES)).astype("f4"):
+        x[0, RNG.integers(FEATURES)] = np.nan
+        np.testing.assert_allclose(run(found.model, x)[0], run(data, x)[0], rtol=1e-5)
+
+
+@pytest.mark.parametrize(
+    "change", [{"nodes_modes": None}, {"aggregate_function": "MIN"}, {"post_transform": "PROBIT"}]
+)
+def test_trees_of_another_kind_are_told_where_to_go(change):
+    attributes = trees("target", n_targets=3)
+    if "nodes_modes" in change:
+        first, *rest = attributes["nodes_modes"]
+        change = {"nodes_modes": ["BRANCH_GT", *rest]}
+        assert first != "BRANCH_GT"
+    data = model([ml("TreeEnsembleRegressor", **(attributes | change))], [value("y", shape=(1, 3))])
+    with pytest.raises(UnsupportedModel, match="emlearn and m2cgen make C of them"):
+        inspect(data, "m.onnx")
+
+
+@pytest.mark.parametrize("norm", ["L1", "L2", "MAX"])
+def test_rows_by_their_norm(norm):
+    check(model([ml("Normalizer", norm=norm)], [value("y", shape=(1, FEATURES))]))
+
+
+def test_scaled_linear_classes():
+    nodes = [
+        ml("Scaler", outputs="s", offset=[0.5, 0, 1, 2], scale=[1.0, 2, 3, 4]),
+        ml(
+            "LinearClassifier",
+            "s",
+            "label p",
+            coefficients=[float(w) for w in RNG.normal(size=3 * FEATURES)],
+            intercepts=[0.1, 0.2, 0.3],
+            classlabels_ints=[0, 1, 2],
+            post_transform="LOGISTIC",
+        ),
+        ml("Normalizer", "p", norm="L1"),
+    ]
+    outputs = [value("label", TensorProto.INT64, (1,)), value("y", shape=(1, 3))]
+    check(model(nodes, outputs), near=1e-3)  # where all scores are tiny, their sum is too
+
+
+def test_a_linear_regressor():
+    weights = [float(w) for w in RNG.normal(size=2 * FEATURES)]
+    node = ml("LinearRegressor", coefficients=weights, intercepts=[1.0, -1.0], targets=2)
+    check(model([node], [value("y", shape=(1, 2))]))
+
+
+@pytest.mark.parametrize(
+    ("labels", "order"),
+    [
+        ({"classlabels_int64s": [0, 1, 2]}, "0, 1, 2"),
+        ({"classlabels_strings": ["still", "walks", "läuft"]}, "'still', 'walks', 'läuft'"),
+    ],
+)
+def test_scores_by_name_become_a_row_and_labels_of_text_go(labels, order):
+    """The default of skl2onnx: a label, and a list of a dictionary for each sample."""
+    text = "classlabels_strings" in labels
+    kind = TensorProto.STRING if text else TensorProto.INT64
+    key = helper.make_map_type_proto(kind, helper.make_tensor_type_proto(TensorProto.FLOAT, []))
+    scores = helper.make_value_info("scores", helper.make_sequence_type_proto(key))
+    nodes = [
+        ml("TreeEnsembleClassifier", outputs="label p", **trees("class", **labels)),
+        ml("ZipMap", "p", "scores", **labels),
+    ]
+    data = model(nodes, [value("label", kind, ("N",)), scores], batch="N")
+    found = inspect(data, "m.onnx")
+    assert [spec.name for spec in found.summary.outputs] == ["label"] * (not text) + ["scores"]
+    notes = " ".join(found.notes)
+    assert f"'scores' is a row of scores, in the order {order}" in notes
+    assert ("'label' is text" in notes) is text
+    for x in RNG.normal(size=(20, 1, FEATURES)).astype("f4"):
+        (wanted,) = run(data, x)[-1]
+        keys = labels.get("classlabels_strings") or labels["classlabels_int64s"]
+        scores = run(found.model, x)[-1][0]
+        np.testing.assert_allclose(scores, [wanted[key] for key in keys], rtol=1e-5)
+
+
+LINEAR = {
+    "coefficients": [0.1] * 12,
+    "intercepts": [0.1, 0.2, 0.3],
+    "classlabels_ints": [0, 1, 2],
+}
+
+
+def test_what_has_no_form_here_stays_as_it_is_beside_what_has() -> None:
+    scaler = ml("Scaler", outputs="s", offset=[1.0], scale=[2.0])
+    linear = ml("LinearClassifier", "s", "l p", post_transform="SOFTMAX_ZERO", **LINEAR)
+    outputs = [value("p"), value("l", TensorProto.INT64)]
+    summary = inspect(model([scaler, linear], outputs), "m", {}).summary
+    names = {use.name for use in summary.operators}
+    assert names == {"Cast", "Constant", "Sub", "Mul", "ai.onnx.ml.LinearClassifier"}
+
+
+@pytest.mark.parametrize(
+    ("name", "change"),
+    [("nodes_truenodeids", 99), ("nodes_values", None), ("target_ids", 7)],
+)
+def test_a_tree_that_contradicts_itself_is_said_to(name: str, change: int | None) -> None:
+    attributes = trees("target", columns=1)
+    if change is None:
+        del attributes[name]
+    else:
+        attributes[name][0] = change
+    data = model([ml("TreeEnsembleRegressor", n_targets=1, **attributes)], [value("y")])
+    with pytest.raises(InvalidModel, match="TreeEnsembleRegressor '' contradicts itself"):
+        inspect(data, "m.onnx", {})

@@ -1,0 +1,93 @@
+"""Of several signatures one is compiled, the user's choice; what is left out is said."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import numpy as np
+import pytest
+from ai_edge_litert import schema_py_generated as schema
+
+from tests.unit.models.builders import TfliteBuilder, pack, tiny_onnx, tiny_tflite
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.model import ModelFormat
+from tinymlaas.models.reference import open_reference
+from tinymlaas.models.summary import inspect
+from tinymlaas.models.tflite.model import read_tflite
+
+
+def signed(**operators: str) -> bytes:
+    """One subgraph a signature, each of one operator on two rows and on a constant of its own."""
+    trees: list[Any] = []
+    buffers: list[Any] = [schema.BufferT()]
+    build = TfliteBuilder()
+    for name, operator in operators.items():
+        build.tensors, build.operators, build.buffers = [], [], buffers
+        a, y = build.tensor(f"{name}_a", (1, 4)), build.tensor(f"{name}_y", (1, 4))
+        own = build.tensor(f"{name}_b", (1, 4), data=np.full((1, 4), len(trees) + 3, "f4"))
+        options = f"{operator.capitalize()}Options"
+        build.operator(operator, [a, own], [y], options)
+        trees.append(build.tree([a], [y]))
+    whole = trees[-1]
+    whole.subgraphs = [tree.subgraphs[0] for tree in trees]
+    whole.signatureDefs = [_signature(name, place) for place, name in enumerate(operators)]
+    return pack(whole)
+
+
+def _signature(name: str, place: int) -> Any:
+    made = schema.SignatureDefT()
+    made.signatureKey, made.subgraphIndex = name, place
+    maps = []
+    for tensor, key in ((0, "a"), (1, "y")):
+        each = schema.TensorMapT()
+        each.name, each.tensorIndex = key, tensor
+        maps.append(each)
+    made.inputs, made.outputs = maps[:1], maps[1:]
+    return made
+
+
+def computed(data: bytes) -> list[float]:
+    row = np.array([[1, 2, 3, 4]], "f4")
+    return open_reference(data, ModelFormat.TFLITE).run([row])[0].reshape(-1).tolist()
+
+
+def test_the_first_is_taken_and_the_others_are_named() -> None:
+    found = inspect(signed(train="ADD", infer="MUL"), "m")
+    assert computed(found.model) == [4, 5, 6, 7]
+    assert found.notes == (
+        "the model has 2 signatures: 'train' is taken, 'infer' left out; "
+        "--signature NAME chooses another",
+    )
+
+
+@pytest.mark.parametrize(
+    ("name", "want"), [("train", [4, 5, 6, 7]), ("infer", [4, 8, 12, 16]), ("last", [4, 3, 2, 1])]
+)
+def test_the_one_that_is_named(name: str, want: list[float]) -> None:
+    found = inspect(signed(train="ADD", infer="MUL", last="SUB"), "m", signature=name)
+    assert [abs(value) for value in computed(found.model)] == want
+    assert found.notes == ()
+    assert [spec.name for spec in found.summary.inputs] == [f"{name}_a"]
+    only = read_tflite(found.model)
+    assert (len(only.graphs), only.signatures) == (1, ((name, 0),))
+    assert only.constants == 16  # what the others hold takes no flash
+
+
+def test_one_signature_is_no_choice() -> None:
+    data = signed(serving_default="ADD")
+    assert inspect(data, "m").model == data
+    assert inspect(data, "m", signature="serving_default").model == data
+
+
+@pytest.mark.parametrize(
+    ("data", "words"),
+    [
+        (signed(train="ADD", infer="MUL"), "did you mean 'infer'"),
+        (signed(one="ADD", two="MUL"), "it has 'one', 'two'"),
+        (tiny_tflite(), "has no signatures"),
+        (tiny_onnx(), "only TFLite"),
+    ],
+)
+def test_a_name_that_it_has_not(data: bytes, words: str) -> None:
+    with pytest.raises(UsageError, match=words):
+        inspect(data, "m", signature="inferr")

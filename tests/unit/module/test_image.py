@@ -1,0 +1,90 @@
+"""The image format: its bytes are fixed, and nothing of an image can be changed unseen."""
+
+from __future__ import annotations
+
+import struct
+from dataclasses import replace
+
+import pytest
+
+from tinymlaas.contract.compiler import ArenaTensor
+from tinymlaas.contract.device import CapabilityClass, Core, Fpu, Mve
+from tinymlaas.contract.errors import VerificationError
+from tinymlaas.contract.tensors import DType, Quantization, TensorSpec
+from tinymlaas.module import image
+from tinymlaas.signing import dsse
+from tinymlaas.signing.keys import LocalSigner
+from tinymlaas.signing.permission import NotSigned, Permission
+
+SIGNER = LocalSigner.generate()
+IMAGE = image.Image(
+    name="digits",
+    target=CapabilityClass(core=Core.CORTEX_M55, fpu=Fpu.SINGLE, dsp=True, mve=Mve.FLOAT),
+    version=7,
+    address=image.ANYWHERE,
+    setup=241,
+    run=257,
+    arena_bytes=672,
+    arena_alignment=16,
+    stack_bytes=124,
+    tensors=272,
+    inputs=1,
+    outputs=2,
+    selftest=332,
+    model_digest="ab" * 32,
+    content=b"content!",
+)
+
+
+def test_every_field_lies_where_the_format_says() -> None:
+    data = image.encode(image.signed(IMAGE, SIGNER))
+    assert data[64:72] == b"TMLI" + struct.pack("<HH", 1, 240)
+    numbers = (248, 0xFFFFFFFF, 241, 257, 7, 672, 16, 124, 272)
+    assert struct.unpack_from("<9I", data, 72) == numbers
+    assert struct.unpack_from("<HHII", data, 108) == (1, 2, 332, 0)
+    assert data[120:140] == b"cortex-m55".ljust(16, b"\0") + bytes([1, 2, 1, 0])
+    assert data[140:172] == b"digits".ljust(32, b"\0")
+    assert data[172:204] == b"\xab" * 32
+    assert data[236:] == bytes(4) + b"content!"
+
+
+def test_a_tensor_and_a_selftest() -> None:
+    spec = TensorSpec(
+        name="x",
+        shape=(2, 3),
+        dtype=DType.INT8,
+        quantization=Quantization(scale=0.5, zero_point=-3),
+    )
+    table = image.tensor_table([ArenaTensor(spec=spec, offset=32)])
+    assert table == struct.pack("<IIIfi", 32, 6, 1, 0.5, -3)
+    assert image.selftest_table(9, 0.25, [b"ab", b"c"]) == struct.pack("<If", 9, 0.25) + b"abc"
+
+
+def test_a_change_anywhere_is_seen() -> None:
+    data = image.encode(image.signed(IMAGE, SIGNER))
+    image.verify(data, [LocalSigner.generate().public_key, SIGNER.public_key])
+    for place in range(len(data)):
+        changed = bytearray(data)
+        changed[place] ^= 1
+        with pytest.raises(VerificationError):
+            image.verify(bytes(changed), [SIGNER.public_key])
+    for other in (b"", data[:-1], data + b"\0", data[:100]):
+        with pytest.raises(VerificationError):
+            image.verify(other, [SIGNER.public_key])
+    with pytest.raises(VerificationError, match="not signed by a trusted key"):
+        image.verify(data, [LocalSigner.generate().public_key])
+
+
+def test_a_signer_signs_headers_of_images_and_nothing_that_looks_like_one() -> None:
+    head = image.header(IMAGE)
+    leave = Permission("urn:tinymlaas:builder:local:v1")
+    assert leave.check(dsse.pae(image.PAYLOAD_TYPE, head)) is None
+    newer = head[:4] + b"\x02" + head[5:]
+    for payload in (head + b"\0", head[1:], b"", newer):
+        with pytest.raises(NotSigned):
+            leave.check(dsse.pae(image.PAYLOAD_TYPE, payload))
+
+
+def test_a_long_name_is_cut() -> None:
+    named = replace(IMAGE, name="n" * 48)
+    assert image.header(named)[76:108] == b"n" * 32

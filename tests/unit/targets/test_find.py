@@ -1,0 +1,127 @@
+"""Boards are found by what people call them, and the user's own before those shipped."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tinymlaas.contract.errors import InvalidBoard, UnknownBoard
+from tinymlaas.targets import catalog, profile_files
+from tinymlaas.targets.check import check_file
+
+PICO = profile_files.PROFILES / "rpi-pico.toml"
+
+
+@pytest.mark.parametrize(
+    ("said", "name", "remarked"),
+    [
+        ("nucleo-l4r5zi", "nucleo-l4r5zi", False),
+        ("NUCLEO-L4R5ZI", "nucleo-l4r5zi", False),
+        ("nucleo_l4r5zi", "nucleo-l4r5zi", False),
+        ("rpi-pico", "rpi-pico", False),  # though another begins so
+        ("stm32l4r5", "nucleo-l4r5zi", True),
+        ("STM32L4R5ZIT6", "nucleo-l4r5zi", True),  # as it is printed on the chip
+        ("rp2350", "rpi-pico2", True),
+        ("Raspberry Pi Pico 2", "rpi-pico2", True),
+        ("esp32c3", "esp32-c3-devkitm-1", True),
+        ("nucleo-l4", "nucleo-l4r5zi", True),
+    ],
+)
+def test_a_board_is_found_as_people_write_it(said: str, name: str, remarked: bool) -> None:
+    found = catalog.find(said)
+    assert found.profile.name == name
+    assert found.shipped
+    assert any(name in remark for remark in found.remarks) == remarked
+
+
+def test_each_board_is_found_by_its_own_name_in_capitals() -> None:
+    for name in catalog.names():
+        assert catalog.get(name.upper()).name == name
+
+
+def test_an_ambiguous_name_lists_who_may_be_meant() -> None:
+    with pytest.raises(UnknownBoard) as error:
+        catalog.find("stm32f4")
+    (reason,) = error.value.reasons
+    assert "nucleo-f446re (STM32F446RE) or stm32f4-discovery (STM32F407VG)" in reason
+
+
+@pytest.mark.parametrize(
+    ("said", "near"), [("l4r5zi", "nucleo-l4r5zi"), ("pico2", "rpi-pico2"), ("rp2530", "rpi-pico2")]
+)
+def test_an_unknown_name_has_the_nearest(said: str, near: str) -> None:
+    with pytest.raises(UnknownBoard, match=near):
+        catalog.find(said)
+
+
+def own(folder: Path, name: str, file: str = "") -> Path:
+    path = folder / (file or f"{name}.toml")
+    text = PICO.read_text().replace('"rpi-pico"', f'"{name}"').replace("RP2040", "MINE1")
+    path.write_text(text)
+    return path
+
+
+@pytest.fixture
+def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    monkeypatch.setenv(profile_files.VARIABLE, str(tmp_path))
+    return tmp_path
+
+
+def test_the_own_folder_has_boards_as_those_shipped(folder: Path) -> None:
+    path = own(folder, "my-board", "Mine.TOML")
+    for said in ("my-board", "MY-BOARD", "mine", "mine1"):
+        found = catalog.find(said)
+        assert (found.profile.name, found.path, found.shipped) == ("my-board", path, False)
+    listed = [board.name for board in catalog.all_boards()]
+    assert listed == sorted([*catalog.names(), "my-board"])
+
+
+def test_the_own_board_goes_before_one_shipped_and_says_so(folder: Path) -> None:
+    path = own(folder, "microbit")
+    found = catalog.find("microbit")
+    assert found.profile.mcu == "MINE1"
+    assert str(path) in found.remarks[0]
+    assert [b.mcu for b in catalog.all_boards() if b.name == "microbit"] == ["MINE1"]
+
+
+def test_a_profile_that_was_changed_is_read_again(folder: Path) -> None:
+    path = own(folder, "my-board")
+    assert catalog.get("my-board").mcu == "MINE1"
+    path.write_text(path.read_text().replace("MINE1", "MINE2"))
+    assert catalog.get("my-board").mcu == "MINE2"
+
+
+def test_what_is_wrong_in_the_own_folder_keeps_no_other_board_away(folder: Path) -> None:
+    own(folder, "my-board")
+    own(folder, "my-board", "second.toml")
+    (folder / "broken.toml").write_text("name = 3\n")
+    assert catalog.get("rpi-pico").mcu == "RP2040"
+    found = catalog.own_boards()
+    assert list(found.boards) == ["my-board"]
+    assert "second.toml is ignored" in found.remarks[0]
+    with pytest.raises(InvalidBoard, match=r"broken\.toml:1"):
+        catalog.find("broken")
+
+
+def test_a_folder_that_is_not_there_is_told(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv(profile_files.VARIABLE, str(tmp_path / "none"))
+    assert "is no folder" in catalog.find("rpi-pico").remarks[0]
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_a_profile_may_have_a_byte_order_mark(encoding: str, tmp_path: Path) -> None:
+    path = tmp_path / "RPI-PICO.TOML"
+    path.write_text(PICO.read_text().replace("\n", "\r\n"), encoding=encoding)
+    assert catalog.get(str(path)) == catalog.get("rpi-pico")
+    (warning,) = check_file(path)
+    assert warning.warning
+
+
+def test_the_line_of_a_mistake_is_right_behind_a_byte_order_mark(tmp_path: Path) -> None:
+    path = tmp_path / "rpi-pico.toml"
+    path.write_text(PICO.read_text().replace("133_000_000", "0"), encoding="utf-8-sig")
+    (mistake,) = check_file(path)
+    assert "clock_hz" in path.read_text(encoding="utf-8-sig").splitlines()[mistake.line - 1]

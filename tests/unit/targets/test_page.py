@@ -1,0 +1,25 @@
+"""docs/boards.md: its example works, and its keys and cores are all there are."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+from tinymlaas.contract.device import Core, DeviceProfile, MemoryRegion
+from tinymlaas.targets.check import check_file
+
+ROOT = Path(__file__).parents[3]
+PAGE = (ROOT / "docs" / "boards.md").read_text(encoding="utf-8")
+
+
+def test_the_example_is_a_sound_profile(tmp_path: Path) -> None:
+    (example,) = re.findall(r"```toml\n(.*?)```", PAGE, re.DOTALL)
+    path = tmp_path / "my-l476.toml"
+    path.write_text(example)
+    assert check_file(path) == []
+
+
+def test_every_key_and_every_core_is_explained() -> None:
+    keys = PAGE[PAGE.index("| key |") : PAGE.index("- **Regions**")]
+    for name in [*DeviceProfile.model_fields, *MemoryRegion.model_fields, *Core]:
+        assert f"`{name}`" in keys or f"`[[{name}]]`" in keys, name

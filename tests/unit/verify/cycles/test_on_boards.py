@@ -1,0 +1,129 @@
+"""Work becomes cycles, time and energy on a board, decides races, and passes older readers."""
+
+import json
+
+import pytest
+
+from tests.unit.scheduler.test_choice import VERIFIED, report
+from tinymlaas.contract.device import Timing
+from tinymlaas.contract.messages import CompileOrder, JobEnd, JobEnded, JobState, Payload, reference
+from tinymlaas.contract.report import Objective
+from tinymlaas.contract.timing import FlashReads, Work
+from tinymlaas.contract.wire import MalformedMessage, parse
+from tinymlaas.scheduler.race_rules import conclude, rank
+from tinymlaas.targets import catalog, speed
+from tinymlaas.verify.board.stopwatch import time_inference
+
+BOARD = catalog.get("nucleo-l4r5zi")
+
+
+def work(cycles, lines):
+    """A loop of 64 bytes that reads `lines` of 8 bytes once."""
+    reads = tuple((lines >> step,) * 16 for step in range(3))
+    flash = FlashReads(
+        code_bytes=(4000,) * 4 + (64,) * 12, jumps=(60,) * 4 + (0,) * 12, lines=reads
+    )
+    return Work(cycles=cycles, instructions=1000, flash=flash)
+
+
+def candidate(instructions, done, board=BOARD):
+    built = report(VERIFIED, instructions, 50, 40).model_copy(update={"work": done})
+    return speed.timed(built, board)
+
+
+@pytest.mark.parametrize(
+    ("timing", "cycles"),
+    [
+        (None, 2000),
+        (Timing(wait_states=5, code_cache_bytes=64), 2000 + 5 * 200),
+        (Timing(wait_states=5, code_cache_bytes=64, line_bytes=16), 2000 + 5 * 100),
+        (Timing(wait_states=5, code_cache_bytes=64, data_cache_bytes=2048), 2000),
+        (Timing(wait_states=5, data_cache_bytes=2048), 2000 + 5 * (60 + 500)),
+        (Timing(wait_states=5, data_cache_bytes=2048, prefetch=True), 2000 + 5 * 60 + 2 * 500),
+        (Timing(correction=1.1), 2200),
+    ],
+)
+def test_flash_makes_the_core_wait(timing, cycles):
+    assert speed.cycles(work(2000, 200), BOARD.model_copy(update={"timing": timing})) == cycles
+
+
+def test_time_and_energy():
+    found = candidate(1000, work(239_000, 200))
+    assert (found.cycles, found.milliseconds, found.microjoules) == (240_000, 2.0, 83.4)
+    assert (found.cycle_level, found.work) == ("modelled", None)
+    assert candidate(1000, work(1, 1), catalog.get("rpi-pico")).microjoules is None
+
+
+def test_each_power_names_its_measurement():
+    timings = [board.timing for board in catalog.all_boards() if board.timing]
+    assert all(bool(each.milliwatts) == bool(each.milliwatts_source) for each in timings)
+
+
+def test_the_same_modules_rank_differently_on_another_flash():
+    built = [(1000, work(2000, 400)), (1500, work(2500, 100))]
+    slow = rank([candidate(*each) for each in built], Objective.LATENCY)
+    assert slow.won == "the fewest cycles (3,000) of 2"
+    assert slow.lost[0].endswith("fewer instructions, but on this board they take longer")
+    fast = [candidate(*each, catalog.get("mps2-an386")) for each in built]
+    assert rank(fast, Objective.LATENCY).chosen == 0
+
+
+def test_instructions_decide_if_an_older_worker_has_built_a_candidate():
+    found = rank([candidate(1000, None), candidate(1500, work(900, 0))], Objective.LATENCY)
+    assert found.won == "the fewest instructions (1,000) of 2"
+
+
+def ended():
+    model = Payload(digest="0" * 64, reference=reference("t", "0" * 64))
+    order = CompileOrder(tenant="t", name="m", model=model, device=BOARD)
+    result = conclude([candidate(1, None), candidate(1000, work(2000, 200))], Objective.LATENCY)
+    end = JobEnd(tenant="t", job_id="j", state=JobState.DONE, result=result, order=order)
+    return JobEnded(id="e", source="s", data=end)
+
+
+def test_newer_fields_travel_in_the_envelope():
+    event = ended()
+    sent = json.loads(event.encoded())
+    assert "cycles" not in sent["data"]["result"]["candidates"][1]
+    assert "timing" not in sent["data"]["order"]["device"]
+    assert parse(event.encoded(), JobEnded) == event
+    del sent["additions"]  # as an older scheduler would store it
+    assert parse(json.dumps(sent).encode(), JobEnded).data.order.mark() == event.data.order.mark()
+
+
+@pytest.mark.parametrize(
+    "additions",
+    [
+        "{",
+        "[]",
+        '{"result":{"candidates":[]}}',
+        '{"order":{"device":{"timing":{"wait_states":-1}}}}',
+    ],
+)
+def test_bad_additions_are_refused(additions):
+    sent = json.loads(ended().encoded()) | {"additions": additions}
+    with pytest.raises(MalformedMessage):
+        parse(json.dumps(sent).encode(), JobEnded)
+
+
+class TimedBoard:
+    """A board behind a link of 16 ms."""
+
+    def __init__(self, seconds):
+        self.now, self.seconds = 0.0, seconds
+
+    def write(self, _):
+        self.now += 1.0
+
+    def repeat(self, times):
+        self.now += 0.016 + times * self.seconds
+        return True
+
+
+@pytest.mark.parametrize(
+    ("seconds", "repeatable", "found"), [(4e-4, True, 4e-4), (2.0, False, 2.0), (4e-4, False, None)]
+)
+def test_the_link_is_not_timed(seconds, repeatable, found):
+    board = TimedBoard(seconds)
+    took = time_inference(board, [b""], repeatable=repeatable, clock=lambda: board.now)
+    assert took == pytest.approx(found)

@@ -1,0 +1,79 @@
+"""Short sequences take the cycles that the sources named in `pipelines` give for them."""
+
+import pytest
+
+from tinymlaas.contract.device import Core
+from tinymlaas.verify.cycles import msp430
+from tinymlaas.verify.cycles.instructions import riscv, thumb
+from tinymlaas.verify.cycles.pipelines import price
+
+
+def code(text, decode=thumb):
+    return [decode(*line.strip().partition(" ")[::2], 4) for line in text.split(";")]
+
+
+@pytest.mark.parametrize(
+    ("core", "text", "cycles"),
+    [
+        # The examples of "Load/store timings" in Arm DDI 0337 and 0439.
+        ("m4", "ldr r0, [r1]; ldr r1, [r2]", 3),
+        ("m4", "ldr r0, [r1, r2]; str r0, [r3, #20]", 3),
+        ("m4", "ldr r0, [r1, r2]; str r1, [r3, r2]", 3),
+        ("m4", "ldr r0, [r1, r5]; ldr r1, [r2]; ldr r2, [r3, #4]", 4),
+        ("m4", "ldr r0, [r1]; ldr r2, [r0]", 4),
+        ("m4", "adds r1, #4; ldr r0, [r1]", 4),
+        ("m4", "ldr.w r0, [r1], #4; ldr.w r2, [r1], #4", 4),
+        ("m4", "ldmia.w ip!, {r4, r5, r6, r8}", 5),
+        ("m4", "ldrd r0, r1, [r2]", 3),
+        ("m4", "vpush {d8-d9}", 5),
+        ("m4", "vfma.f32 s0, s1, s2", 3),
+        ("m4", "vmul.f32 s0, s1, s2; vadd.f32 s3, s3, s0", 3),
+        ("m4", "mla r0, r1, r2, r0; bics r0, r1", 2),
+        ("m3", "mla r0, r1, r2, r0", 2),
+        ("m0plus", "ldr r0, [r1]; ldr r1, [r2]; muls r0, r1; push {r4, lr}", 8),
+        ("m33", "ldr r0, [r1]; ldr r2, [r1, #4]; adds r0, #1", 3),
+        ("m33", "ldr r0, [r1]; adds r0, #1", 3),
+        ("m33", "smlad r0, r1, r2, r0; smlad r0, r3, r4, r0", 2),
+        ("m7", "smlad r0, r1, r2, r0; ldr r5, [r6]; smlad r0, r3, r4, r0; ldr r7, [r6]", 2),
+        ("m7", "sxtb16 r0, r1; sxtb16 r2, r3", 2),
+        ("m7", "ldr r1, [r6]; smlad r0, r1, r2, r0", 3),
+        ("m55", "vldrb.u8 q0, [r0]; vmladava.s8 r2, q0, q1; vldrb.u8 q0, [r1]", 3),
+        ("m55", "vldrb.u8 q0, [r0]; vldrb.u8 q1, [r1]; vmladava.s8 r2, q0, q1", 4),
+    ],
+)
+def test_straight_code(core, text, cycles):
+    assert price(Core(f"cortex-{core}"), [(each, 1, 0) for each in code(text)]) == cycles
+
+
+@pytest.mark.parametrize(
+    ("core", "cycles"), [("m0", 398), ("m0plus", 299), ("m4", 398), ("m7", 107)]
+)
+def test_a_loop_pays_for_its_jumps(core, cycles):
+    count, branch = code("subs r0, #1; bne.n 4")
+    assert price(Core(f"cortex-{core}"), [(count, 100, 0), (branch, 100, 99)]) == cycles
+
+
+def test_rv32_waits_for_a_load():
+    soon, late = "lb a0,0(a1); add a2,a2,a0", "lb a0,0(a1); add a2,a2,a3"
+    found = [price(Core.RV32IMC, [(i, 1, 0) for i in code(text, riscv)]) for text in (soon, late)]
+    assert found == [3, 2]
+
+
+@pytest.mark.parametrize(
+    ("word", "cycles"),
+    [
+        pytest.param(0x4508, 1, id="mov r5, r8"),
+        pytest.param(0x523F, 1, id="add #8, r15"),
+        pytest.param(0x503F, 2, id="add #9, r15"),
+        pytest.param(0x4586, 3, id="mov r5, 2(r6)"),
+        pytest.param(0x5292, 6, id="add &a, &b"),
+        pytest.param(0x4130, 4, id="ret"),
+        pytest.param(0x4030, 3, id="br #a"),
+        pytest.param(0x1029, 3, id="rrc @r9"),
+        pytest.param(0x1215, 4, id="push 2(r5)"),
+        pytest.param(0x12B0, 4, id="call #a"),
+        pytest.param(0x1292, 6, id="call &a"),
+    ],
+)
+def test_msp430_as_in_slau445(word, cycles):
+    assert msp430.cycles(word) == cycles

@@ -1,0 +1,33 @@
+"""Whose fault it is when what runs a module ends badly."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from tinymlaas.verify.run_job import Bench, RunFailed
+
+
+@pytest.mark.parametrize(
+    ("said", "simulated", "reason"),
+    [
+        ("", False, "the module crashed on here: SIGABRT"),
+        (
+            "",
+            True,
+            r"simulator of here was ended by SIGABRT: it printed nothing.*simulate\.memory",
+        ),
+        ("qemu: fatal: Lockup", True, "ended by SIGABRT: qemu: fatal: Lockup"),
+    ],
+)
+def test_a_simulator_that_ends_is_not_the_module(
+    tmp_path: Path, said: str, simulated: bool, reason: str
+) -> None:
+    job: Any = SimpleNamespace(timeout=60, samples=[])
+    bench = Bench(job, job, tmp_path, ())
+    command = ["bash", "-c", f"echo '{said}' >&2; kill -ABRT $$"]
+    with pytest.raises(RunFailed, match=reason):
+        bench.start(command, "here", simulated=simulated)

@@ -1,0 +1,209 @@
+"""What the HTTP API answers before a farm is asked."""
+
+from __future__ import annotations
+
+import inspect
+import tempfile
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from datetime import UTC, datetime
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+from openapi_spec_validator import OpenAPIV31SpecValidator
+
+from tests.support.http_api import SECONDS, Http
+from tests.unit.farm.test_web import get, spoken
+from tinymlaas import Client, HttpClient
+from tinymlaas.client.errors import NoScheduler, NotFinished
+from tinymlaas.client.orders import Wish, order_of
+from tinymlaas.client.uploads import Upload
+from tinymlaas.contract.errors import StoreError, UsageError
+from tinymlaas.contract.job_status import JobStatus
+from tinymlaas.contract.queue_messages import JobList
+from tinymlaas.contract.race import Limits, Race
+from tinymlaas.farm.http_server import serve
+from tinymlaas.targets import catalog
+from tinymlaas.web.api import application, bodies, tokens
+from tinymlaas.web.api.application import Api
+from tinymlaas.web.api.jobs import NewJob
+from tinymlaas.web.status.application import Health, Pages
+
+ACME, LAB = "acme-0123456789abcdef==", "lab-0123456789abcdef"
+MODEL = {"model": ("m.onnx", b"x")}
+
+
+def served(client: Any, given: str = f"acme={ACME},\n lab={LAB}\n") -> str:
+    api = Api(tokens.from_environment({tokens.TOKENS_VARIABLE: given}), lambda status: None)
+    if client is not None:
+        api.open(lambda tenant: client, Mock())
+    well = Health(True, "well")
+    return serve(Pages(lambda _: ("", b""), lambda: well, lambda: well, api=api), "127.0.0.1", 0)
+
+
+@pytest.fixture(scope="module")
+def http() -> Http:
+    return Http(served(Mock(submit=Mock(side_effect=NoScheduler("nobody")))), ACME)
+
+
+def test_the_document_is_openapi_3_1(http: Http) -> None:
+    OpenAPIV31SpecValidator(http.document).validate()
+
+
+def test_an_order_has_all_arguments_of_the_python_client() -> None:
+    arguments = set(inspect.signature(Client.submit).parameters) - {"self", "traceparent"}
+    assert set(NewJob.model_fields) == arguments
+
+
+@pytest.mark.parametrize("given", [ACME, "acme=short", f"Acme={ACME}", f"a={LAB} b={LAB}"])
+def test_malformed_tokens_are_named_but_not_quoted(given: str) -> None:
+    with pytest.raises(UsageError, match=tokens.TOKENS_VARIABLE) as raised:
+        tokens.from_environment({tokens.TOKENS_VARIABLE: given})
+    assert "0123" not in str(raised.value)
+
+
+def test_without_tokens_it_is_off_and_without_services_not_ready() -> None:
+    status, _, text = get(f"{served(None, '')}/v1/jobs")
+    assert status == 404
+    assert tokens.TOKENS_VARIABLE in text
+    assert Http(served(None), ACME)("GET", "/v1/jobs", 503).headers["Retry-After"]
+
+
+@pytest.mark.parametrize("header", ["", "Bearer", f"Basic {ACME}", f"Bearer {ACME}x", "Bearer ä"])
+def test_every_operation_needs_a_token(http: Http, header: str) -> None:
+    for each in application.OPERATIONS:
+        answer = http(each.method, each.path, 401, headers={"Authorization": header})
+        assert answer.headers["WWW-Authenticate"].startswith("Bearer")
+
+
+def test_other_paths_and_methods(http: Http) -> None:
+    assert http.session.get(f"{http.url}/v1/job").status_code == 404
+    answer = http.session.put(f"{http.url}/v1/jobs/")
+    assert (answer.status_code, answer.headers["Allow"]) == (405, "POST, GET")
+    assert http.reason("GET", "/v1/jobs/a?wait=soon", 400).startswith("wait: ")
+
+
+def typed(media: str, data: Any) -> dict[str, Any]:
+    return {"headers": {"Content-Type": media}, "data": data}
+
+
+@pytest.mark.parametrize(
+    ("how", "status", "reason"),
+    [
+        ({"data": {"board": "host"}}, 415, "curl -F"),
+        ({"json": {"board": "host"}}, 400, "model: Field required"),
+        ({"json": [1]}, 400, "dictionary"),
+        ({"json": {"model": {"content": "no base64!"}}}, 400, "model.content: must be base64"),
+        (typed("application/json", b"{\xff"), 400, "the body is not JSON"),
+        (typed("application/json", b"[" * 100_000), 400, "the body is not JSON"),
+        (typed("multipart/form-data", b"x"), 400, "the form is malformed"),
+        (typed("multipart/form-data; boundary=b", b"no form"), 400, "the form is malformed"),
+        ({"files": {"model": (None, "m.onnx")}}, 400, "curl -F model=@FILE"),
+        ({"files": MODEL, "data": {"tenant": "lab"}}, 400, "tenant: Extra inputs"),
+        ({"files": MODEL, "data": {"board": ["a", "b"]}}, 400, "board is given twice"),
+        ({"files": MODEL, "data": {"race": "{limits}"}}, 400, "race is not JSON"),
+        ({"files": MODEL, "data": {"board": "mine.toml"}}, 400, "the field device"),
+        ({"files": MODEL, "data": {"board": "nucleo-l4r6zi"}}, 400, "nucleo-l4r5zi"),
+        ({"files": MODEL, "data": {"priority": "10"}}, 400, "priority: "),
+        ({"files": MODEL, "data": {"deadline": "soon"}}, 400, "as in 30d"),
+    ],
+)
+def test_a_bad_body_gets_its_reason(http: Http, how: Any, status: int, reason: str) -> None:
+    assert reason in http.reason("POST", "/v1/jobs", status, **how)
+
+
+def test_a_body_that_is_too_large_is_refused_unread(http: Http) -> None:
+    head = f"POST /v1/jobs HTTP/1.0\r\nAuthorization: Bearer {ACME}\r\nContent-Length: {2 << 30}"
+    answer = spoken(http.url, f"{head}\r\nContent-Type: multipart/form-data\r\n\r\n".encode())
+    assert answer.startswith(b"HTTP/1.1 413")
+
+
+def test_bytes_count_as_they_come_and_are_given_back(
+    http: Http, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(bodies, "MOST_BYTES", 1000)
+    monkeypatch.setattr(bodies, "MOST_JSON_BYTES", 1000)
+    http("POST", "/v1/jobs", 413, **typed("application/json", iter([b" " * 600] * 2)))
+    for _ in range(3):
+        files = {"model": ("m.onnx", bytes(600))}
+        assert http.reason("POST", "/v1/jobs", 503, files=files) == "nobody"
+
+
+def test_a_large_file_is_ordered_from_disk_as_its_bytes_would_be() -> None:
+    content, wish, seen = bytes(range(256)) * 4096, Wish(board="host"), []
+
+    def submit(model: Upload, **others: Any) -> None:
+        seen.extend((model, isinstance(model.stream.name, int), *order_of("acme", model, wish)))
+        raise NoScheduler("nobody")
+
+    Http(served(Mock(submit=submit)), ACME)("POST", "/v1/jobs", 503, files={"model": content})
+    model, on_disk, order, to_store = seen
+    assert (model.data, on_disk, model.stream.closed, to_store) == (None, True, True, [model])
+    assert order.model == order_of("acme", content, wish)[0].model
+
+
+def test_the_http_client_orders_what_the_python_client_would() -> None:
+    wish = {
+        "device": catalog.get("rpi-pico").model_copy(update={"name": "mine"}),
+        "name": "Net_1",
+        "compiler": "cmsis-nn/portable",
+        "objective": "ram",
+        "race": Race(weights={"ram": 2, "flash": 1}, limits=Limits(ram_bytes=9, accuracy=0.5)),
+        "first": True,
+        "budget": 1.5,
+        "shapes": {"größe": (1, 2)},
+        "options": {"fma": "on"},
+        "calibration": b"samples\r\n",
+        "activations": "int16x8",
+        "quantised_only": True,
+        "data": b"labelled",
+        "priority": 0,
+        "deadline": datetime(2100, 1, 1, tzinfo=UTC),
+        "signature": "7",
+        "sequence": True,
+    }
+    assert {"board", *wish} == set(vars(Wish()))
+    seen = []
+
+    def submit(model: Any, job_id: str, traceparent: str | None, **given: Any) -> Any:
+        seen.append(order_of("acme", model, Wish(**given))[0])
+        return Mock(id=job_id)
+
+    HttpClient(served(Mock(submit=submit, tenant="acme")), ACME).submit(b"model", **wish)
+    assert seen == [order_of("acme", b"model", Wish(**wish))[0]]
+
+
+def test_an_upload_without_room_says_so(http: Http, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(tempfile, "TemporaryFile", Mock(side_effect=OSError(28, "No space")))
+    files = {"model": bytes(66_000)}
+    assert "TMPDIR: No space" in http.reason("POST", "/v1/jobs", 503, files=files)
+
+
+def test_a_stream_outlasts_silence_and_a_takeover_but_tells_of_a_fault() -> None:
+    queued, done = (JobStatus(job_id="a", tenant="acme", status=s) for s in ("queued", "done"))
+    watches = [NotFinished("quiet"), NoScheduler("away"), [queued, done], StoreError("denied")]
+    http = Http(served(Mock(status=lambda _: queued, watch=Mock(side_effect=watches))), ACME)
+    for wanted in (["event: status", ":", ":", "event: end"], ["event: status", "event: error"]):
+        lines = http("GET", "/v1/jobs/a/events", 200).text.splitlines()
+        assert [line for line in lines if line and not line.startswith("data")] == wanted
+
+
+def test_a_busy_tenant_leaves_room_for_others(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(application, "REQUESTS_OF_A_TENANT", 1)
+    begun, going = threading.Event(), threading.Event()
+
+    def jobs(most: int) -> JobList:
+        if most == 1:
+            begun.set()
+            going.wait(SECONDS)
+        return JobList(tenant="acme")
+
+    url = served(Mock(jobs=jobs))
+    with ThreadPoolExecutor() as pool:
+        slow = pool.submit(Http(url, ACME), "GET", "/v1/jobs?limit=1", 200)
+        assert begun.wait(SECONDS)
+        Http(url, ACME)("GET", "/v1/jobs", 429)
+        Http(url, LAB)("GET", "/v1/jobs", 200)
+        going.set()
+        slow.result()

@@ -1,0 +1,33 @@
+"""The page's own line to the broker: its questions name the queue that answers come to."""
+
+from __future__ import annotations
+
+import pytest
+
+from tinymlaas.broker.publisher import Message
+from tinymlaas.broker.topology import Names
+from tinymlaas.contract.queue_messages import QueueAsked
+from tinymlaas.contract.wire import parse
+from tinymlaas.web.status import asking
+
+
+def test_the_answer_comes_to_the_queue_of_the_connection_there_is(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """A first try to connect may fail, and each connection has a queue of its own."""
+    sent: list[Message] = []
+    line = asking.Line("amqp://nowhere.invalid", Names(), sent.append, lambda: True)
+    listener = line._listener
+
+    def connected(_: float) -> bool:
+        if not listener.is_ready:
+            listener._lost()
+            listener._ready.set()
+        return True
+
+    monkeypatch.setattr(listener, "open", lambda: None)
+    monkeypatch.setattr(listener, "await_ready", connected)
+    monkeypatch.setattr(asking, "_PATIENCE_SECONDS", 0.0)
+    line.asking.overview()
+    (message,) = sent
+    assert parse(message.body, QueueAsked).data.reply == listener.queue == message.reply_to

@@ -1,0 +1,38 @@
+"""A report of what is no longer stored, of text from outside, and of many classes."""
+
+from __future__ import annotations
+
+from tests.unit.web.status.facts import ARCHIVE, EVIL, order, report
+from tests.unit.web.status.test_pages import Outline, ready
+from tinymlaas.contract.digest import sha256
+from tinymlaas.contract.messages import Payload
+from tinymlaas.contract.report import CompileResult, ResultStatus
+from tinymlaas.module.source_digest import service_digest
+from tinymlaas.storage.accuracies import Accuracy, accuracy_key
+from tinymlaas.storage.memory import MemoryStore
+from tinymlaas.web.status.report import page
+
+
+def test_a_report_outlives_its_module_and_loads_nothing() -> None:
+    shown = ready().page("/jobs/acme/done-1/report.html")
+    assert "no longer in the store" in shown
+    assert EVIL not in shown
+    assert not Outline(shown).of("script", "link", "img", "iframe")
+
+
+def test_a_rejection_has_a_report_with_its_reason() -> None:
+    result = CompileResult(status=ResultStatus.REJECTED, reasons=("needs <more> RAM",))
+    assert b"needs &lt;more&gt; RAM" in page(result, order(), MemoryStore())
+
+
+def test_of_many_classes_the_mistakes_are_listed() -> None:
+    store, module, data = MemoryStore(), sha256(ARCHIVE), Payload.of(b"x", "acme")
+    pairs = (*((label, label, 9) for label in range(1000)), (7, 500, 3))
+    found = Accuracy(module=module, data=data.digest, samples=9003, accuracy=0.9, confusion=pairs)
+    key = accuracy_key(module, data.digest, service_digest(), "tvm")
+    store.put_if_absent(key, found.model_dump_json().encode())
+    chosen = report("tvm", module_digest=module, accuracy=0.9)
+    result = CompileResult(status=ResultStatus.DONE, chosen=0, candidates=(chosen,))
+    shown = page(result, order().model_copy(update={"data": data}), store)
+    assert b"7 taken for 500: 3" in shown
+    assert len(shown) < 30_000

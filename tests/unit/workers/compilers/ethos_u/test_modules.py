@@ -1,0 +1,135 @@
+"""Modules for every Ethos-U compute what TensorFlow Lite Micro computes, bit for bit."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import numpy as np
+import pytest
+
+from tests.support.optional import needs
+from tests.unit.compiler.operators import test_int16 as wide
+from tests.unit.compiler.operators import test_pools_and_sums as sums
+from tests.unit.compiler.operators import test_single_input_operators as single
+from tests.unit.compiler.operators import test_state as state
+from tests.unit.compiler.operators import test_weighted_operators as weighted
+from tests.unit.compiler.operators.networks import KIND
+from tests.unit.compiler.operators.random_cases import Case, draw, merged, values
+from tests.unit.compiler.operators.running import Oracle, assert_equal
+from tests.unit.compiler.operators.schema import Model, T
+from tests.unit.compiler.operators.test_mlperf import MODELS, content, samples
+from tests.unit.workers.compilers.ethos_u.graphs import GRAPHS
+from tests.unit.workers.compilers.ethos_u.running import Module, network
+from tinymlaas.contract.accelerators import ETHOS_U
+from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.models.tflite.editing import pack, unpack
+
+needs("ethosu", "ethos-u")
+
+
+def equals_tflm(model: Model, accelerator: str, folder: Path) -> Module:
+    folder.mkdir(exist_ok=True)
+    data, rng = model.to_bytes(), np.random.default_rng(1)
+    module, oracle = Module(data, accelerator, folder), Oracle(data)
+    for _ in range(3):
+        inputs = [values(rng, model.tensors[n]) for n in model.inputs]
+        assert_equal(module.run(inputs), oracle.run(inputs, len(model.outputs)), accelerator)
+    return module
+
+
+def origins(module: Module) -> list[str]:
+    """Return the operators of the steps that compute."""
+    steps = module.made.built.program.steps
+    return [step.origin.split()[0] for step in steps if step.origin != "copy"]
+
+
+def alone(name: str, *kind: object) -> Model:
+    model = Model()
+    model.outputs.append(model.op(name, [model.input(T((1, 8), *KIND))], T((1, 8), *kind)))
+    return model
+
+
+@pytest.mark.parametrize("accelerator", ETHOS_U)
+def test_a_residual_block_with_softmax_is_one_stream(accelerator: str, tmp_path: Path) -> None:
+    module = equals_tflm(network(), accelerator, tmp_path)
+    assert (module.calls, origins(module)) == (3, ["DRIVER"])
+
+
+def test_the_core_works_between_two_streams_and_a_failure_is_returned(tmp_path: Path) -> None:
+    module = equals_tflm(network(mixed=True), "ethos-u55-128", tmp_path)
+    assert origins(module) == ["DRIVER", "TANH", "DRIVER"]
+    module.calls, module.status = 0, -1
+    assert (module.call("m_run"), module.calls) == (-2, 1)
+    module.status = 0
+    assert module.call("m_run") == 0
+
+
+@pytest.mark.parametrize("overlap", [False, True])
+def test_writing_an_input_changes_an_output_only_if_allowed(overlap: bool, tmp_path: Path) -> None:
+    model = alone("HARD_SWISH", *KIND)
+    model.outputs.append(model.inputs[0])
+    data, sample = model.to_bytes(), values(np.random.default_rng(1), model.tensors[0])
+    module = Module(data, "ethos-u55-128", tmp_path, overlap=overlap)
+    wanted = Oracle(data).run([sample], 2)
+    assert_equal(module.run([sample]), wanted)
+    program = module.made.built.program
+    module.tensor(program.inputs[0])[...] = ~sample
+    assert all(map(np.array_equal, map(module.tensor, program.outputs), wanted)) != overlap
+
+
+def test_a_streaming_model_keeps_its_state(tmp_path: Path) -> None:
+    equals_tflm(state.streaming(), "ethos-u85-128", tmp_path)
+
+
+def test_a_model_with_nothing_for_the_npu_is_refused(tmp_path: Path) -> None:
+    with pytest.raises(UnsupportedModel, match="none of its operators runs on an ethos-u55-32"):
+        Module(alone("TANH", "int8", 1 / 128, 0).to_bytes(), "ethos-u55-32", tmp_path)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "case",
+    [*weighted.CASES, *single.CASES, *sums.CASES, *wide.CASES, *state.CASES],
+    ids=lambda case: f"{case.__module__.rpartition('_')[2]}-{case.__name__}",
+)
+def test_random_operators(case: Case, tmp_path: Path) -> None:
+    model = merged([*draw(case, 25), alone("HARD_SWISH", *KIND)])  # the NPU takes at least that
+    for accelerator in ("ethos-u55-64", "ethos-u65-512", "ethos-u85-512"):
+        equals_tflm(model, accelerator, tmp_path / accelerator)
+
+
+@pytest.mark.parametrize("name", ["constant_output", "computed_weights", "long_rows"])
+def test_what_vela_loses_or_refuses_stays_on_the_core(name: str, tmp_path: Path) -> None:
+    equals_tflm(GRAPHS[name], "ethos-u85-256", tmp_path)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", GRAPHS)
+@pytest.mark.parametrize("accelerator", ["ethos-u55-128", "ethos-u85-128"])
+def test_unusual_graphs(name: str, accelerator: str, tmp_path: Path) -> None:
+    equals_tflm(GRAPHS[name], accelerator, tmp_path)
+
+
+def without_last_layers(data: bytes) -> bytes:
+    """Cut pool, dense layer and softmax off, behind which a wrong bit would seldom show."""
+    tree = unpack(data)
+    graph = tree.subgraphs[0]
+    graph.operators = graph.operators[:-4]
+    graph.outputs, tree.signatureDefs = graph.operators[-1].outputs, None
+    return pack(tree)
+
+
+@pytest.mark.slow
+@pytest.mark.shared
+@pytest.mark.parametrize("name", MODELS)
+@pytest.mark.parametrize("npu", ["u55-128", "u55-256", "u65-256", "u85-256"])
+@pytest.mark.parametrize("form", ["whole", "features, least RAM"])
+def test_mlperf_tiny_runs_wholly_on_the_npu(name: str, npu: str, form: str, tmp_path: Path) -> None:
+    data = content(name) if form == "whole" else without_last_layers(content(name))
+    module, oracle = Module(data, f"ethos-{npu}", tmp_path, least_ram=form != "whole"), Oracle(data)
+    program = module.made.built.program
+    assert origins(module) == ["DRIVER"]
+    for sample in samples(program.values[program.inputs[0]].shape)[
+        : None if form == "whole" else 5
+    ]:
+        assert_equal(module.run([sample]), oracle.run([sample], 1))

@@ -1,0 +1,139 @@
+"""Finds the modules in a store that some versions of a compiler have made."""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+
+from packaging.specifiers import InvalidSpecifier, SpecifierSet
+from packaging.version import InvalidVersion, Version
+
+from tinymlaas.contract.base import Model
+from tinymlaas.contract.errors import UsageError, VerificationError
+from tinymlaas.module.archive import read_archive
+from tinymlaas.storage.keys import Key
+from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound, ObjectStore
+
+_READERS = 8
+
+
+class Module(Model):
+    """A module: `digest` is the SHA-256 of its file; `tenants` are those whose jobs got it."""
+
+    digest: str
+    key: str
+    name: str
+    model_digest: str
+    core: str
+    compiler: str
+    kernels: str
+    version: str
+    build: str
+    tenants: tuple[str, ...]
+
+
+class Affected(Model):
+    """What `tinymlaas affected --json` prints.
+
+    `compilers` are all that made one of the `searched` modules. Of the `unreadable` ones nothing
+    is known.
+    """
+
+    store: str
+    searched: int
+    modules: tuple[Module, ...]
+    compilers: tuple[str, ...]
+    unreadable: tuple[str, ...]
+
+
+def versions(text: str) -> Callable[[str], bool]:
+    """Return the test for a range as pip writes it; ``0.27`` stands for all its releases.
+
+    A version that cannot be compared is in every range: better a module too many.
+
+    Raises:
+        UsageError: `text` is no range.
+    """
+    wanted = re.sub(r"(?<=[\w*])\s+(?=[<>=!~])", ",", text.strip()).removeprefix("v")
+    numbers_only = not re.search("[a-z+]", wanted)
+    if wanted[:1].isdigit():
+        wanted = f"=={wanted.removesuffix('.*')}{'.*' * numbers_only}"
+    try:
+        specifiers = SpecifierSet(wanted, prereleases=True)
+    except InvalidSpecifier:
+        raise UsageError(f"--version {text[:80]}: write 0.27, '<0.28' or '>=0.26,<0.28'") from None
+
+    def within(version: str) -> bool:
+        try:
+            parsed = Version(version)
+        except InvalidVersion:
+            return True
+        # To pip, 0.28.dev0 is not below 0.28, and 0.27.post1 is not 0.27.
+        forms = (version, parsed.base_version) if numbers_only else (version,)
+        return all(
+            parsed < Version(each.version)
+            if each.operator == "<"
+            else any(each.filter(forms, True))
+            for each in specifiers
+        )
+
+    return within
+
+
+def search(store: ObjectStore, where: str, compiler: str, version: str, build: str) -> Affected:
+    """Return the modules of `compiler` (or ``compiler/kernels``) in this range of versions.
+
+    Without a name all compilers count. `build` is how their build's digest begins.
+
+    Raises:
+        UsageError: `version` is no range.
+        StoreError: the store cannot be listed or read.
+    """
+    within = versions(version)
+    copies: defaultdict[str, list[Key]] = defaultdict(list)
+    for prefix in ("modules/", "tenants/"):  # a tenant's copy may outlive the shared one
+        for info in store.list(prefix):
+            if info.key.path.endswith("/module.zip"):
+                copies[info.key.sha256 or ""].append(info.key)
+    with ThreadPoolExecutor(_READERS) as pool:
+        read = dict(
+            zip(copies, pool.map(lambda c: _module(store, c), copies.values()), strict=True)
+        )
+    known = sorted(filter(None, read.values()), key=lambda module: (module.name, module.digest))
+    return Affected(
+        store=where,
+        searched=len(read),
+        modules=tuple(
+            module
+            for module in known
+            if compiler.lower() in ("", module.compiler, f"{module.compiler}/{module.kernels}")
+            and within(module.version)
+            and module.build.startswith(build.lower())
+        ),
+        compilers=tuple(sorted({f"{module.compiler} {module.version}" for module in known})),
+        unreadable=tuple(digest for digest, module in read.items() if module is None),
+    )
+
+
+def _module(store: ObjectStore, copies: list[Key]) -> Module | None:
+    for key in copies:
+        try:
+            archive = read_archive(store.get(key))
+        except (ObjectNotFound, ObjectDamaged, VerificationError):
+            continue
+        manifest, used = archive.manifest, archive.manifest.compiler
+        return Module(
+            digest=archive.digest,
+            key=key.path,
+            name=manifest.name,
+            model_digest=manifest.model_digest,
+            core=manifest.target.core,
+            compiler=used.name,
+            kernels=used.kernels.partition(" ")[0],
+            version=used.version,
+            build=used.build,
+            tenants=tuple(k.path.split("/")[1] for k in copies if k.path.startswith("tenants/")),
+        )
+    return None

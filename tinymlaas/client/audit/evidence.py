@@ -1,0 +1,178 @@
+"""Makes and verifies the evidence file: a ZIP whose signed index names every other member."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Literal
+
+from pydantic import ValidationError
+
+from tinymlaas import __version__
+from tinymlaas.client import module_rebuild, modules
+from tinymlaas.contract.base import Model
+from tinymlaas.contract.digest import sha256
+from tinymlaas.contract.errors import Rejection, UsageError, VerificationError
+from tinymlaas.contract.manifest import Verification
+from tinymlaas.contract.progress import Progress
+from tinymlaas.contract.rebuild import RebuildReport
+from tinymlaas.module import stored_zip
+from tinymlaas.module.sbom import SBOM_PATH
+from tinymlaas.settings import from_environment
+from tinymlaas.signing import dsse
+from tinymlaas.signing.keys import Signer
+from tinymlaas.signing.permission import EVIDENCE_TYPE
+from tinymlaas.signing.provenance import LOCAL_BUILDER, builder_name, envelope_name
+from tinymlaas.signing.trust import key_trust, own_trust
+from tinymlaas.system.inputs import read_input
+
+SIGNATURE = "evidence.dsse.json"
+_INDEX, _MODULE, _KEY = "evidence.json", "module.zip", "builder.pub"
+_README = """\
+# Evidence for the module {name}
+
+Made by tinymlaas {version} at {made:%Y-%m-%d %H:%M} UTC.
+The module's SHA-256 is {digest}, the model's {model}.
+
+| check | outcome | command |
+| --- | --- | --- |
+| test vectors | {tests.outcome} | `{tests.command}` |
+| rebuild, byte for byte | {rebuild.outcome} | `{rebuild.command}` |
+
+| file | content |
+| --- | --- |
+| evidence.json | the results with their reasons, and the SHA-256 of the other files |
+| evidence.dsse.json | evidence.json, signed: `tinymlaas evidence FILE --verify --key SIGNER.pub` |
+| module.zip | the module |
+| module.zip.intoto.jsonl, builder.pub | its SLSA provenance, and the key that has signed that |
+| sbom.cdx.json | its bill of materials, CycloneDX |
+| verify/ | the test vectors, described by golden.json |
+
+This is about one component.
+It is no conformity assessment, and the test vectors show right numbers, not security.
+"""
+
+
+class Check(Model):
+    """Something that was tried; `command` repeats it in the unpacked file."""
+
+    command: str
+    outcome: Literal["passed", "failed", "not run"]
+    reasons: tuple[str, ...] = ()
+    result: Verification | RebuildReport | None = None
+
+
+class Evidence(Model):
+    """What is signed, and what `tinymlaas evidence --json` prints; `files` are SHA-256 by path."""
+
+    format: Literal[1] = 1
+    name: str
+    made: datetime
+    tinymlaas: str
+    signer: str
+    tests: Check
+    rebuild: Check
+    files: dict[str, str]
+
+
+def make(
+    checked: modules.Checked, module: Path, model: Path | None, signer: Signer, progress: Progress
+) -> tuple[Evidence, bytes]:
+    """Run the test vectors of the verified `module`, rebuild it, and return the signed file.
+
+    Raises:
+        UsageError: `model` is not the module's.
+        Failure: a tool is missing or broke, which says nothing of the module.
+    """
+    archive, (key, envelope) = checked.archive, checked.signed[0]
+    content = read_input(module, "module", stored_zip.MAX_ARCHIVE_BYTES)
+    if sha256(content) != archive.digest:
+        raise VerificationError(f"{module} has changed while it was read")
+    builder = shlex.quote(builder_name(checked.builder) or checked.builder)
+    trust = f"{_MODULE} --key {_KEY} --builder {builder}"
+    rebuild = _rebuilt(
+        f"tinymlaas rebuild {trust} --model MODEL",
+        lambda: module_rebuild.rebuild(archive, checked.asked, model, progress),
+    )
+    if model is not None and rebuild.outcome == "not run":
+        raise UsageError(*rebuild.reasons)
+    tests = _tested(f"tinymlaas verify {trust} --rerun", checked)
+    made = datetime.now(UTC).replace(microsecond=0)
+    readme = _README.format(
+        name=archive.manifest.name,
+        version=__version__,
+        made=made,
+        digest=archive.digest,
+        model=archive.manifest.model_digest,
+        tests=tests,
+        rebuild=rebuild,
+    )
+    members = {p: c for p, c in archive.members.items() if p.startswith(("verify/", SBOM_PATH))}
+    members |= {_MODULE: content, envelope_name(_MODULE): envelope, _KEY: key.pem}
+    members["README.md"] = readme.encode()
+    evidence = Evidence(
+        name=archive.manifest.name,
+        made=made,
+        tinymlaas=__version__,
+        signer=signer.public_key.fingerprint,
+        tests=tests,
+        rebuild=rebuild,
+        files=_digests(members),
+    )
+    index = evidence.model_dump_json(indent=1).encode() + b"\n"
+    signed = {_INDEX: index, SIGNATURE: dsse.seal(EVIDENCE_TYPE, index, signer)}
+    return evidence, stored_zip.write(members | signed)
+
+
+def verify(path: Path, key: Path | None) -> Evidence:
+    """Return what the file says, if `key` (default: the user's own) has signed all of it.
+
+    Raises:
+        VerificationError: it has not.
+    """
+    members = stored_zip.read(read_input(path, "evidence", stored_zip.MAX_ARCHIVE_BYTES))
+    if SIGNATURE not in members:
+        raise VerificationError(f"{path.name} is no evidence file: it has no {SIGNATURE}")
+    trust = key_trust(key) if key else own_trust(replace(from_environment(), keyring=None))
+    keys = [e.key for e in trust.trusted if e.refusal is None and LOCAL_BUILDER in e.builders]
+    index, signer = dsse.open_envelope(members.pop(SIGNATURE), EVIDENCE_TYPE, keys)
+    try:
+        evidence = Evidence.model_validate_json(index)
+    except ValidationError:
+        raise VerificationError(f"{path.name} is of a newer tinymlaas: update") from None
+    signed, found = evidence.files | {_INDEX: sha256(index)}, _digests(members)
+    if changed := sorted({name for name, _ in signed.items() ^ found.items()}):
+        raise VerificationError(f"changed, added or removed after signing: {', '.join(changed)}")
+    return evidence.model_copy(update={"signer": signer.fingerprint})
+
+
+def _digests(members: Mapping[str, bytes]) -> dict[str, str]:
+    return {path: sha256(members[path]) for path in sorted(members)}
+
+
+def _tested(command: str, checked: modules.Checked) -> Check:
+    proven = checked.archive.manifest.verification
+    if proven is None or proven.level == "host":
+        return Check(command=command, outcome="not run", reasons=("no simulator runs this module",))
+    try:
+        return Check(command=command, outcome="passed", result=modules.rerun(checked))
+    except VerificationError as error:
+        return Check(command=command, outcome="failed", reasons=error.reasons)
+
+
+def _rebuilt(command: str, rebuild: Callable[[], RebuildReport]) -> Check:
+    try:
+        report = rebuild()
+    except UsageError as error:  # model or compiler are not here
+        return Check(command=command, outcome="not run", reasons=error.reasons)
+    except Rejection as error:
+        return Check(command=command, outcome="failed", reasons=error.reasons)
+    return Check(
+        command=command,
+        outcome="passed" if report.identical else "failed",
+        reasons=tuple(f"{d.what}: was {d.before}, is {d.now}" for d in report.differences),
+        result=report,
+    )

@@ -1,0 +1,189 @@
+"""Verifies the modules in a store again, by today's rules and against today's references."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+from enum import StrEnum
+from pathlib import Path
+
+from tinymlaas.client.audit.affected import Module
+from tinymlaas.contract.base import Model
+from tinymlaas.contract.compiler import CompileTask
+from tinymlaas.contract.digest import sha256
+from tinymlaas.contract.errors import TinymlaasError
+from tinymlaas.contract.jobs import CandidateJob, Inspection
+from tinymlaas.contract.manifest import Level, ModuleManifest
+from tinymlaas.contract.progress import Progress, Silent
+from tinymlaas.module.archive import Archive, read_archive
+from tinymlaas.module.golden_vectors import decode_golden, samples_of
+from tinymlaas.module.source_digest import service_digest
+from tinymlaas.signing import dsse
+from tinymlaas.signing.provenance import decode_statement
+from tinymlaas.storage import keys
+from tinymlaas.storage.memory import MemoryStore
+from tinymlaas.storage.port import ObjectNotFound, ObjectStore
+from tinymlaas.verify.reference import budget
+from tinymlaas.verify.reference.runners import ModelFiles
+from tinymlaas.verify.replay.archive_run import run_archive
+from tinymlaas.verify.run_job import RunFailed, RunTimedOut
+from tinymlaas.workers.build.judging import Judge, WrongNumbers, is_its_own_reference
+from tinymlaas.workers.build.model_inspection import ModelSource, inspect_stored
+from tinymlaas.workers.build.reference_outputs import (
+    model_files,
+    reference_for,
+    reference_of,
+    stored_reference,
+)
+
+_OVERLAP = "its outputs share bytes with its inputs: read all outputs before you write an input"
+
+
+class Finding(StrEnum):
+    """What is known of a module now. An `unchecked` one could not be run or compared."""
+
+    RIGHT = "right"
+    WRONG = "wrong"
+    UNCHECKED = "unchecked"
+
+
+class Rechecked(Model):
+    """A module with the `reasons` for its finding; for a right one they are remarks."""
+
+    module: Module
+    finding: Finding
+    reasons: tuple[str, ...] = ()
+
+
+class Recheck(Model):
+    """What `tinymlaas recheck --json` prints. Of the `unreadable` modules nothing is known."""
+
+    store: str
+    modules: tuple[Rechecked, ...]
+    unreadable: tuple[str, ...]
+
+
+def recheck(
+    store: ObjectStore, modules: tuple[Module, ...], cache: Path, progress: Progress
+) -> Iterator[Rechecked]:
+    """Run each of the store's `modules` as a new build would. Nothing is written to the store."""
+    scratch, model = MemoryStore(), ""
+    for number, module in enumerate(sorted(modules, key=lambda each: each.model_digest)):
+        if module.model_digest != model:  # the modules of one model share its references
+            scratch, model = MemoryStore(), module.model_digest
+        progress.stage("modules", f"running {number + 1:,} of {len(modules):,}")
+        try:
+            archive = read_archive(store.get(keys.Key(module.key)))
+            finding, reasons = _check(archive, store, scratch, cache)
+        except RunTimedOut as error:
+            finding, reasons = Finding.UNCHECKED, error.reasons
+        except (WrongNumbers, RunFailed) as error:
+            finding, reasons = Finding.WRONG, error.reasons
+        except TinymlaasError as error:
+            finding, reasons = Finding.UNCHECKED, error.reasons
+        yield Rechecked(module=module, finding=finding, reasons=reasons)
+    progress.end("modules", "checked")
+
+
+def _check(
+    archive: Archive, store: ObjectStore, scratch: ObjectStore, cache: Path
+) -> tuple[Finding, tuple[str, ...]]:
+    manifest = archive.manifest
+    data = _model(manifest, store)
+    if data is None:
+        return Finding.UNCHECKED, ("the store no longer has its model",)
+    job = _job(archive, data, store, scratch)
+    files, summary = model_files(job, scratch), job.task.summary
+    ends = [each.spec for each in (*manifest.inputs, *manifest.outputs)]
+    if [(s.shape, s.dtype) for s in ends] != [
+        (s.shape, s.dtype) for s in (*summary.inputs, *summary.outputs)
+    ]:
+        return Finding.WRONG, ("its inputs or outputs have other shapes than the model's",)
+    before = manifest.verification
+    if manifest.compiler.name == "tflm" and (before is None or before.level is Level.HOST):
+        return _check_source(archive, job, files, cache)
+    reference = stored_reference(job, keys.LOCAL_POOL, scratch, lambda: reference_of(files))
+    reference = reference.first(budget.GOLDEN_SAMPLES + budget.further(summary, manifest.target))
+    ran = run_archive(archive, reference.samples, cache, thorough=True)
+    exact = before is not None and before.numerics.tolerance == 0
+    judge = Judge(job, files, None, exact, cache, ran.machine, lambda _: None)
+    coverage = judge.again(reference, ran.outputs, before.numerics.tolerance if before else 0.0)
+    if is_its_own_reference(job.compiler, reference) and reference.facts.second is None:
+        return Finding.UNCHECKED, ("only its own interpreter runs its model",)
+    return Finding.RIGHT, (*coverage.notes, *[_OVERLAP] * _overlaps(manifest))
+
+
+def _model(manifest: ModuleManifest, store: ObjectStore) -> bytes | None:
+    """Return the module's model. Earlier versions kept only its static form on a laptop."""
+    digests, inputs = [manifest.model_digest], tuple(each.spec for each in manifest.inputs)
+    outputs = tuple(each.spec for each in manifest.outputs)
+    for info in store.list(f"models/{keys.checked_digest(manifest.model_digest)}/"):
+        with contextlib.suppress(ObjectNotFound, ValueError):
+            found = Inspection.model_validate_json(store.get(info.key))
+            # Of several signatures with the same tensors, none is known to be the module's.
+            if (found.summary.inputs, found.summary.outputs) == (inputs, outputs):
+                digests += [found.static_digest] * (found.signature is None)
+    for digest in digests:
+        with contextlib.suppress(ObjectNotFound):
+            return store.get(keys.blob(digest))
+    return None
+
+
+def _check_source(
+    archive: Archive, job: CandidateJob, files: ModelFiles, cache: Path
+) -> tuple[Finding, tuple[str, ...]]:
+    """Check a module that is source for TFLM: by the outputs that it was recorded to give."""
+    golden = decode_golden(archive.members)
+    if files.summary.stateful:
+        return Finding.UNCHECKED, ("it is source code that keeps state, and cannot be run here",)
+    known = reference_for(files, samples_of(golden.inputs, golden.samples))
+    if known.vectors.samples != golden.samples:
+        return Finding.UNCHECKED, ("it is source code, and the reference refuses its inputs",)
+    recorded = samples_of(golden.proven or golden.outputs, golden.samples)
+    Judge(job, files, None, False, cache, "host", lambda _: None).again(known, recorded)
+    return Finding.UNCHECKED, ("it is source code: only its recorded outputs were found right",)
+
+
+def _job(archive: Archive, data: bytes, store: ObjectStore, scratch: ObjectStore) -> CandidateJob:
+    """Return a job for the module's model, with the shapes that the module has."""
+    manifest = archive.manifest
+    shapes = {each.spec.name: each.spec.shape for each in manifest.inputs if each.spec.size}
+    source = ModelSource(sha256(data), "its model", lambda: data)
+    signature = _signature(archive, store)
+    found = inspect_stored(source, shapes, service_digest(), scratch, Silent(), signature=signature)
+    task = CompileTask(
+        name=manifest.name,
+        model=f"model.{found.summary.format}",
+        format=found.summary.format,
+        summary=found.summary,
+        target=manifest.target,
+        kernels=manifest.compiler.kernels.partition(" ")[0],
+    )
+    return CandidateJob(
+        action_digest=manifest.action_digest,
+        task=task,
+        compiler=manifest.compiler.name,
+        source_digest=found.source_digest,
+        static_digest=found.static_digest,
+        signature=signature,
+    )
+
+
+def _signature(archive: Archive, store: ObjectStore) -> str | None:
+    """Return the signature of a TFLite model that was compiled.
+
+    Its provenance need not be trusted for this: with another signature the module fails.
+    """
+    for info in store.list(keys.envelopes(archive.digest)):
+        statement = decode_statement(dsse.parse(store.get(info.key).rstrip()).payload)
+        return statement.predicate.build_definition.external_parameters.signature
+    return None
+
+
+def _overlaps(manifest: ModuleManifest) -> bool:
+    return any(
+        one.offset < other.offset + other.spec.nbytes
+        and other.offset < one.offset + one.spec.nbytes
+        for one in manifest.inputs
+        for other in manifest.outputs
+    )

@@ -1,0 +1,261 @@
+"""Runs a farm inside one process: scheduler, workers in threads, and a folder for a store.
+
+Only the adapters differ from a farm's: each queue is a function call.
+"""
+
+from __future__ import annotations
+
+import functools
+import logging
+import math
+import threading
+from collections.abc import Callable
+from dataclasses import replace
+
+from tinymlaas.client.embedded.descriptions import describe
+from tinymlaas.client.embedded.display import Display
+from tinymlaas.client.embedded.library import OwnLibrary
+from tinymlaas.client.embedded.workers import SOURCE, Workers
+from tinymlaas.contract.digest import digest_of
+from tinymlaas.contract.errors import Failure, StoreError, UsageError
+from tinymlaas.contract.messages import CompileOrder, Event
+from tinymlaas.contract.pool_messages import (
+    PREPARE_POOL,
+    InspectTask,
+    JudgeTask,
+    PoolTask,
+    TaskEnd,
+    TaskProgressed,
+    TaskStanding,
+    TaskStatus,
+    WorkerSeen,
+    WorkerStanding,
+)
+from tinymlaas.contract.progress import Progress, Silent
+from tinymlaas.models.user_files.excerpts import UserFile
+from tinymlaas.module.source_digest import service_digest
+from tinymlaas.scheduler.admission import Policy
+from tinymlaas.scheduler.core import Core
+from tinymlaas.scheduler.effects import Effect
+from tinymlaas.scheduler.in_memory import JoinedSources, MemorySource, SystemClock
+from tinymlaas.scheduler.ports import Confirmed
+from tinymlaas.scheduler.service import Ports, Role, Service
+from tinymlaas.settings import Settings
+from tinymlaas.settings.sandbox import contain
+from tinymlaas.signing.signer_process import UserSigner
+from tinymlaas.storage.accuracies import known_accuracy, known_check
+from tinymlaas.storage.directory import DirectoryStore
+from tinymlaas.targets import catalog
+from tinymlaas.workers.build.candidate import Workbench
+from tinymlaas.workers.compilers.registry import discover
+from tinymlaas.workers.tasks.task_end import end_of
+
+_log = logging.getLogger(__name__)
+Receive = Callable[[bytes, bool], None]
+"""Takes an encoded event for clients, and whether it is the answer to one of them."""
+
+REPLY = "reply.local"
+"""The reply queue of all clients, which are in this process."""
+
+_QUANTISING_SECONDS = 1800.0
+# Nothing is lost between threads: workers are never silent, tasks never sent again.
+_POLICY = Policy(
+    per_worker=1_000_000,
+    worker_seconds=math.inf,
+    unseen_seconds=math.inf,
+    build_seconds=_QUANTISING_SECONDS,
+    retries=0,
+    settle_seconds=0.0,
+)
+
+
+class _Core(Core):
+    """Starts the workers once all tasks are sent, so that the most promising goes first."""
+
+    workers: Workers
+
+    def drain(self) -> list[Effect]:
+        """See `Core.drain`."""
+        effects = super().drain()
+        if not effects:
+            self.workers.go()
+        return effects
+
+
+class Engine:
+    """A scheduler and its workers. Threads start with the first request."""
+
+    def __init__(
+        self,
+        settings: Settings,
+        receive: Receive,
+        remark: Callable[[str], None],
+        progress: Progress,
+    ) -> None:
+        """Open the store that `settings` name; `receive` gets all events for clients.
+
+        Raises:
+            UsageError: a variable or a folder of compilers is malformed.
+            StoreError: the store cannot be used.
+        """
+        contain()
+        self.store = DirectoryStore(settings.store)
+        self.registry = discover(settings.compilers)
+        self.signer = UserSigner(settings)
+        self.files: dict[str, UserFile] = {}  # the user's files, by digest
+        self._settings = settings
+        self._receive = receive
+        self._display = Display(progress)
+        self._service = service_digest()
+        self._sources = {role: MemorySource(role.value) for role in Role}
+        self._workers = Workers(
+            self._do, self._stored, self._send_to_scheduler, self._display.place
+        )
+        self._known: set[str] = set()
+        self._closed = False
+        self._guard = threading.Lock()
+        self.library = OwnLibrary(self.store, self.signer, remark)
+        clock = SystemClock()
+        pools = (*self.registry.compilers, PREPARE_POOL)
+        core = _Core(_POLICY, clock, catalog.get, pools, self._service, trail=self._display)
+        core.workers = self._workers
+        ports = Ports(
+            JoinedSources(*self._sources.values()),
+            {role.value: role for role in Role},
+            self._workers,
+            self,
+            self.library,
+            clock,
+        )
+        self._loop = Service(core, ports, self._service)
+        self._thread = threading.Thread(target=self._loop.run, name="scheduler", daemon=True)
+
+    def take(self, event: Event, role: Role) -> None:
+        """Give the scheduler a request, or (`Role.CONTROL`) a question or cancellation.
+
+        Raises:
+            UsageError: the engine was closed.
+            Failure: the scheduler has stopped because of a fault.
+        """
+        if self._closed:
+            raise UsageError("this client is closed: make another")
+        if self._loop.failed:
+            raise Failure("the scheduler has stopped because of a fault: make another client")
+        with self._guard:
+            if self._thread.ident is None:
+                self._thread.start()
+        self._sources[role].put(event.encoded(), REPLY)
+
+    def introduce(self, compiler: str) -> None:
+        """Register with the scheduler the workers that an order for `compiler` needs.
+
+        Raises:
+            UsageError: there is no such compiler, or it cannot be used.
+        """
+        wanted = self.registry.chosen(compiler)
+        for pool in (PREPARE_POOL, *wanted):
+            if pool not in self._known:
+                self._known.add(pool)
+                about = None
+                if pool in wanted:
+                    about = describe(pool, wanted[pool], self.store, self._service)
+                standing = WorkerStanding(
+                    pool=pool, worker=pool, service=self._service, description=about
+                )
+                seen = WorkerSeen(id=f"{pool}-is-here", source=SOURCE, data=standing)
+                self._send_to_scheduler(seen.encoded())
+
+    def check_labelled(self, order: CompileOrder) -> tuple[str, ...]:
+        """Check the order's labelled samples now, not once something was built; return remarks.
+
+        Raises:
+            UsageError: they do not match the model.
+        """
+        from tinymlaas.client.embedded.labelled import check_labelled
+
+        assert order.data is not None  # noqa: S101 - for the type checker: the caller has asked
+        model, data = self.files[order.model.digest], self.files[order.data.digest]
+        return check_labelled(order, model, data, self.store, self._display.progress)
+
+    def close(self, *, wait: bool = True) -> None:
+        """Stop the scheduler and the workers; with `wait`, block until they have ended."""
+        self._closed = True
+        self._loop.stop()
+        self._workers.close(wait=wait)
+        if wait and self._thread.ident is not None:
+            self._thread.join()  # it may still be recording a race for later ones
+
+    # Ports of the scheduler
+
+    def publish(self, routing_key: str, body: bytes, confirmed: Confirmed | None = None) -> None:
+        """See `EventPublisher.publish`."""
+        self._receive(body, False)
+        if confirmed is not None:
+            confirmed(None)
+
+    def reply(
+        self,
+        queue: str,
+        body: bytes,
+        confirmed: Confirmed | None = None,
+        correlation_id: str | None = None,
+    ) -> None:
+        """See `EventPublisher.reply`."""
+        self._receive(body, True)
+        if confirmed is not None:
+            confirmed(None)
+
+    # Work
+
+    def _send_to_scheduler(self, body: bytes) -> None:
+        self._sources[Role.WORKERS].put(body)
+
+    @functools.cached_property
+    def _bench(self) -> Workbench:
+        cache = self._settings.toolchain_cache
+        return Workbench(self.registry, self.store, self.signer, cache, Silent(), given=self.files)
+
+    def _stored(self, task: PoolTask) -> TaskEnd | None:
+        """Return the result of a judging task if all of it is already stored."""
+        work, pool, facts = task.work, self._bench.pool, dict[str, object]()
+        if not isinstance(work, JudgeTask):
+            return None
+        try:
+            if work.comparing is not None:
+                files = [each.digest for each in work.comparing.files]
+                facts["check"] = known_check(self.store, work.module, files, task.service, pool)
+            if work.comparing is None or not work.comparing.only:
+                asked = (work.module, work.samples.digest, self.store, task.service, pool)
+                found = known_accuracy(*asked, sequence=work.sequence)
+                facts["accuracy"] = found and found.accuracy
+        except StoreError:  # the worker needs the store too, and reports the error
+            return None
+        return None if None in facts.values() else end_of(task, task.pool, **facts)
+
+    def _do(self, task: PoolTask) -> TaskEnd:
+        """Do a task in the calling thread."""
+        if isinstance(task.work, InspectTask):  # a processor is idle now, and none will be later
+            self.signer.warm_up()
+        from tinymlaas.workers.tasks.execution import perform
+
+        stage = functools.partial(self._stage, task)
+        stage("starting")
+        bench = replace(self._bench, progress=self._display.stages(task.action, stage))
+        try:
+            return perform(task, task.pool, bench)
+        except Exception as error:
+            _log.exception("a fault of a worker")
+            reason = f"{type(error).__name__}: {error} (ours; TINYMLAAS_DEBUG=1 shows where)"
+            return end_of(task, task.pool, status=TaskStatus.FAILED, reasons=(reason,))
+
+    def _stage(self, task: PoolTask, what: str) -> None:
+        standing = TaskStanding(
+            task_id=task.task_id,
+            action=task.action,
+            pool=task.pool,
+            worker=task.pool,
+            attempt=1,
+            stage=what,
+        )
+        name = digest_of([task.task_id, what])[:32]
+        self._send_to_scheduler(TaskProgressed(id=name, source=SOURCE, data=standing).encoded())

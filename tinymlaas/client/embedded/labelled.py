@@ -1,0 +1,73 @@
+"""Checks labelled samples against a model, so that wrong ones are refused before any build."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+from tinymlaas.contract.base import Model
+from tinymlaas.contract.digest import digest_of
+from tinymlaas.contract.errors import Rejection
+from tinymlaas.contract.messages import CompileOrder
+from tinymlaas.contract.progress import Progress
+from tinymlaas.models import class_names
+from tinymlaas.models.float_origin import made_from_float
+from tinymlaas.models.quantise.first_look import Given, looked_at
+from tinymlaas.models.samples import Ends
+from tinymlaas.models.user_files.excerpts import UserFile
+from tinymlaas.module.source_digest import service_digest
+from tinymlaas.storage import keys
+from tinymlaas.storage.finished_work import read_finished
+from tinymlaas.storage.port import ObjectStore
+from tinymlaas.verify.replay.accuracy import labelled_samples
+from tinymlaas.workers.build.model_inspection import ModelSource, inspect_stored
+
+
+class _Checked(Model):
+    """Stored for samples that match a model: checking them takes a sandbox, or TensorFlow."""
+
+    remarks: tuple[str, ...]
+
+
+def check_labelled(
+    order: CompileOrder, model: UserFile, data: UserFile, store: ObjectStore, progress: Progress
+) -> tuple[str, ...]:
+    """Return remarks on how `data` is read for the order's `model`.
+
+    A model that cannot be inspected is not refused here: its job says why.
+
+    Raises:
+        UsageError: they are not labelled samples of that model.
+        Failure: there is no sandbox.
+    """
+    facts = order.model_dump(
+        mode="json", include={"model", "data", "calibration", "shapes", "signature"}
+    )
+    key = keys.accuracy(keys.LOCAL_POOL, digest_of([facts, data.name, service_digest()]))
+    known = read_finished(store, key, _Checked)
+    if known is None:
+        known = _Checked(remarks=_remarks(order, model, data, store, progress))
+        store.put_if_absent(key, known.model_dump_json().encode())
+    return known.remarks
+
+
+def _remarks(
+    order: CompileOrder, model: UserFile, data: UserFile, store: ObjectStore, progress: Progress
+) -> tuple[str, ...]:
+    content = model.data or b""
+    if order.calibration is not None:
+        given = Given(content, model.name, order.shapes, order.signature)
+        looked_at(given, data, Path(os.devnull), judged=True)
+        if not order.float_races:
+            return ()
+    source = ModelSource(model.digest, model.name, lambda: content)
+    stages = (service_digest(), store, progress)
+    try:
+        inspection = inspect_stored(source, order.shapes, *stages, signature=order.signature)
+    except Rejection:
+        return ()
+    facts = inspection.summary
+    static = store.get(keys.blob(inspection.static_digest))
+    classes = class_names.of_model(static)
+    ends = Ends.of(facts.inputs, facts.outputs, classes, beside_float=made_from_float(static))
+    return labelled_samples(data, ends).remarks

@@ -1,0 +1,123 @@
+"""Reads finished work from one user's store for the scheduler, and keeps job records in memory."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Mapping, Sequence
+
+from tinymlaas import sandbox
+from tinymlaas.contract.errors import StoreError
+from tinymlaas.contract.history import RaceRecord
+from tinymlaas.contract.jobs import Inspection, Outcome
+from tinymlaas.contract.messages import CompileOrder, JobEnded
+from tinymlaas.contract.pool_messages import PoolDescription
+from tinymlaas.contract.timing import Times
+from tinymlaas.scheduler.candidates import inspection_facts
+from tinymlaas.scheduler.measured_times import with_stored_times
+from tinymlaas.scheduler.ports import Facts
+from tinymlaas.scheduler.race_history import keep_race, past_races
+from tinymlaas.signing.keys import Signer
+from tinymlaas.storage import keys
+from tinymlaas.storage.directory import DirectoryStore
+from tinymlaas.storage.finished_work import read_finished
+from tinymlaas.workers.build.candidate import envelope_by
+
+
+class OwnLibrary:
+    """`scheduler.ports.Library` of the only user of a store.
+
+    Models and samples stay where the user has them, and modules are stored once: there is no
+    tenant to keep apart from others. A job's record is kept for as long as the process lives.
+
+    Where the store cannot be read nothing counts as known: a worker then meets the same error, and
+    its job ends with the reason.
+    """
+
+    def __init__(
+        self, store: DirectoryStore, signer: Signer, remark: Callable[[str], None]
+    ) -> None:
+        """Read finished work from `store`; `remark` gets lines that the user should read."""
+        self._store = store
+        self._signer = signer
+        self._remark = remark
+        self._records: dict[tuple[str, str], JobEnded] = {}
+
+    def keep(self, tenant: str, files: Sequence[bytes]) -> None:
+        """See `Library.keep`; the engine has the files already."""
+
+    def look(self, tenant: str, job_id: str, order: CompileOrder, service: str) -> Facts:
+        """See `Library.look`."""
+        inspection = None
+        if order.float_races:
+            facts = inspection_facts(order, service)
+            key = keys.model_summary(order.model.digest, facts[:40])
+            with contextlib.suppress(StoreError):
+                inspection = read_finished(self._store, key, Inspection, _static_model)
+        return Facts(record=self.record(tenant, job_id), inspection=inspection)
+
+    def outcomes(self, actions: Mapping[str, str]) -> Mapping[str, Outcome]:
+        """See `Library.outcomes`."""
+        found = {action: self._outcome(pool, action) for action, pool in actions.items()}
+        return with_stored_times(found, self._times)
+
+    def _times(self, _pool: str, modules: Sequence[str]) -> Times | None:
+        try:
+            return read_finished(self._store, keys.times(keys.LOCAL_POOL, modules), Times)
+        except StoreError:
+            return None
+
+    def _outcome(self, pool: str, action: str) -> Outcome | None:
+        """Return a stored outcome that needs no worker.
+
+        A module that the user's present key has not signed is left to a worker, which signs it.
+        So is what was built without a sandbox where there is one now: the worker builds it anew.
+        """
+        found = None
+        with contextlib.suppress(StoreError):
+            found = read_finished(self._store, keys.action_outcome(pool, action), Outcome, _archive)
+        if found is None or not found.answers(pool, action):
+            return None
+        if found.report.sandbox == sandbox.NONE and not sandbox.settings().unsafe:
+            return None
+        if found.archive_digest is not None:
+            signer = self._signer.public_key
+            if envelope_by(signer, found.archive_digest, self._store) is None:
+                return None
+        return found
+
+    def record(self, tenant: str, job_id: str) -> JobEnded | None:
+        """See `Library.record`."""
+        return self._records.get((tenant, job_id))
+
+    def pools(self, names: Sequence[str]) -> Sequence[PoolDescription]:
+        """See `Library.pools`; the compilers are here and describe themselves."""
+        return ()
+
+    def remember(self, description: PoolDescription) -> None:
+        """See `Library.remember`; the compilers are here and describe themselves."""
+
+    def races(self, core: str) -> Sequence[RaceRecord]:
+        """See `Library.races`."""
+        try:
+            return past_races(core, self._store)
+        except StoreError:
+            return ()
+
+    def keep_race(self, core: str, record: RaceRecord) -> None:
+        """See `Library.keep_race`; a failure to store the record does not fail the race."""
+        try:
+            keep_race(core, record, self._store)
+        except StoreError as error:
+            self._remark(f"this race is not remembered: {error}")
+
+    def save(self, record: JobEnded, log: bytes | None = None) -> JobEnded:
+        """See `Library.save`."""
+        return self._records.setdefault((record.data.tenant, record.data.job_id), record)
+
+
+def _static_model(found: Inspection) -> list[keys.Key]:
+    return [keys.blob(found.static_digest)]
+
+
+def _archive(found: Outcome) -> list[keys.Key]:
+    return [] if found.archive_digest is None else [keys.module_archive(found.archive_digest)]

@@ -1,0 +1,152 @@
+"""Does the tasks of an embedded farm in threads, which wait for sandbox jobs."""
+
+from __future__ import annotations
+
+import itertools
+import threading
+from collections.abc import Callable
+
+from tinymlaas.contract.pool_messages import (
+    PoolTask,
+    RollCalled,
+    TaskEnd,
+    TaskEnded,
+    TaskKilled,
+    TaskSent,
+    TaskStatus,
+)
+from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, parse
+from tinymlaas.scheduler.ports import Confirmed
+from tinymlaas.system import guardian
+from tinymlaas.workers.tasks.task_end import end_of
+
+SOURCE = "tinymlaas/client/embedded"
+_THREADS = 2
+_KILL_SECONDS = 0.2  # between two kills of a task, which may start another job after the first
+
+
+class Workers:
+    """`scheduler.ports.PoolSender` that does the tasks of all pools, two at a time.
+
+    `go` starts the tasks that were sent: of those sent together, the one with the lowest `place`
+    goes first. Threads start with the first task.
+    """
+
+    def __init__(
+        self,
+        do: Callable[[PoolTask], TaskEnd],
+        known: Callable[[PoolTask], TaskEnd | None],
+        tell: Callable[[bytes], None],
+        place: Callable[[str], int],
+    ) -> None:
+        """Run tasks with `do`, except those whose end is `known`; give encoded ends to `tell`.
+
+        `place` takes an action.
+        """
+        self._do = do
+        self._known = known
+        self._tell = tell
+        self._place = place
+        self._change = threading.Condition()
+        self._sent: list[tuple[int, int, PoolTask]] = []
+        self._waiting: list[tuple[int, int, PoolTask]] = []
+        self._running: dict[str, guardian.Scope] = {}
+        self._killed: set[str] = set()
+        self._count = itertools.count()
+        self._threads = 0
+        self._answered = False
+        self._closed = False
+
+    def send(self, pool: str, body: bytes, confirmed: Confirmed) -> None:
+        """See `PoolSender.send`."""
+        task = parse(body, TaskSent, MAX_TRUSTED_BYTES).data
+        end = self._known(task)
+        if end is None:
+            with self._change:
+                self._sent.append((self._place(task.action), next(self._count), task))
+        else:
+            self._answered = True
+            self._answer(end)
+        confirmed(None)
+
+    def go(self) -> None:
+        """Start the tasks sent. Called when the scheduler has nothing more to send for now.
+
+        A task answered at once may make the others unnecessary: the scheduler decides first.
+        """
+        if self._answered:
+            self._answered = False
+            return
+        with self._change:
+            if not self._sent or self._closed:
+                return
+            self._waiting = sorted(self._waiting + self._sent)
+            self._sent.clear()
+            wanted = min(_THREADS, len(self._waiting) + len(self._running))
+            for _ in range(self._threads, wanted):
+                self._threads += 1
+                threading.Thread(target=self._work, name="worker", daemon=True).start()
+            self._change.notify_all()
+
+    def kill(self, pool: str, body: bytes) -> None:
+        """See `PoolSender.kill`; roll calls are for workers in other processes."""
+        if RollCalled.TYPE.encode() in body:
+            return
+        task_id = parse(body, TaskKilled).data.task_id
+        with self._change:
+            for queue in (self._sent, self._waiting):
+                for each in [each for each in queue if each[2].task_id == task_id]:
+                    queue.remove(each)
+                    self._answer(end_of(each[2], each[2].pool, status=TaskStatus.KILLED))
+            if task_id in self._running:
+                self._end(task_id)
+
+    def close(self, *, wait: bool) -> None:
+        """Start no more tasks and kill the running ones; with `wait`, block until they end."""
+        with self._change:
+            self._closed = True
+            self._waiting.clear()
+            self._end(*self._running)
+            self._change.notify_all()
+            while wait and self._running:
+                self._change.wait()
+
+    def _end(self, *tasks: str) -> None:
+        """Keep killing `tasks` until they have ended."""
+        alone = not self._killed
+        self._killed |= {*tasks}
+        if alone and tasks:
+            threading.Thread(target=self._kill, name="killer", daemon=True).start()
+
+    def _kill(self) -> None:
+        with self._change:
+            while self._killed:
+                for task_id in self._killed:
+                    self._running[task_id].kill_all()
+                self._change.wait(_KILL_SECONDS)
+
+    def _work(self) -> None:
+        while (task := self._next()) is not None:
+            scope = self._running[task.task_id]
+            with scope.entered():
+                end = self._do(task)
+            with self._change:
+                del self._running[task.task_id]
+                if task.task_id in self._killed:
+                    self._killed.discard(task.task_id)
+                    end = end_of(task, task.pool, status=TaskStatus.KILLED)
+                self._change.notify_all()
+            self._answer(end)
+
+    def _next(self) -> PoolTask | None:
+        """Return the next task once there is one; None if there will be none."""
+        with self._change:
+            self._change.wait_for(lambda: self._waiting or self._closed)
+            if not self._closed:
+                _, _, task = self._waiting.pop(0)
+                self._running[task.task_id] = guardian.Scope()
+                return task
+            return None
+
+    def _answer(self, end: TaskEnd) -> None:
+        self._tell(TaskEnded(id=f"{end.task_id}-end", source=SOURCE, data=end).encoded())

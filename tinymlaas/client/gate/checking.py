@@ -1,0 +1,161 @@
+"""Compiles the models of the working tree and of an earlier commit; unchanged ones are cached."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from pydantic import ValidationError
+
+from tinymlaas.client import Client, Job
+from tinymlaas.client.gate.config import Config, Entry, read_config, read_text
+from tinymlaas.client.gate.history import Repository
+from tinymlaas.client.gate.verdict import CheckReport, Figures, Row, regressions, untimed
+from tinymlaas.contract.errors import Failure, Rejection, UsageError
+from tinymlaas.contract.messages import JobState
+from tinymlaas.system import guardian
+from tinymlaas.targets import catalog
+from tinymlaas.targets.profile_files import is_profile
+
+Key = tuple[str, str]  # a model's label, and a board
+
+
+@dataclass
+class _Earlier:
+    """The figures to compare with, where they are from, and why some are missing."""
+
+    base: str | None = None
+    figures: dict[Key, Figures | None] = field(default_factory=dict)
+    notes: list[str] = field(default_factory=list)
+
+
+def check(path: Path, client: Client, base: str | None, baseline: Path | None) -> CheckReport:
+    """Check the models of the file at `path` against the commit `base` or the report `baseline`.
+
+    Raises:
+        Rejection: a file is missing or malformed, or the commit is unknown.
+        Failure: a compile broke, so there is no verdict.
+    """
+    config = read_config(path)
+    if baseline is not None:
+        earlier = _of_report(baseline)
+    else:
+        earlier = _of_commit(path.parent.resolve() / path.name, config, client, base)
+    jobs = {
+        (entry.label, board): _submit(client, entry, board, _files(entry, path.parent))
+        for entry in config.model
+        for board in entry.boards
+    }
+    rows = []
+    for key, job in jobs.items():
+        before, now = earlier.figures.get(key), None
+        try:
+            now = _figures(job)
+            faults = tuple(regressions(before, now, config.allowance(*key))) if before else ()
+        except Rejection as error:
+            faults = error.reasons
+        rows.append(Row(model=key[0], board=key[1], now=now, before=before, faults=faults))
+    return CheckReport(
+        passed=not any(row.faults for row in rows),
+        base=earlier.base,
+        rows=tuple(rows),
+        notes=(*earlier.notes, *untimed(rows)),
+    )
+
+
+def _of_report(path: Path) -> _Earlier:
+    try:
+        report = CheckReport.model_validate_json(read_text(path, "baseline"))
+    except ValidationError:
+        raise UsageError(f"{path} is not what 'tinymlaas check --json' has printed") from None
+    return _Earlier(path.name, {(row.model, row.board): row.now for row in report.rows})
+
+
+def _of_commit(path: Path, config: Config, client: Client, base: str | None) -> _Earlier:
+    folder = path.parent
+    git = Repository.around(folder)
+    if git is None:
+        if base is not None:
+            raise UsageError(f"--base needs git, and {path.name} is in no repository")
+        return _Earlier(notes=[f"{path.name} is in no git repository"])
+    watched = [path, *(file for entry in config.model for file in _files(entry, folder).values())]
+    watched += [beside for file in watched for beside in _weights_beside(file)]
+    commit = git.former(watched) if base is None else git.commit(base)
+    if commit is None:
+        return _Earlier(notes=["there is no former commit"])
+    earlier = _Earlier(commit[:12])
+    wanted = {(entry.label, board) for entry in config.model for board in entry.boards}
+    with guardian.scratch("check") as scratch:
+        copy = git.copy(commit, path, scratch)
+        try:
+            entries = (read_config(copy) if copy else config).model
+        except UsageError as error:
+            earlier.notes.append(f"the earlier models are compiled with today's options: {error}")
+            entries = config.model
+        for entry, board in [(each, name) for each in entries for name in each.boards]:
+            if (entry.label, board) not in wanted:
+                earlier.notes.append(f"{entry.label} on {board} is no longer checked")
+                continue
+            try:
+                files = _earlier_files(entry, folder, git, commit, scratch)
+                earlier.figures[entry.label, board] = _figures(_submit(client, entry, board, files))
+            except Rejection as error:
+                reason = error.reasons[0].replace(f"{scratch}/", "")
+                earlier.notes.append(f"{entry.label} on {board} has no earlier figures: {reason}")
+    return earlier
+
+
+def _files(entry: Entry, folder: Path) -> dict[str, Path]:
+    return {name: folder / name for name in entry.files()}
+
+
+def _weights_beside(file: Path) -> list[Path]:
+    """Return the files that an ONNX model names: they may change while it does not."""
+    if file.suffix.lower() != ".onnx" or not file.is_file():
+        return []
+    model = file.read_bytes()
+    beside = filter(Path.is_file, file.parent.iterdir())
+    return [each for each in beside if each.name.encode(errors="replace") in model]
+
+
+def _earlier_files(
+    entry: Entry, folder: Path, git: Repository, commit: str, scratch: Path
+) -> dict[str, Path]:
+    """Return the files as they were. Samples that git does not keep are taken as they are now."""
+    now = _files(entry, folder)
+    copies = {name: git.copy(commit, file, scratch) for name, file in now.items()}
+    if copies[entry.file] is None:
+        raise Rejection(
+            f"{entry.file} is not in that commit; for models outside git use --baseline"
+        )
+    return {name: copy or now[name] for name, copy in copies.items()}
+
+
+def _submit(client: Client, entry: Entry, board: str, files: Mapping[str, Path]) -> Job:
+    found = catalog.find(str(files[board]) if is_profile(board) else board)
+    return client.submit(
+        files[entry.file],
+        found.profile.name if found.shipped else None,
+        device=None if found.shipped else found.profile,
+        name=entry.name,
+        compiler=entry.compiler,
+        objective=entry.objective,
+        race=entry.race(),
+        shapes=entry.shapes,
+        options=entry.options,
+        signature=entry.signature,
+        calibration=files.get(entry.calibration or ""),
+        quantised_only=entry.int8,
+        data=files.get(entry.data or ""),
+        sequence=entry.sequence,
+    )
+
+
+def _figures(job: Job) -> Figures:
+    end = job.result()
+    if end.chosen is None:
+        kind = Rejection if end.status is JobState.REJECTED else Failure
+        raise kind(*end.reasons or (f"the job was {end.status}",))
+    chosen = end.candidates[end.chosen]
+    return Figures.model_validate(chosen.model_dump(include=set(Figures.model_fields)))

@@ -1,0 +1,183 @@
+"""Reads ``tinymlaas.toml``: models, boards, limits, and by how much a figure may get worse."""
+
+from __future__ import annotations
+
+import codecs
+import tomllib
+from collections import Counter
+from pathlib import Path
+from typing import Annotated, Any
+
+from pydantic import AfterValidator, BeforeValidator, Field, ValidationError, model_validator
+
+from tinymlaas.contract.base import Model
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.messages import Shape
+from tinymlaas.contract.race import Limits, Race, Share
+from tinymlaas.contract.report import Objective
+from tinymlaas.contract.wire import faults
+from tinymlaas.system.inputs import parse_bytes, read_input
+from tinymlaas.targets.profile_files import is_profile
+
+_MOST_BYTES = 1 << 20
+
+
+def _size(value: object) -> int | None:
+    try:
+        return parse_bytes("", str(value))
+    except UsageError:
+        raise ValueError('write bytes as in 65536 or "64k"') from None
+
+
+def _is_percent(value: object) -> bool:
+    return isinstance(value, str) and value.rstrip().endswith("%")
+
+
+def _share(value: Any) -> Any:
+    if not _is_percent(value):
+        return value
+    try:
+        return round(float(value.rstrip("% ").replace(",", ".")) / 100, 12)
+    except ValueError:
+        raise ValueError('write a percentage as in "2%"') from None
+
+
+def _percent(value: object) -> object:
+    """Refuse a bare number: 0.5 may mean half, or half a percent."""
+    if value != 0 and not _is_percent(value):
+        raise ValueError('write a percentage as in "2%"')
+    return _share(value)
+
+
+def _growth(value: object) -> object:
+    if isinstance(value, float):
+        raise ValueError('write a percentage as in "2%", or bytes as in 512')
+    return {"share": value} if _is_percent(value) else {"bytes": value}
+
+
+Size = Annotated[int, BeforeValidator(_size)]
+Percent = Annotated[float, Field(ge=0, allow_inf_nan=False), BeforeValidator(_percent)]
+File = Annotated[str, Field(min_length=1), AfterValidator(lambda path: path.replace("\\", "/"))]
+
+
+class Growth(Model):
+    """By how much a size may grow: by a `share` of what it was, or by `bytes`."""
+
+    share: Percent = 0
+    bytes: Size = 0
+
+
+class Allowance(Model):
+    """By how much each figure may get worse; `accuracy` is in points, not a share of itself."""
+
+    flash: Annotated[Growth, BeforeValidator(_growth)] = Growth()
+    ram: Annotated[Growth, BeforeValidator(_growth)] = Growth()
+    time: Percent = 0
+    accuracy: Percent = 0
+
+
+class Entry(Model):
+    """One ``[[model]]``, with the options of `tinymlaas compile`."""
+
+    file: File
+    boards: Annotated[
+        tuple[File, ...],
+        Field(min_length=1),
+        BeforeValidator(lambda value: [value] if isinstance(value, str) else value),
+    ]
+    name: str | None = None
+    compiler: str = "auto"
+    objective: Objective = Objective.LATENCY
+    shapes: dict[str, Shape] = {}
+    options: dict[str, str] = {}
+    signature: str | None = None
+    calibration: File | None = None
+    int8: bool = False
+    data: File | None = None
+    sequence: bool = False
+    max_flash: Size | None = None
+    max_ram: Size | None = None
+    max_instructions: int | None = None
+    max_error: Annotated[float, BeforeValidator(_share)] | None = None
+    min_accuracy: Annotated[Share, BeforeValidator(_share)] | None = None
+    allow: Allowance = Allowance()
+
+    @model_validator(mode="before")
+    @classmethod
+    def _as_the_options_are_spelt(cls, given: Any) -> Any:
+        if not isinstance(given, dict):
+            return given
+        spelt = {"boards" if k == "board" else k.replace("-", "_"): v for k, v in given.items()}
+        return spelt if len(spelt) == len(given) else given
+
+    @model_validator(mode="after")
+    def _whole(self) -> Entry:
+        judged = self.min_accuracy is not None or "accuracy" in self.allow.model_fields_set
+        if judged and self.data is None:
+            raise ValueError('accuracy needs labelled samples: add data = "FILE.npz"')
+        self.race()
+        return self
+
+    @property
+    def label(self) -> str:
+        """What it is called in the table, and found by in an earlier commit."""
+        return self.name or Path(self.file).stem
+
+    def files(self) -> list[str]:
+        """Return all files that it names."""
+        profiles = [board for board in self.boards if is_profile(board)]
+        return list(filter(None, (self.file, self.calibration, self.data, *profiles)))
+
+    def race(self) -> Race:
+        """Return its limits."""
+        limits = Limits(
+            flash_bytes=self.max_flash,
+            ram_bytes=self.max_ram,
+            instructions=self.max_instructions,
+            error=self.max_error,
+            accuracy=self.min_accuracy,
+        )
+        return Race(limits=limits)
+
+
+class Config(Model):
+    """The whole file."""
+
+    model: Annotated[
+        tuple[Entry, ...],
+        BeforeValidator(lambda value: [value] if isinstance(value, dict) else value),
+    ] = ()
+    allow: Allowance = Allowance()
+
+    def allowance(self, label: str, board: str) -> Allowance:
+        """Return the file's allowance, with what a model's own entry changes in it."""
+        own = next(e.allow for e in self.model if e.label == label and board in e.boards)
+        return self.allow.model_copy(update={k: getattr(own, k) for k in own.model_fields_set})
+
+
+def read_text(path: Path, what: str) -> str:
+    """Return a small file of UTF-8, or of the UTF-16 that PowerShell writes."""
+    data = read_input(path, what, _MOST_BYTES)
+    wide = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+    return data.decode("utf-16" if wide else "utf-8-sig", "replace")
+
+
+def read_config(path: Path) -> Config:
+    """Return the file's content.
+
+    Raises:
+        UsageError: it is missing or malformed.
+    """
+    try:
+        config = Config.model_validate(tomllib.loads(read_text(path, "configuration")))
+    except tomllib.TOMLDecodeError as error:
+        raise UsageError(f"{path.name} is not TOML: {error}") from None
+    except ValidationError as error:
+        raise UsageError(f"{path.name}: {faults(error)}") from None
+    if not config.model:
+        raise UsageError(f"{path.name} names no model: add a [[model]] with file and boards")
+    rows = Counter((entry.label, board) for entry in config.model for board in entry.boards)
+    (label, board), count = rows.most_common(1)[0]
+    if count > 1:
+        raise UsageError(f"{path.name} has {label} on {board} twice: give each its own name")
+    return config

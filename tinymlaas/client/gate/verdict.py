@@ -1,0 +1,127 @@
+"""Compares figures with earlier ones, and writes the result as Markdown."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator
+
+from tinymlaas.client.gate.config import Allowance
+from tinymlaas.contract.base import Model
+from tinymlaas.contract.errors import one_line
+
+_ROUNDING = 1e-9
+
+
+class Figures(Model):
+    """Of the chosen candidate, under the names of ``compile --json``; None is not known."""
+
+    flash_bytes: int | None = None
+    ram_bytes: int | None = None
+    instructions: int | None = None
+    cycles: int | None = None
+    accuracy: float | None = None
+
+
+class Row(Model):
+    """One model on one board. It passes if it has no `faults`."""
+
+    model: str
+    board: str
+    now: Figures | None = None
+    before: Figures | None = None
+    faults: tuple[str, ...] = ()
+
+
+class CheckReport(Model):
+    """What `tinymlaas check --json` prints; `base` is the commit or file that was compared with."""
+
+    passed: bool
+    base: str | None
+    rows: tuple[Row, ...]
+    notes: tuple[str, ...] = ()
+
+
+def regressions(before: Figures, now: Figures, allow: Allowance) -> Iterator[str]:
+    """Yield a line for each figure that is worse by more than allowed, or no longer known."""
+    unit = _time_unit(before, now)
+    for what, field, shown, share, amount in (
+        ("flash", "flash_bytes", "B", allow.flash.share, allow.flash.bytes),
+        ("RAM", "ram_bytes", "B", allow.ram.share, allow.ram.bytes),
+        ("time", unit, unit, allow.time, 0),
+    ):
+        old, new = getattr(before, field), getattr(now, field)
+        if old is None:
+            continue
+        most = old + int(old * share + _ROUNDING) + amount
+        if new is None:
+            yield f"{what} is no longer known"
+        elif new > most:
+            yield f"{what} grew from {old:,} to {new:,} {shown}; allowed are {most:,}"
+    if before.accuracy is not None:
+        least = before.accuracy - allow.accuracy
+        if now.accuracy is None:
+            yield "accuracy is no longer known"
+        elif now.accuracy < least - _ROUNDING:
+            yield (
+                f"accuracy fell from {before.accuracy:.2%} to {now.accuracy:.2%}; "
+                f"allowed are {least:.2%}"
+            )
+
+
+def untimed(rows: Iterable[Row]) -> Iterator[str]:
+    """Yield a note for each row without a count of its work: clocks differ from run to run."""
+    for row in rows:
+        if row.now and row.now.cycles is None and row.now.instructions is None:
+            yield (
+                f"{row.model} on {row.board}: time is not checked, as nothing counts the work "
+                "there; sizes are steady only if the file names a compiler and its variant"
+            )
+
+
+def markdown(report: CheckReport) -> Iterator[str]:
+    """Yield the lines of a table that reads well in a terminal too, and the reasons."""
+    base = f"compared with {_text(report.base)}" if report.base else "by limits alone"
+    yield f"**tinymlaas check {'passed' if report.passed else 'failed'}**, {base}"
+    yield ""
+    table = [("model", "board", "flash B", "RAM B", "time", "accuracy", "result")]
+    table += map(_cells, report.rows)
+    widths = [max(map(len, column)) for column in zip(*table, strict=True)]
+    for cells in (table[0], ["-" * width for width in widths], *table[1:]):
+        yield f"| {' | '.join(map(str.ljust, cells, widths))} |"
+    faults = [f"{row.model} on {row.board}: {fault}" for row in report.rows for fault in row.faults]
+    if faults or report.notes:
+        yield ""
+    for line in (*faults, *report.notes):
+        yield f"- {_text(line)}"
+
+
+def _cells(row: Row) -> tuple[str, str, str, str, str, str, str]:
+    now, before = row.now or Figures(), row.before or Figures()
+    unit = _time_unit(row.before or now, now)
+    accuracy = "-" if now.accuracy is None else f"{now.accuracy:.2%}"
+    if now.accuracy is not None and before.accuracy is not None and now.accuracy != before.accuracy:
+        accuracy += f" ({100 * (now.accuracy - before.accuracy):+.2f})"
+    return (
+        _text(row.model),
+        _text(row.board),
+        _changed(before.flash_bytes, now.flash_bytes),
+        _changed(before.ram_bytes, now.ram_bytes),
+        _changed(getattr(before, unit), getattr(now, unit), f" {unit}"),
+        accuracy,
+        "**failed**" if row.faults else "ok" if row.before else "new",
+    )
+
+
+def _time_unit(before: Figures, now: Figures) -> str:
+    return "instructions" if None in (before.cycles, now.cycles) else "cycles"
+
+
+def _changed(old: int | None, new: int | None, unit: str = "") -> str:
+    if new is None:
+        return "-"
+    return f"{new:,}{unit}" + (f" ({new / old - 1:+.1%})" if old and old != new else "")
+
+
+def _text(text: str) -> str:
+    """Escape what Markdown would read; an underscore inside a word is nothing to it."""
+    return re.sub(r"[\\`*\[\]<>|&~$#]|(?<![^\W_])_|_(?![^\W_])", r"\\\g<0>", one_line(text))

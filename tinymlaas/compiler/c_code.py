@@ -1,0 +1,128 @@
+"""The C text of one layer (`KernelCode`), and the pieces that it is written with."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass
+from math import isfinite, isnan
+
+from tinymlaas.compiler.graph import Array
+
+_INTEGERS = [f"{sign}int{bits}" for sign in ("", "u") for bits in (8, 16, 32, 64)]
+C_TYPES = {"bool": "uint8_t", "float32": "float", "float64": "double"}
+C_TYPES |= {name: f"{name}_t" for name in _INTEGERS}
+_PER_LINE = 20
+
+
+@dataclass(frozen=True, eq=False)
+class Constant:
+    """A read-only array: ``static const <ctype> <name>[<data.size>]``, aligned to 4 bytes.
+
+    A `far` one stays in an AVR's flash, and is read through pointers to ``NN_FLASH``.
+    """
+
+    name: str
+    data: Array
+    far: bool = False
+
+    @property
+    def ctype(self) -> str:
+        """The C type of an element."""
+        return C_TYPES[str(self.data.dtype)]
+
+
+@dataclass(frozen=True)
+class Snippet:
+    """C text that the kernels of several layers share. A module holds each `name` once."""
+
+    name: str
+    text: str
+
+
+@dataclass(frozen=True, eq=False)
+class KernelCode:
+    """One layer as C11.
+
+    `source` defines ``static void <function>(const int8_t *in, int8_t *out, uint8_t *scratch)``;
+    layers with more inputs or outputs also have ``in2``, ``out2`` and so on. Before it the module
+    needs the `includes` (``<stdint.h>`` …), the files of the kernel `library`, the `snippets` in
+    this order, and the `constants`. All names begin with the caller's prefix, except those of the
+    snippets.
+
+    `in` and `out` must be aligned to `alignment` bytes and `scratch` to 16. With `in_place`, `out`
+    may be the very buffer of an input, unless its position is among `preserved`; otherwise they
+    must not overlap.
+    """
+
+    function: str
+    source: str
+    constants: tuple[Constant, ...] = ()
+    scratch_bytes: int = 0
+    includes: tuple[str, ...] = ("<stdint.h>",)
+    snippets: tuple[Snippet, ...] = ()
+    alignment: int = 4
+    in_place: bool = False
+    preserved: tuple[int, ...] = ()
+    fetched: tuple[int, ...] = ()  # constant inputs that it has itself, and is given as null
+    library: tuple[str, ...] = ()
+    external: tuple[str, ...] = ()  # functions that it calls in other files
+
+
+def define(array: Constant) -> str:
+    """Return the C definition of `array`, aligned to 4 bytes so that words can be loaded."""
+    values = _literals(array.data.reshape(-1)) or ["0"]
+    each = _PER_LINE if array.data.dtype.itemsize < 4 else _PER_LINE // 3
+    body = ",\n".join(",".join(values[i : i + each]) for i in range(0, len(values), each))
+    aligned = "" if array.data.dtype.itemsize >= 4 else "_Alignas(4) "
+    aligned = "NN_FLASH " if array.far else aligned
+    return f"static const {aligned}{array.ctype} {array.name}[{len(values)}] = {{\n{body}}};\n"
+
+
+def _literals(data: Array) -> list[str]:
+    if data.dtype.kind == "f":
+        return [float_literal(value, "f" * (data.itemsize == 4)) for value in data.tolist()]
+    if data.itemsize < 4:
+        return list(map(str, (data.view("u1") if data.dtype == bool else data).tolist()))
+    kind, least = str(data.dtype).upper(), -(1 << 8 * data.itemsize - 1)
+    form = "{}" if data.itemsize == 4 else f"{kind}_C({{}})"
+    return [f"{kind}_MIN" if value == least else form.format(value) for value in data.tolist()]
+
+
+def float_literal(value: float, suffix: str = "f") -> str:
+    """Return `value` as a C literal of type float, or without `suffix` of type double."""
+    if not isfinite(value):
+        return "NAN" if isnan(value) else "INFINITY" if value > 0 else "-INFINITY"
+    text = f"{value:.9g}" if suffix else repr(value)  # digits enough to name one number
+    return f"{text}{'' if '.' in text or 'e' in text else '.0'}{suffix}"
+
+
+def braces(*values: object) -> str:
+    """Return a C initialiser list."""
+    return "{" + ", ".join(str(value) for value in values) + "}"
+
+
+def function(name: str, body: Sequence[str], inputs: int = 1, outputs: int = 1) -> str:
+    """Return a static C function with byte pointers to inputs, outputs and scratch.
+
+    The parameters are ``in`` (or ``in``, ``in2``, ``in3`` …), ``out`` (likewise) and ``scratch``.
+    """
+    sources, targets = parameter_names(inputs, outputs)
+    pointers = [f"const int8_t *{n}, " for n in sources] + [f"int8_t *{n}, " for n in targets]
+    words = re.findall(r"\w+", " ".join(body))
+    unused = [f"(void){n};" for n in (*sources, *targets, "scratch") if n not in words]
+    inner = "".join(f"  {line}\n" for line in (*unused, *body))
+    return f"static void {name}({''.join(pointers)}uint8_t *scratch) {{\n{inner}}}\n"
+
+
+def library_call(name: str, kernel: str, body: Sequence[str], **arrays: Array) -> KernelCode:
+    """Return a function that calls the library's `kernel`; its constants are ``<name>_<array>``."""
+    constants = tuple(Constant(f"{name}_{key}", data) for key, data in arrays.items())
+    return KernelCode(name, function(name, body), constants, library=(f"{kernel}.c",))
+
+
+def parameter_names(inputs: int, outputs: int) -> tuple[list[str], list[str]]:
+    """Return the parameter names of `function`."""
+    first = [f"in{i + 1}" if i else "in" for i in range(inputs)]
+    second = [f"out{i + 1}" if i else "out" for i in range(outputs)]
+    return first, second

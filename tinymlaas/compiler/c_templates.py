@@ -1,0 +1,113 @@
+"""Fills in the kernels that are templates: the files ``kernels/*.c.j2``, in Jinja's syntax."""
+
+from __future__ import annotations
+
+import sys
+from contextlib import suppress
+from dataclasses import replace
+from functools import cache
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from tinymlaas.compiler import strides
+from tinymlaas.compiler.c_code import (
+    Constant,
+    KernelCode,
+    Snippet,
+    braces,
+    float_literal,
+)
+from tinymlaas.compiler.graph import Array
+from tinymlaas.compiler.kernel_library import FOLDER, INCLUDE
+from tinymlaas.compiler.operator_scales import RANGES
+
+if TYPE_CHECKING:
+    from jinja2 import Environment
+
+_COMPILED = FOLDER.parent / "__pycache__"
+
+
+def render(template: str, /, **values: object) -> str:
+    """Return the C of ``kernels/<template>.c.j2``.
+
+    A line that begins with ``%`` is a statement of Jinja. The filter ``f32`` writes a float.
+    Templates may use `braces`, `RANGES` and the module `strides`.
+    """
+    return _environment().get_template(f"{template}.c.j2").render(values)
+
+
+def shared(template: str, name: str, /, **values: object) -> Snippet:
+    """Return the function `name`, which must differ whenever `values` do."""
+    return Snippet(name, render(template, name=name, **values))
+
+
+def templated(template: str, layer: object, name: str, *, in_place: bool = False) -> KernelCode:
+    """Return a kernel that is wholly written by its template, which gets `layer` and `name`.
+
+    It includes the files of the library that it needs. ``constant(suffix, array)`` and
+    ``shared(template, name, …)`` add a constant and a snippet, and give their names.
+    """
+    constants, snippets = list[Constant](), list[Snippet]()
+
+    def constant(suffix: str, data: Array) -> str:
+        constants.append(Constant(f"{name}_{suffix}", data))
+        return constants[-1].name
+
+    def snippet(*names: str, **values: object) -> str:
+        snippets.append(shared(*names, **values))
+        return snippets[-1].name
+
+    text = render(template, name=name, layer=layer, constant=constant, shared=snippet)
+    code = KernelCode(name, INCLUDE.sub("", text), tuple(constants), in_place=in_place)
+    return replace(code, snippets=tuple(snippets), library=tuple(INCLUDE.findall(text)))
+
+
+def load() -> None:
+    """Compile the templates, which takes longer than filling them in."""
+    for name in _environment().list_templates(extensions=["j2"]):
+        if "/" not in name or _stamp().exists():  # a module needs few of those in folders
+            _environment().get_template(name)
+
+
+@cache
+def precompile() -> None:
+    """Keep the compiled templates as Python keeps its modules. The sandbox can only read them."""
+    with suppress(OSError):
+        if not _stamp().exists():
+            _COMPILED.mkdir(exist_ok=True)
+            _stamp().touch()
+            load()
+
+
+@cache
+def _stamp() -> Path:
+    newest = max(path.stat().st_mtime_ns for path in (Path(__file__), *FOLDER.rglob("*.j2")))
+    return _COMPILED / f"{sys.implementation.cache_tag}-{newest}"
+
+
+@cache
+def _environment() -> Environment:
+    import jinja2
+
+    class Kept(jinja2.FileSystemBytecodeCache):  # checks each entry against its source
+        def get_cache_key(self, name: str, filename: str | None = None) -> str:
+            return super().get_cache_key(name, settings)  # whichever link leads to the file
+
+        def dump_bytecode(self, bucket: jinja2.bccache.Bucket) -> None:
+            with suppress(OSError):
+                super().dump_bytecode(bucket)
+
+    settings = (
+        f"{sys.implementation.cache_tag} {jinja2.__version__} {Path(__file__).read_text('utf-8')}"
+    )
+    environment = jinja2.Environment(  # noqa: S701 - C, not HTML
+        loader=jinja2.FileSystemLoader(FOLDER),
+        bytecode_cache=Kept(str(_COMPILED)),
+        undefined=jinja2.StrictUndefined,
+        line_statement_prefix="%",
+        trim_blocks=True,
+        keep_trailing_newline=True,
+    )
+    environment.filters["f32"] = float_literal
+    environment.globals.update(braces=braces, strides=strides, RANGES=RANGES)
+    return environment

@@ -1,0 +1,80 @@
+"""Defines the compiler's options: what to minimise, and which optimisations run."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Literal
+
+from tinymlaas.contract.compiler import CompileTask
+from tinymlaas.models.onnx.quantised import rounds_between
+
+_SWITCHES = (
+    "specialise",
+    "constant-folding",
+    "pad-fusion",
+    "activation-fusion",
+    "special-cases",
+    "dead-channels",
+    "reshape-removal",
+    "in-place",
+    "placement",
+    "separate-io",
+)
+OPTIONS: dict[str, tuple[str, ...]] = {
+    "objective": ("latency", "flash", "ram"),
+    "convolution": ("direct", "winograd"),
+    **dict.fromkeys(_SWITCHES, ("on", "off")),
+}
+# Layers share generic kernels, while a specialised kernel serves one layer. So generic kernels are
+# slower, but smaller where there are many layers.
+VARIANTS: tuple[dict[str, str], ...] = (
+    {"objective": "latency"},
+    {"objective": "flash"},
+    {"objective": "latency", "specialise": "off"},  # only specialised kernels have an objective
+)
+
+
+@dataclass(frozen=True)
+class Switches:
+    """The options as the compiler uses them: `off` are the optimisations that do not run.
+
+    A `stepwise` module has the result of each of ONNX's roundings, whole and as a value of its own.
+    """
+
+    objective: Literal["latency", "flash"] = "latency"
+    off: frozenset[str] = frozenset()
+    least_ram: bool = False
+    winograd: bool = False
+    fma: bool = True
+    stepwise: bool = False
+
+    @property
+    def overlap(self) -> bool:
+        """True if outputs may lie on inputs."""
+        return not self.on("separate-io")
+
+    def on(self, name: str) -> bool:
+        """Return whether optimisation `name` runs."""
+        return name not in self.off
+
+
+def parse(options: Mapping[str, str]) -> Switches:
+    """Return the switches for `options`, whose names and values the service has checked."""
+    off = frozenset(name for name in _SWITCHES if options.get(name) == "off")
+    objective = options.get("objective")
+    return Switches(
+        "flash" if objective == "flash" else "latency",
+        off,
+        least_ram=objective == "ram",
+        winograd=options.get("convolution") == "winograd",
+        fma=options.get("fma") != "off",
+        stepwise="stepwise" in options,
+    )
+
+
+def options_of(task: CompileTask) -> dict[str, str]:
+    """Return the task's options, and the one that a probe of a quantised ONNX model implies."""
+    return task.options | (
+        {"stepwise": "on"} if task.tapped and rounds_between(task.summary) else {}
+    )

@@ -1,0 +1,136 @@
+"""The layers that compute float32. Images are NHWC, as in the integer `layers`."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from math import inf
+from typing import Literal
+
+import numpy as np
+from numpy.typing import NDArray
+
+from tinymlaas.compiler.layers import Layer
+from tinymlaas.compiler.strides import Shape
+
+Floats = NDArray[np.float32]
+Bounds = tuple[float, float]  # a fused activation: the least and the largest result
+UNBOUNDED: Bounds = (-inf, inf)
+
+
+class FloatLayer(Layer):
+    """A layer that computes float32."""
+
+
+@dataclass(frozen=True, eq=False)
+class ConvolutionF32(FloatLayer):
+    """A window of `weights` that slides over an image; `padding` is (top, left, bottom, right).
+
+    With `residual` the step's last input is added to the result, before the `bounds`.
+
+    With `scales`, one for each channel, the weights are int8 and the step's first two inputs come
+    from a `QuantizeRowsLayer`: TFLite's dynamic-range quantisation. A sum is multiplied by its
+    channel's scale and then by the input's if `in_turn`, else by their product.
+    """
+
+    input_shape: tuple[int, int, int, int]
+    output_shape: tuple[int, int, int, int]
+    weights: Floats | NDArray[np.int8]
+    bias: Floats
+    bounds: Bounds = UNBOUNDED
+    stride: tuple[int, int] = (1, 1)
+    dilation: tuple[int, int] = (1, 1)
+    padding: tuple[int, int, int, int] = (0, 0, 0, 0)
+    residual: bool = False
+    scales: Floats | None = None
+    in_turn: bool = False
+
+
+class ConvF32Layer(ConvolutionF32):
+    """CONV_2D, and FULLY_CONNECTED as images of one pixel: `weights` are OHWI."""
+
+
+class DepthwiseF32Layer(ConvolutionF32):
+    """DEPTHWISE_CONV_2D: `weights` are [1, H, W, C × M]."""
+
+
+@dataclass(frozen=True)
+class QuantizeRowsLayer(FloatLayer):
+    """Rounds each row to the 8-bit steps of its own range.
+
+    The outputs are the steps less their zero point, as int16, and the scale of each row.
+    """
+
+    rows: int
+    size: int
+    asymmetric: bool
+
+
+@dataclass(frozen=True)
+class PoolF32Layer(FloatLayer):
+    """AVERAGE_POOL_2D or MAX_POOL_2D; padding counts in neither."""
+
+    kind: Literal["average", "max"]
+    input_shape: tuple[int, int, int, int]
+    output_shape: tuple[int, int, int, int]
+    window: tuple[int, int]
+    stride: tuple[int, int]
+    padding: tuple[int, int, int, int]
+    bounds: Bounds = UNBOUNDED
+
+
+@dataclass(frozen=True)
+class BinaryF32Layer(FloatLayer):
+    """An operation on two tensors; `strides` are theirs over `shape`, 0 where broadcast."""
+
+    kind: str
+    shape: Shape
+    strides: tuple[Shape, Shape]
+    bounds: Bounds = UNBOUNDED
+
+
+@dataclass(frozen=True)
+class ActivationF32Layer(FloatLayer):
+    """A function of each element: `kind` is one of ``kernels/activation_f32.c.j2``."""
+
+    kind: str
+    size: int
+    parameters: tuple[float, ...] = ()
+    bounds: Bounds = UNBOUNDED
+
+
+@dataclass(frozen=True)
+class ReduceF32Layer(FloatLayer):
+    """MEAN and SUM: `kept` and `reduced` are (count, input element stride) of each dimension."""
+
+    kept: tuple[tuple[int, int], ...]
+    reduced: tuple[tuple[int, int], ...]
+    mean: bool
+
+
+@dataclass(frozen=True)
+class SoftmaxF32Layer(FloatLayer):
+    """SOFTMAX of `beta` times each of the rows of `size` elements."""
+
+    rows: int
+    size: int
+    beta: float
+
+
+@dataclass(frozen=True, eq=False)
+class RecurrentF32Layer(FloatLayer):
+    """One direction of an LSTM or GRU over inputs [steps, batch, depth].
+
+    The rows of both weights and biases are the gates in ONNX's order: input, output, forget, cell,
+    or update, reset, hidden. With `reset_after` a GRU's reset gate acts on the recurrent product.
+    The step's further inputs are the states at the start, its further outputs those at the end:
+    hidden, and an LSTM's cell. Only with `sequence` is the first output written: all hidden states.
+    """
+
+    kind: str  # "lstm" or "gru"
+    steps: int
+    batch: int
+    weights: tuple[Floats, Floats]  # of the input, and of the hidden state
+    biases: tuple[Floats, Floats]
+    backwards: bool = False
+    reset_after: bool = False
+    sequence: bool = True

@@ -1,0 +1,70 @@
+"""Gives a quantised ONNX model int8 inputs and outputs in place of the floats that it converts."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+import numpy as np
+import onnx
+from onnx import helper, numpy_helper
+
+from tinymlaas.compiler.graph import Affine
+from tinymlaas.compiler.onnx_reader.quantisation import rounding_of
+from tinymlaas.compiler.onnx_reader.reading import OnnxModel
+from tinymlaas.compiler.onnx_reader.translation import Translation
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.model import ModelFormat
+from tinymlaas.models.onnx.graph import real_inputs
+from tinymlaas.models.onnx.quantised import SCALE, ZERO_POINT
+from tinymlaas.models.summary import Inspected, inspect
+
+
+def with_integer_io(data: bytes, name: str, shapes: Mapping[str, tuple[int, ...]]) -> Inspected:
+    """Return the model with the same names and numbers; other inputs and outputs stay as they are.
+
+    Raises:
+        Rejection: the model is not accepted, or has nothing to change.
+    """
+    found = inspect(data, name, shapes)
+    if found.format is not ModelFormat.ONNX:
+        raise UsageError(
+            f"{name}: is no ONNX model; for TFLite, set the converter's inference_input_type and "
+            "inference_output_type"
+        )
+    model, read = onnx.load_from_string(found.model), OnnxModel(found.model)
+    graph, main = model.graph, read.read().main
+    uses = Translation(read.walk, [value.name for value in graph.output], integers=True)
+    ends = [(value, rounding_of(uses, value.name), True) for value in real_inputs(graph)]
+    steps = {o.outputs[0]: o.inputs[0] for o in main.operators if o.name == "DEQUANTIZE"}
+    for value, number in zip(graph.output, main.outputs, strict=True):
+        ends.append((value, main.tensors[steps[number]].affine if number in steps else None, False))
+    if not any(affine for _, affine, _ in ends):
+        raise UsageError(
+            f"{name}: no float input or output of it is quantised to 8 bits; "
+            "'tinymlaas quantize' makes an integer model of a float one"
+        )
+    for value, affine, given in ends:
+        if affine is not None:
+            _convert(graph, value, affine, [read.walk.fresh() for _ in range(3)], given=given)
+    del graph.value_info[:]
+    return inspect(model.SerializeToString(), name)
+
+
+def _convert(graph: Any, value: Any, affine: Affine, fresh: list[str], *, given: bool) -> None:
+    """Put the inverse of the model's own conversion beside it: the two cancel, and need no code."""
+    real, scale, zero = fresh
+    for names in (side for node in graph.node for side in (node.input, node.output)):
+        names[:] = [real if each == value.name else each for each in names]
+    graph.initializer.append(numpy_helper.from_array(np.array(affine.scale), scale))
+    graph.initializer.append(numpy_helper.from_array(np.array(affine.zero_point, np.int8), zero))
+    if given:
+        graph.node.insert(
+            0, helper.make_node("DequantizeLinear", [value.name, scale, zero], [real])
+        )
+    else:
+        graph.node.append(helper.make_node("QuantizeLinear", [real, scale, zero], [value.name]))
+    value.type.tensor_type.elem_type = onnx.TensorProto.INT8
+    note = graph.quantization_annotation.add(tensor_name=value.name).quant_parameter_tensor_names
+    note.add(key=SCALE, value=scale)
+    note.add(key=ZERO_POINT, value=zero)

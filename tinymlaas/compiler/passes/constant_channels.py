@@ -1,0 +1,124 @@
+"""Finds channels (of a value's last dimension) that hold the same constant at every position.
+
+A channel is constant if all weights that read unknown values are zero. At padded borders a
+convolution reads the zero point instead of the constant. So another constant than the zero point
+is passed on only if the result is the same at every position.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from math import prod
+
+import numpy as np
+from numpy.typing import NDArray
+
+from tinymlaas.compiler.arithmetic import requantize
+from tinymlaas.compiler.graph import Array
+from tinymlaas.compiler.layer_evaluation import combine
+from tinymlaas.compiler.layers import (
+    AddLayer,
+    ConvLayer,
+    DenseLayer,
+    DepthwiseLayer,
+    Layer,
+    LutLayer,
+    PoolLayer,
+    ReduceLayer,
+    ReshapeLayer,
+)
+from tinymlaas.compiler.special_kernels.fold import requantise
+from tinymlaas.compiler.steps import Program, Step
+from tinymlaas.contract.tensors import DType
+
+Mask = NDArray[np.bool_]
+Ints = NDArray[np.int64]
+
+
+@dataclass(frozen=True, eq=False)
+class Channels:
+    """`known` marks the constant channels, `value` is their constant (any int8 for the others)."""
+
+    known: Mask
+    value: Ints
+
+
+def foldable(layer: ConvLayer | DenseLayer, source: Channels) -> Mask:
+    """Return which input channels contribute the same to every output position."""
+    padded = isinstance(layer, ConvLayer) and any(layer.padding)
+    return source.known & (not padded or source.value == layer.quant.input_zero_point)
+
+
+def bias_with(layer: ConvLayer | DenseLayer, source: Channels, which: Mask) -> Array:
+    """Return the bias plus what the constant input channels `which` add to each accumulator."""
+    steps = np.where(which, source.value - layer.quant.input_zero_point, 0)
+    sums = (layer.weights * steps).reshape(len(layer.weights), -1).sum(axis=1)
+    return np.asarray(layer.bias + sums).astype(np.int32)  # wraps, as on the device
+
+
+def analyse(program: Program) -> dict[int, Channels]:
+    """Return the constant channels of every value."""
+    found = {
+        number: Channels(np.zeros(value.depth, np.bool_), np.zeros(value.depth, np.int64))
+        for number, value in program.values.items()
+    }
+    for step in program.steps:
+        # A variable may be assigned more than once.
+        if by_channels(program, step) and not program.values[step.outputs[0]].persistent:
+            depth = program.values[step.outputs[0]].depth
+            found[step.outputs[0]] = _forward(step.layer, depth, *(found[n] for n in step.inputs))
+    return found
+
+
+def by_channels(program: Program, step: Step) -> bool:
+    """Return whether channels can be followed through `step`, and be dropped from it."""
+    if not step.inputs:
+        return False
+    source, target = program.values[step.inputs[0]], program.values[step.outputs[0]]
+    match layer := step.layer:
+        case ConvLayer() | DenseLayer():  # not in groups, and not of a flattened image
+            return (layer.weights.shape[-1], len(layer.weights)) == (source.depth, target.depth)
+        case ReduceLayer(dtype=DType.INT8):  # over other axes than that of the channels
+            return layer.kept[-1:] == ((target.depth, 1),) and source.depth == target.depth
+        case ReshapeLayer():  # its last dimension repeats the input's channels
+            return target.depth % source.depth == 0
+    return isinstance(layer, DepthwiseLayer | AddLayer | PoolLayer | LutLayer)
+
+
+def _forward(layer: Layer, depth: int, source: Channels, *others: Channels) -> Channels:
+    known, value = source.known, source.value
+    match layer:
+        case ConvLayer() | DenseLayer():
+            fold = foldable(layer, source)
+            known = np.asarray(~np.where(fold, 0, layer.weights).reshape(depth, -1).any(axis=1))
+            value = requantise(bias_with(layer, source, fold), layer.quant)
+        case DepthwiseLayer():
+            times = depth // len(known)
+            steps = np.repeat(value, times) - layer.quant.input_zero_point
+            held = requantise(layer.bias + _border_sums(layer) * steps, layer.quant)
+            known = np.repeat(known, times) | ~layer.weights.any(axis=(0, 1, 2))
+            known, value = known & (held == held[0]).all(axis=0), held[0]
+        case AddLayer():
+            known, value = known & others[0].known, combine(layer, value, others[0].value)
+        case PoolLayer():
+            value = np.clip(value, layer.activation_min, layer.activation_max)
+        case ReduceLayer():
+            sums = (value - layer.input_zero_point) * prod(n for n, _ in layer.reduced)
+            scaled = requantize(sums, layer.multiplier, layer.shift)
+            value = np.clip(scaled + layer.output_zero_point, -128, 127)
+        case LutLayer():
+            value = layer.table[value + 128].astype(np.int64)
+        case ReshapeLayer():
+            known, value = np.resize(known, depth), np.resize(value, depth)
+    return Channels(known, value)
+
+
+def _border_sums(layer: DepthwiseLayer) -> Ints:
+    """Return [kind of output position, channel]: the sum of the weights inside the image."""
+    inside = []  # for both axes: [kind of position, tap]
+    for axis in (0, 1):
+        starts = np.arange(layer.output_shape[1 + axis]) * layer.stride[axis] - layer.padding[axis]
+        taps = starts[:, None] + np.arange(layer.weights.shape[1 + axis]) * layer.dilation[axis]
+        inside.append(np.unique((taps >= 0) & (taps < layer.input_shape[1 + axis]), axis=0))
+    sums: Ints = np.einsum("iy,jx,yxc->ijc", *inside, layer.weights[0].astype(np.int64))
+    return sums.reshape(-1, sums.shape[-1])

@@ -1,0 +1,133 @@
+"""Drops channels that need not be computed: constant ones, and those that are never read.
+
+A constant channel is added to the bias of the layer that reads it, exactly. It stays if a reader
+needs it: a padded layer, which reads the zero point at borders, a softmax, an output of the model.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import numpy as np
+
+from tinymlaas.compiler.layers import (
+    AddLayer,
+    ConvLayer,
+    DenseLayer,
+    DepthwiseLayer,
+    Layer,
+    LutLayer,
+    PoolLayer,
+    ReduceLayer,
+    Requantisation,
+    ReshapeLayer,
+)
+from tinymlaas.compiler.passes.constant_channels import (
+    Channels,
+    Mask,
+    analyse,
+    bias_with,
+    by_channels,
+    foldable,
+)
+from tinymlaas.compiler.steps import Program, Step, Value
+
+
+def drop_dead_channels(program: Program) -> Program:
+    """Return the same computation without the channels that are not needed."""
+    known = analyse(program)
+    keep = _needed(program, known)
+    if all(mask.all() for mask in keep.values()):
+        return program
+    values = {n: _slice_value(v, keep[n]) for n, v in program.values.items()}
+    steps = tuple(replace(step, layer=_slice(step, known, keep)) for step in program.steps)
+    return replace(program, values=values, steps=steps)
+
+
+def _needed(program: Program, known: dict[int, Channels]) -> dict[int, Mask]:
+    """Return for each value the channels that must be computed."""
+    need: dict[int, Mask] = {}
+    for number, value in program.values.items():
+        fixed = number in program.inputs or number in program.outputs or value.persistent
+        need[number] = np.full(value.depth, fixed)
+    before = -1
+    while (now := sum(int(mask.sum()) for mask in need.values())) != before:
+        before = now
+        for step in reversed(program.steps):
+            for number in step.outputs:
+                if not need[number].any():
+                    need[number][0] = True  # a tensor needs at least one element
+            _read(step, program, known, need)
+    return need
+
+
+def _read(step: Step, program: Program, known: dict[int, Channels], need: dict[int, Mask]) -> None:
+    """Mark the input channels that `step` needs for the needed channels of its output.
+
+    Layers that work channel by channel need the same channels of both, so marks go both ways.
+    """
+    layer, keep = step.layer, need[step.outputs[0]]
+    if not by_channels(program, step):
+        for number in (*step.inputs, *step.outputs):
+            need[number][:] = True
+        return
+    source = need[step.inputs[0]]
+    match layer:
+        case ConvLayer() | DenseLayer():
+            read = layer.weights[keep].reshape(-1, len(source)).any(axis=0)
+            source |= read & ~foldable(layer, known[step.inputs[0]])
+            if program.values[step.inputs[0]].data is not None and not source.any():
+                source[0] = True  # a constant too needs at least one element
+        case DepthwiseLayer():
+            source |= keep.reshape(len(source), -1).any(axis=1)
+            keep[:] = np.repeat(source, len(keep) // len(source))
+        case _:
+            # After a reshape a channel has several positions. Either all of them stay or none.
+            for number in step.inputs:
+                need[number] |= keep.reshape(-1, len(source)).any(axis=0)
+                keep |= np.resize(need[number], len(keep))
+
+
+def _slice_value(value: Value, keep: Mask) -> Value:
+    if keep.all() or not value.shape:
+        return value
+    data = None if value.data is None else np.ascontiguousarray(value.data[..., keep])
+    shape, left = (*value.shape[:-1], int(keep.sum())), tuple(np.flatnonzero(keep).tolist())
+    return replace(value, shape=shape, data=data, channels=left)
+
+
+def _slice(step: Step, known: dict[int, Channels], keep: dict[int, Mask]) -> Layer:
+    layer, out = step.layer, keep[step.outputs[0]]
+    source = keep[step.inputs[0]] if step.inputs else out
+    if out.all() and source.all():
+        return layer
+    count = int(out.sum())
+    if isinstance(layer, ConvLayer | DepthwiseLayer | PoolLayer):
+        layer = replace(layer, input_shape=(*layer.input_shape[:3], int(source.sum())))
+        layer = replace(layer, output_shape=(*layer.output_shape[:3], count))
+    match layer:
+        case ConvLayer() | DenseLayer():
+            channels = known[step.inputs[0]]
+            bias = bias_with(layer, channels, channels.known & ~source)[out]
+            weights = np.ascontiguousarray(layer.weights[out][..., source])
+            layer = replace(layer, weights=weights, bias=bias, quant=_quant(layer.quant, out))
+        case DepthwiseLayer():
+            weights, bias = np.ascontiguousarray(layer.weights[..., out]), layer.bias[out]
+            layer = replace(layer, weights=weights, bias=bias, quant=_quant(layer.quant, out))
+        case ReduceLayer():
+            kept, reduced = (
+                tuple((n, stride // len(out) * count) for n, stride in dimensions)
+                for dimensions in (layer.kept[:-1], layer.reduced)
+            )
+            layer = replace(layer, kept=(*kept, (count, 1)), reduced=reduced)
+        case AddLayer() | LutLayer():
+            layer = replace(layer, size=layer.size // len(out) * count)
+        case ReshapeLayer():
+            layer = replace(layer, nbytes=layer.nbytes // len(out) * count)
+    return layer
+
+
+def _quant(quant: Requantisation, keep: Mask) -> Requantisation:
+    if len(quant.multipliers) == 1:
+        return quant
+    return replace(quant, multipliers=quant.multipliers[keep], shifts=quant.shifts[keep])

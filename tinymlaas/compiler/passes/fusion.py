@@ -1,0 +1,165 @@
+"""Merges steps into their neighbours: padding, clamps, tables, and sums of branches."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+import numpy as np
+
+from tinymlaas.compiler.float_layers import (
+    UNBOUNDED,
+    ActivationF32Layer,
+    BinaryF32Layer,
+    ConvF32Layer,
+    ConvolutionF32,
+    PoolF32Layer,
+)
+from tinymlaas.compiler.layer_evaluation import combine
+from tinymlaas.compiler.layers import (
+    AddLayer,
+    Convolution,
+    ConvS16Layer,
+    DenseLayer,
+    DepthwiseS16Layer,
+    ElementwiseLayer,
+    Layer,
+    LutLayer,
+    MoveLayer,
+    PoolLayer,
+    ReshapeLayer,
+    TransposeConvLayer,
+)
+from tinymlaas.compiler.lookup_tables import EVERY_INT8
+from tinymlaas.compiler.steps import Program, Step
+from tinymlaas.contract.tensors import DType
+
+_RANGED = (AddLayer, ElementwiseLayer, PoolLayer)
+_UNCLAMPED = ("minimum", "maximum")  # their C has no clamp
+_Padding = Convolution | ConvS16Layer | DepthwiseS16Layer | ConvolutionF32
+_WEIGHTED = (Convolution, DenseLayer, TransposeConvLayer)
+_Bounded = ActivationF32Layer | BinaryF32Layer | ConvolutionF32 | PoolF32Layer
+
+
+def drop_unread(program: Program) -> Program:
+    """Remove steps whose results are never read."""
+    wanted = set(program.outputs)
+    kept: list[Step] = []
+    for step in reversed(program.steps):
+        if any(n in wanted or program.values[n].persistent for n in step.outputs):
+            kept.append(step)
+            wanted.update(step.inputs)
+    return replace(program, steps=tuple(reversed(kept)))
+
+
+def fuse_padding(program: Program) -> Program:
+    """Merge a PAD into the convolution after it if it pads with the input's zero point."""
+    return drop_unread(program.rewritten(partial(_with_padding, program)))
+
+
+def _with_padding(program: Program, step: Step) -> Step | None:
+    layer = step.layer
+    if not isinstance(layer, _Padding) or not (pad := program.writer(step.inputs[0])):
+        return None
+    zero = layer.quant.input_zero_point % 256 if isinstance(layer, Convolution) else 0
+    if not isinstance(pad.layer, MoveLayer) or pad.layer.fill != zero:  # only a PAD has a fill
+        return None
+    (region,), outer = pad.layer.regions, program.values[step.inputs[0]].shape
+    if outer != layer.input_shape or (region.counts[0], region.counts[3]) != (outer[0], outer[3]):
+        return None
+    batch, height, width, depth = region.counts
+    top, left = divmod(region.target_offset // depth, outer[2])
+    bottom, right = outer[1] - height - top, outer[2] - width - left
+    own = layer.padding
+    padding = (own[0] + top, own[1] + left, own[2] + bottom, own[3] + right)
+    layer = replace(layer, input_shape=(batch, height, width, depth), padding=padding)
+    return replace(step, layer=layer, inputs=pad.inputs)
+
+
+def fuse_activations(program: Program) -> Program:
+    """Merge a table into the step before it: a clamp into any layer, any table into a table."""
+    return _fuse(program, _with_table).rewritten(_identity)
+
+
+def fuse_floats(program: Program) -> Program:
+    """Merge a clamp or a sum of two branches into the float step that computes its operand."""
+    return _fuse(program, _with_float)
+
+
+def _fuse(program: Program, join: Callable[[Layer, Layer], Layer | None]) -> Program:
+    """Merge pairs of steps if `join` has a layer for both, and only the second reads the first.
+
+    The merged step runs where the second did, since steps in between may compute its other inputs.
+    """
+    private = program.read_once()
+    steps = dict(enumerate(program.steps))
+    writers: dict[int, int] = {}
+    for index, step in enumerate(program.steps):
+        for before in sorted((writers[n] for n in step.inputs if n in writers), reverse=True):
+            if layer := join(steps[before].layer, step.layer):
+                first = steps.pop(before)
+                others = (n for n in step.inputs if n not in first.outputs)
+                steps[index] = Step(layer, (*first.inputs, *others), step.outputs, first.origin)
+                break
+        writers.update(dict.fromkeys(private.intersection(step.outputs), index))
+    return replace(program, steps=tuple(steps.values()))
+
+
+def _with_float(first: Layer, second: Layer) -> Layer | None:
+    if not isinstance(first, _Bounded) or first.bounds != UNBOUNDED:
+        return None
+    match first, second:
+        case _, ActivationF32Layer(kind="clamp", bounds=bounds):
+            return replace(first, bounds=bounds)
+        case ConvF32Layer(residual=False, scales=None) as conv, BinaryF32Layer(kind="add") as add:
+            if add.strides[0] == add.strides[1]:
+                return replace(conv, bounds=add.bounds, residual=True)
+    return None
+
+
+def _with_table(first: Layer, second: Layer) -> Layer | None:
+    if not isinstance(second, LutLayer):
+        return None
+    if isinstance(first, LutLayer):
+        return replace(first, table=second.table[first.table.astype(np.int64) + 128])
+    if isinstance(first, _WEIGHTED) and (quant := _clamped(first.quant, second)):
+        return replace(first, quant=quant)
+    clamps = isinstance(first, _RANGED) and first.kind not in _UNCLAMPED
+    return _clamped(first, second) if clamps else None
+
+
+def _clamped(ranged: Any, lut: LutLayer) -> Any:
+    """Return `ranged` with a narrower activation if the table is a clamp of it, else None."""
+    reached = np.arange(ranged.activation_min, ranged.activation_max + 1)
+    values = lut.table[reached + 128]
+    low, high = int(values.min()), int(values.max())
+    clamps = (values == np.clip(reached, low, high)).all()
+    return replace(ranged, activation_min=low, activation_max=high) if clamps else None
+
+
+def _identity(step: Step) -> Step | None:
+    """Replace a table that changes nothing by a reshape, which needs no code."""
+    if isinstance(step.layer, LutLayer) and (step.layer.table == EVERY_INT8).all():
+        return replace(step, layer=ReshapeLayer(step.layer.size))
+    return None
+
+
+def fold_scalars(program: Program) -> Program:
+    """Replace an operation by a table if all elements of one operand are the same constant."""
+    return program.rewritten(partial(_scalar_table, program))
+
+
+def _scalar_table(program: Program, step: Step) -> Step | None:
+    layer, target = step.layer, program.values[step.outputs[0]]
+    if not isinstance(layer, AddLayer | ElementwiseLayer) or target.dtype is not DType.INT8:
+        return None
+    for position in (0, 1):
+        data, other = program.values[step.inputs[position]].data, step.inputs[1 - position]
+        fits = program.values[other].nbytes == target.nbytes > 256  # else the table is larger
+        if data is not None and fits and len(held := np.unique(data)) == 1:
+            operands = (EVERY_INT8, held) if position else (held, EVERY_INT8)
+            table = combine(layer, *operands).astype(np.int8)
+            return replace(step, layer=LutLayer(target.nbytes, table), inputs=(other,))
+    return None

@@ -1,0 +1,36 @@
+"""Replaces layers by a cheaper kind of layer that computes the same sums."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import numpy as np
+
+from tinymlaas.compiler.layers import (
+    ConvLayer,
+    ConvS16Layer,
+    DepthwiseLayer,
+    DepthwiseS16Layer,
+    Layer,
+)
+from tinymlaas.compiler.steps import Program, Step
+
+
+def special_cases(program: Program) -> Program:
+    """Return `program` with all such layers replaced."""
+    return program.rewritten(_rewritten)
+
+
+def _rewritten(step: Step) -> Step | None:
+    kind: type[Layer]
+    match layer := step.layer:
+        # One input channel, which every output channel reads: a plain convolution.
+        case DepthwiseLayer() | DepthwiseS16Layer() if layer.input_shape[3] == 1:
+            kind = ConvLayer if isinstance(layer, DepthwiseLayer) else ConvS16Layer
+        # As many groups as input channels: depthwise.
+        case ConvLayer() if layer.weights.shape[3] == 1 and layer.input_shape[3] > 1:
+            kind = DepthwiseLayer
+        case _:
+            return None
+    turned = np.ascontiguousarray(layer.weights.swapaxes(0, 3))
+    return replace(step, layer=kind(**vars(layer) | {"weights": turned}))

@@ -1,0 +1,42 @@
+"""Lists the passes in the order in which they run, each under the option that switches it off."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+
+from tinymlaas.compiler.compiler_options import Switches
+from tinymlaas.compiler.float_layers import ConvF32Layer
+from tinymlaas.compiler.passes.dead_channels import drop_dead_channels
+from tinymlaas.compiler.passes.fusion import (
+    drop_unread,
+    fold_scalars,
+    fuse_activations,
+    fuse_floats,
+    fuse_padding,
+)
+from tinymlaas.compiler.passes.special_cases import special_cases
+from tinymlaas.compiler.passes.transposes import fold_transposes
+from tinymlaas.compiler.steps import Program
+
+PASSES: tuple[tuple[str, Callable[[Program], Program]], ...] = (
+    ("constant-folding", fold_scalars),
+    ("constant-folding", fold_transposes),
+    ("constant-folding", partial(fold_transposes, kind=ConvF32Layer)),
+    ("pad-fusion", fuse_padding),
+    ("activation-fusion", fuse_activations),
+    ("activation-fusion", fuse_floats),
+    ("special-cases", special_cases),
+    ("dead-channels", drop_dead_channels),
+)
+# These remove int8 tensors, or parts of them. No pass changes an integer result.
+_HIDING = (fold_transposes, fuse_padding, fuse_activations, drop_dead_channels)
+
+
+def optimise(program: Program, switches: Switches) -> Program:
+    """Return `program` after all passes that are switched on."""
+    program = drop_unread(program)
+    for option, apply in PASSES:
+        if switches.on(option) and not (switches.stepwise and apply in _HIDING):
+            program = apply(program)
+    return program

@@ -1,0 +1,58 @@
+"""Lets a dense layer read a tensor before it is transposed, with its weights in that order.
+
+ONNX flattens images channel by channel, while they are stored pixel by pixel.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from math import prod
+
+import numpy as np
+
+from tinymlaas.compiler.float_layers import ConvF32Layer
+from tinymlaas.compiler.graph import Array
+from tinymlaas.compiler.layer_evaluation import evaluate
+from tinymlaas.compiler.layers import DenseLayer, MoveLayer, ReshapeLayer
+from tinymlaas.compiler.passes.fusion import drop_unread
+from tinymlaas.compiler.steps import Program, Step
+
+
+def fold_transposes(
+    program: Program, kind: type[DenseLayer | ConvF32Layer] = DenseLayer
+) -> Program:
+    """Return `program` without the transposes whose rows only dense layers of `kind` read."""
+    values, steps = dict(program.values), list[Step]()
+    writers = {number: step for step in program.steps for number in step.outputs}
+    for step in program.steps:
+        steps.append(step)
+        layer = step.layer
+        if not isinstance(layer, kind):
+            continue
+        move = writers.get(step.inputs[0])
+        while move and isinstance(move.layer, ReshapeLayer):
+            move = None if values[move.inputs[0]].persistent else writers.get(move.inputs[0])
+        order = _order(program, move, layer.weights.shape[-1]) if move else None
+        if move is None or order is None:
+            continue
+        flat = max(values) + 1
+        values[flat] = replace(values[step.inputs[0]], source=None)
+        weights: Array = np.ascontiguousarray(layer.weights[..., np.argsort(order)])
+        steps[-1:] = [
+            Step(ReshapeLayer(values[flat].nbytes), move.inputs, (flat,), move.origin),
+            replace(step, layer=replace(layer, weights=weights), inputs=(flat, *step.inputs[1:])),
+        ]
+    return drop_unread(replace(program, values=values, steps=tuple(steps)))
+
+
+def _order(program: Program, step: Step, depth: int) -> Array | None:
+    """Return where each element of a row comes from, if `step` only shuffles all rows alike."""
+    move = step.layer
+    if not isinstance(move, MoveLayer) or move.fill is not None or len(step.inputs) != 1:
+        return None
+    if prod(program.values[step.inputs[0]].shape) != move.size:
+        return None
+    places = np.asarray(evaluate(replace(move, itemsize=8), [np.arange(move.size, dtype=np.int64)]))
+    rows: Array = places.reshape(-1, depth) - np.arange(0, move.size, depth)[:, None]
+    alike = (rows == rows[0]).all() and (np.sort(rows[0]) == np.arange(depth)).all()
+    return rows[0] if alike else None

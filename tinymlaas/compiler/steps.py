@@ -1,0 +1,100 @@
+"""The lowered model: values in the arena or in flash, and the steps that compute them."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, replace
+from math import prod
+
+from tinymlaas.compiler.graph import Array, Source
+from tinymlaas.compiler.layers import Layer, ReshapeLayer
+from tinymlaas.contract.tensors import DType
+
+
+@dataclass(frozen=True, eq=False)
+class Value:
+    """One tensor. A constant has `data`; one that persists between runs has `initial` content.
+
+    If channels of the model's tensor were dropped, `channels` are the numbers of those left.
+    """
+
+    name: str
+    shape: tuple[int, ...]
+    dtype: DType
+    data: Array | None = None
+    initial: Array | None = None
+    channels: tuple[int, ...] = ()
+    source: Source | None = None
+
+    @property
+    def persistent(self) -> bool:
+        """True if it keeps its content between runs."""
+        return self.initial is not None
+
+    @property
+    def depth(self) -> int:
+        """The number of channels: the size of the last dimension."""
+        return self.shape[-1] if self.shape else 1
+
+    @property
+    def nbytes(self) -> int:
+        """Bytes of the whole tensor."""
+        return prod(self.shape) * self.dtype.itemsize
+
+
+@dataclass(frozen=True, eq=False)
+class Step:
+    """One layer applied to values. `origin` names the operator that it came from."""
+
+    layer: Layer
+    inputs: tuple[int, ...]
+    outputs: tuple[int, ...]
+    origin: str
+
+
+@dataclass(frozen=True, eq=False)
+class Program:
+    """Steps in the order they run. `inputs` and `outputs` are the model's own tensors."""
+
+    values: Mapping[int, Value]
+    steps: tuple[Step, ...]
+    inputs: tuple[int, ...]
+    outputs: tuple[int, ...]
+
+    def writer(self, number: int) -> Step | None:
+        """Return the step that writes value `number`, or None for inputs and constants."""
+        return next((step for step in self.steps if number in step.outputs), None)
+
+    def rewritten(self, rule: Callable[[Step], Step | None]) -> Program:
+        """Return the program with each step replaced for which `rule` has another."""
+        return replace(self, steps=tuple(rule(step) or step for step in self.steps))
+
+    def read_once(self) -> set[int]:
+        """Return the values that one input of one step reads, and nothing else needs."""
+        reads = Counter(number for step in self.steps for number in step.inputs)
+        once = {n for n, count in reads.items() if count == 1 and not self.values[n].persistent}
+        return once - set(self.outputs)
+
+    def with_outputs_apart(self) -> Program:
+        """Return the program with copies of outputs that are constants, inputs or other outputs."""
+        same = {s.outputs[0]: s.inputs[0] for s in self.steps if isinstance(s.layer, ReshapeLayer)}
+        values, taken, shared = self.values, set(self.inputs), []
+        for position, number in enumerate(self.outputs):
+            root = number
+            while root in same and not values[root].persistent:
+                root = same[root]
+            if root in taken or values[number].data is not None:
+                shared.append(position)
+            taken.add(root)
+        return self.with_copies(shared)
+
+    def with_copies(self, positions: Iterable[int]) -> Program:
+        """Return the program with one more step for each of these outputs, which copies it."""
+        values, steps, outputs = dict(self.values), list(self.steps), list(self.outputs)
+        for copy, position in enumerate(positions, max(values, default=0) + 1):
+            number, outputs[position] = outputs[position], copy
+            values[copy] = replace(values[number], data=None, source=None)
+            layer = ReshapeLayer(values[copy].nbytes, apart=True)
+            steps.append(Step(layer, (number,), (copy,), "copy"))
+        return Program(values, tuple(steps), self.inputs, tuple(outputs))

@@ -1,0 +1,16 @@
+"""Runs a device server: ``python -m tinymlaas.devices``."""
+
+import sys
+
+from tinymlaas.system import extras, startup
+
+if __name__ == "__main__":
+    try:
+        with startup.importing():
+            from tinymlaas.farm.device_server import main
+    except ModuleNotFoundError as error:
+        if extras.missing(error) is None:
+            raise
+        print(f"error: {error.name} is not installed: {extras.command('devices')}", file=sys.stderr)
+        raise SystemExit(2) from None
+    raise SystemExit(main())

@@ -1,0 +1,85 @@
+"""Encodes a new image as a delta: its differences from the image that a device runs.
+
+The device reads them with `tinymlaas/devices/agent/delta.c`. The encoder is LZMA's range coder (7-zip's lzma
+specification), without its first byte.
+"""
+
+from __future__ import annotations
+
+import struct
+
+CONTENT_FORMAT = 65042
+"""The CoAP content format of a delta, from the range for experimental use."""
+
+_TOP, _SHIFT, _HALF = 1 << 24, 5, 1024
+
+
+class _Encoder:
+    """Writes bits, each with the probability that it is 0, in 2048ths."""
+
+    def __init__(self) -> None:
+        self.written = bytearray()
+        self.chances = [_HALF] * 10
+        self._low, self._range = 0, 0xFFFFFFFF
+        self._held, self._pending = 0, 1  # a byte, and how many follow it, that a carry may change
+
+    def bit(self, context: int, bit: int) -> None:
+        chance = self.chances[context]
+        bound = (self._range >> 11) * chance
+        if bit:
+            self._low += bound
+            self._range -= bound
+            self.chances[context] -= chance >> _SHIFT
+        else:
+            self._range = bound
+            self.chances[context] += (2 * _HALF - chance) >> _SHIFT
+        if self._range < _TOP:
+            self._range <<= 8
+            self._shift()
+
+    def plain(self, bit: int) -> None:
+        bound = self._range >> 1
+        if bit:
+            self._low += bound
+            self._range -= bound
+        else:
+            self._range = bound
+        if self._range < _TOP:
+            self._range <<= 8
+            self._shift()
+
+    def _shift(self) -> None:
+        if self._low < 0xFF000000 or self._low > 0xFFFFFFFF:
+            carry = self._low >> 32
+            for _ in range(self._pending):
+                self.written.append((self._held + carry) & 0xFF)
+                self._held = 0xFF
+            self._pending = 0
+            self._held = self._low >> 24 & 0xFF
+        self._pending += 1
+        self._low = (self._low & 0x00FFFFFF) << 8
+
+    def end(self) -> bytes:
+        for _ in range(5):
+            self._shift()
+        return bytes(self.written[1:])  # the first byte is always 0
+
+
+def encode(old: bytes, new: bytes, version: int) -> bytes:
+    """Return the delta from the image `old`, which has that `version`, to `new`."""
+    coder, history = _Encoder(), 0
+    for place, byte in enumerate(new):
+        difference = byte - (old[place] if place < len(old) else 0) & 0xFF
+        differs = int(difference != 0)
+        coder.bit(history & 7, differs)
+        history = history << 1 | differs
+        if not differs:
+            continue
+        small = difference in (1, 0xFF)
+        coder.bit(8, int(small))
+        if small:
+            coder.bit(9, int(difference == 0xFF))
+        else:
+            for shift in range(7, -1, -1):
+                coder.plain(difference >> shift & 1)
+    return struct.pack("<II", version, len(new)) + coder.end()

@@ -1,0 +1,63 @@
+"""Writes the agent's sources into a folder for a firmware."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from pathlib import Path
+
+from tinymlaas.contract.device import Core, FloatAbi, Fpu, Mve
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.devices.simulation import AGENT, digits_of
+from tinymlaas.module.archive_layout import write_new
+from tinymlaas.signing.keys import PublicKey
+from tinymlaas.targets import catalog
+
+_KEYS = """\
+/* The keys whose modules this device takes: x and y of each. */
+#include <stdint.h>
+
+static const uint8_t tinymlaas_trusted[][64] = {{
+{rows}}};
+"""
+
+
+def export(folder: Path, board: str | None, trusted: Sequence[PublicKey]) -> list[str]:
+    """Write agent, port and build file into the new `folder`; return the paths of the files.
+
+    Raises:
+        UsageError: the agent cannot run on the board, or `folder` holds something.
+    """
+    files = {path.name: path.read_bytes() for path in sorted(AGENT.glob("*.*")) if path.is_file()}
+    files["CMakeLists.txt"] = (AGENT / "port" / "CMakeLists.txt").read_bytes()
+    files["keys.h"] = _trusted(trusted).encode()
+    port = (AGENT / "port" / "port.c").read_text(encoding="utf-8")
+    for name, value in _facts(board).items() if board else ():
+        port = re.sub(rf"\.{name} = .*", f".{name} = {value},", port)
+    files["port.c"] = port.encode()
+    write_new(files, folder)
+    return sorted(files)
+
+
+def _facts(board: str) -> dict[str, object]:
+    device = catalog.get(board)
+    if device.core in (Core.AVR, Core.MSP430):
+        raise UsageError(f"the agent needs a 32-bit core, and {device.name} has {device.core}")
+    return {
+        "board": f'"{device.name}"',
+        "core": f'"{device.core.value}"',
+        "fpu": tuple(Fpu).index(device.fpu),
+        "mve": tuple(Mve).index(device.mve),
+        "dsp": int(device.dsp),
+        "float_abi": tuple(FloatAbi).index(device.float_abi),
+    }
+
+
+def _trusted(keys: Sequence[PublicKey]) -> str:
+    rows = []
+    for key in keys:
+        digits = digits_of(key)
+        numbers = [f"0x{digits[i : i + 2]}" for i in range(0, 128, 2)]
+        lines = [", ".join(numbers[i : i + 16]) for i in range(0, 64, 16)]
+        rows.append("    {" + ",\n     ".join(lines) + "},\n")
+    return _KEYS.format(rows="".join(rows))

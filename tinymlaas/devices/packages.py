@@ -1,0 +1,59 @@
+"""Chooses what to send to a device: the whole image, or a delta where that is smaller."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from dataclasses import dataclass
+
+from tinymlaas.contract.fleet import RolloutImage
+from tinymlaas.devices import delta
+from tinymlaas.devices.lwm2m import OPAQUE
+from tinymlaas.storage.fleet_store import FleetStore
+from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound
+from tinymlaas.system.recent_values import RecentValues
+
+_WORTHWHILE = 0.9  # of the image's size
+_KEPT_BYTES = 64 << 20
+
+
+@dataclass(frozen=True)
+class Package:
+    """Bytes for object 9, and their CoAP content format."""
+
+    data: bytes
+    content_format: int = OPAQUE
+
+    @property
+    def is_delta(self) -> bool:
+        """Whether it needs the image that the device runs."""
+        return self.content_format == delta.CONTENT_FORMAT
+
+
+class Packages:
+    """Makes each package once for all devices that need it."""
+
+    def __init__(self, store: FleetStore) -> None:
+        """Read images from `store`."""
+        self._store = store
+        self._making = asyncio.Lock()
+        self._made: RecentValues[tuple[str, str], Package] = RecentValues(_KEPT_BYTES)
+
+    async def get(self, image: RolloutImage, base: RolloutImage | None, version: int) -> Package:
+        """Return `image` for a device that runs `base` as `version`. Raises StoreError."""
+        key = (image.digest, base.digest if base else "")
+        async with self._making:
+            found = self._made.get(key)
+            if found is None:
+                found = await asyncio.to_thread(self._make, *key, version)
+                self._made.put(key, found, len(found.data))
+            return found
+
+    def _make(self, digest: str, base: str, version: int) -> Package:
+        data = self._store.image(digest)
+        if base:
+            with contextlib.suppress(ObjectNotFound, ObjectDamaged):
+                made = delta.encode(self._store.image(base), data, version)
+                if len(made) < _WORTHWHILE * len(data):
+                    return Package(made, delta.CONTENT_FORMAT)
+        return Package(data)

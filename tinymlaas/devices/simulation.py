@@ -1,0 +1,122 @@
+"""Simulates devices on this machine, by compiling and running the agent's own C code."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shutil
+import socket
+import subprocess
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from urllib.parse import urlsplit
+
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.serialization import load_pem_public_key
+
+from tinymlaas.contract.errors import Failure, UsageError
+from tinymlaas.settings import COAP_PORT, DEVICES_URL_VARIABLE
+from tinymlaas.signing.keys import PublicKey
+
+AGENT = Path(__file__).parent / "agent"
+
+
+@dataclass(frozen=True)
+class Devices:
+    """Devices to simulate. They lose the share `loss` of their datagrams, each way."""
+
+    server: tuple[str, int]
+    count: int
+    first: int = 1
+    loss: float = 0.0
+    lifetime: int = 120
+
+    @property
+    def names(self) -> list[str]:
+        """Their endpoint names."""
+        return [f"sim-{number}" for number in range(self.first, self.first + self.count)]
+
+    def command(self, program: Path, flash: Path, key: PublicKey) -> list[str]:
+        """Return the command that runs them, with their flash in the folder `flash`."""
+        numbers = (self.count, self.first, round(self.loss * 1000), self.lifetime)
+        return [str(each) for each in (program, flash, digits_of(key), *self.server, *numbers)]
+
+
+def compiled(folder: Path) -> Path:
+    """Compile the simulator into `folder`; return the program.
+
+    Raises:
+        Failure: there is no gcc, or it fails.
+    """
+    gcc, program = shutil.which("gcc"), folder / "simulator"
+    if gcc is None:
+        raise Failure("devices are simulated with gcc: apt-get install gcc libc6-dev")
+    sources = map(str, (AGENT / "posix" / "simulator.c", *sorted(AGENT.glob("*.c"))))
+    command = [gcc, "-std=gnu11", "-O2", f"-I{AGENT}", *sources, "-o", str(program)]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    if done.returncode != 0:
+        raise Failure(f"gcc cannot compile the simulator: {done.stderr.strip().splitlines()[0]}")
+    return program
+
+
+def digits_of(key: PublicKey) -> str:
+    """Return a key as the agent has it: x and y, in hexadecimal digits."""
+    found = load_pem_public_key(key.pem)
+    assert isinstance(found, ec.EllipticCurvePublicKey)  # noqa: S101 - `PublicKey` has no other
+    numbers = found.public_numbers()
+    return f"{numbers.x:064x}{numbers.y:064x}"
+
+
+def address_of(server: str | None) -> tuple[str, int]:
+    """Return the address of ``HOST:PORT`` or a CoAP URL; by default that of the farm's server.
+
+    Raises:
+        UsageError: it is malformed, or there is no such host.
+    """
+    given = server or os.environ.get(DEVICES_URL_VARIABLE) or "127.0.0.1"
+    try:
+        url = urlsplit(given if "//" in given else f"coap://{given}")
+        if url.scheme != "coap":
+            raise UsageError("simulated devices speak plain CoAP: give a coap:// address")
+        port = url.port or COAP_PORT
+        found = socket.getaddrinfo(url.hostname or "?", port, type=socket.SOCK_DGRAM)
+    except (ValueError, OSError) as error:
+        raise UsageError(f"{given[:80]!a} is no HOST:PORT of a device server: {error}") from None
+    return str(min(found)[4][0]), port  # IPv4 first, as the server listens by default
+
+
+def run(devices: Devices, key: PublicKey, folder: Path | None, say: Callable[[str], None]) -> None:
+    """Run devices that trust `key` until stopped; `say` gets a line when one changes its module.
+
+    Raises:
+        UsageError: `folder` cannot be used.
+        Failure: the simulator cannot be compiled, or ends.
+    """
+    with TemporaryDirectory() as made, _flash(folder) as flash:
+        command = devices.command(compiled(Path(made)), flash, key)
+        names, (host, port) = devices.names, devices.server
+        say(f"{names[0]} to {names[-1]} register at {host} port {port}; Ctrl-C ends them")
+        pipe = subprocess.PIPE
+        with subprocess.Popen(command, stdout=pipe, stderr=pipe, text=True) as process:
+            try:
+                for line in process.stdout or ():
+                    say(line.rstrip())
+            finally:
+                process.terminate()
+            stderr = process.communicate()[1].strip()
+        raise Failure(f"the simulator has ended: {stderr or f'status {process.returncode}'}")
+
+
+@contextlib.contextmanager
+def _flash(folder: Path | None) -> Iterator[Path]:
+    if folder is not None:
+        try:
+            folder.mkdir(parents=True, exist_ok=True)
+        except OSError as error:
+            raise UsageError(f"--folder {folder}: {error.strerror}") from None
+        yield folder
+        return
+    with TemporaryDirectory() as made:
+        yield Path(made)

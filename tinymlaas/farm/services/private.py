@@ -1,0 +1,124 @@
+"""Base class of the private servers: starts and stops a server that has its own state folder."""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+from abc import ABC, abstractmethod
+from pathlib import Path
+from typing import Self
+
+from tinymlaas.contract.errors import Failure
+from tinymlaas.farm.services.process import EndedEarly, ServerProcess
+from tinymlaas.farm.services.state import State, locked, remembered
+
+_log = logging.getLogger(__name__)
+
+
+class PrivateServer(ABC):
+    """A server with all its state in one folder; a context manager that starts and stops it.
+
+    Its data survives a restart, and so do its ports unless another process has taken them.
+    """
+
+    _TITLE: str
+    _PORTS: int
+    _STOP_SECONDS: float
+    _COMPANIONS = False  # whether the ports 10,000 above must be free too
+
+    def __init__(self, folder: Path) -> None:
+        """Set the folder; nothing is started."""
+        self._folder = folder.absolute()
+        self._hold = contextlib.ExitStack()
+        self._state: State | None = None
+        self._server: ServerProcess | None = None
+
+    def __enter__(self) -> Self:
+        self.start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.stop()
+
+    @property
+    @abstractmethod
+    def environment(self) -> dict[str, str]:
+        """The variables that point clients at this server.
+
+        Raises:
+            Failure: it was never started.
+        """
+
+    @abstractmethod
+    def _launch(self, state: State) -> None:
+        """Start `_server` and wait until it serves clients. Raises Failure."""
+
+    @abstractmethod
+    def _tidy(self) -> None:
+        """Remove what a stopped server leaves behind: files outside its folder, other processes."""
+
+    @property
+    def pid(self) -> int | None:
+        """Process id of the server, or None if it does not run."""
+        return self._server.pid if self._server is not None else None
+
+    def start(self) -> None:
+        """Start the server and wait until it serves clients; once more if it ends meanwhile.
+
+        Raises:
+            Failure: it cannot be started, and the message quotes its log.
+        """
+        restarting = self._state is not None
+        try:
+            try:
+                self._start_once()
+            except EndedEarly as error:
+                _log.warning("%s; starting it again", error)
+                if restarting:  # clients know its ports
+                    self.kill()
+                else:  # another process may have taken a port since we found it free
+                    self.stop()
+                self._start_once()
+        except BaseException:
+            self.stop()
+            raise
+
+    def _start_once(self) -> None:
+        if self._state is None:
+            self._hold.enter_context(locked(self._folder))
+            self._state = remembered(self._folder, self._PORTS, companions=self._COMPANIONS)
+        self._launch(self._state)
+
+    def stop(self) -> None:
+        """Stop it gracefully and unlock the folder."""
+        self.pause()
+        self._hold.close()
+        self._hold, self._state, self._server = contextlib.ExitStack(), None, None
+
+    def pause(self) -> None:
+        """Stop it gracefully but keep its ports; `start` brings it back on them."""
+        if self._server is not None:
+            self._server.stop(self._STOP_SECONDS)
+            self._tidy()
+
+    def restart(self) -> None:
+        """Stop it gracefully and start it again on the same ports, as an upgrade would."""
+        self.pause()
+        self.start()
+
+    def shorten_log(self) -> None:
+        """See `ServerProcess.shorten_log`."""
+        if self._server is not None:
+            self._server.shorten_log()
+
+    def kill(self) -> None:
+        """Kill it (SIGKILL), as a crash would; `start` brings it back on the same ports."""
+        if self._server is not None:
+            self._server.kill()
+            self._tidy()
+
+    @property
+    def _known(self) -> State:
+        if self._state is None:
+            raise Failure(f"{self._TITLE} was not started")
+        return self._state

@@ -1,0 +1,211 @@
+"""Runs a private RabbitMQ server (Debian's package), with all its files in one folder."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import socket
+import subprocess
+from collections.abc import Mapping
+from pathlib import Path
+
+from tinymlaas.broker.rights import Rights, definitions, operator
+from tinymlaas.contract.errors import Failure
+from tinymlaas.farm.services.private import PrivateServer
+from tinymlaas.farm.services.process import NotReady, ServerProcess
+from tinymlaas.farm.services.state import State
+from tinymlaas.system import files
+
+AMQP_VARIABLE = "TINYMLAAS_AMQP_URL"
+PROGRAM_VARIABLE = "TINYMLAAS_RABBITMQ_SERVER"
+# Not the wrapper in /usr/sbin, which insists on becoming the user rabbitmq.
+_DEBIAN = "/usr/lib/rabbitmq/bin/rabbitmq-server"
+_READY_SECONDS = 90.0
+_DATA = "mnesia"
+
+# Erlang's idle threads would spin before they sleep, which on a machine of few cores slows the
+# busy ones: a start under load took 12 s with it and 9 s without.
+# RabbitMQ would also bind them to processors, and make tables for a million Erlang processes.
+_ERLANG = (
+    "-kernel inet_dist_use_interface {127,0,0,1} +sbwt none +sbwtdcpu none +sbwtdio none "
+    "+stbt u +P 262144"
+)
+
+# Listens on loopback alone. Limits are absolute: relative ones refer to the whole machine, not to
+# our share. The consumer timeout is raised, as its default limits a compile to half an hour.
+_CONFIGURATION = """\
+listeners.tcp.1 = 127.0.0.1:{port}
+load_definitions = {users}
+loopback_users = none
+log.console = true
+log.console.level = warning
+log.file = false
+vm_memory_high_watermark.absolute = 512MB
+disk_free_limit.absolute = 64MB
+raft.wal_max_size_bytes = 67108864
+consumer_timeout = 14400000
+# Four times the farm's largest message: JSON within JSON, each character escaped.
+max_message_size = 33554432
+"""
+
+
+class RabbitMQ(PrivateServer):
+    """A private RabbitMQ; all state, messages too, is in its folder."""
+
+    _TITLE = "the private RabbitMQ"
+    _PORTS = 3  # AMQP, Erlang distribution, Erlang port mapper
+    _STOP_SECONDS = 30.0
+
+    def __init__(self, folder: Path, roles: Mapping[str, Rights] | None = None) -> None:
+        """Set the folder and the users besides the operator, by name; nothing is started."""
+        super().__init__(folder)
+        self._roles = dict(roles or {})
+        self._mapper: ServerProcess | None = None
+
+    @property
+    def url(self) -> str:
+        """The AMQP URL that clients use, with user and secret.
+
+        Raises:
+            Failure: it was never started.
+        """
+        return self._url(self._known.user, self._known.secret)
+
+    def url_of(self, role: str) -> str:
+        """Return the AMQP URL with which one of the roles logs in.
+
+        Raises:
+            Failure: it was never started.
+        """
+        return self._url(role, self._known.secret_of(role))
+
+    def _url(self, user: str, secret: str) -> str:
+        return f"amqp://{user}:{secret}@127.0.0.1:{self._known.ports[0]}/%2F"
+
+    def allow(self, roles: Mapping[str, Rights]) -> None:
+        """Add roles to a running server, or change the rights of existing ones.
+
+        Raises:
+            Failure: the server did not accept them.
+        """
+        self._roles |= roles
+        path = self._write_users(self._known)
+        amqp, distribution, mapper = self._known.ports
+        result = subprocess.run(
+            [str(_program().with_name("rabbitmqctl")), "import_definitions", str(path)],
+            env=_environment(self._folder, amqp, distribution, mapper),
+            capture_output=True,
+            text=True,
+            check=False,
+        )
+        if result.returncode:
+            raise Failure(f"RabbitMQ does not take its users: {result.stderr[-300:]}")
+
+    def _write_users(self, state: State) -> Path:
+        """Write operator and roles where RabbitMQ reads them at each start; return the path."""
+        users = {name: (state.secret_of(name), rights) for name, rights in self._roles.items()}
+        found = definitions({state.user: (state.secret, operator()), **users})
+        path = self._folder / "definitions.json"
+        path.touch(0o600)
+        path.write_text(json.dumps(found))
+        return path
+
+    @property
+    def environment(self) -> dict[str, str]:
+        """The variables that point clients at this server.
+
+        Raises:
+            Failure: it was never started.
+        """
+        return {AMQP_VARIABLE: self.url}
+
+    def _launch(self, state: State) -> None:
+        amqp, distribution, mapper = state.ports
+        program = _program()
+        (self._folder / "enabled_plugins").write_text("[].\n")
+        _move_queues(self._folder / _DATA)
+        configuration = self._folder / "rabbitmq.conf"
+        configuration.touch(0o600)
+        configuration.write_text(_CONFIGURATION.format(port=amqp, users=self._write_users(state)))
+        environment = _environment(self._folder, amqp, distribution, mapper)
+        if self._mapper is None or not self._mapper.running:
+            # Our own, in the foreground: a port mapper that RabbitMQ starts would outlive it.
+            command = ["epmd", "-address", "127.0.0.1", "-port", str(mapper)]
+            self._mapper = ServerProcess("epmd", command, environment, self._folder)
+            self._hold.callback(self._mapper.kill)  # it survives restarts of the server
+            self._mapper.start()
+        self._server = ServerProcess("rabbitmq", [str(program)], environment, self._folder)
+        self._server.start()
+        self._server.await_ready(lambda: _probe(self.url), _READY_SECONDS)
+
+    def _tidy(self) -> None:
+        """Do nothing: it writes in its folder alone."""
+
+
+def _program() -> Path:
+    program = Path(os.environ.get(PROGRAM_VARIABLE) or _DEBIAN)
+    if not program.is_file():
+        remedy = f"apt-get install rabbitmq-server, or name another in {PROGRAM_VARIABLE}"
+        raise Failure(f"there is no {program}: {remedy}")
+    return program
+
+
+def _environment(folder: Path, amqp: int, distribution: int, mapper: int) -> dict[str, str]:
+    """Return RabbitMQ's whole environment: ours does not leak in; it writes only in `folder`."""
+    return {
+        "PATH": os.environ.get("PATH", os.defpath) + ":/usr/sbin:/usr/bin:/sbin:/bin",
+        "HOME": str(folder),  # the Erlang cookie
+        "LANG": "C.UTF-8",
+        "ERL_EPMD_PORT": str(mapper),
+        "ERL_EPMD_ADDRESS": "127.0.0.1",
+        "RABBITMQ_NODENAME": "tinymlaas@localhost",  # the port mapper is ours: no other such node
+        "RABBITMQ_NODE_PORT": str(amqp),
+        "RABBITMQ_DIST_PORT": str(distribution),
+        "RABBITMQ_MNESIA_BASE": str(folder / _DATA),
+        "RABBITMQ_LOG_BASE": str(folder / "log"),
+        "RABBITMQ_PID_FILE": str(folder / "pid"),
+        "RABBITMQ_ENABLED_PLUGINS_FILE": str(folder / "enabled_plugins"),
+        "RABBITMQ_CONFIG_FILE": str(folder / "rabbitmq.conf"),
+        "RABBITMQ_CONF_ENV_FILE": str(folder / "no-such-file"),
+        "RABBITMQ_ADVANCED_CONFIG_FILE": str(folder / "no-such-file"),
+        "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": _ERLANG,
+        "ERL_CRASH_DUMP_BYTES": "0",
+    }
+
+
+# Each quorum queue records in a file the folder that it was made in: as an Erlang string or, if the
+# path is not ASCII, as a list of code points.
+_PLACE = re.compile(rb'(data_dir\s*=>\s*)("(?:[^"\\]|\\.)*"|\[[0-9,\s]*\])')
+
+
+def _move_queues(data: Path) -> None:
+    """Update the paths that the quorum queues have recorded.
+
+    If the folder was moved, or restored to another place, RabbitMQ would look in the old one.
+    """
+    for file in data.glob("*/*/*/*/config"):
+        place = str(file.parent.parent)
+        plain = place.isascii() and place.isprintable()
+        quoted = place.replace("\\", "\\\\").replace('"', '\\"')
+        term = f'"{quoted}"' if plain else str([*map(ord, place)])
+        known = file.read_bytes()
+        moved = _PLACE.sub(lambda found, term=term: found[1] + term.encode(), known)  # type: ignore[misc]
+        if moved != known:
+            files.replace(file, moved, file.parent)
+
+
+def _probe(url: str) -> None:
+    import pika
+    import pika.exceptions
+
+    parameters = pika.URLParameters(url)
+    parameters.socket_timeout = parameters.blocked_connection_timeout = 5
+    try:
+        # Pika logs page-long errors of every refused connection, so try the port first.
+        socket.create_connection((parameters.host, parameters.port), timeout=5).close()
+        connection = pika.BlockingConnection(parameters)
+        connection.channel().close()
+        connection.close()
+    except (pika.exceptions.AMQPError, OSError) as error:
+        raise NotReady(f"{type(error).__name__} {error}".strip()) from error

@@ -1,0 +1,43 @@
+"""Checks that a rewritten ONNX model computes the same as the user's file."""
+
+from __future__ import annotations
+
+from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.contract.model import ModelFormat, ModelSummary
+from tinymlaas.models.numerics import compare
+from tinymlaas.models.onnx.quantised import rounds_between
+from tinymlaas.models.reference import open_reference
+from tinymlaas.models.sample_inputs import golden_inputs
+
+_SAMPLES = 4
+_NEAR = 1e-3
+"""The largest allowed difference, relative to an output's range. Sums of floats may be in another
+order, and a division by a small number enlarges the difference.
+"""
+_STEPS = 0.1
+"""The same for models that quantise values in between. A tiny difference may round to the next of
+255 steps, and that may grow by a few steps in later layers.
+"""
+
+
+def check_same(given: bytes, model: bytes, summary: ModelSummary) -> None:
+    """Run both models on golden inputs; `given` is the reference, `summary` describes `model`.
+
+    Raises:
+        UnsupportedModel: onnxruntime cannot run one of them, or their numbers differ.
+    """
+    right = open_reference(given, ModelFormat.ONNX)
+    ours = open_reference(model, ModelFormat.ONNX)
+    samples = golden_inputs(summary, _SAMPLES)
+    bound = _STEPS if rounds_between(summary) else _NEAR
+    found = compare(
+        [right.run(inputs) for inputs in samples],
+        [ours.run(inputs) for inputs in samples],
+        [bound] * len(summary.outputs),
+    )
+    if not found.max_rel_error <= bound:
+        raise UnsupportedModel(
+            f"written in ONNX's operators of opset {summary.opset} the model computes other "
+            f"numbers (off by {found.max_rel_error:.2g} of the output's range): export it again "
+            "with that opset or a later one"
+        )

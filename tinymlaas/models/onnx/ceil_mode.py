@@ -1,0 +1,54 @@
+"""Removes the last window of a pool with ``ceil_mode`` where it would begin beyond the input.
+
+onnxruntime leaves that window out, but before opset 22 onnx's shape inference counts it. So such a
+pool gets attributes on which both agree.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from tinymlaas.models.onnx.kernel_sizes import POOLS, kernel_of
+
+
+def without_idle_windows(graph: Any, shapes: Mapping[str, Sequence[int]]) -> bool:
+    """Change the first such pool of a ``GraphProto``; return whether there was one.
+
+    The `shapes` after it are then wrong, and have to be inferred again.
+    """
+    from onnx.helper import get_attribute_value, make_attribute
+
+    for node in graph.node:
+        if node.op_type not in POOLS or not kernel_of(node, shapes):
+            continue
+        given = {each.name: get_attribute_value(each) for each in node.attribute}
+        sizes, counts = (shapes.get(names[0], ())[2:] for names in (node.input, node.output))
+        if changes := _changes(given, sizes, counts):
+            kept = [each for each in node.attribute if each.name not in changes]
+            del node.attribute[:]
+            node.attribute.extend([*kept, *(make_attribute(*each) for each in changes.items())])
+            return True
+    return False
+
+
+def _changes(given: dict[str, Any], sizes: Sequence[int], counts: Sequence[int]) -> dict[str, Any]:
+    """Return the new attributes of a pool for which onnx infers `counts` windows, if any."""
+    rank = len(given["kernel_shape"])
+    numbered = given.get("auto_pad", b"NOTSET") == b"NOTSET"
+    if not (given.get("ceil_mode") and numbered and len(sizes) == len(counts) == rank):
+        return {}
+    pads, strides = given.get("pads", [0] * 2 * rank), given.get("strides", [1] * rank)
+    gaps, idle, needed = given.get("dilations", [1] * rank), [], []
+    for axis, taps in enumerate(given["kernel_shape"]):
+        end, last = pads[axis] + sizes[axis], (counts[axis] - 1) * strides[axis]
+        idle.append(last >= end)
+        needed.append(last - idle[-1] * strides[axis] + (taps - 1) * gaps[axis] + 1 - end)
+    if not any(idle):
+        return {}
+    # What a window has beyond the declared padding is never counted in a mean.
+    beyond = any(need > pad for need, pad in zip(needed, pads[rank:], strict=True))
+    if not (beyond and given.get("count_include_pad")):
+        return {"ceil_mode": 0, "pads": [*pads[:rank], *(max(need, 0) for need in needed)]}
+    ends = [n if drop else pad for n, drop, pad in zip(needed, idle, pads[rank:], strict=True)]
+    return {"pads": [*pads[:rank], *ends]} if min(ends) >= 0 and ends != pads[rank:] else {}

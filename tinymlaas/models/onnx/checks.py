@@ -1,0 +1,114 @@
+"""Checks an ONNX file before anything resolves, infers or runs it."""
+
+from __future__ import annotations
+
+from math import prod
+from typing import Any
+
+from tinymlaas.contract.errors import InvalidModel
+from tinymlaas.models.library_output import first_line
+from tinymlaas.models.model_limits import DEFAULT_LIMITS, ModelLimits
+from tinymlaas.models.onnx.graph import parse_onnx, walk
+from tinymlaas.models.onnx.operator_sets import check_domains
+from tinymlaas.models.onnx.upgrade import make_readable
+from tinymlaas.models.onnx.wire import check_onnx_wire
+
+
+def check_onnx(data: bytes, limits: ModelLimits = DEFAULT_LIMITS) -> None:
+    """Parse and check an ONNX model.
+
+    First the bytes are checked (`onnx_wire`), then the messages. Only then does onnx's own checker,
+    which is C++, get the model. Nothing outside `data` is ever read.
+
+    Raises:
+        InvalidModel: not ONNX, damaged, too large, with external data or unknown operators.
+    """
+    check_onnx_wire(data, limits)
+    model = parse_onnx(data)
+    if not model.HasField("graph") or not (model.graph.node or model.graph.output):
+        raise InvalidModel("the ONNX model holds no graph (truncated, or not a model at all)")
+    check_domains(model, limits)
+    for message in walk(model):
+        match message.DESCRIPTOR.name:
+            case "TensorProto":
+                _tensor(message, limits)
+            case "SparseTensorProto":
+                _sparse(message, limits)
+            case "NodeProto":
+                _attributes(message)
+            case "TensorShapeProto" if len(message.dim) > limits.rank:
+                raise InvalidModel(f"a value has {len(message.dim)} dimensions, not {limits.rank}")
+    make_readable(model)
+    for value in (*model.graph.input, *model.graph.output):
+        if value.type.HasField("tensor_type") and not value.type.tensor_type.HasField("shape"):
+            value.type.tensor_type.shape.SetInParent()  # inferred later, the checker needs one
+    _checker(model)
+
+
+def _tensor(tensor: Any, limits: ModelLimits) -> None:
+    from onnx import TensorProto, numpy_helper
+
+    where = f"tensor {tensor.name!r}"
+    _dims(where, tensor.dims, limits)
+    if tensor.data_type == TensorProto.STRING:
+        if len(tensor.string_data) != prod(tensor.dims):
+            raise InvalidModel(
+                f"damaged ONNX model: {where} of shape {tuple(tensor.dims)} has "
+                f"{len(tensor.string_data)} strings"
+            )
+        return
+    try:
+        numpy_helper.to_array(tensor)
+    except Exception as error:  # all errors of the library come from the file
+        raise InvalidModel(
+            f"damaged ONNX model: {where} of shape {tuple(tensor.dims)}: {first_line(error)}"
+        ) from error
+
+
+def _dims(where: str, dims: Any, limits: ModelLimits) -> None:
+    if len(dims) > limits.rank:
+        raise InvalidModel(f"{where} has {len(dims)} dimensions; up to {limits.rank} are taken")
+    if any(dim < 0 for dim in dims):
+        raise InvalidModel(f"damaged ONNX model: {where} has a negative dimension")
+    if prod(dims) > limits.tensor_bytes:
+        raise InvalidModel(f"{where} has more than {limits.tensor_bytes} elements")
+
+
+def _sparse(sparse: Any, limits: ModelLimits) -> None:
+    """Check the indices that a library uses to make the tensor dense, and the tensor's parts."""
+    import numpy as np
+    from onnx import TensorProto, numpy_helper
+
+    where = f"sparse tensor {sparse.values.name!r}"
+    _dims(where, sparse.dims, limits)
+    _tensor(sparse.indices, limits)
+    _tensor(sparse.values, limits)
+    stored, rank = tuple(sparse.values.dims), len(sparse.dims)
+    if sparse.indices.data_type != TensorProto.INT64 or len(stored) != 1:
+        raise InvalidModel(f"damaged ONNX model: {where} has no list of values and int64 indices")
+    indices = numpy_helper.to_array(sparse.indices)
+    if indices.shape == stored:
+        ends = np.array(prod(sparse.dims))
+    elif indices.shape == (*stored, rank):
+        ends = np.array(sparse.dims)
+    else:
+        raise InvalidModel(f"damaged ONNX model: {where} has indices of shape {indices.shape}")
+    if ((indices < 0) | (indices >= ends)).any():
+        raise InvalidModel(f"damaged ONNX model: {where} has an index outside its shape")
+
+
+def _attributes(node: Any) -> None:
+    names = [each.name for each in node.attribute]
+    if len(set(names)) != len(names):
+        raise InvalidModel(
+            f"damaged ONNX model: node {node.name!r} ({node.op_type}) has an attribute twice"
+        )
+
+
+def _checker(model: Any) -> None:
+    import onnx
+
+    try:
+        onnx.checker.check_model(model, full_check=False)
+    except Exception as error:  # ValidationError, or pybind's translation of other C++ exceptions
+        raise InvalidModel(f"invalid ONNX model: {first_line(error)}") from error

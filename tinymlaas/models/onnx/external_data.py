@@ -1,0 +1,195 @@
+"""Puts the weights that an ONNX file keeps in other files ("external data") into the model itself.
+
+It does not use onnx. A client that only sends a model to a farm need not have it installed, and
+onnx's own reader has followed such names out of the folder before. The field numbers are from
+onnx.proto and never change.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from tinymlaas.models.model_limits import DEFAULT_LIMITS
+
+MODEL, GRAPH, FUNCTION, NODE = "ModelProto", "GraphProto", "FunctionProto", "NodeProto"
+ATTRIBUTE, TENSOR, SPARSE = "AttributeProto", "TensorProto", "SparseTensorProto"
+INNER = {
+    MODEL: {7: GRAPH, 25: FUNCTION},
+    GRAPH: {1: NODE, 5: TENSOR, 15: SPARSE},
+    FUNCTION: {7: NODE, 11: ATTRIBUTE},
+    NODE: {5: ATTRIBUTE},
+    ATTRIBUTE: {5: TENSOR, 6: GRAPH, 10: TENSOR, 11: GRAPH, 22: SPARSE, 23: SPARSE},
+    SPARSE: {1: TENSOR, 2: TENSOR},
+}
+"""By message and field, the messages that may contain a tensor."""
+RAW_DATA, EXTERNAL_DATA, DATA_LOCATION = 9, 13, 14
+"""Fields of a ``TensorProto``. In an entry of ``external_data`` 1 is the key and 2 the value.
+"""
+
+_BYTES = 2  # the wire type of fields with a length
+_MARK = b"location"
+_MOST_DIGITS = 18
+
+
+@dataclass(frozen=True)
+class Range:
+    """The place of a tensor's bytes: file `name`, from `offset` on; `length` None is to its end."""
+
+    name: str
+    offset: int = 0
+    length: int | None = None
+
+
+def with_external_data(data: bytes, read: Callable[[Range], bytes]) -> bytes:
+    """Return the ONNX model `data` with external tensors filled in from `read`.
+
+    Data without such tensors, or that is no ONNX model, is returned unchanged; the inspection
+    refuses the latter.
+    """
+    if _MARK not in data:
+        return data
+    try:
+        parts = _Walk(memoryview(data), read).message(MODEL, 0, len(data), 0)
+    except _Unreadable:
+        return data
+    return data if parts is None else b"".join(parts.content)
+
+
+class _Unreadable(Exception):
+    """The bytes are no protobuf, or exceed the limits."""
+
+
+class _Parts:
+    """Pieces of a message, joined once at the end, so that nesting does not copy them."""
+
+    def __init__(self) -> None:
+        self.content: list[memoryview | bytes] = []
+        self.length = 0
+
+    def add(self, *pieces: memoryview | bytes) -> None:
+        self.content += pieces
+        self.length += sum(map(len, pieces))
+
+    def put(self, number: int, inner: _Parts) -> None:
+        """Add `inner` as the field with that number."""
+        self.add(_varint(number << 3 | _BYTES), _varint(inner.length))
+        self.content += inner.content
+        self.length += inner.length
+
+
+class _Walk:
+    def __init__(self, data: memoryview, read: Callable[[Range], bytes]) -> None:
+        self.data = data
+        self.read = read
+        self.left = DEFAULT_LIMITS.fields
+
+    def message(self, kind: str, place: int, end: int, depth: int) -> _Parts | None:
+        """Return the message with the data of all its tensors; None if nothing was missing."""
+        if depth > DEFAULT_LIMITS.depth:
+            raise _Unreadable
+        if kind == TENSOR:
+            return self.tensor(place, end)
+        inner, found, done = INNER[kind], _Parts(), place
+        while place < end:
+            start = place
+            number, content, place = self.field(place, end)
+            if number not in inner or content is None:
+                continue
+            changed = self.message(inner[number], content, place, depth + 1)
+            if changed is not None:
+                found.add(self.data[done:start])
+                found.put(number, changed)
+                done = place
+        if not found.content:
+            return None
+        found.add(self.data[done:end])
+        return found
+
+    def tensor(self, place: int, end: int) -> _Parts | None:
+        found, entries, external = _Parts(), dict[str, str](), False
+        while place < end:
+            start = place
+            number, content, place = self.field(place, end)
+            if number == DATA_LOCATION and content is None:
+                external = self.varint(self.varint(start, end)[1], end)[0] == 1
+            elif number == EXTERNAL_DATA and content is not None:
+                entries |= self.entry(content, place)
+            else:
+                found.add(self.data[start:place])
+        wanted = _range(entries)
+        if not external or wanted is None:
+            return None
+        raw = _Parts()
+        raw.add(self.read(wanted))
+        found.put(RAW_DATA, raw)
+        return found
+
+    def entry(self, place: int, end: int) -> dict[str, str]:
+        pair = {1: "", 2: ""}
+        while place < end:
+            number, content, place = self.field(place, end)
+            if content is not None:
+                pair[number] = bytes(self.data[content:place]).decode("utf-8", "replace")
+        return {pair[1]: pair[2]}
+
+    def field(self, place: int, end: int) -> tuple[int, int | None, int]:
+        """Return the number of the field at `place`, the start of its content if that is bytes, and
+        the start of the next field.
+        """
+        self.left -= 1
+        if self.left < 0:
+            raise _Unreadable
+        tag, place = self.varint(place, end)
+        content = None
+        match tag & 7:
+            case 0:
+                place = self.varint(place, end)[1]
+            case 1:
+                place += 8
+            case 2:
+                length, content = self.varint(place, end)
+                place = content + length
+            case 5:
+                place += 4
+            case _:
+                raise _Unreadable
+        if place > end:
+            raise _Unreadable
+        return tag >> 3, content, place
+
+    def varint(self, place: int, end: int) -> tuple[int, int]:
+        value = shift = 0
+        while place < end and shift < 70:
+            byte = self.data[place]
+            place += 1
+            value |= (byte & 0x7F) << shift
+            if byte < 0x80:
+                return value, place
+            shift += 7
+        raise _Unreadable
+
+
+def _range(entries: dict[str, str]) -> Range | None:
+    """Return the range that `entries` describe; None if they are malformed."""
+    numbers = {name: entries.get(name) for name in ("offset", "length")}
+    for text in numbers.values():
+        if text is not None and not (
+            text.isascii() and text.isdigit() and len(text) <= _MOST_DIGITS
+        ):
+            return None
+    if not entries.get("location"):
+        return None
+    length = numbers["length"]
+    return Range(
+        entries["location"], int(numbers["offset"] or 0), None if length is None else int(length)
+    )
+
+
+def _varint(value: int) -> bytes:
+    found = bytearray()
+    while value >= 0x80:
+        found.append(value & 0x7F | 0x80)
+        value >>= 7
+    found.append(value)
+    return bytes(found)

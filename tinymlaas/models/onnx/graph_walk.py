@@ -1,0 +1,259 @@
+"""Visits the nodes of an ONNX graph in order, to compute, replace or keep each of them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from itertools import count
+from typing import TYPE_CHECKING, Any
+
+import numpy as np
+
+from tinymlaas.compiler.graph import Array
+from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.models.onnx.node_evaluation import NOT_FOLDED, evaluate
+from tinymlaas.models.onnx.node_fields import Node, operator_name
+from tinymlaas.models.onnx.stand_ins import stand_in
+
+if TYPE_CHECKING:
+    import onnx
+
+# Adds nodes or constants in place of a node. If it adds nothing, the node is kept.
+Rewrite = Callable[["onnx.NodeProto", "Walk"], None]
+
+# Shape inference only needs small constants. Larger ones, such as weights, are not passed to it.
+_SHAPE_VALUES = 1024
+# The largest constant that is computed here. The device computes larger ones.
+_FOLD_BYTES = 1 << 22
+MAX_NODES = 20_000
+"""The largest graph that unrolled loops may produce."""
+
+
+class Walk:
+    """The new graph so far: its nodes and constants, and the type of every value."""
+
+    def __init__(self, data: bytes, rewrites: Mapping[str, Rewrite]) -> None:
+        """Visit the model in `data`. `rewrites` are the functions that replace operators.
+
+        Raises:
+            UnsupportedModel: the file cannot be read, or an operator, named, cannot be compiled.
+        """
+        import onnx
+        from onnx.inliner import inline_local_functions
+
+        self._rewrites = rewrites
+        self._arrays: dict[str, Array] = {}
+        self.types: dict[str, onnx.TypeProto] = {}
+        try:
+            model = onnx.load_from_string(data)
+            self.inlined = bool(model.functions)
+            self.model = model = inline_local_functions(model) if self.inlined else model
+            for tensor in model.graph.initializer:
+                self.const(onnx.numpy_helper.to_array(tensor), tensor.name)
+        except Exception as error:
+            text = " ".join(str(error).split())[:200]
+            raise UnsupportedModel(f"the ONNX model cannot be read: {text}") from error
+        for tensor in model.graph.sparse_initializer:
+            raise UnsupportedModel(f"sparse weights ({tensor.values.name}) are not supported")
+        self.inputs = {v.name: v.type for v in model.graph.input if v.name not in self._arrays}
+        self.outputs = [value.name for value in model.graph.output]
+        for name, kind in self.inputs.items():
+            if 0 in (static_shape(kind) or ()):
+                raise UnsupportedModel(f"input {name} has no elements")
+        self.types |= self.inputs
+        self.opsets = list(model.opset_import)
+        self.opset = max((o.version for o in self.opsets if o.domain in ("", "ai.onnx")), default=1)
+        taken = {*self.types, *(name for node in model.graph.node for name in node.output)}
+        self._names = (name for n in count(1) if (name := f"tinymlaas_{n}") not in taken)
+        self.nodes: list[onnx.NodeProto] = []
+        self.origins: list[int] = []  # for each of them, the index of the file's node
+        for index, node in enumerate(model.graph.node):
+            self.add(node)
+            self.origins += [index] * (len(self.nodes) - len(self.origins))
+
+    # Facts for rewrites.
+
+    def constant(self, name: str) -> Array | None:
+        """Return the value of `name` if it is a constant."""
+        return self._arrays.get(name)
+
+    def shape(self, name: str) -> tuple[int, ...]:
+        """Return the static shape of `name`.
+
+        Raises:
+            UnsupportedModel: it is not known.
+        """
+        shape = static_shape(self.types.get(name))
+        if shape is None:
+            raise UnsupportedModel(f"the shape of {name!r} is only known at run time")
+        return shape
+
+    def infer_shape(self, node: onnx.NodeProto, output: str = "") -> tuple[int, ...]:
+        """Return the static shape of an output of `node`, the first by default.
+
+        Raises:
+            UnsupportedModel: it depends on input values.
+        """
+        shape = static_shape(self._infer(node).get(output or node.output[0]))
+        if shape is None:
+            raise UnsupportedModel(
+                f"{node.op_type}: the shape of its output depends on input values"
+            )
+        return shape
+
+    def dtype(self, name: str) -> np.dtype[Any]:
+        """Return the element type of `name`."""
+        from onnx.helper import tensor_dtype_to_np_dtype
+
+        found: np.dtype[Any] = tensor_dtype_to_np_dtype(self.types[name].tensor_type.elem_type)
+        return np.dtype(found)
+
+    # Actions of rewrites.
+
+    def const(self, value: Array, name: str | None = None) -> str:
+        """Add a constant and return its name."""
+        from onnx.helper import make_tensor_type_proto, np_dtype_to_tensor_dtype
+
+        name = self.fresh() if name is None else name
+        self._arrays[name] = value
+        self.types[name] = make_tensor_type_proto(
+            np_dtype_to_tensor_dtype(value.dtype), value.shape
+        )
+        return name
+
+    def node(self, op_type: str, *inputs: str, outputs: Iterable[str] = (), **attrs: Any) -> Node:
+        """Return a node of the default domain, by default with one new output."""
+        from onnx.helper import make_node
+
+        return make_node(op_type, inputs, list(outputs) or [self.fresh()], **attrs)
+
+    def op(self, op_type: str, *inputs: str, **more: Any) -> str:
+        """Add such a node; return the name of its first output."""
+        self.add(node := self.node(op_type, *inputs, **more))
+        return str(node.output[0])
+
+    def cast(self, name: str, dtype: Any, outputs: Iterable[str] = ()) -> str:
+        """Add a Cast to NumPy's `dtype`."""
+        from onnx.helper import np_dtype_to_tensor_dtype
+
+        return self.op("Cast", name, outputs=outputs, to=np_dtype_to_tensor_dtype(np.dtype(dtype)))
+
+    def add(self, node: onnx.NodeProto) -> None:
+        """Compute, replace or keep a node whose inputs have all been added.
+
+        Raises:
+            UnsupportedModel: it cannot be compiled.
+        """
+        name = operator_name(node)
+        if len(self.nodes) > MAX_NODES:
+            raise UnsupportedModel(f"{name}: unrolled, the graph exceeds {MAX_NODES} nodes")
+        try:
+            if self._fold(node):
+                return
+            before = len(self.nodes), len(self._arrays)
+            if name in self._rewrites:
+                self._rewrites[name](node, self)
+            if before == (len(self.nodes), len(self._arrays)):
+                self.keep(node)
+        except UnsupportedModel:
+            raise
+        except Exception as error:
+            text = " ".join(str(error).split())[:200]
+            raise UnsupportedModel(f"{name}: {type(error).__name__}: {text}") from error
+
+    def keep(self, node: onnx.NodeProto, like: onnx.NodeProto | None = None) -> None:
+        """Add `node` unchanged. Its results have the types of those of `like`, if given.
+
+        Raises:
+            UnsupportedModel: its results have no static shape.
+        """
+        types = self._infer(like or node)
+        self.types.update(types)
+        for name in node.output:
+            kind = types.get(name)
+            if kind is not None and kind.HasField("tensor_type") and static_shape(kind) is None:
+                raise UnsupportedModel(
+                    f"{node.op_type}: the shape of its output depends on input values"
+                )
+        self.nodes.append(node)
+
+    def fresh(self) -> str:
+        """Return a new name."""
+        return next(self._names)
+
+    def _fold(self, node: onnx.NodeProto) -> bool:
+        """Compute `node` if it depends on shapes and constants alone; return whether it did."""
+        if operator_name(node) in ("Shape", "Size"):
+            shape = static_shape(self.types.get(node.input[0]))
+            if shape is None:
+                return False
+            # The reference takes the shape from an array. This one needs no memory.
+            inputs: list[Array | None] = [np.broadcast_to(np.float32(0), shape)]
+        elif node.op_type in NOT_FOLDED or any(i and i not in self._arrays for i in node.input):
+            return False
+        else:
+            inputs = [self._arrays.get(name) for name in node.input]
+        results = evaluate(node, inputs, self.opsets)
+        if results is None or sum(r.nbytes for r in results) > _FOLD_BYTES:
+            return False
+        for name, value in zip(filter(None, node.output), results, strict=True):
+            self.const(value, name)
+        return True
+
+    def _infer(self, node: onnx.NodeProto) -> Mapping[str, onnx.TypeProto]:
+        """Return the types of the outputs of `node` that ONNX can infer."""
+        from onnx import defs, numpy_helper
+        from onnx.shape_inference import infer_node_outputs
+
+        like = stand_in(node)
+        try:
+            schema = defs.get_schema(like.op_type, self.opset, like.domain)
+        except defs.SchemaError:
+            return {}
+        known = {name: self.types[name] for name in node.input if name in self.types}
+        if len(known) < len({name for name in node.input if name}):
+            return {}
+        small = {
+            name: numpy_helper.from_array(self._arrays[name], name)
+            for name in node.input
+            if name in self._arrays and self._arrays[name].size <= _SHAPE_VALUES
+        }
+        try:
+            return dict(infer_node_outputs(schema, like, known, small, opset_imports=self.opsets))
+        except Exception as error:
+            reason = str(error).strip().splitlines()[0] if str(error) else type(error).__name__
+            raise UnsupportedModel(f"{node.op_type}: {reason}") from error
+
+    def part(self, inputs: Collection[str], outputs: Sequence[str]) -> onnx.ModelProto:
+        """Return the model of the nodes that compute the values `outputs` from `inputs`."""
+        from onnx import TypeProto, helper, numpy_helper
+
+        needed, nodes = set(outputs), list[Any]()
+        for node in reversed(self.nodes):
+            if needed.intersection(node.output):
+                nodes.insert(0, node)
+                needed |= {*node.input, *captured(node)} - {"", *inputs}
+        given, wanted = (
+            [helper.make_value_info(name, self.types.get(name, TypeProto())) for name in side]
+            for side in (inputs, outputs)
+        )
+        tensors = [numpy_helper.from_array(a, n) for n, a in self._arrays.items() if n in needed]
+        graph = helper.make_graph(nodes, "graph", given, wanted, initializer=tensors)
+        return helper.make_model(graph, opset_imports=self.opsets, ir_version=self.model.ir_version)
+
+
+def static_shape(kind: onnx.TypeProto | None) -> tuple[int, ...] | None:
+    """Return the shape of a tensor type if every dimension is a number."""
+    if kind is None or not kind.tensor_type.HasField("shape"):
+        return None
+    dims = kind.tensor_type.shape.dim
+    if not all(dim.HasField("dim_value") for dim in dims):
+        return None
+    return tuple(dim.dim_value for dim in dims)
+
+
+def captured(node: onnx.NodeProto) -> Iterable[str]:
+    """Yield the names that the subgraphs of `node` may read from outside."""
+    for attribute in node.attribute:
+        for inner in attribute.g.node:
+            yield from inner.input
+            yield from captured(inner)

@@ -1,0 +1,119 @@
+"""Rewrites operators of classical machine learning (``ai.onnx.ml``) in ONNX's own operators.
+
+These are the operators that skl2onnx makes from scikit-learn's models, except trees. Their
+definitions are in onnx's Operators-ml.md and, where that is incomplete, in onnxruntime's
+ml_common.h.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+import numpy as np
+
+from tinymlaas.models.onnx.nodes import Nodes, Writer
+
+_AXES_ARE_INPUTS = 18
+"""From this opset on ReduceMax and similar operators take their axes as an input."""
+
+
+def _scaler(node: Any, nodes: Nodes, attributes: dict[str, Any]) -> bool:
+    """Scaler(x): (x - offset) × scale."""
+    x = nodes.add("Cast", node.input[0], to=1)
+    moved = nodes.add("Sub", x, nodes.constant(attributes.get("offset", 0.0)))
+    scale = nodes.constant(attributes.get("scale", 1.0))
+    nodes.add("Mul", moved, scale, output=node.output[0])
+    return True
+
+
+def _normalizer(node: Any, nodes: Nodes, attributes: dict[str, Any]) -> bool:
+    """Normalizer(x): each row divided by its norm; rows of zeros stay."""
+    x = nodes.add("Cast", node.input[0], to=1)
+    last = nodes.constant([-1], np.int64)
+    match attributes.get("norm", b"MAX"):
+        case b"L1":
+            norm = nodes.add("ReduceSum", nodes.add("Abs", x), last, keepdims=1)
+        case b"L2":
+            norm = nodes.add("Sqrt", nodes.add("ReduceSum", nodes.add("Mul", x, x), last))
+        case _ if nodes.opset < _AXES_ARE_INPUTS:
+            norm = nodes.add("ReduceMax", x, axes=[-1], keepdims=1)
+        case _:
+            norm = nodes.add("ReduceMax", x, last, keepdims=1)
+    zero = nodes.add("Equal", norm, nodes.constant(0.0))
+    divisor = nodes.add("Where", zero, nodes.constant(1.0), norm)
+    nodes.add("Div", x, divisor, output=node.output[0])
+    return True
+
+
+def _linear_regressor(node: Any, nodes: Nodes, attributes: dict[str, Any]) -> bool:
+    """LinearRegressor(x): x × coefficients + intercepts."""
+    if attributes.get("post_transform", b"NONE") != b"NONE":
+        return False
+    scores = _linear(node, nodes, attributes, attributes.get("targets", 1))
+    nodes.add("Identity", scores, output=node.output[0])
+    return True
+
+
+def _linear_classifier(node: Any, nodes: Nodes, attributes: dict[str, Any]) -> bool:
+    """LinearClassifier(x): the class, and a score for each."""
+    labels = attributes.get("classlabels_ints") or attributes.get("classlabels_strings") or []
+    count = len(attributes["intercepts"]) if attributes.get("intercepts") else len(labels)
+    if count != len(labels) or count < 2:
+        return False  # one score for two classes: an obsolete form
+    scores = _linear(node, nodes, attributes, count)
+    return classify(node, nodes, attributes, scores, attributes.get("classlabels_ints"))
+
+
+def _linear(node: Any, nodes: Nodes, attributes: dict[str, Any], rows: int) -> str:
+    weights = np.array(attributes["coefficients"], np.float32).reshape(rows, -1).T
+    x = nodes.add("Cast", node.input[0], to=1)
+    product = nodes.add("MatMul", x, nodes.constant(weights))
+    if not attributes.get("intercepts"):
+        return product
+    return nodes.add("Add", product, nodes.constant(attributes["intercepts"]))
+
+
+def _extractor(node: Any, nodes: Nodes, attributes: dict[str, Any]) -> bool:
+    """ArrayFeatureExtractor(x, places): the columns `places` of x."""
+    places = nodes.add("Reshape", node.input[1], nodes.constant([-1], np.int64))
+    nodes.add("Gather", node.input[0], places, axis=-1, output=node.output[0])
+    return True
+
+
+def classify(
+    node: Any,
+    nodes: Nodes,
+    attributes: dict[str, Any],
+    scores: str,
+    labels: list[int] | None,
+    ranked: str = "",
+) -> bool:
+    """Set a classifier's outputs: the class and the transformed `scores`. The class is the one with
+    the largest score, or the largest value in `ranked` if that is given.
+
+    Without `labels` the classes are text, and that output was removed before.
+    """
+    outputs = [*node.output, "", ""]
+    if outputs[0] and labels is not None:
+        place = nodes.add("ArgMax", ranked or scores, axis=1, keepdims=0)
+        nodes.add("Gather", nodes.constant(labels, np.int64), place, output=outputs[0])
+    transform = attributes.get("post_transform", b"NONE")
+    operator, more = {
+        b"NONE": ("Identity", {}),
+        b"LOGISTIC": ("Sigmoid", {}),
+        b"SOFTMAX": ("Softmax", {"axis": -1}),
+    }.get(transform, ("", {}))
+    if not operator:
+        return False
+    if outputs[1]:
+        nodes.add(operator, scores, output=outputs[1], **more)
+    return True
+
+
+WRITERS: dict[str, Writer] = {
+    "Scaler": _scaler,
+    "Normalizer": _normalizer,
+    "LinearRegressor": _linear_regressor,
+    "LinearClassifier": _linear_classifier,
+    "ArrayFeatureExtractor": _extractor,
+}

@@ -1,0 +1,151 @@
+"""Checks which operator sets and functions an ONNX model uses: only known sets are accepted."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from tinymlaas.contract.errors import InvalidModel
+from tinymlaas.models.model_limits import ModelLimits
+
+DEFAULT_DOMAINS = ("", "ai.onnx")
+KNOWN_DOMAINS = frozenset((*DEFAULT_DOMAINS, "ai.onnx.ml", "com.microsoft"))
+"""Domains of onnx and onnxruntime; the operators of other domains are unknown here."""
+
+OPSET = 13
+"""The oldest version of the default operator set that is compiled; older ones are converted."""
+OLDEST_OPSET = 7
+"""The oldest version that onnxruntime, our reference, supports (see its Versioning.md)."""
+_OF_ONE_PROCESSOR = ("com.microsoft.nchwc", "com.ms.internal.nhwc")
+"""The domains of operators that onnxruntime makes at its highest optimisation level."""
+
+Function = tuple[str, str, str]
+"""Domain, name and overload, by which a node calls a function."""
+
+
+def check_domains(model: Any, limits: ModelLimits) -> None:
+    """Check the operator sets and functions of a parsed ``ModelProto``.
+
+    Raises:
+        InvalidModel: an operator set is unknown, listed twice or of an unknown version; a node's
+            operator is in none of them and is no function of the model; a function replaces a known
+            operator or calls itself; or all functions together expand to more than `limits.nodes`.
+    """
+    functions = _functions(model)
+    _opsets(model.opset_import)
+    for function in functions.values():
+        _opsets(function.opset_import, versions=False)
+    for nodes in (model.graph.node, *(each.node for each in functions.values())):
+        for node in nested(nodes):
+            _known(node, functions)
+    _expanded(model.graph.node, functions, limits)
+
+
+def default_opset(model: Any) -> int | None:
+    """Return the version of the default operator set; None if the model does not use it."""
+    versions = [each.version for each in model.opset_import if each.domain in DEFAULT_DOMAINS]
+    return max(versions, default=None)
+
+
+def nested(nodes: Iterable[Any]) -> Iterable[Any]:
+    """Yield `nodes` and those in their subgraphs, at every depth."""
+    stack = list(nodes)
+    while stack:
+        node = stack.pop()
+        yield node
+        for attribute in node.attribute:
+            for graph in (*([attribute.g] if attribute.HasField("g") else []), *attribute.graphs):
+                stack.extend(graph.node)
+
+
+def _functions(model: Any) -> dict[Function, Any]:
+    found: dict[Function, Any] = {}
+    for each in model.functions:
+        key = (each.domain, each.name, each.overload)
+        if each.domain in KNOWN_DOMAINS:
+            raise InvalidModel(
+                f"function {each.name!r} is defined in domain {each.domain!r}, which is not the "
+                "model's own: give it a domain of its own, or inline it with onnx.inliner"
+            )
+        if key in found:
+            raise InvalidModel(f"function {each.name!r} of {each.domain!r} is defined twice")
+        found[key] = each
+    return found
+
+
+def _opsets(imports: Iterable[Any], versions: bool = True) -> None:
+    import onnx
+
+    newest = onnx.defs.onnx_opset_version()
+    # Some exporters write the same line twice, which is harmless.
+    named = {
+        ("" if each.domain in DEFAULT_DOMAINS else each.domain, each.version) for each in imports
+    }
+    if versions and not named:
+        raise InvalidModel("the ONNX model names no operator set (truncated?)")
+    for domain, count in sorted(Counter(domain for domain, _ in named).items()):
+        if count > 1:
+            raise InvalidModel(f"operator set {domain or 'ai.onnx'!r} is imported in two versions")
+    for each in imports:
+        version = each.version
+        if each.domain not in DEFAULT_DOMAINS:
+            continue
+        if 0 < version < OLDEST_OPSET and versions:
+            raise InvalidModel(
+                f"ONNX opset {version} is older than {OLDEST_OPSET}, the oldest that onnxruntime "
+                "computes: export the model again"
+            )
+        if not 0 < version <= newest:
+            raise InvalidModel(
+                f"ONNX opset {version} is not known yet (up to {newest}): export lower"
+            )
+
+
+def _known(node: Any, functions: Mapping[Function, Any]) -> None:
+    if node.domain in _OF_ONE_PROCESSOR:
+        raise InvalidModel(
+            f"operator {node.op_type!r} of domain {node.domain!r} is onnxruntime's for the "
+            "processor that it has optimised the model on: give the model as it was before, or "
+            "save it with graph_optimization_level ORT_ENABLE_BASIC"
+        )
+    if node.domain not in KNOWN_DOMAINS and _called(node) not in functions:
+        raise InvalidModel(_unknown(f"operator {node.op_type!r} of domain {node.domain!r}"))
+
+
+def _called(node: Any) -> Function:
+    return (node.domain, node.op_type, node.overload)
+
+
+def _unknown(what: str) -> str:
+    known = ", ".join(sorted(KNOWN_DOMAINS - {""}))
+    return (
+        f"{what} is unknown (known are {known}, and functions in the model): "
+        "express it in operators of ONNX"
+    )
+
+
+def _expanded(nodes: Iterable[Any], functions: Mapping[Function, Any], limits: ModelLimits) -> None:
+    """Refuse functions that call themselves, or that become too large when all are inlined."""
+    sizes: dict[Function, int] = {}
+    calls = {
+        key: Counter(called for n in nested(each.node) if (called := _called(n)) in functions)
+        for key, each in functions.items()
+    }
+    own = {key: sum(1 for _ in nested(each.node)) for key, each in functions.items()}
+    pending = [(key, False) for key in functions]
+    entered: set[Function] = set()
+    while pending:
+        key, finished = pending.pop()
+        if finished:
+            sizes[key] = own[key] + sum(sizes[each] * n for each, n in calls[key].items())
+            entered.discard(key)
+        elif key in entered:
+            raise InvalidModel(f"function {key[1]!r} of {key[0]!r} calls itself")
+        elif key not in sizes:
+            entered.add(key)
+            pending.append((key, True))
+            pending += [(each, False) for each in calls[key] if each not in sizes]
+    total = sum(1 + sizes.get(_called(node), 0) for node in nested(nodes))
+    if total > limits.nodes:
+        raise InvalidModel(f"with its functions the model has more than {limits.nodes} nodes")

@@ -1,0 +1,112 @@
+"""Rewrites of operators that take indices, and of Compress and CumSum."""
+
+from __future__ import annotations
+
+import numpy as np
+from numpy.typing import ArrayLike
+
+from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.models.onnx.graph_walk import Walk
+from tinymlaas.models.onnx.node_fields import Node, attributes
+from tinymlaas.models.onnx.operators.graph_pieces import reshape
+
+_MAX_CUMSUM = 256
+"""The longest axis for CumSum, whose matrix has this number of elements squared."""
+# Operators whose results are elements of these inputs, and how many in a row are followed.
+_PICKED_FROM, _MOST_DEPTH = {"Gather": (0,), "Where": (1, 2)}, 3
+
+
+def along_axis(node: Node, walk: Walk) -> None:
+    """Keep the indices of Gather, GatherElements and ScatterElements inside their axis."""
+    size = walk.shape(node.input[0])[attributes(node).get("axis", 0)]
+    keep_inside(node, walk, 1, -size, size - 1)
+
+
+def by_coordinates(node: Node, walk: Walk) -> None:
+    """Keep each coordinate of GatherND and ScatterND inside its axis."""
+    axes = walk.shape(node.input[0])[attributes(node).get("batch_dims", 0) :]
+    sizes = np.array(axes[: walk.shape(node.input[1])[-1]])
+    keep_inside(node, walk, 1, -sizes, sizes - 1)
+
+
+def keep_inside(node: Node, walk: Walk, position: int, low: ArrayLike, high: ArrayLike) -> None:
+    """Limit the indices at input `position`: TVM would read or write wherever they point.
+
+    Raises:
+        UnsupportedModel: they are constants outside these limits.
+    """
+    name = node.input[position]
+    if _inside(walk, name, low, high, _MOST_DEPTH):
+        return
+    if walk.constant(name) is not None:
+        raise UnsupportedModel(f"{node.op_type}: a constant index lies outside its tensor")
+    for operation, bound in (("Max", low), ("Min", high)):
+        name = walk.op(operation, name, walk.const(np.array(bound, walk.dtype(name))))
+    inputs = [*node.input[:position], name, *node.input[position + 1 :]]
+    walk.keep(walk.node(node.op_type, *inputs, outputs=node.output, **attributes(node)))
+
+
+def _inside(walk: Walk, name: str, low: ArrayLike, high: ArrayLike, depth: int) -> bool:
+    """Return whether `name` is made of constants within the limits, as the steps of a tree are."""
+    if (known := walk.constant(name)) is not None:
+        return bool(((known >= low) & (known <= high)).all())
+    maker = next((each for each in reversed(walk.nodes) if name in each.output), None)
+    if not depth or np.ndim(low) or maker is None or maker.op_type not in _PICKED_FROM:
+        return False
+    sources = (maker.input[position] for position in _PICKED_FROM[maker.op_type])
+    return all(_inside(walk, source, low, high, depth - 1) for source in sources)
+
+
+def one_hot(node: Node, walk: Walk) -> None:
+    """Replace OneHot by comparisons with 0, 1, … depth - 1. Negative indices count from the end."""
+    indices, depth_name, values = node.input
+    depth = walk.constant(depth_name)
+    if depth is None:
+        raise UnsupportedModel("OneHot: the shape of its output depends on input values")
+    shape = list(walk.shape(indices))
+    axis = attributes(node).get("axis", -1) % (len(shape) + 1)
+    count = int(depth.item())
+    whole = walk.cast(indices, np.int64)
+    size = walk.const(np.array(count, dtype=np.int64))
+    zero = walk.const(np.array(0, dtype=np.int64))
+    back = walk.op("Where", walk.op("Less", whole, zero), walk.op("Add", whole, size), whole)
+    classes = [1] * (len(shape) + 1)
+    classes[axis] = count
+    numbers = walk.const(np.arange(count, dtype=np.int64).reshape(classes))
+    wide = reshape(walk, back, [*shape[:axis], 1, *shape[axis:]])
+    off, on = (walk.op("Gather", values, walk.const(np.array(i, dtype=np.int64))) for i in (0, 1))
+    walk.op("Where", walk.op("Equal", wide, numbers), on, off, outputs=node.output)
+
+
+def compress(node: Node, walk: Walk) -> None:
+    """Replace Compress with a constant condition by a Gather of the chosen elements."""
+    condition = walk.constant(node.input[1])
+    if condition is None:
+        raise UnsupportedModel("Compress: the shape of its output depends on input values")
+    x, axis = node.input[0], attributes(node).get("axis")
+    if axis is None:
+        x, axis = reshape(walk, x, [int(np.prod(walk.shape(x)))]), 0
+    chosen = walk.const(np.flatnonzero(condition).astype(np.int64))
+    walk.op("Gather", x, chosen, outputs=node.output, axis=axis)
+
+
+def cumsum(node: Node, walk: Walk) -> None:
+    """Replace CumSum by a product with a triangular matrix of ones."""
+    x, axis_name = node.input
+    axis_value = walk.constant(axis_name)
+    if axis_value is None:
+        raise UnsupportedModel("CumSum: its axis must be a constant")
+    attrs, shape = attributes(node), walk.shape(x)
+    axis = int(axis_value.item()) % len(shape)
+    if shape[axis] > _MAX_CUMSUM:
+        raise UnsupportedModel(f"CumSum: an axis of more than {_MAX_CUMSUM} is not supported")
+    matrix = np.triu(np.ones((shape[axis],) * 2), k=1 if attrs.get("exclusive", 0) else 0)
+    if attrs.get("reverse", 0):
+        matrix = matrix.T
+    order = [n for n in range(len(shape)) if n != axis] + [axis]
+    back = [order.index(n) for n in range(len(shape))]
+    ones = walk.const(np.ascontiguousarray(matrix).astype(walk.dtype(x)))
+    last = walk.op("Transpose", x, perm=order)
+    rows = reshape(walk, last, [int(np.prod(shape)) // shape[axis], shape[axis]])
+    sums = reshape(walk, walk.op("MatMul", rows, ones), walk.shape(last))
+    walk.op("Transpose", sums, outputs=node.output, perm=back)

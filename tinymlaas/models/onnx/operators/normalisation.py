@@ -1,0 +1,126 @@
+"""Rewrites of normalisations."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from math import prod
+
+import numpy as np
+
+from tinymlaas.models.onnx.graph_walk import Walk
+from tinymlaas.models.onnx.node_fields import Node, attributes, optional
+from tinymlaas.models.onnx.operators.graph_pieces import ints, real, reduce, reshape
+
+_TRAINING_MODE_OPSET = 14
+_SCALES_BY_CHANNEL_OPSET = 21  # before it, GroupNormalization has a scale for each group
+
+
+def _moments(walk: Walk, x: str, axes: Sequence[int]) -> tuple[str, str, str]:
+    """Return the mean of `x` over `axes`, `x` less that mean, and the variance.
+
+    A pressure of 101,325 ± 8 leaves nothing of a variance that is a difference of squares, and a
+    long sum of it little of the mean. So only differences are summed: for the mean, those from the
+    first element.
+    """
+    axes = [axis % len(walk.shape(x)) for axis in axes]
+    corner = (ints(walk, *[end] * len(axes)) for end in (0, 1))
+    first = walk.op("Slice", x, *corner, ints(walk, *axes))
+    mean = walk.op("Add", first, reduce(walk, "ReduceMean", walk.op("Sub", x, first), axes))
+    centred = walk.op("Sub", x, mean)
+    return mean, centred, reduce(walk, "ReduceMean", walk.op("Mul", centred, centred), axes)
+
+
+def _like(walk: Walk, x: str, value: float) -> str:
+    return walk.const(np.array(value, walk.dtype(x)))
+
+
+def _standardised(node: Node, walk: Walk, x: str, axes: Sequence[int]) -> tuple[str, str, str]:
+    """Return `x` with mean 0 and deviation 1, its mean, and the reciprocal of its deviation."""
+    mean, centred, variance = _moments(walk, x, axes)
+    epsilon = _like(walk, x, attributes(node).get("epsilon", 1e-5))
+    factor = walk.op("Div", _like(walk, x, 1), walk.op("Sqrt", walk.op("Add", variance, epsilon)))
+    return walk.op("Mul", centred, factor), mean, factor
+
+
+def _scaled(node: Node, walk: Walk, x: str, shape: Sequence[int] | None = None) -> str:
+    """Return `x` times the node's scale plus its bias; both are given `shape` first."""
+    for position, operation in ((1, "Mul"), (2, "Add")):
+        if name := optional(node, position):
+            x = walk.op(operation, x, name if shape is None else reshape(walk, name, shape))
+    return x
+
+
+def layer_normalization(node: Node, walk: Walk) -> None:
+    """Replace LayerNormalization, whose further outputs are the mean and 1 / deviation."""
+    x, rank = node.input[0], len(walk.shape(node.input[0]))
+    axes = range(attributes(node).get("axis", -1) % rank, rank)
+    result, *statistics = _standardised(node, walk, x, axes)
+    walk.op("Identity", _scaled(node, walk, result), outputs=node.output[:1])
+    for name, output in zip(statistics, node.output[1:], strict=False):
+        if output:
+            walk.cast(name, np.float32, [output])
+
+
+def instance_normalization(node: Node, walk: Walk) -> None:
+    """Replace InstanceNormalization: each channel of each sample has its own statistics."""
+    _, channels, *rest = walk.shape(node.input[0])
+    _by_groups(node, walk, channels, [channels, 1, 1], rest)
+
+
+def group_normalization(node: Node, walk: Walk) -> None:
+    """Replace GroupNormalization: each group of channels of each sample has its own statistics."""
+    (_, channels, *rest), groups = walk.shape(node.input[0]), attributes(node)["num_groups"]
+    each = channels // groups if walk.opset >= _SCALES_BY_CHANNEL_OPSET else 1
+    _by_groups(node, walk, groups, [groups, each, 1], rest)
+
+
+def _by_groups(node: Node, walk: Walk, groups: int, scales: list[int], rest: list[int]) -> None:
+    batch, channels = shape = walk.shape(node.input[0])[:2]
+    x = reshape(walk, node.input[0], [batch, groups, channels // groups, prod(rest)])
+    result = _scaled(node, walk, _standardised(node, walk, x, [2, 3])[0], scales)
+    walk.op("Reshape", result, ints(walk, *shape, *rest), outputs=node.output)
+
+
+def mean_variance_normalization(node: Node, walk: Walk) -> None:
+    """Replace MeanVarianceNormalization. Its definition adds 1e-9 to the deviation."""
+    x = node.input[0]
+    _, centred, variance = _moments(walk, x, attributes(node).get("axes", (0, 2, 3)))
+    deviation = walk.op("Add", walk.op("Sqrt", variance), _like(walk, x, 1e-9))
+    walk.op("Div", centred, deviation, outputs=node.output)
+
+
+def batch_normalization(node: Node, walk: Walk) -> None:
+    """Replace batch normalisation in training mode (ONNX BatchNormalization-14).
+
+    Its statistics are those of this batch, over all axes except the channels'.
+    """
+    attrs = attributes(node)
+    if walk.opset < _TRAINING_MODE_OPSET or not attrs.get("training_mode", 0):
+        return
+    x, scale, bias, old_mean, old_var = node.input
+    shape = walk.shape(x)
+    axes = [0, *range(2, len(shape))]
+    channels = [shape[1]] + [1] * (len(shape) - 2)
+    mean, centred, var = _moments(walk, x, axes)
+    epsilon = real(walk, attrs.get("epsilon", 1e-5))
+    deviation = walk.op("Sqrt", walk.op("Add", var, epsilon))
+    gain = reshape(walk, scale, channels)
+    offset = reshape(walk, bias, channels)
+    scaled = walk.op("Mul", walk.op("Div", centred, deviation), gain)
+    walk.op("Add", scaled, offset, outputs=node.output[:1])
+    momentum = attrs.get("momentum", 0.9)
+    for output, old, new in zip(node.output[1:3], (old_mean, old_var), (mean, var), strict=False):
+        flat = reshape(walk, new, walk.shape(old))
+        kept = walk.op("Mul", old, real(walk, momentum))
+        added = walk.op("Mul", flat, real(walk, 1 - momentum))
+        walk.op("Add", kept, added, outputs=[output])
+
+
+def lp_normalization(node: Node, walk: Walk) -> None:
+    """Replace LpNormalization by x / norm(x, p) along an axis, and by 0 where the norm is 0."""
+    attrs = attributes(node)
+    norm_op = "ReduceL1" if attrs.get("p", 2) == 1 else "ReduceL2"
+    norm = reduce(walk, norm_op, node.input[0], [attrs.get("axis", -1)])
+    nothing = walk.op("Equal", norm, real(walk, 0.0))
+    divisor = walk.op("Where", nothing, real(walk, 1.0), norm)
+    walk.op("Div", node.input[0], divisor, outputs=node.output)

@@ -1,0 +1,34 @@
+"""Rewrites of operators that only change a shape, and of Split with empty parts."""
+
+from __future__ import annotations
+
+import numpy as np
+
+from tinymlaas.models.onnx.graph_walk import Walk
+from tinymlaas.models.onnx.node_fields import Node, attributes
+from tinymlaas.models.onnx.operators.graph_pieces import ints
+
+
+def as_reshape(node: Node, walk: Walk) -> None:
+    """Replace Flatten, Reshape, Squeeze and Unsqueeze by a Reshape to their known result.
+
+    TVM's importer does not support all their forms (axes as a scalar, allowzero).
+    """
+    shape = walk.infer_shape(node)
+    if 0 not in shape:
+        walk.keep(walk.node("Reshape", node.input[0], ints(walk, *shape), outputs=node.output))
+
+
+def split(node: Node, walk: Walk) -> None:
+    """Remove the parts without elements from a Split, since TVM's importer refuses them."""
+    x, axis = node.input[0], attributes(node).get("axis", 0)
+    shapes = {name: walk.infer_shape(node, name) for name in node.output}
+    kept = {name: shape[axis] for name, shape in shapes.items() if 0 not in shape}
+    if len(kept) == len(shapes):
+        return
+    for name in sorted(shapes.keys() - kept.keys()):
+        walk.const(np.zeros(shapes[name], walk.dtype(x)), name)
+    if len(kept) == 1:
+        walk.op("Identity", x, outputs=kept)
+    else:
+        walk.op("Split", x, ints(walk, *kept.values()), outputs=kept, axis=axis)

@@ -1,0 +1,81 @@
+"""Maps ONNX operators to rewrites for TVM. One with our own kernel goes in `onnx_reader.table`.
+
+A rewrite gets a node and the `Walk`, before TVM imports the model. It adds simpler nodes, or
+nothing to keep the node. It raises UnsupportedModel if no correct code is possible.
+"""
+
+from __future__ import annotations
+
+from tinymlaas.compiler.onnx_reader import qlinear
+from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.models.onnx.graph_walk import Rewrite, Walk
+from tinymlaas.models.onnx.node_evaluation import RANDOM
+from tinymlaas.models.onnx.node_fields import Node
+from tinymlaas.models.onnx.operators import (
+    control_flow,
+    convolution,
+    indexing,
+    normalisation,
+    pooling,
+    quantised,
+    recurrent,
+    reshaping,
+)
+from tinymlaas.models.onnx.operators import elementwise as ew
+from tinymlaas.models.onnx.operators.fourier import dft, stft
+from tinymlaas.models.onnx.operators.onnx_definitions import attention, by_definition
+from tinymlaas.models.onnx.operators.resize import resize
+
+
+def _random(node: Node, walk: Walk) -> None:
+    raise UnsupportedModel(f"{node.op_type}: random output cannot be verified or reproduced")
+
+
+REWRITES: dict[str, Rewrite] = {
+    "Attention": attention,
+    "BatchNormalization": normalisation.batch_normalization,
+    "ai.onnx.ml.Binarizer": ew.binarizer,
+    "Celu": by_definition,
+    "CenterCropPad": by_definition,
+    "Compress": indexing.compress,
+    "ConvInteger": quantised.conv_integer,
+    "ConvTranspose": convolution.conv_transpose,
+    "CumSum": indexing.cumsum,
+    "DFT": dft,
+    "DequantizeLinear": quantised.dequantize_linear,
+    "DynamicQuantizeLinear": quantised.dynamic_quantize_linear,
+    "Dropout": ew.dropout,
+    "Flatten": reshaping.as_reshape,
+    "GRU": recurrent.unroll,
+    **dict.fromkeys(("Gather", "GatherElements", "ScatterElements"), indexing.along_axis),
+    **dict.fromkeys(("GatherND", "ScatterND"), indexing.by_coordinates),
+    "GroupNormalization": normalisation.group_normalization,
+    "If": control_flow.if_,
+    "InstanceNormalization": normalisation.instance_normalization,
+    "IsInf": ew.isinf,
+    "LSTM": recurrent.unroll,
+    "LayerNormalization": normalisation.layer_normalization,
+    "Loop": control_flow.loop,
+    "LpNormalization": normalisation.lp_normalization,
+    "MeanVarianceNormalization": normalisation.mean_variance_normalization,
+    **dict.fromkeys(("AveragePool", "LpPool", "MaxPool"), pooling.pool),
+    "OneHot": indexing.one_hot,
+    "Pow": ew.pow_,
+    **qlinear.REWRITES,
+    "QuantizeLinear": quantised.quantize_linear,
+    "RMSNormalization": by_definition,  # TVM supports one axis only
+    "RNN": recurrent.unroll,
+    **dict.fromkeys(RANDOM, _random),
+    "Reshape": reshaping.as_reshape,
+    "Resize": resize,
+    "RoiAlign": convolution.roi_align,
+    "RotaryEmbedding": by_definition,
+    "Scan": control_flow.scan,
+    "Sign": ew.sign,
+    "Split": reshaping.split,
+    "Squeeze": reshaping.as_reshape,
+    "STFT": stft,
+    "Swish": by_definition,
+    "ThresholdedRelu": ew.thresholded_relu,
+    "Unsqueeze": reshaping.as_reshape,
+}

@@ -1,0 +1,76 @@
+"""Recognises ONNX models that are quantised already, and their operators on integers."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from math import inf
+from typing import Any
+
+from tinymlaas.contract.model import ModelFormat, ModelSummary
+from tinymlaas.contract.tensors import DType, Quantization
+from tinymlaas.models.onnx.graph import real_inputs
+
+STATIC_ROUNDING = frozenset(("QuantizeLinear", "QLinearConv", "QLinearMatMul"))
+ROUNDING = STATIC_ROUNDING | {"DynamicQuantizeLinear"}
+SCALE, ZERO_POINT = "SCALE_TENSOR", "ZERO_POINT_TENSOR"  # keys of onnx.proto's TensorAnnotation
+_NOTABLE_BYTES = 2048
+_CONVERSIONS = ("DequantizeLinear", "QuantizeLinear")
+
+
+def rounds_between(summary: ModelSummary) -> bool:
+    """Return whether the model rounds to integer steps between its operators. Then a sum in another
+    order may round to another step.
+    """
+    return summary.format is ModelFormat.ONNX and any(
+        use.name in ROUNDING for use in summary.operators
+    )
+
+
+def quantised_nodes(graph: Any, dtypes: Mapping[str, DType]) -> dict[int, DType]:
+    """Return the integer type of each node between DequantizeLinear and QuantizeLinear, by index.
+
+    Nodes that only prepare constants for such a node count too.
+    """
+    real = {value.name for value in real_inputs(graph)}  # floats that no integers stand for
+    for node in graph.node:
+        if node.op_type not in _CONVERSIONS and real.intersection(node.input):
+            real.update(node.output)
+    rounded: dict[str, DType] = {}
+    found: dict[int, DType] = {}
+    for index, node in reversed(list(enumerate(graph.node))):
+        result = node.output[0] if node.output else ""
+        if node.op_type == "QuantizeLinear" and result in dtypes:
+            rounded[node.input[0]] = dtypes[result]
+        between = node.op_type not in _CONVERSIONS and result in rounded and result not in real
+        if between and dtypes.get(result) is DType.FLOAT32:
+            found[index] = rounded[result]
+            rounded.update(dict.fromkeys(node.input, rounded[result]))
+    return found
+
+
+def annotated(graph: Any, name: str) -> Quantization | None:
+    """Return the one scale and int8 zero point that the graph's annotations give a value."""
+    from onnx.numpy_helper import to_array
+
+    notes = (each for each in graph.quantization_annotation if each.tensor_name == name)
+    keys = {pair.value: pair.key for each in notes for pair in each.quant_parameter_tensor_names}
+    found = {keys[t.name]: to_array(t) for t in graph.initializer if t.name in keys and not t.dims}
+    if {key: str(each.dtype) for key, each in found.items()} != {
+        SCALE: "float32",
+        ZERO_POINT: "int8",
+    }:
+        return None
+    scale, zero = found[SCALE].item(), found[ZERO_POINT].item()
+    return Quantization(scale=scale, zero_point=zero) if 0 < scale < inf else None
+
+
+def float_io_notes(summary: ModelSummary) -> tuple[str, ...]:
+    """Return advice if floats that are only converted take much of a quantised model's RAM."""
+    ends = (*summary.inputs, *summary.outputs)
+    floats = max((spec.nbytes for spec in ends if spec.dtype is DType.FLOAT32), default=0)
+    real = {use.name for use in summary.operators if use.dtype is DType.FLOAT32}
+    if floats < _NOTABLE_BYTES or "QuantizeLinear" not in real or real & {"Conv", "Gemm", "MatMul"}:
+        return ()
+    return (
+        f"a float input or output takes {floats:,} B of RAM: 'tinymlaas integer-io' makes it int8",
+    )

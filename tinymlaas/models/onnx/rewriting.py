@@ -1,0 +1,73 @@
+"""Rewrites operators of other sets in ONNX's own operators."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from tinymlaas.contract.errors import InvalidModel, UnsupportedModel
+from tinymlaas.models.library_output import first_line
+from tinymlaas.models.onnx import ml_operators as onnx_ml_operators
+from tinymlaas.models.onnx import runtime_operators as onnx_runtime_operators
+from tinymlaas.models.onnx import trees as onnx_trees
+from tinymlaas.models.onnx.graph import drop_unread
+from tinymlaas.models.onnx.nodes import Nodes, Writer
+from tinymlaas.models.onnx.operator_sets import OPSET, default_opset
+
+_RUNTIME, _ML = "com.microsoft", "ai.onnx.ml"
+_WRITERS: dict[str, dict[str, Writer]] = {
+    _RUNTIME: onnx_runtime_operators.WRITERS,
+    _ML: onnx_ml_operators.WRITERS | onnx_trees.WRITERS,
+}
+_WAYS_OUT = {
+    "QLinear": "quantise the float model with quant_format=QuantFormat.QDQ, or give it as it is "
+    "with --calibration",
+    "QGemm": "quantise the float model with quant_format=QuantFormat.QDQ, or give it as it is "
+    "with --calibration",
+    "Tree": "decision trees of this kind are beyond what is compiled here; emlearn and m2cgen make "
+    "C of them",
+    "SVM": "support vector machines are not compiled here; m2cgen makes C of them",
+}
+"""Advice for operators that cannot be rewritten, by the beginning of their name."""
+# The errors caused by inconsistent attributes: onnx checks only their types.
+_MALFORMED = (ValueError, LookupError, TypeError)
+
+
+def express_in_onnx(model: Any) -> bool:
+    """Rewrite the operators of onnxruntime and of classical learning in `model`; return whether
+    there were any. Unknown ones stay, for compilers that know them.
+
+    Raises:
+        InvalidModel: an operator's attributes are inconsistent.
+        UnsupportedModel: an operator cannot be rewritten, and there is a better way; describes it.
+    """
+    nodes, changed = Nodes(default_opset(model) or OPSET), False
+    for node in model.graph.node:
+        if node.domain in _WRITERS and _express(node, nodes):
+            changed = True
+        else:
+            nodes.kept.append(node)
+    if changed:
+        del model.graph.node[:]
+        model.graph.node.extend(nodes.kept)
+        drop_unread(model.graph)  # for example a class that nobody asks for
+    return changed
+
+
+def _express(node: Any, nodes: Nodes) -> bool:
+    from onnx import helper
+
+    attributes = {each.name: helper.get_attribute_value(each) for each in node.attribute}
+    write, before = _WRITERS[node.domain].get(node.op_type), len(nodes.kept)
+    try:
+        if write is not None and write(node, nodes, attributes):
+            return True
+    except _MALFORMED as error:
+        raise InvalidModel(
+            f"{node.domain}.{node.op_type} {node.name!r} contradicts itself or lacks an attribute: "
+            f"{first_line(error)}"
+        ) from error
+    del nodes.kept[before:]  # remove what was written before this turned out
+    for start, way_out in _WAYS_OUT.items():
+        if node.op_type.startswith(start):
+            raise UnsupportedModel(f"{node.domain}.{node.op_type} is not supported: {way_out}")
+    return False

@@ -1,0 +1,150 @@
+"""Rewrites onnxruntime's own operators (``com.microsoft``) in ONNX's operators.
+
+onnxruntime's tools write them to the files that they save: fused operators when optimising, and
+``QLinear…`` when quantising in the QOperator format. They are defined in onnxruntime's
+ContribOperators.md.
+"""
+
+from __future__ import annotations
+
+import math
+from typing import Any
+
+from tinymlaas.models.onnx.nodes import Nodes, Writer
+
+_FIRST = ((0, 1, 2),)
+_BOTH = ((0, 1, 2), (3, 4, 5))
+# For each operator: ONNX's operator for the same computation on real numbers; the positions of
+# value, scale and zero point of each operand; those of the result's scale and zero point.
+_QUANTISED = {
+    "QLinearAdd": ("Add", _BOTH, (6, 7)),
+    "QLinearMul": ("Mul", _BOTH, (6, 7)),
+    "QLinearSigmoid": ("Sigmoid", _FIRST, (3, 4)),
+    "QLinearLeakyRelu": ("LeakyRelu", _FIRST, (3, 4)),
+    "QLinearAveragePool": ("AveragePool", _FIRST, (3, 4)),
+    "QLinearGlobalAveragePool": ("GlobalAveragePool", _FIRST, (3, 4)),
+    "QLinearSoftmax": ("Softmax", _FIRST, (3, 4)),
+}
+_SOFTMAX_OF_ONE_AXIS = 13
+
+
+def _quantised(node: Any, nodes: Nodes, attributes: dict[str, Any]) -> bool:
+    """Dequantise, compute, quantise."""
+    operator, operands, result = _QUANTISED[node.op_type]
+    if attributes.pop("channels_last", 0):
+        return False
+    if attributes.pop("opset", _SOFTMAX_OF_ONE_AXIS) < _SOFTMAX_OF_ONE_AXIS:
+        return False
+    values = [nodes.real(node, place) for place in operands]
+    nodes.quantise(node, nodes.add(operator, *values, **attributes), result)
+    return True
+
+
+def _qlinear_concat(node: Any, nodes: Nodes, attributes: dict[str, Any]) -> bool:
+    """QLinearConcat(ys, yz, x, xs, xz, …)."""
+    places = range(2, len(node.input), 3)
+    values = [nodes.real(node, (place, place + 1, place + 2)) for place in places]
+    nodes.quantise(node, nodes.add("Concat", *values, **attributes), (0, 1))
+    return True
+
+
+def _qgemm(node: Any, nodes: Nodes, attributes: dict[str, Any]) -> bool:
+    """QGemm(a, as, az, b, bs, bz, c, ys, yz): c is int32 of scale as × bs; without ys y is real."""
+    axis = 0 if attributes.get("transB") else 1
+    operands = [nodes.real(node, (0, 1, 2)), nodes.real(node, (3, 4, 5), axis=axis)]
+    if len(node.input) > 6 and node.input[6]:
+        scale = nodes.add("Mul", node.input[1], node.input[4])
+        whole = nodes.add("Cast", node.input[6], to=1)
+        operands.append(nodes.add("Mul", whole, scale))
+        attributes["beta"] = attributes.get("alpha", 1.0)  # c joins the sums before alpha
+    if len(node.input) > 7 and node.input[7]:
+        nodes.quantise(node, nodes.add("Gemm", *operands, **attributes), (7, 8))
+    else:
+        nodes.add("Gemm", *operands, output=node.output[0], **attributes)
+    return True
+
+
+def _fused_conv(node: Any, nodes: Nodes, attributes: dict[str, Any]) -> bool:
+    """FusedConv(x, w, b, z): activation(Conv(x, w, b) + z)."""
+    activation = attributes.pop("activation", b"").decode()
+    numbers = attributes.pop("activation_params", [])
+    inputs = list(node.input[:3])
+    value = nodes.add("Conv", *(inputs if inputs[-1] else inputs[:-1]), **attributes)
+    if len(node.input) > 3 and node.input[3]:
+        value = nodes.add("Add", value, node.input[3])
+    return _activate(node, nodes, value, activation, numbers)
+
+
+def _fused_gemm(node: Any, nodes: Nodes, attributes: dict[str, Any]) -> bool:
+    """FusedGemm(a, b, c): activation(Gemm(a, b, c))."""
+    activation = attributes.pop("activation", b"").decode()
+    names = ("activation_alpha", "activation_beta", "activation_gamma")
+    numbers = [attributes.pop(name) for name in names if name in attributes]
+    value = nodes.add("Gemm", *node.input, **attributes)
+    return _activate(node, nodes, value, activation, numbers)
+
+
+_PARAMETERS = {"LeakyRelu": ("alpha",), "HardSigmoid": ("alpha", "beta"), "Elu": ("alpha",)}
+
+
+def _activate(node: Any, nodes: Nodes, value: str, activation: str, numbers: list[float]) -> bool:
+    if activation == "Clip":
+        limits = [nodes.constant(each) for each in numbers]
+        nodes.add("Clip", value, *limits, output=node.output[0])
+        return True
+    named = dict(zip(_PARAMETERS.get(activation, ()), numbers, strict=False))
+    nodes.add(activation or "Identity", value, output=node.output[0], **named)
+    return True
+
+
+def _fused_matmul(node: Any, nodes: Nodes, attributes: dict[str, Any]) -> bool:
+    """FusedMatMul(a, b): alpha × a × b; nodes with a transposed operand are left unchanged."""
+    alpha = attributes.pop("alpha", 1.0)
+    if any(attributes.values()):
+        return False
+    product = nodes.add("MatMul", *node.input)
+    nodes.add("Mul", product, nodes.constant(alpha), output=node.output[0])
+    return True
+
+
+def _gelu(node: Any, nodes: Nodes, attributes: dict[str, Any]) -> bool:
+    """Gelu(x), BiasGelu(x, b): x / 2 × (1 + erf(x / √2))."""
+    x = node.input[0] if len(node.input) == 1 else nodes.add("Add", *node.input)
+    inner = nodes.add("Erf", nodes.add("Mul", x, nodes.constant(math.sqrt(0.5))))
+    return _halved(node, nodes, x, inner)
+
+
+def _fast_gelu(node: Any, nodes: Nodes, attributes: dict[str, Any]) -> bool:
+    """FastGelu(x, b): x / 2 × (1 + tanh(√(2/π) × (x + 0.044715 x³)))."""
+    x = node.input[0] if len(node.input) == 1 else nodes.add("Add", *node.input)
+    square = nodes.add("Mul", x, x)
+    factor = nodes.add("Add", nodes.add("Mul", square, nodes.constant(0.044715)), nodes.constant(1))
+    scaled = nodes.add("Mul", x, nodes.constant(math.sqrt(2 / math.pi)))
+    return _halved(node, nodes, x, nodes.add("Tanh", nodes.add("Mul", scaled, factor)))
+
+
+def _halved(node: Any, nodes: Nodes, x: str, inner: str) -> bool:
+    half = nodes.add("Mul", x, nodes.constant(0.5))
+    nodes.add("Mul", half, nodes.add("Add", inner, nodes.constant(1)), output=node.output[0])
+    return True
+
+
+def _quick_gelu(node: Any, nodes: Nodes, attributes: dict[str, Any]) -> bool:
+    """QuickGelu(x): x × sigmoid(alpha × x)."""
+    x, alpha = node.input[0], nodes.constant(attributes.get("alpha", 1.702))
+    nodes.add("Mul", x, nodes.add("Sigmoid", nodes.add("Mul", x, alpha)), output=node.output[0])
+    return True
+
+
+WRITERS: dict[str, Writer] = {
+    **dict.fromkeys(_QUANTISED, _quantised),
+    "QLinearConcat": _qlinear_concat,
+    "QGemm": _qgemm,
+    "FusedConv": _fused_conv,
+    "FusedGemm": _fused_gemm,
+    "FusedMatMul": _fused_matmul,
+    "Gelu": _gelu,
+    "BiasGelu": _gelu,
+    "FastGelu": _fast_gelu,
+    "QuickGelu": _quick_gelu,
+}

@@ -1,0 +1,51 @@
+"""Replaces ``auto_pad`` by numbers where a stride is so long that SAME leaves input unread.
+
+ONNX then pads by 0 (``total_pad`` in onnx/defs/nn/defs.cc), as TensorFlow and our compilers do.
+onnxruntime pads by a negative number: it moves a convolution's windows, and refuses most pools.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from tinymlaas.models.onnx.kernel_sizes import POOLS, SAME, kernel_of
+
+NOTE = (
+    "a layer with SAME padding has a stride longer than its kernel: its windows begin at the "
+    "first element, as ONNX specifies, so onnxruntime may give other numbers for your file"
+)
+
+
+def explicit_pads(graph: Any, shapes: Mapping[str, Sequence[int]]) -> dict[str, list[int]]:
+    """Return the ``pads`` of such nodes of a ``GraphProto``, by their first output."""
+    found = {}
+    for node in graph.node:
+        given, kernel = {each.name: each for each in node.attribute}, kernel_of(node, shapes)
+        if not kernel or not given.keys() >= {"auto_pad", "strides"}:
+            continue
+        # With numbers, ceil_mode would add a window for the unread input.
+        if given["auto_pad"].s not in SAME or ("ceil_mode" in given and given["ceil_mode"].i):
+            continue
+        dilations = given["dilations"].ints if "dilations" in given else [1] * len(kernel)
+        sizes, strides = shapes.get(node.input[0], ())[2:], given["strides"].ints
+        if not len(sizes) == len(kernel) == len(strides) == len(dilations) or min(strides) < 1:
+            continue
+        axes = zip(sizes, kernel, strides, dilations, strict=True)
+        totals = [(taps - 1) * apart - (size - 1) % stride for size, taps, stride, apart in axes]
+        if min(totals) < (0 if node.op_type in POOLS else -1):  # half of -1 moves no window
+            less, more = ([(max(total, 0) + up) // 2 for total in totals] for up in (0, 1))
+            upper = given["auto_pad"].s == b"SAME_UPPER"
+            found[node.output[0]] = less + more if upper else more + less
+    return found
+
+
+def set_pads(graph: Any, pads: Mapping[str, Sequence[int]]) -> None:
+    """Give these `pads` to the nodes of `graph`, in place of their ``auto_pad``."""
+    from onnx.helper import make_attribute
+
+    for node in graph.node:
+        if node.output and node.output[0] in pads:
+            kept = [each for each in node.attribute if each.name not in ("auto_pad", "pads")]
+            del node.attribute[:]
+            node.attribute.extend([*kept, make_attribute("pads", pads[node.output[0]])])

@@ -1,0 +1,285 @@
+"""Makes ONNX models static: sets the inputs' dimensions, and infers all others."""
+
+from __future__ import annotations
+
+import re
+from typing import Any
+
+from tinymlaas.contract.errors import InvalidModel, UnsupportedModel
+from tinymlaas.models.library_output import first_line
+from tinymlaas.models.onnx.ceil_mode import without_idle_windows
+from tinymlaas.models.onnx.graph import parse_onnx, reads, real_inputs, stated
+from tinymlaas.models.onnx.kernel_sizes import check_kernels
+from tinymlaas.models.onnx.operator_sets import default_opset
+from tinymlaas.models.onnx.same_padding import NOTE, explicit_pads, set_pads
+from tinymlaas.models.onnx.shape_folding import fold_shapes
+from tinymlaas.models.onnx.stand_ins import with_stand_ins
+from tinymlaas.models.onnx.upgrade import bring_up_to_date
+from tinymlaas.models.static_shapes import UNNAMED, DeclaredInput, Fixed, Shapes, resolve
+
+# Operators whose output shape depends on the values of these inputs (None: of any input), from the
+# operators' documentation. All are accepted if that input is a constant.
+_SHAPED_BY_VALUES: dict[str, tuple[int, ...] | None] = {
+    **{"NonZero": None, "Unique": None, "NonMaxSuppression": None, "Compress": (1,)},
+    **{"Reshape": (1,), "Expand": (1,), "ConstantOfShape": (0,), "Tile": (1,), "Pad": (1,)},
+    **{"Resize": (2, 3), "Upsample": (1,), "Slice": (1, 2, 3, 4), "TopK": (1,), "OneHot": (1,)},
+    **{"Range": (0, 1, 2), "Squeeze": (1,), "Unsqueeze": (1,), "Split": (1,), "DFT": (1, 2)},
+    **{"CenterCropPad": (1,), "AffineGrid": (1,), "Loop": None, "SequenceAt": (1,)},
+    **{"BlackmanWindow": (0,), "HannWindow": (0,), "HammingWindow": (0,), "STFT": (1, 3)},
+    **{"MelWeightMatrix": (0, 1), "StringSplit": None, "Col2Im": (1, 2), "MaxUnpool": (2,)},
+    **{f"Reduce{name}": (1,) for name in ("Max", "Mean", "Min", "Prod", "Sum", "SumSquare")},
+    **{f"Reduce{name}": (1,) for name in ("L1", "L2", "LogSum", "LogSumExp")},
+}
+
+_FOLDING_PASSES = 32
+"""Each pass computes one more chain of shape arithmetic; models have a few of them."""
+_LONGEST_ROW = 1 << 20
+
+
+def fix_onnx_shapes(data: bytes, shapes: Shapes) -> Fixed:
+    """Return the model with static inputs and outputs; see `summary.fix_shapes`."""
+    data, notes, right = bring_up_to_date(data)
+    model = parse_onnx(data)
+    declared = [_declared(value) for value in real_inputs(model.graph)]
+    resolved, settled = resolve(declared, shapes)
+    notes = (*notes, *settled)
+    inputs_were_static = all(each.static for each in declared)
+    if not inputs_were_static:
+        for value in real_inputs(model.graph):
+            _set_dims(value, resolved[value.name])
+    pooled = _settle_pools(model)
+    inferred = infer(model, forget=True)
+    names = [each.name for each in declared]
+    known = static_shapes(inferred.graph)
+    check_kernels(inferred.graph, known, names)
+    if pads := explicit_pads(inferred.graph, known):
+        set_pads(model.graph, pads)
+        notes = (*notes, NOTE)
+        if right is not None:
+            set_pads((original := parse_onnx(right)).graph, pads)
+            right = original.SerializeToString()
+    outputs = {value.name: _static_dims(value) for value in inferred.graph.output}
+    for value in model.graph.output:
+        _settle(value, outputs[value.name], inferred, trust=inputs_were_static)
+    changed = not inputs_were_static or model.graph.output != parse_onnx(data).graph.output
+    if not (changed or pads or pooled):
+        return Fixed(data, notes, right)
+    del model.graph.value_info[:]  # may still have the names of dimensions that are fixed now
+    return Fixed(bytes(model.SerializeToString(deterministic=True)), notes, right)
+
+
+def _settle_pools(model: Any) -> bool:
+    """Apply `without_idle_windows` to all pools of `model`; return whether any has changed."""
+    changed = False
+    if any(each.name == "ceil_mode" and each.i for n in model.graph.node for each in n.attribute):
+        # Not strictly, since the layers after such a pool do not fit its inferred shape.
+        while without_idle_windows(model.graph, static_shapes(_lenient(model).graph)):
+            changed = True
+    return changed
+
+
+def _lenient(model: Any) -> Any:
+    import onnx
+
+    copy = with_stand_ins(_forgetful(model))
+    try:
+        return onnx.shape_inference.infer_shapes(copy)
+    except Exception:  # `infer` reports it
+        return copy
+
+
+def infer(model: Any, *, forget: bool) -> Any:
+    """Return a copy of `model` with the types and shapes of all values, as far as known.
+
+    `forget` first removes the declared shapes of inner values and outputs, so that all shapes
+    follow from the inputs.
+
+    Raises:
+        InvalidModel: operators, types and shapes contradict each other.
+    """
+    copy = _forgetful(model) if forget else _copy(model)
+    row = _long_row(_infer(copy, propagate=False).graph)
+    inferred, settled = _settled(copy, propagate=row is None)
+    if row is not None and not settled:
+        raise UnsupportedModel(
+            f"{row!r} has more than {_LONGEST_ROW} elements in one dimension, which is too much "
+            "where other shapes have to be computed from values"
+        )
+    inferred.graph.ClearField("node")
+    inferred.graph.node.extend(model.graph.node)
+    inferred.graph.ClearField("initializer")
+    inferred.graph.initializer.extend(model.graph.initializer)
+    return inferred
+
+
+def _forgetful(model: Any) -> Any:
+    """Return a copy of `model` without the declared shapes of computed values."""
+    copy = _copy(model)
+    del copy.graph.value_info[:]
+    # For a value that no node computes, onnx takes the output's shape in place of its own.
+    given = {value.name: _static_dims(value) for value in copy.graph.input}
+    given |= {each.name: tuple(each.dims) for each in copy.graph.initializer}
+    for value in copy.graph.output:
+        if (dims := given.get(value.name)) is not None:
+            _set_dims(value, dims)
+        elif value.type.HasField("tensor_type"):
+            value.type.tensor_type.ClearField("shape")
+    return copy
+
+
+def _settled(copy: Any, *, propagate: bool) -> tuple[Any, bool]:
+    """Infer shapes, and fold values that depend on shapes, until nothing changes.
+
+    Returns the model, and whether all shapes of its main graph are known; folds `copy`.
+    """
+    inferred = _infer(copy, propagate)
+    opset = default_opset(copy)
+    for _ in range(_FOLDING_PASSES):
+        shapes = static_shapes(inferred.graph)
+        if all(name in shapes for node in copy.graph.node for name in node.output if name):
+            return inferred, True
+        if opset is None or not fold_shapes(copy.graph, shapes, opset):
+            break
+        inferred = _infer(copy, propagate)
+    return inferred, False
+
+
+def _long_row(graph: Any) -> str | None:
+    """Return a one-dimensional value that is too long for onnx's data propagation, if any.
+
+    It makes an object for each element of every one-dimensional value, even of large activations.
+    """
+    shapes = static_shapes(graph).items()
+    long = (name for name, shape in shapes if len(shape) == 1 and shape[0] > _LONGEST_ROW)
+    return next(long, None)
+
+
+def static_shapes(graph: Any) -> dict[str, tuple[int, ...]]:
+    """Return all static shapes in a graph, by the name of the value."""
+    found = {value.name: _static_dims(value) for value in stated(graph)}
+    found |= {each.name: tuple(each.dims) for each in graph.initializer}
+    return {name: dims for name, dims in found.items() if dims is not None}
+
+
+def _copy(model: Any) -> Any:
+    import onnx
+
+    copy = onnx.ModelProto()
+    copy.CopyFrom(model)
+    return copy
+
+
+def _infer(model: Any, propagate: bool) -> Any:
+    import onnx
+
+    model = with_stand_ins(model)
+    try:
+        return onnx.shape_inference.infer_shapes(
+            model, check_type=True, strict_mode=True, data_prop=propagate
+        )
+    except Exception as error:  # InferenceError, or pybind's translation of other C++ exceptions
+        if not _inside_function(str(error)):
+            raise InvalidModel(f"ONNX shape inference fails: {first_line(error)}") from error
+    # onnx expands some operators (MeanVarianceNormalization) to bodies that its strict mode
+    # refuses.
+    return onnx.shape_inference.infer_shapes(model, strict_mode=False, data_prop=propagate)
+
+
+def _inside_function(error: str) -> bool:
+    """Return whether inference failed inside an operator that onnx itself expands."""
+    import onnx
+
+    found = re.search(r"\(op_type:(\w+)", error)
+    if found is None or not onnx.defs.has(found[1]):
+        return False
+    return bool(onnx.defs.get_schema(found[1]).has_function) and error.count("op_type:") > 1
+
+
+def _declared(value: Any) -> DeclaredInput:
+    if not value.type.HasField("tensor_type"):
+        raise UnsupportedModel(f"input {value.name!r} is not a tensor but {_kind(value)}")
+    if not value.type.tensor_type.HasField("shape"):
+        return DeclaredInput(value.name, None)
+    dims = value.type.tensor_type.shape.dim
+    return DeclaredInput(value.name, tuple(_dim(dim) for dim in dims))
+
+
+def _kind(value: Any) -> str:
+    return str(value.type.WhichOneof("value") or "untyped").removesuffix("_type")
+
+
+def _dim(dim: Any) -> int | str:
+    if dim.HasField("dim_value") and dim.dim_value >= 0:
+        return int(dim.dim_value)
+    return str(dim.dim_param) or UNNAMED
+
+
+def _static_dims(value: Any) -> tuple[int, ...] | None:
+    if not value.type.HasField("tensor_type") or not value.type.tensor_type.HasField("shape"):
+        return None
+    dims = [_dim(dim) for dim in value.type.tensor_type.shape.dim]
+    static = [dim for dim in dims if isinstance(dim, int)]
+    return tuple(static) if len(static) == len(dims) else None
+
+
+def _set_dims(value: Any, dims: tuple[int, ...]) -> None:
+    shape = value.type.tensor_type.shape
+    shape.SetInParent()  # even a scalar needs a shape, without dimensions
+    del shape.dim[:]
+    for dim in dims:
+        shape.dim.add().dim_value = dim
+
+
+def _settle(value: Any, inferred: tuple[int, ...] | None, model: Any, *, trust: bool) -> None:
+    """Set the shape of the output `value`: the inferred one or, with `trust`, the declared one.
+
+    A declared shape is used only if inference cannot find it. If the shape depends on the data, no
+    declaration can be right for all inputs.
+    """
+    if not value.type.HasField("tensor_type"):
+        raise UnsupportedModel(f"output {value.name!r} is not a tensor but {_kind(value)}")
+    declared = _static_dims(value)
+    if inferred is not None:
+        if trust and declared not in (None, inferred):
+            raise InvalidModel(f"output {value.name!r} is declared {declared} but is {inferred}")
+        _set_dims(value, inferred)
+        return
+    culprit = _data_dependent(value.name, model)
+    if culprit is not None:
+        raise UnsupportedModel(
+            f"output {value.name!r} has a shape that depends on the input data, through {culprit}"
+        )
+    if declared is None or not trust:
+        producer = next((n.op_type for n in model.graph.node if value.name in n.output), "no node")
+        raise UnsupportedModel(
+            f"output {value.name!r} of {producer} has a shape that cannot be inferred"
+        )
+
+
+def _data_dependent(output: str, model: Any) -> str | None:
+    """Return the first operator above `output` whose result has a shape that depends on data."""
+    graph = model.graph
+    known = static_shapes(graph)
+    constant = {each.name for each in graph.initializer} | {""}
+    needed = _ancestors(output, graph)
+    for node in graph.node:
+        # A tensor's shape does not depend on its values. Everything here is static except the
+        # results of operators that were found to depend on data.
+        if node.op_type in ("Shape", "Size") or constant.issuperset(reads(node)):
+            constant.update(node.output)
+        if node.output and node.output[0] in needed and not known.keys() >= set(node.output):
+            shaping = _SHAPED_BY_VALUES.get(node.op_type, ())
+            places = range(len(node.input)) if shaping is None else shaping
+            read = (node.input[place] for place in places if place < len(node.input))
+            if any(name not in constant for name in read):
+                return str(node.op_type)
+    return None
+
+
+def _ancestors(output: str, graph: Any) -> set[str]:
+    needed = {output}
+    for node in reversed(graph.node):
+        if needed.intersection(node.output):
+            needed.update(reads(node))
+            needed.update(node.output)
+    return needed

@@ -1,0 +1,40 @@
+"""Gives operators whose shapes onnx cannot infer a stand-in with results of the same shape.
+
+These have no inference of their own (``has_type_and_shape_inference_function`` of their schemas).
+onnx expands some to their definition, but not for a single node, and not always with success.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from tinymlaas.models.onnx.operator_sets import DEFAULT_DOMAINS
+
+# The stand-in, and how many of the inputs it takes.
+_STAND_INS = {
+    "GreaterOrEqual": ("Greater", 2),
+    "GroupNormalization": ("Tanh", 1),
+    "LessOrEqual": ("Less", 2),
+    "MeanVarianceNormalization": ("Tanh", 1),
+}
+
+
+def stand_in(node: Any) -> Any:
+    """Return the ``NodeProto`` from which the types of `node` are inferred: mostly itself."""
+    from onnx.helper import make_node
+
+    if node.op_type not in _STAND_INS or node.domain not in DEFAULT_DOMAINS:
+        return node
+    operator, inputs = _STAND_INS[node.op_type]
+    return make_node(operator, node.input[:inputs], node.output, node.name)
+
+
+def with_stand_ins(model: Any) -> Any:
+    """Return a ``ModelProto`` for inference alone; `model` itself if it needs no stand-in."""
+    if not any(node.op_type in _STAND_INS for node in model.graph.node):
+        return model
+    copy = type(model)()
+    copy.CopyFrom(model)
+    del copy.graph.node[:]
+    copy.graph.node.extend(map(stand_in, model.graph.node))
+    return copy

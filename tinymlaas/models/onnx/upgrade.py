@@ -1,0 +1,216 @@
+"""Converts ONNX files of other versions to one that all libraries here can read."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any, NamedTuple
+
+from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.models.library_output import first_line, quiet
+from tinymlaas.models.onnx.operator_sets import (
+    DEFAULT_DOMAINS,
+    KNOWN_DOMAINS,
+    OPSET,
+    default_opset,
+    nested,
+)
+
+_HIDDEN_CONSTANTS_IR = 4
+"""From this version on a constant need not be listed as an input too."""
+_NO_MODE_OPSET = 11
+"""From this opset on Resize has attributes for its coordinates and rounding."""
+
+
+class Current(NamedTuple):
+    """A model in a supported version. If its operators have been replaced, `right` is a model with
+    the original numbers, to compare it with.
+    """
+
+    model: bytes
+    notes: tuple[str, ...] = ()
+    right: bytes | None = None
+
+
+def bring_up_to_date(data: bytes) -> Current:
+    """Return a checked ONNX model in a supported version; `data` itself if it is one already.
+
+    Raises:
+        UnsupportedModel: its operators are too old to convert, or cannot be rewritten.
+    """
+    import onnx
+
+    from tinymlaas.models.onnx.rewriting import express_in_onnx
+
+    # Imported only for ONNX models, as they load NumPy, which takes time.
+    from tinymlaas.models.onnx.text_outputs import without_text
+
+    model = onnx.ModelProto.FromString(data)
+    notes = without_text(model)
+    right = _serialised(model) if notes else data
+    opset, changed = default_opset(model), make_readable(model) or bool(notes)
+    raised = raise_opset(model)
+    if raised is not model:
+        note = f"the model is of ONNX opset {opset}: converted to {OPSET}, with the same numbers"
+        notes = (*notes, note)
+    if express_in_onnx(raised) or raised is not model:
+        return Current(_serialised(raised), notes, right)
+    return Current(_serialised(model) if changed else data, notes)
+
+
+def _serialised(model: Any) -> bytes:
+    return bytes(model.SerializeToString(deterministic=True))
+
+
+def make_readable(model: Any) -> bool:
+    """Lower a model's version numbers to those that all libraries read, if its content allows it.
+
+    The installed onnx knows all fields and types of the ``ModelProto`` `model`, so a newer IR
+    version adds nothing. Returns whether anything changed.
+    """
+    import onnx
+
+    before = (model.ir_version, len(model.opset_import))
+    inputs = {value.name for value in model.graph.input}
+    hidden = any(tensor.name not in inputs for tensor in model.graph.initializer)
+    if 0 < model.ir_version < _HIDDEN_CONSTANTS_IR and hidden:
+        model.ir_version = _HIDDEN_CONSTANTS_IR
+    model.ir_version = min(model.ir_version, onnx.IR_VERSION)
+    known = KNOWN_DOMAINS | _used_domains(model)  # onnxruntime lists all its domains, used or not
+    listed = list(model.opset_import)
+    for index, each in enumerate(listed):
+        if each.domain not in known or each in listed[:index]:
+            model.opset_import.remove(each)
+    return before != (model.ir_version, len(model.opset_import))
+
+
+def _used_domains(model: Any) -> set[str]:
+    bodies = (model.graph.node, *(each.node for each in model.functions))
+    return {node.domain for body in bodies for node in nested(body)}
+
+
+def raise_opset(model: Any) -> Any:
+    """Return `model` with its operators converted to `OPSET` by onnx, if they are older.
+
+    Raises:
+        UnsupportedModel: onnx cannot convert it; names the operator.
+    """
+    opset = default_opset(model)
+    if opset is None or opset >= OPSET:
+        return model
+    _without_idle_values(model)
+    _flatten_for_hardmax(model.graph)
+    try:
+        converted = _convert(model)
+    except Exception as error:  # ConvertError, or pybind's translation of other C++ exceptions
+        raise UnsupportedModel(
+            f"ONNX opset {opset} is older than {OPSET}, and onnx.version_converter cannot convert "
+            f"{_culprit(model)} ({first_line(error)}): export the model again with opset {OPSET} "
+            "or later"
+        ) from error
+    if opset < _NO_MODE_OPSET:
+        _say_how_resized(converted)
+    return converted
+
+
+def _convert(model: Any) -> Any:
+    from onnx import version_converter
+
+    with quiet():
+        return version_converter.convert_version(model, OPSET)
+
+
+def _without_idle_values(model: Any) -> None:
+    """Remove the value of each Pad that does not use it. onnx would make it an input, which only
+    one mode of Pad accepts.
+    """
+    for node in nested(model.graph.node):
+        attributes = {each.name: each for each in node.attribute}
+        mode = attributes.get("mode")
+        if node.op_type == "Pad" and "value" in attributes and mode and mode.s != b"constant":
+            node.attribute.remove(attributes["value"])
+
+
+def _flatten_for_hardmax(graph: Any) -> None:
+    """Write out that an old Hardmax takes all axes from its own on as one. onnx would forget it."""
+    from onnx.helper import make_node
+
+    nodes = []
+    for node in graph.node:
+        axis = next((each.i for each in node.attribute if each.name == "axis"), 1)
+        if node.op_type != "Hardmax" or node.domain not in DEFAULT_DOMAINS or axis == -1:
+            nodes.append(node)
+            continue
+        shape, flat, best = (f"tinymlaas_{part}_{len(nodes)}" for part in ("shape", "flat", "best"))
+        nodes += [
+            make_node("Shape", node.input, [shape]),
+            make_node("Flatten", node.input, [flat], axis=axis),
+            make_node("Hardmax", [flat], [best], node.name, axis=-1),
+            make_node("Reshape", [best, shape], node.output),
+        ]
+    if len(nodes) > len(graph.node):
+        del graph.node[:]
+        graph.node.extend(nodes)
+
+
+def _say_how_resized(model: Any) -> None:
+    """Set each Resize to the coordinates that it and Upsample used before they had attributes.
+
+    onnx would leave the default of later versions. onnxruntime's rules for old ones are in its
+    upsamplebase.h: asymmetric coordinates, rounded up when shrinking, otherwise down.
+    """
+    from onnx import helper, numpy_helper
+
+    scales = {
+        each.name: numpy_helper.to_array(each)
+        for each in model.graph.initializer
+        if len(each.dims) == 1
+    }
+    for node in nested(model.graph.node):
+        if node.op_type == "Constant" and node.attribute[0].name == "value":
+            scales[node.output[0]] = numpy_helper.to_array(node.attribute[0].t)
+        if node.op_type != "Resize" or node.domain not in DEFAULT_DOMAINS:
+            continue
+        factors = scales.get(node.input[2]) if len(node.input) > 2 else None
+        smaller = factors is not None and factors.size > 0 and bool((factors < 1).any())
+        node.attribute.extend(
+            (
+                helper.make_attribute("coordinate_transformation_mode", "asymmetric"),
+                helper.make_attribute("nearest_mode", "ceil" if smaller else "floor"),
+            )
+        )
+
+
+def _culprit(model: Any) -> str:
+    """Return the operators of `model` that cannot be converted alone, or "it" if all can."""
+    import onnx
+
+    try:
+        graph = onnx.shape_inference.infer_shapes(model).graph
+    except Exception:  # onnx cannot read the model
+        return "it"
+    types = {each.name: each for each in (*graph.input, *graph.value_info, *graph.output)}
+    found = dict.fromkeys(_unconverted(model, types))
+    return ", ".join(found) or "it"
+
+
+def _unconverted(model: Any, types: dict[str, Any]) -> Iterator[str]:
+    from onnx import helper
+
+    constants = {each.name: each for each in model.graph.initializer}
+    for node in model.graph.node:
+        inputs = [types[name] for name in node.input if name in types and name not in constants]
+        alone = helper.make_graph(
+            [node],
+            "alone",
+            inputs,
+            [types[name] for name in node.output if name in types],
+            [constants[name] for name in node.input if name in constants],
+        )
+        try:
+            _convert(
+                helper.make_model(
+                    alone, opset_imports=model.opset_import, ir_version=_HIDDEN_CONSTANTS_IR
+                )
+            )
+        except Exception:  # see `raise_opset`
+            yield str(node.op_type)

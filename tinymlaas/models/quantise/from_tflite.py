@@ -1,0 +1,38 @@
+"""Reads float TFLite models."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+
+from tinymlaas.models.quantise import graph_file
+from tinymlaas.models.quantise.graph import Array, Graph
+from tinymlaas.models.quantise.source_model import read_float
+from tinymlaas.models.reference import TfliteReference
+from tinymlaas.models.static_shapes import Shapes
+
+_HYBRID = "{} weight tensors were int8 already: their rounding is in the float numbers too"
+
+
+class TfliteModel:
+    """A float TFLite file, run by LiteRT's reference kernels."""
+
+    def __init__(self, data: bytes, name: str, shapes: Shapes, scratch: Path) -> None:
+        """Check and load `data`.
+
+        Raises:
+            Rejection: see `read_float` and `graph_file.read`.
+        """
+        model, self.boundary = read_float(data, name, shapes)
+        self._graph, hybrids = graph_file.read(model)
+        self.remarks: tuple[str, ...] = (_HYBRID.format(hybrids),) if hybrids else ()
+        self._float = TfliteReference(graph_file.write(self._graph) if hybrids else model)
+        self.reference = self._float.name
+
+    def run(self, inputs: Sequence[Array]) -> list[Array]:
+        """See `FloatModel.run`."""
+        return self._float.run(inputs)
+
+    def graph(self) -> Graph:
+        """See `FloatModel.graph`."""
+        return self._graph

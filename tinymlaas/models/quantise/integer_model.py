@@ -1,0 +1,128 @@
+"""Makes an integer TFLite model of a float model: simplifies it, checks it, and rounds it."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.contract.model import ModelFormat, ModelSummary
+from tinymlaas.contract.quantisation import Activations
+from tinymlaas.models import class_names
+from tinymlaas.models.float_origin import MARK
+from tinymlaas.models.quantise import deviation, float_run, graph_file, substitutes
+from tinymlaas.models.quantise.fusion import fused
+from tinymlaas.models.quantise.graph import FLOAT, Array, Graph, Tensor, constant, indices
+from tinymlaas.models.quantise.operator_kinds import INT8_ONLY, INTEGER, WEIGHTED
+from tinymlaas.models.quantise.scales import with_integers
+from tinymlaas.models.quantise.source_model import FloatModel, probe, refuse_other_numbers
+from tinymlaas.models.reference import TflmReference, open_reference
+from tinymlaas.models.tflite import tflm_host
+
+Samples = Sequence[Sequence[Array]]
+
+
+def integer_model(model: FloatModel, samples: Samples, activations: Activations) -> bytes:
+    """Return the TFLite file of `model`, with its names and order of inputs, outputs and axes.
+
+    Weights are int8 with a scale for each channel. Ranges are the extremes in `samples`.
+
+    Raises:
+        UnsupportedModel: operators have no integer form, with a reason for each kind; or in
+            TFLite's float operators the model computes other numbers.
+    """
+    if empty := [spec.name for spec in model.boundary.outputs if not spec.size]:
+        raise UnsupportedModel(f"output {empty[0]!r} has no elements to quantise")
+    graph = simplified(model.graph(), activations)
+    if not graph.operators:
+        raise UnsupportedModel("the model has nothing to quantise: its outputs are its inputs")
+    _refuse_floats(graph, activations)
+    _own_outputs(graph)
+    ranges = float_run.ranges(graph, samples)
+    _refuse_negative_roots(graph, ranges)
+    tried = probe(samples)
+    (got,) = float_run.results(graph, [tried])
+    spreads = [high - low for low, high in (ranges.get(x, (0, 0)) for x in graph.outputs)]
+    refuse_other_numbers(got, model.run(tried), model.reference, spreads)
+    names = [spec.name for spec in (*model.boundary.inputs, *model.boundary.outputs)]
+    description = MARK + class_names.mark(model.boundary.classes)
+    return graph_file.write(with_integers(graph, ranges, activations), names, description)
+
+
+def simplified(graph: Graph, activations: Activations) -> Graph:
+    """Return the float graph in few operators, and in those that have integer kernels."""
+    graph = substitutes.substituted(_with_constants(graph), substitutes.BEFORE_FUSION)
+    graph = substitutes.substituted(fused(graph), substitutes.AFTER_FUSION)
+    if activations is Activations.INT16X8:
+        graph = substitutes.substituted(graph, substitutes.FOR_INT16)
+    return graph
+
+
+def _with_constants(graph: Graph) -> Graph:
+    """Compute what depends on constants alone, such as weights that are stored as float16."""
+    known: dict[Tensor, None] = {}
+    for operator in graph.operators:
+        if all(x.data is not None or x in known for x in operator.inputs):
+            known |= dict.fromkeys(operator.outputs)
+    if not known:
+        return graph
+    part = graph.part(list(known))
+    part.inputs = []
+    (results,) = float_run.results(part, [()])
+    for x, value in zip(known, results, strict=True):
+        x.data = constant(value, x.dtype).data
+    graph.operators = [each for each in graph.operators if each.outputs[0] not in known]
+    return graph
+
+
+def _refuse_floats(graph: Graph, activations: Activations) -> None:
+    reasons: dict[str, str] = {}
+    for operator in graph.operators:
+        name, start = operator.name, f"{operator.origin}, cannot be quantised"
+        kinds = {x.dtype for x in (*operator.inputs, *operator.outputs) if x.dtype.kind == "f"}
+        if not kinds:
+            continue
+        if name not in INTEGER or kinds != {FLOAT}:
+            reasons.setdefault(name, f"{start}: {name} has no integer form")
+        elif name in INT8_ONLY and activations is Activations.INT16X8:
+            reasons.setdefault(name, f"{start}: {name} has no int16 form; use --activations int8")
+        elif name in WEIGHTED and any(
+            x.data is None for x in operator.inputs[WEIGHTED[name].bias :]
+        ):
+            reasons.setdefault(name, f"{start}: its bias is no constant")
+    if reasons:
+        raise UnsupportedModel(*reasons.values())
+
+
+def _refuse_negative_roots(graph: Graph, ranges: float_run.Ranges) -> None:
+    for operator in graph.operators:
+        if operator.name == "RSQRT" and ranges[operator.inputs[0]][0] < 0:
+            raise UnsupportedModel(
+                f"{operator.origin}, cannot be quantised: dividing by negative numbers, or taking "
+                "their root, has no integer form"
+            )
+
+
+def _own_outputs(graph: Graph) -> None:
+    """Copy outputs that are inputs, constants or other outputs: each has a name of its own."""
+    for place, x in enumerate(graph.outputs):
+        if x.data is not None or x in (*graph.inputs, *graph.outputs[:place]):
+            graph.outputs[place] = graph.add("RESHAPE", x, indices(x.shape), shape=x.shape)
+
+
+def integer_outputs(
+    data: bytes, summary: ModelSummary, samples: Samples
+) -> tuple[deviation.Outputs, str, tuple[str, ...]]:
+    """Return the real outputs of an integer model, what computed them, and remarks on that.
+
+    Raises:
+        UnsupportedModel: neither TFLM nor LiteRT runs it.
+    """
+    ends, remarks = (summary.inputs, summary.outputs), tuple[str, ...]()
+    if tflm_host.available():
+        try:
+            micro = TflmReference(data)
+            return deviation.run_quantised(micro, samples, *ends), micro.name, ()
+        except UnsupportedModel as error:
+            remarks = (f"the result was run by LiteRT, and may not compile: {str(error)[:200]}",)
+    reference = open_reference(data, ModelFormat.TFLITE)
+    return deviation.run_quantised(reference, samples, *ends), reference.name, remarks

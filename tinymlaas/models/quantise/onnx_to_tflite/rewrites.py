@@ -1,0 +1,259 @@
+"""Puts simpler ONNX operators in place of those that TFLite has no counterpart for.
+
+Formulas are those of the ONNX operator documentation.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from math import prod
+
+import numpy as np
+
+from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.models.onnx.graph_walk import Rewrite, Walk
+from tinymlaas.models.onnx.node_evaluation import evaluate
+from tinymlaas.models.onnx.node_fields import (
+    Node,
+    attributes,
+    optional,
+    used_outputs,
+)
+from tinymlaas.models.onnx.operators import table as for_tvm
+from tinymlaas.models.onnx.operators.graph_pieces import ints, real, reduce, reshape
+from tinymlaas.models.onnx.operators.onnx_definitions import by_definition
+from tinymlaas.models.quantise.onnx_to_tflite.windows import resizer
+
+
+def _is(node: Node, walk: Walk, result: str) -> None:
+    walk.op("Identity", result, outputs=node.output[:1])
+
+
+def _gemm(node: Node, walk: Walk) -> None:
+    given = attributes(node)
+    a, b = (
+        walk.op("Transpose", name) if given.get(flag) else name
+        for name, flag in zip(node.input, ("transA", "transB"), strict=False)
+    )
+    result = walk.op("Mul", walk.op("MatMul", a, b), real(walk, given.get("alpha", 1.0)))
+    if optional(node, 2):
+        offset = walk.op("Mul", node.input[2], real(walk, given.get("beta", 1.0)))
+        result = walk.op("Add", result, offset)
+    _is(node, walk, result)
+
+
+def _by_channel(walk: Walk, name: str, x: str) -> str:
+    return reshape(walk, name, [*walk.shape(name), *[1] * (len(walk.shape(x)) - 2)])
+
+
+def _batch_normalization(node: Node, walk: Walk) -> None:
+    if attributes(node).get("training_mode"):
+        for_tvm.REWRITES[node.op_type](node, walk)
+        return
+    x, op = node.input[0], walk.op
+    gain, bias, mean, variance = (_by_channel(walk, name, x) for name in node.input[1:])
+    epsilon = real(walk, attributes(node).get("epsilon", 1e-5))
+    factor = op("Div", gain, op("Sqrt", op("Add", variance, epsilon)))
+    _is(node, walk, op("Add", op("Mul", x, factor), op("Sub", bias, op("Mul", mean, factor))))
+
+
+def _standardised(node: Node, walk: Walk, x: str, axes: Sequence[int], least: float = 1e-5) -> str:
+    """Subtract the mean before squaring: ONNX's definitions subtract two large rounded squares."""
+    op, epsilon = walk.op, real(walk, attributes(node).get("epsilon", least))
+    centred = op("Sub", x, reduce(walk, "ReduceMean", x, axes))
+    variance = reduce(walk, "ReduceMean", op("Mul", centred, centred), axes)
+    return op("Div", centred, op("Sqrt", op("Add", variance, epsilon)))
+
+
+def _layer_normalization(node: Node, walk: Walk) -> None:
+    if used_outputs(node) > 1:
+        by_definition(node, walk)
+        return
+    rank = len(walk.shape(node.input[0]))
+    axes = range(attributes(node).get("axis", -1) % rank, rank)
+    result = walk.op("Mul", _standardised(node, walk, node.input[0], axes), node.input[1])
+    _is(node, walk, walk.op("Add", result, node.input[2]) if optional(node, 2) else result)
+
+
+def _group_normalization(node: Node, walk: Walk) -> None:
+    """Also InstanceNormalization, which has a group for each channel."""
+    x, shape = node.input[0], walk.shape(node.input[0])
+    groups = attributes(node).get("num_groups", shape[1])
+    grouped = reshape(walk, x, [shape[0], groups, prod(shape[1:]) // groups])
+    result = reshape(walk, _standardised(node, walk, grouped, [2]), shape)
+    for operator, name in zip(("Mul", "Add"), node.input[1:], strict=True):
+        places = np.arange(shape[1]) * walk.shape(name)[0] // shape[1]  # opset 18: one a group
+        each = walk.op("Gather", name, walk.const(places))
+        result = walk.op(operator, result, _by_channel(walk, each, x))
+    _is(node, walk, result)
+
+
+def _mean_variance_normalization(node: Node, walk: Walk) -> None:
+    axes = attributes(node).get("axes", (0, 2, 3))
+    _is(node, walk, _standardised(node, walk, node.input[0], axes, 1e-18))
+
+
+def _mean(node: Node, walk: Walk) -> None:
+    _is(node, walk, walk.op("Div", walk.op("Sum", *node.input), real(walk, len(node.input))))
+
+
+def _blocks(node: Node, walk: Walk) -> None:
+    """Rewrite DepthToSpace and SpaceToDepth."""
+    given, (batch, depth, height, width) = attributes(node), walk.shape(node.input[0])
+    block = given["blocksize"]
+    if node.op_type == "SpaceToDepth":
+        shape = [batch, depth, height // block, block, width // block, block]
+        order = [0, 3, 5, 1, 2, 4]
+    elif given.get("mode", "DCR") == "DCR":
+        shape, order = [batch, block, block, depth // block**2, height, width], [0, 3, 4, 1, 5, 2]
+    else:
+        shape, order = [batch, depth // block**2, block, block, height, width], [0, 1, 4, 2, 5, 3]
+    moved = walk.op("Transpose", reshape(walk, node.input[0], shape), perm=order)
+    _is(node, walk, reshape(walk, moved, walk.infer_shape(node)))
+
+
+def _resize(node: Node, walk: Walk) -> None:
+    if resizer(node, walk) is None:
+        for_tvm.REWRITES["Resize"](node, walk)
+
+
+def _trilu(node: Node, walk: Walk) -> None:
+    ones = np.ones(walk.shape(node.input[0])[-2:], walk.dtype(node.input[0]))
+    mask = evaluate(node, [ones, *map(walk.constant, node.input[1:])], walk.opsets)
+    if mask is not None:
+        _is(node, walk, walk.op("Mul", node.input[0], walk.const(mask[0])))
+
+
+def _scatter(node: Node, walk: Walk) -> None:
+    """Rewrite ScatterND and ScatterElements at constant places as a choice among both inputs."""
+    x, at, updates = node.input
+    if walk.constant(at) is None or attributes(node).get("reduction", "none") != "none":
+        return
+    old, new = (np.arange(prod(walk.shape(n))).reshape(walk.shape(n)) for n in (x, updates))
+    places = evaluate(node, [old, walk.constant(at), new + old.size], walk.opsets)
+    if places is not None:
+        flat = reshape(walk, x, [old.size]), reshape(walk, updates, [new.size])
+        _is(node, walk, walk.op("Gather", walk.op("Concat", *flat, axis=0), walk.const(places[0])))
+
+
+def _col2im(node: Node, walk: Walk) -> None:
+    """Add up the blocks by a transposed convolution whose weights put each element in its place."""
+    image, block = map(walk.constant, node.input[1:])
+    if image is None or block is None:
+        return
+    given, rank, size = attributes(node), len(block), int(block.prod())
+    strides, dilations = (np.array(given.get(key, [1] * rank)) for key in ("strides", "dilations"))
+    pads = np.reshape(given.get("pads", [0] * 2 * rank), (2, rank))
+    last, rest = np.divmod(image + pads.sum(axis=0) - dilations * (block - 1) - 1, strides)
+    batch, depth, _ = walk.shape(node.input[0])
+    blocks = reshape(walk, node.input[0], [batch * depth // size, size, *(last + 1).tolist()])
+    places = walk.const(np.eye(size, dtype=np.float32).reshape(size, 1, *block))
+    planes = walk.op("ConvTranspose", blocks, places, output_padding=rest.tolist(), **given)
+    _is(node, walk, reshape(walk, planes, [batch, depth // size, *image.tolist()]))
+
+
+def _or_equal(node: Node, walk: Walk) -> None:
+    """ONNX infers no type for GreaterOrEqual and LessOrEqual."""
+    walk.keep(node, like=walk.node("Greater", *node.input, outputs=node.output))
+
+
+def _hardmax(node: Node, walk: Walk) -> None:
+    x, axis = node.input[0], attributes(node).get("axis", -1)
+    along = [1] * len(walk.shape(x))
+    along[axis] = -1
+    numbers = walk.const(np.arange(walk.shape(x)[axis]).reshape(along))
+    walk.cast(walk.op("Equal", walk.op("ArgMax", x, axis=axis), numbers), np.float32, node.output)
+
+
+def _sign(node: Node, walk: Walk) -> None:
+    x, op = node.input[0], walk.op
+    zero, one, minus = (walk.const(np.array(value, walk.dtype(x))) for value in (0, 1, -1))
+    below = op("Where", op("Less", x, zero), minus, zero)
+    _is(node, walk, op("Where", op("Greater", x, zero), one, below))
+
+
+def _einsum(node: Node, walk: Walk) -> None:
+    """Multiply the operands from the left; letters that nothing later has are summed over."""
+    given, arrow, wanted = attributes(node)["equation"].replace(" ", "").partition("->")
+    ranks = [len(walk.shape(name)) for name in node.input]
+    dots = [rank - len(term) + 3 for term, rank in zip(given.split(","), ranks, strict=True)]
+    digits = "0123456789"[: max(dots)] if "..." in given else ""
+    terms = [t.replace("...", digits[len(digits) - n :]) for t, n in zip(given.split(","), dots)]  # noqa: B905
+    if not arrow:
+        wanted = "..." + "".join(sorted(c for c in given if c.isalpha() and given.count(c) == 1))
+    wanted = wanted.replace("...", digits)
+    if any(len(set(term)) < len(term) for term in terms):
+        raise UnsupportedModel("Einsum: diagonals cannot be quantised")
+    x, has = _summed(walk, node.input[0], terms[0], "".join(terms[1:]) + wanted)
+    for number in range(1, len(terms)):
+        later = "".join(terms[number + 1 :]) + wanted
+        y, other = _summed(walk, node.input[number], terms[number], has + later)
+        sizes = dict(zip(has + other, walk.shape(x) + walk.shape(y), strict=True))
+        batch, inner = (
+            [c for c in has if c in other and (c in later) is kept] for kept in (True, False)
+        )
+        rows, columns = [c for c in has if c not in other], [c for c in other if c not in has]
+        left = _matrices(walk, x, has, batch, rows, inner)
+        right = _matrices(walk, y, other, batch, inner, columns)
+        has = "".join(batch + rows + columns)
+        product = walk.op("MatMul", left, right)
+        x = reshape(walk, product, [*walk.shape(product)[:-2], *(sizes[c] for c in rows + columns)])
+    _is(node, walk, _in_order(walk, x, has, wanted))
+
+
+def _summed(walk: Walk, x: str, has: str, needed: str) -> tuple[str, str]:
+    if axes := [axis for axis, letter in enumerate(has) if letter not in needed]:
+        x = walk.op("ReduceSum", x, ints(walk, *axes), keepdims=0)
+    return x, "".join(letter for letter in has if letter in needed)
+
+
+def _in_order(walk: Walk, x: str, has: str, wanted: Sequence[str]) -> str:
+    return walk.op("Transpose", x, perm=[has.index(letter) for letter in wanted]) if has else x
+
+
+def _matrices(walk: Walk, x: str, has: str, batch: list[str], *sides: list[str]) -> str:
+    sizes = dict(zip(has, walk.shape(x), strict=True))
+    shape = [*(sizes[c] for c in batch), *(prod(sizes[c] for c in side) for side in sides)]
+    return reshape(walk, _in_order(walk, x, has, batch + sides[0] + sides[1]), shape)
+
+
+def _reduction_of(inner: str, outer: str = "Identity") -> Rewrite:
+    """Rewrite a reduction that is `outer` of the sum of `inner`."""
+
+    def rewrite(node: Node, walk: Walk) -> None:
+        given, x = attributes(node), node.input[0]
+        axes = [ints(walk, *given.pop("axes"))] if "axes" in given else node.input[1:]
+        terms = walk.op(inner, *[x] * (2 if inner == "Mul" else 1))
+        _is(node, walk, walk.op(outer, walk.op("ReduceSum", terms, *axes, **given)))
+
+    return rewrite
+
+
+_AS_FOR_TVM = (
+    *("Attention", "ai.onnx.ml.Binarizer", "CenterCropPad", "Compress", "ConvTranspose", "CumSum"),
+    *("DFT", "Dropout", "GRU", "If", "Loop", "LSTM", "MaxPool", "OneHot", "RMSNormalization"),
+    *("RNN", "RotaryEmbedding", "Scan", "STFT", "Swish"),
+)
+REWRITES: dict[str, Rewrite] = {
+    **{name: for_tvm.REWRITES[name] for name in _AS_FOR_TVM},
+    **dict.fromkeys(("DepthToSpace", "SpaceToDepth"), _blocks),
+    **dict.fromkeys(("GreaterOrEqual", "LessOrEqual"), _or_equal),
+    **dict.fromkeys(("GroupNormalization", "InstanceNormalization"), _group_normalization),
+    **dict.fromkeys(("ScatterElements", "ScatterND"), _scatter),
+    "BatchNormalization": _batch_normalization,
+    "Col2Im": _col2im,
+    "Einsum": _einsum,
+    "Gemm": _gemm,
+    "Hardmax": _hardmax,
+    "LayerNormalization": _layer_normalization,
+    "Mean": _mean,
+    "MeanVarianceNormalization": _mean_variance_normalization,
+    "ReduceL1": _reduction_of("Abs"),
+    "ReduceL2": _reduction_of("Mul", "Sqrt"),
+    "ReduceLogSum": _reduction_of("Identity", "Log"),
+    "ReduceLogSumExp": _reduction_of("Exp", "Log"),
+    "ReduceSumSquare": _reduction_of("Mul"),
+    "Resize": _resize,
+    "Sign": _sign,
+    "Trilu": _trilu,
+}

@@ -1,0 +1,288 @@
+"""Runs a model in its format's reference implementation, on one thread without optimisations."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from functools import partial
+from importlib.metadata import version
+from typing import Any, Protocol
+
+import numpy as np
+from numpy.typing import NDArray
+
+from tinymlaas.contract.errors import InvalidModel, UnsupportedModel
+from tinymlaas.contract.model import ModelFormat, ModelSummary
+from tinymlaas.contract.tensors import DType
+from tinymlaas.models.library_output import first_line, quiet
+from tinymlaas.models.onnx.exact_products import exact_products
+from tinymlaas.models.tflite import tflm_host
+from tinymlaas.models.tflite.model import TfliteGraph, read_tflite
+
+Array = NDArray[Any]
+Place = tuple[int, int]
+"""A tensor between operators: the index of the operator in the file, and that of its output."""
+_SILENT = 4
+"""onnxruntime's severity "fatal"."""
+
+
+class Reference(Protocol):
+    """A loaded model; `run` may be called any number of times."""
+
+    @property
+    def name(self) -> str:
+        """The implementation and its version."""
+        ...
+
+    @property
+    def exact(self) -> bool:
+        """Whether a compiler can promise the same bits."""
+        ...
+
+    def reset(self) -> None:
+        """Forget what earlier runs have left in the model's variables."""
+        ...
+
+    def run(self, inputs: Sequence[Array]) -> list[Array]:
+        """Return the outputs for the inputs, both in the model's order; then the tensors that
+        `open_reference` was told to keep.
+
+        Raises:
+            UnsupportedModel: the reference cannot compute the model on these inputs.
+            InvalidModel: the outputs do not have the shapes that the model declares.
+        """
+        ...
+
+
+def open_reference(
+    data: bytes,
+    format: ModelFormat,
+    dtype: DType = DType.FLOAT32,
+    keep: Sequence[Place] = (),
+) -> Reference:
+    """Load a static, checked model into the reference implementation of its format.
+
+    `keep` names tensors between operators that are returned after the outputs.
+
+    For a TFLite model in int8 or int16 (`dtype`, see `ModelSummary`) the reference is TFLM's
+    interpreter, if it has all operators. CMSIS-NN and our own kernels compute as its kernels do,
+    while LiteRT's sometimes round differently.
+
+    Raises:
+        UnsupportedModel: the reference lacks an operator, or refuses the model.
+    """
+    if format is ModelFormat.ONNX:
+        return OnnxReference(data, keep)
+    if dtype in (DType.INT8, DType.INT16) and tflm_host.available():
+        try:
+            return TflmReference(data, keep)
+        except UnsupportedModel:
+            return TfliteReference(data, keep)
+    return TfliteReference(data, keep)
+
+
+def tensors_between(data: bytes, format: ModelFormat) -> int:
+    """Return the number of tensors that the operators of a static, checked model compute."""
+    if format is ModelFormat.TFLITE:
+        return sum(len(operator.outputs) for operator in read_tflite(data).graphs[0].operators)
+    import onnx
+
+    graph = onnx.load_from_string(data).graph
+    return sum(bool(name) for node in graph.node for name in node.output)
+
+
+class OnnxReference:
+    """onnxruntime on the CPU, without graph optimisations."""
+
+    def __init__(self, data: bytes, keep: Sequence[Place] = ()) -> None:
+        """Load a serialised ``ModelProto`` without external data; see `open_reference`."""
+        from tinymlaas.models.onnx.ort import ort
+
+        names: list[str] = []
+        if keep:
+            data, names = _with_outputs(data, keep)
+        data = exact_products(data)
+        options = ort.SessionOptions()
+        options.graph_optimization_level = ort.GraphOptimizationLevel.ORT_DISABLE_ALL
+        options.intra_op_num_threads = options.inter_op_num_threads = 1
+        options.log_severity_level = _SILENT
+        try:
+            self._session = ort.InferenceSession(data, options, providers=["CPUExecutionProvider"])
+        except Exception as error:  # a dozen classes without a public common base
+            raise _refused(self.name, error) from error
+        self._inputs = [each.name for each in self._session.get_inputs()]
+        self._wanted = names or None
+
+    @property
+    def name(self) -> str:
+        """``onnxruntime`` and its version."""
+        return f"onnxruntime {version('onnxruntime')}"
+
+    @property
+    def exact(self) -> bool:
+        """False: sums of floats depend on their order."""
+        return False
+
+    def reset(self) -> None:
+        """See `Reference.reset`; an ONNX model has no variables."""
+
+    def run(self, inputs: Sequence[Array]) -> list[Array]:
+        """See `Reference.run`."""
+        try:
+            outputs = self._session.run(self._wanted, dict(zip(self._inputs, inputs, strict=True)))
+        except Exception as error:  # a dozen classes without a public common base
+            raise _refused(self.name, error) from error
+        return [np.asarray(output) for output in outputs]
+
+
+_REFERENCE, _FAST = "BUILTIN_REF", "BUILTIN_WITHOUT_DEFAULT_DELEGATES"
+
+
+class TfliteReference:
+    """LiteRT with its reference kernels: no delegate, no SIMD kernels.
+
+    A few operators exist only in its fast kernels (TILE of int8, from Keras' UpSampling2D). A model
+    with one of these uses them, still without a delegate. So does one with a quantised SUM, whose
+    reference kernel ignores the scales and overflows.
+    """
+
+    def __init__(
+        self,
+        data: bytes,
+        keep: Sequence[Place] = (),
+        *,
+        like: ModelSummary | None = None,
+        fast: bool = False,
+    ) -> None:
+        """Load a TFLite flatbuffer and allocate its tensors; see `open_reference`.
+
+        The model need not be static if it is to have the shapes of the summary `like`.
+        """
+        graph = read_tflite(data).graphs[0]
+        outputs = [graph.tensors[index] for index in graph.outputs]
+        self._declared = [each.shape for each in (like.outputs if like else outputs)]
+        wanted = zip(graph.inputs, like.inputs if like else (), strict=False)
+        resized = {n: spec.shape for n, spec in wanted if spec.shape != graph.tensors[n].shape}
+        self._open = partial(_interpreter, data, resized, preserve=bool(keep))
+        sums = (each.outputs[0] for each in graph.operators if each.name == "SUM" and each.outputs)
+        fast |= any(graph.tensors[index].quantization.scales for index in sums)
+        self._kernels = _FAST if fast else _REFERENCE
+        try:
+            try:
+                self._interpreter = self._open(self._kernels)
+            except ValueError as error:
+                if "Didn't find op" not in str(error):
+                    raise
+                self._kernels = _FAST
+                self._interpreter = self._open(_FAST)
+        except (RuntimeError, ValueError) as error:
+            raise _refused(self.name, error) from error
+        self._inputs = [each["index"] for each in self._interpreter.get_input_details()]
+        self._outputs = [each["index"] for each in self._interpreter.get_output_details()]
+        self._kept = _numbers(graph, keep)
+
+    @property
+    def name(self) -> str:
+        """``LiteRT``, its version and its kernels."""
+        return f"LiteRT {version('ai-edge-litert')} {self._kernels}"
+
+    @property
+    def exact(self) -> bool:
+        """False: it rounds integers differently from the kernels on microcontrollers."""
+        return False
+
+    def reset(self) -> None:
+        """See `Reference.reset`. Its own reset would leave resource variables as they are."""
+        self._interpreter = self._open(self._kernels)
+
+    def run(self, inputs: Sequence[Array]) -> list[Array]:
+        """See `Reference.run`."""
+        try:
+            for index, value in zip(self._inputs, inputs, strict=True):
+                self._interpreter.set_tensor(index, value)
+            self._interpreter.invoke()
+        except (RuntimeError, ValueError) as error:
+            raise _refused(self.name, error) from error
+        outputs = [np.array(self._interpreter.get_tensor(index)) for index in self._outputs]
+        # The interpreter computes shapes itself, whatever the file declares.
+        computed = [output.shape for output in outputs]
+        if computed != self._declared:
+            raise InvalidModel(
+                f"the model declares outputs of shapes {self._declared} but computes {computed}"
+            )
+        return outputs + [np.array(self._interpreter.get_tensor(index)) for index in self._kept]
+
+
+def _interpreter(
+    data: bytes, resized: dict[int, tuple[int, ...]], kernels: str, *, preserve: bool
+) -> Any:
+    from ai_edge_litert.interpreter import Interpreter, OpResolverType
+
+    with quiet():
+        interpreter = Interpreter(
+            model_content=data,
+            experimental_op_resolver_type=getattr(OpResolverType, kernels),
+            num_threads=1,
+            experimental_preserve_all_tensors=preserve,
+        )
+        for index, shape in resized.items():
+            interpreter.resize_tensor_input(index, shape)
+        interpreter.allocate_tensors()
+    return interpreter
+
+
+class TflmReference:
+    """TensorFlow Lite Micro's interpreter with its reference kernels."""
+
+    def __init__(self, data: bytes, keep: Sequence[Place] = ()) -> None:
+        """Load a TFLite flatbuffer and plan its tensors; see `open_reference`."""
+        graph = read_tflite(data).graphs[0]
+        self._outputs = len(graph.outputs)
+        self._kept = _numbers(graph, keep)
+        with quiet():
+            self._interpreter = tflm_host.load(data, preserve=bool(keep))
+
+    @property
+    def name(self) -> str:
+        """``tflite-micro`` and its version."""
+        return tflm_host.name()
+
+    @property
+    def exact(self) -> bool:
+        """True for integers: its kernels use portable integer arithmetic."""
+        return True
+
+    def reset(self) -> None:
+        """See `Reference.reset`."""
+        self._interpreter.reset()
+
+    def run(self, inputs: Sequence[Array]) -> list[Array]:
+        """See `Reference.run`."""
+        with quiet():
+            outputs = tflm_host.run(self._interpreter, inputs, self._outputs)
+            return outputs + tflm_host.tensors(self._interpreter, self._kept)
+
+
+def _numbers(graph: TfliteGraph, keep: Sequence[Place]) -> list[int]:
+    return [graph.operators[layer].outputs[output] for layer, output in keep]
+
+
+def _with_outputs(data: bytes, keep: Sequence[Place]) -> tuple[bytes, list[str]]:
+    """Return the model with more outputs, and the names of all requested outputs in order."""
+    import onnx
+
+    model = onnx.load_from_string(data)
+    own = [value.name for value in model.graph.output]
+    kept = [model.graph.node[layer].output[output] for layer, output in keep]
+    for name in dict.fromkeys(kept):
+        if name not in own:
+            model.graph.output.append(onnx.helper.make_empty_tensor_value_info(name))
+    return model.SerializeToString(), own + kept
+
+
+_BOILERPLATE = re.compile(r"^\[ONNXRuntimeError\] : \d+ : \w+ : ")
+
+
+def _refused(name: str, error: BaseException) -> UnsupportedModel:
+    reason = _BOILERPLATE.sub("", first_line(error))
+    return UnsupportedModel(f"the reference ({name}) cannot run the model: {reason}")

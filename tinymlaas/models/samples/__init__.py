@@ -1,0 +1,38 @@
+"""Reads users' samples and labels, with the same rules for all models and modules.
+
+`file_formats` reads the formats, `naming` assigns arrays to inputs and labels, `array_layout` finds
+the samples in an array, `numbers` converts their elements, and `labels` reads their classes. `load`
+combines these.
+"""
+
+from tinymlaas.models.samples.labels import accuracy
+from tinymlaas.models.samples.loading import (
+    MAX_SAMPLES_BYTES,
+    Ends,
+    Loaded,
+    Samples,
+    check_file,
+    check_labelled,
+    labelled,
+    load,
+    load_excerpt,
+    load_samples,
+    packed,
+    touch,
+)
+
+__all__ = [
+    "MAX_SAMPLES_BYTES",
+    "Ends",
+    "Loaded",
+    "Samples",
+    "accuracy",
+    "check_file",
+    "check_labelled",
+    "labelled",
+    "load",
+    "load_excerpt",
+    "load_samples",
+    "packed",
+    "touch",
+]

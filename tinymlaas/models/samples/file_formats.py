@@ -1,0 +1,201 @@
+"""Reads the file formats of samples, each as arrays by name."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from typing import Any, Protocol
+
+import numpy as np
+from numpy.typing import NDArray
+
+from tinymlaas.contract.errors import UsageError, one_line
+from tinymlaas.models.samples.naming import ANONYMOUS, LABELS, OF_OUTPUT, example, is_label
+from tinymlaas.models.samples.tables import NoTable, NoText, Table, read_table
+from tinymlaas.models.user_files.excerpts import ExcerptReader
+from tinymlaas.models.user_files.npz import MAGIC, BadNpy, Head, Npz, read_head, read_rows
+from tinymlaas.models.user_files.zip_files import ZipLimits
+
+Array = NDArray[Any]
+
+MAX_SAMPLES_BYTES = 16 << 30
+_LIMITS = ZipLimits(unpacked_bytes=2 * MAX_SAMPLES_BYTES)
+_ZIP = (b"PK\3\4", b"PK\5\6")
+_WEAK = ("y",)  # unlike x and z, y is a label
+# Other formats that people keep samples in, and how to convert them with Python.
+_OTHERS = (
+    (b"\x89HDF", "HDF5", 'h5py.File("{}")["…"][:]'),
+    (b"MATLAB 5", "a MATLAB file", 'scipy.io.loadmat("{}")["…"]'),
+    (b"PAR1", "Parquet", 'pandas.read_parquet("{}").to_numpy()'),
+    (b"RIFF", "a recording", 'scipy.io.wavfile.read("{}")[1]'),
+    (b"\x80", "a pickle, which is not read", 'numpy.load("{}", allow_pickle=True)'),
+    (b"\x1f\x8b", "packed by gzip", 'numpy.loadtxt("{}", delimiter=",")'),
+    (b"\x89PNG", "a picture", 'numpy.asarray(PIL.Image.open("{}"))[None]'),
+    (b"\xff\xd8\xff", "a picture", 'numpy.asarray(PIL.Image.open("{}"))[None]'),
+)
+# The same for ZIP files, by the name of their first member.
+_ZIPPED = (
+    (b"[Content_Types].xml", "an Excel workbook", "save its sheet as CSV"),
+    (b"data.pkl", "a file of PyTorch", 'np.savez("samples.npz", x=torch.load("{}").numpy())'),
+)
+
+
+class Arrays(Protocol):
+    """Arrays by name; each is read on request."""
+
+    remarks: tuple[str, ...]
+    unlabelled: str  # why possible labels were left out
+
+    @property
+    def names(self) -> tuple[str, ...]:
+        """Names of the arrays."""
+
+    def head(self, name: str) -> Head:
+        """Return shape and type of an array.
+
+        Raises:
+            UsageError: it is damaged, or holds pickled objects.
+        """
+
+    def get(self, name: str, rows: int | None = None) -> Array | None:
+        """Return an array, or its first `rows`; None if there is none.
+
+        Raises:
+            UsageError: it is damaged, or holds pickled objects.
+        """
+
+
+class _Held:
+    """Arrays in memory."""
+
+    def __init__(
+        self, arrays: dict[str, Array], remarks: tuple[str, ...] = (), unlabelled: str = ""
+    ) -> None:
+        self._arrays = arrays
+        self.remarks = remarks
+        self.unlabelled = unlabelled
+
+    @property
+    def names(self) -> tuple[str, ...]:
+        return tuple(self._arrays)
+
+    def head(self, name: str) -> Head:
+        array = self._arrays[name]
+        return Head(array.shape, array.dtype, fortran=False)
+
+    def get(self, name: str, rows: int | None = None) -> Array | None:
+        array = self._arrays.get(name)
+        return array if array is None or rows is None or not array.ndim else array[:rows]
+
+
+class _Single:
+    """The array of an ``.npy`` file."""
+
+    names = (ANONYMOUS,)
+    remarks: tuple[str, ...] = ()
+    unlabelled = ""
+
+    def __init__(self, file: ExcerptReader, name: str) -> None:
+        self._file, self._name = file, name
+        with self._named_errors():
+            self._head = read_head(file, file.size)
+        self._start = file.tell()
+
+    def head(self, name: str) -> Head:
+        return self._head
+
+    def get(self, name: str, rows: int | None = None) -> Array | None:
+        if name != ANONYMOUS:
+            return None
+        self._file.seek(self._start)
+        with self._named_errors():
+            return read_rows(self._file, self._head, rows)
+
+    @contextmanager
+    def _named_errors(self) -> Iterator[None]:
+        """Add the file's name to errors in its array."""
+        try:
+            yield
+        except BadNpy as error:
+            raise UsageError(
+                f"{self._name}: cannot be read as .npy: the array {error}; {example()} makes a "
+                "file that is taken"
+            ) from None
+
+
+class _Archive(Npz):
+    """An ``.npz`` file of samples."""
+
+    remarks: tuple[str, ...] = ()
+    unlabelled = ""
+
+
+def open_arrays(
+    file: ExcerptReader, name: str, rows: int | None = None, size: int | None = None
+) -> Arrays:
+    """Return the arrays in `file`; its content decides the format.
+
+    Only the first `rows` of text are read. `size` is the number of values in a sample, if known: it
+    tells a column of labels from one of numbers.
+
+    Raises:
+        UsageError: the format is not supported; says how to convert it.
+    """
+    start = file.read(64)
+    file.seek(0)
+    for member, kind, way in _ZIPPED:
+        if start.startswith(_ZIP) and member in start:
+            raise _unreadable(name, f"it is {kind}; {way.format(name)}")
+    if start.startswith(_ZIP):
+        return _Archive(file, name, _LIMITS)
+    if start.startswith(MAGIC):
+        return _Single(file, name)
+    for magic, kind, way in _OTHERS:
+        if start.startswith(magic):
+            line = f'np.savez("samples.npz", x={way.format(name)}, labels=…)'
+            raise _unreadable(name, f"it is {kind}; {line} makes a file that is taken")
+    try:
+        return _columns(_table(file, rows, size), size)
+    except NoTable as error:
+        text = name.casefold().rpartition(".")[2] not in ("npz", "npy", "zip")
+        if isinstance(error, NoText) or not text or not start:
+            why = "File is not a zip file" if start else "it is empty"
+            raise _unreadable(name, f"{why}; {example()} makes one") from None
+        raise UsageError(f"{name}: {one_line(str(error))[:300]}") from None
+
+
+def _unreadable(name: str, why: str) -> UsageError:
+    kind = "npy" if name.casefold().endswith(".npy") else "npz"
+    return UsageError(f"{name}: cannot be read as .{kind}: {why}")
+
+
+def _table(file: ExcerptReader, rows: int | None, size: int | None) -> Table:
+    """Return the first `rows` of a table, or more if its lines are parts of a single sample."""
+    table = read_table(file, rows)
+    held, width = table.values.shape
+    if rows is None or size is None or held < rows or width >= size or rows * width > size:
+        return table
+    file.seek(0)
+    return read_table(file, size // width + 1)  # one more, to notice if the table is longer
+
+
+def _columns(table: Table, size: int | None) -> Arrays:
+    """Return a table's numbers, with the column of labels separate."""
+    column = _label_column(table.columns, table.values.shape[1], size)
+    if column is None:
+        words = {} if table.words is None else {LABELS: table.words}
+        return _Held({ANONYMOUS: table.values, **words}, table.remarks, table.unlabelled)
+    rest = np.delete(table.values, column, axis=1)
+    name = table.columns[column]
+    if name.casefold() not in _WEAK and not name.startswith(OF_OUTPUT):
+        name = LABELS
+    return _Held({ANONYMOUS: rest, name: table.values[:, column]}, table.remarks)
+
+
+def _label_column(columns: Sequence[str], width: int, size: int | None) -> int | None:
+    found = [i for i, column in enumerate(columns) if is_label(column)]
+    sure = [i for i in found if columns[i].casefold() not in _WEAK]
+    if width == size and not sure:
+        return None
+    found = sure or found
+    return found[0] if len(found) == 1 and width > 1 else None

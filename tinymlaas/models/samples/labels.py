@@ -1,0 +1,254 @@
+"""Reads the class of each sample from any usual form, and computes the accuracy of outputs.
+
+An output tells the class in one of three ways: as a row of scores, as the class's own number, or
+as the one probability of class 1.
+"""
+
+from __future__ import annotations
+
+import re
+import unicodedata
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import dataclass
+from math import prod
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.models.quantising import dequantised
+from tinymlaas.models.samples.naming import OF_OUTPUT, listed
+
+Array = NDArray[Any]
+
+_HALF = 0.5
+_INTEGER = re.compile(r"[+-]?[0-9]{1,18}")
+# What exporters and people call an output that holds the class itself.
+_CLASS_OUTPUT = re.compile(r"label|arg_?max|class(es)?(\b|_)|predict", re.IGNORECASE)
+
+
+class NoClasses(Exception):
+    """The array holds no classes; the text says why and, if possible, what to do."""
+
+
+class OtherClasses(Exception):
+    """The array holds classes that the model's output does not have."""
+
+
+@dataclass(frozen=True)
+class Labels:
+    """One class for each sample, as output number `output` tells it; `remark` is for the user."""
+
+    classes: Array
+    output: int = 0
+    remark: str = ""
+
+
+def read_labels(array: Array, outputs: Sequence[TensorSpec], names: Sequence[str] = ()) -> Labels:
+    """Return the classes in `array`, and which of `outputs` they are for.
+
+    Accepts whole numbers of any type, also in a column; bools; rows with a single 1 at the place of
+    the class; and the `names` that the model has for its classes. Without `outputs` only numbers
+    are accepted, and only their form is checked.
+
+    Raises:
+        NoClasses: it holds anything else.
+        OtherClasses: no output has all of the classes.
+    """
+    if not outputs:
+        return Labels(_counted(array)[0])
+    fitting, problems = [], []
+    for number, output in enumerate(outputs):
+        try:
+            fitting.append(Labels(_classes(array, output, names), number))
+        except (NoClasses, OtherClasses) as error:
+            problems.append(error)
+    if not fitting:
+        raise next((each for each in problems if isinstance(each, OtherClasses)), problems[0])
+    best = min(fitting, key=lambda each: _rank(each, outputs[each.output]))
+    if len(outputs) == 1 or _rank(best, outputs[best.output]) == 0:
+        return best
+    remark = f"the labels are compared with output '{outputs[best.output].name}'"
+    if len(fitting) > 1:
+        remark += f"; for another, save them as '{OF_OUTPUT}NAME'"
+    return Labels(best.classes, best.output, remark)
+
+
+def _rank(labels: Labels, output: TensorSpec) -> int:
+    """Return 0 for the model's own verdict, 1 for scores of just these classes, else more."""
+    if _is_integer(output):
+        return 0 if _CLASS_OUTPUT.search(output.name) else 1 if labels.output == 0 else 3
+    return 1 if len(np.unique(labels.classes)) == max(output.size, 2) else 2
+
+
+def _is_integer(output: TensorSpec) -> bool:
+    plain = output.quantization is None and not output.dtype.startswith("float")
+    return output.size == 1 and plain
+
+
+def _is_class(output: TensorSpec, labels: Array) -> bool:
+    """Return whether `output` holds the class's own number. Some exporters cast it to a float."""
+    if _is_integer(output):
+        return True
+    named = output.size == 1 and _CLASS_OUTPUT.search(output.name) is not None
+    # "prediction" is also what a regression calls its output.
+    return named and "predict" not in output.name.lower() and not np.isin(labels, (0, 1)).all()
+
+
+def _classes(array: Array, output: TensorSpec, names: Sequence[str]) -> Array:
+    """Return the classes as `output` tells them: places in its scores, or their own numbers."""
+    scored = len(names) == output.size > 1
+    if is_text(array):
+        texts = _column(array)
+        if scored:
+            return _places(texts, names)
+        if all(map(_INTEGER.fullmatch, np.unique(texts))):
+            array = texts.astype(np.int64)
+    found, width = _counted(array)
+    numbers = [int(name) for name in names if _INTEGER.fullmatch(name)]
+    numbers = numbers if len(numbers) == len(names) else []
+    if _is_class(output, found):
+        if width > 1 and numbers:
+            _check_width(width, len(numbers))
+            return np.array(numbers)[found]
+        if numbers:
+            _places(found.astype(str), [*map(str, numbers)])
+        return found
+    if width > 1 and output.size > 1:
+        _check_width(width, output.size)
+    elif scored and numbers and np.isin(found, numbers).all():
+        return _places(found.astype(str), [*map(str, numbers)])
+    _check(found, output)
+    return found
+
+
+def is_text(array: Array) -> bool:
+    """Return whether `array` has one word for each sample."""
+    return array.dtype.kind in "US" and array.ndim > 0 and prod(array.shape[1:]) == 1
+
+
+def _column(array: Array) -> Array:
+    flat = array.reshape(-1)
+    return np.char.decode(flat, "utf-8", "replace") if flat.dtype.kind == "S" else flat
+
+
+def _places(texts: Array, names: Sequence[str]) -> Array:
+    """Return where each text is among `names`."""
+    kinds, inverse = np.unique(texts, return_inverse=True)
+    # A table's cells are read without surrounding space, and with plain forms of characters.
+    known = {_plain(name): place for place, name in enumerate(names)}
+    known |= {name: place for place, name in enumerate(names)}
+    places = [known.get(text, known.get(_plain(text))) for text in map(str, kinds)]
+    if None in places:
+        shown = listed([repr(name[:40]) for name in names])
+        unknown = str(kinds[places.index(None)])[:40]
+        raise OtherClasses(f"label {unknown!r} is none of the model's classes: {shown}")
+    return np.array(places, np.int64)[inverse]
+
+
+def _plain(text: str) -> str:
+    return unicodedata.normalize("NFKC", text).strip()
+
+
+def _counted(array: Array) -> tuple[Array, int]:
+    """Return the numbers in `array`, and the length of its rows, which is above 1 for one-hot."""
+    problem = f"must hold one integer a sample, not {array.dtype} of shape {array.shape}"
+    if array.dtype.kind in "USO":
+        raise NoClasses(f"{problem}: number the names from 0, in the order of the model's output")
+    if array.ndim == 0 or array.dtype.kind not in "biuf":
+        raise NoClasses(problem)
+    if array.dtype.kind == "f" and not np.isfinite(array).all():
+        raise NoClasses(f"{problem} with NaN or infinity")
+    flat = array.reshape(len(array), prod(array.shape[1:]))
+    if flat.shape[1] == 1:
+        whole = flat[:, 0].astype(np.int64)
+        if (wrong := flat[:, 0][whole != flat[:, 0]]).size:
+            raise NoClasses(f"{problem} with {wrong[0]}")
+        return whole, 1
+    if not ((flat == 0) | (flat == 1)).all() or (flat.sum(axis=1) != 1).any():
+        raise NoClasses(f"{problem}: np.argmax(…, axis=1) makes one of probabilities")
+    return np.asarray(np.argmax(flat, axis=1), np.int64), flat.shape[1]
+
+
+def _check_width(width: int, count: int) -> None:
+    if width != count:
+        raise OtherClasses(f"marks one of {width} classes, the output has {count}")
+
+
+def _check(found: Array, output: TensorSpec) -> None:
+    """Refuse a class that the output does not have; an output of one element has two classes."""
+    count = max(output.size, 2)
+    wrong = found[(found < 0) | (found >= count)]
+    if not wrong.size:
+        return
+    problem = f"label {wrong[0]} is no class of output '{output.name}', which has {output.size}"
+    if output.size == 1:
+        raise OtherClasses(f"{problem} element: its classes are 0 and 1")
+    from_one = found.min() == 1 and found.max() == count
+    hint = "; here they count from 1: save labels - 1" if from_one else ""
+    raise OtherClasses(f"{problem} elements: classes count from 0{hint}")
+
+
+def accuracy(
+    outputs: Sequence[Array], labels: Array | None, output: TensorSpec | None = None
+) -> float | None:
+    """Return the share of samples whose output matches the label; None without labels.
+
+    The predicted class is the index of the largest element. An `output` of one element holds the
+    class's number, or else predicts 1 from a real value of 0.5 on.
+    """
+    if labels is None:
+        return None
+    pairs = confusion(outputs, labels, output)
+    return sum(count for label, predicted, count in pairs if label == predicted) / len(outputs)
+
+
+def confusion(
+    outputs: Sequence[Array], labels: Array | None, output: TensorSpec | None
+) -> tuple[tuple[int, int, int], ...]:
+    """Return label, predicted class and count, for each pair that occurs; see `accuracy`."""
+    if labels is None:
+        return ()
+    numbered = output is not None and _is_class(output, labels)
+    predicted = (_predicted(out, output, numbered=numbered) for out in outputs)
+    pairs = Counter(zip(map(int, labels), predicted, strict=True))
+    return tuple((*pair, count) for pair, count in sorted(pairs.items()))
+
+
+def _predicted(out: Array, output: TensorSpec | None, *, numbered: bool) -> int:
+    if np.size(out) != 1:
+        return int(np.argmax(out))
+    real = np.asarray(out if output is None else dequantised(np.asarray(out), output)).flat[0]
+    if not numbered:
+        return int(real >= _HALF)
+    return round(real.item()) if np.isfinite(real) else np.iinfo(np.int64).min
+
+
+def doubt(outputs: Sequence[Array], labels: Array | None, output: TensorSpec) -> str | None:
+    """Return a remark if labels and outputs seem not to mean the same."""
+    if labels is None:
+        return None
+    if not _is_class(output, labels):
+        return no_probability(outputs, output)
+    given, predicted, _ = map(set, zip(*confusion(outputs, labels, output), strict=True))
+    if given <= predicted or predicted <= given:
+        return None
+    return (
+        f"output '{output.name}' gives class {min(predicted - given)}, which no label has, and "
+        f"never {min(given - predicted)}: labels must be the model's own class numbers"
+    )
+
+
+def no_probability(outputs: Sequence[Array], output: TensorSpec | None) -> str | None:
+    """Return a remark if an output of one element is compared with 0.5 but is no probability."""
+    if output is None or output.size != 1 or not outputs:
+        return None
+    real = [float(dequantised(np.asarray(out), output).flat[0]) for out in outputs]
+    if min(real) >= 0 and max(real) <= 1:
+        return None
+    return (
+        f"output '{output.name}' goes from {min(real):.3g} to {max(real):.3g}, so it is no "
+        "probability, and class 1 was taken to begin at 0.5: end a model of logits with a sigmoid"
+    )

@@ -1,0 +1,384 @@
+"""Reads samples for a model or module from a user's file."""
+
+from __future__ import annotations
+
+import io
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from math import prod
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.models.samples import naming, numbers
+from tinymlaas.models.samples.array_layout import Layout, Unfit, layout, moved, written
+from tinymlaas.models.samples.file_formats import MAX_SAMPLES_BYTES, Arrays, open_arrays
+from tinymlaas.models.samples.labels import Labels, NoClasses, OtherClasses, is_text, read_labels
+from tinymlaas.models.user_files.excerpts import Excerpt, ExcerptReader, Lack, attempt
+from tinymlaas.models.user_files.npz import Head
+
+__all__ = ["MAX_SAMPLES_BYTES"]
+
+Array = NDArray[Any]
+
+_MOST_BYTES = 1 << 30  # of samples in the input's type
+_MOST_OUT = 256 << 20  # of samples that leave the sandbox to be run
+
+
+@dataclass(frozen=True)
+class Ends:
+    """The tensors that samples are for: a model's `inputs`, its first `output` and the others.
+
+    `beside_float` means that the model was quantised here from a float one, so its users expect
+    real numbers. `quantised` is the user's statement about integers of the input's type: quantised
+    already (True) or real numbers (False). `classes` are the model's names for its classes, if
+    it has any.
+    """
+
+    inputs: Sequence[TensorSpec]
+    output: TensorSpec | None = None
+    beside_float: bool = False
+    quantised: bool | None = None
+    further_outputs: Sequence[TensorSpec] = ()
+    classes: Sequence[str] = ()
+
+    @classmethod
+    def of(
+        cls,
+        inputs: Sequence[TensorSpec],
+        outputs: Sequence[TensorSpec],
+        classes: Sequence[str] = (),
+        *,
+        beside_float: bool = False,
+        quantised: bool | None = None,
+    ) -> Ends:
+        """Return the ends of a model with these `outputs`."""
+        return cls(inputs, outputs[0], beside_float, quantised, outputs[1:], classes)
+
+    @property
+    def outputs(self) -> tuple[TensorSpec, ...]:
+        """All outputs; none while the model is unknown."""
+        return () if self.output is None else (self.output, *self.further_outputs)
+
+
+@dataclass(frozen=True)
+class Samples:
+    """Samples, each with one array for each input, in its shape; `labels` has one class per sample.
+
+    `remarks` tell the user how the file was read. `unlabelled` says why possible labels were not
+    read. `output` is the number of the output that the labels are for.
+    """
+
+    samples: list[list[Array]]
+    labels: Array | None
+    remarks: tuple[str, ...] = ()
+    unlabelled: str = ""
+    output: int = 0
+
+    def judged(self, outputs: Sequence[Sequence[Array]]) -> list[Array]:
+        """Return, of each sample's `outputs`, the one that the labels are for."""
+        return [sample[self.output] for sample in outputs]
+
+
+@dataclass(frozen=True)
+class Loaded:
+    """Samples as they leave the sandbox, one array per input; or the missing part of the file."""
+
+    inputs: list[Array]
+    labels: Array | None
+    remarks: list[str]
+    unlabelled: str = ""
+    lack: Lack | None = None
+    output: int = 0
+
+    def samples(self) -> Samples:
+        """Return the samples one by one."""
+        count = len(self.inputs[0]) if self.inputs else 0
+        each = [[array[index] for array in self.inputs] for index in range(count)]
+        return Samples(each, self.labels, tuple(self.remarks), self.unlabelled, self.output)
+
+
+def load_samples(
+    data: bytes, name: str, specs: Sequence[TensorSpec], limit: int | None = None
+) -> Samples:
+    """Read the first `limit` samples of a file's `data` for inputs of `specs`.
+
+    Raises:
+        UsageError: see `load`.
+    """
+    return load(ExcerptReader(Excerpt.whole(data)), name, Ends(specs), limit).samples()
+
+
+def load_excerpt(excerpt: Excerpt, name: str, ends: Ends, limit: int | None = None) -> Loaded:
+    """Call `load` on an excerpt of the file; runs in the sandbox."""
+    found = attempt(excerpt, lambda file: load(file, name, ends, limit, _MOST_OUT))
+    return Loaded([], None, [], lack=found) if isinstance(found, Lack) else found
+
+
+def load(
+    file: ExcerptReader,
+    name: str,
+    ends: Ends,
+    limit: int | None = None,
+    most: int = _MOST_BYTES,
+) -> Loaded:
+    """Read the first `limit` samples of `file` for a model's `ends`, within a limit of bytes.
+
+    Refuses pickled objects, and numbers that are not finite in the input's type.
+
+    Raises:
+        UsageError: the format is not supported, an input is missing, the shapes, numbers or labels
+            do not match `ends`, or the file could be read in several ways.
+    """
+    specs = ends.inputs
+    size = specs[0].size if len(specs) == 1 else None
+    arrays = open_arrays(file, name, limit, size)
+    chosen = naming.choose(arrays.names, specs, lambda each: _fits(arrays, each, specs[0]), name)
+    layouts = [
+        _layout(arrays.head(array), array, spec, specs, name)
+        for array, spec in zip(chosen.inputs, specs, strict=True)
+    ]
+    labels, unlabelled = _labels(arrays, chosen, ends, name, limit)
+    counts = {each.count for each in layouts}
+    if labels is not None and chosen.labels is not None:
+        counts.add(arrays.head(chosen.labels).shape[0])
+    if len(counts) != 1:
+        raise UsageError(f"{name}: its arrays hold different numbers of samples: {sorted(counts)}")
+    count = min(counts.pop(), MAX_SAMPLES_BYTES if limit is None else limit)
+    if count == 0:
+        raise UsageError(f"{name}: holds no samples")
+    wanted = count * sum(spec.nbytes for spec in specs)
+    if wanted > most:
+        raise UsageError(
+            f"{name}: its {count:,} samples take {wanted >> 20:,} MiB; up to {most >> 20:,} "
+            f"are read at once: take the first {count * most // wanted:,}"
+        )
+    remarks = [*arrays.remarks, *_passed_over(chosen, unlabelled)]
+    declared = _declared_quantised(arrays, ends, name)
+    inputs = []
+    for array, spec, each in zip(chosen.inputs, specs, layouts, strict=True):
+        rows = arrays.get(array, count if each.count > 1 else None)
+        assert rows is not None  # noqa: S101 - its head was read
+        real, remark = _real(rows, spec, ends, declared)
+        remarks += [f"{name}: '{array}' {remark}"] if remark else []
+        if each.order is not None:
+            remarks.append(
+                f"{name}: samples of '{array}', {written(each.sample)}, were transposed for the "
+                f"input's {written(spec.shape)}"
+            )
+        inputs.append(numbers.converted(rows, each, spec, name, real=real)[:count])
+    if labels is None:
+        return Loaded(inputs, None, remarks, unlabelled)
+    remarks += [labels.remark] if labels.remark else []
+    return Loaded(inputs, labels.classes[:count], remarks, output=labels.output)
+
+
+def labelled(labels: Array | None, name: str, why: str = "") -> Array:
+    """Return the labels; raise `UsageError` if there are none, with the reason `why` if known."""
+    if labels is None:
+        missing = "has no array 'labels', so nothing can be judged right or wrong"
+        raise UsageError(
+            f"{name}: nothing can be judged right or wrong: {why}" if why else f"{name}: {missing}"
+        )
+    return labels
+
+
+def check_labelled(data: bytes, name: str) -> None:
+    """Refuse a file that cannot hold labelled samples for any model; for use before there is a
+    model.
+
+    Raises:
+        UsageError: the format is not supported, or there are no usable labels.
+    """
+    check_file(data, name, need_labels=True)
+
+
+def check_file(data: bytes, name: str, *, need_labels: bool = False) -> None:
+    """Refuse a file that cannot hold samples for any model; for use before there is a model.
+
+    Raises:
+        UsageError: the format is not supported, the file is empty, or its labels are unusable.
+    """
+    arrays = open_arrays(ExcerptReader(Excerpt.whole(data)), name)
+    chosen = naming.choose(arrays.names, (), lambda _: True, name)
+    if not chosen.rest and chosen.labels is None:
+        raise UsageError(f"{name}: holds no arrays; {naming.example()} makes a file that does")
+    if _has_words(arrays, chosen):
+        return
+    labels, unlabelled = _labels(arrays, chosen, Ends(()), name)
+    if need_labels:
+        labelled(None if labels is None else labels.classes, name, unlabelled)
+
+
+def packed(arrays: Any, rows: int | None = None) -> bytes:
+    """Return an ``.npz`` file of an array of samples, or of arrays by name; always the same bytes.
+
+    Only the first `rows` of each are kept.
+
+    Raises:
+        UsageError: one of them is no array of numbers.
+    """
+    named = arrays if isinstance(arrays, Mapping) else {naming.ANONYMOUS: arrays}
+    held: dict[str, Any] = {}
+    for name, given in named.items():
+        array = np.asarray(given)
+        if array.dtype.kind == "O" and all(isinstance(each, str) for each in array.flat):
+            array = array.astype(str)  # as pandas and scikit-learn keep the names of classes
+        if array.dtype.kind not in "biufUS":
+            raise UsageError(f"samples: '{name}' is no array of numbers but {array.dtype}")
+        held[str(name)] = array if rows is None or not array.ndim else array[:rows]
+    file = io.BytesIO()
+    np.savez(file, **held)
+    return file.getvalue()
+
+
+def touch(file: ExcerptReader, name: str, rows: int) -> None:
+    """Read the first `rows` of all possible samples, so that an excerpt includes them.
+
+    Raises:
+        UsageError: see `check_file`.
+    """
+    arrays = open_arrays(file, name, rows)
+    chosen = naming.choose(arrays.names, (), lambda _: True, name)
+    for array in chosen.rest:
+        try:
+            arrays.get(array, rows)
+        except UsageError:  # this array may not be needed
+            continue
+    if not _has_words(arrays, chosen, rows):
+        _labels(arrays, chosen, Ends(()), name, rows)
+
+
+def _has_words(arrays: Arrays, chosen: naming.Chosen, rows: int | None = None) -> bool:
+    """Return whether the labels are words; only the model shows whether they name its classes."""
+    array = None if chosen.labels is None else arrays.get(chosen.labels, rows)
+    return array is not None and is_text(array)
+
+
+def _fits(arrays: Arrays, array: str, spec: TensorSpec) -> bool:
+    """Return whether an array has the shape of samples for `spec`."""
+    try:
+        head = arrays.head(array)
+        layout(head.shape, spec.shape)
+    except (UsageError, Unfit):
+        return False
+    return head.dtype.kind in "biuf"
+
+
+def _layout(
+    head: Head, array: str, spec: TensorSpec, specs: Sequence[TensorSpec], name: str
+) -> Layout:
+    """Return how samples lie in an input's array, after checking its type and shape."""
+    numbers.check_kind(head.dtype, spec, spec.name, name)
+    if head.shape and head.shape[0] == 0:
+        return Layout(0, head.shape[1:])
+    try:
+        return layout(head.shape, spec.shape)
+    except Unfit as error:
+        problem = (
+            f"{name}: a sample of '{spec.name}' has shape {head.shape[1:]}, "
+            f"the input {written(spec.shape)}"
+        )
+        if error.order is None and prod(head.shape[:-1]) == spec.size:  # MATLAB's order
+            line = 'np.savez("samples.npz", x=np.moveaxis(x, -1, 0), labels=classes)'
+            raise UsageError(f"{problem}; if samples lie along the last axis, {line}") from None
+        if error.order is None:
+            raise UsageError(f"{problem}; {naming.example(specs)} takes one sample a row") from None
+        line = f'np.savez("samples.npz", x={moved(error.order)}, labels=classes)'
+        raise UsageError(
+            f"{problem}: its axes fit in more than one order; if {line} is the right one, save that"
+        ) from None
+
+
+def _labels(
+    arrays: Arrays,
+    chosen: naming.Chosen,
+    ends: Ends,
+    name: str,
+    rows: int | None = None,
+) -> tuple[Labels | None, str]:
+    """Return the labels of the first `rows` samples, or None and the reason why there are none.
+
+    Raises:
+        UsageError: an array called 'labels' holds none, or the classes belong to another output.
+    """
+    if chosen.labels is None:
+        return None, arrays.unlabelled or chosen.unlabelled
+    outputs, first = ends.outputs, 0
+    named = chosen.labels.startswith(naming.OF_OUTPUT)
+    if named and outputs:
+        first = _named_output(chosen.labels, outputs, name)
+        outputs = outputs[first : first + 1]
+    sure = named or chosen.labels == naming.LABELS
+    try:
+        array = arrays.get(chosen.labels, rows)
+        assert array is not None  # noqa: S101 - it was chosen from the names
+        found = read_labels(array, outputs, ends.classes)
+        return replace(found, output=first + found.output), ""
+    except NoClasses as error:
+        if arrays.unlabelled:  # a table's words, for a model that has no names for its classes
+            return None, arrays.unlabelled
+        problem = f"'{chosen.labels}' {error}"
+    except OtherClasses as error:
+        problem = f"'{chosen.labels}': {error}"
+        sure = sure or outputs[0].size > 1  # else perhaps a regression's targets
+    if sure and not arrays.unlabelled:  # a table's words cost the accuracy alone
+        raise UsageError(f"{name}: {problem}")
+    return None, problem
+
+
+def _named_output(array: str, outputs: Sequence[TensorSpec], name: str) -> int:
+    """Return the number of the output that the name of the labels' `array` asks for."""
+    names, wanted = [spec.name for spec in outputs], array.removeprefix(naming.OF_OUTPUT)
+    if wanted not in names:
+        raise UsageError(
+            f"{name}: '{array}' is for no output of the model, which has {naming.listed(names)}"
+        )
+    return names.index(wanted)
+
+
+def _passed_over(chosen: naming.Chosen, unlabelled: str) -> list[str]:
+    """Return a remark about the parts of the file that were not read."""
+    if unlabelled:
+        return [f"no accuracy: {unlabelled}"]
+    return [f"not read: {naming.listed(chosen.rest)}"] if chosen.rest else []
+
+
+def _declared_quantised(arrays: Arrays, ends: Ends, name: str) -> bool | None:
+    """Return whether the user or the file says that integers are quantised already; None if
+    unknown.
+    """
+    declared, mark = ends.quantised, naming.says_quantised(arrays.names)
+    if declared is None and mark is not None:
+        value = arrays.get(mark)
+        if value is None or value.size != 1 or value.dtype.kind not in "biu":
+            raise UsageError(f"{name}: '{mark}' must be True or False")
+        declared = bool(value.flat[0])
+    if declared and all(
+        spec.quantization is None and spec.dtype.startswith("float") for spec in ends.inputs
+    ):
+        raise UsageError(
+            f"{name}: is said to be quantised already, but the model's input is "
+            f"{ends.inputs[0].dtype}: give real numbers"
+        )
+    return declared
+
+
+def _real(rows: Array, spec: TensorSpec, ends: Ends, declared: bool | None) -> tuple[bool, str]:
+    """Return whether an array holds real numbers, and a remark if that was not obvious."""
+    if spec.quantization is None:
+        return True, ""
+    if declared is not None:
+        return not declared, ""
+    if rows.dtype != np.dtype(spec.dtype.value):
+        return True, ""
+    real = numbers.stand_for_themselves(rows, spec, beside_float=ends.beside_float)
+    if ends.beside_float and not real:
+        return False, (
+            f"is {rows.dtype} beyond what the input was calibrated with, and was taken as "
+            "quantised already: save quantised=True, or False, beside it"
+        )
+    return real, ""

@@ -1,0 +1,87 @@
+"""Converts the numbers of samples for the input: real numbers are quantised if necessary."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.models.quantising import quantised
+from tinymlaas.models.samples.array_layout import Layout, blocks
+
+Array = NDArray[Any]
+
+_WIDER = 1.5  # times the type's range: no input calibrated with such recordings has more
+_OUTSIDE = 0.2  # no recording has more than this share of its numbers outside the calibrated range
+
+
+def check_kind(kind: np.dtype[Any], spec: TensorSpec, array: str, name: str) -> None:
+    """Refuse an array that holds no numbers.
+
+    Raises:
+        UsageError: its elements are text, complex or similar.
+    """
+    if kind.kind not in "biuf":
+        raise UsageError(
+            f"{name}: array '{array}' is {kind}, the input is {spec.dtype}; "
+            'np.savez("samples.npz", x=x.astype("float32"), labels=classes) makes one of numbers'
+        )
+
+
+def stand_for_themselves(array: Array, spec: TensorSpec, *, beside_float: bool) -> bool:
+    """Return whether an array of a quantised input's own type holds real numbers.
+
+    That is so if the model was quantised here from a float one, which its user may not know, unless
+    the calibrated range excludes such numbers. Samples for other quantised models are used
+    unchanged.
+    """
+    if spec.quantization is None or not beside_float:
+        return False
+    limits, scale = np.iinfo(spec.dtype.value), spec.quantization.scale
+    low, high = ((end - spec.quantization.zero_point) * scale for end in (limits.min, limits.max))
+    if high - low > _WIDER * (limits.max - limits.min):
+        return False
+    outside = np.count_nonzero((array < low - scale) | (array > high + scale))
+    return bool(outside <= _OUTSIDE * array.size)
+
+
+def converted(array: Array, layout: Layout, spec: TensorSpec, name: str, *, real: bool) -> Array:
+    """Return samples in the input's type and shape; `real` numbers are quantised.
+
+    Raises:
+        UsageError: a number is NaN, infinite, or outside the input's type.
+    """
+    rows = layout.taken(array, spec.shape)
+    made = np.empty(rows.shape, spec.dtype.value)
+    for part in blocks(len(rows), spec.size):
+        made[part] = _as_input(rows[part], spec, real, part.start, name)
+    return made
+
+
+def _as_input(rows: Array, spec: TensorSpec, real: bool, first: int, name: str) -> Array:
+    wanted = np.dtype(spec.dtype.value)
+    if spec.quantization is not None and real:
+        _check_finite(rows, spec, first, name)
+        return quantised(rows.astype(np.float64, copy=False), spec)
+    with np.errstate(over="ignore", invalid="ignore"):  # damaged values are refused below
+        numbers = rows.astype(wanted, copy=False)
+    if wanted.kind == "f":
+        _check_finite(numbers, spec, first, name)
+    elif rows.dtype != wanted and (wrong := rows[numbers != rows]).size:
+        raise UsageError(
+            f"{name}: '{spec.name}' holds {wrong.flat[0]}, but the input takes {wanted} only"
+        )
+    return numbers
+
+
+def _check_finite(rows: Array, spec: TensorSpec, first: int, name: str) -> None:
+    if rows.dtype.kind != "f" or np.isfinite(rows).all():
+        return
+    index = next(i for i, sample in enumerate(rows) if not np.isfinite(sample).all())
+    raise UsageError(
+        f"{name}: sample {first + index} of '{spec.name}' holds NaN or infinity, or a number "
+        f"beyond {rows.dtype}"
+    )

@@ -1,0 +1,34 @@
+"""Reads samples from a user's file inside the sandbox."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+from tinymlaas import sandbox
+from tinymlaas.models.samples import Ends, Loaded, Samples
+from tinymlaas.models.user_files.excerpts import UserFile
+
+
+def read_samples(file: UserFile, ends: Ends, limit: int | None = None) -> Samples:
+    """Return the first `limit` samples of `file` for a model's `ends`.
+
+    Raises:
+        UsageError: see `models.samples.load`.
+        Failure: there is no sandbox.
+    """
+    found: Loaded
+    found, _ = file.read(
+        lambda excerpt: sandbox.call(
+            "tinymlaas.models.samples:load_excerpt",
+            excerpt,
+            file.name,
+            ends,
+            limit,
+            returns=Loaded,
+            step=sandbox.Step.INSPECT,
+            what=f"reading {file.name}",
+            log=Path(os.devnull),
+        )
+    )
+    return found.samples()

@@ -1,0 +1,452 @@
+"""Reads samples from text with one sample per line: CSV, TSV and exports of spreadsheets.
+
+Encoding, separator, header and decimal mark are found from the text itself. A number that could be
+read in two ways is refused, with its line: 1,250 may be 1.25 or 1250.
+"""
+
+from __future__ import annotations
+
+import codecs
+import csv
+import itertools
+import re
+import unicodedata
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+from tinymlaas.models.samples.naming import is_label, listed
+from tinymlaas.models.user_files.excerpts import ExcerptReader
+
+Array = NDArray[Any]
+
+MAX_TEXT_BYTES = 256 << 20
+_BLOCK = 1 << 20
+_LOOKED_AT = 60  # lines from which separator and header are found
+_ENOUGH = 1000  # lines after which a decimal mark that was found is certain
+_SPARE = 100  # extra lines to read, for headers and empty lines
+_LONGEST_WORD = 200  # NumPy gives every cell the room of the longest
+_MARKS = (
+    (codecs.BOM_UTF8, "utf-8-sig"),
+    (codecs.BOM_UTF32_LE, "utf-32"),
+    (codecs.BOM_UTF32_BE, "utf-32"),
+    (codecs.BOM_UTF16_LE, "utf-16"),
+    (codecs.BOM_UTF16_BE, "utf-16"),
+)
+_SEPARATORS = ("\t", ";", "|", ",")
+_SPACE = " "  # any number of spaces, as written by numpy.savetxt and in tables for people
+_NUMBER = re.compile(
+    r"[+-]?(?:\d[\d.,]*|[.,]\d+)(?:[eE][+-]?\d+)?|[+-]?(?:nan|inf|infinity)", re.IGNORECASE
+)
+_WORDS = {"true": "1", "false": "0"}
+# Values of a column that are neither numbers nor unusual spellings of them: words and times.
+_NO_NUMBER = re.compile(r"\D.*|.*\d:\d\d.*|\d{1,4}([-/.])\d{1,2}\1\d{1,4}\b.*|", re.DOTALL)
+_QUOTED_COMMA = re.compile(r'"\s*[+-]?\d[\d.]*,\d[^"]*"')
+_EMPTY = " \t;,|\"'"
+
+
+class NoTable(Exception):
+    """The text holds no table of numbers; says why, on one line."""
+
+
+class NoText(NoTable):
+    """The bytes are no text."""
+
+
+@dataclass(frozen=True)
+class Table:
+    """Rows of numbers; `columns` are the names in the header, if any.
+
+    `unlabelled` says why a column of labels has no numbers; `words` are its cells.
+    """
+
+    columns: tuple[str, ...]
+    values: Array
+    remarks: tuple[str, ...] = ()
+    unlabelled: str = ""
+    words: Array | None = None
+
+
+def read_table(file: ExcerptReader, rows: int | None = None) -> Table:
+    """Return the table in `file`, or its first `rows`.
+
+    Raises:
+        NoTable: it is no text, or a line has something other than numbers, or an ambiguous number.
+    """
+    text = _text(file, None if rows is None else rows + _SPARE)
+    lines = text.split("\n")
+    form = _form(lines)
+    body = lines[form.begin :]
+    form = _with_marks(form, body)
+    values = _values(body, form, rows)
+    names = tuple(form.columns[column] for column in form.used) if form.columns else ()
+    worded = f"column '{form.unread_labels}' holds no numbers: number the classes from 0"
+    unlabelled = worded if form.unread_labels else ""
+    words = _words(body, form, len(values)) if form.unread_labels else None
+    return _in_order(_without_index(Table(names, values, form.remarks, unlabelled, words)))
+
+
+# ------------------------------------------------------------------------------- bytes to text
+
+
+def _text(file: ExcerptReader, lines: int | None) -> str:
+    """Return the text, or its beginning with at least so many lines; line ends are newlines."""
+    parts: list[bytes] = []
+    held, ends, at_end = 0, 0, False
+    while not at_end and (lines is None or ends < lines):
+        if held >= MAX_TEXT_BYTES or (lines is None and file.size > MAX_TEXT_BYTES):
+            raise NoTable(
+                f"it is text of more than {MAX_TEXT_BYTES >> 20} MiB: save the numbers as .npz"
+            )
+        # Larger steps each time: each missing part of an excerpt costs a call.
+        part = file.read(max(_BLOCK, held) if lines is not None else MAX_TEXT_BYTES)
+        parts.append(part)
+        held += len(part)
+        ends += max(part.count(b"\n"), part.count(b"\r"))
+        at_end = file.tell() >= file.size
+    data = b"".join(parts)
+    text = _decoded(data, whole=at_end)
+    if re.search(r"[\x00-\x08\x0e-\x1b\x7f]", text[:_BLOCK]):
+        raise NoText("it is no text")
+    text = text.replace("\r\n", "\n").replace("\r", "\n")
+    if not text.isascii():  # full-width digits, special spaces, typographic minus signs
+        text = unicodedata.normalize("NFKC", text).replace("\u2212", "-")
+    return text if at_end else text[: text.rfind("\n") + 1]
+
+
+def _decoded(data: bytes, *, whole: bool) -> str:
+    known = next((name for mark, name in _MARKS if data.startswith(mark)), None)
+    if known is None and len(data) > 1 and 0 in data[:2]:  # UTF-16 digits without a byte order mark
+        known = "utf-16-be" if data[0] == 0 else "utf-16-le"
+    for encoding in (known,) if known else ("utf-8", "cp1252", "latin-1"):
+        try:
+            return codecs.getincrementaldecoder(encoding)().decode(data, final=whole)
+        except UnicodeDecodeError:
+            continue
+    raise NoText(f"it is no {known}")
+
+
+# ------------------------------------------------------------------- separator, header, numbers
+
+
+@dataclass(frozen=True)
+class _Form:
+    """The form of a table: its numbers begin at line `begin` (from 0), in `width` columns.
+
+    The columns `used` hold numbers. `decimal` is the decimal mark and `grouping` the thousands
+    separator. `words` means that there are True and False. `unread_labels` names a column of labels
+    that are not numbers.
+    """
+
+    separator: str
+    begin: int
+    width: int
+    columns: tuple[str, ...]
+    remarks: tuple[str, ...]
+    used: tuple[int, ...] = ()
+    unread_labels: str = ""
+    decimal: str = "."
+    grouping: str = ""
+    words: bool = False
+
+    def cells(self, line: str) -> list[str]:
+        """Return the cells of a line, without quotes and surrounding space."""
+        if self.separator == _SPACE:
+            return line.replace('"', " ").split()
+        row = _split(line, self.separator)
+        if len(row) == self.width + 1 and not row[-1].strip():
+            row.pop()  # each line ends with a separator
+        return [cell.strip() for cell in row]
+
+    def skips(self, line: str) -> bool:
+        """Return whether to skip a line: it is empty, or a comment."""
+        if not line.strip(_EMPTY):
+            return True
+        return _comment(line) and len(self.cells(line)) != self.width
+
+    def plain(self, cell: str) -> str:
+        """Return a cell's number in the usual notation of programs.
+
+        Raises:
+            ValueError: its notation differs from the rest of the table.
+        """
+        if self.words:
+            cell = _WORDS.get(cell.casefold(), cell)
+        if self.grouping and self.grouping in cell:
+            whole, mark, fraction = cell.partition(self.decimal)
+            first, *groups = whole.lstrip("+-").split(self.grouping)
+            if not 1 <= len(first) <= 3 or any(len(group) != 3 for group in groups):
+                raise ValueError(cell)
+            cell = whole.replace(self.grouping, "") + mark + fraction
+        if self.decimal == ",":
+            if "." in cell:
+                raise ValueError(cell)
+            cell = cell.replace(",", ".")
+        return cell
+
+
+def _form(lines: Sequence[str]) -> _Form:
+    """Find separator and header in the first lines."""
+    start, declared = 0, None
+    if lines and (found := re.fullmatch(r'"?sep=(.)"?[,;]*', lines[0].strip("\n "))):
+        start, declared = 1, found[1]  # a hint for Excel
+    head = [(i, line) for i, line in enumerate(lines) if i >= start and line.strip(_EMPTY)]
+    head = head[:_LOOKED_AT]
+    if not head:
+        raise NoTable("it holds no numbers")
+    form = _Form(declared or _separator([line for _, line in head]), 0, 0, (), ())
+    rows = [(i, form.cells(line.lstrip("#") if _comment(line) else line)) for i, line in head]
+    widths = Counter(len(row) for _, row in rows)
+    width = max(widths, key=lambda each: (widths[each], each))
+    if width > 1 and not any(row[-1] for _, row in rows if len(row) == width):
+        rows = [(i, row[: width - 1]) for i, row in rows]  # each line ends with a separator
+        width -= 1
+    rows = [(i, row) for i, row in rows if len(row) == width]
+    heads: list[list[str]] = []
+    while rows and not _has_numbers(rows[0][1], first=not heads):
+        heads.append(rows.pop(0)[1])
+    if not rows:
+        raise NoTable(f"line {head[0][0] + 1} holds no numbers: {head[0][1][:60]!a}")
+    begin = rows[0][0]
+    names = next(filter(_named, heads), heads[0] if heads else [])
+    above = [i + 1 for i, _ in head if i < begin]
+    remarks = []
+    if len(above) > 1:
+        remarks.append(f"lines {above[0]} to {above[-1]} were taken as a heading")
+    used = tuple(
+        column
+        for column in range(width)
+        if any(_is_number(row[column]) for _, row in rows)
+        or not all(_NO_NUMBER.fullmatch(row[column]) for _, row in rows)
+    )
+    words = any(cell.casefold() in _WORDS for _, row in rows for cell in row)
+    unread = sorted(set(range(width)).difference(used))
+    texts = [names[i] if names else str(i + 1) for i in unread]
+    labels = next(filter(is_label, texts), "")
+    if texts := [text for text in texts if text != labels]:
+        remarks.append(f"columns without numbers were not read: {listed(texts)}")
+    return _Form(
+        form.separator, begin, width, tuple(names), tuple(remarks), used, labels, words=words
+    )
+
+
+def _comment(line: str) -> bool:
+    return line.lstrip().startswith("#")
+
+
+def _split(line: str, separator: str) -> list[str]:
+    if '"' not in line:
+        return line.split(separator)
+    try:
+        return next(csv.reader([line], delimiter=separator, skipinitialspace=True), [])
+    except csv.Error:  # a cell over 128 KiB: this separator does not fit
+        return [line]
+
+
+def _separator(lines: Sequence[str]) -> str:
+    """Return the separator that splits most lines into the same number of cells."""
+    for separator in _SEPARATORS:
+        widths = Counter(len(_split(line, separator)) for line in lines[-40:])
+        width, count = widths.most_common(1)[0]
+        if width > 1 and 2 * count > min(len(lines), 40):
+            return separator
+    parts = [line.lstrip("# ").split() for line in lines]
+    if all(_NUMBER.fullmatch(cell) for cell in parts[-1]) and len(parts[-1]) > 1:
+        return _SPACE
+    return ","
+
+
+def _has_numbers(row: Sequence[str], *, first: bool) -> bool:
+    """Return whether a row belongs to the numbers: pandas names columns by numbers too."""
+    names = [cell for cell in row if cell and not is_label(cell)]
+    if first and len(names) > 2 and names == [str(i) for i in range(len(names))]:
+        return False
+    return any(map(_is_number, row))
+
+
+def _is_number(cell: str) -> bool:
+    return _NUMBER.fullmatch(cell) is not None or cell.casefold() in _WORDS
+
+
+def _named(row: Sequence[str]) -> bool:
+    return any(map(is_label, row))
+
+
+def _with_marks(form: _Form, body: Sequence[str]) -> _Form:
+    """Return the form with the decimal mark that the numbers in `body` use.
+
+    It is a point if commas or only spaces separate the cells, as programs write them.
+    """
+    plain = form.separator == "," and not any(map(_QUOTED_COMMA.search, body))
+    if plain or form.separator == _SPACE:
+        return form
+    decimal, grouping = _marks(body, form)
+    return replace(form, decimal=decimal, grouping=grouping)
+
+
+def _marks(body: Sequence[str], form: _Form) -> tuple[str, str]:
+    """Return the decimal mark and thousands separator, from numbers with a single reading.
+
+    Raises:
+        NoTable: two numbers contradict each other, or no number is unambiguous.
+    """
+    shown: dict[str, tuple[int, str]] = {}  # by decimal mark: an example and its line
+    open_: tuple[int, str] | None = None
+    marked: set[str] = set()
+    for at, line in enumerate(body):
+        if "." not in line and "," not in line:
+            continue
+        for cell in form.cells(line):
+            if "." not in cell and "," not in cell:
+                continue
+            marked |= {mark for mark in ".," if mark in cell}
+            mark = _mark(cell)
+            if mark:
+                shown.setdefault(mark, (at, cell))
+            elif open_ is None and _NUMBER.fullmatch(cell):
+                open_ = (at, cell)
+        if shown and at > _ENOUGH:  # later contradictions are found when the numbers are read
+            break
+    if len(shown) > 1:
+        (first, one), (second, other) = sorted(shown.values())
+        places = f"{_where(form, first, one)} and {_where(form, second, other)}"
+        raise NoTable(f"{places} have different decimal marks")
+    if not shown and open_ is not None:
+        raise NoTable(
+            f"{_where(form, *open_)} can be read with a decimal mark or one between thousands, and "
+            "no other number shows which: write it without the latter and with a further digit"
+        )
+    decimal = next(iter(shown), ".")
+    grouping = "." if decimal == "," else ","
+    return decimal, grouping if grouping in marked else ""
+
+
+def _mark(cell: str) -> str:
+    """Return the decimal mark of a number with a single reading, otherwise ""."""
+    if not _NUMBER.fullmatch(cell):
+        return ""
+    digits = re.sub(r"[eE].*", "", cell.lstrip("+-"))
+    last = max(digits.rfind("."), digits.rfind(","))
+    mark, other = digits[last], "," if digits[last] == "." else "."
+    if other in digits:
+        return mark if digits.count(mark) == 1 else other
+    if digits.count(mark) > 1:
+        return other  # 1.234.567: a repeated mark separates thousands
+    whole, fraction = digits.split(mark)
+    grouped = len(fraction) == 3 and 1 <= len(whole) <= 3 and not whole.startswith("0")
+    return "" if grouped and digits == cell.lstrip("+-") else mark
+
+
+def _where(form: _Form, at: int, cell: str) -> str:
+    return f"line {form.begin + at + 1}: {cell[:40]!a}"
+
+
+# ---------------------------------------------------------------------------------- the numbers
+
+
+def _values(body: Sequence[str], form: _Form, rows: int | None) -> Array:
+    """Return the numbers as float64, read by NumPy."""
+    plain = form.decimal == "." and not form.grouping and not form.words
+    try:
+        values = np.loadtxt(
+            _lines(body, form) if plain else _rewritten(body, form),
+            np.float64,
+            comments=None,
+            delimiter=None if form.separator == _SPACE else form.separator,
+            quotechar='"',
+            ndmin=2,
+            max_rows=rows,
+            usecols=form.used,
+            encoding="utf-8",
+        )
+    except ValueError as error:
+        raise NoTable(_fault(body, form) or str(error)) from None
+    if form.separator != _SPACE and (line := _longer(body, form, len(values))):
+        raise NoTable(line)
+    return values
+
+
+def _lines(body: Sequence[str], form: _Form) -> Iterator[str]:
+    return (line for line in body if not form.skips(line))
+
+
+def _words(body: Sequence[str], form: _Form, rows: int) -> Array | None:
+    """Return the cells of the column of labels; None if one is too long for a class's name."""
+    column = form.columns.index(form.unread_labels)
+    lines = itertools.islice(_lines(body, form), rows)
+    cells = ["".join(form.cells(line)[column : column + 1]) for line in lines]
+    return np.array(cells) if max(map(len, cells), default=0) <= _LONGEST_WORD else None
+
+
+def _rewritten(body: Sequence[str], form: _Form) -> Iterator[str]:
+    used = frozenset(form.used)
+    for line in _lines(body, form):
+        if form.separator != "," and "." not in line and not form.grouping and not form.words:
+            yield line.replace(",", ".")
+        else:
+            cells = enumerate(form.cells(line))
+            yield form.separator.join(form.plain(c) if i in used else "" for i, c in cells)
+
+
+def _longer(body: Sequence[str], form: _Form, rows: int) -> str:
+    """Return the error for a line with more cells than the others: NumPy skips these."""
+    for line in itertools.islice(_lines(body, form), rows):
+        if line.count(form.separator) > form.width - 1 and len(form.cells(line)) > form.width:
+            return _fault(body, form)
+    return ""
+
+
+def _fault(body: Sequence[str], form: _Form) -> str:
+    """Return the error with the line and cell that cannot be read."""
+    for at, line in enumerate(body):
+        if form.skips(line):
+            continue
+        cells = form.cells(line)
+        if len(cells) != form.width:
+            return f"line {form.begin + at + 1} has {len(cells)} columns, not {form.width}"
+        for column in form.used:
+            cell = cells[column]
+            try:
+                float(form.plain(cell))
+            except ValueError:
+                name = form.columns[column] if form.columns else ""
+                what = f"{cell[:40]!a}, no number" if cell else "nothing"
+                where = f"in column {column + 1}" + (f" '{name[:40]}'" if name else "")
+                hint = ": number the classes from 0" if cell and is_label(name) else ""
+                return f"line {form.begin + at + 1} holds {what}, {where}{hint}"
+    return ""
+
+
+def _without_index(table: Table) -> Table:
+    """Remove the column with pandas' row numbers."""
+    first = table.columns[0].casefold() if table.columns else "-"
+    if first not in ("", "unnamed: 0", "index") or table.values.shape[1] < 2:
+        return table
+    numbers = table.values[:, 0]
+    if not (np.diff(numbers) == 1).all():
+        return table
+    remark = "the first column counts the rows and was left out"
+    remarks = (*table.remarks, remark)
+    return replace(table, columns=table.columns[1:], values=table.values[:, 1:], remarks=remarks)
+
+
+def _in_order(table: Table) -> Table:
+    """Sort columns with numbered names (p0, p1, …) by their numbers."""
+    data = [i for i, name in enumerate(table.columns) if not is_label(name)]
+    parts = [re.fullmatch(r"(.*?)([0-9]{1,9})", table.columns[i]) for i in data]
+    if len(data) < 2 or len({part and part[1] for part in parts}) != 1 or None in parts:
+        return table
+    numbers = [int(part[2]) for part in parts if part]
+    first = min(numbers)
+    if sorted(numbers) != list(range(first, first + len(numbers))) or numbers == sorted(numbers):
+        return table
+    order = [column for _, column in sorted(zip(numbers, data, strict=True))]
+    order += [i for i in range(len(table.columns)) if i not in data]
+    remark = "columns were taken in the order of their numbers"
+    names = tuple(table.columns[i] for i in order)
+    remarks = (*table.remarks, remark)
+    return replace(table, columns=names, values=table.values[:, order], remarks=remarks)

@@ -1,0 +1,147 @@
+"""Inspects a model file: checks it, makes it static and summarises it."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from math import prod
+
+from tinymlaas.contract.digest import sha256
+from tinymlaas.contract.errors import UnsupportedModel, UsageError
+from tinymlaas.contract.model import ModelFormat, ModelSummary
+from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.models.file_check import sniff
+from tinymlaas.models.model_limits import DEFAULT_LIMITS, ModelLimits
+from tinymlaas.models.onnx.quantised import float_io_notes
+from tinymlaas.models.static_shapes import Fixed, Shapes
+
+_STATE = (
+    "the model keeps state from one inference to the next: call the module's NAME_reset() between "
+    "samples that do not continue each other"
+)
+
+
+@dataclass(frozen=True)
+class Inspected:
+    """A checked model. `model` has static shapes and is passed to compilers; `summary.digest` is
+    its SHA-256. `notes` tell the user about this particular file.
+    """
+
+    format: ModelFormat
+    model: bytes
+    summary: ModelSummary
+    notes: tuple[str, ...] = ()
+
+
+def inspect(
+    data: bytes,
+    name: str,
+    shapes: Shapes | None = None,
+    signature: str | None = None,
+    limits: ModelLimits = DEFAULT_LIMITS,
+) -> Inspected:
+    """Check `data`, make its shapes static and summarise it. `name` is for error messages.
+
+    `signature` chooses one of several signatures of a TFLite model.
+
+    Raises:
+        InvalidModel: `data` is no valid model; see `file_check.sniff`.
+        UsageError: `shapes` leaves a dimension open or is wrong; see `fix_shapes`.
+        UnsupportedModel: it has an element type or a kind of value that modules cannot have, or
+            needs more memory or work than `limits` allow.
+    """
+    format = sniff(data, name, limits)
+    chosen, left = choose(data, format, signature)
+    model, notes, right = fix_shapes(chosen, format, shapes or {})
+    summary = summarise(model, format)
+    check_reasonable(summary, limits)
+    if right is not None:
+        from tinymlaas.models.equivalence import check_same
+
+        check_same(right, model, summary)
+    if summary.stateful:
+        notes = (*notes, _STATE)
+    return Inspected(format, model, summary, (*left, *notes, *float_io_notes(summary)))
+
+
+def choose(
+    data: bytes, format: ModelFormat, signature: str | None
+) -> tuple[bytes, tuple[str, ...]]:
+    """Return the chosen part of the model, and notes on the parts that were left out.
+
+    Raises:
+        UsageError: it has no such signature.
+    """
+    if format is ModelFormat.ONNX:
+        if signature is not None:
+            raise UsageError(f"--signature {signature}: only TFLite models have signatures")
+        return data, ()
+    from tinymlaas.models.tflite.signatures import choose_signature
+
+    return choose_signature(data, signature)[:2]
+
+
+def fix_shapes(data: bytes, format: ModelFormat, shapes: Shapes) -> Fixed:
+    """Return `data` with all dimensions of inputs and outputs static.
+
+    A static model that agrees with `shapes` is returned unchanged. An open batch becomes 1. `data`
+    must have passed `file_check.sniff`.
+
+    Raises:
+        UsageError: a dynamic input is missing from `shapes`, or an entry of `shapes` is wrong.
+        UnsupportedModel: an output is still dynamic although the inputs are static.
+    """
+    if format is ModelFormat.ONNX:
+        from tinymlaas.models.onnx.shapes import fix_onnx_shapes
+
+        return fix_onnx_shapes(data, shapes)
+    from tinymlaas.models.tflite.shapes import fix_tflite_shapes
+
+    return fix_tflite_shapes(data, shapes)
+
+
+def check_reasonable(summary: ModelSummary, limits: ModelLimits = DEFAULT_LIMITS) -> None:
+    """Refuse a summary that exceeds the limits.
+
+    It may be forged, so each number is checked before it is used or shown.
+
+    Raises:
+        UnsupportedModel: the model needs more than `limits` allow.
+    """
+    bounds = (
+        ("bytes of activations", summary.estimated_ram_bytes, limits.activation_bytes),
+        ("multiply-accumulates", summary.macs, limits.macs),
+    )
+    for what, needed, limit in bounds:
+        if needed > limit:
+            raise UnsupportedModel(f"the model needs {needed} {what}; up to {limit} are taken")
+    boundary = (*summary.inputs, *summary.outputs)
+    if any(len(spec.shape) > limits.rank for spec in boundary):
+        raise UnsupportedModel(
+            f"an input or output has more dimensions than the {limits.rank} that are taken"
+        )
+    if sum(map(_stored_bytes, boundary)) > limits.activation_bytes:
+        raise UnsupportedModel(
+            f"inputs and outputs take more than {limits.activation_bytes} bytes together"
+        )
+    size = len(summary.model_dump_json().encode())
+    if size > limits.summary_bytes:
+        raise UnsupportedModel(
+            f"the model's summary has {size} bytes, up to {limits.summary_bytes} are taken: "
+            "give its inputs, outputs and operators shorter names"
+        )
+
+
+def _stored_bytes(spec: TensorSpec) -> int:
+    """Return the bytes of `spec`, a dimension of 0 counted as 1: numpy multiplies the others."""
+    return prod(max(dim, 1) for dim in spec.shape) * spec.dtype.itemsize
+
+
+def summarise(model: bytes, format: ModelFormat) -> ModelSummary:
+    """Summarise a checked model with static shapes."""
+    if format is ModelFormat.ONNX:
+        from tinymlaas.models.onnx.summary import summarise_onnx
+
+        return summarise_onnx(model, sha256(model))
+    from tinymlaas.models.tflite.summary import summarise_tflite
+
+    return summarise_tflite(model, sha256(model))

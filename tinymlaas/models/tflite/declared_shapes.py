@@ -1,0 +1,74 @@
+"""Rewrites self-contradictory TFLite files to mean what TensorFlow Lite Micro reads in them.
+
+TFLM takes the shape of a transposed convolution from its output tensor, whatever its first input
+says, and the scales of biases in order, whatever dimension they name. LiteRT refuses such files.
+Rewritten, they mean the same to all.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+import numpy as np
+
+from tinymlaas.models.tflite.editing import constant, pack, unpack
+from tinymlaas.models.tflite.model import TfliteGraph, TfliteTensor, read_tflite
+from tinymlaas.models.tflite.shape_folding import foldable
+
+
+def as_declared(data: bytes) -> bytes:
+    """Return the model with its operators' inputs and parameters set to what its tensors declare.
+
+    It is returned unchanged if they agree.
+    """
+    model = read_tflite(data)
+    rows = [
+        (number, index)
+        for number, graph in enumerate(model.graphs)
+        for index, tensor in enumerate(graph.tensors)
+        if _along_nothing(tensor)
+    ]
+    shaped = _shaped(model.graphs[0])
+    if not rows and not shaped:
+        return data
+    tree = unpack(data)
+    for number, index in rows:
+        tree.subgraphs[number].tensors[index].quantization.quantizedDimension = 0
+    for place in shaped:
+        _declare(tree, model.graphs[0], place)
+    return pack(tree)
+
+
+def _along_nothing(tensor: TfliteTensor) -> bool:
+    """Return whether a row of values is quantised along a dimension that it does not have."""
+    parameters = tensor.quantization
+    return len(parameters.scales) > 1 and len(tensor.shape) == 1 and parameters.dimension != 0
+
+
+def _shaped(graph: TfliteGraph) -> list[int]:
+    """Return transposed convolutions that have an input for their shape, and a declared one too."""
+    computed = {index for place in foldable(graph) for index in graph.operators[place].outputs}
+    return [
+        place
+        for place, operator in enumerate(graph.operators)
+        if operator.name == "TRANSPOSE_CONV"
+        and operator.inputs
+        and operator.outputs
+        and operator.inputs[0] not in computed
+        and graph.tensors[operator.inputs[0]].data_bytes is None
+        and -1 not in graph.tensors[operator.outputs[0]].signature
+    ]
+
+
+def _declare(tree: Any, graph: TfliteGraph, place: int) -> None:
+    from ai_edge_litert import schema_py_generated as schema
+
+    shape = graph.tensors[graph.operators[place].outputs[0]].shape
+    subgraph = tree.subgraphs[0]
+    tensor = schema.TensorT()
+    tensor.name, tensor.type = f"declared shape {place}".encode(), schema.TensorType.INT32
+    tensor.shape = [len(shape)]
+    tensor.buffer = constant(tree, np.array(shape, "<i4").tobytes())
+    subgraph.tensors.append(tensor)
+    inputs = list(subgraph.operators[place].inputs)
+    subgraph.operators[place].inputs = [len(subgraph.tensors) - 1, *inputs[1:]]

@@ -1,0 +1,222 @@
+"""Replaces the shape arithmetic of TFLite models by constants, once their shapes are static.
+
+TFLiteConverter turns Keras' Flatten and Reshape into SHAPE → STRIDED_SLICE → PACK → RESHAPE, and
+other exporters compute sizes in similar ways. Compilers then never see these operators.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from copy import copy
+from math import prod
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+from tinymlaas.models.library_output import quiet
+from tinymlaas.models.tflite.editing import constant, pack, unpack
+from tinymlaas.models.tflite.model import (
+    TfliteGraph,
+    TfliteOperator,
+    TfliteTensor,
+    read_tflite,
+)
+
+Shape = tuple[int, ...]
+
+_LEFT_OUT = -1
+# Inputs whose values determine the output's shape (TFLite's documentation); constants are fine.
+SHAPED_BY_VALUES: dict[str, tuple[int, ...]] = {
+    **{"RESHAPE": (1,), "TILE": (1,), "FILL": (0,), "BROADCAST_TO": (1,), "RANGE": (0, 1, 2)},
+    **{"PAD": (1,), "PADV2": (1,), "MIRROR_PAD": (1,), "SLICE": (1, 2), "EXPAND_DIMS": (1,)},
+    **{"STRIDED_SLICE": (1, 2, 3), "RESIZE_BILINEAR": (1,), "RESIZE_NEAREST_NEIGHBOR": (1,)},
+    **{"TRANSPOSE_CONV": (0,), "TOPK_V2": (1,), "ONE_HOT": (1,), "SPLIT_V": (1,), "WHERE": (0,)},
+    **{"UNIQUE": (0,), "TRANSPOSE": (1,), "SPARSE_TO_DENSE": (1,), "SCATTER_ND": (2,)},
+    **{"SPACE_TO_BATCH_ND": (1, 2), "BATCH_TO_SPACE_ND": (1, 2), "CONV_3D_TRANSPOSE": (0,)},
+    **dict.fromkeys(("SUM", "MEAN", "REDUCE_MAX", "REDUCE_MIN", "REDUCE_PROD"), (1,)),
+    **dict.fromkeys(("REDUCE_ANY", "REDUCE_ALL", "ARG_MAX", "ARG_MIN"), (1,)),
+}
+_ASKED = ("SHAPE", "RANK")
+# Deterministic operators that sizes are computed with.
+_PURE = """
+    ABS ADD ARG_MAX ARG_MIN BROADCAST_ARGS BROADCAST_TO CAST CEIL CONCATENATION CUMSUM DIV EQUAL
+    EXPAND_DIMS FILL FLOOR FLOOR_DIV FLOOR_MOD GATHER GATHER_ND GREATER GREATER_EQUAL LESS
+    LESS_EQUAL LOGICAL_AND LOGICAL_NOT LOGICAL_OR MAXIMUM MINIMUM MUL NEG NOT_EQUAL ONE_HOT PACK PAD
+    PADV2 POW RANGE REDUCE_ALL REDUCE_ANY REDUCE_MAX REDUCE_MIN REDUCE_PROD RESHAPE REVERSE_V2 ROUND
+    SCATTER_ND SELECT SELECT_V2 SLICE SPLIT SPLIT_V SQRT SQUARE SQUEEZE STRIDED_SLICE SUB SUM TILE
+    TRANSPOSE UNPACK WHERE ZEROS_LIKE
+"""
+_SIZES = ("INT32", "INT64", "BOOL")
+_NUMBERS = (*_SIZES, "FLOAT32")
+_MOVING = """
+    BROADCAST_TO CONCATENATION EXPAND_DIMS FILL PACK RESHAPE SLICE SQUEEZE STRIDED_SLICE TILE
+    TRANSPOSE ZEROS_LIKE
+"""
+"""Operators that also accept quantised values, which they only move: initial states of zeros."""
+_MOST = 1024
+"""Largest number of elements of a result. More are not sizes, and would only take flash."""
+
+
+def foldable(
+    graph: TfliteGraph, shapes: Sequence[Shape] | None = None, *, settled: bool = False
+) -> list[int]:
+    """Return the operators that compute sizes from static shapes or constants, in order.
+
+    `settled` leaves out those whose `shapes` depend on sizes that are not folded yet.
+    """
+    moving = _moving(graph) if settled else frozenset((_LEFT_OUT,))
+    sizes = shapes or [tensor.shape for tensor in graph.tensors]
+    known, asked = constants(graph), set[int]()
+    computing, moving_values = set(_PURE.split()), set(_MOVING.split())
+    found: list[int] = []
+    for place, operator in enumerate(graph.operators):
+        pure = operator.name in computing and operator.inputs and known.issuperset(operator.inputs)
+        small = sum(prod(sizes[index]) for index in operator.outputs) <= _MOST
+        plain = operator.name in moving_values or all(
+            graph.tensors[index].type in _NUMBERS for index in operator.outputs
+        )
+        asks = operator.name in _ASKED and (len(operator.inputs), len(operator.outputs)) == (1, 1)
+        asks = asks and operator.inputs[0] not in moving
+        if not (asks or (pure and small and plain)):
+            continue
+        found.append(place)
+        known.update(operator.outputs)
+        if asks or asked.intersection(operator.inputs):
+            asked.update(operator.outputs)
+    wanted = set(asked)
+    kept: list[int] = []
+    for place in reversed(found):  # real numbers only if sizes are computed from them
+        operator = graph.operators[place]
+        kinds = {graph.tensors[index].type for index in operator.outputs}
+        if wanted.intersection(operator.outputs) or kinds.issubset(_SIZES):
+            kept.append(place)
+            wanted.update(operator.inputs)
+    return kept[::-1]
+
+
+def _moving(graph: TfliteGraph) -> frozenset[int]:
+    """Return the tensors whose shapes depend on values that are no constants."""
+    fixed, moving = constants(graph), set[int]()
+    for operator in graph.operators:
+        places = SHAPED_BY_VALUES.get(operator.name, ())
+        sizes = [operator.inputs[at] for at in places if at < len(operator.inputs)]
+        if operator.name not in _ASKED and (
+            moving.intersection(operator.inputs) or not fixed.issuperset(sizes)
+        ):
+            moving.update(operator.outputs)
+    return frozenset((*moving, _LEFT_OUT))
+
+
+def constants(graph: TfliteGraph) -> set[int]:
+    """Return the tensors with values in the file, and -1 for an omitted input."""
+    written = {index for operator in graph.operators for index in operator.outputs}
+    written.update(graph.inputs)
+    return {_LEFT_OUT} | {
+        index
+        for index, tensor in enumerate(graph.tensors)
+        if not tensor.variable
+        and not tensor.sparse
+        # An empty constant has no bytes.
+        and (tensor.data_bytes is not None or (tensor.size == 0 and index not in written))
+    }
+
+
+def fold(data: bytes, shapes: Sequence[Shape], places: Sequence[int]) -> bytes:
+    """Return the model with the tensors' new `shapes`, and constants for the operators at `places`.
+
+    Raises:
+        RuntimeError, ValueError: the sizes cannot be computed.
+    """
+    graph = read_tflite(data).graphs[0]
+    tree = unpack(data)
+    subgraph = tree.subgraphs[0]
+    for tensor, shape, before in zip(subgraph.tensors, shapes, graph.tensors, strict=True):
+        if before.data_bytes is None:
+            tensor.shape = list(shape)
+        tensor.shapeSignature = None
+    values = _evaluate(tree, graph, places, shapes)
+    gone = set(places)
+    left = [place for place in range(len(graph.operators)) if place not in gone]
+    read = {index for place in left for index in graph.operators[place].inputs}
+    for index, value in values.items():
+        if index in read or index in graph.outputs:
+            subgraph.tensors[index].shape = list(value.shape)
+            subgraph.tensors[index].buffer = constant(tree, value.tobytes())
+    subgraph.operators = [subgraph.operators[place] for place in left]
+    return pack(tree)
+
+
+def _evaluate(
+    tree: Any, graph: TfliteGraph, places: Sequence[int], shapes: Sequence[Shape]
+) -> dict[int, NDArray[Any]]:
+    """Return the results of the operators at `places`, computed by LiteRT."""
+    values: dict[int, NDArray[Any]] = {}
+    rest: list[int] = []
+    for place in places:
+        operator = graph.operators[place]
+        if operator.name in _ASKED:
+            index = operator.outputs[0]
+            values[index] = _answer(operator, graph.tensors[index], shapes)
+        else:
+            rest.append(place)
+    if not rest:
+        return values
+    from ai_edge_litert.interpreter import Interpreter, OpResolverType
+
+    part, numbers = _part(tree, graph, rest, values)
+    with quiet():
+        interpreter = Interpreter(
+            model_content=pack(part),
+            experimental_op_resolver_type=OpResolverType.BUILTIN_WITHOUT_DEFAULT_DELEGATES,
+            num_threads=1,
+            experimental_preserve_all_tensors=True,
+        )
+        interpreter.allocate_tensors()
+        interpreter.invoke()
+        outputs = {index for place in rest for index in graph.operators[place].outputs}
+        computed = {index: interpreter.get_tensor(numbers[index]) for index in outputs}
+    return values | {index: np.array(value) for index, value in computed.items()}
+
+
+def _part(
+    tree: Any, graph: TfliteGraph, places: Sequence[int], values: dict[int, NDArray[Any]]
+) -> tuple[Any, dict[int, int]]:
+    """Return a model of only the operators at `places`, and the new indices of their tensors."""
+    from ai_edge_litert import schema_py_generated as schema
+
+    part, subgraph = schema.ModelT(), schema.SubGraphT()
+    part.version, part.subgraphs = tree.version, [subgraph]
+    part.buffers, part.operatorCodes = [schema.BufferT()], []
+    subgraph.tensors, subgraph.operators, subgraph.inputs = [], [], []
+    numbers = {_LEFT_OUT: _LEFT_OUT}
+    for place in places:
+        operator, own = graph.operators[place], copy(tree.subgraphs[0].operators[place])
+        for index in (*operator.inputs, *operator.outputs):
+            if index in numbers:
+                continue
+            tensor = copy(tree.subgraphs[0].tensors[index])
+            content = tree.buffers[tensor.buffer]
+            part.buffers.append(content if index not in values else schema.BufferT())
+            tensor.buffer = len(part.buffers) - 1
+            if index in values:
+                tensor.shape = list(values[index].shape)
+                tensor.buffer = constant(part, values[index].tobytes())
+            numbers[index] = len(subgraph.tensors)
+            subgraph.tensors.append(tensor)
+        part.operatorCodes.append(tree.operatorCodes[own.opcodeIndex])
+        own.opcodeIndex = len(part.operatorCodes) - 1
+        own.inputs = [numbers[index] for index in operator.inputs]
+        own.outputs = [numbers[index] for index in operator.outputs]
+        subgraph.operators.append(own)
+    written = [index for place in places for index in graph.operators[place].outputs]
+    subgraph.outputs = [numbers[index] for index in written]
+    return part, numbers
+
+
+def _answer(
+    operator: TfliteOperator, output: TfliteTensor, shapes: Sequence[Shape]
+) -> NDArray[Any]:
+    shape = shapes[operator.inputs[0]]
+    kind = np.int64 if output.type == "INT64" else np.int32
+    return np.array(shape if operator.name == "SHAPE" else len(shape), kind)

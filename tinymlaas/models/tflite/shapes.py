@@ -1,0 +1,135 @@
+"""Makes TFLite models static: resizes the inputs, and writes the resulting shapes.
+
+A TFLite tensor has two shapes. ``shape`` is what the interpreter allocates; ``shape_signature`` has
+-1 for dimensions that may change. Converters store a dynamic dimension as 1.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.models.library_output import first_line, quiet
+from tinymlaas.models.static_shapes import UNNAMED, DeclaredInput, Fixed, Shapes, resolve
+from tinymlaas.models.tflite.batch_padding import padded_apart
+from tinymlaas.models.tflite.declared_shapes import as_declared
+from tinymlaas.models.tflite.model import TfliteGraph, TfliteTensor, read_tflite
+from tinymlaas.models.tflite.shape_folding import (
+    SHAPED_BY_VALUES,
+    constants,
+    fold,
+    foldable,
+)
+
+
+def fix_tflite_shapes(data: bytes, shapes: Shapes) -> Fixed:
+    """Return the model with static inputs and outputs; see `summary.fix_shapes`.
+
+    A dynamic batch (the first dimension, stored as 1) stays 1 unless `shapes` says otherwise. All
+    other dynamic dimensions must be given.
+    """
+    data = as_declared(data)
+    model = read_tflite(data)
+    graph = model.graphs[0]
+    _refuse_data_dependence(graph)
+    inputs = [graph.tensors[index] for index in graph.inputs]
+    resolved, notes = resolve([_declared(tensor, shapes) for tensor in inputs], shapes)
+    resized = any(resolved[tensor.name] != tensor.shape for tensor in inputs)
+    if resized and len(model.graphs) > 1:
+        raise UnsupportedModel("a TFLite model with several subgraphs cannot be resized")
+    if resized or foldable(graph) or _stale(data, graph, resolved):
+        data = _settled(data, graph, resolved, resized=resized)
+    return Fixed(padded_apart(data), notes)
+
+
+def _stale(data: bytes, graph: TfliteGraph, resolved: dict[str, tuple[int, ...]]) -> bool:
+    """Return whether a tensor's declared shape is not the one that its operator computes.
+
+    An open batch is stored as 1 even where SPACE_TO_BATCH_ND or RESHAPE has multiplied it. LiteRT
+    computes all shapes again, but compilers and TensorFlow Lite Micro trust the file.
+    """
+    try:
+        computed = _propagate(data, graph, resolved)
+    except UnsupportedModel:
+        return False  # LiteRT lacks an operator: use the file's shapes
+    return any(
+        [n for n in tensor.shape if n != 1] != [n for n in shape if n != 1]
+        for tensor, shape in zip(graph.tensors, computed, strict=True)
+    )
+
+
+def _declared(tensor: TfliteTensor, shapes: Shapes) -> DeclaredInput:
+    dims: list[int | str] = list(tensor.shape)
+    for place, dim in enumerate(tensor.signature):
+        batch_of_one = place == 0 and tensor.shape[0] == 1 and tensor.name not in shapes
+        if dim == -1 and not batch_of_one:
+            dims[place] = UNNAMED
+    return DeclaredInput(tensor.name, tuple(dims))
+
+
+def _settled(
+    data: bytes, graph: TfliteGraph, resolved: dict[str, tuple[int, ...]], *, resized: bool
+) -> bytes:
+    """Return the model with the shapes that follow from its inputs, and with sizes folded."""
+    declared = [tensor.shape for tensor in graph.tensors]
+    if not resized:
+        folded = _folded(data, declared, foldable(graph))
+        try:
+            if _propagate(folded, graph, resolved) == declared:
+                return folded
+        except UnsupportedModel:
+            return folded  # LiteRT lacks an operator: use the file's shapes
+    # Shapes depend on sizes and sizes on shapes, so compute them in turn.
+    while True:
+        shapes = _propagate(data, graph, resolved)
+        places = foldable(graph, shapes, settled=True)
+        data = _folded(data, shapes, places)
+        if not places:
+            return data
+        graph = read_tflite(data).graphs[0]
+
+
+def _folded(data: bytes, shapes: Sequence[tuple[int, ...]], places: Sequence[int]) -> bytes:
+    try:
+        return fold(data, shapes, places)
+    except (RuntimeError, ValueError) as error:
+        reason = first_line(error)
+        raise UnsupportedModel(f"the model's shapes cannot be computed: {reason}") from error
+
+
+def _propagate(
+    data: bytes, graph: TfliteGraph, resolved: dict[str, tuple[int, ...]]
+) -> list[tuple[int, ...]]:
+    """Return the shape of every tensor of the first subgraph after resizing its inputs."""
+    from ai_edge_litert.interpreter import Interpreter, OpResolverType
+
+    try:
+        with quiet():
+            interpreter = Interpreter(
+                model_content=data,
+                experimental_op_resolver_type=OpResolverType.BUILTIN_WITHOUT_DEFAULT_DELEGATES,
+                num_threads=1,
+            )
+            for index in graph.inputs:
+                interpreter.resize_tensor_input(index, resolved[graph.tensors[index].name])
+            interpreter.allocate_tensors()
+            details = {each["index"]: each["shape"] for each in interpreter.get_tensor_details()}
+    except (RuntimeError, ValueError) as error:
+        raise UnsupportedModel(
+            f"the model cannot take these shapes: {first_line(error)}"
+        ) from error
+    return [tuple(map(int, details.get(n, each.shape))) for n, each in enumerate(graph.tensors)]
+
+
+def _refuse_data_dependence(graph: TfliteGraph) -> None:
+    """Refuse operators whose output shape depends on values known only at run time."""
+    known = constants(graph)
+    for operator in graph.operators:
+        # With static inputs, SHAPE and everything computed from it are effectively constants.
+        if operator.name in ("SHAPE", "RANK") or known.issuperset(operator.inputs):
+            known.update(operator.outputs)
+        places = SHAPED_BY_VALUES.get(operator.name, ())
+        if any(operator.inputs[at] not in known for at in places if at < len(operator.inputs)):
+            names = [graph.tensors[index].name for index in operator.outputs[:1]]
+            what = f"output {names[0]!r} of {operator.name}" if names else operator.name
+            raise UnsupportedModel(f"{what} has a shape that depends on the input data")

@@ -1,0 +1,97 @@
+"""Extracts one signature of a TFLite model: its subgraph first, and those that it calls.
+
+Interpreters and compilers for devices run the first subgraph and ignore signatures.
+"""
+
+from __future__ import annotations
+
+from difflib import get_close_matches
+from typing import Any
+
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.models.static_shapes import Fixed
+from tinymlaas.models.tflite.editing import pack, unpack
+from tinymlaas.models.tflite.model import TfliteModel, read_tflite
+
+_LISTED, _LONGEST = 8, 80
+_CALLS = ("thenSubgraphIndex", "elseSubgraphIndex", "condSubgraphIndex", "bodySubgraphIndex")
+_CALLED = (*_CALLS, "initSubgraphIndex", "subgraph")
+
+
+def choose_signature(data: bytes, wanted: str | None) -> Fixed:
+    """Return the model of signature `wanted`, by default that of the first subgraph, and the rest.
+
+    A model without other signatures is returned unchanged.
+
+    Raises:
+        UsageError: it has no signature of that name; lists those that it has.
+    """
+    model = read_tflite(data)
+    names = [name for name, _ in model.signatures]
+    notes: tuple[str, ...] = ()
+    if wanted is None:
+        if len(names) < 2:
+            return Fixed(data)
+        wanted = next((name for name, graph in model.signatures if graph == 0), names[0])
+        others = [name for name in names if name != wanted]
+        notes = (
+            f"the model has {len(names)} signatures: {_listed([wanted])} is taken, "
+            f"{_listed(others)} left out; --signature NAME chooses another",
+        )
+    elif wanted not in names:
+        raise UsageError(_unknown(wanted, names))
+    chosen = dict(reversed(model.signatures))[wanted]
+    if not model.graphs[chosen].outputs:
+        raise UsageError(f"signature {wanted!r} has no outputs: choose another of {_listed(names)}")
+    if len(names) == 1 and chosen == 0:
+        return Fixed(data)
+    return Fixed(_alone(data, model, chosen, names.index(wanted)), notes)
+
+
+def _listed(names: list[str]) -> str:
+    more = ", …" * (len(names) > _LISTED)
+    return ", ".join(repr(name[:_LONGEST]) for name in names[:_LISTED]) + more
+
+
+def _unknown(wanted: str, names: list[str]) -> str:
+    if not names:
+        return f"--signature {wanted}: the model has no signatures; leave the option out"
+    near = get_close_matches(wanted, names, n=1, cutoff=0.5)
+    hint = f"did you mean {near[0]!r}?" if near else f"it has {_listed(names)}"
+    return f"--signature {wanted}: the model has no such signature; {hint}"
+
+
+def _alone(data: bytes, model: TfliteModel, chosen: int, signature: int) -> bytes:
+    """Return the model of subgraph `chosen` and those that it calls, in order of their calls."""
+    kept = [chosen]
+    for number in kept:  # grows in the loop; there are no circles
+        called = {each for op in model.graphs[number].operators for each in op.subgraphs}
+        kept += sorted(called.difference(kept))
+    places = {number: place for place, number in enumerate(kept)}
+    tree = unpack(data)
+    tree.subgraphs = [tree.subgraphs[number] for number in kept]
+    for number, subgraph in zip(kept, tree.subgraphs, strict=True):
+        for operator, known in zip(
+            subgraph.operators or (), model.graphs[number].operators, strict=True
+        ):
+            if known.subgraphs:
+                _renumber(operator.builtinOptions, places)
+    tree.signatureDefs = [tree.signatureDefs[signature]]
+    tree.signatureDefs[0].subgraphIndex = 0
+    _drop_unread(tree)
+    return pack(tree)
+
+
+def _renumber(options: Any, places: dict[int, int]) -> None:
+    for field in _CALLED:
+        if hasattr(options, field):
+            setattr(options, field, places[getattr(options, field)])
+
+
+def _drop_unread(tree: Any) -> None:
+    """Empty the buffers that are no longer used; their indices stay."""
+    read = {tensor.buffer for subgraph in tree.subgraphs for tensor in subgraph.tensors}
+    read.update(each.buffer for each in tree.metadata or ())
+    for number, buffer in enumerate(tree.buffers):
+        if number not in read:
+            buffer.data = None

@@ -1,0 +1,202 @@
+"""Reads ``.npy`` and ``.npz`` files of users, checking all declared sizes before it allocates.
+
+An ``.npy`` file holds one array (numpy.lib.format, versions 1.0 to 3.0). An ``.npz`` is a ZIP file
+(`zip_files`) of these, as written by ``numpy.savez`` and ``savez_compressed``. Headers are matched
+by a pattern, never evaluated. Only the requested rows are read, and pickles never.
+"""
+
+from __future__ import annotations
+
+import re
+import struct
+import zipfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from math import prod
+from typing import IO, Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+from tinymlaas.contract.errors import UsageError, one_line
+from tinymlaas.models.user_files.excerpts import ExcerptReader
+from tinymlaas.models.user_files.zip_files import BadZip, ZipLimits, open_zip, shown
+
+Array = NDArray[Any]
+
+MAGIC = b"\x93NUMPY"
+_SUFFIX = ".npy"
+_VERSIONS = (b"\1\0", b"\2\0", b"\3\0")
+_LONGEST_HEADER = 4096
+# A Python dictionary, as numpy writes it, or others with different quotes, spaces and order.
+_ITEM = (
+    r"(?:['\"]descr['\"] *: *['\"][<>|=]?[?a-zA-Z][0-9]{0,4}['\"]"
+    r"|['\"]fortran_order['\"] *: *(?:True|False)"
+    r"|['\"]shape['\"] *: *\( *(?:[0-9]{1,15}L? *, *)*(?:[0-9]{1,15}L? *)?\))"
+)
+_HEADER = re.compile(rf"\{{ *{_ITEM} *, *{_ITEM} *, *{_ITEM} *,? *\}} *\n?")
+_DESCR = re.compile(r"descr['\"] *: *['\"]([^'\"]+)")
+_FORTRAN = re.compile(r"fortran_order['\"] *: *(True|False)")
+_SHAPE = re.compile(r"shape['\"] *: *\(([^)]*)\)")
+
+Source = IO[bytes] | ExcerptReader
+LIMITS = ZipLimits()
+_MOST_DIMENSIONS = 16
+
+
+class BadNpy(Exception):
+    """It is no array of numbers in NumPy's format; the text says why, on one line."""
+
+
+@dataclass(frozen=True)
+class Head:
+    """Shape and type of an array."""
+
+    shape: tuple[int, ...]
+    dtype: np.dtype[Any]
+    fortran: bool
+
+    @property
+    def bytes(self) -> int:
+        """Size of all elements."""
+        return prod(self.shape) * self.dtype.itemsize
+
+
+def read_head(file: Source, size: int) -> Head:
+    """Return the header of the array in `file` of `size` bytes, leaving `file` at the first
+    element.
+
+    Raises:
+        BadNpy: it is no array, or has more or fewer elements than declared.
+    """
+    start = file.read(len(MAGIC) + 2)
+    if start[: len(MAGIC)] != MAGIC or start[len(MAGIC) :] not in _VERSIONS:
+        raise BadNpy("is not in NumPy's format")
+    wide = start[len(MAGIC)] > 1
+    prefix = file.read(4 if wide else 2)
+    if len(prefix) < (4 if wide else 2):
+        raise BadNpy("is cut off")
+    length = struct.unpack("<I" if wide else "<H", prefix)[0]
+    if length > _LONGEST_HEADER:
+        raise BadNpy(f"has a header of {length} bytes")
+    head = _parsed(file.read(length).decode("latin-1"))
+    there = size - len(start) - len(prefix) - length
+    if head.bytes != there:
+        raise BadNpy(f"of shape {head.shape} needs {head.bytes} bytes but has {there}")
+    return head
+
+
+def _parsed(text: str) -> Head:
+    keys = [pattern.findall(text) for pattern in (_DESCR, _FORTRAN, _SHAPE)]
+    if _HEADER.fullmatch(text) is None or any(len(found) != 1 for found in keys):
+        raise BadNpy("has a header that numpy.savez does not write")
+    (descr,), (fortran,), (dims,) = keys
+    shape = tuple(int(dim.strip().rstrip("L")) for dim in dims.split(",") if dim.strip())
+    if len(shape) > _MOST_DIMENSIONS:
+        raise BadNpy(f"has {len(shape)} dimensions")
+    return Head(shape, _dtype(descr), fortran == "True")
+
+
+def _dtype(descr: str) -> np.dtype[Any]:
+    if descr.lstrip("<>|=")[0] == "O":
+        raise BadNpy("holds pickled Python objects, which are not read")
+    try:
+        return np.dtype(descr)
+    except TypeError:
+        raise BadNpy(f"has elements of type {descr!a}") from None
+
+
+def read_rows(file: Source, head: Head, rows: int | None = None) -> Array:
+    """Return the first `rows` along the first dimension of the array at which `file` stands.
+
+    Raises:
+        BadNpy: the file ends too early, or the shape and type allow no array.
+    """
+    shape = head.shape
+    # In Fortran order the first rows are spread over the whole array.
+    if rows is not None and shape and rows < shape[0] and not head.fortran:
+        shape = (rows, *shape[1:])
+    wanted = prod(shape) * head.dtype.itemsize
+    whole = shape == head.shape
+    content = file.read(wanted + whole)  # one byte more, so that zipfile checks the CRC at the end
+    if len(content) != wanted:
+        raise BadNpy(f"has {len(content)} bytes, not {wanted}")
+    try:
+        array = np.frombuffer(content, head.dtype).reshape(
+            shape, order="F" if head.fortran else "C"
+        )
+    except ValueError:  # elements of zero bytes, or too many of them for NumPy
+        raise BadNpy(f"of shape {shape} and type {head.dtype.str!a} holds nothing") from None
+    array = array if rows is None or not shape else array[:rows]
+    return array.astype(head.dtype.newbyteorder("="), copy=False)
+
+
+class Npz:
+    """An open file; `names` are the names of its arrays."""
+
+    def __init__(self, data: bytes | ExcerptReader, name: str, limits: ZipLimits = LIMITS) -> None:
+        """Check the archive `data`; `name` is for error messages.
+
+        Raises:
+            UsageError: it is no ZIP file of arrays, or exceeds `limits`.
+        """
+        self._name = name
+        self._archive = self._opened(data, limits)
+        self._members = {
+            info.filename.removesuffix(_SUFFIX): info for info in self._archive.infolist()
+        }
+
+    @property
+    def names(self) -> tuple[str, ...]:
+        """Names of the arrays, in the file's order."""
+        return tuple(self._members)
+
+    def head(self, name: str) -> Head:
+        """Return shape and type of the array `name`, which must exist.
+
+        Raises:
+            UsageError: it is damaged, or holds pickled objects.
+        """
+        with self._member(name) as (file, size):
+            return read_head(file, size)
+
+    def get(self, name: str, rows: int | None = None) -> Array | None:
+        """Return the array `name`, or its first `rows`; None if there is none.
+
+        Raises:
+            UsageError: it is damaged, or holds something other than numbers.
+        """
+        if name not in self._members:
+            return None
+        with self._member(name) as (file, size):
+            return read_rows(file, read_head(file, size), rows)
+
+    @contextmanager
+    def _member(self, name: str) -> Iterator[tuple[IO[bytes], int]]:
+        """Open a member; all errors in it become a `UsageError` that names it."""
+        info = self._members[name]
+        what = f"array {shown(info.filename)}"
+        try:
+            with self._archive.open(info) as file:
+                yield file, info.file_size
+        except BadNpy as error:
+            raise self._unreadable(f"{what} {error}") from None
+        except Exception as error:  # all errors of zlib and zipfile come from the file
+            raise self._unreadable(f"{what}: {error or type(error).__name__}") from None
+
+    def _opened(self, data: bytes | ExcerptReader, limits: ZipLimits) -> zipfile.ZipFile:
+        try:
+            archive = open_zip(data, limits)
+        except BadZip as error:
+            raise self._unreadable(str(error)) from None
+        for info in archive.infolist():
+            if not info.filename.endswith(_SUFFIX):
+                raise UsageError(
+                    f"{self._name}: its member {shown(info.filename)} is no array as numpy.savez "
+                    "writes them"
+                )
+        return archive
+
+    def _unreadable(self, why: str) -> UsageError:
+        return UsageError(f"{self._name}: cannot be read as .npz: {one_line(why)[:300]}")

@@ -1,0 +1,78 @@
+"""Packs a module into its archive, and writes an archive's members to files.
+
+The archive's layout is the same for all compilers:
+
+    manifest.json         what it is, with the digest of every other file
+    include/<name>.h      the C interface
+    src/...               sources, as far as the compiler gives any
+    lib/lib<name>.a       objects for the target
+    lib/<abi>/…           the same for firmware of the other float ABI, where that matters
+    verify/...            golden inputs and outputs (`module.golden_vectors`)
+    verify/coverage.json  how thoroughly it was verified (`contract.coverage`)
+    verify/work.json      cycles and reads of flash, by layer (`contract.timing`)
+    sbom.cdx.json         what it was built from and with (`module.sbom`)
+    NOTICE.txt            whose code and constants it may contain, under which licences
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from pathlib import Path
+
+from tinymlaas.contract.errors import Failure
+from tinymlaas.contract.manifest import ModuleManifest
+from tinymlaas.module.archive import write_archive
+from tinymlaas.module.notice import NOTICE_PATH
+from tinymlaas.module.sbom import SBOM_PATH
+
+FOLDERS = ("include", "lib", "src", "verify")
+
+
+def header_path(name: str) -> str:
+    """Return the path of the C header in the archive of module `name`."""
+    return f"include/{name}.h"
+
+
+def library_path(name: str, abi: str = "") -> str:
+    """Return the path of the static library in the archive of module `name`.
+
+    `abi` is given for the library with the other float ABI.
+    """
+    return f"lib/{abi}/lib{name}.a" if abi else f"lib/lib{name}.a"
+
+
+def pack(manifest: ModuleManifest, members: Mapping[str, bytes]) -> bytes:
+    """Return the module archive; the same arguments give the same bytes.
+
+    `members` are all files except the manifest, by path. `manifest.files` is computed from them.
+
+    Raises:
+        Failure: a member lies outside the layout, the header or the library is missing, or the
+            archive cannot be written (see `module.archive.write_archive`).
+    """
+    for path in sorted(members):
+        in_folder = "/" in path and path.partition("/")[0] in FOLDERS
+        if not in_folder and path not in (SBOM_PATH, NOTICE_PATH):
+            raise Failure(f"cannot pack {path!a}: it lies in none of {', '.join(FOLDERS)}")
+    for path in (header_path(manifest.name), library_path(manifest.name)):
+        if path not in members:
+            raise Failure(f"cannot pack module {manifest.name}: {path} is missing")
+    return write_archive(manifest, members)
+
+
+def write_new(files: Mapping[str, bytes], folder: Path) -> None:
+    """Write `files` below a new or empty `folder`; their paths are plain and relative.
+
+    Raises:
+        Failure: the folder is not empty, or cannot be written.
+    """
+    try:
+        folder.mkdir(parents=True, exist_ok=True)
+        if any(folder.iterdir()):
+            raise Failure(f"cannot write into {folder}: it is not empty")
+        for path, content in files.items():
+            target = folder / path
+            target.parent.mkdir(parents=True, exist_ok=True)
+            target.write_bytes(content)
+    except OSError as error:
+        raise Failure(f"cannot write into {folder}: {error.strerror or error}") from error

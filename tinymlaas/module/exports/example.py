@@ -1,0 +1,74 @@
+"""Chooses the golden samples and tolerances of the example that every export has."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from tinymlaas.contract.device import Core, MemoryKind
+from tinymlaas.contract.manifest import ModuleManifest
+from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.models import numerics
+from tinymlaas.module.archive import Archive
+from tinymlaas.module.golden_vectors import Array, decode_golden, samples_of
+
+_MOST_BYTES = 64 << 10
+_MOST_AVR_BYTES = 4 << 10  # weights compete for the first 64 KiB of its flash
+_ROW = 24
+
+
+@dataclass(frozen=True)
+class Tensor:
+    """All samples of a tensor, as rows of a C array of bytes; an output may be off by `bound`."""
+
+    spec: TensorSpec
+    rows: tuple[str, ...]
+    bound: float = 0.0
+
+
+@dataclass(frozen=True)
+class Example:
+    """The first golden `samples`: as many as leave room in the board's flash, one at least."""
+
+    samples: int
+    inputs: tuple[Tensor, ...]
+    outputs: tuple[Tensor, ...]
+
+
+def example_of(archive: Archive) -> Example:
+    """Return the example's data.
+
+    Raises:
+        VerificationError: the archive has no golden samples.
+    """
+    manifest, golden = archive.manifest, decode_golden(archive.members)
+    count = min(golden.samples, _room(manifest))
+    specs = [tensor.spec for tensor in manifest.outputs]
+    proven = manifest.verification.numerics if manifest.verification else None
+    exact = proven is not None and proven.bit_exact
+    stepped = proven is not None and proven.tolerance >= numerics.QUANTIZED_TOLERANCE
+    shares = numerics.tolerances(specs, samples_of(golden.outputs, golden.samples), stepped=stepped)
+    if golden.proven:
+        shares = numerics.unrounded(specs)
+    elif proven is not None and stepped:  # the steps of its layers may have added up to more
+        shares = [share and max(share, proven.tolerance) for share in shares]
+    outputs = []
+    for spec, array, share in zip(specs, golden.proven or golden.outputs, shares, strict=True):
+        # Another compiler may round floats otherwise, but not integers.
+        bound = 0.0 if exact and array.dtype.kind != "f" else share * numerics.value_range([array])
+        outputs.append(Tensor(spec, _rows(array[:count]), bound))
+    pairs = zip(manifest.inputs, golden.inputs, strict=True)
+    inputs = tuple(Tensor(tensor.spec, _rows(array[:count])) for tensor, array in pairs)
+    return Example(count, inputs, tuple(outputs))
+
+
+def _room(manifest: ModuleManifest) -> int:
+    room = _MOST_AVR_BYTES if manifest.target.core is Core.AVR else _MOST_BYTES
+    if (flash := manifest.target.capacity(MemoryKind.FLASH)) is not None:
+        room = min(room, (flash - manifest.footprint.flash_bytes) // 4)
+    sample = sum(tensor.spec.nbytes for tensor in (*manifest.inputs, *manifest.outputs))
+    return max(1, room // max(1, sample))
+
+
+def _rows(array: Array) -> tuple[str, ...]:
+    data = array.astype(array.dtype.newbyteorder("<")).tobytes() or b"\0"
+    return tuple(",".join(map(str, data[at : at + _ROW])) for at in range(0, len(data), _ROW))

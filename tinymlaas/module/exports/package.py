@@ -1,0 +1,148 @@
+"""Makes the files of a module's package for a build system."""
+
+from __future__ import annotations
+
+import functools
+import re
+from dataclasses import dataclass
+from pathlib import Path
+
+from jinja2 import Environment, FileSystemLoader, StrictUndefined
+
+from tinymlaas.contract.accelerators import GPU
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.manifest import Level
+from tinymlaas.module.archive import Archive
+from tinymlaas.module.exports.example import example_of
+from tinymlaas.module.exports.systems import System
+from tinymlaas.module.notice import NOTICE_PATH, notice
+from tinymlaas.module.sbom import SBOM_PATH
+
+_TEMPLATES = Path(__file__).parent / "templates"
+_NUMBER = "(0|[1-9][0-9]{0,8})"
+_VERSION = re.compile(rf"{_NUMBER}\.{_NUMBER}\.{_NUMBER}")
+_LICENSE = re.compile(r"[A-Za-z0-9][A-Za-z0-9.+-]{0,79}")
+# What gcc takes in a pragma; the other flags are the build system's to choose.
+_OPTIMISATION = re.compile(
+    r"-f((?:no-)?(?:strict-aliasing|wrapv|unroll-loops|tree-[a-z-]+|ivopts|gcse|schedule-insns2?)"
+    r"|fp-contract=[a-z]+)"
+)
+# Results may depend on these; the others are for speed.
+_NEEDED = ("-fno-strict-aliasing", "-fwrapv", "-ffp-contract=off")
+_DEFINITION = re.compile(r"-D(\w+)(?:=([\w.+-]*))?", re.ASCII)
+_INCLUDE = re.compile(rb'^([ \t]*#[ \t]*include[ \t]*")([^"\n]+)"', re.MULTILINE)
+
+
+@dataclass(frozen=True)
+class Release:
+    """What only the user knows: the package's `version`, and the model's SPDX `license`."""
+
+    version: str = "1.0.0"
+    license: str | None = None
+
+    def __post_init__(self) -> None:
+        if not _VERSION.fullmatch(self.version):
+            raise UsageError(f"--version {self.version[:80]}: write three numbers, as in 1.2.0")
+        if self.license is not None and not _LICENSE.fullmatch(self.license):
+            raise UsageError(f"--license {self.license[:80]}: write an SPDX id, as in Apache-2.0")
+
+
+def names_of(archive: Archive, system: System, release: Release) -> dict[str, str]:
+    """Return what may stand in the paths of a `System`."""
+    name = archive.manifest.name
+    package = f"model{name}" if name.startswith("_") else name  # most begin with a letter
+    return {"name": name, "package": package, "version": release.version, "system": system.name}
+
+
+def files_of(archive: Archive, system: System, release: Release) -> dict[str, bytes]:
+    """Return the package's files by path; the same arguments give the same bytes.
+
+    Raises:
+        UsageError: this system cannot build this module.
+    """
+    manifest, names = archive.manifest, names_of(archive, system, release)
+    if manifest.target.accelerator == GPU:  # its library is only the stand-in for the CPU
+        raise UsageError("a GPU module is not exported: unpack it, and compile a file of src/gpu/")
+    system.check(manifest.target.core)
+    sources = _sources(archive)
+    linked = manifest.footprint.level is not Level.ESTIMATED
+    if not sources and not (system.takes_library and linked):
+        raise UsageError(
+            f"this module of {manifest.compiler.name} has no C sources that stand alone: "
+            f"{'export it as cmake, or ' * linked}compile with --compiler cmsis-nn/portable or tvm"
+        )
+    libraries = _below(archive, "lib/") if system.takes_library else {}
+    flags = manifest.compiler.cflags
+    level = next((flag[1:] for flag in reversed(flags) if re.fullmatch("-O[0-3s]", flag)), "O2")
+    needed = [flag for flag in _NEEDED if flag in flags]
+    facts = {
+        **names,
+        "NAME": manifest.name.upper(),
+        "license": release.license,
+        "manifest": manifest,
+        "target": manifest.target,
+        "digest": archive.digest,
+        "example": example_of(archive),
+        "units": [f"{system.sources}/{file}" for file in sources if file.endswith(".c")],
+        "private": [f"{system.sources}/{file}" for file in sources if not file.endswith(".c")],
+        "other_abi": next((path.partition("/")[0] for path in libraries if "/" in path), None),
+        "level": level,
+        "options": " ".join((f"-{level}", *needed)),
+        "optimisations": [found[1] for found in map(_OPTIMISATION.fullmatch, flags) if found],
+        "needed": needed,
+        "definitions": [found.groups("1") for found in map(_DEFINITION.fullmatch, flags) if found],
+    }
+
+    def rendered(template: str) -> bytes:
+        return _environment().get_template(f"{template}.j2").render(facts).encode()
+
+    files = {path.format(**names): rendered(template) for path, template in system.files.items()}
+    files["README.md"] = rendered("README.md")
+    files["LICENSE.txt"] = rendered("LICENSE") + (_TEMPLATES / "Apache-2.0").read_bytes()
+    files[NOTICE_PATH] = archive.members.get(NOTICE_PATH) or notice()  # older modules have none
+    headers = _below(archive, "include/") | {f"{manifest.name}_golden.h": rendered("golden.h")}
+    files |= {f"{system.headers}/{file}": content for file, content in headers.items()}
+    files |= {f"lib/{path}": content for path, content in libraries.items()}
+    for file, content in sources.items():
+        preamble = rendered("preamble.c") if file.endswith(".c") else b""
+        files[f"{system.sources}/{file}"] = preamble + content
+    if SBOM_PATH in archive.members:
+        files[SBOM_PATH] = archive.members[SBOM_PATH]
+    return dict(sorted(files.items()))
+
+
+def _below(archive: Archive, folder: str) -> dict[str, bytes]:
+    members = archive.members.items()
+    return {path.removeprefix(folder): data for path, data in members if path.startswith(folder)}
+
+
+def _sources(archive: Archive) -> dict[str, bytes]:
+    """Return the module's C files, each with its name in front: several modules share folders.
+
+    Return none if the module is more than that: objects, C++, or a kernel library's tree.
+    """
+    given, prefix = _below(archive, "src/"), f"{archive.manifest.name}_"
+    plain = all("/" not in file and file.endswith((".c", ".h")) for file in given)
+    if not plain or len(given) < 2:  # one is the interface
+        return {}
+    new = {file: file if file.startswith(prefix) else prefix + file for file in given}
+    if len(set(new.values())) < len(given):
+        new = {file: prefix + file for file in given}
+
+    def renamed(found: re.Match[bytes]) -> bytes:
+        file = new.get(found[2].decode(errors="replace"))
+        return found[0] if file is None else b'%b%b"' % (found[1], file.encode())
+
+    return {new[file]: _INCLUDE.sub(renamed, content) for file, content in given.items()}
+
+
+@functools.cache
+def _environment() -> Environment:
+    # Only identifiers, numbers and checked texts get into the files, so nothing is escaped.
+    return Environment(  # noqa: S701
+        loader=FileSystemLoader(_TEMPLATES),
+        undefined=StrictUndefined,
+        trim_blocks=True,
+        lstrip_blocks=True,
+        keep_trailing_newline=True,
+    )

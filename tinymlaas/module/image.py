@@ -1,0 +1,187 @@
+"""Encodes, signs and verifies a module's image: the file that a device runs from a flash slot.
+
+The header is signed, and holds the digest of all that follows it. docs/image-format.md has the
+layout, and `tinymlaas/devices/agent/module.h` the same in C.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+
+from cryptography.hazmat.primitives.asymmetric.utils import (
+    decode_dss_signature,
+    encode_dss_signature,
+)
+
+from tinymlaas.contract.compiler import ArenaTensor
+from tinymlaas.contract.device import CapabilityClass, Core, Fpu, Mve
+from tinymlaas.contract.digest import sha256
+from tinymlaas.contract.errors import VerificationError
+from tinymlaas.contract.tensors import DType
+from tinymlaas.signing import dsse
+from tinymlaas.signing.keys import PublicKey, Signer
+
+PAYLOAD_TYPE = "application/vnd.tinymlaas.image"
+ANYWHERE = 0xFFFFFFFF
+ALIGNMENT = 16
+SIGNATURE_BYTES = 64
+HEADER_BYTES = 240
+DTYPES = (
+    DType.FLOAT32,
+    DType.INT8,
+    DType.UINT8,
+    DType.INT16,
+    DType.INT32,
+    DType.INT64,
+    DType.FLOAT16,
+    DType.BOOL,
+)
+
+_MAGIC, _FORMAT = b"TMLI", 1
+_HEADER = struct.Struct("<4sHH9I2H2I16s4B32s32s32s4x")
+_FIRST = struct.pack("<4sHH", _MAGIC, _FORMAT, HEADER_BYTES)
+_TENSOR = struct.Struct("<IIIfi")
+_SELFTEST = struct.Struct("<If")
+_FPUS, _MVES = tuple(Fpu), tuple(Mve)
+_NUMBERS = (  # in the order of the header
+    *("address", "setup", "run", "version", "arena_bytes", "arena_alignment", "stack_bytes"),
+    *("tensors", "inputs", "outputs", "selftest"),
+)
+
+
+@dataclass(frozen=True)
+class Image:
+    """What an image's header says, and `content`, all that follows it.
+
+    `signature` is empty and `version` 0 until the image is signed.
+    """
+
+    name: str
+    target: CapabilityClass
+    version: int
+    address: int
+    setup: int
+    run: int
+    arena_bytes: int
+    arena_alignment: int
+    stack_bytes: int
+    tensors: int
+    inputs: int
+    outputs: int
+    selftest: int
+    model_digest: str
+    content: bytes
+    signature: bytes = b""
+
+
+def tensor_table(tensors: Sequence[ArenaTensor]) -> bytes:
+    """Return the table of `tensors`, inputs first."""
+    rows = []
+    for tensor in tensors:
+        scale = tensor.spec.quantization
+        rows.append(
+            _TENSOR.pack(
+                tensor.offset,
+                tensor.spec.nbytes,
+                DTYPES.index(tensor.spec.dtype),
+                0.0 if scale is None else scale.scale,
+                0 if scale is None else scale.zero_point,
+            )
+        )
+    return b"".join(rows)
+
+
+def selftest_table(seed: int, tolerance: float, outputs: Sequence[bytes]) -> bytes:
+    """Return the self-test that expects `outputs` of the inputs drawn from `seed`."""
+    return _SELFTEST.pack(seed, tolerance) + b"".join(outputs)
+
+
+def header(image: Image) -> bytes:
+    """Return the part of the header that is signed."""
+    target = image.target
+    return _HEADER.pack(
+        _MAGIC,
+        _FORMAT,
+        HEADER_BYTES,
+        HEADER_BYTES + len(image.content),
+        *(getattr(image, name) for name in _NUMBERS),
+        0,
+        target.core.value.encode(),
+        _FPUS.index(target.fpu),
+        _MVES.index(target.mve),
+        target.dsp,
+        0,
+        image.name.encode()[:32],
+        bytes.fromhex(image.model_digest),
+        bytes.fromhex(sha256(image.content)),
+    )
+
+
+def signed(image: Image, signer: Signer) -> Image:
+    """Return `image` with the signature of `signer`.
+
+    Raises:
+        Failure: the signer cannot sign.
+    """
+    r, s = decode_dss_signature(signer.sign(dsse.pae(PAYLOAD_TYPE, header(image))))
+    return replace(image, signature=r.to_bytes(32) + s.to_bytes(32))
+
+
+def encode(image: Image) -> bytes:
+    """Return the file of a signed image."""
+    return image.signature.ljust(SIGNATURE_BYTES, b"\0") + header(image) + image.content
+
+
+def is_image_header(data: bytes) -> bool:
+    """Return whether `data`, which is about to be signed, is the header of an image."""
+    head = data[-_HEADER.size :]
+    return data == dsse.pae(PAYLOAD_TYPE, head) and head[:8] == _FIRST
+
+
+def decode(data: bytes) -> Image:
+    """Return the image in a file, without verifying its signature.
+
+    Raises:
+        VerificationError: it is not an image, is incomplete, or was changed.
+    """
+    head = data[SIGNATURE_BYTES:HEADER_BYTES]
+    if len(head) != _HEADER.size or not head.startswith(_MAGIC):
+        raise VerificationError("this is no image of a module")
+    if not head.startswith(_FIRST):
+        raise VerificationError("the image has a newer format than this version reads")
+    (total,) = struct.unpack_from("<I", head, len(_FIRST))
+    if total != len(data):
+        raise VerificationError(f"the image has {len(data):,} bytes, not the {total:,} it says")
+    if sha256(data[HEADER_BYTES:]) != _HEADER.unpack(head)[-1].hex():
+        raise VerificationError("the image was changed after it was signed")
+    fields = _HEADER.unpack(head)
+    core, fpu, mve, dsp, _, name, model, _ = fields[16:]
+    try:
+        target = CapabilityClass(
+            core=Core(core.rstrip(b"\0").decode()), fpu=_FPUS[fpu], mve=_MVES[mve], dsp=bool(dsp)
+        )
+    except (ValueError, IndexError):
+        raise VerificationError("the image is for a core that this version does not know") from None
+    return Image(
+        name=name.rstrip(b"\0").decode(errors="replace"),
+        target=target,
+        **dict(zip(_NUMBERS, fields[4:15], strict=True)),
+        model_digest=model.hex(),
+        content=data[HEADER_BYTES:],
+        signature=data[:SIGNATURE_BYTES],
+    )
+
+
+def verify(data: bytes, keys: Sequence[PublicKey]) -> None:
+    """Check an image as a device does: its length, its digest and its signature.
+
+    Raises:
+        VerificationError: see `decode`; or none of `keys` has signed it.
+    """
+    pair = decode(data).signature
+    signature = encode_dss_signature(int.from_bytes(pair[:32]), int.from_bytes(pair[32:]))
+    message = dsse.pae(PAYLOAD_TYPE, data[SIGNATURE_BYTES:HEADER_BYTES])
+    if not any(key.verifies(signature, message) for key in keys):
+        raise VerificationError("the image is not signed by a trusted key")

@@ -1,0 +1,48 @@
+"""Lists the Python packages that took part in a build, for the module's bill of materials."""
+
+from __future__ import annotations
+
+from importlib import metadata
+
+from tinymlaas.contract.manifest import ModuleManifest
+from tinymlaas.models.float_origin import MARK
+from tinymlaas.module.sbom import bill_of_materials
+from tinymlaas.module.source_digest import service_sources
+
+_ALWAYS = ("tinymlaas", "numpy", "pydantic", "pyelftools")
+# The packages that read a model and compute its reference, by format.
+_BY_FORMAT = {
+    "onnx": ("onnx", "onnxruntime"),
+    "tflite": ("tflite", "ai-edge-litert", "tflite-micro"),
+}
+_BY_COMPILER = {
+    "tflm": ("tflite-micro",),
+    "tvm": ("apache-tvm",),
+    "ethos-u": ("ethos-u-vela",),
+    "gpu": ("apache-tvm",),
+}
+
+
+def bill_of(manifest: ModuleManifest, model_format: str, *, from_float: bool = False) -> bytes:
+    """Return the bill of materials of a module that was built here from a `model_format` model.
+
+    `from_float` means that the model was quantised here, see `packing.float_origin`.
+    """
+    names = {
+        *_ALWAYS,
+        *_BY_FORMAT.get(model_format, ()),
+        *_BY_COMPILER.get(manifest.compiler.name, ()),
+    }
+    origin = MARK if from_float else ""
+    return bill_of_materials(manifest, service_sources(), installed(names), origin)
+
+
+def installed(names: set[str]) -> dict[str, str]:
+    """Return the installed versions of the packages `names`, sorted by name."""
+    found = {}
+    for name in sorted(names):
+        try:
+            found[name] = metadata.version(name)
+        except metadata.PackageNotFoundError:  # a missing package was not used
+            continue
+    return found

@@ -1,0 +1,38 @@
+"""Runs parsers, compilers, linkers and simulators in a sandbox, isolated from the host.
+
+`call` runs a function as a job. Its process is forked from a zygote within bubblewrap, and has
+namespaces, a tmpfs and limits of its own. Only bytes go in and come out.
+"""
+
+from tinymlaas.sandbox.calls import (
+    NONE,
+    REASONS,
+    call,
+    check,
+    configure,
+    forks_jobs,
+    kind,
+    on_stop,
+    prepare,
+    settings,
+    shared,
+)
+from tinymlaas.sandbox.step_limits import Limits, Step
+from tinymlaas.sandbox.zygotes import Settings
+
+__all__ = [
+    "NONE",
+    "REASONS",
+    "Limits",
+    "Settings",
+    "Step",
+    "call",
+    "check",
+    "configure",
+    "forks_jobs",
+    "kind",
+    "on_stop",
+    "prepare",
+    "settings",
+    "shared",
+]

@@ -1,0 +1,117 @@
+"""Builds the bubblewrap command (bwrap(1)) that starts a zygote, or a single job."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+from tinymlaas.contract.errors import Failure
+from tinymlaas.sandbox import python_paths
+from tinymlaas.sandbox.step_limits import Limits
+from tinymlaas.system import tool_paths
+
+_SYSTEM = ("/bin", "/sbin", "/lib", "/lib32", "/lib64", "/libx32")
+_CONFIGURATION = ("/etc/ld.so.cache", "/etc/ld.so.conf", "/etc/ld.so.conf.d", "/etc/alternatives")
+_PROCESSORS = "/sys/devices/system/cpu"
+_UNKNOWN_USER = "1000"
+_IMPORT_BYTES = str(64 << 20)
+JOB = "/job"  # mount point of each job's own tmpfs; not /tmp, which may contain our environment
+SHM = "/dev/shm"  # noqa: S108 - the job's own
+SHM_BYTES = 64 << 20
+_FOR_A_ZYGOTE = (
+    # Not --proc: as root that covers parts of it, and then no job could mount its own. Only the
+    # zygote sees this one, and it never gets any input.
+    *("--bind", "/proc", "/proc"),
+    # For libraries that need a writable folder when they are imported; jobs never see it.
+    *("--size", _IMPORT_BYTES, "--tmpfs", JOB),
+)
+
+
+def command(
+    program: Sequence[str], readable: Sequence[Path], one_job: Limits | None = None
+) -> list[str]:
+    """Return the command that runs `program` in the sandbox, with the folders `readable` visible.
+
+    The program is a zygote, or the supervisor of `one_job` with these limits.
+
+    Raises:
+        Failure: bubblewrap is not installed.
+    """
+    found = shutil.which("bwrap")
+    if found is None:
+        raise Failure("there is no sandbox: apt-get install bubblewrap")
+    return [
+        found,
+        "--unshare-all",
+        "--die-with-parent",
+        *("--uid", _UNKNOWN_USER, "--gid", _UNKNOWN_USER),
+        *("--hostname", "sandbox"),
+        *("--cap-drop", "ALL"),
+        "--clearenv",
+        *_environment(),
+        *_system(),
+        *("--dev", "/dev"),
+        *("--dev-bind", "/dev/null", "/dev/zero"),  # not /dev/shm, which has no limit
+        *("--tmpfs", "/tmp"),  # noqa: S108 - inside, and read-only in the end
+        *(_FOR_A_ZYGOTE if one_job is None else _for_one_job(one_job)),
+        *_binds({*python_paths.visible(), *tool_paths.chosen()}),
+        *(part for path in readable for part in ("--ro-bind", str(path), str(path))),
+        *("--remount-ro", "/dev"),
+        *("--remount-ro", "/tmp"),  # noqa: S108
+        *("--remount-ro", "/"),
+        *("--chdir", "/"),
+        *program,
+    ]
+
+
+def _for_one_job(limits: Limits) -> tuple[str, ...]:
+    """Return the options that make what a zygote's fork makes for itself (`supervise`)."""
+    return (
+        "--as-pid-1",
+        *("--proc", "/proc", "--remount-ro", "/proc"),
+        *("--perms", "0700", "--size", str(limits.files), "--tmpfs", JOB),
+        *("--perms", "0700", "--size", str(SHM_BYTES), "--tmpfs", SHM),
+    )
+
+
+def variables() -> dict[str, str]:
+    """Return the environment of zygotes and jobs; only where modules and tools are is from ours."""
+    toolchains = os.pathsep.join(map(str, tool_paths.chosen()))
+    return {
+        **({tool_paths.VARIABLE: toolchains} if toolchains else {}),
+        "PATH": os.pathsep.join(map(str, tool_paths.folders())),
+        "HOME": JOB,
+        "TMPDIR": JOB,
+        "LANG": "C.UTF-8",
+        "PYTHONPATH": os.pathsep.join(map(str, python_paths.search_path())),
+        "PYTHONHASHSEED": "0",
+        "PYTHONDONTWRITEBYTECODE": "1",
+        "ORT_DISABLE_TELEMETRY": "1",  # whoever imports onnxruntime: see `models.ort`
+    }
+
+
+def _environment() -> Iterator[str]:
+    for name, value in variables().items():
+        yield from ("--setenv", name, value)
+
+
+def _system() -> Iterator[str]:
+    yield from ("--ro-bind", "/usr", "/usr")
+    for path in map(Path, _SYSTEM):
+        if path.is_symlink():
+            yield from ("--symlink", str(path.readlink()), str(path))
+        elif path.is_dir():
+            yield from ("--ro-bind", str(path), str(path))
+    for path in map(Path, (*_CONFIGURATION, _PROCESSORS)):
+        if path.exists():
+            yield from ("--ro-bind", str(path), str(path))
+
+
+def _binds(paths: set[Path]) -> Iterator[str]:
+    """Yield the binds that make `paths` visible, with none for what is visible already."""
+    for path in sorted(paths):
+        covered = path.is_relative_to("/usr") or not paths.isdisjoint(path.parents)
+        if not covered and path.exists():
+            yield from ("--ro-bind", str(path), str(path))

@@ -1,0 +1,348 @@
+"""Calls a function in the sandbox, and turns its end into a result or an error."""
+
+from __future__ import annotations
+
+import atexit
+import contextlib
+import json
+import os
+import pickle
+import signal
+import socket
+import time
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any
+
+from tinymlaas.contract.errors import CompilerCrashed, Failure, one_line
+from tinymlaas.sandbox import error_transfer, seccomp
+from tinymlaas.sandbox.frames import (
+    ANSWER,
+    END,
+    ERROR,
+    LOG,
+    REFUSED,
+    VALUE,
+    Broken,
+    Order,
+    receive,
+    send_modules,
+    send_order,
+)
+from tinymlaas.sandbox.seccomp import Profile
+from tinymlaas.sandbox.step_limits import VARIABLE, Limits, Step
+from tinymlaas.sandbox.zygotes import Base, NoNesting, Settings, Zygotes, alone
+from tinymlaas.system import fork_server, guardian
+
+_PROFILES = {Step.INSPECT: Profile.PARSE, Step.REFERENCE: Profile.PARSE}
+# Modules that functions of these steps import; the zygote imports them once for all jobs.
+_LIBRARIES = {
+    Step.INSPECT: (
+        "onnx",
+        "onnx.shape_inference",
+        "tinymlaas.models.library_output",
+        "tinymlaas.models.onnx.rewriting",
+        "tinymlaas.models.onnx.shapes",
+        "tinymlaas.models.onnx.summary",
+        "tinymlaas.models.tflite.shapes",
+        "tinymlaas.models.tflite.summary",
+        "tinymlaas.models.memory_estimate",
+    ),
+    Step.LINK: ("elftools.elf.elffile",),
+    Step.REFERENCE: (
+        "tinymlaas.models.sample_inputs",
+        "tinymlaas.models.reference",
+    ),
+}
+_MIB = 1 << 20
+# What libraries print when they abort for lack of memory.
+_NO_MEMORY = (b"bad_alloc", b"out of memory", b"Cannot allocate memory", b"RESOURCE_EXHAUSTED")
+BUBBLEWRAP, NONE = "bubblewrap", "none"
+# Why a job was stopped: a limit, a signal, an exception, or a fault of the sandbox.
+REASONS = ("memory", "processes", "threads", "answer", "time", "cpu", "signal", "crash", "sandbox")
+_on_stop: list[Callable[[Step, str], None]] = []
+_zygotes = Zygotes()
+atexit.register(_zygotes.close)
+
+
+def configure(settings: Settings) -> None:
+    """Use `settings` for all jobs of this process."""
+    _zygotes.configure(settings)
+
+
+def settings() -> Settings:
+    """Return the settings for jobs of this process."""
+    return _zygotes.settings
+
+
+def on_stop(callback: Callable[[Step, str], None]) -> None:
+    """Call `callback` when a job of this process is stopped, with its step and one of `REASONS`.
+    This happens on the thread that called the job.
+    """
+    _on_stop[:] = [callback]
+
+
+def kind() -> str:
+    """Return the kind of sandbox that jobs of this process use, for reports and provenance."""
+    return NONE if _zygotes.settings.unsafe else BUBBLEWRAP
+
+
+def forks_jobs() -> bool:
+    """Return False if an earlier job has shown that each needs a bubblewrap of its own."""
+    return _zygotes.nest
+
+
+def shared() -> Settings:
+    """Return settings for a child process that is to use our zygotes."""
+    return _zygotes.shared()
+
+
+def prepare(*, preload: Sequence[str] = (), readable: Sequence[Path] = ()) -> None:
+    """Start the zygote for jobs of this kind, if it does not run.
+
+    Raises:
+        Failure: there is no sandbox.
+    """
+    _zygotes.ensure(Base(tuple(preload), tuple(readable)))
+
+
+def import_ahead(modules: Sequence[str]) -> None:
+    """Have the plain zygote import `modules` for later jobs; do not wait for it.
+
+    Raises:
+        Failure: there is no sandbox.
+    """
+    with contextlib.suppress(NoNesting, OSError), _zygotes.connect(Base())[0] as connection:
+        send_modules(connection, modules)
+
+
+def check() -> None:
+    """Run an empty job, to check that the sandbox works.
+
+    Raises:
+        Failure: there is no sandbox here; says why.
+    """
+    log = Path("/dev/null")
+    call(
+        "tinymlaas.sandbox.inside:nothing",
+        returns=None,
+        step=Step.LINK,
+        what="a test of the sandbox",
+        log=log,
+    )
+
+
+def call(
+    function: str,
+    *args: Any,
+    returns: Any,
+    step: Step,
+    what: str,
+    log: Path = Path(os.devnull),
+    seconds: float | None = None,
+    readable: Sequence[Path] = (),
+    preload: Sequence[str] = (),
+    imports: Sequence[str] = (),
+) -> Any:
+    """Call `function` with `args` in the sandbox, and return its result.
+
+    Args:
+        function: importable function, as ``package.module:name``; its working directory is empty.
+        args: picklable arguments.
+        returns: type of the value, see `sandbox.decoder`.
+        step: selects the limits.
+        what: the step's name for error messages.
+        log: file for the job's output.
+        seconds: wall-clock limit, if less than the step's.
+        readable: folders that are visible to the job.
+        preload: heavy modules; jobs that name the same ones share a zygote of their own.
+        imports: lighter modules, which the zygote imports before the first such job.
+
+    Raises:
+        TinymlaasError: raised by the function itself (see `error_transfer`).
+        CompilerCrashed: any other exception, a signal, a limit, or an invalid answer.
+        Failure: there is no sandbox.
+    """
+    ours = _zygotes.settings
+    limits = ours.limits[step]
+    if seconds is not None:
+        limits = replace(limits, seconds=min(int(seconds) or 1, limits.seconds))
+    program = b"" if ours.unsafe else seccomp.compiled(_PROFILES.get(step, Profile.TOOLS))
+    order = Order(function, limits, program, pickle.dumps(args, pickle.HIGHEST_PROTOCOL))
+    base = Base(tuple(preload), tuple(readable))
+    modules = (function.partition(":")[0], *imports, *_LIBRARIES.get(step, ()))
+
+    def converse(connection: socket.socket) -> bytearray | None:
+        connection.settimeout(limits.seconds)
+        with connection, _cancellable(connection), fork_server.log_of(log).open("ab") as sink:
+            with contextlib.suppress(OSError):  # the answer says what went wrong
+                send_modules(connection, modules)
+                send_order(connection, order)
+            return _Conversation(what, step, limits, sink).listen(connection)
+
+    try:
+        answer, why = _forked(base, converse)
+    except NoNesting:
+        with alone(base, limits) as (connection, reason):
+            answer = converse(connection)
+            why = reason() if answer is None else None
+    if answer is None:
+        raise Failure(why or f"{what} was stopped: its sandbox was killed")
+    return _value(answer, returns, what)
+
+
+def _forked(
+    base: Base, converse: Callable[[socket.socket], bytearray | None]
+) -> tuple[bytearray | None, str | None]:
+    """Return the answer of a zygote's fork, or why there is none if that is known.
+
+    Raises:
+        NoNesting: the job has not begun, and no zygote can run it.
+    """
+    connection, zygote = _zygotes.connect(base)
+    answer = converse(connection)
+    if answer is not None or zygote is None:
+        return answer, None
+    if zygote.cannot_nest:
+        raise NoNesting
+    return None, zygote.why() if zygote.has_died() else None
+
+
+@contextlib.contextmanager
+def _cancellable(connection: socket.socket) -> Iterator[None]:
+    """End the job if its scope is killed: it ends when we close the connection."""
+
+    def hang_up() -> None:
+        with contextlib.suppress(OSError):
+            connection.shutdown(socket.SHUT_RDWR)
+
+    with guardian.cancellable(hang_up):
+        yield
+
+
+@dataclass
+class _Conversation:
+    """Reads a job's output until it ends."""
+
+    what: str
+    step: Step
+    limits: Limits
+    sink: Any
+
+    def listen(self, connection: socket.socket) -> bytearray | None:
+        """Return the job's answer; None if its zygote has gone.
+
+        Raises:
+            CompilerCrashed: there is no answer; says why.
+        """
+        answer = bytearray()
+        deadline = time.monotonic() + self.limits.seconds
+        last, printed = b"", 0
+        while (left := deadline - time.monotonic()) > 0:
+            connection.settimeout(left)
+            try:
+                kind, data = receive(connection)
+            except TimeoutError:
+                break
+            except Broken:
+                return None
+            if kind == LOG and (printed := printed + len(data)) <= self.limits.log:
+                self.sink.write(data)
+                self.sink.flush()
+                last = (last + data)[-2048:]
+            elif kind == REFUSED:
+                self._note(data)
+            elif kind == ANSWER and len(answer) + len(data) <= self.limits.answer:
+                answer += data
+            elif kind == END:
+                self._check(data, last)
+                return answer
+            else:
+                raise self._stopped("sandbox", ": its sandbox sent an invalid message")
+        raise self._stopped("time", f" took longer than {self.limits.seconds} s and was stopped")
+
+    def _stopped(self, reason: str, detail: str) -> CompilerCrashed:
+        """Report that the job was stopped, and return the error."""
+        for callback in _on_stop:
+            callback(self.step, reason)
+        return CompilerCrashed(f"{self.what}{detail}")
+
+    def _note(self, data: bytes) -> None:
+        number = int(data) if data.isdigit() and len(data) < 6 else -1
+        line = f"sandbox: {self.what}: system call {seccomp.name_of(number)} refused\n"
+        self.sink.write(line.encode())
+        self.sink.flush()
+
+    def _check(self, data: bytes, last: bytes) -> None:
+        """Raise an error unless the job ended normally."""
+        try:
+            ending = json.loads(data)
+            reason, status = ending.get("reason"), ending.get("status")
+        except (ValueError, AttributeError, RecursionError):
+            reason, status = "unreadable", None
+        if reason == "setup":
+            text = one_line(str(ending.get("said")))[:200]
+            raise Failure(
+                f"there is no sandbox: {text}; docs/security.md#requirements says what it needs"
+            )
+        if reason is not None:
+            known = reason if reason in REASONS else "memory" if reason == "files" else "sandbox"
+            raise self._stopped(known, f" {self._excess(reason)}")
+        if status == 0:
+            return
+        if isinstance(status, int) and status < 0:
+            if -status == signal.SIGABRT and any(each in last for each in _NO_MEMORY):
+                raise self._stopped("memory", f" {self._excess('memory')}")
+            known = "cpu" if -status == signal.SIGXCPU else "signal"
+            last_line = f": {_last_line(last)}" if -status == signal.SIGABRT and last else ""
+            raise self._stopped(known, f" {_killed(-status, self.limits)}{last_line}")
+        raise self._stopped("crash", f" crashed: {_last_line(last) or 'it printed nothing'}")
+
+    def _excess(self, reason: str) -> str:
+        limits = self.limits
+        messages = {
+            "memory": f"used more than {limits.memory // _MIB:,} MiB of memory and was stopped: "
+            f"{VARIABLE}={self.step}.memory={_more(limits.memory)} lets it have more",
+            "processes": f"started more than {limits.processes} processes and was stopped",
+            "threads": f"started more than {limits.threads} threads and was stopped",
+            "files": "made too many files and was stopped",
+            "answer": f"answered with more than {limits.answer // _MIB:,} MiB",
+            "time": f"took longer than {limits.seconds} s and was stopped",
+        }
+        return messages.get(reason, "broke its sandbox")
+
+
+def _more(memory: int) -> str:
+    """Return twice `memory` in the notation of the variable for limits."""
+    return f"{2 * memory // _MIB}MiB"
+
+
+def _last_line(output: bytes) -> str:
+    """Return the last line of the output, if any."""
+    lines = [line.strip() for line in output.decode(errors="replace").split("\n") if line.strip()]
+    return lines[-1][-400:] if lines else ""
+
+
+def _killed(number: int, limits: Limits) -> str:
+    if number == signal.SIGXCPU:
+        return f"used more than {limits.cpu} s of processor time and was stopped"
+    try:
+        return f"was killed by {signal.Signals(number).name}"
+    except ValueError:
+        return f"was killed by signal {number}"
+
+
+def _value(answer: bytearray, kind: Any, what: str) -> Any:
+    from tinymlaas.sandbox import decoder  # loads numpy, which not every process needs
+
+    try:
+        if answer[:1] == VALUE:
+            return decoder.decode(kind, memoryview(answer)[1:])
+        if answer[:1] == ERROR:
+            raise error_transfer.decode(json.loads(answer[1:]))
+    except (decoder.Malformed, ValueError, RecursionError) as error:
+        raise CompilerCrashed(f"{what} returned an invalid answer: {error}") from None
+    except MemoryError:
+        raise CompilerCrashed(f"{what} returned more than fits into memory") from None
+    raise CompilerCrashed(f"{what} ended without an answer")

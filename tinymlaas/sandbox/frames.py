@@ -1,0 +1,109 @@
+"""Defines the messages between the two sides of a sandbox, as bytes on a Unix socket.
+
+Outside → inside: the names of modules that the zygote has to import first, then one `Order`, each
+with its length. An order may contain pickles, since the inside trusts the outside. Inside →
+outside: frames of one letter, a length and a payload. They are never trusted, and contain no
+pickle.
+"""
+
+from __future__ import annotations
+
+import pickle
+import socket
+import struct
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from typing import Any
+
+from tinymlaas.sandbox.step_limits import Limits
+
+LOG, ANSWER, REFUSED, END = b"L", b"A", b"R", b"E"
+VALUE, ERROR = b"V", b"X"  # the first byte of an answer
+NO_NESTING = "no namespaces can be made inside bubblewrap"  # what a zygote prints as it ends
+CHUNK = 1 << 16
+_HEAD = struct.Struct("<cI")
+_LENGTH = struct.Struct("<Q")
+
+
+class Broken(Exception):
+    """The other side has gone, or sent something that is no frame."""
+
+
+@dataclass(frozen=True)
+class Order:
+    """One job: call `function` with the pickled `arguments` within `limits`.
+
+    The arguments may be large, so they are sent unchanged after the rest.
+    """
+
+    function: str
+    limits: Limits
+    filter: bytes
+    arguments: bytes | bytearray
+
+
+def send_order(to: socket.socket, order: Order) -> None:
+    """Send the job's order. Raises OSError."""
+    data = pickle.dumps(replace(order, arguments=b""), pickle.HIGHEST_PROTOCOL)
+    to.sendall(_LENGTH.pack(len(data)) + data + _LENGTH.pack(len(order.arguments)))
+    to.sendall(order.arguments)
+
+
+def send_modules(to: socket.socket, modules: Sequence[str]) -> None:
+    """Send the names of modules. Raises OSError."""
+    data = " ".join(modules).encode()
+    to.sendall(_LENGTH.pack(len(data)) + data)
+
+
+def receive_modules(connection: socket.socket) -> list[str]:
+    """Return the names of modules. Raises Broken or TimeoutError."""
+    (length,) = _LENGTH.unpack(_exactly(connection, _LENGTH.size))
+    if length > CHUNK:
+        raise Broken("too many modules")
+    return _exactly(connection, length).decode().split()
+
+
+def receive_order(connection: socket.socket) -> Order:
+    """Return the next order on `connection`. Raises Broken."""
+    (length,) = _LENGTH.unpack(_exactly(connection, _LENGTH.size))
+    order: Any = pickle.loads(_exactly(connection, length))  # noqa: S301 - from outside, our own
+    assert isinstance(order, Order)  # noqa: S101 - for the type checker
+    (length,) = _LENGTH.unpack(_exactly(connection, _LENGTH.size))
+    return replace(order, arguments=_received(connection, length))
+
+
+def frame(kind: bytes, payload: bytes) -> bytes:
+    """Return one frame; `payload` has at most `CHUNK` bytes."""
+    return _HEAD.pack(kind, len(payload)) + payload
+
+
+def receive(connection: socket.socket) -> tuple[bytes, bytes]:
+    """Return kind and payload of the next frame.
+
+    Raises:
+        Broken: the connection ended, or the data is no frame.
+        TimeoutError: the socket's time limit.
+    """
+    kind, length = _HEAD.unpack(_exactly(connection, _HEAD.size))
+    if length > CHUNK:
+        raise Broken("a frame is too long")
+    return kind, _exactly(connection, length)
+
+
+def _exactly(connection: socket.socket, size: int) -> bytes:
+    return bytes(_received(connection, size))
+
+
+def _received(connection: socket.socket, size: int) -> bytearray:
+    data = bytearray()
+    while len(data) < size:
+        try:
+            part = connection.recv(min(size - len(data), 1 << 20))
+        except TimeoutError:
+            raise
+        except OSError as error:
+            raise Broken(str(error)) from None
+        if not part:
+            raise Broken("the other side has gone")
+        data += part
+    return data

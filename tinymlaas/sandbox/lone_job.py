@@ -1,0 +1,37 @@
+"""Runs one job in a bubblewrap of its own, where a zygote may make no namespaces.
+
+    python -m tinymlaas.sandbox.lone_job CONNECTION MODULE...
+
+Ubuntu's AppArmor profile `bwrap-userns-restrict` denies all capabilities to what bubblewrap starts.
+So bubblewrap itself makes the namespaces and mounts, and this program is the job's supervisor.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import importlib
+import signal
+import socket
+import sys
+
+from tinymlaas.sandbox import supervise
+from tinymlaas.sandbox.frames import receive_modules
+from tinymlaas.system import startup
+
+
+def main(arguments: list[str]) -> None:
+    """Import what a zygote would have, then supervise the job."""
+    descriptor, *preload = arguments
+    connection = socket.socket(fileno=int(descriptor))
+    with startup.importing():
+        for name in preload:
+            importlib.import_module(name)
+        for name in receive_modules(connection):
+            with contextlib.suppress(Exception):  # the job itself reports a missing module
+                importlib.import_module(name)
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # a SIGINT from a job must not end us
+    supervise.supervise(connection, None, mounted=True)
+
+
+if __name__ == "__main__":
+    main(sys.argv[1:])

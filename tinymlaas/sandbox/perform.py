@@ -1,0 +1,143 @@
+"""Runs a job: gives up all privileges, calls the function, and sends its answer."""
+
+from __future__ import annotations
+
+import importlib
+import os
+import pickle
+import resource
+import signal
+import socket
+import sys
+import tempfile
+import traceback
+from dataclasses import dataclass
+from pathlib import Path
+from typing import NoReturn
+
+from tinymlaas.contract.errors import CompilerCrashed, TinymlaasError
+from tinymlaas.sandbox import encoder, error_transfer, linux, seccomp
+from tinymlaas.sandbox.frames import ERROR, VALUE, Order
+from tinymlaas.sandbox.procfs import Processes
+from tinymlaas.sandbox.step_limits import VARIABLE, Limits
+from tinymlaas.system import extras, guardian, tool_paths
+
+_ANSWER, _FIRST_CLOSED = 3, 4
+_VARIABLES = (
+    "PATH",
+    "LANG",
+    "PYTHONPATH",
+    "PYTHONHASHSEED",
+    "PYTHONDONTWRITEBYTECODE",
+    "ORT_DISABLE_TELEMETRY",
+    tool_paths.VARIABLE,
+)
+
+
+@dataclass(frozen=True)
+class Ends:
+    """The job's descriptors: pipes for its answer and its output, a socket to its supervisor."""
+
+    answer: int
+    log: int
+    supervisor_socket: socket.socket
+
+
+def perform(order: Order, folder: Path, ends: Ends, processes: Processes | None) -> NoReturn:
+    """Run `order` in `folder`, then end the process; never raises.
+
+    `processes` are those of our namespaces, None if there are none.
+    """
+    status = 1
+    try:
+        os.setsid()
+        signal.signal(signal.SIGINT, signal.SIG_DFL)
+        linux.die_with_parent(signal.SIGKILL)
+        if processes is not None:
+            processes.show_ourselves()
+        _settle(folder)
+        _limit(order.limits)
+        supervisor_socket = _descriptors(ends)
+        _give_up(order.filter, supervisor_socket, bare=processes is None)
+        _answer(order)
+        status = 0
+    except BaseException:  # nothing may escape: this is a fork of another process
+        traceback.print_exc()
+    finally:
+        sys.stdout.flush()
+        sys.stderr.flush()
+        os._exit(status)
+
+
+def _settle(folder: Path) -> None:
+    """Make `folder` the only folder that the job knows."""
+    kept = {name: os.environ[name] for name in _VARIABLES if name in os.environ}
+    os.environ.clear()
+    os.environ.update(kept, HOME=str(folder), TMPDIR=str(folder))
+    os.chdir(folder)
+    tempfile.tempdir = str(folder)
+
+
+def _limit(limits: Limits) -> None:
+    for kind, most in (
+        (resource.RLIMIT_DATA, limits.memory),
+        (resource.RLIMIT_FSIZE, limits.files),
+        (resource.RLIMIT_NPROC, limits.threads + 3),  # threads; the supervisors have two
+        (resource.RLIMIT_CPU, limits.cpu),
+        (resource.RLIMIT_NOFILE, limits.descriptors),
+        (resource.RLIMIT_CORE, 0),
+        (resource.RLIMIT_MEMLOCK, 64 << 10),
+        (resource.RLIMIT_MSGQUEUE, 0),
+        (resource.RLIMIT_SIGPENDING, 1024),
+    ):
+        _, hard = resource.getrlimit(kind)
+        least = most if hard == resource.RLIM_INFINITY else min(most, hard)
+        resource.setrlimit(kind, (least, least))
+
+
+def _descriptors(ends: Ends) -> socket.socket:
+    """Keep the output, the answer's pipe and the supervisor's socket; close all others."""
+    nothing = os.open(os.devnull, os.O_RDONLY)
+    supervisor_socket = ends.supervisor_socket.detach()
+    high = [os.dup2(each, 200 + i) for i, each in enumerate((nothing, ends.log, ends.answer))]
+    socket_copy = os.dup2(supervisor_socket, 210)
+    os.dup2(high[0], 0)
+    os.dup2(high[1], 1)
+    os.dup2(high[1], 2)
+    os.dup2(high[2], _ANSWER, inheritable=False)
+    os.dup2(socket_copy, _FIRST_CLOSED, inheritable=False)
+    os.closerange(_FIRST_CLOSED + 1, resource.getrlimit(resource.RLIMIT_NOFILE)[0])
+    return socket.socket(fileno=_FIRST_CLOSED)
+
+
+def _give_up(program: bytes, supervisor_socket: socket.socket, *, bare: bool) -> None:
+    """Give up capabilities and all but the allowed system calls."""
+    if not bare:
+        guardian.rely_on_namespaces()
+        linux.drop_capabilities()
+        linux.gain_nothing_by_exec()
+        listener = seccomp.install(program)
+        socket.send_fds(supervisor_socket, [b"."], [listener])
+        os.close(listener)
+    supervisor_socket.close()
+
+
+def _answer(order: Order) -> None:
+    """Call the function and write its result or error to the answer's pipe."""
+    module, _, name = order.function.partition(":")
+    try:
+        arguments = pickle.loads(order.arguments)  # noqa: S301 - from outside, our own
+        value = getattr(importlib.import_module(module), name)(*arguments)
+        data = VALUE + encoder.encode(value)
+    except TinymlaasError as error:
+        data = ERROR + error_transfer.encode(error).encode()
+    except ModuleNotFoundError as error:
+        if extras.of_module(error.name) is None:
+            raise
+        data = ERROR + error_transfer.lacking(str(error.name)).encode()
+    except MemoryError:
+        most = f"it may use {order.limits.memory >> 20:,} MiB, which {VARIABLE} sets"
+        message = f"{name} ran out of memory: {most}"
+        data = ERROR + error_transfer.encode(CompilerCrashed(message)).encode()
+    with open(_ANSWER, "wb", closefd=False) as pipe:
+        pipe.write(data)

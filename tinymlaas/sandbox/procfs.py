@@ -1,0 +1,211 @@
+"""Gives a job its own /proc, and reads from /proc what the job's processes use.
+
+If the kernel allows it, a job has its own procfs, which shows only its own processes. In a
+container that is impossible: the runtime hides parts of /proc, and a new procfs would show them
+(mount_too_revealing() in fs/namespace.c). There a job's /proc is a folder with a few facts about
+the machine and one process, the job's own, since TensorFlow reads its program. `self` leads that
+process to itself, and its children nowhere. The supervisor keeps a descriptor of the container's
+/proc; no job has one when it runs.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import os
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+from tinymlaas.sandbox import linux
+
+PROC = "/proc"
+# Files that libraries and compilers read to choose the number of threads, the cache size and how to
+# allocate memory. None is about a process.
+_FACTS = (
+    "cpuinfo",
+    "filesystems",
+    "loadavg",
+    "meminfo",
+    "stat",
+    "uptime",
+    "version",
+    "sys/kernel/osrelease",
+    "sys/kernel/pid_max",
+    "sys/kernel/threads-max",
+    "sys/vm/max_map_count",
+    "sys/vm/overcommit_memory",
+)
+_LINKS = {"mounts": "self/mounts", "net": "self/net"}
+_LEAST_PIDS = 301  # the kernel accepts no smaller kernel.pid_max
+_PLAIN = linux.MS_NOSUID | linux.MS_NODEV | linux.MS_NOEXEC
+_MEMORY = (b"RssAnon:", b"RssShmem:", b"VmSwap:", b"VmPTE:", b"HugetlbPages:")
+_NO_PROCESS = (errno.ESRCH, errno.EINVAL, errno.ENOENT)
+_MOST_BYTES = 1 << 16  # of a status or fdinfo file
+_ROOM = "size=64k,nr_inodes=64,mode=0755"
+
+
+@dataclass(frozen=True)
+class Usage:
+    """What a process uses: threads, and bytes of memory outside files, with its page tables."""
+
+    threads: int
+    memory: int
+
+
+@dataclass(frozen=True)
+class _Status:
+    """The status file of proc(5). `inside` is the pid in each namespace; `memory` is None after its
+    end.
+    """
+
+    threads: int
+    memory: int | None
+    inside: tuple[int, ...]
+
+
+class Processes:
+    """The processes of one job except its first, read through an open /proc."""
+
+    def __init__(self, descriptor: int, *, own: bool) -> None:
+        """Read through `descriptor`, of the job's `own` /proc or of one that shows other processes
+        too.
+        """
+        self._proc = descriptor
+        self._own = own
+        self._depth = 1 if own else len(self._status("self/status").inside)
+
+    def usages(self) -> Iterator[Usage]:
+        """Yield what each process uses; processes that end meanwhile are left out.
+
+        Raises:
+            OSError: this cannot be read here, so that no limit would work.
+        """
+        for name in os.listdir(self._proc):
+            if not name.isdecimal():
+                continue
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+                status = self._status(f"{name}/status")
+                if status.inside[-1] != 1 and self._is_of_job(int(name), status):
+                    yield self._usage(name, status)
+
+    def show_ourselves(self) -> None:
+        """Show this process in the job's /proc; the process itself calls this while it may still
+        mount.
+
+        Raises:
+            OSError: the kernel refuses.
+        """
+        if self._own:
+            return
+        pid = os.readlink("self", dir_fd=self._proc)
+        os.mkdir(f"{PROC}/{pid}")
+        os.fchdir(self._proc)
+        linux.bind_read_only(pid, f"{PROC}/{pid}", _PLAIN)
+        os.chdir("/")
+        linux.mount("tmpfs", PROC, _PLAIN | linux.MS_RDONLY | linux.MS_REMOUNT)
+
+    def _is_of_job(self, pid: int, status: _Status) -> bool:
+        """Return whether `pid` is a process in our own pid namespace."""
+        if self._own:
+            return True
+        if len(status.inside) != self._depth:
+            return False
+        try:
+            found = linux.pidfd_open(status.inside[-1])
+        except OSError as error:
+            if error.errno in _NO_PROCESS:  # a thread of ours, or no process
+                return False
+            raise
+        try:
+            # The process with that pid in the namespace of the /proc that we read.
+            return b"\nPid:\t%d\n" % pid in self._read(f"self/fdinfo/{found}")
+        finally:
+            os.close(found)
+
+    def _usage(self, name: str, status: _Status) -> Usage:
+        """Return what process `name` uses, by any thread if its first one has ended."""
+        if status.memory is None:
+            for thread in self._threads(name):
+                with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+                    found = self._status(f"{name}/task/{thread}/status").memory
+                    if found is not None:
+                        return Usage(status.threads, found)
+        return Usage(status.threads, status.memory or 0)
+
+    def _threads(self, name: str) -> list[str]:
+        flags = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
+        folder = os.open(f"{name}/task", flags, dir_fd=self._proc)
+        try:
+            return os.listdir(folder)
+        finally:
+            os.close(folder)
+
+    def _status(self, path: str) -> _Status:
+        """Return the status of a process or thread.
+
+        The first line contains a name that the process chooses. So lines end at line feeds only,
+        and are recognised by how they begin.
+        """
+        threads, memory = 0, None
+        inside: tuple[int, ...] = (0,)
+        for line in self._read(path).split(b"\n"):
+            if line.startswith(b"Threads:"):
+                threads = int(line.split()[1])
+            elif line.startswith(b"NSpid:"):
+                inside = tuple(map(int, line.split()[1:]))
+            elif line.startswith(_MEMORY):
+                memory = (memory or 0) + (int(line.split()[1]) << 10)
+        return _Status(threads, memory, inside)
+
+    def _read(self, path: str) -> bytes:
+        file = os.open(path, os.O_RDONLY | os.O_CLOEXEC, dir_fd=self._proc)
+        try:
+            return os.read(file, _MOST_BYTES)
+        finally:
+            os.close(file)
+
+
+def mount(staging: str, threads: int) -> Processes:
+    """Mount the job's /proc, for at most `threads` threads; `staging` is a folder to mount on.
+
+    Raises:
+        OSError: the kernel refuses.
+    """
+    outer = os.open(PROC, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        linux.mount("proc", PROC, _PLAIN)
+    except PermissionError:
+        _mount_facts(staging)
+        return Processes(outer, own=False)
+    os.close(outer)
+    if linux.pids_have_a_limit_of_their_own():
+        with contextlib.suppress(OSError):  # only a second limit: we count them as well
+            Path(PROC, "sys/kernel/pid_max").write_text(str(max(threads, _LEAST_PIDS)))
+    # Read-only, since root on the machine could write to /proc/sys.
+    linux.mount("proc", PROC, _PLAIN | linux.MS_RDONLY | linux.MS_REMOUNT)
+    return own()
+
+
+def own() -> Processes:
+    """Return the view of a /proc that was mounted for this job alone. Raises OSError."""
+    return Processes(os.open(PROC, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC), own=True)
+
+
+def _mount_facts(staging: str) -> None:
+    """Cover /proc with a folder of facts about the machine."""
+    linux.mount("tmpfs", staging, _PLAIN, _ROOM)
+    for name in _FACTS:
+        source, place = Path(PROC, name), Path(staging, name)
+        if source.is_file():
+            place.parent.mkdir(parents=True, exist_ok=True)
+            place.touch()
+            linux.bind_read_only(str(source), str(place), _PLAIN)
+    for name, target in _LINKS.items():
+        Path(staging, name).symlink_to(target)
+    # Bind the link itself, which differs for each process, and not its target.
+    link = os.open(f"{PROC}/self", os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC)
+    Path(staging, "self").touch()
+    linux.bind(f"{PROC}/self/fd/{link}", f"{staging}/self")
+    os.close(link)
+    linux.move_mount(staging, PROC)

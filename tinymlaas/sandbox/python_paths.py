@@ -1,0 +1,67 @@
+"""Lists what jobs must see of this machine to import what we import, and nothing else."""
+
+from __future__ import annotations
+
+import functools
+import os
+import site
+import sys
+from pathlib import Path
+
+from tinymlaas.system import tool_paths
+
+# Our packages that jobs import. In a source tree these are links to folders beside `tinymlaas/`.
+_LINKED = ("storage", "workers")
+_RECORDS = (".dist-info", ".egg-info")
+
+
+def search_path() -> list[Path]:
+    """Return the PYTHONPATH of jobs."""
+    return list(dict.fromkeys([*_roots(), *_other_installations()]))
+
+
+def visible() -> set[Path]:
+    """Return the files and folders of Python's environment, our packages and installed ones."""
+    found = tool_paths.python_folders()
+    for root in _roots():
+        found.add(root / "tinymlaas")
+        found |= {(root / "tinymlaas" / name).resolve() for name in _LINKED}
+    for folder in _other_installations():
+        found |= _installed_in(folder)
+    return found
+
+
+def _roots() -> list[Path]:
+    """Return the folders that contain our packages."""
+    return [Path(folder).parent for folder in sys.modules["tinymlaas"].__path__]
+
+
+def _other_installations() -> list[Path]:
+    """Return where packages are installed beside Python's own place (--target, --user, Nix)."""
+    own = set(site.getsitepackages())
+    folders = (Path(os.path.abspath(each)) for each in sys.path if each not in own)
+    return [folder for folder in folders if _installed_in(folder)]
+
+
+@functools.cache
+def _installed_in(folder: Path) -> frozenset[Path]:
+    """Return what installers have put into `folder`: it may be a project's, with its secrets."""
+    try:
+        present = set(os.listdir(folder))
+    except OSError:
+        return frozenset()
+    names = set()
+    for record in (name for name in present if name.endswith(_RECORDS)):
+        names |= {record, *_listed(folder / record / "RECORD")}
+        modules = _listed(folder / record / "top_level.txt")
+        names |= {*modules, *(f"{name}.py" for name in modules)}
+    return frozenset(folder / name for name in names & present - {"__pycache__"})
+
+
+def _listed(path: Path) -> set[str]:
+    """Return the first part of each path in an installer's list."""
+    try:
+        lines = path.read_text(encoding="utf-8", errors="replace").splitlines()
+    except OSError:
+        return set()
+    return {line.partition(",")[0].partition("/")[0] for line in lines}

@@ -1,0 +1,287 @@
+"""Supervises one job, as the first process of its namespaces; it trusts nothing that the job says.
+
+It prepares the job's files, starts it, passes on its output and ends with it; the kernel then ends
+all processes that are left. It also enforces limits that Linux lacks: the memory of all processes
+together, and the number of processes where the user is root (to which RLIMIT_NPROC does not apply).
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import select
+import signal
+import socket
+import time
+import traceback
+from pathlib import Path
+from typing import NoReturn
+
+from tinymlaas.sandbox import linux, perform, procfs, seccomp
+from tinymlaas.sandbox.bubblewrap import JOB, SHM, SHM_BYTES
+from tinymlaas.sandbox.frames import (
+    ANSWER,
+    CHUNK,
+    END,
+    LOG,
+    REFUSED,
+    Broken,
+    Order,
+    frame,
+    receive_order,
+)
+from tinymlaas.sandbox.step_limits import Limits
+
+_LOOK_SECONDS = 0.05
+_GRACE_SECONDS = 10  # the outside ends a late job; this is for an outside that hangs
+_INODES_PER_MIB = 64
+_SHM_INODES = 1024
+_PIPE_BYTES = 2 << 20  # twice the maximum size of a pipe without privileges
+_NOTHING = linux.MS_NOSUID | linux.MS_NODEV
+
+
+def supervise(connection: socket.socket, bare: Path | None, *, mounted: bool = False) -> NoReturn:
+    """Run one job, then end the process.
+
+    `bare` is its folder if there are no namespaces. `mounted` says that bubblewrap has made its
+    namespaces and mounts.
+    """
+    linux.die_with_parent(signal.SIGKILL)
+    linux.be_opaque()
+    try:
+        order = receive_order(connection)
+        try:
+            folder, processes = (bare, None) if bare else _prepare(order.limits, mounted)
+        except OSError as error:
+            _end(connection, {"reason": "setup", "said": str(error)})
+        else:
+            _Job(connection, order, folder, processes).run()
+    except (Broken, OSError):  # the caller has gone
+        pass
+    except BaseException:  # no known job makes this fail; if one did, only that job would end
+        traceback.print_exc()
+        with contextlib.suppress(OSError):
+            _end(connection, {"reason": "supervisor"})
+    finally:
+        os._exit(0)
+
+
+def enter_namespaces() -> None:
+    """Leave all namespaces; the next forked process is the first of the new ones.
+
+    Raises:
+        OSError: the kernel refuses.
+    """
+    user, group = os.getuid(), os.getgid()
+    linux.unshare(linux.ALL_NAMESPACES)
+    Path("/proc/self/setgroups").write_text("deny")
+    Path("/proc/self/uid_map").write_text(f"{user} {user} 1")
+    Path("/proc/self/gid_map").write_text(f"{group} {group} 1")
+
+
+def may_nest() -> bool:
+    """Return whether a fork of this process may enter namespaces, and mount in them."""
+    pid = os.fork()
+    if pid == 0:
+        status = 1
+        try:
+            enter_namespaces()
+            linux.make_mounts_private()
+            status = 0
+        finally:
+            os._exit(status)
+    return os.waitpid(pid, 0)[1] == 0
+
+
+def _rooms(limits: Limits) -> dict[str, tuple[int, int]]:
+    """Return the bytes and the number of files of each folder that a job may write to."""
+    inodes = limits.files // (1 << 20) * _INODES_PER_MIB
+    return {JOB: (limits.files, inodes), SHM: (SHM_BYTES, _SHM_INODES)}
+
+
+def _prepare(limits: Limits, mounted: bool) -> tuple[Path, procfs.Processes]:
+    """Mount the job's own folders; return its folder and the view of its processes."""
+    if mounted:
+        processes = procfs.own()
+    else:
+        linux.make_mounts_private()
+        processes = procfs.mount(JOB, limits.threads)
+        for place, (size, inodes) in _rooms(limits).items():
+            linux.mount("tmpfs", place, _NOTHING, f"size={size},nr_inodes={inodes},mode=0700")
+    folder = Path(JOB, "work")
+    folder.mkdir()
+    return folder, processes
+
+
+def _end(connection: socket.socket, what: dict[str, object]) -> None:
+    connection.sendall(frame(END, json.dumps(what).encode()[:CHUNK]))
+
+
+class _Uncounted(Exception):
+    """The job's use of resources cannot be read."""
+
+
+class _Job:
+    """The job's process and its output."""
+
+    def __init__(
+        self,
+        connection: socket.socket,
+        order: Order,
+        folder: Path,
+        processes: procfs.Processes | None,  # None: there are no namespaces
+    ) -> None:
+        self._connection = connection
+        self._limits = order.limits
+        self._others = processes
+        self._deadline = time.monotonic() + order.limits.seconds + _GRACE_SECONDS
+        self._refused: set[int] = set()
+        self._left = {ANSWER: order.limits.answer, LOG: order.limits.log}
+        answer, log = os.pipe(), os.pipe()
+        ours, theirs = socket.socketpair()
+        self._pid = os.fork()
+        if self._pid == 0:
+            ours.close()
+            ends = perform.Ends(answer[1], log[1], theirs)
+            perform.perform(order, folder, ends, processes)
+        os.close(answer[1])
+        os.close(log[1])
+        theirs.close()
+        self._pipes = {answer[0]: ANSWER, log[0]: LOG}
+        for pipe in self._pipes:
+            os.set_blocking(pipe, False)
+        self._job_socket: socket.socket | None = ours
+        self._listener: int | None = None
+        self._process = linux.pidfd_open(self._pid)
+
+    def run(self) -> None:
+        """Pass on the job's output until it ends or exceeds a limit."""
+        poll = select.poll()
+        for descriptor in (*self._pipes, self._process, self._job_socket):
+            poll.register(descriptor, select.POLLIN)  # type: ignore[arg-type]
+        poll.register(self._connection, select.POLLRDHUP)
+        try:
+            self._watch(poll)
+        except _Uncounted as error:
+            _end(self._connection, {"reason": "setup", "said": str(error)})
+
+    def _watch(self, poll: select.poll) -> None:
+        self._count()  # at once, to find out early if counting is impossible
+        look = 0.0
+        while True:
+            ready = {descriptor for descriptor, _ in poll.poll(_LOOK_SECONDS * 1000)}
+            if self._connection.fileno() in ready:
+                return
+            if self._job_socket is not None and self._job_socket.fileno() in ready:
+                self._receive_listener(poll)
+            if self._listener in ready:
+                self._refuse()
+            for pipe in ready & self._pipes.keys():
+                if not self._hand_on(pipe):
+                    poll.unregister(pipe)
+            if self._process in ready:
+                return self._ended()
+            if time.monotonic() >= look:
+                look = time.monotonic() + _LOOK_SECONDS
+                if reason := self._excess():
+                    return _end(self._connection, {"reason": reason})
+
+    def _receive_listener(self, poll: select.poll) -> None:
+        """Receive the descriptor at which the kernel reports calls that are not allowed."""
+        assert self._job_socket is not None  # noqa: S101 - for the type checker
+        poll.unregister(self._job_socket)
+        _, descriptors, _, _ = socket.recv_fds(self._job_socket, 1, 1)
+        self._job_socket.close()
+        self._job_socket = None
+        if descriptors:
+            self._listener = descriptors[0]
+            poll.register(self._listener, select.POLLIN)
+
+    def _refuse(self) -> None:
+        assert self._listener is not None  # noqa: S101 - for the type checker
+        number = seccomp.refuse(self._listener)
+        if number is not None and number not in self._refused and len(self._refused) < 100:
+            self._refused.add(number)
+            self._connection.sendall(frame(REFUSED, str(number).encode()))
+
+    def _hand_on(self, pipe: int) -> bool:
+        """Pass on the data in `pipe`; return False at its end."""
+        kind = self._pipes[pipe]
+        try:
+            data = os.read(pipe, CHUNK)
+        except BlockingIOError:
+            return True
+        taken = data[: max(self._left[kind], 0)]
+        if taken:
+            self._connection.sendall(frame(kind, taken))
+        self._left[kind] -= len(data)
+        if self._left[kind] < 0 and kind == ANSWER:
+            _end(self._connection, {"reason": "answer"})
+            os._exit(0)
+        return bool(data)
+
+    def _ended(self) -> None:
+        """Pass on the rest of the pipes after the job's end, and return how it ended."""
+        _, status = os.waitpid(self._pid, 0)
+        if self._others is not None:
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(
+                    -1, signal.SIGKILL
+                )  # kill all but us, so that nobody fills the pipes while we empty them
+        for pipe in self._pipes:
+            left = self._left[self._pipes[pipe]]
+            while self._has_more(pipe) and self._hand_on(pipe):
+                if self._left[self._pipes[pipe]] < left - _PIPE_BYTES:
+                    break  # a process outside all namespaces still writes
+        _end(self._connection, {"status": os.waitstatus_to_exitcode(status)})
+
+    @staticmethod
+    def _has_more(pipe: int) -> bool:
+        return bool(select.select([pipe], [], [], 0)[0])
+
+    def _excess(self) -> str:
+        """Return the limit that is exceeded, if any; and reap the job's orphans."""
+        self._reap()
+        if time.monotonic() > self._deadline:
+            return "time"
+        if self._others is None:
+            return ""
+        processes, threads, memory = self._count()
+        for place, (_, inodes) in _rooms(self._limits).items():
+            facts = os.statvfs(place)
+            if facts.f_files - facts.f_ffree > inodes:  # bubblewrap's tmpfs has no such limit
+                return "files"
+            memory += (facts.f_blocks - facts.f_bfree) * facts.f_frsize
+        if processes > self._limits.processes:
+            return "processes"
+        if threads > self._limits.threads:
+            return "threads"
+        return "memory" if memory > self._limits.memory else ""
+
+    def _count(self) -> tuple[int, int, int]:
+        """Return the numbers of processes and threads, and the bytes that they use.
+
+        Raises:
+            _Uncounted: these cannot be read, so that no limit would work.
+        """
+        if self._others is None:
+            return 0, 0, 0
+        try:
+            found = list(self._others.usages())
+        except OSError as error:
+            raise _Uncounted(f"a job's processes cannot be counted: {error}") from error
+        if not found:  # the job's first process exists until we wait for it
+            raise _Uncounted("a job's processes cannot be counted: /proc shows none")
+        return len(found), sum(x.threads for x in found), sum(x.memory for x in found)
+
+    def _reap(self) -> None:
+        """Reap orphans, which become our children; another method waits for the job itself."""
+        while True:
+            try:
+                found = os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
+            except ChildProcessError:
+                return
+            if found is None or found.si_pid == self._pid:
+                return
+            os.waitpid(found.si_pid, 0)

@@ -1,0 +1,313 @@
+"""Starts zygotes from outside the sandbox: each on first use, and again if it has died.
+
+A process has its own zygotes, or uses those of its parent (`Settings.folder`). The processes of
+tasks are short-lived, while their worker keeps the zygotes.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import re
+import socket
+import subprocess
+import sys
+import tempfile
+import threading
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from tinymlaas.contract.errors import Failure
+from tinymlaas.sandbox import bubblewrap, error_transfer, namespace_rights
+from tinymlaas.sandbox.frames import NO_NESTING
+from tinymlaas.sandbox.step_limits import DEFAULTS, Limits, Step
+from tinymlaas.system import guardian, tool_paths
+
+_BACKLOG = 64
+_DYING_SECONDS = 1.0
+_LACKS = re.compile(r"ModuleNotFoundError: No module named '([\w.]+)'")
+
+
+class NoNesting(Exception):
+    """Zygotes can make no namespaces on this machine: use `alone`."""
+
+
+@dataclass(frozen=True)
+class Settings:
+    """How to run jobs: within `limits`; without a sandbox if `unsafe`; from the zygotes below
+    `folder`, if any.
+    """
+
+    limits: Mapping[Step, Limits] = field(default_factory=lambda: DEFAULTS)
+    unsafe: bool = False
+    folder: Path | None = None
+
+
+@dataclass(frozen=True)
+class Base:
+    """The kind of a zygote: its imported modules, and the other folders that it can read."""
+
+    preload: tuple[str, ...] = ()
+    readable: tuple[Path, ...] = ()
+    toolchains: tuple[Path, ...] = field(default_factory=tool_paths.chosen)
+
+    @property
+    def socket_name(self) -> str:
+        """The name of its socket. It is short, as paths of sockets are limited."""
+        facts = repr((self.preload, self.readable, self.toolchains))
+        return hashlib.sha256(facts.encode()).hexdigest()[:16]
+
+
+class Zygotes:
+    """All zygotes of this process."""
+
+    def __init__(self) -> None:
+        """Start none yet."""
+        self._lock = threading.Lock()
+        self._settings = Settings()
+        self._folder: Path | None = None
+        self._keep = contextlib.ExitStack()
+        self._started: dict[Base, _Zygote] = {}
+
+    @property
+    def settings(self) -> Settings:
+        """How jobs run."""
+        return self._settings
+
+    @property
+    def nest(self) -> bool:
+        """Whether their forks can make namespaces, as far as is known."""
+        with self._lock:
+            return not any(zygote.cannot_nest for zygote in self._started.values())
+
+    def configure(self, settings: Settings) -> None:
+        """Use `settings` for all jobs; end zygotes with other settings."""
+        with self._lock:
+            if settings.unsafe != self._settings.unsafe:
+                self._end_all()
+            self._settings = settings
+
+    def shared(self) -> Settings:
+        """Return settings for a process that uses our zygotes; restart dead ones first."""
+        with self._lock:
+            for base in self._started:
+                self._running(base)
+            return Settings(self._settings.limits, self._settings.unsafe, self._place())
+
+    def ensure(self, base: Base) -> None:
+        """Start the zygote of `base` if it does not run.
+
+        Raises:
+            Failure: it cannot be started.
+        """
+        with self._lock:
+            self._running(base)
+
+    def connect(self, base: Base) -> tuple[socket.socket, _Zygote | None]:
+        """Return a connection to a zygote of `base` for one job, and the zygote if it is ours.
+
+        Raises:
+            Failure: none can be started; says what to install or allow.
+            NoNesting: none is of use here.
+        """
+        theirs = self._settings.folder
+        if theirs is not None:
+            with contextlib.suppress(OSError):
+                return _connected(theirs / base.socket_name), None
+        with self._lock:
+            zygote = self._running(base)
+        with contextlib.suppress(OSError):
+            return _connected(zygote.path), zygote
+        raise NoNesting if zygote.cannot_nest else Failure(zygote.why())
+
+    def _running(self, base: Base) -> _Zygote:
+        zygote = self._started.get(base)
+        if zygote is not None and zygote.runs:
+            return zygote
+        for each in self._started.values():
+            if not each.runs and each.cannot_nest:  # no other would fare better
+                return each
+        place = self._place()
+        path = place / base.socket_name
+        path.unlink(missing_ok=True)
+        zygote = self._started[base] = _Zygote(path, base, bare=self._settings.unsafe)
+        return zygote
+
+    def _place(self) -> Path:
+        """Return the folder of our sockets, which is removed when this process ends."""
+        if self._folder is None:
+            self._folder = self._keep.enter_context(guardian.scratch("zygotes"))
+        return self._folder
+
+    def close(self) -> None:
+        """End all zygotes and remove their folder. Call it before Python's own shutdown: that would
+        wait forever for a thread which was stopped while it held a lock.
+        """
+        with self._lock:
+            self._end_all()
+            self._keep.close()
+            self._folder = None
+
+    def _end_all(self) -> None:
+        for zygote in self._started.values():
+            zygote.end()
+        self._started.clear()
+
+
+class _Zygote:
+    """One zygote, as seen by the outside."""
+
+    def __init__(self, path: Path, base: Base, *, bare: bool) -> None:
+        self.path = path
+        self._log = path.with_suffix(".log")
+        self._failed: OSError | None = None
+        self._process: subprocess.Popen[bytes] | None = None
+        listener = socket.socket(socket.AF_UNIX)
+        try:
+            listener.bind(str(path))
+        except OSError as error:
+            raise Failure(
+                f"no sandbox can be started below {path.parent}: {error}; "
+                "set TMPDIR to a short path"
+            ) from None
+        listener.listen(_BACKLOG)
+        folder = str(path.with_suffix(".jobs")) if bare else ""
+        if bare:
+            path.with_suffix(".jobs").mkdir(exist_ok=True)
+        program = [
+            sys.executable,
+            "-P",
+            "-m",
+            "tinymlaas.sandbox.zygote",
+            str(listener.fileno()),
+            folder,
+        ]
+        program += base.preload
+        argv = program if bare else bubblewrap.command(program, base.readable)
+        begun = threading.Event()
+        # A thread that lives as long as the zygote. The kernel ends the zygote with the *thread*
+        # that started it, and the threads of jobs are short-lived.
+        self._thread = threading.Thread(
+            target=self._keep, args=(argv, listener, begun), name=f"zygote {path.name}", daemon=True
+        )
+        self._thread.start()
+        begun.wait()
+        if self._failed is not None:
+            raise Failure(f"there is no sandbox: {argv[0]}: {self._failed.strerror}")
+
+    def has_died(self) -> bool:
+        """Return whether it has ended, or is about to."""
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            if self._process is not None:
+                self._process.wait(_DYING_SECONDS)
+        return not self.runs
+
+    @property
+    def runs(self) -> bool:
+        """Whether it runs."""
+        return self._process is not None and self._process.poll() is None
+
+    @property
+    def cannot_nest(self) -> bool:
+        """Whether it has given up because its forks can make no namespaces."""
+        return NO_NESTING in self._output()
+
+    def why(self) -> str:
+        """Return why it accepts no jobs."""
+        return _why(self._output())
+
+    def end(self) -> None:
+        """Kill it and all its jobs."""
+        if self._process is not None and self.runs:  # a dead one's id may be another's by now
+            guardian.kill_group(self._process.pid)
+        self._thread.join(_DYING_SECONDS)
+
+    def _output(self) -> str:
+        with contextlib.suppress(OSError):
+            return self._log.read_text(errors="replace")
+        return ""
+
+    def _keep(self, argv: list[str], listener: socket.socket, begun: threading.Event) -> None:
+        here = str(self.path.parent)
+        environment = {**bubblewrap.variables(), "HOME": here, "TMPDIR": here}
+        try:
+            with self._log.open("wb") as log:
+                self._process = subprocess.Popen(
+                    argv,
+                    env=environment,
+                    stdin=subprocess.PIPE,  # closes when we end, and ends the zygote
+                    stdout=log,
+                    stderr=log,
+                    pass_fds=[listener.fileno()],
+                    start_new_session=True,
+                )
+        except OSError as error:
+            self._failed = error
+            return
+        finally:
+            listener.close()
+            begun.set()
+        with guardian.group(self._process.pid):
+            self._process.wait()
+            guardian.kill_group(self._process.pid)  # jobs that have outlived it
+
+
+@contextlib.contextmanager
+def alone(base: Base, limits: Limits) -> Iterator[tuple[socket.socket, Callable[[], str | None]]]:
+    """Start a bubblewrap for one job (`lone_job`), and end it with the context.
+
+    Yields the connection, and a function that says why it has broken, if that is known.
+
+    Raises:
+        Failure: bubblewrap is not installed.
+    """
+    ours, theirs = socket.socketpair()
+    with ours, theirs, tempfile.TemporaryFile() as log:
+        program = [sys.executable, "-P", "-m", "tinymlaas.sandbox.lone_job"]
+        program += [str(theirs.fileno()), *base.preload]
+        process = subprocess.Popen(
+            bubblewrap.command(program, base.readable, limits),
+            env={},
+            stdin=subprocess.DEVNULL,
+            stdout=log,
+            stderr=log,
+            pass_fds=[theirs.fileno()],
+            start_new_session=True,
+        )
+        theirs.close()
+
+        def why() -> str | None:
+            log.seek(0)
+            said = log.read().decode(errors="replace")
+            return _why(said) if said.strip() else None
+
+        with guardian.group(process.pid):
+            try:
+                yield ours, why
+            finally:
+                guardian.kill_group(process.pid)
+                process.wait()
+
+
+def _why(output: str) -> str:
+    """Return why there is no sandbox, from what bubblewrap or its program printed."""
+    lines = [line.strip() for line in output.split("\n") if line.strip()]
+    reason = lines[-1][:300] if lines else "its zygote has ended"
+    lacks = _LACKS.search(reason)
+    if lacks and (unseen := error_transfer.unseen(lacks[1])):
+        return f"there is no sandbox: {unseen}"
+    if reason.startswith("bwrap: "):
+        first = reason.partition(". ")[0].rstrip(".")  # then come addresses of pages
+        return f"there is no sandbox: {first}; {namespace_rights.obstacle()}"
+    return f"there is no sandbox: {reason}"
+
+
+def _connected(path: Path) -> socket.socket:
+    connection = socket.socket(socket.AF_UNIX)
+    try:
+        connection.connect(str(path))
+    except OSError:
+        connection.close()
+        raise
+    return connection

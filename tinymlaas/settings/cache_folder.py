@@ -1,0 +1,53 @@
+"""Replaces a cache folder that cannot be written by a temporary one."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import MutableMapping
+from contextlib import ExitStack
+from pathlib import Path
+
+from tinymlaas import settings
+from tinymlaas.settings import CACHE_VARIABLE, STORE_VARIABLE
+
+
+def ensure(
+    ending: ExitStack, environment: MutableMapping[str, str] = os.environ
+) -> tuple[str, ...]:
+    """Have `environment` name a folder for caches that can be written, until `ending` closes.
+
+    Returns:
+        What a person should know of that; nothing where the usual folder will do.
+    """
+    usual = settings.cache_folder(environment)
+    if usual is not None and all(map(_writable, (usual, usual / "store", usual / "toolchain"))):
+        return ()
+    from tinymlaas.system import guardian
+
+    before = environment.get(CACHE_VARIABLE)
+    environment[CACHE_VARIABLE] = str(ending.enter_context(guardian.scratch("cache")))
+    ending.callback(_restore, environment, before)
+    where = "there is no home folder" if usual is None else f"{usual} cannot be written"
+    wanted = CACHE_VARIABLE if environment.get(STORE_VARIABLE) else STORE_VARIABLE
+    return (
+        f"{where}: what is made on the way is not kept for the next time; {wanted} names a folder "
+        "for it",
+    )
+
+
+def _restore(environment: MutableMapping[str, str], before: str | None) -> None:
+    if before is None:
+        environment.pop(CACHE_VARIABLE, None)
+    else:
+        environment[CACHE_VARIABLE] = before
+
+
+def _writable(folder: Path) -> bool:
+    """Return whether files can be made in `folder`, or it itself.
+
+    A file where a folder should be is a mistake, which whoever opens the folder tells.
+    """
+    there = folder.absolute()
+    while not there.exists() and there != there.parent:
+        there = there.parent
+    return not there.is_dir() or os.access(there, os.W_OK | os.X_OK)

@@ -1,0 +1,58 @@
+"""Reads the sandbox's settings from the environment."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from typing import TYPE_CHECKING
+
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.system.host import need_linux
+
+if TYPE_CHECKING:  # loaded when something is contained: the command line names only the variable
+    from tinymlaas import sandbox
+
+UNSAFE_FLAG = "--unsafe-no-sandbox"
+UNSAFE_VARIABLE = "TINYMLAAS_UNSAFE_NO_SANDBOX"
+UNSAFE_NOTICE = (
+    f"no sandbox: parsers and compilers run with all your rights, as asked ({UNSAFE_FLAG})"
+)
+_YES, _NO = {"1", "true", "yes"}, {"", "0", "false", "no"}
+
+
+def from_environment(
+    environment: Mapping[str, str] = os.environ, memory: int | None = None
+) -> sandbox.Settings:
+    """Return what `environment` asks for; no step gets more than `memory` bytes (None: its own).
+
+    Raises:
+        UsageError: a variable is malformed; each has its reason.
+    """
+    from tinymlaas import sandbox
+    from tinymlaas.sandbox import step_limits
+
+    wrong: list[str] = []
+    found = dict(step_limits.DEFAULTS)
+    try:
+        found = step_limits.parse(environment.get(step_limits.VARIABLE, ""))
+    except UsageError as error:
+        wrong += error.reasons
+    unsafe = environment.get(UNSAFE_VARIABLE, "").strip().lower()
+    if unsafe not in _YES | _NO:
+        wrong.append(f"{UNSAFE_VARIABLE} is 1 or 0, not '{unsafe[:40]}'")
+    if wrong:
+        raise UsageError(*wrong)
+    return sandbox.Settings(step_limits.at_most(found, memory), unsafe in _YES)
+
+
+def contain() -> None:
+    """Have this process's jobs contained as its environment says.
+
+    Raises:
+        UsageError: see `from_environment`.
+        NeedsLinux: this system has no sandbox.
+    """
+    need_linux("reading a model or running a module")
+    from tinymlaas import sandbox
+
+    sandbox.configure(from_environment())

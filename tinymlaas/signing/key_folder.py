@@ -1,0 +1,179 @@
+"""Keeps signing keys in a folder: a private and a public file for each builder.
+
+    development.key, development.pub      for the local builder
+    builder-<name>.key, builder-<name>.pub   for a pool: ``urn:tinymlaas:builder:<name>:v1``
+    *.next.key                            the key of a rotation that is under way
+    root.key, root.pub                    signs the keyring (`signing.keyring`) and nothing else
+
+The file name alone decides which key a builder signs with, so a signer can be given a folder that
+holds only its own key. Private files are 0600 and appear whole or not at all.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+from tinymlaas.contract.errors import StoreError, UsageError, VerificationError
+from tinymlaas.contract.patterns import POOL
+from tinymlaas.signing.keys import LocalSigner, PublicKey, load_public_key, load_signer
+from tinymlaas.signing.provenance import LOCAL_BUILDER, builder_name, pool_builder
+from tinymlaas.system import files
+
+ROOT = "root"
+_DEVELOPMENT = "development"
+_PUBLIC_MODE = 0o644
+_PUBLIC_FILE = re.compile(rf"builder-({POOL})\.pub")
+
+
+@dataclass(frozen=True)
+class SigningKey:
+    """A key in a folder. `created` is True for the one call that made it."""
+
+    signer: LocalSigner
+    private_path: Path
+    public_path: Path
+    created: bool
+
+
+def private_path(folder: Path, builder: str) -> Path:
+    """Return the path of the private key of `builder`; the file may not exist."""
+    return folder / f"{_stem(builder)}.key"
+
+
+def signing_key(folder: Path, builder: str = LOCAL_BUILDER) -> SigningKey:
+    """Return the key that `builder` signs with, making it if there is none.
+
+    If several processes start at once, exactly one makes the key, and all use it.
+
+    Raises:
+        StoreError: the key cannot be read or made, or others than its owner may read it.
+        UsageError: `builder` is not a builder id of tinymlaas.
+    """
+    return _key(folder, _stem(builder))
+
+
+def root_key(folder: Path) -> SigningKey:
+    """Return the key that signs the keyring, making it if there is none; see `signing_key`."""
+    return _key(folder, ROOT)
+
+
+def public_key_of(folder: Path, builder: str = LOCAL_BUILDER) -> PublicKey | None:
+    """Return the public key of `builder`, or None if it has no file. The private key is not read.
+
+    Raises:
+        StoreError: the file cannot be read or holds no key.
+    """
+    return _public_file(folder / f"{_stem(builder)}.pub")
+
+
+def root_public_key(folder: Path) -> PublicKey | None:
+    """Return the public key that verifies this folder's keyring; see `public_key_of`."""
+    return _public_file(folder / f"{ROOT}.pub")
+
+
+def public_keys(folder: Path) -> dict[str, PublicKey]:
+    """Return the public keys in `folder` by builder, sorted.
+
+    Raises:
+        StoreError: one cannot be read or is no key.
+    """
+    names = sorted(path.name for path in folder.glob("*.pub")) if folder.is_dir() else []
+    found: dict[str, PublicKey] = {}
+    for name in names:
+        match = _PUBLIC_FILE.fullmatch(name)
+        if match is None and name != f"{_DEVELOPMENT}.pub":
+            continue
+        builder = pool_builder(match.group(1)) if match else LOCAL_BUILDER
+        key = _public_file(folder / name)
+        if key is not None:
+            found[builder] = key
+    return found
+
+
+def next_key(folder: Path, builder: str) -> SigningKey:
+    """Return the key that `builder` is to sign with after a rotation; made if there is none yet.
+
+    A rotation that was killed half-way goes on with the key it had made.
+    """
+    return _key(folder, f"{_stem(builder)}.next", published=False)
+
+
+def put_next_in_place(folder: Path, builder: str) -> SigningKey:
+    """Make the next key the one that `builder` signs with; the previous key is deleted."""
+    stem = _stem(builder)
+    with _explained(folder / f"{stem}.key"):
+        (folder / f"{stem}.next.key").replace(folder / f"{stem}.key")
+        files.sync_folder(folder)
+    return _key(folder, stem)
+
+
+def remove_private(folder: Path, builder: str) -> None:
+    """Delete the key that `builder` signs with, as it must sign no more."""
+    stem = _stem(builder)
+    with _explained(folder / f"{stem}.key"):
+        (folder / f"{stem}.key").unlink(missing_ok=True)
+        (folder / f"{stem}.pub").unlink(missing_ok=True)
+        files.sync_folder(folder)
+
+
+def _stem(builder: str) -> str:
+    if builder == LOCAL_BUILDER:
+        return _DEVELOPMENT
+    name = builder_name(builder)
+    if name is None:
+        raise UsageError(f"{builder[:80]!a} is not a builder id: urn:tinymlaas:builder:<name>:v1")
+    return f"builder-{name}"
+
+
+def _key(folder: Path, stem: str, *, published: bool = True) -> SigningKey:
+    private, public = folder / f"{stem}.key", folder / f"{stem}.pub"
+    with _explained(private):
+        created = False
+        if not private.exists():
+            files.make_private_folder(folder)
+            created = files.create(private, LocalSigner.generate().private_pem(), folder)
+        pem = files.read(private)
+        if files.open_to_others(private):
+            raise StoreError(f"others may read it, run chmod 600 {private}")
+        signer = load_signer(pem)
+        if published:
+            _publish(signer.public_key, public)
+    return SigningKey(signer, private, public, created)
+
+
+def _publish(key: PublicKey, path: Path) -> None:
+    """Write the public key's file unless it says that already."""
+    if path.exists() and files.read(path) == key.pem:
+        return
+    files.replace(path, key.pem, path.parent)
+    path.chmod(_PUBLIC_MODE)
+
+
+def _public_file(path: Path) -> PublicKey | None:
+    try:
+        return load_public_key(files.read(path))
+    except FileNotFoundError:
+        return None
+    except OSError as error:
+        raise StoreError(f"cannot read {path}: {error.strerror or error}") from error
+    except VerificationError as error:
+        raise StoreError(f"{path}: {error}") from error
+
+
+@contextlib.contextmanager
+def _explained(path: Path) -> Iterator[None]:
+    """Turn any error into a StoreError that names the key file."""
+    try:
+        yield
+    except OSError as error:
+        reason = error.strerror or str(error)
+        closed = error.errno in (errno.EROFS, errno.EACCES, errno.EPERM)
+        hint = "; TINYMLAAS_KEYS names another folder for keys, one that is kept" if closed else ""
+        raise StoreError(f"cannot use the signing key {path}: {reason}{hint}") from error
+    except StoreError as error:
+        raise StoreError(f"cannot use the signing key {path}: {error}") from error

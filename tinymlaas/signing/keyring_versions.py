@@ -1,0 +1,68 @@
+"""Remembers the newest version of each keyring, and refuses older ones.
+
+Each keyring has one file, named after its root key, with the newest envelope as it was received.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from tinymlaas.contract.errors import StoreError, VerificationError
+from tinymlaas.signing.keyring import Keyring, open_keyring
+from tinymlaas.system import files
+
+
+def check_version(folder: Path, keyring: Keyring, data: bytes) -> bool:
+    """Refuse `keyring` (whose envelope is `data`) if a newer version was seen, else remember it.
+
+    Return True if no version of it was seen before.
+
+    Raises:
+        VerificationError: it is older than one seen, or another one of the same version.
+        StoreError: it cannot be saved, so an older version would pass next time.
+    """
+    root = keyring.root_key.fingerprint
+    path = folder / f"{root}.json"
+    try:
+        files.make_private_folder(folder)
+        with files.locked(folder):
+            known = files.read(path) if path.exists() else None
+            if known is not None and not _newer(keyring, open_keyring(known, root)):
+                return False
+            files.replace(path, data, folder)
+    except OSError as error:
+        reason = error.strerror or error
+        raise StoreError(
+            f"cannot remember in {folder} which keyring was seen ({reason}): give a folder that "
+            "can be written in TINYMLAAS_KEYS"
+        ) from error
+    return known is None
+
+
+def newest(folder: Path, root: str) -> Keyring | None:
+    """Return the newest version seen of the keyring with the root `root`; None if there is none.
+
+    Raises:
+        StoreError: it cannot be read.
+    """
+    path = folder / f"{root}.json"
+    try:
+        return open_keyring(files.read(path), root)
+    except FileNotFoundError:
+        return None
+    except (OSError, VerificationError) as error:
+        raise StoreError(f"cannot read {path}: {error}") from error
+
+
+def _newer(keyring: Keyring, known: Keyring) -> bool:
+    """Return whether `keyring` is newer than `known`; refuse an older or conflicting one."""
+    if keyring.version < known.version:
+        raise VerificationError(
+            f"the keyring is version {keyring.version}, and version {known.version} was seen "
+            "before: get the newer one, an older one may lack a revocation"
+        )
+    if keyring.version == known.version and keyring != known:
+        raise VerificationError(
+            f"there are two keyrings of version {keyring.version} with one root: ask their owner"
+        )
+    return keyring.version > known.version

@@ -1,0 +1,194 @@
+"""Verifies a module: the envelopes' signatures, then the archive against the signed statements.
+
+The order matters. Nothing in an envelope is trusted before a known key has verified its signature.
+The payload is parsed once, from exactly the verified bytes. Nothing in the archive is trusted
+before its digest matches the signed one.
+
+Every envelope beside an archive must be signed by a known key, for a builder that the key may sign
+for. Otherwise the module is refused, so no part of the file can be changed unnoticed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from tinymlaas.contract.digest import sha256
+from tinymlaas.contract.errors import VerificationError
+from tinymlaas.contract.manifest import ModuleManifest
+from tinymlaas.module import archive_changes
+from tinymlaas.module.archive import Archive, read_archive
+from tinymlaas.signing import dsse
+from tinymlaas.signing.keys import PublicKey, load_public_key
+from tinymlaas.signing.provenance import (
+    LOCAL_BUILDER,
+    PAYLOAD_TYPE,
+    Statement,
+    builder_name,
+    decode_statement,
+)
+
+SANDBOXED = "bubblewrap"  # the provenance's value for a build inside the sandbox
+
+
+@dataclass(frozen=True)
+class TrustedKey:
+    """A key, and the builders it may sign for: a key alone is never trusted for everything.
+
+    `refusal` says why its signatures are not accepted, such as revocation or the end of its
+    overlap.
+    """
+
+    key: PublicKey
+    builders: frozenset[str]
+    refusal: str | None = None
+
+
+@dataclass(frozen=True)
+class VerifiedModule:
+    """A module whose every byte is signed by `keys`, the distinct keys that were accepted.
+
+    `statement` was signed by `key`, the first of them. `envelopes` has each key's envelope.
+    `remarks` are lines that a user should read.
+    """
+
+    archive: Archive
+    statement: Statement
+    keys: tuple[PublicKey, ...]
+    envelopes: tuple[bytes, ...]
+    remarks: tuple[str, ...] = ()
+
+    @property
+    def key(self) -> PublicKey:
+        """The key of the first accepted envelope."""
+        return self.keys[0]
+
+    @property
+    def manifest(self) -> ModuleManifest:
+        """The archive's manifest."""
+        return self.archive.manifest
+
+
+def trusted_key(pem: bytes, *builders: str) -> TrustedKey:
+    """Return the trust in the public key `pem` for `builders` (default: the local builder).
+
+    Raises:
+        VerificationError: `pem` is no P-256 public key.
+    """
+    return TrustedKey(load_public_key(pem), frozenset(builders or (LOCAL_BUILDER,)))
+
+
+def verify_module(
+    archive: bytes,
+    envelopes: bytes | None,
+    trusted: Sequence[TrustedKey],
+    *,
+    threshold: int = 1,
+    require_sandbox: bool = False,
+) -> VerifiedModule:
+    """Return the module, proven to be what at least `threshold` distinct trusted keys signed.
+
+    `envelopes` is the content of the file beside the archive, one envelope per line; None where
+    there is no such file. With `require_sandbox` only what was built in the sandbox is accepted.
+
+    Raises:
+        VerificationError: it is not; each reason names one thing that is wrong. No `archive` or
+            `envelopes` can cause any other exception.
+    """
+    if not envelopes:
+        raise VerificationError("the module is not signed: its envelope is missing or empty")
+    signed, remarks = _signed(envelopes, trusted)
+    if len(signed) < threshold:
+        raise VerificationError(_too_few(len(signed), threshold, remarks))
+    statements = [statement for statement, _ in signed.values()]
+    first = statements[0]
+    for other in statements[1:]:
+        _check_same(first, other)
+    if sha256(archive) != first.archive_digest:
+        raise VerificationError(*archive_changes.changes(archive, first.manifest_digest))
+    read = read_archive(archive)
+    for statement in statements:
+        _check_agreement(read, statement)
+        remarks += _sandbox(statement, required=require_sandbox)
+    lines = tuple(line for _, line in signed.values())
+    return VerifiedModule(read, first, tuple(signed), lines, tuple(dict.fromkeys(remarks)))
+
+
+def _signed(
+    envelopes: bytes, trusted: Sequence[TrustedKey]
+) -> tuple[dict[PublicKey, tuple[Statement, bytes]], list[str]]:
+    """Return each accepted key's statement and envelope, and why other keys were not accepted."""
+    keys = [entry.key for entry in trusted]
+    signed: dict[PublicKey, tuple[Statement, bytes]] = {}
+    remarks = []
+    for line in dsse.split(envelopes):
+        payload, key = dsse.open_envelope(line, PAYLOAD_TYPE, keys)
+        entries = [entry for entry in trusted if entry.key == key]
+        refusals = [entry.refusal for entry in entries if entry.refusal is not None]
+        if refusals:
+            remarks.append(f"the key {key.fingerprint[:16]}… that signed {refusals[0]}")
+            continue
+        statement = decode_statement(payload)
+        _check_builder(statement, frozenset().union(*(entry.builders for entry in entries)))
+        if key in signed:  # counted once, and its statements must agree
+            _check_same(signed[key][0], statement)
+        signed.setdefault(key, (statement, line))
+    return signed, remarks
+
+
+def _too_few(count: int, threshold: int, remarks: Sequence[str]) -> str:
+    """Explain why `count` signatures are too few, including why others were not accepted."""
+    because = "; ".join(remarks)
+    if threshold == 1:
+        return because
+    counted = f"{count} of the {threshold} distinct keys needed have signed the module"
+    return f"{counted}; {because}" if because else counted
+
+
+def _check_builder(statement: Statement, allowed: frozenset[str]) -> None:
+    builder = statement.predicate.run_details.builder.id
+    if builder not in allowed:
+        raise VerificationError(
+            f"the module was built by {builder[:100]!a}, for which its signer is not trusted"
+        )
+
+
+def _check_same(first: Statement, other: Statement) -> None:
+    """Refuse two statements that differ in their subjects or parameters."""
+    one, two = (each.predicate.build_definition for each in (first, other))
+    if first.subject != other.subject or one.external_parameters != two.external_parameters:
+        raise VerificationError("the signed statements are about different modules or parameters")
+
+
+def _sandbox(statement: Statement, *, required: bool) -> list[str]:
+    """Return the remark on a build outside the sandbox.
+
+    A statement that names no sandbox counts as a build outside it.
+    """
+    sandbox = statement.predicate.build_definition.internal_parameters.sandbox
+    if sandbox == SANDBOXED:
+        return []
+    how = "outside the sandbox" if sandbox else "where its provenance names no sandbox"
+    if required:
+        raise VerificationError(f"the module was built {how}, and --require-sandbox was given")
+    return [f"the module was built {how}"]
+
+
+def _check_agreement(archive: Archive, statement: Statement) -> None:
+    """Refuse a statement that contradicts the manifest, which a faulty builder could sign."""
+    asked = statement.predicate.build_definition.external_parameters
+    manifest = archive.manifest
+    if archive.manifest_digest != statement.manifest_digest:
+        raise VerificationError("the manifest was changed: it is not the one that was signed")
+    if (asked.model, asked.name, asked.target) != (
+        manifest.model_digest,
+        manifest.name,
+        manifest.target,
+    ):
+        raise VerificationError("the signed statement is about another model, name or target")
+    pool = builder_name(statement.predicate.run_details.builder.id)
+    if pool not in {None, builder_name(LOCAL_BUILDER), manifest.compiler.name}:
+        raise VerificationError(
+            f"the module was built by the pool {pool}, but its manifest names the compiler "
+            f"{manifest.compiler.name[:80]!a}, which is another pool's"
+        )

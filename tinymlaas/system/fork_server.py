@@ -1,0 +1,112 @@
+"""Starts the processes of tasks from a fork server, and directs their tools' output to a log.
+
+The fork server imports the modules named in `preload` once for all tasks.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import multiprocessing
+import multiprocessing.util
+import sys
+import tempfile
+import threading
+import types
+from collections.abc import Iterator
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from tinymlaas.contract.errors import CompilerCrashed
+from tinymlaas.system import guardian
+
+if TYPE_CHECKING:  # Windows has no fork server, and imports this module all the same
+    from multiprocessing.context import ForkServerProcess
+
+_LOG_TAIL = 400
+
+_main_hidden = threading.Lock()
+_one_log: Path | None = None
+
+
+def preload(*modules: str) -> None:
+    """Have the fork server import `modules` at its start; no effect if it runs already."""
+    multiprocessing.set_forkserver_preload([__name__, *modules])
+
+
+def all_logs_to(log: Path) -> None:
+    """Send the output of all tools of this process to `log`, whatever file is named for them.
+
+    For a process that runs a single task, whose log is followed.
+    """
+    global _one_log  # noqa: PLW0603 - as stdout is, it is the whole process's
+    _one_log = log
+
+
+def log_of(log: Path) -> Path:
+    """Return the log for a tool's output: `log`, or the one of the whole process."""
+    return _one_log or log
+
+
+@contextlib.contextmanager
+def _no_main() -> Iterator[None]:
+    """Hide our main module: otherwise each child would import it, which takes longer than its work.
+
+    Children need only what can be imported by name.
+    """
+    with _main_hidden:
+        ours = sys.modules["__main__"]
+        sys.modules["__main__"] = types.ModuleType("__main__")
+        try:
+            yield
+        finally:
+            sys.modules["__main__"] = ours
+
+
+def launch(process: ForkServerProcess) -> None:
+    """Start `process`; its target must be importable by name.
+
+    Raises:
+        CompilerCrashed: it cannot be started.
+    """
+    _guard_server()
+    try:
+        with _no_main():
+            process.start()
+    except OSError as error:  # the path of the fork server's socket has at most 107 bytes
+        raise CompilerCrashed(
+            f"no child process can be started with temporary files in {tempfile.gettempdir()}: "
+            f"{error.strerror or error}; set TMPDIR to a short path"
+        ) from None
+    except EOFError:  # the fork server or its child died; the next call starts a new one
+        raise CompilerCrashed(
+            "no child process can be started: is there too little memory, or too many processes?"
+        ) from None
+
+
+def warm_up() -> None:
+    """Start the fork server now, so that the first task need not wait for its imports."""
+    from multiprocessing import forkserver
+
+    _guard_server()
+    with _no_main():
+        forkserver.ensure_running()
+
+
+@functools.cache
+def _guard_server() -> None:
+    """Have the folder with the fork server's socket removed, however this process ends."""
+    guardian.remove_at_end(multiprocessing.util.get_temp_dir())
+
+
+def last_line(log: Path, since: int = 0) -> str:
+    """Return the last non-blank line of `log`, shortened, or a remark that there is none.
+
+    Only reads from byte `since` on, where this tool's output begins.
+    """
+    with contextlib.suppress(OSError), log.open("rb") as file:
+        file.seek(max(log.stat().st_size - 2 * _LOG_TAIL, since))
+        lines = file.read(2 * _LOG_TAIL).decode(errors="replace").split("\n")
+        if nonblank := [line.strip() for line in lines if line.strip()]:
+            return nonblank[-1][-_LOG_TAIL:]
+    return "it printed nothing"

@@ -1,0 +1,196 @@
+"""Ends child processes and removes scratch folders even if this process is killed.
+
+Compilers and simulators run in process groups of their own, which a Ctrl-C does not reach, and a
+process cannot clean up after a SIGKILL. So a second process, the guardian, knows all these groups
+and folders. When the pipe from this process closes, for whatever reason, it kills the groups and
+removes the folders that are left.
+
+Every task has a guardian, and few leave anything behind. So the guardian is a shell, which starts
+ten times faster than Python, and becomes `guardian_program` only if there is work for it.
+"""
+
+from __future__ import annotations
+
+import atexit
+import contextlib
+import os
+import signal
+import subprocess
+import sys
+import tempfile
+import threading
+from collections.abc import Callable, Iterator
+from contextvars import ContextVar
+from pathlib import Path
+
+from tinymlaas.system import guardian_program
+from tinymlaas.system.guardian_program import FOLDER, GROUP
+
+# Each line lists all that is to be cleaned up. `read` fails for a last line without an end, left by
+# a parent that was killed while it wrote. With TMOUT set, bash's `read` would stop waiting.
+_SCRIPT = """
+trap '' INT TERM HUP; unset TMOUT; left=
+while read -r line; do left=$line; done
+[ -z "$left" ] || exec "$@" $left
+"""
+
+
+@contextlib.contextmanager
+def scratch(purpose: str, parent: Path | None = None) -> Iterator[Path]:
+    """Make a private folder within the context, below `parent` or in the temporary folder.
+
+    Raises:
+        OSError: it cannot be made.
+    """
+    prefix = f"tinymlaas-{purpose}-" if parent is None else f".tinymlaas-{purpose}-"
+    # Start the guardian first: if we are killed while it starts, nobody would remove the folder.
+    _guardian.begin()
+    made = tempfile.TemporaryDirectory(prefix=prefix, dir=parent, ignore_cleanup_errors=True)
+    # An absolute path, since the guardian has another working directory.
+    with _watched(FOLDER, os.path.abspath(made.name)), made as folder:
+        yield Path(folder)
+
+
+def remove_at_end(folder: str) -> None:
+    """Have `folder` removed if this process is killed; otherwise its owner removes it."""
+    _guardian.add(FOLDER, os.path.abspath(folder))
+    atexit.register(_guardian.discard, FOLDER, os.path.abspath(folder))
+
+
+@contextlib.contextmanager
+def group(pid: int) -> Iterator[None]:
+    """Have the process group that `pid` leads killed if this process ends within the context."""
+    scope = _scope.get()
+    if scope is not None:
+        scope.groups.add(pid)
+    try:
+        with _watched(GROUP, str(pid)):
+            yield
+    finally:
+        if scope is not None:
+            scope.groups.discard(pid)
+
+
+@contextlib.contextmanager
+def cancellable(cancel: Callable[[], None]) -> Iterator[None]:
+    """Have `cancel` called if the current scope is killed within the context."""
+    scope = _scope.get()
+    if scope is not None:
+        scope.cancels.append(cancel)
+    try:
+        yield
+    finally:
+        if scope is not None:
+            scope.cancels.remove(cancel)
+
+
+class Scope:
+    """The processes that some threads have started, to be killed apart from all others."""
+
+    def __init__(self) -> None:
+        """Begin with nothing."""
+        self.groups: set[int] = set()
+        self.cancels: list[Callable[[], None]] = []
+
+    @contextlib.contextmanager
+    def entered(self) -> Iterator[None]:
+        """Add what this thread starts within the context to the scope."""
+        token = _scope.set(self)
+        try:
+            yield
+        finally:
+            _scope.reset(token)
+
+    def kill_all(self) -> None:
+        """Kill all processes of the scope; calls that wait for them fail."""
+        for cancel in self.cancels.copy():
+            cancel()
+        for pid in self.groups.copy():
+            kill_group(pid)
+
+
+_scope: ContextVar[Scope | None] = ContextVar("scope", default=None)
+
+
+def rely_on_namespaces() -> None:
+    """Stop guarding: everything that this process starts ends with it anyway."""
+    _guardian.idle = True
+
+
+def kill_group(pid: int) -> None:
+    """Kill all processes of the group that `pid` leads, if it still exists."""
+    with contextlib.suppress(ProcessLookupError, PermissionError):
+        os.killpg(pid, signal.SIGKILL)
+
+
+@contextlib.contextmanager
+def _watched(kind: str, what: str) -> Iterator[None]:
+    _guardian.add(kind, what)
+    try:
+        yield
+    finally:
+        _guardian.discard(kind, what)
+
+
+class _Guardian:
+    """Our end of the pipe. The guardian starts with the first thing to guard."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._things: set[str] = set()
+        self._process: subprocess.Popen[bytes] | None = None
+        self.idle = sys.platform == "win32"  # no shell there, and nothing that starts processes
+
+    def begin(self) -> None:
+        """Start the guardian if it does not run."""
+        if not self.idle:
+            with self._lock:
+                self._process = self._process or _start()
+
+    def add(self, kind: str, what: str) -> None:
+        if self.idle:
+            return
+        with self._lock:
+            self._things.add(guardian_program.argument(kind, what))
+            if self._process is None or not _send(self._process, self._things):
+                self._process = _start()  # the first one, or the previous was killed
+                _send(self._process, self._things)
+
+    def discard(self, kind: str, what: str) -> None:
+        with self._lock:
+            self._things.discard(guardian_program.argument(kind, what))
+            if self._process is not None:
+                _send(self._process, self._things)
+
+    def end(self) -> None:
+        if self._process is not None:
+            self._process.communicate()
+
+
+def _send(process: subprocess.Popen[bytes], things: set[str]) -> bool:
+    """Send all that is to be guarded; return whether the guardian still runs."""
+    assert process.stdin is not None  # noqa: S101 - for the type checker: we asked for a pipe
+    try:
+        process.stdin.write(" ".join(things).encode() + b"\n")
+        process.stdin.flush()
+    except (BrokenPipeError, ValueError):  # the guardian has died, or this process is about to exit
+        return False
+    return True
+
+
+def _start() -> subprocess.Popen[bytes]:
+    # In a session of its own, out of reach of signals to our group or terminal. Without our file
+    # descriptors, so that nobody who reads our output waits for it.
+    program = [sys.executable, "-I", "-S", guardian_program.__file__]
+    return subprocess.Popen(
+        ["/bin/sh", "-c", _SCRIPT, "guardian", *program],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.DEVNULL,
+        cwd=os.sep,
+        start_new_session=True,
+    )
+
+
+_guardian = _Guardian()
+atexit.register(_guardian.end)

@@ -1,0 +1,115 @@
+"""Runs tools with a time limit, and kills their whole process group at its end."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import subprocess
+import time
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from tinymlaas.contract.errors import ToolchainError
+from tinymlaas.system import guardian, tool_paths
+
+_POLL = 0.02  # seconds between two calls of `until`
+_PASSED_ON = ("PATH", "HOME")
+
+
+class TimedOut(ToolchainError):
+    """A tool was still running at its time limit and was killed."""
+
+
+@dataclass(frozen=True)
+class Completed:
+    """The result of a tool; `returncode` is negative for a signal."""
+
+    returncode: int
+    stdout: str
+    stderr: str
+
+
+def child_environment() -> dict[str, str]:
+    """Return the environment of all tools: the search path, and English messages."""
+    kept = {name: os.environ[name] for name in _PASSED_ON if name in os.environ}
+    return {**kept, "LC_ALL": "C", "SOURCE_DATE_EPOCH": "0"}
+
+
+def require(tool: str, package: str) -> str:
+    """Return the path of the `tool` that jobs run.
+
+    Raises:
+        ToolchainError: it is not installed; names the Debian package that has it.
+    """
+    found = tool_paths.find(tool)
+    if found is not None:
+        return found
+    if tool in tool_paths.COMPILERS and (theirs := tool_paths.passed_over(tool)):
+        raise ToolchainError(
+            f"{tool} is not installed where jobs see it: {tool_paths.VARIABLE}={theirs} chooses "
+            f"yours, or apt-get install {package}"
+        )
+    raise ToolchainError(f"{tool} is not installed: apt-get install {package}")
+
+
+def run(
+    command: Sequence[str],
+    cwd: Path,
+    timeout: float,
+    *,
+    output: Path | None = None,
+    until: Callable[[], bool] | None = None,
+) -> Completed:
+    """Run `command` in `cwd` in a process group of its own, and return its result.
+
+    If `output` is given, all output goes to that file instead of `Completed.stdout` and `.stderr`.
+    `until` is for a command that does not end by itself: it is killed, with `returncode` 0, once
+    `until()` is true.
+
+    Raises:
+        TimedOut: it ran longer than `timeout` seconds and was killed.
+    """
+    with contextlib.ExitStack() as files:
+        sink = subprocess.PIPE if output is None else files.enter_context(output.open("wb"))
+        child = subprocess.Popen(
+            command,
+            cwd=cwd,
+            env=child_environment() | {"TMPDIR": str(cwd)},  # removed with `cwd`
+            stdin=subprocess.DEVNULL,
+            stdout=sink,
+            stderr=subprocess.PIPE if output is None else subprocess.STDOUT,
+            start_new_session=True,
+        )
+    with guardian.group(child.pid):
+        try:
+            return _wait(child, Path(command[0]).name, timeout, until)
+        finally:
+            _end_group(child)
+
+
+def _wait(
+    child: subprocess.Popen[bytes], name: str, timeout: float, until: Callable[[], bool] | None
+) -> Completed:
+    deadline = time.monotonic() + timeout
+    while True:
+        left = max(deadline - time.monotonic(), 0.0)
+        try:
+            out, err = child.communicate(timeout=left if until is None else min(left, _POLL))
+        except subprocess.TimeoutExpired:
+            if until is not None and until():
+                return Completed(0, "", "")
+            if time.monotonic() >= deadline:
+                raise TimedOut(f"{name} did not end within {timeout:g} s") from None
+            continue
+        stdout, stderr = ((text or b"").decode(errors="replace") for text in (out, err))
+        return Completed(child.returncode, stdout, stderr)
+
+
+def _end_group(child: subprocess.Popen[bytes]) -> None:
+    """Kill the rest of the child's process group, and wait for the child."""
+    guardian.kill_group(child.pid)
+    child.wait()
+    for pipe in (child.stdout, child.stderr):
+        if pipe is not None:
+            pipe.close()

@@ -1,0 +1,210 @@
+"""Looks up boards by name: the shipped ones, one TOML file each, and the user's own."""
+
+from __future__ import annotations
+
+import difflib
+import functools
+import re
+from collections.abc import Iterable
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from tinymlaas.contract.base import Model
+from tinymlaas.contract.device import DeviceProfile
+from tinymlaas.contract.errors import InvalidBoard, UnknownBoard
+from tinymlaas.targets import profile_files
+from tinymlaas.targets.check import load_file
+from tinymlaas.targets.check import read_text as read_text  # noqa: PLC0414 - of a board found
+
+PROFILES = profile_files.PROFILES
+_LISTED = 8  # of the candidates of an ambiguous name
+_SHORTEST = 4  # characters by which an MCU may be meant that is written in full
+
+
+class BoardList(Model):
+    """What `tinymlaas boards --json` prints."""
+
+    boards: tuple[DeviceProfile, ...]
+
+
+@dataclass(frozen=True)
+class Board:
+    """A profile and its file; `remarks` say what a user should know of how it was found."""
+
+    profile: DeviceProfile
+    path: Path
+    remarks: tuple[str, ...] = ()
+    shipped: bool = False
+
+
+@dataclass(frozen=True)
+class Own:
+    """The user's own boards by name, and what is wrong among them."""
+
+    boards: dict[str, Board]
+    broken: dict[str, InvalidBoard]
+    remarks: tuple[str, ...]
+
+
+def names() -> list[str]:
+    """Return the names of the boards shipped, in alphabetical order."""
+    return list(_names())
+
+
+@functools.cache
+def _names() -> tuple[str, ...]:
+    return tuple(profile_files.shipped())
+
+
+@functools.cache
+def _shipped(name: str) -> DeviceProfile:
+    """Return a shipped board; read once, for a scheduler asks for every job."""
+    return load_file(PROFILES / f"{name}{profile_files.SUFFIX}")
+
+
+def get(name_or_path: str) -> DeviceProfile:
+    """Return a board as `find` does.
+
+    Raises:
+        UnknownBoard: there is no such name (the nearest are suggested) or file.
+        InvalidBoard: the file has mistakes; one reason each.
+    """
+    return find(name_or_path).profile
+
+
+def find(name_or_path: str) -> Board:
+    """Return a board by its name, or by the path of a profile that ends in ``.toml``.
+
+    A name may be written in any case, may be that of the board's MCU, and may end early where only
+    one board begins so. The user's own board goes before one that is shipped.
+
+    Raises:
+        UnknownBoard: there is no such name (the nearest are suggested) or file, or several boards
+            may be meant.
+        InvalidBoard: the file has mistakes; one reason each.
+    """
+    if profile_files.is_profile(name_or_path):
+        return Board(load_file(Path(name_or_path)), Path(name_or_path))
+    own = own_boards()
+    if name_or_path in own.boards:
+        return own.boards[name_or_path]
+    if name_or_path in own.broken:
+        raise own.broken[name_or_path]
+    if name_or_path in _names():
+        return _board(name_or_path, own)
+    return _meant(name_or_path, own)
+
+
+def _board(name: str, own: Own) -> Board:
+    """Return the board that is called exactly `name`."""
+    path = PROFILES / f"{name}{profile_files.SUFFIX}"
+    return own.boards.get(name) or Board(_shipped(name), path, own.remarks, shipped=True)
+
+
+def own_boards() -> Own:
+    """Return the boards in the folders of ``TINYMLAAS_BOARDS``; the first of a name counts."""
+    boards: dict[str, Board] = {}
+    broken: dict[str, InvalidBoard] = {}
+    remarks = []
+    for folder in profile_files.own_folders():
+        if not folder.is_dir():
+            remarks.append(f"{profile_files.VARIABLE} names {folder}, which is no folder")
+        for path in profile_files.own_files(folder):
+            try:
+                profile = _own(path, path.stat().st_mtime_ns)
+            except (OSError, UnknownBoard) as error:
+                remarks.append(f"{path} cannot be read: {error}")
+            except InvalidBoard as error:
+                broken.setdefault(path.stem, error)
+            else:
+                there = boards.get(profile.name)
+                if there is None:
+                    boards[profile.name] = Board(profile, path, _in_place_of(profile.name, path))
+                else:
+                    remarks.append(f"{path} is ignored: {there.path} has its name")
+    return Own(boards, broken, tuple(remarks))
+
+
+@functools.lru_cache(maxsize=256)
+def _own(path: Path, changed: int) -> DeviceProfile:
+    """Return the profile in `path` as it was when last `changed`."""
+    del changed  # is a part of the cache's key
+    return load_file(path)
+
+
+def _in_place_of(name: str, path: Path) -> tuple[str, ...]:
+    if name not in _names():
+        return ()
+    return (f"board {name} is your own, {path}, in the place of the one shipped",)
+
+
+def all_boards() -> list[DeviceProfile]:
+    """Return all boards, shipped and the user's own, in alphabetical order."""
+    own = own_boards()
+    return [_board(name, own).profile for name in sorted({*_names(), *own.boards})]
+
+
+def _meant(text: str, own: Own) -> Board:
+    """Return the one board that `text` may mean.
+
+    Raises:
+        UnknownBoard: it means none, or several.
+    """
+    known = [_board(name, own) for name in sorted({*_names(), *own.boards})]
+    wanted = _plain(text)
+    if wanted and text == text.strip():
+        if by_name := [each for each in known if _plain(each.profile.name) == wanted]:
+            return by_name[0]
+        if by_file := [each for each in own.boards.values() if _plain(each.path.stem) == wanted]:
+            return by_file[0]
+        found = [b for b in known if wanted in (_plain(b.profile.mcu), _plain(b.profile.title))]
+        found = found or [board for board in known if _begins(board.profile, wanted)]
+        if len(found) == 1:
+            (one,) = found
+            remark = f"'{text}' is taken as {_described(one)}"
+            return replace(one, remarks=(remark, *one.remarks))
+        if found:
+            raise UnknownBoard(f"'{text}' may be {_listed(found)}: give a whole name")
+    near = _nearest(wanted, known)
+    hint = f"did you mean {' or '.join(near)}? " if near else ""
+    reasons = [
+        f"no board is called '{text}'; {hint}"
+        "`tinymlaas boards` lists all, and a profile of your own may be given as FILE.toml"
+    ]
+    raise UnknownBoard(*reasons, *own.remarks)
+
+
+def _plain(text: str) -> str:
+    """Return the letters and digits of `text`: nucleo_l4r5zi is what others call NUCLEO-L4R5ZI."""
+    return re.sub(r"[^a-z0-9]", "", text.lower())
+
+
+def _begins(board: DeviceProfile, wanted: str) -> bool:
+    """Return whether a name of `board` begins as `wanted`, or that names a package of its MCU."""
+    mcu = _plain(board.mcu)
+    whole = mcu != "any" and len(mcu) >= _SHORTEST and wanted.startswith(mcu)
+    return whole or any(
+        _plain(name).startswith(wanted) for name in (board.name, board.title, board.mcu)
+    )
+
+
+def _described(board: Board) -> str:
+    return f"{board.profile.name} ({board.profile.mcu})"
+
+
+def _listed(boards: Iterable[Board]) -> str:
+    shown = list(map(_described, boards))
+    more = len(shown) - _LISTED
+    if more > 1:
+        shown = [*shown[:_LISTED], f"{more} others"]
+    return f"{', '.join(shown[:-1])} or {shown[-1]}"
+
+
+def _nearest(wanted: str, known: Iterable[Board]) -> list[str]:
+    """Return up to three names that hold `wanted` or are written much like it."""
+    named = {
+        _plain(name): b.profile.name for b in known for name in (b.profile.mcu, b.profile.name)
+    }
+    holding = [name for plain, name in named.items() if len(wanted) > 2 and wanted in plain]
+    like = [named[each] for each in difflib.get_close_matches(wanted, named, n=3, cutoff=0.5)]
+    return list(dict.fromkeys([*holding, *like]))[:3]

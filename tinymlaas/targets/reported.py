@@ -1,0 +1,55 @@
+"""Builds a device profile from what a device reports about itself."""
+
+from __future__ import annotations
+
+from tinymlaas.contract.device import DeviceProfile, FloatAbi, Fpu, MemoryKind
+from tinymlaas.contract.errors import Rejection
+from tinymlaas.contract.fleet import DeviceFacts
+from tinymlaas.targets import catalog
+
+# A profile is of a whole firmware, with start-up code and stack beside slot and arena. The image
+# is held against the device's exact sizes once it is made.
+_FIRMWARE_BYTES = 16 << 10
+
+
+def profile_of(facts: DeviceFacts) -> DeviceProfile:
+    """Return the profile of the device's board if that has its core; else one made from the facts,
+    with the addresses and the clock of the most similar board.
+
+    Raises:
+        Rejection: no board has such a core.
+    """
+    boards = [each for each in catalog.all_boards() if each.core.value == facts.core]
+    boards = [each for each in boards if not each.accelerator]  # an image can call no driver
+    if not boards:
+        raise Rejection(
+            f"{facts.name} reports the core {facts.core!a}, which no board has: correct its "
+            "port.c, or leave it out with --to"
+        )
+
+    def likeness(board: DeviceProfile) -> tuple[bool, bool]:
+        same = (board.fpu, board.mve, board.dsp) == (facts.fpu, facts.mve, facts.dsp)
+        return same, board.name == facts.board
+
+    nearest = max(boards, key=likeness)
+    if all(likeness(nearest)):
+        return nearest
+    sizes = {MemoryKind.FLASH: facts.slot_bytes, MemoryKind.RAM: facts.arena_bytes}
+    first = {region.kind: region for region in reversed(nearest.memory)}
+    memory = tuple(
+        first[kind].model_copy(update={"length": max(size, 0) + _FIRMWARE_BYTES})
+        for kind, size in sizes.items()
+        if kind in first
+    )
+    return nearest.model_copy(
+        update={
+            "name": facts.core,
+            "title": f"Devices with the core {facts.core}",
+            "fpu": facts.fpu,
+            "mve": facts.mve,
+            "dsp": facts.dsp,
+            "float_abi": FloatAbi.SOFT if facts.fpu is Fpu.NONE else FloatAbi.HARD,
+            "memory": memory,
+            "peripherals": (),
+        }
+    )

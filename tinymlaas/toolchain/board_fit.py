@@ -1,0 +1,135 @@
+"""Decides whether a module fits the board, by linking it for the board's memory map."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+
+from tinymlaas import sandbox
+from tinymlaas.contract.accelerators import ETHOS_U
+from tinymlaas.contract.compiler import Compiled
+from tinymlaas.contract.device import CapabilityClass, Core
+from tinymlaas.contract.errors import CompilerCrashed
+from tinymlaas.contract.manifest import Footprint, Level
+from tinymlaas.sandbox import Step
+from tinymlaas.toolchain import elf_image
+from tinymlaas.toolchain.board_fit_job import Fitted, first_placement
+from tinymlaas.toolchain.firmware import (
+    FIRMWARE_DIR,
+    CannotLink,
+    Linkable,
+    ModuleFiles,
+    firmware_parts,
+    startup_sources,
+)
+from tinymlaas.toolchain.footprint import (
+    ARENA,
+    Linked,
+    ModuleDoesNotFit,
+    footprint_of,
+    reasons_against,
+    with_stack,
+)
+
+__all__ = ["ModuleDoesNotFit", "link", "object_footprint", "with_stack"]
+_MSP430_VECTORS = 0xFF80  # interrupt vectors and signatures end the first 64 KiB
+
+
+def link(
+    module: ModuleFiles, name: str, target: CapabilityClass, *, cache: Path | None = None
+) -> Footprint:
+    """Link ``lib<name>.a`` with a minimal firmware for the memory map of `target`.
+
+    In the footprint `stack_bytes` is None, and `ram_bytes` is without the stack, until a run has
+    measured it (`with_stack`). `cache` keeps firmware objects between calls.
+
+    Raises:
+        ModuleDoesNotFit: with the sizes, from a link without limits.
+        CannotLink: a module for MSP430 needs a C library, or addresses of 20 bits.
+        CompilerCrashed: the module needs symbols that no library for the core has (for example a
+            heap).
+        ToolchainError: the toolchain is missing or failed, or the board has no flash or no RAM.
+    """
+    sources = [*startup_sources(target.core), FIRMWARE_DIR / "fit_main.c"]
+    sources += [FIRMWARE_DIR / "ethos_u_names.c"] * (target.accelerator in ETHOS_U)
+    parts = firmware_parts(sources, target, cache=cache)
+    fitted: Fitted = sandbox.call(
+        "tinymlaas.toolchain.board_fit_job:fit",
+        Linkable(name, target, module.library, module.header, parts),
+        returns=Fitted,
+        step=Step.LINK,
+        what="linking for the board",
+    )
+    _check(fitted, target)
+    footprint = footprint_of(fitted.linked, fitted.placement, target)
+    # Without a reason the sizes fit in total, but not with the gaps for alignment.
+    reasons = reasons_against(footprint, target) or fitted.overflow
+    if reasons:
+        raise ModuleDoesNotFit(footprint, *reasons)
+    if target.core is Core.MSP430:
+        room = _MSP430_VECTORS - first_placement(target).code.origin
+        if footprint.flash_bytes > room:
+            raise CannotLink(
+                f"the module cannot be linked here: it has {footprint.flash_bytes:,} B, and 16-bit "
+                f"addresses reach {room:,} B of flash; compile its C with msp430-elf-gcc -mlarge"
+            )
+    return footprint
+
+
+def object_footprint(module: ModuleFiles, compiled: Compiled, target: CapabilityClass) -> Footprint:
+    """Return the smallest possible size of a library that cannot be linked: its objects and its
+    arena.
+
+    Its level is `estimated`: start-up code and parts of the C library are missing.
+
+    Raises:
+        ModuleDoesNotFit: even this is more than the board has.
+        CompilerCrashed: an object is damaged.
+    """
+    found: tuple[elf_image.Section, ...] = sandbox.call(
+        "tinymlaas.toolchain.elf_image:object_sections",
+        module.library,
+        returns=tuple[elf_image.Section, ...],
+        step=Step.LINK,
+        what="reading the module's objects",
+    )
+    _check_sections(found)
+    code = sum(section.size for section in found if section.executable)
+    constant = sum(s.size for s in found if not s.executable and not s.writable)
+    initial = sum(s.size for s in found if s.writable and s.stored)
+    zero = sum(s.size for s in found if s.writable and not s.stored)
+    arena = compiled.arena.size
+    sections = (
+        elf_image.Section(".text", 0, 0, code, writable=False, stored=True, executable=True),
+        elf_image.Section(
+            ".weights", 0, 0, constant, writable=False, stored=True, executable=False
+        ),
+        elf_image.Section(".data", 0, 0, initial, writable=True, stored=True, executable=False),
+        elf_image.Section(".bss", 0, 0, zero, writable=True, stored=False, executable=False),
+        elf_image.Section(ARENA, 0, 0, arena, writable=True, stored=False, executable=False),
+    )
+    linked = Linked(sections, arena, elf_image.ModuleShare(code, constant))
+    footprint = footprint_of(linked, first_placement(target), target)
+    reasons = reasons_against(footprint, target)
+    footprint = footprint.model_copy(update={"level": Level.ESTIMATED})
+    if reasons:
+        raise ModuleDoesNotFit(footprint, *reasons)
+    return footprint
+
+
+def _check(fitted: Fitted, target: CapabilityClass) -> None:
+    """Refuse an impossible answer: negative sizes, or memory that the board does not have."""
+    linked, placement = fitted.linked, fitted.placement
+    ours = sum(s.size for s in linked.sections if s.writable) - linked.arena_bytes
+    _check_sections(linked.sections, ours, linked.arena_bytes, *vars(linked.share).values())
+    regions = placement.regions() if placement is not None else ()
+    if not set(regions) <= set(target.memory) or (placement is None) != target.core.hosted:
+        raise CompilerCrashed("linking for the board returned memory that the board does not have")
+
+
+def _check_sections(sections: Sequence[elf_image.Section], *more: int) -> None:
+    if any(size < 0 for size in (*more, *(section.size for section in sections))):
+        raise CompilerCrashed("the module has sections of impossible sizes")
+    odd = [section.name for section in sections if not section.name.isprintable()]
+    if odd:
+        raise CompilerCrashed(f"the module has a section with an odd name: {odd[0][:100]!a}")

@@ -1,0 +1,263 @@
+"""Compiles the firmware around a module (once for each core), and links it.
+
+The parts are our own sources, compiled in jobs that see nothing else. The job that needs the image
+also links it: `link_image` and all below it runs in the sandbox.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Protocol
+
+from tinymlaas import sandbox
+from tinymlaas.contract.device import CapabilityClass, Core
+from tinymlaas.contract.errors import CompilerCrashed, ToolchainError
+from tinymlaas.sandbox import Step, job_files
+from tinymlaas.sandbox.job_files import Files
+from tinymlaas.system import tools
+from tinymlaas.toolchain import object_cache
+from tinymlaas.toolchain.cross_compilers import MSP430_RUNTIME, toolchain_for
+from tinymlaas.toolchain.library_job import compile_source, first_error
+
+FIRMWARE_DIR = Path(__file__).parent / "firmware"
+FIRMWARE = "firmware.elf"
+_LIBRARY = "lib/lib{name}.a"
+ARENA_SYMBOL = "tinymlaas_arena"
+_LINK_TIMEOUT = 300.0
+UNDEFINED = re.compile(r"undefined reference to [`']([^']+)'")
+_OVERFLOW = (
+    "overflowed by",
+    "will not fit in region",
+    "is not within region",
+    "relocation truncated to fit",
+)
+
+_TABLE = """\
+#include "{name}.h"
+#include "module_table.h"
+#define ARENA_BYTES ({upper}_ARENA_BYTES ? {upper}_ARENA_BYTES : 1u)
+#define GUARD_BYTES (({guard}u + {upper}_ARENA_ALIGN - 1u) & ~({upper}_ARENA_ALIGN - 1u))
+uint8_t tinymlaas_arena[ARENA_BYTES + 2u * GUARD_BYTES]
+    __attribute__((section(".bss.tinymlaas_arena"), aligned({upper}_ARENA_ALIGN)));
+const struct module_table tinymlaas_module = {{
+    tinymlaas_arena + GUARD_BYTES, {upper}_ARENA_BYTES,
+    {name}_init, {name}_input, {name}_invoke, {name}_output,
+}};
+int32_t tinymlaas_restart(void) {{
+#ifdef {upper}_STATEFUL
+  return {name}_reset();
+#else
+  return {name}_init(tinymlaas_arena + GUARD_BYTES);
+#endif
+}}
+"""
+
+
+class LinkOverflow(ToolchainError):
+    """The image does not fit the memory map of its linker script."""
+
+
+class CannotLink(ToolchainError):
+    """The module needs more than the toolchain here has, but the vendor's may link it."""
+
+
+class ModuleFiles(Protocol):
+    """A module's files for the linker: ``lib<name>.a`` and its header."""
+
+    @property
+    def library(self) -> bytes:
+        """The static library."""
+
+    @property
+    def header(self) -> bytes:
+        """The header with the module's interface."""
+
+
+@dataclass(frozen=True)
+class Linkable:
+    """The content of an image: the module `name` for `target`, built here or from an archive, and
+    the objects of the firmware around it, by name.
+    """
+
+    name: str
+    target: CapabilityClass
+    library: bytes
+    header: bytes
+    parts: Files
+
+
+def startup_sources(core: Core) -> tuple[Path, ...]:
+    """Return the start-up files of `core`; none if the C library has its own."""
+    if core is Core.AVR or core.hosted:
+        return ()
+    if core is Core.MSP430:
+        return (
+            *sorted(MSP430_RUNTIME.glob("*.[cS]")),
+            FIRMWARE_DIR.parents[1] / "device_image" / "math.c",
+        )
+    if core in (Core.RV32IMAC, Core.RV32IMC):
+        return (FIRMWARE_DIR / "start_riscv.S", FIRMWARE_DIR / "start_riscv.c")
+    return (FIRMWARE_DIR / "start_cortex_m.c",)
+
+
+def firmware_parts(
+    sources: Sequence[Path],
+    target: CapabilityClass,
+    *,
+    defines: Sequence[str] = (),
+    cache: Path | None = None,
+) -> Files:
+    """Return the objects of our firmware's `sources` for `target`, from `cache` if possible.
+
+    The cache key includes the toolchain, the flags, the source and all headers beside it.
+
+    Raises:
+        ToolchainError: the toolchain is missing or failed, or an object cannot be stored.
+    """
+    toolchain = toolchain_for(target.core)
+    flags = (*toolchain.cflags(target), *(f"-D{define}" for define in defines))
+    words = (toolchain.version(), *flags)
+    keys = {path: object_cache.key_of((*words, path.name), _read_by(path)) for path in sources}
+    found = {path: object_cache.kept(cache, key) for path, key in keys.items()}
+    missing = [path for path, made in found.items() if made is None]
+    if missing:
+        made: list[bytes] = sandbox.call(
+            "tinymlaas.toolchain.firmware:compile_parts",
+            target.core,
+            [str(path) for path in missing],
+            flags,
+            returns=list[bytes],
+            step=Step.COMPILE,
+            what="compiling the firmware's parts",
+        )
+        for path, content in zip(missing, made, strict=True):
+            object_cache.keep(cache, keys[path], content)
+            found[path] = content
+    return {f"{path.name}.o": content for path, content in found.items() if content is not None}
+
+
+def _read_by(source: Path) -> Files:
+    """Return `source` and all headers that it can include."""
+    paths = (source, *source.parent.glob("*.h"), *FIRMWARE_DIR.glob("*.h"))
+    return {path.name: path.read_bytes() for path in paths}
+
+
+def compile_parts(core: Core, sources: Sequence[str], flags: tuple[str, ...]) -> list[bytes]:
+    """Return the objects of our own `sources`; runs in the sandbox."""
+    return [_compile_part(core, Path(source), flags) for source in sources]
+
+
+def _compile_part(core: Core, source: Path, flags: tuple[str, ...]) -> bytes:
+    made = Path(f"{source.name}.o")
+    # Firmware needs assembly statements, which are GNU C.
+    language = ("-std=gnu11",) if source.suffix == ".c" else ()
+    local = (*flags, f"-I{FIRMWARE_DIR}")
+    compile_source(toolchain_for(core), local, str(source), made.name, Path(), language=language)
+    return made.read_bytes()
+
+
+def table_source(name: str, guard: int = 0) -> str:
+    """Return the C source of the table with the module's functions, and of its arena.
+
+    At least `guard` bytes on each side of the arena belong to nothing else.
+    """
+    return _TABLE.format(name=name, upper=name.upper(), guard=guard)
+
+
+def lay_out(module: Linkable, folder: Path, guard: int = 0) -> list[str]:
+    """Write the module and the objects around it into the empty `folder`; return the objects'
+    paths.
+
+    A table with the module's functions and its arena is added; see `table_source` for `guard`.
+    """
+    parts = {f"parts/{name}": made for name, made in module.parts.items()}
+    source, made = "module_table.c", "module_table.o"
+    written = {
+        _LIBRARY.format(name=module.name): module.library,
+        f"include/{module.name}.h": module.header,
+        source: table_source(module.name, guard).encode(),
+    }
+    job_files.write(folder, written | parts)
+    toolchain = toolchain_for(module.target.core)
+    flags = (*toolchain.cflags(module.target), f"-I{FIRMWARE_DIR}", "-Iinclude")
+    compile_source(toolchain, flags, source, made, folder)
+    return [*parts, made]
+
+
+def link_image(
+    module: Linkable,
+    around: Sequence[str],
+    folder: Path,
+    *,
+    script: str | None,
+    extra: Sequence[str] = (),
+) -> Path:
+    """Link the objects `around` with the module in `folder`; return the executable.
+
+    Its map is written beside it (``.map``).
+
+    Raises:
+        LinkOverflow: the image does not fit the script's regions.
+        CompilerCrashed: the module needs symbols that no library has.
+        ToolchainError: the linker failed in another way.
+    """
+    target = module.target
+    if target.core is Core.MSP430:
+        return _link_with_lld(module, around, folder, script or "", extra)
+    toolchain = toolchain_for(target.core)
+    image = folder / FIRMWARE
+    command = [toolchain.tool("gcc"), *toolchain.cflags(target), "-Wl,--gc-sections"]
+    if script is not None:
+        path = folder / "firmware.ld"
+        path.write_text(script, encoding="utf-8")
+        command += ["-nostartfiles", "-T", path.name, "-Wl,--no-warn-rwx-segments"]
+    elif target.core.hosted and "-static" not in extra:
+        command += ["-pie", "-Wl,-z,now"]  # lazy binding would use the measured stack
+    command += [*extra, "-Wl,-Map=firmware.map", "-o", image.name, *around]
+    command += [_LIBRARY.format(name=module.name), "-lm"]
+    done = tools.run(command, folder, _LINK_TIMEOUT)
+    if done.returncode == 0:
+        return image
+    if any(sign in done.stderr for sign in _OVERFLOW):
+        raise LinkOverflow(first_error(done.stderr))
+    missing = sorted(set(UNDEFINED.findall(done.stderr)))
+    if missing:
+        raise CompilerCrashed(
+            f"the module needs {', '.join(missing[:5])}, which no library for {target.core.value} "
+            "has (a module has no heap and makes no system call)"
+        )
+    raise ToolchainError(
+        f"{toolchain.prefix}gcc cannot link the module: {first_error(done.stderr)}"
+    )
+
+
+def _link_with_lld(
+    module: Linkable, around: Sequence[str], folder: Path, script: str, extra: Sequence[str]
+) -> Path:
+    """As `link_image`, without a C library; clang's driver would look for the vendor's linker."""
+    (folder / "firmware.ld").write_text(script, encoding="utf-8")
+    command = [
+        toolchain_for(module.target.core).tool("ld.lld"),
+        "--gc-sections",
+        "--threads=1",
+        "-n",
+    ]
+    command += [
+        *(flag.removeprefix("-Wl,") for flag in extra),
+        "-Tfirmware.ld",
+        "-Map=firmware.map",
+    ]
+    command += ["-o", FIRMWARE, *around, _LIBRARY.format(name=module.name)]
+    done = tools.run(command, folder, _LINK_TIMEOUT)
+    if missing := sorted(set(re.findall(r"undefined symbol: (\w+)", done.stderr))):
+        raise CannotLink(
+            f"the module cannot be linked here: it needs {', '.join(missing[:5])}; "
+            "link it with the vendor's toolchain"
+        )
+    if done.returncode == 0:
+        return folder / FIRMWARE
+    overflow = any(sign in done.stderr for sign in _OVERFLOW)
+    raise (LinkOverflow if overflow else ToolchainError)(f"ld.lld: {first_error(done.stderr)}")

@@ -1,0 +1,111 @@
+"""Finds out which firmware can link a library, given Arm's two ways of passing floats.
+
+Firmware passes them in the registers of the FPU (``hard``) or not (``softfp``), and a linker
+refuses to mix the two. A module's own interface has no floats, so it fits both unless it calls
+functions such as expf. The objects of such a module say so: their build attribute Tag_ABI_VFP_args
+is 3, "code is compatible with both" (Addenda to the ABI for the Arm Architecture).
+"""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+from tinymlaas.contract.device import CapabilityClass, FloatAbi, Fpu
+from tinymlaas.contract.errors import ToolchainError
+from tinymlaas.system import tools
+from tinymlaas.toolchain.cross_compilers import Toolchain, without_plugins
+
+# Code that does not use the FPU (soft) passes floats as softfp does.
+_OTHER = {
+    FloatAbi.HARD: FloatAbi.SOFTFP,
+    FloatAbi.SOFTFP: FloatAbi.HARD,
+    FloatAbi.SOFT: FloatAbi.HARD,
+}
+_SECTION = ".ARM.attributes"
+_UNDEFINED = ("U", "w", "v")
+_TIMEOUT = 60.0
+
+# Functions without floats, or helpers of Arm's run-time ABI, which use the same registers in both
+# cases.
+_NEUTRAL = re.compile(r"mem(cpy|move|set|cmp)|str(len|cmp)|abort|(__aeabi|__gnu|ethosu)_\w+")
+
+_UNARY = frozenset(("expf", "logf", "sqrtf", "tanhf"))
+_ADAPTER = (
+    'float %s(float);\n__attribute__((pcs("aapcs-vfp"))) float %s(float x) { return %s(x); }\n'
+)
+
+# An object compiled with the library's flags has its attributes, but for this one.
+_MARK = '__asm__(".eabi_attribute 28, 3"); /* Tag_ABI_VFP_args */\n'
+
+
+def other(target: CapabilityClass) -> CapabilityClass | None:
+    """Return the target with the same core and the other way of passing floats, if there is one."""
+    if target.fpu is Fpu.NONE or not target.core.value.startswith("cortex-m"):
+        return None
+    return target.model_copy(update={"float_abi": _OTHER[target.float_abi]})
+
+
+def float_calls(library: Path, name: str, toolchain: Toolchain, cwd: Path) -> set[str]:
+    """Return the functions that the library of module `name` calls and that may depend on the ABI.
+
+    Raises:
+        ToolchainError: a tool failed.
+    """
+    command = [toolchain.tool("nm"), "-gP", *without_plugins(cwd / "obj"), library.name]
+    listed = _run(command, cwd)  # POSIX: name, type, value
+    found = [line.split()[:2] for line in listed.splitlines() if len(line.split()) > 1]
+    defined = {symbol for symbol, kind in found if kind not in _UNDEFINED}
+    called = {symbol for symbol, _ in found} - defined
+    return {
+        each for each in called if not (each.startswith(f"{name}_") or _NEUTRAL.fullmatch(each))
+    }
+
+
+def for_softfp(
+    library: Path, name: str, calls: set[str], toolchain: Toolchain, flags: tuple[str, ...]
+) -> bytes:
+    """Return a ``hard`` library with the same code for ``softfp``: its `calls` go through adapters.
+
+    Empty if that cannot be done, so that the sources must be compiled again.
+
+    Raises:
+        ToolchainError: a tool failed.
+    """
+    if "-mfloat-abi=hard" not in flags or not calls <= _UNARY:
+        return b""
+    cwd, copy = library.parent, library.with_name("softfp.a")
+    names = {call: f"{name}_softfp_{call}" for call in sorted(calls)}
+    (cwd / "softfp.c").write_text(
+        "".join(_ADAPTER % (call, own, call) for call, own in names.items())
+    )
+    renamed = (f"--redefine-sym={call}={own}" for call, own in names.items())
+    _run([toolchain.tool("objcopy"), "-D", *renamed, library.name, copy.name], cwd)
+    mark_neutral(copy, toolchain, flags, cwd)
+    _run([toolchain.tool("gcc"), *flags, "-mfloat-abi=softfp", "-c", "softfp.c"], cwd)
+    _run([toolchain.tool("ar"), "rsD", *without_plugins(cwd / "obj"), copy.name, "softfp.o"], cwd)
+    return copy.read_bytes()
+
+
+def mark_neutral(library: Path, toolchain: Toolchain, flags: tuple[str, ...], cwd: Path) -> None:
+    """Mark every object of `library`, compiled with `flags`, as compatible with both ABIs.
+
+    Raises:
+        ToolchainError: a tool failed.
+    """
+    source, made, attributes = "float_abi.c", "float_abi.o", "float_abi.bin"
+    (cwd / source).write_text(_MARK)
+    objcopy = toolchain.tool("objcopy")
+    for command in (
+        [toolchain.tool("gcc"), *flags, "-c", source, "-o", made],
+        [objcopy, "--dump-section", f"{_SECTION}={attributes}", made],
+        [objcopy, "-D", "--update-section", f"{_SECTION}={attributes}", library.name],
+    ):
+        _run(command, cwd)
+
+
+def _run(command: list[str], cwd: Path) -> str:
+    done = tools.run(command, cwd, _TIMEOUT)
+    if done.returncode != 0:
+        raise ToolchainError(f"{Path(command[0]).name} failed: {done.stderr.strip()[:200]}")
+    return done.stdout

@@ -1,0 +1,137 @@
+"""Links a module as an image, for any address or for one; runs in a job of the sandbox."""
+
+from __future__ import annotations
+
+import platform
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from elftools.elf.elffile import ELFFile
+
+from tinymlaas.contract.device import Core
+from tinymlaas.contract.errors import Rejection, ToolchainError
+from tinymlaas.sandbox import job_files
+from tinymlaas.sandbox.job_files import Files
+from tinymlaas.system import tools
+from tinymlaas.toolchain.cross_compilers import toolchain_for
+from tinymlaas.toolchain.firmware import UNDEFINED
+from tinymlaas.toolchain.library_job import compile_source, first_error, object_of
+
+_FOLDER = Path(__file__).parent
+# Functions of our own in the place of a C library's, and how they are compiled.
+_OWN = ("-fno-builtin", "-fno-tree-loop-distribute-patterns")
+_OWN_SOURCES = {Core.HOST: ("math.c", "memory.c"), Core.AVR: ()}
+_TIMEOUT = 300.0
+# Where an image is linked to see whether its bytes depend on that: they differ in many bits.
+_BASES = (0x0001_0000, 0x0ABC_D570)
+_INDEPENDENT = ("-fpie", "-fvisibility=hidden")
+# Of an x86 processor constants of 32 bytes would else be aligned to as many; and asking it for AVX2
+# takes writable data.
+_OF_CORE = {
+    Core.RV32IMAC: ("-mcmodel=medany",),
+    Core.RV32IMC: ("-mcmodel=medany",),
+    Core.HOST: ("-malign-data=abi", "-DNN_NO_VECTORS") if platform.machine() == "x86_64" else (),
+}
+
+
+class NoImage(Rejection):
+    """The module cannot be an image: it is bound to an address, or writes outside its arena."""
+
+
+@dataclass(frozen=True)
+class Recipe:
+    """An image to link: `units` are the sources among `files` to compile with `flags`.
+
+    `address` is where the image's content must lie, if only one place will do.
+    """
+
+    core: Core
+    files: Files
+    units: tuple[str, ...]
+    flags: tuple[str, ...]
+    entries: tuple[str, ...]
+    address: int | None = None
+
+
+@dataclass(frozen=True)
+class Linked:
+    """An image's content, and where in it the functions asked for begin, as pointers have it."""
+
+    content: bytes
+    entries: tuple[int, ...]
+
+
+def link(recipe: Recipe) -> Linked:
+    """Compile and link.
+
+    Raises:
+        NoImage: see there.
+        ToolchainError: a tool is missing or failed.
+    """
+    here, toolchain = Path(), toolchain_for(recipe.core)
+    independent = _INDEPENDENT if recipe.address is None else ()
+    flags = (*recipe.flags, *independent, *_OF_CORE.get(recipe.core, ()))
+    job_files.write(here, recipe.files)
+    (here / "obj").mkdir()
+    objects = []
+    for unit in recipe.units:
+        objects.append(f"obj/{object_of(unit)}")
+        compile_source(toolchain, flags, unit, objects[-1], here)
+    for own in _OWN_SOURCES.get(recipe.core, ("math.c",)):
+        (here / own).write_bytes((_FOLDER / own).read_bytes())
+        objects.append(f"obj/{own}.o")
+        compile_source(toolchain, (*flags, *_OWN), own, objects[-1], here)
+    bases = _BASES if recipe.address is None else (recipe.address,)
+    made = [_linked(recipe, flags, objects, base) for base in bases]
+    if made[0] != made[-1]:
+        raise NoImage(_bound(made, Path(f"{bases[0]:x}.elf")))
+    return made[0]
+
+
+def _linked(recipe: Recipe, flags: Sequence[str], objects: Sequence[str], base: int) -> Linked:
+    toolchain = toolchain_for(recipe.core)
+    program, avr = f"{base:x}.elf", recipe.core is Core.AVR
+    command = [
+        *(toolchain.tool("gcc"), *flags, "-nostartfiles", "-static", "-Wl,--gc-sections"),
+        *(() if avr else ("-no-pie", "-Wl,--no-relax", "-Wl,--no-warn-rwx-segments")),
+        *(f"-Wl,--undefined={entry}" for entry in recipe.entries),
+        *(f"-Wl,--entry={recipe.entries[0]}", f"-Wl,--defsym=BASE={base}"),
+        *("-T", str(_FOLDER / ("layout_avr.ld" if avr else "layout.ld")), *objects, "-o", program),
+        *(("-nodefaultlibs", "-lgcc") if recipe.core is Core.HOST else ("-lm",)),
+    ]
+    done = tools.run(command, Path(), _TIMEOUT)
+    if missing := sorted(set(UNDEFINED.findall(done.stderr))):
+        raise NoImage(f"the module calls {', '.join(missing[:5])}")
+    if done.returncode != 0:
+        raise ToolchainError(f"the image cannot be linked: {first_error(done.stderr)}")
+    with Path(program).open("rb") as stream:
+        elf = ELFFile(stream)
+        writable = elf.get_section_by_name(".writable")
+        if writable is not None and writable["sh_size"]:
+            raise NoImage(
+                f"the module keeps {writable['sh_size']} bytes in RAM outside "
+                "its arena: compile it with another compiler"
+            )
+        symbols = {s.name: s["st_value"] for s in elf.get_section_by_name(".symtab").iter_symbols()}
+        content = elf.get_section_by_name(".image").data()
+    return Linked(content, tuple(symbols[entry] - base for entry in recipe.entries))
+
+
+def _bound(made: Sequence[Linked], program: Path) -> str:
+    """Say which functions hold addresses."""
+    first, second = (linked.content for linked in made)
+    if len(first) != len(second):
+        return "the module's code depends on its address"
+    places = {i & ~3 for i, (a, b) in enumerate(zip(first, second, strict=True)) if a != b}
+    with program.open("rb") as stream:
+        elf = ELFFile(stream)
+        start = elf.get_section_by_name(".image")["sh_addr"]
+        named = {
+            symbol.name
+            for symbol in elf.get_section_by_name(".symtab").iter_symbols()
+            for place in places
+            if 0 <= start + place - (symbol["st_value"] & ~1) < symbol["st_size"]
+        }
+    found = ", ".join(sorted(named)[:5]) or "its constants"
+    return f"the module's code depends on its address, by {found}"

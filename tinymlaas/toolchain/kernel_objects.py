@@ -1,0 +1,102 @@
+"""Compiles the sources of a kernel library, each alone, so that models can share their objects.
+
+A compilation sees only its source and the headers that this may include. Its object then has the
+same key for every model, whatever other parts of the library the model needs.
+"""
+
+from __future__ import annotations
+
+import posixpath
+import re
+from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from pathlib import Path
+
+from tinymlaas import sandbox
+from tinymlaas.contract.device import CapabilityClass, Core
+from tinymlaas.sandbox import Step
+from tinymlaas.sandbox.job_files import Files
+from tinymlaas.toolchain import cflags, object_cache
+from tinymlaas.toolchain.cross_compilers import archiver_for
+
+_JOBS = 2
+# Also #include_next, __has_include(…) and the assembler's .include. A header too many does no harm.
+_NAMED = re.compile(rb'include(?:_next)?[\s\\(]{0,80}["<]([^">\n]{1,400})[">]')
+_BY_MACRO = re.compile(rb"#[ \t]{0,80}include[ \t]{1,80}(\w+)")
+_DEFINED = re.compile(rb"#[ \t]{0,80}define[ \t]{1,80}(\w+)")
+
+
+@dataclass(frozen=True)
+class Compilation:
+    """Everything that one object is made of; `source` is one of the `files`."""
+
+    core: Core
+    source: str
+    flags: tuple[str, ...]
+    files: Files
+
+    @property
+    def key(self) -> str:
+        """The object's key in the cache."""
+        version = archiver_for(self.core).version()
+        return object_cache.key_of((version, *self.flags, self.source), self.files)
+
+
+class KernelLibrary:
+    """The files of a kernel library, with its include folders and its own flags."""
+
+    def __init__(self, files: Files, include_dirs: Sequence[str], flags: Sequence[str]) -> None:
+        self._files, self._folders = files, include_dirs
+        self._flags = cflags.check_extra(flags)
+        self._includes = {path: self._named_in(path) for path in files}
+        macros = {name for text in files.values() for name in _DEFINED.findall(text)}
+        macros |= {flag[2:].partition("=")[0].encode() for flag in flags if flag.startswith("-D")}
+        for path, text in files.items():
+            if macros.intersection(_BY_MACRO.findall(text)):  # it may include anything
+                self._includes[path] = set(files)
+
+    def _named_in(self, path: str) -> set[str]:
+        return self._files.keys() & {
+            posixpath.normpath(posixpath.join(folder, name.decode(errors="replace")))
+            for name in _NAMED.findall(self._files[path])
+            for folder in (posixpath.dirname(path), *self._folders)
+        }
+
+    def compilation(self, source: str, target: CapabilityClass) -> Compilation:
+        """Return how `source` is compiled for `target`."""
+        seen, todo = {source}, [source]
+        while todo:
+            new = self._includes[todo.pop()] - seen
+            seen |= new
+            todo += new
+        used = [each for each in self._folders if any(p.startswith(f"{each}/") for p in seen)]
+        machine = archiver_for(target.core).cflags(target)
+        flags = (*machine, *self._flags, *(f"-Isrc/{folder}" for folder in used))
+        files = {f"src/{path}": self._files[path] for path in sorted(seen)}
+        return Compilation(target.core, f"src/{source}", flags, files)
+
+    def objects(
+        self, sources: Sequence[str], target: CapabilityClass, cache: Path | None
+    ) -> list[bytes]:
+        """Return the objects of `sources`: prebuilt, from `cache`, or compiled in the sandbox."""
+        with ThreadPoolExecutor(max_workers=_JOBS) as pool:
+            return list(pool.map(lambda s: _object(self.compilation(s, target), cache), sources))
+
+
+def _object(wanted: Compilation, cache: Path | None) -> bytes:
+    key = wanted.key
+    if found := object_cache.kept(object_cache.PREBUILT, key) or object_cache.kept(cache, key):
+        return found
+    made: bytes = sandbox.call(
+        "tinymlaas.toolchain.library_job:make_object",
+        wanted.core,
+        wanted.source,
+        wanted.flags,
+        wanted.files,
+        returns=bytes,
+        step=Step.COMPILE,
+        what=f"compiling {wanted.source.removeprefix('src/')}",
+    )
+    object_cache.keep(cache, key, made)
+    return made

@@ -1,0 +1,152 @@
+"""Makes a static library inside the sandbox, in the job's folder."""
+
+from __future__ import annotations
+
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from pathlib import Path, PurePosixPath
+
+from tinymlaas.contract.device import Core
+from tinymlaas.contract.errors import CompilerCrashed, ToolchainError
+from tinymlaas.sandbox import job_files
+from tinymlaas.sandbox.job_files import Files
+from tinymlaas.system import tools
+from tinymlaas.toolchain import cflags, elf_image, float_abi
+from tinymlaas.toolchain.cross_compilers import Toolchain, archiver_for, without_plugins
+
+_JOBS = 2
+_TIMEOUT = 600.0
+
+
+@dataclass(frozen=True)
+class Recipe:
+    """How to make a library: `units` are those of the `files` to compile with `flags`.
+
+    `objects` were compiled before. `given` came from the compiler, so their machine is checked.
+    `two_abis` means that firmware for the core may pass floats in two ways.
+    """
+
+    name: str
+    core: Core
+    files: Files
+    units: tuple[str, ...]
+    flags: tuple[str, ...]
+    objects: Files
+    given: Files
+    two_abis: bool
+
+
+@dataclass(frozen=True)
+class Made:
+    """``lib<name>.a``; a `neutral` one works with firmware of every float ABI of the core."""
+
+    library: bytes
+    neutral: bool
+    other: bytes = b""  # the library for the other float ABI, if it needed no compiling
+
+
+def make_library(recipe: Recipe) -> Made:
+    """Make the library.
+
+    All paths given to tools are relative, and the archive has no times or owners, so the same input
+    always gives the same bytes.
+
+    Raises:
+        CompilerCrashed: a source does not compile, or an object is for another machine.
+        ToolchainError: the toolchain failed.
+    """
+    here = Path()
+    toolchain = archiver_for(recipe.core)
+    given = {f"given_{path.replace('/', '_')}.o": path for path in recipe.given}
+    job_files.write(here, recipe.files)
+    job_files.write(here / "obj", recipe.objects | {o: recipe.given[p] for o, p in given.items()})
+    for made, path in given.items():
+        _check_machine(here / "obj" / made, path, toolchain)
+
+    def compile_one(unit: str) -> None:
+        compile_source(toolchain, recipe.flags, f"src/{unit}", f"obj/{object_of(unit)}", here)
+
+    (here / "obj").mkdir(exist_ok=True)
+    with ThreadPoolExecutor(max_workers=_JOBS) as pool:
+        list(pool.map(compile_one, recipe.units))
+    library = here / f"lib{recipe.name}.a"
+    _archive(toolchain, library, here)
+    if not recipe.two_abis:
+        return Made(library.read_bytes(), neutral=True)
+    if given:  # objects that were not compiled here have other attributes
+        return Made(library.read_bytes(), neutral=False)
+    if calls := float_abi.float_calls(library, recipe.name, toolchain, here):
+        other = float_abi.for_softfp(library, recipe.name, calls, toolchain, recipe.flags)
+        return Made(library.read_bytes(), neutral=False, other=other)
+    float_abi.mark_neutral(library, toolchain, recipe.flags, here)
+    return Made(library.read_bytes(), neutral=True)
+
+
+def make_object(core: Core, source: str, flags: tuple[str, ...], given: Files) -> bytes:
+    """Return the object of one `source` among the `given` files."""
+    here, made = Path(), "made.o"
+    job_files.write(here, given)
+    compile_source(archiver_for(core), flags, source, made, here)
+    return (here / made).read_bytes()
+
+
+def object_of(source: str) -> str:
+    """Return the name of the object of `source`."""
+    return f"{source.replace('/', '_')}.o"
+
+
+def compile_source(
+    toolchain: Toolchain,
+    flags: tuple[str, ...],
+    source: str,
+    made: str,
+    cwd: Path,
+    *,
+    language: tuple[str, ...] | None = None,
+) -> None:
+    """Compile `source` to the object `made`, both relative to `cwd`.
+
+    `language` replaces the flags of the source's language.
+
+    Raises:
+        CompilerCrashed: gcc does not accept the source; the reason is its first error.
+        ToolchainError: gcc is not installed, or ran out of time.
+    """
+    suffix = PurePosixPath(source).suffix
+    gcc = toolchain.tool(
+        "g++" if toolchain.compiler == "gcc" and suffix not in (".c", ".S") else toolchain.compiler
+    )
+    spoken = cflags.LANGUAGE[suffix] if language is None else language
+    command = [gcc, *flags, *spoken, "-c", source, "-o", made]
+    command += [f"-isystem{toolchain.headers}"] if toolchain.headers else []
+    done = tools.run(command, cwd, _TIMEOUT)
+    if done.returncode != 0:
+        raise CompilerCrashed(f"{Path(gcc).name} rejects {source}: {first_error(done.stderr)}")
+
+
+def first_error(stderr: str) -> str:
+    """Return the first error in a tool's messages, without the tool's path."""
+    lines = [line for line in stderr.splitlines() if line.strip() and "collect2:" not in line]
+    telling = [line for line in lines if "error:" in line or "overflowed" in line] or lines[-1:]
+    return telling[0].rpartition("ld: ")[2] if telling else "no message"
+
+
+def _check_machine(made: Path, path: str, toolchain: Toolchain) -> None:
+    try:
+        machine = elf_image.machine_of_object(made)
+    except elf_image.DamagedObject as error:
+        raise CompilerCrashed(f"object {path}: {error}") from None
+    if machine not in toolchain.elf_machine:
+        raise CompilerCrashed(
+            f"object {path} is for {machine or 'no machine'}, not ELF for "
+            f"{toolchain.elf_machine[0]}"
+        )
+
+
+def _archive(toolchain: Toolchain, library: Path, here: Path) -> None:
+    ar = toolchain.tool("ar")
+    objects = sorted(f"obj/{path.name}" for path in (here / "obj").iterdir())
+    command = [ar, "rcsD", *without_plugins(here / "obj"), library.name, *objects]
+    done = tools.run(command, here, _TIMEOUT)
+    if done.returncode != 0:
+        raise ToolchainError(f"{Path(ar).name} failed: {first_error(done.stderr)}")

@@ -1,0 +1,63 @@
+"""Keeps objects between builds, each under the digest of everything that its compilation could see.
+
+Only the process outside the sandbox reads and writes the cache. A manipulated job can return a
+wrong object, but only for exactly the same input, since the key includes all of it.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import sys
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+from tinymlaas.contract.errors import ToolchainError
+from tinymlaas.system import files, tool_paths
+
+PREBUILT = Path(sys.prefix, "share", "tinymlaas", "objects")
+"""Objects that are part of the installation, as in an image. Jobs never add to them."""
+
+
+def key_of(words: Sequence[str], contents: Mapping[str, bytes]) -> str:
+    """Return the key for files by path, processed with `words` (toolchain, flags, names)."""
+    digest = hashlib.sha256("\0".join(words).encode())
+    digest.update(tool_paths.own_compilers().encode())  # one may have the system's version line
+    for path in sorted(contents):
+        digest.update(f"\0{path}\0".encode() + hashlib.sha256(contents[path]).digest())
+    return digest.hexdigest()
+
+
+def kept(cache: Path | None, key: str) -> bytes | None:
+    """Return the object stored under `key`; None if there is none."""
+    if cache is None:
+        return None
+    try:
+        return files.read(_path(cache, key))
+    except OSError:
+        return None
+
+
+def keep(cache: Path | None, key: str, made: bytes) -> None:
+    """Store an object under `key`.
+
+    Raises:
+        ToolchainError: it cannot be written.
+    """
+    if cache is None:
+        return
+    try:
+        cache.mkdir(parents=True, exist_ok=True)
+        files.replace(_path(cache, key), made, cache)
+    except OSError as error:
+        reason = error.strerror or error
+        raise ToolchainError(f"cannot keep objects in {cache}: {reason}") from None
+
+
+def install(key: str, made: bytes) -> None:
+    """Add an object to the prebuilt ones, for every user; see `keep`."""
+    keep(PREBUILT, key, made)
+    _path(PREBUILT, key).chmod(0o644)
+
+
+def _path(cache: Path, key: str) -> Path:
+    return cache / f"{key}.o"

@@ -1,0 +1,174 @@
+"""Builds a static library with the fixed C interface from a compiler's output."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path, PurePosixPath
+
+from tinymlaas import sandbox
+from tinymlaas.contract.compiler import Compiled
+from tinymlaas.contract.device import CapabilityClass
+from tinymlaas.contract.errors import CompilerCrashed, ToolchainError
+from tinymlaas.sandbox import Step
+from tinymlaas.sandbox.job_files import Files
+from tinymlaas.toolchain import c_interface, cflags, float_abi
+from tinymlaas.toolchain.cross_compilers import archiver_for, cannot_link
+from tinymlaas.toolchain.kernel_objects import KernelLibrary
+from tinymlaas.toolchain.library_job import Made, Recipe, object_of
+
+_HEADERS = {".h", ".hh", ".hpp", ".inc", ".def"}
+_INCLUDED = re.compile(rb'^\s*#\s*include\s*"([^"\n]+)"', re.MULTILINE)
+
+
+@dataclass(frozen=True)
+class Library:
+    """A built module: ``lib<name>.a``, its header, and all files below ``src/`` by path.
+
+    `cflags` are the flags of its sources, `toolchain` is the compiler's version line. A `neutral`
+    library works with firmware of every float ABI of the core.
+    """
+
+    library: bytes
+    header: bytes
+    sources: Files
+    cflags: tuple[str, ...]
+    toolchain: str
+    neutral: bool = True
+    other: bytes = b""  # the library for the other float ABI, if it needed no compiling
+
+
+def build_library(
+    files: Files,
+    compiled: Compiled,
+    name: str,
+    target: CapabilityClass,
+    *,
+    cache: Path | None = None,
+) -> Library:
+    """Compile the files listed in `compiled`, with the interface for `name`, into ``lib<name>.a``.
+
+    The library's bytes depend only on the sources, the flags and the toolchain. If it cannot be
+    linked (MSP430) it contains only the compiler's objects, and the interface stays a source to
+    compile elsewhere. `unlinked` sources are only copied; the library then contains only the
+    interface.
+
+    Sources in folders belong to a kernel library, not to one model. Each is compiled alone, with
+    the headers in folders, and its object is kept in `cache`. The names of all other sources get
+    the module's name in front, so that several modules can share a folder.
+
+    Raises:
+        CompilerCrashed: the output breaks the interface: missing files, forbidden flags, objects
+            for another machine, or sources that do not compile.
+        ToolchainError: the toolchain is missing or failed.
+    """
+    toolchain = archiver_for(target.core, objects=bool(compiled.objects))
+    version = toolchain.version()
+    flags = (*toolchain.cflags(target), *cflags.check_extra(compiled.cflags))
+    glue = f"{name}_module.c"
+    sources = _taken(files, compiled, glue)
+    header = c_interface.header(name, compiled).encode()
+    sources[glue] = c_interface.source(name, compiled).encode()
+    units = _units(compiled, glue, target)
+    here = (*flags, "-Iinclude", *(f"-Isrc/{folder}" for folder in compiled.include_dirs))
+    in_folders = {path: content for path, content in sources.items() if "/" in path}
+    kernels = KernelLibrary(in_folders, compiled.include_dirs, compiled.cflags)
+    shared = [unit for unit in units if "/" in unit]
+    recipe = Recipe(
+        name,
+        target.core,
+        {f"include/{name}.h": header, **_below_src(sources)},
+        tuple(unit for unit in units if "/" not in unit),
+        here,
+        dict(zip(map(object_of, shared), kernels.objects(shared, target, cache), strict=True)),
+        {path: _file(files, path) for path in compiled.objects},
+        two_abis=float_abi.other(target) is not None,
+    )
+    made: Made = sandbox.call(
+        "tinymlaas.toolchain.library_job:make_library",
+        recipe,
+        returns=Made,
+        step=Step.COMPILE,
+        what="compiling the module's sources",
+    )
+    return Library(
+        made.library,
+        header,
+        dict(sorted(_named(sources, compiled, name).items())),
+        flags,
+        version,
+        made.neutral,
+        made.other,
+    )
+
+
+def _named(sources: Files, compiled: Compiled, name: str) -> Files:
+    """Return `sources` with ``<name>_`` in front of the names of the model's own.
+
+    Files that others include keep their names.
+    """
+    included = set(_INCLUDED.findall(b"\n".join(sources.values())))
+    new = {
+        source: f"{name}_{source}"
+        for source in compiled.sources
+        if not ("/" in source or source.startswith(f"{name}_") or source.encode() in included)
+    }
+    if set(new.values()) & set(sources):
+        return sources
+    return {new.get(path, path): content for path, content in sources.items()}
+
+
+def _below_src(files: Files) -> Files:
+    return {f"src/{path}": content for path, content in files.items()}
+
+
+def _file(files: Files, path: str) -> bytes:
+    if path not in files:
+        raise CompilerCrashed(f"compiled.json lists {path}, which does not exist")
+    return files[path]
+
+
+def _taken(files: Files, compiled: Compiled, glue: str) -> Files:
+    """Return sources, extras, and the headers beside sources or in include folders."""
+    taken = {path: files[path] for path in _headers(files, compiled)}
+    for source in compiled.sources:
+        if source == glue:
+            raise CompilerCrashed(f"compiled.json lists {source}, a name the ABI needs")
+        if PurePosixPath(source).suffix not in cflags.LANGUAGE:
+            raise CompilerCrashed(f"compiled.json lists {source}, which is not C, C++ or assembly")
+        taken[source] = _file(files, source)
+    for extra in compiled.extras:
+        if extra in taken or extra == glue:
+            raise CompilerCrashed(f"compiled.json lists {extra} twice")
+        taken[extra] = _file(files, extra)
+    return taken
+
+
+def _headers(files: Files, compiled: Compiled) -> Iterator[str]:
+    for folder in compiled.include_dirs:
+        if not any(path.startswith(f"{folder}/") for path in files):
+            raise CompilerCrashed(f"compiled.json lists {folder}, which does not exist")
+    beside = {PurePosixPath(source).parent for source in compiled.sources}
+    included = {PurePosixPath(folder) for folder in compiled.include_dirs}
+    for path in files:
+        parents = PurePosixPath(path).parents
+        if _is_header(path) and (parents[0] in beside or not included.isdisjoint(parents)):
+            yield path
+
+
+def _is_header(path: str) -> bool:
+    return PurePosixPath(path).suffix in _HEADERS
+
+
+def _units(compiled: Compiled, glue: str, target: CapabilityClass) -> list[str]:
+    """Return the sources to compile here."""
+    reason = cannot_link(target.core, objects=bool(compiled.objects))
+    if reason is not None:
+        if compiled.sources:
+            raise ToolchainError(f"the compiler wrote sources, but {reason}")
+        return []
+    units = [glue] if compiled.unlinked else [glue, *compiled.sources]
+    if len(set(map(object_of, units))) != len(units):
+        raise CompilerCrashed("compiled.json lists sources whose object names clash")
+    return units

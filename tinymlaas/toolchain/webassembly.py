@@ -1,0 +1,105 @@
+"""Links a module as a WebAssembly file that imports nothing, and writes its loaders."""
+
+from __future__ import annotations
+
+import json
+import re
+from pathlib import Path
+
+from tinymlaas import sandbox
+from tinymlaas.contract.compiler import ArenaTensor
+from tinymlaas.contract.errors import CompilerCrashed, ToolchainError
+from tinymlaas.contract.manifest import ModuleManifest
+from tinymlaas.sandbox import Step
+from tinymlaas.system import tools
+from tinymlaas.toolchain.c_interface import has_reset
+from tinymlaas.toolchain.cross_compilers import toolchain_for
+from tinymlaas.toolchain.elf_image import ModuleShare, Section
+from tinymlaas.toolchain.firmware import ARENA_SYMBOL, Linkable, ModuleFiles, lay_out
+from tinymlaas.toolchain.footprint import Linked
+from tinymlaas.toolchain.library_job import first_error
+
+_LOADERS = Path(__file__).parent / "loaders"
+_STACK_BYTES = 256 << 10
+_TIMEOUT = 300.0
+# wasm-ld's map has address, offset, size, and the name of a section or a symbol.
+_MAP_LINE = re.compile(r"^ *\S+ +\S+ +([0-9a-f]+) +(\S+)$", re.MULTILINE)
+
+
+def link(module: Linkable, folder: Path) -> Path:
+    """Link the module that was laid out in `folder`; return ``<name>.wasm``.
+
+    Raises:
+        CompilerCrashed: the module needs symbols that the C library does not have.
+        ToolchainError: the linker failed in another way.
+    """
+    toolchain, name = toolchain_for(module.target.core), module.name
+    exported = [f"{name}_{each}" for each in ("init", "input", "invoke", "output")]
+    exported += [f"{name}_reset"] * has_reset(name, module.header)
+    exported += [ARENA_SYMBOL, "tinymlaas_module", "__global_base"]
+    command = [
+        *(toolchain.tool("clang"), *toolchain.specs, "-nostdlib", "-o", f"{name}.wasm"),
+        "-Wl,--no-entry,--strip-all,--threads=1,-Map=wasm.map",
+        f"-Wl,--stack-first,-z,stack-size={_STACK_BYTES}",  # so an overflow traps
+        *(f"-Wl,--export={symbol}" for symbol in exported),
+        # GNU ar writes no index of WebAssembly's symbols.
+        *("module_table.o", f"-Wl,--whole-archive,lib/lib{name}.a,--no-whole-archive", "-lc"),
+    ]
+    done = tools.run(command, folder, _TIMEOUT)
+    if missing := sorted(set(re.findall(r"undefined symbol: (\w+)", done.stderr))):
+        raise CompilerCrashed(f"the module needs {', '.join(missing[:5])}, which wasi-libc lacks")
+    if done.returncode != 0:
+        raise ToolchainError(f"wasm-ld cannot link the module: {first_error(done.stderr)}")
+    return folder / f"{name}.wasm"
+
+
+def linked(module: Linkable) -> bytes:
+    """Return the WebAssembly file; runs in the sandbox."""
+    lay_out(module, Path())
+    return link(module, Path()).read_bytes()
+
+
+def sizes(module: Linkable) -> Linked:
+    """Return the sizes of the module, whose flash is the whole file; runs in the sandbox."""
+    total = len(linked(module))
+    found = {name: int(size, 16) for size, name in _MAP_LINE.findall(Path("wasm.map").read_text())}
+    constants, data, zeros = (found.get(name, 0) for name in (".rodata", ".data", ".bss"))
+    code = total - constants - data
+    sections = (
+        Section(".text", 0, 0, code, writable=False, stored=True, executable=True),
+        Section(".rodata", 0, 0, constants, writable=False, stored=True, executable=False),
+        Section(".data", 0, 0, data, writable=True, stored=True, executable=False),
+        Section(".bss", 0, 0, zeros, writable=True, stored=False, executable=False),
+    )
+    return Linked(sections, found[ARENA_SYMBOL], ModuleShare(code, constants))
+
+
+def members(module: ModuleFiles, manifest: ModuleManifest) -> dict[str, bytes]:
+    """Return the WebAssembly file and its loaders, by their paths in the archive."""
+    name = manifest.name
+    binary: bytes = sandbox.call(
+        "tinymlaas.toolchain.webassembly:linked",
+        Linkable(name, manifest.target, module.library, module.header, {}),
+        returns=bytes,
+        step=Step.LINK,
+        what="linking the WebAssembly file",
+    )
+    values = {
+        "NAME": name,
+        "INPUTS": json.dumps([*map(_described, manifest.inputs)]),
+        "OUTPUTS": json.dumps([*map(_described, manifest.outputs)]),
+    }
+    found = {f"lib/{name}.wasm": binary}
+    for language in ("mjs", "py"):
+        text = (_LOADERS / f"loader.{language}.in").read_text()
+        found[f"lib/{name}.{language}"] = re.sub(r"@(\w+)@", lambda m: values[m[1]], text).encode()
+    return found
+
+
+def _described(tensor: ArenaTensor) -> dict[str, object]:
+    """Return only strings, numbers and lists, whose JSON is also Python."""
+    spec = tensor.spec
+    found: dict[str, object] = {"name": spec.name, "dtype": spec.dtype.value, "shape": spec.shape}
+    if spec.quantization is not None:
+        found |= {"scale": spec.quantization.scale, "zero_point": spec.quantization.zero_point}
+    return found

@@ -1,0 +1,95 @@
+"""Chooses the AVR chip that simavr simulates: the board's own, or a larger one that runs the same
+code.
+"""
+
+from __future__ import annotations
+
+import functools
+import re
+from dataclasses import dataclass
+from pathlib import Path
+
+from tinymlaas import sandbox
+from tinymlaas.contract.device import Core
+from tinymlaas.sandbox import Step
+from tinymlaas.system import tools
+from tinymlaas.toolchain.cross_compilers import toolchain_for
+
+SIMAVR = "simavr"
+_HARNESS_DIR = Path(__file__).parent / "harness"
+_PROBE_TIMEOUT = 30.0
+# Each of gcc's architectures includes those before it, but avr6 has longer return addresses.
+_SISTERS = {
+    **dict.fromkeys(("2", "25", "3", "31", "35", "4", "5", "51"), "atmega1280"),
+    "6": "atmega2560",
+}
+_FACTS = re.compile(r"^\s*facts (\d+) (\d+) (\d+) (\d+) ([01])$", re.MULTILINE)
+
+
+@dataclass(frozen=True)
+class Chip:
+    """One chip: its name for gcc and simavr, gcc's architecture, bytes of flash and RAM, and
+    whether it has the register that the harness prints to.
+    """
+
+    cpu: str
+    architecture: str
+    flash: int
+    ram: int
+    prints: bool
+
+    @property
+    def name(self) -> str:
+        """The name of the simulated machine."""
+        return f"{SIMAVR}-{self.cpu}"
+
+
+def simulator() -> str:
+    """Return the path of simavr.
+
+    Raises:
+        ToolchainError: it is not installed.
+    """
+    return tools.require(SIMAVR, SIMAVR)
+
+
+@functools.cache
+def chips_for(cpu: str) -> tuple[Chip, ...]:
+    """Return the chips that run code for `cpu`, starting with `cpu` itself if simavr has it.
+
+    Raises:
+        ToolchainError: simavr or avr-gcc is not installed.
+    """
+    found: tuple[Chip, ...] = sandbox.call(
+        "tinymlaas.verify.avr_chips:find",
+        cpu,
+        returns=tuple[Chip, ...],
+        step=Step.LINK,
+        what=f"looking for a simulated {cpu}",
+    )
+    return found
+
+
+def find(cpu: str) -> tuple[Chip, ...]:
+    """Find the chips for `chips_for`; runs in the sandbox, as it calls gcc."""
+    own = _chip(cpu)
+    if own is None:
+        return ()
+    listed = tools.run([simulator(), "--list-cores"], Path(), _PROBE_TIMEOUT).stdout.split()
+    names = dict.fromkeys((cpu, _SISTERS.get(own.architecture, "")))
+    found = (_chip(name) for name in names if name in listed)
+    return tuple(chip for chip in found if chip is not None and chip.prints)
+
+
+def _chip(cpu: str) -> Chip | None:
+    """Return the facts about `cpu` in avr-libc's header; None if gcc does not know it."""
+    gcc = toolchain_for(Core.AVR).tool("gcc")
+    command = [gcc, f"-mmcu={cpu}", "-S", "-o", "-", "avr_facts.c"]
+    result = tools.run(command, _HARNESS_DIR, _PROBE_TIMEOUT)
+    facts = _FACTS.search(result.stdout)
+    if facts is None:
+        return None
+    architecture = facts.group(1)
+    flash_end, ram_start, ram_end = (int(number) for number in facts.groups()[1:4])
+    prints = facts.group(5) == "1"
+    return Chip(cpu, architecture, flash_end + 1, ram_end + 1 - ram_start, prints)

@@ -1,0 +1,122 @@
+"""Runs a module on a Linux board with the user's own ssh: copies, runs, measures, cleans up."""
+
+from __future__ import annotations
+
+import io
+import math
+import re
+import shlex
+import shutil
+import subprocess
+import tarfile
+from collections.abc import Mapping
+
+from tinymlaas import sandbox
+from tinymlaas.contract.errors import Failure, UsageError
+from tinymlaas.contract.manifest import Level
+from tinymlaas.sandbox import Step
+from tinymlaas.system import tools
+from tinymlaas.verify import harness_streams, host
+from tinymlaas.verify.run_job import INPUTS, OUTPUTS, Job, RunResult
+
+_DESTINATION = re.compile(r"(ssh://)?(\w[\w.@-]*@)?[\w:\[][\w.:%\[\]-]*", re.ASCII)
+_WITH_PORT = re.compile(r"([^:]+|.*\]):\d+")
+_MICROSECONDS = 500_000  # long enough for a governor to raise the clock
+_SSH_FAILED, _NOT_EXECUTABLE, _ILLEGAL_INSTRUCTION = 255, 126, 128 + 4
+_BEGIN = "tinymlaas-outputs"  # a login script may print something before
+# One line for any POSIX shell. The home folder comes first, as /tmp is often mounted noexec.
+_SCRIPT = (
+    'd=$(mktemp -d "$HOME/.tinymlaas.XXXXXX" 2>/dev/null || mktemp -d) || exit; '
+    """trap 'cd /; rm -rf "$d"' EXIT; trap 'exit 1' HUP INT TERM PIPE; """
+    f'cd "$d" && tar xmf - && echo {_BEGIN} && uname -m && ./harness && cat {OUTPUTS}'
+)
+
+
+def destination(text: str) -> str:
+    """Return `text` as ssh takes it.
+
+    Raises:
+        UsageError: it names no host.
+    """
+    if not _DESTINATION.fullmatch(text):
+        raise UsageError(
+            f"--ssh {text[:80]!a}: write [USER@]HOST[:PORT], or a Host of ssh's config"
+        )
+    return f"ssh://{text.removeprefix('ssh://')}" if _WITH_PORT.fullmatch(text) else text
+
+
+def run_over_ssh(job: Job, place: str, patience: float) -> RunResult:
+    """Run and time the samples of `job` at `place`, in one connection.
+
+    Raises:
+        UsageError: `place` names no host, or has another processor.
+        Failure: it is silent for `patience` seconds, refuses the login, or the module fails.
+    """
+    seconds = max(math.ceil(patience), 1)
+    options = (f"ConnectTimeout={seconds}", f"ServerAliveInterval={seconds}")
+    ssh = shutil.which("ssh") or tools.require("ssh", "openssh-client")  # the user's own: no job
+    command = [ssh, "-T", *(f"-o{each}" for each in options)]
+    command += ["--", destination(place), f"sh -c {shlex.quote(_SCRIPT)}"]
+    program: bytes = sandbox.call(
+        "tinymlaas.verify.host:static_program",
+        job,
+        returns=bytes,
+        step=Step.LINK,
+        what="linking the harness",
+    )
+    files = {
+        "harness": program,
+        INPUTS: harness_streams.encode(job.samples, job.inputs, job.outputs),
+        host.STOPWATCH: b"%d" % (_MICROSECONDS // len(job.samples)),
+    }
+    try:  # not by `tools.run`: ssh needs the user's agent, and the terminal to ask for a password
+        done = subprocess.run(
+            command, input=_tar(files), capture_output=True, timeout=job.timeout, check=False
+        )
+    except subprocess.TimeoutExpired:
+        raise Failure(f"the module did not end on {place} within {job.timeout:g} s") from None
+    return _result(done, job, place)
+
+
+def _tar(files: Mapping[str, bytes]) -> bytes:
+    packed = io.BytesIO()
+    with tarfile.open(fileobj=packed, mode="w", format=tarfile.USTAR_FORMAT) as archive:
+        for name, content in files.items():
+            member = tarfile.TarInfo(name)
+            member.size, member.mode = len(content), 0o700
+            archive.addfile(member, io.BytesIO(content))
+    return packed.getvalue()
+
+
+def _result(done: subprocess.CompletedProcess[bytes], job: Job, place: str) -> RunResult:
+    uname, _, stream = done.stdout.partition(f"{_BEGIN}\n".encode())[2].partition(b"\n")
+    reason = _last_line(done.stderr) or f"status {done.returncode}"
+    if done.returncode == _SSH_FAILED:
+        raise Failure(f"ssh to {place} failed: {reason}")
+    if done.returncode in (_NOT_EXECUTABLE, _ILLEGAL_INSTRUCTION):
+        raise UsageError(
+            f"{place} ({_last_line(uname)}) cannot run a module for {job.target.core} ({reason}): "
+            "compile it for that board"
+        )
+    if done.returncode != 0:
+        raise Failure(f"the module for {job.target.core} failed on {place}: {reason}")
+    try:
+        answer = harness_streams.decode(stream, len(job.samples), job.outputs)
+    except harness_streams.BrokenStream as error:
+        raise Failure(f"{place} has answered with {error}, which are not the outputs") from None
+    stack = max(each.stack for each in (answer.init, *answer.samples))
+    return RunResult(
+        outputs=answer.outputs,
+        instructions=None,
+        instructions_by_sample=(),
+        stack_bytes=None if stack == harness_streams.STACK_UNKNOWN else stack,
+        machine=f"the board at {place}",
+        simulator="",
+        level=Level.MEASURED,
+        milliseconds=max(min(each.count for each in answer.samples), 1) / 1e6,
+    )
+
+
+def _last_line(text: bytes) -> str:
+    line = text.decode(errors="replace").strip().rpartition("\n")[2]
+    return "".join(filter(str.isprintable, line[:200]))

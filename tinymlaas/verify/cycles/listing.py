@@ -1,0 +1,72 @@
+"""Reads sections, symbols and instructions of a linked program with objdump, in the sandbox."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+from tinymlaas.contract.device import Core
+from tinymlaas.contract.errors import ToolchainError
+from tinymlaas.system import tools
+from tinymlaas.toolchain.cross_compilers import toolchain_for
+from tinymlaas.verify.cycles.instructions import Instruction, riscv, thumb
+
+_TIMEOUT = 120.0
+_SECTION = re.compile(r"^ +\d+ (\S+) +([0-9a-f]{8})  ([0-9a-f]{8})", re.MULTILINE)
+_SYMBOL = re.compile(r"^([0-9a-f]{8}) (.).{5}([FO]) \S+\t([0-9a-f]{8}) (?:\S+ )?(\S+)$", re.M)
+_LINE = re.compile(r"^ *([0-9a-f]+):\t([0-9a-f ]+)\t(\S*)\t?([^\t\n<]*)", re.MULTILINE)
+
+
+class Symbol(NamedTuple):
+    """A function or an array. `name` is without the suffix of gcc's copies (``.isra.0``)."""
+
+    name: str
+    place: range
+    function: bool
+    local: bool
+
+
+class Listing:
+    """A program for a Cortex-M or RV32."""
+
+    def __init__(self, program: Path, core: Core) -> None:
+        """Disassemble `program`.
+
+        Raises:
+            ToolchainError: objdump is missing or failed.
+        """
+        command = [toolchain_for(core).tool("objdump"), "-h", "-t", "-d", "-z", program.name]
+        if core is Core.CORTEX_M55:
+            command.append("-marmv8.1-m.main")
+        done = tools.run(command, program.parent, _TIMEOUT)
+        if done.returncode != 0:
+            raise ToolchainError(f"objdump cannot read the module: {done.stderr.strip()[:200]}")
+        tables, _, code = done.stdout.partition("\nDisassembly of section")
+        self.sections = {name: _span(at, size) for name, size, at in _SECTION.findall(tables)}
+        self.symbols = tuple(_symbols(tables))
+        self._lines = {int(at, 16): tuple(rest) for at, *rest in _LINE.findall(code)}
+        self._decode = riscv if core in (Core.RV32IMAC, Core.RV32IMC) else thumb
+        self._decoded: dict[tuple[str, ...], Instruction] = {}
+
+    def function(self, name: str) -> range:
+        """Return the addresses of an external function; empty if there is none."""
+        return next((s.place for s in self.symbols if s.name == name and not s.local), range(0))
+
+    def instruction(self, address: int) -> Instruction:
+        """Return the instruction at `address`. What objdump takes for data counts as simple."""
+        line = self._lines.get(address, ("", "nop", ""))
+        if line not in self._decoded:
+            size = len(line[0].replace(" ", "")) // 2
+            self._decoded[line] = self._decode(line[1], line[2], size)
+        return self._decoded[line]
+
+
+def _symbols(tables: str) -> Iterator[Symbol]:
+    for at, scope, kind, size, name in _SYMBOL.findall(tables):
+        yield Symbol(name.partition(".")[0], _span(at, size), kind == "F", scope == "l")
+
+
+def _span(address: str, size: str) -> range:
+    return range(int(address, 16), int(address, 16) + int(size, 16))

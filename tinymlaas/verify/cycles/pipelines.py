@@ -1,0 +1,254 @@
+"""Gives the cycles of instructions in each core's pipeline, assuming memory without wait states.
+
+Arm publishes no timings of the Cortex-M7 and M33. Theirs are from measurements on silicon by Jan
+Oleksiewicz (github.com/jnk0le/random, "pipeline cycle test"), called "measured" below.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import ClassVar
+
+from tinymlaas.contract.device import Core
+from tinymlaas.verify.cycles.instructions import Instruction, Kind
+
+_MANY = (Kind.LOAD_MANY, Kind.STORE_MANY)
+_LOADS = (Kind.LOAD, Kind.LOAD_MANY)
+_MULTIPLIES = (Kind.MULTIPLY, Kind.ACCUMULATE, Kind.LONG_MULTIPLY)
+_FLOATS = (Kind.FLOAT, Kind.FLOAT_ACCUMULATE, Kind.FLOAT_DIVIDE)
+_VECTORS = (Kind.VECTOR, Kind.VECTOR_MULTIPLY, Kind.VECTOR_MEMORY)
+_JUMP = Instruction("b", Kind.BRANCH, 4)
+
+
+class Pipeline:
+    """A core's state in straight code, which begins after a jump.
+
+    `CYCLES` has the kinds that take more than one; a division counts as the middle of its range.
+    `REFILL` are the further cycles of a taken branch, `UNALIGNED` those of an unaligned access.
+    """
+
+    CYCLES: ClassVar[Mapping[Kind, int]] = {}
+    REFILL: ClassVar[int] = 1
+    UNALIGNED: ClassVar[int] = 1
+
+    def __init__(self) -> None:
+        self.last = _JUMP
+
+    def issue(self, now: Instruction) -> int:
+        """Return the cycles that the next instruction adds if it does not jump."""
+        cycles = self._cycles(now)
+        self.last = now
+        return cycles
+
+    def jumps(self, branch: Instruction, taken: int, executed: int) -> int:
+        """Return the further cycles of a `branch` that jumped `taken` of `executed` times."""
+        return taken * self.REFILL
+
+    def _cycles(self, now: Instruction) -> int:
+        return 1 + now.words if now.kind in _MANY else self.CYCLES.get(now.kind, 1)
+
+    def _needs_last(self, registers: Iterable[str]) -> bool:
+        return any(each in self.last.writes for each in registers)
+
+
+class CortexM0Plus(Pipeline):
+    """Arm DDI 0484, table 3-1, with the single-cycle multiplier."""
+
+    CYCLES: ClassVar[Mapping[Kind, int]] = {Kind.LOAD: 2, Kind.STORE: 2}
+
+    def _cycles(self, now: Instruction) -> int:
+        return super()._cycles(now) + (now.name == "bl")
+
+
+class CortexM0(CortexM0Plus):
+    """Arm DDI 0432, table 3-1: one more stage to refill."""
+
+    REFILL = 2
+
+
+class CortexM4(Pipeline):
+    """As gcc's cortex-m4.md and cortex-m4-fpu.md, and measured. Divisions are not checked."""
+
+    CYCLES: ClassVar[Mapping[Kind, int]] = {
+        Kind.DIVIDE: 7,
+        Kind.TABLE_BRANCH: 3,
+        Kind.FLOAT_ACCUMULATE: 3,
+        Kind.FLOAT_DIVIDE: 14,
+    }
+    REFILL = 2
+
+    def _cycles(self, now: Instruction) -> int:
+        last = self.last
+        if now.kind is Kind.IF_THEN:
+            return int(last.size != 2)  # folded into a 16-bit instruction
+        if now.kind in _FLOATS:
+            computed = last.kind is Kind.FLOAT and last.name != "vmov"
+            return super()._cycles(now) * now.words + (computed and self._needs_last(now.reads))
+        if not now.address:
+            return super()._cycles(now)
+        stall = not last.address and self._needs_last(now.address)  # addresses are not forwarded
+        if now.kind in _MANY:
+            return 1 + now.words + stall
+        cycles = 2 if now.kind is Kind.LOAD or len(now.address) > 1 else 1
+        if last.kind is Kind.STORE and len(last.address) == 1 and now.kind is Kind.LOAD:
+            return cycles + 1  # measured: the store still has the bus
+        return max(1, cycles - self._follows_load(now)) + stall
+
+    def _follows_load(self, now: Instruction) -> bool:
+        """Return whether the address goes out while the last load's data comes in."""
+        free = not self._needs_last(now.address) and self.last.updates not in now.address
+        return self.last.kind is Kind.LOAD and free
+
+
+class CortexM3(CortexM4):
+    """Arm DDI 0337, table 3-1: an M4 with a slower multiplier."""
+
+    CYCLES: ClassVar[Mapping[Kind, int]] = {
+        **CortexM4.CYCLES,
+        Kind.ACCUMULATE: 2,
+        Kind.LONG_MULTIPLY: 5,
+    }
+
+    def _follows_load(self, now: Instruction) -> bool:
+        return super()._follows_load(now) and not now.updates
+
+
+class CortexM33(Pipeline):
+    """Measured: a word a cycle, and results of loads, products and shifts a cycle late."""
+
+    CYCLES: ClassVar[Mapping[Kind, int]] = CortexM4.CYCLES
+
+    def _cycles(self, now: Instruction) -> int:
+        last = self.last
+        if now.kind is Kind.IF_THEN:
+            return int(last.size != 2)
+        slow = last.kind in _LOADS or last.kind in _MULTIPLIES or bool(last.shifted)
+        needed = (*now.reads, *now.shifted, *now.address)
+        stall = slow and any(each in needed for each in last.writes[-1:])
+        return self.CYCLES.get(now.kind, now.words) + stall
+
+
+class CortexM55(CortexM33):
+    """As LLVM's ARMScheduleM55.td: a vector takes two cycles, of which the second
+    overlaps with an instruction for another unit. The bus has 64 bits; a loop's end is free.
+    """
+
+    CYCLES: ClassVar[Mapping[Kind, int]] = {Kind.DIVIDE: 7, Kind.FLOAT_DIVIDE: 16}
+    REFILL = 2
+
+    def jumps(self, branch: Instruction, taken: int, executed: int) -> int:
+        """See `Pipeline.jumps`. A low-overhead loop pays for its first turn only."""
+        turns = executed - taken if branch.kind is Kind.LOOP_END else taken
+        return turns * self.REFILL
+
+    def _cycles(self, now: Instruction) -> int:
+        if now.kind is Kind.LOOP_END:
+            return 0
+        if now.kind in _VECTORS:
+            return now.words + (now.kind is self.last.kind)
+        busy = bool(now.address) and self.last.kind is Kind.VECTOR_MEMORY
+        return busy + ((now.words + 1) // 2 if now.kind in _MANY else super()._cycles(now))
+
+
+class CortexM7(Pipeline):
+    """Measured: two instructions a cycle, in order, if operands and units allow."""
+
+    CYCLES: ClassVar[Mapping[Kind, int]] = {Kind.DIVIDE: 7, Kind.FLOAT_DIVIDE: 16}
+    UNALIGNED = 3
+    _MISPREDICTED = 7
+    _LATENCY: ClassVar[Mapping[Kind, int]] = {
+        **dict.fromkeys(_MULTIPLIES, 2),
+        Kind.FLOAT: 3,
+        Kind.FLOAT_ACCUMULATE: 5,
+    }
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._cycle = 0
+        self._slot_free = False
+        self._results: dict[str, tuple[int, Instruction]] = {}
+
+    def jumps(self, branch: Instruction, taken: int, executed: int) -> int:
+        """See `Pipeline.jumps`. The usual direction is predicted; a loaded target is not."""
+        missed = min(taken, executed - taken) if branch.kind is Kind.BRANCH else taken
+        return missed * self._MISPREDICTED
+
+    def _cycles(self, now: Instruction) -> int:
+        before = self._cycle
+        start = max(before + (not (self._slot_free and self._pairs(now))), self._ready(now))
+        length = (now.words + 1) // 2 if now.kind in _MANY else self.CYCLES.get(now.kind, 1)
+        self._cycle = start + length - 1
+        self._slot_free = start > before and length == 1 and now.kind not in _MANY
+        for place, register in enumerate(now.writes):
+            self._results[register] = start + place // 2 if now.kind in _MANY else self._cycle, now
+        return self._cycle - before
+
+    def _pairs(self, now: Instruction) -> bool:
+        last = self.last
+        kinds = {last.kind, now.kind}
+        return not (
+            now.kind in (*_MANY, Kind.BITS)
+            or kinds <= {*_MULTIPLIES, Kind.STORE}
+            or kinds <= {*_FLOATS}
+            or (Kind.FLOAT_ACCUMULATE in kinds and last.name[0] == now.name[0])
+            or (last.shifted and now.shifted)
+            or last.updates in now.address
+        )
+
+    def _ready(self, now: Instruction) -> int:
+        """Return the first cycle in which all operands are there."""
+        cycle = 0
+        for register in (*now.reads, *now.late, *now.shifted, *now.address):
+            if register not in self._results:
+                continue
+            made, maker = self._results[register]
+            latency = self._LATENCY.get(maker.kind, 1)
+            if maker.kind in _LOADS:
+                latency += now.kind in _MULTIPLIES or maker.name[3:4] in ("b", "h", "s")
+            if register in now.shifted or register in now.address:
+                latency += maker.kind is not Kind.ALU or bool(maker.shifted)
+            elif register not in now.reads:
+                latency -= 2 if maker.kind is Kind.FLOAT_ACCUMULATE else 1
+            cycle = max(cycle, made + latency)
+        return cycle
+
+
+class Rv32(Pipeline):
+    """Four stages in order, as in the ESP32-C3. Its manual has no timings: these are assumed."""
+
+    CYCLES: ClassVar[Mapping[Kind, int]] = {Kind.LONG_MULTIPLY: 2, Kind.DIVIDE: 18}
+    REFILL = 2
+
+    def _cycles(self, now: Instruction) -> int:
+        return super()._cycles(now) + (self.last.kind is Kind.LOAD and self._needs_last(now.reads))
+
+
+PIPELINES: Mapping[Core, type[Pipeline]] = {
+    Core.CORTEX_M0: CortexM0,
+    Core.CORTEX_M0PLUS: CortexM0Plus,
+    Core.CORTEX_M3: CortexM3,
+    Core.CORTEX_M4: CortexM4,
+    Core.CORTEX_M7: CortexM7,
+    Core.CORTEX_M33: CortexM33,
+    Core.CORTEX_M55: CortexM55,
+    Core.RV32IMAC: Rv32,
+    Core.RV32IMC: Rv32,
+}
+
+
+def price(core: Core, code: Iterable[tuple[Instruction, int, int]], unaligned: int = 0) -> int:
+    """Return the cycles of `code`: instructions in the order of their addresses, each with how
+    often it was executed and how often it jumped.
+
+    Each is priced once, for the way on which it is mostly reached.
+    """
+    kind = PIPELINES[core]
+    pipeline, cycles, fell_through = kind(), unaligned * kind.UNALIGNED, 0
+    for instruction, executed, jumped in code:
+        if 2 * fell_through < executed:
+            pipeline = kind()
+        cycles += executed * pipeline.issue(instruction)
+        if jumped:
+            cycles += pipeline.jumps(instruction, jumped, executed)
+        fell_through = executed - jumped
+    return cycles

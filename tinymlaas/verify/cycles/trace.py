@@ -1,0 +1,118 @@
+"""Sets up the trace of an inference and converts it to cycles, in the sandbox.
+
+``trace_plugin.c`` describes the two files.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from tinymlaas.contract.compiler import CompiledLayer
+from tinymlaas.contract.device import Core
+from tinymlaas.contract.timing import (
+    CACHE_BYTES,
+    LINE_BYTES,
+    FlashReads,
+    LayerWork,
+    ModuleWork,
+    Work,
+)
+from tinymlaas.verify.cycles.listing import Listing
+from tinymlaas.verify.cycles.pipelines import price
+
+_CALLER = "measure"  # in harness/measure.c
+_END = "end\n"
+
+
+@dataclass(frozen=True)
+class Tracing:
+    """A request to trace: the compiled `plugin`, and the module's `layers`."""
+
+    plugin: bytes
+    layers: tuple[CompiledLayer, ...] = ()
+
+
+class Trace:
+    """The trace of the first call of `function` in `program`."""
+
+    def __init__(self, tracing: Tracing, program: Path, core: Core, function: str) -> None:
+        self._tracing, self._folder, self._core = tracing, program.parent, core
+        self._listing = Listing(program, core)
+        self._entry = self._listing.function(function).start
+        names = {layer.function for layer in tracing.layers}
+        symbols = self._listing.symbols
+        self._layers = {s.place.start: s.name for s in symbols if s.function and s.name in names}
+
+    def prepare(self) -> tuple[str, ...]:
+        """Write the plugin and its input beside the program; return QEMU's arguments."""
+        sections = self._listing.sections
+        code = _whole_lines(range(sections[".text"].start, sections[".rodata"].stop))
+        spans = (
+            self._listing.function(_CALLER),
+            code,
+            _whole_lines(sections.get(".weights", range(0))),
+        )
+        numbers = (self._entry, *(n for s in spans for n in (s.start, s.stop)), *self._layers)
+        (self._folder / "trace.in").write_text(" ".join(f"{number:x}" for number in numbers))
+        (self._folder / "trace.so").write_bytes(self._tracing.plugin)
+        return "-plugin", "./trace.so"
+
+    def work(self) -> ModuleWork | None:
+        """Return the priced trace; None if the function was not traced to its end."""
+        path = self._folder / "trace.out"
+        text = path.read_text() if path.exists() else ""
+        if not text.endswith(_END):
+            return None
+        parts: dict[str, list[list[int]]] = {}
+        for part in text.removesuffix(_END).split("layer ")[1:]:
+            head, *lines = ([int(n, 16) for n in line.split()] for line in part.splitlines())
+            address, unaligned, *reads = head
+            counts = [*self._priced(lines, unaligned), *reads]
+            parts.setdefault(self._layers.get(address, ""), []).append(counts)
+        sizes = self._sizes()
+        layers = (
+            LayerWork(
+                **layer.model_dump(exclude={"function"}),
+                flash_bytes=sizes[layer.function],
+                work=_sum(parts[layer.function]),
+            )
+            for layer in self._tracing.layers
+            if layer.function in parts
+        )
+        total = _sum(counts for each in parts.values() for counts in each)
+        return ModuleWork(total=total, layers=tuple(layers))
+
+    def _priced(self, lines: Iterable[Sequence[int]], unaligned: int) -> tuple[int, int]:
+        """Return cycles and instructions. QEMU's blocks overlap, so an address may repeat."""
+        executed, jumped = Counter[int](), Counter[int]()
+        for address, times, jumps in lines:
+            executed[address] += times
+            jumped[address] += jumps
+        code = ((self._listing.instruction(a), executed[a], jumped[a]) for a in sorted(executed))
+        return price(self._core, code, unaligned), executed.total()
+
+    def _sizes(self) -> Counter[str]:
+        """Return the bytes of each layer's function and of all that is named after it."""
+        sizes, functions = Counter[str](), set(self._layers.values())
+        for symbol in self._listing.symbols:
+            owner = symbol.name
+            while owner and owner not in functions:
+                owner = owner.rpartition("_")[0]
+            sizes[owner] += len(symbol.place)
+        return sizes
+
+
+def _whole_lines(span: range) -> range:
+    line = max(LINE_BYTES)
+    return range(span.start - span.start % line, span.stop + -span.stop % line)
+
+
+def _sum(parts: Iterable[Sequence[int]]) -> Work:
+    cycles, instructions, *reads = map(sum, zip(*parts, strict=True))
+    sizes = len(CACHE_BYTES)
+    code, jumps, by8, by16, by32 = (tuple(reads[n * sizes : (n + 1) * sizes]) for n in range(5))
+    flash = FlashReads(code_bytes=code, jumps=jumps, lines=(by8, by16, by32))
+    return Work(cycles=cycles, instructions=instructions, flash=flash)

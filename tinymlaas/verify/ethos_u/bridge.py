@@ -1,0 +1,75 @@
+"""Answers the calls of Arm's driver in a simulated machine; see ``harness/ethos_u_driver.c``."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from functools import cache
+from importlib.util import find_spec
+from pathlib import Path
+from typing import BinaryIO
+
+from tinymlaas.contract.errors import ToolchainError, UnsupportedModel
+from tinymlaas.system import extras
+from tinymlaas.verify.ethos_u.commands import BadStream, Unknown, decode
+from tinymlaas.verify.ethos_u.interpreter import execute
+from tinymlaas.verify.run_job import RunFailed
+
+_CALLS, _ANSWERS = "npu.calls", "npu.answers"
+_FILES = ("npu.payload", "npu.weights", "npu.arena")
+
+
+@contextlib.contextmanager
+def attached(accelerator: str, folder: Path) -> Iterator[None]:
+    """Be the NPU of a simulator that runs in `folder` meanwhile.
+
+    Raises:
+        UnsupportedModel: a stream needs what the interpreter does not know.
+        RunFailed: a stream is wrong.
+        ToolchainError: Vela, which decompresses weights, is not installed.
+    """
+    if find_spec("ethosu") is None:
+        raise ToolchainError(f"running a module for an NPU needs Vela: {extras.command('ethos-u')}")
+    paths = folder / _CALLS, folder / _ANSWERS
+    for path in paths:
+        os.mkfifo(path)
+    # While these are open, opening a pipe never waits. Closing them ends the thread.
+    held = [os.open(path, os.O_RDWR) for path in paths]
+    with ThreadPoolExecutor(1) as thread:
+        ends = paths[0].open("rb", buffering=0), paths[1].open("wb", buffering=0)
+        served = thread.submit(_serve, accelerator, folder, *ends)
+        try:
+            yield
+        finally:
+            for descriptor in held:
+                os.close(descriptor)
+            _raise_for(served.exception(), accelerator)
+
+
+def _raise_for(error: BaseException | None, accelerator: str) -> None:
+    if isinstance(error, Unknown):
+        raise UnsupportedModel(
+            f"the command stream for {accelerator} cannot be verified: the interpreter does not "
+            f"know {error}"
+        )
+    if isinstance(error, BadStream):
+        raise RunFailed(f"the command stream for {accelerator} is wrong: {error}")
+    if error is not None and not isinstance(error, BrokenPipeError):  # the simulator has ended
+        raise error
+
+
+def _serve(accelerator: str, folder: Path, calls: BinaryIO, answers: BinaryIO) -> None:
+    decoded = cache(decode)
+    with calls, answers:
+        while calls.read(1):
+            failed = True
+            try:
+                payload, weights, before = ((folder / name).read_bytes() for name in _FILES)
+                arena = bytearray(before)
+                execute(decoded(payload, accelerator), (weights, arena))
+                (folder / _FILES[-1]).write_bytes(arena)
+                failed = False
+            finally:
+                answers.write(bytes([failed]))

@@ -1,0 +1,129 @@
+"""The memory that an NPU sees: regions, lookup tables, and feature maps in tiles and bricks."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+from tinymlaas.verify.ethos_u.commands import BadStream, Operation, Unknown
+
+Array = NDArray[Any]
+_TABLE_BYTES = 2048
+_BRICK = 16  # channels that lie together in the format NHCWB16
+_TILED, _CHAINED = 0, 2  # how a U85 stores a feature map
+_AXES = {0: (0, 1, 2), 1: (1, 0, 2), 2: (0, 2, 1), 3: (1, 2, 0), 6: (2, 0, 1), 7: (2, 1, 0)}
+
+
+def element(op: Operation, name: str) -> np.dtype[Any]:
+    """Return the type of the elements of the feature map `name`: IFM, IFM2 or OFM."""
+    register = f"{name}_PRECISION"
+    size = 1 << op.bits(register, 1 if name == "OFM" else 2, 2)
+    return np.dtype(f"<{'ui'[op.bits(register, 0, 1)]}{size}")
+
+
+def zero_point(op: Operation, name: str) -> int:
+    """Return the zero point of a feature map."""
+    return op.number(f"{name}_ZERO_POINT", 16, signed=element(op, name).kind == "i")
+
+
+class Memory:
+    """The driver's regions, of which those given as `bytes` are read-only, and the NPU's own."""
+
+    def __init__(self, regions: Sequence[bytes | bytearray]) -> None:
+        self._regions = [np.frombuffer(each, np.uint8) for each in regions]
+        self._tables = np.full(_TABLE_BYTES, -1, np.int16)  # -1: never loaded
+        self._chained: dict[int, Array] = {}
+        self.accumulators: Array | None = None
+
+    def span(self, region: int, start: int, length: int, *, write: bool = False) -> Array:
+        """Return a view of bytes.
+
+        Raises:
+            BadStream: they are not in the region, or it cannot be written.
+        """
+        size = len(self._regions[region]) if region < len(self._regions) else -1
+        if start < 0 or start + length > size:
+            raise BadStream(f"bytes {start} to {start + length} are not in region {region}")
+        if write and not self._regions[region].flags.writeable:
+            raise BadStream(f"it writes to region {region}, which is read-only")
+        return self._regions[region][start : start + length]
+
+    def transfer(self, op: Operation) -> None:
+        """Execute a DMA operation."""
+        if op.bits("DMA_SRC_REGION", 8) or op.bits("DMA_DST_REGION", 9):
+            raise Unknown("a DMA with strides or indices")
+        length, to = op.bits("DMA_LEN"), op.bits("DMA_DST")
+        data = self.span(op.bits("DMA_SRC_REGION", 0, 3), op.bits("DMA_SRC"), length)
+        if not op.bits("DMA_DST_REGION", 8, 1):
+            self.span(op.bits("DMA_DST_REGION", 0, 3), to, length, write=True)[:] = data
+            return
+        to -= op.npu.table_address
+        if not 0 <= to <= _TABLE_BYTES - length:
+            raise Unknown("a DMA into the NPU's RAM beside its tables")
+        self._tables[to : to + length] = data
+
+    def table(self, start: int, count: int, dtype: np.dtype[Any]) -> Array:
+        """Return `count` entries of a lookup table."""
+        found = self._tables[start : start + count * dtype.itemsize]
+        if len(found) < count * dtype.itemsize or found.min() < 0:
+            raise BadStream("it uses a table that it has not loaded")
+        return found.astype(np.uint8).view(dtype).astype(np.int64)
+
+    def read(self, op: Operation, name: str, shape: Sequence[int]) -> Array:
+        """Return the feature map IFM or IFM2 as int64, less its zero point."""
+        if _is_chained(op, name):
+            found = self._chained.get(op.bits(f"{name}_REGION"))
+            if found is None or found.shape != tuple(shape):
+                raise BadStream(f"no operation has left its {name} in the chain")
+        else:
+            view, places = self._elements(op, name, shape)
+            found = view[places].astype(np.int64)
+        return found - zero_point(op, name) if element(op, name).itemsize < 4 else found
+
+    def write(self, op: Operation, values: Array) -> None:
+        """Store the result of `op`."""
+        if _is_chained(op, "OFM"):
+            self._chained[op.bits("OFM_REGION")] = values
+            return
+        if op.npu.u85:
+            mirrored, order = op.bits("OFM_PRECISION", 9, 2), op.bits("OFM_PRECISION", 11, 3)
+            if mirrored or order not in _AXES:
+                raise Unknown("a reversed output")
+            values = values.transpose(_AXES[order])
+        view, places = self._elements(op, "OFM", values.shape)
+        view[places] = values
+
+    def _elements(self, op: Operation, name: str, shape: Sequence[int]) -> tuple[Array, Array]:
+        """Return memory as elements of a feature map, and where each of the map's is in it."""
+        dtype = element(op, name)
+        places = _addresses(op, name, shape, dtype.itemsize)
+        if dtype.itemsize > 1 and (places % dtype.itemsize).any():
+            raise BadStream(f"its {name} is not aligned")
+        low, high = int(places.min()), int(places.max()) + dtype.itemsize
+        view = self.span(op.bits(f"{name}_REGION"), low, high - low, write=name == "OFM")
+        return view.view(dtype), (places - low) // dtype.itemsize
+
+
+def _is_chained(op: Operation, name: str) -> bool:
+    storage = op.bits(f"{name}_PRECISION", 14, 2) if op.npu.u85 else _TILED
+    if storage not in (_TILED, _CHAINED):
+        raise Unknown(f"storage {storage} of an {name}")
+    return storage == _CHAINED
+
+
+def _addresses(op: Operation, name: str, shape: Sequence[int], itemsize: int) -> Array:
+    """Return the address of each element. Four tiles let a map wrap around in a rolling buffer."""
+    y, x, c = np.ix_(*map(np.arange, shape))
+    along_y, along_x, along_c = (op.number(f"{name}_STRIDE_{axis}", 32) for axis in "YXC")
+    width = op.size(f"{name}_WIDTH0")
+    right = x >= width
+    height = np.where(right, op.size(f"{name}_HEIGHT1"), op.size(f"{name}_HEIGHT0"))
+    below = y >= height
+    bases = np.array([op.bits(f"{name}_BASE{tile}") for tile in range(4)])
+    rows = bases[right + 2 * below] + (y - below * height) * along_y
+    bricks = op.bits(f"{name}_PRECISION", 6, 2)
+    channels = c // _BRICK * along_c + c % _BRICK * itemsize if bricks else c * itemsize
+    return np.asarray(rows + (x - right * width) * along_x + channels)

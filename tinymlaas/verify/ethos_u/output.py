@@ -1,0 +1,92 @@
+"""The NPU's output unit: scaling with its ways to round, zero point, limits and lookup tables."""
+
+from __future__ import annotations
+
+import numpy as np
+
+from tinymlaas.verify.ethos_u.commands import Operation, Unknown
+from tinymlaas.verify.ethos_u.memory import Array, Memory, element, zero_point
+
+_ROUNDINGS = ("double", "to zero", "natural")
+_U85_ROUNDINGS = ("double", "natural", "double up", "symmetric", "to zero", "down")
+_FIRST_TABLE = 16
+_FORCED = {2: "u1", 3: "i1", 5: "i2"}  # types that a result is limited to before its table
+_U85_TABLES = {1: "u1", 4: "i1", 5: "i1", 7: "i1", 8: "i2", 9: "i2"}  # types of their indices
+
+
+def rounding_of(op: Operation, name: str = "OFM") -> str:
+    """Return how the result is rounded, or the operand OPA or OPB."""
+    if op.npu.u85:
+        names, mode = list(_U85_ROUNDINGS), op.bits(f"{name}_SCALE", 45, 3)
+    else:
+        register = "OFM_PRECISION" if name == "OFM" else "IFM_PRECISION"
+        names, mode = list(_ROUNDINGS), op.bits(register, 14, 2)
+    if mode >= len(names):
+        raise Unknown(f"rounding {mode}")
+    return names[mode]
+
+
+def scaled(
+    values: Array, scale: Array | int, shift: Array | int, rounding: str, early: int = 0
+) -> Array:
+    """Return `values` × `scale` / 2^`shift`.
+
+    Double rounding is TFLite's: first at bit 31 − `early`, then at the last.
+    """
+    shifts = np.asarray(shift)
+    if int(np.abs(values).max()) * int(np.max(scale)) >= 1 << 62 or shifts.max() > 62:
+        values, shifts = values.astype(object), shifts.astype(object)
+    exact = values * scale
+    half, negative = (1 << shifts) >> 1, (exact < 0).astype(np.int64)
+    if rounding.startswith("double"):
+        sign = 1 if rounding == "double up" else 1 - 2 * negative
+        exact += half + (shifts > 31 - early) * sign * (1 << 30 - early)
+    elif rounding == "natural":
+        exact += half
+    elif rounding == "symmetric":
+        exact += half - negative * (shifts > 0)
+    elif rounding == "to zero":
+        exact += negative * ((1 << shifts) - 1)
+    return np.asarray(np.clip(exact >> shifts, -(1 << 62), 1 << 62), np.int64)
+
+
+def by_register(op: Operation, values: Array, name: str = "OFM", early: int = 0) -> Array:
+    """Return `values` scaled as the register ``<name>_SCALE`` says."""
+    register = f"{name}_SCALE"
+    early = op.bits(register, 38, 5) if op.npu.u85 else early
+    return scaled(values, op.bits(register), op.bits(register, 32, 6), rounding_of(op, name), early)
+
+
+def activated(op: Operation, values: Array, memory: Memory) -> Array:
+    """Return scaled `values` as they are stored."""
+    stored = element(op, "OFM")
+    index, start = _table(op)
+    limited = np.dtype(index or stored)
+    if limited.itemsize < 4:
+        values = values + zero_point(op, "OFM")
+    if not op.bits("ACTIVATION", 12, 1) if op.npu.u85 else limited.itemsize < 4:
+        signed = limited.kind == "i"
+        low, high = (op.number(f"ACTIVATION_{end}", 16, signed=signed) for end in ("MIN", "MAX"))
+        values = np.clip(values, low, high)
+    values = np.clip(values, np.iinfo(limited).min, np.iinfo(limited).max)
+    if index is None:
+        return values
+    places = values - np.iinfo(limited).min
+    if limited.itemsize == 1:
+        return np.asarray(memory.table(start, 256, stored)[places])
+    base, slope = memory.table(start, 1024, np.dtype("<i2")).reshape(-1, 2).T[:, places >> 7]
+    fine = (base << 7) + slope * (places & 127)
+    return np.asarray(fine if stored.itemsize == 4 else fine + 64 >> 7)
+
+
+def _table(op: Operation) -> tuple[str | None, int]:
+    """Return the type that indexes the operation's table, if it has one, and the table's place."""
+    function, stored = op.bits("ACTIVATION", 0, 5), element(op, "OFM")
+    forced = 0 if op.npu.u85 else op.bits("ACTIVATION", 12, 4)
+    if not function and not forced:
+        return None, 0
+    if op.npu.u85 and function in _U85_TABLES:
+        return _U85_TABLES[function], op.bits("ACTIVATION", 5, 3) * 256 * stored.itemsize
+    if not op.npu.u85 and function >= _FIRST_TABLE:
+        return _FORCED.get(forced, stored.str), (function - _FIRST_TABLE) * 256
+    raise Unknown(f"the NPU's built-in activation {function}")

@@ -1,0 +1,216 @@
+"""Reads an operation's weights, biases and scales in the order in which the NPU consumes them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from itertools import product
+
+import numpy as np
+
+from tinymlaas.system.recent_values import RecentValues
+from tinymlaas.verify.ethos_u.commands import BadStream, Npu, Operation, Unknown
+from tinymlaas.verify.ethos_u.memory import Array, Memory, element
+
+_RECORD = 10  # bytes of one channel's bias, scale and shift
+_SUBKERNEL = 8  # larger kernels are taken in pieces
+_MICROBLOCK_PIXELS = (1, 2, 4, 4, 8, 16)
+_FAST_HEADER = 32
+_NONE = -1  # in place of a tap or a weight's number: padding
+
+
+@dataclass(frozen=True)
+class _Walk:
+    """All that the order depends on. `block` and `microblock` count output channels."""
+
+    npu: Npu
+    outputs: int
+    kernel: tuple[int, int]
+    inputs: int
+    stride: tuple[int, int]
+    dilation: tuple[int, int]
+    block: int
+    microblock: int
+    depthwise: bool
+    kernel_first: bool
+    wide: bool  # inputs of 16 bits
+    sparse: bool
+    fast: bool
+
+    def pieces(self, axis: int) -> list[range]:
+        """Return the rows or columns of each subkernel."""
+        size, step = self.kernel[axis], _SUBKERNEL // self.dilation[axis]
+        return [range(first, min(first + step, size)) for first in range(0, size, step)]
+
+    def numbers(self, outputs: Array, taps: list[int], inputs: Array) -> Array:
+        """Return places in OHWI, by [group of outputs, tap, group of inputs, output, input]."""
+        o, i = outputs[:, None, None, :, None], inputs[:, None, :]
+        t = np.array(taps)[:, None, None, None]
+        number = (o * self.kernel[0] * self.kernel[1] + t) * self.inputs + i
+        return np.where((o < self.outputs) & (t != _NONE) & (i < self.inputs), number, _NONE)
+
+
+# Every sample and every stripe of a layer has the same weights.
+_DECODED = RecentValues[tuple[_Walk, tuple[bytes, ...]], Array](256 << 20)
+
+
+def weights_of(op: Operation, memory: Memory) -> Array:
+    """Return the weights as OHWI; I is 1 for a depthwise convolution."""
+    npu, depthwise = op.npu, op.kind == "DEPTHWISE"
+    if op.bits("KERNEL_STRIDE", 5, 1):
+        raise Unknown("subkernels of 4×4")
+    microblock = 4 if npu.macs == 32 else 8
+    if npu.u85:
+        microblock = npu.macs // 8 // _MICROBLOCK_PIXELS[op.bits("ACC_FORMAT", 8, 3)]
+    walk = _Walk(
+        npu,
+        op.size("OFM_DEPTH"),
+        op.kernel,
+        1 if depthwise else op.size("IFM_DEPTH"),
+        op.stride,
+        op.dilation,
+        op.size("OFM_BLK_DEPTH"),
+        microblock,
+        depthwise,
+        kernel_first=bool(op.bits("KERNEL_STRIDE", 2, 1)) and not depthwise,
+        wide=element(op, "IFM").itemsize == 2,
+        sparse=npu.u85 and bool(op.bits("WEIGHT_FORMAT", 4, 1)),
+        fast=npu.u85 and bool(op.bits("WEIGHT_FORMAT", 0, 1)),
+    )
+    count = 1 if walk.fast else npu.decoders
+    streams = tuple(_stream(op, memory, "WEIGHT", n).tobytes() for n in range(count))
+    weights = _DECODED.get((walk, streams))
+    if weights is None:
+        weights = _placed(walk, streams)
+        _DECODED.put((walk, streams), weights, weights.nbytes + sum(map(len, streams)))
+    return weights
+
+
+def scales_of(op: Operation, memory: Memory) -> tuple[Array, Array, Array]:
+    """Return bias, scale and shift of each output channel."""
+    records = np.zeros((op.size("OFM_DEPTH"), _RECORD), np.int64)
+    cores = 1 if op.npu.u85 else op.npu.decoders
+    for core in range(cores):
+        own, data = records[core::cores], _stream(op, memory, "SCALE", core)
+        if len(data) < own.size:
+            raise BadStream("it has fewer scales than channels")
+        own[:] = data[: own.size].reshape(own.shape)
+    first, end = (6 if op.bits("ACC_FORMAT", 0, 2) else 4, 8) if op.npu.u85 else (5, 9)
+    bias, scale = (
+        (part << 8 * np.arange(part.shape[1])).sum(axis=1)
+        for part in (records[:, :first], records[:, first:end])
+    )
+    return bias - (bias >> 8 * first - 1 << 8 * first), scale, records[:, end] & 63
+
+
+def _stream(op: Operation, memory: Memory, name: str, number: int) -> Array:
+    length = op.bits(f"{name}{number}_LENGTH")
+    start = op.bits(f"{name}{number}_BASE") if length else 0
+    return memory.span(op.bits(f"{name}_REGION"), start, length)
+
+
+def _placed(walk: _Walk, streams: tuple[bytes, ...]) -> Array:
+    order = _u85_order if walk.npu.u85 else _u55_order
+    orders = [
+        np.concatenate([np.zeros(0, np.int64), *(part.ravel() for part in order(walk, decoder))])
+        for decoder in range(walk.npu.decoders)
+    ]
+    if walk.fast:  # one stream, in which the decoders take turns
+        _, depth, taps = _u85_steps(walk)
+        turn = walk.microblock * depth * taps // len(orders)
+        orders = [np.stack([each.reshape(-1, turn) for each in orders], axis=1).ravel()]
+    weights = np.zeros((walk.outputs, *walk.kernel, walk.inputs), np.int16)
+    for places, stream in zip(orders, streams, strict=True):
+        values = _unpacked(stream) if walk.fast else _decompressed(stream)
+        real = places != _NONE
+        if len(values) < len(places) or values[: len(places)][~real].any():
+            raise BadStream("its weights are not those of its kernel's shape")
+        weights.reshape(-1)[places[real]] = values[: len(places)][real]
+    return weights
+
+
+def _decompressed(stream: bytes) -> Array:
+    from ethosu import mlw_codec
+
+    return np.array(mlw_codec.decode(bytearray(stream)) if stream else [], np.int16)
+
+
+def _unpacked(stream: bytes) -> Array:
+    """Decode the U85's fast format: bytes with an offset, or 2 or 4 bits that index a palette."""
+    header = int.from_bytes(stream[:_FAST_HEADER], "little")
+    data = np.frombuffer(stream[_FAST_HEADER:], np.uint8)
+    if header & 1:
+        return data.view(np.int8).astype(np.int16) - int.from_bytes(stream[13:14], signed=True)
+    entries = np.array([header >> 112 + 9 * n & 511 for n in range(16)])
+    palette = np.where(entries & 1, -(entries >> 1), entries >> 1)
+    width = 2 if header & 2 else 4
+    return np.ravel(palette[data[:, None] >> np.arange(0, 8, width) & (1 << width) - 1])
+
+
+def _groups(first: int, count: int, size: int) -> Array:
+    """Return the numbers from `first` in rows of `size`, as many rows as `count` needs."""
+    return first + np.arange(-(-count // size) * size).reshape(-1, size)
+
+
+def _u55_order(walk: _Walk, core: int) -> Iterator[Array]:
+    """Yield the places of one core's weights. Two cores take every other output channel each."""
+    cores = walk.npu.decoders
+    own, block = (len(range(core, total, cores)) for total in (walk.outputs, walk.block))
+    depth = 16 if walk.kernel_first or walk.wide else 32
+    together = 4 if walk.depthwise else (2 if walk.wide else 4) if walk.kernel_first else 1
+    blocks = range(0, own, block), range(0, walk.inputs, depth), walk.pieces(0), walk.pieces(1)
+    for first, begin, rows, columns in product(*blocks):
+        outputs = _groups(first, min(block, own - first), walk.microblock) * cores + core
+        taps = [y * walk.kernel[1] + x for y in rows for x in columns]
+        taps += [_NONE] * (-len(taps) % together)
+        if walk.depthwise:
+            yield walk.numbers(outputs, taps, _groups(0, 1, 1))
+        elif walk.kernel_first:
+            for inputs in _groups(begin, min(depth, walk.inputs - begin), 8):
+                yield walk.numbers(outputs, taps, inputs[None])
+        else:
+            yield walk.numbers(outputs, taps, _groups(begin, depth, 8))
+
+
+def _u85_steps(walk: _Walk) -> tuple[int, int, int]:
+    """Return the input channels of a block and of a microblock, and the taps taken together."""
+    if walk.depthwise:
+        return 1, 1, 10
+    if walk.kernel_first:
+        return 16, 8 if walk.wide and not walk.sparse else 16, 10 if walk.wide or walk.sparse else 5
+    if walk.sparse:
+        depth = 64 if walk.wide else 128
+    else:
+        depth = 32 if walk.npu.macs <= 256 and walk.microblock == 16 else 64
+    return depth, depth, 1
+
+
+def _u85_order(walk: _Walk, decoder: int) -> Iterator[Array]:
+    """Yield the places of one decoder's weights. Decoders take four output channels in turn."""
+    depth, micro, together = _u85_steps(walk)
+    group = 1 if walk.depthwise else 16 if walk.sparse else 8
+    own = np.arange(walk.microblock) // 4 % walk.npu.decoders == decoder
+    for number, first in enumerate(range(0, walk.outputs, walk.block)):
+        outputs = _groups(first, min(walk.block, walk.outputs - first), walk.microblock)[:, own]
+        begins = range(0, walk.inputs, depth)[:: -1 if number % 2 else 1]
+        for begin, columns, rows in product(begins, walk.pieces(1), walk.pieces(0)):
+            taps = _u85_taps(walk, rows, columns, together)
+            for start in range(begin, min(begin + depth, walk.inputs), micro):
+                yield walk.numbers(outputs, taps, _groups(start, micro, group))
+
+
+def _u85_taps(walk: _Walk, rows: range, columns: range, together: int) -> list[int]:
+    """Return a subkernel's taps: phase by phase of the stride, and each phase to and fro."""
+    down, across = walk.stride if walk.depthwise or walk.kernel_first else (1, 1)
+    taps = [
+        y * walk.kernel[1] + x
+        for top, left in product(range(down), range(across))
+        for line, y in enumerate(rows[top::down])
+        for x in columns[left::across][:: -1 if line % 2 else 1]
+    ]
+    taps += [_NONE] * (-len(taps) % together)
+    gap = 0
+    if walk.depthwise and (walk.wide or walk.npu.macs > 256):
+        gap = 2 if walk.npu.macs <= 512 else 6
+    runs = (taps[at : at + together] + [_NONE] * gap for at in range(0, len(taps), together))
+    return [tap for run in runs for tap in run]

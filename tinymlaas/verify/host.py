@@ -1,0 +1,127 @@
+"""Runs a module in a process: natively, under qemu-user, which counts instructions, or in Node."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
+
+from tinymlaas.contract.device import CapabilityClass, Core
+from tinymlaas.system import tools
+from tinymlaas.toolchain import webassembly
+from tinymlaas.toolchain.cross_compilers import runner_of, toolchain_for
+from tinymlaas.toolchain.firmware import firmware_parts
+from tinymlaas.verify import harness_streams
+from tinymlaas.verify.cycles.plugin import plugin_for
+from tinymlaas.verify.run_job import HARNESS_DIR, Bench, Job, Place, Ran, RunFailed
+
+HOST = "host"
+SOURCES = ("harness_streams.c", "port_host.c")
+STOPWATCH = "stopwatch"
+"""The file that has the harness repeat and time each inference."""
+# The oldest processor of each kind, so that a newer instruction does not pass unseen.
+CPUS = {
+    Core.AARCH64: "cortex-a53",
+    Core.ARMV7: "cortex-a8",
+    Core.RV64GC: "sifive-u54",
+    Core.RV64GCV: "rv64,v=true,vlen=128,vext_spec=v1.0",
+    Core.X86_64: "max",
+}
+_ROUNDS = 4
+_TURN_MICROSECONDS = 2000
+_CALLS_BEFORE = 3  # the harness measures two empty calls and init before the samples
+
+
+def place(target: CapabilityClass, cache: Path | None, *, counted: bool = True) -> Place:
+    """Return the harness for `target`; under qemu-user its instructions may be `counted`."""
+    if target.core is Core.WASM32:
+        return Place(None, target, {})
+    parts = firmware_parts([HARNESS_DIR / name for name in SOURCES], target, cache=cache)
+    counter = None
+    if counted and runner_of(target.core) and "-plugin" in _asked(target.core, "--help"):
+        counter = plugin_for(names(target.core)[1], cache, HARNESS_DIR / "count_plugin.c")
+    return Place(None, target, parts, counter)
+
+
+def names(core: Core) -> tuple[str, str]:
+    """Return the name of what runs code for `core`, and its version."""
+    runner = runner_of(core)
+    if runner is None:
+        return HOST, toolchain_for(core).version()
+    return runner, _asked(core, "--version").partition("\n")[0]
+
+
+def _runner(core: Core) -> str:
+    return tools.require(runner_of(core) or "", toolchain_for(core).packages)
+
+
+@functools.cache
+def _asked(core: Core, option: str) -> str:
+    return tools.run([_runner(core), option], Path("/"), 30.0).stdout
+
+
+def _prepared(job: Job) -> tuple[Bench, list[str]]:
+    """Link `job` and write its samples; return the command that runs it. Runs in the sandbox."""
+    bench, core = Bench.of(job, 0), job.target.core
+    bench.write_inputs(job.samples, job.script)
+    if core is Core.WASM32:
+        webassembly.link(bench.module, bench.folder)
+        # Without V8's baseline compiler the first inference is as fast as later ones.
+        harness = str(HARNESS_DIR / "harness_node.mjs")
+        return bench, [_runner(core), "--no-liftoff", harness, job.name]
+    if runner_of(core) is None:
+        return bench, [f"./{bench.link().name}"]
+    command = [_runner(core), "-cpu", CPUS[core]]
+    if counter := job.places[0].counter:
+        (bench.folder / "count.so").write_bytes(counter)
+        command += ["-plugin", "./count.so"]
+    return bench, [*command, bench.link(extra=["-static"]).name]
+
+
+def _finished(bench: Bench, command: Sequence[str]) -> Ran:
+    """Run what was `_prepared`.
+
+    Raises:
+        RunFailed: the module crashed, reported an error or did not end in time.
+    """
+    where = runner_of(bench.job.target.core) or HOST
+    done = bench.start(command, where)
+    if done.returncode != 0:
+        raise RunFailed(f"the module failed on {where}: {done.stderr}")
+    return bench.ran(0)
+
+
+def run_on_host(job: Job) -> Ran:
+    """Link and run `job`, inside the sandbox."""
+    bench, command = _prepared(job)
+    ran = _finished(bench, command)
+    if not job.places[0].counter:
+        return ran
+    marks = [int(line) for line in (bench.folder / "counts.out").read_text().split()]
+    calls = [end - begin for begin, end in zip(marks[::2], marks[1::2], strict=False)]
+    return replace(ran, instructions=tuple(count - calls[1] for count in calls[_CALLS_BEFORE:]))
+
+
+def static_program(job: Job) -> bytes:
+    """Return module and harness as a program that needs only Linux. Runs in the sandbox."""
+    return Bench.of(job, 0).link(extra=["-static", "-s"]).read_bytes()
+
+
+def in_turns(jobs: list[Job]) -> list[int]:
+    """Return the nanoseconds of each job; runs in the sandbox."""
+    programs = []
+    for number, job in enumerate(jobs):
+        Path(str(number)).mkdir()
+        with contextlib.chdir(str(number)):
+            bench, command = _prepared(job)
+            (bench.folder / STOPWATCH).write_text(str(_TURN_MICROSECONDS))
+            programs.append((replace(bench, folder=bench.folder.resolve()), command))
+    least = [1 << 62] * len(jobs)
+    for _ in range(_ROUNDS):
+        for number, (bench, command) in enumerate(programs):
+            stream = _finished(bench, command).parts[0].stream
+            (sample,) = harness_streams.decode(stream, 1, bench.job.outputs).samples
+            least[number] = min(least[number], sample.count)
+    return least

@@ -1,0 +1,101 @@
+"""Compares the tensors inside a module with the reference's, one by one."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+from tinymlaas.contract.compiler import Tap
+from tinymlaas.contract.manifest import LayerNumerics, Layers, Numerics
+from tinymlaas.models.numerics import (
+    FLOAT16_TOLERANCE,
+    FLOAT32_TOLERANCE,
+    QUANTIZED_STEPS,
+    QUANTIZED_TOLERANCE,
+    compare,
+    value_range,
+)
+
+Array = NDArray[Any]
+_FLOATS = {4: FLOAT32_TOLERANCE, 2: FLOAT16_TOLERANCE}
+
+
+def compare_layers(
+    taps: Sequence[Tap],
+    reference: Sequence[Sequence[Array]],
+    got: Sequence[Sequence[Array]],
+    *,
+    exact: bool,
+    loose: Sequence[bool] | None = None,
+) -> list[LayerNumerics]:
+    """Return each tap's errors over all samples; `reference` and `got` have one array per tap.
+
+    The tolerance is what rounding alone can cause: 1e-4 of the tensor's range in float32, 2e-3 in
+    float16, two steps in integers, and nothing if the compiler promises to be `exact`.
+
+    With `loose`, the reference has computed each tensor from the module's own before it. Then the
+    tolerance is one step, but for the tensors that are marked in it; see `Stepwise`.
+
+    Raises:
+        Failure: a tensor has another shape or type than the reference's.
+    """
+    found = []
+    for index, tap in enumerate(taps):
+        expected = [[sample[index]] for sample in reference]
+        actual = [[sample[index]] for sample in got]
+        bound = 0.0 if exact else rounding([values for (values,) in expected])
+        if loose is not None:
+            step = 1 / value_range([values for (values,) in expected])
+            bound = max(bound, QUANTIZED_TOLERANCE) if loose[index] else step
+        found.append(
+            LayerNumerics(
+                layer=tap.layer,
+                operator=tap.operator,
+                tensor=tap.tensor.spec.name,
+                numerics=compare(expected, actual, [bound]),
+            )
+        )
+    return found
+
+
+def summarise(found: Sequence[LayerNumerics], tensors: int) -> Layers:
+    """Return the summary of `found` for the certificate; `tensors` is their number in the model."""
+    return Layers(
+        tensors=tensors,
+        compared=len(found),
+        exact=sum(each.numerics.bit_exact for each in found),
+        first=_first(each for each in found if not each.numerics.bit_exact),
+        beyond=_first(each for each in found if _too_far(each.numerics)),
+    )
+
+
+def describe_layers(layers: Layers) -> str:
+    """Return one line on where the numbers begin to differ."""
+    of = f"{layers.compared} of the model's {layers.tensors} tensors are in the module"
+    blamed = layers.beyond or layers.first
+    if blamed is None:
+        return f"no layer differs where it was looked: {of}"
+    error = blamed.numerics.max_rel_error
+    how = "first differs" if blamed is layers.first else "first differs by more than rounding"
+    return (
+        f"{how} at layer {blamed.layer} {blamed.operator} {blamed.tensor!r}: "
+        f"off by {error:.2g} of that tensor's range ({of})"
+    )
+
+
+def _first(found: Iterable[LayerNumerics]) -> LayerNumerics | None:
+    return next(iter(found), None)
+
+
+def _too_far(numerics: Numerics) -> bool:
+    return numerics.max_rel_error > numerics.tolerance
+
+
+def rounding(values: Sequence[Array]) -> float:
+    """Return the error that rounding alone can cause, as a share of the range of `values`."""
+    if values[0].dtype.kind == "f":
+        return _FLOATS.get(values[0].dtype.itemsize, float(np.finfo(np.float64).eps))
+    return QUANTIZED_STEPS / value_range(values)

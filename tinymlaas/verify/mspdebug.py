@@ -1,0 +1,127 @@
+"""Runs MSP430 code in mspdebug's simulator: the 16-bit CPU, with memory at every address."""
+
+from __future__ import annotations
+
+import random
+import re
+from collections.abc import Iterable, Iterator
+from itertools import pairwise
+from statistics import fmean
+
+from tinymlaas.contract.device import MemoryKind, MemoryRegion
+from tinymlaas.contract.model import ModelSummary
+from tinymlaas.contract.timing import ModuleWork, Work
+from tinymlaas.system import tools
+from tinymlaas.toolchain import linker_scripts
+from tinymlaas.toolchain.firmware import CannotLink, LinkOverflow
+from tinymlaas.verify import harness_streams
+from tinymlaas.verify.cycles import msp430
+from tinymlaas.verify.machines import CannotSimulate
+from tinymlaas.verify.run_job import Bench, Job, Part, Ran, RunFailed
+
+SIMULATOR, MACHINE = "mspdebug", "mspdebug-msp430"
+SOURCES = ("harness_streams.c", "measure.c", "port_mspdebug.c")
+_PIECE = 256  # bytes of input at a time, as in harness/port_mspdebug.c
+_RAM = MemoryRegion(name="ram", kind=MemoryKind.RAM, origin=0x200, length=0x3000)
+_FLASH = MemoryRegion(name="flash", kind=MemoryKind.FLASH, origin=0x3200, length=0xCE00)
+_START = (
+    "simio add console out",
+    "simio add tracer clock",
+    "prog firmware.elf",
+    "set 0 reset_handler",
+    "setbreak port_stop",
+)
+_CLOCK = "simio info clock"
+_CALL = ("run", _CLOCK) * 2  # the clock is read before and after it
+_FIRST_INFERENCE = 3  # among the calls: after two empty ones, and init
+_PRICED = 4096  # instructions, which gives their mean to about 1%
+# After a step, mspdebug prints the registers, a label, and the next instructions.
+_NEXT_WORD = re.compile(r"\(R15: .*\n\S.*:\n +[0-9a-f]+: ([0-9a-f]{2}) ([0-9a-f]{2})")
+# A product takes about 1,400 instructions in floats and 260 in int8. With the golden inputs, these
+# many keep the simulator busy for two minutes.
+_MOST_FLOAT, _MOST_INT8 = 150_000, 800_000
+
+
+def check_duration(summary: ModelSummary) -> None:
+    """Refuse a model that would not end within the time limit of a run.
+
+    Raises:
+        CannotSimulate: it has too many products.
+    """
+    integer = any(use.dtype in ("int8", "uint8") for use in summary.operators)
+    if summary.macs > (most := _MOST_INT8 if integer else _MOST_FLOAT):
+        raise CannotSimulate(
+            f"{SIMULATOR} is too slow for {summary.macs:,} products; it takes {most:,}"
+        )
+
+
+def run_in_mspdebug(job: Job) -> Ran:
+    """Run `job`; runs in the sandbox.
+
+    Raises:
+        CannotSimulate: the module and the harness do not fit 16-bit addresses.
+        RunFailed: the module crashed, reported an error or did not end in time.
+    """
+    bench, placement = Bench.of(job, 0), linker_scripts.Placement(_FLASH, _FLASH, _RAM, _RAM)
+    try:
+        bench.link(linker_scripts.script(placement, job.name, stack_bytes=2048))
+    except CannotLink as error:
+        raise CannotSimulate(*error.reasons) from None
+    except LinkOverflow:
+        raise CannotSimulate(f"the module is too large for {MACHINE}") from None
+    text = _simulate(bench, (*_commands(job), "run"))
+    end = re.search(r"^end: (.*)", text, re.MULTILINE)
+    if end is None:
+        raise RunFailed(
+            f"the module crashed on {MACHINE}: a jump out of the program or an unknown instruction"
+        )
+    if end[1]:
+        raise RunFailed(f"the module failed on {MACHINE}: {end[1]}")
+    stream = bytes.fromhex("".join(re.findall(r"^data: ((?:[0-9a-f]{2})*)$", text, re.MULTILINE)))
+    marks = [int(count) for count in re.findall(r"^Instruction count: (\d+)", text, re.MULTILINE)]
+    calls = [after - before for before, after in zip(marks[::2], marks[1::2], strict=False)]
+    counts = tuple(count - calls[1] for count in calls[_FIRST_INFERENCE:])
+    work = _work(bench, counts[0]) if counts and counts[0] > 0 else None
+    return Ran(0, (Part(len(job.samples), stream),), work, instructions=counts)
+
+
+def _simulate(bench: Bench, commands: Iterable[str]) -> str:
+    (bench.folder / "commands").write_text("\n".join((*_START, *commands, "")))
+    printed = bench.folder / "mspdebug.txt"
+    printed.unlink(missing_ok=True)
+    command = [tools.require(SIMULATOR, SIMULATOR), "-q", "-n", "sim", "read commands"]
+    bench.start(command, MACHINE, output=printed, simulated=True)
+    return printed.read_text(encoding="utf-8", errors="replace")
+
+
+def _work(bench: Bench, instructions: int) -> ModuleWork | None:
+    """Run the first inference again, and price the instructions at random points of it.
+
+    mspdebug's own cycles are wrong (5 for a loop of `dec` and `jnz`, which takes 3), and it is
+    too slow to print every instruction.
+    """
+    commands = list(_commands(bench.job))
+    begin = [at for at, each in enumerate(commands) if each == _CLOCK][2 * _FIRST_INFERENCE]
+    repeatable = random.Random(0)  # noqa: S311 - no secret
+    points = sorted(repeatable.sample(range(1, instructions + 1), min(instructions, _PRICED)))
+    steps = (f"step {after - before}" for before, after in pairwise((0, *points)))
+    text = _simulate(bench, (*commands[: begin + 1], *steps)).rpartition("Instruction count")[2]
+    prices = [msp430.cycles(int(high + low, 16)) for low, high in _NEXT_WORD.findall(text)]
+    if len(prices) != len(points):
+        return None
+    cycles = round(instructions * fmean(prices))
+    return ModuleWork(total=Work(cycles=cycles, instructions=instructions))
+
+
+def _commands(job: Job) -> Iterator[str]:
+    """Yield what to do at each stop, in the order in which harness/harness_streams.c gets there."""
+    loaded = read = 0
+    stream = harness_streams.encode(job.samples, job.inputs, job.outputs, job.script)
+    word = 4 if job.script else 0  # the guard's size, and each sample's order
+    sample = [(word + sum(4 + spec.nbytes for spec in job.inputs), 1), (4 * len(job.outputs), 0)]
+    for size, calls in [(12 + word, _FIRST_INFERENCE), *sample * len(job.samples)]:
+        read += size
+        while loaded < read:
+            yield from ("run", f"mw port_piece {stream[loaded : loaded + _PIECE].hex(' ')}")
+            loaded += _PIECE
+        yield from _CALL * calls

@@ -1,0 +1,118 @@
+"""Runs a module in QEMU, with semihosting for its data and a timer that counts instructions."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import re
+from pathlib import Path
+
+from tinymlaas.contract.accelerators import ETHOS_U
+from tinymlaas.contract.timing import ModuleWork
+from tinymlaas.system import tools
+from tinymlaas.toolchain import elf_image, linker_scripts
+from tinymlaas.toolchain.firmware import FIRMWARE, LinkOverflow
+from tinymlaas.verify.cycles.trace import Trace
+from tinymlaas.verify.harness_streams import Answer
+from tinymlaas.verify.machines import CannotSimulate, Clock, Machine
+from tinymlaas.verify.run_job import NO_STACK, Bench, Job, Ran, RunFailed, StackTooDeep
+
+_FAULT = re.compile(r"(?:HardFault|trap): [^=]*= (0x[0-9a-f]+)")
+
+
+def sources(machine: Machine) -> tuple[str, ...]:
+    """Return the harness's files for `machine`."""
+    return (
+        "harness_streams.c",
+        "measure.c",
+        "port_semihost.c",
+        "faults.c",
+        machine.clock.source,
+    )
+
+
+def run_in_qemu(job: Job) -> Ran:
+    """Run `job` on the most similar machine with enough memory, inside the sandbox.
+
+    Raises:
+        CannotSimulate: no machine has enough memory.
+        RunFailed: the module crashed, reported an error or did not end in time.
+        StackTooDeep: it needs more stack than the largest machine has.
+    """
+    machines = [p.where for p in job.places if isinstance(p.where, Machine)]
+    for number, machine in enumerate(machines):
+        bench = Bench.of(job, number)
+        bench.write_inputs(job.samples, job.script)
+        try:
+            with _npu(bench):
+                work = _run_on(bench, machine, _link_for(bench, machine))
+        except LinkOverflow:
+            continue
+        except StackTooDeep:
+            # the depth is known only now; a larger machine may have enough memory
+            if machine is machines[-1]:
+                raise
+        else:
+            return bench.ran(number, work)
+    raise CannotSimulate(
+        f"the module is too large for {' and '.join(machine.name for machine in machines)}"
+    )
+
+
+def _npu(bench: Bench) -> contextlib.AbstractContextManager[None]:
+    accelerator = bench.job.target.accelerator
+    if accelerator not in ETHOS_U:
+        return contextlib.nullcontext()
+    from tinymlaas.verify.ethos_u.bridge import attached
+
+    return attached(accelerator, bench.folder)
+
+
+def _link_for(bench: Bench, machine: Machine) -> Path:
+    name, stack_bytes = bench.job.name, machine.stack_bytes
+    return bench.link(linker_scripts.script(machine.placement(), name, stack_bytes=stack_bytes))
+
+
+def _run_on(bench: Bench, machine: Machine, program: Path) -> ModuleWork | None:
+    job = bench.job
+    trace = job.tracing and Trace(job.tracing, program, job.target.core, f"{job.name}_invoke")
+    command = [
+        tools.require(machine.emulator, machine.package),
+        *machine.arguments,
+        *("-nodefaults", "-display", "none", "-serial", "none", "-monitor", "none"),
+        *("-semihosting-config", "enable=on,target=native"),
+        *("-icount", f"shift={machine.clock.shift}", "-kernel", program.name),
+    ]
+    plugin = trace.prepare() if trace else ()
+    done = bench.start([*command, *plugin], machine.name, simulated=True)
+    if done.returncode != 0 and "plugin" in done.stderr:  # a QEMU built without plugins
+        done = bench.start(command, machine.name, simulated=True)
+    if done.returncode != 0:
+        lines = [line for line in done.stderr.splitlines() if line and "warning:" not in line]
+        line = lines[0] if lines else f"exit status {done.returncode}, no message"
+        error = StackTooDeep if line.startswith(NO_STACK) else RunFailed
+        raise error(f"the module failed on {machine.name}: {line}{_culprit(line, bench)}")
+    return trace.work() if trace else None
+
+
+def _culprit(line: str, bench: Bench) -> str:
+    """Return the name of the function that crashed, by the harness's first message."""
+    fault = _FAULT.match(line)
+    if fault is None:
+        return ""
+    name = elf_image.function_at(bench.folder / FIRMWARE, int(fault.group(1), 16))
+    return f" (in {name})" if name else " (at an address with no code)"
+
+
+def instructions(answer: Answer, clock: Clock) -> tuple[int, ...]:
+    """Return the instructions of each sample, without the cost of counting."""
+    empty = clock.instructions(answer.empty.fine, answer.empty.coarse)
+    return tuple(clock.instructions(m.fine, m.coarse) - empty for m in answer.samples)
+
+
+@functools.cache
+def version(machine: Machine) -> str:
+    """Return the version line of the emulator of `machine`."""
+    emulator = tools.require(machine.emulator, machine.package)
+    result = tools.run([emulator, "--version"], Path(emulator).parent, 30.0)
+    return result.stdout.splitlines()[0] if result.stdout else Path(emulator).name

@@ -1,0 +1,200 @@
+"""Draws inputs of several patterns and magnitudes, where the hints say that real ones lie.
+
+An input is drawn as a *point*: one row of real numbers for all elements of all input tensors.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import count, cycle
+from math import prod
+
+import numpy as np
+
+from tinymlaas.contract.model import ModelSummary
+from tinymlaas.contract.tensors import DType, TensorSpec
+from tinymlaas.models.sample_inputs import INDEX_LIMIT, edge_inputs, golden_inputs
+from tinymlaas.verify.reference.hints import Array, Hints
+
+Sample = list[Array]
+
+# Offset and spread, in units of the hinted spread. A signal far from 0 shows lost precision.
+_MAGNITUDES = ((0, 16), (4096, 1), (0, 256), (0, 1 / 64), (128, 64), (0, 4096), (-16, 4), (16, 4))
+_FLOATS = (DType.FLOAT32, DType.FLOAT16)
+_COUNTS = (DType.INT32, DType.INT64)
+
+
+class Drawing:
+    """Draws the points of one model; the same model always gets the same."""
+
+    def __init__(self, summary: ModelSummary, hints: Hints) -> None:
+        """Combine the `hints` with the ranges of the inputs' types."""
+        # NumPy promises that this generator's numbers never change.
+        self.random = np.random.RandomState(list(bytes.fromhex(summary.digest)))
+        self._summary, self._hints = summary, hints
+        self._ends = np.cumsum([spec.size for spec in summary.inputs])[:-1]
+        self._whole = hints.index | self._each([s.dtype not in _FLOATS for s in summary.inputs])
+        limits = [_limits(spec) for spec in summary.inputs]
+        self._least, self._most = (self._each(side) for side in zip(*limits, strict=True))
+        self._places = np.concatenate([np.zeros(0, int), *(each for each, _ in hints.thresholds)])
+        self._values = np.concatenate([np.zeros(0), *(each for _, each in hints.thresholds)])
+        counts = self._each([spec.dtype in _COUNTS for spec in summary.inputs])
+        narrow = self._whole & ~counts & ~hints.index
+        counts &= ~hints.real & ~hints.index
+        counts[self._places] = False
+        self._least[counts], self._most[counts] = 0, INDEX_LIMIT - 1
+        self._least[hints.index] = np.fmax(self._least, np.ceil(hints.low))[hints.index]
+        self._most[hints.index] = np.fmin(self._most, np.floor(hints.high))[hints.index]
+        self._discrete = counts | hints.index | (self._most - self._least == 1)
+        self._low = np.where(narrow, self._least, hints.low)
+        self._high = np.where(narrow, self._most, hints.high)
+        self._ranged = (self._low < self._high) & ~self._discrete
+        self._domains = self._find_domains()
+
+    def _each(self, values: Sequence[float]) -> Array:
+        """Return the value of each input for each of its elements."""
+        return np.repeat(values, [spec.size for spec in self._summary.inputs])
+
+    def _find_domains(self) -> list[tuple[Array, Array]]:
+        """Return centres and spreads at which real inputs may lie, the likeliest first."""
+        hints, ranged, size = self._hints, self._ranged, self._ranged.size
+        spread = np.where(ranged, (self._high - self._low) / 4, hints.spread)
+        found = [(np.where(ranged, (self._low + self._high) / 2, hints.centre), spread)]
+        if self._places.size:
+            number = np.bincount(self._places, minlength=size)
+            mean = np.bincount(self._places, self._values, size) / np.maximum(number, 1)
+            squares = np.bincount(self._places, (self._values - mean[self._places]) ** 2, size)
+            wide = np.maximum(np.sqrt(squares / np.maximum(number, 1)), spread)
+            found.insert(0, (np.where(number > 0, mean, found[0][0]), wide))
+        if hints.middle is not None:
+            found.append(hints.middle)
+        zeros = [s.quantization.zero_point if s.quantization else 0 for s in self._summary.inputs]
+        return [*found, (self._each(zeros), np.where(ranged, spread / 2, 1.0))]
+
+    def sample(self, point: Array) -> Sample:
+        """Return the valid input that is nearest to `point`."""
+        whole = np.where(self._whole, np.round(point), point)
+        return self._typed(np.clip(whole, self._least, self._most))
+
+    def _typed(self, valid: Array) -> Sample:
+        return [
+            part.astype(spec.dtype.value).reshape(spec.shape)
+            for part, spec in zip(np.split(valid, self._ends), self._summary.inputs, strict=True)
+        ]
+
+    def golden(self, usual: int) -> tuple[list[Sample], list[Sample]]:
+        """Return `usual` plain random inputs, and the two extreme ones, with valid indices."""
+        plain = [point_of(each) for each in golden_inputs(self._summary, usual)]
+        quantised = self._ranged & ~self._whole
+        for point in plain[1:3]:  # values near 1 may be a single step of a quantiser
+            share = self.random.random_sample(point.size)
+            point[quantised] = (self._low + share * (self._high - self._low))[quantised]
+        index = self._hints.index
+        for point in plain:
+            point[index] = self._any_value()[index]
+        edges = [point_of(each) for each in edge_inputs(self._summary)]
+        edges[1][index] = self._most[index]
+        return [*map(self.sample, plain)], [*map(self.sample, edges)]
+
+    def _any_value(self) -> Array:
+        steps = np.where(self._discrete, self._most - self._least + 1, 0)
+        return np.asarray(self._least + np.floor(self.random.random_sample(steps.size) * steps))
+
+    def _finished(self, point: Array) -> Array:
+        return np.where(self._discrete, self._any_value(), point) if self._discrete.any() else point
+
+    def usual(self) -> Array:
+        """Return a point as a sensor might give it."""
+        random = self.random
+        centre, spread = self._domains[random.randint(len(self._domains))]
+        pattern = np.concatenate([self._pattern(spec.shape) for spec in self._summary.inputs])
+        level = random.randint(2) * random.standard_normal()
+        point = centre + spread * (level + 2.0 ** random.randint(-2, 3) * pattern)
+        if self._places.size and random.randint(2):
+            chosen = random.randint(self._places.size, size=point.size)
+            point[self._places[chosen]] = self._values[chosen]
+        return self._finished(point)
+
+    def near(self, point: Array) -> Array:
+        """Return another point near `point`."""
+        pattern = np.concatenate([self._pattern(spec.shape) for spec in self._summary.inputs])
+        return np.where(self._discrete, point, point + self._domains[0][1] * pattern)
+
+    def _pattern(self, shape: tuple[int, ...]) -> Array:
+        """Return values of about 1. Pooling averages noise away, so most patterns have blocks."""
+        random, kind = self.random, self.random.randint(4)
+        if kind == 0 or not shape or not prod(shape):
+            return random.standard_normal(prod(shape))
+        if kind == 1:  # a few spikes
+            return 3 * random.standard_normal(prod(shape)) * (random.rand(prod(shape)) < 0.15)
+        blocks = [min(n, random.choice((1, 2, 4, 16, n))) for n in shape]
+        places = np.ix_(*(np.arange(n) * k // n for n, k in zip(shape, blocks, strict=True)))
+        coarse = np.asarray(random.standard_normal(blocks)[places]).ravel()
+        return np.asarray(coarse + random.standard_normal(coarse.size) / 4)
+
+    def magnitudes(self) -> Iterator[Array]:
+        """Yield points that are much larger or smaller than usual, without end."""
+        centre, spread = self._domains[0]
+        for offset, gain in cycle(_MAGNITUDES):
+            noise = self.random.standard_normal(centre.size)
+            # Beyond a quantiser's range all values are the same.
+            level = np.where(self._ranged, np.sign(offset), offset)
+            yield self._finished(centre + spread * (level + gain * noise))
+
+    def exhaustive(self) -> Iterator[Array]:
+        """Yield the points that reach each leaf of the trees, and each row of the tables."""
+        for leaf in self._hints.leaves:
+            yield np.where(np.isnan(leaf), self.usual(), leaf)
+        index = self._hints.index
+        rows = (self._most - self._least + 1)[index]
+        # Indices with the same range, as the words of a sentence, probably share a table.
+        _, kinds, sharing = np.unique(rows, return_inverse=True, return_counts=True)
+        rank = np.empty(rows.size)
+        rank[np.argsort(kinds, kind="stable")] = np.arange(rows.size)
+        for turn in count():
+            if not (turn * sharing[kinds] < rows).any():
+                return
+            point = self.usual()
+            point[index] = self._least[index] + (rank + turn * sharing[kinds]) % np.maximum(rows, 1)
+            yield point
+
+    def shaken(self, sample: Sample, ulps: int, *, steps: bool) -> tuple[Sample, Sample]:
+        """Return two inputs on opposite sides of `sample` that differ from it as by rounding.
+
+        Floats move by up to `ulps` last places; with `steps`, quantised values move by one step.
+        Indices stay, and so do values that a model compares as they are.
+        """
+        point = point_of(sample)
+        last_place = self._each([_last_place(spec) for spec in self._summary.inputs])
+        size = np.abs(point) * last_place * self.random.uniform(ulps / 2, ulps, point.size)
+        if steps:
+            step = np.where(self._whole, 1.0, (self._high - self._low) / 255)
+            size = np.where(self._ranged, step, size)
+        size[self._discrete] = 0
+        size[self._places[point[self._places] == self._values]] = 0
+        change = size * self.random.choice((-1, 1), point.size)
+        # A user's sample may lie outside of what is drawn here, and must not be moved there.
+        inside = (self._least <= point) & (point <= self._most) & (size > 0)
+        one, other = (point_of(self.sample(point + side * change)) for side in (1, -1))
+        return self._typed(np.where(inside, one, point)), self._typed(
+            np.where(inside, other, point)
+        )
+
+
+def point_of(sample: Sample) -> Array:
+    """Return the point of an input."""
+    return np.concatenate([np.ravel(each).astype(np.float64) for each in sample])
+
+
+def _limits(spec: TensorSpec) -> tuple[float, float]:
+    if spec.dtype is DType.BOOL:
+        return 0.0, 1.0
+    if spec.dtype in _FLOATS:
+        largest = float(np.finfo(spec.dtype.value).max)
+        return -largest, largest
+    limits = np.iinfo(np.int32 if spec.dtype is DType.INT64 else spec.dtype.value)
+    return float(limits.min), float(limits.max)
+
+
+def _last_place(spec: TensorSpec) -> float:
+    return float(np.finfo(spec.dtype.value).eps) if spec.dtype in _FLOATS else 0.0

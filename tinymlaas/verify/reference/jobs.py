@@ -1,0 +1,257 @@
+"""The functions that run in the sandbox: choose inputs, ask both references, measure leeway."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+from enum import StrEnum
+
+import numpy as np
+
+from tinymlaas.contract.errors import Rejection, UnsupportedModel
+from tinymlaas.contract.model import ModelFormat
+from tinymlaas.models.numerics import QUANTIZED_STEPS, QUANTIZED_TOLERANCE, unrounded
+from tinymlaas.models.reference import Reference
+from tinymlaas.models.sample_inputs import golden_inputs
+from tinymlaas.module.golden_vectors import stacked
+from tinymlaas.verify.reference import budget
+from tinymlaas.verify.reference.drawing import Drawing, Sample
+from tinymlaas.verify.reference.hints import Array, Hints
+from tinymlaas.verify.reference.leeway import leeway
+from tinymlaas.verify.reference.onnx_hints import onnx_hints
+from tinymlaas.verify.reference.runners import ModelFiles, Runners
+from tinymlaas.verify.reference.search import NEVER, Search
+from tinymlaas.verify.reference.tflite_hints import tflite_hints
+from tinymlaas.verify.sample_errors import Errors, sample_errors
+
+_SECOND_SAMPLES = 12
+_FLOAT_MARGIN = 10  # times a module's tolerance, between two references
+_STEP_BOUNDS = (0.02, QUANTIZED_TOLERANCE)  # shares of the range: notable, and gross
+_OFTEN = 0.25  # of the samples
+
+Opener = Callable[[], Reference]
+
+
+class Effort(StrEnum):
+    """How much is tried. Interpreters crash on some inputs and models; then less is tried."""
+
+    BOTH = "both"
+    ONE = "one"
+    PLAIN = "plain"
+
+
+@dataclass(frozen=True)
+class Answers:
+    """A reference's name, its outputs, each of shape (samples, …), and whether bits must match."""
+
+    name: str
+    outputs: list[Array]
+    exact: bool
+
+    def first(self, count: int) -> Answers:
+        """Return the answers for the first `count` samples."""
+        return replace(self, outputs=[each[:count] for each in self.outputs])
+
+
+@dataclass(frozen=True)
+class Findings:
+    """Inputs, each of shape (samples, …), and the `answers` that a module is held to.
+
+    `second` has the other reference's answers for the first few, and `remark` says if they differ.
+    The first `needed` inputs reach all leaves of trees and rows of tables; there may be fewer.
+    """
+
+    inputs: list[Array]
+    answers: Answers
+    second: Answers | None = None
+    as_given: bool = True
+    needed: int = 0
+    remark: str = ""
+
+
+def generated(files: ModelFiles, effort: Effort) -> Findings:
+    """Return the golden and the further inputs, which are one sequence, with their outputs.
+
+    Raises:
+        UnsupportedModel: no reference can run the model.
+        InvalidModel: its outputs are not those that it declares.
+    """
+    summary = files.summary
+    if not summary.inputs or not budget.further(summary):
+        samples = golden_inputs(summary, budget.GOLDEN_SAMPLES)
+        return _Examiner(files, None, samples[0], effort, sequence=True).findings(samples)
+    hints = _hints(files)
+    drawing = Drawing(summary, hints)
+    usual, _ = drawing.golden(budget.GOLDEN_SAMPLES)
+    examiner = _Examiner(files, drawing, usual[0], effort, sequence=True)
+    if effort is Effort.PLAIN:
+        return examiner.findings(usual)
+    search = Search(summary, drawing, examiner.quickest().run)
+    chosen = search.choose(replace_golden=not summary.stateful)
+    found = examiner.findings([*chosen.golden, *chosen.further])
+    needed = len(chosen.golden) + chosen.needed
+    return replace(found, needed=needed if hints.all_leaves else NEVER)
+
+
+def given(files: ModelFiles, samples: list[Sample], effort: Effort) -> Findings:
+    """Return those of a user's samples that the model has finite outputs for, with these.
+
+    Each starts from the model's initial state.
+
+    Raises:
+        UnsupportedModel: no reference can run the model, or any of the samples.
+    """
+    drawing = Drawing(files.summary, _hints(files))
+    examiner = _Examiner(files, drawing, samples[0], effort, sequence=False)
+    valid = Search(files.summary, drawing, examiner.quickest().run).accepted(samples)
+    if not valid:
+        raise UnsupportedModel("the reference has no finite outputs for any of them")
+    return examiner.findings(valid)
+
+
+def leeway_of(files: ModelFiles, samples: list[Sample], name: str, sequence: bool) -> Array:
+    """Return `leeway` by the reference called `name`."""
+    drawing = Drawing(files.summary, _hints(files))
+    examiner = _Examiner(files, drawing, samples[0], Effort.BOTH, sequence=sequence)
+    return examiner.leeway(next(each for each in examiner.openers if each().name == name), samples)
+
+
+def _hints(files: ModelFiles) -> Hints:
+    summary = files.summary
+    if summary.format is ModelFormat.TFLITE:
+        return tflite_hints(files.static, summary)
+    has_trees = b"TreeEnsemble" in (files.source or b"")
+    return onnx_hints(files.static, files.source if has_trees else None, summary)
+
+
+class _Examiner:
+    """Asks the references of one model."""
+
+    def __init__(
+        self,
+        files: ModelFiles,
+        drawing: Drawing | None,
+        sample: Sample,
+        effort: Effort,
+        *,
+        sequence: bool,
+    ) -> None:
+        self._files, self._drawing, self._sequence = files, drawing, sequence
+        self._both = effort is Effort.BOTH
+        self._runners = Runners(files if self._both else replace(files, source=None), sample)
+        self._as_given = self._runners.as_given and (self._both or files.source is None)
+        self.openers = self._runners.in_order()
+        if self.openers[0] == self._runners.other and not _opens(self.openers[0]):
+            del self.openers[0]
+
+    def quickest(self) -> Reference:
+        """Return a reference for trying many inputs."""
+        if self._both:
+            try:
+                return self._runners.standard(fast=True)
+            except UnsupportedModel:  # only TFLM has some operators
+                pass
+        return self.openers[0]()
+
+    def _outputs(self, reference: Reference, sample: Sample) -> list[Array]:
+        if not self._sequence and self._files.summary.stateful:
+            reference.reset()
+        return reference.run(sample)
+
+    def _answers(self, opener: Opener, samples: Sequence[Sample]) -> Answers:
+        reference = opener()
+        outputs = [self._outputs(reference, sample) for sample in samples]
+        return Answers(reference.name, list(stacked(outputs)), reference.exact)
+
+    def _opinion(self, samples: Sequence[Sample]) -> Answers | None:
+        """Return the second reference's answers, for as many of `samples` as it runs."""
+        if not self._both or len(self.openers) < 2:
+            return None
+        outputs = []
+        try:
+            reference = self.openers[1]()
+            for sample in samples:
+                outputs.append(self._outputs(reference, sample))
+        except Rejection:
+            pass
+        return Answers(reference.name, list(stacked(outputs)), False) if outputs else None
+
+    def leeway(self, opener: Opener, samples: Sequence[Sample]) -> Array:
+        """See `leeway`."""
+        if self._drawing is None:
+            return np.zeros((len(samples), len(self._files.summary.outputs)))
+        return leeway(
+            self._files, self._drawing, lambda each: self._answers(opener, each).outputs, samples
+        )
+
+    def findings(self, samples: list[Sample]) -> Findings:
+        """Run both references, and find out whether they agree."""
+        first = self._answers(self.openers[0], samples)
+        second = self._opinion(samples[:_SECOND_SAMPLES])
+        found = Findings(list(stacked(samples)), first, None, self._as_given)
+        if second is None or _forms(second) != _forms(first):
+            return found
+        both = samples[: len(second.outputs[0])]
+        remark, gross = self._disagreement(first, second, both)
+        if gross and first.exact and (third := self._third(first, both)) is not None:
+            second = third
+        elif gross and first.exact:
+            # LiteRT on the user's file defines the model; TFLM only says how to round.
+            first, second = self._answers(self.openers[1], samples), first.first(len(both))
+        remark = remark and f"{remark}; modules are held to {first.name}"
+        return replace(found, answers=first, second=second, remark=remark)
+
+    def _third(self, first: Answers, samples: list[Sample]) -> Answers | None:
+        """Return the answers of LiteRT's fast kernels if these agree with TFLM's."""
+        third = self._answers(lambda: self._runners.standard(fast=True), samples)
+        return None if self._disagreement(first, third, samples)[1] else third
+
+    def _disagreement(
+        self, first: Answers, second: Answers, samples: list[Sample]
+    ) -> tuple[str, bool]:
+        """Return a remark if two references differ by more than rounding, and whether by much."""
+        files, expected = self._files, first.first(len(samples)).outputs
+        errors = sample_errors(expected, second.outputs, first.outputs, stepped=files.stepped)
+        notable = gross = np.array(unrounded(files.summary.outputs)) * _FLOAT_MARGIN
+        steps = np.zeros(len(expected))
+        if files.stepped:
+            real = [each.dtype.kind == "f" for each in expected]
+            rounded = [spec.quantization is not None for spec in files.summary.outputs]
+            steps = QUANTIZED_STEPS * np.where(real, _steps(first, second), rounded)
+            notable, gross = (np.logical_or(real, rounded) * n for n in _STEP_BOUNDS)
+        if not errors.beyond(notable, steps).any():
+            return "", False
+        room = steps + self.leeway(self.openers[0], samples)
+        if not (wrong := errors.beyond(notable, room)).any():
+            return "", False
+        often = errors.beyond(gross, room).any(axis=1).mean() >= _OFTEN
+        return _remark(first, second, errors, wrong), bool(often)
+
+
+def _opens(opener: Opener) -> bool:
+    try:
+        opener()
+    except UnsupportedModel:
+        return False
+    return True
+
+
+def _forms(answers: Answers) -> list[tuple[object, ...]]:
+    return [(each.dtype, each.shape[1:]) for each in answers.outputs]
+
+
+def _steps(*answers: Answers) -> list[float]:
+    """Return the least distance between two values of each output: a step, if it is quantised."""
+    found = []
+    for outputs in zip(*(each.outputs for each in answers), strict=True):
+        values = np.unique(np.concatenate([each.ravel() for each in outputs]).astype(np.float64))
+        gaps = np.diff(values[np.isfinite(values)])
+        found.append(float(gaps.min()) if gaps.size else 0.0)
+    return found
+
+
+def _remark(first: Answers, second: Answers, errors: Errors, wrong: Array) -> str:
+    return (
+        f"{first.name} and {second.name} disagree on {wrong.any(axis=1).sum()} of {len(wrong)} "
+        f"inputs, by up to {min(errors.relative[wrong].max(), 1.0):.1%} of the output's range"
+    )

@@ -1,0 +1,104 @@
+"""Measures how far rounding alone moves a model's outputs.
+
+Near a threshold, at a tie, or where large numbers cancel, two right implementations differ by more
+than any fixed tolerance. The reference shows such places itself: it gives other outputs when the
+last digits of the input change. This is asked only where a module exceeds its tolerance.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+import numpy as np
+
+from tinymlaas.contract.errors import Rejection
+from tinymlaas.contract.model import ModelFormat
+from tinymlaas.models.numerics import WORST, is_discrete
+from tinymlaas.models.reference import Place, Reference, open_reference
+from tinymlaas.verify.reference.drawing import Drawing, Sample
+from tinymlaas.verify.reference.hints import Array
+from tinymlaas.verify.reference.runners import ModelFiles
+from tinymlaas.verify.sample_errors import differences
+
+_SHAKES, _ULPS = 4, 4
+_MARGIN, _STEP_MARGIN = 4.0, 2.0
+_TIE = 1e-5
+
+Run = Callable[[Sequence[Sample]], list[Array]]
+"""Computes the outputs of samples, each of shape (samples, …)."""
+
+
+def leeway(files: ModelFiles, drawing: Drawing, run: Run, samples: Sequence[Sample]) -> Array:
+    """Return for each sample and output how far a right module may differ, beyond its tolerance."""
+    expected = run(samples)
+    found = np.zeros((len(samples), len(expected)))
+    for _ in range(_SHAKES):
+        pairs = [drawing.shaken(sample, _ULPS, steps=files.stepped) for sample in samples]
+        for side in zip(*pairs, strict=True):
+            try:
+                found = np.maximum(found, differences(expected, run(side)))
+            except Rejection:  # a sample lies at the end of what the model takes
+                continue
+    found *= _STEP_MARGIN if files.stepped else _MARGIN
+    discrete = [is_discrete(spec) for spec in files.summary.outputs]
+    if any(discrete):
+        found[np.ix_(_tied(files, samples), discrete)] = WORST
+    return found
+
+
+def _tied(files: ModelFiles, samples: Sequence[Sample]) -> list[bool]:
+    """Return for each sample whether the best two of some class scores are as good as equal.
+
+    The votes of trees tie exactly, and stay so when an input changes; the order of a sum decides.
+    """
+    choices = _choices(files)
+    if not choices:
+        return [False] * len(samples)
+    summary = files.summary
+    places = [place for place, _, _ in choices]
+    reference: Reference = open_reference(files.static, summary.format, summary.dtype, places)
+    tied = []
+    for sample in samples:
+        kept = reference.run(sample)[len(summary.outputs) :]
+        tied.append(any(_is_tie(s, *c[1:]) for s, c in zip(kept, choices, strict=True)))
+    return tied
+
+
+def _is_tie(scores: Array, axis: int, sign: int) -> bool:
+    if scores.dtype.kind != "f" or scores.shape[axis] < 2:
+        return False
+    second, first = np.moveaxis(np.sort(sign * scores, axis), axis, 0)[-2:]
+    return bool((first - second <= _TIE * np.abs(scores).max(axis)).any())
+
+
+def _choices(files: ModelFiles) -> list[tuple[Place, int, int]]:
+    """Return the computed tensors of which the largest (1) or least (-1) is chosen on an axis."""
+    if files.summary.format is ModelFormat.TFLITE:
+        from tinymlaas.models.tflite.model import constant_bytes, read_tflite
+
+        graph, buffers = read_tflite(files.static).graphs[0], constant_bytes(files.static)
+        operators = graph.operators
+        results = [[str(index) for index in each.outputs] for each in operators]
+        readers = [
+            (each.name, str(each.inputs[0]), int.from_bytes(axis, "little", signed=True))
+            for each in operators
+            if each.name.startswith("ARG_")
+            and (axis := buffers[graph.tensors[each.inputs[-1]].buffer])
+        ]
+    else:
+        from tinymlaas.models.onnx.graph import parse_onnx
+
+        nodes = parse_onnx(files.static).graph.node
+        results = [list(node.output) for node in nodes]
+        readers = [
+            (node.op_type, node.input[0], sum(a.i for a in node.attribute if a.name == "axis"))
+            for node in nodes
+            if node.input
+        ]
+    places = {name: (n, k) for n, names in enumerate(results) for k, name in enumerate(names)}
+    signs = {"ArgMax": 1, "ARG_MAX": 1, "ArgMin": -1, "ARG_MIN": -1}
+    return [
+        (places[name], axis, signs[kind])
+        for kind, name, axis in readers
+        if kind in signs and name in places
+    ]

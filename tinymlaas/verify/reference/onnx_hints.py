@@ -1,0 +1,159 @@
+"""Tells a `Tracer` the operators of an ONNX model."""
+
+from __future__ import annotations
+
+import contextlib
+from typing import Any
+
+import numpy as np
+
+from tinymlaas.contract.model import ModelSummary
+from tinymlaas.models.onnx.graph import parse_onnx
+from tinymlaas.models.onnx.shapes import static_shapes
+from tinymlaas.verify.reference import budget
+from tinymlaas.verify.reference.hints import Array, Hints, Tracer
+from tinymlaas.verify.reference.tree_leaves import trace_trees
+
+_RESHAPES = ("Dropout", "Flatten", "Identity", "Reshape", "Squeeze", "Unsqueeze")
+_MOVES = ("DepthToSpace", "Expand", "Pad", "Slice", "SpaceToDepth", "Tile")
+_COMPARISONS = ("Clip", "Equal", "Greater", "GreaterOrEqual", "Less", "LessOrEqual", "Max", "Min")
+_INDEXED = ("Gather", "GatherElements", "GatherND", "ScatterElements", "ScatterND")
+_REAL = (1, 10, 11)  # onnx.TensorProto: FLOAT, FLOAT16, DOUBLE
+_UNUSABLE = (ArithmeticError, LookupError, RecursionError, TypeError, ValueError)
+
+
+def onnx_hints(static: bytes, source: bytes | None, summary: ModelSummary) -> Hints:
+    """Return the hints in a static model. Its trees are read in its `source`, which has them."""
+    tracer = Tracer(summary.inputs, [spec.name for spec in summary.inputs])
+    graph = _Graph(parse_onnx(static), tracer)
+    with np.errstate(all="ignore"):
+        for node in graph.nodes:
+            with contextlib.suppress(*_UNUSABLE):  # a hint is only a help
+                graph.trace(node)
+        for node in parse_onnx(source).graph.node if source else ():
+            if node.op_type.startswith("TreeEnsemble"):
+                try:
+                    trace_trees(tracer, node.input[0], _attributes(node), budget.further(summary))
+                except _UNUSABLE:
+                    tracer.hints.all_leaves = False
+    return tracer.hints
+
+
+def _attributes(node: Any) -> dict[str, Any]:
+    from onnx.helper import get_attribute_value
+
+    return {each.name: get_attribute_value(each) for each in node.attribute}
+
+
+class _Graph:
+    """A graph's constants and shapes, for reading its nodes in order."""
+
+    def __init__(self, model: Any, tracer: Tracer) -> None:
+        from onnx.shape_inference import infer_shapes
+
+        self.nodes = model.graph.node
+        self._tracer = tracer
+        self._shapes = static_shapes(infer_shapes(model).graph)
+        self._constants = {each.name: each for each in model.graph.initializer}
+
+    def _constant(self, name: str) -> Array:
+        """Return a constant; raise `LookupError` for any other value."""
+        from onnx import TensorProto, numpy_helper
+
+        found = self._constants[name]
+        return np.asarray(numpy_helper.to_array(found) if isinstance(found, TensorProto) else found)
+
+    def trace(self, node: Any) -> None:
+        """Tell the tracer what `node` does with the inputs."""
+        kind, tracer = node.op_type, self._tracer
+        if kind == "Constant":
+            (self._constants[node.output[0]],) = _attributes(node).values()
+        elif kind in ("Identity", "Cast") and node.input[0] in self._constants:
+            self._constants[node.output[0]] = self._constants[node.input[0]]
+        elif not any(name in tracer.traced for name in node.input):
+            return
+        elif kind in _INDEXED and node.input[1] in tracer.traced:
+            self._index(node)
+        elif kind == "OneHot":
+            tracer.bounded(node.input[0], 0, self._constant(node.input[1]).item() - 1, index=True)
+        elif kind in _COMPARISONS:
+            source = next(name for name in node.input if name in tracer.traced)
+            for name in node.input:
+                if name in self._constants:
+                    tracer.compared(source, self._constant(name))
+        elif kind in ("Add", "Sub", "Mul", "Div"):
+            self._arithmetic(node)
+        else:
+            self._move(node)
+            self._layer(node)
+
+    def _index(self, node: Any) -> None:
+        shape = self._shapes[node.input[0]]
+        if node.op_type.endswith("ND"):
+            first = _attributes(node).get("batch_dims", 0)
+            count = min(shape[first : first + self._shapes[node.input[1]][-1]])
+        else:
+            count = shape[_attributes(node).get("axis", 0)]
+        self._tracer.bounded(node.input[1], 0, count - 1, index=True)
+
+    def _arithmetic(self, node: Any) -> None:
+        first = node.input[0] in self._tracer.traced
+        source, other = node.input if first else node.input[::-1]
+        value = self._constant(other).astype(np.float64)
+        self._tracer.arithmetic(node.op_type, node.output[0], source, value, first)
+
+    def _move(self, node: Any) -> None:
+        kind, tracer, given = node.op_type, self._tracer, _attributes(node)
+        result, source = node.output[0], node.input[0]
+        if kind == "Cast":
+            tracer.cast(result, source, real=given["to"] in _REAL)
+        elif kind in _RESHAPES:
+            shape = self._shapes.get(result)
+            tracer.move(result, source, None if shape is None else lambda x: x.reshape(shape))
+        elif kind == "Transpose":
+            tracer.move(result, source, lambda x: x.transpose(given.get("perm")))
+        elif kind == "Gather" and node.input[1] in self._constants:
+            places = self._constant(node.input[1])
+            tracer.move(result, source, lambda x: np.asarray(x.take(places, given.get("axis", 0))))
+        elif kind == "Concat":
+            tracer.join(result, node.input, given["axis"])
+        elif kind == "Slice" and self._constants.keys() >= set(node.input[1:]):
+            tracer.move(result, source, lambda x: x[self._slices(node, x.ndim)])
+        elif kind == "Split":
+            tracer.split(node.output, source, [self._shapes[each] for each in node.output])
+        elif kind in _MOVES:
+            for each in node.output:
+                tracer.move(each, source, None)
+
+    def _slices(self, node: Any, rank: int) -> tuple[slice, ...]:
+        starts, ends, *rest = (self._constant(name).tolist() for name in node.input[1:])
+        axes = rest[0] if rest else range(len(starts))
+        steps = rest[1] if rest[1:] else [1] * len(starts)
+        found = [slice(None)] * rank
+        for axis, *part in zip(axes, starts, ends, steps, strict=True):
+            found[axis] = slice(*part)
+        return tuple(found)
+
+    def _layer(self, node: Any) -> None:
+        kind, tracer, given, source = node.op_type, self._tracer, _attributes(node), node.input[0]
+        if kind not in ("BatchNormalization", "Gemm", "MatMul", "QuantizeLinear"):
+            return
+        first, *rest = (self._constant(name) for name in node.input[1:] if name)
+        if kind == "QuantizeLinear":
+            zero = rest[0] if rest else np.zeros((), np.uint8)
+            limits, step = np.iinfo(zero.dtype), float(first.min())
+            tracer.bounded(source, *((n - zero.mean()) * step for n in (limits.min, limits.max)))
+        elif kind == "BatchNormalization":
+            along = (-1, *[1] * (len(self._shapes[source]) - 2))
+            mean, deviation = rest[1].reshape(along), np.sqrt(rest[2].reshape(along) + 1e-5)
+            tracer.scale((source, "normalised"), source, 1 / deviation, -mean / deviation)
+        else:
+            weights = first.T if given.get("transB") else first
+            bias = rest[0] * given.get("beta", 1.0) if rest else self._added(node.output[0])
+            tracer.dense(source, weights * np.float64(given.get("alpha", 1.0)), bias)
+
+    def _added(self, name: str) -> Array | float:
+        """Return the constant that is added to the value `name`."""
+        sums = (node.input for node in self.nodes if node.op_type == "Add" and name in node.input)
+        known = (each for pair in sums for each in pair if each in self._constants)
+        return next(map(self._constant, known), 0.0)

@@ -1,0 +1,193 @@
+"""Opens the references of a model, on the user's own file wherever they can run it.
+
+Compilers get a static, rewritten form of the model. A reference that ran this form would repeat
+any mistake of the rewriting.
+"""
+
+from __future__ import annotations
+
+import sys
+import warnings
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from importlib.metadata import version
+from typing import Any
+
+import numpy as np
+
+from tinymlaas.contract.errors import InvalidModel, Rejection, UnsupportedModel
+from tinymlaas.contract.model import ModelFormat, ModelSummary
+from tinymlaas.contract.tensors import DType
+from tinymlaas.models.library_output import first_line
+from tinymlaas.models.reference import (
+    OnnxReference,
+    Reference,
+    TfliteReference,
+    TflmReference,
+)
+from tinymlaas.models.tflite import tflm_host
+from tinymlaas.verify.reference.hints import Array
+
+_MOST_CALLS = 300_000  # of Python functions in ONNX's evaluator, about a quarter of a second
+_MOST_MACS = 200_000_000
+_INTEGER = (DType.INT8, DType.INT16)
+
+
+@dataclass(frozen=True)
+class ModelFiles:
+    """A model's `static` form, and the user's file if that is another and is still stored."""
+
+    summary: ModelSummary
+    static: bytes
+    source: bytes | None = None
+    signature: str | None = None
+
+    @property
+    def stepped(self) -> bool:
+        """Whether the model rounds to integer steps between its operators."""
+        integers = (*_INTEGER, DType.UINT8)
+        return any(
+            use.dtype in integers or "QuantizeLinear" in use.name for use in self.summary.operators
+        )
+
+
+class Runners:
+    """Opens the references of one model. Each call gives a new one, in its initial state."""
+
+    def __init__(self, files: ModelFiles, sample: Sequence[Array]) -> None:
+        """Find out with a valid `sample` whether the user's file can be run."""
+        self._summary, self._static = files.summary, files.static
+        self._onnx = files.summary.format is ModelFormat.ONNX
+        self._model = files.static
+        self.as_given = files.source is None
+        if files.source is None:
+            return
+        try:
+            self._model = _onnx_file(files) if self._onnx else _tflite_file(files)
+            self.as_given = is_of(self._summary, self.standard().run(sample))
+        except Rejection:  # for example a file that contradicts itself, or one of Keras
+            pass
+        if not self.as_given:
+            self._model = files.static
+
+    def standard(self, *, fast: bool = False) -> Reference:
+        """Return the format's usual interpreter; a `fast` one may round otherwise."""
+        if self._onnx:
+            return OnnxReference(self._model)
+        return TfliteReference(self._model, like=self._summary, fast=fast)
+
+    def other(self) -> Reference:
+        """Return the format's other implementation.
+
+        Raises:
+            UnsupportedModel: it is not installed, or lacks an operator.
+        """
+        if self._onnx:
+            return _Evaluator(self._model, self._summary)
+        if not tflm_host.available():
+            raise UnsupportedModel("tflite-micro is not installed")
+        return TflmReference(self._static)  # it allocates what a file declares
+
+    def in_order(self) -> list[Callable[[], Reference]]:
+        """Return both implementations, first the one that modules are held to.
+
+        For integers that is TFLM. CMSIS-NN and our own kernels round as its kernels do, while
+        LiteRT's sometimes round differently.
+        """
+        integer = not self._onnx and self._summary.dtype in _INTEGER
+        return [self.other, self.standard] if integer else [self.standard, self.other]
+
+
+def is_of(summary: ModelSummary, outputs: Sequence[Array]) -> bool:
+    """Return whether `outputs` have the types and shapes of the model's."""
+    wanted = [(np.dtype(spec.dtype.value), spec.shape) for spec in summary.outputs]
+    return [(array.dtype, array.shape) for array in outputs] == wanted
+
+
+def _onnx_file(files: ModelFiles) -> bytes:
+    """Return the user's file with its own operators, but only outputs that a module has.
+
+    Where onnxruntime pads otherwise than ONNX specifies, it gets the static form's numbers.
+    """
+    from tinymlaas.models.onnx.graph import parse_onnx
+    from tinymlaas.models.onnx.same_padding import set_pads
+    from tinymlaas.models.onnx.text_outputs import without_text
+    from tinymlaas.models.onnx.upgrade import make_readable
+
+    model = parse_onnx(files.source or b"")
+    without_text(model)
+    make_readable(model)
+    automatic = {
+        node.output[0]
+        for node in model.graph.node
+        if any(each.name == "auto_pad" and each.s.startswith(b"SAME") for each in node.attribute)
+    }
+    static = parse_onnx(files.static).graph.node if automatic else ()
+    pads = {
+        node.output[0]: list(each.ints)
+        for node in static
+        for each in node.attribute
+        if each.name == "pads" and node.output[0] in automatic
+    }
+    set_pads(model.graph, pads)
+    return bytes(model.SerializeToString())
+
+
+def _tflite_file(files: ModelFiles) -> bytes:
+    from tinymlaas.models.tflite.signatures import choose_signature
+
+    return choose_signature(files.source or b"", files.signature).model
+
+
+class _TooLong(BaseException):
+    """Stops the evaluator, which handles other exceptions itself."""
+
+
+class _Evaluator:
+    """ONNX's own implementation in NumPy, which shares no code with onnxruntime.
+
+    Some of its operators loop over elements in Python. So its calls are counted, and it gives up
+    at the same place on every machine, which a time limit would not.
+    """
+
+    exact = False
+
+    def __init__(self, data: bytes, summary: ModelSummary) -> None:
+        self.name = f"onnx {version('onnx')} ReferenceEvaluator"
+        self._summary, self._calls = summary, 0
+        if summary.macs > _MOST_MACS:
+            raise UnsupportedModel(f"the model is too large for {self.name}")
+        from onnx.reference import ReferenceEvaluator
+
+        self._evaluator = self._attempt(ReferenceEvaluator, data)
+
+    def _attempt(self, function: Callable[..., Any], *arguments: Any) -> Any:
+        try:
+            with warnings.catch_warnings(), np.errstate(all="ignore"):
+                warnings.simplefilter("ignore")
+                return function(*arguments)
+        except (Exception, _TooLong) as error:  # its operators raise whatever NumPy does
+            raise UnsupportedModel(f"{self.name} cannot run it: {first_line(error)}") from None
+
+    def _count(self, *_: object) -> None:
+        self._calls += 1
+        if self._calls > _MOST_CALLS:
+            raise _TooLong
+
+    def reset(self) -> None:
+        """See `Reference.reset`."""
+
+    def run(self, inputs: Sequence[Array]) -> list[Array]:
+        """See `Reference.run`."""
+        names = (spec.name for spec in self._summary.inputs)
+        # Some of its operators write into their inputs.
+        feeds = {name: value.copy() for name, value in zip(names, inputs, strict=True)}
+        sys.setprofile(self._count)
+        try:
+            outputs = self._attempt(self._evaluator.run, None, feeds)
+        finally:
+            sys.setprofile(None)
+        specs = self._summary.outputs
+        if [np.shape(each) for each in outputs] != [spec.shape for spec in specs]:
+            raise InvalidModel(f"{self.name} computes outputs of other shapes")
+        return [np.array(each, spec.dtype.value) for each, spec in zip(outputs, specs, strict=True)]

@@ -1,0 +1,220 @@
+"""Chooses the inputs that tell most about a module: those whose outputs are unlike all others."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from itertools import islice, zip_longest
+
+import numpy as np
+
+from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.contract.model import ModelSummary
+from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.models.numerics import compare, is_discrete, tolerances, within
+from tinymlaas.verify.reference import budget
+from tinymlaas.verify.reference.drawing import Drawing, Sample
+from tinymlaas.verify.reference.hints import Array
+
+Run = Callable[[Sample], list[Array]]
+
+NEVER = 2 * budget.MOST_FURTHER
+"""More inputs than there ever are."""
+_WATCHED = 64  # elements of each output
+_HALVINGS = 4
+_NARROW = 0.01  # range over magnitude at which the tolerance is eight of a float's last places
+_FIRST = 3  # varied inputs before those for leaves and rows
+_ENOUGH_KINDS = 3  # of outputs, among the golden ones
+
+
+@dataclass(frozen=True)
+class Trial:
+    """A point, the input nearest to it, and the outputs for that."""
+
+    point: Array
+    sample: Sample
+    outputs: list[Array]
+
+
+@dataclass(frozen=True)
+class Chosen:
+    """The `golden` and the `further` inputs. The first `needed` of the further ones reach all rows
+    of the model's tables, and all the leaves that the hints have inputs for.
+    """
+
+    golden: list[Sample]
+    further: list[Sample]
+    needed: int
+
+
+class Search:
+    """Tries inputs of one model in a reference, which may refuse some."""
+
+    def __init__(self, summary: ModelSummary, drawing: Drawing, run: Run) -> None:
+        """`run` computes the outputs of an input."""
+        self._summary, self._drawing, self._run = summary, drawing, run
+        self._scored = max(range(len(summary.outputs)), key=lambda n: summary.outputs[n].size > 1)
+
+    def choose(self, *, replace_golden: bool) -> Chosen:
+        """Return the inputs, the most telling first: a slow simulator gets only the first ones."""
+        summary = self._summary
+        varied = budget.varied(summary)
+        pool = self._pool(budget.tries(summary))
+        extreme = self._valid(islice(self._drawing.magnitudes(), (varied + 2) // 3))
+        novel = self._novel(pool, varied - len(extreme))
+        mixed = zip_longest(novel[::2], extreme, novel[1::2])
+        further = [trial for trials in mixed for trial in trials if trial is not None]
+        points = self._drawing.exhaustive()
+        reaching = self._valid(islice(points, budget.further(summary) - min(len(further), _FIRST)))
+        needed = min(len(further), _FIRST) + len(reaching) if reaching else 0
+        further[_FIRST:_FIRST] = reaching
+        samples = [trial.sample for trial in further[: budget.further(summary)]]
+        golden = self._golden(novel if replace_golden else [], pool)
+        return Chosen(golden, samples, needed if next(points, None) is None else NEVER)
+
+    def accepted(self, samples: Sequence[Sample]) -> list[Sample]:
+        """Return the samples that the reference has finite outputs for."""
+        return [sample for sample in samples if self._outputs(sample) is not None]
+
+    def _outputs(self, sample: Sample) -> list[Array] | None:
+        """Return None if the reference refuses the input, or has no finite result for it."""
+        try:
+            outputs = self._run(sample)
+        except UnsupportedModel:
+            return None
+        return outputs if all(np.isfinite(each).all() for each in outputs) else None
+
+    def _valid(self, points: Iterator[Array] | Sequence[Array]) -> list[Trial]:
+        samples = ((point, self._drawing.sample(point)) for point in points)
+        tried = ((point, sample, self._outputs(sample)) for point, sample in samples)
+        return [Trial(point, sample, found) for point, sample, found in tried if found is not None]
+
+    def _pool(self, tries: int) -> list[Trial]:
+        """Try usual inputs, then look for classes that never won, and for the borders of classes.
+
+        Near a border no score is saturated, so that a small error in any layer shows.
+        """
+        pool = self._valid(self._drawing.usual() for _ in range(tries // 2))
+        classes = self._summary.outputs[self._scored].size
+        if not pool or not classes:
+            return pool
+        for turn in range(tries // 4):
+            lacking = sorted(set(range(min(classes, _WATCHED))) - set(map(self._class, pool)))
+            if classes == 1 or not lacking:
+                break
+            wanted = lacking[turn % len(lacking)]
+            best = max(reversed(pool), key=lambda trial: self._lead(trial, wanted))
+            pool += self._valid([self._drawing.near(best.point)])
+        starts = pool[:]
+        for turn in range(tries // 4 // _HALVINGS):
+            one = starts[turn % len(starts)]
+            others = [each for each in starts if self._class(each) != self._class(one)]
+            if others:
+                pool += self._between(one, others[self._drawing.random.randint(len(others))])
+        return pool
+
+    def _class(self, trial: Trial) -> int:
+        """Return the winning class, or on which side of the middle a single score lies."""
+        spec, scores = self._summary.outputs[self._scored], trial.outputs[self._scored]
+        if scores.size > 1 or is_discrete(spec):
+            return int(scores.argmax() if scores.size > 1 else scores.item())
+        return int(_real(scores, spec).item() > 0.5)
+
+    def _lead(self, trial: Trial, wanted: int) -> float:
+        scores = trial.outputs[self._scored].ravel()
+        return float(scores[wanted]) - float(scores.max())
+
+    def _between(self, one: Trial, other: Trial) -> Iterator[Trial]:
+        for _ in range(_HALVINGS):
+            for middle in self._valid([(one.point + other.point) / 2]):
+                same = self._class(middle) == self._class(one)
+                one, other = (middle, other) if same else (one, middle)
+                yield middle
+
+    def _novel(self, pool: list[Trial], count: int) -> list[Trial]:
+        """Return `count` trials, each with the most features that none before it has."""
+        left = [(self._features(trial), trial) for trial in pool]
+        seen: set[tuple[int, int, float]] = set()
+        found: list[Trial] = []
+        while left and len(found) < count:
+            best = max(range(len(left)), key=lambda place: len(left[place][0] - seen))
+            features, trial = left.pop(best)
+            seen = set() if features <= seen else seen | features
+            found.append(trial)
+        return found
+
+    def _features(self, trial: Trial) -> set[tuple[int, int, float]]:
+        """Return the class, and the sign and magnitude of the elements of each output."""
+        found: set[tuple[int, int, float]] = set()
+        for number, spec in enumerate(self._summary.outputs):
+            values = _real(trial.outputs[number].ravel()[:: spec.size // _WATCHED + 1], spec)
+            if not is_discrete(spec):
+                # A saturated score hides the errors of its layer, so it counts for nothing.
+                powers = np.clip(np.frexp(values)[1] // 2, -5, 4) + 6
+                values = np.sign(values) * powers * (np.abs(values - 1) > 1 / 200)
+            found |= {(number, *each) for each in enumerate(values.tolist())}
+        if self._summary.outputs[self._scored].size:
+            found |= {(-1, weight, self._class(trial)) for weight in range(2)}
+        return found
+
+    def _golden(self, novel: list[Trial], pool: list[Trial]) -> list[Sample]:
+        """Return plain random and extreme inputs; `novel` ones replace those that are alike."""
+        usual, edges = self._drawing.golden(budget.GOLDEN_SAMPLES)
+        edges = [each for each in edges if self._outputs(each) is not None]
+        golden = [*usual[: len(usual) - len(edges)], *edges]
+        outputs = [self._outputs(each) for each in golden]
+        spare = iter(pool)
+        for place, found in enumerate(outputs):
+            if found is None and self._is_refused(golden[place]) and (trial := next(spare, None)):
+                golden[place], outputs[place] = trial.sample, trial.outputs
+        known = [each for each in outputs if each is not None]
+        if len(known) < len(golden):  # where a model gives NaN, so must its module
+            return golden
+        alike = [n for n in range(len(known)) if self._is_among(known[n], known[:n], known)]
+        if _is_narrow(known):  # the first input is traced for the cycles, and stays
+            alike = sorted({*alike, 1, 2})
+        elif len(known) - len(alike) >= _ENOUGH_KINDS:
+            return golden
+        for trial in novel:
+            everything = [*known, trial.outputs]
+            if alike and not self._is_among(trial.outputs, known, everything):
+                place = alike[0]
+                shaken = self._drawing.shaken(trial.sample, 1, steps=True)
+                moved = [self._outputs(each) for each in shaken]
+                # Firmware must repeat a golden output, so rounding must not move it.
+                if all(e and self._is_among(e, [trial.outputs], everything, 4) for e in moved):
+                    golden[place], known[alike.pop(0)] = trial.sample, trial.outputs
+        return golden
+
+    def _is_refused(self, sample: Sample) -> bool:
+        try:
+            self._run(sample)
+        except UnsupportedModel:
+            return True
+        return False
+
+    def _is_among(
+        self,
+        outputs: list[Array],
+        others: list[list[Array]],
+        everything: list[list[Array]],
+        margin: int = 1,
+    ) -> bool:
+        """Return whether `outputs` would pass for one of `others`, by the range of `everything`."""
+        bounds = [each / margin for each in tolerances(self._summary.outputs, everything)]
+        return any(
+            within(compare([*everything, other], [*everything, outputs], bounds))
+            for other in others
+        )
+
+
+def _is_narrow(samples: list[list[Array]]) -> bool:
+    """Return whether a float output moves so little that its last digits exceed its tolerance."""
+    outputs = (np.stack(each) for each in zip(*samples, strict=True))
+    real = (each for each in outputs if each.dtype == np.float32 and each.size)
+    return any(0 < np.ptp(each) < _NARROW * np.abs(each).max() for each in real)
+
+
+def _real(values: Array, spec: TensorSpec) -> Array:
+    real, parameters = values.astype(np.float64), spec.quantization
+    return real if parameters is None else (real - parameters.zero_point) * parameters.scale

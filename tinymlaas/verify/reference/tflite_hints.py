@@ -1,0 +1,150 @@
+"""Tells a `Tracer` the operators of a TFLite model."""
+
+from __future__ import annotations
+
+import contextlib
+from typing import Any
+
+import numpy as np
+
+from tinymlaas.contract.model import ModelSummary
+from tinymlaas.models.tflite.model import TfliteOperator, read_tflite
+from tinymlaas.verify.reference.hints import Array, Hints, Tracer
+
+_RESHAPES = ("EXPAND_DIMS", "RESHAPE", "SQUEEZE")
+_MOVES = ("PAD", "PADV2", "TILE", "UNPACK")
+_UNUSABLE = (ArithmeticError, AttributeError, LookupError, TypeError, ValueError)
+_COMPARISONS = (
+    *("EQUAL", "GREATER", "GREATER_EQUAL", "LESS", "LESS_EQUAL"),
+    *("MAXIMUM", "MINIMUM", "NOT_EQUAL"),
+)
+
+
+def tflite_hints(static: bytes, summary: ModelSummary) -> Hints:
+    """Return the hints in a static model."""
+    graph = _Graph(static, summary)
+    with np.errstate(all="ignore"):
+        for place, operator in enumerate(graph.graph.operators):
+            if any(index in graph.tracer.traced for index in operator.inputs):
+                with contextlib.suppress(*_UNUSABLE):
+                    graph.trace(place, operator)  # a hint is only a help
+    return graph.tracer.hints
+
+
+class _Graph:
+    """The first subgraph, for reading its operators in order."""
+
+    def __init__(self, data: bytes, summary: ModelSummary) -> None:
+        import tflite
+
+        self.graph = read_tflite(data).graphs[0]
+        self.tracer = Tracer(summary.inputs, self.graph.inputs)
+        self._model = tflite.Model.GetRootAs(data)
+
+    def _constant(self, index: int) -> Array:
+        """Return a constant that is not quantised; raise `LookupError` for any other tensor."""
+        tensor = self.graph.tensors[index]
+        if index < 0 or tensor.data_bytes is None or tensor.quantization.scales or tensor.sparse:
+            raise LookupError(tensor.name)
+        raw = self._model.Buffers(tensor.buffer).DataAsNumpy()
+        return np.asarray(raw.view(tensor.type.lower()).reshape(tensor.shape))
+
+    def _axis(self, place: int, kind: str) -> int:
+        options = self._options(place, kind)
+        return 0 if options is None else int(options.Axis())
+
+    def _options(self, place: int, kind: str) -> Any:
+        import tflite
+
+        table = self._model.Subgraphs(0).Operators(place).BuiltinOptions()
+        if table is None:
+            return None
+        options: Any = getattr(tflite, kind)()
+        options.Init(table.Bytes, table.Pos)
+        return options
+
+    def trace(self, place: int, operator: TfliteOperator) -> None:
+        """Tell the tracer what the operator at `place` does with the inputs."""
+        kind, inputs, tracer = operator.name, operator.inputs, self.tracer
+        shapes = [self.graph.tensors[index].shape for index in inputs]
+        if kind == "GATHER" and inputs[1] in tracer.traced:
+            count = shapes[0][self._axis(place, "GatherOptions")]
+            tracer.bounded(inputs[1], 0, count - 1, index=True)
+        elif kind == "GATHER_ND":
+            tracer.bounded(inputs[1], 0, min(shapes[0][: shapes[1][-1]]) - 1, index=True)
+        elif kind == "EMBEDDING_LOOKUP":
+            tracer.bounded(inputs[0], 0, shapes[1][0] - 1, index=True)
+        elif kind == "ONE_HOT":
+            tracer.bounded(inputs[0], 0, self._constant(inputs[1]).item() - 1, index=True)
+        elif kind in _COMPARISONS:
+            source, other = inputs if inputs[0] in tracer.traced else inputs[::-1]
+            tracer.compared(source, self._constant(other))
+        elif kind in ("ADD", "SUB", "MUL", "DIV"):
+            self._arithmetic(operator)
+        elif kind == "FULLY_CONNECTED":
+            bias = self._constant(inputs[2]) if min(inputs[2:], default=-1) >= 0 else 0.0
+            tracer.dense(inputs[0], self._constant(inputs[1]).T.astype(np.float64), bias)
+        elif kind in ("QUANTIZE", "DEQUANTIZE"):
+            self._conversion(operator)
+        else:
+            self._move(place, operator)
+
+    def _arithmetic(self, operator: TfliteOperator) -> None:
+        first = operator.inputs[0] in self.tracer.traced
+        source, other = operator.inputs if first else operator.inputs[::-1]
+        value = self._constant(other).astype(np.float64)
+        self.tracer.arithmetic(operator.name.title(), operator.outputs[0], source, value, first)
+
+    def _conversion(self, operator: TfliteOperator) -> None:
+        source, result = operator.inputs[0], operator.outputs[0]
+        before, after = self.graph.tensors[source], self.graph.tensors[result]
+        if operator.name == "DEQUANTIZE":
+            scale, zero = before.quantization.scales[0], before.quantization.zero_points[0]
+            self.tracer.scale(result, source, scale, -scale * zero)
+        elif not before.quantization.scales:
+            scale, zero = after.quantization.scales[0], after.quantization.zero_points[0]
+            limits = np.iinfo(after.type.lower())
+            self.tracer.bounded(source, (limits.min - zero) * scale, (limits.max - zero) * scale)
+
+    def _move(self, place: int, operator: TfliteOperator) -> None:
+        kind, tracer = operator.name, self.tracer
+        source, result = operator.inputs[0], operator.outputs[0]
+        tensor = self.graph.tensors[result]
+        if kind == "CAST":
+            tracer.cast(result, source, real=tensor.type.startswith("FLOAT"))
+        elif kind in _RESHAPES:
+            tracer.move(result, source, lambda x: x.reshape(tensor.shape))
+        elif kind == "TRANSPOSE":
+            order = self._constant(operator.inputs[1]).tolist()
+            tracer.move(result, source, lambda x: x.transpose(order))
+        elif kind == "CONCATENATION":
+            tracer.join(result, operator.inputs, self._axis(place, "ConcatenationOptions"))
+        elif kind in ("SLICE", "STRIDED_SLICE"):
+            parts = self._slices(place, operator)
+            tracer.move(result, source, lambda x: x[parts].reshape(tensor.shape))
+        elif kind in ("SPLIT", "SPLIT_V"):
+            shapes = [self.graph.tensors[each].shape for each in operator.outputs]
+            tracer.split(operator.outputs, operator.inputs[kind == "SPLIT"], shapes)
+        elif kind == "GATHER":
+            places, axis = self._constant(operator.inputs[1]), self._axis(place, "GatherOptions")
+            tracer.move(result, source, lambda x: np.asarray(x.take(places, axis)))
+        elif kind in _MOVES:
+            for each in operator.outputs:
+                tracer.move(each, source, None)
+
+    def _slices(self, place: int, operator: TfliteOperator) -> tuple[slice, ...]:
+        starts, ends, *rest = (self._constant(each).tolist() for each in operator.inputs[1:])
+        if not rest:  # SLICE has sizes
+            sizes = self.graph.tensors[operator.outputs[0]].shape
+            return tuple(slice(at, at + size) for at, size in zip(starts, sizes, strict=True))
+        options = self._options(place, "StridedSliceOptions")
+        return tuple(
+            slice(start, start + 1 or None)
+            if options.ShrinkAxisMask() >> axis & 1
+            else slice(
+                None if options.BeginMask() >> axis & 1 else start,
+                None if options.EndMask() >> axis & 1 else end,
+                step,
+            )
+            for axis, (start, end, step) in enumerate(zip(starts, ends, rest[0], strict=True))
+        )

@@ -1,0 +1,128 @@
+"""Makes inputs that together reach every leaf of an ONNX ensemble of decision trees.
+
+Each input is a box of intervals that is narrowed tree by tree, towards leaves not yet reached. So
+one input serves many trees.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from math import inf
+from typing import Any
+
+import numpy as np
+
+from tinymlaas.verify.reference.hints import Affine, Array, Tracer
+
+_MOST_STEPS = 1_000_000
+_BELOW_IS_TRUE = {
+    b"BRANCH_LEQ": True,
+    b"BRANCH_LT": True,
+    b"BRANCH_GTE": False,
+    b"BRANCH_GT": False,
+}
+
+Box = dict[int, tuple[float, float]]
+"""The open interval of each feature that matters."""
+
+
+@dataclass(eq=False, slots=True)
+class _Node:
+    """A node; `unreached` counts the leaves below it that can be reached and have not been."""
+
+    feature: int
+    threshold: float
+    sides: list[_Node] = field(default_factory=list)  # below the threshold, and above
+    unreached: int = 0
+
+
+def trace_trees(tracer: Tracer, source: str, attributes: Mapping[str, Any], most: int) -> None:
+    """Add the thresholds of an ensemble that reads `source`, and up to `most` inputs for leaves."""
+    tensor, hints = tracer.traced.get(source), tracer.hints
+    modes = attributes["nodes_modes"]
+    if tensor is None or not tensor.shaped or not set(modes) <= {b"LEAF", *_BELOW_IS_TRUE}:
+        hints.all_leaves = False
+        return
+    row = tensor.moved(lambda each: each.reshape(-1, each.shape[-1])[0])
+    branches = np.array([mode != b"LEAF" for mode in modes])
+    features = np.array(attributes["nodes_featureids"])[branches]
+    compared = row.moved(lambda each: each[features])
+    values = np.array(attributes["nodes_values"])[branches]
+    tracer.thresholds(compared.places, compared.inputs_for(values))
+    roots = _roots(attributes)
+    for box in _boxes(roots, most - len(hints.leaves)):
+        hints.leaves.append(_point(box, row, hints.centre.size))
+    hints.all_leaves &= not any(root.unreached for root in roots)
+
+
+def _roots(attributes: Mapping[str, Any]) -> list[_Node]:
+    names = ("treeids", "nodeids", "modes", "featureids", "values", "truenodeids", "falsenodeids")
+    rows = list(zip(*(attributes[f"nodes_{name}"] for name in names), strict=True))
+    nodes = {(tree, id_): _Node(feature, value) for tree, id_, _, feature, value, _, _ in rows}
+    roots = dict(nodes)
+    for tree, id_, mode, _, _, true, false in rows:
+        if mode != b"LEAF":
+            ids = (true, false) if _BELOW_IS_TRUE[mode] else (false, true)
+            nodes[tree, id_].sides = [roots.pop((tree, each)) for each in ids]
+    for root in roots.values():
+        _count(root, {})
+    return list(roots.values())
+
+
+def _count(node: _Node, box: Box) -> int:
+    parts = [_count(side, box | part) for side, part in _open_sides(node, box)]
+    node.unreached = sum(parts) if node.sides else 1
+    return node.unreached
+
+
+def _open_sides(node: _Node, *boxes: Box) -> Iterator[tuple[_Node, Box]]:
+    """Yield the sides that an input can take, with its interval then; the first box counts."""
+    if node.sides:
+        low, high = next((box[node.feature] for box in boxes if node.feature in box), (-inf, inf))
+        if low < node.threshold:
+            yield node.sides[0], {node.feature: (low, min(high, node.threshold))}
+        if node.threshold < high:
+            yield node.sides[1], {node.feature: (max(low, node.threshold), high)}
+
+
+def _boxes(roots: list[_Node], most: int) -> Iterator[Box]:
+    steps = 0
+    for _ in range(most):
+        roots = sorted((root for root in roots if root.unreached), key=lambda root: -root.unreached)
+        if not roots or steps > _MOST_STEPS:
+            return
+        box: Box = {}
+        for root in roots:
+            steps += _narrow(box, root)
+        yield box
+
+
+def _narrow(box: Box, root: _Node) -> int:
+    """Narrow `box` to an unreached leaf of a tree if it holds one; return the steps taken."""
+    open_, steps = [([root], Box())], 0
+    while open_:
+        path, narrowed = open_.pop()
+        steps += 1
+        if not path[-1].sides:
+            for node in path:
+                node.unreached -= 1
+            box |= narrowed
+            break
+        sides = _open_sides(path[-1], narrowed, box)
+        open_ += [([*path, side], narrowed | part) for side, part in sides if side.unreached]
+    return steps
+
+
+def _point(box: Box, row: Affine, size: int) -> Array:
+    """Return an input inside `box`, NaN where any value will do."""
+    point = np.full(size, np.nan)
+    chosen = row.moved(lambda each: each[list(box)])
+    point[chosen.places] = chosen.inputs_for(np.array([_inside(*ends) for ends in box.values()]))
+    return point
+
+
+def _inside(low: float, high: float) -> float:
+    if low == -inf:
+        return high - 1 - abs(high) / 8
+    return low + 1 + abs(low) / 8 if high == inf else (low + high) / 2

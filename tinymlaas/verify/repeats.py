@@ -1,0 +1,106 @@
+"""Plans and judges a thorough run, which shows that a module's outputs do not depend on luck.
+
+After all samples, a few of them run again: after other inferences, after a reset, and in an arena
+full of other garbage. Each must give the same bits as before.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from tinymlaas.contract.compiler import ArenaTensor
+from tinymlaas.verify.harness_streams import FILL, RESET, Answer, Array
+from tinymlaas.verify.run_job import RunFailed
+
+FIRST = 5
+"""The samples that are repeated are among so many first ones, which alone give the figures."""
+_BUG = "this is a bug in the compiler, not in the model"
+_UNWRITTEN = "it reads memory that nothing wrote"
+# The first fill, 0xA5, is -3e-16 as a float: as good as zero. A maximum or a ReLU may drop a NaN,
+# and a saturating integer hides nothing but another extreme, so no one kind of garbage is enough.
+_GARBAGE = {
+    0xACE1: "random bytes",
+    0xFF: "NaNs (bytes 0xFF)",
+    0x7F: "huge numbers (bytes 0x7F)",
+}
+
+
+@dataclass(frozen=True)
+class Repeat:
+    """Sample number `sample` once more, after the harness's `order`; `fault` is what it shows."""
+
+    sample: int
+    order: int
+    fault: str
+
+
+def plan(samples: int, *, stateful: bool, sequence: bool, brief: bool) -> tuple[Repeat, ...]:
+    """Return the repeats after a run of `samples` samples.
+
+    A `brief` plan, for a slow simulator, has one kind of garbage and sequences of two samples.
+    """
+    first = min(samples, 2 if brief else FIRST)
+    if first == 0:
+        return ()
+    # With state, a sample gives the same only after the same predecessors. What a reset or init
+    # has left behind may take some inferences to reach an output.
+    chained = stateful and sequence
+    if stateful:
+        fault = "after a reset: the reset does not restore its state, or " + _UNWRITTEN
+        repeats = _in_order(range(first if chained else 1), RESET, fault)
+    else:
+        fault = f"after other inferences: {_UNWRITTEN}, or keeps state without saying so"
+        repeats = _in_order([0], 0, fault)
+    for turn, garbage in enumerate(list(_GARBAGE)[: 1 if brief else None]):
+        fault = f"in an arena that held {_GARBAGE[garbage]} before init: {_UNWRITTEN}"
+        numbers = range(first if turn == 0 else 1) if chained else [(2 - turn) % first]
+        repeats += _in_order(numbers, FILL | garbage, fault)
+    return tuple(repeats)
+
+
+def _in_order(numbers: Sequence[int], order: int, fault: str) -> list[Repeat]:
+    return [Repeat(number, 0 if at else order, fault) for at, number in enumerate(numbers)]
+
+
+def check_memory(
+    answer: Answer, tensors: Sequence[ArenaTensor], arena_bytes: int, machine: str
+) -> None:
+    """Check that the module has kept within its arena, and has its `tensors` at their offsets.
+
+    So writing an input changes an output only where the manifest shows that they overlap.
+
+    Raises:
+        RunFailed: it has not.
+    """
+    for tensor, offset in zip(tensors, answer.offsets, strict=True):
+        if offset != tensor.offset:
+            raise RunFailed(
+                f"on {machine} the module has {tensor.spec.name} at offset {offset:,} of its "
+                f"arena, its manifest says {tensor.offset:,}; {_BUG}"
+            )
+    if offset := next(filter(None, answer.trespasses), 0):
+        raise RunFailed(
+            f"on {machine} the module writes outside its arena of {arena_bytes:,} bytes, at "
+            f"offset {offset:,}; {_BUG}"
+        )
+
+
+def check_repeats(
+    outputs: Sequence[Sequence[Array]],
+    repeats: Sequence[Repeat],
+    tensors: Sequence[ArenaTensor],
+    machine: str,
+) -> None:
+    """Check the last `outputs`, which are those of `repeats`, against the earlier ones.
+
+    Raises:
+        RunFailed: a bit differs.
+    """
+    for repeat, again in zip(repeats, outputs[len(outputs) - len(repeats) :], strict=True):
+        for tensor, one, other in zip(tensors, outputs[repeat.sample], again, strict=True):
+            if one.tobytes() != other.tobytes():
+                raise RunFailed(
+                    f"on {machine} the module gives another {tensor.spec.name} for the same "
+                    f"sample {repeat.fault}; {_BUG}"
+                )

@@ -1,0 +1,254 @@
+"""Runs a module from its archive alone, in the simulator or on a board."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from numpy.typing import NDArray
+
+from tinymlaas.contract.accelerators import GPU
+from tinymlaas.contract.device import LINUX_CORES, Core
+from tinymlaas.contract.errors import UsageError, VerificationError
+from tinymlaas.contract.manifest import Level, Verification
+from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.models import class_names
+from tinymlaas.models.float_origin import made_from_float
+from tinymlaas.models.numerics import (
+    QUANTIZED_TOLERANCE,
+    compare,
+    tolerances,
+    unrounded,
+    within,
+)
+from tinymlaas.models.samples import Ends
+from tinymlaas.models.tflite.tflm_operators import STATEFUL_METHODS
+from tinymlaas.module.archive import Archive
+from tinymlaas.module.archive_layout import header_path, library_path
+from tinymlaas.module.golden_vectors import Golden, decode_golden, samples_of
+from tinymlaas.module.sbom import SBOM_PATH
+from tinymlaas.toolchain.c_interface import calls_init
+from tinymlaas.verify import harness_streams, host
+from tinymlaas.verify.board.harness_export import counts_instructions
+from tinymlaas.verify.board.links import opened
+from tinymlaas.verify.board.session import run_on_board
+from tinymlaas.verify.run import RunResult, run_module
+from tinymlaas.verify.run_job import Job
+
+Array = NDArray[Any]
+_TIMEOUT = 300.0
+
+
+def ends_of(archive: Archive, *, quantised: bool | None = None) -> Ends:
+    """Return the module's inputs and outputs; `quantised` says what the user's samples are."""
+    inputs, outputs = _specs(archive)
+    beside_float = made_from_float(archive.members.get(SBOM_PATH, b""))
+    classes = class_names.of_archive(archive.members)
+    return Ends.of(inputs, outputs, classes, beside_float=beside_float, quantised=quantised)
+
+
+def run_archive(
+    archive: Archive,
+    samples: Sequence[Sequence[Array]],
+    cache: Path,
+    *,
+    sequence: bool = True,
+    thorough: bool = False,
+) -> RunResult:
+    """Link the archive's library with the harness and run it on `samples`; see `run_module`.
+
+    Raises:
+        CannotSimulate: no simulator here runs the module's core.
+        RunFailed: the module crashed or did not end.
+        ToolchainError: a toolchain or simulator is missing or failed.
+        VerificationError: the archive has no library.
+    """
+    manifest = archive.manifest.model_copy(update={"stateful": may_keep_state(archive)})
+    module = _Members(_member(archive, library_path), _member(archive, header_path))
+    return run_module(
+        module,
+        manifest.name,
+        manifest.target,
+        manifest,
+        samples,
+        cache=cache,
+        sequence=sequence,
+        thorough=thorough,
+    )
+
+
+def may_keep_state(archive: Archive) -> bool:
+    """Return whether a module keeps state; older manifests do not say, but the sources show it.
+
+    The answer is certain for the built-in compilers. Another one's init may have other work too.
+    """
+    manifest = archive.manifest
+    if manifest.stateful or manifest.target.accelerator == GPU:
+        return manifest.stateful
+    if manifest.compiler.name == "tflm":
+        source = archive.members.get(f"src/{manifest.name}_model.cc", b"")
+        return any(f".{method}()".encode() in source for method in STATEFUL_METHODS)
+    return calls_init(archive.members.get(f"src/{manifest.name}_module.c", b""))
+
+
+@dataclass(frozen=True)
+class _Members:
+    """A module's files, taken from an archive."""
+
+    library: bytes
+    header: bytes
+
+
+def _member(archive: Archive, place: Callable[[str], str]) -> bytes:
+    path = place(archive.manifest.name)
+    if path not in archive.members:
+        raise VerificationError(f"the archive has no {path}: it cannot be run")
+    return archive.members[path]
+
+
+def replay_golden(archive: Archive, cache: Path) -> Verification:
+    """Run the golden inputs again; return the new verification.
+
+    Raises:
+        VerificationError: the module was never run, or its outputs are beyond the tolerance.
+    """
+    before = archive.manifest.verification
+    if before is None:
+        raise VerificationError("the module was built but never run: there is nothing to repeat")
+    if before.level is Level.HOST and not archive.manifest.target.accelerator:
+        raise VerificationError(
+            f"the module itself was never run (its numbers are those of {before.simulator}): "
+            "there is nothing to repeat"
+        )
+    golden = decode_golden(archive.members)
+    ran = run_archive(archive, samples_of(golden.inputs, golden.samples), cache)
+    return judge(archive, golden, ran)
+
+
+def replay_on_board(archive: Archive, place: str, patience: float) -> Verification:
+    """Run the golden inputs on the board at `place`, which runs the module's harness.
+
+    Whether `place` is a board, and no simulator, cannot be checked; the user says so.
+
+    Raises:
+        UsageError: `place` is no device and no address.
+        Failure: the board is silent for `patience` seconds, or reports a failure.
+        VerificationError: it runs another module, or its outputs are beyond the tolerance.
+    """
+    golden = decode_golden(archive.members)
+    inputs, outputs = _specs(archive)
+    samples = samples_of(golden.inputs, golden.samples)
+    with opened(place) as link:
+        ran = run_on_board(link, archive.digest, inputs, outputs, samples, patience)
+    return judge(archive, golden, ran)
+
+
+def golden_job(archive: Archive, cache: Path) -> Job:
+    """Return the run of a module for Linux or WebAssembly on its golden inputs."""
+    manifest, golden = archive.manifest, decode_golden(archive.members)
+    inputs, outputs = map(tuple, _specs(archive))
+    files = (_member(archive, library_path), _member(archive, header_path))
+    samples = samples_of(golden.inputs, golden.samples)
+    places = (host.place(manifest.target, cache, counted=False),)
+    return Job(manifest.name, manifest.target, *files, inputs, outputs, samples, places, _TIMEOUT)
+
+
+def replay_over_ssh(archive: Archive, place: str, patience: float, cache: Path) -> Verification:
+    """Run and time the golden inputs on the Linux machine that ssh reaches as `place`.
+
+    Raises:
+        UsageError: the module is not for Linux, or see `ssh.run_over_ssh`.
+        VerificationError: the outputs are beyond the tolerance.
+    """
+    from tinymlaas.verify.board.ssh import run_over_ssh
+
+    core, before = archive.manifest.target.core, archive.manifest.verification
+    if core not in (*LINUX_CORES, Core.HOST):
+        other = "--rerun" if core.hosted else "--serial"
+        raise UsageError(f"--ssh is for Linux boards, and this module is for {core}: use {other}")
+    if before is None or before.level is Level.HOST:
+        raise UsageError("--ssh needs a module that was linked and run; this one was only built")
+    ran = run_over_ssh(golden_job(archive, cache), place, patience)
+    return judge(archive, decode_golden(archive.members), ran)
+
+
+def judge_stream(archive: Archive, stream: bytes, name: str) -> Verification:
+    """Check the outputs in a file called `name` that a board has written by semihosting.
+
+    Raises:
+        VerificationError: the file is incomplete, or the outputs are beyond the tolerance.
+    """
+    golden = decode_golden(archive.members)
+    try:
+        answer = harness_streams.decode(stream, golden.samples, _specs(archive)[1])
+    except harness_streams.BrokenStream as error:
+        raise VerificationError(
+            f"{name} is not what the harness of this module writes: {error}; did it run to its end?"
+        ) from None
+    counts = [m.count - answer.empty.count for m in answer.samples]
+    counted = counts_instructions(archive.manifest.target.core) and min(counts, default=0) > 0
+    ran = RunResult(
+        outputs=answer.outputs,
+        instructions=max(counts) if counted else None,
+        instructions_by_sample=tuple(counts) if counted else (),
+        stack_bytes=None,
+        machine=f"the board that wrote {name}",
+        simulator="",
+        level=Level.MEASURED,
+    )
+    return judge(archive, golden, ran)
+
+
+def judge(archive: Archive, golden: Golden, ran: RunResult) -> Verification:
+    """Compare the outputs of `ran` with the golden ones, and return the verification.
+
+    The tolerance is the one in the archive's certificate: an exact module has to be exact again.
+    So has one whose outputs were proven layer by layer.
+
+    Raises:
+        VerificationError: the outputs are beyond the tolerance.
+    """
+    before = archive.manifest.verification
+    expected = samples_of(golden.outputs, golden.samples)
+    numerics = compare(expected, ran.outputs, _bounds(archive, expected))
+    decisive = numerics
+    if golden.proven:
+        proven = samples_of(golden.proven, golden.samples)
+        decisive = compare(proven, ran.outputs, unrounded(_specs(archive)[1]))
+    if not within(decisive):
+        raise VerificationError(
+            f"run again on {ran.machine} the module is off by {decisive.max_rel_error:.2g} of the "
+            f"output's range, more than the {decisive.tolerance:g} allowed"
+        )
+    return Verification(
+        level=ran.level,
+        machine=ran.machine,
+        simulator=ran.simulator,
+        reference=before.reference if before else "the archive's golden outputs",
+        samples=golden.samples,
+        instructions=ran.instructions,
+        stack_bytes=ran.stack_bytes,
+        numerics=numerics,
+        milliseconds=ran.milliseconds,
+    )
+
+
+def _bounds(archive: Archive, expected: Sequence[Sequence[Array]]) -> list[float]:
+    outputs = _specs(archive)[1]
+    before = archive.manifest.verification
+    # The certificate has one tolerance for all outputs. It is 0 if all have 0 (see `compare`).
+    if before is not None and (len(outputs) == 1 or before.numerics.tolerance == 0):
+        return [before.numerics.tolerance] * len(outputs)
+    known = before.numerics.tolerance if before is not None else 0.0
+    onnx = before is not None and before.reference.startswith("onnxruntime")
+    stepped = known >= QUANTIZED_TOLERANCE and (onnx or not any(s.quantization for s in outputs))
+    bounds = tolerances(outputs, expected, stepped=stepped)
+    # The steps of an ONNX model's layers may have added up to more.
+    return [max(bound, known) if stepped and bound else bound for bound in bounds]
+
+
+def _specs(archive: Archive) -> tuple[list[TensorSpec], list[TensorSpec]]:
+    manifest = archive.manifest
+    return [t.spec for t in manifest.inputs], [t.spec for t in manifest.outputs]

@@ -1,0 +1,63 @@
+"""Runs a module's golden inputs on this machine's GPU, which no sandbox can reach."""
+
+from __future__ import annotations
+
+import time
+import warnings
+from statistics import median
+
+from tinymlaas.contract.accelerators import GPU
+from tinymlaas.contract.errors import UsageError, VerificationError
+from tinymlaas.contract.manifest import Level, Verification
+from tinymlaas.models.library_output import quiet
+from tinymlaas.module.archive import Archive
+from tinymlaas.module.golden_vectors import decode_golden, samples_of
+from tinymlaas.sandbox import job_files
+from tinymlaas.system import guardian
+from tinymlaas.verify.gpu_runner import APIS, GpuError, Module
+from tinymlaas.verify.replay.archive_run import judge
+from tinymlaas.verify.run_job import RunResult
+
+
+def replay_on_gpu(archive: Archive, api: str) -> Verification:
+    """Run and time them by `api`. A software device gives the level simulated, and no time.
+
+    Raises:
+        UsageError: the module is not for a GPU, or this machine has no device for `api`.
+        VerificationError: the outputs are beyond the tolerance.
+    """
+    if api not in APIS:
+        raise UsageError(f"--gpu is {' or '.join(APIS)}, not {api!a}")
+    if archive.manifest.target.accelerator != GPU:
+        raise UsageError("this module has no GPU kernels: compile the model with --board gpu")
+    golden = decode_golden(archive.members)
+    outputs, seconds = [], []
+    try:
+        with guardian.scratch("gpu") as folder:
+            manifest = {"manifest.json": archive.manifest.model_dump_json().encode()}
+            job_files.write(folder, {**archive.members, **manifest})
+            # Drivers complain of a missing display; a caveat matters only if the outputs differ.
+            with quiet(), warnings.catch_warnings(action="ignore"):
+                module = Module(folder, api)
+        for sample in samples_of(golden.inputs, golden.samples):
+            began = time.perf_counter()
+            outputs.append(tuple(module(*sample)))
+            seconds.append(time.perf_counter() - began)
+    except GpuError as error:
+        raise UsageError(str(error)) from None
+    ran = RunResult(
+        outputs=tuple(outputs),
+        instructions=None,
+        instructions_by_sample=(),
+        stack_bytes=None,
+        machine=module.device,
+        simulator="software, no GPU" if module.software else "a GPU",
+        level=Level.SIMULATED if module.software else Level.MEASURED,
+        milliseconds=None if module.software else 1e3 * median(seconds),
+    )
+    try:
+        return judge(archive, golden, ran)
+    except VerificationError:
+        if module.caveat:
+            raise UsageError(f"the outputs differ, but {module.caveat}") from None
+        raise

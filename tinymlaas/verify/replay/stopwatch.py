@@ -1,0 +1,55 @@
+"""Times modules on this machine. They take turns, so that other load hits all of them alike."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
+
+from tinymlaas import sandbox
+from tinymlaas.contract.timing import Times
+from tinymlaas.module.archive import Archive, read_archive
+from tinymlaas.sandbox import Step
+from tinymlaas.storage import keys
+from tinymlaas.storage.finished_work import read_finished
+from tinymlaas.storage.port import ObjectStore
+from tinymlaas.verify.replay.archive_run import golden_job
+from tinymlaas.verify.run_job import RunFailed
+
+_LONGEST = 10**12  # nanoseconds; a sandbox job is ended sooner
+
+
+def times_of(modules: Sequence[str], store: ObjectStore, cache: Path, pool: str) -> Times:
+    """Return the stored times of `modules` (digests), or measure and store them.
+
+    Raises:
+        StoreError: a module is missing from the store.
+        Failure: a module crashed, or a tool is missing or failed.
+    """
+    key = keys.times(pool, modules)
+    times = read_finished(store, key, Times)
+    if times is None:
+        archives = [read_archive(store.get(keys.module_archive(each))) for each in modules]
+        times = Times(milliseconds=dict(zip(modules, milliseconds(archives, cache), strict=True)))
+        store.put_if_absent(key, times.model_dump_json().encode())
+    return times
+
+
+def milliseconds(archives: Sequence[Archive], cache: Path) -> list[float]:
+    """Return the shortest inference of each module, on its first golden sample.
+
+    Equal libraries are timed once: chance must not choose between them.
+    """
+    jobs = [golden_job(archive, cache) for archive in archives]
+    distinct = {job.library: replace(job, samples=job.samples[:1]) for job in jobs}
+    took: list[int] = sandbox.call(
+        "tinymlaas.verify.host:in_turns",
+        list(distinct.values()),
+        returns=list[int],
+        step=Step.SIMULATE,
+        what="timing the modules",
+    )
+    if len(took) != len(distinct) or not all(0 <= each < _LONGEST for each in took):
+        raise RunFailed("the harness has measured an impossible time")
+    by_library = dict(zip(distinct, took, strict=True))
+    return [max(by_library[job.library], 1) / 1e6 for job in jobs]

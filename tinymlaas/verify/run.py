@@ -1,0 +1,261 @@
+"""Runs a module on any number of samples, in a simulator or on the host.
+
+One job of the sandbox links and runs it, however many machines it has to try. From its answer only
+the harness's output, the cycles and the number of the machine are used; all else is known outside.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Protocol
+
+from tinymlaas import sandbox
+from tinymlaas.contract.accelerators import ETHOS_U, GPU, GPU_STAND_IN
+from tinymlaas.contract.compiler import ArenaPlan, ArenaTensor, CompiledLayer
+from tinymlaas.contract.device import CapabilityClass, Core
+from tinymlaas.contract.manifest import Level
+from tinymlaas.contract.timing import NATIVE_MACHINES
+from tinymlaas.sandbox import Step
+from tinymlaas.toolchain.cross_compilers import cannot_link, check_installed
+from tinymlaas.toolchain.firmware import ModuleFiles, firmware_parts, startup_sources
+from tinymlaas.verify import harness_streams, host, mspdebug, qemu, repeats, simavr
+from tinymlaas.verify.avr_chips import SIMAVR, Chip
+from tinymlaas.verify.cycles.plugin import plugin_for
+from tinymlaas.verify.cycles.trace import Tracing
+from tinymlaas.verify.harness_streams import RESET, Answer, Sample, Script
+from tinymlaas.verify.machines import CannotSimulate, Machine, machines_for
+from tinymlaas.verify.run_job import HARNESS_DIR, Job, Place, Ran, RunFailed, RunResult
+
+__all__ = ["CannotSimulate", "RunFailed", "RunResult", "run_module"]
+
+_DEFAULT_TIMEOUT = 300.0
+# Bytes on each side of the arena. The small cores have little RAM to spare.
+_GUARD, _SMALL_GUARD = 256, 16
+
+
+class Boundary(Protocol):
+    """What a module shows to its caller; `Compiled` and `ModuleManifest` have this."""
+
+    @property
+    def inputs(self) -> tuple[ArenaTensor, ...]:
+        """The module's inputs, in order."""
+
+    @property
+    def outputs(self) -> tuple[ArenaTensor, ...]:
+        """The module's outputs, in order."""
+
+    @property
+    def arena(self) -> ArenaPlan:
+        """The module's memory."""
+
+    @property
+    def stateful(self) -> bool:
+        """Whether an inference leaves something behind for the next."""
+
+
+def run_module(
+    module: ModuleFiles,
+    name: str,
+    target: CapabilityClass,
+    boundary: Boundary,
+    samples: Sequence[Sample],
+    *,
+    cache: Path | None = None,
+    timeout: float = _DEFAULT_TIMEOUT,
+    layers: tuple[CompiledLayer, ...] | None = None,
+    sequence: bool = True,
+    thorough: bool = False,
+) -> RunResult:
+    """Run ``lib<name>.a`` on `samples`, each with one array per input, on the core of `target`.
+
+    `timeout` (seconds) limits one run of the program, the sandbox's limits apply to the whole.
+    `cache` keeps harness objects between calls. No process and no file is left behind. With
+    `layers`, even none, the first sample is traced for the cycle model.
+
+    The samples are one `sequence` from init, or else a module with state is reset before each.
+    A `thorough` run also guards the arena and repeats a few samples (see `repeats`). Its
+    instructions and stack are those of the first five samples.
+
+    Raises:
+        CannotSimulate: no simulator here runs code for the target, or no machine has enough memory.
+        RunFailed: the module crashed, reported an error or did not end in time; or a thorough
+            run found that it leaves its arena, or gives other outputs for the same sample.
+        ToolchainError: a toolchain or simulator is missing or failed.
+        ValueError: a sample does not have the shapes and types of the inputs.
+    """
+    reason = cannot_link(target.core)
+    if reason is not None:
+        raise CannotSimulate(reason)
+    check_installed(target.core)
+    inputs = tuple(tensor.spec for tensor in boundary.inputs)
+    outputs = tuple(tensor.spec for tensor in boundary.outputs)
+    for sample in samples:
+        harness_streams.raw(sample, inputs)
+    places = tuple(_places(target, cache))
+    library, header = module.library, module.header
+    tracing = None if layers is None else _tracing(places[0], layers, cache)
+    stateful = boundary.stateful
+    again: tuple[repeats.Repeat, ...] = ()
+    if thorough:
+        slow = target.accelerator in ETHOS_U or target.core is Core.MSP430
+        again = repeats.plan(len(samples), stateful=stateful, sequence=sequence, brief=slow)
+    script = None
+    if thorough or stateful:
+        order = RESET if stateful and not sequence else 0
+        orders = (*(order if n else 0 for n in range(len(samples))), *(r.order for r in again))
+        script = Script(orders, _guard(target.core) if thorough else 0)
+    job = Job(
+        name,
+        target,
+        library,
+        header,
+        inputs,
+        outputs,
+        [*samples, *(samples[repeat.sample] for repeat in again)],
+        places,
+        timeout,
+        tracing,
+        script,
+        state_bytes=boundary.arena.size if stateful and sequence else 0,
+    )
+    ran: Ran = sandbox.call(
+        "tinymlaas.verify.run:run_here",
+        job,
+        returns=Ran,
+        step=Step.SIMULATE,
+        what="running the module",
+    )
+    answers = _answers(ran, job)
+    if not thorough:
+        return _result(ran, job, answers, len(samples))
+    result = _result(ran, job, answers, min(len(samples), repeats.FIRST))
+    for answer in answers:
+        tensors = (*boundary.inputs, *boundary.outputs)
+        repeats.check_memory(answer, tensors, boundary.arena.size, result.machine)
+    repeats.check_repeats(result.outputs, again, boundary.outputs, result.machine)
+    return replace(result, outputs=result.outputs[: len(samples)])
+
+
+def _guard(core: Core) -> int:
+    return _SMALL_GUARD if core in (Core.AVR, Core.MSP430) else _GUARD
+
+
+def run_here(job: Job) -> Ran:
+    """Link and run `job`; runs in the sandbox."""
+    if job.target.core.hosted:
+        return host.run_on_host(job)
+    if job.target.core is Core.AVR:
+        return simavr.run_in_simavr(job)
+    if job.target.core is Core.MSP430:
+        return mspdebug.run_in_mspdebug(job)
+    return qemu.run_in_qemu(job)
+
+
+def _tracing(place: Place, layers: tuple[CompiledLayer, ...], cache: Path | None) -> Tracing | None:
+    if not isinstance(place.where, Machine):
+        return None
+    plugin = plugin_for(qemu.version(place.where), cache)
+    return None if plugin is None else Tracing(plugin, layers)
+
+
+def _places(target: CapabilityClass, cache: Path | None) -> Iterator[Place]:
+    """Yield the places that run code for `target`, the most similar first.
+
+    Raises:
+        CannotSimulate: there are none.
+    """
+    if target.core.hosted:
+        yield host.place(target, cache)
+        return
+    if target.core is Core.MSP430:
+        yield Place(None, target, _parts(target, mspdebug.SOURCES, (), cache))
+        return
+    machines = machines_for(target)
+    if not machines:
+        raise CannotSimulate(
+            f"no simulated machine runs code for {target.cpu or target.core.value}"
+        )
+    for machine in machines:
+        if isinstance(machine, Chip):
+            own = target.model_copy(update={"cpu": machine.cpu})
+            yield Place(machine, own, _parts(own, simavr.SOURCES, (), cache))
+        else:
+            defines = machine.clock.defines
+            yield Place(machine, target, _parts(target, qemu.sources(machine), defines, cache))
+
+
+def _parts(
+    target: CapabilityClass, sources: Sequence[str], defines: Sequence[str], cache: Path | None
+) -> dict[str, bytes]:
+    paths = [*startup_sources(target.core), *(HARNESS_DIR / name for name in sources)]
+    paths += [HARNESS_DIR / "ethos_u_driver.c"] * (target.accelerator in ETHOS_U)
+    return firmware_parts(paths, target, defines=defines, cache=cache)
+
+
+def _answers(ran: Ran, job: Job) -> list[Answer]:
+    """Return the harness's answers in `ran`, after checking them.
+
+    Raises:
+        RunFailed: a stream is incomplete, or its content is impossible.
+    """
+    if not 0 <= ran.place < len(job.places):
+        raise RunFailed("the module was run on an unknown machine")
+    if sum(part.samples for part in ran.parts) != len(job.samples):
+        raise RunFailed("the module was run on other samples than requested")
+    return [_decoded(part.stream, part.samples, job) for part in ran.parts]
+
+
+def _result(ran: Ran, job: Job, answers: Sequence[Answer], measured: int) -> RunResult:
+    """Return all outputs, with the figures of the first `measured` samples."""
+    where = job.places[ran.place].where
+    counts = ran.instructions if job.target.core is Core.MSP430 or job.places[0].counter else ()
+    if isinstance(where, Machine):
+        counts = tuple(n for each in answers for n in qemu.instructions(each, where.clock))
+    if min(counts, default=0) < 0:
+        raise RunFailed("the harness has counted fewer instructions than an empty call takes")
+    counts = counts[:measured]
+    machine, simulator = _names(where, job.target)
+    level = Level.MEASURED if machine in NATIVE_MACHINES else Level.SIMULATED
+    if job.target.accelerator == GPU:
+        machine, level = GPU_STAND_IN, Level.HOST
+    return RunResult(
+        outputs=tuple(outputs for answer in answers for outputs in answer.outputs),
+        instructions=max(counts, default=None),
+        instructions_by_sample=counts,
+        stack_bytes=_deepest(answers, measured),
+        machine=machine,
+        simulator=simulator,
+        level=level,
+        work=ran.work,
+    )
+
+
+def _names(where: Machine | Chip | None, target: CapabilityClass) -> tuple[str, str]:
+    """Return the names of a place and its simulator."""
+    if target.core is Core.MSP430:
+        return mspdebug.MACHINE, mspdebug.SIMULATOR
+    if where is None:
+        return host.names(target.core)
+    if target.accelerator in ETHOS_U and isinstance(where, Machine):
+        simulator = f"tinymlaas's interpreter of command streams and {qemu.version(where)}"
+        return f"{where.name}+{target.accelerator}", simulator
+    return where.name, SIMAVR if isinstance(where, Chip) else qemu.version(where)
+
+
+def _decoded(stream: bytes, samples: int, job: Job) -> Answer:
+    if samples < 0:
+        raise RunFailed("the module was run on other samples than requested")
+    tensors = len(job.inputs) + len(job.outputs) if job.script else None
+    try:
+        return harness_streams.decode(stream, samples, job.outputs, tensors)
+    except harness_streams.BrokenStream as error:
+        raise RunFailed(f"the harness ended early, after {error} of its answer") from None
+
+
+def _deepest(answers: Sequence[Answer], samples: int) -> int | None:
+    """Return the deepest stack of init and the first `samples`; None if it cannot be measured."""
+    depths = [m.stack for answer in answers for m in answer.samples][:samples]
+    depths += [answer.init.stack for answer in answers]
+    return None if harness_streams.STACK_UNKNOWN in depths else max(depths, default=None)

@@ -1,0 +1,195 @@
+"""Defines a run: a module, its samples, and the places where its code may run.
+
+The methods of `Job` run in the sandbox, in the job's folder: they link the harness and start it.
+Its output is interpreted only outside.
+"""
+
+from __future__ import annotations
+
+import signal
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from tinymlaas.contract.device import CapabilityClass
+from tinymlaas.contract.errors import ToolchainError
+from tinymlaas.contract.manifest import Level
+from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.contract.timing import ModuleWork
+from tinymlaas.sandbox.job_files import Files
+from tinymlaas.system import tools
+from tinymlaas.toolchain.firmware import Linkable, lay_out, link_image
+from tinymlaas.verify import harness_streams
+from tinymlaas.verify.avr_chips import Chip
+from tinymlaas.verify.cycles.trace import Tracing
+from tinymlaas.verify.harness_streams import Array, Sample, Script
+from tinymlaas.verify.machines import Machine
+
+HARNESS_DIR = Path(__file__).parent / "harness"
+# No main that calls it: on the smallest machines every stack frame counts.
+_ENTRY = "-Wl,--defsym=main=tinymlaas_harness"
+INPUTS = "inputs.bin"
+OUTPUTS = "outputs.bin"
+NO_STACK = "the stack is deeper than there is room for"  # as in harness/measure.c
+
+
+class RunFailed(ToolchainError):
+    """The module started but did not finish: a fault, a crash, or a timeout."""
+
+
+class RunTimedOut(RunFailed):
+    """The module did not end in time, perhaps only because the machine is busy."""
+
+
+class StackTooDeep(RunFailed):
+    """The module needs more stack than this machine has left beside its data."""
+
+
+@dataclass(frozen=True)
+class RunResult:
+    """The result of a run.
+
+    `outputs` has one array per sample and output. `instructions` is the largest count of all
+    samples (`instructions_by_sample`), without the cost of counting; None if they cannot be
+    counted. `stack_bytes` is the deepest stack of init and all samples. `level` is simulated for a
+    simulated machine, measured for the host itself. `work` is of the first sample, if counted;
+    so are the `milliseconds` on a board.
+    """
+
+    outputs: tuple[tuple[Array, ...], ...]
+    instructions: int | None
+    instructions_by_sample: tuple[int, ...]
+    stack_bytes: int | None
+    machine: str
+    simulator: str
+    level: Level
+    work: ModuleWork | None = None
+    milliseconds: float | None = None
+
+
+@dataclass(frozen=True)
+class Place:
+    """A machine, a chip, or the core's only place (None), with the harness compiled for it."""
+
+    where: Machine | Chip | None
+    target: CapabilityClass
+    parts: Files
+    counter: bytes | None = None  # the plugin with which qemu-user counts instructions
+
+
+@dataclass(frozen=True)
+class Part:
+    """One run of the program: the number of its samples, and the harness's output."""
+
+    samples: int
+    stream: bytes
+
+
+@dataclass(frozen=True)
+class Ran:
+    """The result of a job: the number of the place where it ran, and its runs."""
+
+    place: int
+    parts: tuple[Part, ...]
+    work: ModuleWork | None = None
+    instructions: tuple[int, ...] = ()  # of each sample, if the simulator counts them itself
+
+
+@dataclass(frozen=True)
+class Job:
+    """A module to run, and the places for it, the most similar to the target first.
+
+    `state_bytes` is the size of the arena if one sample passes state on to the next, else 0.
+    """
+
+    name: str
+    target: CapabilityClass
+    library: bytes
+    header: bytes
+    inputs: tuple[TensorSpec, ...]
+    outputs: tuple[TensorSpec, ...]
+    samples: Sequence[Sample]
+    places: tuple[Place, ...]
+    timeout: float
+    tracing: Tracing | None = None
+    script: Script | None = None
+    state_bytes: int = 0
+
+
+@dataclass(frozen=True)
+class Bench:
+    """A job's module in a `folder` of its own, for one place; used in the sandbox."""
+
+    job: Job
+    module: Linkable
+    folder: Path
+    around: tuple[str, ...]
+
+    @classmethod
+    def of(cls, job: Job, number: int) -> Bench:
+        """Write the module's files for the place with that `number`."""
+        place = job.places[number]
+        module = Linkable(job.name, place.target, job.library, job.header, place.parts)
+        folder = Path(f"place{number}")
+        guard = job.script.guard if job.script else 0
+        return cls(job, module, folder, tuple(lay_out(module, folder, guard)))
+
+    def write_inputs(self, samples: Sequence[Sample], script: Script | None) -> None:
+        """Write the input stream."""
+        stream = harness_streams.encode(samples, self.job.inputs, self.job.outputs, script)
+        (self.folder / INPUTS).write_bytes(stream)
+
+    def link(
+        self, script: str | None = None, extra: Sequence[str] = (), objects: Sequence[str] = ()
+    ) -> Path:
+        """Link the module with the harness and the other `objects`; return the program."""
+        around = (*self.around, *objects)
+        return link_image(self.module, around, self.folder, script=script, extra=(*extra, _ENTRY))
+
+    def start(
+        self,
+        command: Sequence[str],
+        where: str,
+        output: Path | None = None,
+        until: Callable[[], bool] | None = None,
+        *,
+        simulated: bool = False,
+    ) -> tools.Completed:
+        """Run `command` to its end: the module itself, or a simulator that runs it.
+
+        Raises:
+            RunFailed: it did not end in time, or a signal ended it.
+        """
+        timeout = self.job.timeout
+        try:
+            done = tools.run(command, self.folder, timeout, output=output, until=until)
+        except tools.TimedOut:
+            raise RunTimedOut(
+                f"the module did not end on {where} within {timeout:g} s "
+                f"({len(self.job.samples)} samples)"
+            ) from None
+        if done.returncode < 0:
+            name = signal.Signals(-done.returncode).name
+            if simulated:
+                raise RunFailed(f"the simulator of {where} was ended by {name}: {_why(done)}")
+            raise RunFailed(f"the module crashed on {where}: {name}")
+        return done
+
+    def ran(self, number: int, work: ModuleWork | None = None) -> Ran:
+        """Return the output in the harness's file, as the answer to all samples."""
+        path = self.folder / OUTPUTS
+        stream = path.read_bytes() if path.exists() else b""
+        return Ran(number, (Part(len(self.job.samples), stream),), work)
+
+
+def _why(done: tools.Completed) -> str:
+    """Return the error message of a simulator that failed. QEMU has none if it lacks memory."""
+    lines = [line for line in done.stderr.splitlines() if line and "warning:" not in line]
+    return (
+        lines[0]
+        if lines
+        else (
+            "it printed nothing, as for want of memory; a Cortex-M55 takes 4GiB "
+            "(TINYMLAAS_JOB_MEMORY, or simulate.memory in TINYMLAAS_SANDBOX_LIMITS)"
+        )
+    )

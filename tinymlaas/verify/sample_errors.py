@@ -1,0 +1,72 @@
+"""Measures errors sample by sample, so that a sample with huge outputs excuses no other."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+import numpy as np
+
+from tinymlaas.models.numerics import WORST, Array, value_range
+
+_TYPICAL = 75  # percent of the samples, those with the smallest outputs
+_FLOOR = 0.01
+
+
+@dataclass(frozen=True)
+class Errors:
+    """The largest difference of each sample and output, and the range that it is a share of."""
+
+    absolute: Array
+    scale: Array
+
+    @property
+    def relative(self) -> Array:
+        """The differences as shares of their ranges."""
+        return np.asarray(np.minimum(self.absolute / self.scale, WORST))
+
+    def beyond(self, bounds: Sequence[float] | Array, leeway: Array | float = 0.0) -> Array:
+        """Return which samples and outputs exceed the relative `bounds` plus the `leeway`."""
+        return np.asarray(self.absolute > np.asarray(bounds) * self.scale + leeway)
+
+
+def sample_errors(
+    expected: Sequence[Array], actual: Sequence[Array], known: Sequence[Array], *, stepped: bool
+) -> Errors:
+    """Compare outputs, each of shape (samples, …); `known` are the reference's for other samples.
+
+    An integer output, and any of a model that rounds to steps, has one range for all samples. A
+    float has that of the sample itself, or that of the typical samples if it is wider. Saturated
+    floats have no range, so there are floors: a hundredth of the sample's magnitude, and a
+    hundredth of the whole range or of 1, whichever is less.
+    """
+    scales = [
+        _scales(one, value_range([one, others]), whole=stepped or one.dtype.kind != "f")
+        for one, others in zip(expected, known, strict=True)
+    ]
+    return Errors(differences(expected, actual), np.stack(scales, axis=1))
+
+
+def differences(expected: Sequence[Array], actual: Sequence[Array]) -> Array:
+    """Return the largest difference of each sample and output; `WORST` for NaN against a number."""
+    found = []
+    for one, other in zip(map(_rows, expected), map(_rows, actual), strict=True):
+        same = (one == other) | (np.isnan(one) & np.isnan(other))
+        with np.errstate(invalid="ignore"):
+            apart = np.nan_to_num(np.abs(one - other), nan=WORST, posinf=WORST)
+        found.append(np.where(same, 0.0, np.minimum(apart, WORST)).max(axis=1, initial=0.0))
+    return np.stack(found, axis=1)
+
+
+def _scales(values: Array, everything: float, *, whole: bool) -> Array:
+    if whole or not values.size:
+        return np.full(len(values), everything)
+    rows = np.nan_to_num(_rows(values), posinf=0.0, neginf=0.0)
+    peaks = np.abs(rows).max(axis=1)
+    typical = np.ptp(rows[peaks <= np.percentile(peaks, _TYPICAL)])
+    least = max(float(typical), _FLOOR * min(everything, 1.0))
+    return np.asarray(np.maximum(np.maximum(np.ptp(rows, axis=1), _FLOOR * peaks), least))
+
+
+def _rows(values: Array) -> Array:
+    return values.reshape(len(values), values.size // max(len(values), 1)).astype(np.float64)

@@ -1,0 +1,148 @@
+"""Runs AVR code in simavr.
+
+QEMU's AVR is no alternative: it hangs on a skipped RET (7.2, target/avr/translate.c), which
+libgcc's 16-bit multiplication has. Instructions are not counted: simavr counts cycles, exactly.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from pathlib import Path
+
+from tinymlaas.contract.timing import ModuleWork, Work
+from tinymlaas.system import tools
+from tinymlaas.toolchain.cross_compilers import toolchain_for
+from tinymlaas.toolchain.firmware import LinkOverflow
+from tinymlaas.toolchain.library_job import compile_source
+from tinymlaas.verify.avr_chips import Chip, simulator
+from tinymlaas.verify.harness_streams import Sample, Script
+from tinymlaas.verify.machines import CannotSimulate
+from tinymlaas.verify.run_job import (
+    HARNESS_DIR,
+    NO_STACK,
+    Bench,
+    Job,
+    Part,
+    Ran,
+    RunFailed,
+    StackTooDeep,
+)
+
+SOURCES = ("harness_streams.c", "measure.c", "port_simavr.c", "ticks_simavr.c")
+_FREQUENCY = "1000000"  # a cycle is a microsecond, which every version's trace resolves
+_MARKS = "marks.vcd"  # as in harness/ticks_simavr.c
+_TIMESCALE = re.compile(r"\$timescale (\d+)([nu])s")
+_MARK = re.compile(r"^#(\d+)\nb([01]{8}) ", re.MULTILINE)
+_LEAST_STACK = 128  # bytes that the linker keeps free; the run measures whether that is enough
+_CRASHED = "avr_gdb_init"  # printed after a crash, before it waits for a debugger forever
+_LINE = re.compile(r"O:([DE])([^\x1b\n]*)")
+
+
+def run_in_simavr(job: Job) -> Ran:
+    """Run `job` on its own chip, or on one with the same instruction set and more memory.
+
+    Runs in the sandbox.
+
+    Raises:
+        CannotSimulate: no chip has enough memory.
+        RunFailed: the module crashed, reported an error or did not end in time.
+    """
+    chips = [place.where for place in job.places if isinstance(place.where, Chip)]
+    for number, chip in enumerate(chips):
+        try:
+            bench = Bench.of(job, number)
+            runs = [(part, _work(bench)) for part in _parts(bench, chip)]
+        except LinkOverflow:
+            continue
+        except StackTooDeep:
+            if chip is chips[-1]:
+                raise
+            continue
+        return Ran(number, tuple(part for part, _ in runs), runs[0][1])
+    raise CannotSimulate(f"the module is too large for {' and '.join(c.cpu for c in chips)}")
+
+
+def _parts(bench: Bench, chip: Chip) -> Iterator[Part]:
+    """Run the samples, which are in flash beside the program, in as many runs as necessary.
+
+    A module with state takes its arena along from one run to the next.
+    """
+    job = bench.job
+    total = len(job.samples)
+    begin, count, arena = 0, total, b""
+    while True:
+        end = min(begin + count, total)
+        saved = job.state_bytes if end < total else 0
+        script = job.script and replace(
+            job.script, orders=job.script.orders[begin:end], arena=arena, saved=bool(saved)
+        )
+        try:
+            program = _link(bench, chip, job.samples[begin:end], script)
+        except LinkOverflow:
+            if end - begin <= 1:
+                raise
+            count = (end - begin + 1) // 2
+            continue
+        stream = _run(bench, chip, program)
+        cut = len(stream) - saved
+        yield Part(end - begin, stream[:cut])
+        if end == total:
+            return
+        begin, arena = end, stream[cut:]
+
+
+def _work(bench: Bench) -> ModuleWork | None:
+    """Return the cycles of the last run's first sample, without the cost of counting.
+
+    The clock is read before and after two empty calls, init, and each sample.
+    """
+    path = bench.folder / _MARKS
+    text = path.read_text(errors="replace") if path.exists() else ""
+    scale = _TIMESCALE.search(text)
+    at = {int(mark, 2): int(time) for time, mark in reversed(_MARK.findall(text))}
+    if scale is None or not at.keys() >= {3, 4, 7, 8}:
+        return None
+    ticks = max(0, (at[8] - at[7]) - (at[4] - at[3])) * int(scale[1])
+    return ModuleWork(total=Work(cycles=round(ticks / 1000) if scale[2] == "n" else ticks))
+
+
+def _link(bench: Bench, chip: Chip, samples: Sequence[Sample], script: Script | None) -> Path:
+    bench.write_inputs(samples, script)
+    target = bench.module.target
+    toolchain = toolchain_for(target.core)
+    inputs, source = "inputs.o", HARNESS_DIR / "inputs_avr.S"
+    flags = (*toolchain.cflags(target), "-Wa,-I.")
+    compile_source(toolchain, flags, str(source), inputs, bench.folder)
+    extra = (
+        "-Wl,--undefined=_mmcu,--undefined=tinymlaas_marks,--section-start=.mmcu=0x910000",
+        "-Wl,--defsym=tinymlaas_stack_limit=__heap_start",
+        f"-Wl,--defsym=__TEXT_REGION_LENGTH__={chip.flash}",
+        f"-Wl,--defsym=__DATA_REGION_LENGTH__={chip.ram - _LEAST_STACK}",
+    )
+    return bench.link(extra=extra, objects=[inputs])
+
+
+def _run(bench: Bench, chip: Chip, program: Path) -> bytes:
+    printed = bench.folder / "simavr.txt"
+
+    def crashed() -> bool:
+        return _CRASHED in printed.read_text(encoding="utf-8", errors="replace")
+
+    # Without stdbuf its messages would stay in a buffer while it waits.
+    stdbuf = tools.require("stdbuf", "coreutils")
+    command = [stdbuf, "-oL", simulator(), "-m", chip.cpu, "-f", _FREQUENCY, program.name]
+    bench.start(command, chip.name, output=printed, until=crashed, simulated=True)
+    text = printed.read_text(encoding="utf-8", errors="replace")
+    lines = _LINE.findall(text)
+    if not lines or lines[-1][0] != "E":
+        raise RunFailed(
+            f"the module crashed on {chip.name}: a jump out of the program or an unknown "
+            "instruction"
+        )
+    why = lines[-1][1].strip()
+    if why:
+        error = StackTooDeep if why.startswith(NO_STACK) else RunFailed
+        raise error(f"the module failed on {chip.name}: {why}")
+    return bytes.fromhex("".join(line for kind, line in lines if kind == "D"))

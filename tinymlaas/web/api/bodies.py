@@ -1,0 +1,228 @@
+"""Reads the body of a request, JSON or a multipart form, into a model. No file is parsed."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import contextlib
+import functools
+import io
+import json
+from collections.abc import AsyncGenerator, AsyncIterator, Iterable
+from http import HTTPStatus
+from typing import Annotated, Any, BinaryIO, get_args, get_origin
+
+from pydantic import BeforeValidator, Field, PrivateAttr, ValidationError, WithJsonSchema
+from python_multipart.exceptions import FormParserError
+from starlette.datastructures import FormData, UploadFile
+from starlette.formparsers import MultiPartException, MultiPartParser
+from starlette.requests import Request
+
+from tinymlaas.client.uploads import uploaded
+from tinymlaas.contract.base import Model
+from tinymlaas.contract.errors import RetryableFailure, UsageError
+from tinymlaas.contract.wire import faults
+from tinymlaas.models.user_files.excerpts import UserFile
+from tinymlaas.web.api.operation import JSON, HttpError
+from tinymlaas.web.status.http import Busy
+
+FORM = "multipart/form-data"
+MOST_BYTES = 200 << 20  # of a form, which has up to three files of 64 MiB, and of all at a time
+MOST_JSON_BYTES = 8 << 20  # parsed, it may take many times that
+_MOST_FIELD_BYTES = 64 << 10
+_MOST_FIELDS = 40
+_LONGEST_NAME = 255
+_SILENT_SECONDS = 20.0
+_UPLOAD_SECONDS = 900.0
+
+
+def _decoded(value: object) -> object:
+    """Decode base64, also with the line breaks that the command `base64` writes."""
+    if not isinstance(value, str):
+        return value
+    try:
+        return base64.b64decode("".join(value.split()), validate=True)
+    except ValueError:
+        raise ValueError("must be base64") from None
+
+
+class File(Model):
+    """A file. A model's `filename` gives the module its name, unless the order has one."""
+
+    filename: Annotated[str, Field(max_length=_LONGEST_NAME)] = ""
+    content: Annotated[
+        bytes,
+        BeforeValidator(_decoded),
+        WithJsonSchema({"type": "string", "contentEncoding": "base64"}),
+    ]
+    _spooled: BinaryIO | None = PrivateAttr(None)
+
+    @staticmethod
+    def of_part(part: UploadFile) -> File:
+        """Return a form's file, whose content stays where the parser has put it."""
+        file = File(filename=(part.filename or "")[-_LONGEST_NAME:], content=b"")
+        file._spooled = part.file
+        return file
+
+    def opened(self) -> BinaryIO:
+        """Return its content, to be read once."""
+        return self._spooled or io.BytesIO(self.content)
+
+    def given(self) -> UserFile:
+        """Return it as the client takes it."""
+        return uploaded(self.opened(), self.filename.replace("\\", "/").rpartition("/")[2])
+
+
+@functools.cache
+def file_fields(kind: type[Model]) -> frozenset[str]:
+    """Return the fields of `kind` that are files."""
+    fields = kind.model_fields.items()
+    return frozenset(name for name, f in fields if File in (f.annotation, *get_args(f.annotation)))
+
+
+def gathered(kind: type[Model], pairs: Iterable[tuple[str, Any]]) -> dict[str, Any]:
+    """Return the fields of a form or a query; a list is given by repeating its name.
+
+    Raises:
+        UsageError: another field is repeated.
+    """
+    found: dict[str, Any] = {}
+    for name, value in pairs:
+        field = kind.model_fields.get(name)
+        if field is not None and get_origin(field.annotation) is tuple:
+            found.setdefault(name, []).append(value)
+        elif name in found:
+            raise UsageError(f"{name[:80]} is given twice")
+        else:
+            found[name] = value
+    return found
+
+
+def validated(kind: type[Model], fields: object) -> Model:
+    """Return `fields` as a `kind`.
+
+    Raises:
+        UsageError: names the fields that are wrong.
+    """
+    try:
+        return kind.model_validate(fields)
+    except ValidationError as error:
+        raise UsageError(faults(error)) from None
+
+
+class _Parser(MultiPartParser):
+    spool_max_size = _MOST_FIELD_BYTES  # a larger file goes to a temporary file without a name
+
+
+class Bodies:
+    """Reads bodies, up to `MOST_BYTES` of all requests together. For one event loop."""
+
+    def __init__(self) -> None:
+        """Hold nothing yet."""
+        self._held = 0
+
+    @contextlib.asynccontextmanager
+    async def read(self, request: Request, kind: type[Model] | None) -> AsyncIterator[Model | None]:
+        """Yield the body as a `kind`; its bytes count until the context ends.
+
+        Raises:
+            UsageError: it is malformed.
+            HttpError: it is too large, too slow, or of another media type.
+            Busy: too many bytes are held.
+        """
+        if kind is None:
+            yield None
+            return
+        media = request.headers.get("content-type", "").partition(";")[0].strip().lower()
+        if media not in (JSON, FORM):
+            raise HttpError(
+                HTTPStatus.UNSUPPORTED_MEDIA_TYPE, f"send {FORM} (curl -F) or {JSON} (curl --json)"
+            )
+        _check_size(int(request.headers.get("content-length", 0)), media)
+        size = 0
+
+        async def pieces() -> AsyncGenerator[bytes]:
+            nonlocal size
+            stream = request.stream()
+            while True:
+                async with asyncio.timeout(_SILENT_SECONDS):
+                    piece = await anext(stream, None)
+                if piece is None:
+                    return
+                size += len(piece)
+                self._held += len(piece)
+                _check_size(size, media)
+                if self._held > MOST_BYTES:
+                    raise Busy
+                yield piece
+
+        try:
+            async with contextlib.AsyncExitStack() as files:
+                yield validated(kind, await _fields(request, media, pieces(), kind, files))
+        finally:
+            self._held -= size
+
+
+def _check_size(size: int, media: str) -> None:
+    most = MOST_JSON_BYTES if media == JSON else MOST_BYTES
+    if size > most:
+        hint = f"send larger files as {FORM}" if media == JSON else "a file may have 64 MiB"
+        raise HttpError(
+            HTTPStatus.REQUEST_ENTITY_TOO_LARGE, f"the body has more than {most >> 20} MiB: {hint}"
+        )
+
+
+async def _fields(
+    request: Request,
+    media: str,
+    pieces: AsyncGenerator[bytes],
+    kind: type[Model],
+    files: contextlib.AsyncExitStack,
+) -> Any:
+    try:
+        async with asyncio.timeout(_UPLOAD_SECONDS):
+            if media == JSON:
+                return _json(b"".join([piece async for piece in pieces]), "the body")
+            form = await _form(request, pieces)
+            files.push_async_callback(form.close)
+            named = file_fields(kind)
+            parts = form.multi_items()
+            return gathered(kind, [(n, await _part(n, part, n in named)) for n, part in parts])
+    except TimeoutError:
+        raise HttpError(HTTPStatus.REQUEST_TIMEOUT, "the body took too long") from None
+    except OSError as error:
+        raise RetryableFailure(
+            f"the scheduler cannot keep the upload in its TMPDIR: {error.strerror}"
+        ) from None
+
+
+async def _form(request: Request, pieces: AsyncGenerator[bytes]) -> FormData:
+    parser = _Parser(
+        request.headers,
+        pieces,
+        max_files=_MOST_FIELDS,
+        max_fields=_MOST_FIELDS,
+        max_part_size=_MOST_FIELD_BYTES,
+    )
+    try:
+        return await parser.parse()
+    except (MultiPartException, FormParserError) as error:
+        raise UsageError(f"the form is malformed: {error}") from None
+
+
+async def _part(name: str, part: str | UploadFile, is_file: bool) -> Any:
+    """Return a field of a form. Objects are JSON in it, as OpenAPI encodes them by default."""
+    if is_file:
+        if isinstance(part, str):
+            raise UsageError(f"{name} must be a file, as by curl -F {name}=@FILE")
+        return File.of_part(part)
+    if not isinstance(part, str):  # a browser's Blob, or curl's -F race=@race.json
+        part = (await part.read(_MOST_FIELD_BYTES)).decode("utf-8-sig", "replace")
+    return _json(part, name[:80]) if part.lstrip().startswith("{") else part
+
+
+def _json(text: str | bytes, what: str) -> Any:
+    try:
+        return json.loads(text)
+    except (ValueError, RecursionError) as error:
+        raise UsageError(f"{what} is not JSON: {error}") from None

@@ -1,0 +1,139 @@
+"""Routes requests to a process's metrics and health checks, the status page and the HTTP API.
+
+Each kind of request has its own number of places, so that many or slow clients of one kind never
+block a health probe.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import Counter
+from collections.abc import Callable
+from dataclasses import dataclass
+from http import HTTPStatus
+
+from starlette import requests
+from starlette.types import ASGIApp, Receive, Scope, Send
+
+from tinymlaas.web.status.asgi import Places
+from tinymlaas.web.status.http import MOST_FORM_BYTES, Answer, Busy, Request, text_answer
+
+_FORM_SECONDS = 10.0
+_PAGES, _FORMS, _SCRAPES, _PROBES = 24, 24, 8, 64  # at a time
+_log = logging.getLogger(__name__)
+
+Site = Callable[[Request], Answer]
+
+
+@dataclass(frozen=True)
+class Health:
+    """The result of a health check, with a line of text."""
+
+    good: bool
+    message: str
+
+
+@dataclass(frozen=True)
+class Pages:
+    """The pages ``/metrics``, ``/healthz`` and ``/readyz``; `site` serves all others.
+
+    `metrics` takes the request's Accept header and returns content type and body. `alive` is bad
+    only if a restart would help, so not when RabbitMQ or the store is down. Without a `site`, the
+    answer to other paths is `otherwise`. `answered` gets the HTTP status of the site's answers.
+    `api` serves everything below ``/v1/``.
+    """
+
+    metrics: Callable[[str], tuple[str, bytes]]
+    alive: Callable[[], Health]
+    ready: Callable[[], Health]
+    site: Site | None = None
+    otherwise: str = "there are /metrics, /healthz and /readyz"
+    answered: Callable[[int], None] = lambda status: None
+    api: ASGIApp | None = None
+
+
+class Application:
+    """The ASGI application of `Pages`."""
+
+    def __init__(self, pages: Pages) -> None:
+        """Begin with all places free."""
+        self._pages = pages
+        probes = Places(_PROBES)
+        self._own = {"/metrics": Places(_SCRAPES), "/healthz": probes, "/readyz": probes}
+        self._site, self._forms = Places(_PAGES), Places(_FORMS)
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Answer one request."""
+        if self._pages.api is not None and scope["path"].startswith("/v1/"):
+            await self._pages.api(scope, receive, send)
+            return
+        reads = scope["method"] in {"GET", "HEAD"}
+        places = self._own.get(scope["path"], self._site) if reads else self._forms
+
+        async def reply(answer: Answer) -> None:
+            if self._pages.site is not None and places in (self._site, self._forms):
+                self._pages.answered(int(answer.status))
+            await places.send(answer, scope, receive, send)
+
+        try:
+            with places.taken():
+                asked = requests.Request(scope, receive)
+                form = b"" if reads else await _form(asked)
+                await reply(await places.call(lambda: self._answer(asked, form)))
+        except Busy:
+            busy = text_answer(
+                HTTPStatus.SERVICE_UNAVAILABLE, "too many requests now", Retry_After="2"
+            )
+            await reply(busy)
+        except (TimeoutError, requests.ClientDisconnect):
+            await reply(text_answer(HTTPStatus.REQUEST_TIMEOUT, "the form took too long"))
+
+    def _answer(self, asked: requests.Request, form: bytes | None) -> Answer:
+        """Return a page; an error is logged, and the answer is one line."""
+        if form is None:
+            return text_answer(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, "the form is too long")
+        request = Request(
+            asked.method,
+            asked.scope["path"],
+            asked.scope["query_string"].decode("iso-8859-1"),
+            dict(asked.headers.items()),
+            asked.client.host if asked.client else "",
+            form,
+            frozenset(name for name, count in Counter(asked.headers.keys()).items() if count > 1),
+        )
+        try:
+            return self._page(request)
+        except Exception:
+            _log.exception("a page could not be made: %s %a", request.method, request.path[:200])
+            return text_answer(HTTPStatus.INTERNAL_SERVER_ERROR, "this page failed; see the log")
+
+    def _page(self, request: Request) -> Answer:
+        pages, reads = self._pages, request.method in {"GET", "HEAD"}
+        if reads and request.path == "/metrics":
+            return Answer(HTTPStatus.OK, *pages.metrics(request.headers.get("accept", "")))
+        if reads and request.path in {"/healthz", "/readyz"}:
+            found = pages.alive() if request.path == "/healthz" else pages.ready()
+            return text_answer(
+                HTTPStatus.OK if found.good else HTTPStatus.SERVICE_UNAVAILABLE, found.message
+            )
+        if pages.site is not None:
+            return pages.site(request)
+        if reads:
+            return text_answer(HTTPStatus.NOT_FOUND, pages.otherwise)
+        return text_answer(
+            HTTPStatus.METHOD_NOT_ALLOWED, "this page takes no form", Allow="GET, HEAD"
+        )
+
+
+async def _form(request: requests.Request) -> bytes | None:
+    """Return the body of the request, or None if it is longer than any form."""
+    if int(request.headers.get("content-length", 0)) > MOST_FORM_BYTES:
+        return None
+    body = b""
+    async with asyncio.timeout(_FORM_SECONDS):
+        async for piece in request.stream():
+            body += piece
+            if len(body) > MOST_FORM_BYTES:
+                return None
+    return body

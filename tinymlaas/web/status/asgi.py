@@ -1,0 +1,71 @@
+"""Sends an `Answer` over ASGI, and limits how many requests are served at a time."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import AsyncIterator, Callable, Iterator
+from typing import TypeVar
+
+from anyio import CapacityLimiter, to_thread
+from starlette.responses import Response, StreamingResponse
+from starlette.types import Receive, Scope, Send
+
+from tinymlaas.web.status.http import Answer, Busy
+
+T = TypeVar("T")
+_PIECE = 64 << 10
+
+
+class Places:
+    """Limits concurrent requests, each with a thread for blocking calls. For one event loop."""
+
+    def __init__(self, count: int) -> None:
+        """Begin with `count` free places."""
+        self._free = count
+        self._threads = CapacityLimiter(count)
+
+    @contextlib.contextmanager
+    def taken(self) -> Iterator[None]:
+        """Hold a place.
+
+        Raises:
+            Busy: none is free.
+        """
+        if not self._free:
+            raise Busy
+        self._free -= 1
+        try:
+            yield
+        finally:
+            self._free += 1
+
+    async def call(self, function: Callable[[], T]) -> T:
+        """Run `function` in a thread and return its result."""
+        return await to_thread.run_sync(function, limiter=self._threads)
+
+    async def send(self, answer: Answer, scope: Scope, receive: Receive, send: Send) -> None:
+        """Send `answer`; a streamed body is closed even if the client disconnects."""
+        headers = {"Content-Type": answer.kind, "X-Content-Type-Options": "nosniff"}
+        headers |= answer.headers
+        body, length = answer.body, answer.length
+        if isinstance(body, bytes):
+            if len(body) <= _PIECE:
+                await Response(body, answer.status, headers)(scope, receive, send)
+                return
+            length, body = len(body), _cut(body)  # so that a slow reader holds its place
+        if length is not None:
+            headers["Content-Length"] = str(length)
+        pieces = self._pieces(iter(() if scope["method"] == "HEAD" else body))
+        try:
+            await StreamingResponse(pieces, answer.status, headers)(scope, receive, send)
+        finally:
+            if close := getattr(answer.body, "close", None):
+                close()
+
+    async def _pieces(self, pieces: Iterator[bytes]) -> AsyncIterator[bytes]:
+        while (piece := await self.call(lambda: next(pieces, None))) is not None:
+            yield piece
+
+
+def _cut(data: bytes) -> Iterator[bytes]:
+    return (data[start : start + _PIECE] for start in range(0, len(data), _PIECE))

@@ -1,0 +1,208 @@
+"""Asks the active scheduler for the farm's status, over the broker as any client does.
+
+A standby scheduler serves the same pages in the same way. Answers are cached for 1.5 s, so a
+thousand visitors cost the scheduler no more than one.
+"""
+
+from __future__ import annotations
+
+import logging
+import threading
+import time
+import uuid
+from collections import OrderedDict, deque
+from collections.abc import Callable
+from dataclasses import dataclass
+from datetime import UTC, datetime
+
+from tinymlaas.broker.listener import Listener
+from tinymlaas.broker.publisher import Message
+from tinymlaas.broker.topology import STATUS_KEY, Names, sent_by
+from tinymlaas.contract.digest import sha256
+from tinymlaas.contract.messages import JobChanged, JobName, StatusAsked
+from tinymlaas.contract.queue_messages import QueueAsked, QueueQuestion, QueueTold
+from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, MalformedMessage, loads, parse
+from tinymlaas.web.status.http import Busy
+
+SOURCE = "tinymlaas/web/status"
+LISTED = 50  # jobs of each kind that are asked for
+_FRESH_SECONDS = 1.5
+_PATIENCE_SECONDS = 2.0
+_SILENT_SECONDS = 15.0  # after this, a scheduler that did not answer is waited for again
+_REMEMBERED = 128  # questions of which the last answer is kept
+# Limits on distinct questions: an overview costs the scheduler more, the more jobs are planned.
+_OVERVIEWS_A_SECOND, _JOBS_A_SECOND = 5, 20
+_log = logging.getLogger(__name__)
+
+StatusEvent = QueueTold | JobChanged
+Key = tuple[str, ...]  # ("", tenant or "") of an overview, tenant and id of a job
+
+
+@dataclass(frozen=True)
+class Seen:
+    """The last answer (None before the first), its time of arrival and its age in seconds.
+
+    `mark` changes whenever the content does.
+    """
+
+    event: StatusEvent | None
+    mark: str
+    at: datetime
+    age: float
+
+    @property
+    def stale(self) -> bool:
+        """Whether the answer is so old that it may be out of date."""
+        return self.age > _FRESH_SECONDS + _PATIENCE_SECONDS + 1
+
+
+class _Question:
+    """A repeated question and its last answer."""
+
+    def __init__(self) -> None:
+        self.event: StatusEvent | None = None
+        self.mark = ""
+        self.answered_at = self.asked_at = float("-inf")
+        self.at = datetime.now(UTC)
+
+
+class Asking:
+    """Sends questions with `send`, takes answers in `receive`; safe to share between threads."""
+
+    def __init__(self, send: Callable[[str, bytes], bool], reply: Callable[[], str]) -> None:
+        """`send` publishes a question under a routing key and returns whether it could.
+
+        The answer comes to the queue that `reply` names at that moment.
+        """
+        self._send = send
+        self._reply = reply
+        self._known: OrderedDict[Key, _Question] = OrderedDict()
+        self._answered = threading.Condition()
+        self._overviews: deque[float] = deque(maxlen=_OVERVIEWS_A_SECOND)
+        self._jobs: deque[float] = deque(maxlen=_JOBS_A_SECOND)
+
+    def overview(self, tenant: str | None = None) -> Seen:
+        """Return a `QueueTold`, of all tenants or of one.
+
+        Raises:
+            Busy: too many different questions within a second.
+        """
+
+        def question() -> bytes:
+            asked = QueueQuestion(reply=self._reply(), jobs=LISTED, tenant=tenant)
+            return QueueAsked(id=f"page-{tenant or ''}", source=SOURCE, data=asked).encoded()
+
+        return self._answer(("", tenant or ""), STATUS_KEY, question)
+
+    def job(self, tenant: str, job_id: str) -> Seen:
+        """Return a `JobChanged`, whose state is None for a job that has ended or is unknown.
+
+        Raises:
+            Busy: too many different questions within a second.
+        """
+
+        def question() -> bytes:
+            name = JobName(tenant=tenant, job_id=job_id, reply=self._reply(), details=True)
+            return StatusAsked(id=uuid.uuid4().hex, source=SOURCE, data=name).encoded()
+
+        return self._answer((tenant, job_id), sent_by(tenant, STATUS_KEY), question)
+
+    def receive(self, body: bytes, answer: bool) -> None:
+        """Take a message of the reply queue; a malformed one is logged and skipped."""
+        try:
+            value = loads(body, MAX_TRUSTED_BYTES)
+            queue = isinstance(value, dict) and value.get("type") == QueueTold.TYPE
+            event: StatusEvent = (
+                parse(body, QueueTold, MAX_TRUSTED_BYTES, known=False)
+                if queue
+                else parse(body, JobChanged, MAX_TRUSTED_BYTES, known=False)
+            )
+        except MalformedMessage as error:
+            _log.warning("the status page got a malformed message: %s", error)
+            return
+        if isinstance(event, QueueTold):
+            key: Key = ("", event.id.removeprefix("page-"))
+        else:
+            key = (event.data.tenant, event.data.job_id)
+        mark = sha256(event.data.model_dump_json().encode())
+        with self._answered:
+            question = self._known.get(key)
+            if question is not None:
+                question.mark = mark
+                question.event, question.answered_at = event, time.monotonic()
+                question.at = datetime.now(UTC)
+                self._answered.notify_all()
+
+    def _answer(self, key: Key, routing: str, asked: Callable[[], bytes]) -> Seen:
+        with self._answered:
+            question = self._known.setdefault(key, _Question())
+            self._known.move_to_end(key)
+            while len(self._known) > _REMEMBERED:
+                self._known.popitem(last=False)
+            now = time.monotonic()
+            unanswered = (
+                now - question.asked_at if question.answered_at < question.asked_at else 0.0
+            )
+            silent = _FRESH_SECONDS < unanswered < _SILENT_SECONDS
+            ask = now - max(question.answered_at, question.asked_at) >= _FRESH_SECONDS
+            if ask:
+                _count(self._jobs if key[0] else self._overviews, now)
+                question.asked_at = now
+        sent = self._send(routing, asked()) if ask else True
+        with self._answered:
+            # Wait for a pending answer, unless the previous question went unanswered.
+            left = question.asked_at + _PATIENCE_SECONDS - time.monotonic()
+            if sent and not silent and left > 0:
+                self._answered.wait_for(lambda: question.answered_at >= question.asked_at, left)
+            age = max(0.0, time.monotonic() - question.answered_at)
+            return Seen(question.event, question.mark, question.at, age)
+
+
+def _count(sent: deque[float], now: float) -> None:
+    """Count a question; raise `Busy` if it is one too many within a second."""
+    if len(sent) == sent.maxlen and now - sent[0] < 1.0:
+        raise Busy
+    sent.append(now)
+
+
+class Line:
+    """The page's own connection to the broker, opened at the first visit."""
+
+    def __init__(
+        self, url: str, names: Names, publish: Callable[[Message], None], ready: Callable[[], bool]
+    ) -> None:
+        """Send with `publish` while it is `ready`; receive over a connection of our own.
+
+        Raises:
+            BrokerError: the URL is malformed.
+        """
+        self._names = names
+        self._publish = publish
+        self._ready = ready
+        self._guard = threading.Lock()
+        self._opened = False
+        self._listener = Listener(url, "status page", names.results, self._receive)
+        self.asking = Asking(self._send, self._reply)
+
+    def close(self) -> None:
+        """End the connection."""
+        self._listener.close()
+
+    def _receive(self, body: bytes, answer: bool) -> None:
+        self.asking.receive(body, answer)
+
+    def _reply(self) -> str:
+        """Return the reply queue; wait for a connection first, since each has its own."""
+        with self._guard:
+            if not self._opened:
+                self._opened = True
+                self._listener.open()
+        self._listener.await_ready(_PATIENCE_SECONDS)
+        return self._listener.queue
+
+    def _send(self, key: str, body: bytes) -> bool:
+        if not self._listener.is_ready or not self._ready():
+            return False
+        reply = self._listener.queue
+        self._publish(Message(self._names.requests, key, body, lasting=False, reply_to=reply))
+        return True

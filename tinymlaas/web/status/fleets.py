@@ -1,0 +1,75 @@
+"""Reads the data of the fleet pages from the store, with a cache that all visitors share."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections import Counter
+from collections.abc import Callable
+from datetime import UTC, datetime
+from typing import Any
+
+from tinymlaas.client.fleet import Fleet
+from tinymlaas.contract.digest import sha256
+from tinymlaas.storage import fleet_store
+from tinymlaas.storage.port import ObjectStore
+from tinymlaas.system.recent_values import RecentValues
+from tinymlaas.web.status.asking import Seen
+from tinymlaas.web.status.http import Busy
+
+_ROLLOUTS, _DEVICES, _MODULES = 10, 100, 10  # that are shown
+_FRESH_SECONDS = 1.5
+_REST = 10  # a view is cached for this many times its reading time: a large fleet takes seconds
+_WAIT_SECONDS = 5.0
+_KEPT_BYTES = 4 << 20
+
+Facts = dict[str, Any]
+
+
+class Fleets:
+    """Safe to share between threads. Methods raise `Busy` or `StoreError`."""
+
+    def __init__(self, store: ObjectStore) -> None:
+        """Read nothing yet."""
+        self._store = store
+        self._reading = threading.Lock()
+        self._views = RecentValues[str, tuple[float, Seen, Facts]](_KEPT_BYTES)
+
+    def tenants(self) -> tuple[Seen, Facts]:
+        """Return the tenants that have a fleet."""
+        return self._fresh("", lambda: {"tenants": fleet_store.tenants(self._store)})
+
+    def of(self, tenant: str) -> tuple[Seen, Facts]:
+        """Return a tenant's last rollouts and its devices."""
+        return self._fresh(
+            tenant, lambda: _view(Fleet(fleet_store.FleetStore(self._store, tenant)))
+        )
+
+    def _fresh(self, key: str, read: Callable[[], Facts]) -> tuple[Seen, Facts]:
+        if not self._reading.acquire(timeout=_WAIT_SECONDS):
+            raise Busy
+        try:
+            known, began = self._views.get(key), time.monotonic()
+            if known is None or known[0] <= began:
+                facts = read()
+                text = repr(facts).encode()
+                until = began + max(_FRESH_SECONDS, _REST * (time.monotonic() - began))
+                known = until, Seen(None, sha256(text), datetime.now(UTC), 0.0), facts
+                self._views.put(key, known, len(text))
+            return known[1:]
+        finally:
+            self._reading.release()
+
+
+def _view(fleet: Fleet) -> Facts:
+    devices, rollouts = fleet.devices().devices, fleet.rollouts(_ROLLOUTS).rollouts
+    running = Counter((d.facts.module, d.facts.version) for d in devices if d.facts.module)
+    offline_first = sorted(devices, key=lambda device: device.online)[:_DEVICES]
+    return {
+        "total": len(devices),
+        "online": sum(device.online for device in devices),
+        "running": running.most_common(_MODULES),
+        "rollouts": rollouts,
+        "devices": offline_first,
+        "remarks": fleet.remarks if devices or rollouts else [],
+    }

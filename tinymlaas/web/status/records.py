@@ -1,0 +1,243 @@
+"""Reads finished jobs from the store: records, logs and modules, a few at a time."""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import re
+import threading
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from http import HTTPStatus
+from itertools import islice
+from typing import Protocol
+
+from pydantic import ValidationError
+
+from tinymlaas.contract.messages import JobEnd, JobEnded
+from tinymlaas.contract.wire import stored
+from tinymlaas.signing import dsse
+from tinymlaas.storage import keys
+from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound, ObjectStore
+from tinymlaas.system.recent_values import RecentValues
+from tinymlaas.web.status import report
+from tinymlaas.web.status.fleets import Fleets
+from tinymlaas.web.status.http import HTML, Answer, Busy
+
+READS, DOWNLOADS = 6, 4  # at a time
+_END_BYTES, _TAIL_BYTES = 8 << 20, 1 << 20  # cache sizes
+_WAIT_SECONDS = 2.0
+_MOST_LOG = 8 << 20
+_TAIL = 16_000  # bytes of a log that a page shows
+_MODULE = re.compile(r"tenants/[a-z0-9-]+/modules/([0-9a-f]{64})/module\.zip")
+_BOARD = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,63}")
+_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,63}")
+
+
+class Storage(ObjectStore, Protocol):
+    """An object store that also gives an object piece by piece."""
+
+    def pieces(self, key: keys.Key) -> tuple[int, Iterator[bytes]]:
+        """Return the object's size and its bytes in pieces.
+
+        Raises:
+            ObjectNotFound: there is none.
+        """
+        ...
+
+
+@dataclass(frozen=True)
+class Download:
+    """A file being downloaded: its plain `filename`, its size in bytes, and its pieces."""
+
+    filename: str
+    length: int
+    pieces: Iterator[bytes]
+
+
+class Pieces(Iterator[bytes]):
+    """The pieces of a download; `close` releases its place once, whether sent or not."""
+
+    def __init__(self, inner: Iterator[bytes], done: Callable[[], None]) -> None:
+        """Yield the pieces of `inner`; call `done` at the end."""
+        self._inner = inner
+        self._done: Callable[[], None] | None = done
+
+    def __next__(self) -> bytes:
+        return next(self._inner)
+
+    def close(self) -> None:
+        """Send no more."""
+        done, self._done = self._done, None
+        if done is not None:
+            done()
+
+
+class Records:
+    """Reads `store`, which must be thread-safe; remembers what will not change any more."""
+
+    def __init__(self, store: Storage, downloads: int = DOWNLOADS) -> None:
+        """Read nothing yet; `downloads` is the limit on concurrent downloads."""
+        self._store = store
+        self.fleets = Fleets(store)
+        self._ends = RecentValues[tuple[str, str], JobEnded](_END_BYTES)
+        self._tails = RecentValues[str, str](_TAIL_BYTES)
+        self._reading = threading.Semaphore(READS)
+        self._sending = threading.Semaphore(downloads)
+
+    def known(self, tenant: str, job_id: str) -> JobEnded | None:
+        """Return how a job has ended if that was read before."""
+        return self._ends.get((tenant, job_id))
+
+    def end(self, tenant: str, job_id: str) -> JobEnded | None:
+        """Return how a job has ended, None if there is no record.
+
+        Raises:
+            Busy: too much is being read.
+            StoreError: the store cannot be read.
+        """
+        if (known := self.known(tenant, job_id)) is not None:
+            return known
+        try:
+            with self._place():
+                data = self._store.get(keys.job_result(tenant, job_id))
+            found = stored(data, JobEnded)
+        except (ObjectNotFound, ValidationError):
+            return None
+        self._ends.put((tenant, job_id), found, len(data))
+        return found
+
+    def tail(self, end: JobEnd) -> str | None:
+        """Return the end of the log of a job's failure, None if there is none (any more).
+
+        Raises:
+            Busy, StoreError: see `end`.
+        """
+        if end.log is None:
+            return None
+        if (known := self._tails.get(end.log)) is not None:
+            return known
+        key = keys.tenant_log(end.tenant, end.log)
+        try:
+            with self._place():
+                found = self._store.head(key)
+                if found is None or found.size > _MOST_LOG:
+                    return None
+                data = self._store.get(key)
+        except ObjectNotFound:
+            return None
+        text = data[-_TAIL:].decode(errors="replace")
+        cut = text.partition("\n")[2] if len(data) > _TAIL else text
+        self._tails.put(end.log, cut, len(cut))
+        return cut
+
+    def module(self, end: JobEnd) -> Download | None:
+        """Return a job's module archive, None if it has none (any more).
+
+        The bytes are hashed on the way: the last piece is held back until they match the key's
+        digest, so a damaged archive never arrives whole.
+
+        Raises:
+            Busy: too many downloads are under way.
+            StoreError: the store cannot be read, or, from the pieces, they are damaged.
+        """
+        digest = _digest(end)
+        if digest is None:
+            return None
+        key = keys.given(end.tenant, keys.module_archive(digest))
+        if not self._sending.acquire(blocking=False):
+            raise Busy
+        try:
+            length, pieces = self._store.pieces(key)
+        except ObjectNotFound:
+            self._sending.release()
+            return None
+        except BaseException:
+            self._sending.release()
+            raise
+        sent = Pieces(_proven(pieces, digest), self._sending.release)
+        return Download(f"{_filename(end)}.zip", length, sent)
+
+    def provenance(self, end: JobEnd) -> Download | None:
+        """Return the module's provenance with all its signatures, None if there is none.
+
+        Raises:
+            Busy, StoreError: see `end`.
+        """
+        digest = _digest(end)
+        if digest is None:
+            return None
+        found = []
+        with self._place():
+            for info in islice(self._store.list(keys.envelopes(digest)), dsse.MAX_ENVELOPES):
+                with contextlib.suppress(ObjectNotFound):
+                    if info.size <= dsse.MAX_ENVELOPE_BYTES:
+                        found.append(self._store.get(keys.given(end.tenant, info.key)))
+        if not found:
+            return None
+        data = dsse.join(found)
+        return Download(f"{_filename(end)}.zip.intoto.jsonl", len(data), iter((data,)))
+
+    def image(self, end: JobEnd, image_digest: str) -> Download | None:
+        """Return the module's image for devices that has this digest, None if there is none.
+
+        Raises:
+            Busy, StoreError: see `end`.
+        """
+        digest = _digest(end)
+        if digest is None:
+            return None
+        try:
+            with self._place():
+                key = keys.given(end.tenant, keys.module_image(digest, image_digest))
+                data = self._store.get(key)
+        except ObjectNotFound:
+            return None
+        return Download(f"{_filename(end)}.tmi", len(data), iter((data,)))
+
+    def report(self, record: JobEnded) -> Answer | None:
+        """Return the report of a job, None if nothing was compiled for it.
+
+        Raises:
+            Busy, StoreError: see `end`.
+        """
+        end = record.data
+        if end.result is None or end.order is None:
+            return None
+        result = end.result.model_copy(update={"notes": record.remarks})
+        with self._place():
+            page = report.page(result, end.order, self._store)
+        return Answer(HTTPStatus.OK, HTML, page, {"Content-Security-Policy": report.POLICY})
+
+    @contextlib.contextmanager
+    def _place(self) -> Iterator[None]:
+        if not self._reading.acquire(timeout=_WAIT_SECONDS):
+            raise Busy
+        try:
+            yield
+        finally:
+            self._reading.release()
+
+
+def _proven(pieces: Iterator[bytes], digest: str) -> Iterator[bytes]:
+    """Yield the pieces, the last one only if all of them have this SHA-256."""
+    hashed, last = hashlib.sha256(), b""
+    for piece in pieces:
+        if last:
+            yield last
+        hashed.update(piece)
+        last = piece
+    if hashed.hexdigest() != digest:
+        raise ObjectDamaged(f"module {digest[:12]}… is damaged in the store: its end is not sent")
+    yield last
+
+
+def _digest(end: JobEnd) -> str | None:
+    found = _MODULE.fullmatch(end.result.module or "") if end.result else None
+    return found.group(1) if found else None
+
+
+def _filename(end: JobEnd) -> str:
+    """Return the name of the file without its extension; the record is not trusted."""
+    name = end.order.name if end.order and _NAME.fullmatch(end.order.name) else "module"
+    return f"{name}-{end.board}" if end.board and _BOARD.fullmatch(end.board) else name

@@ -1,0 +1,123 @@
+"""Renders the report of a compile: one HTML page that loads nothing, on a laptop and on a farm."""
+
+from __future__ import annotations
+
+import contextlib
+import shlex
+from collections import Counter
+from collections.abc import Iterator
+from itertools import islice
+from typing import Any
+
+from markupsafe import Markup
+
+from tinymlaas import __version__
+from tinymlaas.client.profiles import profile_of
+from tinymlaas.contract.device import DeviceProfile
+from tinymlaas.contract.errors import UnknownBoard
+from tinymlaas.contract.messages import CompileOrder
+from tinymlaas.contract.report import CompileResult
+from tinymlaas.module.archive import read_archive
+from tinymlaas.module.source_digest import service_digest
+from tinymlaas.signing import dsse
+from tinymlaas.storage import keys
+from tinymlaas.storage.accuracies import Accuracy, known_accuracy
+from tinymlaas.storage.port import ObjectNotFound, ObjectStore
+from tinymlaas.targets import catalog
+from tinymlaas.web.status import views
+from tinymlaas.web.status.templating import FOLDER, Templates
+
+POLICY = "default-src 'none'; style-src 'unsafe-inline'; base-uri 'none'; form-action 'none'"
+_MOST_CLASSES = 20  # in a matrix; with more, this many of the most frequent mistakes are listed
+_LIMITS = {"flash_bytes": "--max-flash", "ram_bytes": "--max-ram", "accuracy": "--min-accuracy"}
+_TEMPLATES = Templates()
+
+
+def page(
+    result: CompileResult, order: CompileOrder, store: ObjectStore, pool: str | None = None
+) -> bytes:
+    """Return the report. What `store` no longer has is shown as missing.
+
+    `pool` is the one that has measured the accuracy; by default the chosen compiler's.
+
+    Raises:
+        StoreError: the store cannot be read.
+    """
+    chosen = None if result.chosen is None else result.candidates[result.chosen]
+    board = _board(order)
+    facts: dict[str, Any] = dict.fromkeys(("manifest", "profile", "matrix", "signers"))
+    if chosen is not None and (digest := chosen.module_digest) is not None:
+        with contextlib.suppress(ObjectNotFound):
+            archive = read_archive(store.get(keys.module_archive(digest)))
+            facts |= {"manifest": archive.manifest, "profile": board and profile_of(archive, board)}
+        envelopes = islice(store.list(keys.envelopes(digest)), dsse.MAX_ENVELOPES)
+        facts["signers"] = [info.key.path.rpartition("/")[2].split(".")[0] for info in envelopes]
+        if order.data is not None:
+            whose = pool or chosen.compiler
+            asked = (digest, order.data.digest, store, service_digest(), whose)
+            found = known_accuracy(*asked, sequence=order.sequence)
+            facts["matrix"] = found and _matrix(found)
+    sheets = (FOLDER / "static" / name for name in ("style.css", "report.css"))
+    return _TEMPLATES.page(
+        "report.html",
+        style=Markup("".join(sheet.read_text("utf-8") for sheet in sheets)),  # noqa: S704 - our own files
+        policy=POLICY,
+        version=__version__,
+        result=result,
+        order=order,
+        chosen=chosen,
+        device=board,
+        board=board.name if board else order.board,
+        command=shlex.join(_command(order)),
+        **views.candidates(result),
+        **facts,
+    )
+
+
+def _board(order: CompileOrder) -> DeviceProfile | None:
+    try:
+        return order.device or catalog.get(order.board or "")
+    except UnknownBoard:
+        return None
+
+
+def _matrix(found: Accuracy) -> dict[str, Any]:
+    counts = Counter({(label, predicted): count for label, predicted, count in found.confusion})
+    classes = sorted({each for pair in counts for each in pair})
+    shown = classes if len(classes) <= _MOST_CLASSES else []
+    mistakes = [(*pair, count) for pair, count in counts.most_common() if pair[0] != pair[1]]
+    return {
+        "samples": found.samples,
+        "rows": {label: [counts[label, predicted] for predicted in shown] for label in shown},
+        "mistakes": mistakes[:_MOST_CLASSES],
+    }
+
+
+def _command(order: CompileOrder) -> Iterator[str]:
+    """Yield the words of the command that gives this order."""
+    board = f"{order.device.name}.toml" if order.device else order.board
+    weights = ",".join(f"{name}={weight:g}" for name, weight in order.race.weights.items())
+    limits = order.race.limits.model_dump()
+    options = [
+        ("--board", board),
+        ("--name", order.name),
+        ("--compiler", order.compiler),
+        ("--objective", weights or order.objective),
+        ("--signature", order.signature),
+        ("--calibration", order.calibration and order.calibration.samples.filename),
+        ("--data", order.data and order.data.filename),
+        ("--budget", order.budget),
+        *((_LIMITS.get(name, f"--max-{name}"), value) for name, value in limits.items()),
+        *(("--shape", f"{k}={','.join(map(str, shape))}") for k, shape in order.shapes.items()),
+        *(("--option", f"{name}={value}") for name, value in order.options.items()),
+    ]
+    yield from ("tinymlaas", "compile", order.model.filename)
+    for option, value in options:
+        if value is not None:
+            yield from (option, str(value))
+    if order.calibration and order.calibration.only:
+        yield "--int8"
+    if order.sequence:
+        yield "--sequence"
+    if order.first:
+        yield "--first"

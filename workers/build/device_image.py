@@ -1,0 +1,243 @@
+"""Makes the image of a finished module from its archive, and verifies it in the simulator."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+from tinymlaas import sandbox
+from tinymlaas.contract.compiler import Compiled
+from tinymlaas.contract.device import CapabilityClass, Core, MemoryKind
+from tinymlaas.contract.errors import Rejection, UsageError
+from tinymlaas.contract.tensors import DType, TensorSpec
+from tinymlaas.module import image
+from tinymlaas.module.archive import Archive
+from tinymlaas.module.golden_vectors import decode_golden, samples_of
+from tinymlaas.module.image import Image
+from tinymlaas.sandbox import Step
+from tinymlaas.toolchain.cross_compilers import cannot_link
+from tinymlaas.toolchain.image.linking import Linked, Recipe
+from tinymlaas.toolchain.static_library import build_library
+from tinymlaas.verify.replay.archive_run import judge, may_keep_state
+from tinymlaas.verify.run import RunResult, run_module
+
+Array = NDArray[Any]
+
+COMPILERS = ("cmsis-nn", "tvm")
+"""Whose modules a farm makes images of. TFLM's interpreter has tables of addresses."""
+
+_SOURCES = {".c", ".cc", ".cpp", ".S"}
+_HEADERS = {".h", ".hh", ".hpp", ".inc", ".def"}
+# The device's own rounding may differ where its firmware flushes the smallest floats to zero.
+_FLOAT_TOLERANCE = 1e-5
+_LOWEST_SLOT = 0x2000  # the program that runs the image in the simulator lies below
+
+
+@dataclass(frozen=True)
+class Made:
+    """An image that is not signed yet, and the run that has proven it."""
+
+    image: Image
+    ran: RunResult
+
+
+def make_image(archive: Archive, cache: Path, address: int | None = None) -> Made:
+    """Link the module of `archive` anew as an image, and run that on the module's golden inputs.
+
+    AVR has no position-independent code: its image is for the slot at `address`, in bytes.
+
+    Raises:
+        Rejection: the module cannot be an image; the reason says why.
+        VerificationError: the image computes something else than the module.
+        ToolchainError: a toolchain or simulator is missing or failed.
+    """
+    manifest = archive.manifest
+    name, target = manifest.name, manifest.target
+    reason = cannot_link(target.core)
+    if target.core is Core.MSP430 or (target.core.hosted and target.core is not Core.HOST):
+        reason = f"there is no layout for {target.core}"
+    if target.accelerator:
+        reason = f"an image cannot call the driver of the {target.accelerator}; link the module"
+    if reason is not None:
+        raise Rejection(f"no image can be made: {reason}")
+    _check_address(target, address, image.HEADER_BYTES)
+    linked: Linked = sandbox.call(
+        "tinymlaas.toolchain.image.linking:link",
+        _recipe(archive, address),
+        returns=Linked,
+        step=Step.COMPILE,
+        what="linking the image",
+    )
+    tensors = image.tensor_table((*manifest.inputs, *manifest.outputs))
+    setup, run = (image.HEADER_BYTES + entry for entry in linked.entries)
+    bare = Image(
+        name=name,
+        target=target,
+        version=0,
+        address=image.ANYWHERE if address is None else address,
+        setup=setup,
+        run=run,
+        arena_bytes=manifest.arena.size,
+        arena_alignment=manifest.arena.alignment,
+        stack_bytes=manifest.footprint.stack_bytes or 0,
+        tensors=image.HEADER_BYTES + len(linked.content),
+        inputs=len(manifest.inputs),
+        outputs=len(manifest.outputs),
+        selftest=image.HEADER_BYTES + len(linked.content) + len(tensors),
+        model_digest=manifest.model_digest,
+        content=linked.content + tensors,
+    )
+    expected_bytes = len(image.selftest_table(0, 0, ())) + sum(
+        t.spec.nbytes for t in manifest.outputs
+    )
+    _check_address(target, address, bare.selftest + expected_bytes)
+    golden = decode_golden(archive.members)
+    seed = int(manifest.model_digest[:8], 16) | 1
+    own = drawn(seed, [tensor.spec for tensor in manifest.inputs])
+    samples = samples_of(golden.inputs, golden.samples)
+    if may_keep_state(archive):  # the self-test and the golden samples each begin after a setup
+        first, ran = (_run(bare, archive, each, cache) for each in ([own], samples))
+        ran = replace(ran, outputs=first.outputs + ran.outputs)
+    else:
+        ran = _run(bare, archive, [own, *samples], cache)
+    judge(archive, golden, replace(ran, outputs=ran.outputs[1:]))
+    exact = all(array.dtype.kind in "iub" for array in ran.outputs[0])
+    expected = [array.astype(array.dtype.newbyteorder("<")).tobytes() for array in ran.outputs[0]]
+    selftest = image.selftest_table(seed, 0.0 if exact else _FLOAT_TOLERANCE, expected)
+    return Made(replace(bare, content=bare.content + selftest), ran)
+
+
+def _check_address(target: CapabilityClass, address: int | None, size: int) -> None:
+    if target.core is not Core.AVR:
+        if address is not None:
+            raise UsageError(f"an image for {target.core} runs at any address: leave --address out")
+        return
+    if address is None:
+        raise UsageError("an image for avr runs at one address: give its slot's with --address")
+    if address < _LOWEST_SLOT or address % image.ALIGNMENT:
+        raise UsageError(f"--address must be a multiple of 16, from {_LOWEST_SLOT:#x} on")
+    flash = target.capacity(MemoryKind.FLASH) or 0
+    if address + size > flash:
+        raise UsageError(f"{size:,} bytes at {address:#x} end beyond the flash, at {flash:#x}")
+
+
+def _recipe(archive: Archive, address: int | None) -> Recipe:
+    """Return what is to be compiled: all sources of the archive, with the module's own flags."""
+    manifest = archive.manifest
+    files = {
+        path: content
+        for path, content in archive.members.items()
+        if path.startswith(("src/", "include/"))
+    }
+    units = tuple(path for path in files if Path(path).suffix in _SOURCES)
+    folders = {str(Path(path).parent) for path in files if Path(path).suffix in _HEADERS}
+    flags = (*manifest.compiler.cflags, *(f"-I{folder}" for folder in sorted(folders | {"src"})))
+    entries = (f"{manifest.name}_setup", f"{manifest.name}_run")
+    content = None if address is None else address + image.HEADER_BYTES
+    return Recipe(manifest.target.core, files, units, flags, entries, content)
+
+
+def drawn(seed: int, inputs: Sequence[TensorSpec]) -> list[Array]:
+    """Return the self-test's inputs, as a device draws them (`tinymlaas/devices/agent/module.c`)."""
+    state = seed
+    arrays = []
+    for spec in inputs:
+        words = np.empty(spec.size, np.uint32)
+        for index in range(spec.size):  # Marsaglia's xorshift32
+            state ^= state << 13 & 0xFFFFFFFF
+            state ^= state >> 17
+            state ^= state << 5 & 0xFFFFFFFF
+            words[index] = state
+        array: Array = _values(words, spec.dtype)
+        arrays.append(array.reshape(spec.shape))
+    return arrays
+
+
+def _values(words: NDArray[np.uint32], dtype: DType) -> Any:
+    match dtype:
+        case DType.FLOAT32:  # from -1 to 1
+            return np.ldexp((words.view(np.int32) >> 8).astype(np.float32), -23)
+        case DType.FLOAT16:  # from 1 to 2
+            return (words >> 22 | 0x3C00).astype(np.uint16).view(np.float16)
+        case DType.INT32 | DType.INT64:  # mostly indices or counts
+            return (words >> 30).astype(dtype.value)
+        case DType.BOOL:
+            return words >> 31 != 0
+        case _:
+            kind = np.dtype(dtype.value)
+            return (words >> (32 - 8 * kind.itemsize)).astype(f"u{kind.itemsize}").view(kind)
+
+
+_BLOB = """\
+    .section .text.tinymlaas_image, "ax"
+    .balign 16
+    .global tinymlaas_image
+tinymlaas_image:
+    .incbin "src/image.bin"
+"""
+_CALLS = """\
+#include <stdint.h>
+extern const uint8_t tinymlaas_image[];
+typedef int32_t function(uint8_t *arena);
+int32_t {name}_image_setup(uint8_t *arena);
+int32_t {name}_image_run(uint8_t *arena);
+int32_t {name}_image_setup(uint8_t *arena) {{
+  return ((function *)((uintptr_t)tinymlaas_image + {setup}u))(arena);
+}}
+int32_t {name}_image_run(uint8_t *arena) {{
+  return ((function *)((uintptr_t)tinymlaas_image + {run}u))(arena);
+}}
+"""
+# The linker puts the anchor at the first multiple of a large power of two; the rest is skipped.
+_AVR_BLOB = """\
+    .section .text.tinymlaas_anchor, "ax"
+    .balign {aligned}
+anchor:
+    .section .text.tinymlaas_image, "ax"
+    .fill {skipped}
+    .incbin "src/image.bin"
+    .balign 2
+    .global {name}_image_setup, {name}_image_run
+{name}_image_setup:
+    jmp {setup}
+{name}_image_run:
+    jmp {run}
+    jmp anchor /* so that the linker keeps it */
+"""
+
+
+def _sources(made: Image) -> dict[str, str]:
+    """Return the sources of a library that holds the image and calls it."""
+    if made.address == image.ANYWHERE:
+        calls = _CALLS.format(name=made.name, setup=made.setup, run=made.run)
+        return {"image.S": _BLOB, "calls.c": calls}
+    aligned = 1 << made.address.bit_length() - 1
+    places = {"setup": made.address + made.setup, "run": made.address + made.run}
+    skipped = made.address - aligned
+    return {"image.S": _AVR_BLOB.format(name=made.name, aligned=aligned, skipped=skipped, **places)}
+
+
+def _run(made: Image, archive: Archive, samples: list[list[Array]], cache: Path) -> RunResult:
+    """Run the image itself, within a library that has nothing but calls into it."""
+    manifest, name = archive.manifest, made.name
+    sources = {path: text.encode() for path, text in _sources(made).items()}
+    compiled = Compiled(
+        compiler=manifest.compiler.name,
+        version=manifest.compiler.version,
+        weight_bytes=0,
+        sources=tuple(sources),
+        extras=("image.bin",),
+        entry=f"{name}_image_run",
+        init=f"{name}_image_setup",
+        arena=manifest.arena,
+        inputs=manifest.inputs,
+        outputs=manifest.outputs,
+    )
+    files = {"image.bin": image.encode(made), **sources}
+    library = build_library(files, compiled, name, made.target, cache=cache)
+    return run_module(library, name, made.target, manifest, samples, cache=cache)

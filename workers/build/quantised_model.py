@@ -1,0 +1,226 @@
+"""Quantises a float model with the user's samples, and reports on the integer TFLite model.
+
+`quantise` runs in the sandbox. `quantise_stored` calls it there, unless the store has the result.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from tinymlaas import sandbox
+from tinymlaas.contract.digest import digest_of, sha256
+from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.progress import Progress, Silent
+from tinymlaas.contract.quantisation import (
+    Activations,
+    FloatFormat,
+    QuantisationOutcome,
+    QuantisationReport,
+)
+from tinymlaas.models.quantise import deviation, libraries
+from tinymlaas.models.quantise.calibration import load_calibration
+from tinymlaas.models.quantise.first_look import Given, chosen, format_of, looked_at
+from tinymlaas.models.quantise.from_onnx import OnnxModel
+from tinymlaas.models.quantise.from_tensorflow import ConvertedModel
+from tinymlaas.models.quantise.from_tflite import TfliteModel
+from tinymlaas.models.quantise.integer_model import integer_model, integer_outputs
+from tinymlaas.models.quantise.source_model import FloatModel, refuse_no_numbers
+from tinymlaas.models.summary import summarise
+from tinymlaas.models.user_files.excerpts import Excerpt, ExcerptReader, UserFile
+from tinymlaas.module.source_digest import source_digest
+from tinymlaas.storage import keys
+from tinymlaas.storage.finished_work import read_finished
+from tinymlaas.storage.port import ObjectStore
+from tinymlaas.system import guardian
+
+SECONDS = 1800.0
+WHO = "quantise"
+_SERVICE = (
+    *(
+        "tinymlaas.models.quantise",
+        "tinymlaas.compiler.onnx_reader",
+        "tinymlaas.models.onnx.operators",
+        "tinymlaas.models",
+        "tinymlaas.models.samples",
+        "tinymlaas.models.user_files.npz",
+        "tinymlaas.models.user_files.zip_files",
+    ),
+    *("tinymlaas.models.user_files.excerpts", "tinymlaas.models.tflite.tflm_host"),
+)
+_SILENT = Silent()
+
+
+_SOURCES: Mapping[FloatFormat, Callable[..., FloatModel]] = {
+    FloatFormat.ONNX: OnnxModel,
+    FloatFormat.TFLITE: TfliteModel,
+    FloatFormat.KERAS: ConvertedModel,
+}
+
+
+@dataclass(frozen=True)
+class Request:
+    """What to quantise and how: the files' bytes, their names for error messages, and the options.
+
+    The samples may be a file that is read in parts; in the sandbox they are the parts needed.
+    """
+
+    model: bytes
+    model_name: str
+    calibration: bytes | UserFile | Excerpt
+    calibration_name: str
+    activations: Activations = Activations.INT8
+    shapes: Mapping[str, tuple[int, ...]] | None = None
+    signature: str | None = None
+
+    @property
+    def file(self) -> UserFile:
+        """The samples as a file."""
+        if isinstance(self.calibration, UserFile):
+            return self.calibration
+        assert isinstance(self.calibration, bytes)  # noqa: S101 - not in the sandbox
+        return UserFile.of(self.calibration, self.calibration_name)
+
+    @property
+    def excerpt(self) -> Excerpt:
+        """The parts of the samples' file, in the sandbox."""
+        if isinstance(self.calibration, Excerpt):
+            return self.calibration
+        assert isinstance(self.calibration, bytes)  # noqa: S101 - a file stays outside
+        return Excerpt.whole(self.calibration)
+
+    def digest(self, calibration: str, libraries_used: str) -> str:
+        """Return the digest of everything that can change the result."""
+        facts = {
+            "model": sha256(self.model),
+            "calibration": calibration,
+            "activations": self.activations,
+            "shapes": {name: list(shape) for name, shape in (self.shapes or {}).items()},
+            "libraries": libraries_used,
+            "references": libraries.references(),
+            "service": source_digest(*_SERVICE),
+        }
+        if self.signature is not None:
+            facts["signature"] = self.signature
+        return digest_of(facts)
+
+
+@dataclass(frozen=True)
+class Quantised:
+    """An integer TFLite model and the report on it."""
+
+    model: bytes
+    report: QuantisationReport
+
+
+def quantise(request: Request, scratch: Path) -> Quantised:
+    """Quantise `request`, inside the sandbox. The same request always gives the same bytes.
+
+    Raises:
+        InvalidModel: the file is damaged or of an unknown format.
+        UnsupportedModel: a part of the model has no integer form here.
+        UsageError: calibration or shapes do not match the model, or a library is missing.
+    """
+    source = format_of(request.model, request.model_name)
+    converter = libraries.require(source)
+    data, notes = chosen(request.model, source, request.signature)
+    model = _SOURCES[source](data, request.model_name, request.shapes or {}, scratch)
+    inputs, outputs = model.boundary.inputs, model.boundary.outputs
+    file = ExcerptReader(request.excerpt)
+    known = load_calibration(
+        file, request.calibration_name, inputs, *outputs, classes=model.boundary.classes
+    )
+    samples = known.samples.samples
+    expected = [model.run(sample) for sample in samples]
+    refuse_no_numbers(expected, outputs, request.calibration_name)
+    made = integer_model(model, samples, request.activations)
+    summary = summarise(made, ModelFormat.TFLITE)
+    got, reference, remarks = integer_outputs(made, summary, samples)
+    errors = deviation.output_errors(expected, got, outputs)
+    report = QuantisationReport(
+        source=source,
+        activations=request.activations,
+        samples=len(samples),
+        inputs=summary.inputs,
+        outputs=summary.outputs,
+        float_bytes=len(request.model),
+        quantised_bytes=len(made),
+        float_accuracy=known.accuracy(expected, outputs),
+        quantised_accuracy=known.accuracy(got, outputs),
+        errors=errors,
+        float_reference=model.reference,
+        quantised_reference=reference,
+        converter=converter,
+        warnings=(
+            *notes,
+            *model.boundary.notes,
+            *known.warnings,
+            *model.remarks,
+            *remarks,
+            *deviation.far_off(errors),
+        ),
+    )
+    return Quantised(made, report)
+
+
+def quantise_here(request: Request) -> Quantised:
+    """Quantise `request` with the working directory for files; see `quantise`."""
+    return quantise(request, Path.cwd())
+
+
+def quantise_stored(
+    request: Request,
+    store: ObjectStore,
+    seconds: float = SECONDS,
+    progress: Progress = _SILENT,
+) -> QuantisationOutcome:
+    """Return the stored result of `request`, or quantise in the sandbox and store the result.
+
+    Raises:
+        Rejection: see `quantise`.
+        CompilerCrashed: a library crashed or took longer than `seconds`.
+    """
+    with guardian.scratch("quantise") as scratch:
+        progress.stage(WHO, "reading the model")
+        file = request.file
+        source = sandbox.call(
+            "tinymlaas.models.quantise.first_look:format_of",
+            request.model,
+            request.model_name,
+            returns=FloatFormat,
+            step=sandbox.Step.INSPECT,
+            log=scratch / "log",
+            what="reading the model",
+        )
+        used = libraries.require(source)
+        key = keys.quantisation_outcome(request.digest(file.digest, used))
+        stored = _stored(key, store)
+        if stored is not None:
+            progress.end(WHO, "taken from the store")
+            report = stored.report.model_copy(update={"cached": True})
+            return stored.model_copy(update={"report": report})
+        given = Given(request.model, request.model_name, request.shapes or {}, request.signature)
+        excerpt = looked_at(given, file, scratch / "log")
+        progress.stage(WHO, f"quantising to {request.activations}")
+        done: Quantised = sandbox.call(
+            "tinymlaas.workers.build.quantised_model:quantise_here",
+            replace(request, calibration=excerpt),
+            returns=Quantised,
+            step=sandbox.Step.QUANTISE,
+            seconds=seconds,
+            log=scratch / "log",
+            what="quantising",
+            preload=(libraries.WARM,) if source is FloatFormat.KERAS else (),
+        )
+    progress.end(WHO, "done")
+    store.put(keys.blob_of(done.model), done.model)
+    outcome = QuantisationOutcome(model_digest=sha256(done.model), report=done.report)
+    store.put_if_absent(key, outcome.model_dump_json().encode())
+    return outcome
+
+
+def _stored(key: keys.Key, store: ObjectStore) -> QuantisationOutcome | None:
+    return read_finished(
+        store, key, QuantisationOutcome, lambda found: [keys.blob(found.model_digest)]
+    )

@@ -1,7 +1,0 @@
-"""Loads the C templates when the sandbox's zygote imports this, so that no job has to."""
-
-import onnx.inliner  # noqa: F401
-
-from tinymlaas.workers.compilers.program import c_templates
-
-c_templates.load()
