@@ -56,7 +56,8 @@ def main() -> None:
         subprocess.run(["git", "-C", other, "checkout", "-q", arguments.against], check=True)
         times: dict[Path, list[float]] = {other: [], ROOT: []}
         for tree in times:  # as an installation does: the sandbox cannot keep bytecode
-            compileall.compile_dir(tree / "workers", quiet=1)
+            for package in ("tinymlaas", "workers"):
+                compileall.compile_dir(tree / package, quiet=1)
         for turn in range(arguments.repeat + 1):  # the first fills the caches of Python and of gcc
             for number, (tree, taken) in enumerate(times.items()):
                 own = f"{folder}/{turn}-{number}"

@@ -25,6 +25,7 @@ from tinymlaas.contract.fleet import DeviceCounts  # noqa: E402
 from tinymlaas.devices.simulation import compiled  # noqa: E402
 from tinymlaas.module import image  # noqa: E402
 from tinymlaas.module.archive import read_archive  # noqa: E402
+from tinymlaas.signing import image_signature  # noqa: E402
 
 TRAFFIC = 'tinymlaas_device_traffic_bytes_total{direction="%s"}'
 
@@ -40,7 +41,7 @@ class Run:
     def start(self, version: int, content: bytes | None = None) -> str:
         """Start a rollout, and the clock."""
         made = replace(self.good, version=version, content=content or self.good.content)
-        data = image.encode(image.signed(made, self.site.signer))
+        data = image.encode(image_signature.signed(made, self.site.signer))
         self._began = time.monotonic()
         return self.site.start(data, groups=("5", "20%", "100%"))
 

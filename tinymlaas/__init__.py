@@ -39,7 +39,7 @@ class _Retired:
 
     @staticmethod
     def find_spec(name: str, *_: object) -> object:
-        if name.rpartition(".")[0] != __name__ or name == "tinymlaas.retired":
+        if not name.startswith(("tinymlaas.", "workers.")) or name == "tinymlaas.retired":
             return None
         from importlib import import_module
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import warnings
 from collections.abc import Callable
+from importlib import import_module
 from importlib.machinery import ModuleSpec
 from pathlib import Path
 from types import ModuleType, SimpleNamespace
@@ -87,6 +88,33 @@ _MODULES: dict[str, Callable[[], _Names]] = {
 }
 
 
+def _moved(module: str, *names: str) -> Callable[[], _Names]:
+    return lambda: {name: getattr(import_module(f"tinymlaas.{module}"), name) for name in names}
+
+
+_MODULES |= {
+    f"tinymlaas.{name}": names
+    for name, names in {
+        **dict.fromkeys(("boards", "workers.models", "workers.quantise", "workers.verify"), dict),
+        "boards.catalog": _moved("targets.catalog", "get"),
+        "client.compiling": _moved("client.compilation", "compile_here"),
+        "client.words": _words,
+        "workers.models.ort": _moved("models.onnx.ort", "ort"),
+        "workers.models.reference": _moved("models.reference", "open_reference"),
+        "workers.models.tflite_summary": _moved("models.tflite.summary", "summarise_tflite"),
+        "workers.quantise.measure": _moved("models.quantising", "quantised"),
+        "workers.samples": _moved("models.samples", "accuracy"),
+        "workers.verify.quantising": _moved("models.quantising", "quantised"),
+        "workers.verify.tflm_host": _moved("models.tflite.tflm_host", "load", "name", "run"),
+    }.items()
+}
+
+
+def _full(name: str) -> str:
+    """`workers` was a package at the top, too."""
+    return "tinymlaas." + name.removeprefix("tinymlaas.")
+
+
 class _Loader:
     def create_module(self, spec: ModuleSpec) -> None:
         return None
@@ -98,9 +126,11 @@ class _Loader:
             DeprecationWarning,
             stacklevel=2,
         )
-        vars(module).update(_MODULES[module.__name__]())
+        vars(module).update(_MODULES[_full(module.__name__)]())
 
 
 def find_spec(name: str) -> ModuleSpec | None:
     """Return how to import the module `name`; None unless it is a retired one."""
-    return ModuleSpec(name, _Loader()) if name in _MODULES else None  # type: ignore[arg-type]
+    if _full(name) not in _MODULES:
+        return None
+    return ModuleSpec(name, _Loader(), is_package=True)  # type: ignore[arg-type]

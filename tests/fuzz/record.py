@@ -1,7 +1,8 @@
 """A pytest plugin that keeps the messages a farm says, as seeds.
 
-``pytest -p tests.fuzz.record tests/unit/scheduler/test_service.py tests/unit/workers/tasks`` writes the
-shortest and the longest of every kind to ``out/messages``; those worth it go to seeds/messages.
+``pytest -p tests.fuzz.record tests/unit/scheduler/test_service.py tests/unit/workers``
+writes the shortest and the longest of every kind to ``out/messages``; those worth
+it go to seeds/messages.
 """
 
 from __future__ import annotations

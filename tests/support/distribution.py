@@ -10,18 +10,20 @@ _INTEGRATION = "tests/integration/"
 # Begun last, these would be waited for: half a minute or more each.
 _LONG = tuple(
     f"{_INTEGRATION}{name}"
-    for name in ("chaos", "client", "farm", "install", "observing", "pods", "roots", "versions")
+    for name in (
+        *("farm/chaos", "farm/jobs", "farm/processes", "farm/versions", "client/amqp"),
+        *("project/install", "observability/metrics", "deploy/pods"),
+    )
 )
 # Folders and files whose tests need RabbitMQ or the S3 server, of which each process has its own.
-_SERVED = (
-    *(f"{_INTEGRATION}{name}" for name in ("broker", "chaos", "client", "farm", "observing")),
-    *(f"{_INTEGRATION}{name}" for name in ("rights", "services", "status", "storage", "tracing")),
-    "tests/integration/storage/port",
-    "tests/integration/devices/test_on_a_farm.py",
-    "tests/integration/project/install/test_names.py",
-    "tests/integration/client/remote",
-    "tests/integration/farm/processes/test_processes.py",
-    "tests/integration/farm/versions",
+_SERVED = tuple(
+    f"{_INTEGRATION}{name}"
+    for name in (
+        *("broker", "client/amqp", "client/remote", "devices/test_on_a_farm.py", "farm/chaos"),
+        *("farm/jobs", "farm/processes/test_processes.py", "farm/rights", "farm/services"),
+        *("farm/versions", "observability/metrics", "observability/tracing"),
+        *("project/install/test_names.py", "storage/port", "storage/s3", "web"),
+    )
 )
 _WITH_SERVERS = ("gw0", "gw1", "gw2")
 # These share a farm, a browser or an environment, so one process runs all tests of one name.
@@ -36,15 +38,15 @@ _TOGETHER = (
 )
 # Files whose tests share compiled modules, models or a sandbox, and never wait.
 _WHOLE = (
-    *(f"tests/integration/{name}/" for name in ("accelerators", "board", "hosted", "quantise")),
-    "tests/integration/workers/compilers/tvm/",
+    *(f"{_INTEGRATION}{name}/" for name in ("compiler/hosted", "models/quantise", "verify/board")),
+    *(f"{_INTEGRATION}workers/compilers/{name}/" for name in ("accelerators", "tvm")),
     "tests/security/",
 )
 UNIT = "tests/unit/"
 _COMPUTING = (
-    *(f"{UNIT}{name}" for name in ("cmsis_nn", "deploy", "ethos_u", "gpu", "messages", "models")),
-    *(f"{UNIT}{name}" for name in ("observing", "program", "samples", "toolchains", "tvm")),
-    *(f"{_INTEGRATION}{name}" for name in ("cmsis_nn", "hosted", "program", "quantise", "tvm")),
+    *(f"{UNIT}{name}" for name in ("compiler", "contract", "deploy", "models", "toolchain")),
+    *(f"{UNIT}{name}" for name in ("observability/metrics", "workers/compilers")),
+    *(f"{_INTEGRATION}{name}" for name in ("compiler", "models", "workers/compilers/tvm")),
     "tests/fuzz",
 )
 

@@ -142,14 +142,14 @@ def root(
         os.environ[UNSAFE_VARIABLE] = "1"
     if context.invoked_subcommand not in _SANDBOXED:
         return
-    from tinymlaas.settings import cache_folder
+    from tinymlaas.settings import writable_cache
 
     ending = contextlib.ExitStack()
     context.call_on_close(ending.close)
     output = Output()
     if os.environ.get(UNSAFE_VARIABLE, "0") not in {"", "0"}:
         output.notices((UNSAFE_NOTICE,))
-    output.notices(cache_folder.ensure(ending))
+    output.notices(writable_cache.ensure(ending))
 
 
 def main() -> NoReturn:

@@ -13,12 +13,12 @@ from tinymlaas.settings.sandbox import contain
 _LARGEST = 16 << 20  # bytes of a model; reading a larger one twice costs what this saves
 _BUILD = (
     "models.summary",
-    "compilers.sandbox_jobs",
-    "compilers.program.warm",
-    "compilers.cmsis_nn.compile_model",
-    "toolchains.library_job",
-    "toolchains.board_fit_job",
-    "reference.jobs",
+    "workers.compilers.sandbox_jobs",
+    "compiler.warm",
+    "workers.compilers.cmsis_nn.compile_model",
+    "toolchain.library_job",
+    "toolchain.board_fit_job",
+    "verify.reference.jobs",
     "verify.run",
 )
 
@@ -35,4 +35,4 @@ def for_building(model: Path) -> None:
             from tinymlaas.sandbox.calls import import_ahead
 
             contain()
-            import_ahead([f"tinymlaas.workers.{name}" for name in _BUILD])
+            import_ahead([f"tinymlaas.{name}" for name in _BUILD])

@@ -16,6 +16,7 @@ from tinymlaas.module.archive import Archive
 from tinymlaas.module.image import Image
 from tinymlaas.settings import from_environment
 from tinymlaas.settings.sandbox import contain
+from tinymlaas.signing import image_signature
 from tinymlaas.signing.ready import notice
 from tinymlaas.signing.signer_process import UserSigner
 from tinymlaas.system import files
@@ -51,7 +52,7 @@ def sign(made: Image) -> tuple[bytes, tuple[str, ...]]:
     if not 1 <= made.version <= _LARGEST_VERSION:
         raise UsageError(f"a version is a whole number from 1 to {_LARGEST_VERSION:,}")
     signer = UserSigner(from_environment())
-    return image.encode(image.signed(made, signer)), notice(signer.made)
+    return image.encode(image_signature.signed(made, signer)), notice(signer.made)
 
 
 def write_image(

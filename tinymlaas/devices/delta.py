@@ -1,6 +1,6 @@
 """Encodes a new image as a delta: its differences from the image that a device runs.
 
-The device reads them with `tinymlaas/devices/agent/delta.c`. The encoder is LZMA's range coder (7-zip's lzma
+The device reads them with `agent/delta.c`. The encoder is LZMA's range coder (7-zip's lzma
 specification), without its first byte.
 """
 

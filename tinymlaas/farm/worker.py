@@ -45,7 +45,7 @@ from tinymlaas.farm.workbench import Place
 from tinymlaas.module.source_digest import service_digest
 from tinymlaas.observability.logs import WORKER_SERVICE, configure, get_logger, identify
 from tinymlaas.observability.metrics import WorkerMetrics
-from tinymlaas.settings import cache_folder
+from tinymlaas.settings import writable_cache
 from tinymlaas.settings.sandbox import UNSAFE_NOTICE, UNSAFE_VARIABLE
 from tinymlaas.signing.remote_signer import RemoteSigner
 from tinymlaas.signing.signer_process import SignerProcess
@@ -89,7 +89,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     ending = ExitStack()
 
     def run() -> None:
-        remarks = cache_folder.ensure(ending)
+        remarks = writable_cache.ensure(ending)
         environment = from_environment()
         changes = {"http_port": asked.http_port, "drain_seconds": asked.drain_seconds}
         given = {name: value for name, value in changes.items() if value is not None}

@@ -1,4 +1,4 @@
-"""Keeps ``python -m workers`` and ``import workers.models`` working; see pyproject.toml."""
+"""Keeps ``python -m workers`` and ``import workers.compilers`` working; see pyproject.toml."""
 
 import runpy
 

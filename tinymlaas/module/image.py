@@ -1,4 +1,4 @@
-"""Encodes, signs and verifies a module's image: the file that a device runs from a flash slot.
+"""Encodes and decodes a module's image: the file that a device runs from a flash slot.
 
 The header is signed, and holds the digest of all that follows it. docs/image-format.md has the
 layout, and `tinymlaas/devices/agent/module.h` the same in C.
@@ -8,22 +8,14 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
-
-from cryptography.hazmat.primitives.asymmetric.utils import (
-    decode_dss_signature,
-    encode_dss_signature,
-)
+from dataclasses import dataclass
 
 from tinymlaas.contract.compiler import ArenaTensor
 from tinymlaas.contract.device import CapabilityClass, Core, Fpu, Mve
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import VerificationError
 from tinymlaas.contract.tensors import DType
-from tinymlaas.signing import dsse
-from tinymlaas.signing.keys import PublicKey, Signer
 
-PAYLOAD_TYPE = "application/vnd.tinymlaas.image"
 ANYWHERE = 0xFFFFFFFF
 ALIGNMENT = 16
 SIGNATURE_BYTES = 64
@@ -119,25 +111,15 @@ def header(image: Image) -> bytes:
     )
 
 
-def signed(image: Image, signer: Signer) -> Image:
-    """Return `image` with the signature of `signer`.
-
-    Raises:
-        Failure: the signer cannot sign.
-    """
-    r, s = decode_dss_signature(signer.sign(dsse.pae(PAYLOAD_TYPE, header(image))))
-    return replace(image, signature=r.to_bytes(32) + s.to_bytes(32))
-
-
 def encode(image: Image) -> bytes:
     """Return the file of a signed image."""
     return image.signature.ljust(SIGNATURE_BYTES, b"\0") + header(image) + image.content
 
 
-def is_image_header(data: bytes) -> bool:
-    """Return whether `data`, which is about to be signed, is the header of an image."""
+def header_at_end(data: bytes) -> bytes | None:
+    """Return the header of an image that `data` ends with; None if it ends otherwise."""
     head = data[-_HEADER.size :]
-    return data == dsse.pae(PAYLOAD_TYPE, head) and head[:8] == _FIRST
+    return head if head.startswith(_FIRST) else None
 
 
 def decode(data: bytes) -> Image:
@@ -172,16 +154,3 @@ def decode(data: bytes) -> Image:
         content=data[HEADER_BYTES:],
         signature=data[:SIGNATURE_BYTES],
     )
-
-
-def verify(data: bytes, keys: Sequence[PublicKey]) -> None:
-    """Check an image as a device does: its length, its digest and its signature.
-
-    Raises:
-        VerificationError: see `decode`; or none of `keys` has signed it.
-    """
-    pair = decode(data).signature
-    signature = encode_dss_signature(int.from_bytes(pair[:32]), int.from_bytes(pair[32:]))
-    message = dsse.pae(PAYLOAD_TYPE, data[SIGNATURE_BYTES:HEADER_BYTES])
-    if not any(key.verifies(signature, message) for key in keys):
-        raise VerificationError("the image is not signed by a trusted key")

@@ -12,7 +12,19 @@ from pathlib import Path
 from tinymlaas.system import tool_paths
 
 # All sources that can change a module's bytes or numbers; part of the action digest.
-_SERVICE = ("tinymlaas.workers", "tinymlaas.storage", "tinymlaas.contract")
+_SERVICE = tuple(
+    f"tinymlaas.{room}"
+    for room in (
+        "compiler",
+        "contract",
+        "models",
+        "module",
+        "signing",
+        "toolchain",
+        "verify",
+        "workers",
+    )
+)
 _INDENT = 40
 _QUOTES = b'"""'
 _COMMENTS = re.compile(rb"^ *#[^\n]*\n", re.MULTILINE)

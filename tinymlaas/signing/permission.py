@@ -8,8 +8,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from tinymlaas.contract.errors import Rejection, VerificationError
-from tinymlaas.module.image import is_image_header
 from tinymlaas.signing import dsse
+from tinymlaas.signing.image_signature import is_image_header
 from tinymlaas.signing.provenance import PAYLOAD_TYPE, Statement, decode_statement, encode_statement
 
 EVIDENCE_TYPE = "application/vnd.tinymlaas.evidence+json"

@@ -143,7 +143,7 @@ def _recipe(archive: Archive, address: int | None) -> Recipe:
 
 
 def drawn(seed: int, inputs: Sequence[TensorSpec]) -> list[Array]:
-    """Return the self-test's inputs, as a device draws them (`tinymlaas/devices/agent/module.c`)."""
+    """Return the self-test's inputs, as a device draws them (the agent's `module.c`)."""
     state = seed
     arrays = []
     for spec in inputs:

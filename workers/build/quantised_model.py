@@ -37,18 +37,7 @@ from tinymlaas.system import guardian
 
 SECONDS = 1800.0
 WHO = "quantise"
-_SERVICE = (
-    *(
-        "tinymlaas.models.quantise",
-        "tinymlaas.compiler.onnx_reader",
-        "tinymlaas.models.onnx.operators",
-        "tinymlaas.models",
-        "tinymlaas.models.samples",
-        "tinymlaas.models.user_files.npz",
-        "tinymlaas.models.user_files.zip_files",
-    ),
-    *("tinymlaas.models.user_files.excerpts", "tinymlaas.models.tflite.tflm_host"),
-)
+_SERVICE = ("tinymlaas.models", "tinymlaas.compiler.integer_io", "tinymlaas.compiler.onnx_reader")
 _SILENT = Silent()
 
 

@@ -10,13 +10,13 @@ from pathlib import Path
 
 import pytest
 
-from tinymlaas.settings import cache_folder, from_environment
+from tinymlaas.settings import from_environment, writable_cache
 
 
 def test_the_usual_folder_is_taken_where_it_can_be_made(tmp_path: Path) -> None:
     environment = {"HOME": str(tmp_path)}
     with ExitStack() as ending:
-        assert cache_folder.ensure(ending, environment) == ()
+        assert writable_cache.ensure(ending, environment) == ()
     assert environment == {"HOME": str(tmp_path)}
 
 
@@ -26,7 +26,7 @@ def test_where_it_cannot_be_written_another_is_there_to_the_end(
     monkeypatch.setattr(os, "access", lambda path, mode: path != tmp_path)
     environment = {"HOME": str(tmp_path), "TINYMLAAS_KEYS": "/keys"}
     with ExitStack() as ending:
-        (told,) = cache_folder.ensure(ending, environment)
+        (told,) = writable_cache.ensure(ending, environment)
         store = from_environment(environment).store
         store.mkdir(parents=True)
         assert f"{tmp_path}/.cache/tinymlaas cannot be written" in told
@@ -44,7 +44,7 @@ def test_without_a_home_the_keys_need_a_place_and_nothing_else(
     monkeypatch.setattr(Path, "home", nowhere)
     environment = {"TINYMLAAS_KEYS": "/keys", "TINYMLAAS_STORE": "/store"}
     with ExitStack() as ending:
-        (told,) = cache_folder.ensure(ending, environment)
+        (told,) = writable_cache.ensure(ending, environment)
         assert from_environment(environment).store == Path("/store")
     assert told.startswith("there is no home folder")
     assert "XDG_CACHE_HOME names a folder" in told

@@ -6,7 +6,7 @@ from tests.unit.project.project import ROOT
 
 def test_every_excerpt_is_in_the_sources():
     page = (ROOT / "docs" / "add-an-operator.md").read_text()
-    files = (ROOT / "workers" / "compilers" / "program").rglob("*")
+    files = (ROOT / "tinymlaas" / "compiler").rglob("*")
     code = " ".join(" ".join(f.read_text().split()) for f in files if f.suffix in (".py", ".j2"))
     excerpts = [
         " ".join(each.split()) for each in (*blocks(page, "python"), *blocks(page, "jinja"))

@@ -15,7 +15,7 @@ from scripts import image_locks
 ROOT = Path(__file__).parents[3]
 IMAGES = ROOT / "deploy" / "images"
 NAMES = sorted(image_locks.IMAGES)
-_BOM = ROOT / "tests" / "unit" / "storage" / "schemas" / "cyclonedx-1.6.schema.json"
+_BOM = ROOT / "tests" / "support" / "schemas" / "cyclonedx-1.6.schema.json"
 
 
 def stages() -> dict[str, list[tuple[str, str]]]:

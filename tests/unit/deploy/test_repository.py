@@ -218,7 +218,7 @@ def test_rabbitmq_has_the_bounds_that_the_farm_is_tested_with(rendered):
         for each in rendered["dev"].of("ConfigMap")
         if "rabbitmq.conf" in each["data"]
     )
-    tested = (ROOT / "tinymlaas" / "services" / "rabbitmq.py").read_text()
+    tested = (ROOT / "tinymlaas" / "farm" / "services" / "rabbitmq.py").read_text()
     for name in ("max_message_size", "consumer_timeout"):
         found = {
             int(re.search(rf"^{name} = (\d+)$", text, re.M)[1])
@@ -231,7 +231,7 @@ def test_the_ingress_leads_to_every_page_and_to_nothing_else(rendered):
     """Each path that the page's own code compares with is led to; metrics and probes are not."""
     rules = rendered["production"].get("Ingress", "status-page")["spec"]["rules"]
     paths = {each["path"]: each["pathType"] for each in rules[0]["http"]["paths"]}
-    source = (ROOT / "tinymlaas" / "status" / "site.py").read_text()
+    source = (ROOT / "tinymlaas" / "web" / "status" / "site.py").read_text()
     named = {f"/{each}" for each in re.findall(r"[\"'|]/([a-z]+)", source)}
     assert {"/login", "/logout", "/static", "/jobs", "/tenants", "/fleets"} <= named & set(paths)
     assert paths["/"] == "Exact"

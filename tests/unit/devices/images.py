@@ -11,6 +11,7 @@ from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.module import image
 from tinymlaas.module.image import HEADER_BYTES, Image
+from tinymlaas.signing import image_signature
 from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.toolchain.image.linking import Recipe, link
 from tinymlaas.workers.build.device_image import drawn
@@ -70,4 +71,4 @@ def make(folder: Path, fill: int = 1, statement: str = "") -> Image:
 def signed(made: Image, signer: LocalSigner, version: int = 1, **changes: object) -> bytes:
     """Return the file of the image with that version and those changes, signed."""
     changed = replace(made, version=version, **changes)  # type: ignore[arg-type]
-    return image.encode(image.signed(changed, signer))
+    return image.encode(image_signature.signed(changed, signer))

@@ -15,7 +15,7 @@ from tinymlaas.contract.errors import VerificationError
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.devices.simulation import AGENT
 from tinymlaas.module import image
-from tinymlaas.signing import dsse
+from tinymlaas.signing import dsse, image_signature
 from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.signing.permission import NotSigned, Permission
 from tinymlaas.signing.provenance import LOCAL_BUILDER, pool_builder
@@ -67,16 +67,16 @@ def test_the_agent_reads_the_same_offsets() -> None:
 
 def test_any_changed_or_missing_byte_is_noticed() -> None:
     signer = LocalSigner.generate()
-    data = image.encode(image.signed(IMAGE, signer))
-    image.verify(data, [signer.public_key])
+    data = image.encode(image_signature.signed(IMAGE, signer))
+    image_signature.verify(data, [signer.public_key])
     for at in range(len(data)):
         for wrong in (data[:at], data[:at] + bytes([data[at] ^ 0x80]) + data[at + 1 :]):
             with pytest.raises(VerificationError):
-                image.verify(wrong, [signer.public_key])
+                image_signature.verify(wrong, [signer.public_key])
 
 
 def test_a_pools_key_signs_no_image() -> None:
-    message = dsse.pae(image.PAYLOAD_TYPE, image.header(IMAGE))
+    message = dsse.pae(image_signature.PAYLOAD_TYPE, image.header(IMAGE))
     assert Permission(LOCAL_BUILDER).check(message) is None
     with pytest.raises(NotSigned):
         Permission(pool_builder("tvm"), "tvm").check(message)

@@ -12,7 +12,7 @@ from tinymlaas.contract.device import CapabilityClass, Core, Fpu, Mve
 from tinymlaas.contract.errors import VerificationError
 from tinymlaas.contract.tensors import DType, Quantization, TensorSpec
 from tinymlaas.module import image
-from tinymlaas.signing import dsse
+from tinymlaas.signing import dsse, image_signature
 from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.signing.permission import NotSigned, Permission
 
@@ -37,7 +37,7 @@ IMAGE = image.Image(
 
 
 def test_every_field_lies_where_the_format_says() -> None:
-    data = image.encode(image.signed(IMAGE, SIGNER))
+    data = image.encode(image_signature.signed(IMAGE, SIGNER))
     assert data[64:72] == b"TMLI" + struct.pack("<HH", 1, 240)
     numbers = (248, 0xFFFFFFFF, 241, 257, 7, 672, 16, 124, 272)
     assert struct.unpack_from("<9I", data, 72) == numbers
@@ -61,28 +61,28 @@ def test_a_tensor_and_a_selftest() -> None:
 
 
 def test_a_change_anywhere_is_seen() -> None:
-    data = image.encode(image.signed(IMAGE, SIGNER))
-    image.verify(data, [LocalSigner.generate().public_key, SIGNER.public_key])
+    data = image.encode(image_signature.signed(IMAGE, SIGNER))
+    image_signature.verify(data, [LocalSigner.generate().public_key, SIGNER.public_key])
     for place in range(len(data)):
         changed = bytearray(data)
         changed[place] ^= 1
         with pytest.raises(VerificationError):
-            image.verify(bytes(changed), [SIGNER.public_key])
+            image_signature.verify(bytes(changed), [SIGNER.public_key])
     for other in (b"", data[:-1], data + b"\0", data[:100]):
         with pytest.raises(VerificationError):
-            image.verify(other, [SIGNER.public_key])
+            image_signature.verify(other, [SIGNER.public_key])
     with pytest.raises(VerificationError, match="not signed by a trusted key"):
-        image.verify(data, [LocalSigner.generate().public_key])
+        image_signature.verify(data, [LocalSigner.generate().public_key])
 
 
 def test_a_signer_signs_headers_of_images_and_nothing_that_looks_like_one() -> None:
     head = image.header(IMAGE)
     leave = Permission("urn:tinymlaas:builder:local:v1")
-    assert leave.check(dsse.pae(image.PAYLOAD_TYPE, head)) is None
+    assert leave.check(dsse.pae(image_signature.PAYLOAD_TYPE, head)) is None
     newer = head[:4] + b"\x02" + head[5:]
     for payload in (head + b"\0", head[1:], b"", newer):
         with pytest.raises(NotSigned):
-            leave.check(dsse.pae(image.PAYLOAD_TYPE, payload))
+            leave.check(dsse.pae(image_signature.PAYLOAD_TYPE, payload))
 
 
 def test_a_long_name_is_cut() -> None:

@@ -14,7 +14,9 @@ from tinymlaas.module.materials import bill_of, installed
 from tinymlaas.module.sbom import SBOM_PATH, SBOM_TYPE, bill_of_materials
 from tinymlaas.signing.provenance import Builder, statement_of
 
-SCHEMA = json.loads((Path(__file__).parent / "schemas" / "cyclonedx-1.6.schema.json").read_text())
+SCHEMA = json.loads(
+    (Path(__file__).parents[2] / "support" / "schemas" / "cyclonedx-1.6.schema.json").read_text()
+)
 DISTRIBUTIONS = {"apache-tvm": "0.27.0.post1", "Ruamel.YAML_x": "1+local"}
 
 

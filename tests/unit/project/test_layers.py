@@ -19,6 +19,7 @@ VIOLATIONS = [
     ("layers", "storage", "import tinymlaas.broker"),
     ("layers", "storage", "import tinymlaas.workers.compilers"),
     ("layers", "tinymlaas/targets", "import tinymlaas.storage"),
+    ("layers", "tinymlaas/compiler", "import tinymlaas.workers.compilers.tvm"),
     ("layers", "scheduler", "import tinymlaas.workers"),
     ("layers", "workers", "import tinymlaas.scheduler"),
     ("layers", "workers", "import tinymlaas.cli"),
@@ -84,7 +85,7 @@ def test_a_planted_violation_is_seen(broken: str, number: int) -> None:
 
 
 def test_files_of_a_package_may_not_import_one_another_in_a_circle(project: Path) -> None:
-    with (project / "workers" / "models" / "static_shapes.py").open("a") as file:
+    with (project / "tinymlaas" / "models" / "static_shapes.py").open("a") as file:
         file.write("\n\ndef late():\n    import tinymlaas.models.summary\n")
     result = lint(project)
     assert result.returncode != 0
@@ -109,7 +110,7 @@ def test_compilers_may_not_import_one_another(project: Path) -> None:
 def test_every_compiler_is_under_the_rule() -> None:
     listed = rules()["importlinter:contract:compilers"]["modules"].split()
     folder = ROOT / "workers" / "compilers"
-    found = {path.parent.name for path in folder.glob("*/__init__.py")} - {"program"}
+    found = {path.parent.name for path in folder.glob("*/__init__.py")}
     assert sorted(listed) == sorted(f"tinymlaas.workers.compilers.{name}" for name in found)
 
 

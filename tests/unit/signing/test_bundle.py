@@ -20,7 +20,9 @@ from tinymlaas.contract.errors import VerificationError
 from tinymlaas.signing.bundle import bundle_name, sigstore_bundle
 from tinymlaas.signing.keys import LocalSigner
 
-SCHEMA = json.loads((Path(__file__).parent / "schemas" / "sigstore-bundle.schema.json").read_text())
+SCHEMA = json.loads(
+    (Path(__file__).parents[2] / "support" / "schemas" / "sigstore-bundle.schema.json").read_text()
+)
 SIGNER = LocalSigner.generate()
 ARCHIVE = modules.archive()
 ENVELOPE = modules.envelope(ARCHIVE, SIGNER)

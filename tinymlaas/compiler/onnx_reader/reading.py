@@ -7,11 +7,11 @@ from dataclasses import replace
 
 from tinymlaas.compiler.graph import LAYER, Graph, Model, Source
 from tinymlaas.compiler.layers import ForeignLayer
-from tinymlaas.compiler.onnx_reader import qlinear
 from tinymlaas.compiler.onnx_reader.table import READERS
 from tinymlaas.compiler.onnx_reader.translation import Held, Translation, straight
 from tinymlaas.compiler.operators.tensor_checks import MALFORMED, Refusal
 from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.models.onnx import qlinear
 from tinymlaas.models.onnx.graph_walk import Walk, captured
 from tinymlaas.models.onnx.node_fields import Node, operator_name
 

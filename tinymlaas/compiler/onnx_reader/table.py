@@ -8,13 +8,13 @@ from tinymlaas.compiler.onnx_reader import (
     data_movement,
     elementwise,
     pooling,
-    qlinear,
     quantisation,
     recurrent,
     weighted,
 )
 from tinymlaas.compiler.onnx_reader.translation import Translation
 from tinymlaas.contract.tensors import DType
+from tinymlaas.models.onnx import qlinear
 from tinymlaas.models.onnx.node_fields import Node
 
 READERS: dict[str, Callable[[Translation, Node], None]] = {

@@ -15,7 +15,7 @@ struct record {
 _Static_assert(sizeof(struct record) == RECORD_BYTES, "a record fills its place");
 _Static_assert(sizeof(struct tinymlaas_image) == HEADER_BYTES, "no compiler pads the header");
 
-/* What is signed, before the header itself (`pae` in storage/dsse.py). */
+/* What is signed, before the header itself (`pae` in signing/dsse.py). */
 static const char SIGNED[] = "DSSEv1 31 application/vnd.tinymlaas.image 176 ";
 
 static void lock(const struct tinymlaas_agent *agent)

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
-from tinymlaas.compiler.graph import Array
 from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.models.numerics import Array
 from tinymlaas.models.onnx.node_evaluation import NOT_FOLDED, evaluate
 from tinymlaas.models.onnx.node_fields import Node, operator_name
 from tinymlaas.models.onnx.stand_ins import stand_in

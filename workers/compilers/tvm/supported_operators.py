@@ -1,6 +1,6 @@
 """The operators that this compiler supports, as plain lists: TVM, ONNX and TFLite are not imported.
 
-`tests/unit/workers/compilers/tvm/test_supported_operators.py` compares these lists with the tables of TVM's importers
+`test_supported_operators.py` compares these lists with the tables of TVM's importers
 and with `onnx_operators.table`.
 """
 
@@ -32,7 +32,7 @@ _ONNX_IMPORTED = """
     Trilu Unsqueeze Where Xor
 """
 # TFLite operators that are tested to give the results of TFLite's reference kernels:
-# tests/integration/workers/compilers/tvm/tflite_cases.py has cases for each. Operators that keep a state from one
+# The tests' tflite_cases.py has cases for each. Operators that keep a state from one
 # inference to the next (LSTM, RNN, SVDF) are left out, since these modules keep none.
 _TFLITE = """
     ABS ADD ADD_N ARG_MAX ARG_MIN ATAN2 AVERAGE_POOL_2D BATCH_MATMUL CAST

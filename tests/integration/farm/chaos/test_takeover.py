@@ -11,7 +11,7 @@ from tinymlaas.contract.messages import JobState
 from tinymlaas.system import guardian
 
 
-# Each day tests/integration/farm/processes has a second scheduler take over; this one counts the seconds.
+# Each day ../processes has a second scheduler take over; this one counts the seconds.
 @pytest.mark.slow
 def test_the_other_scheduler_takes_over_and_jobs_in_flight_finish() -> None:
     with guardian.scratch("takeover") as folder:

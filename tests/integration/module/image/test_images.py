@@ -14,8 +14,8 @@ from tests.integration.workers.build.networks import build_with, five_layers
 from tests.unit.devices.images import signed
 from tinymlaas.contract.errors import Rejection
 from tinymlaas.devices import delta
-from tinymlaas.module import image
 from tinymlaas.module.archive import Archive, read_archive
+from tinymlaas.signing import image_signature
 from tinymlaas.signing.key_folder import signing_key
 from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.signing.provenance import LOCAL_BUILDER
@@ -65,7 +65,7 @@ def test_the_command_signs_with_the_own_key(caches: Path, tmp_path: Path) -> Non
     assert done.status == 0, done.err
     assert (done.json["version"], done.json["bytes"]) == (5, file.stat().st_size)
     key = signing_key(tmp_path / "keys", LOCAL_BUILDER).signer.public_key
-    image.verify(file.read_bytes(), [key])
+    image_signature.verify(file.read_bytes(), [key])
 
 
 @pytest.mark.shared

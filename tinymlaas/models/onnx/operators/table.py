@@ -6,8 +6,8 @@ nothing to keep the node. It raises UnsupportedModel if no correct code is possi
 
 from __future__ import annotations
 
-from tinymlaas.compiler.onnx_reader import qlinear
 from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.models.onnx import qlinear
 from tinymlaas.models.onnx.graph_walk import Rewrite, Walk
 from tinymlaas.models.onnx.node_evaluation import RANDOM
 from tinymlaas.models.onnx.node_fields import Node

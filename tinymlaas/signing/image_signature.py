@@ -1,0 +1,54 @@
+"""Signs and verifies the header of a module's image, as a device checks it."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from cryptography.hazmat.primitives.asymmetric.utils import (
+    decode_dss_signature,
+    encode_dss_signature,
+)
+
+from tinymlaas.contract.errors import VerificationError
+from tinymlaas.module.image import (
+    HEADER_BYTES,
+    SIGNATURE_BYTES,
+    Image,
+    decode,
+    header,
+    header_at_end,
+)
+from tinymlaas.signing import dsse
+from tinymlaas.signing.keys import PublicKey, Signer
+
+PAYLOAD_TYPE = "application/vnd.tinymlaas.image"
+
+
+def signed(image: Image, signer: Signer) -> Image:
+    """Return `image` with the signature of `signer`.
+
+    Raises:
+        Failure: the signer cannot sign.
+    """
+    r, s = decode_dss_signature(signer.sign(dsse.pae(PAYLOAD_TYPE, header(image))))
+    return replace(image, signature=r.to_bytes(32) + s.to_bytes(32))
+
+
+def is_image_header(data: bytes) -> bool:
+    """Return whether `data`, which is about to be signed, is the header of an image."""
+    head = header_at_end(data)
+    return head is not None and data == dsse.pae(PAYLOAD_TYPE, head)
+
+
+def verify(data: bytes, keys: Sequence[PublicKey]) -> None:
+    """Check an image as a device does: its length, its digest and its signature.
+
+    Raises:
+        VerificationError: see `decode`; or none of `keys` has signed it.
+    """
+    pair = decode(data).signature
+    signature = encode_dss_signature(int.from_bytes(pair[:32]), int.from_bytes(pair[32:]))
+    message = dsse.pae(PAYLOAD_TYPE, data[SIGNATURE_BYTES:HEADER_BYTES])
+    if not any(key.verifies(signature, message) for key in keys):
+        raise VerificationError("the image is not signed by a trusted key")
