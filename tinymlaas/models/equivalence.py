@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import numpy as np
+
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.model import ModelFormat, ModelSummary
-from tinymlaas.models.numerics import compare
+from tinymlaas.models.numerics import Array, compare
 from tinymlaas.models.onnx.quantised import rounds_between
 from tinymlaas.models.reference import open_reference
 from tinymlaas.models.sample_inputs import golden_inputs
@@ -29,9 +31,14 @@ def check_same(given: bytes, model: bytes, summary: ModelSummary) -> None:
     right = open_reference(given, ModelFormat.ONNX)
     ours = open_reference(model, ModelFormat.ONNX)
     samples = golden_inputs(summary, _SAMPLES)
+    try:
+        wanted = [right.run(inputs) for inputs in samples]
+    except UnsupportedModel:  # an index may lie beyond a short axis, which 0 never does
+        samples = [[_first_index(each) for each in inputs] for inputs in samples]
+        wanted = [right.run(inputs) for inputs in samples]
     bound = _STEPS if rounds_between(summary) else _NEAR
     found = compare(
-        [right.run(inputs) for inputs in samples],
+        wanted,
         [ours.run(inputs) for inputs in samples],
         [bound] * len(summary.outputs),
     )
@@ -41,3 +48,7 @@ def check_same(given: bytes, model: bytes, summary: ModelSummary) -> None:
             f"numbers (off by {found.max_rel_error:.2g} of the output's range): export it again "
             "with that opset or a later one"
         )
+
+
+def _first_index(values: Array) -> Array:
+    return np.zeros_like(values) if values.dtype in (np.int32, np.int64) else values

@@ -60,6 +60,17 @@ class OnnxGraph(Graph):
     def arbiter(self, sample):
         """Return what ONNX's own implementation computes, in double precision."""
         from onnx.reference import ReferenceEvaluator
+        from onnx.reference.op_run import OpRun
+
+        class LRN(OpRun):
+            """By its definition: ONNX's own takes the batch size for the number of channels."""
+
+            def _run(self, x, alpha, beta, bias, size):
+                near = [
+                    x[:, max(c - (size - 1) // 2, 0) : c + size // 2 + 1] for c in range(x.shape[1])
+                ]
+                sums = np.stack([(each**2).sum(axis=1) for each in near], axis=1)
+                return ((x / (bias + alpha / size * sums) ** beta).astype(x.dtype),)
 
         def wide(array):
             return array.astype("f8") if array.dtype.kind == "f" else array
@@ -79,7 +90,7 @@ class OnnxGraph(Graph):
             try:
                 with np.errstate(all="ignore"):
                     feeds = dict(zip(self.inputs, given, strict=True))
-                    return ReferenceEvaluator(graph._model()).run(None, feeds)
+                    return ReferenceEvaluator(graph._model(), new_ops=[LRN]).run(None, feeds)
             except Exception:  # some of its operators take no doubles
                 continue
         return None

@@ -120,3 +120,14 @@ def test_l2_normalization_of_tiny_values():
 def test_the_mean_of_int32_is_int32():
     n = onnx()
     assert_right(n, n("ReduceMean", n.indices([3, 4], -9, 9, "i4"), axes=[0]))
+
+
+def test_a_slice_on_its_way_back_from_before_the_axis():
+    n = onnx(19)
+    x = n("Slice", n("Sin", n.input([1, 2, 3])), [-2], [-(2**62)], [0], [-1])
+    assert_right(n, x, n("LpNormalization", n.input([1, 9]), axis=0, p=1))
+
+
+def test_an_index_into_a_short_axis_in_a_model_of_an_old_opset():
+    n = onnx(11)
+    assert_right(n, n("GatherND", n("Abs", n.input([2, 4])), n.indices([2, 1], 0, 1, "i8")))

@@ -1,11 +1,11 @@
-"""Rewrites of operators that only change a shape, and of Split with empty parts."""
+"""Rewrites of operators that only change a shape, and of unusual forms of Split and Slice."""
 
 from __future__ import annotations
 
 import numpy as np
 
 from tinymlaas.models.onnx.graph_walk import Walk
-from tinymlaas.models.onnx.node_fields import Node, attributes
+from tinymlaas.models.onnx.node_fields import Node, attributes, optional
 from tinymlaas.models.onnx.operators.graph_pieces import ints
 
 
@@ -17,6 +17,18 @@ def as_reshape(node: Node, walk: Walk) -> None:
     shape = walk.infer_shape(node)
     if 0 not in shape:
         walk.keep(walk.node("Reshape", node.input[0], ints(walk, *shape), outputs=node.output))
+
+
+def slice_(node: Node, walk: Walk) -> None:
+    """Move a start from before its axis to the first element. TVM would take no element."""
+    starts = walk.constant(node.input[1])
+    axes = walk.constant(node.input[3]) if optional(node, 3) else np.arange(np.size(starts))
+    if starts is None or axes is None:
+        return
+    first = -np.array(walk.shape(node.input[0]), starts.dtype)[axes]
+    if (starts < first).any():
+        inputs = (node.input[0], walk.const(np.maximum(starts, first)), *node.input[2:])
+        walk.keep(walk.node("Slice", *inputs, outputs=node.output))
 
 
 def split(node: Node, walk: Walk) -> None:

@@ -1,4 +1,4 @@
-"""Maps ONNX operators to rewrites for TVM. One with our own kernel goes in `onnx_reader.table`.
+"""Maps ONNX operators to rewrites for TVM. One with our own kernel goes in `compiler/`.
 
 A rewrite gets a node and the `Walk`, before TVM imports the model. It adds simpler nodes, or
 nothing to keep the node. It raises UnsupportedModel if no correct code is possible.
@@ -72,6 +72,7 @@ REWRITES: dict[str, Rewrite] = {
     "RotaryEmbedding": by_definition,
     "Scan": control_flow.scan,
     "Sign": ew.sign,
+    "Slice": reshaping.slice_,
     "Split": reshaping.split,
     "Squeeze": reshaping.as_reshape,
     "STFT": stft,
