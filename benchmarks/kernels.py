@@ -8,10 +8,11 @@ weights come from the linker for the board, the stack from the run. `exact` show
 outputs equal the reference's bit for bit on the golden inputs (for int8 the reference is TFLM),
 else the largest relative error. `of direct` is the ratio to the instructions of direct CMSIS-NN
 calls (`direct_cmsis.py`), for which the portable kernels have goals. Notes below the table explain
-missing counts. The exit status is 1 if a goal was missed.
+missing counts. The exit status is 1 if a goal was missed. `unpruned` computes vww's dead channels.
 
 A second table sets our fewest cycles beside those of Arm's kernels (if TINYMLAAS_CMSIS_NN_ROOT
-names them) and the best published ones (`published.py`), all for the published result's board.
+names them) and the best published ones (`published.py`). In both tables cycles are for the shipped
+profile, except that `m0+` has the flash of a NUCLEO-G0B1RE and `m4/1` one bank of flash.
 """
 
 from __future__ import annotations
@@ -44,6 +45,7 @@ BOARDS = {
     "m0+": "rpi-pico",
     "m3": "mps2-an385",
     "m4": "nucleo-l4r5zi",
+    "m4/1": "nucleo-l4r5zi",  # with one bank of flash: see `published`
     "m7": "nucleo-h7a3zi-q",
     "m33": "nucleo-u575zi-q",
     "m55": "mps3-an547",
@@ -56,6 +58,7 @@ _VARIANTS = {
     "flash": {"objective": "flash"},
     "winograd": {"convolution": "winograd"},
     "fma=off": {"fma": "off"},
+    "unpruned": {"dead-channels": "off"},
 }
 _HEAD = (
     "model",
@@ -69,7 +72,7 @@ _HEAD = (
     "stack",
     "exact",
 )
-_LINE = "{:<9} {:<5} {:<26} {:>8} {:>8} {:>8} {:>9} {:>8} {:>7} {:>10} {:>10}  {}"
+_LINE = "{:<9} {:<5} {:<27} {:>8} {:>8} {:>8} {:>9} {:>8} {:>7} {:>10} {:>10}  {}"
 
 
 @dataclass(frozen=True)
@@ -107,9 +110,10 @@ def measure(file: Path, core: str, compiler: str, folder: Path) -> list[Row]:
     if compiler != "cmsis-nn":
         return _compiled(file, core, compiler, folder)
     variants = ["", "flash"] if core == "m4" else [""]
-    variants += ["winograd"] * (file.stem == "ic_int8" and core in ("m4", "m7", "m33"))
-    rows = [r for v in variants for r in _compiled(file, core, "cmsis-nn/portable", folder, v)]
-    return rows + _compiled(file, core, "cmsis-nn/arm", folder)
+    variants += ["winograd"] * (file.stem == "ic_int8" and core in ("m4", "m4/1", "m7", "m33"))
+    unpruned = ["unpruned"] * (file.stem == "vww_int8")
+    asked = [("portable", v) for v in variants + unpruned] + [("arm", v) for v in ["", *unpruned]]
+    return [r for kind, v in asked for r in _compiled(file, core, f"cmsis-nn/{kind}", folder, v)]
 
 
 def _compiled(file: Path, core: str, compiler: str, folder: Path, variant: str = "") -> list[Row]:
@@ -173,6 +177,8 @@ def _missed(row: Row) -> Iterator[str]:
         yield "bit-exact"
         return
     size, direct = SIZES[row.model], DIRECT[row.model].get(row.core)
+    if row.variant == "unpruned":  # the goals are for the model without its dead channels
+        return
     if direct and row.of_direct is not None and row.of_direct > direct.goal:
         yield f"instructions {row.of_direct:.2f} > {direct.goal:.2f} of direct calls"
     if row.variant != "flash":  # the others spend memory on speed

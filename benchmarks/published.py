@@ -23,6 +23,8 @@ class Published:
     timing: Timing | None = None
 
 
+_L4R5 = (5.18, 19.8, 10.7, 0.486)
+_L4R5_ENGINES = "ST, with one bank; ad: Plumerai, who do not say how many banks"
 BEST = {
     "m0+": Published(
         "NUCLEO-G0B1RE",
@@ -30,10 +32,11 @@ BEST = {
         (30.4, 97.4, 90.5, 2.62),
         Timing(wait_states=2, code_cache_bytes=16, prefetch=True),  # RM0444
     ),
-    "m4": Published(
+    "m4": Published("NUCLEO-L4R5ZI", _L4R5_ENGINES, _L4R5),
+    "m4/1": Published(
         "NUCLEO-L4R5ZI with one bank of flash",
-        "ST; ad: Plumerai, who do not say how many banks",
-        (5.18, 19.8, 10.7, 0.486),
+        _L4R5_ENGINES,
+        _L4R5,
         # closed/STMicroelectronics/code/README.md clears the option bit DBANK.
         Timing(wait_states=5, line_bytes=16, code_cache_bytes=1024, data_cache_bytes=256),
     ),
