@@ -83,6 +83,7 @@ nav:
   - devices.md
   - boards.md
   - speed.md
+  - figures.md
   - linux.md
   - compilers.md
   - ethos-u.md

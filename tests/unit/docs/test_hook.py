@@ -20,7 +20,7 @@ def turned(uri: str, markdown: str) -> str:
     ("uri", "link", "there"),
     [
         ("farm.md", "security.md#signing", "security.md#signing"),
-        ("farm.md", "../CHANGELOG.md#unreleased", "changelog.md#unreleased"),
+        ("farm.md", "../CHANGELOG.md#new", "changelog.md#new"),
         ("changelog.md", "docs/farm.md#roles", "farm.md#roles"),
         ("changelog.md", "README.md", "index.md"),
         ("reference/messages.md", "../../asyncapi.yaml", "../source/asyncapi.yaml.md"),
