@@ -40,15 +40,26 @@ class Snippet:
     text: str
 
 
+@dataclass(frozen=True)
+class Body:
+    """The `statements` of a layer's function, and the `helpers` that are defined before it.
+
+    Its parameters are ``in`` (``in2``, ``in3`` …), ``out`` (likewise) and ``scratch``.
+    """
+
+    statements: str = ""
+    inputs: int = 1
+    outputs: int = 1
+    helpers: str = ""
+
+
 @dataclass(frozen=True, eq=False)
 class KernelCode:
-    """One layer as C11.
+    """One layer as C11: the static `function` with this `body`.
 
-    `source` defines ``static void <function>(const int8_t *in, int8_t *out, uint8_t *scratch)``;
-    layers with more inputs or outputs also have ``in2``, ``out2`` and so on. Before it the module
-    needs the `includes` (``<stdint.h>`` …), the files of the kernel `library`, the `snippets` in
-    this order, and the `constants`. All names begin with the caller's prefix, except those of the
-    snippets.
+    Before it the module needs the `includes` (``<stdint.h>`` …), the files of the kernel `library`,
+    the `snippets` in this order, and the `constants`. All names begin with the caller's prefix,
+    except those of the snippets.
 
     `in` and `out` must be aligned to `alignment` bytes and `scratch` to 16. With `in_place`, `out`
     may be the very buffer of an input, unless its position is among `preserved`; otherwise they
@@ -56,7 +67,7 @@ class KernelCode:
     """
 
     function: str
-    source: str
+    body: Body
     constants: tuple[Constant, ...] = ()
     scratch_bytes: int = 0
     includes: tuple[str, ...] = ("<stdint.h>",)
@@ -68,13 +79,20 @@ class KernelCode:
     library: tuple[str, ...] = ()
     external: tuple[str, ...] = ()  # functions that it calls in other files
 
+    def source(self, qualifiers: str = "static") -> str:
+        """Return the C of the helpers and of the function, whose head begins with `qualifiers`."""
+        sources, targets = parameter_names(self.body.inputs, self.body.outputs)
+        pointers = [f"const int8_t *{n}, " for n in sources] + [f"int8_t *{n}, " for n in targets]
+        head = f"{qualifiers} void {self.function}({''.join(pointers)}uint8_t *scratch)"
+        return f"{self.body.helpers}{head} {{\n{self.body.statements}}}\n"
 
-def define(array: Constant) -> str:
-    """Return the C definition of `array`, aligned to 4 bytes so that words can be loaded."""
+
+def define(array: Constant, alignment: int = 4) -> str:
+    """Return the C definition of `array`; with the usual `alignment` words can be loaded."""
     values = _literals(array.data.reshape(-1)) or ["0"]
     each = _PER_LINE if array.data.dtype.itemsize < 4 else _PER_LINE // 3
     body = ",\n".join(",".join(values[i : i + each]) for i in range(0, len(values), each))
-    aligned = "" if array.data.dtype.itemsize >= 4 else "_Alignas(4) "
+    aligned = "" if array.data.dtype.itemsize >= alignment else f"_Alignas({alignment}) "
     aligned = "NN_FLASH " if array.far else aligned
     return f"static const {aligned}{array.ctype} {array.name}[{len(values)}] = {{\n{body}}};\n"
 
@@ -102,27 +120,27 @@ def braces(*values: object) -> str:
     return "{" + ", ".join(str(value) for value in values) + "}"
 
 
-def function(name: str, body: Sequence[str], inputs: int = 1, outputs: int = 1) -> str:
-    """Return a static C function with byte pointers to inputs, outputs and scratch.
+def signed_name(number: int) -> str:
+    """Return `number` as a part of a C name: ``m5`` for −5."""
+    return f"{'m' * (number < 0)}{abs(number)}"
 
-    The parameters are ``in`` (or ``in``, ``in2``, ``in3`` …), ``out`` (likewise) and ``scratch``.
-    """
+
+def body_of(lines: Sequence[str], inputs: int = 1, outputs: int = 1) -> Body:
+    """Return the body of these `lines`, which says first what parameters they do not use."""
     sources, targets = parameter_names(inputs, outputs)
-    pointers = [f"const int8_t *{n}, " for n in sources] + [f"int8_t *{n}, " for n in targets]
-    words = re.findall(r"\w+", " ".join(body))
+    words = re.findall(r"\w+", " ".join(lines))
     unused = [f"(void){n};" for n in (*sources, *targets, "scratch") if n not in words]
-    inner = "".join(f"  {line}\n" for line in (*unused, *body))
-    return f"static void {name}({''.join(pointers)}uint8_t *scratch) {{\n{inner}}}\n"
+    return Body("".join(f"  {line}\n" for line in (*unused, *lines)), inputs, outputs)
 
 
 def library_call(name: str, kernel: str, body: Sequence[str], **arrays: Array) -> KernelCode:
     """Return a function that calls the library's `kernel`; its constants are ``<name>_<array>``."""
     constants = tuple(Constant(f"{name}_{key}", data) for key, data in arrays.items())
-    return KernelCode(name, function(name, body), constants, library=(f"{kernel}.c",))
+    return KernelCode(name, body_of(body), constants, library=(f"{kernel}.c",))
 
 
 def parameter_names(inputs: int, outputs: int) -> tuple[list[str], list[str]]:
-    """Return the parameter names of `function`."""
+    """Return the parameter names of a `Body`."""
     first = [f"in{i + 1}" if i else "in" for i in range(inputs)]
     second = [f"out{i + 1}" if i else "out" for i in range(outputs)]
     return first, second

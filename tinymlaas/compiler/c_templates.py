@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 from functools import cache
@@ -11,6 +12,7 @@ from typing import TYPE_CHECKING
 
 from tinymlaas.compiler import strides
 from tinymlaas.compiler.c_code import (
+    Body,
     Constant,
     KernelCode,
     Snippet,
@@ -18,7 +20,7 @@ from tinymlaas.compiler.c_code import (
     float_literal,
 )
 from tinymlaas.compiler.graph import Array
-from tinymlaas.compiler.kernel_library import FOLDER, INCLUDE
+from tinymlaas.compiler.kernel_library import FOLDER
 from tinymlaas.compiler.operator_scales import RANGES
 
 if TYPE_CHECKING:
@@ -41,13 +43,33 @@ def shared(template: str, name: str, /, **values: object) -> Snippet:
     return Snippet(name, render(template, name=name, **values))
 
 
-def templated(template: str, layer: object, name: str, *, in_place: bool = False) -> KernelCode:
+def body(template: str, /, **values: object) -> Body:
+    """Return what a template writes inside ``% call layer_function(…)``; the rest are helpers.
+
+    The call's arguments count the `inputs` and `outputs`, and say whether it uses `scratch`.
+    """
+    found = list[Body]()
+
+    def layer_function(
+        caller: Callable[[], str], inputs: int = 1, outputs: int = 1, *, scratch: bool = False
+    ) -> str:
+        found.append(Body("  (void)scratch;\n" * (not scratch) + caller(), inputs, outputs))
+        return ""
+
+    helpers = render(template, layer_function=layer_function, **values)
+    (only,) = found
+    return replace(only, helpers=helpers)
+
+
+def templated(
+    template: str, layer: object, name: str, *, in_place: bool = False, **values: object
+) -> KernelCode:
     """Return a kernel that is wholly written by its template, which gets `layer` and `name`.
 
-    It includes the files of the library that it needs. ``constant(suffix, array)`` and
+    ``include(file)`` adds a file of the library. ``constant(suffix, array)`` and
     ``shared(template, name, …)`` add a constant and a snippet, and give their names.
     """
-    constants, snippets = list[Constant](), list[Snippet]()
+    constants, snippets, library = list[Constant](), list[Snippet](), list[str]()
 
     def constant(suffix: str, data: Array) -> str:
         constants.append(Constant(f"{name}_{suffix}", data))
@@ -57,9 +79,10 @@ def templated(template: str, layer: object, name: str, *, in_place: bool = False
         snippets.append(shared(*names, **values))
         return snippets[-1].name
 
-    text = render(template, name=name, layer=layer, constant=constant, shared=snippet)
-    code = KernelCode(name, INCLUDE.sub("", text), tuple(constants), in_place=in_place)
-    return replace(code, snippets=tuple(snippets), library=tuple(INCLUDE.findall(text)))
+    values |= {"constant": constant, "shared": snippet, "include": library.append}
+    written = body(template, name=name, layer=layer, **values)
+    code = KernelCode(name, written, tuple(constants), in_place=in_place)
+    return replace(code, snippets=tuple(snippets), library=tuple(library))
 
 
 def load() -> None:
@@ -104,6 +127,7 @@ def _environment() -> Environment:
         loader=jinja2.FileSystemLoader(FOLDER),
         bytecode_cache=Kept(str(_COMPILED)),
         undefined=jinja2.StrictUndefined,
+        extensions=["jinja2.ext.do"],
         line_statement_prefix="%",
         trim_blocks=True,
         keep_trailing_newline=True,

@@ -97,7 +97,7 @@ def sizes(built: Built, target: CapabilityClass) -> Estimate:
 
 def _text(codes: Sequence[KernelCode]) -> str:
     snippets = {snippet.name: snippet.text for code in codes for snippet in code.snippets}
-    whole = "\n".join((*snippets.values(), *(code.source for code in codes)))
+    whole = "\n".join((*snippets.values(), *(code.source() for code in codes)))
     return _COMMENT.sub("", _TABLE.sub("", whole))
 
 

@@ -14,11 +14,10 @@ _WORD = 8  # the widest element; for less a call costs more than it saves
 
 def fetching(program: Program, step: Step, code: KernelCode) -> KernelCode:
     """Return `code` with copies of its constants and constant operands at its start."""
-    before, head, rest = code.source.partition(f"void {code.function}(")
     wanted = {
         f"const {c.ctype} *const {c.name}": c
         for c in code.constants
-        if not c.far and c.data.nbytes > _WORD and c.name not in before
+        if not c.far and c.data.nbytes > _WORD and c.name not in code.body.helpers
     }
     operands = []
     for position, name in enumerate(parameter_names(len(step.inputs), 0)[0]):
@@ -36,7 +35,7 @@ def fetching(program: Program, step: Step, code: KernelCode) -> KernelCode:
     far = (Constant(f"{c.name}_flash", c.data, far=True) for c in wanted.values())
     return replace(
         code,
-        source=before + head + rest.replace("{\n", "{\n" + lines, 1),
+        body=replace(code.body, statements=lines + code.body.statements),
         constants=(*(c for c in code.constants if c not in wanted.values()), *far),
         scratch_bytes=size,
         library=(*code.library, *["nn_fetch.h"] * bool(wanted)),

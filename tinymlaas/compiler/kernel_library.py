@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 FOLDER = Path(__file__).parent / "kernels"
-INCLUDE = re.compile(r'^#include "([^"]+)"\n', re.MULTILINE)
+_INCLUDE = re.compile(r'^#include "([^"]+)"\n', re.MULTILINE)
 _SYSTEM = re.compile(r"^#include (<[^>]+>)\n", re.MULTILINE)
 
 
@@ -25,6 +25,6 @@ def _visit(name: str, done: dict[str, str]) -> None:
     if name in done:
         return
     text = (FOLDER / name).read_text()
-    for needed in INCLUDE.findall(text):
+    for needed in _INCLUDE.findall(text):
         _visit(needed, done)
-    done[name] = INCLUDE.sub("", text)
+    done[name] = _INCLUDE.sub("", text)

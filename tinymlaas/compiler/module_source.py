@@ -114,9 +114,7 @@ def _layer(module: Module, step: Step, code: KernelCode) -> str:
             lines.append(
                 f"   {side} {value.dtype}{list(value.shape)} {_comment(value.name)}".rstrip()
             )
-    head = f"void {code.function}("
-    source = code.source.strip().replace(head, f"NN_LAYER {head}", 1)
-    return "\n" + "\n".join(lines) + f" */\n{source}\n"
+    return "\n" + "\n".join(lines) + f" */\n{code.source('static NN_LAYER').lstrip()}"
 
 
 def _comment(text: str) -> str:

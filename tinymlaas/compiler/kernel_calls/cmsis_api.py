@@ -1,28 +1,41 @@
-"""int8 layers as calls of CMSIS-NN's functions, and of ours where those need buffers.
-
-To put Arm's kernels behind these calls, `cmsis_nn.arm_kernels` relies on their form. A call that
-may need scratch has the line `CONTEXT`. What its size depends on are the structs ``params``,
-``input``, ``filter`` and ``output``: each a line that `SHAPE_STRUCT` finds, of numbers alone.
-"""
+"""int8 layers as calls of CMSIS-NN's functions, and of ours where those need buffers."""
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 
 import numpy as np
 
 from tinymlaas.compiler import layers
-from tinymlaas.compiler.c_code import KernelCode, braces, function, library_call
+from tinymlaas.compiler.c_code import KernelCode, body_of, braces, library_call
 from tinymlaas.compiler.graph import Array
 from tinymlaas.compiler.strides import Shape
 
-CONTEXT = "const cmsis_nn_context ctx = {scratch, 0};"
-SHAPE_STRUCT = re.compile(r"static const cmsis_nn_\w+ \w+ = \{[-\d, {}]+\};")
+
+@dataclass(frozen=True, eq=False)
+class CmsisCall:
+    """A layer as a `call` of a `kernel` that may need a buffer, as Arm's own sources do.
+
+    The buffer's size depends on `params` and `dims`, which declare structs of numbers alone.
+    """
+
+    function: str
+    kernel: str
+    params: str
+    dims: Sequence[str]
+    call: str
+    quant: Sequence[str] = ()
+    arrays: dict[str, Array] = field(default_factory=dict)
+
+    def code(self, buffer: str = "scratch", size: int = 0) -> KernelCode:
+        """Return the layer's C, which gives the kernel `size` bytes at the pointer `buffer`."""
+        context = f"const cmsis_nn_context ctx = {braces(buffer, size)};"
+        lines = [context, self.params, *self.quant, *self.dims, self.call]
+        return library_call(self.function, self.kernel, lines, **self.arrays)
 
 
-def conv(layer: layers.Convolution, prefix: str) -> KernelCode:
+def conv(layer: layers.Convolution, prefix: str) -> CmsisCall:
     """Return `layer` as a call of ``arm_convolve_wrapper_s8``, or of its depthwise sibling."""
     call, kind = "arm_convolve_wrapper_s8", "conv"
     params = [-layer.quant.input_zero_point, layer.quant.output_zero_point]
@@ -34,7 +47,7 @@ def conv(layer: layers.Convolution, prefix: str) -> KernelCode:
     return _weighted(layer, prefix, call, _params(kind, layer.quant, *params, *steps), shapes)
 
 
-def dense(layer: layers.DenseLayer, prefix: str) -> KernelCode:
+def dense(layer: layers.DenseLayer, prefix: str) -> CmsisCall:
     """Return `layer` as a call of ``arm_fully_connected_s8``, or of its per-channel variant."""
     (channels, depth), quant = layer.weights.shape, layer.quant
     call = f"arm_fully_connected{'_per_channel' * (len(quant.multipliers) > 1)}_s8"
@@ -49,21 +62,22 @@ def _weighted(
     call: str,
     params: str,
     shapes: Sequence[Shape],
-) -> KernelCode:
+) -> CmsisCall:
     kind, arrays = "channel", _per_channel(layer.quant, len(layer.bias))
     factors = braces(f"(int32_t *){prefix}_m", f"(int32_t *){prefix}_s")
     if call == "arm_fully_connected_s8":
         kind, arrays, factors = "tensor", {}, braces(*layer.quant.multipliers, *layer.quant.shifts)
-    body = [
-        CONTEXT,
+    return CmsisCall(
+        prefix,
+        call,
         params,
-        # Not static: on an AVR the arrays are copies, whose addresses are not constant.
-        f"const cmsis_nn_per_{kind}_quant_params quant = {factors};",
-        *_dims(input=shapes[0], filter=shapes[1], bias=(1, 1, 1, shapes[2][3]), output=shapes[2]),
+        _dims(input=shapes[0], filter=shapes[1], bias=(1, 1, 1, shapes[2][3]), output=shapes[2]),
         f"{call}(&ctx, &params, &quant, &input, in, &filter, {prefix}_w, &bias, {prefix}_b, "
         "&output, out);",
-    ]
-    return library_call(prefix, call, body, w=layer.weights, b=layer.bias, **arrays)
+        # Not static: on an AVR the arrays are copies, whose addresses are not constant.
+        [f"const cmsis_nn_per_{kind}_quant_params quant = {factors};"],
+        {"w": layer.weights, "b": layer.bias, **arrays},
+    )
 
 
 def transpose_conv(layer: layers.TransposeConvLayer, prefix: str) -> KernelCode:
@@ -80,16 +94,16 @@ def transpose_conv(layer: layers.TransposeConvLayer, prefix: str) -> KernelCode:
     return library_call(prefix, call, body, w=layer.weights, b=layer.bias, **factors)
 
 
-def pool(layer: layers.PoolLayer, prefix: str) -> KernelCode:
+def pool(layer: layers.PoolLayer, prefix: str) -> CmsisCall:
     """Return `layer` as a call of ``arm_avgpool_s8`` or ``arm_max_pool_s8``."""
     call = {"average": "arm_avgpool_s8", "max": "arm_max_pool_s8"}[layer.kind]
-    body = [
-        CONTEXT,
+    return CmsisCall(
+        prefix,
+        call,
         _params("pool", layer, _tile(layer.stride), _tile(layer.padding)),
-        *_dims(input=layer.input_shape, filter=(1, *layer.window, 1), output=layer.output_shape),
+        _dims(input=layer.input_shape, filter=(1, *layer.window, 1), output=layer.output_shape),
         f"{call}(&ctx, &params, &input, in, &filter, &output, out);",
-    ]
-    return library_call(prefix, call, body)
+    )
 
 
 def add(layer: layers.AddLayer, prefix: str) -> KernelCode:
@@ -100,7 +114,7 @@ def add(layer: layers.AddLayer, prefix: str) -> KernelCode:
         f"arm_elementwise_add_s8(in, in2, {one}, {two}, {layer.left_shift}, out, {result}, "
         f"{layer.activation_min}, {layer.activation_max}, {layer.size});"
     )
-    source = function(prefix, [call], inputs=2)
+    source = body_of([call], inputs=2)
     return KernelCode(prefix, source, in_place=True, library=("arm_elementwise_add_s8.c",))
 
 

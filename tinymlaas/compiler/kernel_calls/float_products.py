@@ -13,7 +13,7 @@ from math import inf, prod
 import numpy as np
 
 from tinymlaas.compiler.c_code import Constant, KernelCode, Snippet
-from tinymlaas.compiler.c_templates import render, shared
+from tinymlaas.compiler.c_templates import body, shared
 from tinymlaas.compiler.float_layers import (
     ConvF32Layer,
     DepthwiseF32Layer,
@@ -154,7 +154,7 @@ def conv(layer: ConvF32Layer, prefix: str, machine: Machine) -> KernelCode:
     zeros = Constant(f"{prefix}_zeros", np.zeros(depth, np.float32))
     return KernelCode(
         prefix,
-        render("conv_f32", name=prefix, layer=layer, runs=runs, unrolled=machine.vfp, **facts),
+        body("conv_f32", name=prefix, layer=layer, runs=runs, unrolled=machine.vfp, **facts),
         (
             *_constants(prefix, machine, weights, layer.bias, layer.scales),
             *[zeros] * (indirect and any(layer.padding)),
@@ -175,7 +175,7 @@ def depthwise(layer: DepthwiseF32Layer, prefix: str, machine: Machine) -> Kernel
     width = next(n for n in range(most, 0, -1) if channels % n == 0)
     facts = {"integer": integer, "width": width, "vfp": machine.vfp and not integer}
     weights = in_blocks(layer.weights.reshape(-1, channels).T, width)
-    source = render("depthwise_f32", name=prefix, layer=layer, flash=machine.flash, **facts)
+    source = body("depthwise_f32", name=prefix, layer=layer, flash=machine.flash, **facts)
     constants = _constants(prefix, machine, weights, layer.bias, layer.scales)
     return KernelCode(prefix, source, constants, library=_LIBRARY)
 
@@ -198,7 +198,7 @@ def recurrent(layer: RecurrentF32Layer, prefix: str, machine: Machine) -> Kernel
         constants += _constants(f"{prefix}_{name}", machine, packed, bias)
     return KernelCode(
         prefix,
-        render("recurrent_f32", name=prefix, layer=layer, size=size, parts=parts),
+        body("recurrent_f32", name=prefix, layer=layer, size=size, parts=parts),
         tuple(constants),
         scratch_bytes=4 * 4 * size,
         snippets=_snippets([part for each in parts.values() for part in each], machine),

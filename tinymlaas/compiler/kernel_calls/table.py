@@ -8,16 +8,15 @@ from typing import Any
 
 from tinymlaas.compiler import float_layers as f32
 from tinymlaas.compiler import layers
-from tinymlaas.compiler.c_code import KernelCode, Snippet, function
+from tinymlaas.compiler.c_code import KernelCode, Snippet, body_of
 from tinymlaas.compiler.c_templates import templated
 from tinymlaas.compiler.kernel_calls import cmsis_api, float_products, int16
+from tinymlaas.compiler.kernel_calls.cmsis_api import CmsisCall
 from tinymlaas.compiler.kernel_calls.float_products import Machine
 
 
 def _copy(layer: layers.ReshapeLayer, prefix: str) -> KernelCode:
-    return KernelCode(
-        prefix, function(prefix, [f"memmove(out, in, {layer.nbytes}u);"]), in_place=True
-    )
+    return KernelCode(prefix, body_of([f"memmove(out, in, {layer.nbytes}u);"]), in_place=True)
 
 
 def _requantize(layer: layers.RequantizeLayer, prefix: str) -> KernelCode:
@@ -33,7 +32,7 @@ def _supplied(layer: layers.SuppliedLayer, prefix: str) -> KernelCode:
     )
     return KernelCode(
         prefix,
-        function(prefix, [f"{layer.function}({arguments});"], layer.inputs, layer.outputs),
+        body_of([f"{layer.function}({arguments});"], layer.inputs, layer.outputs),
         scratch_bytes=layer.scratch_bytes,
         includes=("<math.h>",),
         snippets=tuple(Snippet(*each) for each in layer.definitions),
@@ -46,16 +45,12 @@ def _supplied(layer: layers.SuppliedLayer, prefix: str) -> KernelCode:
 _WRITERS: dict[type, Callable[[Any, str], KernelCode]] = {
     layers.AddLayer: cmsis_api.add,
     layers.BilinearLayer: partial(templated, "bilinear_s8"),
-    layers.ConvLayer: cmsis_api.conv,
-    layers.DenseLayer: cmsis_api.dense,
-    layers.DepthwiseLayer: cmsis_api.conv,
     layers.DequantizeLayer: partial(templated, "dequantize_f32"),
     layers.ElementwiseLayer: partial(templated, "binary", in_place=True),
     layers.LstmLayer: partial(templated, "lstm_call"),
     layers.LutLayer: partial(templated, "table_s8", in_place=True),
     layers.MoveLayer: partial(templated, "move"),
     layers.NearestLayer: partial(templated, "nearest"),
-    layers.PoolLayer: cmsis_api.pool,
     layers.QuantizeLayer: partial(templated, "quantize_f32"),
     layers.ReduceLayer: partial(templated, "reduce"),
     layers.RequantizeLayer: _requantize,
@@ -78,6 +73,13 @@ _WRITERS: dict[type, Callable[[Any, str], KernelCode]] = {
     f32.ReduceF32Layer: partial(templated, "reduce_f32"),
     f32.SoftmaxF32Layer: partial(templated, "softmax_f32", in_place=True),
 }
+# These may need a buffer if Arm's sources take the place of ours.
+CMSIS_CALLS: dict[type, Callable[[Any, str], CmsisCall]] = {
+    layers.ConvLayer: cmsis_api.conv,
+    layers.DenseLayer: cmsis_api.dense,
+    layers.DepthwiseLayer: cmsis_api.conv,
+    layers.PoolLayer: cmsis_api.pool,
+}
 _TILED: dict[type, Callable[[Any, str, Machine], KernelCode]] = {
     f32.ConvF32Layer: float_products.conv,
     f32.DepthwiseF32Layer: float_products.depthwise,
@@ -87,6 +89,8 @@ _TILED: dict[type, Callable[[Any, str, Machine], KernelCode]] = {
 
 def kernel_call(layer: layers.Layer, prefix: str, machine: Machine) -> KernelCode:
     """Return C that computes `layer` with the kernel library. All names begin with `prefix`."""
+    if type(layer) in CMSIS_CALLS:
+        return CMSIS_CALLS[type(layer)](layer, prefix).code()
     if type(layer) in _TILED:
         return _TILED[type(layer)](layer, prefix, machine)
     return _WRITERS[type(layer)](layer, prefix)

@@ -19,14 +19,14 @@ from tinymlaas.compiler.steps import Value
 from tinymlaas.contract.tensors import DType
 
 ASSIGN = "ASSIGN_VARIABLE"
-Key = tuple[str, str]
+VariableName = tuple[str, str]
 
 
 @dataclass
 class Variables:
     """The variables of a model by the names in their handles. Their numbers follow the tensors'."""
 
-    numbers: dict[Key, int] = field(default_factory=dict)
+    numbers: dict[VariableName, int] = field(default_factory=dict)
     values: dict[int, Value] = field(default_factory=dict)
 
     @staticmethod
@@ -62,7 +62,7 @@ class Variables:
         self.values[number] = Value(value.name, value.shape, value.dtype, None, flat)
 
 
-def handle(graph: Graph, operator: Operator) -> Key | None:
+def handle(graph: Graph, operator: Operator) -> VariableName | None:
     """Return the names of the variable whose handle is the operator's first input."""
     for maker in graph.operators:
         if maker.name == "VAR_HANDLE" and maker.options and operator.inputs[0] in maker.outputs:

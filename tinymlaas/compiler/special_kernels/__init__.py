@@ -51,5 +51,7 @@ def _images(layer: layers.Convolution, isa: Isa, prefix: str, small: bool) -> It
     if g.batch == 1:
         return iter(kernels)
     sizes = prod(layer.input_shape[1:]), prod(layer.output_shape[1:])
-    loop = repeated(prefix, g.batch, *sizes, f"{draft.function}({{}}, {{}}, scratch);")
-    return (replace(k, function=prefix, source=f"{k.source}\n{loop}") for k in kernels)
+    loop = repeated(g.batch, *sizes, f"{draft.function}({{}}, {{}}, scratch);")
+    return (
+        replace(k, function=prefix, body=replace(loop, helpers=f"{k.source()}\n")) for k in kernels
+    )

@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from tinymlaas.compiler.c_code import KernelCode, Snippet
-from tinymlaas.compiler.c_templates import render, shared
+from tinymlaas.compiler.c_code import Body, KernelCode, Snippet
+from tinymlaas.compiler.c_templates import body, shared
 from tinymlaas.compiler.graph import Array
 from tinymlaas.compiler.special_kernels import plain_gemm
 from tinymlaas.compiler.special_kernels.draft import Draft, filling
@@ -97,7 +97,7 @@ def _sizes(g: Geometry, pixels: int) -> tuple[int, ...]:
     return (pixels, 1) if g.pointwise and g.pixels % pixels else (pixels,)
 
 
-def _loop(draft: Draft, g: Geometry, calls: dict[int, str], **columns: object) -> str:
-    """Return the layer's function, which makes one of `calls` for each tile, by its size."""
+def _loop(draft: Draft, g: Geometry, calls: dict[int, str], **columns: object) -> Body:
+    """Return the layer's body, which makes one of `calls` for each tile, by its size."""
     template = "pointwise_loop" if g.pointwise else "window_loop"
-    return render(template, function=draft.function, g=g, pixels=max(calls), calls=calls, **columns)
+    return body(template, function=draft.function, g=g, pixels=max(calls), calls=calls, **columns)

@@ -6,7 +6,7 @@ from dataclasses import replace
 from math import gcd
 
 from tinymlaas.compiler.c_code import KernelCode
-from tinymlaas.compiler.c_templates import render
+from tinymlaas.compiler.c_templates import body
 from tinymlaas.compiler.special_kernels import plain_gemm
 from tinymlaas.compiler.special_kernels.draft import Draft, filling
 from tinymlaas.compiler.special_kernels.isa import Family
@@ -25,7 +25,7 @@ def kernel(draft: Draft, batch: int) -> KernelCode:
     if draft.isa.family is Family.DSP:
         return _by_pairs(draft, batch)
     product, call = plain_gemm.product(draft, 1, None, "out")
-    source = render("dense_rows_s8", draft=draft, batch=batch, call=call, padded=0)
+    source = body("dense_rows_s8", draft=draft, batch=batch, call=call, padded=0)
     return draft.code(source, [product], *plain_gemm.stored(draft))
 
 
@@ -48,7 +48,7 @@ def _by_pairs(draft: Draft, batch: int) -> KernelCode:
         f"{product.name}({'row' if scratch else 'in'}, {draft.operands(uniform=uniform)}, "
         f"{taps // 4 // turn}, {channels}, {draft.ending('out')});"
     )
-    source = render("dense_rows_s8", draft=draft, batch=batch, call=call, padded=scratch)
+    source = body("dense_rows_s8", draft=draft, batch=batch, call=call, padded=scratch)
     params = folded.bias if uniform else folded.params()
     return draft.code(source, [product], interleaved(weights, 4), params, scratch_bytes=scratch)
 
@@ -62,5 +62,5 @@ def _by_vectors(draft: Draft, batch: int) -> KernelCode:
     call = f"{product.name}({{}}, {operands}, {taps}, {channels}, {draft.ending('{}')});"
     # All biases, then, unless one serves all, all multipliers and all shifts.
     params = folded.bias if uniform else folded.params().T
-    source = repeated(draft.function, batch, taps, channels, call)
+    source = repeated(batch, taps, channels, call)
     return draft.code(source, [product], folded.weights, params)

@@ -19,7 +19,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 
-from tinymlaas.compiler.c_code import KernelCode, function
+from tinymlaas.compiler.c_code import KernelCode, body_of
 from tinymlaas.compiler.special_kernels.draft import Draft
 from tinymlaas.compiler.special_kernels.geometry import Geometry
 from tinymlaas.compiler.special_kernels.isa import Family
@@ -58,8 +58,7 @@ def _kernel(
     kernel = draft.kernel(template, name, g=g, plane=plane, size=size, unroll=unroll, **values)
     numbers = f"{g.channels}, {draft.folded.input_zero}, {draft.ending()}"
     call = f"{kernel.name}(in, out, (void *)scratch, {draft.operands()}, {numbers});"
-    source = function(draft.function, [call])
-    return draft.code(source, [kernel], scratch_bytes=size, in_place=g.shrinking)
+    return draft.code(body_of([call]), [kernel], scratch_bytes=size, in_place=g.shrinking)
 
 
 def _holders(g: Geometry) -> dict[int, bool]:

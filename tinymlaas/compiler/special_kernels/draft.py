@@ -9,7 +9,7 @@ from typing import Any
 
 import numpy as np
 
-from tinymlaas.compiler.c_code import Constant, KernelCode, Snippet
+from tinymlaas.compiler.c_code import Body, Constant, KernelCode, Snippet
 from tinymlaas.compiler.c_templates import shared
 from tinymlaas.compiler.graph import Array
 from tinymlaas.compiler.layers import Convolution, DenseLayer, DepthwiseLayer
@@ -58,7 +58,7 @@ class Draft:
         return ", ".join((str(f.zero), *output)) + ("" if f.saturates else f", {f.low}, {f.high}")
 
     def code(
-        self, source: str, kernels: Sequence[Snippet], *stored: Array, **fields: Any
+        self, body: Body, kernels: Sequence[Snippet], *stored: Array, **fields: Any
     ) -> KernelCode:
         """Return the layer's code. `stored` are weights and parameters, if not as `folded` has."""
         weights, params = stored or (self.folded.weights, self.folded.params())
@@ -69,7 +69,7 @@ class Draft:
         else:
             pairs = dual_mac() if self.family is Family.DSP else ()
             needed = (*pairs, *requant.snippets(narrow, self.isa))
-        return KernelCode(name, source, constants, snippets=(*needed, *kernels), **fields)
+        return KernelCode(name, body, constants, snippets=(*needed, *kernels), **fields)
 
 
 def filling(taps: int) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 from numpy.typing import NDArray
 
-from tinymlaas.compiler.c_code import function
+from tinymlaas.compiler.c_code import Body, body_of
 
 Int8 = NDArray[np.int8]
 
@@ -28,12 +28,12 @@ def interleaved(weights: Int8, run: int) -> Int8:
     return np.concatenate([blocks.ravel(), weights[whole:].ravel()])
 
 
-def repeated(name: str, batch: int, in_size: int, out_size: int, call: str) -> str:
-    """Return a function that makes `call`, with gaps for input and output, for each of a batch."""
+def repeated(batch: int, in_size: int, out_size: int, call: str) -> Body:
+    """Return a body that makes `call`, with gaps for input and output, for each of a batch."""
     if batch == 1:
-        return function(name, [call.format("in", "out")])
+        return body_of([call.format("in", "out")])
     each = call.format(f"in + i0 * {in_size}", f"out + i0 * {out_size}")
-    return function(name, [f"for (int32_t i0 = 0; i0 < {batch}; i0++) {{", f"  {each}", "}"])
+    return body_of([f"for (int32_t i0 = 0; i0 < {batch}; i0++) {{", f"  {each}", "}"])
 
 
 def channel_blocks(channels: int) -> dict[int, str]:

@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from itertools import accumulate
 
 from tinymlaas.compiler.c_code import Constant, KernelCode
-from tinymlaas.compiler.c_templates import render
+from tinymlaas.compiler.c_templates import body
 from tinymlaas.compiler.layers import (
     ConvLayer,
     DepthwiseLayer,
@@ -115,7 +115,7 @@ def _joined(pairs: Pairs, stages: list[_Stage], *, far: bool) -> tuple[Step, Ker
         for n, layer in enumerate(layers)
         if isinstance(layer, ConvLayer | DepthwiseLayer)
     )
-    source = render("rows_s8", name=name, stages=stages, rings=rings)
+    source = body("rows_s8", name=name, stages=stages, rings=rings)
     library = ("nn_support.h", *["nn_filters_s8.c"] * bool(constants))
     step = Step(RowsLayer(layers), first.inputs, last.outputs, f"{first.origin} to {last.origin}")
     return step, KernelCode(name, source, constants, size, library=library)

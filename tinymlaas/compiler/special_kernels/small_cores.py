@@ -7,7 +7,7 @@ from dataclasses import replace
 import numpy as np
 
 from tinymlaas.compiler.c_code import Constant, KernelCode
-from tinymlaas.compiler.c_templates import render, templated
+from tinymlaas.compiler.c_templates import body, templated
 from tinymlaas.compiler.graph import Array
 from tinymlaas.compiler.layers import (
     ConvLayer,
@@ -41,7 +41,7 @@ def kernel(layer: Layer, prefix: str, *, far: bool) -> KernelCode | None:
     facts = {"depthwise": depthwise, "direct": direct, "counts": [len(part) for part in parts]}
     return KernelCode(
         prefix,
-        render("small_conv_s8", name=prefix, layer=layer, g=g, **facts),
+        body("small_conv_s8", name=prefix, layer=layer, g=g, **facts),
         tuple(Constant(f"{prefix}_filters{n}", part, far=far) for n, part in enumerate(parts)),
         scratch_bytes=0
         if direct

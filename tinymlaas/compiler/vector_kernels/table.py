@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from dataclasses import replace
 from math import gcd, prod
 
-from tinymlaas.compiler.c_code import KernelCode, Snippet
-from tinymlaas.compiler.c_templates import render, templated
+from tinymlaas.compiler.c_code import KernelCode
+from tinymlaas.compiler.c_templates import body, shared, templated
 from tinymlaas.compiler.compiler_options import Switches
 from tinymlaas.compiler.float_layers import PoolF32Layer, QuantizeRowsLayer
 from tinymlaas.compiler.layers import AddLayer, DenseLayer, Layer, PoolLayer
@@ -57,18 +57,13 @@ def vector_kernel(
     if isinstance(layer, PoolLayer | PoolF32Layer):
         return _pool(layer, function)
     if isinstance(layer, AddLayer) and usual(layer) and 1 < lanes <= layer.size:
-        source = render("vector/add_s8", name=function, layer=layer, lanes=lanes)
+        source = body("vector/add_s8", name=function, layer=layer, lanes=lanes)
         return KernelCode(function, source, in_place=True, library=vectors.library)
     if isinstance(layer, QuantizeRowsLayer) and 1 < lanes <= layer.size:
         kind = "asymmetric" if layer.asymmetric else "symmetric"
-        plain, name = templated("quantize_rows_f32", layer, function), f"quantize_{kind}_f32"
-        shared = render("vector/quantize_f32", kind=kind, lanes=lanes)
-        return replace(
-            plain,
-            source=plain.source.replace(f"nn_{name}", f"VEC_KERNEL({name})"),
-            snippets=(Snippet(f"vec_{name}", shared),),
-            library=(*plain.library, *vectors.library),
-        )
+        code = templated("quantize_rows_f32", layer, function, lanes=lanes)
+        kernel = shared("vector/quantize_f32", f"vec_quantize_{kind}_f32", kind=kind, lanes=lanes)
+        return replace(code, snippets=(kernel,), library=(*code.library, *vectors.library))
     return None
 
 
@@ -77,5 +72,5 @@ def _pool(layer: PoolLayer | PoolF32Layer, function: str) -> KernelCode | None:
     empty_windows = isinstance(layer, PoolLayer) and pool(layer, function) is None
     if width < 4 or empty_windows:
         return None
-    source = render("vector/pool", name=function, layer=layer, width=width, integer=integer)
+    source = body("vector/pool", name=function, layer=layer, width=width, integer=integer)
     return KernelCode(function, source, library=("vector/nn_scalar.h" if integer else "nn_f32.h",))

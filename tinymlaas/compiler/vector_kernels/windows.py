@@ -12,7 +12,7 @@ from typing import Literal
 import numpy as np
 
 from tinymlaas.compiler.c_code import Constant, KernelCode, Snippet
-from tinymlaas.compiler.c_templates import render
+from tinymlaas.compiler.c_templates import body, render
 from tinymlaas.compiler.float_layers import ConvolutionF32, DepthwiseF32Layer
 from tinymlaas.compiler.graph import Array
 from tinymlaas.compiler.layers import Convolution, DenseLayer, DepthwiseLayer
@@ -103,7 +103,7 @@ def weighted(layer: Weighted, vectors: Vectors, function: str, *, fused: bool) -
     shared = render("vector/windows", k=kernel, lanes=vectors.lanes, fused=fused)
     return KernelCode(
         function,
-        render("vector/layer", name=function, layer=found, **facts),
+        body("vector/layer", name=function, layer=found, **facts),
         (
             Constant(f"{function}_weights", weights),
             Constant(f"{function}_params", _blocks(found.params, width, 1)),

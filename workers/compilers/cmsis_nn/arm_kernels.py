@@ -12,8 +12,9 @@ from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from tinymlaas.compiler.c_code import Constant, KernelCode
-from tinymlaas.compiler.kernel_calls.cmsis_api import CONTEXT, SHAPE_STRUCT
+from tinymlaas.compiler.c_code import KernelCode
+from tinymlaas.compiler.kernel_calls.cmsis_api import CmsisCall
+from tinymlaas.compiler.kernel_calls.table import CMSIS_CALLS
 from tinymlaas.compiler.layers import ConvLayer, Convolution, DenseLayer, Layer
 from tinymlaas.compiler.special_kernels import specialise
 from tinymlaas.contract.device import CapabilityClass, Mve
@@ -51,10 +52,14 @@ def from_tree(
         if isinstance(layer, Convolution) and not _takes_padding(layer, target):
             # We have no kernel for groups, but those go to Arm's general one, which takes any.
             found[number] = next(specialise(layer, target, codes[number].function), found[number])
-    asked = [number for number, code in enumerate(found) if _SIZES.keys() & code.external]
-    for number, size in zip(asked, _sizes([found[n] for n in asked], suffix, tree), strict=True):
+    calls = {
+        number: CMSIS_CALLS[type(layers[number])](layers[number], code.function)
+        for number, code in enumerate(found)
+        if _SIZES.keys() & code.external
+    }
+    for number, size in zip(calls, _sizes([*calls.values()], suffix, tree), strict=True):
         if size:
-            found[number] = _with_buffer(layers[number], found[number], size, tree)
+            found[number] = _with_header(_with_buffer(layers[number], calls[number], size, tree))
     return found
 
 
@@ -80,32 +85,29 @@ def _with_header(code: KernelCode) -> KernelCode:
     return replace(code, library=(), includes=(_HEADER,), external=called) if called else code
 
 
-def _with_buffer(layer: Layer, code: KernelCode, size: int, tree: ArmTree) -> KernelCode:
+def _with_buffer(layer: Layer, call: CmsisCall, size: int, tree: ArmTree) -> KernelCode:
     """Return the call with `size` bytes of scratch, or with constant sums in its place.
 
     On cores with vectors a dense layer takes the sum of each row of weights: plain before
     CMSIS-NN 7, since then times the input's offset and with the bias.
     """
     if not isinstance(layer, DenseLayer):
-        context = CONTEXT.replace("0}", f"{size}}}")
-        return replace(code, source=code.source.replace(CONTEXT, context), scratch_bytes=size)
+        return replace(call.code(size=size), scratch_bytes=size)
     rows = layer.weights.sum(axis=1, dtype="int32")
     if tree.sums_include_bias:
         rows = layer.bias - layer.quant.input_zero_point * rows
-    sums = Constant(f"{code.function}_sums", rows)
-    context = CONTEXT.replace("scratch, 0", f"(void *){sums.name}, {size}")
-    source = code.source.replace(CONTEXT, f"(void)scratch;\n  {context}")
-    return replace(code, source=source, constants=(*code.constants, sums))
+    call = replace(call, arrays=call.arrays | {"sums": rows})
+    return call.code(f"(void *){call.function}_sums", size)
 
 
-def _sizes(codes: Sequence[KernelCode], suffix: str, tree: ArmTree) -> list[int]:
-    """Return each call's bytes of scratch, by a program with only its structs; see `cmsis_api`."""
-    if not codes:
+def _sizes(calls: Sequence[CmsisCall], suffix: str, tree: ArmTree) -> list[int]:
+    """Return each call's bytes of scratch, by a program with only its structs."""
+    if not calls:
         return []
-    expressions = [_SIZES[code.external[0]].format(suffix) for code in codes]
+    expressions = [_SIZES[call.kernel].format(suffix) for call in calls]
     blocks = [
-        "{" + "".join(SHAPE_STRUCT.findall(code.source)) + f'printf("%ld\\n", (long){size});}}\n'
-        for code, size in zip(codes, expressions, strict=True)
+        f'{{{call.params}{"".join(call.dims)}printf("%ld\\n", (long){size});}}\n'
+        for call, size in zip(calls, expressions, strict=True)
     ]
     head = f"#include <stdint.h>\n#include <stdio.h>\n#include {_HEADER}\n"  # 4.1 lacks the first
     text = f"{head}int main(void) {{\n{''.join(blocks)}return 0;\n}}\n"

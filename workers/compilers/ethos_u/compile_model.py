@@ -54,7 +54,7 @@ class NpuModule:
         names = {number: f"{self.name}_npu_c{number}" for number in self.constants}
         arrays = (Constant(names[n], np.frombuffer(c, np.uint8)) for n, c in self.constants.items())
         (folder / f"{self.name}_npu_constants.h").write_text(
-            "\n".join(define(each).replace("_Alignas(4)", "_Alignas(16)", 1) for each in arrays)
+            "\n".join(define(each, alignment=16) for each in arrays)
         )
         text = Path(__file__).with_name("driver.c.j2").read_text()
         source = Template(text, undefined=StrictUndefined, trim_blocks=True).render(

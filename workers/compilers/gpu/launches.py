@@ -15,7 +15,7 @@ import numpy as np
 
 from tinymlaas.compiler import float_layers, layers
 from tinymlaas.compiler.arena import Layout
-from tinymlaas.compiler.c_code import KernelCode
+from tinymlaas.compiler.c_code import Body, KernelCode
 from tinymlaas.compiler.layout_check import check_layout
 from tinymlaas.compiler.memory_plan import Buffer, plan
 from tinymlaas.compiler.step_check import check_steps
@@ -172,7 +172,7 @@ def _check_places(program: Program, places: dict[int, int], words: int) -> None:
     """Check the plan, in which each element takes a word. The caller's tensors are not in it."""
     wide = {number: replace(value, dtype=DType.INT32) for number, value in program.values.items()}
     layout = Layout({n: 4 * word for n, word in places.items()}, {}, 4 * words, frozenset(), {})
-    codes = [KernelCode("", "")] * len(program.steps)
+    codes = [KernelCode("", Body())] * len(program.steps)
     check_layout(replace(program, values=wide), codes, layout, overlap=True)
 
 

@@ -140,7 +140,7 @@ def module_source(kernels: Sequence[KernelCode]) -> str:
     parts = [f"#include {name}\n" for name in includes] + list(snippets.values())
     for kernel in kernels:
         parts += [declare(constant) for constant in kernel.constants]
-        parts.append(kernel.source)
+        parts.append(kernel.source())
     return "\n".join(parts)
 
 

@@ -80,7 +80,7 @@ def _cases(target, each):
         makers = [conv, conv, depthwise]
     for number, make in enumerate(makers * each):
         kernel = None
-        while kernel is None or (make is winograd) != ("Winograd" in kernel.source):
+        while kernel is None or (make is winograd) != ("Winograd" in kernel.source()):
             layer, most = make(rng), int(rng.choice([300, 2000, 8000 if target.dsp else 4000]))
             allowed = Allowance(most, most, winograd=make is winograd)
             kernel = fast_kernel(layer, target, f"{make.__name__}{number}", allowed)

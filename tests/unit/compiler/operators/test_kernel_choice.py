@@ -5,7 +5,7 @@ import pytest
 
 from tests.unit.compiler.operators.schema import Model, T
 from tests.unit.compiler.operators.test_passes import conv
-from tinymlaas.compiler.c_code import KernelCode
+from tinymlaas.compiler.c_code import Body, KernelCode
 from tinymlaas.compiler.compiler_options import parse
 from tinymlaas.compiler.kernel_choice import Chooser
 from tinymlaas.contract.device import CapabilityClass, Core, MemoryKind, MemoryRegion
@@ -27,7 +27,7 @@ def test_only_latency_spends_ram():
     assert built(32, objective="flash").arena_bytes == least
     direct, winograd = built(32), built(32, convolution="winograd")
     assert least < direct.arena_bytes < winograd.arena_bytes <= 1.1 * least
-    assert ["Winograd" in each.source for each in (direct, winograd)] == [False, True]
+    assert ["Winograd" in each.source() for each in (direct, winograd)] == [False, True]
     assert built(32, ram=least + 500).arena_bytes == least
 
 
@@ -48,5 +48,5 @@ def test_a_small_arena_does_not_grow_by_more_than_a_tenth():
 )
 def test_scratch_by_spare_bytes(depth, taken):
     program, m4 = built(4, depth=depth).program, CapabilityClass(core=Core.CORTEX_M4, dsp=True)
-    chooser = Chooser(program, [KernelCode("generic", "")], m4, parse({}))
+    chooser = Chooser(program, [KernelCode("generic", Body())], m4, parse({}))
     assert {spare: chooser._tight(0, spare).scratch_bytes for spare in taken} == taken

@@ -7,7 +7,7 @@ from itertools import product
 import numpy as np
 
 from tinymlaas.compiler.c_code import KernelCode
-from tinymlaas.compiler.c_templates import render
+from tinymlaas.compiler.c_templates import body
 from tinymlaas.compiler.layer_evaluation import combine
 from tinymlaas.compiler.layers import AddLayer
 from tinymlaas.compiler.special_kernels.add import usual
@@ -28,7 +28,7 @@ def add(layer: AddLayer, isa: Isa, function: str) -> KernelCode | None:
     saturates = isa.family is Family.DSP and bounds == (-128, 127)
     return KernelCode(
         function=function,
-        source=render(
+        body=body(
             "fast/add_linear_s8", function=function, layer=layer, saturates=saturates, **found
         ),
         snippets=dual_mac() if saturates else (words(),),

@@ -6,8 +6,8 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from tinymlaas.compiler.c_code import Constant, KernelCode, Snippet
-from tinymlaas.compiler.c_templates import render, shared
+from tinymlaas.compiler.c_code import Constant, KernelCode, Snippet, signed_name
+from tinymlaas.compiler.c_templates import body, shared
 from tinymlaas.compiler.layers import (
     ConvLayer,
 )
@@ -21,7 +21,7 @@ from tinymlaas.compiler.special_kernels.fast.layouts import (
     half_unpacked,
     vector_params,
 )
-from tinymlaas.compiler.special_kernels.fast.scale import scale_of
+from tinymlaas.compiler.special_kernels.fast.scale import bounds_name, scale_of
 from tinymlaas.compiler.special_kernels.fold import Folded, fold
 from tinymlaas.compiler.special_kernels.geometry import Geometry, geometry_of
 from tinymlaas.compiler.special_kernels.isa import Family, Isa
@@ -70,7 +70,7 @@ def conv(layer: ConvLayer, isa: Isa, function: str, free: int, most: int) -> Ker
     if scratch > most:
         return None
     run = g.window_width * g.channels
-    source = render(
+    source = body(
         "fast/conv_quads_s8",
         function=function,
         g=g,
@@ -84,7 +84,7 @@ def conv(layer: ConvLayer, isa: Isa, function: str, free: int, most: int) -> Ker
     )
     return KernelCode(
         function=function,
-        source=source,
+        body=source,
         constants=(Constant(f"{function}_weights", made.weights),),
         scratch_bytes=scratch,
         includes=("<stdint.h>", *["<arm_mve.h>"] * (isa.family is Family.MVE)),
@@ -163,11 +163,10 @@ def _vectors(folded: Folded) -> _Product:
 
 def _plain(tile: str, folded: Folded, **values: int) -> Snippet:
     channels, taps = folded.weights.shape
-    bounds = "" if folded.saturates else f"_{folded.low}_to_{folded.high}"
-    name = f"tk_product_{tile}_{taps}_to_{channels}_zero_{folded.output_zero}{bounds}"
+    ending = signed_name(folded.output_zero) + bounds_name(folded.low, folded.high)
     return shared(
         f"fast/product_{tile}_s8",
-        name.replace("-", "m"),
+        f"tk_product_{tile}_{taps}_to_{channels}_zero_{ending}",
         channels=channels,
         taps=taps,
         folded=folded,

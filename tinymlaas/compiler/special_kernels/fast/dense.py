@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tinymlaas.compiler.c_code import Constant, KernelCode
-from tinymlaas.compiler.c_templates import render, shared
+from tinymlaas.compiler.c_templates import body, shared
 from tinymlaas.compiler.layers import (
     DenseLayer,
 )
@@ -34,7 +34,7 @@ def dense(layer: DenseLayer, isa: Isa, function: str) -> KernelCode | None:
     unroll = next(n for n in (4, 3, 2, 1) if taps // 4 % n == 0)
     name = f"tk_sums_8x1_by_{4 * unroll}"
     numbers = as_words(scale.numbers)
-    source = render(
+    source = body(
         "fast/dense_8x1_s8",
         function=function,
         channels=channels,
@@ -46,7 +46,7 @@ def dense(layer: DenseLayer, isa: Isa, function: str) -> KernelCode | None:
     scales = () if folded.uniform else (Constant(f"{function}_scales", numbers),)
     return KernelCode(
         function=function,
-        source=source,
+        body=source,
         constants=(Constant(f"{function}_weights", blocks(_BLOCK, weights)), *scales),
         snippets=(
             *dual_mac(),

@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 
 from tinymlaas.compiler.c_code import Constant, KernelCode
-from tinymlaas.compiler.c_templates import render, shared
+from tinymlaas.compiler.c_templates import body, shared
 from tinymlaas.compiler.layers import (
     DepthwiseLayer,
 )
@@ -43,7 +43,7 @@ def by_pairs(layer: DepthwiseLayer, function: str, most: int) -> KernelCode | No
         f"tk_depthwise_3x3_stride_{g.step_y}x{g.step_x}_width_{plane.width}"
         f"_to_{g.out_height}x{g.out_width}x{g.channels}{scale.name}"
     )
-    source = render(
+    source = body(
         "fast/depthwise_3x3_s8",
         function=function,
         g=g,
@@ -54,7 +54,7 @@ def by_pairs(layer: DepthwiseLayer, function: str, most: int) -> KernelCode | No
     )
     return KernelCode(
         function=function,
-        source=source,
+        body=source,
         constants=(Constant(f"{function}_weights", np.hstack([params, weights])),),
         scratch_bytes=scratch,
         snippets=(
@@ -79,9 +79,7 @@ def by_vectors(layer: DepthwiseLayer, function: str, most: int) -> KernelCode | 
     weights = np.hstack([vector_params(folded), byte_blocks(folded.weights)])
     return KernelCode(
         function=function,
-        source=render(
-            "fast/depthwise_vectors_s8", function=function, g=g, plane=plane, folded=folded
-        ),
+        body=body("fast/depthwise_vectors_s8", function=function, g=g, plane=plane, folded=folded),
         constants=(Constant(f"{function}_weights", weights),),
         scratch_bytes=scratch,
         includes=("<stdint.h>", "<string.h>", "<arm_mve.h>"),

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 import numpy as np
 from numpy.typing import NDArray
 
+from tinymlaas.compiler.c_code import signed_name
 from tinymlaas.compiler.special_kernels.fold import Folded
 
 _LONGEST_SHIFT = 22  # so that the offset leaves room for the product's 30 bits
@@ -31,8 +32,7 @@ class Scale:
     @property
     def name(self) -> str:
         """What sets its code apart, for the names of shared functions."""
-        bounds = "" if (self.low, self.high) == (-128, 127) else f"_{self.low}_to_{self.high}"
-        return ("" if self.signed else "_relu") + bounds.replace("-", "m")
+        return ("" if self.signed else "_relu") + bounds_name(self.low, self.high)
 
     def int8(self, total: str, numbers: str) -> str:
         """Return the C expression for the output of the sum `total`."""
@@ -40,6 +40,11 @@ class Scale:
         if (self.low, self.high) == (-128, 127):
             return f"tk_saturate({value})"
         return f"(int8_t)tk_clamp({value}, {self.low}, {self.high})"
+
+
+def bounds_name(low: int, high: int) -> str:
+    """Return an activation's bounds as the end of a C name, unless they are those of int8."""
+    return "" if (low, high) == (-128, 127) else f"_{signed_name(low)}_to_{signed_name(high)}"
 
 
 def scale_of(folded: Folded, bits: int) -> Scale | None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import numpy as np
 
 from tinymlaas.compiler.c_code import Constant, KernelCode
-from tinymlaas.compiler.c_templates import render, shared
+from tinymlaas.compiler.c_templates import body, shared
 from tinymlaas.compiler.layers import (
     ConvLayer,
 )
@@ -52,7 +52,7 @@ def conv(layer: ConvLayer, isa: Isa, function: str, most: int) -> KernelCode | N
         unroll=even_turns(groups, 4),
         paired=isa.dual_issue,
     )
-    source = render(
+    source = body(
         "fast/conv_3x3_winograd_s8",
         function=function,
         g=g,
@@ -64,7 +64,7 @@ def conv(layer: ConvLayer, isa: Isa, function: str, most: int) -> KernelCode | N
     )
     return KernelCode(
         function=function,
-        source=source,
+        body=source,
         constants=(Constant(f"{function}_weights", blocks(2, weights, params[:, None])),),
         scratch_bytes=scratch,
         snippets=(*dual_mac(), sums),
