@@ -103,6 +103,8 @@ nav:
   - glossary.md
   - Reference:
       - Commands: reference/cli.md
+      - Options of a job: reference/options.md
+      - Python: reference/python.md
       - Environment variables: reference/environment.md
       - Messages: reference/messages.md
       - Module image: image-format.md

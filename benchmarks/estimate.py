@@ -20,9 +20,9 @@ from pathlib import Path
 import mlperf
 
 from tinymlaas.client.compilation import compile_here
-from tinymlaas.client.orders import Wish
 from tinymlaas.contract.compiler import ESTIMATE_ERROR
 from tinymlaas.contract.manifest import Level
+from tinymlaas.contract.options import Options
 from tinymlaas.contract.report import CandidateReport, name_of
 
 NAMES = tuple(f"{name}_{kind}" for name in ("ad", "ic", "kws", "vww") for kind in ("int8", "fp32"))
@@ -51,7 +51,7 @@ def measured(models: list[Path], boards: list[str]) -> Iterator[dict[str, object
     with tempfile.TemporaryDirectory() as folder:
         for board in boards:
             for model in models:
-                done = compile_here(model, board, Path(folder), Wish()).result
+                done = compile_here(model, board, Path(folder), Options()).result
                 for report in done.candidates:
                     found = errors(report)
                     if found is not None or turned_away(report):

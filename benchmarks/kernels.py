@@ -32,9 +32,9 @@ from direct_cmsis import DIRECT, SIZES, SOURCE
 
 from tinymlaas.client import report_text, this_machine
 from tinymlaas.client.compilation import compile_here
-from tinymlaas.client.orders import Wish
 from tinymlaas.client.profiles import profile_of
 from tinymlaas.contract.errors import TinymlaasError
+from tinymlaas.contract.options import Options
 from tinymlaas.contract.report import CandidateReport, CandidateStatus
 from tinymlaas.module.archive import read_archive
 from tinymlaas.targets import catalog
@@ -117,7 +117,7 @@ def measure(file: Path, core: str, compiler: str, folder: Path) -> list[Row]:
 
 
 def _compiled(file: Path, core: str, compiler: str, folder: Path, variant: str = "") -> list[Row]:
-    model, wish = file.stem, Wish(compiler=compiler, options=_VARIANTS[variant])
+    model, wish = file.stem, Options(compiler=compiler, options=_VARIANTS[variant])
     try:
         result = compile_here(file, BOARDS[core], folder, wish).result
     except TinymlaasError as error:

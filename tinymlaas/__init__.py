@@ -1,4 +1,7 @@
-"""tinymlaas: TinyML as a Service, a farm of ML compilers behind one interface."""
+"""tinymlaas: TinyML as a Service, a farm of ML compilers behind one interface.
+
+`__all__` is the stable API: docs/reference/python.md.
+"""
 
 from __future__ import annotations
 
@@ -6,32 +9,96 @@ import sys
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from tinymlaas.client import Client as Client
-    from tinymlaas.client.compilation import compile as compile
-    from tinymlaas.client.http_client import HttpClient as HttpClient
-    from tinymlaas.contract.fleet import RolloutPlan as RolloutPlan
+    from tinymlaas.broker.errors import BrokerError, BrokerUnavailable
+    from tinymlaas.client.client import Client, Job
+    from tinymlaas.client.compilation import CompiledModel, compile
+    from tinymlaas.client.errors import (
+        FarmUnavailable,
+        JobLost,
+        NoModule,
+        NoScheduler,
+        NotFinished,
+        Refused,
+        UnknownDevice,
+        UnknownJob,
+        UnknownRollout,
+    )
+    from tinymlaas.client.fleet import Fleet
+    from tinymlaas.client.http_client import HttpClient
+    from tinymlaas.client.modules import run_samples
+    from tinymlaas.contract.activations import Activations
+    from tinymlaas.contract.device import DeviceProfile
+    from tinymlaas.contract.errors import (
+        DoesNotFit,
+        Failure,
+        InvalidBoard,
+        InvalidModel,
+        Rejection,
+        RetryableFailure,
+        StoreError,
+        TinymlaasError,
+        ToolchainError,
+        UnknownBoard,
+        UnsupportedModel,
+        UsageError,
+        VerificationError,
+    )
+    from tinymlaas.contract.fleet import RolloutPlan, RolloutStatus
+    from tinymlaas.contract.job_status import FetchedModule, JobStatus
+    from tinymlaas.contract.messages import JobState
+    from tinymlaas.contract.options import Options
+    from tinymlaas.contract.progress import Progress
+    from tinymlaas.contract.race import Limits, Race
+    from tinymlaas.contract.report import (
+        CandidateReport,
+        CandidateStatus,
+        CompileResult,
+        Objective,
+        ResultStatus,
+        RunReport,
+    )
+    from tinymlaas.storage.port import StoreUnavailable
 
 __version__ = "0.1.0"
-_PLACES = {
-    "Client": "tinymlaas.client",
-    "HttpClient": "tinymlaas.client.http_client",
-    "compile": "tinymlaas.client.compilation",
-    "RolloutPlan": "tinymlaas.contract.fleet",
-}
+
+__all__ = [
+    "compile", "run_samples", "Client", "HttpClient", "Job", "Fleet", "Progress",
+    # What is asked for
+    "Options", "Objective", "Activations", "Race", "Limits", "DeviceProfile", "RolloutPlan",
+    # Results
+    "CompiledModel", "CompileResult", "ResultStatus", "CandidateReport", "CandidateStatus",
+    "RunReport", "JobStatus", "JobState", "FetchedModule", "RolloutStatus",
+    # Errors
+    "TinymlaasError", "Rejection", "UsageError", "InvalidModel", "UnsupportedModel",
+    "UnknownBoard", "InvalidBoard", "DoesNotFit", "VerificationError", "Refused", "NoModule",
+    "UnknownJob", "UnknownDevice", "UnknownRollout", "Failure", "ToolchainError", "StoreError",
+    "StoreUnavailable", "BrokerError", "BrokerUnavailable", "JobLost", "RetryableFailure",
+    "NoScheduler", "NotFinished", "FarmUnavailable",
+]  # fmt: skip
+
+# Searched in this order, so that a name loads little more than it needs.
+_MODULES = (
+    *(f"contract.{name}" for name in ("errors", "options", "progress", "report", "race")),
+    *(f"contract.{name}" for name in ("device", "messages", "job_status", "fleet")),
+    *("storage.port", "broker.errors"),
+    *(f"client.{name}" for name in ("errors", "client", "compilation", "http_client")),
+    *("client.fleet", "client.modules"),
+)
 
 
 def __getattr__(name: str) -> object:
-    """Load the client when it is asked for: `import tinymlaas` alone loads nothing."""
-    if name not in _PLACES:
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    """Load a name when it is asked for: `import tinymlaas` alone loads nothing."""
     from importlib import import_module
 
-    return getattr(import_module(_PLACES[name]), name)
+    for module in _MODULES if name in __all__ else ():
+        if name in (names := vars(import_module(f"{__name__}.{module}"))):
+            return names[name]
+    raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
 
 def __dir__() -> list[str]:
     """Return all names, so that an interactive Python completes those not loaded yet."""
-    return sorted({*globals(), *_PLACES})
+    return sorted({*globals(), *__all__})
 
 
 class _Retired:

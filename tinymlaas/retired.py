@@ -18,17 +18,17 @@ _Names = dict[str, Any]
 
 def _local() -> _Names:
     from tinymlaas.client.compilation import compile_here
-    from tinymlaas.client.orders import Wish
+    from tinymlaas.contract.options import Options
     from tinymlaas.contract.progress import Progress
 
     def open_service(progress: Progress | None = None) -> SimpleNamespace:
-        def compile(path: Path, board: str, wish: Wish, directory: Path) -> SimpleNamespace:
+        def compile(path: Path, board: str, wish: Options, directory: Path) -> SimpleNamespace:
             answer = compile_here(path, board, directory, wish, progress)
             return SimpleNamespace(result=answer.result, notices=answer.remarks)
 
         return SimpleNamespace(compile=compile)
 
-    return {"Wish": Wish, "open_service": open_service}
+    return {"Wish": Options, "open_service": open_service}
 
 
 def _modules() -> _Names:

@@ -72,14 +72,14 @@ class _Local:
 
     def compile(self, data: bytes) -> float:
         from tinymlaas.client.compilation import compile_here
-        from tinymlaas.client.orders import Wish
+        from tinymlaas.contract.options import Options
         from tinymlaas.contract.report import ResultStatus
 
         path, out = self._folder / MODEL.name, self._folder / "out"
         path.write_bytes(data)
         out.mkdir(exist_ok=True)
         began = time.perf_counter()
-        wish = Wish(compiler=COMPILER)
+        wish = Options(compiler=COMPILER)
         answer = compile_here(path, BOARD, out, wish, settings=self._settings)
         taken = time.perf_counter() - began
         if answer.result.status is not ResultStatus.DONE:

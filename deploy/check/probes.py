@@ -7,6 +7,7 @@ from typing import Any
 
 from deploy.check.model import Finding, Overlay, Pod
 from deploy.check.settings import build_seconds, environment_of, is_ours, module
+from tinymlaas.contract.quantities import seconds
 from tinymlaas.farm.environment import DRAIN_VARIABLE
 
 _PROBES = ("startupProbe", "livenessProbe", "readinessProbe")
@@ -61,7 +62,7 @@ def _grace(overlay: Overlay, pod: Pod) -> Iterator[Finding]:
     for path, container in pod.main():
         if module(container) != "workers" or longest is None:
             continue
-        drain = _number(environment_of(overlay, container).plain.get(DRAIN_VARIABLE))
+        drain = _seconds(environment_of(overlay, container).plain.get(DRAIN_VARIABLE))
         if drain is None:
             continue
         if drain <= longest:
@@ -78,8 +79,8 @@ def _grace(overlay: Overlay, pod: Pod) -> Iterator[Finding]:
             yield overlay.finding(pod, field, why)
 
 
-def _number(text: str | None) -> float | None:
+def _seconds(text: str | None) -> float | None:
     try:
-        return None if text is None else float(text)
+        return None if text is None else seconds(text)
     except ValueError:
         return None  # `settings` reports it

@@ -7,48 +7,30 @@ reference; the int8 module must give the very numbers that TensorFlow Lite Micro
 from __future__ import annotations
 
 import argparse
+import os
 import sys
 from dataclasses import dataclass
+from importlib.metadata import version
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
 import numpy as np
+from ai_edge_litert.interpreter import Interpreter, OpResolverType
 from numpy.typing import NDArray
 from rich import box
+from rich.console import Console
+from rich.status import Status
 from rich.table import Table
 
-from tinymlaas.cli import stopping
-from tinymlaas.cli.output import Output
-from tinymlaas.cli.render import result as render_result
-from tinymlaas.client import modules
-from tinymlaas.client.compilation import compile_here
-from tinymlaas.client.orders import Wish
-from tinymlaas.client.report_text import number
-from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.errors import Failure, TinymlaasError
-from tinymlaas.contract.model import ModelFormat
-from tinymlaas.contract.report import CandidateReport, ResultStatus, RunReport
-from tinymlaas.contract.tensors import DType
-from tinymlaas.models.quantising import quantised
-from tinymlaas.models.reference import open_reference
-from tinymlaas.models.samples import accuracy
-from tinymlaas.models.tflite import tflm_host
-from tinymlaas.models.tflite.summary import summarise_tflite
-from tinymlaas.targets import catalog
+import tinymlaas
 
 HERE = Path(__file__).parent
 MODEL, DIGITS = HERE / "digits.onnx", HERE / "test_digits.npz"
 INT8 = HERE / "digits_int8.tflite"  # what `tinymlaas quantize` makes of it
+HAS_TFLM = find_spec("tflite_micro") is not None  # else LiteRT stands in, which rounds differently
 
 Array = NDArray[Any]
-
-
-@dataclass(frozen=True)
-class Digits:
-    """Images (n, 1, 1, 8, 8) with pixels from 0 to 16, float32, and labels (n,)."""
-
-    images: Array
-    labels: Array
 
 
 @dataclass(frozen=True)
@@ -59,115 +41,125 @@ class Side:
     """
 
     title: str
-    module: Path
-    chosen: CandidateReport
-    ran: RunReport
+    module: tinymlaas.CompiledModel
+    ran: tinymlaas.RunReport
     judge: str
-    expected: list[Array]
+    expected: Array
     labels: Array
 
     @property
-    def same(self) -> int:
-        """Digits for which the module's numbers are exactly the judge's."""
-        pairs = zip(self.ran.outputs, self.expected, strict=True)
-        return sum(list(got[0]) == want.ravel().tolist() for got, want in pairs)
+    def differences(self) -> Array:
+        """For each digit, the largest difference between the module's numbers and the judge's."""
+        got = np.array([outputs[0] for outputs in self.ran.outputs])
+        return np.asarray(np.abs(got - self.expected).max(axis=1))
+
+    @property
+    def host_accuracy(self) -> float:
+        """The share of digits that the judge gets right."""
+        return float((self.expected.argmax(axis=1) == self.labels).mean())
 
 
-def load_digits(count: int) -> Digits:
-    """Return the first `count` held-out digits."""
-    with np.load(DIGITS) as data:
-        images, labels = data["x"][:count].astype(np.float32), data["labels"][:count]
-    return Digits(images.reshape(-1, 1, 1, 8, 8), labels)
+class Spinner(Status, tinymlaas.Progress):
+    """Shows on a terminal what the compilers are doing."""
+
+    def stage(self, who: str, what: str) -> None:
+        self.update(f"{who}: {what}")
 
 
-def compiled(
-    model: Path, board: str, directory: Path, output: Output
-) -> tuple[Path, CandidateReport]:
-    """Compile `model`, with progress and the short result that `tinymlaas compile` shows.
-
-    Raises:
-        Failure: no module came of it; says why.
-    """
-    with output.progress() as progress:
-        done = compile_here(model, board, directory, Wish(), progress)
-    output.notices(done.remarks)
-    result = done.result
-    output.facts(render_result.brief(result, catalog.get(board)))
-    if result.status is not ResultStatus.DONE or result.module is None or result.chosen is None:
-        raise Failure(*result.reasons)
-    return Path(result.module), result.candidates[result.chosen]
+def compiled(model: Path, board: str, directory: Path) -> tinymlaas.CompiledModel:
+    """Compile `model` on this machine, and say which candidate has won."""
+    print(f"compiling   {model.name} for {board}", flush=True)
+    with Spinner("starting") as spinner:
+        module = tinymlaas.compile(model, board, directory, farm="none", progress=spinner)
+    for remark in module.remarks:
+        print(remark, file=sys.stderr)
+    chosen = module.report
+    print(f"chosen      {chosen.compiler}: {chosen.verdict}; {chosen.won or 'it has no rival'}")
+    return module
 
 
-def run_float(board: str, directory: Path, digits: Digits, output: Output) -> Side:
+def run_float(board: str, directory: Path, images: Array, labels: Array) -> Side:
     """Compile the model as it is and run the digits."""
-    module, chosen = compiled(MODEL, board, directory, output)
-    ran = modules.run_samples(module, DIGITS, len(digits.labels))
-    reference = open_reference(MODEL.read_bytes(), ModelFormat.ONNX)
-    expected = [reference.run([image])[0] for image in digits.images]
-    return Side("float32", module, chosen, ran, reference.name, expected, digits.labels)
+    os.environ["ORT_DISABLE_TELEMETRY"] = "1"  # before its import
+    import onnxruntime
+
+    module = compiled(MODEL, board, directory)
+    ran = tinymlaas.run_samples(module.path, DIGITS, len(labels))
+    session = onnxruntime.InferenceSession(MODEL, providers=["CPUExecutionProvider"])
+    expected = np.concatenate([session.run(None, {"x": image})[0] for image in images])
+    return Side("float32", module, ran, f"onnxruntime {onnxruntime.__version__}", expected, labels)
 
 
-def run_int8(board: str, directory: Path, digits: Digits, output: Output) -> Side:
+def run_int8(board: str, directory: Path, images: Array, labels: Array) -> Side:
     """Compile the quantised model and run the digits."""
-    module, chosen = compiled(INT8, board, directory, output)
-    model = INT8.read_bytes()
-    (given,) = summarise_tflite(model, sha256(model)).inputs
-    images = quantised(digits.images, given)
+    module = compiled(INT8, board, directory)
+    litert = Interpreter(str(INT8), experimental_op_resolver_type=OpResolverType.BUILTIN_REF)
+    (given,), (taken,) = litert.get_input_details(), litert.get_output_details()
+    scale, zero_point = given["quantization"]
+    images = np.clip(np.floor(images / scale + 0.5) + zero_point, -128, 127).astype(np.int8)
     samples = directory / "test_digits_int8.npz"
-    np.savez_compressed(samples, x=images, labels=digits.labels)
-    ran = modules.run_samples(module, samples)
-    host = open_reference(model, ModelFormat.TFLITE, DType.INT8)
-    expected = [host.run([image])[0] for image in images]
-    return Side("int8", module, chosen, ran, host.name, expected, digits.labels)
+    np.savez_compressed(samples, x=images, labels=labels)
+    ran = tinymlaas.run_samples(module.path, samples)
+    expected = []
+    if HAS_TFLM:
+        from tflite_micro import runtime
+
+        tflm = runtime.Interpreter.from_file(str(INT8))
+        for image in images:
+            tflm.set_input(image, 0)
+            tflm.invoke()
+            expected.append(tflm.get_output(0).copy())
+    else:
+        litert.allocate_tensors()
+        for image in images:
+            litert.set_tensor(given["index"], image)
+            litert.invoke()
+            expected.append(litert.get_tensor(taken["index"]))
+    judge = "tflite-micro" if HAS_TFLM else "ai-edge-litert"
+    return Side("int8", module, ran, f"{judge} {version(judge)}", np.concatenate(expected), labels)
 
 
 def comparison(sides: list[Side]) -> Table:
     """Return the table that sets the ways to run the digits side by side."""
-    count = len(sides[0].labels)
+    count, first = len(sides[0].labels), sides[0].ran
+    reports = [side.module.report for side in sides]
+
+    def share(right: float | None) -> str:
+        return "–" if right is None else f"{right:.2%} ({round(right * count)} of {count})"
+
+    def nearness(off: Array) -> str:
+        same = (off == 0).sum()
+        return f"bit-exact on {same} of {count}" if same else f"within {off.max():.1e}"
+
+    def number(value: float | None, unit: str = "", digits: int = 0) -> str:
+        return "–" if value is None else f"{value:,.{digits}f}{unit}"
+
     table = Table(box=box.SIMPLE_HEAD, title=f"{count} held-out digits", title_justify="left")
     table.add_column("")
     for side in sides:
-        table.add_column(f"{side.title} ({side.chosen.compiler})", justify="right")
-    machine = f"{sides[0].ran.machine}, {sides[0].ran.level}"
-    table.add_row(f"accuracy on {machine}", *(_share(s.ran.accuracy, count) for s in sides))
-    table.add_row("accuracy on this host", *(_share(_host_accuracy(s), count) for s in sides))
-    table.add_row("  computed by", *(side.judge for side in sides))
-    table.add_row("  outputs beside it", *map(_nearness, sides))
-    table.add_row("flash, linked", *(number(s.chosen.flash_bytes, " B") for s in sides))
-    table.add_row(
-        "RAM, linked; stack simulated",
-        *(number(s.chosen.ram_bytes, " B") for s in sides),
-    )
-    table.add_row("instructions, simulated", *(number(s.ran.instructions) for s in sides))
+        table.add_column(f"{side.title} ({side.module.report.compiler})", justify="right")
+    for title, cells in {
+        f"accuracy on {first.machine}, {first.level}": [share(s.ran.accuracy) for s in sides],
+        "accuracy on this host": [share(side.host_accuracy) for side in sides],
+        "  computed by": [side.judge for side in sides],
+        "  outputs beside it": [nearness(side.differences) for side in sides],
+        "flash, linked": [number(report.flash_bytes, " B") for report in reports],
+        "RAM, linked; stack simulated": [number(report.ram_bytes, " B") for report in reports],
+        "instructions, simulated": [number(side.ran.instructions) for side in sides],
+        f"time, {reports[0].cycle_level}": [number(r.milliseconds, " ms", 2) for r in reports],
+    }.items():
+        table.add_row(title, *cells)
     return table
-
-
-def _nearness(side: Side) -> str:
-    count = len(side.labels)
-    if side.same:
-        return f"bit-exact on {side.same} of {count}"
-    pairs = zip(side.ran.outputs, side.expected, strict=True)
-    off = max(float(np.abs(np.array(got[0]) - want.ravel()).max()) for got, want in pairs)
-    return f"within {off:.1e}"
-
-
-def _host_accuracy(side: Side) -> float | None:
-    return accuracy(side.expected, side.labels)
-
-
-def _share(share: float | None, count: int) -> str:
-    return "–" if share is None else f"{share:.2%} ({round(share * count)} of {count})"
 
 
 def verdict(plain: Side, integer: Side) -> list[str]:
     """Return what is not as it must be; nothing if all is well."""
-    wrong = []
-    if plain.ran.accuracy != _host_accuracy(plain):
-        wrong.append(f"the float module is not as accurate as {plain.judge}")
-    if not tflm_host.available():  # LiteRT stands in, which rounds in its own way
-        if integer.ran.accuracy != _host_accuracy(integer):
-            wrong.append(f"the int8 module is not as accurate as {integer.judge}")
-    elif integer.same != len(integer.labels):
+    wrong = [
+        f"the {side.title} module is not as accurate as {side.judge}"
+        for side in (plain, integer)
+        if side.ran.accuracy != side.host_accuracy
+    ]
+    if HAS_TFLM and integer.differences.any():
         wrong.append(f"the int8 module differs from {integer.judge}")
     return wrong
 
@@ -178,25 +170,26 @@ def main() -> int:
     parser.add_argument("--board", default="nucleo-l4r5zi")
     parser.add_argument("--digits", type=int, default=360, help="how many test digits to run")
     parser.add_argument("-o", "--output", type=Path, default=Path("out"))
-    arguments = parser.parse_args()
-    output = Output()
-    digits = load_digits(arguments.digits)
+    asked = parser.parse_args()
+    with np.load(DIGITS) as data:  # pixels from 0 to 16
+        images = data["x"][: asked.digits].astype(np.float32).reshape(-1, 1, 1, 8, 8)
+        labels = data["labels"][: asked.digits]
     try:
-        sides = [
-            run(arguments.board, arguments.output, digits, output) for run in (run_float, run_int8)
-        ]
-    except TinymlaasError as error:
-        output.reasons("error", error.reasons)
+        sides = [run(asked.board, asked.output, images, labels) for run in (run_float, run_int8)]
+    except tinymlaas.TinymlaasError as error:
+        print(*(f"error: {reason}" for reason in error.reasons), sep="\n", file=sys.stderr)
         return error.exit_code
-    output.show(comparison(sides))
+    Console(width=None if sys.stdout.isatty() else 120).print(comparison(sides))
     for side in sides:
-        output.line(f"{side.title:<11} {side.module}")
-    output.line(f"check it    .venv/bin/tinymlaas verify {sides[-1].module} --rerun")
-    wrong = verdict(*sides)
-    output.reasons("failed", wrong)
+        print(f"{side.title:<11} {side.module.path}")
+    print(f"check it    .venv/bin/tinymlaas verify {sides[-1].module.path} --rerun")
+    for line in (wrong := verdict(*sides)):
+        print(f"failed: {line}", file=sys.stderr)
     return 1 if wrong else 0
 
 
 if __name__ == "__main__":
-    with stopping.handle_signals():
+    try:
         sys.exit(main())
+    except KeyboardInterrupt:
+        os._exit(130)  # without waiting for the threads that wait for compilers

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from importlib import import_module
+import os
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -13,7 +13,6 @@ from onnx import TensorProto, helper, numpy_helper
 
 from examples.motion.recordings import AXES, WINDOW
 from examples.motion.training import CONVOLUTIONS, Layers
-from tinymlaas.models.onnx.ort import ort  # with its telemetry off
 
 
 def save(layers: Layers, path: Path) -> None:
@@ -46,5 +45,7 @@ def quantise(source: Path, windows: np.ndarray, path: Path) -> None:
     logging.getLogger().setLevel(logging.ERROR)  # it advises steps that this model does not need
     feeds = ({"x": window[None]} for window in windows)
     reader = SimpleNamespace(get_next=lambda: next(feeds, None))
-    quantization = import_module(".quantization", ort.__name__)
+    os.environ["ORT_DISABLE_TELEMETRY"] = "1"  # before its import
+    from onnxruntime import quantization
+
     quantization.quantize_static(source, path, reader, per_channel=True)

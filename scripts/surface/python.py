@@ -143,11 +143,17 @@ class _Reader:
             self._follow(key, _data_types(each.annotation, function.__module__))
 
 
+def _declared(name: str) -> Any:
+    """Return the type of the stable API that a module imports for type checkers only."""
+    package = sys.modules["tinymlaas"]
+    return getattr(package, name) if name in getattr(package, "__all__", ()) else None
+
+
 def _data_types(annotation: Any, module: str) -> list[type]:
     """Return our models, dataclasses and enumerations in an annotation, which may be text."""
     if isinstance(annotation, str):
         known = vars(sys.modules[module])
-        parts = [known.get(word) for word in re.findall(r"\w+", annotation)]
+        parts = [known.get(word) or _declared(word) for word in re.findall(r"\w+", annotation)]
         parts = [part for part in parts if not isinstance(part, str)]
     else:
         parts = list(getattr(annotation, "__args__", ()))

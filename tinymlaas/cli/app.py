@@ -14,7 +14,8 @@ from tinymlaas import __version__
 from tinymlaas.cli.errors import debugging, explain
 from tinymlaas.cli.lazy import Entry, LazyGroup
 from tinymlaas.cli.output import Output
-from tinymlaas.settings.sandbox import UNSAFE_FLAG, UNSAFE_NOTICE, UNSAFE_VARIABLE
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.settings.sandbox import UNSAFE_FLAG, UNSAFE_NOTICE, UNSAFE_VARIABLE, unsafe
 
 # By heading, in the order of `--help`: each command's module here, and the first line of its help.
 _COMMANDS = {
@@ -147,8 +148,8 @@ def root(
     ending = contextlib.ExitStack()
     context.call_on_close(ending.close)
     output = Output()
-    if os.environ.get(UNSAFE_VARIABLE, "0") not in {"", "0"}:
-        output.notices((UNSAFE_NOTICE,))
+    with contextlib.suppress(UsageError):  # the command says so, when it needs the sandbox
+        output.notices((UNSAFE_NOTICE,) * unsafe())
     output.notices(writable_cache.ensure(ending))
 
 

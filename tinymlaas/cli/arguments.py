@@ -10,9 +10,6 @@ import typer
 from tinymlaas.cli import completion
 
 # What a command's `--help` groups its options by; those of none come first.
-CHOICE = "How the best is chosen"
-INTEGERS = "Integer models"
-MODEL = "Details of the model"
 TRUST = "Trusted keys"
 
 # `readable=False`: whether a file can be read we say ourselves, in one line and as JSON.
@@ -37,121 +34,6 @@ BoardsOption = Annotated[
         autocompletion=completion.boards,
         help="A board, its MCU or a FILE.toml; a,b,c compares.",
     ),
-]
-CompilerOption = Annotated[
-    str,
-    typer.Option(
-        metavar="NAME",
-        autocompletion=completion.compilers,
-        rich_help_panel=CHOICE,
-        help="auto, NAME or NAME/KERNELS.",
-    ),
-]
-ObjectiveOption = Annotated[
-    str,
-    typer.Option(
-        metavar="WHAT",
-        autocompletion=completion.objectives,
-        rich_help_panel=CHOICE,
-        help="What to make small: latency, flash, ram, or latency=2,ram=1.",
-    ),
-]
-MaxFlashOption = Annotated[
-    str | None, typer.Option(metavar="BYTES", rich_help_panel=CHOICE, help="As 512k or 1M.")
-]
-MaxRamOption = Annotated[
-    str | None, typer.Option(metavar="BYTES", rich_help_panel=CHOICE, help="As 64k.")
-]
-MaxInstructionsOption = Annotated[
-    int | None,
-    typer.Option(min=0, metavar="N", rich_help_panel=CHOICE, help="Per inference, at most."),
-]
-MaxErrorOption = Annotated[
-    float | None,
-    typer.Option(
-        min=0,
-        metavar="SHARE",
-        rich_help_panel=CHOICE,
-        help="From the model given, of the output's range.",
-    ),
-]
-MinAccuracyOption = Annotated[
-    float | None,
-    typer.Option(
-        min=0,
-        max=1,
-        metavar="SHARE",
-        rich_help_panel=CHOICE,
-        help="Share of --data that must be right.",
-    ),
-]
-DataOption = Annotated[
-    Path | None,
-    typer.Option(
-        metavar="FILE.npz",
-        readable=False,
-        rich_help_panel=CHOICE,
-        help="Labelled samples to judge by: .npz or CSV.",
-    ),
-]
-SequenceOption = Annotated[
-    bool,
-    typer.Option(
-        "--sequence", rich_help_panel=CHOICE, help="Do not reset a model's state between them."
-    ),
-]
-BudgetOption = Annotated[
-    str | None,
-    typer.Option(
-        metavar="30s", rich_help_panel=CHOICE, help="Stop trying candidates after that long."
-    ),
-]
-FirstOption = Annotated[
-    bool,
-    typer.Option("--first", rich_help_panel=CHOICE, help="Take the first verified candidate."),
-]
-ShapeOption = Annotated[
-    list[str] | None,
-    typer.Option(
-        "--shape",
-        metavar="NAME=D,D,…",
-        rich_help_panel=MODEL,
-        help="Fix an input's shape; repeatable.",
-    ),
-]
-SignatureOption = Annotated[
-    str | None,
-    typer.Option(
-        "--signature",
-        metavar="NAME",
-        rich_help_panel=MODEL,
-        help="Which of a TFLite model's signatures.",
-    ),
-]
-SetOption = Annotated[
-    list[str] | None,
-    typer.Option(
-        "--option",
-        metavar="NAME=VALUE",
-        rich_help_panel=CHOICE,
-        help="Set a compiler's option; repeatable.",
-    ),
-]
-Int8Option = Annotated[
-    bool, typer.Option("--int8", rich_help_panel=INTEGERS, help="Only quantised to int8.")
-]
-CalibrationOption = Annotated[
-    Path | None,
-    typer.Option(
-        metavar="FILE.npz",
-        readable=False,
-        rich_help_panel=INTEGERS,
-        help="Samples to quantise with: .npz, .npy or CSV.",
-    ),
-]
-NameOption = Annotated[
-    str | None,
-    typer.Option("--name", help="Prefix of the module's symbols; default: the file's name."),
 ]
 OutputOption = Annotated[
     Path, typer.Option("-o", "--output", metavar="DIR", help="Where the module goes.")

@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING
 from tinymlaas.cli.errors import explain
 from tinymlaas.cli.output import Output
 from tinymlaas.client.compilation import compile_on
-from tinymlaas.client.orders import Wish
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import TinymlaasError, UsageError
 from tinymlaas.contract.manifest import Level
+from tinymlaas.contract.options import Options
 from tinymlaas.contract.progress import OnBoard
 from tinymlaas.contract.report import CandidateStatus, CompileResult
 from tinymlaas.contract.timing import NATIVE_MACHINES
@@ -50,7 +50,7 @@ def compare(
     model: Path,
     boards: Sequence[str],
     directory: Path,
-    arguments: Wish,
+    options: Options,
     output: Output,
     farm: HttpClient | None = None,
 ) -> list[Compared]:
@@ -69,7 +69,7 @@ def compare(
         for given, board in named.values():
             try:
                 done = compile_on(
-                    farm, model, given, directory, arguments, OnBoard(progress, board.name)
+                    farm, model, given, directory, options, OnBoard(progress, board.name)
                 )
                 result = done.result if farm else _timed(done.result, board)
                 remarks += done.remarks

@@ -12,69 +12,33 @@ from tinymlaas.cli import head_start
 from tinymlaas.cli import next_steps as cli_next
 from tinymlaas.cli.arguments import (
     BoardsOption,
-    BudgetOption,
-    CalibrationOption,
-    CompilerOption,
-    DataOption,
     DetailsOption,
-    FirstOption,
-    Int8Option,
     JsonOption,
-    MaxErrorOption,
-    MaxFlashOption,
-    MaxInstructionsOption,
-    MaxRamOption,
-    MinAccuracyOption,
     ModelPath,
-    NameOption,
-    ObjectiveOption,
     OutputOption,
-    SequenceOption,
-    SetOption,
-    ShapeOption,
-    SignatureOption,
 )
 from tinymlaas.cli.errors import debugging, explain, silence_logs
 from tinymlaas.cli.export import SYSTEMS, export_compiled, systems_for
-from tinymlaas.cli.options import (
-    parse_boards,
-    parse_options,
-    parse_race,
-    parse_seconds,
-    parse_shapes,
-)
+from tinymlaas.cli.options import job_options, parse_boards
 from tinymlaas.cli.output import Output
 from tinymlaas.cli.plot import check_plot, draw_plot
 from tinymlaas.contract.errors import TinymlaasError, UsageError
+from tinymlaas.contract.options import Options, flag
 from tinymlaas.settings import api_url
 from tinymlaas.system.host import is_linux
 
 if TYPE_CHECKING:
     from tinymlaas.client.compilation import Answer
     from tinymlaas.client.http_client import HttpClient
-    from tinymlaas.client.orders import Wish
     from tinymlaas.contract.report import CompileResult
     from tinymlaas.contract.timing import ModuleProfile
 
 
+@job_options()
 def compile(
     model: ModelPath,
     board: BoardsOption,
-    compiler: CompilerOption = "auto",
-    objective: ObjectiveOption = "latency",
-    shape: ShapeOption = None,
-    option: SetOption = None,
-    int8: Int8Option = False,
-    calibration: CalibrationOption = None,
-    max_flash: MaxFlashOption = None,
-    max_ram: MaxRamOption = None,
-    max_instructions: MaxInstructionsOption = None,
-    max_error: MaxErrorOption = None,
-    min_accuracy: MinAccuracyOption = None,
-    data: DataOption = None,
-    sequence: SequenceOption = False,
-    budget: BudgetOption = None,
-    first: FirstOption = False,
+    options: Options,
     plot: Annotated[
         Path | None,
         typer.Option(metavar="FILE.png", readable=False, help="Draw flash over cycles."),
@@ -89,8 +53,6 @@ def compile(
         list[str] | None, typer.Option(metavar="SYSTEM", help=f"Pack it for {SYSTEMS}.")
     ] = None,
     directory: OutputOption = Path(),
-    name: NameOption = None,
-    signature: SignatureOption = None,
     farm_url: Annotated[
         str | None,
         typer.Option(
@@ -112,41 +74,20 @@ def compile(
         head_start.for_building(model)
     try:
         from tinymlaas.client.compilation import compile_on, farm_at
-        from tinymlaas.client.orders import Wish
 
         farm = farm_at(farm_url)
-        heaviest, race = parse_race(
-            objective, max_flash, max_ram, max_instructions, max_error, min_accuracy
-        )
-        if min_accuracy is not None and data is None:
-            raise UsageError("--min-accuracy needs labelled samples: give --data FILE.npz")
-        shapes = parse_shapes(shape or ())
-        arguments = Wish(
-            name=name,
-            compiler=compiler,
-            objective=heaviest,
-            race=race,
-            first=first,
-            budget=parse_seconds("--budget", budget),
-            shapes=shapes,
-            options=parse_options(option or ()),
-            calibration=calibration,
-            quantised_only=int8,
-            data=data,
-            sequence=sequence,
-            signature=signature,
-        )
+        options = options.checked(flag)
         if (boards := parse_boards(board)) != [board]:
             if plot or report_file or export or profile:
                 raise UsageError("--plot, --report, --export and --profile take one board")
             raise typer.Exit(
-                _compare(farm, model, boards, directory, arguments, output, details=details)
+                _compare(farm, model, boards, directory, options, output, details=details)
             )
         check_plot(plot)
         _check_report(report_file)
         systems = systems_for(export or (), board)
         with output.progress() as progress:
-            done = compile_on(farm, model, board, directory, arguments, progress)
+            done = compile_on(farm, model, board, directory, options, progress)
     except Exception as error:
         if debugging() or isinstance(error, typer.Exit):
             raise
@@ -160,14 +101,7 @@ def compile(
         output.notices(done.remarks)
         if profile and result.module:
             result = result.model_copy(update={"profile": _profile(output, result.module, board)})
-        hints = cli_next.steps(
-            result.reasons,
-            model,
-            shapes,
-            board,
-            quantised=calibration is not None,
-            signature=signature,
-        )
+        hints = cli_next.steps(result.reasons, model, options, board)
         _finish(
             output,
             result,
@@ -185,7 +119,7 @@ def _compare(
     model: Path,
     boards: list[str],
     directory: Path,
-    arguments: Wish,
+    options: Options,
     output: Output,
     *,
     details: bool,
@@ -195,7 +129,7 @@ def _compare(
     from tinymlaas.cli.render.comparison import comparison
     from tinymlaas.contract.report import Comparison, ResultStatus
 
-    rows = compare(model, boards, directory, arguments, output, farm)
+    rows = compare(model, boards, directory, options, output, farm)
     results = {row.board.name: row.result for row in rows}
     if output.as_json:
         output.json(Comparison(boards=results))

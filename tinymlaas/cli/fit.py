@@ -10,32 +10,26 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from tinymlaas.cli.arguments import (
-    CompilerOption,
     JsonOption,
     ModelPath,
-    SetOption,
-    ShapeOption,
-    SignatureOption,
 )
 from tinymlaas.cli.errors import silence_logs
-from tinymlaas.cli.options import parse_boards, parse_options, parse_shapes
+from tinymlaas.cli.options import job_options, parse_boards
 from tinymlaas.cli.output import Output
 from tinymlaas.contract.errors import TinymlaasError, UsageError
+from tinymlaas.contract.options import Options, flag
 
 if TYPE_CHECKING:
-    from tinymlaas.client.orders import Wish
-    from tinymlaas.client.this_machine import Machine, Question
+    from tinymlaas.client.this_machine import Machine
     from tinymlaas.contract.device import DeviceProfile
     from tinymlaas.contract.fit import BoardFit
     from tinymlaas.contract.progress import Progress
 
 
+@job_options("compiler", "shapes", "options", "signature")
 def fit(
     model: ModelPath,
-    compiler: CompilerOption = "auto",
-    shape: ShapeOption = None,
-    option: SetOption = None,
-    signature: SignatureOption = None,
+    options: Options,
     verify: Annotated[
         int,
         typer.Option(
@@ -55,7 +49,7 @@ def fit(
     Sizes are estimated. The board with the least memory is usually the cheapest.
     """
     from tinymlaas.cli.render.fit import board_fits
-    from tinymlaas.client.this_machine import Machine, Question
+    from tinymlaas.client.this_machine import Machine
     from tinymlaas.contract.fit import FitReport, Verdict
     from tinymlaas.contract.tensors import DType
     from tinymlaas.scheduler.fitting import cheapest_first
@@ -63,21 +57,19 @@ def fit(
 
     output = Output(as_json)
     silence_logs()
-    asked = Question(
-        model, parse_shapes(shape or ()), signature, compiler, parse_options(option or ())
-    )
+    typed, options = options, options.checked(flag)
     if compare or board is not None:
         if verify:
             raise UsageError("leave --verify out: a comparison compiles for all of its boards")
-        _compare(asked, board, output)
+        _compare(model, options, board, output)
         return
     with output.progress() as progress:
         machine = Machine(progress)
         progress.stage("estimates", "asking the compilers for each core")
-        boards = cheapest_first(estimated(machine, asked))
+        boards = cheapest_first(estimated(machine, model, options))
         progress.end("estimates", f"of {len(boards)} boards")
-        boards = cheapest_first(tried(asked, boards, verify, progress))
-        inspection = machine.inspect(asked)
+        boards = cheapest_first(tried(model, options, boards, verify, progress))
+        inspection = machine.inspect(model, options)
     output.notices(inspection.notes)
     quantisable = inspection.summary.dtype is DType.FLOAT32 and not any(
         use.dtype in (DType.INT8, DType.UINT8) for use in inspection.summary.operators
@@ -90,43 +82,32 @@ def fit(
         output.notices(catalog.own_boards().remarks)
         if boards and boards[0].verdict is Verdict.FITS:
             command = ["tinymlaas", "compile", str(model), "--board", boards[0].board]
-            command += [] if compiler == "auto" else ["--compiler", compiler]
-            command += [] if signature is None else ["--signature", signature]
-            for name, given in (("--shape", shape), ("--option", option)):
+            command += [] if typed.compiler == "auto" else ["--compiler", typed.compiler]
+            command += [] if typed.signature is None else ["--signature", typed.signature]
+            for name, given in (("--shape", typed.shapes), ("--option", typed.options)):
                 command += [part for each in given or () for part in (name, each)]
             output.line(f"next        {shlex.join(command)}")
 
 
-def _compare(asked: Question, boards: str | None, output: Output) -> None:
+def _compare(model: Path, options: Options, boards: str | None, output: Output) -> None:
     from tinymlaas.cli.comparison import CLASSES, compare
     from tinymlaas.cli.render.comparison import comparison
     from tinymlaas.client.this_machine import Machine
     from tinymlaas.contract.fit import FitReport
     from tinymlaas.scheduler.fitting import compared
 
-    Machine().inspect(asked)  # a bad model is refused once, not for each board
+    Machine().inspect(model, options)  # a bad model is refused once, not for each board
     names = CLASSES if boards is None else parse_boards(boards)
     with tempfile.TemporaryDirectory() as folder:
-        rows = compare(asked.model, names, Path(folder), _arguments(asked), output)
+        rows = compare(model, names, Path(folder), options, output)
     if output.as_json:
         fits = tuple(compared(row.board, row.result) for row in rows)
-        output.json(FitReport(model=asked.model.name, boards=fits))
+        output.json(FitReport(model=model.name, boards=fits))
     else:
         output.show(*comparison({row.board.name: row.result for row in rows}))
 
 
-def _arguments(asked: Question) -> Wish:
-    from tinymlaas.client.orders import Wish
-
-    return Wish(
-        compiler=asked.compiler,
-        shapes=asked.shapes,
-        options=asked.options,
-        signature=asked.signature,
-    )
-
-
-def estimated(machine: Machine, asked: Question) -> list[BoardFit]:
+def estimated(machine: Machine, model: Path, options: Options) -> list[BoardFit]:
     """Return the verdict for each board shipped; boards with the same core are asked once."""
     from tinymlaas.scheduler.fitting import Estimated
     from tinymlaas.scheduler.fitting import fit as judged
@@ -139,13 +120,13 @@ def estimated(machine: Machine, asked: Question) -> list[BoardFit]:
             continue
         core = _core(profile)
         if core not in known:
-            known[core] = machine.estimates(asked, profile.capability_class())
+            known[core] = machine.estimates(model, options, profile.capability_class())
         found.append(judged(profile, known[core]))
     return found
 
 
 def tried(
-    asked: Question, boards: list[BoardFit], count: int, progress: Progress
+    model: Path, options: Options, boards: list[BoardFit], count: int, progress: Progress
 ) -> list[BoardFit]:
     """Return `boards`, the model compiled for and run on the first `count` that may take it.
 
@@ -159,7 +140,6 @@ def tried(
     from tinymlaas.scheduler.fitting import verified
     from tinymlaas.toolchain.cross_compilers import cannot_link
 
-    arguments = _arguments(asked)
     done = []
     for board in boards:
         if count == 0 or board.verdict is Verdict.NO:
@@ -175,7 +155,7 @@ def tried(
             try:
                 board_progress = OnBoard(progress, board.board)
                 result = compile_here(
-                    asked.model, board.board, Path(folder), arguments, board_progress
+                    model, board.board, Path(folder), options, board_progress
                 ).result
             except TinymlaasError as error:  # what is known of the other boards is not lost by it
                 failure = explain(error).report

@@ -2,23 +2,20 @@
 
 from __future__ import annotations
 
-from tinymlaas.cli.arguments import JsonOption, ModelPath, ShapeOption, SignatureOption
-from tinymlaas.cli.options import parse_shapes
+from tinymlaas.cli.arguments import JsonOption, ModelPath
+from tinymlaas.cli.options import job_options
 from tinymlaas.cli.output import Output
+from tinymlaas.contract.options import Options, flag
 
 
-def inspect(
-    model: ModelPath,
-    shape: ShapeOption = None,
-    signature: SignatureOption = None,
-    as_json: JsonOption = False,
-) -> None:
+@job_options("shapes", "signature")
+def inspect(model: ModelPath, options: Options, as_json: JsonOption = False) -> None:
     """Show a model's operators, tensors, work and size."""
     from tinymlaas.cli.render import reports as render
-    from tinymlaas.client.this_machine import Machine, Question
+    from tinymlaas.client.this_machine import Machine
 
     output = Output(as_json)
-    found = Machine().inspect(Question(model, parse_shapes(shape or ()), signature))
+    found = Machine().inspect(model, options.checked(flag))
     output.notices(found.notes)
     if as_json:
         output.json(found.summary)

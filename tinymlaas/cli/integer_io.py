@@ -7,10 +7,12 @@ from typing import Annotated
 
 import typer
 
-from tinymlaas.cli.options import parse_shapes
+from tinymlaas.cli.options import job_options
 from tinymlaas.cli.output import Output
+from tinymlaas.contract.options import Options, flag
 
 
+@job_options("shapes")
 def integer_io(
     model: Annotated[
         Path, typer.Argument(metavar="MODEL", readable=False, help="A quantised ONNX model.")
@@ -18,10 +20,8 @@ def integer_io(
     output: Annotated[
         Path | None, typer.Option("-o", "--output", metavar="OUT.onnx", help="Where it goes.")
     ] = None,
-    shape: Annotated[
-        list[str] | None,
-        typer.Option("--shape", metavar="NAME=D,D,…", help="Fix an input's shape; repeatable."),
-    ] = None,
+    *,
+    options: Options,
     as_json: Annotated[bool, typer.Option("--json", help="One JSON object on stdout.")] = False,
 ) -> None:
     """Give a quantised ONNX model int8 inputs and outputs.
@@ -32,7 +32,9 @@ def integer_io(
 
     shown, target = Output(as_json), output or Path(f"{model.stem}_int8_io.onnx")
     quantisation.check_output(target)
-    summary = quantisation.write_with_integer_io(model, target, parse_shapes(shape or ()))
+    summary = quantisation.write_with_integer_io(
+        model, target, options.checked(flag)["shapes"] or {}
+    )
     if as_json:
         shown.json(summary)
         return

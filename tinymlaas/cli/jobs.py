@@ -7,43 +7,27 @@ from __future__ import annotations
 import os
 import re
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from tinymlaas.cli.arguments import (
     BoardOption,
-    BudgetOption,
-    CalibrationOption,
-    CompilerOption,
-    DataOption,
     DetailsOption,
     FarmOption,
-    FirstOption,
-    Int8Option,
     JsonOption,
     KeyOption,
-    MaxErrorOption,
-    MaxFlashOption,
-    MaxInstructionsOption,
-    MaxRamOption,
-    MinAccuracyOption,
     ModelPath,
-    NameOption,
-    ObjectiveOption,
     OutputOption,
-    SequenceOption,
-    SetOption,
-    ShapeOption,
-    SignatureOption,
 )
 from tinymlaas.cli.errors import silence_logs
 from tinymlaas.cli.fleet_options import by_http
-from tinymlaas.cli.options import parse_options, parse_race, parse_seconds, parse_shapes
+from tinymlaas.cli.options import job_options
 from tinymlaas.cli.output import Output
 from tinymlaas.contract.errors import Rejection, UnknownBoard, UsageError
+from tinymlaas.contract.options import JOB, Options, flag
 from tinymlaas.contract.patterns import BOARD
-from tinymlaas.system.inputs import parse_deadline, read_input
+from tinymlaas.system.inputs import read_input
 
 if TYPE_CHECKING:
     from tinymlaas.client import Client
@@ -53,7 +37,6 @@ if TYPE_CHECKING:
     from tinymlaas.contract.job_status import JobStatus
 
 _PATIENCE_SECONDS = 10.0
-_JOB = "The job"
 
 JobArgument = Annotated[str, typer.Argument(metavar="JOB", help="The job's id.")]
 TenantOption = Annotated[
@@ -63,42 +46,17 @@ TenantOption = Annotated[
 AllOption = Annotated[bool, typer.Option("--all", help="Of all tenants: for operators.")]
 
 
+@job_options()
 def submit(
     model: ModelPath,
     board: BoardOption,
-    compiler: CompilerOption = "auto",
-    objective: ObjectiveOption = "latency",
-    shape: ShapeOption = None,
-    option: SetOption = None,
-    int8: Int8Option = False,
-    calibration: CalibrationOption = None,
-    max_flash: MaxFlashOption = None,
-    max_ram: MaxRamOption = None,
-    max_instructions: MaxInstructionsOption = None,
-    max_error: MaxErrorOption = None,
-    min_accuracy: MinAccuracyOption = None,
-    data: DataOption = None,
-    sequence: SequenceOption = False,
-    budget: BudgetOption = None,
-    first: FirstOption = False,
-    name: NameOption = None,
-    signature: SignatureOption = None,
-    priority: Annotated[
-        int,
-        typer.Option(min=0, max=9, rich_help_panel=_JOB, help="9 goes first among your own jobs."),
-    ] = 4,
-    deadline: Annotated[
-        str | None,
-        typer.Option(
-            metavar="30m", rich_help_panel=_JOB, help="Fail if not done by then, or by a time."
-        ),
-    ] = None,
+    options: Options,
     tenant: TenantOption = None,
     farm: FarmOption = None,
     job_id: Annotated[
         str | None,
         typer.Option(
-            "--job-id", rich_help_panel=_JOB, help="An id of your own: sent twice, it is one job."
+            "--job-id", rich_help_panel=JOB, help="An id of your own: sent twice, it is one job."
         ),
     ] = None,
     wait: Annotated[bool, typer.Option("--wait", help="Follow it to its end, as watch.")] = False,
@@ -108,37 +66,15 @@ def submit(
     """Have a farm compile a model; print the job's id at once."""
     from tinymlaas.client import Client
 
-    heaviest, race = parse_race(
-        objective, max_flash, max_ram, max_instructions, max_error, min_accuracy
-    )
-    if min_accuracy is not None and data is None:
-        raise UsageError("--min-accuracy needs labelled samples: give --data FILE.npz")
-    if data is not None:
-        _check_labelled(data)
+    options = options.checked(flag)
+    if options.data is not None:
+        _check_labelled(options.data)
     named, own, remarks = _board(board)
-    arguments: dict[str, Any] = {
-        "device": own,
-        "compiler": compiler,
-        "objective": heaviest,
-        "race": race,
-        "first": first,
-        "budget": parse_seconds("--budget", budget),
-        "shapes": parse_shapes(shape or ()),
-        "options": parse_options(option or ()),
-        "calibration": calibration,
-        "quantised_only": int8,
-        "data": data,
-        "sequence": sequence,
-        "name": name,
-        "signature": signature,
-        "priority": priority,
-        "deadline": parse_deadline(deadline, "--deadline") if deadline else None,
-    }
     output = Output(as_json)
     output.notices(remarks)
     trace = _trace_of_environment()
     with _client(tenant, farm) as client:
-        job = client.submit(model, named, job_id=job_id, traceparent=trace, **arguments)
+        job = client.submit(model, named, job_id=job_id, traceparent=trace, device=own, **options)
         if wait:
             _follow(output, client, job.id, quiet=as_json, details=details)
             return

@@ -11,7 +11,7 @@ import typer
 
 from tinymlaas.cli.arguments import JsonOption
 from tinymlaas.cli.output import Output
-from tinymlaas.system.inputs import parse_duration
+from tinymlaas.contract.quantities import age, parsed
 
 if TYPE_CHECKING:
     from tinymlaas.contract.key_report import KeysReport
@@ -89,7 +89,7 @@ def rotate(
     from tinymlaas.signing import key_report, own_keyring, trust
 
     lasting = _duration(valid)
-    lap = parse_duration(overlap, "--overlap")
+    lap = parsed(age, overlap, "--overlap")
     folder, now = key_report.place()
     changed = own_keyring.rotate(folder, trust.builder_id(builder), lap, lasting, now)
     _report(key_report.report(folder, now, changed.done), as_json)
@@ -131,7 +131,7 @@ def list_keys(as_json: JsonOption = False) -> None:
 
 
 def _duration(text: str | None) -> timedelta | None:
-    return None if text is None else parse_duration(text, "--valid")
+    return None if text is None else parsed(age, text, "--valid")
 
 
 def _report(report: KeysReport, as_json: bool) -> None:

@@ -17,9 +17,9 @@ from tinymlaas.cli.arguments import (
     RootOption,
     ThresholdOption,
 )
-from tinymlaas.cli.options import parse_seconds
 from tinymlaas.cli.output import Output
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.quantities import parsed, positive_seconds
 from tinymlaas.system.host import need_linux
 
 if TYPE_CHECKING:
@@ -151,7 +151,7 @@ def verify(
         also = "--gpu, " * (gpu is not None) + "--ssh, " * (ssh is not None)
         raise UsageError(f"give one of {also}--rerun, --layers, --serial and --outputs")
     output = Output(as_json)
-    patience = parse_seconds("--timeout", timeout) or 0.0
+    patience = parsed(positive_seconds, timeout, "--timeout")
     demands = modules.Demands(
         key, keyring, root, tuple(builder or ()), threshold, require_sandbox, bundle
     )

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator
 from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from tinymlaas.contract.errors import TinymlaasError
+from tinymlaas.contract.options import Options
 from tinymlaas.system.host import command_line, is_linux
 
 if TYPE_CHECKING:
@@ -34,15 +35,11 @@ def where_it_fits(model: Path) -> str:
 def steps(
     reasons: Iterable[str],
     model: Path,
-    shapes: Mapping[str, tuple[int, ...]],
+    options: Options,
     board: str,
-    *,
-    quantised: bool,
-    signature: str | None = None,
 ) -> Iterator[str]:
-    """Yield what to do now that `reasons` keep `model`, by the `signature` that was chosen, from
-    `board`; it was `quantised` or not.
-    """
+    """Yield what to do now that `reasons` keep `model`, with checked `options`, from `board`."""
+    quantised = options.calibration is not None
     reasons = tuple(reasons)
     if not quantised and reasons and all(_FORMAT.search(reason) for reason in reasons):
         yield f"it may work as int8: {_TRY_INT8}"
@@ -52,13 +49,13 @@ def steps(
         if not quantised:
             yield f"a float model may fit as int8: {_TRY_INT8}"
         return
-    from tinymlaas.client.this_machine import Machine, Question
+    from tinymlaas.client.this_machine import Machine
     from tinymlaas.contract.tensors import DType
     from tinymlaas.targets import catalog
 
     if not quantised:
         try:
-            summary = Machine().inspect(Question(model, shapes, signature)).summary
+            summary = Machine().inspect(model, options).summary
             device = catalog.get(board)
         except TinymlaasError:  # what is wrong with either was already reported
             return

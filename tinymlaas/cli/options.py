@@ -1,147 +1,66 @@
-"""Parses the values of options that several commands have."""
+"""Gives a command the options of a job, as `Options` declares them."""
 
 from __future__ import annotations
 
+import functools
+import inspect
 import os
-import re
-from collections.abc import Iterable
-from math import isfinite
-from typing import TYPE_CHECKING
+from collections.abc import Callable
+from pathlib import Path
+from typing import Annotated, Any
 
-from tinymlaas.contract.errors import UsageError
-from tinymlaas.system.inputs import parse_bytes
+import typer
 
-if TYPE_CHECKING:
-    from tinymlaas.contract.race import Race
-    from tinymlaas.contract.report import Objective
+from tinymlaas.cli import completion
+from tinymlaas.contract.options import OPTIONS, PAIRS, SAMPLES, Options, flag
 
-_LONGEST_SHOWN = 80
-_MOST_WEIGHT = 1000
-_MOST_INSTRUCTIONS = 1 << 60
-_MOST_DIGITS = 12  # of a dimension; whether so large a one is acceptable, inspecting says
+Command = Callable[..., None]
+
+_COMPLETED = {"compiler": completion.compilers, "objective": completion.objectives}
+_TYPES = {SAMPLES: Path, **dict.fromkeys(PAIRS, list[str])}
 
 
-def parse_shapes(options: Iterable[str]) -> dict[str, tuple[int, ...]]:
-    """Parse ``name=1,49,10,1`` options; the last ``=`` divides, since names may hold one.
+def job_options(*names: str) -> Callable[[Command], Command]:
+    """Make flags of a command's parameter `options`: those with these `names`, or else all.
 
-    Raises:
-        UsageError: an option has no name, a dimension is no positive integer, or a name is twice.
+    The command gets them as they were typed, and reads them by ``options.checked(flag)``.
     """
-    shapes: dict[str, tuple[int, ...]] = {}
-    for option in options:
-        name, equals, dims = option.rpartition("=")
-        parts = [part.strip() for part in dims.split(",")]
-        shown = option if len(option) <= _LONGEST_SHOWN else f"{option[:_LONGEST_SHOWN]}…"
-        if not equals or not name or not all(map(_is_dimension, parts)):
-            raise UsageError(f"--shape {shown}: write NAME=D,D,… as in input=1,49,10,1")
-        if name in shapes:
-            raise UsageError(f"--shape {shown}: {name} is given twice")
-        shapes[name] = tuple(int(part) for part in parts)
-        if 0 in shapes[name]:
-            raise UsageError(f"--shape {shown}: a dimension must be positive")
-    return shapes
+    chosen = names or [name for name in OPTIONS if name != "race"]  # the others spell it out
+
+    def decorate(command: Command) -> Command:
+        @functools.wraps(command)
+        def run(**given: Any) -> None:
+            options = Options(**{name: given.pop(name) for name in chosen})
+            command(options=options, **given)
+
+        parameters: list[inspect.Parameter] = []
+        for each in inspect.signature(command, eval_str=True).parameters.values():
+            if each.name == "options":
+                parameters += (_parameter(name, grouped=not names) for name in chosen)
+            else:
+                parameters.append(each.replace(kind=each.KEYWORD_ONLY))
+        vars(run)["__signature__"] = inspect.Signature(parameters)
+        run.__annotations__ = {each.name: each.annotation for each in parameters}
+        return run
+
+    return decorate
 
 
-def parse_options(options: Iterable[str]) -> dict[str, str]:
-    """Parse ``name=value`` options of a compiler.
-
-    Raises:
-        UsageError: one has no name or no value, or a name is twice.
-    """
-    parsed: dict[str, str] = {}
-    for option in options:
-        name, _, value = option.partition("=")
-        shown = option if len(option) <= _LONGEST_SHOWN else f"{option[:_LONGEST_SHOWN]}…"
-        if not name or not value:
-            raise UsageError(f"--option {shown}: write NAME=VALUE as in dead-channels=off")
-        if name in parsed:
-            raise UsageError(f"--option {shown}: {name} is given twice")
-        parsed[name] = value
-    return parsed
-
-
-def parse_objective(text: str) -> tuple[Objective, dict[Objective, float]]:
-    """Parse ``ram`` or ``latency=2,ram=1``; return the heaviest objective, and the weights if any.
-
-    Raises:
-        UsageError: an objective is unknown or twice, or a weight is not from above 0 to 1000.
-    """
-    if "=" not in text:
-        return _objective(text, text), {}
-    weights: dict[Objective, float] = {}
-    for part in text.split(","):
-        name, _, number = part.partition("=")
-        objective = _objective(name.strip(), text)
-        if objective in weights:
-            raise UsageError(f"--objective {text}: {objective} is given twice")
-        try:
-            weights[objective] = float(number)
-        except ValueError:
-            weights[objective] = 0.0
-        if not 0 < weights[objective] <= _MOST_WEIGHT:
-            raise UsageError(
-                f"--objective {text}: the weight of {objective} must be a number above 0, up to "
-                f"{_MOST_WEIGHT}"
-            )
-    return max(weights, key=lambda each: weights[each]), weights
-
-
-def parse_race(
-    objective: str,
-    max_flash: str | None,
-    max_ram: str | None,
-    max_instructions: int | None,
-    max_error: float | None,
-    min_accuracy: float | None = None,
-) -> tuple[Objective, Race]:
-    """Return the heaviest objective and the race that the options ask for.
-
-    Raises:
-        UsageError: see `parse_objective` and `parse_bytes`; or the error is no finite number.
-    """
-    from tinymlaas.contract.race import Limits, Race
-
-    heaviest, weights = parse_objective(objective)
-    if max_error is not None and not isfinite(max_error):
-        raise UsageError(f"--max-error {max_error}: write a share of the range, as in 0.01")
-    if max_instructions is not None and max_instructions > _MOST_INSTRUCTIONS:
-        raise UsageError(f"--max-instructions: nothing takes more than {_MOST_INSTRUCTIONS:,}")
-    limits = Limits(
-        flash_bytes=parse_bytes("--max-flash", max_flash),
-        ram_bytes=parse_bytes("--max-ram", max_ram),
-        instructions=max_instructions,
-        error=max_error,
-        accuracy=min_accuracy,
+def _parameter(name: str, *, grouped: bool) -> inspect.Parameter:
+    option = OPTIONS[name]
+    kind: Any = type(option.default) if isinstance(option.default, int) else str
+    declared = typer.Option(
+        *dict.fromkeys((flag(name), f"--{name}".replace("_", "-"))),
+        metavar=option.written or None,
+        help=option.help,
+        rich_help_panel=option.group if grouped else None,
+        autocompletion=_COMPLETED.get(name),
+        readable=False,  # whether a file can be read we say ourselves
     )
-    return heaviest, Race(weights=weights, limits=limits)
-
-
-def _objective(name: str, text: str) -> Objective:
-    from tinymlaas.contract.report import Objective
-
-    if name not in set(Objective):
-        known = ", ".join(Objective)
-        raise UsageError(f"--objective {text}: write {known}, or weights as in latency=2,ram=1")
-    return Objective(name)
-
-
-def parse_seconds(option: str, text: str | None) -> float | None:
-    """Parse a time such as ``30``, ``30s``, ``1.5m`` or ``2h``; return seconds.
-
-    Raises:
-        UsageError: it is none, or nothing.
-    """
-    if text is None:
-        return None
-    found = re.fullmatch(r"([0-9]{1,6}(?:\.[0-9]{1,3})?) ?([smh]?)", text.strip())
-    seconds = float(found[1]) * {"": 1, "s": 1, "m": 60, "h": 3600}[found[2]] if found else 0.0
-    if seconds <= 0:
-        raise UsageError(f"{option} {text}: write a time as in 30s or 2m")
-    return seconds
-
-
-def _is_dimension(text: str) -> bool:
-    return text.isascii() and text.isdigit() and len(text) <= _MOST_DIGITS
+    annotation = Annotated[_TYPES.get(option.written, kind) | None, declared]
+    return inspect.Parameter(
+        name, inspect.Parameter.KEYWORD_ONLY, default=option.default, annotation=annotation
+    )
 
 
 def parse_boards(text: str) -> list[str]:

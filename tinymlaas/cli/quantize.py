@@ -7,10 +7,10 @@ from typing import Annotated
 
 import typer
 
-from tinymlaas.cli.arguments import SignatureOption
-from tinymlaas.cli.options import parse_shapes
+from tinymlaas.cli.options import job_options
 from tinymlaas.cli.output import Output
 from tinymlaas.contract.activations import Activations
+from tinymlaas.contract.options import Options, flag
 
 CalibrationOption = Annotated[
     Path,
@@ -23,6 +23,7 @@ CalibrationOption = Annotated[
 ]
 
 
+@job_options("shapes", "signature")
 def quantize(
     model: Annotated[
         Path,
@@ -39,11 +40,8 @@ def quantize(
     activations: Annotated[
         Activations, typer.Option(help="Element type of activations, inputs and outputs.")
     ] = Activations.INT8,
-    shape: Annotated[
-        list[str] | None,
-        typer.Option("--shape", metavar="NAME=D,D,…", help="Fix an input's shape; repeatable."),
-    ] = None,
-    signature: SignatureOption = None,
+    *,
+    options: Options,
     as_json: Annotated[bool, typer.Option("--json", help="One JSON object on stdout.")] = False,
 ) -> None:
     """Quantise a float model to integers, with samples of your own.
@@ -56,10 +54,10 @@ def quantize(
     shown = Output(as_json)
     target = output or quantisation.default_output(model, activations)
     quantisation.check_output(target)
-    shapes = parse_shapes(shape or ())
+    shapes = options.checked(flag)["shapes"] or {}
     with shown.progress() as progress:
         done = quantisation.quantise_file(
-            model, calibration, activations, shapes, progress, signature
+            model, calibration, activations, shapes, progress, options.signature
         )
     report = quantisation.write(done, target)
     shown.notices(report.warnings)

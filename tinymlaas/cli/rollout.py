@@ -9,12 +9,15 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from tinymlaas.cli.arguments import CalibrationOption, CompilerOption, JsonOption
+from tinymlaas.cli.arguments import JsonOption
 from tinymlaas.cli.fleet_options import ToOption, opened, pairs, share
+from tinymlaas.cli.options import job_options
 from tinymlaas.cli.output import Output
 from tinymlaas.contract.errors import Rejection, UsageError
+from tinymlaas.contract.options import Options, flag
 from tinymlaas.contract.patterns import GROUP
-from tinymlaas.system.inputs import parse_duration, read_input
+from tinymlaas.contract.quantities import parsed, positive_seconds
+from tinymlaas.system.inputs import read_input
 
 if TYPE_CHECKING:
     from tinymlaas.contract.fleet import RolloutStatus, RolloutSummary
@@ -35,6 +38,7 @@ def rollout() -> None:
 
 
 @app.command("start")
+@job_options("compiler", "objective", "calibration")
 def start(
     files: Annotated[
         list[Path],
@@ -56,30 +60,25 @@ def start(
     at_once: Annotated[
         int, typer.Option(min=1, max=2000, metavar="N", help="Devices updated at a time.")
     ] = 250,
-    compiler: CompilerOption = "auto",
-    objective: Annotated[
-        str, typer.Option(metavar="WHAT", help="What to make small: latency, flash or ram.")
-    ] = "latency",
-    calibration: CalibrationOption = None,
+    *,
+    options: Options,
     as_json: JsonOption = False,
 ) -> None:
     """Compile a model for each class of devices, sign it, and bring it to them."""
     from tinymlaas.contract.fleet import RolloutPlan
 
-    seconds = parse_duration(timeout, "--timeout").total_seconds()
-    if seconds <= 0:
-        raise UsageError("--timeout must be more than 0, as in 15m")
+    options = options.checked(flag)
     plan = RolloutPlan(
         to=pairs(to, "--to"),
         groups=_groups(canary, then),
         stop_at=share(stop_at, "--stop-at"),
-        timeout=seconds,
+        timeout=parsed(positive_seconds, timeout, "--timeout"),
         at_once=at_once,
     )
     output = Output(as_json)
     with opened(output) as fleet:
         if all(path.suffix.lower() == ".tmi" for path in files):
-            if calibration or (compiler, objective) != ("auto", "latency"):
+            if options != Options():
                 raise UsageError("--compiler, --objective and --calibration need a model")
             images = [read_input(path, "image", _IMAGE_BYTES) for path in files]
             order = fleet.start_images(images, plan)
@@ -89,9 +88,9 @@ def start(
             order = fleet.start(
                 files[0],
                 plan,
-                compiler=compiler,
-                objective=objective.lower(),
-                calibration=calibration,
+                compiler=options.compiler,
+                objective=options["objective"],
+                calibration=options.calibration,
                 say=(lambda _: None) if as_json else output.line,
             )
     if as_json:

@@ -11,7 +11,7 @@ import typer
 
 from tinymlaas.cli.arguments import JsonOption
 from tinymlaas.cli.output import Output
-from tinymlaas.system.inputs import parse_duration
+from tinymlaas.contract import quantities
 
 if TYPE_CHECKING:
     from tinymlaas.contract.store_report import StoreReport
@@ -40,7 +40,7 @@ def gc(
     from tinymlaas.cli.render import jobs as render_jobs
 
     output = Output(as_json)
-    age = parse_duration(older_than, "--older-than")
+    age = quantities.parsed(quantities.age, older_than, "--older-than")
     report = collect(age, dry_run=dry_run, local=local)
     if as_json:
         output.json(report)

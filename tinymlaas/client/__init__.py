@@ -1,5 +1,7 @@
 """The farm from Python: ``from tinymlaas import Client``."""
 
+from typing import TYPE_CHECKING
+
 from tinymlaas.client.client import Client, Job
 from tinymlaas.client.errors import (
     FarmUnavailable,
@@ -12,8 +14,12 @@ from tinymlaas.client.errors import (
     UnknownJob,
     UnknownRollout,
 )
-from tinymlaas.client.orders import Wish
 from tinymlaas.contract.job_status import FetchedModule, JobStatus
+
+if TYPE_CHECKING:
+    from tinymlaas.client.orders import Wish
+else:
+    from tinymlaas.client.orders import __getattr__  # noqa: F401 - warns of Wish
 
 __all__ = [
     "Client",

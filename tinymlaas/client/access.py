@@ -17,7 +17,7 @@ from pydantic import ValidationError
 
 from tinymlaas.client.errors import JobLost, NoScheduler, Refused, UnknownJob
 from tinymlaas.client.events import Inbox, Key, is_refusal
-from tinymlaas.client.orders import Source, Wish
+from tinymlaas.client.orders import Source
 from tinymlaas.client.written_modules import Output
 from tinymlaas.contract.errors import StoreError, UsageError
 from tinymlaas.contract.job_status import JobStatus, status_of_end, status_of_standing
@@ -30,6 +30,7 @@ from tinymlaas.contract.messages import (
     JobStanding,
     StatusAsked,
 )
+from tinymlaas.contract.options import Options
 from tinymlaas.contract.patterns import JOB_ID
 from tinymlaas.contract.wire import stored
 from tinymlaas.signing.trust import Trust
@@ -107,7 +108,7 @@ class Farm(Protocol):
             StoreError: the store cannot be read.
         """
 
-    def order(self, model: Source, arguments: Wish) -> CompileOrder:
+    def order(self, model: Source, options: Options) -> CompileOrder:
         """Return an order whose files are where the farm finds them."""
 
     def trust(self) -> Trust:

@@ -4,18 +4,19 @@ from __future__ import annotations
 
 import time
 import uuid
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, Protocol, Unpack
 
 from tinymlaas.client import job_replay, module_download
 from tinymlaas.client.access import SOURCE, Access, Farm
 from tinymlaas.client.errors import NoScheduler, NotFinished, Refused
 from tinymlaas.client.events import Key, is_refusal
 from tinymlaas.client.job_watch import Watch
-from tinymlaas.client.orders import Deadline, Samples, Source, Wish, deadline_seconds
+from tinymlaas.client.keywords import Keywords
+from tinymlaas.client.orders import Source, deadline_seconds, takes_options
 from tinymlaas.client.trace_context import current_traceparent, sound
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import UsageError
@@ -27,8 +28,8 @@ from tinymlaas.contract.messages import (
     JobEnded,
     JobName,
 )
+from tinymlaas.contract.options import Options, by_name
 from tinymlaas.contract.progress import Progress, Silent
-from tinymlaas.contract.quantisation import Activations
 from tinymlaas.contract.queue_messages import (
     MOST_LISTED,
     FarmView,
@@ -39,8 +40,6 @@ from tinymlaas.contract.queue_messages import (
     QueueReport,
     QueueTold,
 )
-from tinymlaas.contract.race import Race
-from tinymlaas.contract.report import Objective
 from tinymlaas.settings import FarmSettings, Settings, checked_tenant, farm_from_environment
 from tinymlaas.settings import from_environment as own_settings
 from tinymlaas.signing.trust import MAX_KEY_BYTES
@@ -193,6 +192,7 @@ class Client:
         maker = ImageMaker(self.submit, lambda *_: farm.read, farm.trust, farm.remarks)
         return Fleet(FleetStore(farm.store, self.tenant), maker, farm.remarks)
 
+    @takes_options
     def submit(
         self,
         model: Source,
@@ -201,29 +201,14 @@ class Client:
         job_id: str | None = None,
         traceparent: str | None = None,
         device: DeviceProfile | None = None,
-        name: str | None = None,
-        compiler: str = "auto",
-        objective: Objective | str = Objective.LATENCY,
-        race: Race | None = None,
-        first: bool = False,
-        budget: float | None = None,
-        shapes: Mapping[str, Sequence[int]] | None = None,
-        options: Mapping[str, str] | None = None,
-        calibration: Samples | None = None,
-        activations: Activations | str = Activations.INT8,
-        quantised_only: bool = False,
-        data: Samples | None = None,
-        priority: int = 4,
-        deadline: Deadline | None = None,
-        signature: str | None = None,
-        sequence: bool = False,
+        **keywords: Unpack[Keywords],
     ) -> Job:
         """Send `model`, a file or its bytes, to be compiled for `board`; return when RabbitMQ has
         the request.
 
-        The other arguments are explained at `Wish`. The same order sent again under the same
+        The `keywords` are the fields of `Options`. The same order sent again under the same
         `job_id` is the same job. `traceparent` is W3C trace context; by default OpenTelemetry's,
-        where the caller has a span, or a new one. A deadline that is a ``timedelta`` counts from
+        where the caller has a span, or a new one. A deadline such as ``"30m"`` counts from
         when the scheduler reads the request, and restarts when another scheduler takes over.
 
         Raises:
@@ -231,28 +216,9 @@ class Client:
         """
         if traceparent is not None and not sound(traceparent):
             raise UsageError("traceparent must be W3C trace context: 00-<32>-<16>-<2> of 0-9a-f")
-        arguments = Wish(
-            board=board,
-            device=device,
-            name=name,
-            compiler=compiler,
-            objective=objective,
-            race=race,
-            first=first,
-            budget=budget,
-            shapes=shapes,
-            options=options,
-            calibration=calibration,
-            activations=activations,
-            quantised_only=quantised_only,
-            data=data,
-            priority=priority,
-            deadline=deadline,
-            signature=signature,
-            sequence=sequence,
-        )
-        order = self._farm.order(model, arguments)
-        return self._send(order, job_id, traceparent, deadline_seconds(deadline))
+        given = Options(board, device, **by_name(keywords))
+        order = self._farm.order(model, given)
+        return self._send(order, job_id, traceparent, deadline_seconds(given))
 
     def check(self, job_id: str) -> None:
         """Check that a job's id belongs to the order that this client has submitted with it.

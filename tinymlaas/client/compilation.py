@@ -4,28 +4,27 @@ from __future__ import annotations
 
 import contextlib
 import threading
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Unpack
 
 from tinymlaas.client import module_download
 from tinymlaas.client.client import Client
 from tinymlaas.client.delivery import check_directory
 from tinymlaas.client.errors import FarmUnavailable
-from tinymlaas.client.orders import Samples, Source, Wish
+from tinymlaas.client.keywords import Keywords
+from tinymlaas.client.orders import Source, takes_options
 from tinymlaas.client.written_modules import Output
 from tinymlaas.contract.errors import Failure, Rejection, TinymlaasError, UsageError, one_line
 from tinymlaas.contract.job_status import JobStatus
 from tinymlaas.contract.messages import CompileOrder, JobState
 from tinymlaas.contract.names import chosen_name, module_name, symbol_prefix
+from tinymlaas.contract.options import Options, by_name
 from tinymlaas.contract.progress import Progress, Silent
-from tinymlaas.contract.quantisation import Activations
-from tinymlaas.contract.race import Race
 from tinymlaas.contract.report import (
     CandidateReport,
     CompileResult,
-    Objective,
     ResultStatus,
     name_of,
 )
@@ -70,27 +69,16 @@ class Answer:
     job_id: str | None = None
 
 
+@takes_options
 def compile(
     model: Source,
     board: str | Path,
     directory: Path | str = ".",
     *,
-    name: str | None = None,
-    compiler: str = "auto",
-    objective: Objective | str = Objective.LATENCY,
-    race: Race | None = None,
-    first: bool = False,
-    budget: float | None = None,
-    shapes: Mapping[str, Sequence[int]] | None = None,
-    options: Mapping[str, str] | None = None,
-    calibration: Samples | None = None,
-    activations: Activations | str = Activations.INT8,
-    quantised_only: bool = False,
-    data: Samples | None = None,
-    signature: str | None = None,
-    sequence: bool = False,
     farm: str | None = None,
     token: str | None = None,
+    progress: Progress | None = None,
+    **keywords: Unpack[Keywords],
 ) -> CompiledModel:
     """Compile `model` for `board`, here or on a farm, and write the module into `directory`.
 
@@ -98,46 +86,18 @@ def compile(
         model: The model's file, its bytes, or an ONNX model in memory.
         board: A board's name, its MCU's name, or the path of a profile that ends in .toml.
         directory: Where the module goes; made if it is missing.
-        name: Prefix of the module's symbols; by default made of the file's name.
-        compiler: ``auto`` tries all; or a name, perhaps with kernels: ``cmsis-nn/portable``.
-        objective: What to make small: ``latency``, ``flash`` or ``ram``.
-        race: Weights and limits, where the objective alone does not say what is wanted.
-        first: Take the first verified module within the limits.
-        budget: Seconds of building after which no more candidates are tried.
-        shapes: Shapes of inputs that the model leaves open, by name.
-        options: Options of compilers, by name.
-        calibration: Samples of the input: the model is tried as int8, too. A NumPy array, arrays
-            by input name, or a file.
-        activations: ``int8`` or ``int16x8``, for the integer form.
-        quantised_only: Compile the integer form alone.
-        data: Labelled samples to judge candidates by: ``{"x": samples, "labels": classes}``.
-        signature: Which of a TFLite model's signatures is meant.
-        sequence: The samples of `data` continue each other: a module with state is not reset.
         farm: The URL of a farm's HTTP API, or ``none`` for this machine. By default the farm that
             TINYMLAAS_API_URL names, and without it this machine.
         token: Yours for that farm; by default TINYMLAAS_API_TOKEN.
+        progress: Gets the stages of each candidate.
+        keywords: The fields of `Options`, as in ``max_ram="64k"``.
 
     Raises:
         Rejection: model, board or an argument is not acceptable, or no module fits.
         Failure: something broke on this machine or on the farm.
     """
-    arguments = Wish(
-        name=name,
-        compiler=compiler,
-        objective=objective,
-        race=race,
-        first=first,
-        budget=budget,
-        shapes=shapes,
-        options=options,
-        calibration=calibration,
-        activations=activations,
-        quantised_only=quantised_only,
-        data=data,
-        signature=signature,
-        sequence=sequence,
-    )
-    answer = compile_on(farm_at(farm, token), model, str(board), Path(directory), arguments)
+    given = Options(None, None, **by_name(keywords))
+    answer = compile_on(farm_at(farm, token), model, str(board), Path(directory), given, progress)
     result = answer.result
     if result.module is None or result.chosen is None:
         kind = Rejection if result.status is ResultStatus.REJECTED else Failure
@@ -170,7 +130,7 @@ def compile_on(
     model: Source,
     board: str,
     directory: Path,
-    wish: Wish,
+    options: Options,
     progress: Progress | None = None,
 ) -> Answer:
     """Compile `model` on `farm`, or else here, and return how that ended.
@@ -179,15 +139,15 @@ def compile_on(
         TinymlaasError: see `compile_here`; or the farm cannot be used, or its module not trusted.
     """
     if farm is None:
-        return compile_here(model, board, directory, wish, progress)
-    plan = _Plan(model, board, directory, wish, from_environment())
+        return compile_here(model, board, directory, options, progress)
+    plan = _Plan(model, board, directory, options, from_environment())
     try:
         farm.trust()  # before the work, and before a stranger gets the model
     except FarmUnavailable as error:
         hint = (f"--farm {HERE} compiles on this machine",) * is_linux()
         raise FarmUnavailable(*error.reasons, *hint) from None
-    job, order = farm.send(model, plan.wish)
-    status = _with_names(_followed(farm, job.id, progress or Silent()), model, wish)
+    job, order = farm.send(model, plan.options)
+    status = _with_names(_followed(farm, job.id, progress or Silent()), model, options)
     path, remarks = None, tuple[str, ...]()
     if status.status is JobState.DONE:
         module = farm.module(status, farm.trust(), order)
@@ -200,7 +160,7 @@ def compile_here(
     model: Source,
     board: str,
     directory: Path,
-    wish: Wish,
+    wish: Options,  # a name that released programs may use
     progress: Progress | None = None,
     settings: Settings | None = None,
 ) -> Answer:
@@ -216,7 +176,7 @@ def compile_here(
     check_installed(catalog.get(board).core)
     plan = _Plan(model, board, directory, wish, settings)
     with Client.local(settings, progress=progress) as client:
-        job = client.submit(model, **vars(plan.wish))
+        job = client.submit(model, **plan.options)
         status = job.result()
         order = client.order(job.id)
         path = job.fetch(directory).module if status.status is JobState.DONE else None
@@ -227,21 +187,25 @@ class _Plan:
     """What is the same wherever a model is compiled: the checks before, and the answer after."""
 
     def __init__(
-        self, model: Source, board: str, directory: Path, wish: Wish, settings: Settings
+        self, model: Source, board: str, directory: Path, options: Options, settings: Settings
     ) -> None:
         found = catalog.find(board)
         device = found.profile
         check_directory(directory)
         self._file = file = Path(model) if isinstance(model, str | Path) else None
-        self._name = chosen_name(wish.name) if wish.name else module_name(file.stem if file else "")
+        self._name = (
+            chosen_name(options.name) if options.name else module_name(file.stem if file else "")
+        )
         self._remarks = found.remarks
         self.output: Output | None = None
         if file is not None:  # another model's module is in the way before the work, too
             module = directory / f"{self._name}-{device.name}.zip"
-            self.output = Output(settings.store, module, file, named=wish.name is not None)
+            self.output = Output(settings.store, module, file, named=options.name is not None)
             self.output.check()
         shipped = found.shipped
-        self.wish = replace(wish, board=device.name) if shipped else replace(wish, device=device)
+        self.options = (
+            replace(options, board=device.name) if shipped else replace(options, device=device)
+        )
 
     def answer(
         self,
@@ -282,13 +246,13 @@ def _followed(farm: HttpClient, job_id: str, progress: Progress) -> JobStatus:
     return status
 
 
-def _with_names(status: JobStatus, model: Source, wish: Wish) -> JobStatus:
+def _with_names(status: JobStatus, model: Source, options: Options) -> JobStatus:
     """Call files by their names in the reasons: a farm's workers, whom tenants share, know none."""
     files = {
         "model": model,
         "model.tflite": model,
-        "calibration": wish.calibration,
-        "data": wish.data,
+        "calibration": options.calibration,
+        "data": options.data,
     }
 
     def named(reason: str) -> str:

@@ -25,7 +25,7 @@ from tinymlaas.targets.reported import profile_of
 
 # The last two: the farm has made no image, and this machine cannot.
 _NO_IMAGE = (Rejection, ToolchainError, NeedsLinux)
-_COSTS = {
+_COSTS: Mapping[str, str] = {
     Objective.LATENCY: "cycles",
     Objective.FLASH: "flash_bytes",
     Objective.RAM: "ram_bytes",
@@ -103,7 +103,7 @@ class ImageMaker:
         try:
             return self._image(race)
         except _NO_IMAGE:
-            cost = _COSTS[Objective(arguments["objective"])]
+            cost = _COSTS.get(str(arguments["objective"]).lower(), "cycles")  # of weights, too
             others = (each for at, each in enumerate(race.candidates) if at != race.chosen)
             verified = [each for each in others if each.status is CandidateStatus.VERIFIED]
             for each in sorted(verified, key=lambda each: getattr(each, cost) or 0):

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from http import HTTPStatus
 from math import ceil
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Unpack
 
 from tinymlaas.client import module_download
 from tinymlaas.client.access import checked_job_id
@@ -20,12 +20,15 @@ from tinymlaas.client.delivery import check_directory
 from tinymlaas.client.errors import NoModule, Refused, UnknownJob
 from tinymlaas.client.http_events import follow
 from tinymlaas.client.http_requests import Body, Errors, Requests, form
-from tinymlaas.client.orders import Deadline, Source, Wish, deadline_seconds, form_order
+from tinymlaas.client.keywords import Keywords
+from tinymlaas.client.orders import Source, deadline_seconds, form_order, takes_options
 from tinymlaas.client.trace_context import current_traceparent, sound
 from tinymlaas.client.written_modules import output_on_farm
+from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import UsageError, VerificationError
 from tinymlaas.contract.job_status import FetchedModule, JobStatus
 from tinymlaas.contract.messages import CompileOrder
+from tinymlaas.contract.options import Options, by_name
 from tinymlaas.contract.queue_messages import MOST_LISTED, JobList
 from tinymlaas.module.stored_zip import MAX_ARCHIVE_BYTES
 from tinymlaas.settings import (
@@ -113,6 +116,7 @@ class HttpClient:
         maker = ImageMaker(self.submit, self._reader, self.trust, self._remarks)
         return HttpFleet(self._requests, maker, self._remarks)
 
+    @takes_options
     def submit(
         self,
         model: Source,
@@ -120,13 +124,18 @@ class HttpClient:
         *,
         job_id: str | None = None,
         traceparent: str | None = None,
-        **wish: Any,
+        device: DeviceProfile | None = None,
+        **keywords: Unpack[Keywords],
     ) -> Job:
         """See `Client.submit`. Raises `Refused` at once if `job_id` is another order's."""
-        return self.send(model, Wish(board=board, **wish), job_id, traceparent)[0]
+        return self.send(model, Options(board, device, **by_name(keywords)), job_id, traceparent)[0]
 
     def send(
-        self, model: Source, wish: Wish, job_id: str | None = None, traceparent: str | None = None
+        self,
+        model: Source,
+        wish: Options,
+        job_id: str | None = None,
+        traceparent: str | None = None,
     ) -> tuple[Job, CompileOrder]:
         """Send a job as `submit` does; also return its order."""
         if traceparent is not None and not sound(traceparent):
@@ -134,7 +143,7 @@ class HttpClient:
         # With an id of ours the request can be repeated, and is one job all the same.
         job_id = uuid.uuid4().hex if job_id is None else checked_job_id(job_id)
         order, contents = form_order(model, wish)
-        body = _form(order, contents, job_id, wish.deadline)
+        body = _form(order, contents, job_id, deadline_seconds(wish))
         if not self._requests.has_answered:
             self._keyring()  # a refusal in the middle of an upload would arrive as a broken pipe
         trace = traceparent or current_traceparent()
@@ -271,10 +280,10 @@ def _path(job_id: str, part: str = "") -> str:
     return f"/v1/jobs/{checked_job_id(job_id)}{part}"
 
 
-def _form(
-    order: CompileOrder, contents: list[bytes], job_id: str, deadline: Deadline | None
-) -> Body:
-    """Return an order as the API takes it; `contents` are those of its payloads."""
+def _form(order: CompileOrder, contents: list[bytes], job_id: str, seconds: float | None) -> Body:
+    """Return an order as the API takes it; `contents` are those of its payloads, `seconds` the time
+    until its deadline, if that is given as one.
+    """
     values = order.model_dump(mode="json", exclude=_APART) | {"job_id": job_id}
     names = ["model"]
     if order.calibration is not None:
@@ -283,7 +292,6 @@ def _form(
         names.append("calibration")
     if order.data is not None:
         names.append("data")
-    seconds = deadline_seconds(deadline)
     if seconds is not None and seconds < _MOST_SECONDS:  # counted by the farm's clock
         values["deadline"] = f"{ceil(seconds)}s"
     elif order.deadline is not None:

@@ -8,12 +8,13 @@ from pathlib import Path
 
 from tinymlaas.client.embedded.engine import REPLY, Engine
 from tinymlaas.client.events import Events, Inbox, Key
-from tinymlaas.client.orders import Source, Wish, own_order
+from tinymlaas.client.orders import Source, own_order
 from tinymlaas.client.written_modules import Output
 from tinymlaas.contract.accelerators import COMPILER_OF
 from tinymlaas.contract.errors import InvalidBoard, UnknownBoard, UsageError
 from tinymlaas.contract.messages import CompileOrder, CompileRequested, Event
 from tinymlaas.contract.names import module_name
+from tinymlaas.contract.options import Options
 from tinymlaas.contract.progress import Progress
 from tinymlaas.scheduler.candidates import AUTO
 from tinymlaas.scheduler.service import Role
@@ -99,14 +100,14 @@ class LocalFarm:
             raise ObjectNotFound(f"there is no record of job {rest[1]}")
         return record.encoded()
 
-    def order(self, model: Source, arguments: Wish) -> CompileOrder:
+    def order(self, model: Source, options: Options) -> CompileOrder:
         """Return an order, whose files are read where they are.
 
         Raises:
             UsageError: the order is malformed, or its compiler cannot be used.
             StoreError: the signing key cannot be used.
         """
-        order, files = own_order(self.tenant, model, arguments)
+        order, files = own_order(self.tenant, model, options)
         self._engine.introduce(order.compiler)
         self._engine.signer.public_key  # noqa: B018 - fails now if the key cannot be used
         self._engine.files.update({file.digest: file for file in files})
@@ -115,11 +116,7 @@ class LocalFarm:
         if order.data is not None:
             found = self._engine.check_labelled(order)
             self.remarks += found
-        if (
-            order.calibration is not None
-            and order.calibration.only
-            and not arguments.quantised_only
-        ):
+        if order.calibration is not None and order.calibration.only and not options.quantised_only:
             self.remarks.append(
                 f"{files[0].name} is compiled as int8: for a float module leave out --calibration"
             )

@@ -255,15 +255,15 @@ def _check_new(folder: Path) -> None:
 
 
 def run_samples(
-    path: Path,
-    data: Path,
+    path: Path | str,
+    data: Path | str,
     limit: int | None = None,
     key: Path | None = None,
     quantised: bool | None = None,
     *,
     sequence: bool = False,
 ) -> RunReport:
-    """Run the module at `path`, verified as by `verify`, on the samples in file `data`.
+    """Run the module at `path`, once its signature is verified, on the samples in file `data`.
 
     `quantised` says of integers of the input's own type whether they are quantised already; None
     leaves that to the module and the file (see docs/compile.md). A module that keeps state is reset
@@ -273,10 +273,10 @@ def run_samples(
         UsageError: the samples do not go with the module; says how.
         VerificationError: the module does not verify.
     """
-    archive = verify(path, key).archive
+    archive = verify(Path(path), key).archive
     contain()
     ends = archive_run.ends_of(archive, quantised=quantised)
-    loaded = read_samples(UserFile.at(data, "data", MAX_SAMPLES_BYTES), ends, limit)
+    loaded = read_samples(UserFile.at(Path(data), "data", MAX_SAMPLES_BYTES), ends, limit)
     cache = from_environment().toolchain_cache
     ran = archive_run.run_archive(archive, loaded.samples, cache, sequence=sequence)
     judged = (loaded.judged(ran.outputs), loaded.labels, ends.outputs[loaded.output])

@@ -1,21 +1,21 @@
-"""Makes an order from the arguments of `submit` and `compile`, and reads the files it names."""
+"""Makes an order from a job's options, and reads the files it names."""
 
 from __future__ import annotations
 
 import functools
+import inspect
 import re
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+import warnings
+from collections.abc import Callable, Sequence
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 from pydantic import ValidationError
 
 from tinymlaas.client.model_files import read_model
 from tinymlaas.client.saved_models import saved_by_keras
 from tinymlaas.client.uploads import Upload
-from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.messages import (
     MAX_FILE_BYTES,
@@ -25,19 +25,19 @@ from tinymlaas.contract.messages import (
     reference,
 )
 from tinymlaas.contract.names import chosen_name, module_name
-from tinymlaas.contract.quantisation import Activations
+from tinymlaas.contract.options import OPTIONS, Options, Samples
 from tinymlaas.contract.race import Race
-from tinymlaas.contract.report import Objective
 from tinymlaas.contract.wire import faults
 from tinymlaas.models.user_files.excerpts import UserFile
 from tinymlaas.system.inputs import read_input
 
 _FILE_NAME = 80
-_LONGEST = timedelta(days=36_500)  # that a message takes for a deadline
 _MODEL = "model"
 _ANY_TENANT = "default"
 # Samples of an array that are sent: one more than are used, so that a note says so.
 _CALIBRATED_WITH = 1001
+
+F = TypeVar("F", bound=Callable[..., Any])
 
 
 class ModelProto(Protocol):
@@ -48,58 +48,35 @@ class ModelProto(Protocol):
 
 
 Source = bytes | str | Path | ModelProto | UserFile
-Samples = Any
-"""A file or its bytes, a NumPy array, or arrays by name: ``{"x": samples, "labels": classes}``."""
-Deadline = datetime | timedelta
 
 
-@dataclass(frozen=True)
-class Wish:
-    """The arguments of `submit` besides the model; the fields are those of `CompileOrder`.
-
-    `name` None is made of the model's file name. With a `calibration` the model races quantised
-    too, or, `quantised_only`, in no other form. `budget` is in seconds of building, from when that
-    is begun; with `first` the first candidate that may win ends the job. `data` are labelled
-    samples to judge candidates by. `signature` chooses one of a TFLite model's. With
-    `sequence`, a module with state is not reset between the samples of `data`.
-    """
-
-    board: str | None = None
-    device: DeviceProfile | None = None
-    name: str | None = None
-    compiler: str = "auto"
-    objective: Objective | str = Objective.LATENCY
-    race: Race | None = None
-    first: bool = False
-    budget: float | None = None
-    shapes: Mapping[str, Sequence[int]] | None = None
-    options: Mapping[str, str] | None = None
-    calibration: Samples | None = None
-    activations: Activations | str = Activations.INT8
-    quantised_only: bool = False
-    data: Samples | None = None
-    priority: int = 4
-    deadline: Deadline | None = None
-    signature: str | None = None
-    sequence: bool = False
+def takes_options(function: F) -> F:
+    """Show the options that `function` takes by ``**`` in its signature, for `help` and shells."""
+    signature = inspect.signature(function)
+    *own, others = signature.parameters.values()
+    declared = inspect.signature(Options).parameters
+    options = [declared[name].replace(kind=inspect.Parameter.KEYWORD_ONLY) for name in OPTIONS]
+    vars(function)["__signature__"] = signature.replace(parameters=[*own, *options, others])
+    return function
 
 
 def order_of(
-    tenant: str, model: Source, arguments: Wish
+    tenant: str, model: Source, options: Options
 ) -> tuple[CompileOrder, list[bytes | Upload]]:
     """Return the order of `tenant`, and the files that must be in the store before it is sent.
 
     Raises:
-        UsageError: a file cannot be read, or an argument is malformed; the message says which.
+        UsageError: a file cannot be read, or an option is malformed; the message says which.
     """
-    files = _files(model, arguments, _for_farm)
+    options = options.checked()
+    files = _files(model, options, _for_farm)
 
     def sent(file: UserFile, name: str) -> Payload:
         if file.data is None:
             return _referred(tenant, file, name)
         return Payload.of(file.data, tenant, name)
 
-    order = _order(tenant, arguments, files, sent)
+    order = _order(tenant, options, files, sent)
     payloads = zip(order.payloads(), files, strict=True)
     return order, [
         file if isinstance(file, Upload) else file.data or b""
@@ -108,25 +85,27 @@ def order_of(
     ]
 
 
-def form_order(model: Source, arguments: Wish) -> tuple[CompileOrder, list[bytes]]:
+def form_order(model: Source, options: Options) -> tuple[CompileOrder, list[bytes]]:
     """Return an order for the HTTP API, where a token names the tenant, and all its files.
 
     Raises:
         UsageError: see `order_of`.
     """
-    files = _files(model, arguments, _for_farm)
-    order = _order(_ANY_TENANT, arguments, files, functools.partial(_referred, _ANY_TENANT))
+    options = options.checked()
+    files = _files(model, options, _for_farm)
+    order = _order(_ANY_TENANT, options, files, functools.partial(_referred, _ANY_TENANT))
     return order, [file.data or b"" for file in files]
 
 
-def own_order(tenant: str, model: Source, arguments: Wish) -> tuple[CompileOrder, list[UserFile]]:
+def own_order(tenant: str, model: Source, options: Options) -> tuple[CompileOrder, list[UserFile]]:
     """Return an order for this machine, and its files, which are read as they are needed.
 
     Raises:
         UsageError: see `order_of`.
     """
-    files = _files(model, arguments, _for_here)
-    return _order(tenant, arguments, files, functools.partial(_referred, tenant)), files
+    options = options.checked()
+    files = _files(model, options, _for_here)
+    return _order(tenant, options, files, functools.partial(_referred, tenant)), files
 
 
 def _referred(tenant: str, file: UserFile, name: str) -> Payload:
@@ -134,64 +113,59 @@ def _referred(tenant: str, file: UserFile, name: str) -> Payload:
 
 
 def _files(
-    model: Source, arguments: Wish, samples: Callable[[Samples, str, bool], UserFile]
+    model: Source, options: Options, samples: Callable[[Samples, str, bool], UserFile]
 ) -> list[UserFile]:
     """Return the model, and the samples to calibrate with and to judge by, as far as given."""
     found = [_read(model, _MODEL)]
-    if arguments.quantised_only and arguments.calibration is None:
-        raise UsageError("--int8 needs samples to quantise with: give --calibration FILE.npz")
-    if arguments.sequence and arguments.data is None:
-        raise UsageError("--sequence is about labelled samples: give --data FILE.npz")
-    if arguments.calibration is not None:
-        found.append(samples(arguments.calibration, "calibration file", False))
-    if arguments.data is not None:
-        found.append(samples(arguments.data, "data", True))
+    if options.calibration is not None:
+        found.append(samples(options.calibration, "calibration file", False))
+    if options.data is not None:
+        found.append(samples(options.data, "data", True))
     return found
 
 
 def _order(
     tenant: str,
-    arguments: Wish,
+    options: Options,
     files: Sequence[UserFile],
     payload: Callable[[UserFile, str], Payload],
 ) -> CompileOrder:
     """Return the order for `files`, each as the `payload` that is made of it under a name."""
     model, *samples = files
-    facts: dict[str, Any] = {
+    facts = {name: options[name] for name in options.keys() if name in CompileOrder.model_fields}  # noqa: SIM118 - no dictionary
+    facts |= {
         "tenant": tenant,
-        "name": chosen_name(arguments.name)
-        if arguments.name
-        else module_name(Path(model.name).stem),
+        "name": chosen_name(options.name) if options.name else module_name(Path(model.name).stem),
         "model": payload(model, _plain(model.name, "model")),
-        "board": arguments.board,
-        "device": arguments.device,
-        "compiler": arguments.compiler,
-        "objective": arguments.objective,
-        "race": arguments.race or Race(),
-        "first": arguments.first,
-        "budget": arguments.budget,
-        "shapes": {name: tuple(shape) for name, shape in (arguments.shapes or {}).items()},
-        "options": dict(arguments.options or {}),
-        "priority": arguments.priority,
-        "deadline": _moment(arguments.deadline),
-        "signature": arguments.signature,
-        "sequence": arguments.sequence,
     }
-    if arguments.data is not None:
+    if isinstance(options.deadline, timedelta):
+        facts["deadline"] = datetime.now(UTC) + options.deadline
+    if options.data is not None:
         labelled = samples.pop()
         facts["data"] = payload(labelled, _plain(labelled.name, "data.npz"))
     try:
-        if arguments.calibration is not None:
+        if options.calibration is not None:
             facts["calibration"] = Calibration.model_validate(
                 {
                     "samples": payload(samples[0], _plain(samples[0].name, "calibration.npz")),
-                    "activations": arguments.activations,
-                    "only": arguments.quantised_only or _of_keras(model),
+                    "activations": options.activations,
+                    "only": options.quantised_only or _of_keras(model),
                 }
             )
-        return CompileOrder.model_validate(facts)
+        return CompileOrder.model_validate(facts | _race(options))
     except ValidationError as error:
         raise UsageError(faults(error)) from None
+
+
+def _race(options: Options) -> dict[str, Any]:
+    """Return an order's `race`, with the limits and weights of the options, and its `objective`."""
+    race = Race.model_validate(options.race or {})
+    given = {o.limit: options[name] for name, o in OPTIONS.items() if o.limit}
+    limits = dict(race.limits) | {name: most for name, most in given.items() if most is not None}
+    objective, weights = options["objective"], race.weights
+    if isinstance(objective, dict):
+        objective, weights = max(objective, key=objective.__getitem__), objective
+    return {"objective": objective, "race": {"weights": weights, "limits": limits}}
 
 
 def _of_keras(model: UserFile) -> bool:
@@ -267,22 +241,27 @@ def _plain(name: str, otherwise: str) -> str:
     return plain or otherwise
 
 
-def deadline_seconds(deadline: Deadline | None) -> float | None:
-    """Return how long a job has from when the farm takes it, if that is how `deadline` is given.
+def deadline_seconds(options: Options) -> float | None:
+    """Return how long a job has from when the farm takes it, if its deadline is given so.
 
     Raises:
         UsageError: it is over already.
     """
+    deadline = options.checked().deadline
     if not isinstance(deadline, timedelta):
         return None
     if deadline <= timedelta():
         raise UsageError("the deadline must be after now")
-    return min(deadline, _LONGEST).total_seconds()
+    return deadline.total_seconds()
 
 
-def _moment(deadline: Deadline | None) -> datetime | None:
-    if isinstance(deadline, timedelta):
-        return datetime.now(UTC) + min(deadline, _LONGEST)
-    if deadline is not None and deadline.tzinfo is None:
-        raise UsageError("the deadline needs a time zone, as in 2026-01-31T12:00:00Z")
-    return deadline
+if TYPE_CHECKING:
+    Wish = Options
+else:
+
+    def __getattr__(name: str) -> object:
+        """Return `Options` for its released name, with a warning."""
+        if name != "Wish":
+            raise AttributeError(name)
+        warnings.warn("Wish is retired: use tinymlaas.Options", DeprecationWarning, stacklevel=2)
+        return Options

@@ -9,10 +9,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from tinymlaas.client.connection import BrokerConnection
-from tinymlaas.client.orders import Source, Wish, order_of
+from tinymlaas.client.orders import Source, order_of
 from tinymlaas.client.written_modules import Output, output_on_farm
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.messages import CompileOrder
+from tinymlaas.contract.options import Options
 from tinymlaas.settings import FarmSettings, from_environment
 from tinymlaas.signing.trust import Trust, own_trust
 from tinymlaas.storage import keys
@@ -67,14 +68,14 @@ class RemoteFarm:
         """See `Farm.read`."""
         return self.store.get(key)
 
-    def order(self, model: Source, arguments: Wish) -> CompileOrder:
+    def order(self, model: Source, options: Options) -> CompileOrder:
         """Return an order, whose files are uploaded as far as they do not travel inside it.
 
         Raises:
             UsageError: see `order_of`.
             StoreError: a file cannot be uploaded.
         """
-        order, files = order_of(self.tenant, model, arguments)
+        order, files = order_of(self.tenant, model, options)
         for content in files:
             digest = sha256(content) if isinstance(content, bytes) else content.digest
             key = keys.tenant_blob(self.tenant, digest)

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass, field
 from pathlib import Path
 
 from tinymlaas.client.model_files import read_model
@@ -15,11 +13,11 @@ from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import Rejection, TinymlaasError
 from tinymlaas.contract.jobs import Inspection
 from tinymlaas.contract.names import module_name, symbol_prefix
+from tinymlaas.contract.options import Options
 from tinymlaas.contract.progress import Progress, Silent
 from tinymlaas.models.model_limits import DEFAULT_LIMITS
 from tinymlaas.module.source_digest import service_digest
 from tinymlaas.scheduler.candidates import (
-    AUTO,
     Candidate,
     chosen_compilers,
     job_for,
@@ -54,17 +52,6 @@ class CompilerList(Model):
     unavailable: dict[str, str]
     for_accelerators: tuple[CompilerEntry, ...] = added(())
     not_installed: dict[str, str] = added({})
-
-
-@dataclass(frozen=True)
-class Question:
-    """A model file, what its user fixed of it, and the compilers that are asked."""
-
-    model: Path
-    shapes: Mapping[str, tuple[int, ...]] = field(default_factory=dict)
-    signature: str | None = None
-    compiler: str = AUTO
-    options: Mapping[str, str] = field(default_factory=dict)
 
 
 def compilers() -> CompilerList:
@@ -104,19 +91,19 @@ class Machine:
         self._progress = progress or Silent()
         self._service = service_digest()
 
-    def inspect(self, asked: Question) -> Inspection:
-        """Return the facts about the model.
+    def inspect(self, model: Path, options: Options) -> Inspection:
+        """Return the facts about the model; the `options` are checked ones.
 
         Raises:
             UsageError: there is no such file.
             Rejection: the model is not accepted; see `models.summary.inspect`.
         """
-        data = read_model(asked.model, DEFAULT_LIMITS.file_bytes)
-        model = ModelSource(sha256(data), asked.model.name, lambda: data)
+        data = read_model(model, DEFAULT_LIMITS.file_bytes)
+        source = ModelSource(sha256(data), model.name, lambda: data)
         stages = (self._service, self._store, self._progress)
-        return inspect_stored(model, asked.shapes, *stages, signature=asked.signature)
+        return inspect_stored(source, options["shapes"] or {}, *stages, signature=options.signature)
 
-    def estimates(self, asked: Question, target: CapabilityClass) -> list[Estimated]:
+    def estimates(self, model: Path, options: Options, target: CapabilityClass) -> list[Estimated]:
         """Return what every candidate will take on a core like `target`'s, however much it has.
 
         Raises:
@@ -124,10 +111,10 @@ class Machine:
         """
         from tinymlaas.workers.build.size_estimate import estimate
 
-        inspection = self.inspect(asked)
+        inspection = self.inspect(model, options)
         data = self._store.get(keys.blob(inspection.static_digest))
         target = target.model_copy(update={"memory": ()})
-        name = symbol_prefix(module_name(asked.model.stem))
+        name = symbol_prefix(module_name(model.stem))
 
         def ask(candidate: Candidate) -> Estimated:
             reasons = reasons_against(candidate, inspection.summary, target)
@@ -138,7 +125,7 @@ class Machine:
                 inspection,
                 name=name,
                 target=target,
-                shapes=dict(asked.shapes),
+                shapes=options["shapes"] or {},
                 service=self._service,
             )
             try:
@@ -149,9 +136,9 @@ class Machine:
             except TinymlaasError:  # what breaks here and now is nothing against the board
                 return Estimated(candidate)
 
-        described = [each.describe() for each in self._registry.chosen(asked.compiler).values()]
-        chosen = chosen_compilers(asked.compiler, described)
-        listed = list_candidates(chosen, options=asked.options, race=True)
+        described = [each.describe() for each in self._registry.chosen(options.compiler).values()]
+        chosen = chosen_compilers(options.compiler, described)
+        listed = list_candidates(chosen, options=options["options"] or {}, race=True)
         pool = ThreadPoolExecutor(_THREADS, thread_name_prefix="estimate")
         try:
             return list(pool.map(ask, listed))

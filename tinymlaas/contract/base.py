@@ -6,6 +6,8 @@ from typing import Any
 
 from pydantic import BaseModel, BeforeValidator, ConfigDict, Field
 
+from tinymlaas.contract.quantities import seconds, size
+
 
 def _whole(value: object) -> object:
     return int(value) if isinstance(value, float) and value.is_integer() else value
@@ -13,6 +15,9 @@ def _whole(value: object) -> object:
 
 WHOLE = BeforeValidator(_whole)
 """Makes an integer field accept 4.0 too, because JSON has only one type of number."""
+SIZE = BeforeValidator(lambda value: size(value) if isinstance(value, str) else value)
+SECONDS = BeforeValidator(lambda value: seconds(value) if isinstance(value, str) else value)
+"""Make a field of bytes or of seconds accept a text with a unit too."""
 
 
 class Model(BaseModel):

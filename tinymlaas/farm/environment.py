@@ -7,12 +7,14 @@ import os
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
 from tinymlaas import sandbox, settings
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.patterns import POOL
+from tinymlaas.contract.quantities import parsed, seconds, size
 from tinymlaas.observability.log_lines import CONSOLE, FORMATS, LOG_FORMAT_VARIABLE
 from tinymlaas.observability.logs import Style
 from tinymlaas.observability.trace_settings import traces_wanted
@@ -29,8 +31,6 @@ HTTP_HOST_VARIABLE = "TINYMLAAS_HTTP_HOST"
 HTTP_PORT_VARIABLE = "TINYMLAAS_HTTP_PORT"
 LOG_LEVEL_VARIABLE = "TINYMLAAS_LOG_LEVEL"
 
-_UNITS = {"": 1, "K": 1000, "M": 1000**2, "G": 1000**3}
-_UNITS |= {"Ki": 1 << 10, "Mi": 1 << 20, "Gi": 1 << 30}
 _LEVELS = ("DEBUG", "INFO", "WARNING", "ERROR")
 _LEAST_MEMORY = 64 << 20
 
@@ -82,13 +82,13 @@ def from_environment(environment: Mapping[str, str] = os.environ) -> Environment
 
     farm = read(lambda: settings.farm_from_environment(environment))
     own = read(lambda: settings.from_environment(environment))
-    memory = one(MEMORY_VARIABLE, _bytes)
+    memory = one(MEMORY_VARIABLE, _memory)
     contained = read(lambda: sandbox_settings.from_environment(environment, memory))
     found = (
         one(POOLS_VARIABLE, _pools),
         one(POLICY_VARIABLE, lambda _, text: Path(text)),
         contained or sandbox.Settings(),
-        one(DRAIN_VARIABLE, _seconds),
+        one(DRAIN_VARIABLE, lambda name, text: parsed(seconds, text, name)),
         environment.get(HTTP_HOST_VARIABLE) or "127.0.0.1",
         one(HTTP_PORT_VARIABLE, _port) or 0,
         Style(
@@ -138,20 +138,11 @@ def _pools(name: str, text: str) -> tuple[str, ...]:
     return names
 
 
-def _bytes(name: str, text: str) -> int:
-    found = re.fullmatch(r"(\d+(?:\.\d+)?)\s*([KMG]i?|)B?", text)
-    if found is None:
-        raise UsageError(f"{name} must be bytes, as in 2GiB or 1500M, not '{text}'")
-    size = int(float(found[1]) * _UNITS[found[2]])
-    if size < _LEAST_MEMORY:
+def _memory(name: str, text: str) -> int:
+    found = parsed(partial(size, kilo=1000), text, name)  # as Kubernetes reads a pod's memory
+    if found < _LEAST_MEMORY:
         raise UsageError(f"{name} must be 64MiB or more, not '{text}'")
-    return size
-
-
-def _seconds(name: str, text: str) -> float:
-    if not re.fullmatch(r"\d{1,6}(\.\d+)?", text):
-        raise UsageError(f"{name} must be seconds, not '{text}'")
-    return float(text)
+    return found
 
 
 def _port(name: str, text: str) -> int:

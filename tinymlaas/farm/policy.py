@@ -23,7 +23,7 @@ from typing import Annotated
 
 from pydantic import Field, ValidationError
 
-from tinymlaas.contract.base import Model
+from tinymlaas.contract.base import SECONDS, SIZE, Model
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.messages import TenantName
 from tinymlaas.contract.text import decoded
@@ -42,10 +42,10 @@ class _Class(Model):
 class _File(Model):
     waiting: Annotated[int, Field(ge=1, le=1_000_000)] = Policy.waiting
     total: Annotated[int, Field(ge=1, le=_TOTAL)] = Policy.total
-    order_bytes: Annotated[int, Field(ge=1024, le=1 << 20)] = Policy.order_bytes
-    total_bytes: Annotated[int, Field(ge=1 << 20)] = Policy.total_bytes
-    build_seconds: Annotated[float, Field(gt=0, le=7 * 24 * 3600)] = Policy.build_seconds
-    worker_seconds: Annotated[float, Field(ge=10, le=3600)] = Policy.worker_seconds
+    order_bytes: Annotated[int, Field(ge=1024, le=1 << 20), SIZE] = Policy.order_bytes
+    total_bytes: Annotated[int, Field(ge=1 << 20), SIZE] = Policy.total_bytes
+    build_seconds: Annotated[float, Field(gt=0, le=7 * 24 * 3600), SECONDS] = Policy.build_seconds
+    worker_seconds: Annotated[float, Field(ge=10, le=3600), SECONDS] = Policy.worker_seconds
     retries: Annotated[int, Field(ge=0, le=100)] = Policy.retries
     tenants: tuple[TenantName, ...] | None = None
     classes: Annotated[

@@ -30,6 +30,7 @@ from tinymlaas.contract.compiler import CompilerDescription
 from tinymlaas.contract.delivery import Delivery
 from tinymlaas.contract.errors import RetryableFailure, StoreError, TinymlaasError, UsageError
 from tinymlaas.contract.pool_messages import PREPARE_POOL, TaskEnd
+from tinymlaas.contract.quantities import seconds
 from tinymlaas.contract.wire import MalformedMessage
 from tinymlaas.farm import spans
 from tinymlaas.farm.connections import Interrupted, Redeclaring, open_services
@@ -77,7 +78,10 @@ def main(arguments: Sequence[str] | None = None) -> int:
     )
     parser.add_argument("--http-port", type=int, metavar="PORT", help="metrics (0: any free)")
     parser.add_argument(
-        "--drain-seconds", type=float, metavar="S", help="what a task may still take after SIGTERM"
+        "--drain-seconds",
+        type=seconds,
+        metavar="S",
+        help="what a task may still take after SIGTERM",
     )
     parser.add_argument(
         "--unsafe-no-sandbox", action="store_true", help="run compilers with all our rights"

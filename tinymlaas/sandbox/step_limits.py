@@ -8,13 +8,13 @@ from dataclasses import dataclass, fields, replace
 from enum import StrEnum
 
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.quantities import seconds, size
 
 VARIABLE = "TINYMLAAS_SANDBOX_LIMITS"
 
 _MIB, _GIB = 1 << 20, 1 << 30
-_UNITS = {"": 1, "K": 1 << 10, "M": _MIB, "G": _GIB}
-_VALUE = re.compile(r"(\d{1,9})(?:([KMG])i?B?)?")
 _LEAST = {"memory": 64 * _MIB, "files": 16 * _MIB, "descriptors": 256}
+_MOST = 1 << 60  # as good as no limit, and what system calls still take
 _THREADS = 8  # for each process, since libraries start one for each processor
 
 
@@ -75,7 +75,7 @@ DEFAULTS: Mapping[Step, Limits] = {
 def parse(text: str) -> dict[Step, Limits]:
     """Return the limits of all steps, changed by comma-separated ``step.limit=value`` items.
 
-    ``compile.memory=2GiB, simulate.seconds=900``; sizes in bytes or with KiB, MiB, GiB.
+    ``compile.memory=2GiB, simulate.seconds=900``; or ``simulate.seconds=15m``.
 
     Raises:
         UsageError: items are malformed; each has its reason.
@@ -110,10 +110,9 @@ def _item(item: str) -> tuple[Step, dict[str, int]]:
     known = [field.name for field in fields(Limits)]
     if limit not in known:
         raise ValueError(f"there is no limit '{limit}'; there are {', '.join(known)}")
-    number = _VALUE.fullmatch(value)
-    if number is None:
-        raise ValueError("the value is a number, perhaps with KiB, MiB or GiB")
-    amount = int(number[1]) * _UNITS[number[2] or ""]
+    # A capital K, M or G multiplies any number by 1024s, also one of seconds.
+    is_time = limit in ("seconds", "cpu") and not re.search("[KMG]", value)
+    amount = int(seconds(value)) if is_time else size(value)
     if amount < _LEAST.get(limit, 1):
         raise ValueError(f"at least {_LEAST.get(limit, 1):,}")
-    return Step(step), {limit: amount}
+    return Step(step), {limit: min(amount, _MOST)}

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.quantities import parsed, switch
 from tinymlaas.system.host import need_linux
 
 if TYPE_CHECKING:  # loaded when something is contained: the command line names only the variable
@@ -17,7 +18,15 @@ UNSAFE_VARIABLE = "TINYMLAAS_UNSAFE_NO_SANDBOX"
 UNSAFE_NOTICE = (
     f"no sandbox: parsers and compilers run with all your rights, as asked ({UNSAFE_FLAG})"
 )
-_YES, _NO = {"1", "true", "yes"}, {"", "0", "false", "no"}
+
+
+def unsafe(environment: Mapping[str, str] = os.environ) -> bool:
+    """Return whether `environment` switches the sandbox off.
+
+    Raises:
+        UsageError: the variable is malformed.
+    """
+    return parsed(switch, environment.get(UNSAFE_VARIABLE, ""), UNSAFE_VARIABLE)
 
 
 def from_environment(
@@ -37,12 +46,13 @@ def from_environment(
         found = step_limits.parse(environment.get(step_limits.VARIABLE, ""))
     except UsageError as error:
         wrong += error.reasons
-    unsafe = environment.get(UNSAFE_VARIABLE, "").strip().lower()
-    if unsafe not in _YES | _NO:
-        wrong.append(f"{UNSAFE_VARIABLE} is 1 or 0, not '{unsafe[:40]}'")
+    try:
+        unsafe(environment)
+    except UsageError as error:
+        wrong += error.reasons
     if wrong:
         raise UsageError(*wrong)
-    return sandbox.Settings(step_limits.at_most(found, memory), unsafe in _YES)
+    return sandbox.Settings(step_limits.at_most(found, memory), unsafe(environment))
 
 
 def contain() -> None:

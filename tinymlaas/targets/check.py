@@ -17,10 +17,10 @@ from pydantic_core import ErrorDetails
 
 from tinymlaas.contract.device import Core, DeviceProfile, FloatAbi, Fpu, MemoryRegion, Mve, Timing
 from tinymlaas.contract.errors import InvalidBoard, UnknownBoard, one_line
+from tinymlaas.contract.quantities import size
 from tinymlaas.contract.text import decoded
 from tinymlaas.targets import rules
 from tinymlaas.targets.toml_lines import KeyPath, line_index, line_of
-from tinymlaas.targets.units import parse_bytes
 
 _Enum = TypeVar("_Enum", bound=StrEnum)
 _Problem = tuple[KeyPath, str]
@@ -152,7 +152,7 @@ def _convert(data: dict[str, Any]) -> tuple[dict[str, Any], list[_Problem]]:
     for place, region in enumerate(memory):
         if isinstance(region, dict) and isinstance(region.get("length"), str):
             try:
-                memory[place] = {**region, "length": parse_bytes(region["length"])}
+                memory[place] = {**region, "length": size(region["length"], exact=True)}
             except ValueError as error:
                 problems.append((("memory", place, "length"), str(error)))
     return {**data, "memory": memory}, problems

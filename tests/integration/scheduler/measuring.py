@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tests.integration.scheduler.services import Laptop
-from tinymlaas.client.orders import Wish
 from tinymlaas.client.profiles import board_of, profile_of
+from tinymlaas.contract.options import Options
 from tinymlaas.contract.report import CandidateReport, CandidateStatus, Objective
 from tinymlaas.module.archive import read_archive
 
@@ -71,7 +71,7 @@ def alone(
     found = []
     for compiler, options in variants:
         result = racing.compile(
-            model, board, Wish(compiler=compiler, options=options), folder
+            model, board, Options(compiler=compiler, options=options), folder
         ).result
         (report,) = result.candidates
         verified = report.status is CandidateStatus.VERIFIED

@@ -8,7 +8,7 @@ from onnx import TensorProto, helper, numpy_helper
 
 from benchmarks import mlperf
 from tinymlaas.client.compilation import Answer, compile_here
-from tinymlaas.client.orders import Wish
+from tinymlaas.contract.options import Options
 from tinymlaas.settings import Settings
 
 PLUGIN = Path(__file__).parents[3] / "examples" / "plugin"
@@ -22,7 +22,7 @@ class Laptop:
 
     settings: Settings
 
-    def compile(self, model: Path, board: str, wish: Wish, folder: Path) -> Answer:
+    def compile(self, model: Path, board: str, wish: Options, folder: Path) -> Answer:
         return compile_here(model, board, folder, wish, settings=self.settings)
 
 

@@ -6,9 +6,9 @@ import numpy as np
 import pytest
 
 from tests.integration.scheduler.services import PLUGIN, relu, service, slow
-from tinymlaas.client.orders import Wish
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.history import RaceRecord
+from tinymlaas.contract.options import Options
 from tinymlaas.contract.report import CandidateReport, CandidateStatus, ResultStatus
 from tinymlaas.storage import keys
 from tinymlaas.storage.directory import DirectoryStore
@@ -24,7 +24,7 @@ def by_name(candidates: tuple[CandidateReport, ...]) -> dict[str, CandidateRepor
 def test_the_first_verified_is_taken_at_once(tmp_path: Path, cache: Path) -> None:
     """The compiler that sleeps for ten minutes is not waited for, nor is what it leaves kept."""
     racing = service(tmp_path, cache, slow(tmp_path, "asleep"), PLUGIN)
-    done = racing.compile(relu(tmp_path), BOARD, Wish(first=True), tmp_path).result
+    done = racing.compile(relu(tmp_path), BOARD, Options(first=True), tmp_path).result
     assert done.status is ResultStatus.DONE
     assert done.chosen is not None
     assert done.candidates[done.chosen].status is CandidateStatus.VERIFIED
@@ -34,7 +34,7 @@ def test_the_first_verified_is_taken_at_once(tmp_path: Path, cache: Path) -> Non
     store = DirectoryStore(tmp_path / "store")
     assert asleep.action_digest is not None
     assert store.head(keys.action_outcome(asleep.compiler, asleep.action_digest)) is None
-    again = racing.compile(relu(tmp_path), BOARD, Wish(first=True), tmp_path).result
+    again = racing.compile(relu(tmp_path), BOARD, Options(first=True), tmp_path).result
     assert again.chosen is not None
     assert again.candidates[again.chosen].cached
 
@@ -43,9 +43,9 @@ def test_a_budget_ends_the_race_and_says_what_was_not_tried(tmp_path: Path, cach
     sleepers = [slow(tmp_path, name) for name in ("asleep", "dozing")]
     racing = service(tmp_path, cache, *sleepers, PLUGIN)
     racing.compile(
-        relu(tmp_path), BOARD, Wish(compiler="elementwise"), tmp_path
+        relu(tmp_path), BOARD, Options(compiler="elementwise"), tmp_path
     )  # the store has it
-    done = racing.compile(relu(tmp_path), BOARD, Wish(budget=3.0), tmp_path).result
+    done = racing.compile(relu(tmp_path), BOARD, Options(budget=3.0), tmp_path).result
     found = by_name(done.candidates)
     assert {found[name].status for name in ("asleep", "dozing")} == {SKIPPED}
     assert {found[name].reasons for name in ("asleep", "dozing")} == {
@@ -55,7 +55,7 @@ def test_a_budget_ends_the_race_and_says_what_was_not_tried(tmp_path: Path, cach
     assert done.status is ResultStatus.DONE
     assert done.chosen is not None
     assert done.candidates[done.chosen].status is CandidateStatus.VERIFIED
-    hopeless = Wish(compiler="asleep", budget=1.0, first=True)
+    hopeless = Options(compiler="asleep", budget=1.0, first=True)
     late = racing.compile(relu(tmp_path), BOARD, hopeless, tmp_path).result
     assert (late.status, late.chosen) == (ResultStatus.FAILED, None)
     assert late.reasons == ("not finished within the budget of 1 s",)
@@ -69,7 +69,7 @@ def test_history_has_the_best_guess_tried_first(
     monkeypatch.setattr("tinymlaas.client.embedded.workers._THREADS", 1)
     racing = service(tmp_path, cache, PLUGIN)
     model = relu(tmp_path)
-    full = racing.compile(model, BOARD, Wish(), tmp_path).result
+    full = racing.compile(model, BOARD, Options(), tmp_path).result
     assert full.chosen is not None
     winner = full.candidates[full.chosen]
     store = DirectoryStore(tmp_path / "store")
@@ -80,7 +80,7 @@ def test_history_has_the_best_guess_tried_first(
     assert form.operators == {"Relu": 1}
     like = tmp_path / "like"
     like.mkdir()
-    first = racing.compile(relu(like, 80), BOARD, Wish(first=True), tmp_path).result
+    first = racing.compile(relu(like, 80), BOARD, Options(first=True), tmp_path).result
     assert first.chosen is not None
     chosen = first.candidates[first.chosen]
     tried = [c for c in first.candidates if c.status is not SKIPPED and c.action_digest]
@@ -92,7 +92,7 @@ def test_a_race_that_cannot_be_remembered_is_none_the_worse(tmp_path: Path, cach
     racing = service(tmp_path, cache, PLUGIN)
     (tmp_path / "store").mkdir()
     (tmp_path / "store" / "races").write_text("in the way")
-    done = racing.compile(relu(tmp_path), BOARD, Wish(), tmp_path)
+    done = racing.compile(relu(tmp_path), BOARD, Options(), tmp_path)
     assert done.result.status is ResultStatus.DONE
     assert any(said.startswith("this race is not remembered: ") for said in done.remarks)
 
@@ -107,7 +107,7 @@ def test_samples_of_no_use_are_refused_before_anything_is_built(
         ({"labels": [0, 64, 1]}, "label 64 is no class of output 'y', which has 64"),
     ):
         np.savez(tmp_path / "data.npz", x=x, **labels)
-        wish = Wish(compiler="asleep", data=tmp_path / "data.npz")
+        wish = Options(compiler="asleep", data=tmp_path / "data.npz")
         with pytest.raises(UsageError, match=reason):
             racing.compile(relu(tmp_path), BOARD, wish, tmp_path)
 
@@ -118,7 +118,7 @@ def test_what_is_said_of_samples_is_said_of_their_own_race(tmp_path: Path, cache
     np.savez(tmp_path / "data.npz", x=x, labels=[0, 1, 2], more=np.zeros(5))
     told = []
     for data in (tmp_path / "data.npz", None):
-        wish = Wish(compiler="elementwise", data=data)
+        wish = Options(compiler="elementwise", data=data)
         done = racing.compile(relu(tmp_path), "mps2-an386", wish, tmp_path)
         told.append([said for said in done.remarks if "not read" in said and "more" in said])
     assert (len(told[0]), told[1]) == (1, [])

@@ -16,8 +16,8 @@ from tests.integration.scheduler.measuring import (
 )
 from tests.integration.scheduler.services import MLPERF, Laptop
 from tests.integration.workers.build.networks import five_layers
-from tinymlaas.client.orders import Wish
 from tinymlaas.contract.manifest import Level
+from tinymlaas.contract.options import Options
 from tinymlaas.contract.report import CandidateReport, CandidateStatus, Objective, ResultStatus
 
 BOARD = "nucleo-l4r5zi"
@@ -47,7 +47,7 @@ def raced(
     ran = {key(each.report): each.measured for each in by_hand if each.measured is not None}
     assert ran, "nothing of this is verified on this board"
     for objective in Objective:
-        done = racing.compile(model, board, Wish(objective=objective), folder).result
+        done = racing.compile(model, board, Options(objective=objective), folder).result
         assert done.status is ResultStatus.DONE
         assert done.chosen is not None
         chosen = done.candidates[done.chosen]
@@ -100,7 +100,7 @@ def test_auto_is_the_best_on_every_core(
 def test_the_flash_decides_whether_winograd_wins(
     tmp_path: Path, shared_service: Callable[..., Laptop], board: str, wins: bool
 ) -> None:
-    wish = Wish(options={"objective": "latency", "specialise": "on"})
+    wish = Options(options={"objective": "latency", "specialise": "on"})
     done = shared_service().compile(MLPERF / "ic_int8.tflite", board, wish, tmp_path).result
     fewest = min((c for c in done.candidates if c.instructions), key=lambda c: c.instructions)
     assert (fewest.options["convolution"], fewest.bit_exact) == ("winograd", True)

@@ -8,7 +8,7 @@ import pytest
 from onnx import TensorProto, helper, numpy_helper
 
 from tests.integration.scheduler.services import service
-from tinymlaas.client.orders import Wish
+from tinymlaas.contract.options import Options
 from tinymlaas.contract.report import CandidateReport, Objective
 
 SIZES = (8, 6, 4)
@@ -53,7 +53,7 @@ def test_all_three_objectives_choose_differently(tmp_path: Path, cache: Path) ->
     racing = service(tmp_path, cache)
     winners: dict[Objective, CandidateReport] = {}
     for objective in Objective:
-        wish = Wish(objective=objective, calibration=tmp_path / "samples.npz")
+        wish = Options(objective=objective, calibration=tmp_path / "samples.npz")
         done = racing.compile(model, "nucleo-l4r5zi", wish, tmp_path).result
         assert done.chosen is not None
         winners[objective] = done.candidates[done.chosen]

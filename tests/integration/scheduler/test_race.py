@@ -10,9 +10,9 @@ import pytest
 from tests.integration.cli.runner import Cli
 from tests.integration.scheduler.services import DIGITS, PLUGIN, Laptop, planted, relu
 from tests.unit.compiler.onnx_networks import Net
-from tinymlaas.client.orders import Wish
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.manifest import Level
+from tinymlaas.contract.options import Options
 from tinymlaas.contract.race import Limits, Race
 from tinymlaas.contract.report import CandidateReport, CandidateStatus, Objective, ResultStatus
 from tinymlaas.scheduler.race_rules import conclude
@@ -27,7 +27,7 @@ def test_wrong_numbers_never_win_however_fast_and_small(
     cheat = planted(tmp_path, "cheat", "{0}")
     lazy = planted(tmp_path, "lazy", "0.0f")
     racing = shared_service(cheat, lazy, PLUGIN)
-    raced = racing.compile(relu(tmp_path), BOARD, Wish(), tmp_path).result
+    raced = racing.compile(relu(tmp_path), BOARD, Options(), tmp_path).result
     for objective in Objective:
         done = conclude(raced.candidates, objective)
         assert done.status is ResultStatus.DONE
@@ -41,14 +41,14 @@ def test_wrong_numbers_never_win_however_fast_and_small(
         chosen = done.candidates[done.chosen]
         assert chosen.compiler in ("elementwise", "tvm")
         assert chosen.bit_exact
-    alone = racing.compile(relu(tmp_path), BOARD, Wish(compiler="cheat"), tmp_path).result
+    alone = racing.compile(relu(tmp_path), BOARD, Options(compiler="cheat"), tmp_path).result
     assert (alone.status, alone.chosen, alone.module) == (ResultStatus.FAILED, None, None)
 
 
 def test_every_candidate_is_in_the_table_and_every_loser_told_why(
     tmp_path: Path, shared_service: Callable[..., Laptop]
 ) -> None:
-    done = shared_service().compile(relu(tmp_path), BOARD, Wish(), tmp_path).result
+    done = shared_service().compile(relu(tmp_path), BOARD, Options(), tmp_path).result
     found = [(c.compiler, c.kernels, c.options.get("objective")) for c in done.candidates]
     assert [name for name in found if name[0] != "tvm"] == [
         ("cmsis-nn", "portable", "latency"),
@@ -70,7 +70,7 @@ def test_what_was_not_run_is_not_called_simulated(
     (tmp_path / "sine.onnx").write_bytes(n.model(n("Sin", "x")))
     done = (
         shared_service()
-        .compile(tmp_path / "sine.onnx", "msp-exp430fr5994", Wish(), tmp_path)
+        .compile(tmp_path / "sine.onnx", "msp-exp430fr5994", Options(), tmp_path)
         .result
     )
     reports = [c for c in done.candidates if c.status is not CandidateStatus.REJECTED]
@@ -87,14 +87,14 @@ def test_limits_that_nothing_keeps_reject_with_the_numbers(
     tmp_path: Path, shared_service: Callable[..., Laptop]
 ) -> None:
     racing = shared_service()
-    wish = Wish(race=Race(limits=Limits(ram_bytes=100)))
+    wish = Options(race=Race(limits=Limits(ram_bytes=100)))
     done = racing.compile(relu(tmp_path), BOARD, wish, tmp_path).result
     assert (done.status, done.module) == (ResultStatus.REJECTED, None)
     assert all("more than the 100 allowed" in reason for reason in done.reasons)
     assert all(c.ram_bytes and c.lost for c in done.candidates if c.compiler == "tvm")
     with pytest.raises(UsageError, match="needs labelled samples: add data"):
         racing.compile(
-            relu(tmp_path), BOARD, Wish(race=Race(limits=Limits(accuracy=0.5))), tmp_path
+            relu(tmp_path), BOARD, Options(race=Race(limits=Limits(accuracy=0.5))), tmp_path
         )
 
 
@@ -145,7 +145,7 @@ def test_float_and_int8_race_and_labelled_data_judge(
 def test_a_model_as_it_was_given_names_no_quantisation(
     tmp_path: Path, shared_service: Callable[..., Laptop]
 ) -> None:
-    done = shared_service().compile(relu(tmp_path), BOARD, Wish(compiler="tvm"), tmp_path).result
+    done = shared_service().compile(relu(tmp_path), BOARD, Options(compiler="tvm"), tmp_path).result
     assert done.quantisation is None
     assert not any(c.quantised for c in done.candidates)
 

@@ -13,9 +13,10 @@ from onnx.external_data_helper import convert_model_to_external_data
 
 from tests.unit.models.builders import cnn, tiny_onnx, tiny_tflite
 from tinymlaas.client.model_files import read_model
-from tinymlaas.client.orders import Wish, order_of
+from tinymlaas.client.orders import order_of
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.options import Options
 from tinymlaas.models.onnx import external_data as onnx_external_data
 from tinymlaas.models.summary import inspect
 
@@ -138,7 +139,7 @@ def test_what_has_no_weights_outside_keeps_its_bytes(tmp_path, data):
 
 def test_an_order_for_a_farm_has_the_whole_model(tmp_path):
     path = outside(tmp_path, cnn())
-    order, files = order_of("a", path, Wish(board="host"))
+    order, files = order_of("a", path, Options(board="host"))
     assert order.model.digest == sha256(read_model(path, LIMIT))
     assert not files
     inspect(order.model.content(), "m")

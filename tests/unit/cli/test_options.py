@@ -1,120 +1,145 @@
+"""A job's options mean the same on the command line, in Python, over HTTP and in tinymlaas.toml."""
+
+import json
+import tomllib
+from datetime import UTC, datetime, timedelta
+from functools import partial
+
 import pytest
+import typer
 
-from tinymlaas.cli.options import (
-    parse_bytes,
-    parse_objective,
-    parse_options,
-    parse_race,
-    parse_seconds,
-    parse_shapes,
-)
+from tinymlaas.cli.options import job_options
+from tinymlaas.client.gate.config import Entry
+from tinymlaas.client.orders import order_of
+from tinymlaas.contract import quantities as read
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.report import Objective
+from tinymlaas.contract.options import OPTIONS, Options, by_name, flag
+from tinymlaas.web.api.jobs import NewJob
+
+TYPED = {
+    **{"name": "kws", "compiler": "tvm", "objective": "flash=0.5, ram=2", "first": "yes"},
+    **{"budget": "1.5m", "shape": "a=b=1, 49", "option": "fma=off", "signature": "s"},
+    **{"activations": "int16x8", "int8": "1", "sequence": "on", "priority": "9"},
+    **{"deadline": "2100-01-02T03:04:05z", "max-flash": "1.5M", "max-ram": "64k"},
+    **{"max-instructions": "1e6", "max-error": "1%", "min-accuracy": "0.95"},
+}
+NATIVE = {
+    **{"name": "kws", "compiler": "tvm", "objective": {"flash": 0.5, "ram": 2}, "first": True},
+    **{"budget": 90, "shapes": {"a=b": [1, 49]}, "options": {"fma": False}, "signature": "s"},
+    **{"activations": "int16x8", "quantised_only": True, "sequence": True, "priority": 9},
+    **{"deadline": "2100-01-02T04:04:05+01:00", "max_flash": 1572864, "max_ram": 65536},
+    **{"max_instructions": 1_000_000, "max_error": 0.01, "min_accuracy": "95 %"},
+}
 
 
-def test_the_last_equals_sign_divides() -> None:
-    assert parse_shapes(["x=1,49,10,1", "a=b=2", "c= 3 , 4"]) == {
-        "x": (1, 49, 10, 1),
-        "a=b": (2,),
-        "c": (3, 4),
-    }
+def from_command_line(given):
+    app = typer.Typer()
+    seen = []
+
+    @app.command()
+    @job_options()
+    def command(options: Options) -> None:
+        seen.append(options)
+
+    switches = ("first", "int8", "sequence")
+    app([f"--{k}" + f"={v}" * (k not in switches) for k, v in given.items()], standalone_mode=False)
+    return seen[0]
+
+
+def from_python(given):
+    return Options(**by_name(given))
+
+
+def from_http(given):
+    return NewJob.model_validate({"model": {"content": ""}, **given}).job_options(str)
+
+
+def from_toml(given):
+    lines = (
+        f"{name} = {json.dumps(value)}".replace('": ', '" = ') for name, value in given.items()
+    )
+    entry = {"file": "m", "board": "host", "data": "d", **tomllib.loads("\n".join(lines))}
+    return Entry.model_validate(entry).job_options(str)
 
 
 @pytest.mark.parametrize(
-    "text", ["", "x", "x=", "=1", "x=a", "x=1,", "x=-1", "x=1.5", "x=١", "x=²"]
+    ("door", "given"),
+    [(from_command_line, TYPED)]
+    + [(door, given) for door in (from_python, from_http, from_toml) for given in (TYPED, NATIVE)],
 )
-def test_what_is_no_shape(text: str) -> None:
-    with pytest.raises(UsageError, match="write NAME=D,D,… as in"):
-        parse_shapes([text])
-
-
-def test_zero_twice_and_absurdly_long() -> None:
-    with pytest.raises(UsageError, match="must be positive"):
-        parse_shapes(["x=1,0"])
-    with pytest.raises(UsageError, match="x is given twice"):
-        parse_shapes(["x=1", "x=2"])
-    with pytest.raises(UsageError) as caught:
-        parse_shapes(["x=" + "9" * 5000])
-    assert len(str(caught.value)) < 200
-
-
-def test_compiler_options():
-    assert parse_options(["a=b", "c=d=e"]) == {"a": "b", "c": "d=e"}
-    assert parse_options([]) == {}
-
-
-@pytest.mark.parametrize("text", ["", "x", "x=", "=on"])
-def test_bad_compiler_option(text):
-    with pytest.raises(UsageError, match=r"write NAME=VALUE as in dead-channels=off"):
-        parse_options([text])
-
-
-def test_compiler_option_given_twice():
-    with pytest.raises(UsageError, match="in-place is given twice"):
-        parse_options(["in-place=on", "in-place=off"])
-
-
-def test_objectives_and_weights() -> None:
-    latency, flash, ram = Objective
-    assert parse_objective("ram") == (ram, {})
-    assert parse_objective("latency=2,ram=1") == (latency, {latency: 2.0, ram: 1.0})
-    assert parse_objective("flash=0.5, latency=1") == (latency, {flash: 0.5, latency: 1.0})
+def test_every_way_in_gives_the_same_order(door, given):
+    assert {*by_name(given), "race", "calibration", "data"} == set(OPTIONS)
+    files = {"board": "host", "calibration": b"c", "data": b"d"}
+    order, _ = order_of("a", b"m", Options(**{**door(given), **files}))
+    assert order.model_dump(exclude={"model", "data", "calibration"}, exclude_none=True) == {
+        **{"tenant": "a", "name": "kws", "board": "host", "compiler": "tvm", "objective": "ram"},
+        **{"first": True, "budget": 90, "shapes": {"a=b": (1, 49)}, "options": {"fma": "off"}},
+        **{"priority": 9, "signature": "s", "sequence": True},
+        "deadline": datetime(2100, 1, 2, 3, 4, 5, tzinfo=UTC),
+        "race": {
+            "weights": {"flash": 0.5, "ram": 2},
+            "limits": {"flash_bytes": 3 << 19, "ram_bytes": 1 << 16, "instructions": 10**6}
+            | {"error": 0.01, "accuracy": 0.95},
+        },
+    }
+    assert (order.calibration.activations, order.calibration.only) == ("int16x8", True)
 
 
 @pytest.mark.parametrize(
-    "text",
+    ("name", "values", "advice"),
     [
-        "",
-        "speed",
-        "latency=",
-        "latency=x",
-        "latency=0",
-        "ram=-1",
-        "ram=nan",
-        "ram=inf",
-        "ram=1001",
-        "ram=1,ram=2",
-        "ram=1,,flash=2",
-        "ram=1,",
+        ("shapes", ["x", "x=", "=1", "x=a", "x=1,", "x=-1", "x=1.5", "x=²", {"x": 1}], "NAME=D,D"),
+        ("shapes", ["x=" + "9" * 5000], r"^.{,100}: write NAME=D,D"),
+        ("shapes", ["x=1,0"], "must be positive"),
+        ("shapes", [["x=1", "x=2"]], "x is given twice"),
+        ("options", ["", "x", "x=", "=on", {"x": None}], "write NAME=VALUE"),
+        ("objective", ["", "speed", "ram=1,,flash=2", "ram=1,", {}], "write latency, flash, ram"),
+        ("objective", ["ram=", "ram=x", "ram=0", "ram=-1", "ram=nan", "ram=1001"], "weight of ram"),
+        ("objective", ["ram=1,ram=2"], "ram is given twice"),
+        ("max_ram", ["", "k", "-1", "1t", "0x10", "1kk", True], "write bytes"),
+        ("max_flash", ["999999999999M"], "no board has more than"),
+        ("max_instructions", [10**22, -1, 1.5], "a whole number"),
+        ("max_error", [float("inf"), float("nan"), "-1%", "%"], "write a share"),
+        ("min_accuracy", [95, "101%"], "at most 1 or 100%"),
+        ("min_accuracy", [0], "needs labelled samples: give --data"),
+        ("quantised_only", ["on"], "needs samples to quantise with: give --calibration"),
+        ("first", ["maybe", 2], "write 1, on"),
+        ("budget", ["", "0s", "-1s", "fast", "30 years", "1M"], "write a time"),
+        ("deadline", ["soon", "-1d", "2030-13-01T00:00:00Z"], "write a time"),
+        ("deadline", ["999999w", "36501d", "1e300"], "more than 36,500 days"),
+        ("deadline", ["9999-12-31T23:59:59-14:00"], "after the year 9998"),
+        ("deadline", ["2030-01-02T03:04:05", "20300102"], "time zone"),
     ],
 )
-def test_malformed_objectives(text: str) -> None:
-    with pytest.raises(UsageError, match="--objective"):
-        parse_objective(text)
+def test_a_mistake_is_named(name, values, advice):
+    for value in values:
+        with pytest.raises(UsageError, match=advice) as caught:
+            Options(**{name: value}).checked(flag)
+        assert str(caught.value).startswith(flag(name))
 
 
-@pytest.mark.parametrize("error", [float("inf"), float("nan")])
-def test_a_limit_on_the_error_is_a_number(error: float) -> None:
-    with pytest.raises(UsageError, match=r"--max-error .*: write a share of the range"):
-        parse_race("latency", None, None, None, error)
+def test_an_option_has_one_value():
+    with pytest.raises(UsageError, match="quantised_only is given twice"):
+        by_name({"quantised_only": True, "int8": False})
 
 
-def test_sizes() -> None:
-    sizes = {"0": 0, "65536": 65536, "64k": 65536, "64 KiB": 65536, "1.5M": 1572864, "12B": 12}
-    assert {text: parse_bytes("--max-ram", text) for text in sizes} == sizes
-    assert parse_bytes("--max-ram", None) is None
+@pytest.mark.parametrize(
+    ("reader", "meanings"),
+    [
+        (read.size, {"0": 0, "12B": 12, "64 KiB": 65536, "64kb": 65536, "1_000 B": 1000}),
+        (partial(read.size, kilo=1000), {"1.5G": 1_500_000_000, "2Gi": 2 << 30, "1.9": 1}),
+        (read.seconds, {"30": 30, "2 h": 7200, "30d": 2_592_000, "1w": 604_800, "250ms": 0.25}),
+        (read.deadline, {"90": timedelta(seconds=90), "1.5m": timedelta(seconds=90), "": None}),
+        (read.age, {"0": timedelta(), "1.5d": timedelta(hours=36)}),
+        (read.switch, {" TRUE ": True, "off": False, "": False, 1: True, "No": False}),
+    ],
+)
+def test_the_grammar(reader, meanings):
+    assert {text: reader(text) for text in meanings} == meanings
 
 
-def test_limits_beyond_all_boards() -> None:
-    with pytest.raises(UsageError, match=r"--max-flash 999999999999M: no board has more than"):
-        parse_race("latency", "999999999999M", None, None, None)
-    with pytest.raises(UsageError, match="--max-instructions: nothing takes more than"):
-        parse_race("latency", None, None, 10**22, None)
-
-
-@pytest.mark.parametrize("text", ["", "k", "-1", "1g", "1e3", "٣k", "1.k", "0x10"])
-def test_malformed_sizes(text: str) -> None:
-    with pytest.raises(UsageError, match=r"--max-ram .*: write bytes"):
-        parse_bytes("--max-ram", text)
-
-
-def test_times() -> None:
-    times = {"30": 30.0, "30s": 30.0, "1.5m": 90.0, "2 h": 7200.0}
-    assert {text: parse_seconds("--budget", text) for text in times} == times
-    assert parse_seconds("--budget", None) is None
-
-
-@pytest.mark.parametrize("text", ["", "0s", "-1s", "fast", "30 years", "1e3", "٣s"])
-def test_malformed_times(text: str) -> None:
-    with pytest.raises(UsageError, match=r"--budget .*: write a time as in 30s"):
-        parse_seconds("--budget", text)
+def test_what_only_some_places_refuse():
+    with pytest.raises(ValueError, match="say the unit, as in 30d"):
+        read.age("30")
+    with pytest.raises(ValueError, match="whole number of bytes"):
+        read.size("1.1 B", exact=True)

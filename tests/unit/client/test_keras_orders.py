@@ -5,7 +5,8 @@ import zipfile
 
 import numpy as np
 
-from tinymlaas.client.orders import Wish, order_of
+from tinymlaas.client.orders import order_of
+from tinymlaas.contract.options import Options
 
 
 def keras_file() -> bytes:
@@ -23,7 +24,7 @@ def samples() -> bytes:
 
 
 def test_it_is_compiled_as_int8_alone():
-    wish = Wish(board="host", name="har", calibration=samples())
+    wish = Options(board="host", name="har", calibration=samples())
     order, _ = order_of("one", keras_file(), wish)
     assert order.calibration is not None
     assert order.calibration.only
@@ -33,6 +34,6 @@ def test_it_is_compiled_as_int8_alone():
 
 
 def test_without_samples_it_is_sent_as_any_float_model():
-    order, _ = order_of("one", keras_file(), Wish(board="host", name="har"))
+    order, _ = order_of("one", keras_file(), Options(board="host", name="har"))
     assert order.calibration is None
     assert order.float_races

@@ -5,7 +5,6 @@ from __future__ import annotations
 import inspect
 import io
 import tempfile
-from dataclasses import fields
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
@@ -16,16 +15,16 @@ from hypothesis import strategies as st
 
 import tinymlaas
 from tinymlaas import Client
-from tinymlaas.client.orders import MAX_FILE_BYTES, Wish, deadline_seconds, order_of
+from tinymlaas.client.orders import MAX_FILE_BYTES, deadline_seconds, order_of
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.messages import MAX_INLINE, CompileOrder, CompileRequested
+from tinymlaas.contract.options import OPTIONS, Options
 from tinymlaas.contract.quantisation import Activations
 from tinymlaas.contract.race import Limits, Race
-from tinymlaas.system.inputs import parse_duration, parse_moment
 from tinymlaas.targets import catalog
 
-HOST = Wish(board="host")
+HOST = Options(board="host")
 
 
 def test_small_files_travel_inside_and_large_ones_are_uploaded() -> None:
@@ -33,7 +32,7 @@ def test_small_files_travel_inside_and_large_ones_are_uploaded() -> None:
     assert uploads == []
     assert order.model.content() == b"m" * MAX_INLINE
     large = b"m" * (MAX_INLINE + 1)
-    wish = Wish(board="host", calibration=b"c" * 10, activations="int16x8")
+    wish = Options(board="host", calibration=b"c" * 10, activations="int16x8")
     order, uploads = order_of("a", large, wish)
     assert uploads == [large]
     assert order.model.reference == f"tenants/a/blobs/{sha256(large)}"
@@ -42,32 +41,34 @@ def test_small_files_travel_inside_and_large_ones_are_uploaded() -> None:
     assert order.calibration.activations is Activations.INT16X8
     assert order.float_races
     order, uploads = order_of(
-        "a", large, Wish(board="host", calibration=large, quantised_only=True)
+        "a", large, Options(board="host", calibration=large, quantised_only=True)
     )
     assert uploads == [large, large]
     assert not order.float_races
-    with pytest.raises(UsageError, match="--int8 needs samples"):
-        order_of("a", large, Wish(board="host", quantised_only=True))
+    with pytest.raises(UsageError, match="quantised_only needs samples"):
+        order_of("a", large, Options(board="host", quantised_only=True))
 
 
 def test_labelled_samples_travel_as_a_model_does() -> None:
     large = b"m" * (MAX_INLINE + 1)
-    wish = Wish(board="host", calibration=b"c", data=large, race=Race(limits=Limits(accuracy=0.9)))
+    wish = Options(
+        board="host", calibration=b"c", data=large, race=Race(limits=Limits(accuracy=0.9))
+    )
     order, uploads = order_of("a", b"m", wish)
     assert uploads == [large]
     assert order.data is not None
     assert order.data.reference == f"tenants/a/blobs/{sha256(large)}"
     assert [each.inline for each in order.by_reference().payloads()] == [None] * 3
     with pytest.raises(UsageError, match="a minimum accuracy needs labelled samples"):
-        order_of("a", b"m", Wish(board="host", race=wish.race))
+        order_of("a", b"m", Options(board="host", race=wish.race))
 
 
 def test_an_order_may_be_in_a_hurry() -> None:
-    order, _ = order_of("a", b"m", Wish(board="host", first=True, budget=30.0))
+    order, _ = order_of("a", b"m", Options(board="host", first=True, budget=30.0))
     assert (order.first, order.budget) == (True, 30.0)
     for budget in (0.0, -1.0, float("nan"), float("inf")):
         with pytest.raises(UsageError, match="budget"):
-            order_of("a", b"m", Wish(board="host", budget=budget))
+            order_of("a", b"m", Options(board="host", budget=budget))
 
 
 @settings(max_examples=50, deadline=None)
@@ -83,34 +84,34 @@ def test_whatever_a_file_is_called_an_order_can_be_made_of_it(name: str) -> None
 
 def test_a_board_of_ones_own_travels_whole() -> None:
     device = catalog.get("nucleo-l4r5zi")
-    order, _ = order_of("a", b"m", Wish(device=device))
+    order, _ = order_of("a", b"m", Options(device=device))
     assert order.device == device
     assert CompileOrder.model_validate_json(order.model_dump_json()) == order
 
 
 def test_deadlines_have_a_time_zone() -> None:
     now = datetime.now(UTC)
-    order, _ = order_of("a", b"m", Wish(board="host", deadline=timedelta(hours=1)))
+    order, _ = order_of("a", b"m", Options(board="host", deadline=timedelta(hours=1)))
     assert order.deadline is not None
     assert timedelta(minutes=59) < order.deadline - now < timedelta(minutes=61)
     with pytest.raises(UsageError, match="time zone"):
-        order_of("a", b"m", Wish(board="host", deadline=datetime(2030, 1, 1)))
+        order_of("a", b"m", Options(board="host", deadline=datetime(2030, 1, 1)))
 
 
 @pytest.mark.parametrize(
     ("wish", "said"),
     [
-        (Wish(), "either board or device"),
-        (Wish(board="Not A Board"), "board"),
-        (Wish(board="host", name="--"), "name"),
-        (Wish(board="host", compiler="../x"), "compiler"),
-        (Wish(board="host", objective="speed"), "objective"),
-        (Wish(board="host", priority=-1), "priority"),
-        (Wish(board="host", shapes={"x": (0,)}), "shapes"),
-        (Wish(board="host", options={"a": "b c"}), "options"),
+        (Options(), "either board or device"),
+        (Options(board="Not A Board"), "board"),
+        (Options(board="host", name="--"), "name"),
+        (Options(board="host", compiler="../x"), "compiler"),
+        (Options(board="host", objective="speed"), "objective"),
+        (Options(board="host", priority=-1), "priority"),
+        (Options(board="host", shapes={"x": (0,)}), "shapes"),
+        (Options(board="host", options={"a": "b c"}), "options"),
     ],
 )
-def test_what_is_malformed_is_named(wish: Wish, said: str) -> None:
+def test_what_is_malformed_is_named(wish: Options, said: str) -> None:
     with pytest.raises(UsageError, match=said) as error:
         order_of("a", b"m", wish)
     assert len(error.value.reasons) == 1
@@ -123,28 +124,11 @@ def test_files_the_farm_would_not_take_are_not_sent(tmp_path: Path) -> None:
         order_of("a", tmp_path, HOST)
 
 
-@pytest.mark.parametrize(
-    ("text", "seconds"),
-    [("90s", 90), ("30m", 1800), ("2h", 7200), ("30d", 2_592_000), ("1w", 604_800)],
-)
-def test_durations(text: str, seconds: int) -> None:
-    assert parse_duration(text, "--x").total_seconds() == seconds
-    passed = parse_moment(text, "--x") - datetime.now(UTC)
-    assert abs(passed.total_seconds() - seconds) < 60
-
-
-def test_moments() -> None:
-    assert parse_moment("2030-01-02T03:04:05z", "--x") == datetime(2030, 1, 2, 3, 4, 5, tzinfo=UTC)
-    for wrong in ("", "soon", "30", "-1d", "1.5h", "2030-13-01T00:00:00Z", "9" * 7 + "d"):
-        with pytest.raises(UsageError, match="--x"):
-            parse_moment(wrong, "--x")
-    with pytest.raises(UsageError, match="time zone"):
-        parse_moment("2030-01-02T03:04:05", "--x")
-
-
 def test_numpy_arrays_travel_as_a_file_of_what_is_used_of_them() -> None:
     samples, classes = np.arange(8000.0).reshape(2000, 4), np.arange(2000) % 3
-    wish = Wish(board="host", calibration=samples, data={"x": samples[:5], "labels": classes[:5]})
+    wish = Options(
+        board="host", calibration=samples, data={"x": samples[:5], "labels": classes[:5]}
+    )
     order, uploads = order_of("a", b"m", wish)
     assert order.calibration is not None
     assert order.data is not None
@@ -155,16 +139,16 @@ def test_numpy_arrays_travel_as_a_file_of_what_is_used_of_them() -> None:
     assert order_of("a", b"m", wish)[0] == order, "the same arrays are the same order"
     for wrong in (np.array([{}]), {"x": np.array([None])}):
         with pytest.raises(UsageError, match="'x' is no array of numbers but object"):
-            order_of("a", b"m", Wish(board="host", calibration=wrong))
+            order_of("a", b"m", Options(board="host", calibration=wrong))
     with pytest.raises(UsageError, match="has no array 'labels'"):
-        order_of("a", b"m", Wish(board="host", data=samples))
+        order_of("a", b"m", Options(board="host", data=samples))
 
 
 def test_samples_that_fit_no_model_are_not_sent(tmp_path: Path) -> None:
     file = tmp_path / "c.csv"
     file.write_text("a;b\n1,234;5\n")
     with pytest.raises(UsageError, match=r"^c\.csv: line 2: '1,234' can be read with"):
-        order_of("a", b"m", Wish(board="host", calibration=file))
+        order_of("a", b"m", Options(board="host", calibration=file))
 
 
 def test_a_recording_too_large_for_a_farm_is_told_how_to_cut(tmp_path: Path) -> None:
@@ -172,28 +156,23 @@ def test_a_recording_too_large_for_a_farm_is_told_how_to_cut(tmp_path: Path) -> 
     with file.open("wb") as opened:
         opened.truncate(MAX_FILE_BYTES + 1)
     with pytest.raises(UsageError, match=r"larger than .* x=x\[:1000\]"):
-        order_of("a", b"m", Wish(board="host", calibration=file))
+        order_of("a", b"m", Options(board="host", calibration=file))
 
 
-def test_submit_has_every_wish_for_a_parameter() -> None:
-    given = inspect.signature(Client.submit).parameters
-    for each in fields(Wish):
-        assert given[each.name].default == each.default
-        assert given[each.name].annotation == each.type
+@pytest.mark.parametrize(
+    "function", [tinymlaas.compile, Client.submit, tinymlaas.HttpClient.submit]
+)
+def test_help_shows_every_option(function) -> None:
+    assert set(OPTIONS) < set(inspect.signature(function).parameters)
 
 
-def test_compile_has_those_that_make_sense_on_ones_own_machine() -> None:
-    given = inspect.signature(tinymlaas.compile).parameters
-    assert list(given)[:3] == ["model", "board", "directory"]
-    elsewhere = {"board", "device", "priority", "deadline"}
-    wishes = {each.name: each for each in fields(Wish) if each.name not in elsewhere}
-    assert set(given) == {"model", "board", "directory", "farm", "token", *wishes}
-    for name, each in wishes.items():
-        assert (given[name].default, given[name].annotation) == (each.default, each.type)
-    assert {"Client", "compile"} <= set(dir(tinymlaas))
+def test_the_released_name_of_options_warns() -> None:
+    with pytest.warns(DeprecationWarning, match="use tinymlaas.Options"):
+        from tinymlaas.client import Wish
+    assert Wish("host", None, "kws") == Options(board="host", name="kws")
 
 
 def test_a_deadline_past_all_bounds_is_a_far_one() -> None:
-    order, _ = order_of("a", b"m", Wish(board="host", deadline=timedelta.max))
-    seconds = deadline_seconds(timedelta.max)
+    order, _ = order_of("a", b"m", Options(board="host", deadline=timedelta.max))
+    seconds = deadline_seconds(Options(deadline=timedelta.max))
     assert CompileRequested(id="j", source="s", deadlineseconds=seconds, data=order)

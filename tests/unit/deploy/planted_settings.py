@@ -28,7 +28,7 @@ SETTINGS = {
         lambda o: variable(find(o, WORKER), "TINYMLAAS_JOB_MEMORY").update(value="four"),
         WORKER,
         "containers[worker].env",
-        "TINYMLAAS_JOB_MEMORY must be bytes",
+        "TINYMLAAS_JOB_MEMORY four: write bytes",
     ),
     "a pool that the scheduler does not expect": (
         "dev",

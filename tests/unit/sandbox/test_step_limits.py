@@ -22,6 +22,11 @@ def test_a_limit_is_changed_and_no_other() -> None:
     assert found[Step.LINK] == DEFAULTS[Step.LINK]
 
 
+def test_a_capital_letter_multiplies_any_number() -> None:
+    found = parse("link.seconds=2M, link.cpu=2m, link.memory=2G, link.files=0.5g")[Step.LINK]
+    assert (found.seconds, found.cpu, found.memory, found.files) == (2 << 20, 120, 2 << 30, 1 << 29)
+
+
 def test_all_mistakes_are_told() -> None:
     with pytest.raises(UsageError) as caught:
         parse("compile=1,brew.memory=1GiB,link.sugar=1,link.memory=x,link.memory=1,link.seconds=0")

@@ -85,7 +85,7 @@ PLANTED = [
     ("https:", "http:", line('datasheet = "https://example.org/sheet.pdf"'), "datasheet", "https"),
     ('name = "board"', 'name = "Board_1"', 1, "name", "lower-case"),
     ('    "adc",', "    7,", line("peripherals = ["), "peripherals[1]", "valid string"),
-    ('"1 MiB"', '"1 MB"', line('length = "1 MiB"'), "memory[0].length", "640 KiB"),
+    ('"1 MiB"', '"1 MBit"', line('length = "1 MiB"'), "memory[0].length", "64k"),
     ('"1 MiB"', '"0.3 B"', line('length = "1 MiB"'), "memory[0].length", "whole number"),
     ('"1 MiB"', "-1", line('length = "1 MiB"'), "memory[0].length", "greater than 0"),
     ('"1 MiB"', '"0 B"', line('length = "1 MiB"'), "memory[0].length", "greater than 0"),

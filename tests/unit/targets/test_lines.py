@@ -7,7 +7,6 @@ import tomllib
 import pytest
 
 from tinymlaas.targets.toml_lines import line_index, line_of
-from tinymlaas.targets.units import parse_bytes
 
 TEXT = '''\
 # a comment = 1
@@ -70,17 +69,3 @@ def test_a_missing_key_is_at_the_table_around_it() -> None:
     index = line_index(TEXT)
     assert line_of(("list", 1, "none"), index) == 21
     assert line_of(("none",), index) == 1
-
-
-@pytest.mark.parametrize(
-    ("text", "size"),
-    [("640 KiB", 655360), ("2MiB", 2 << 20), ("1.5 KiB", 1536), ("1_000 B", 1000)],
-)
-def test_sizes(text: str, size: int) -> None:
-    assert parse_bytes(text) == size
-
-
-@pytest.mark.parametrize("text", ["640", "640 KB", "640 kib", "KiB", "-1 B", "1.1 B", "1e3 B", ""])
-def test_what_is_not_a_size(text: str) -> None:
-    with pytest.raises(ValueError, match=r"KiB|whole"):
-        parse_bytes(text)

@@ -138,17 +138,7 @@ def _submit(client: Client, entry: Entry, board: str, files: Mapping[str, Path])
         files[entry.file],
         found.profile.name if found.shipped else None,
         device=None if found.shipped else found.profile,
-        name=entry.name,
-        compiler=entry.compiler,
-        objective=entry.objective,
-        race=entry.race(),
-        shapes=entry.shapes,
-        options=entry.options,
-        signature=entry.signature,
-        calibration=files.get(entry.calibration or ""),
-        quantised_only=entry.int8,
-        data=files.get(entry.data or ""),
-        sequence=entry.sequence,
+        **entry.job_options(files.__getitem__),
     )
 
 

@@ -6,47 +6,37 @@ import codecs
 import tomllib
 from collections import Counter
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated
 
-from pydantic import AfterValidator, BeforeValidator, Field, ValidationError, model_validator
+from pydantic import (
+    AfterValidator,
+    AliasChoices,
+    BeforeValidator,
+    Field,
+    ValidationError,
+    model_validator,
+)
 
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.messages import Shape
-from tinymlaas.contract.race import Limits, Race, Share
-from tinymlaas.contract.report import Objective
+from tinymlaas.contract.options_model import with_options
+from tinymlaas.contract.quantities import share, size
 from tinymlaas.contract.wire import faults
-from tinymlaas.system.inputs import parse_bytes, read_input
+from tinymlaas.system.inputs import read_input
 from tinymlaas.targets.profile_files import is_profile
 
 _MOST_BYTES = 1 << 20
-
-
-def _size(value: object) -> int | None:
-    try:
-        return parse_bytes("", str(value))
-    except UsageError:
-        raise ValueError('write bytes as in 65536 or "64k"') from None
 
 
 def _is_percent(value: object) -> bool:
     return isinstance(value, str) and value.rstrip().endswith("%")
 
 
-def _share(value: Any) -> Any:
-    if not _is_percent(value):
-        return value
-    try:
-        return round(float(value.rstrip("% ").replace(",", ".")) / 100, 12)
-    except ValueError:
-        raise ValueError('write a percentage as in "2%"') from None
-
-
 def _percent(value: object) -> object:
     """Refuse a bare number: 0.5 may mean half, or half a percent."""
     if value != 0 and not _is_percent(value):
         raise ValueError('write a percentage as in "2%"')
-    return _share(value)
+    return share(value)
 
 
 def _growth(value: object) -> object:
@@ -55,7 +45,7 @@ def _growth(value: object) -> object:
     return {"share": value} if _is_percent(value) else {"bytes": value}
 
 
-Size = Annotated[int, BeforeValidator(_size)]
+Size = Annotated[int, BeforeValidator(size)]
 Percent = Annotated[float, Field(ge=0, allow_inf_nan=False), BeforeValidator(_percent)]
 File = Annotated[str, Field(min_length=1), AfterValidator(lambda path: path.replace("\\", "/"))]
 
@@ -76,68 +66,33 @@ class Allowance(Model):
     accuracy: Percent = 0
 
 
-class Entry(Model):
+class Entry(with_options(File)):  # type: ignore[misc]
     """One ``[[model]]``, with the options of `tinymlaas compile`."""
 
     file: File
     boards: Annotated[
         tuple[File, ...],
-        Field(min_length=1),
+        Field(min_length=1, validation_alias=AliasChoices("boards", "board")),
         BeforeValidator(lambda value: [value] if isinstance(value, str) else value),
     ]
-    name: str | None = None
-    compiler: str = "auto"
-    objective: Objective = Objective.LATENCY
-    shapes: dict[str, Shape] = {}
-    options: dict[str, str] = {}
-    signature: str | None = None
-    calibration: File | None = None
-    int8: bool = False
-    data: File | None = None
-    sequence: bool = False
-    max_flash: Size | None = None
-    max_ram: Size | None = None
-    max_instructions: int | None = None
-    max_error: Annotated[float, BeforeValidator(_share)] | None = None
-    min_accuracy: Annotated[Share, BeforeValidator(_share)] | None = None
     allow: Allowance = Allowance()
-
-    @model_validator(mode="before")
-    @classmethod
-    def _as_the_options_are_spelt(cls, given: Any) -> Any:
-        if not isinstance(given, dict):
-            return given
-        spelt = {"boards" if k == "board" else k.replace("-", "_"): v for k, v in given.items()}
-        return spelt if len(spelt) == len(given) else given
 
     @model_validator(mode="after")
     def _whole(self) -> Entry:
         judged = self.min_accuracy is not None or "accuracy" in self.allow.model_fields_set
         if judged and self.data is None:
             raise ValueError('accuracy needs labelled samples: add data = "FILE.npz"')
-        self.race()
         return self
 
     @property
     def label(self) -> str:
         """What it is called in the table, and found by in an earlier commit."""
-        return self.name or Path(self.file).stem
+        return str(self.name or Path(self.file).stem)
 
     def files(self) -> list[str]:
         """Return all files that it names."""
         profiles = [board for board in self.boards if is_profile(board)]
         return list(filter(None, (self.file, self.calibration, self.data, *profiles)))
-
-    def race(self) -> Race:
-        """Return its limits."""
-        limits = Limits(
-            flash_bytes=self.max_flash,
-            ram_bytes=self.max_ram,
-            instructions=self.max_instructions,
-            error=self.max_error,
-            accuracy=self.min_accuracy,
-        )
-        return Race(limits=limits)
 
 
 class Config(Model):

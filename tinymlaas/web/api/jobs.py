@@ -7,32 +7,26 @@ import re
 import time
 from collections.abc import Callable, Iterator
 from http import HTTPStatus
-from typing import Annotated, Any
+from typing import Annotated
 
 from pydantic import Field
 
 from tinymlaas.client import Client
 from tinymlaas.client.errors import NoModule, NotFinished, Refused
 from tinymlaas.client.trace_context import sound
-from tinymlaas.contract.base import Model
+from tinymlaas.contract.base import SECONDS, Model
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import TinymlaasError, UnknownBoard, UsageError
 from tinymlaas.contract.job_status import JobStatus
 from tinymlaas.contract.messages import (
-    Budget,
     CompileOrder,
     JobEnd,
     JobId,
     JobState,
-    Priority,
-    Shape,
 )
-from tinymlaas.contract.quantisation import Activations
+from tinymlaas.contract.options_model import with_options
 from tinymlaas.contract.queue_messages import MOST_LISTED, JobList
-from tinymlaas.contract.race import Race
-from tinymlaas.contract.report import Objective
 from tinymlaas.settings import KEYRING_VARIABLE
-from tinymlaas.system.inputs import parse_deadline
 from tinymlaas.targets import catalog
 from tinymlaas.targets.profile_files import is_profile
 from tinymlaas.web.api.bodies import File
@@ -53,39 +47,22 @@ _AGAIN_SECONDS = 1.0
 _ZIP, _LINES, _BYTES = "application/zip", "application/jsonl", "application/octet-stream"
 
 
-class NewJob(Model):
+class NewJob(with_options(File)):  # type: ignore[misc]
     """An order; the fields are the arguments of the Python client's `submit`.
 
-    Give `board`, a name, or `device`, a whole profile. `calibration` are samples to quantise with,
-    `data` labelled samples to judge by. `race` has limits and weights. `budget` is in seconds,
-    `deadline` a duration as in ``30m`` or an RFC 3339 time.
+    Give `board`, a name, or `device`, a whole profile. Values may be written as on the command
+    line: ``64k``, ``30m``, ``95%``.
     """
 
     model: File
     board: Annotated[str, Field(max_length=64)] | None = None
     device: DeviceProfile | None = None
     job_id: JobId | None = None
-    name: str | None = None
-    compiler: str = "auto"
-    objective: Objective = Objective.LATENCY
-    race: Race | None = None
-    first: bool = False
-    budget: Budget | None = None
-    shapes: dict[str, Shape] | None = None
-    options: dict[str, str] | None = None
-    calibration: File | None = None
-    activations: Activations = Activations.INT8
-    quantised_only: bool = False
-    data: File | None = None
-    priority: Priority = 4
-    deadline: str | None = None
-    signature: str | None = None
-    sequence: bool = False
 
 
 class _Waiting(Model):
     wait: Annotated[
-        float, Field(ge=0, le=600, description="Seconds to wait for the job's end first.")
+        float, Field(ge=0, le=600, description="Seconds to wait for the job's end first."), SECONDS
     ] = 0
 
 
@@ -101,20 +78,20 @@ def submit_job(call: Call) -> Answer:
     The answer is 202 once the job cannot be lost any more, or 200 if it ends within `wait`.
     The same order sent again with the same `job_id` is the same job; another order is 409.
     """
-    order: dict[str, Any] = {
-        name: value.given() if isinstance(value, File) else value for name, value in call.body
-    }
-    if order["deadline"] is not None:
-        order["deadline"] = parse_deadline(order["deadline"], "deadline")
-    if order["board"] is not None:
-        order["board"] = _board(order["board"])
-    trace = call.headers.get("traceparent", "")
-    job = call.client.submit(**order, traceparent=trace if sound(trace) else None)
+    order, trace = call.body, call.headers.get("traceparent", "")
+    job = call.client.submit(
+        model=order.model.given(),
+        board=None if order.board is None else _board(order.board),
+        device=order.device,
+        job_id=order.job_id,
+        traceparent=trace if sound(trace) else None,
+        **order.job_options(File.given),
+    )
     location = f"/v1/jobs/{job.id}"
     if call.query.wait:
         with contextlib.suppress(NotFinished):
             return as_json(job.result(call.query.wait), Location=location)
-    if order["job_id"] is not None:
+    if order.job_id is not None:
         call.client.check(job.id)
     accepted = JobStatus(job_id=job.id, tenant=call.client.tenant, status=JobState.QUEUED)
     return as_json(accepted, HTTPStatus.ACCEPTED, Location=location)

@@ -16,6 +16,7 @@ from tinymlaas.client.profiles import profile_of
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import UnknownBoard
 from tinymlaas.contract.messages import CompileOrder
+from tinymlaas.contract.options import OPTIONS, flag
 from tinymlaas.contract.report import CompileResult
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.source_digest import service_digest
@@ -29,7 +30,6 @@ from tinymlaas.web.status.templating import FOLDER, Templates
 
 POLICY = "default-src 'none'; style-src 'unsafe-inline'; base-uri 'none'; form-action 'none'"
 _MOST_CLASSES = 20  # in a matrix; with more, this many of the most frequent mistakes are listed
-_LIMITS = {"flash_bytes": "--max-flash", "ram_bytes": "--max-ram", "accuracy": "--min-accuracy"}
 _TEMPLATES = Templates()
 
 
@@ -107,7 +107,7 @@ def _command(order: CompileOrder) -> Iterator[str]:
         ("--calibration", order.calibration and order.calibration.samples.filename),
         ("--data", order.data and order.data.filename),
         ("--budget", order.budget),
-        *((_LIMITS.get(name, f"--max-{name}"), value) for name, value in limits.items()),
+        *((flag(name), limits[each.limit]) for name, each in OPTIONS.items() if each.limit),
         *(("--shape", f"{k}={','.join(map(str, shape))}") for k, shape in order.shapes.items()),
         *(("--option", f"{name}={value}") for name, value in order.options.items()),
     ]

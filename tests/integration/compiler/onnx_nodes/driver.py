@@ -10,9 +10,9 @@ import numpy as np
 
 from tests.integration.workers.compilers.tvm.node_cases import NodeCase
 from tinymlaas.client.compilation import compile_here
-from tinymlaas.client.orders import Wish
 from tinymlaas.contract.errors import Failure, Rejection
 from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.options import Options
 from tinymlaas.contract.report import CandidateStatus
 from tinymlaas.models.reference import open_reference
 from tinymlaas.module.archive import read_archive
@@ -54,7 +54,7 @@ class Driver:
         model = scratch / f"{case.name}.onnx"
         model.write_bytes(case.model)
         try:
-            wish = Wish(compiler="tvm")
+            wish = Options(compiler="tvm")
             done = compile_here(model, self._board, scratch, wish, settings=self._settings)
         except Rejection as error:
             return REJECTED, error.reasons[0]

@@ -79,15 +79,21 @@ def test_in_a_changed_tree_breaks_are_found_and_moves_are_not(tmp_path: Path) ->
             path.write_bytes(path.read_bytes().replace(old.encode(), new.encode()))
 
     replace("tinymlaas.web.api", "tinymlaas.http_api")
-    replace("CompiledModel", "BuiltModel")  # returned by `compile`, but exported nowhere
     replace('"--as"', '"--for"')
-    replace("quantised_only: bool = False,\n    data", "quantised_only: bool = True,\n    data")
+    replace('False, "Only the quantised', 'True, "Only the quantised')
     replace("TINYMLAAS_DEBUG", "TINYMLAAS_TRACEBACK")
     replace("uint32_t tinymlaas_agent_tick(", "void tinymlaas_agent_tick(")
     replace("_ARENA_ALIGN", "_ARENA_ALIGNMENT")
     (tmp_path / "tinymlaas/web/api").rename(tmp_path / "tinymlaas/http_api")
     status, lines = compared(tmp_path)
     assert status == 1
-    signs = ("export :: --", "quantised_only", "TINYMLAAS_DEBUG", "agent_tick", "NET_ARENA_ALIGN")
+    signs = (
+        "export :: --",
+        "quantised_only",
+        "--int8",
+        "TINYMLAAS_DEBUG",
+        "agent_tick",
+        "NET_ARENA_ALIGN",
+    )
     assert [sign for sign in signs if sign not in "".join(lines)] == []
     assert [line for line in lines if not any(sign in line for sign in signs)] == []

@@ -34,8 +34,8 @@ def test_a_file_as_people_write_it(tmp_path: Path, encoding: str) -> None:
     file = tmp_path / "t.toml"
     file.write_text(f"[allow]\nflash = '2,5 %'\nram = '9%'\n{MODEL}{own}", encoding, newline="\r\n")
     config = read_config(file)
-    limits, allow = config.model[0].race().limits, config.allowance("kws", "host")
-    assert (limits.flash_bytes, limits.accuracy) == (65536, 0.97)
+    entry, allow = config.model[0], config.allowance("kws", "host")
+    assert (entry.max_flash, entry.min_accuracy) == (65536, 0.97)
     assert (allow.flash.share, allow.ram.share, allow.ram.bytes) == (0.025, 0, 1024)
 
 

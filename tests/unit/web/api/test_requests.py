@@ -17,10 +17,11 @@ from tests.support.http_api import SECONDS, Http
 from tests.unit.farm.test_web import get, spoken
 from tinymlaas import Client, HttpClient
 from tinymlaas.client.errors import NoScheduler, NotFinished
-from tinymlaas.client.orders import Wish, order_of
+from tinymlaas.client.orders import order_of
 from tinymlaas.client.uploads import Upload
 from tinymlaas.contract.errors import StoreError, UsageError
 from tinymlaas.contract.job_status import JobStatus
+from tinymlaas.contract.options import Options
 from tinymlaas.contract.queue_messages import JobList
 from tinymlaas.contract.race import Limits, Race
 from tinymlaas.farm.http_server import serve
@@ -52,7 +53,11 @@ def test_the_document_is_openapi_3_1(http: Http) -> None:
 
 
 def test_an_order_has_all_arguments_of_the_python_client() -> None:
-    arguments = set(inspect.signature(Client.submit).parameters) - {"self", "traceparent"}
+    arguments = set(inspect.signature(Client.submit).parameters) - {
+        "self",
+        "traceparent",
+        "keywords",
+    }
     assert set(NewJob.model_fields) == arguments
 
 
@@ -106,7 +111,7 @@ def typed(media: str, data: Any) -> dict[str, Any]:
         ({"files": MODEL, "data": {"board": "mine.toml"}}, 400, "the field device"),
         ({"files": MODEL, "data": {"board": "nucleo-l4r6zi"}}, 400, "nucleo-l4r5zi"),
         ({"files": MODEL, "data": {"priority": "10"}}, 400, "priority: "),
-        ({"files": MODEL, "data": {"deadline": "soon"}}, 400, "as in 30d"),
+        ({"files": MODEL, "data": {"deadline": "soon"}}, 400, "deadline: write a time"),
     ],
 )
 def test_a_bad_body_gets_its_reason(http: Http, how: Any, status: int, reason: str) -> None:
@@ -131,7 +136,7 @@ def test_bytes_count_as_they_come_and_are_given_back(
 
 
 def test_a_large_file_is_ordered_from_disk_as_its_bytes_would_be() -> None:
-    content, wish, seen = bytes(range(256)) * 4096, Wish(board="host"), []
+    content, wish, seen = bytes(range(256)) * 4096, Options(board="host"), []
 
     def submit(model: Upload, **others: Any) -> None:
         seen.extend((model, isinstance(model.stream.name, int), *order_of("acme", model, wish)))
@@ -162,16 +167,21 @@ def test_the_http_client_orders_what_the_python_client_would() -> None:
         "deadline": datetime(2100, 1, 1, tzinfo=UTC),
         "signature": "7",
         "sequence": True,
+        "max_flash": "1M",
+        "max_ram": 10,
+        "max_instructions": 2**60 - 1,
+        "max_error": "1%",
+        "min_accuracy": 0.25,
     }
-    assert {"board", *wish} == set(vars(Wish()))
+    assert {"board", *wish} == set(vars(Options()))
     seen = []
 
     def submit(model: Any, job_id: str, traceparent: str | None, **given: Any) -> Any:
-        seen.append(order_of("acme", model, Wish(**given))[0])
+        seen.append(order_of("acme", model, Options(**given))[0])
         return Mock(id=job_id)
 
     HttpClient(served(Mock(submit=submit, tenant="acme")), ACME).submit(b"model", **wish)
-    assert seen == [order_of("acme", b"model", Wish(**wish))[0]]
+    assert seen == [order_of("acme", b"model", Options(**wish))[0]]
 
 
 def test_an_upload_without_room_says_so(http: Http, monkeypatch: pytest.MonkeyPatch) -> None:

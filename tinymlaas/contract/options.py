@@ -1,0 +1,263 @@
+"""Defines a job's options once, for the command line, Python, HTTP and tinymlaas.toml.
+
+To add one, add a field at the end of `Options`; a field of `CompileOrder` with the same name takes
+it to the scheduler. Then run `make docs-reference`. Nothing slow is imported here, for ``--help``.
+"""
+
+# ruff: noqa: RUF009 - `_option` returns a `field`
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, fields, replace
+from datetime import datetime, timedelta
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from tinymlaas.contract import quantities
+from tinymlaas.contract.activations import Activations
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.quantities import count, parsed, positive_seconds, share, switch
+
+if TYPE_CHECKING:
+    from tinymlaas.contract.device import DeviceProfile
+    from tinymlaas.contract.race import Race
+    from tinymlaas.contract.report import Objective
+
+Samples = Any
+"""A file or its bytes, a NumPy array, or arrays by name: ``{"x": samples, "labels": classes}``."""
+
+# What `--help` groups options by.
+CHOICE = "How the best is chosen"
+INTEGERS = "Integer models"
+MODEL = "Details of the model"
+JOB = "The job"
+
+SAMPLES, PAIRS = "FILE.npz", ("NAME=D,D,…", "NAME=VALUE")  # how files and lists are written
+_MOST_BYTES = 1 << 40
+_MOST_WEIGHT = 1000
+_MOST_DIMENSION = 10**12  # whether so large a one is acceptable, inspecting says
+
+
+def _bytes(value: object) -> int:
+    if (number := quantities.size(value)) > _MOST_BYTES:
+        raise ValueError(f"no board has more than {_MOST_BYTES:,} bytes")
+    return number
+
+
+def _accuracy(value: object) -> float:
+    if (number := share(value)) > 1:
+        raise ValueError("write at most 1 or 100%, as in 0.95 or 95%")
+    return number
+
+
+def _pairs(value: object, split: Callable[[str, str], tuple[str, str, str]]) -> dict[Any, Any]:
+    """Return a mapping, or one or several ``NAME=VALUE``, as a dictionary."""
+    if isinstance(value, Mapping):
+        return dict(value)
+    found: dict[Any, Any] = {}
+    for each in value if isinstance(value, list | tuple) else [value]:
+        name, given = each if isinstance(each, tuple) else split(str(each), "=")[::2]
+        if name in found:
+            raise ValueError(f"{name[:80]} is given twice")
+        found[name] = given
+    return found
+
+
+def _shapes(value: object) -> dict[str, tuple[int, ...]]:
+    found = _pairs(value, str.rpartition)  # the last "=" divides, since names may hold one
+    for name, shape in found.items():
+        try:
+            parts = shape.split(",") if isinstance(shape, str) else shape
+            found[name] = tuple(count(part, _MOST_DIMENSION) for part in parts)
+        except (TypeError, ValueError):
+            found[name] = None
+        if not name or found[name] is None:
+            raise ValueError("write NAME=D,D,… as in input=1,49,10,1")
+        if 0 in found[name]:
+            raise ValueError("a dimension must be positive")
+    return found
+
+
+def _compiler_options(value: object) -> dict[str, str]:
+    found = _pairs(value, str.partition)
+    if not all(found) or not all(isinstance(v, str | int) and v != "" for v in found.values()):
+        raise ValueError("write NAME=VALUE as in dead-channels=off")
+    return {k: ("off", "on")[v] if isinstance(v, bool) else str(v) for k, v in found.items()}
+
+
+def _objective(value: object) -> Objective | dict[Objective, float]:
+    from tinymlaas.contract.report import Objective
+
+    text = str(value).lower().replace(" ", "")
+    weighted = isinstance(value, Mapping) or "=" in text
+    parts = value if isinstance(value, Mapping) else text.split(",")
+    weights = _pairs(parts, str.partition) if weighted else {text: 1}
+    if not weights or not weights.keys() <= set(Objective):
+        raise ValueError(f"write {', '.join(Objective)}, or weights as in latency=2,ram=1")
+    for name, weight in weights.items():
+        try:
+            weights[name] = float(weight)
+        except (TypeError, ValueError, OverflowError):
+            weights[name] = 0.0
+        if not 0 < weights[name] <= _MOST_WEIGHT:
+            raise ValueError(f"the weight of {name} must be a number above 0, up to {_MOST_WEIGHT}")
+    return {Objective(k): v for k, v in weights.items()} if weighted else Objective(text)
+
+
+def _activations(value: Any) -> Activations:
+    if value not in list(Activations):
+        raise ValueError(f"write {' or '.join(Activations)}")
+    return Activations(value)
+
+
+@dataclass(frozen=True)
+class Option:
+    """What is known of a field of `Options` besides its type."""
+
+    default: Any
+    help: str
+    written: str = ""
+    """How its value looks in ``--help``; nothing for a switch."""
+    group: str | None = CHOICE
+    read: Callable[[Any], Any] = lambda value: value
+    """Turns every spelling into one value, and keeps that; raises ValueError with advice."""
+    alias: str | None = None
+    """Another name, which the command line prefers."""
+    limit: str | None = None
+    """The field of `Limits` that it sets."""
+    needs: str | None = None
+    """The option that it makes no sense without."""
+
+
+def _option(default: Any, *about: Any, **more: Any) -> Any:
+    return field(default=default, metadata={"option": Option(default, *about, **more)})
+
+
+@dataclass(frozen=True)
+class Options:
+    """A job's options, as they were given. `compile(model, board, **options)` takes them too."""
+
+    # Programs may give the fields up to `sequence` by position.
+    board: str | None = None
+    device: DeviceProfile | None = None
+    name: str | None = _option(
+        None, "Prefix of the module's symbols; default: the file's name.", "NAME", None
+    )
+    compiler: str = _option("auto", "auto, NAME or NAME/KERNELS.", "NAME")
+    objective: Objective | str | Mapping[str, float] = _option(
+        "latency",
+        "What to make small: latency, flash, ram, or latency=2,ram=1.",
+        "WHAT",
+        read=_objective,
+    )
+    race: Race | None = _option(None, "Weights and limits as one object; other options change it.")
+    first: bool = _option(False, "Take the first verified candidate.", read=switch)
+    budget: float | timedelta | str | None = _option(
+        None, "Stop trying candidates after that long.", "30s", read=positive_seconds
+    )
+    shapes: Mapping[str, Sequence[int]] | Sequence[str] | str | None = _option(
+        None, "Fix an input's shape; repeatable.", PAIRS[0], MODEL, _shapes, alias="shape"
+    )
+    options: Mapping[str, str | bool] | Sequence[str] | str | None = _option(
+        None,
+        "Set a compiler's option; repeatable.",
+        PAIRS[1],
+        read=_compiler_options,
+        alias="option",
+    )
+    calibration: Samples | None = _option(
+        None, "Samples to quantise with: .npz, .npy or CSV.", SAMPLES, INTEGERS
+    )
+    activations: Activations | str = _option(
+        Activations.INT8, "Of the quantised model: int8 or int16x8.", "TYPE", INTEGERS, _activations
+    )
+    quantised_only: bool = _option(
+        False, "Only the quantised model.", "", INTEGERS, switch, alias="int8", needs="calibration"
+    )
+    data: Samples | None = _option(None, "Labelled samples to judge by: .npz or CSV.", SAMPLES)
+    priority: int = _option(
+        4, "0 to 9; 9 goes first among your own jobs.", "N", JOB, partial(count, most=9)
+    )
+    deadline: datetime | timedelta | float | str | None = _option(
+        None, "Fail if not done by then, or by a time.", "30m", JOB, quantities.deadline
+    )
+    signature: str | None = _option(None, "Which of a TFLite model's signatures.", "NAME", MODEL)
+    sequence: bool = _option(
+        False, "Do not reset a model's state between labelled samples.", read=switch, needs="data"
+    )
+    max_flash: int | str | None = _option(
+        None, "Flash at most, as 512k or 1M.", "BYTES", read=_bytes, limit="flash_bytes"
+    )
+    max_ram: int | str | None = _option(
+        None, "RAM at most, as 64k.", "BYTES", read=_bytes, limit="ram_bytes"
+    )
+    max_instructions: int | str | None = _option(
+        None,
+        "Per inference, at most.",
+        "N",
+        read=partial(count, most=1 << 60),
+        limit="instructions",
+    )
+    max_error: float | str | None = _option(
+        None, "From the model given, of the output's range.", "SHARE", read=share, limit="error"
+    )
+    min_accuracy: float | str | None = _option(
+        None,
+        "Of the labelled samples, as 0.95 or 95%.",
+        "SHARE",
+        read=_accuracy,
+        limit="accuracy",
+        needs="data",
+    )
+
+    def keys(self) -> Iterator[str]:
+        """Yield the names of the options that have a value."""
+        return (name for name, value in vars(self).items() if value is not None)
+
+    def __getitem__(self, name: str) -> Any:
+        return vars(self)[name]
+
+    def checked(self, spelt: Callable[[str], str] = str) -> Options:
+        """Return the options with their texts read; messages call an option what `spelt` returns.
+
+        Raises:
+            UsageError: one is malformed, or needs another.
+        """
+        found = {
+            name: option.default
+            if self[name] is None
+            else parsed(option.read, self[name], spelt(name))
+            for name, option in OPTIONS.items()
+        }
+        for name, option in OPTIONS.items():
+            if option.needs and found[name] is not option.default and found[option.needs] is None:
+                what = "labelled samples" if option.needs == "data" else "samples to quantise with"
+                raise UsageError(f"{spelt(name)} needs {what}: give {spelt(option.needs)}")
+        return replace(self, **found)
+
+
+OPTIONS: Mapping[str, Option] = {
+    f.name: f.metadata["option"] for f in fields(Options) if f.metadata
+}
+_ALIASES = {option.alias: name for name, option in OPTIONS.items() if option.alias}
+
+
+def flag(name: str) -> str:
+    """Return what the command line calls an option."""
+    return f"--{OPTIONS[name].alias or name}".replace("_", "-")
+
+
+def by_name(given: Mapping[str, Any]) -> dict[str, Any]:
+    """Return values by the names of `Options`, where they may be given as flags are named.
+
+    Raises:
+        UsageError: an option is given under two names.
+    """
+    found: dict[str, Any] = {}
+    for written, value in given.items():
+        name = _ALIASES.get(written, written.replace("-", "_"))
+        if name in found:
+            raise UsageError(f"{name[:80]} is given twice, once as {written[:80]}")
+        found[name] = value
+    return found

@@ -1,0 +1,49 @@
+"""Makes `Options` the fields of a pydantic model, for the HTTP API and tinymlaas.toml."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Annotated, Any, get_type_hints
+
+from pydantic import BeforeValidator, Field, create_model, model_validator
+
+from tinymlaas.contract.base import Model
+from tinymlaas.contract.device import DeviceProfile
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.options import OPTIONS, SAMPLES, Option, Options, by_name
+from tinymlaas.contract.race import Race
+from tinymlaas.contract.report import Objective
+
+
+class OptionsModel(Model):
+    """The base of the models that `with_options` makes."""
+
+    @model_validator(mode="before")
+    @classmethod
+    def _by_name(cls, given: Any) -> Any:
+        try:
+            return by_name(given) if isinstance(given, dict) else given
+        except UsageError as error:
+            raise ValueError(str(error)) from None
+
+    def job_options(self, opened: Callable[[Any], object]) -> Options:
+        """Return the options, with each file of samples as what `opened` makes of it."""
+        found = {name: getattr(self, name) for name in OPTIONS}
+        files = [name for name in OPTIONS if OPTIONS[name].written == SAMPLES and found[name]]
+        return Options(**found | {name: opened(found[name]) for name in files})
+
+
+def with_options(file: Any) -> type[OptionsModel]:
+    """Return a model with a field for each option, where samples are a `file`."""
+    known = {kind.__name__: kind for kind in (DeviceProfile, Objective, Race)}
+    types = get_type_hints(Options, localns=known)
+    fields: dict[str, Any] = {
+        name: _field(option, file | None if option.written == SAMPLES else types[name])
+        for name, option in OPTIONS.items()
+    }
+    return create_model("WithOptions", __base__=OptionsModel, **fields)
+
+
+def _field(option: Option, kind: Any) -> tuple[Any, Any]:
+    read = BeforeValidator(lambda value: None if value is None else option.read(value))
+    return Annotated[kind, read], Field(option.default, description=option.help)

@@ -1,0 +1,139 @@
+"""Reads sizes, times, shares and switches, which are written the same way everywhere.
+
+Each reader takes a text or a value that is already read, and raises ValueError with advice.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Mapping
+from datetime import datetime, timedelta
+from math import isfinite
+from typing import Any, TypeVar
+
+from tinymlaas.contract.errors import UsageError
+
+T = TypeVar("T")
+
+LONGEST = timedelta(days=36_500)  # from now, either way, it must be a date
+_LAST_YEAR = 9998  # the next is one only in some time zones
+_MOST_SECONDS = 4e9  # that timers take
+_LONGEST_SHOWN = 80
+_QUANTITY = re.compile(r"([-+\d._]+(?:[eE][-+]?\d+)?)\s*([A-Za-z]*)")
+_SECONDS = {"": 1, "ms": 0.001, "s": 1, "m": 60, "min": 60, "h": 3600, "d": 86_400, "w": 604_800}
+# The words that pydantic takes for a bool, and the value of a variable that is set to nothing.
+_ON, _OFF = ("1", "on", "true", "t", "yes", "y"), ("0", "off", "false", "f", "no", "n", "")
+
+
+def parsed(read: Callable[[Any], T], value: object, what: str) -> T:
+    """Return what `read` makes of `value`, which was given for the option or variable `what`.
+
+    Raises:
+        UsageError: it is malformed.
+    """
+    try:
+        return read(value)
+    except ValueError as error:
+        text = " ".join(map(str, value)) if isinstance(value, list) else str(value)
+        shown = text if len(text) <= _LONGEST_SHOWN else f"{text[:_LONGEST_SHOWN]}…"
+        raise UsageError(f"{what} {shown}: {error}") from None
+
+
+def _scaled(text: str, units: Mapping[str, float], advice: str) -> float:
+    """Return a number that is not negative, times its unit."""
+    found = _QUANTITY.fullmatch(text.strip())
+    try:
+        number = float(found[1].replace("_", "")) * units[found[2]] if found else -1.0
+    except (ValueError, KeyError):
+        number = -1.0
+    if number < 0 or not isfinite(number):
+        raise ValueError(advice)
+    return number
+
+
+def size(value: object, *, kilo: int = 1024, exact: bool = False) -> int:
+    """Read bytes: ``65536``, ``64k``, ``1.5 MB`` or ``2GiB``, in either case.
+
+    `kilo` is what k means without an i. A fraction of a byte is dropped or, if `exact`, refused.
+    """
+    units = {
+        f"{prefix}{binary}{byte}": (1024 if binary else kilo) ** power
+        for power, prefix in enumerate(("", "k", "m", "g"))
+        for binary in ("", "i")
+        for byte in ("", "b")
+    }
+    number = _scaled(str(value).lower(), units, "write bytes as in 65536, 64k or 1.5MiB")
+    if exact and number != int(number):
+        raise ValueError("that is not a whole number of bytes")
+    return int(number)
+
+
+def seconds(value: object) -> float:
+    """Read a time: ``90``, ``90s``, ``1.5m``, ``2h``, ``30d`` or ``4w``."""
+    text = str(value.total_seconds() if isinstance(value, timedelta) else value)
+    number = _scaled(text, _SECONDS, "write a time as in 30s, 1.5m, 2h or 30d")
+    if number > _MOST_SECONDS:
+        raise ValueError(f"that is more than {LONGEST.days:,} days")
+    return number
+
+
+def positive_seconds(value: object) -> float:
+    """Read a time that is more than nothing."""
+    if not (number := seconds(value)):
+        raise ValueError("write a time above 0, as in 30s")
+    return number
+
+
+def duration(value: object) -> timedelta:
+    """Read a time that is added to a date."""
+    if (found := timedelta(seconds=seconds(value))) > LONGEST:
+        raise ValueError(f"that is more than {LONGEST.days:,} days")
+    return found
+
+
+def age(text: str) -> timedelta:
+    """Read how long a key or a file lasts. Whoever writes 30 there hardly means seconds."""
+    if (found := duration(text)) and not text.rstrip()[-1].isalpha():
+        raise ValueError(f"say the unit, as in {text.strip()}d")
+    return found
+
+
+def deadline(value: object) -> datetime | timedelta | None:
+    """Read a time from now, or an RFC 3339 time with its offset; an empty text is no deadline."""
+    if isinstance(value, str):
+        try:
+            value = datetime.fromisoformat(value.strip().upper())
+        except ValueError:
+            return duration(value) if value else None
+        if value.year > _LAST_YEAR:
+            raise ValueError(f"that is after the year {_LAST_YEAR}")
+    if not isinstance(value, datetime):
+        return min(value, LONGEST) if isinstance(value, timedelta) else duration(value)
+    if value.tzinfo is None:
+        raise ValueError("say the time zone, as in 2026-01-31T12:00:00Z")
+    return value
+
+
+def count(value: object, most: int) -> int:
+    """Read a whole number from 0 to `most`."""
+    advice, text = f"write a whole number from 0 to {most:,}", str(value).strip()
+    number = _scaled(text, {"": 1}, advice)
+    if number > most or number != int(number):
+        raise ValueError(advice)
+    return int(text if text.lstrip("+").isdecimal() else number)  # a float has only 53 bits
+
+
+def share(value: object) -> float:
+    """Read ``0.02``, ``2%`` or ``2,0 %``."""
+    text, advice = str(value), "write a share as in 0.02 or 2%"
+    if "%" not in text:
+        return _scaled(text, {"": 1}, advice)
+    return round(_scaled(text.replace(",", ".").rstrip("% "), {"": 1}, advice) / 100, 12)
+
+
+def switch(value: object) -> bool:
+    """Read ``1``, ``on``, ``true`` or ``yes``, or their opposites, in either case."""
+    word = str(int(value) if isinstance(value, float) and value in (0, 1) else value)
+    if word.strip().lower() not in _ON + _OFF:
+        raise ValueError("write 1, on, true or yes, or 0, off, false or no")
+    return word.strip().lower() in _ON
