@@ -40,8 +40,8 @@ lint: setup  ## everything `make test` does before pytest
 format: setup  ## reformat the code and apply the linter's safe fixes
 	@.venv/bin/ruff check --fix . ; .venv/bin/ruff format .
 
-schemas: setup  ## regenerate the JSON Schemas of the contract
-	@$(PYTHON_IN_VENV) scripts/schemas.py
+schemas: setup  ## regenerate the contract's names of cores and its JSON Schemas
+	@$(PYTHON_IN_VENV) -m scripts.core_names && $(PYTHON_IN_VENV) scripts/schemas.py
 
 dashboards: setup  ## regenerate Grafana's dashboards, Prometheus' rules and what of deploy/k8s is made of them
 	@$(PYTHON_IN_VENV) scripts/dashboards.py && $(PYTHON_IN_VENV) -m deploy.generate

@@ -145,13 +145,13 @@ def _compare(
 
 def _profile(output: Output, module: str, board: str) -> ModuleProfile | None:
     from tinymlaas.client.profiles import profile_of
-    from tinymlaas.contract.device import Core
     from tinymlaas.module.archive import read_archive
     from tinymlaas.targets import catalog
+    from tinymlaas.targets.cores import record_of
 
     archive = read_archive(Path(module).read_bytes())
     found = profile_of(archive, catalog.get(board))
-    if found is None or archive.manifest.target.core in (Core.AVR, Core.MSP430):
+    if found is None or record_of(archive.manifest.target.core).small:
         why = "it takes a Cortex-M or RV32 board, a QEMU with plugins, and this machine's gcc"
         output.notices((f"no profile by layer: {why}",))
     elif not found.layers:

@@ -19,6 +19,8 @@ from tinymlaas.contract.errors import Failure, TinymlaasError
 from tinymlaas.settings.sandbox import UNSAFE_VARIABLE, contain
 from tinymlaas.system import extras
 from tinymlaas.system import host as host_system
+from tinymlaas.targets.core_record import CoreFamily
+from tinymlaas.targets.cores import cores_of, record_of
 from tinymlaas.workers.compilers.built_in_table import BUILT_IN, FOR_ACCELERATORS
 
 Area = Literal["system", "sandbox", "toolchains", "simulators", "compilers", "farm"]
@@ -142,18 +144,17 @@ def _toolchains() -> Iterator[Finding]:
 
 def _simulators() -> Iterator[Finding]:
     from tinymlaas.system import tools
-    from tinymlaas.toolchain.cross_compilers import cores_by_toolchain, runner_of
-    from tinymlaas.verify import avr_chips, machines, mspdebug
+    from tinymlaas.verify import avr_chips, mspdebug
 
     served: dict[tuple[str, str], list[Core]] = {}
-    for toolchain, cores in cores_by_toolchain().items():
-        for core in cores:
-            if machine := machines.first_machine(core):
-                served.setdefault((machine.emulator, machine.package), []).append(core)
-            elif runner := runner_of(core):
-                served.setdefault((runner, toolchain.packages), []).append(core)
-    served[avr_chips.SIMAVR, avr_chips.SIMAVR] = [Core.AVR]
-    served[mspdebug.SIMULATOR, mspdebug.SIMULATOR] = [Core.MSP430]
+    for core in Core:
+        record = record_of(core)
+        for machine in record.machines[:1]:
+            served.setdefault((machine.emulator, machine.package), []).append(core)
+        if record.runner:
+            served.setdefault((record.runner, record.tools.packages), []).append(core)
+    served[avr_chips.SIMAVR, avr_chips.SIMAVR] = [*cores_of(CoreFamily.AVR)]
+    served[mspdebug.SIMULATOR, mspdebug.SIMULATOR] = [*cores_of(CoreFamily.MSP430)]
 
     def version(program: str, package: str) -> str:
         path = tools.require(program, package)

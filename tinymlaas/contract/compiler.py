@@ -7,7 +7,7 @@ from typing import Annotated, Literal
 from pydantic import Field, model_validator
 
 from tinymlaas.contract.base import Model, added
-from tinymlaas.contract.device import FIRST_CORES, CapabilityClass, Core, Fpu
+from tinymlaas.contract.device import CapabilityClass, Core, Fpu
 from tinymlaas.contract.model import ModelFormat, ModelSummary
 from tinymlaas.contract.tensors import DType, TensorSpec
 
@@ -16,6 +16,11 @@ INTERFACE_VERSION = 1
 CIdentifier = Annotated[str, Field(pattern=r"^[a-z_][a-z0-9_]*$", max_length=48)]
 _PART = r"[A-Za-z0-9_+-][A-Za-z0-9_.+-]*"  # no leading dot, hence neither "." nor ".."
 RelativePath = Annotated[str, Field(pattern=rf"^{_PART}(/{_PART})*$", max_length=200)]
+FIRST_CORES = (
+    *("cortex-m0", "cortex-m0plus", "cortex-m3", "cortex-m4", "cortex-m7", "cortex-m33"),
+    *("cortex-m55", "rv32imac", "rv32imc", "avr", "msp430", "host"),
+)
+"""The cores that every release knows. It never grows: others are sent separately."""
 
 
 class OperatorSupport(Model):

@@ -8,39 +8,7 @@ from typing import Annotated, Literal
 from pydantic import AfterValidator, Field
 
 from tinymlaas.contract.base import Model, added
-
-
-class Core(StrEnum):
-    """Processor cores tinymlaas knows; the names are gcc's -mcpu names where gcc has one."""
-
-    CORTEX_M0 = "cortex-m0"
-    CORTEX_M0PLUS = "cortex-m0plus"
-    CORTEX_M3 = "cortex-m3"
-    CORTEX_M4 = "cortex-m4"
-    CORTEX_M7 = "cortex-m7"
-    CORTEX_M33 = "cortex-m33"
-    CORTEX_M55 = "cortex-m55"
-    RV32IMAC = "rv32imac"
-    RV32IMC = "rv32imc"
-    AVR = "avr"
-    MSP430 = "msp430"
-    HOST = "host"
-    AARCH64 = "aarch64"
-    ARMV7 = "armv7"
-    RV64GC = "rv64gc"
-    RV64GCV = "rv64gcv"
-    X86_64 = "x86-64"
-    WASM32 = "wasm32"
-
-    @property
-    def hosted(self) -> bool:
-        """Whether modules run in a process, of Linux or WebAssembly: there is no memory map."""
-        return self in LINUX_CORES or self in (Core.HOST, Core.WASM32)
-
-
-LINUX_CORES = (Core.AARCH64, Core.ARMV7, Core.RV64GC, Core.RV64GCV, Core.X86_64)
-FIRST_CORES = tuple(Core)[: tuple(Core).index(Core.HOST) + 1]
-"""The cores that all versions know; others are sent separately, for backward compatibility."""
+from tinymlaas.contract.core_names import Core as Core  # noqa: PLC0414 - programs import it here
 
 
 class Fpu(StrEnum):

@@ -6,12 +6,13 @@ import re
 from collections.abc import Sequence
 from pathlib import Path
 
-from tinymlaas.contract.device import Core, FloatAbi, Fpu, Mve
+from tinymlaas.contract.device import FloatAbi, Fpu, Mve
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.devices.simulation import AGENT, digits_of
 from tinymlaas.module.archive_layout import write_new
 from tinymlaas.signing.keys import PublicKey
 from tinymlaas.targets import catalog
+from tinymlaas.targets.cores import record_of
 
 _KEYS = """\
 /* The keys whose modules this device takes: x and y of each. */
@@ -41,7 +42,7 @@ def export(folder: Path, board: str | None, trusted: Sequence[PublicKey]) -> lis
 
 def _facts(board: str) -> dict[str, object]:
     device = catalog.get(board)
-    if device.core in (Core.AVR, Core.MSP430):
+    if record_of(device.core).small:
         raise UsageError(f"the agent needs a 32-bit core, and {device.name} has {device.core}")
     return {
         "board": f'"{device.name}"',

@@ -12,30 +12,13 @@ from dataclasses import dataclass
 
 from tinymlaas.contract.accelerators import COMPILER_OF, ETHOS_U, GPU
 from tinymlaas.contract.device import Core, FloatAbi, Fpu, MemoryKind, MemoryRegion, Mve
-from tinymlaas.targets.simulators import MACHINES, machines_of
+from tinymlaas.targets.core_record import CoreFamily
+from tinymlaas.targets.cores import RECORDS, cores_of, family_of, record_of
 from tinymlaas.targets.toml_lines import KeyPath
 
 Found = Iterator[tuple[KeyPath, str]]
 
-_CORTEX_M = {core for core in Core if core.startswith("cortex-m")}
-_NEEDS_CPU = {Core.AVR, Core.MSP430}
-_FPUS = {
-    Core.CORTEX_M4: {Fpu.NONE, Fpu.SINGLE},
-    Core.CORTEX_M7: {Fpu.NONE, Fpu.SINGLE, Fpu.DOUBLE},
-    Core.CORTEX_M33: {Fpu.NONE, Fpu.SINGLE},
-    Core.CORTEX_M55: {Fpu.NONE, Fpu.DOUBLE},
-    **{core: set(Fpu) for core in Core if core.hosted},
-}
-_DSPS = {
-    Core.CORTEX_M4: {True},
-    Core.CORTEX_M7: {True},
-    Core.CORTEX_M33: {False, True},
-    Core.CORTEX_M55: {True},
-}
-# Bytes a pointer reaches. AVR has two spaces: 22 bits of program words, 16 bits of data.
-_FLASH_SPACE = {Core.AVR: 1 << 23, Core.MSP430: 1 << 20}
-_RAM_SPACE = {Core.AVR: 1 << 16, Core.MSP430: 1 << 20}
-_SPACE = 1 << 32
+_MACHINES = sorted({name for record in RECORDS for name in record.machine_names})
 
 
 @dataclass(frozen=True)
@@ -78,23 +61,24 @@ def _accelerator(facts: Facts) -> Found:
     name = facts.accelerator
     if name and name not in COMPILER_OF:
         yield ("accelerator",), f'there is no "{name}"; known: {", ".join(COMPILER_OF)}'
-    elif name in ETHOS_U and facts.core not in (None, *_CORTEX_M):
+    elif name in ETHOS_U and facts.core not in (None, *cores_of(CoreFamily.CORTEX_M)):
         yield ("accelerator",), f"Arm's driver for an Ethos-U needs a Cortex-M, not {facts.core}"
     elif name == GPU and facts.core not in (None, Core.HOST):
         yield ("accelerator",), 'a GPU module is source for any machine: write core = "host"'
 
 
 def _extensions(facts: Facts, core: Core) -> Found:
-    fpus = _FPUS.get(core, {Fpu.NONE})
+    record = record_of(core)
+    fpus = set(Fpu) if core.hosted else {Fpu.NONE, *record.fpus}
     if facts.fpu is not None and facts.fpu not in fpus:
         choice = " or ".join(f'"{fpu}"' for fpu in Fpu if fpu in fpus)
         yield ("fpu",), f'a {core} has no "{facts.fpu}" FPU; it must be {choice}'
-    dsps = _DSPS.get(core, {False})
-    if facts.dsp is not None and facts.dsp not in dsps:
-        has = "always has" if dsps == {True} else "does not have"
+    if facts.dsp is not None and facts.dsp not in record.dsp:
+        has = "does not have" if facts.dsp else "always has"
         yield ("dsp",), f"a {core} {has} the DSP extension"
-    if facts.mve not in (None, Mve.NONE) and core is not Core.CORTEX_M55:
-        yield ("mve",), f"a {core} does not have MVE; of the cores known only cortex-m55 does"
+    if facts.mve not in (None, Mve.NONE) and not record.mve:
+        others = " and ".join(each.name for each in RECORDS if each.mve)
+        yield ("mve",), f"a {core} does not have MVE; of the cores known only {others} does"
     if facts.mve is Mve.FLOAT and facts.fpu is Fpu.NONE:
         yield ("mve",), "floating-point MVE needs an FPU, and fpu is none"
 
@@ -102,7 +86,7 @@ def _extensions(facts: Facts, core: Core) -> Found:
 def _float_abi(facts: Facts) -> Found:
     if facts.float_abi in (None, FloatAbi.SOFT):
         return
-    if facts.core is not None and facts.core not in _CORTEX_M and not facts.core.hosted:
+    if facts.core and not facts.core.hosted and family_of(facts.core) is not CoreFamily.CORTEX_M:
         yield ("float_abi",), f"code for {facts.core} is built with the soft ABI only"
     elif facts.fpu is Fpu.NONE and facts.mve in (None, Mve.NONE):
         yield ("float_abi",), f"the {facts.float_abi} ABI needs an FPU, and fpu is none"
@@ -111,19 +95,20 @@ def _float_abi(facts: Facts) -> Found:
 def _cpu(facts: Facts, core: Core) -> Found:
     if facts.cpu is None:
         return
-    if core in _NEEDS_CPU and not facts.cpu:
+    if record_of(core).small and not facts.cpu:
         yield ("cpu",), f"a board with an {core} core must name gcc's -mmcu name, as in {_EXAMPLE}"
-    if core not in _NEEDS_CPU and facts.cpu:
-        yield ("cpu",), f"only avr and msp430 boards name a cpu; {core} says enough"
+    if not record_of(core).small and facts.cpu:
+        small = " and ".join(each.name for each in RECORDS if each.small)
+        yield ("cpu",), f"only {small} boards name a cpu; {core} says enough"
 
 
 _EXAMPLE = 'cpu = "atmega2560"'
 
 
 def _address_space(facts: Facts, core: Core) -> Found:
+    record = record_of(core)
     for place, region in facts.regions:
-        spaces = _FLASH_SPACE if region.kind is MemoryKind.FLASH else _RAM_SPACE
-        space = spaces.get(core, _SPACE)
+        space = record.flash_space if region.kind is MemoryKind.FLASH else record.ram_space
         end = region.origin + region.length
         if end > space:
             yield (
@@ -155,7 +140,7 @@ def _overlaps(facts: Facts) -> Found:
 
 
 def _overlap(one: MemoryRegion, other: MemoryRegion, core: Core | None) -> bool:
-    if core is Core.AVR and one.kind is not other.kind:
+    if core and family_of(core) is CoreFamily.AVR and one.kind is not other.kind:
         return False  # program and data have address spaces of their own
     return one.origin < other.origin + other.length and other.origin < one.origin + one.length
 
@@ -167,12 +152,12 @@ def _range(region: MemoryRegion) -> str:
 def _simulator(facts: Facts) -> Found:
     if facts.simulator is None:
         return
-    if facts.simulator not in MACHINES:
-        near = difflib.get_close_matches(facts.simulator, MACHINES, n=3)
-        known = f"did you mean {', '.join(near)}?" if near else f"known: {', '.join(MACHINES)}"
+    if facts.simulator not in _MACHINES:
+        near = difflib.get_close_matches(facts.simulator, _MACHINES, n=3)
+        known = f"did you mean {', '.join(near)}?" if near else f"known: {', '.join(_MACHINES)}"
         yield ("simulator",), f'there is no simulated machine "{facts.simulator}"; {known}'
-    elif facts.core is not None and facts.core not in MACHINES[facts.simulator]:
-        machines = ", ".join(machines_of(facts.core)) or "none; leave the key out"
+    elif facts.core and facts.simulator not in (own := record_of(facts.core).machine_names):
+        machines = ", ".join(own) or "none; leave the key out"
         yield (
             ("simulator",),
             f"{facts.simulator} does not run {facts.core} code; machines that do: {machines}",

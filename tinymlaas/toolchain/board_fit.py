@@ -8,10 +8,12 @@ from pathlib import Path
 from tinymlaas import sandbox
 from tinymlaas.contract.accelerators import ETHOS_U
 from tinymlaas.contract.compiler import Compiled
-from tinymlaas.contract.device import CapabilityClass, Core
+from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.errors import CompilerCrashed
 from tinymlaas.contract.manifest import Footprint, Level
 from tinymlaas.sandbox import Step
+from tinymlaas.targets.core_record import CoreFamily
+from tinymlaas.targets.cores import family_of
 from tinymlaas.toolchain import elf_image
 from tinymlaas.toolchain.board_fit_job import Fitted, first_placement
 from tinymlaas.toolchain.firmware import (
@@ -66,7 +68,7 @@ def link(
     reasons = reasons_against(footprint, target) or fitted.overflow
     if reasons:
         raise ModuleDoesNotFit(footprint, *reasons)
-    if target.core is Core.MSP430:
+    if family_of(target.core) is CoreFamily.MSP430:
         room = _MSP430_VECTORS - first_placement(target).code.origin
         if footprint.flash_bytes > room:
             raise CannotLink(

@@ -7,9 +7,11 @@ from dataclasses import dataclass
 from itertools import islice, product
 from pathlib import Path
 
-from tinymlaas.contract.device import CapabilityClass, Core, MemoryKind, MemoryRegion
+from tinymlaas.contract.device import CapabilityClass, MemoryKind, MemoryRegion
 from tinymlaas.contract.errors import ToolchainError
 from tinymlaas.contract.manifest import Footprint
+from tinymlaas.targets.core_record import CoreFamily
+from tinymlaas.targets.cores import family_of
 from tinymlaas.toolchain import elf_image, linker_scripts, webassembly
 from tinymlaas.toolchain.firmware import (
     ARENA_SYMBOL,
@@ -46,15 +48,16 @@ def fit(module: Linkable) -> Fitted:
             heap).
         ToolchainError: the toolchain failed, or the board has no flash or no RAM.
     """
-    if module.target.core is Core.WASM32:
+    family = family_of(module.target.core)
+    if family is CoreFamily.WASM:
         return Fitted(webassembly.sizes(module), None)
     job = _Job(module, lay_out(module, Path()))
     if module.target.core.hosted:
         return Fitted(job.link(None), None)
     first = first_placement(module.target)
-    if module.target.core is Core.AVR:
+    if family is CoreFamily.AVR:
         return Fitted(job.link(None, _AVR_RELAXED), first)
-    if module.target.core is Core.MSP430:  # gives the sizes even beyond the reach of 16 bits
+    if family is CoreFamily.MSP430:  # gives the sizes even beyond the reach of 16 bits
         relaxed = linker_scripts.script(first, module.name, relaxed=True)
         return Fitted(job.link(relaxed, ("--no-check-sections", "--noinhibit-exec")), first)
     return _fit_placed(job, first)

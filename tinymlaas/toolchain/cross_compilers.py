@@ -1,39 +1,29 @@
-"""Defines the cross compiler for each core."""
+"""Finds the cross compiler of a core on this machine."""
 
 from __future__ import annotations
 
 import functools
 import os
-import platform
-from dataclasses import dataclass
 from pathlib import Path
 
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.errors import ToolchainError
 from tinymlaas.system import tool_paths, tools
+from tinymlaas.targets.core_record import CoreFamily, CrossTools
+from tinymlaas.targets.cores import family_of, record_of
 from tinymlaas.toolchain import cflags
 
 _PROBE_TIMEOUT = 30.0
 _FORMATS = {b"\x7fELF\x01\x01": "elf32-little", b"\x7fELF\x02\x01": "elf64-little"}
 
 
-@dataclass(frozen=True)
-class Toolchain:
-    """A gcc with its C library.
+class Toolchain(CrossTools):
+    """The tools of a core, as they are installed here."""
 
-    `prefix` is the start of all its tools' names, `packages` are their Debian packages. `probe` is
-    a file of the C library that gcc must find, `specs` are the flags that choose this library.
-    `elf_machine` is the machine in the ELF header of its objects. `compiler` is the tool whose
-    version is the toolchain's. `headers` stand in for those of a C library.
-    """
-
-    prefix: str
-    packages: str
-    probe: str
-    elf_machine: tuple[str, ...]
-    specs: tuple[str, ...] = ()
-    compiler: str = "gcc"
-    headers: Path | None = None
+    @property
+    def headers(self) -> Path | None:
+        """The folder that stands in for a C library, if there is none."""
+        return Path(__file__).parent / "firmware" / self.runtime if self.runtime else None
 
     def tool(self, name: str) -> str:
         """Return the path of a tool (``gcc``, ``ar``).
@@ -60,78 +50,7 @@ class Toolchain:
         return (*self.specs, *cflags.machine_flags(target), *cflags.BASE, *rolled)
 
 
-_ARM = Toolchain(
-    prefix="arm-none-eabi-",
-    packages="gcc-arm-none-eabi libnewlib-arm-none-eabi",
-    probe="libc.a",
-    elf_machine=("EM_ARM",),
-)
-_RISCV = Toolchain(
-    prefix="riscv64-unknown-elf-",
-    packages="gcc-riscv64-unknown-elf picolibc-riscv64-unknown-elf",
-    probe="picolibc.specs",
-    elf_machine=("EM_RISCV",),
-    specs=("--specs=picolibc.specs",),
-)
-_AVR = Toolchain("avr-", "gcc-avr avr-libc binutils-avr", "libm.a", ("EM_AVR",))
-_HOST = Toolchain("", "gcc libc6-dev binutils", "libc.so", ("EM_X86_64", "EM_AARCH64"))
-
-
-def _linux(triple: str, debian: str, machine: str) -> Toolchain:
-    packages = f"gcc-{triple.replace('_', '-')} libc6-dev-{debian}-cross qemu-user"
-    return Toolchain(f"{triple}-", packages, "libc.a", (machine,))
-
-
-_RISCV64 = _linux("riscv64-linux-gnu", "riscv64", "EM_RISCV")
-_X86_64 = _linux("x86_64-linux-gnu", "amd64", "EM_X86_64")
-_WASM = Toolchain(
-    "", "clang lld wasi-libc nodejs", "libc.a", ("WebAssembly",), ("--target=wasm32-wasi",), "clang"
-)
-_RUNNERS = {
-    Core.AARCH64: "qemu-aarch64",
-    Core.ARMV7: "qemu-arm",
-    Core.RV64GC: "qemu-riscv64",
-    Core.RV64GCV: "qemu-riscv64",
-    Core.WASM32: "node",
-}
-if platform.machine() == "x86_64":
-    _X86_64 = _HOST
-else:
-    _RUNNERS[Core.X86_64] = "qemu-x86_64"
-
-# Debian has neither a gcc nor a C library for MSP430.
-MSP430_RUNTIME = Path(__file__).parent / "firmware" / "msp430"
-_MSP430 = Toolchain(
-    "",
-    "clang lld",
-    "",
-    ("EM_MSP430",),
-    ("--target=msp430", "-nostdlibinc"),
-    "clang",
-    MSP430_RUNTIME,
-)
-_ARCHIVER = Toolchain("", "binutils", "", ("EM_MSP430",), compiler="ar")
-
-_TOOLCHAINS: dict[Core, Toolchain] = {
-    Core.CORTEX_M0: _ARM,
-    Core.CORTEX_M0PLUS: _ARM,
-    Core.CORTEX_M3: _ARM,
-    Core.CORTEX_M4: _ARM,
-    Core.CORTEX_M7: _ARM,
-    Core.CORTEX_M33: _ARM,
-    Core.CORTEX_M55: _ARM,
-    Core.RV32IMAC: _RISCV,
-    Core.RV32IMC: _RISCV,
-    Core.AVR: _AVR,
-    Core.MSP430: _MSP430,
-    Core.HOST: _HOST,
-    Core.AARCH64: _linux("aarch64-linux-gnu", "arm64", "EM_AARCH64"),
-    Core.ARMV7: _linux("arm-linux-gnueabihf", "armhf", "EM_ARM"),
-    Core.RV64GC: _RISCV64,
-    Core.RV64GCV: _RISCV64,
-    Core.X86_64: _X86_64,
-    Core.WASM32: _WASM,
-}
+_TOOLCHAINS = {core: Toolchain(**vars(record_of(core).tools)) for core in Core}
 
 
 def without_plugins(objects: Path) -> tuple[str, ...]:
@@ -153,19 +72,15 @@ def cores_by_toolchain() -> dict[Toolchain, list[Core]]:
     return found
 
 
-def runner_of(core: Core) -> str | None:
-    """Return the program that runs a hosted core's code; None if this machine does so itself."""
-    return _RUNNERS.get(core)
-
-
 def check_installed(core: Core) -> None:
     """Raise a ToolchainError that names all packages, if a Linux core or WebAssembly lacks one."""
-    if core not in _RUNNERS:
+    record = record_of(core)
+    if record.runner is None:
         return
     toolchain = _TOOLCHAINS[core]
     try:
         toolchain.version()
-        for tool in (_RUNNERS[core], *["wasm-ld"] * (core is Core.WASM32)):
+        for tool in (record.runner, *["wasm-ld"] * (record.family is CoreFamily.WASM)):
             tools.require(tool, toolchain.packages)
     except ToolchainError:
         raise ToolchainError(
@@ -178,7 +93,7 @@ def cannot_link(core: Core, *, objects: bool = False) -> str | None:
 
     `objects` that a compiler has made for MSP430 may need any memory model and run-time library.
     """
-    if core is not Core.MSP430:
+    if family_of(core) is not CoreFamily.MSP430:
         return None
     if not all(map(tool_paths.find, ("clang", "ld.lld", "mspdebug"))):
         return f"modules for {core.value} cannot be linked: apt-get install clang lld mspdebug"
@@ -201,7 +116,9 @@ def toolchain_for(core: Core) -> Toolchain:
 
 def archiver_for(core: Core, *, objects: bool = False) -> Toolchain:
     """Return a toolchain that can at least put objects for `core` into a library."""
-    return _ARCHIVER if cannot_link(core, objects=objects) else _TOOLCHAINS[core]
+    if cannot_link(core, objects=objects):
+        return Toolchain("", "binutils", "", _TOOLCHAINS[core].elf_machine, compiler="ar")
+    return _TOOLCHAINS[core]
 
 
 @functools.cache

@@ -18,8 +18,10 @@ from tinymlaas.contract.errors import CompilerCrashed, ToolchainError
 from tinymlaas.sandbox import Step, job_files
 from tinymlaas.sandbox.job_files import Files
 from tinymlaas.system import tools
+from tinymlaas.targets.core_record import CoreFamily
+from tinymlaas.targets.cores import family_of, record_of
 from tinymlaas.toolchain import object_cache
-from tinymlaas.toolchain.cross_compilers import MSP430_RUNTIME, toolchain_for
+from tinymlaas.toolchain.cross_compilers import toolchain_for
 from tinymlaas.toolchain.library_job import compile_source, first_error
 
 FIRMWARE_DIR = Path(__file__).parent / "firmware"
@@ -91,14 +93,14 @@ class Linkable:
 
 def startup_sources(core: Core) -> tuple[Path, ...]:
     """Return the start-up files of `core`; none if the C library has its own."""
-    if core is Core.AVR or core.hosted:
+    if family_of(core) is CoreFamily.AVR or core.hosted:
         return ()
-    if core is Core.MSP430:
+    if runtime := record_of(core).tools.runtime:
         return (
-            *sorted(MSP430_RUNTIME.glob("*.[cS]")),
+            *sorted((FIRMWARE_DIR / runtime).glob("*.[cS]")),
             FIRMWARE_DIR.parents[1] / "device_image" / "math.c",
         )
-    if core in (Core.RV32IMAC, Core.RV32IMC):
+    if family_of(core) is CoreFamily.RV32:
         return (FIRMWARE_DIR / "start_riscv.S", FIRMWARE_DIR / "start_riscv.c")
     return (FIRMWARE_DIR / "start_cortex_m.c",)
 
@@ -205,7 +207,7 @@ def link_image(
         ToolchainError: the linker failed in another way.
     """
     target = module.target
-    if target.core is Core.MSP430:
+    if family_of(target.core) is CoreFamily.MSP430:
         return _link_with_lld(module, around, folder, script or "", extra)
     toolchain = toolchain_for(target.core)
     image = folder / FIRMWARE

@@ -14,6 +14,8 @@ from pathlib import Path
 from tinymlaas.contract.device import CapabilityClass, FloatAbi, Fpu
 from tinymlaas.contract.errors import ToolchainError
 from tinymlaas.system import tools
+from tinymlaas.targets.core_record import CoreFamily
+from tinymlaas.targets.cores import family_of
 from tinymlaas.toolchain.cross_compilers import Toolchain, without_plugins
 
 # Code that does not use the FPU (soft) passes floats as softfp does.
@@ -41,7 +43,7 @@ _MARK = '__asm__(".eabi_attribute 28, 3"); /* Tag_ABI_VFP_args */\n'
 
 def other(target: CapabilityClass) -> CapabilityClass | None:
     """Return the target with the same core and the other way of passing floats, if there is one."""
-    if target.fpu is Fpu.NONE or not target.core.value.startswith("cortex-m"):
+    if target.fpu is Fpu.NONE or family_of(target.core) is not CoreFamily.CORTEX_M:
         return None
     return target.model_copy(update={"float_abi": _OTHER[target.float_abi]})
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from tinymlaas.contract.device import MemoryRegion
+from tinymlaas.targets.machines import Machine
 from tinymlaas.toolchain.elf_image import Section
 
 _RELAXED = 1 << 28  # bytes: more than any module, less than the distance between memory areas
@@ -21,6 +22,11 @@ class Placement:
     weights: MemoryRegion
     data: MemoryRegion
     arena: MemoryRegion
+
+    @classmethod
+    def on(cls, machine: Machine) -> Placement:
+        """Return the placement of an image for a simulated machine."""
+        return cls(machine.flash, machine.weights or machine.flash, machine.ram, machine.ram)
 
     def regions(self) -> tuple[MemoryRegion, ...]:
         """Return the used regions, each once."""

@@ -10,9 +10,10 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tinymlaas import sandbox
-from tinymlaas.contract.device import Core
 from tinymlaas.sandbox import Step
 from tinymlaas.system import tools
+from tinymlaas.targets.core_record import CoreFamily
+from tinymlaas.targets.cores import cores_of
 from tinymlaas.toolchain.cross_compilers import toolchain_for
 
 SIMAVR = "simavr"
@@ -83,7 +84,7 @@ def find(cpu: str) -> tuple[Chip, ...]:
 
 def _chip(cpu: str) -> Chip | None:
     """Return the facts about `cpu` in avr-libc's header; None if gcc does not know it."""
-    gcc = toolchain_for(Core.AVR).tool("gcc")
+    gcc = toolchain_for(cores_of(CoreFamily.AVR)[0]).tool("gcc")
     command = [gcc, f"-mmcu={cpu}", "-S", "-o", "-", "avr_facts.c"]
     result = tools.run(command, _HARNESS_DIR, _PROBE_TIMEOUT)
     facts = _FACTS.search(result.stdout)

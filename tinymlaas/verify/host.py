@@ -10,8 +10,10 @@ from pathlib import Path
 
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.system import tools
+from tinymlaas.targets.core_record import CoreFamily
+from tinymlaas.targets.cores import family_of, record_of
 from tinymlaas.toolchain import webassembly
-from tinymlaas.toolchain.cross_compilers import runner_of, toolchain_for
+from tinymlaas.toolchain.cross_compilers import toolchain_for
 from tinymlaas.toolchain.firmware import firmware_parts
 from tinymlaas.verify import harness_streams
 from tinymlaas.verify.cycles.plugin import plugin_for
@@ -21,14 +23,6 @@ HOST = "host"
 SOURCES = ("harness_streams.c", "port_host.c")
 STOPWATCH = "stopwatch"
 """The file that has the harness repeat and time each inference."""
-# The oldest processor of each kind, so that a newer instruction does not pass unseen.
-CPUS = {
-    Core.AARCH64: "cortex-a53",
-    Core.ARMV7: "cortex-a8",
-    Core.RV64GC: "sifive-u54",
-    Core.RV64GCV: "rv64,v=true,vlen=128,vext_spec=v1.0",
-    Core.X86_64: "max",
-}
 _ROUNDS = 4
 _TURN_MICROSECONDS = 2000
 _CALLS_BEFORE = 3  # the harness measures two empty calls and init before the samples
@@ -36,25 +30,25 @@ _CALLS_BEFORE = 3  # the harness measures two empty calls and init before the sa
 
 def place(target: CapabilityClass, cache: Path | None, *, counted: bool = True) -> Place:
     """Return the harness for `target`; under qemu-user its instructions may be `counted`."""
-    if target.core is Core.WASM32:
+    if family_of(target.core) is CoreFamily.WASM:
         return Place(None, target, {})
     parts = firmware_parts([HARNESS_DIR / name for name in SOURCES], target, cache=cache)
     counter = None
-    if counted and runner_of(target.core) and "-plugin" in _asked(target.core, "--help"):
+    if counted and record_of(target.core).runner and "-plugin" in _asked(target.core, "--help"):
         counter = plugin_for(names(target.core)[1], cache, HARNESS_DIR / "count_plugin.c")
     return Place(None, target, parts, counter)
 
 
 def names(core: Core) -> tuple[str, str]:
     """Return the name of what runs code for `core`, and its version."""
-    runner = runner_of(core)
+    runner = record_of(core).runner
     if runner is None:
         return HOST, toolchain_for(core).version()
     return runner, _asked(core, "--version").partition("\n")[0]
 
 
 def _runner(core: Core) -> str:
-    return tools.require(runner_of(core) or "", toolchain_for(core).packages)
+    return tools.require(record_of(core).runner or "", toolchain_for(core).packages)
 
 
 @functools.cache
@@ -66,14 +60,14 @@ def _prepared(job: Job) -> tuple[Bench, list[str]]:
     """Link `job` and write its samples; return the command that runs it. Runs in the sandbox."""
     bench, core = Bench.of(job, 0), job.target.core
     bench.write_inputs(job.samples, job.script)
-    if core is Core.WASM32:
+    if family_of(core) is CoreFamily.WASM:
         webassembly.link(bench.module, bench.folder)
         # Without V8's baseline compiler the first inference is as fast as later ones.
         harness = str(HARNESS_DIR / "harness_node.mjs")
         return bench, [_runner(core), "--no-liftoff", harness, job.name]
-    if runner_of(core) is None:
+    if record_of(core).runner is None:
         return bench, [f"./{bench.link().name}"]
-    command = [_runner(core), "-cpu", CPUS[core]]
+    command = [_runner(core), "-cpu", record_of(core).runner_cpu]
     if counter := job.places[0].counter:
         (bench.folder / "count.so").write_bytes(counter)
         command += ["-plugin", "./count.so"]
@@ -86,7 +80,7 @@ def _finished(bench: Bench, command: Sequence[str]) -> Ran:
     Raises:
         RunFailed: the module crashed, reported an error or did not end in time.
     """
-    where = runner_of(bench.job.target.core) or HOST
+    where = record_of(bench.job.target.core).runner or HOST
     done = bench.start(command, where)
     if done.returncode != 0:
         raise RunFailed(f"the module failed on {where}: {done.stderr}")

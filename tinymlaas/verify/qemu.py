@@ -10,11 +10,12 @@ from pathlib import Path
 from tinymlaas.contract.accelerators import ETHOS_U
 from tinymlaas.contract.timing import ModuleWork
 from tinymlaas.system import tools
+from tinymlaas.targets.machines import Clock, Machine
 from tinymlaas.toolchain import elf_image, linker_scripts
 from tinymlaas.toolchain.firmware import FIRMWARE, LinkOverflow
 from tinymlaas.verify.cycles.trace import Trace
 from tinymlaas.verify.harness_streams import Answer
-from tinymlaas.verify.machines import CannotSimulate, Clock, Machine
+from tinymlaas.verify.machines import CannotSimulate
 from tinymlaas.verify.run_job import NO_STACK, Bench, Job, Ran, RunFailed, StackTooDeep
 
 _FAULT = re.compile(r"(?:HardFault|trap): [^=]*= (0x[0-9a-f]+)")
@@ -70,7 +71,9 @@ def _npu(bench: Bench) -> contextlib.AbstractContextManager[None]:
 
 def _link_for(bench: Bench, machine: Machine) -> Path:
     name, stack_bytes = bench.job.name, machine.stack_bytes
-    return bench.link(linker_scripts.script(machine.placement(), name, stack_bytes=stack_bytes))
+    return bench.link(
+        linker_scripts.script(linker_scripts.Placement.on(machine), name, stack_bytes=stack_bytes)
+    )
 
 
 def _run_on(bench: Bench, machine: Machine, program: Path) -> ModuleWork | None:

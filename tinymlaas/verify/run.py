@@ -18,6 +18,9 @@ from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.manifest import Level
 from tinymlaas.contract.timing import NATIVE_MACHINES
 from tinymlaas.sandbox import Step
+from tinymlaas.targets.core_record import CoreFamily
+from tinymlaas.targets.cores import family_of, record_of
+from tinymlaas.targets.machines import Machine
 from tinymlaas.toolchain.cross_compilers import cannot_link, check_installed
 from tinymlaas.toolchain.firmware import ModuleFiles, firmware_parts, startup_sources
 from tinymlaas.verify import harness_streams, host, mspdebug, qemu, repeats, simavr
@@ -25,7 +28,7 @@ from tinymlaas.verify.avr_chips import SIMAVR, Chip
 from tinymlaas.verify.cycles.plugin import plugin_for
 from tinymlaas.verify.cycles.trace import Tracing
 from tinymlaas.verify.harness_streams import RESET, Answer, Sample, Script
-from tinymlaas.verify.machines import CannotSimulate, Machine, machines_for
+from tinymlaas.verify.machines import CannotSimulate, machines_for
 from tinymlaas.verify.run_job import HARNESS_DIR, Job, Place, Ran, RunFailed, RunResult
 
 __all__ = ["CannotSimulate", "RunFailed", "RunResult", "run_module"]
@@ -99,7 +102,7 @@ def run_module(
     stateful = boundary.stateful
     again: tuple[repeats.Repeat, ...] = ()
     if thorough:
-        slow = target.accelerator in ETHOS_U or target.core is Core.MSP430
+        slow = target.accelerator in ETHOS_U or family_of(target.core) is CoreFamily.MSP430
         again = repeats.plan(len(samples), stateful=stateful, sequence=sequence, brief=slow)
     script = None
     if thorough or stateful:
@@ -139,16 +142,16 @@ def run_module(
 
 
 def _guard(core: Core) -> int:
-    return _SMALL_GUARD if core in (Core.AVR, Core.MSP430) else _GUARD
+    return _SMALL_GUARD if record_of(core).small else _GUARD
 
 
 def run_here(job: Job) -> Ran:
     """Link and run `job`; runs in the sandbox."""
     if job.target.core.hosted:
         return host.run_on_host(job)
-    if job.target.core is Core.AVR:
+    if family_of(job.target.core) is CoreFamily.AVR:
         return simavr.run_in_simavr(job)
-    if job.target.core is Core.MSP430:
+    if family_of(job.target.core) is CoreFamily.MSP430:
         return mspdebug.run_in_mspdebug(job)
     return qemu.run_in_qemu(job)
 
@@ -169,7 +172,7 @@ def _places(target: CapabilityClass, cache: Path | None) -> Iterator[Place]:
     if target.core.hosted:
         yield host.place(target, cache)
         return
-    if target.core is Core.MSP430:
+    if family_of(target.core) is CoreFamily.MSP430:
         yield Place(None, target, _parts(target, mspdebug.SOURCES, (), cache))
         return
     machines = machines_for(target)
@@ -210,7 +213,11 @@ def _answers(ran: Ran, job: Job) -> list[Answer]:
 def _result(ran: Ran, job: Job, answers: Sequence[Answer], measured: int) -> RunResult:
     """Return all outputs, with the figures of the first `measured` samples."""
     where = job.places[ran.place].where
-    counts = ran.instructions if job.target.core is Core.MSP430 or job.places[0].counter else ()
+    counts = (
+        ran.instructions
+        if family_of(job.target.core) is CoreFamily.MSP430 or job.places[0].counter
+        else ()
+    )
     if isinstance(where, Machine):
         counts = tuple(n for each in answers for n in qemu.instructions(each, where.clock))
     if min(counts, default=0) < 0:
@@ -234,7 +241,7 @@ def _result(ran: Ran, job: Job, answers: Sequence[Answer], measured: int) -> Run
 
 def _names(where: Machine | Chip | None, target: CapabilityClass) -> tuple[str, str]:
     """Return the names of a place and its simulator."""
-    if target.core is Core.MSP430:
+    if family_of(target.core) is CoreFamily.MSP430:
         return mspdebug.MACHINE, mspdebug.SIMULATOR
     if where is None:
         return host.names(target.core)

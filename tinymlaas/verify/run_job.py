@@ -18,12 +18,12 @@ from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.contract.timing import ModuleWork
 from tinymlaas.sandbox.job_files import Files
 from tinymlaas.system import tools
+from tinymlaas.targets.machines import Machine
 from tinymlaas.toolchain.firmware import Linkable, lay_out, link_image
 from tinymlaas.verify import harness_streams
 from tinymlaas.verify.avr_chips import Chip
 from tinymlaas.verify.cycles.trace import Tracing
 from tinymlaas.verify.harness_streams import Array, Sample, Script
-from tinymlaas.verify.machines import Machine
 
 HARNESS_DIR = Path(__file__).parent / "harness"
 # No main that calls it: on the smallest machines every stack frame counts.

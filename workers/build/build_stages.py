@@ -16,7 +16,6 @@ from tinymlaas import sandbox
 from tinymlaas.contract.accelerators import GPU
 from tinymlaas.contract.compiler import Compiled, Estimate
 from tinymlaas.contract.coverage import COVERAGE_PATH, Coverage
-from tinymlaas.contract.device import Core
 from tinymlaas.contract.errors import (
     CompilerCrashed,
     UnsupportedModel,
@@ -42,6 +41,8 @@ from tinymlaas.module.notice import NOTICE_PATH, notice
 from tinymlaas.module.sbom import SBOM_PATH
 from tinymlaas.sandbox import Step
 from tinymlaas.storage.port import ObjectStore
+from tinymlaas.targets.core_record import CoreFamily
+from tinymlaas.targets.cores import family_of
 from tinymlaas.toolchain import float_abi, webassembly
 from tinymlaas.toolchain.board_fit import link, object_footprint
 from tinymlaas.toolchain.cross_compilers import cannot_link, check_installed
@@ -200,7 +201,7 @@ class Stages:
         members = _members(library, self._task.name) | self._other_library(output, library)
         self._say("packing")
         manifest = self._manifest(output.compiled, library, proof)
-        if self._task.target.core is Core.WASM32 and not output.compiled.unlinked:
+        if family_of(self._task.target.core) is CoreFamily.WASM and not output.compiled.unlinked:
             members |= webassembly.members(library, manifest)
         if proof.golden is not None:
             summary = self._task.summary
@@ -256,7 +257,7 @@ class Stages:
         return found.first(budget.GOLDEN_SAMPLES + further)
 
     def _run(self, compiled: Compiled, library: Library, reference: Reference) -> RunResult:
-        if self._task.target.core is Core.MSP430:
+        if family_of(self._task.target.core) is CoreFamily.MSP430:
             mspdebug.check_duration(self._task.summary)
         self._say("running in the simulator")
         return run_module(

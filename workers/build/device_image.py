@@ -20,6 +20,8 @@ from tinymlaas.module.archive import Archive
 from tinymlaas.module.golden_vectors import decode_golden, samples_of
 from tinymlaas.module.image import Image
 from tinymlaas.sandbox import Step
+from tinymlaas.targets.core_record import CoreFamily
+from tinymlaas.targets.cores import family_of
 from tinymlaas.toolchain.cross_compilers import cannot_link
 from tinymlaas.toolchain.image.linking import Linked, Recipe
 from tinymlaas.toolchain.static_library import build_library
@@ -59,7 +61,9 @@ def make_image(archive: Archive, cache: Path, address: int | None = None) -> Mad
     manifest = archive.manifest
     name, target = manifest.name, manifest.target
     reason = cannot_link(target.core)
-    if target.core is Core.MSP430 or (target.core.hosted and target.core is not Core.HOST):
+    if family_of(target.core) is CoreFamily.MSP430 or (
+        target.core.hosted and target.core is not Core.HOST
+    ):
         reason = f"there is no layout for {target.core}"
     if target.accelerator:
         reason = f"an image cannot call the driver of the {target.accelerator}; link the module"
@@ -113,12 +117,14 @@ def make_image(archive: Archive, cache: Path, address: int | None = None) -> Mad
 
 
 def _check_address(target: CapabilityClass, address: int | None, size: int) -> None:
-    if target.core is not Core.AVR:
+    if family_of(target.core) is not CoreFamily.AVR:
         if address is not None:
             raise UsageError(f"an image for {target.core} runs at any address: leave --address out")
         return
     if address is None:
-        raise UsageError("an image for avr runs at one address: give its slot's with --address")
+        raise UsageError(
+            f"an image for {target.core} runs at one address: give its slot's with --address"
+        )
     if address < _LOWEST_SLOT or address % image.ALIGNMENT:
         raise UsageError(f"--address must be a multiple of 16, from {_LOWEST_SLOT:#x} on")
     flash = target.capacity(MemoryKind.FLASH) or 0

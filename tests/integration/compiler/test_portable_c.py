@@ -23,7 +23,7 @@ from tinymlaas.models.file_check import sniff
 from tinymlaas.models.sample_inputs import golden_inputs
 from tinymlaas.models.summary import inspect
 from tinymlaas.toolchain.cflags import machine_flags
-from tinymlaas.toolchain.cross_compilers import MSP430_RUNTIME, toolchain_for
+from tinymlaas.toolchain.cross_compilers import toolchain_for
 from tinymlaas.workers.compilers.tvm.generate import generate
 
 CORES = {**TARGETS, "msp430": CapabilityClass(core=Core.MSP430, cpu="msp430f5529")}
@@ -78,7 +78,7 @@ def test_no_warning(kind, core, tmp_path):
                 "clang",
                 f"--target={TRIPLES[core]}",
                 "-nostdlibinc",
-                f"-isystem{MSP430_RUNTIME}",
+                f"-isystem{toolchain_for(CORES['msp430'].core).headers}",
                 *flags,
             ]
             output(*clang, "-O1", "-c", "-o", tmp_path / "model.o")

@@ -16,10 +16,10 @@ from tests.integration.devices.lines import Line, pumping
 from tinymlaas.contract.device import CapabilityClass, Core, FloatAbi, Fpu
 from tinymlaas.devices.simulation import AGENT, digits_of
 from tinymlaas.signing.keys import PublicKey
+from tinymlaas.targets.cores import record_of
 from tinymlaas.toolchain import linker_scripts
 from tinymlaas.toolchain.cross_compilers import toolchain_for
 from tinymlaas.toolchain.firmware import startup_sources
-from tinymlaas.verify.machines import qemu_machines
 
 M4 = CapabilityClass(core=Core.CORTEX_M4, fpu=Fpu.SINGLE, dsp=True, float_abi=FloatAbi.HARD)
 _END, _ESCAPE = b"\xc0", b"\xdb"
@@ -27,9 +27,9 @@ _END, _ESCAPE = b"\xc0", b"\xdb"
 
 def firmware(key: PublicKey, folder: Path, system: str, kernel: Path | None) -> Path:
     """Link the agent into a firmware that trusts `key`, with the library in `kernel` if given."""
-    machine = next(m for m in qemu_machines(M4) if m.name == "mps2-an386")
+    machine = next(m for m in record_of(M4.core).machines if m.name == "mps2-an386")
     script, image = folder / "firmware.ld", folder / "firmware.elf"
-    script.write_text(linker_scripts.script(machine.placement(), "none"))
+    script.write_text(linker_scripts.script(linker_scripts.Placement.on(machine), "none"))
     digits = digits_of(key)
     trusted = ",".join(f"0x{digits[i : i + 2]}" for i in range(0, 128, 2))
     toolchain = toolchain_for(Core.CORTEX_M4)

@@ -6,7 +6,8 @@ import json
 
 from tests.unit.scheduler.facts import compiler
 from tests.unit.scheduler.world import Worker, World, built, ended, request
-from tinymlaas.contract.device import FIRST_CORES, Core
+from tinymlaas.contract.compiler import FIRST_CORES
+from tinymlaas.contract.device import Core
 from tinymlaas.contract.jobs import Outcome
 from tinymlaas.contract.pool_messages import TaskStatus, WorkerSeen, WorkerStanding
 from tinymlaas.contract.timing import Times

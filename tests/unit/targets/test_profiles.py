@@ -10,8 +10,7 @@ from tinymlaas.contract.device import Core, DeviceProfile, MemoryKind
 from tinymlaas.contract.errors import InvalidBoard, UnknownBoard
 from tinymlaas.targets import catalog
 from tinymlaas.targets.check import check_file
-from tinymlaas.targets.simulators import machines_of
-from tinymlaas.toolchain.cross_compilers import runner_of
+from tinymlaas.targets.cores import record_of
 from tinymlaas.verify import machines, mspdebug
 
 SIMULATED = {"mps2-an385", "mps2-an386", "mps2-an500", "mps2-an505", "mps3-an547"}
@@ -59,7 +58,7 @@ def test_lists_hold_nothing_twice(board: DeviceProfile) -> None:
 @pytest.mark.parametrize("board", named(ALL))
 def test_the_simulator_is_the_one_a_module_would_run_on(board: DeviceProfile) -> None:
     nearest = next(iter(machines.machines_for(board.capability_class())), None)
-    hosted = {core: runner_of(core) or "host" for core in Core if core.hosted}
+    hosted = {core: record_of(core).runner or "host" for core in Core if core.hosted}
     expected = {**hosted, Core.MSP430: mspdebug.MACHINE}.get(board.core, nearest and nearest.name)
     assert board.simulator == expected
 
@@ -72,7 +71,10 @@ def test_the_machines_known_here_are_those_modules_run_on(core: Core) -> None:
         for board in boards
         for machine in machines.machines_for(board.capability_class())
     }
-    assert set(machines_of(core)) - {"host", runner_of(core), mspdebug.MACHINE} == run_on
+    assert (
+        set(record_of(core).machine_names) - {"host", record_of(core).runner, mspdebug.MACHINE}
+        == run_on
+    )
 
 
 def test_the_reference_board_has_the_facts_of_its_datasheet() -> None:

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from tinymlaas.contract.device import Core, MemoryKind
+from tinymlaas.contract.device import MemoryKind
 from tinymlaas.contract.manifest import ModuleManifest
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models import numerics
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.golden_vectors import Array, decode_golden, samples_of
+from tinymlaas.targets.core_record import CoreFamily
+from tinymlaas.targets.cores import family_of
 
 _MOST_BYTES = 64 << 10
 _MOST_AVR_BYTES = 4 << 10  # weights compete for the first 64 KiB of its flash
@@ -62,7 +64,7 @@ def example_of(archive: Archive) -> Example:
 
 
 def _room(manifest: ModuleManifest) -> int:
-    room = _MOST_AVR_BYTES if manifest.target.core is Core.AVR else _MOST_BYTES
+    room = _MOST_AVR_BYTES if family_of(manifest.target.core) is CoreFamily.AVR else _MOST_BYTES
     if (flash := manifest.target.capacity(MemoryKind.FLASH)) is not None:
         room = min(room, (flash - manifest.footprint.flash_bytes) // 4)
     sample = sum(tensor.spec.nbytes for tensor in (*manifest.inputs, *manifest.outputs))

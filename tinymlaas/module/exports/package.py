@@ -17,6 +17,7 @@ from tinymlaas.module.exports.example import example_of
 from tinymlaas.module.exports.systems import System
 from tinymlaas.module.notice import NOTICE_PATH, notice
 from tinymlaas.module.sbom import SBOM_PATH
+from tinymlaas.targets.cores import record_of
 
 _TEMPLATES = Path(__file__).parent / "templates"
 _NUMBER = "(0|[1-9][0-9]{0,8})"
@@ -81,6 +82,7 @@ def files_of(archive: Archive, system: System, release: Release) -> dict[str, by
         "license": release.license,
         "manifest": manifest,
         "target": manifest.target,
+        "core": record_of(manifest.target.core),
         "digest": archive.digest,
         "example": example_of(archive),
         "units": [f"{system.sources}/{file}" for file in sources if file.endswith(".c")],

@@ -8,9 +8,11 @@ from dataclasses import dataclass
 
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.targets.core_record import CoreFamily
+from tinymlaas.targets.cores import cores_of
 
-_CORTEX_M = frozenset(core for core in Core if core.startswith("cortex-m"))
-_RISC_V = frozenset({Core.RV32IMC, Core.RV32IMAC})
+_CORTEX_M = frozenset(cores_of(CoreFamily.CORTEX_M))
+_RISC_V = frozenset(cores_of(CoreFamily.RV32))
 
 
 @dataclass(frozen=True)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import platform
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -14,6 +13,8 @@ from tinymlaas.contract.errors import Rejection, ToolchainError
 from tinymlaas.sandbox import job_files
 from tinymlaas.sandbox.job_files import Files
 from tinymlaas.system import tools
+from tinymlaas.targets.core_record import CoreFamily
+from tinymlaas.targets.cores import family_of, record_of
 from tinymlaas.toolchain.cross_compilers import toolchain_for
 from tinymlaas.toolchain.firmware import UNDEFINED
 from tinymlaas.toolchain.library_job import compile_source, first_error, object_of
@@ -21,18 +22,11 @@ from tinymlaas.toolchain.library_job import compile_source, first_error, object_
 _FOLDER = Path(__file__).parent
 # Functions of our own in the place of a C library's, and how they are compiled.
 _OWN = ("-fno-builtin", "-fno-tree-loop-distribute-patterns")
-_OWN_SOURCES = {Core.HOST: ("math.c", "memory.c"), Core.AVR: ()}
+_OWN_SOURCES = {CoreFamily.LINUX: ("math.c", "memory.c"), CoreFamily.AVR: ()}
 _TIMEOUT = 300.0
 # Where an image is linked to see whether its bytes depend on that: they differ in many bits.
 _BASES = (0x0001_0000, 0x0ABC_D570)
 _INDEPENDENT = ("-fpie", "-fvisibility=hidden")
-# Of an x86 processor constants of 32 bytes would else be aligned to as many; and asking it for AVX2
-# takes writable data.
-_OF_CORE = {
-    Core.RV32IMAC: ("-mcmodel=medany",),
-    Core.RV32IMC: ("-mcmodel=medany",),
-    Core.HOST: ("-malign-data=abi", "-DNN_NO_VECTORS") if platform.machine() == "x86_64" else (),
-}
 
 
 class NoImage(Rejection):
@@ -71,14 +65,14 @@ def link(recipe: Recipe) -> Linked:
     """
     here, toolchain = Path(), toolchain_for(recipe.core)
     independent = _INDEPENDENT if recipe.address is None else ()
-    flags = (*recipe.flags, *independent, *_OF_CORE.get(recipe.core, ()))
+    flags = (*recipe.flags, *independent, *record_of(recipe.core).image_flags)
     job_files.write(here, recipe.files)
     (here / "obj").mkdir()
     objects = []
     for unit in recipe.units:
         objects.append(f"obj/{object_of(unit)}")
         compile_source(toolchain, flags, unit, objects[-1], here)
-    for own in _OWN_SOURCES.get(recipe.core, ("math.c",)):
+    for own in _OWN_SOURCES.get(family_of(recipe.core), ("math.c",)):
         (here / own).write_bytes((_FOLDER / own).read_bytes())
         objects.append(f"obj/{own}.o")
         compile_source(toolchain, (*flags, *_OWN), own, objects[-1], here)
@@ -91,7 +85,7 @@ def link(recipe: Recipe) -> Linked:
 
 def _linked(recipe: Recipe, flags: Sequence[str], objects: Sequence[str], base: int) -> Linked:
     toolchain = toolchain_for(recipe.core)
-    program, avr = f"{base:x}.elf", recipe.core is Core.AVR
+    program, avr = f"{base:x}.elf", family_of(recipe.core) is CoreFamily.AVR
     command = [
         *(toolchain.tool("gcc"), *flags, "-nostartfiles", "-static", "-Wl,--gc-sections"),
         *(() if avr else ("-no-pie", "-Wl,--no-relax", "-Wl,--no-warn-rwx-segments")),

@@ -11,14 +11,13 @@ from tinymlaas.contract.manifest import ModuleManifest
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.archive_layout import header_path, library_path
 from tinymlaas.module.golden_vectors import decode_golden, samples_of
+from tinymlaas.targets.core_record import CoreFamily
+from tinymlaas.targets.cores import family_of, record_of
 from tinymlaas.toolchain.cross_compilers import cannot_link
 from tinymlaas.toolchain.firmware import FIRMWARE_DIR, table_source
 from tinymlaas.verify import harness_streams
 from tinymlaas.verify.board import harness_texts
 from tinymlaas.verify.run_job import HARNESS_DIR, INPUTS
-
-_RISCV = (Core.RV32IMAC, Core.RV32IMC)
-_NO_SEMIHOSTING = (Core.AVR, Core.MSP430, Core.HOST)
 
 
 class Port(StrEnum):
@@ -37,7 +36,7 @@ _HEADERS = {Port.UART: ("harness_uart.h", "port.h"), Port.SEMIHOSTING: ("port.h"
 
 def counts_instructions(core: Core) -> bool:
     """Return whether the core counts the instructions it retires (a Cortex-M counts cycles)."""
-    return core in _RISCV
+    return family_of(core) is CoreFamily.RV32
 
 
 def exported(archive: Archive, port: Port, file: str) -> dict[str, bytes]:
@@ -56,7 +55,7 @@ def exported(archive: Archive, port: Port, file: str) -> dict[str, bytes]:
         raise UsageError(reason)
     if library_path(manifest.name) not in archive.members or core.hosted:
         raise UsageError(f"a module for {core.value} is not linked into a board's firmware")
-    if port is Port.SEMIHOSTING and core in _NO_SEMIHOSTING:
+    if port is Port.SEMIHOSTING and record_of(core).small:
         raise UsageError(f"{core.value} has no semihosting: use --port uart")
     ticks = "ticks_instret.c" if counts_instructions(core) else "ticks_none.c"
     sources = (*_SOURCES[port], "measure_plain.c", ticks)

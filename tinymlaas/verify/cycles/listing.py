@@ -10,8 +10,10 @@ from typing import NamedTuple
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.errors import ToolchainError
 from tinymlaas.system import tools
+from tinymlaas.targets.core_record import CoreFamily
+from tinymlaas.targets.cores import family_of, record_of
+from tinymlaas.targets.instructions import Instruction, riscv, thumb
 from tinymlaas.toolchain.cross_compilers import toolchain_for
-from tinymlaas.verify.cycles.instructions import Instruction, riscv, thumb
 
 _TIMEOUT = 120.0
 _SECTION = re.compile(r"^ +\d+ (\S+) +([0-9a-f]{8})  ([0-9a-f]{8})", re.MULTILINE)
@@ -38,8 +40,7 @@ class Listing:
             ToolchainError: objdump is missing or failed.
         """
         command = [toolchain_for(core).tool("objdump"), "-h", "-t", "-d", "-z", program.name]
-        if core is Core.CORTEX_M55:
-            command.append("-marmv8.1-m.main")
+        command += record_of(core).objdump_flags
         done = tools.run(command, program.parent, _TIMEOUT)
         if done.returncode != 0:
             raise ToolchainError(f"objdump cannot read the module: {done.stderr.strip()[:200]}")
@@ -47,7 +48,7 @@ class Listing:
         self.sections = {name: _span(at, size) for name, size, at in _SECTION.findall(tables)}
         self.symbols = tuple(_symbols(tables))
         self._lines = {int(at, 16): tuple(rest) for at, *rest in _LINE.findall(code)}
-        self._decode = riscv if core in (Core.RV32IMAC, Core.RV32IMC) else thumb
+        self._decode = riscv if family_of(core) is CoreFamily.RV32 else thumb
         self._decoded: dict[tuple[str, ...], Instruction] = {}
 
     def function(self, name: str) -> range:

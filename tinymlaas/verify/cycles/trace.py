@@ -20,8 +20,9 @@ from tinymlaas.contract.timing import (
     ModuleWork,
     Work,
 )
+from tinymlaas.targets.cores import record_of
+from tinymlaas.targets.pipelines import price
 from tinymlaas.verify.cycles.listing import Listing
-from tinymlaas.verify.cycles.pipelines import price
 
 _CALLER = "measure"  # in harness/measure.c
 _END = "end\n"
@@ -92,7 +93,7 @@ class Trace:
             executed[address] += times
             jumped[address] += jumps
         code = ((self._listing.instruction(a), executed[a], jumped[a]) for a in sorted(executed))
-        return price(self._core, code, unaligned), executed.total()
+        return price(record_of(self._core).pipeline, code, unaligned), executed.total()
 
     def _sizes(self) -> Counter[str]:
         """Return the bytes of each layer's function and of all that is named after it."""

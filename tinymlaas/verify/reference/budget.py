@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from tinymlaas.contract.device import CapabilityClass, Core, Fpu
+from tinymlaas.contract.device import CapabilityClass, Fpu
 from tinymlaas.contract.model import ModelSummary
 from tinymlaas.contract.tensors import DType
+from tinymlaas.targets.cores import record_of
 
 GOLDEN_SAMPLES = 5
 MOST_FURTHER = 2000
@@ -16,8 +17,6 @@ _FEWEST, _MOST_VARIED, _MOST_TRIES = 4, 48, 240
 _WORK = 24_000_000  # a third of a second in QEMU
 _GIVEN_WORK = 20 * _WORK
 _BYTES, _GIVEN_BYTES = 8 << 20, 32 << 20
-# How much longer a simulator takes for the same work than QEMU does on a Cortex-M4.
-_SLOW_CORES = {Core.AVR: 20, Core.MSP430: 200}
 _SOFT_FLOAT = 10
 
 
@@ -57,7 +56,7 @@ def _within(
 def _slowness(summary: ModelSummary, target: CapabilityClass) -> int:
     real = summary.dtype in (DType.FLOAT32, DType.FLOAT16)
     soft = real and not target.core.hosted and target.fpu is Fpu.NONE
-    return _SLOW_CORES.get(target.core, 1) * (_SOFT_FLOAT if soft else 1)
+    return record_of(target.core).slowness * (_SOFT_FLOAT if soft else 1)
 
 
 def _bytes(summary: ModelSummary) -> int:

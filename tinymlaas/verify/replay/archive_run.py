@@ -10,7 +10,6 @@ from typing import Any
 from numpy.typing import NDArray
 
 from tinymlaas.contract.accelerators import GPU
-from tinymlaas.contract.device import LINUX_CORES, Core
 from tinymlaas.contract.errors import UsageError, VerificationError
 from tinymlaas.contract.manifest import Level, Verification
 from tinymlaas.contract.tensors import TensorSpec
@@ -29,6 +28,8 @@ from tinymlaas.module.archive import Archive
 from tinymlaas.module.archive_layout import header_path, library_path
 from tinymlaas.module.golden_vectors import Golden, decode_golden, samples_of
 from tinymlaas.module.sbom import SBOM_PATH
+from tinymlaas.targets.core_record import CoreFamily
+from tinymlaas.targets.cores import family_of
 from tinymlaas.toolchain.c_interface import calls_init
 from tinymlaas.verify import harness_streams, host
 from tinymlaas.verify.board.harness_export import counts_instructions
@@ -165,7 +166,7 @@ def replay_over_ssh(archive: Archive, place: str, patience: float, cache: Path) 
     from tinymlaas.verify.board.ssh import run_over_ssh
 
     core, before = archive.manifest.target.core, archive.manifest.verification
-    if core not in (*LINUX_CORES, Core.HOST):
+    if family_of(core) is not CoreFamily.LINUX:
         other = "--rerun" if core.hosted else "--serial"
         raise UsageError(f"--ssh is for Linux boards, and this module is for {core}: use {other}")
     if before is None or before.level is Level.HOST:

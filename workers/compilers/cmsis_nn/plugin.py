@@ -25,6 +25,7 @@ from tinymlaas.contract.device import Core
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.model import ModelFormat
 from tinymlaas.contract.tensors import DType
+from tinymlaas.targets.cores import RECORDS
 from tinymlaas.toolchain.cross_compilers import cannot_link
 from tinymlaas.workers.compilers.cmsis_nn.arm_source_tree import ROOT_VARIABLE, ArmTree, configured
 
@@ -47,7 +48,7 @@ def _version(tree: ArmTree | None) -> str:
 
 _WINOGRAD = ConditionalVariant(
     options={"objective": "latency", "convolution": "winograd"},
-    cores=(Core.CORTEX_M4, Core.CORTEX_M7, Core.CORTEX_M33),
+    cores=tuple(each.name for each in RECORDS if True in each.dsp and not each.mve),
     extensions=("dsp",),
     operators=("CONV_2D", "Conv", "QLinearConv"),
     dtypes=(DType.INT8, DType.UINT8),

@@ -17,8 +17,9 @@ from tinymlaas.contract.compiler import (
     OperatorSupport,
     Support,
 )
-from tinymlaas.contract.device import Core
 from tinymlaas.contract.model import ModelFormat
+from tinymlaas.targets.core_record import CoreFamily
+from tinymlaas.targets.cores import cores_of
 from tinymlaas.workers.compilers.ethos_u.compile_model import CACHE_LINE, NPU_FILE, build
 
 NAME = "ethos-u"
@@ -30,7 +31,7 @@ def describe() -> CompilerDescription:
     return CompilerDescription(
         name=NAME,
         version=metadata.version(_VELA),
-        cores=tuple(core for core in Core if core.startswith("cortex-m")),
+        cores=cores_of(CoreFamily.CORTEX_M),
         accelerators=ETHOS_U,
         operators=tuple(
             OperatorSupport(

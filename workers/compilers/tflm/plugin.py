@@ -14,7 +14,7 @@ from tinymlaas.contract.compiler import (
     Support,
     Unlinked,
 )
-from tinymlaas.contract.device import FIRST_CORES, Core
+from tinymlaas.contract.device import Core
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.model import ModelFormat
 from tinymlaas.contract.tensors import DType, TensorSpec
@@ -25,6 +25,8 @@ from tinymlaas.models.tflite.tflm_operators import (
     OPERATORS,
     STATEFUL_METHODS,
 )
+from tinymlaas.targets.core_record import CoreFamily
+from tinymlaas.targets.cores import cores_of
 from tinymlaas.workers.compilers.tflm import source_tree
 from tinymlaas.workers.compilers.tflm.cpp_source import Module, cmake, source
 
@@ -36,7 +38,7 @@ _ALIGNMENT = 16
 _INTERPRETER_BYTES = 640
 _OPERATOR_BYTES = 96
 # All cores that TFLM has a port to.
-_CORES = tuple(core for core in FIRST_CORES if core not in (Core.AVR, Core.MSP430))
+_CORES = (*cores_of(CoreFamily.CORTEX_M, CoreFamily.RV32), Core.HOST)
 CFLAGS = (
     "-DTF_LITE_STATIC_MEMORY",
     "-DTF_LITE_STRIP_ERROR_STRINGS",

@@ -19,6 +19,8 @@ from tinymlaas.contract.errors import CompilerCrashed, TinymlaasError, UsageErro
 from tinymlaas.models.tflite.tflm_operators import METHODS
 from tinymlaas.sandbox import job_files
 from tinymlaas.targets import catalog
+from tinymlaas.targets.core_record import CoreFamily
+from tinymlaas.targets.cores import cores_of
 from tinymlaas.toolchain import cflags, float_abi, object_cache
 from tinymlaas.toolchain.cross_compilers import toolchain_for
 from tinymlaas.toolchain.kernel_objects import Compilation, KernelLibrary
@@ -62,7 +64,7 @@ def targets(boards: Sequence[str]) -> list[CapabilityClass]:
     named = [catalog.get(name).capability_class() for name in boards] or [
         each.capability_class()
         for each in catalog.all_boards()
-        if each.core is Core.HOST or each.core.value.startswith("cortex-m")
+        if each.core in (Core.HOST, *cores_of(CoreFamily.CORTEX_M))
     ]
     both = (each for target in named for each in (target, float_abi.other(target)) if each)
     return list({cflags.machine_flags(each): each for each in both}.values())

@@ -17,10 +17,12 @@ from dataclasses import dataclass
 
 from tinymlaas.compiler.compiler_options import parse
 from tinymlaas.contract.compiler import CompileTask, Estimate
-from tinymlaas.contract.device import Core, Fpu
+from tinymlaas.contract.device import Fpu
 from tinymlaas.contract.model import ModelSummary
 from tinymlaas.contract.tensors import DType
 from tinymlaas.models.memory_estimate import STACK_BYTES
+from tinymlaas.targets.core_record import CoreFamily
+from tinymlaas.targets.cores import record_of
 
 _DENSE = ("FULLY_CONNECTED", "BATCH_MATMUL", "Gemm", "MatMul")
 _SOFTMAX = ("SOFTMAX", "LOG_SOFTMAX", "Softmax", "LogSoftmax")
@@ -55,22 +57,15 @@ _SOFT = {
     "latency": _Code(2900, 490, 270, 4200, 180),
     "flash": _Code(3200, 200, 160, 4000, 200),
 }
-_BY_CORE = {
-    Core.CORTEX_M0: _THUMB1,
-    Core.CORTEX_M0PLUS: _THUMB1,
-    Core.CORTEX_M3: _THUMB2,
-    Core.CORTEX_M4: _THUMB2,
-    Core.CORTEX_M7: _THUMB2,
-    Core.CORTEX_M33: _THUMB2,
-    Core.CORTEX_M55: _THUMB2,
-    Core.AVR: _THUMB2,
-}
+_BY_THUMB = {1: _THUMB1, 2: _THUMB2}
 
 
 def sizes(task: CompileTask) -> Estimate:
     """Return the flash and RAM that the module of `task` will need."""
     hard = task.target.fpu is not Fpu.NONE or task.target.core.hosted
-    table = _HARD if hard else _BY_CORE.get(task.target.core, _SOFT)
+    core = record_of(task.target.core)
+    soft = _THUMB2 if core.family is CoreFamily.AVR else _BY_THUMB.get(core.thumb, _SOFT)
+    table = _HARD if hard else soft
     code = table[task.options.get("objective", "latency")]
     summary = task.summary
     convolutions = _count(summary, lambda name: "conv" in name.lower())

@@ -16,6 +16,7 @@ from tinymlaas.contract.compiler import (
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.tensors import DType
+from tinymlaas.targets.cores import RECORDS
 from tinymlaas.toolchain.cross_compilers import cannot_link
 from tinymlaas.workers.compilers.tvm import estimate_from_summary
 from tinymlaas.workers.compilers.tvm.supported_operators import refusals, supported
@@ -27,10 +28,9 @@ VERSION = "0.27.0.post1"
 _OPTIMISE = {"latency": "-O2", "flash": "-Os"}
 IMPORTS = ("tinymlaas.compiler.warm", "tinymlaas.workers.compilers.tvm.generate")
 _OBJECT_FILE = "model.o"
-# On these cores VFMA takes three cycles, VMUL and VADD one each.
 _UNFUSED = ConditionalVariant(
     options={"objective": "latency", "fma": "off"},
-    cores=(Core.CORTEX_M4, Core.CORTEX_M33),
+    cores=tuple(each.name for each in RECORDS if each.slow_fma),
     extensions=("fpu",),
     operators=("CONV_2D", "FULLY_CONNECTED", "Conv", "Gemm", "MatMul"),
     dtypes=(DType.FLOAT32,),

@@ -12,8 +12,10 @@ from tvm.relax.analysis import has_reshape_pattern
 
 from tinymlaas.compiler.compiler_options import Switches
 from tinymlaas.compiler.steps import Program, Step, Value
-from tinymlaas.contract.device import CapabilityClass, Core
+from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.tensors import DType
+from tinymlaas.targets.core_record import CoreFamily
+from tinymlaas.targets.cores import family_of
 from tinymlaas.workers.compilers.tvm.c_expression import NoCodeError, nbytes
 from tinymlaas.workers.compilers.tvm.c_function import FunctionWriter, Kernel
 from tinymlaas.workers.compilers.tvm.loop_lowering import lower
@@ -27,7 +29,7 @@ class Supplier:
 
     def __init__(self, target: CapabilityClass, switches: Switches) -> None:
         self._machine = machine_for(target, small=switches.objective == "flash")
-        self._avr = target.core is Core.AVR
+        self._avr = family_of(target.core) is CoreFamily.AVR
         self.kernels: dict[str, Kernel] = {}
 
     def program(self, mod: tvm.IRModule) -> Program:

@@ -27,8 +27,8 @@ from tinymlaas.compiler.vector_kernels.instruction_sets import vectors_of
 from tinymlaas.compiler.vector_kernels.table import vector_kernel
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.tensors import DType
-from tinymlaas.toolchain.cross_compilers import runner_of, toolchain_for
-from tinymlaas.verify.host import CPUS
+from tinymlaas.targets.cores import record_of
+from tinymlaas.toolchain.cross_compilers import toolchain_for
 
 CORES = [Core.X86_64, Core.AARCH64, Core.ARMV7, Core.RV64GCV, Core.WASM32]
 on_x86 = pytest.mark.skipif(platform.machine() != "x86_64", reason="needs an x86-64 machine")
@@ -126,7 +126,8 @@ class Layers:
         ]
         command += ["-std=c11", "-Wall", "-Wextra", "-Wconversion", "-Werror", "-ffp-contract=off"]
         command += [*flags, f"-DSIZE={built.layout.size}", "main.c", "-o", "main", "-lm"]
-        runner = [runner_of(core), "-cpu", CPUS.get(core)] if runner_of(core) else []
+        record = record_of(core)
+        runner = [record.runner, "-cpu", record.runner_cpu] if record.runner else []
         if core is Core.WASM32:
             command += ["-nostdlib", "-Wl,--no-entry,--export=m_run,--export=arena", "-lc"]
             runner = ["node", "-e", NODE]

@@ -10,13 +10,13 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tests.integration.module.exports.builds import STAND_INS, run
-from tinymlaas.contract.device import LINUX_CORES, CapabilityClass, Core, MemoryKind, MemoryRegion
+from tinymlaas.contract.device import CapabilityClass, Core, MemoryKind, MemoryRegion
+from tinymlaas.targets.core_record import CoreFamily
+from tinymlaas.targets.cores import cores_of, record_of
 from tinymlaas.toolchain import linker_scripts
 from tinymlaas.toolchain.cflags import machine_flags
-from tinymlaas.toolchain.cross_compilers import MSP430_RUNTIME, runner_of, toolchain_for
+from tinymlaas.toolchain.cross_compilers import toolchain_for
 from tinymlaas.toolchain.firmware import FIRMWARE_DIR, startup_sources
-from tinymlaas.verify.host import CPUS
-from tinymlaas.verify.machines import qemu_machines
 
 # As the exports' own examples, but it is both C and C++, and prints without a C library.
 _MAIN = """\
@@ -57,7 +57,8 @@ class Cross:
         command = [*self.compiler(compiler), *flags.split(), "-Wall", "-Werror", f"-I{sources}"]
         run(*command, "-c", *sources.glob("*.c"), cwd=folder)
         core = self.target.core  # Linux cores and MSP430 have no C++ compiler or headers here
-        sketch = "-Os" in flags and core not in (*LINUX_CORES, Core.MSP430)
+        without = {*cores_of(CoreFamily.LINUX, CoreFamily.MSP430)} - {Core.HOST}
+        sketch = "-Os" in flags and core not in without
         language = ("-xc++", "-std=gnu++11", "-fno-exceptions") if sketch else ()
         run(*command, *language, "-c", "main.c", cwd=folder)
         return self._link_and_run([*folder.glob("*.o"), *self._start_up], name, folder)
@@ -85,7 +86,7 @@ class Cross:
         core = self.target.core
         command = [*self.compiler(toolchain_for(core).compiler), "-O2", "-ffunction-sections"]
         for number, source in enumerate((STAND_INS / "console.c", *startup_sources(core))):
-            more = ("-fno-builtin", "-w", f"-I{FIRMWARE_DIR}", f"-I{MSP430_RUNTIME}")
+            more = ("-fno-builtin", "-w", f"-I{FIRMWARE_DIR}", f"-I{toolchain_for(core).headers}")
             more = more if core is Core.MSP430 else ()
             run(*command, *more, "-c", source, "-o", self.shared / f"{number}.o")
         return sorted(self.shared.glob("*.o"))
@@ -98,7 +99,8 @@ class Cross:
             start = ["node", "-e", _NODE]
         elif core.hosted:
             link = [*linker, "-static", "-lm"]
-            start = [runner, "-cpu", CPUS[core]] if (runner := runner_of(core)) else []
+            record = record_of(core)
+            start = [record.runner, "-cpu", record.runner_cpu] if record.runner else []
             start.append("./app")
         elif core is Core.AVR:
             link = [*linker, "-lm"]
@@ -109,8 +111,10 @@ class Cross:
             link = [shutil.which("ld.lld"), "--gc-sections", "-n", "-Tapp.ld", "-oapp", *objects]
             start = ["mspdebug", "-q", "-n", "sim", *_MSPDEBUG]
         else:
-            machine = qemu_machines(self.target)[0]
-            (folder / "app.ld").write_text(linker_scripts.script(machine.placement(), name))
+            machine = record_of(self.target.core).machines[0]
+            (folder / "app.ld").write_text(
+                linker_scripts.script(linker_scripts.Placement.on(machine), name)
+            )
             link = [*linker, "-nostartfiles", "-Tapp.ld", "-Wl,--gc-sections", "-lm"]
             start = [machine.emulator, *machine.arguments, *_QUIET, "-kernel", "app"]
         run(*link, cwd=folder)

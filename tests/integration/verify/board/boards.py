@@ -13,11 +13,12 @@ from pathlib import Path
 from tinymlaas.contract.device import Core
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.archive_layout import write_new
+from tinymlaas.targets.cores import record_of
+from tinymlaas.targets.machines import Machine
 from tinymlaas.toolchain import linker_scripts
 from tinymlaas.toolchain.cross_compilers import toolchain_for
 from tinymlaas.toolchain.firmware import startup_sources
 from tinymlaas.verify.board.harness_export import Port, exported
-from tinymlaas.verify.machines import Machine, qemu_machines
 
 HERE = Path(__file__).parent
 
@@ -33,10 +34,10 @@ firmware.elf: {main} {start} $(TINYMLAAS_SOURCES)
 def firmware(archive: Archive, port: Port, main: str, folder: Path) -> tuple[Path, Machine]:
     """Link the exported harness of `archive` with `main`; return the image and what runs it."""
     target = archive.manifest.target
-    machine = qemu_machines(target)[-1]
+    machine = record_of(target.core).machines[-1]
     write_new(exported(archive, port, "net.zip"), folder / "harness")
     toolchain = toolchain_for(target.core)
-    script = linker_scripts.script(machine.placement(), archive.manifest.name)
+    script = linker_scripts.script(linker_scripts.Placement.on(machine), archive.manifest.name)
     (folder / "firmware.ld").write_text(script)
     makefile = _MAKEFILE.format(
         main=HERE / main,

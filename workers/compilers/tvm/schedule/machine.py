@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from tinymlaas.contract.device import CapabilityClass, Core, Fpu
+from tinymlaas.contract.device import CapabilityClass, Fpu
+from tinymlaas.targets.cores import record_of
 
 
 @dataclass(frozen=True)
@@ -29,27 +30,13 @@ class Machine:
 _SOFT_FLOAT_COST = 80
 _CODE_PRICE = 200
 _SMALL_CODE_PRICE = 20_000
-
-# Counted from the instruction sets: Thumb-2 has r0-r12 and lr, Thumb-1 (M0+) computes in r0-r7
-# only, RISC-V in x1-x31 less sp, gp and tp; an AVR has 32 and an MSP430 sixteen registers, of
-# which a 32-bit value takes four and two. x86-64 stands for every host.
-_INT_REGISTERS = {
-    Core.CORTEX_M0: 8,
-    Core.CORTEX_M0PLUS: 8,
-    Core.RV32IMAC: 26,
-    Core.RV32IMC: 26,
-    Core.AVR: 6,
-    Core.MSP430: 5,
-    Core.HOST: 14,
-}
-_THUMB2_INT_REGISTERS = 13
 _FPV4_REGISTERS = 30
 _HOST_FLOAT_REGISTERS = 15
 
 
 def machine_for(target: CapabilityClass, *, small: bool = False) -> Machine:
     """Return the machine of `target`. With `small`, small code is better than fast code."""
-    ints = _INT_REGISTERS.get(target.core, _THUMB2_INT_REGISTERS)
+    ints = record_of(target.core).registers
     price = _SMALL_CODE_PRICE if small else _CODE_PRICE
     if target.core.hosted:
         reach = 1 << 30

@@ -2,10 +2,10 @@
 
 import pytest
 
-from tinymlaas.contract.device import Core
+from tinymlaas.targets.cores import record_of
+from tinymlaas.targets.instructions import riscv, thumb
+from tinymlaas.targets.pipelines import Rv32, price
 from tinymlaas.verify.cycles import msp430
-from tinymlaas.verify.cycles.instructions import riscv, thumb
-from tinymlaas.verify.cycles.pipelines import price
 
 
 def code(text, decode=thumb):
@@ -42,7 +42,9 @@ def code(text, decode=thumb):
     ],
 )
 def test_straight_code(core, text, cycles):
-    assert price(Core(f"cortex-{core}"), [(each, 1, 0) for each in code(text)]) == cycles
+    assert (
+        price(record_of(f"cortex-{core}").pipeline, [(each, 1, 0) for each in code(text)]) == cycles
+    )
 
 
 @pytest.mark.parametrize(
@@ -50,12 +52,14 @@ def test_straight_code(core, text, cycles):
 )
 def test_a_loop_pays_for_its_jumps(core, cycles):
     count, branch = code("subs r0, #1; bne.n 4")
-    assert price(Core(f"cortex-{core}"), [(count, 100, 0), (branch, 100, 99)]) == cycles
+    assert (
+        price(record_of(f"cortex-{core}").pipeline, [(count, 100, 0), (branch, 100, 99)]) == cycles
+    )
 
 
 def test_rv32_waits_for_a_load():
     soon, late = "lb a0,0(a1); add a2,a2,a0", "lb a0,0(a1); add a2,a2,a3"
-    found = [price(Core.RV32IMC, [(i, 1, 0) for i in code(text, riscv)]) for text in (soon, late)]
+    found = [price(Rv32, [(i, 1, 0) for i in code(text, riscv)]) for text in (soon, late)]
     assert found == [3, 2]
 
 

@@ -9,8 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import ClassVar
 
-from tinymlaas.contract.device import Core
-from tinymlaas.verify.cycles.instructions import Instruction, Kind
+from tinymlaas.targets.instructions import Instruction, Kind
 
 _MANY = (Kind.LOAD_MANY, Kind.STORE_MANY)
 _LOADS = (Kind.LOAD, Kind.LOAD_MANY)
@@ -223,26 +222,14 @@ class Rv32(Pipeline):
         return super()._cycles(now) + (self.last.kind is Kind.LOAD and self._needs_last(now.reads))
 
 
-PIPELINES: Mapping[Core, type[Pipeline]] = {
-    Core.CORTEX_M0: CortexM0,
-    Core.CORTEX_M0PLUS: CortexM0Plus,
-    Core.CORTEX_M3: CortexM3,
-    Core.CORTEX_M4: CortexM4,
-    Core.CORTEX_M7: CortexM7,
-    Core.CORTEX_M33: CortexM33,
-    Core.CORTEX_M55: CortexM55,
-    Core.RV32IMAC: Rv32,
-    Core.RV32IMC: Rv32,
-}
-
-
-def price(core: Core, code: Iterable[tuple[Instruction, int, int]], unaligned: int = 0) -> int:
+def price(
+    kind: type[Pipeline], code: Iterable[tuple[Instruction, int, int]], unaligned: int = 0
+) -> int:
     """Return the cycles of `code`: instructions in the order of their addresses, each with how
     often it was executed and how often it jumped.
 
     Each is priced once, for the way on which it is mostly reached.
     """
-    kind = PIPELINES[core]
     pipeline, cycles, fell_through = kind(), unaligned * kind.UNALIGNED, 0
     for instruction, executed, jumped in code:
         if 2 * fell_through < executed:

@@ -1,0 +1,133 @@
+"""Defines what is known of a core. The records themselves are in `cores`."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from enum import Enum, auto
+
+from tinymlaas.contract.device import CapabilityClass, FloatAbi, Fpu, Mve
+from tinymlaas.contract.errors import ToolchainError
+from tinymlaas.targets.machines import Machine
+from tinymlaas.targets.pipelines import Pipeline
+
+
+class CoreFamily(Enum):
+    """Cores of one family share start-up code, the way of linking, and the kind of simulator."""
+
+    CORTEX_M = auto()
+    RV32 = auto()
+    AVR = auto()
+    MSP430 = auto()
+    LINUX = auto()
+    WASM = auto()
+
+
+@dataclass(frozen=True)
+class CrossTools:
+    """A C compiler with its C library.
+
+    `prefix` is the start of all its tools' names, `packages` are their Debian packages. `probe` is
+    a file of the C library that it must find, `specs` are the flags that choose this library.
+    `elf_machine` is the machine in the ELF header of its objects. `compiler` is the tool whose
+    version is the toolchain's. `runtime` is a folder of our firmware in place of a C library.
+    """
+
+    prefix: str
+    packages: str
+    probe: str
+    elf_machine: tuple[str, ...]
+    specs: tuple[str, ...] = ()
+    compiler: str = "gcc"
+    runtime: str = ""
+
+
+@dataclass(frozen=True, eq=False)
+class CoreRecord:
+    """All that tinymlaas knows of one core."""
+
+    name: str  # as profiles, messages, images and devices spell it; 16 characters at most
+    family: CoreFamily
+
+    # Building
+    tools: CrossTools
+    flags: tuple[str, ...] = ()  # {cpu} is the profile's `cpu`; see `machine_flags`
+    image_flags: tuple[str, ...] = ()  # for an image that is installed over the air
+    objdump_flags: tuple[str, ...] = ()
+
+    # What a board may have
+    fpus: Mapping[Fpu, str] = field(default_factory=dict)  # with gcc's name
+    dsp: tuple[bool, ...] = (False,)
+    mve: bool = False
+    flash_space: int = 1 << 32  # bytes that a pointer reaches
+    ram_space: int = 1 << 32
+
+    # Choosing kernels
+    thumb: int = 0  # 1 or 2 on a Cortex-M
+    small: bool = False  # int has 16 bits, and a profile names the chip
+    registers: int = 13  # how many values of 32 bits they hold, addresses included
+    loop_registers: int = 12  # how many of them an inner loop of our kernels may use
+    long_multiply: bool = True  # 32 × 32 → 64 bits in one or two instructions
+    signed_loads: bool = True  # a signed byte loads in one instruction at any offset
+    dual_issue: bool = False  # a load and a multiplication run in the same cycle
+    slow_fma: bool = False  # a fused multiply-add takes longer than its two parts
+    spills: bool = False  # gcc computes values early, and then keeps them on the stack
+    vectors: str = ""  # the name of its vector kernels
+    tiles: tuple[tuple[int, int], ...] = ()  # pixels and channels whose sums stay in registers
+
+    # Running
+    machines: tuple[Machine, ...] = ()  # of qemu-system, the most similar first
+    simulators: tuple[str, ...] = ()  # the other machines that a profile may name
+    runner: str | None = None  # runs a hosted core's programs, unless this machine does
+    runner_cpu: str = ""  # the oldest of its kind, so that no newer instruction passes unseen
+    slowness: int = 1  # how much longer its simulator takes than QEMU for a Cortex-M4
+    pipeline: type[Pipeline] = Pipeline
+
+    # Exporting
+    cmsis_name: str = ""  # Dcore of a CMSIS pack
+    arduino_architectures: str = "*"
+
+    @property
+    def hosted(self) -> bool:
+        """Whether modules run in a process: there is no memory map."""
+        return self.family in (CoreFamily.LINUX, CoreFamily.WASM)
+
+    @property
+    def machine_names(self) -> tuple[str, ...]:
+        """What a profile may name as its `simulator`."""
+        return tuple(sorted((*(each.name for each in self.machines), *self.simulators)))
+
+    def machine_flags(self, target: CapabilityClass) -> tuple[str, ...]:
+        """Return the compiler's flags (-mcpu, -mfpu, -march, …) for `target`, which has this core.
+
+        Raises:
+            ToolchainError: there is no such variant of the core, or it lacks its `cpu`.
+        """
+        if self.small and not target.cpu:
+            raise ToolchainError(f"a board with an {self.name} core must name its cpu")
+        flags = tuple(flag.format(cpu=target.cpu) for flag in self.flags)
+        if self.family is CoreFamily.CORTEX_M:
+            return (*flags, *(self._by_architecture if self.mve else self._by_name)(target))
+        return flags
+
+    def _by_name(self, target: CapabilityClass) -> tuple[str, ...]:
+        name = self.name
+        if len(self.dsp) > 1:  # gcc takes the options of Armv8-M as given
+            name += "+nodsp" * (not target.dsp) + "+nofp" * (target.fpu is Fpu.NONE)
+        if target.fpu is Fpu.NONE:
+            return f"-mcpu={name}", "-mfloat-abi=soft"
+        if target.fpu not in self.fpus:
+            raise ToolchainError(f"there is no {self.name} with a {target.fpu} precision FPU")
+        return f"-mcpu={name}", f"-mfpu={self.fpus[target.fpu]}", f"-mfloat-abi={target.float_abi}"
+
+    def _by_architecture(self, target: CapabilityClass) -> tuple[str, ...]:
+        """By name gcc knows the FPU of Armv8.1-M only with double precision or not at all."""
+        scalar = {Fpu.NONE: "", Fpu.SINGLE: "+fp", Fpu.DOUBLE: "+fp.dp"}[target.fpu]
+        vector = {Mve.NONE: "", Mve.INTEGER: "+mve", Mve.FLOAT: "+mve.fp"}[target.mve]
+        if target.mve is Mve.FLOAT and target.fpu is Fpu.NONE:
+            raise ToolchainError(
+                f"a {self.name} with floating-point MVE has an FPU; the profile has none"
+            )
+        abi = target.float_abi if scalar or vector else FloatAbi.SOFT
+        architecture = f"-march=armv8.1-m.main+dsp{vector}{scalar}"
+        return architecture, f"-mtune={self.name}", f"-mfloat-abi={abi}"

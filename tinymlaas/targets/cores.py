@@ -1,0 +1,246 @@
+"""One record for each core. After a change run `make docs`: see "Add a core" in docs/boards.md."""
+
+from __future__ import annotations
+
+import platform
+from dataclasses import replace
+
+from tinymlaas.contract.device import Core, Fpu
+from tinymlaas.targets import machines, pipelines
+from tinymlaas.targets.core_record import CoreFamily, CoreRecord, CrossTools
+
+
+def _linux_gcc(triple: str, debian: str, machine: str) -> CrossTools:
+    packages = f"gcc-{triple.replace('_', '-')} libc6-dev-{debian}-cross qemu-user"
+    return CrossTools(f"{triple}-", packages, "libc.a", (machine,))
+
+
+_ON_X86 = platform.machine() == "x86_64"
+_GCC = CrossTools("", "gcc libc6-dev binutils", "libc.so", ("EM_X86_64", "EM_AARCH64"))
+_SHARED = ("-fPIC", "-U_FORTIFY_SOURCE")
+_SIXTEEN_REGISTERS = ((4, 8), (1, 16))
+
+_M3 = CoreRecord(
+    "cortex-m3",
+    CoreFamily.CORTEX_M,
+    CrossTools(
+        "arm-none-eabi-", "gcc-arm-none-eabi libnewlib-arm-none-eabi", "libc.a", ("EM_ARM",)
+    ),
+    flags=("-mthumb",),
+    thumb=2,
+    machines=(machines.AN385,),
+    pipeline=pipelines.CortexM3,
+    cmsis_name="Cortex-M3",
+)
+_M0 = replace(
+    _M3,
+    name="cortex-m0",
+    thumb=1,
+    registers=8,
+    loop_registers=8,
+    long_multiply=False,
+    signed_loads=False,
+    spills=True,
+    # ARMv6-M code runs unchanged on an M3, which has more memory than the micro:bit.
+    machines=(machines.MICROBIT, machines.AN385),
+    pipeline=pipelines.CortexM0,
+    cmsis_name="Cortex-M0",
+)
+_M0PLUS = replace(
+    _M0, name="cortex-m0plus", pipeline=pipelines.CortexM0Plus, cmsis_name="Cortex-M0+"
+)
+_M4 = replace(
+    _M3,
+    name="cortex-m4",
+    fpus={Fpu.SINGLE: "fpv4-sp-d16"},
+    dsp=(True,),
+    slow_fma=True,
+    machines=(machines.AN386,),
+    pipeline=pipelines.CortexM4,
+    cmsis_name="Cortex-M4",
+)
+_M7 = replace(
+    _M3,
+    name="cortex-m7",
+    fpus={Fpu.SINGLE: "fpv5-sp-d16", Fpu.DOUBLE: "fpv5-d16"},
+    dsp=(True,),
+    dual_issue=True,
+    machines=(machines.AN500,),
+    pipeline=pipelines.CortexM7,
+    cmsis_name="Cortex-M7",
+)
+_M33 = replace(
+    _M3,
+    name="cortex-m33",
+    fpus={Fpu.SINGLE: "fpv5-sp-d16"},
+    dsp=(False, True),
+    slow_fma=True,
+    machines=(machines.AN505,),
+    pipeline=pipelines.CortexM33,
+    cmsis_name="Cortex-M33",
+)
+_M55 = replace(
+    _M3,
+    name="cortex-m55",
+    objdump_flags=("-marmv8.1-m.main",),
+    fpus={Fpu.DOUBLE: "auto"},
+    dsp=(True,),
+    mve=True,
+    machines=(machines.AN547,),
+    pipeline=pipelines.CortexM55,
+    cmsis_name="Cortex-M55",
+)
+_RV32IMAC = CoreRecord(
+    "rv32imac",
+    CoreFamily.RV32,
+    CrossTools(
+        "riscv64-unknown-elf-",
+        "gcc-riscv64-unknown-elf picolibc-riscv64-unknown-elf",
+        "picolibc.specs",
+        ("EM_RISCV",),
+        ("--specs=picolibc.specs",),
+    ),
+    flags=("-march=rv32imac", "-mabi=ilp32"),
+    image_flags=("-mcmodel=medany",),
+    registers=26,
+    loop_registers=24,
+    spills=True,
+    machines=(machines.VIRT,),
+    pipeline=pipelines.Rv32,
+)
+_RV32IMC = replace(_RV32IMAC, name="rv32imc", flags=("-march=rv32imc", "-mabi=ilp32"))
+_AVR = CoreRecord(
+    "avr",
+    CoreFamily.AVR,
+    CrossTools("avr-", "gcc-avr avr-libc binutils-avr", "libm.a", ("EM_AVR",)),
+    flags=("-mmcu={cpu}",),
+    flash_space=1 << 23,  # 22 bits of program words
+    ram_space=1 << 16,
+    small=True,
+    registers=6,  # a value takes four of its 32
+    loop_registers=4,
+    long_multiply=False,
+    simulators=tuple(f"simavr-atmega{chip}" for chip in ("1280", "1284p", "2560", "328p", "32u4")),
+    slowness=20,
+    arduino_architectures="avr,megaavr",
+)
+# Debian has neither a gcc nor a C library for it. clang knows few of the chips by name, and writes
+# the same 16-bit code for all.
+_MSP430 = CoreRecord(
+    "msp430",
+    CoreFamily.MSP430,
+    CrossTools(
+        "", "clang lld", "", ("EM_MSP430",), ("--target=msp430", "-nostdlibinc"), "clang", "msp430"
+    ),
+    flash_space=1 << 20,
+    ram_space=1 << 20,
+    small=True,
+    registers=5,  # a value takes two of its sixteen
+    loop_registers=4,
+    long_multiply=False,
+    simulators=("mspdebug-msp430",),
+    slowness=200,
+)
+_AARCH64 = CoreRecord(
+    "aarch64",
+    CoreFamily.LINUX,
+    _linux_gcc("aarch64-linux-gnu", "arm64", "EM_AARCH64"),
+    flags=("-march=armv8-a", *_SHARED),
+    vectors="neon",
+    tiles=((4, 16), (8, 8), (1, 32)),
+    simulators=("qemu-aarch64",),
+    runner="qemu-aarch64",
+    runner_cpu="cortex-a53",
+)
+_ARMV7 = CoreRecord(
+    "armv7",
+    CoreFamily.LINUX,
+    _linux_gcc("arm-linux-gnueabihf", "armhf", "EM_ARM"),
+    flags=("-march=armv7-a", "-mfpu=neon", "-mfloat-abi=hard", *_SHARED),
+    vectors="neon",
+    tiles=_SIXTEEN_REGISTERS,
+    simulators=("qemu-arm",),
+    runner="qemu-arm",
+    runner_cpu="cortex-a8",
+)
+_RV64GC = CoreRecord(
+    "rv64gc",
+    CoreFamily.LINUX,
+    _linux_gcc("riscv64-linux-gnu", "riscv64", "EM_RISCV"),
+    flags=("-march=rv64gc", "-mabi=lp64d", *_SHARED),
+    loop_registers=24,
+    simulators=("qemu-riscv64",),
+    runner="qemu-riscv64",
+    runner_cpu="sifive-u54",
+)
+_RV64GCV = replace(
+    _RV64GC,
+    name="rv64gcv",
+    flags=("-march=rv64gcv", "-mabi=lp64d", *_SHARED),
+    vectors="rvv",
+    tiles=((4, 16), (1, 16)),
+    runner_cpu="rv64,v=true,vlen=128,vext_spec=v1.0",
+)
+_X86_64 = CoreRecord(
+    "x86-64",
+    CoreFamily.LINUX,
+    _GCC if _ON_X86 else _linux_gcc("x86_64-linux-gnu", "amd64", "EM_X86_64"),
+    flags=("-march=x86-64", *_SHARED),
+    vectors="avx2",
+    tiles=((6, 16), (8, 8), (1, 32)),
+    simulators=("host",),
+    runner=None if _ON_X86 else "qemu-x86_64",
+    runner_cpu="max",
+)
+_WASM32 = CoreRecord(
+    "wasm32",
+    CoreFamily.WASM,
+    CrossTools(
+        "",
+        "clang lld wasi-libc nodejs",
+        "libc.a",
+        ("WebAssembly",),
+        ("--target=wasm32-wasi",),
+        "clang",
+    ),
+    flags=("-msimd128", "-mbulk-memory", "-mnontrapping-fptoint"),
+    vectors="simd128",
+    tiles=_SIXTEEN_REGISTERS,
+    simulators=("node",),
+    runner="node",
+)
+# On any other processor the host has no vector kernels, as an RV64GC.
+_NATIVE = {"x86_64": _X86_64, "aarch64": _AARCH64}.get(platform.machine(), _RV64GC)
+_HOST = CoreRecord(
+    "host",
+    CoreFamily.LINUX,
+    _GCC,
+    flags=("-fcf-protection=none", "-fPIE", "-U_FORTIFY_SOURCE"),
+    # Constants of 32 bytes would else be aligned to as many; asking for AVX2 takes writable data.
+    image_flags=("-malign-data=abi", "-DNN_NO_VECTORS") if _ON_X86 else (),
+    registers=14,
+    vectors=_NATIVE.vectors,
+    tiles=_NATIVE.tiles,
+    simulators=("host",),
+)
+
+RECORDS = (
+    *(_M0, _M0PLUS, _M3, _M4, _M7, _M33, _M55, _RV32IMAC, _RV32IMC, _AVR, _MSP430),
+    *(_HOST, _AARCH64, _ARMV7, _RV64GC, _RV64GCV, _X86_64, _WASM32),
+)
+_BY_NAME = {record.name: record for record in RECORDS}
+
+
+def record_of(core: Core) -> CoreRecord:
+    """Return the record of `core`."""
+    return _BY_NAME[core]
+
+
+def family_of(core: Core) -> CoreFamily:
+    """Return the family of `core`."""
+    return _BY_NAME[core].family
+
+
+def cores_of(*families: CoreFamily) -> tuple[Core, ...]:
+    """Return the cores of these families."""
+    return tuple(core for core in Core if family_of(core) in families)

@@ -1,0 +1,124 @@
+"""Lists the machines of qemu-system: their memory map and clock."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from tinymlaas.contract.device import MemoryKind, MemoryRegion
+
+
+@dataclass(frozen=True)
+class Clock:
+    """Computes instructions from the two 32-bit counters that the harness reads.
+
+    They count instructions of virtual time, never cycles: with QEMU's -icount each instruction
+    takes 2**`shift` ns of it. One counter runs at `hertz`, the other is `divider` times slower and
+    shows how often the first wrapped. If `divider` is None, they are the lower and upper half of a
+    64-bit counter. A tick may be at most a third of an instruction, so that rounding always gives
+    the exact number. `source` is the part of the harness that reads the counters, with the macros
+    `defines`.
+    """
+
+    source: str
+    hertz: int
+    divider: int | None
+    defines: tuple[str, ...] = ()
+    shift: int = 8
+
+    def instructions(self, fine: int, coarse: int) -> int:
+        """Return the instructions between two readings, from the differences of both counters."""
+        ticks = (self._wraps(fine, coarse) << 32) + fine
+        numerator = ticks * 1_000_000_000
+        denominator = self.hertz << self.shift
+        return (2 * numerator + denominator) // (2 * denominator)
+
+    def _wraps(self, fine: int, coarse: int) -> int:
+        if self.divider is None:
+            return coarse
+        return max(0, (coarse * self.divider - fine + (1 << 31)) >> 32)
+
+
+@dataclass(frozen=True)
+class Machine:
+    """One machine of an emulator. `arguments` follow the emulator's name. `weights` is the region
+    for constants, if not `flash`. The stack has `stack_bytes`, or less if there is less memory.
+    """
+
+    name: str
+    emulator: str
+    package: str
+    arguments: tuple[str, ...]
+    clock: Clock
+    flash: MemoryRegion
+    ram: MemoryRegion
+    weights: MemoryRegion | None = None
+    stack_bytes: int = 64 * 1024
+
+
+def _flash(origin: int, length: int, name: str = "flash") -> MemoryRegion:
+    return MemoryRegion(name=name, kind=MemoryKind.FLASH, origin=origin, length=length)
+
+
+def _ram(origin: int, length: int) -> MemoryRegion:
+    return MemoryRegion(name="ram", kind=MemoryKind.RAM, origin=origin, length=length)
+
+
+_KIB = 1 << 10
+_MIB = 1 << 20
+
+
+def _arm(
+    name: str,
+    clock: Clock,
+    flash: MemoryRegion,
+    ram: MemoryRegion,
+    weights: MemoryRegion | None = None,
+) -> Machine:
+    return Machine(
+        name, "qemu-system-arm", "qemu-system-arm", ("-M", name), clock, flash, ram, weights
+    )
+
+
+def _cmsdk(base: int, hertz: int) -> Clock:
+    """CMSDK dual timer (Arm DDI 0479): two 32-bit down-counters, the second divided by 256."""
+    return Clock("ticks_cmsdk.c", hertz, 256, defines=(f"TIMER_BASE={base:#x}",))
+
+
+# Arm MPS2 with the images of AN385, AN386 and AN500: ZBT SSRAM at 0, PSRAM for data.
+_MPS2_CLOCK = _cmsdk(0x40002000, 25_000_000)
+AN385 = _arm("mps2-an385", _MPS2_CLOCK, _flash(0, 4 * _MIB), _ram(0x21000000, 16 * _MIB))
+AN386 = _arm("mps2-an386", _MPS2_CLOCK, _flash(0, 4 * _MIB), _ram(0x21000000, 16 * _MIB))
+AN500 = _arm("mps2-an500", _MPS2_CLOCK, _flash(0, 4 * _MIB), _ram(0x60000000, 16 * _MIB))
+# AN505 and AN547 start in the secure state: memory and timers at their secure aliases.
+AN505 = _arm(
+    "mps2-an505",
+    _cmsdk(0x50002000, 20_000_000),
+    _flash(0x10000000, 4 * _MIB),
+    _ram(0x38000000, 4 * _MIB),
+)
+AN547 = _arm(
+    "mps3-an547",
+    Clock("ticks_sse300.c", 32_000_000, None),
+    _flash(0x10000000, 512 * _KIB),
+    _ram(0x31000000, 4 * _MIB),
+    _flash(0x70000000, 16 * _MIB, "ddr"),
+)
+# nRF51822 with 16 KiB of RAM, as on the micro:bit.
+MICROBIT = _arm(
+    "microbit",
+    Clock("ticks_nrf51.c", 16_000_000, 256),
+    _flash(0, 256 * _KIB),
+    _ram(0x20000000, 16 * _KIB),
+)
+# SiFive's E31 is RV32IMAC in every QEMU, so code cannot use another extension unseen. The generic
+# core gains extensions with each version, and from 8.1 on does not start with only F and D off.
+# minstret counts in nanoseconds of virtual time, hence one a nanosecond (shift 0).
+VIRT = Machine(
+    name="virt",
+    emulator="qemu-system-riscv32",
+    package="qemu-system-misc",
+    arguments=("-M", "virt", "-cpu", "sifive-e31", "-bios", "none", "-m", "128M"),
+    clock=Clock("ticks_instret.c", 1_000_000_000, None, shift=0),
+    flash=_flash(0x80000000, 32 * _MIB),
+    ram=_ram(0x82000000, 64 * _MIB),
+)
