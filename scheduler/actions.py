@@ -108,7 +108,6 @@ class Actions:
         self._over: OrderedDict[str, None] = OrderedDict()  # recently finished tasks
         self.pools: dict[str, Pool] = {}
         self.merged = 0
-        self.resent = 0
 
     def __len__(self) -> int:
         return len(self._actions)
@@ -393,7 +392,6 @@ class Actions:
         if not action.waiters:
             self._forget(digest)
             return None
-        self.resent += 1
         action.unseen += 1
         if action.unseen > _UNSEEN_SENDINGS:
             reason = (

@@ -1,13 +1,14 @@
 #!/usr/bin/env bash
-# Install what the slow tests of images, chart, manifests and Windows run; programs go to .cache/cluster-tools/bin.
-# Tests whose program is missing are skipped, and name this script.
+# Install what the slow tests of images, chart, manifests, Windows and the examples in Go and JavaScript run; programs go to .cache/cluster-tools/bin.
+# Tests whose program is missing are skipped, or fail with CI=true.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 readonly TOOLS=$PWD/.cache/cluster-tools
 
-if [ "$(id -u)" = 0 ] && ! hash buildah debootstrap wine 2>/dev/null; then
-  apt-get update && apt-get install --yes --no-install-recommends buildah debootstrap wine wine64
+if [ "$(id -u)" = 0 ] && ! hash buildah debootstrap wine go npm 2>/dev/null; then
+  apt-get update && apt-get install --yes --no-install-recommends buildah debootstrap wine wine64 \
+    npm golang-go golang-github-rabbitmq-amqp091-go-dev golang-github-minio-minio-go-v7-dev
 fi
 if ! command -v micromamba >/dev/null; then
   echo "cluster-tools.sh: install micromamba, or put helm, kube-apiserver, etcd, actionlint, docker-buildx and checkov on PATH" >&2

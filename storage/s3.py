@@ -42,7 +42,6 @@ _PIECE_BYTES = 64 << 10
 _CONFLICT_TRIES = 8
 _CONFLICT_SECONDS = 0.05
 _READ_TRIES = 3
-_URL_SECONDS = range(1, 7 * 24 * 3600 + 1)  # what signature version 4 allows
 _WRITER = "writer"
 _HIDDEN = (
     "S3 answered HTTP 403 for %s, which is treated as missing. If the object exists, this "
@@ -205,33 +204,6 @@ class S3Store:
         with errors("delete", key.path):
             self.client.delete_object(Bucket=self.bucket, Key=key.path)
         return True
-
-    def download_url(self, key: Key, seconds: int) -> str:
-        """Return a URL that lets anybody read the object for `seconds` (at most a week).
-
-        Raises:
-            StoreError: `seconds` is out of range, or there are no credentials to sign with.
-        """
-        return self._url("get_object", key, seconds)
-
-    def upload_url(self, key: Key, seconds: int) -> str:
-        """Return a URL to which anybody may PUT the object of a content-addressed key.
-
-        The content is checked on every read instead of on upload, so a wrong object is never used.
-
-        Raises:
-            StoreError: the key is not content-addressed, or as `download_url`.
-        """
-        if key.sha256 is None:
-            raise StoreError(f"{key.path} is not content-addressed: nobody else may write it")
-        return self._url("put_object", key, seconds)
-
-    def _url(self, method: str, key: Key, seconds: int) -> str:
-        if seconds not in _URL_SECONDS:
-            raise StoreError(f"a URL may be valid for 1 to {_URL_SECONDS[-1]} s, not {seconds}")
-        named = {"Bucket": self.bucket, "Key": key.path}
-        with errors("sign a URL for", key.path):
-            return str(self.client.generate_presigned_url(method, named, ExpiresIn=seconds))
 
     def _head(self, key: Key) -> Any:
         from botocore.exceptions import ClientError

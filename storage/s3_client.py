@@ -87,7 +87,7 @@ class Driver:
         from botocore.exceptions import BotoCoreError
 
         config = Config(
-            signature_version="s3v4",  # also for URLs, where boto3 would use an older version
+            signature_version="s3v4",
             retries={"total_max_attempts": _ATTEMPTS, "mode": "standard"},
             connect_timeout=_CONNECT_SECONDS,
             read_timeout=_READ_SECONDS,

@@ -1,18 +1,13 @@
-"""Sends small S3 requests without boto3: signs them itself, and reuses open connections.
+"""Sends small S3 requests without boto3's client, over connections that stay open.
 
-boto3 takes 2 ms of processor time per request, which is most of the cost of a cached job. A GET,
-HEAD or PUT of one object takes 0.3 ms here. Any unexpected result (no connection, a server error,
-another region) returns None. The caller then repeats the request using boto3, which handles retries
-and error messages.
-
-Signature version 4:
-https://docs.aws.amazon.com/AmazonS3/latest/API/sig-v4-header-based-auth.html
+The client takes 2 ms of processor time per request, which is most of the cost of a cached job.
+Here botocore only signs. Any unexpected result (no connection, a server error, another region)
+returns None. The caller then repeats the request using boto3, which handles retries and error
+messages.
 """
 
 from __future__ import annotations
 
-import hashlib
-import hmac
 import http.client
 import logging
 import re
@@ -20,7 +15,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -45,64 +40,6 @@ class Answer:
     length: int = 0
 
 
-@dataclass(frozen=True)
-class Login:
-    """The access key id and secret to sign with; temporary credentials also have a `token`."""
-
-    user: str
-    secret: str = field(repr=False)
-    token: str | None = field(default=None, repr=False)
-
-
-class Signer:
-    """Signs requests for one host and region, using signature version 4."""
-
-    def __init__(self, host: str, region: str) -> None:
-        """Sign for `host`, with its port where that is in the URL."""
-        self._host = host
-        self._region = region
-        self._last: tuple[str, str, bytes] = ("", "", b"")
-
-    def headers(
-        self,
-        login: Login,
-        method: str,
-        path: str,
-        body: bytes,
-        extra: Mapping[str, str],
-        now: float,
-    ) -> dict[str, str]:
-        """Return all headers to send. `path` needs no escapes; `extra` names are in lower case."""
-        stamp = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime(now))
-        digest = hashlib.sha256(body).hexdigest()
-        headers = {"host": self._host, "x-amz-content-sha256": digest, "x-amz-date": stamp, **extra}
-        if login.token:  # a farm's env file sets it empty, to override the user's own token
-            headers["x-amz-security-token"] = login.token
-        names = sorted(headers)
-        listed, signed = "".join(f"{name}:{headers[name]}\n" for name in names), ";".join(names)
-        canonical = f"{method}\n{path}\n\n{listed}\n{signed}\n{digest}"
-        scope = f"{stamp[:8]}/{self._region}/s3/aws4_request"
-        text = (
-            f"AWS4-HMAC-SHA256\n{stamp}\n{scope}\n{hashlib.sha256(canonical.encode()).hexdigest()}"
-        )
-        signature = hmac.new(self._key(login, stamp[:8]), text.encode(), "sha256").hexdigest()
-        headers["authorization"] = (
-            f"AWS4-HMAC-SHA256 Credential={login.user}/{scope}, "
-            f"SignedHeaders={signed}, Signature={signature}"
-        )
-        return headers
-
-    def _key(self, login: Login, day: str) -> bytes:
-        """Return the day's signing key, made once a day."""
-        secret, known, key = self._last
-        if (secret, known) != (login.secret, day):
-            key = f"AWS4{login.secret}".encode()
-            for part in (day, self._region, "s3", "aws4_request"):
-                key = hmac.new(key, part.encode(), "sha256").digest()
-            self._last = (login.secret, day, key)
-        return key
-
-
 class DirectS3:
     """Requests for objects of one bucket; safe to share between threads."""
 
@@ -112,7 +49,7 @@ class DirectS3:
         self._tls = tls if parts.scheme == "https" else None
         self._host, self._port = parts.hostname or "", parts.port
         self._prefix = parts.path
-        self._signer = Signer(parts.netloc, region)
+        self._origin, self._region = f"{parts.scheme}://{parts.netloc}", region
         self._credentials = credentials
         self._idle: deque[tuple[float, http.client.HTTPConnection]] = deque()
         self._lock = threading.Lock()
@@ -162,7 +99,7 @@ class DirectS3:
         Raises:
             OSError, http.client.HTTPException: there is no complete response.
         """
-        headers = self._signer.headers(self._login(), method, path, body, extra, time.time())
+        headers = self._signed(method, path, body, extra)
         connection = self._connection()
         try:
             connection.request(method, path, body if method == "PUT" else None, headers)
@@ -177,19 +114,25 @@ class DirectS3:
             self._keep(connection)
         return Answer(answer.status, data, int(answer.headers.get("content-length") or 0))
 
-    def _login(self) -> Login:
-        """Return the credentials to sign with.
+    def _signed(
+        self, method: str, path: str, body: bytes, extra: Mapping[str, str]
+    ) -> dict[str, str]:
+        """Return the headers to send.
 
         Raises:
             OSError: temporary credentials cannot be renewed; boto3 will say why.
         """
+        from botocore.auth import S3SigV4Auth
+        from botocore.awsrequest import AWSRequest
         from botocore.exceptions import BotoCoreError
 
         try:
-            found = self._credentials.get_frozen_credentials()
+            credentials = self._credentials.get_frozen_credentials()
         except (BotoCoreError, RuntimeError) as error:
             raise OSError(str(error)) from error
-        return Login(found.access_key, found.secret_key, found.token)
+        request = AWSRequest(method, self._origin + path, extra, body)
+        S3SigV4Auth(credentials, "s3", self._region).add_auth(request)
+        return dict(request.headers.items())
 
     def _connection(self) -> http.client.HTTPConnection:
         """Return the most recently used idle connection, or a new one."""

@@ -1,21 +1,19 @@
 from __future__ import annotations
 
-import contextlib
 import gc
 import logging
-import os
 import signal
 import sys
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
 import pytest
 from hypothesis import HealthCheck, settings
 
-from tests.support import shared_zygotes, time_slices, warm_python
-from tests.support.distribution import UNIT, Groups, only_computes, turn_of
-from tinymlaas.system import guardian, startup
+from tests.support.distribution import UNIT, Groups, turn_of
+from tinymlaas.system import startup
+
+pytest_plugins = ["tests.support.optional"]
 
 # Under nohup, or in the background of a script, our children would ignore them.
 signal.signal(signal.SIGHUP, signal.SIG_DFL)
@@ -34,12 +32,6 @@ def pytest_xdist_make_scheduler(config: Any, log: Any) -> Groups:
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     items.sort(key=lambda item: turn_of(item.nodeid))
-
-
-@pytest.hookimpl(tryfirst=True)
-def pytest_runtest_setup(item: pytest.Item) -> None:
-    warm_python.use(forks=not item.nodeid.startswith((UNIT, "tests/security/")))
-    time_slices.use(long=only_computes(item.nodeid))
 
 
 @pytest.hookimpl(trylast=True)
@@ -79,10 +71,6 @@ class AtOnce:
 def pytest_configure(config: Any) -> None:
     if not hasattr(config, "workerinput"):
         config.pluginmanager.register(AtOnce(config))
-        run = contextlib.ExitStack()
-        config.add_cleanup(run.close)
-        os.environ[shared_zygotes.VARIABLE] = str(run.enter_context(guardian.scratch("zygotes")))
-    shared_zygotes.use(Path(os.environ[shared_zygotes.VARIABLE]), every=False)
     startup.collect_seldom()
 
 

@@ -43,12 +43,6 @@ _WHOLE = (
     "tests/security/",
 )
 UNIT = "tests/unit/"
-_COMPUTING = (
-    *(f"{UNIT}{name}" for name in ("compiler", "contract", "deploy", "models", "toolchain")),
-    *(f"{UNIT}{name}" for name in ("observability/metrics", "workers/compilers")),
-    *(f"{_INTEGRATION}{name}" for name in ("compiler", "models", "workers/compilers/tvm")),
-    "tests/fuzz",
-)
 
 
 def group_of(nodeid: str) -> str:
@@ -57,11 +51,6 @@ def group_of(nodeid: str) -> str:
     if shared := next((each for each in (file, file.rpartition("/")[0]) if each in _TOGETHER), ""):
         return shared
     return file if file.startswith((UNIT, *_WHOLE)) else nodeid
-
-
-def only_computes(nodeid: str) -> bool:
-    """Return whether the test exchanges no messages with servers or with simulated boards."""
-    return nodeid.startswith(_COMPUTING)
 
 
 def turn_of(nodeid: str) -> int:

@@ -26,23 +26,6 @@ class Silent(Progress):
     """Reports nothing."""
 
 
-class Named(Silent):
-    """Reports the stages of one candidate under another `name`.
-
-    The code that builds a candidate knows neither which form of the model it has, nor which of
-    several boards it is for. The end is reported by the race, not by the build.
-    """
-
-    def __init__(self, progress: Progress, name: str) -> None:
-        """Pass stages on to `progress`."""
-        self._progress = progress
-        self._name = name
-
-    def stage(self, who: str, what: str) -> None:
-        """Report that the candidate has begun `what`."""
-        self._progress.stage(self._name, what)
-
-
 class OnBoard(Progress):
     """Reports one of several races, each for its own board."""
 

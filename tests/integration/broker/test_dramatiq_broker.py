@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -14,7 +15,6 @@ import pika.exceptions
 import pytest
 
 from tests.integration.broker.helpers import count, opened, to, until
-from tests.support import warm_python
 from tests.unit.project.project import ROOT
 from tinymlaas.broker.connection import connect
 from tinymlaas.broker.dramatiq_broker import QuorumBroker, make_worker, task_message, text_of
@@ -26,14 +26,7 @@ from tinymlaas.farm.services.rabbitmq import RabbitMQ
 @contextlib.contextmanager
 def worker(url: str, queue: str, folder: Path) -> Iterator[subprocess.Popen[bytes]]:
     process = subprocess.Popen(
-        [
-            *warm_python.PYTHON,
-            "-m",
-            "tests.integration.broker.pool_worker",
-            url,
-            queue,
-            str(folder),
-        ],
+        [sys.executable, "-m", "tests.integration.broker.pool_worker", url, queue, str(folder)],
         cwd=ROOT,
         env={**os.environ, "PYTHONPATH": str(ROOT)},
         stderr=(folder / "stderr").open("ab"),

@@ -2,11 +2,11 @@
 
 import json
 import os
+import subprocess
+import sys
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
-
-from tests.support import warm_python
 
 
 @dataclass(frozen=True)
@@ -42,11 +42,15 @@ class Cli:
             self.environment["PYTHONPATH"] = os.environ["PYTHONPATH"]
 
     def __call__(self, *arguments: str | Path, cwd: Path | None = None, **more: str) -> Ran:
-        done = warm_python.run(
-            "tinymlaas",
-            *map(str, arguments),
-            folder=cwd or self.home,
-            environment=self.environment | more,
+        done = subprocess.run(
+            [sys.executable, "-m", "tinymlaas", *map(str, arguments)],
+            cwd=cwd or self.home,
+            env=self.environment | more,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            timeout=600,
+            check=False,
         )
         assert "Traceback" not in done.stderr, done.stderr
         return Ran(done.returncode, done.stdout, done.stderr)

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.integration.cli.runner import Cli
+from tests.support.optional import optional
 from tests.unit.project.project import ROOT
 
 RELEASES = ("0f2ca88e", "cb6172c6", "72baa79f", "6a0176d7")  # each imports other names
@@ -32,7 +33,7 @@ def test_the_demo_of_a_release(release: str, cli: Cli) -> None:
     command = ["git", "archive", release, "examples/digits"]
     files = subprocess.run(command, cwd=ROOT, capture_output=True, check=False)
     if files.returncode:
-        pytest.skip("this checkout has no history")
+        pytest.skip(optional("this checkout has no history"))
     subprocess.run(["tar", "-x"], cwd=cli.home, input=files.stdout, check=True)
     ran = python(cli, "examples/digits/demo.py", "--digits", "4")
     assert ran.returncode == 0, ran.stderr

@@ -14,6 +14,7 @@ import pytest
 from tests.integration.devices.boards import Board, firmware
 from tests.integration.devices.fleets import Site
 from tests.integration.module.image.test_images import module
+from tests.support.optional import optional
 from tests.unit.devices.images import signed
 from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.workers.build.device_image import make_image
@@ -25,7 +26,7 @@ def system(request: pytest.FixtureRequest) -> tuple[str, Path | None]:
     if request.param == "switcher":
         return request.param, None
     if variable not in os.environ:
-        pytest.skip(f"{variable} is not set")
+        pytest.skip(optional(f"{variable} is not set"))
     return request.param, Path(os.environ[variable])
 
 

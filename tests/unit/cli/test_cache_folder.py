@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.optional import optional
 from tinymlaas.settings import from_environment, writable_cache
 
 
@@ -57,7 +58,7 @@ READ_ONLY = ["unshare", "--mount", "sh", "-c", 'mount -t tmpfs -o ro none "$0" &
 def test_a_command_goes_on_with_one_note(tmp_path: Path) -> None:
     before = [*READ_ONLY, str(tmp_path)] if os.geteuid() == 0 else []
     if before and subprocess.run([*before, "true"], check=False).returncode != 0:
-        pytest.skip("nothing can be mounted here")
+        pytest.skip(optional("nothing can be mounted here"))
     tmp_path.chmod(0o500)
     environment = os.environ | {"HOME": str(tmp_path)}
     for name in ("TINYMLAAS_STORE", "XDG_CACHE_HOME"):

@@ -9,7 +9,7 @@ from rich.progress import Progress as Bar
 
 from tinymlaas.cli.live import _Spinners
 from tinymlaas.cli.output import Output
-from tinymlaas.contract.progress import Named, OnBoard
+from tinymlaas.contract.progress import OnBoard
 from tinymlaas.targets.catalog import BoardList
 
 
@@ -53,7 +53,7 @@ def test_what_has_ended_says_how_and_is_counted(
         progress.stage("model", "inspecting")
         progress.end("model", "inspected")
         progress.expect(["cc latency", "cc flash"])
-        Named(progress, "cc latency").stage("cc", "linking")
+        progress.stage("cc latency", "linking")
         progress.end("cc latency", "verified, in the store")
         progress.end("cc flash", "rejected")
         OnBoard(progress, "microbit").expect(["cc"])

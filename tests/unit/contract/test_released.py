@@ -13,6 +13,7 @@ import jsonschema
 import pytest
 
 from scripts.schemas import FOLDER, SCHEMAS
+from tests.support.optional import optional
 from tests.unit.project.project import ROOT
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.manifest import Level
@@ -28,7 +29,7 @@ def released() -> dict[str, dict]:
     asked = ["git", "archive", "--format=tar", RELEASED, str(FOLDER.relative_to(ROOT))]
     found = subprocess.run(asked, cwd=ROOT, capture_output=True, check=False)
     if found.returncode:
-        pytest.skip(f"this checkout has no history: {found.stderr.decode().strip()[:200]}")
+        pytest.skip(optional(f"no history here: {found.stderr.decode().strip()[:200]}"))
     with tarfile.open(fileobj=io.BytesIO(found.stdout)) as archive:
         files = {Path(each.name).name: archive.extractfile(each) for each in archive}
     return {

@@ -9,6 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.optional import optional
+
 ROOT = Path(__file__).parents[3]
 
 
@@ -23,7 +25,9 @@ def packages() -> list[str]:
 def tracked(*folders: str) -> list[Path]:
     """Files tracked by git and still there, relative to the root; all, or those in `folders`."""
     if not (ROOT / ".git").exists():
-        pytest.skip("not a git work tree: what is the project's?", allow_module_level=True)
+        pytest.skip(
+            optional("not a git work tree: what is the project's?"), allow_module_level=True
+        )
     listed = subprocess.run(
         ["git", "ls-files", "-z", "--", *folders],
         cwd=ROOT,

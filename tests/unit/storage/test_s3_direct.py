@@ -1,4 +1,4 @@
-"""Requests that we sign ourselves, beside the driver's own signer and a server that misbehaves."""
+"""Requests that go past boto3's client, to a server that misbehaves."""
 
 from __future__ import annotations
 
@@ -7,62 +7,17 @@ import io
 import threading
 import time
 from collections.abc import Iterator
-from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
-from botocore.auth import S3SigV4Auth
-from botocore.awsrequest import AWSPreparedRequest, AWSRequest, AWSResponse
+from botocore.awsrequest import AWSPreparedRequest, AWSResponse
 from botocore.credentials import Credentials
 from botocore.exceptions import ClientError, CredentialRetrievalError
 from urllib3 import HTTPResponse
 
 from tinymlaas.contract.errors import StoreError
-from tinymlaas.storage import keys
-from tinymlaas.storage.s3 import reopen_s3
 from tinymlaas.storage.s3_client import Driver, errors
-from tinymlaas.storage.s3_direct import Answer, DirectS3, Login, Signer, direct_for
-
-NOW = 1_790_000_000.0
-LOGIN = Login("user", "very secret")
-
-
-@pytest.mark.parametrize("token", [None, "a-token=="])
-@pytest.mark.parametrize(
-    ("method", "body", "extra"),
-    [
-        ("GET", b"", {}),
-        ("HEAD", b"", {}),
-        ("PUT", b"data", {"if-none-match": "*", "x-amz-meta-writer": "0f"}),
-    ],
-)
-def test_signatures_are_the_drivers(
-    monkeypatch: pytest.MonkeyPatch,
-    token: str | None,
-    method: str,
-    body: bytes,
-    extra: dict[str, str],
-) -> None:
-    path, host = "/bucket/jobs/a/b-C_1/result.json", "127.0.0.1:1234"
-    login = Login("user", "very secret", token)
-    ours = Signer(host, "eu-west-3").headers(login, method, path, body, extra, NOW)
-    request = AWSRequest(method, f"http://{host}{path}", headers=extra, data=body)
-    request.context["payload_signing_enabled"] = True
-    moment = datetime.fromtimestamp(NOW, UTC).replace(tzinfo=None)
-    monkeypatch.setattr("botocore.auth.get_current_datetime", lambda *_: moment)
-    S3SigV4Auth(Credentials("user", "very secret", token), "s3", "eu-west-3").add_auth(request)
-    theirs = {name.lower(): value for name, value in request.headers.items()}
-    assert theirs.pop("authorization") == ours.pop("authorization")
-    assert set(theirs.items()) <= set(ours.items())
-
-
-def test_the_signing_key_follows_day_and_secret() -> None:
-    signer = Signer("host", "r")
-    calls = [(LOGIN, NOW), (LOGIN, NOW + 86_400), (Login("user", "other"), NOW), (LOGIN, NOW)]
-    made = [signer.headers(login, "GET", "/a", b"", {}, now) for login, now in calls]
-    signatures = [each["authorization"].rpartition("=")[2] for each in made]
-    assert len(set(signatures)) == 3
-    assert signatures[0] == signatures[3]
+from tinymlaas.storage.s3_direct import Answer, DirectS3, direct_for
 
 
 class Server(http.server.ThreadingHTTPServer):
@@ -280,16 +235,6 @@ def test_the_endpoint_is_where_all_of_awss_programs_have_it(
     url = driver.client().meta.endpoint_url
     assert url == endpoint or (endpoint is None and "amazonaws.com" in url)
     assert Driver("http://ours", None).endpoint == "http://ours"
-
-
-def test_signed_urls_are_of_version_4(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Regions since 2014 and most other servers know no older one."""
-    monkeypatch.setenv("AWS_ACCESS_KEY_ID", "user")
-    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "secret")
-    store = reopen_s3("bucket", endpoint="http://127.0.0.1:9", region="us-east-1")
-    url = store.download_url(keys.blob_of(b"x"), 60)
-    assert url.startswith("http://127.0.0.1:9/bucket/blobs/")
-    assert "X-Amz-Algorithm=AWS4-HMAC-SHA256" in url
 
 
 def test_a_wrong_clock_is_named() -> None:

@@ -13,7 +13,7 @@ from tinymlaas.contract.queue_messages import FarmView
 from tinymlaas.contract.report import CandidateReport, CompileResult, ResultStatus, name_of
 from tinymlaas.web.status.templating import clock
 
-_REASONS, _ROWS, _WHY = 20, 200, 100
+_ROWS, _WHY = 200, 100
 _LOG_LINES = 200
 _LOG_COLUMNS = 2000
 

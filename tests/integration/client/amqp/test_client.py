@@ -16,6 +16,7 @@ import pytest
 from tests.integration.client.amqp.farms import SECONDS, Place, submit, through_proxy, until
 from tests.support import running
 from tests.support.fixtures import own_rabbitmq  # noqa: F401
+from tests.support.optional import optional
 from tests.support.stub_compiler import FAST, model
 from tinymlaas import Client
 from tinymlaas.broker.errors import BrokerError, BrokerUnavailable
@@ -172,7 +173,9 @@ def test_a_client_that_loses_its_connection_goes_on(place: Place) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(running.AMQP_URL is not None, reason="the RabbitMQ given is not ours to kill")
+@pytest.mark.skipif(
+    running.AMQP_URL is not None, reason=optional("the RabbitMQ given is not ours to kill")
+)
 def test_a_broker_that_is_killed_costs_a_client_nothing_but_time(
     client: Client,
     place: Place,

@@ -47,12 +47,10 @@ def python() -> list[str]:
 def go() -> list[str]:
     """Build it with Debian's packages, which need GOPATH in the place of modules."""
     if not shutil.which("go"):
-        pytest.skip("there is no go: install golang-go")
+        pytest.skip("no go: scripts/cluster-tools.sh")
     for name in GO_PACKAGES:
         if not (GO_SOURCES / "src" / "github.com" / name).exists():
-            pytest.skip(
-                "install golang-github-rabbitmq-amqp091-go-dev golang-github-minio-minio-go-v7-dev"
-            )
+            pytest.skip(f"no {name}: scripts/cluster-tools.sh")
     program = scratch() / "publish"
     built = {"GO111MODULE": "off", "GOPATH": str(GO_SOURCES), "GOCACHE": str(scratch() / "cache")}
     subprocess.run(
@@ -68,7 +66,7 @@ def go() -> list[str]:
 @functools.cache
 def javascript() -> list[str]:
     if not shutil.which("npm"):
-        pytest.skip("there are no node and npm: install nodejs and npm")
+        pytest.skip("no npm: scripts/cluster-tools.sh")
     folder = scratch() / "javascript"
     shutil.copytree(EXAMPLES / "javascript", folder, ignore=shutil.ignore_patterns("node_modules"))
     command = ["npm", "install", "--no-audit", "--no-fund", "--loglevel=error"]

@@ -16,6 +16,7 @@ import pytest
 from benchmarks import mlperf
 from tests.integration.cli.runner import Cli
 from tests.integration.scheduler.services import DIGITS, MLPERF
+from tests.support.optional import optional
 from tests.support.sshd import sshd
 from tests.unit.compiler.operators.running import Oracle
 from tinymlaas.cli.plot import _figure
@@ -26,7 +27,7 @@ SOME = ("--compiler", "cmsis-nn/portable", "--board", "raspberry-pi-4, WASM,host
 ALL = "x86-64,raspberry-pi-4,beaglebone-black,visionfive-2,banana-pi-f3,wasm"
 counted = pytest.mark.skipif(
     "-plugin" not in subprocess.getoutput("qemu-aarch64 --help"),
-    reason="this qemu-user takes no plugins, as Debian 13's: it counts no instructions",
+    reason=optional("this qemu-user takes no plugins, as Debian 13's: it counts no instructions"),
 )
 
 
@@ -162,7 +163,7 @@ def test_ssh_runs_measures_and_cleans_up(user, results, board):
 
 @pytest.mark.skipif(
     platform.machine() != "x86_64" or Path("/proc/sys/fs/binfmt_misc/qemu-aarch64").exists(),
-    reason="this machine runs aarch64 programs",
+    reason=optional("this machine runs aarch64 programs"),
 )
 def test_ssh_to_another_processor(user, results, board):
     ran = user("verify", results["raspberry-pi-4"]["module"], "--ssh", board.place, PATH=board.path)

@@ -11,6 +11,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from tests.support.optional import optional
 from tests.unit.compiler.kernels import random_layers, reference
 from tests.unit.compiler.operators.running import HOST, Module, assert_equal
 from tinymlaas.compiler.assembly import assemble, generic_kernels
@@ -31,7 +32,9 @@ from tinymlaas.targets.cores import record_of
 from tinymlaas.toolchain.cross_compilers import toolchain_for
 
 CORES = [Core.X86_64, Core.AARCH64, Core.ARMV7, Core.RV64GCV, Core.WASM32]
-on_x86 = pytest.mark.skipif(platform.machine() != "x86_64", reason="needs an x86-64 machine")
+on_x86 = pytest.mark.skipif(
+    platform.machine() != "x86_64", reason=optional("needs an x86-64 machine")
+)
 MAIN = """
 #include "model.c"
 _Alignas(16) uint8_t arena[SIZE];

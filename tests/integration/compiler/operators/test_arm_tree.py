@@ -6,6 +6,7 @@ import numpy as np
 import pytest
 
 from tests.integration.compiler.operators.simulate import CORES, NAME, compile_for
+from tests.support.optional import optional
 from tests.unit.compiler.operators import test_pools_and_sums as sums
 from tests.unit.compiler.operators import test_weighted_operators as weighted
 from tests.unit.compiler.operators.random_cases import draw, merged, values
@@ -22,7 +23,7 @@ CASES = (*weighted.CASES, sums.average_pool, sums.max_pool, sums.softmax, sums.a
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(not TREE, reason="TINYMLAAS_TEST_CMSIS_NN names no tree")
+@pytest.mark.skipif(not TREE, reason=optional("TINYMLAAS_TEST_CMSIS_NN names no tree"))
 @pytest.mark.parametrize("core", ["m3", "m4", "m55"])
 def test_arms_kernels_equal_tflm(core, tmp_path, monkeypatch):
     monkeypatch.setenv(ROOT_VARIABLE, TREE)

@@ -23,6 +23,7 @@ from tests.integration.deploy.pods.container import Container
 from tests.integration.deploy.pods.farm import Farm, opened
 from tests.integration.deploy.pods.manifests import overlay
 from tests.integration.workers.compilers.tflm import fake_tree
+from tests.support.optional import optional
 from tests.unit.project.project import ROOT
 from tinymlaas import Client
 from tinymlaas.client import modules
@@ -63,8 +64,10 @@ def contexts(folder: Path) -> dict[str, Path]:
 
 @pytest.fixture(scope="module")
 def images() -> Iterator[dict[str, Image]]:
-    if os.geteuid() != 0 or not (shutil.which("buildah") and shutil.which("debootstrap")):
-        pytest.skip("needs root, and scripts/cluster-tools.sh")
+    if os.geteuid() != 0:
+        pytest.skip(optional("needs root"))
+    if not (shutil.which("buildah") and shutil.which("debootstrap")):
+        pytest.skip("needs scripts/cluster-tools.sh")
     operators = sorted({each.name for each in read_tflite(INT8.read_bytes()).graphs[0].operators})
     some = " ".join([f"--board={M55}", *(f"--operator={name}" for name in operators)])
     with guardian.scratch("images") as folder:
@@ -165,12 +168,12 @@ def test_the_private_farm_does_what_its_page_says(images, cli):
     private_farm.check(images["private-farm"], cli)
 
 
-@pytest.mark.skipif(not CMSIS_NN, reason="TINYMLAAS_TEST_CMSIS_NN names no tree")
+@pytest.mark.skipif(not CMSIS_NN, reason=optional("TINYMLAAS_TEST_CMSIS_NN names no tree"))
 def test_arms_kernels_are_there(client, tmp_path):
     check_job(client, tmp_path, INT8, "nucleo-l4r5zi", "cmsis-nn/arm")
 
 
-@pytest.mark.skipif(not TFLM, reason="TINYMLAAS_TEST_TFLM names no tree")
+@pytest.mark.skipif(not TFLM, reason=optional("TINYMLAAS_TEST_TFLM names no tree"))
 def test_a_new_pod_compiles_nothing_of_tflms_library(farm, client, tmp_path):
     check_job(client, tmp_path, INT8, M55, "tflm")
     compiled = [each.read_bytes() for each in farm.pods["worker-tflm"].folder.rglob("*.o")]

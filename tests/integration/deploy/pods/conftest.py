@@ -9,6 +9,7 @@ import pytest
 
 from tests.integration.deploy.pods.farm import Farm, opened
 from tests.integration.deploy.pods.manifests import overlay
+from tests.support.optional import optional
 from tinymlaas.system import guardian
 
 FEW = frozenset({"rabbitmq", "seaweedfs", "scheduler", "worker-prepare", "worker-tvm"})
@@ -21,7 +22,7 @@ FEW = frozenset({"rabbitmq", "seaweedfs", "scheduler", "worker-prepare", "worker
 def farm(request: pytest.FixtureRequest) -> Iterator[Farm]:
     """The pods of the overlay `dev`: those that a job for TVM needs, or all."""
     if os.geteuid() != 0:
-        pytest.skip("needs root: network namespaces with links between them, volumes of a group")
+        pytest.skip(optional("needs root, for linked network namespaces and volumes of a group"))
     with (
         guardian.scratch("test-pods") as folder,
         opened(folder, overlay("dev"), request.param) as running,

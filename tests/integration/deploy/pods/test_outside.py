@@ -10,11 +10,15 @@ import pytest
 
 from tests.integration.deploy.pods.farm import TENANT, opened
 from tests.integration.deploy.pods.network import Network
+from tests.support.optional import optional
 from tests.unit.project.project import ROOT
 from tinymlaas.contract.messages import JobState
 from tinymlaas.system import guardian
 
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(os.geteuid() != 0, reason=optional("needs root")),
+]
 
 MODEL = ROOT / "examples" / "digits" / "digits_int8.tflite"
 PODS = frozenset({"rabbitmq", "seaweedfs", "scheduler", "worker-prepare", "worker-cmsis-nn"})

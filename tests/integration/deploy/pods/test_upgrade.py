@@ -9,11 +9,15 @@ import pytest
 from tests.integration.deploy.pods.farm import opened, secrets
 from tests.integration.deploy.pods.manifests import Cluster, overlay, rendered
 from tests.integration.farm.versions.released import released
+from tests.support.optional import optional
 from tests.unit.project.project import ROOT
 from tinymlaas.contract.messages import JobState
 from tinymlaas.system import guardian
 
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(os.geteuid() != 0, reason=optional("needs root")),
+]
 
 MODEL = ROOT / "examples" / "digits" / "digits_int8.tflite"
 SERVERS, OURS = ("rabbitmq", "seaweedfs"), ("scheduler", "worker-prepare", "worker-cmsis-nn")

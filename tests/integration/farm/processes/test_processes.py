@@ -6,6 +6,7 @@ import json
 import os
 import signal
 import subprocess
+import sys
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
@@ -13,7 +14,7 @@ import pytest
 
 from tests.integration.broker.helpers import until
 from tests.integration.farm.processes.running_up import Client, alive, family, farm_up
-from tests.support import running, stub_compiler, warm_python
+from tests.support import running, stub_compiler
 from tests.support.farm import FarmProcess, RunningFarm, farm
 from tests.support.stub_compiler import Stub
 from tests.unit.project.project import ROOT
@@ -44,7 +45,10 @@ def ours(folder: Path, stub: Stub) -> Iterator[RunningFarm]:
 
 
 def run(*arguments: str, env: Mapping[str, str]) -> subprocess.CompletedProcess[str]:
-    return warm_python.run(*arguments, folder=ROOT, environment=env, seconds=SECONDS)
+    command = [sys.executable, "-m", *arguments]
+    return subprocess.run(
+        command, cwd=ROOT, env=env, capture_output=True, text=True, timeout=SECONDS, check=False
+    )
 
 
 WRONG = {

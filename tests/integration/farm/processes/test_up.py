@@ -8,6 +8,7 @@ import shlex
 import signal
 import stat
 import subprocess
+import sys
 import urllib.request
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
@@ -17,7 +18,7 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from tests.integration.farm.processes.running_up import Client, Up, alive, family, farm_up, page
-from tests.support import stub_compiler, warm_python
+from tests.support import stub_compiler
 from tests.support.http_api import Http
 from tests.support.stub_compiler import Stub
 from tests.unit.project.project import ROOT
@@ -212,7 +213,7 @@ def test_health_of_each_process(up: Up) -> None:
 
 
 def test_a_second_farm_on_the_same_state_is_refused(up: Up) -> None:
-    command = [*warm_python.PYTHON, "-m", "tinymlaas", "farm", "up", "--private", "--state"]
+    command = [sys.executable, "-m", "tinymlaas", "farm", "up", "--private", "--state"]
     done = subprocess.run(
         [*command, str(up.state)], cwd=ROOT, capture_output=True, text=True, check=False
     )
@@ -240,7 +241,7 @@ def test_after_a_rotation_what_was_built_is_signed_anew(up: Up, stub: Stub, tmp_
         with Client(up.env) as client:
             client.submit(name, stub.order("acme", "turned"))
             client.await_states({name: "done"})
-        command = [*warm_python.PYTHON, "-m", "tinymlaas", "fetch", name, "--json", "-o"]
+        command = [sys.executable, "-m", "tinymlaas", "fetch", name, "--json", "-o"]
         fetched = subprocess.run(
             [*command, str(tmp_path / name)],
             env={**os.environ, **up.env, "TINYMLAAS_KEYS": str(tmp_path / "mine")},

@@ -17,7 +17,6 @@ from tinymlaas.broker.consumer import Consumer, Subscription
 from tinymlaas.contract.delivery import Delivery
 from tinymlaas.contract.errors import Failure
 from tinymlaas.farm.services import seaweedfs
-from tinymlaas.farm.services.both import private_services
 from tinymlaas.farm.services.ports import COMPANION, kept_port
 from tinymlaas.farm.services.process import ServerProcess
 from tinymlaas.farm.services.rabbitmq import RabbitMQ
@@ -125,12 +124,13 @@ def test_seaweedfs_opens_a_folder_in_which_its_master_resumed(
 def used(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, dict[str, str]]:
     """The folder and the variables of both servers, which have run and hold a message."""
     folder = tmp_path_factory.mktemp("both")
-    with private_services(folder, "things") as variables:
+    with SeaweedFS(folder / "s3", "things") as store, RabbitMQ(folder / "rabbitmq") as broker:
+        variables = {**broker.environment, **store.environment}
         assert len(processes_in(folder)) >= 3  # weed, the Erlang machine, its port mapper
         with pytest.raises(Failure, match="belong to a process"):
             RabbitMQ(folder / "rabbitmq").start()
         put_message(variables["TINYMLAAS_AMQP_URL"])
-    return folder, dict(variables)
+    return folder, variables
 
 
 def test_both_are_described_by_variables_and_leave_nothing(used) -> None:

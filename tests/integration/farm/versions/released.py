@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.optional import optional
 from tests.unit.project.project import ROOT
 from tinymlaas.system import guardian
 
@@ -22,7 +23,7 @@ def released() -> Iterator[Path]:
     asked = ["git", "archive", "--format=tar", RELEASED, *_FOLDERS]
     found = subprocess.run(asked, cwd=ROOT, capture_output=True, check=False)
     if found.returncode:
-        pytest.skip(f"this checkout has no history: {found.stderr.decode().strip()[:200]}")
+        pytest.skip(optional(f"no history here: {found.stderr.decode().strip()[:200]}"))
     with guardian.scratch("released") as folder:
         folder.mkdir(parents=True, exist_ok=True)
         subprocess.run(["tar", "-x"], input=found.stdout, cwd=folder, check=True)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import itertools
 import json
 import subprocess
+import sys
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -16,7 +17,6 @@ from pathlib import Path
 import pytest
 
 from tests.integration.farm.versions.released import released
-from tests.support import warm_python
 from tests.support.farm import RunningFarm, farm, stop
 from tests.support.stub_compiler import FAST, install, model
 from tests.unit.project.project import ROOT
@@ -82,7 +82,7 @@ class Farm:
         }
         environment = {**self.running.environment, "PYTHONPATH": str(sources)}
         process = subprocess.Popen(
-            [*warm_python.PYTHON, "-c", CLIENT, json.dumps(asked)],
+            [sys.executable, "-c", CLIENT, json.dumps(asked)],
             env=environment,
             cwd=self.folder,
             text=True,

@@ -8,6 +8,7 @@ import numpy as np
 import pytest
 import tflite
 
+from benchmarks import mlperf
 from tests.integration.cli.runner import Cli
 from tests.integration.scheduler.services import MLPERF
 from tests.integration.workers.build.networks import build_with, five_layers
@@ -69,7 +70,7 @@ def test_the_command_signs_with_the_own_key(caches: Path, tmp_path: Path) -> Non
 
 
 @pytest.mark.shared
-@pytest.mark.skipif(not MLPERF.is_dir(), reason="the reference models are not here")
+@pytest.mark.skipif(not MLPERF.is_dir(), reason=mlperf.MISSING)
 def test_a_delta_for_weights_off_by_one_is_a_small_part_of_kws(cache: Path) -> None:
     before = (MLPERF / "kws_int8.tflite").read_bytes()
     after, chance = bytearray(before), np.random.default_rng(0)

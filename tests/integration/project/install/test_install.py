@@ -12,6 +12,7 @@ import pytest
 
 from tests.integration.project.install.installed import Installed, build, project
 from tests.integration.project.install.pythons import NEWEST, OLDEST, python
+from tests.support.optional import optional
 from tests.unit.project.project import ROOT
 
 DIGITS = ROOT / "examples" / "digits"
@@ -66,7 +67,7 @@ def test_digits_from_a_repository(tmp_path: Path, version: str) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(os.geteuid() != 0, reason="debootstrap needs root")
+@pytest.mark.skipif(os.geteuid() != 0, reason=optional("debootstrap needs root"))
 def test_the_demo_on_debian_13_from_nothing(tmp_path: Path) -> None:
     command = [ROOT / "scripts" / "in-debian-13.sh", tmp_path / "debian", "make", "demo"]
     try:

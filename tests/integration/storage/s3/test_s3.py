@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import threading
-import urllib.error
-import urllib.request
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
@@ -118,25 +116,6 @@ def test_lists_of_more_than_a_page_are_whole(s3_store: S3Store) -> None:
     for thread in threads:
         thread.join()
     assert [info.key for info in s3_store.list("actions/")] == named
-
-
-def test_urls_let_anybody_read_and_write_for_a_while(s3_store: S3Store) -> None:
-    request = urllib.request.Request(
-        s3_store.upload_url(BLOB, 60), data=b"data", method="PUT", headers={"Content-Type": ""}
-    )
-    with urllib.request.urlopen(request, timeout=10) as answer:
-        assert answer.status == 200
-    assert s3_store.get(BLOB) == b"data"
-    with urllib.request.urlopen(s3_store.download_url(BLOB, 60), timeout=10) as answer:
-        assert answer.read() == b"data"
-    bare = s3_store.download_url(BLOB, 60).split("?", maxsplit=1)[0]
-    with pytest.raises(urllib.error.HTTPError, match="403"):
-        urllib.request.urlopen(bare, timeout=10)
-    for seconds in (0, 8 * 24 * 3600):
-        with pytest.raises(StoreError, match="valid"):
-            s3_store.download_url(BLOB, seconds)
-    with pytest.raises(StoreError, match="content-addressed"):
-        s3_store.upload_url(OUTCOME, 60)
 
 
 def test_wrong_credentials_are_permanent_and_say_what_to_check(

@@ -14,7 +14,7 @@ import numpy as np
 import pytest
 
 from tests.integration.cli.runner import Cli
-from tests.support.optional import needs
+from tests.support.optional import needs, optional
 from tests.unit.compiler.operators.running import Oracle, assert_equal
 from tests.unit.compiler.operators.test_mlperf import FOLDER, MODELS, content
 from tests.unit.workers.compilers.ethos_u.graphs import GRAPHS
@@ -33,7 +33,7 @@ int main(void) {
     if (net_invoke() || !fwrite(net_output(0), NET_OUTPUT0_BYTES, 1, stdout)) return 2;
 }
 """
-with_nvcc = pytest.mark.skipif(not shutil.which("nvcc"), reason="nvcc is not installed")
+with_nvcc = pytest.mark.skipif(not shutil.which("nvcc"), reason=optional("nvcc is not installed"))
 
 
 @pytest.fixture(scope="module")
@@ -103,7 +103,7 @@ def test_nvcc_links_the_c_runner(cli: Cli) -> None:
 
 
 @with_nvcc
-@pytest.mark.skipif(not Path("/dev/nvidia0").exists(), reason="there is no NVIDIA GPU")
+@pytest.mark.skipif(not Path("/dev/nvidia0").exists(), reason=optional("there is no NVIDIA GPU"))
 def test_cuda_on_a_gpu(cli: Cli) -> None:
     found = cli("verify", ZIP, "--gpu", "cuda", "--json").json["verification"]
     assert (found["level"], found["numerics"]["bit_exact"]) == ("measured", True)
