@@ -11,25 +11,22 @@ from pathlib import Path
 
 from tinymlaas.system import tool_paths
 
-# All sources that can change a module's bytes or numbers; part of the action digest.
-_SERVICE = tuple(
-    f"tinymlaas.{room}"
-    for room in (
-        "compiler",
-        "contract",
-        "models",
-        "module",
-        "signing",
-        "toolchain",
-        "verify",
-        "workers",
+BUILDING = tuple(
+    f"tinymlaas.{name}"
+    for name in (
+        *("compiler", "contract", "models", "module", "sandbox", "toolchain", "verify"),
+        *("system.tool_paths", "system.tools", "workers.build", "workers.compilers"),
+        *("targets.core_record", "targets.cores", "targets.instructions", "targets.machines"),
+        *("targets.pipelines", "workers.tasks.execution"),
     )
 )
+"""All that can change a module or its verdict. A test holds this against what a build imports."""
+# No build reads these. Any other file counts, so that a new kind of file is not missed.
+_UNREAD = re.compile(r"/(module/exports|contract/schemas|__pycache__)/|/\.|(\.md|~)$")
 _INDENT = 40
 _QUOTES = b'"""'
 _COMMENTS = re.compile(rb"^ *#[^\n]*\n", re.MULTILINE)
 _BLOCK_BEGINS = re.compile(rb":\n *\Z")
-_SUFFIXES = {".py", ".c", ".h", ".S", ".ld", ".j2", ".mjs", ".in", ".json"}
 
 
 @cache
@@ -40,19 +37,27 @@ def source_digest(*names: str) -> str:
     with the place where the packages are installed.
     """
     digest = hashlib.sha256()
+    for name, path in source_files(*names).items():
+        content = path.read_bytes()
+        if path.suffix == ".py":
+            content = without_prose(content)
+        digest.update(f"{name}:{len(content)}:".encode() + content)
+    return digest.hexdigest()
+
+
+def source_files(*names: str) -> dict[str, Path]:
+    """Return the files that `source_digest` covers, by their path from the top package on."""
+    found = {}
     for name in names:
         spec = importlib.util.find_spec(name)
         if spec is None or spec.origin is None:
             raise ModuleNotFoundError(f"no module named {name}")
-        origin = Path(spec.origin)
-        root = origin.parent
-        files = root.rglob("*") if origin.name == "__init__.py" else [origin]
-        for path in sorted(p for p in files if p.suffix in _SUFFIXES and p.is_file()):
-            content = path.read_bytes()
-            if path.suffix == ".py":
-                content = without_prose(content)
-            digest.update(f"{name}/{path.relative_to(root)}:{len(content)}:".encode() + content)
-    return digest.hexdigest()
+        origin, folder = Path(spec.origin), (spec.parent or "").replace(".", "/")
+        for path in sorted(origin.parent.rglob("*")) if origin.stem == "__init__" else [origin]:
+            known = f"{folder}/{path.relative_to(origin.parent)}"
+            if not _UNREAD.search(known) and path.is_file():
+                found[known] = path
+    return found
 
 
 def files_digest(root: Path, paths: Iterable[Path]) -> str:
@@ -80,7 +85,7 @@ def without_prose(source: bytes) -> bytes:
 
 def service_sources() -> str:
     """Return the digest of this service's sources."""
-    return source_digest(*_SERVICE)
+    return source_digest(*BUILDING)
 
 
 def service_digest() -> str:

@@ -29,7 +29,7 @@ from tinymlaas.models.quantise.integer_model import integer_model, integer_outpu
 from tinymlaas.models.quantise.source_model import FloatModel, refuse_no_numbers
 from tinymlaas.models.summary import summarise
 from tinymlaas.models.user_files.excerpts import Excerpt, ExcerptReader, UserFile
-from tinymlaas.module.source_digest import source_digest
+from tinymlaas.module.source_digest import service_sources
 from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import read_finished
 from tinymlaas.storage.port import ObjectStore
@@ -37,7 +37,6 @@ from tinymlaas.system import guardian
 
 SECONDS = 1800.0
 WHO = "quantise"
-_SERVICE = ("tinymlaas.models", "tinymlaas.compiler.integer_io", "tinymlaas.compiler.onnx_reader")
 _SILENT = Silent()
 
 
@@ -88,7 +87,7 @@ class Request:
             "shapes": {name: list(shape) for name, shape in (self.shapes or {}).items()},
             "libraries": libraries_used,
             "references": libraries.references(),
-            "service": source_digest(*_SERVICE),
+            "service": service_sources(),
         }
         if self.signature is not None:
             facts["signature"] = self.signature

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
+import grimp
 import pytest
 
-from tinymlaas.module.source_digest import without_prose
+from tinymlaas.module.source_digest import BUILDING, source_digest, source_files, without_prose
 
 SOURCE = b'''"""A file."""
 
@@ -42,3 +45,46 @@ def test_what_is_said_to_people_does_not_count(old: bytes, new: bytes) -> None:
 )
 def test_all_else_counts(old: bytes, new: bytes) -> None:
     assert without_prose(SOURCE.replace(old, new)) != without_prose(SOURCE)
+
+
+BUILD = (
+    "tinymlaas.workers.tasks.execution",
+    "tinymlaas.workers.build",
+    "tinymlaas.workers.compilers",
+)
+# What a build imports, and why it changes neither a module nor its verdict.
+HARMLESS = (
+    "storage.",  # keeps and returns bytes
+    "signing.",  # signs what is finished
+    "workers.tasks.task_end",  # reports it
+    "targets.catalog",  # for warming a cache; a build is given its target
+    *("system.extras", "system.files", "system.recent_values", "system.startup"),
+    *("system.fork_server", "system.guardian"),  # start and end processes
+)
+
+
+def test_all_that_a_build_imports_counts_and_the_rest_of_the_farm_does_not() -> None:
+    graph = grimp.build_graph("tinymlaas", cache_dir=None, exclude_type_checking_imports=True)
+    files = source_files(*BUILDING)
+    counted = {n[:-3].removesuffix("/__init__").replace("/", ".") for n in files if n[-3:] == ".py"}
+    reached = {name for name in graph.modules if name.startswith(BUILD)}
+    assert set(BUILD) <= reached
+    for name in counted & graph.modules:
+        reached |= graph.find_modules_directly_imported_by(name)
+    missed = {name.removeprefix("tinymlaas.") for name in reached - counted - {"tinymlaas"}}
+    assert {name for name in missed if not name.startswith(HARMLESS)} == set()
+    apart = {"broker", "cli", "client", "devices", "farm", "scheduler", "storage", "web"}
+    assert not apart & {name.split("/")[1] for name in files}
+
+
+def test_a_file_of_any_kind_counts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.syspath_prepend(tmp_path)
+
+    def digest_with(name: str) -> str:
+        (path := tmp_path / "room" / name).parent.mkdir(exist_ok=True)
+        path.write_text("1")
+        return source_digest.__wrapped__("room")
+
+    unread = ("__init__.py", "README.md", "__pycache__/a.pyc", ".a.py.swp", "a.py~")
+    assert len({digest_with(name) for name in unread}) == 1
+    assert len({digest_with(name) for name in ("README.md", "NOTICE", "new/kernel.inc")}) == 3
