@@ -6,9 +6,12 @@ bytes only.
 
 from __future__ import annotations
 
+import threading
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
+from weakref import WeakValueDictionary
 
 from numpy.typing import NDArray
 
@@ -18,6 +21,7 @@ from tinymlaas.contract.compiler import Compiled, Estimate
 from tinymlaas.contract.coverage import COVERAGE_PATH, Coverage
 from tinymlaas.contract.errors import (
     CompilerCrashed,
+    Rejection,
     UnsupportedModel,
 )
 from tinymlaas.contract.jobs import CandidateJob
@@ -69,6 +73,7 @@ from tinymlaas.workers.compilers.interface import Compiler, Output
 Array = NDArray[Any]
 _NO_GPU = "not executed on a GPU: 'tinymlaas verify MODULE --gpu cuda' (or webgpu) does that"
 _ONLY_ITSELF = "its numbers are not verified: only its own interpreter runs this model"
+_REFERENCE_LOCKS: WeakValueDictionary[tuple[str, str], threading.Lock] = WeakValueDictionary()
 
 
 @dataclass(frozen=True)
@@ -117,6 +122,10 @@ class Stages:
         self.estimate: Estimate | None = None
         self._from_float = False
         self._classes: tuple[str, ...] = ()
+        # On a laptop, candidates are built in threads. One of them runs the reference for all.
+        own = threading.Lock()
+        self._reference_lock = _REFERENCE_LOCKS.setdefault((pool, job.static_digest), own)
+        self._joined = self._reference_lock is not own
 
     def run(self, files: ModelFiles) -> Product:
         """Build the module of a model.
@@ -136,9 +145,13 @@ class Stages:
         self._say("compiling")
         output = self._compile(data)
         compiled = output.compiled
+        unlinkable = cannot_link(task.target.core, objects=bool(compiled.objects))
+        if self._joined and not unlinkable and not self._reference_lock.locked():
+            # Now, while the other thread builds its library: later one would wait for the other.
+            with suppress(Rejection, CompilerCrashed):  # raised again if the outputs are needed
+                self._reference(files)
         self._say("building the library")
         library = build_library(output.files, compiled, task.name, task.target, cache=self._cache)
-        unlinkable = cannot_link(task.target.core, objects=bool(compiled.objects))
         if compiled.unlinked:
             return self._product(output, library, self._on_host(files, compiled, library))
         try:
@@ -252,7 +265,10 @@ class Stages:
     def _reference(self, files: ModelFiles) -> Reference:
         """Return as many of the model's inputs as the target's simulator has time for."""
         self._say("running the reference")
-        found = stored_reference(self._job, self._pool, self._store, lambda: reference_of(files))
+        with self._reference_lock:
+            found = stored_reference(
+                self._job, self._pool, self._store, lambda: reference_of(files)
+            )
         further = budget.further(self._task.summary, self._task.target)
         return found.first(budget.GOLDEN_SAMPLES + further)
 
