@@ -10,9 +10,9 @@ import onnx
 from onnx import helper, numpy_helper
 
 from tinymlaas.compiler.graph import Affine
-from tinymlaas.compiler.onnx_reader.quantisation import rounding_of
-from tinymlaas.compiler.onnx_reader.reading import OnnxModel
-from tinymlaas.compiler.onnx_reader.translation import Translation
+from tinymlaas.compiler.read.onnx.quantisation import rounding_of
+from tinymlaas.compiler.read.onnx.reading import OnnxModel
+from tinymlaas.compiler.read.onnx.translation import Translation
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.model import ModelFormat
 from tinymlaas.models.onnx.graph import real_inputs

@@ -2,6 +2,6 @@
 
 import onnx.inliner  # noqa: F401
 
-from tinymlaas.compiler import c_templates
+from tinymlaas.compiler.kernels.common import templates
 
-c_templates.load()
+templates.load()

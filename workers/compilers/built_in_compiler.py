@@ -114,7 +114,7 @@ class BuiltInCompiler:
 
     def _imports(self, task: CompileTask) -> tuple[str, ...]:
         """Return the modules that a job finds imported, and see to it that this is quick."""
-        from tinymlaas.compiler.c_templates import precompile
+        from tinymlaas.compiler.kernels.common.templates import precompile
 
         precompile()
         library = task.format.value  # each format's is named after it

@@ -14,7 +14,7 @@ from tests.fuzz.graphs.cases import FAULTS, RIGHT, WRONG, Case, drawn, verdict
 from tests.fuzz.graphs.comparison import difference
 from tests.fuzz.graphs.shrinking import shrunk
 from tests.fuzz.graphs.test_found import onnx, tflite
-from tinymlaas.compiler.onnx_reader import elementwise
+from tinymlaas.compiler.read.onnx import elementwise
 
 _QUICK = 60
 

@@ -6,7 +6,7 @@ import numpy as np
 
 from tests.unit.compiler.onnx_networks import Net, quantised
 from tinymlaas.compiler.graph import Tensor
-from tinymlaas.compiler.tflite_reader import read_model
+from tinymlaas.compiler.read.tflite import read_model
 
 
 def _real(tensor: Tensor) -> np.ndarray:

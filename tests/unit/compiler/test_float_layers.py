@@ -14,8 +14,8 @@ from tests.unit.compiler.onnx_networks import NETWORKS, Net, recurrent, samples
 from tests.unit.compiler.operators.options import FullyConnectedOptions
 from tests.unit.compiler.operators.running import HOST, Module
 from tests.unit.compiler.operators.schema import Model, T
-from tinymlaas.compiler.onnx_reader.reading import OnnxModel
-from tinymlaas.compiler.operators.lowering import lower
+from tinymlaas.compiler.lower.lowering import lower
+from tinymlaas.compiler.read.onnx.reading import OnnxModel
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.model import ModelFormat

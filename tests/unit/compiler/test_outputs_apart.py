@@ -10,7 +10,7 @@ from tests.integration.workers.compilers.tvm.onnx_models import build, reference
 from tests.unit.compiler.operators.networks import KIND
 from tests.unit.compiler.operators.running import HOST, UNOPTIMISED, Module, Oracle, compiled
 from tests.unit.compiler.operators.schema import Model, T
-from tinymlaas.compiler.assembly import Built
+from tinymlaas.compiler.build import Built
 from tinymlaas.contract.model import ModelFormat
 from tinymlaas.workers.compilers.tvm.generate import generate
 

@@ -13,13 +13,13 @@ from onnx.helper import make_node as node
 from tests.integration.workers.compilers.tvm.onnx_models import build
 from tests.unit.compiler.operators import test_state
 from tests.unit.compiler.operators.running import HOST
-from tinymlaas.compiler import arena
-from tinymlaas.compiler.assembly import assemble
-from tinymlaas.compiler.compiler_options import Switches
-from tinymlaas.compiler.layout_check import check_layout
-from tinymlaas.compiler.memory_plan import plan
-from tinymlaas.compiler.module_source import Module
-from tinymlaas.compiler.steps import Program
+from tinymlaas.compiler.build import assemble
+from tinymlaas.compiler.emit.source import Module
+from tinymlaas.compiler.layers.steps import Program
+from tinymlaas.compiler.memory import arena
+from tinymlaas.compiler.memory.layout_check import check_layout
+from tinymlaas.compiler.memory.planner import plan
+from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.errors import Failure
 from tinymlaas.contract.model import ModelFormat
 from tinymlaas.workers.compilers.cmsis_nn.compile_model import build as build_tflite

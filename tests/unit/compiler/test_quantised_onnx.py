@@ -25,12 +25,12 @@ from tests.unit.compiler.operators.running import (
     assert_equal,
 )
 from tests.unit.compiler.test_float_layers import layers
-from tinymlaas.compiler.compiler_options import parse
 from tinymlaas.compiler.graph import Graph
 from tinymlaas.compiler.layers import ReshapeLayer
-from tinymlaas.compiler.onnx_reader.reading import OnnxModel
-from tinymlaas.compiler.onnx_reader.table import INTEGER_OPERATORS
 from tinymlaas.compiler.operator_options import Padding
+from tinymlaas.compiler.read.onnx.reading import OnnxModel
+from tinymlaas.compiler.read.onnx.table import INTEGER_OPERATORS
+from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.model import ModelFormat
 from tinymlaas.models.reference import open_reference

@@ -8,7 +8,7 @@ import pytest
 from tests.unit.compiler.onnx_networks import Net, quantised
 from tests.unit.compiler.test_float_layers import WAYS, checked
 from tests.unit.compiler.test_quantised_onnx import FORMS, assert_every_layer_within_one_step
-from tinymlaas.compiler.onnx_reader.reading import OnnxModel
+from tinymlaas.compiler.read.onnx.reading import OnnxModel
 
 
 def network(seed: int) -> bytes:

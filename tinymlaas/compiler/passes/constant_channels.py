@@ -13,9 +13,7 @@ from math import prod
 import numpy as np
 from numpy.typing import NDArray
 
-from tinymlaas.compiler.arithmetic import requantize
 from tinymlaas.compiler.graph import Array
-from tinymlaas.compiler.layer_evaluation import combine
 from tinymlaas.compiler.layers import (
     AddLayer,
     ConvLayer,
@@ -27,8 +25,9 @@ from tinymlaas.compiler.layers import (
     ReduceLayer,
     ReshapeLayer,
 )
-from tinymlaas.compiler.special_kernels.fold import requantise
-from tinymlaas.compiler.steps import Program, Step
+from tinymlaas.compiler.layers.arithmetic import requantize
+from tinymlaas.compiler.layers.evaluation import combine, requantise
+from tinymlaas.compiler.layers.steps import Program, Step
 from tinymlaas.contract.tensors import DType
 
 Mask = NDArray[np.bool_]

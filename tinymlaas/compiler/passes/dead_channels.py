@@ -22,6 +22,7 @@ from tinymlaas.compiler.layers import (
     Requantisation,
     ReshapeLayer,
 )
+from tinymlaas.compiler.layers.steps import Program, Step, Value
 from tinymlaas.compiler.passes.constant_channels import (
     Channels,
     Mask,
@@ -30,7 +31,6 @@ from tinymlaas.compiler.passes.constant_channels import (
     by_channels,
     foldable,
 )
-from tinymlaas.compiler.steps import Program, Step, Value
 
 
 def drop_dead_channels(program: Program) -> Program:

@@ -9,15 +9,6 @@ from typing import Any
 
 import numpy as np
 
-from tinymlaas.compiler.float_layers import (
-    UNBOUNDED,
-    ActivationF32Layer,
-    BinaryF32Layer,
-    ConvF32Layer,
-    ConvolutionF32,
-    PoolF32Layer,
-)
-from tinymlaas.compiler.layer_evaluation import combine
 from tinymlaas.compiler.layers import (
     AddLayer,
     Convolution,
@@ -32,8 +23,17 @@ from tinymlaas.compiler.layers import (
     ReshapeLayer,
     TransposeConvLayer,
 )
-from tinymlaas.compiler.lookup_tables import EVERY_INT8
-from tinymlaas.compiler.steps import Program, Step
+from tinymlaas.compiler.layers.evaluation import combine
+from tinymlaas.compiler.layers.float32 import (
+    UNBOUNDED,
+    ActivationF32Layer,
+    BinaryF32Layer,
+    ConvF32Layer,
+    ConvolutionF32,
+    PoolF32Layer,
+)
+from tinymlaas.compiler.layers.lookup_tables import EVERY_INT8
+from tinymlaas.compiler.layers.steps import Program, Step
 from tinymlaas.contract.tensors import DType
 
 _RANGED = (AddLayer, ElementwiseLayer, PoolLayer)

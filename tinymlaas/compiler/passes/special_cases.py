@@ -13,7 +13,7 @@ from tinymlaas.compiler.layers import (
     DepthwiseS16Layer,
     Layer,
 )
-from tinymlaas.compiler.steps import Program, Step
+from tinymlaas.compiler.layers.steps import Program, Step
 
 
 def special_cases(program: Program) -> Program:

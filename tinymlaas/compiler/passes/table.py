@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
-from tinymlaas.compiler.compiler_options import Switches
-from tinymlaas.compiler.float_layers import ConvF32Layer
+from tinymlaas.compiler.layers.float32 import ConvF32Layer
+from tinymlaas.compiler.layers.steps import Program
 from tinymlaas.compiler.passes.dead_channels import drop_dead_channels
 from tinymlaas.compiler.passes.fusion import (
     drop_unread,
@@ -17,7 +17,7 @@ from tinymlaas.compiler.passes.fusion import (
 )
 from tinymlaas.compiler.passes.special_cases import special_cases
 from tinymlaas.compiler.passes.transposes import fold_transposes
-from tinymlaas.compiler.steps import Program
+from tinymlaas.compiler.switches import Switches
 
 PASSES: tuple[tuple[str, Callable[[Program], Program]], ...] = (
     ("constant-folding", fold_scalars),

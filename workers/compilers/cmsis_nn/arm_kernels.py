@@ -12,11 +12,11 @@ from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from tinymlaas.compiler.c_code import KernelCode
-from tinymlaas.compiler.kernel_calls.cmsis_api import CmsisCall
-from tinymlaas.compiler.kernel_calls.table import CMSIS_CALLS
+from tinymlaas.compiler.kernels.common.cmsis_call import CmsisCall
+from tinymlaas.compiler.kernels.common.code import KernelCode
+from tinymlaas.compiler.kernels.tables.generic import CMSIS_CALLS
+from tinymlaas.compiler.kernels.tables.specialised import specialise
 from tinymlaas.compiler.layers import ConvLayer, Convolution, DenseLayer, Layer
-from tinymlaas.compiler.special_kernels import specialise
 from tinymlaas.contract.device import CapabilityClass, Mve
 from tinymlaas.contract.errors import ToolchainError
 from tinymlaas.workers.compilers.cmsis_nn.arm_source_tree import ArmTree

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from tinymlaas.compiler.assembly import Built, assemble, generic_kernels
-from tinymlaas.compiler.compiler_options import Switches
-from tinymlaas.compiler.onnx_reader.reading import OnnxModel
-from tinymlaas.compiler.operators.lowering import lower
+from tinymlaas.compiler.build import Built, assemble, generic_kernels
+from tinymlaas.compiler.lower.lowering import lower
 from tinymlaas.compiler.passes.table import optimise
-from tinymlaas.compiler.tflite_reader import read_model
+from tinymlaas.compiler.read.onnx.reading import OnnxModel
+from tinymlaas.compiler.read.tflite import read_model
+from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.model import ModelFormat
 from tinymlaas.workers.compilers.cmsis_nn import arm_kernels

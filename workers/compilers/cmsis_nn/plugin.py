@@ -4,14 +4,9 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tinymlaas.compiler.compiler_options import (
-    OPTIONS,
-    VARIANTS,
-    options_of,
-    parse,
-)
-from tinymlaas.compiler.onnx_reader.table import INTEGER_OPERATORS
-from tinymlaas.compiler.operators.table import BEYOND_TFLM, OPERATORS
+from tinymlaas.compiler.lower.table import BEYOND_TFLM, OPERATORS
+from tinymlaas.compiler.read.onnx.table import INTEGER_OPERATORS
+from tinymlaas.compiler.switches import OPTIONS, VARIANTS, options_of, parse
 from tinymlaas.contract.compiler import (
     Compiled,
     CompilerDescription,
@@ -36,7 +31,7 @@ PORTABLE, ARM = "portable", "arm"
 TREE_VARIABLE = ROOT_VARIABLE
 IMPORTS = (  # only jobs need them
     "tinymlaas.compiler.warm",
-    "tinymlaas.compiler.estimate_from_source",
+    "tinymlaas.compiler.estimate",
     "tinymlaas.workers.compilers.cmsis_nn.compile_model",
 )
 _NO_TREE = f"kernels {ARM} are not installed: set {ROOT_VARIABLE} to a CMSIS-NN tree"
@@ -116,7 +111,7 @@ def estimate_model(task: CompileTask, model: bytes) -> Estimate | None:
     Raises:
         UnsupportedModel: the model cannot be compiled; see `compile_model.build`.
     """
-    from tinymlaas.compiler.estimate_from_source import sizes
+    from tinymlaas.compiler.estimate import sizes
     from tinymlaas.workers.compilers.cmsis_nn.compile_model import build
 
     if task.kernels != PORTABLE:

@@ -9,15 +9,15 @@ from pathlib import Path
 import numpy as np
 from jinja2 import StrictUndefined, Template
 
-from tinymlaas.compiler.arena import Layout
-from tinymlaas.compiler.assembly import Built, assemble
-from tinymlaas.compiler.c_code import Constant, define
-from tinymlaas.compiler.compiler_options import parse
+from tinymlaas.compiler.build import Built, assemble
+from tinymlaas.compiler.kernels.common.code import Constant, define
 from tinymlaas.compiler.layers import ForeignLayer, ReshapeLayer, SuppliedLayer
-from tinymlaas.compiler.layout_check import check_layout
-from tinymlaas.compiler.operators.lowering import lower
-from tinymlaas.compiler.steps import Program, Step
-from tinymlaas.compiler.tflite_reader import read_model
+from tinymlaas.compiler.layers.steps import Program, Step
+from tinymlaas.compiler.lower.lowering import lower
+from tinymlaas.compiler.memory.arena import Layout
+from tinymlaas.compiler.memory.layout_check import check_layout
+from tinymlaas.compiler.read.tflite import read_model
+from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.device import CapabilityClass, MemoryKind
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.workers.compilers.ethos_u import vela

@@ -5,8 +5,8 @@ from __future__ import annotations
 from importlib import metadata
 from pathlib import Path
 
-from tinymlaas.compiler.compiler_options import parse
-from tinymlaas.compiler.operators.table import BEYOND_TFLM, OPERATORS
+from tinymlaas.compiler.lower.table import BEYOND_TFLM, OPERATORS
+from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.accelerators import ETHOS_U
 from tinymlaas.contract.compiler import (
     AcceleratorWork,

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tinymlaas.compiler.graph import Model, Operator
-from tinymlaas.compiler.tflite_reader import read_model
+from tinymlaas.compiler.read.tflite import read_model
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.models.library_output import first_line, quiet
 

@@ -7,9 +7,9 @@ from math import isfinite, prod
 
 from tvm import tirx
 
-from tinymlaas.compiler import float_layers as layers
 from tinymlaas.compiler.layers import DequantizeLayer, QuantizeLayer
-from tinymlaas.compiler.operator_scales import RANGES
+from tinymlaas.compiler.layers import float32 as layers
+from tinymlaas.compiler.layers.scales import RANGES
 from tinymlaas.workers.compilers.gpu.kernel import Expr, Kernel, Tensor, clamp, offset, select
 from tinymlaas.workers.compilers.gpu.windows import convolved, pooled, reduced
 

@@ -8,9 +8,9 @@ import numpy as np
 from tvm import tirx
 
 from tinymlaas.compiler import layers
-from tinymlaas.compiler.arithmetic import doubling_high_mul
-from tinymlaas.compiler.fixed_point import exp_negative
-from tinymlaas.compiler.operator_scales import RANGES
+from tinymlaas.compiler.layers.arithmetic import doubling_high_mul
+from tinymlaas.compiler.layers.fixed_point import exp_negative
+from tinymlaas.compiler.layers.scales import RANGES
 from tinymlaas.workers.compilers.gpu.kernel import Expr, Kernel, Tensor, clamp, offset, select
 from tinymlaas.workers.compilers.gpu.windows import convolved, pooled, reduced
 

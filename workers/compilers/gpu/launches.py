@@ -13,14 +13,15 @@ from math import prod
 
 import numpy as np
 
-from tinymlaas.compiler import float_layers, layers
-from tinymlaas.compiler.arena import Layout
-from tinymlaas.compiler.c_code import Body, KernelCode
-from tinymlaas.compiler.layout_check import check_layout
-from tinymlaas.compiler.memory_plan import Buffer, plan
-from tinymlaas.compiler.step_check import check_steps
-from tinymlaas.compiler.steps import Program, Step
-from tinymlaas.compiler.taps import Kept
+from tinymlaas.compiler import layers
+from tinymlaas.compiler.kernels.common.code import Body, KernelCode
+from tinymlaas.compiler.layers import float32 as float_layers
+from tinymlaas.compiler.layers.step_check import check_steps
+from tinymlaas.compiler.layers.steps import Program, Step
+from tinymlaas.compiler.memory.arena import Layout
+from tinymlaas.compiler.memory.layout_check import check_layout
+from tinymlaas.compiler.memory.planner import Buffer, plan
+from tinymlaas.compiler.memory.taps import Kept
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.tensors import DType
 from tinymlaas.workers.compilers.gpu import float_kernels, integer_kernels

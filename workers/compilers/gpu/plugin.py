@@ -5,15 +5,15 @@ from __future__ import annotations
 from importlib import metadata
 from pathlib import Path
 
-from tinymlaas.compiler.compiler_options import options_of, parse
-from tinymlaas.compiler.onnx_reader.reading import OnnxModel
-from tinymlaas.compiler.onnx_reader.table import FOLDED, INTEGER_OPERATORS, READERS
-from tinymlaas.compiler.operators import float32
-from tinymlaas.compiler.operators.lowering import lower
-from tinymlaas.compiler.operators.table import BEYOND_TFLM, OPERATORS
+from tinymlaas.compiler.lower import float32
+from tinymlaas.compiler.lower.lowering import lower
+from tinymlaas.compiler.lower.table import BEYOND_TFLM, OPERATORS
+from tinymlaas.compiler.memory.taps import taps
 from tinymlaas.compiler.passes.table import optimise
-from tinymlaas.compiler.taps import taps
-from tinymlaas.compiler.tflite_reader import read_model
+from tinymlaas.compiler.read.onnx.reading import OnnxModel
+from tinymlaas.compiler.read.onnx.table import FOLDED, INTEGER_OPERATORS, READERS
+from tinymlaas.compiler.read.tflite import read_model
+from tinymlaas.compiler.switches import options_of, parse
 from tinymlaas.contract.accelerators import GPU
 from tinymlaas.contract.compiler import (
     ArenaPlan,

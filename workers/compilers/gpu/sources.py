@@ -12,7 +12,7 @@ import numpy as np
 import tvm
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 
-from tinymlaas.compiler.c_code import Constant, define
+from tinymlaas.compiler.kernels.common.code import Constant, define
 from tinymlaas.verify import gpu_runner
 from tinymlaas.workers.compilers.gpu.kernel import BLOCK, Kernel
 from tinymlaas.workers.compilers.gpu.launches import Launches

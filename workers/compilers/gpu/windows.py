@@ -8,17 +8,12 @@ from math import prod
 
 from tvm import tirx
 
-from tinymlaas.compiler.float_layers import (
+from tinymlaas.compiler.layers import Convolution, DepthwiseLayer, PoolLayer, ReduceLayer
+from tinymlaas.compiler.layers.float32 import (
     ConvolutionF32,
     DepthwiseF32Layer,
     PoolF32Layer,
     ReduceF32Layer,
-)
-from tinymlaas.compiler.layers import (
-    Convolution,
-    DepthwiseLayer,
-    PoolLayer,
-    ReduceLayer,
 )
 from tinymlaas.workers.compilers.gpu.kernel import Expr, Kernel, Tensor, offset
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import numpy as np
 
-from tinymlaas.compiler.c_code import C_TYPES, float_literal
+from tinymlaas.compiler.kernels.common.code import C_TYPES, float_literal
 
 
 class NoCodeError(Exception):

@@ -10,9 +10,9 @@ from typing import Any
 
 from tvm.tirx import Stmt, Var
 
-from tinymlaas.compiler.c_code import parameter_names
+from tinymlaas.compiler.kernels.common.code import parameter_names
+from tinymlaas.compiler.kernels.common.pack import round_up
 from tinymlaas.compiler.layers import SuppliedLayer
-from tinymlaas.compiler.special_kernels.pack import round_up
 from tinymlaas.workers.compilers.tvm.c_expression import (
     ExprPrinter,
     NoCodeError,

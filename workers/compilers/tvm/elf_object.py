@@ -15,10 +15,10 @@ import tvm
 from tvm import tirx
 from tvm.ir import PointerType, PrimType
 
-from tinymlaas.compiler.c_code import parameter_names
+from tinymlaas.compiler.emit.source import Module
 from tinymlaas.compiler.graph import Array
+from tinymlaas.compiler.kernels.common.code import parameter_names
 from tinymlaas.compiler.layers import SuppliedLayer
-from tinymlaas.compiler.module_source import Module
 from tinymlaas.workers.compilers.tvm.c_function import Kernel
 
 MSP430 = {"kind": "llvm", "mtriple": "msp430-unknown-elf", "vector-width": 16}

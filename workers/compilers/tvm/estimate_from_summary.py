@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from tinymlaas.compiler.compiler_options import parse
+from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.compiler import CompileTask, Estimate
 from tinymlaas.contract.device import Fpu
 from tinymlaas.contract.model import ModelSummary

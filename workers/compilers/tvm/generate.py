@@ -9,17 +9,17 @@ from dataclasses import replace
 from itertools import groupby
 from typing import TYPE_CHECKING
 
-from tinymlaas.compiler.assembly import Built, assemble
-from tinymlaas.compiler.compiler_options import Switches, parse
-from tinymlaas.compiler.float_layers import (
+from tinymlaas.compiler.build import Built, assemble
+from tinymlaas.compiler.layers import ForeignLayer, MoveLayer, ReshapeLayer
+from tinymlaas.compiler.layers.float32 import (
     ActivationF32Layer,
     BinaryF32Layer,
     QuantizeRowsLayer,
     ReduceF32Layer,
 )
-from tinymlaas.compiler.layers import ForeignLayer, MoveLayer, ReshapeLayer
+from tinymlaas.compiler.layers.steps import Program, Step, Value
 from tinymlaas.compiler.passes.table import optimise
-from tinymlaas.compiler.steps import Program, Step, Value
+from tinymlaas.compiler.switches import Switches, parse
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.model import ModelFormat

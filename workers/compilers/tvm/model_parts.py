@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, Any
 
 from tinymlaas.compiler.graph import Operator
 from tinymlaas.compiler.layers import ForeignLayer
-from tinymlaas.compiler.onnx_reader.reading import OnnxModel
-from tinymlaas.compiler.operators.lowering import lower
-from tinymlaas.compiler.steps import Program
-from tinymlaas.compiler.tflite_reader import read_model
+from tinymlaas.compiler.layers.steps import Program
+from tinymlaas.compiler.lower.lowering import lower
+from tinymlaas.compiler.read.onnx.reading import OnnxModel
+from tinymlaas.compiler.read.tflite import read_model
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.models.onnx.graph_walk import Walk
 from tinymlaas.models.onnx.node_fields import operator_name

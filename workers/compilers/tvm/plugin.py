@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tinymlaas.compiler.compiler_options import options_of, parse
+from tinymlaas.compiler.switches import options_of, parse
 from tinymlaas.contract.compiler import (
     Compiled,
     CompilerDescription,
@@ -69,12 +69,8 @@ def _as_object(task: CompileTask) -> bool:
 
 def needs_preload(task: CompileTask) -> bool:
     """Return whether compiling `task` will start TVM, as far as its summary shows."""
-    from tinymlaas.compiler.onnx_reader.table import (
-        FOLDED,
-        INTEGER_OPERATORS,
-        READERS,
-    )
-    from tinymlaas.compiler.operators import float32, table
+    from tinymlaas.compiler.lower import float32, table
+    from tinymlaas.compiler.read.onnx.table import FOLDED, INTEGER_OPERATORS, READERS
 
     own = {*FOLDED, *READERS, *INTEGER_OPERATORS[DType.INT8], *table.LOWERINGS, *float32.LOWERINGS}
     return _as_object(task) or any(u.name not in own for u in task.summary.operators)
@@ -82,15 +78,15 @@ def needs_preload(task: CompileTask) -> bool:
 
 def estimate_model(task: CompileTask, model: bytes) -> Estimate:
     """Return the flash and RAM that the module of `task` will need, without importing TVM."""
-    from tinymlaas.compiler import estimate_from_source
-    from tinymlaas.compiler.assembly import assemble
+    from tinymlaas.compiler import estimate as from_source
+    from tinymlaas.compiler.build import assemble
     from tinymlaas.workers.compilers.tvm.generate import without_tvm
 
     program = without_tvm(model, task.format, task.options)
     if program is None or _as_object(task):
         return estimate_from_summary.sizes(task)
     built = assemble(program, f"{task.name}_run", task.target, parse(task.options))
-    return estimate_from_source.sizes(built, task.target)
+    return from_source.sizes(built, task.target)
 
 
 def compile(task: CompileTask, model: bytes, out: Path) -> Compiled:

@@ -10,8 +10,8 @@ from typing import Any
 import tvm
 from tvm.relax.analysis import has_reshape_pattern
 
-from tinymlaas.compiler.compiler_options import Switches
-from tinymlaas.compiler.steps import Program, Step, Value
+from tinymlaas.compiler.layers.steps import Program, Step, Value
+from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.tensors import DType
 from tinymlaas.targets.core_record import CoreFamily

@@ -6,10 +6,10 @@ from typing import Any
 
 from tvm import relax
 
-from tinymlaas.compiler.float_layers import UNBOUNDED
-from tinymlaas.compiler.operators.context import Context
-from tinymlaas.compiler.operators.tensor_checks import shape4
-from tinymlaas.compiler.operators.windows import sliding
+from tinymlaas.compiler.layers.float32 import UNBOUNDED
+from tinymlaas.compiler.lower.context import Context
+from tinymlaas.compiler.lower.windows import sliding
+from tinymlaas.compiler.read.tensor_checks import shape4
 
 
 def batch_matmul(context: Context, left: Any, right: Any) -> Any:

@@ -20,14 +20,14 @@ from tvm.relax.frontend.tflite.tflite_frontend import (
     get_tensor_name,
 )
 
-from tinymlaas.compiler.float_layers import UNBOUNDED
 from tinymlaas.compiler.graph import Model
+from tinymlaas.compiler.layers.float32 import UNBOUNDED
+from tinymlaas.compiler.lower import pooling
+from tinymlaas.compiler.lower.context import Context
+from tinymlaas.compiler.lower.resizing import nearest_places
+from tinymlaas.compiler.lower.variables import Variables
 from tinymlaas.compiler.operator_options import Options
-from tinymlaas.compiler.operators import pooling
-from tinymlaas.compiler.operators.context import Context
-from tinymlaas.compiler.operators.resizing import nearest_places
-from tinymlaas.compiler.operators.variables import Variables
-from tinymlaas.compiler.tflite_reader import read_model
+from tinymlaas.compiler.read.tflite import read_model
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.models.tflite.editing import pack, unpack
 from tinymlaas.workers.compilers.tvm.supported_operators import TFLITE_MOVES

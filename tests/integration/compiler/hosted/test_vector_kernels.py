@@ -14,18 +14,18 @@ import pytest
 from tests.support.optional import optional
 from tests.unit.compiler.kernels import random_layers, reference
 from tests.unit.compiler.operators.running import HOST, Module, assert_equal
-from tinymlaas.compiler.assembly import assemble, generic_kernels
-from tinymlaas.compiler.compiler_options import Switches
-from tinymlaas.compiler.float_layers import (
+from tinymlaas.compiler.build import assemble, generic_kernels
+from tinymlaas.compiler.kernels.common.vectors import vectors_of
+from tinymlaas.compiler.kernels.tables.vector import vector_kernel
+from tinymlaas.compiler.layers import ConvLayer, Requantisation
+from tinymlaas.compiler.layers.float32 import (
     ConvF32Layer,
     DepthwiseF32Layer,
     PoolF32Layer,
     QuantizeRowsLayer,
 )
-from tinymlaas.compiler.layers import ConvLayer, Requantisation
-from tinymlaas.compiler.steps import Program, Step, Value
-from tinymlaas.compiler.vector_kernels.instruction_sets import vectors_of
-from tinymlaas.compiler.vector_kernels.table import vector_kernel
+from tinymlaas.compiler.layers.steps import Program, Step, Value
+from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.tensors import DType
 from tinymlaas.targets.cores import record_of

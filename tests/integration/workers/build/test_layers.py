@@ -11,7 +11,7 @@ import pytest
 from tests.integration.cli.runner import Cli
 from tests.integration.cli.test_reference_models import MODELS
 from tests.integration.workers.build.networks import BOARD, build_with, five_layers
-from tinymlaas.compiler.steps import Program, Step
+from tinymlaas.compiler.layers.steps import Program, Step
 from tinymlaas.contract.compiler import CompilerDescription, CompileTask
 from tinymlaas.contract.errors import CompilerCrashed
 from tinymlaas.contract.manifest import Layers

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import numpy as np
 
-from tinymlaas.compiler.c_code import Constant, KernelCode
+from tinymlaas.compiler.kernels.common.code import Constant, KernelCode
 from tinymlaas.contract.device import CapabilityClass, Core, Mve
 
 _HERE = Path(__file__).parent

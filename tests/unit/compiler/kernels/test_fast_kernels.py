@@ -8,13 +8,8 @@ import numpy as np
 import pytest
 
 from tests.unit.compiler.kernels import firmware, random_layers, reference
-from tinymlaas.compiler.layers import (
-    ConvLayer,
-    DenseLayer,
-    DepthwiseLayer,
-    Requantisation,
-)
-from tinymlaas.compiler.special_kernels.fast.table import Allowance, fast_kernel
+from tinymlaas.compiler.kernels.tables.fast import Allowance, fast_kernel
+from tinymlaas.compiler.layers import ConvLayer, DenseLayer, DepthwiseLayer, Requantisation
 
 M4 = firmware.BOARDS["m4"].target
 AMPLE = Allowance(1 << 16, 1 << 16)

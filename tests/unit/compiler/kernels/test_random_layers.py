@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 
 from tests.unit.compiler.kernels import firmware, random_layers, reference
-from tinymlaas.compiler.special_kernels import specialise
+from tinymlaas.compiler.kernels.tables.specialised import specialise
 
 FEW, MANY = 30, 200
 

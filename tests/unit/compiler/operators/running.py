@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 
 from tests.support import libraries
-from tinymlaas.compiler.compiler_options import OPTIONS, parse
+from tinymlaas.compiler.switches import OPTIONS, parse
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.workers.compilers.cmsis_nn.compile_model import Built, build
 

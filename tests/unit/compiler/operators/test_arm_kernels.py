@@ -20,10 +20,10 @@ from tests.unit.compiler.operators.running import HOST, Oracle
 from tests.unit.compiler.operators.schema import Model, T
 from tests.unit.compiler.operators.test_passes import conv, depthwise
 from tests.unit.compiler.operators.test_plugin import task_of
-from tinymlaas import compiler as program
-from tinymlaas.compiler.compiler_options import Switches
-from tinymlaas.compiler.kernel_calls import cmsis_api
+from tinymlaas.compiler.kernels.common.library import paths
+from tinymlaas.compiler.kernels.dense.generic import dense_s8
 from tinymlaas.compiler.layers import DenseLayer, Requantisation
+from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.compiler import Compiled, CompileTask
 from tinymlaas.contract.device import CapabilityClass, Core, Mve
 from tinymlaas.contract.errors import ToolchainError, UsageError
@@ -36,7 +36,6 @@ from tinymlaas.workers.compilers.cmsis_nn.compile_model import build
 from tinymlaas.workers.compilers.registry import discover
 from tinymlaas.workers.compilers.sandbox_jobs import compile_folder
 
-KERNELS = Path(program.__file__).parent / "kernels"
 KIND = ("int8", 0.05, -7)
 _FUNCTIONS = {
     "ConvolutionFunctions": ("arm_convolve_wrapper_s8", "arm_depthwise_conv_wrapper_s8"),
@@ -74,13 +73,13 @@ def tree(tmp_path: Path) -> Path:
     """Write the tree. Its kernels fill their scratch, so that tests notice if it is too small."""
     root = tmp_path / "CMSIS-NN"
     (root / "Include").mkdir(parents=True)
-    for header in KERNELS.glob("*.h"):
+    for header in (path for path in paths().values() if path.suffix == ".h"):
         (root / "Include" / header.name).write_text(header.read_text())
     declarations = ['#include "arm_nn_types.h"']
     for folder, names in _FUNCTIONS.items():
         (root / "Source" / folder).mkdir(parents=True)
         for name in names:
-            text = (KERNELS / f"{name}.c").read_text()
+            text = paths()[f"{name}.c"].read_text()
             text = text.replace(f"static arm_cmsis_nn_status {name}", f"arm_cmsis_nn_status {name}")
             text = text.replace(f"static void {name}", f"void {name}")
             if "fully" not in name:  # whose buffer is constant
@@ -211,7 +210,7 @@ def test_sums_of_weights_are_constants_as_the_release_takes_them(tree: Path, mor
     quant = Requantisation(-7, 0, np.int32([1 << 30]), np.int32([-1]))
     layer = DenseLayer(1, np.int8([[1, 2], [3, -4]]), np.int32([100, 200]), quant)
     m55 = CapabilityClass(core=Core.CORTEX_M55, dsp=True, mve=Mve.INTEGER)
-    (code,) = from_tree([layer], [cmsis_api.dense(layer, "l0").code()], m55, ArmTree(tree))
+    (code,) = from_tree([layer], [dense_s8(layer, "l0").code()], m55, ArmTree(tree))
     assert (code.constants[-1].data.tolist(), code.scratch_bytes) == (sums, 0)
 
 

@@ -19,7 +19,7 @@ from tests.unit.compiler.operators.options import Pool2DOptions, ReducerOptions,
 from tests.unit.compiler.operators.random_cases import draw, values
 from tests.unit.compiler.operators.running import Oracle, assert_equal, compiled
 from tests.unit.compiler.operators.schema import Model, Op, T
-from tinymlaas.compiler.operators.table import MOVES, OPERATORS
+from tinymlaas.compiler.lower.table import MOVES, OPERATORS
 from tinymlaas.contract.model import ModelFormat
 from tinymlaas.contract.tensors import DType
 from tinymlaas.models.summary import summarise

@@ -5,9 +5,9 @@ import pytest
 
 from tests.unit.compiler.operators.schema import Model, T
 from tests.unit.compiler.operators.test_passes import conv
-from tinymlaas.compiler.c_code import Body, KernelCode
-from tinymlaas.compiler.compiler_options import parse
-from tinymlaas.compiler.kernel_choice import Chooser
+from tinymlaas.compiler.kernels.common.code import Body, KernelCode
+from tinymlaas.compiler.memory.kernel_choice import Chooser
+from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.device import CapabilityClass, Core, MemoryKind, MemoryRegion
 from tinymlaas.workers.compilers.cmsis_nn.compile_model import build
 
@@ -27,7 +27,7 @@ def test_only_latency_spends_ram():
     assert built(32, objective="flash").arena_bytes == least
     direct, winograd = built(32), built(32, convolution="winograd")
     assert least < direct.arena_bytes < winograd.arena_bytes <= 1.1 * least
-    assert ["Winograd" in each.source() for each in (direct, winograd)] == [False, True]
+    assert ["Winograd" in each.source for each in (direct, winograd)] == [False, True]
     assert built(32, ram=least + 500).arena_bytes == least
 
 

@@ -26,7 +26,6 @@ from tests.unit.compiler.operators.options import (
 )
 from tests.unit.compiler.operators.running import ALL_OFF, Oracle, assert_equal, compiled
 from tests.unit.compiler.operators.schema import Model, Op, T
-from tinymlaas.compiler.compiler_options import parse
 from tinymlaas.compiler.layers import (
     AddLayer,
     ConvLayer,
@@ -35,6 +34,7 @@ from tinymlaas.compiler.layers import (
     LutLayer,
     MoveLayer,
 )
+from tinymlaas.compiler.switches import parse
 
 
 def test_padding_goes_into_the_convolution(tmp_path: Path) -> None:

@@ -11,7 +11,7 @@ import pytest
 from tests.unit.compiler.operators.options import AddOptions, Pool2DOptions
 from tests.unit.compiler.operators.running import HOST
 from tests.unit.compiler.operators.schema import Model, T
-from tinymlaas.compiler.tflite_reader import read_model
+from tinymlaas.compiler.read.tflite import read_model
 from tinymlaas.contract.compiler import Compiled, CompileTask, Unsupported
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel

@@ -25,11 +25,11 @@ from tests.unit.compiler.operators.options import (
 )
 from tests.unit.compiler.operators.running import Module, Oracle, assert_equal, compiled
 from tests.unit.compiler.operators.schema import Model, Op, T
-from tinymlaas.compiler.compiler_options import parse
-from tinymlaas.compiler.operators.context import Context
-from tinymlaas.compiler.operators.lowering import lower
-from tinymlaas.compiler.operators.table import LOWERINGS
-from tinymlaas.compiler.tflite_reader import read_model
+from tinymlaas.compiler.lower.context import Context
+from tinymlaas.compiler.lower.lowering import lower
+from tinymlaas.compiler.lower.table import LOWERINGS
+from tinymlaas.compiler.read.tflite import read_model
+from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.workers.compilers.cmsis_nn.compile_model import build

@@ -21,9 +21,9 @@ from tests.unit.compiler.operators.options import (
 from tests.unit.compiler.operators.random_cases import Case, amounts, check
 from tests.unit.compiler.operators.running import ALL_OFF, Oracle, assert_equal, compiled
 from tests.unit.compiler.operators.schema import Model, Op, T
-from tinymlaas.compiler.operators.lowering import lower
-from tinymlaas.compiler.operators.table import OPERATORS
-from tinymlaas.compiler.tflite_reader import read_model
+from tinymlaas.compiler.lower.lowering import lower
+from tinymlaas.compiler.lower.table import OPERATORS
+from tinymlaas.compiler.read.tflite import read_model
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.model import ModelFormat
 from tinymlaas.contract.tensors import DType

@@ -26,7 +26,7 @@ from tests.unit.compiler.operators.options import (
 from tests.unit.compiler.operators.random_cases import Case, amounts, check
 from tests.unit.compiler.operators.running import Oracle, assert_equal, compiled
 from tests.unit.compiler.operators.schema import Model, T
-from tinymlaas.compiler.arithmetic import quantize_multiplier, requantize
+from tinymlaas.compiler.layers.arithmetic import quantize_multiplier, requantize
 
 
 def _window(draw: st.DrawFn) -> tuple[tuple[int, ...], ...]:

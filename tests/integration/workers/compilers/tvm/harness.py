@@ -11,7 +11,7 @@ import numpy as np
 import numpy.typing as npt
 
 from tests.support import libraries
-from tinymlaas.compiler.assembly import Built
+from tinymlaas.compiler.build import Built
 
 Array = npt.NDArray[np.generic]
 

@@ -8,8 +8,8 @@ import pytest
 from tests.integration.workers.compilers.tvm import harness, tflite_cases
 from tests.unit.models.builders import TfliteBuilder
 from tests.unit.models.tflite.test_checks import sparse
-from tinymlaas.compiler.operators.lowering import lower
-from tinymlaas.compiler.tflite_reader import read_model
+from tinymlaas.compiler.lower.lowering import lower
+from tinymlaas.compiler.read.tflite import read_model
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.model import ModelFormat

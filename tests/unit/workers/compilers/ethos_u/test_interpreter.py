@@ -11,7 +11,7 @@ import pytest
 
 from tests.support.optional import needs
 from tests.unit.workers.compilers.ethos_u.running import network
-from tinymlaas.compiler.arithmetic import doubling_high_mul, rounding_shift_right
+from tinymlaas.compiler.layers.arithmetic import doubling_high_mul, rounding_shift_right
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.verify.ethos_u.bridge import attached
 from tinymlaas.verify.ethos_u.commands import BadStream, Unknown, decode

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tinymlaas.compiler.c_code import float_literal
+from tinymlaas.compiler.kernels.common.code import float_literal
 from tinymlaas.workers.compilers.tvm.c_expression import NoCodeError, c_type, helper, int_literal
 
 

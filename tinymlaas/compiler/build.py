@@ -1,0 +1,277 @@
+"""Turns an optimised program into a module: chooses kernels, plans the arena, writes the files."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, replace
+from functools import cached_property
+from pathlib import Path
+
+from tinymlaas.compiler.emit.layer_list import layer_list
+from tinymlaas.compiler.emit.source import Module, emit, emit_weights
+from tinymlaas.compiler.kernels.chain.rows import in_rows
+from tinymlaas.compiler.kernels.common.code import KernelCode
+from tinymlaas.compiler.kernels.convolution import small_cores
+from tinymlaas.compiler.kernels.product.float32 import Machine
+from tinymlaas.compiler.kernels.tables.generic import kernel_call
+from tinymlaas.compiler.kernels.tables.vector import with_vectors
+from tinymlaas.compiler.layers import DepthwiseLayer, SuppliedLayer
+from tinymlaas.compiler.layers.float32 import FloatLayer, QuantizeRowsLayer
+from tinymlaas.compiler.layers.step_check import check_steps
+from tinymlaas.compiler.layers.steps import Program
+from tinymlaas.compiler.memory import taps
+from tinymlaas.compiler.memory.arena import Layout, lay_out, occupancy
+from tinymlaas.compiler.memory.fetched_constants import fetching
+from tinymlaas.compiler.memory.kernel_choice import Chooser
+from tinymlaas.compiler.memory.layout_check import check_layout
+from tinymlaas.compiler.switches import Switches
+from tinymlaas.contract.compiler import ArenaPlan, ArenaTensor, Compiled, CompileTask
+from tinymlaas.contract.device import CapabilityClass, Core, MemoryKind
+from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.contract.tensors import TensorSpec
+
+MODEL_FILE = "model.c"
+_STACK = 256  # bytes that a module needs beside its arena on a small core, at most
+_WORTH_A_COPY = 64  # bytes of RAM; the copy takes about as many of flash
+_ADDRESSES = 1 << 16  # of an MSP430
+# For these cores gcc computes values early and then keeps them on the stack.
+_SPILLING = (Core.CORTEX_M0, Core.CORTEX_M0PLUS, Core.RV32IMAC, Core.RV32IMC)
+_LESS_STACK = ("-fno-schedule-insns", "-fno-move-loop-invariants")
+
+
+@dataclass(frozen=True, eq=False)
+class Built:
+    """A module. `arena_bytes` includes the copies of tensors that a tapped module keeps."""
+
+    module: Module
+    switches: Switches
+    arena_bytes: int
+    core: Core
+
+    @property
+    def program(self) -> Program:
+        """The steps and their values."""
+        return self.module.program
+
+    @property
+    def layout(self) -> Layout:
+        """Where the values are in the arena."""
+        return self.module.layout
+
+    @property
+    def weight_bytes(self) -> int:
+        """The bytes of all constants."""
+        return sum(array.data.nbytes for array in set(self.module.stored().values()))
+
+    @property
+    def near_bytes(self) -> int:
+        """The bytes of the constants that an AVR copies into RAM."""
+        return sum(c.data.nbytes for c in set(self.module.stored().values()) if not c.far)
+
+    @cached_property
+    def source(self) -> str:
+        """The C file, which includes the file of the weights."""
+        return emit(self.module)
+
+    @property
+    def cflags(self) -> tuple[str, ...]:
+        """The flags that the C needs. Dynamic range rounds by the last bit of a float."""
+        rounds = any(isinstance(step.layer, QuantizeRowsLayer) for step in self.program.steps)
+        others = any(
+            isinstance(s.layer, SuppliedLayer) or c.external for _, s, c in self.module.live()
+        )
+        far = any(constant.far for constant in self.module.constants())
+        frugal = self.switches.least_ram or self.switches.objective == "flash"
+        # RV32 has the registers for the invariants of depthwise loops, which are 2% of a MobileNet.
+        depthwise = any(isinstance(step.layer, DepthwiseLayer) for step in self.program.steps)
+        hoists = depthwise and self.core in (Core.RV32IMAC, Core.RV32IMC)
+        return (
+            *_LESS_STACK[: 1 if hoists else 2] * (frugal and self.core in _SPILLING),
+            *["-fno-strict-aliasing"] * others,
+            *["-ffp-contract=off"] * (rounds or not self.switches.fma),
+            *["-fasm", "-DNN_MEMX"] * far,
+        )
+
+    @property
+    def small_code(self) -> bool:
+        """True if the C compiler should save flash. Integer kernels see to that themselves."""
+        loops = any(isinstance(s.layer, FloatLayer | SuppliedLayer) for s in self.program.steps)
+        return loops and self.switches.objective == "flash"
+
+    def write(self, folder: Path) -> Path:
+        """Write the C file and the weights into `folder`; return the C file."""
+        (folder / self.module.weights_file).write_text(emit_weights(self.module))
+        (folder / MODEL_FILE).write_text(self.source)
+        return folder / MODEL_FILE
+
+    def compiled(self, task: CompileTask, compiler: str, version: str) -> Compiled:
+        """Return ``compiled.json`` for the files of `write`.
+
+        Raises:
+            UnsupportedModel: an input or output is not what the task's summary says.
+        """
+        sides = (
+            (task.summary.inputs, self.program.inputs),
+            (task.summary.outputs, self.program.outputs),
+        )
+        if any(len(specs) != len(numbers) for specs, numbers in sides):
+            raise UnsupportedModel("reading this model leaves out some of its inputs or outputs")
+        return Compiled(
+            compiler=compiler,
+            version=version,
+            entry=self.module.entry,
+            init=self.module.init,
+            inputs=tuple(map(self._placed, task.summary.inputs, self.program.inputs)),
+            outputs=tuple(map(self._placed, task.summary.outputs, self.program.outputs)),
+            arena=ArenaPlan(size=self.arena_bytes, alignment=16),
+            sources=(MODEL_FILE,),
+            cflags=self.cflags,
+            weight_bytes=self.weight_bytes,
+            options=dict(task.options),
+            taps=tuple(taps.taps(self.module.kept, self.program)),
+            layers=layer_list(self.module, self.switches),
+            stateful=bool(self.layout.persistent),
+        )
+
+    def _placed(self, spec: TensorSpec, number: int) -> ArenaTensor:
+        value = self.program.values[number]
+        if (value.dtype, value.nbytes) != (spec.dtype, spec.nbytes):
+            raise UnsupportedModel(
+                f"tensor {spec.name}: it is computed as {value.nbytes} bytes of {value.dtype},"
+                f" the model declares {spec.nbytes} bytes of {spec.dtype}"
+            )
+        return ArenaTensor(spec=spec, offset=self.layout.values[number])
+
+
+def generic_kernels(
+    program: Program, entry: str, target: CapabilityClass, switches: Switches
+) -> list[KernelCode]:
+    """Return the C of each step, without the kernels that are specialised for one int8 layer."""
+    machine = Machine.of(target, switches.objective)
+    return [kernel_call(s.layer, f"{entry}_l{i}", machine) for i, s in enumerate(program.steps)]
+
+
+def assemble(
+    program: Program,
+    entry: str,
+    target: CapabilityClass,
+    switches: Switches,
+    codes: Sequence[KernelCode] | None = None,
+    *,
+    tapped: bool = False,
+) -> Built:
+    """Return the module of `program`, with our own kernels unless `codes` are given.
+
+    A `tapped` module also keeps copies of the tensors between its layers, at the arena's end.
+
+    Raises:
+        UnsupportedModel: the module is larger than the target's C allows.
+        Failure: the program or its layout would compute wrong results.
+    """
+    check_steps(program)
+    small = codes is None and target.core in (Core.AVR, Core.MSP430)
+    if codes is None:
+        codes = generic_kernels(program, entry, target, switches)
+        if switches.on("specialise"):
+            codes = Chooser(program, codes, target, switches).choose()
+            codes = with_vectors(program, codes, target, switches)
+        if small:
+            far, pairs = target.core is Core.AVR, zip(program.steps, codes, strict=True)
+            codes = [
+                small_cores.kernel(step.layer, code.function, far=far) or code
+                for step, code in pairs
+            ]
+    if small:
+        program, codes = _in_less_ram(program, codes, target, switches)
+    program, codes, layout = _laid_out(program, codes, entry, target, switches)
+    check_layout(program, codes, layout, overlap=switches.overlap)
+    kept, size = taps.place(program, layout) if tapped else ((), layout.size)
+    built = Built(Module(entry, program, codes, layout, kept), switches, size, target.core)
+    _check_room(built, target)
+    return built
+
+
+def _laid_out(
+    program: Program,
+    codes: Sequence[KernelCode],
+    entry: str,
+    target: CapabilityClass,
+    switches: Switches,
+) -> tuple[Program, Sequence[KernelCode], Layout]:
+    """Return the form of a program that keeps its outputs off its inputs in the least RAM.
+
+    An output that is computed where it stays may push other tensors aside. It may be cheaper to
+    compute it anywhere, and to copy it when all others are no longer needed.
+    """
+
+    def copying(positions: Iterable[int]) -> tuple[Program, Sequence[KernelCode], Layout]:
+        longer, machine = program.with_copies(positions), Machine.of(target, switches.objective)
+        added = enumerate(longer.steps[len(codes) :])
+        more = [*codes, *(kernel_call(s.layer, f"{entry}_out{i}", machine) for i, s in added)]
+        return longer, more, lay_out(longer, more, switches)
+
+    if switches.overlap:
+        return copying(())
+    inputs = set(program.inputs)
+    direct = copying(at for at, number in enumerate(program.outputs) if number in inputs)
+    enough = direct[2].size - _WORTH_A_COPY
+    tight = replace(switches, off=switches.off | {"separate-io"})
+    if max(occupancy(program, codes, tight), default=enough) >= enough:
+        return direct
+    copied = copying(range(len(program.outputs)))
+    return copied if copied[2].size < enough else direct
+
+
+def _in_less_ram(
+    program: Program, codes: Sequence[KernelCode], target: CapabilityClass, switches: Switches
+) -> tuple[Program, Sequence[KernelCode]]:
+    """Return the form of a program for a small core that needs the least RAM.
+
+    Chains run row by row only if the board or the objective asks for it, since that takes flash.
+    """
+
+    def ram(form: tuple[Program, Sequence[KernelCode]]) -> int:
+        layout = lay_out(*form, switches)
+        return (
+            layout.size
+            + far * Built(Module("", *form, layout), switches, 0, target.core).near_bytes
+        )
+
+    far, best = target.core is Core.AVR, (program, codes)
+    if far:
+        fetched = [fetching(program, *pair) for pair in zip(program.steps, codes, strict=True)]
+        best = min(best, (program, fetched), key=ram)
+    tight = ram(best) + _STACK > (target.capacity(MemoryKind.RAM) or _ADDRESSES)
+    if (
+        codes
+        and (tight or switches.least_ram)
+        and switches.on("in-place")
+        and not switches.stepwise
+    ):
+        pairs = in_rows(program, [*zip(program.steps, best[1], strict=True)], far=far)
+        steps, joined = zip(*pairs, strict=True)
+        best = min(best, (replace(program, steps=steps), joined), key=ram)
+    return best
+
+
+def _check_room(built: Built, target: CapabilityClass) -> None:
+    """Refuse a module that a C compiler with 16-bit pointers would reject."""
+    if target.core not in (Core.AVR, Core.MSP430):
+        return
+    weights, flash = built.weight_bytes, target.capacity(MemoryKind.FLASH)
+    needed = built.arena_bytes + built.near_bytes
+    largest = max((constant.data.nbytes for constant in built.module.constants()), default=0)
+    most = _ADDRESSES if target.core is Core.MSP430 else small_cores.LARGEST_OBJECT
+    if max(needed, largest) <= most:
+        return
+    if flash is not None and weights > flash:
+        raise UnsupportedModel(
+            f"needs {weights:,} B of flash for weights: the board has {flash:,} B"
+        )
+    if target.core is Core.MSP430:
+        raise UnsupportedModel(f"needs {needed:,} B of flash and RAM; 16-bit pointers reach {most}")
+    if needed > most:
+        raise UnsupportedModel(f"needs {needed:,} B of RAM: no AVR has more than {most:,} B")
+    raise UnsupportedModel(
+        f"needs {largest:,} B of flash for one layer: an array on AVR has at most {most:,} B"
+    )

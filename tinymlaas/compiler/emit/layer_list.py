@@ -1,0 +1,40 @@
+"""Lists a module's layers for its profile: their functions, names, products and RAM."""
+
+from __future__ import annotations
+
+from math import prod
+
+from tinymlaas.compiler.emit.source import Module
+from tinymlaas.compiler.layers import RowsLayer
+from tinymlaas.compiler.layers.float32 import RecurrentF32Layer
+from tinymlaas.compiler.memory.arena import occupancy
+from tinymlaas.compiler.switches import Switches
+from tinymlaas.contract.compiler import LONGEST_LAYER_NAME, CompiledLayer
+
+
+def layer_list(module: Module, switches: Switches) -> tuple[CompiledLayer, ...]:
+    """Return the layers that have code, in the order in which they run."""
+    values = module.program.values
+    in_use = occupancy(module.program, module.codes, switches)
+    return tuple(
+        CompiledLayer(
+            function=code.function,
+            operator=step.origin[:LONGEST_LAYER_NAME],
+            name=values[step.outputs[0]].name[:LONGEST_LAYER_NAME] if step.outputs else "",
+            macs=_macs(step.layer),
+            ram_bytes=in_use[index] + code.scratch_bytes,
+        )
+        for index, step, code in module.live()
+    )
+
+
+def _macs(layer: object) -> int:
+    """Return the products of a convolution or a dense layer: each weight, once for each place."""
+    if isinstance(layer, RowsLayer):
+        return sum(map(_macs, layer.layers))
+    if isinstance(layer, RecurrentF32Layer):
+        return layer.steps * layer.batch * sum(each.size for each in layer.weights)
+    weights = int(getattr(getattr(layer, "weights", None), "size", 0))
+    side = "input_shape" if type(layer).__name__.startswith("Transpose") else "output_shape"
+    shape = getattr(layer, side, None)
+    return weights * int(prod(shape[:-1]) if shape else getattr(layer, "batch", 1))

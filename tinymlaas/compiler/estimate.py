@@ -1,0 +1,120 @@
+"""Estimates a module's flash and RAM from its C source, before gcc runs.
+
+Constants and arena are known. The size of the code is estimated from the length of the source: so
+many bytes a character for each kind of core, by least squares over the linked modules of MLPerf
+Tiny's four models and of the digits (`benchmarks/estimate.py` shows the remaining error). The stack
+grows with the values that nested loops keep: it was 16 to 184 bytes in modules of dense layers, and
+144 to 324 in those with convolutions, whose loops nest deeper.
+
+Float layers are counted apart, by tokens, with what they pull in of the C library; the numbers are
+least squares over ten networks.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from tinymlaas.compiler.build import Built
+from tinymlaas.compiler.kernels.common.code import KernelCode
+from tinymlaas.compiler.kernels.common.library import portable
+from tinymlaas.compiler.layers.float32 import FloatLayer
+from tinymlaas.contract.compiler import Estimate
+from tinymlaas.contract.device import CapabilityClass, Core, Fpu, Mve
+
+_TABLE = re.compile(r"static const [^{;]*\{[^}]*\};")
+_COMMENT = re.compile(r"/\*.*?\*/", re.DOTALL)
+_LOOP = re.compile(r"( *)(?:for|while|do)\b")
+_BSS = 8
+_SHALLOW = 3
+
+
+@dataclass(frozen=True)
+class _Code:
+    """Bytes of code: `base` for every image, and `character` for each character of C.
+
+    `shallow` is the stack if no loop is nested deeper than `_SHALLOW`, `deep` if one is.
+    """
+
+    base: int
+    character: float
+    shallow: int
+    deep: int
+
+
+_THUMB1 = _Code(0, 0.21, 110, 230)
+_THUMB2 = _Code(700, 0.156, 90, 175)
+_MVE = _Code(800, 0.183, 125, 280)
+_RISCV = _Code(0, 0.27, 64, 190)
+_OTHERS = {
+    Core.CORTEX_M0: _THUMB1,
+    Core.CORTEX_M0PLUS: _THUMB1,
+    Core.RV32IMC: _RISCV,
+    Core.RV32IMAC: _RISCV,
+}
+
+# Bytes of float code: for every image, for each token, for expf, and for tanhf.
+_FPU = (730, 0.71, 900, 900)
+_SOFT_THUMB2 = (1780, 0.9, 930, 1420)
+_SOFT = {_THUMB1: (2950, 1.15, 1500, 1500), _RISCV: (3430, 1.22, 2600, 1770)}
+_ASSEMBLY = re.compile(r"#if.*?#else", re.DOTALL)
+_ALTERNATIVE = re.compile(r"^#else.*?^#endif", re.DOTALL | re.MULTILINE)
+_DIRECTIVE = re.compile(r"^(#|typedef ).*\n", re.MULTILINE)
+_HELPER = re.compile(r"^TK_INLINE \w+_t tk_.*?^}", re.DOTALL | re.MULTILINE)  # a few instructions
+_UNROLLED = re.compile(r"TK_UNROLL\((\d+)\)")
+_TURN = 60  # characters for each copy of an unrolled loop's body
+_CALL = 85  # characters of a layer's call in the entry
+
+
+def sizes(built: Built, target: CapabilityClass) -> Estimate:
+    """Return the flash and RAM of a module.
+
+    An AVR copies some constants from flash into RAM.
+    """
+    constants, arena, live = built.weight_bytes, built.layout.size, built.module.live()
+    code = _MVE if target.mve is not Mve.NONE else _OTHERS.get(target.core, _THUMB2)
+    floats = _text([c for _, step, c in live if isinstance(step.layer, FloatLayer)])
+    others = [c for _, step, c in live if not isinstance(step.layer, FloatLayer)]
+    library, _ = portable(name for c in others for name in c.library)
+    plain = _as_compiled(_text(others)) + _COMMENT.sub("", _TABLE.sub("", library))
+    text = code.character * (len(plain) + _CALL * len(others))
+    small = target.core in (Core.AVR, Core.MSP430)
+    hard = target.fpu is not Fpu.NONE or target.core.hosted
+    base, token, exp, tanh = _FPU if hard else _SOFT.get(_THUMB1 if small else code, _SOFT_THUMB2)
+    text += base if floats or "float" in plain else code.base
+    text += token * len(re.findall(r"\w+|\S", _ASSEMBLY.sub("", floats)))
+    text += exp * ("expf" in floats or "logistic" in floats) + tanh * ("tanhf" in floats)
+    stack = code.deep if _nesting(plain + floats) > _SHALLOW else code.shallow
+    in_ram = built.near_bytes if target.core is Core.AVR else 0
+    return Estimate(
+        flash_bytes=constants + round(text),
+        ram_bytes=arena + in_ram + _BSS + stack,
+        flash_at_least=constants,
+        ram_at_least=arena + in_ram,
+    )
+
+
+def _text(codes: Sequence[KernelCode]) -> str:
+    snippets = {snippet.name: snippet.text for code in codes for snippet in code.snippets}
+    whole = "\n".join((*snippets.values(), *(code.source() for code in codes)))
+    return _COMMENT.sub("", _TABLE.sub("", whole))
+
+
+def _as_compiled(source: str) -> str:
+    """Return integer kernels without their alternatives for other compilers, and unrolled."""
+    source = _DIRECTIVE.sub("", _ALTERNATIVE.sub("", source))
+    return _UNROLLED.sub(lambda found: ";" * _TURN * int(found[1]), _HELPER.sub("", source))
+
+
+def _nesting(source: str) -> int:
+    """Return how deep loops are nested at most, as the generated C is indented."""
+    deepest, around = 0, list[int]()
+    for line in source.splitlines():
+        indent = len(line) - len(line.lstrip())
+        while line.strip() and around and indent <= around[-1]:
+            around.pop()
+        if _LOOP.match(line):
+            around.append(indent)
+            deepest = max(deepest, len(around))
+    return deepest

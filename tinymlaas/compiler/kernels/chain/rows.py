@@ -1,0 +1,118 @@
+"""Runs a chain of int8 layers row by row, so that no whole image lies between them.
+
+Each layer keeps only the rows that its window spans, in a ring. Nothing is computed twice.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from itertools import accumulate
+
+from tinymlaas.compiler.kernels.common.code import Constant, KernelCode
+from tinymlaas.compiler.kernels.common.geometry import Geometry, geometry_of
+from tinymlaas.compiler.kernels.common.templates import body
+from tinymlaas.compiler.kernels.convolution.small_cores import LARGEST_OBJECT, filters_of
+from tinymlaas.compiler.layers import (
+    ConvLayer,
+    DepthwiseLayer,
+    Layer,
+    PoolLayer,
+    ReduceLayer,
+    RowsLayer,
+)
+from tinymlaas.compiler.layers.steps import Program, Step
+from tinymlaas.contract.tensors import DType
+
+_LONGEST = 32  # layers in a chain
+Pairs = list[tuple[Step, KernelCode]]
+
+
+@dataclass(frozen=True)
+class _Stage:
+    """A layer in a chain. One of the `kind` ``total`` sums up whole channels, and ends it."""
+
+    kind: str
+    layer: Layer
+    g: Geometry
+    first: bool = False
+
+    @property
+    def span(self) -> int:
+        return (self.g.window_height - 1) * self.g.dilation_y + 1
+
+    @property
+    def held(self) -> int:
+        return self.g.height if self.first else min(self.span, self.g.height)
+
+
+def in_rows(program: Program, pairs: Pairs, *, far: bool) -> Pairs:
+    """Return the steps and their C, with the chains joined that make the largest step smallest."""
+    stages, private = [_stage(program, step) for step, _ in pairs], program.read_once()
+    # For the first n steps: the bytes of the largest, and the chains or steps as (start, end).
+    best: list[tuple[int, list[tuple[int, int]]]] = [(0, [])]
+    for end, (last, code) in enumerate(pairs, 1):
+        sizes = [program.values[n].nbytes for n in (*last.inputs[:1], last.outputs[0])]
+        needs = {end - 1: (max if code.in_place else sum)(sizes) + code.scratch_bytes}
+        for start in reversed(range(max(0, end - _LONGEST), end - 1)):
+            step, after, stage = pairs[start][0], pairs[start + 1][0], stages[start]
+            linked = step.outputs == after.inputs and step.outputs[0] in private
+            if not (linked and stage and stage.kind != "total" and stages[end - 1]):
+                break
+            scratch = _scratch([*filter(None, stages[start:end])])[-1]
+            needs[start] = program.values[step.inputs[0]].nbytes + scratch + sizes[-1]
+        peak, length = min((max(best[at][0], need), end - at) for at, need in needs.items())
+        best.append((peak, [*best[end - length][1], (end - length, end)]))
+    return [
+        _joined(pairs[a:b], [*filter(None, stages[a:b])], far=far) if b - a > 1 else pairs[a]
+        for a, b in best[-1][1]
+    ]
+
+
+def _stage(program: Program, step: Step) -> _Stage | None:
+    layer, source = step.layer, program.values[step.inputs[0]] if step.inputs else None
+    if source is None or source.dtype is not DType.INT8 or source.shape[:-3] != (1,):
+        return None
+    _, height, width, depth = source.shape
+    total = _Stage(
+        "total", layer, Geometry(1, height, width, depth, height, 1, depth, 1, 1, 1, 1, 1, 1, 0, 0)
+    )
+    if isinstance(layer, ReduceLayer):
+        return total if layer.reduced == ((height, width * depth), (width, depth)) else None
+    if isinstance(layer, PoolLayer):
+        sizes = (*layer.input_shape, *layer.output_shape[1:], *layer.window, *layer.stride)
+        g = Geometry(*sizes, 1, 1, *layer.padding[:2])
+        return total if g.whole and layer.kind == "average" else _Stage(layer.kind, layer, g)
+    depthwise = isinstance(layer, DepthwiseLayer)
+    if isinstance(layer, ConvLayer | DepthwiseLayer) and (
+        depthwise or layer.weights.shape[3] == depth
+    ):
+        stage = _Stage("depthwise" if depthwise else "conv", layer, geometry_of(layer))
+        return stage if filters_of(layer).size <= LARGEST_OBJECT else None
+    return None
+
+
+def _scratch(stages: Sequence[_Stage]) -> list[int]:
+    """Return where the rings begin, behind any sums; then one window; then the end."""
+    sums = 4 * stages[-1].g.channels * (stages[-1].kind == "total")
+    rings = (s.held * s.g.width * s.g.channels for s in stages[1:])
+    taps = (
+        s.g.window_height * s.g.window_width * (s.g.channels if s.kind == "conv" else 1)
+        for s in stages
+    )
+    return list(accumulate((sums, *rings, max(taps))))
+
+
+def _joined(pairs: Pairs, stages: list[_Stage], *, far: bool) -> tuple[Step, KernelCode]:
+    (first, code), (last, _) = pairs[0], pairs[-1]
+    name, layers, (*rings, size) = code.function, tuple(s.layer for s in stages), _scratch(stages)
+    stages = [replace(stages[0], first=True), *stages[1:]]
+    constants = tuple(
+        Constant(f"{name}_filters{n}", filters_of(layer), far)
+        for n, layer in enumerate(layers)
+        if isinstance(layer, ConvLayer | DepthwiseLayer)
+    )
+    source = body("chain/rows_s8", name=name, stages=stages, rings=rings)
+    library = ("nn_support.h", *["nn_filters_s8.c"] * bool(constants))
+    step = Step(RowsLayer(layers), first.inputs, last.outputs, f"{first.origin} to {last.origin}")
+    return step, KernelCode(name, source, constants, size, library=library)

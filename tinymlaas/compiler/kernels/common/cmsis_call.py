@@ -1,0 +1,96 @@
+"""Writes calls of the CMSIS-NN API, so that Arm's own sources can take the place of ours."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+
+import numpy as np
+
+from tinymlaas.compiler import layers
+from tinymlaas.compiler.graph import Array
+from tinymlaas.compiler.kernels.common.code import KernelCode, braces, library_call
+from tinymlaas.compiler.strides import Shape
+
+
+@dataclass(frozen=True, eq=False)
+class CmsisCall:
+    """A layer as a `call` of a `kernel` that may need a buffer, as Arm's own sources do.
+
+    The buffer's size depends on `params` and `dims`, which declare structs of numbers alone.
+    """
+
+    function: str
+    kernel: str
+    params: str
+    dims: Sequence[str]
+    call: str
+    quant: Sequence[str] = ()
+    arrays: dict[str, Array] = field(default_factory=dict)
+
+    def code(self, buffer: str = "scratch", size: int = 0) -> KernelCode:
+        """Return the layer's C, which gives the kernel `size` bytes at the pointer `buffer`."""
+        context = f"const cmsis_nn_context ctx = {braces(buffer, size)};"
+        lines = [context, self.params, *self.quant, *self.dims, self.call]
+        return library_call(self.function, self.kernel, lines, **self.arrays)
+
+
+def weighted_call(
+    layer: layers.Convolution | layers.DenseLayer,
+    prefix: str,
+    call: str,
+    params: str,
+    shapes: Sequence[Shape],
+) -> CmsisCall:
+    """Return the `call` of a layer with weights; `shapes` are of input, filter and output."""
+    kind, arrays = "channel", per_channel(layer.quant, len(layer.bias))
+    factors = braces(f"(int32_t *){prefix}_m", f"(int32_t *){prefix}_s")
+    if call == "arm_fully_connected_s8":
+        kind, arrays, factors = "tensor", {}, braces(*layer.quant.multipliers, *layer.quant.shifts)
+    return CmsisCall(
+        prefix,
+        call,
+        params,
+        dims_structs(
+            input=shapes[0], filter=shapes[1], bias=(1, 1, 1, shapes[2][3]), output=shapes[2]
+        ),
+        f"{call}(&ctx, &params, &quant, &input, in, &filter, {prefix}_w, &bias, {prefix}_b, "
+        "&output, out);",
+        # Not static: on an AVR the arrays are copies, whose addresses are not constant.
+        [f"const cmsis_nn_per_{kind}_quant_params quant = {factors};"],
+        {"w": layer.weights, "b": layer.bias, **arrays},
+    )
+
+
+def params_struct(
+    kind: str, ranged: layers.Requantisation | layers.PoolLayer, *fields: object
+) -> str:
+    """Return the declaration of ``params``: the `fields`, then the activation's bounds."""
+    clamp = braces(ranged.activation_min, ranged.activation_max)
+    return f"static const cmsis_nn_{kind}_params params = {braces(*fields, clamp)};"
+
+
+def dims_structs(**shapes: Shape) -> list[str]:
+    """Return the declaration of each shape."""
+    return [f"static const cmsis_nn_dims {name} = {braces(*n)};" for name, n in shapes.items()]
+
+
+def tile_of(pair: Shape) -> str:
+    """Return a ``cmsis_nn_tile``, which has the width first."""
+    return braces(pair[1], pair[0])
+
+
+def per_channel(quant: layers.Requantisation, channels: int) -> dict[str, Array]:
+    """Return a multiplier and a shift for each channel, as the constants ``m`` and ``s``."""
+    return {"m": np.resize(quant.multipliers, channels), "s": np.resize(quant.shifts, channels)}
+
+
+def window_call(
+    layer: layers.Convolution, prefix: str, call: str, kind: str, *more: int
+) -> CmsisCall:
+    """Return the `call` of a convolution; its `kind` of parameters has `more` after the offsets."""
+    offsets = -layer.quant.input_zero_point, layer.quant.output_zero_point
+    steps = map(tile_of, (layer.stride, layer.padding, layer.dilation))
+    params = params_struct(kind, layer.quant, *offsets, *more, *steps)
+    shapes = layer.input_shape, layer.weights.shape, layer.output_shape
+    return weighted_call(layer, prefix, call, params, shapes)

@@ -1,0 +1,77 @@
+"""Builds the parts that all kernels of layers with weights share: constants and requantisation."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import Any
+
+import numpy as np
+
+from tinymlaas.compiler.graph import Array
+from tinymlaas.compiler.kernels.common.code import Body, Constant, KernelCode, Snippet
+from tinymlaas.compiler.kernels.common.isa import Family, Isa
+from tinymlaas.compiler.kernels.common.rescale import requant
+from tinymlaas.compiler.kernels.common.rescale.fold import Folded, fold
+from tinymlaas.compiler.kernels.common.snippets import dual_mac
+from tinymlaas.compiler.kernels.common.templates import shared
+from tinymlaas.compiler.layers import Convolution, DenseLayer, DepthwiseLayer
+
+
+@dataclass(frozen=True, eq=False)
+class Draft:
+    """The C `function` of a layer while it is written, with instructions of this `family`."""
+
+    function: str
+    isa: Isa
+    folded: Folded
+    family: Family = Family.PLAIN
+
+    @staticmethod
+    def of(layer: Convolution | DenseLayer, isa: Isa, function: str) -> Draft:
+        """Return the draft of `layer`, which has a row of weights for each output channel."""
+        rows = np.moveaxis(layer.weights, 3 if isinstance(layer, DepthwiseLayer) else 0, 0)
+        return Draft(function, isa, fold(rows.reshape(len(rows), -1), layer.bias, layer.quant))
+
+    def kernel(self, template: str, name: str, /, **values: object) -> Snippet:
+        """Return a shared kernel that requantises as the layer needs it.
+
+        Its template gets `int8`, which writes that expression, and the C parameters `bounds`.
+        """
+        folded, vectors = self.folded, self.family is Family.MVE
+        name += "_wide" * (not folded.narrow) + "_clamped" * (not (folded.saturates or vectors))
+        int8 = partial(requant.vector_expression if vectors else requant.expression, folded)
+        bounds = "" if folded.saturates else ", int32_t low, int32_t high"
+        return shared(template, name, int8=int8, bounds=bounds, narrow=folded.narrow, **values)
+
+    def operands(self, *, uniform: bool = False) -> str:
+        """Return the C arguments for the constants; if `uniform`, also the channels' one scale."""
+        scale = ", {}, {}".format(*self.folded.params()[0, 1:]) if uniform else ""
+        return f"{self.function}_weights, {self.function}_params{scale}"
+
+    def ending(self, *output: str) -> str:
+        """Return a kernel's last arguments: its `output`, the zero point and the bounds."""
+        f = self.folded
+        if self.family is Family.MVE:
+            return ", ".join((*output, f"{f.output_zero}, {f.low}, {f.high}"))
+        return ", ".join((str(f.zero), *output)) + ("" if f.saturates else f", {f.low}, {f.high}")
+
+    def code(
+        self, body: Body, kernels: Sequence[Snippet], *stored: Array, **fields: Any
+    ) -> KernelCode:
+        """Return the layer's code. `stored` are weights and parameters, if not as `folded` has."""
+        weights, params = stored or (self.folded.weights, self.folded.params())
+        name, narrow = self.function, self.folded.narrow
+        constants = Constant(f"{name}_weights", weights), Constant(f"{name}_params", params)
+        if self.family is Family.MVE:
+            needed, fields["includes"] = requant.vector_snippets(narrow, self.isa), requant.HELIUM
+        else:
+            pairs = dual_mac() if self.family is Family.DSP else ()
+            needed = (*pairs, *requant.snippets(narrow, self.isa))
+        return KernelCode(name, body, constants, snippets=(*needed, *kernels), **fields)
+
+
+def filling(taps: int) -> str:
+    """Return the part of a kernel's name that says how `taps` fill vectors."""
+    return "_short" if taps < 16 else "_ragged" if taps % 16 else ""

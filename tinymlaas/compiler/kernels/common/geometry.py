@@ -1,0 +1,85 @@
+"""The sizes of a convolution: image, window, steps and padding."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from tinymlaas.compiler.layers import Convolution
+from tinymlaas.compiler.layers.float32 import ConvolutionF32
+
+
+@dataclass(frozen=True)
+class Geometry:
+    """Sizes of input, output and window, with steps and leading padding; `batch` counts images."""
+
+    batch: int
+    height: int
+    width: int
+    channels: int
+    out_height: int
+    out_width: int
+    out_channels: int
+    window_height: int
+    window_width: int
+    step_y: int
+    step_x: int
+    dilation_y: int
+    dilation_x: int
+    top: int
+    left: int
+
+    @classmethod
+    def rows(cls, count: int, channels: int, out_channels: int) -> Geometry:
+        """Return `count` rows of a matrix as pixels of an image."""
+        return cls(1, 1, count, channels, 1, count, out_channels, 1, 1, 1, 1, 1, 1, 0, 0)
+
+    @property
+    def pixels(self) -> int:
+        """Output pixels of one image."""
+        return self.out_height * self.out_width
+
+    @property
+    def reach_y(self) -> int:
+        """Rows of padded input that the outputs need."""
+        return (self.out_height - 1) * self.step_y + (self.window_height - 1) * self.dilation_y + 1
+
+    @property
+    def reach_x(self) -> int:
+        """Columns of padded input that the outputs need."""
+        return (self.out_width - 1) * self.step_x + (self.window_width - 1) * self.dilation_x + 1
+
+    @property
+    def padded(self) -> bool:
+        """True if a window reaches beyond the input."""
+        return (
+            self.top > 0 or self.left > 0 or self.reach_y > self.height or self.reach_x > self.width
+        )
+
+    @property
+    def pointwise(self) -> bool:
+        """True if output pixel i sees input pixel i and nothing else."""
+        window = (self.window_height, self.window_width, self.step_y, self.step_x)
+        same = (self.height, self.width) == (self.out_height, self.out_width)
+        return window == (1, 1, 1, 1) and same and not self.padded
+
+    @property
+    def shrinking(self) -> bool:
+        """True if a channel's output is no larger than its input, so that it fits in its place."""
+        return self.channels == self.out_channels and self.pixels <= self.height * self.width
+
+    @property
+    def whole(self) -> bool:
+        """True if a single window covers the whole input: the layer is a matrix product."""
+        return (
+            self.pixels == 1
+            and not self.padded
+            and (self.window_height, self.window_width) == (self.height, self.width)
+        )
+
+
+def geometry_of(layer: Convolution | ConvolutionF32) -> Geometry:
+    """Return the geometry of a convolution (weights' second and third axis are the window)."""
+    _, rows, columns, _ = layer.weights.shape
+    steps = (*layer.stride, *layer.dilation, *layer.padding[:2])
+    sizes = (*layer.input_shape, *layer.output_shape[1:], rows, columns, *steps)
+    return Geometry(*sizes)

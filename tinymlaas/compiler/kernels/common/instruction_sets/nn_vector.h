@@ -1,0 +1,50 @@
+/* What the vector kernels share. It follows the header of an instruction set. */
+#include "nn_scalar.h"
+#if defined(VEC_LANES)
+#define VEC_KERNEL(name) (VEC_USABLE ? vec_##name : one_##name)
+VEC_INLINE vec_i32 vec_all_i32(int32_t x) { return x - (vec_i32){0}; }
+VEC_INLINE vec_f32 vec_all_f32(float x) { return x - (vec_f32){0}; }
+VEC_INLINE vec_i32 vec_load_i32(const int32_t *at) { vec_i32 x; memcpy(&x, at, sizeof x); return x; }
+VEC_INLINE vec_f32 vec_load_f32(const float *at) { vec_f32 x; memcpy(&x, at, sizeof x); return x; }
+VEC_INLINE void vec_store_f32(float *at, vec_f32 x) { memcpy(at, &x, sizeof x); }
+VEC_INLINE vec_f32 vec_to_f32(vec_i32 x) { return __builtin_convertvector(x, vec_f32); }
+VEC_INLINE vec_i32 vec_to_i32(vec_f32 x) { return __builtin_convertvector(x, vec_i32); }
+#else
+#define VEC_KERNEL(name) one_##name
+#endif
+#if defined(__GNUC__) && !defined(__clang__)
+#define NN_ONCE static __attribute__((noinline, noclone, unused)) /* not a copy for each layer */
+#elif defined(__GNUC__)
+#define NN_ONCE static __attribute__((noinline, unused))
+#else
+#define NN_ONCE static
+#endif
+
+/* Windows that slide over a plane without padding; distances count elements. A window consists of
+   `runs` runs of `depth` elements, each at its offset from the window's corner. */
+typedef struct {
+  ptrdiff_t columns, column_step, row_step, runs, depth, channels;
+  int32_t zero;
+  float low, high;
+} nn_windows;
+
+/* Widens `rows` rows, which lie `step` apart in `to`. Compilers make vectors of the fixed loop. */
+NN_ONCE void nn_widen_rows(int16_t *restrict to, const int8_t *restrict from, size_t rows, size_t size, size_t step, int16_t zero) {
+  for (; rows > 0; rows--, to += step, from += size) {
+    for (size_t at = 0; at + 16 <= size; at += 16) {
+      for (size_t i = 0; i < 16; i++) to[at + i] = (int16_t)(from[at + i] - zero);
+    }
+    for (size_t at = size - size % 16; at < size; at++) to[at] = (int16_t)(from[at] - zero);
+  }
+}
+
+NN_ONCE void nn_copy_rows(void *to, const void *from, size_t rows, size_t bytes, size_t step) {
+  for (size_t row = 0; row < rows; row++) memcpy((char *)to + row * step, (const char *)from + row * bytes, bytes);
+}
+
+/* Zeroes all of a plane's `total` bytes but its rows, the first of which begins at `begin`. */
+NN_ONCE void nn_clear_margins(void *plane, size_t total, size_t begin, size_t rows, size_t bytes, size_t step) {
+  size_t at = 0;
+  for (; rows > 0; rows--, at = begin + bytes, begin += step) memset((char *)plane + at, 0, begin - at);
+  memset((char *)plane + at, 0, total - at);
+}

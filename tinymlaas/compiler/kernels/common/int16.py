@@ -1,0 +1,59 @@
+"""Writes the calls of int16 kernels with weights: with sums of 32 bits (narrow), or of 64."""
+
+from __future__ import annotations
+
+import numpy as np
+from numpy.typing import NDArray
+
+from tinymlaas.compiler.graph import Array
+from tinymlaas.compiler.kernels.common.code import KernelCode, braces, library_call
+from tinymlaas.compiler.kernels.common.pack import in_blocks
+from tinymlaas.compiler.layers import ConvolutionS16, ScalingS16
+from tinymlaas.compiler.strides import Shape
+
+ENDS = "(const int16_t *)in, (int16_t *)out"
+
+
+_LEAST_SHIFT = 17  # of narrow layers: 16 bits go with the multiplication, one with rounding
+
+
+def is_narrow(weights: NDArray[np.int8], scaling: ScalingS16) -> bool:
+    """Return whether sums over rows of `weights` fit 32 bits for any input."""
+    reach = np.abs(weights.astype(np.int64)).sum(axis=1) << 15
+    fits = bool(np.all(reach + np.abs(scaling.bias) < 1 << 31))
+    return fits and not scaling.short and bool(np.all(scaling.shifts >= _LEAST_SHIFT))
+
+
+def narrow_call(
+    scaling: ScalingS16, prefix: str, call: str, shape: Shape, rows: Array, more: str = ""
+) -> KernelCode:
+    """Return a call whose weights are those of pairs of `rows` in turn.
+
+    Its parameters are [channel, 2]: bias, and multiplier × 2^16 + right shift − 17.
+    """
+    scales = (scaling.multipliers.astype(np.int64) << 16) + scaling.shifts - _LEAST_SHIFT
+    params = np.stack([scaling.bias, scales], axis=1).astype(np.int32)
+    numbers = braces(*shape, scaling.activation_min, scaling.activation_max)
+    body = [
+        f"static const {call}_shape shape = {numbers};",
+        f"{call}(&shape, {more}{prefix}_w, {prefix}_p, {ENDS}, (int16_t *)scratch);",
+    ]
+    return library_call(prefix, call, body, w=in_blocks(rows, 2), p=params)
+
+
+def wide_call(layer: ConvolutionS16, prefix: str, call: str, shape: Shape) -> KernelCode:
+    """Return a call that takes a ``nn_scaling_s16``."""
+    scaling, bias = layer.scaling, layer.scaling.bias.astype(np.int32)
+    arrays: dict[str, Array] = {"b": bias, "m": scaling.multipliers, "s": scaling.shifts}
+    biases, scales = f"{prefix}_b, 0", f"{prefix}_m, {prefix}_s"
+    if (bias != scaling.bias).any():
+        arrays["b"], biases = scaling.bias, f"0, {prefix}_b"
+    if not scaling.short:
+        arrays["m"], scales = scaling.multipliers + (arrays.pop("s") << 16), f"{prefix}_m, 0"
+    numbers = braces(biases, scales, scaling.activation_min, scaling.activation_max)
+    body = [
+        f"static const {call}_shape shape = {braces(*shape)};",
+        f"const nn_scaling_s16 scaling = {numbers};",
+        f"{call}(&shape, &scaling, {prefix}_w, {ENDS});",
+    ]
+    return library_call(prefix, call, body, w=layer.weights, **arrays)

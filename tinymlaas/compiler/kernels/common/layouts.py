@@ -1,0 +1,56 @@
+"""Lays out a layer's constants as one stream of words, in the order in which they are read."""
+
+from __future__ import annotations
+
+import numpy as np
+from numpy.typing import NDArray
+
+from tinymlaas.compiler.graph import Array
+from tinymlaas.compiler.kernels.common.pack import Int8, pad_taps
+from tinymlaas.compiler.kernels.common.rescale.fold import Folded
+
+Words = NDArray[np.uint32]
+
+
+def as_words(values: Array, element: str = "<i4") -> Words:
+    """Return `values`, wrapped to the type `element`, with the last axis packed into words."""
+    return np.ascontiguousarray(values.astype(element)).view("<u4")
+
+
+def blocks(size: int, *parts: Words) -> Words:
+    """Return blocks of `size` channels; the last one overlaps the one before if it is short.
+
+    Each part is [channel, step, word]. In a block, all channels of one step follow each other.
+    """
+    channels = len(parts[0])
+    rows = np.minimum(np.arange(0, channels, size), channels - size)[:, None] + np.arange(size)
+    return np.hstack([part[rows].swapaxes(1, 2).reshape(len(rows), -1) for part in parts])
+
+
+def byte_blocks(weights: Int8) -> Words:
+    """Return blocks of four channels, with one word for the four weights of each tap."""
+    return as_words(blocks(4, as_words(weights)[:, :, None]), "i1")
+
+
+def vector_params(folded: Folded) -> Words:
+    """Return blocks of four channels: a vector each of biases, multipliers and left shifts."""
+    params = np.column_stack([folded.bias, folded.multipliers, -folded.right])
+    return blocks(4, as_words(params)[:, :, None])
+
+
+def half_unpacked(weights: Int8, bias: NDArray[np.int32]) -> Words | None:
+    """Return [channel, bias and weights, 1] as ``fast_product_2x4_s8.c.j2`` explains them.
+
+    None if a weight of −128, which TFLite's scheme does not have, takes a pair beyond int16.
+    """
+    wide = pad_taps(weights, 4).astype(np.int64)
+    pairs = 256 * wide[:, 0::2] + wide[:, 1::2]
+    if pairs.min() < np.iinfo(np.int16).min:
+        return None
+    start = 256 * bias.astype(np.int64) - 127 * wide[:, 1::2].sum(axis=1)
+    return np.hstack([as_words(start[:, None]), as_words(pairs, "<i2")])[:, :, None]
+
+
+def even_turns(steps: int, most: int) -> int:
+    """Return the shortest loop body that does `steps` in as few turns as one of `most` does."""
+    return -(-steps // -(-steps // most))

@@ -1,0 +1,37 @@
+"""Pastes files of the portable kernel library into a module, each once, after what it includes."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from functools import cache
+from pathlib import Path
+
+FOLDER = Path(__file__).parents[1]
+_INCLUDE = re.compile(r'^#include "([^"]+)"\n', re.MULTILINE)
+_SYSTEM = re.compile(r"^#include (<[^>]+>)\n", re.MULTILINE)
+
+
+def portable(files: Iterable[str]) -> tuple[str, tuple[str, ...]]:
+    """Return the text of `files` and of all that they include, and the system headers they need."""
+    done: dict[str, str] = {}
+    for name in files:
+        _visit(name, done)
+    text = "\n".join(done.values())
+    system = tuple(dict.fromkeys(_SYSTEM.findall(text)))
+    return _SYSTEM.sub("", text), system
+
+
+@cache
+def paths() -> dict[str, Path]:
+    """Return the library's files by name: one includes another without saying its folder."""
+    return {path.name: path for path in FOLDER.rglob("*.[ch]")}
+
+
+def _visit(name: str, done: dict[str, str]) -> None:
+    if name in done:
+        return
+    text = paths()[name].read_text()
+    for needed in _INCLUDE.findall(text):
+        _visit(needed, done)
+    done[name] = _INCLUDE.sub("", text)

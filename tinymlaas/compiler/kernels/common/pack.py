@@ -1,0 +1,54 @@
+"""Lays out weights in words and blocks, and repeats a kernel for each image of a batch."""
+
+from __future__ import annotations
+
+import numpy as np
+from numpy.typing import NDArray
+
+from tinymlaas.compiler.graph import Array
+from tinymlaas.compiler.kernels.common.code import Body, body_of
+
+Int8 = NDArray[np.int8]
+
+
+def round_up(value: int, step: int) -> int:
+    """Return the least multiple of `step` that is not below `value`."""
+    return -(-value // step) * step
+
+
+def pad_taps(weights: Int8, step: int) -> Int8:
+    """Return [channel, tap] with zeros up to a multiple of `step` taps."""
+    taps = weights.shape[1]
+    return np.pad(weights, ((0, 0), (0, round_up(taps, step) - taps)))
+
+
+def interleaved(weights: Int8, run: int) -> Int8:
+    """Return blocks of four channels as [tap / run, channel, run], then the others in rows."""
+    whole = len(weights) - len(weights) % 4
+    blocks = weights[:whole].reshape(-1, 4, weights.shape[1] // run, run).transpose(0, 2, 1, 3)
+    return np.concatenate([blocks.ravel(), weights[whole:].ravel()])
+
+
+def repeated(batch: int, in_size: int, out_size: int, call: str) -> Body:
+    """Return a body that makes `call`, with gaps for input and output, for each of a batch."""
+    if batch == 1:
+        return body_of([call.format("in", "out")])
+    each = call.format(f"in + i0 * {in_size}", f"out + i0 * {out_size}")
+    return body_of([f"for (int32_t i0 = 0; i0 < {batch}; i0++) {{", f"  {each}", "}"])
+
+
+def channel_blocks(channels: int) -> dict[int, str]:
+    """Return C expressions for how many channels are computed by fours, and how many singly."""
+    if channels % 4 and channels > 4:
+        return {4: "channels & ~3", 1: "channels & 3"}
+    return {1 if channels % 4 else 4: "channels"}
+
+
+def copy_unroll(width: int) -> int:
+    """Return the number of elements that the loop which copies a row handles at a time."""
+    return max(n for n in range(1, 13) if width % n == 0)
+
+
+def in_blocks(rows: Array, width: int) -> Array:
+    """Return [channel, tap] in blocks of `width` channels, each tap by tap."""
+    return np.concatenate([rows[at : at + width].T.ravel() for at in range(0, len(rows), width)])

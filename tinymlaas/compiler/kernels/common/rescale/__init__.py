@@ -1,0 +1,1 @@
+"""Turns accumulators into a layer's quantised outputs, exactly as TFLite Micro does."""

@@ -1,0 +1,100 @@
+"""Computes in advance what a layer's arithmetic needs only once.
+
+TFLite's accumulator is Σ w × (x − zx) + b. Here it is Σ w × x + b', with b' = b − zx × Σ w. So the
+value of a padded input is zx.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+
+import numpy as np
+from numpy.typing import NDArray
+
+from tinymlaas.compiler.layers import Requantisation
+from tinymlaas.compiler.layers.evaluation import requantise
+
+Int32 = NDArray[np.int32]
+_HALF = 1 << 30  # a multiplier of one half
+
+
+@dataclass(frozen=True, eq=False)
+class Folded:
+    """Weights as [channel, tap], and the numbers of each channel.
+
+    `right` is the shift to the right (TFLite's shift negated). In a `narrow` layer every channel
+    has 0 < right < 32, and twice its accumulator fits 32 bits. Then the accumulator can be doubled
+    before the high multiply instead of after it.
+    """
+
+    weights: NDArray[np.int8]
+    bias: Int32
+    multipliers: Int32
+    right: Int32
+    narrow: bool
+    input_zero: int
+    output_zero: int
+    low: int
+    high: int
+
+    @property
+    def saturates(self) -> bool:
+        """True if the activation bounds are those of int8 itself."""
+        return (self.low, self.high) == (-128, 127)
+
+    @property
+    def uniform(self) -> bool:
+        """True if all channels have the same multiplier and shift."""
+        return len(set(self.multipliers)) == len(set(self.right)) == 1
+
+    @property
+    def packable(self) -> bool:
+        """True if `packed_params` can hold the biases (24 bits)."""
+        return self.narrow and bool(np.all(np.abs(self.bias.astype(np.int64)) < 1 << 23))
+
+    @property
+    def zero(self) -> int:
+        """What scalar kernels take as ``zero``; see `requant`."""
+        return 2 * self.output_zero + 1 if self.narrow else self.output_zero
+
+    def unsigned(self) -> Folded:
+        """Return the layer for inputs that are stored as x + 128."""
+        bias = self.bias - 128 * self.weights.sum(axis=1, dtype=np.int64)
+        return replace(self, bias=bias.astype(np.int32))
+
+    def packed_params(self) -> Int32:
+        """Return [channel, 2] of packable layers: bias × 256 + right shift − 1, multiplier."""
+        return np.stack([self.bias * 256 + self.right - 1, self.multipliers], axis=1)
+
+    def params(self) -> Int32:
+        """Return [channel, 3]: bias, multiplier, right shift less one (narrow layers), or
+        TFLite's shift (others).
+        """
+        shift = (self.right - 1 if self.narrow else -self.right).astype(np.int32)
+        return np.stack([self.bias, self.multipliers, shift], axis=1)
+
+
+def fold(weights: NDArray[np.int8], bias: Int32, quant: Requantisation) -> Folded:
+    """Fold a layer with `weights` [channel, tap]."""
+    exact = bias - quant.input_zero_point * weights.sum(axis=1, dtype=np.int64)
+    folded = exact.astype(np.int32).astype(np.int64)  # wraps, as on the device
+    constant = ~weights.any(axis=1) | (quant.multipliers == 0)
+    value = requantise(folded, quant)
+    # A channel that does not depend on its input gets numbers with which the layer can be narrow.
+    live = np.where(constant[:, None], 0, weights).astype(np.int8)
+    folded = np.where(constant, (value - quant.output_zero_point) * 4, folded)
+    multipliers = np.where(constant, _HALF, quant.multipliers)
+    shifts = np.where(constant, -1, quant.shifts)
+    reach = np.abs(folded) + 128 * np.abs(live.astype(np.int64)).sum(axis=1)
+    narrow = bool(np.all(reach < _HALF) and np.all(shifts < 0) and np.all(shifts > -32))
+    return Folded(
+        weights=live,
+        bias=folded.astype(np.int32),
+        multipliers=multipliers.astype(np.int32),
+        right=(-shifts).astype(np.int32),
+        narrow=narrow,
+        input_zero=quant.input_zero_point,
+        output_zero=quant.output_zero_point,
+        low=quant.activation_min,
+        high=quant.activation_max,
+    )

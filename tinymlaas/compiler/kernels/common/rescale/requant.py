@@ -1,0 +1,64 @@
+"""C snippets that turn an int32 accumulator into an int8, exactly as TFLM does.
+
+TFLM rounds twice: y = round(acc × m / 2^31) with halves upwards, then y / 2^right with halves
+away from zero. As halves-upwards shifts that is
+``(2 × acc × m + 2^31) >> 32`` and ``(y − (y < 0) + 2^(right−1)) >> right``; with t = y − (y < 0),
+``((t >> (right − 1)) + 1) >> 1`` needs no second constant, and adding the zero point costs nothing:
+``((t >> (right − 1)) + 1 + 2 × zero) >> 1``.
+
+Of Helium's instructions, vqrdmulh rounds exactly as the first rounding does. vrshl rounds halves
+upwards. Adding −1 to negative values first makes it exact for right shifts except 0.
+"""
+
+from __future__ import annotations
+
+from tinymlaas.compiler.kernels.common.code import Snippet
+from tinymlaas.compiler.kernels.common.isa import Family, Isa
+from tinymlaas.compiler.kernels.common.rescale.fold import Folded
+from tinymlaas.compiler.kernels.common.snippets import words
+from tinymlaas.compiler.kernels.common.templates import shared
+
+HELIUM = ("<stdint.h>", "<arm_mve.h>")
+
+
+def snippets(narrow: bool, isa: Isa) -> tuple[Snippet, ...]:
+    """Return the snippets that `expression` needs in narrow layers, or in others."""
+    if not narrow:
+        return words(), shared("common/rescale/rescale_wide", "tk_scale_any")
+    dsp = isa.family is not Family.PLAIN
+    return words(), shared(
+        "common/rescale/rescale_narrow", "tk_scale", dsp=dsp, long_multiply=isa.long_multiply
+    )
+
+
+def expression(folded: Folded, acc: str, multiplier: str, shift: str) -> str:
+    """Return a C expression for the int8 of `acc`.
+
+    It uses the name `zero` and, where the activation clamps, `low` and `high`.
+    """
+    if folded.narrow and folded.saturates:
+        return f"(int8_t)tk_scale8({acc}, {multiplier}, {shift}, zero)"
+    if folded.narrow:
+        value = f"tk_scale({acc}, {multiplier}, {shift}, zero)"
+    else:
+        # the value may be so large that adding the zero point overflows
+        value = f"(int32_t)((uint32_t)tk_scale_any({acc}, {multiplier}, {shift}) + (uint32_t)zero)"
+    return f"(int8_t)tk_clamp({value}, {'-128, 127' if folded.saturates else 'low, high'})"
+
+
+def vector_snippets(narrow: bool, isa: Isa) -> tuple[Snippet, ...]:
+    """Return the snippets that `vector_expression` needs."""
+    scalar = (words(),) if narrow else snippets(narrow, isa)
+    scale = shared(
+        "common/rescale/mve_rescale", "tk_scale4" if narrow else "tk_scale4_any", narrow=narrow
+    )
+    return *scalar, scale, shared("common/rescale/mve_finish", "tk_finish4")
+
+
+def vector_expression(folded: Folded, acc: str, multiplier: str, right: str) -> str:
+    """Return C for four accumulators that share a channel's scalars; uses zero, low, high."""
+    if folded.narrow:
+        value = f"tk_scale4({acc}, {multiplier}, {right})"
+    else:
+        value = f"tk_scale4_any({acc}, vdupq_n_s32({multiplier}), vdupq_n_s32({right}))"
+    return f"tk_finish4({value}, zero, low, high)"

@@ -1,0 +1,138 @@
+"""Fills in the kernels that are templates: the files ``*.c.j2``, in Jinja's syntax."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import replace
+from functools import cache
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from tinymlaas.compiler import strides
+from tinymlaas.compiler.graph import Array
+from tinymlaas.compiler.kernels.common.code import (
+    Body,
+    Constant,
+    KernelCode,
+    Snippet,
+    braces,
+    float_literal,
+)
+from tinymlaas.compiler.kernels.common.library import FOLDER
+from tinymlaas.compiler.layers.scales import RANGES
+
+if TYPE_CHECKING:
+    from jinja2 import Environment
+
+_COMPILED = FOLDER / "__pycache__"
+
+
+def render(template: str, /, **values: object) -> str:
+    """Return the C of ``kernels/<template>.c.j2``.
+
+    A line that begins with ``%`` is a statement of Jinja. The filter ``f32`` writes a float.
+    Templates may use `braces`, `RANGES` and the module `strides`.
+    """
+    return _environment().get_template(f"{template}.c.j2").render(values)
+
+
+def shared(template: str, name: str, /, **values: object) -> Snippet:
+    """Return the function `name`, which must differ whenever `values` do."""
+    return Snippet(name, render(template, name=name, **values))
+
+
+def body(template: str, /, **values: object) -> Body:
+    """Return what a template writes inside ``% call layer_function(…)``; the rest are helpers.
+
+    The call's arguments count the `inputs` and `outputs`, and say whether it uses `scratch`.
+    """
+    found = list[Body]()
+
+    def layer_function(
+        caller: Callable[[], str], inputs: int = 1, outputs: int = 1, *, scratch: bool = False
+    ) -> str:
+        found.append(Body("  (void)scratch;\n" * (not scratch) + caller(), inputs, outputs))
+        return ""
+
+    helpers = render(template, layer_function=layer_function, **values)
+    (only,) = found
+    return replace(only, helpers=helpers)
+
+
+def templated(
+    template: str, layer: object, name: str, *, in_place: bool = False, **values: object
+) -> KernelCode:
+    """Return a kernel that is wholly written by its template, which gets `layer` and `name`.
+
+    ``include(file)`` adds a file of the library. ``constant(suffix, array)`` and
+    ``shared(template, name, …)`` add a constant and a snippet, and give their names.
+    """
+    constants, snippets, library = list[Constant](), list[Snippet](), list[str]()
+
+    def constant(suffix: str, data: Array) -> str:
+        constants.append(Constant(f"{name}_{suffix}", data))
+        return constants[-1].name
+
+    def snippet(*names: str, **values: object) -> str:
+        snippets.append(shared(*names, **values))
+        return snippets[-1].name
+
+    values |= {"constant": constant, "shared": snippet, "include": library.append}
+    written = body(template, name=name, layer=layer, **values)
+    code = KernelCode(name, written, tuple(constants), in_place=in_place)
+    return replace(code, snippets=tuple(snippets), library=tuple(library))
+
+
+def load() -> None:
+    """Compile the templates, which takes longer than filling them in."""
+    for name in _environment().list_templates(extensions=["j2"]):
+        rare = Path(name).name.startswith(("fast_", "winograd_", "vector_"))  # a module needs few
+        if not rare or _stamp().exists():
+            _environment().get_template(name)
+
+
+@cache
+def precompile() -> None:
+    """Keep the compiled templates as Python keeps its modules. The sandbox can only read them."""
+    with suppress(OSError):
+        if not _stamp().exists():
+            _COMPILED.mkdir(exist_ok=True)
+            _stamp().touch()
+            load()
+
+
+@cache
+def _stamp() -> Path:
+    newest = max(path.stat().st_mtime_ns for path in (Path(__file__), *FOLDER.rglob("*.j2")))
+    return _COMPILED / f"{sys.implementation.cache_tag}-{newest}"
+
+
+@cache
+def _environment() -> Environment:
+    import jinja2
+
+    class Kept(jinja2.FileSystemBytecodeCache):  # checks each entry against its source
+        def get_cache_key(self, name: str, filename: str | None = None) -> str:
+            return super().get_cache_key(name, settings)  # whichever link leads to the file
+
+        def dump_bytecode(self, bucket: jinja2.bccache.Bucket) -> None:
+            with suppress(OSError):
+                super().dump_bytecode(bucket)
+
+    settings = (
+        f"{sys.implementation.cache_tag} {jinja2.__version__} {Path(__file__).read_text('utf-8')}"
+    )
+    environment = jinja2.Environment(  # noqa: S701 - C, not HTML
+        loader=jinja2.FileSystemLoader(FOLDER),
+        bytecode_cache=Kept(str(_COMPILED)),
+        undefined=jinja2.StrictUndefined,
+        extensions=["jinja2.ext.do"],
+        line_statement_prefix="%",
+        trim_blocks=True,
+        keep_trailing_newline=True,
+    )
+    environment.filters["f32"] = float_literal
+    environment.globals.update(braces=braces, strides=strides, RANGES=RANGES)
+    return environment

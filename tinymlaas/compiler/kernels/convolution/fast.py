@@ -1,0 +1,174 @@
+"""CONV_2D by quads of pixels, with the matrix product that suits the core's registers."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+import numpy as np
+
+from tinymlaas.compiler.kernels.common.code import Constant, KernelCode, Snippet, signed_name
+from tinymlaas.compiler.kernels.common.geometry import Geometry, geometry_of
+from tinymlaas.compiler.kernels.common.isa import Family, Isa
+from tinymlaas.compiler.kernels.common.layouts import (
+    Words,
+    as_words,
+    blocks,
+    byte_blocks,
+    even_turns,
+    half_unpacked,
+    vector_params,
+)
+from tinymlaas.compiler.kernels.common.pack import copy_unroll, pad_taps, round_up
+from tinymlaas.compiler.kernels.common.rescale import requant
+from tinymlaas.compiler.kernels.common.rescale.fold import Folded, fold
+from tinymlaas.compiler.kernels.common.rescale.scale import bounds_name, scale_of
+from tinymlaas.compiler.kernels.common.snippets import dual_mac, words
+from tinymlaas.compiler.kernels.common.templates import body, shared
+from tinymlaas.compiler.layers import ConvLayer
+
+_MOST_QUADS = 8
+_WORTH_RAM = 1600  # bytes of columns; longer rows of weights outgrow a small cache anyway
+_MOST_CHANNELS = 1023  # an instruction's offset reaches four pixels
+_MOST_TAPS = 1 << 16
+_MANY_REGISTERS = 24
+
+
+@dataclass(frozen=True, eq=False)
+class _Product:
+    """The last of `snippets` is the product. It takes columns of `quad_words` in that `layout`.
+
+    If it `reuses` weights for several quads, they come from the flash's cache.
+    """
+
+    layout: str
+    quad_words: int
+    weights: Words
+    snippets: tuple[Snippet, ...]
+    reuses: bool = True
+
+
+def conv(layer: ConvLayer, isa: Isa, function: str, free: int, most: int) -> KernelCode | None:
+    """Return the kernel with at most `most` bytes of scratch, of which `free` cost no RAM."""
+    g = geometry_of(layer)
+    rows = layer.weights.reshape(g.out_channels, -1)
+    if g.pixels < 4 or g.out_channels < 4 or rows.shape[1] > _MOST_TAPS:
+        return None
+    folded = fold(rows, layer.bias, layer.quant)
+    made = _product(folded, g, isa) if folded.narrow else None
+    if made is None:
+        return None
+    quad = 4 * made.quad_words
+    # Loads that run ahead read a word beyond the columns.
+    window = round_up(rows.shape[1], 4) if g.padded else 4 * isa.dual_issue
+    least = quad + (4 * g.out_channels if g.pixels % 4 else 0)
+    room = min(most, max(free, _WORTH_RAM)) - window
+    quads = max(1, min(room // quad, g.pixels // 4, _MOST_QUADS if made.reuses else 1))
+    scratch = max(quads * quad + window, least)
+    if scratch > most:
+        return None
+    run = g.window_width * g.channels
+    source = body(
+        "convolution/fast_quads_s8",
+        function=function,
+        g=g,
+        zero=folded.input_zero,
+        quads=quads,
+        quad_words=made.quad_words,
+        layout=made.layout,
+        leftovers=_leftovers(g),
+        unroll=copy_unroll(max(run // 4, 1) if made.layout == "pairs" else run),
+        product=made.snippets[-1].name,
+    )
+    return KernelCode(
+        function=function,
+        body=source,
+        constants=(Constant(f"{function}_weights", made.weights),),
+        scratch_bytes=scratch,
+        includes=("<stdint.h>", *["<arm_mve.h>"] * (isa.family is Family.MVE)),
+        snippets=made.snippets,
+        in_place=g.pointwise,
+    )
+
+
+def _product(folded: Folded, g: Geometry, isa: Isa) -> _Product | None:
+    if isa.family is Family.DSP:
+        return _two_by_four(folded, g, isa)
+    if isa.family is Family.MVE:
+        return _vectors(folded)
+    if not isa.signed_loads:
+        return _one_by_four(folded, isa)
+    return _four_by_four(folded, isa) if isa.registers >= _MANY_REGISTERS else None
+
+
+def _leftovers(g: Geometry) -> list[list[tuple[int, int]]]:
+    """Return row and place of the taps that fill no word at the end of their row, by fours."""
+    run = g.window_width * g.channels
+    taps = [(y, x) for y in range(g.window_height) for x in range(run - run % 4, run)]
+    return [taps[at : at + 4] for at in range(0, len(taps), 4)]
+
+
+def _two_by_four(folded: Folded, g: Geometry, isa: Isa) -> _Product | None:
+    channels = g.out_channels
+    rows = folded.weights.reshape(channels, g.window_height, -1)
+    whole, left = (part.reshape(channels, -1) for part in np.split(rows, [rows.shape[2] & ~3], 2))
+    weights = half_unpacked(np.hstack([pad_taps(left, 4), whole]), folded.bias)
+    scale = scale_of(folded, 8)
+    if weights is None or scale is None or channels > _MOST_CHANNELS:
+        return None
+    groups = weights.shape[1] - 1
+    code = shared(
+        "convolution/fast_product_2x4_s8",
+        f"tk_product_2x4_{4 * groups}_to_{channels}{scale.name}",
+        groups=groups,
+        # The loop has to stay in an instruction cache of 1 KiB, as STM32's is.
+        unroll=even_turns(groups, 8 if folded.saturates and not scale.signed else 6),
+        channels=channels,
+        scale=scale,
+        paired=isa.dual_issue,
+    )
+    stream = blocks(2, weights, as_words(scale.numbers)[:, None])
+    return _Product("pairs", 8 * groups, stream, (*dual_mac(), code))
+
+
+def _one_by_four(folded: Folded, isa: Isa) -> _Product:
+    taps, params = folded.weights.shape[1], folded.params().astype(np.int64)
+    wide = pad_taps(folded.weights, 4).astype(np.int64)
+    params[:, 0] -= 128 * wide.sum(axis=1)
+    stream = np.hstack([as_words(params), as_words(wide + 128, "u1")])
+    unroll = even_turns(taps, 12)  # as far as a conditional branch reaches
+    sums = shared("convolution/fast_sums_1x4_s8", f"tk_sums_1x4_{taps}", taps=taps, unroll=unroll)
+    code = _plain("1x4", folded, unroll=unroll, row=stream.shape[1])
+    snippets = (*requant.snippets(True, isa), sums, code)
+    return _Product("halves", 2 * taps, stream, snippets, reuses=False)
+
+
+def _four_by_four(folded: Folded, isa: Isa) -> _Product:
+    params = blocks(4, as_words(folded.params())[:, None])
+    weights = byte_blocks(folded.weights)
+    unroll = next(n for n in (4, 3, 2, 1) if folded.weights.shape[1] % n == 0)
+    sums = shared("convolution/fast_sums_4x4_s8", f"tk_sums_4x4_by_{unroll}", unroll=unroll)
+    snippets = (*requant.snippets(True, isa), sums, _plain("4x4", folded, unroll=unroll))
+    return _Product("bytes", folded.weights.shape[1], np.hstack([params, weights]), snippets)
+
+
+def _vectors(folded: Folded) -> _Product:
+    rows = pad_taps(folded.weights, 16).reshape(len(folded.weights), -1, 16)
+    stream = np.hstack([vector_params(folded), blocks(4, as_words(rows, "i1"))])
+    code = _plain("vectors", folded, vectors=rows.shape[1])
+    return _Product("vectors", rows[0].size, stream, (words(), code))
+
+
+def _plain(tile: str, folded: Folded, **values: int) -> Snippet:
+    channels, taps = folded.weights.shape
+    ending = signed_name(folded.output_zero) + bounds_name(folded.low, folded.high)
+    return shared(
+        f"convolution/fast_product_{tile}_s8",
+        f"tk_product_{tile}_{taps}_to_{channels}_zero_{ending}",
+        channels=channels,
+        taps=taps,
+        folded=folded,
+        zero=folded.zero,
+        low=folded.low,
+        high=folded.high,
+        **values,
+    )

@@ -1,0 +1,77 @@
+"""Convolutions and dense layers whose results are floats."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from math import inf, prod
+
+import numpy as np
+
+from tinymlaas.compiler.kernels.common.code import Constant, KernelCode
+from tinymlaas.compiler.kernels.common.pack import in_blocks
+from tinymlaas.compiler.kernels.common.templates import body
+from tinymlaas.compiler.kernels.product.float32 import (
+    LIBRARY,
+    Machine,
+    constants_of,
+    parts_of,
+    snippets_of,
+    tile_of,
+)
+from tinymlaas.compiler.layers.float32 import ConvF32Layer
+
+# Of an indirect product: shallower pixels are faster to copy, and its pointers lie on the stack.
+_LEAST_DEPTH, _MOST_POINTERS = 8, 9
+
+
+def conv_f32(layer: ConvF32Layer, prefix: str, machine: Machine) -> KernelCode:
+    """Return a convolution: its windows are rows already, or pointed to, or copied to scratch."""
+    channels, taps, integer = len(layer.weights), layer.weights[0].size, layer.scales is not None
+    window = layer.weights.shape[1:3]
+    points = window == layer.stride == (1, 1)
+    direct = not any(layer.padding) and (points or window == layer.input_shape[1:3])
+    images, pixels = layer.output_shape[0], prod(layer.output_shape[1:3])
+    if direct and not integer:
+        images, pixels = 1, images * pixels
+    depth = layer.input_shape[3]
+    indirect = not (direct or integer) and depth >= _LEAST_DEPTH and prod(window) <= _MOST_POINTERS
+    tile = replace(
+        tile_of(machine, pixels, depth if indirect else taps, integer=integer),
+        indirect=indirect,
+        ending={(-inf, inf): "", (0.0, inf): "relu"}.get(layer.bounds, "clamp"),
+        residual=layer.residual,
+        scaling=("scaled_twice" if layer.in_turn else "scaled") if integer else "",
+    )
+    whole = pixels - pixels % tile.pixels
+    runs = [(0, whole, parts_of(tile, channels))]
+    if whole < pixels:
+        runs.append((whole, pixels, parts_of(replace(tile, pixels=1), channels)))
+    facts = {
+        "integer": integer,
+        "direct": direct,
+        "indirect": indirect,
+        "images": images,
+        "taps": taps,
+    }
+    weights = in_blocks(layer.weights.reshape(channels, taps), tile.channels)
+    zeros = Constant(f"{prefix}_zeros", np.zeros(depth, np.float32))
+    return KernelCode(
+        prefix,
+        body(
+            "convolution/conv_f32",
+            name=prefix,
+            layer=layer,
+            runs=runs,
+            unrolled=machine.vfp,
+            **facts,
+        ),
+        (
+            *constants_of(prefix, machine, weights, layer.bias, layer.scales),
+            *[zeros] * (indirect and any(layer.padding)),
+        ),
+        scratch_bytes=0 if direct or indirect else tile.pixels * taps * (2 if integer else 4),
+        snippets=snippets_of([part for _, _, parts in runs for part in parts], machine),
+        in_place=layer.residual,
+        preserved=(0,),
+        library=LIBRARY,
+    )

@@ -1,0 +1,54 @@
+"""int8 layers for cores of 8 and 16 bits: little code, and on AVR no weights in RAM."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import numpy as np
+
+from tinymlaas.compiler.graph import Array
+from tinymlaas.compiler.kernels.common.code import Constant, KernelCode
+from tinymlaas.compiler.kernels.common.geometry import geometry_of
+from tinymlaas.compiler.kernels.common.templates import body, templated
+from tinymlaas.compiler.layers import ConvLayer, DenseLayer, DepthwiseLayer, Layer, LutLayer
+
+LARGEST_OBJECT = 32_767  # bytes, in 16-bit C; no AVR has more internal RAM
+
+
+def kernel(layer: Layer, prefix: str, *, far: bool) -> KernelCode | None:
+    """Return the layer's kernel with its constants `far` or not, or None if there is none."""
+    if isinstance(layer, LutLayer):
+        code = templated("activation/table_s8", layer, prefix, in_place=True)
+        return replace(code, constants=tuple(replace(c, far=far) for c in code.constants))
+    if isinstance(layer, DenseLayer):
+        channels, depth = layer.weights.shape
+        shapes = (layer.batch, 1, 1, depth), (layer.batch, 1, 1, channels)
+        layer = ConvLayer(*shapes, layer.weights[:, None, None], layer.bias, layer.quant)
+    if not isinstance(layer, ConvLayer | DepthwiseLayer):
+        return None
+    g, depthwise = geometry_of(layer), isinstance(layer, DepthwiseLayer)
+    if not depthwise and layer.weights.shape[3] != g.channels:
+        return None  # grouped
+    filters, direct = filters_of(layer), g.whole and not depthwise
+    each = len(filters) if depthwise else max(1, LARGEST_OBJECT // filters.shape[1])
+    parts = [filters[at : at + each] for at in range(0, len(filters), each)]
+    facts = {"depthwise": depthwise, "direct": direct, "counts": [len(part) for part in parts]}
+    return KernelCode(
+        prefix,
+        body("convolution/small_conv_s8", name=prefix, layer=layer, g=g, **facts),
+        tuple(Constant(f"{prefix}_filters{n}", part, far=far) for n, part in enumerate(parts)),
+        scratch_bytes=0
+        if direct
+        else layer.weights.size // len(filters) + depthwise * g.height * g.width,
+        in_place=g.shrinking if depthwise else g.pointwise and not direct,
+        library=("nn_filters_s8.c",),
+    )
+
+
+def filters_of(layer: ConvLayer | DepthwiseLayer) -> Array:
+    """Return the bytes of each filter as ``nn_filter_s8`` reads them."""
+    quant, axis = layer.quant, 3 if isinstance(layer, DepthwiseLayer) else 0
+    rows = np.moveaxis(layer.weights, axis, 0).reshape(layer.output_shape[3], -1)
+    bias = layer.bias - quant.input_zero_point * rows.sum(axis=1, dtype=np.int64)
+    numbers = np.stack(np.broadcast_arrays(bias, quant.multipliers, quant.shifts), axis=1)
+    return np.hstack([rows, numbers.astype("<i4", order="C").view(np.int8)[:, :9]])

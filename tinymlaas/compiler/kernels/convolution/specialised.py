@@ -1,0 +1,105 @@
+"""CONV_2D: copies the receptive fields of a tile of pixels into columns, then multiplies matrices.
+
+Tiles follow one another in row-major order, each for all channels at once. If the last tile of a
+layer with a window would be short, it begins earlier and computes some pixels twice. Pointwise
+layers work in place, since a tile's columns hold all its inputs. So they end in single pixels.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+from tinymlaas.compiler.graph import Array
+from tinymlaas.compiler.kernels.common.code import Body, KernelCode, Snippet
+from tinymlaas.compiler.kernels.common.draft import Draft, filling
+from tinymlaas.compiler.kernels.common.geometry import Geometry
+from tinymlaas.compiler.kernels.common.isa import Family
+from tinymlaas.compiler.kernels.common.pack import pad_taps, round_up
+from tinymlaas.compiler.kernels.common.templates import body, shared
+from tinymlaas.compiler.kernels.product import plain
+
+_MOST_UNROLLED = 8
+_LANES = 4
+
+
+def kernels(draft: Draft, g: Geometry, *, small: bool) -> Iterator[KernelCode]:
+    """Yield the kernels of one image, in each family from the largest tile to the smallest."""
+    if draft.isa.family is Family.MVE and g.pixels >= _LANES:
+        yield _by_bytes(replace(draft, family=Family.MVE), g, _LANES)
+    if draft.isa.family is not Family.PLAIN:
+        pairs = replace(draft, family=Family.DSP)
+        yield from (_by_pairs(pairs, g, n, small) for n in (4, 2, 1) if n <= g.pixels)
+    if draft.isa.registers >= 12 and g.pixels >= 2:
+        yield _by_bytes(draft, g, 2)
+    yield _by_bytes(draft, g, 1)
+
+
+def _by_bytes(draft: Draft, g: Geometry, pixels: int) -> KernelCode:
+    """Return a kernel whose columns are bytes: x, or x + 128 if the core loads that faster."""
+    taps, flip = draft.folded.weights.shape[1], 0 if draft.isa.signed_loads else 0x80
+    step = taps if g.pointwise else round_up(taps, 4)
+    stored: Sequence[Array] = ()
+    if draft.family is Family.MVE:
+        product, suffix, scratch = _vector_product, "_vectors", pixels * round_up(taps, 4)
+    else:
+        product, scratch = plain.product, pixels * step
+        suffix = "" if g.channels % 4 else "_words"
+        stored = plain.stored(draft, unsigned_input=bool(flip))
+    tiles = {n: product(draft, n, step, "to" if g.pointwise else "out") for n in _sizes(g, pixels)}
+    calls, zero = {n: call for n, (_, call) in tiles.items()}, draft.folded.input_zero & 0xFF ^ flip
+    source = _loop(draft, g, calls, pairs=False, suffix=suffix, flip=flip, zero=zero, step=step)
+    copy = shared("convolution/copy_s8", f"tk_copy{suffix}", suffix=suffix)
+    snippets = [copy, *(kernel for kernel, _ in tiles.values())]
+    return draft.code(source, snippets, *stored, scratch_bytes=scratch, in_place=g.pointwise)
+
+
+def _vector_product(draft: Draft, pixels: int, step: int, to: str) -> tuple[Snippet, str]:
+    """Return the product in which four columns share each load of sixteen weights, and its call."""
+    (channels, taps), some = draft.folded.weights.shape, pixels < _LANES
+    name = f"tk_mve_conv_s8{filling(taps)}{'_some' * some}"
+    kernel = draft.kernel("convolution/mve_conv_s8", name, taps=taps, some=some)
+    numbers = f"{taps}, {channels}, {draft.ending(to)}{f', {pixels}' * some}"
+    return kernel, f"{kernel.name}((const int8_t *)scratch, {step}, {draft.operands()}, {numbers});"
+
+
+def _by_pairs(draft: Draft, g: Geometry, pixels: int, small: bool) -> KernelCode:
+    """Return a kernel for the dual MAC.
+
+    Four int8 b0..b3 become the words (b0, b2) and (b1, b3): for weights in the inner loop, for
+    inputs once for all output channels. Columns are interleaved: for every four taps, the two words
+    of each pixel follow one another, so that one load-multiple feeds two pixels.
+    """
+    folded, weights = draft.folded, pad_taps(draft.folded.weights, 4)
+    # If biases and shifts share a word, that saves the bytes that padded rows cost.
+    packed = folded.packable and (small or weights.size > folded.weights.size)
+    groups = weights.shape[1] // 4  # of four taps; `unroll` of them are one turn of the loop
+    unroll = next(n for n in (4, *range(_MOST_UNROLLED, 0, -1)) if groups % n == 0)
+    numbers = f"{groups // unroll}, {len(weights)}, {draft.ending('to' if g.pointwise else 'out')}"
+    snippets, calls = list[Snippet](), {}
+    for n in _sizes(g, pixels):
+        name = f"tk_product_1x{n}_by_{4 * unroll}{'_packed' * packed}"
+        product = draft.kernel(
+            "convolution/product_1xn_s8", name, pixels=n, unroll=unroll, packed=packed
+        )
+        expand = "tk_expand_rest" if n < pixels else f"tk_expand{n}"
+        snippets += shared("convolution/expand_s8", expand, pixels=n, rest=n < pixels), product
+        calls[n] = f"{product.name}(columns, {draft.operands()}, {numbers});"
+    # Rows of a window that are not whole words are first collected in a buffer of bytes.
+    unit, columns = g.channels if g.padded else g.channels * g.window_width, pixels * groups * 8
+    buffer = 4 * groups if not g.pointwise and (unit % 4 or g.dilation_x > 1) else 0
+    source = _loop(draft, g, calls, pairs=True, zero=folded.input_zero, buffer=buffer, end=columns)
+    stored = weights, folded.packed_params() if packed else folded.params()
+    scratch = columns + buffer
+    return draft.code(source, snippets, *stored, scratch_bytes=scratch, in_place=g.pointwise)
+
+
+def _sizes(g: Geometry, pixels: int) -> tuple[int, ...]:
+    """Return the sizes of the tiles that a layer needs."""
+    return (pixels, 1) if g.pointwise and g.pixels % pixels else (pixels,)
+
+
+def _loop(draft: Draft, g: Geometry, calls: dict[int, str], **columns: object) -> Body:
+    """Return the layer's body, which makes one of `calls` for each tile, by its size."""
+    template = "convolution/pointwise_loop" if g.pointwise else "convolution/window_loop"
+    return body(template, function=draft.function, g=g, pixels=max(calls), calls=calls, **columns)

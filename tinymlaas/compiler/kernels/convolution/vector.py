@@ -1,0 +1,154 @@
+"""Convolutions, depthwise and dense layers with a channel in each lane, as int8 or float.
+
+The input is copied into a plane with its padding, so that no kernel knows about borders; int8
+becomes int16 on the way. Float sums keep the order of TFLite's reference kernels.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Literal
+
+import numpy as np
+
+from tinymlaas.compiler.graph import Array
+from tinymlaas.compiler.kernels.common.code import Constant, KernelCode, Snippet
+from tinymlaas.compiler.kernels.common.geometry import Geometry, geometry_of
+from tinymlaas.compiler.kernels.common.rescale.fold import fold
+from tinymlaas.compiler.kernels.common.templates import body, render
+from tinymlaas.compiler.kernels.common.vectors import Vectors
+from tinymlaas.compiler.layers import Convolution, DenseLayer, DepthwiseLayer
+from tinymlaas.compiler.layers.float32 import ConvolutionF32, DepthwiseF32Layer
+
+Weighted = Convolution | ConvolutionF32 | DenseLayer
+Numbers = Literal["s8", "f32", "scaled"]  # the last is dynamic range: integer sums, float results
+
+_ALIGNING = 48  # bytes from scratch to a cache line, at most
+_SHARE_MACS = 250_000  # a thread's part of a layer: several times what it costs to wake one
+
+
+@dataclass(frozen=True)
+class Kernel:
+    """A function of ``vector_windows.c.j2``, which layers share."""
+
+    depthwise: bool
+    numbers: Numbers
+    pixels: int
+    channels: int
+    parameters: int
+
+    @property
+    def name(self) -> str:
+        """Its name in C, without the prefix."""
+        kind = "depthwise" if self.depthwise else "conv"
+        return f"{kind}_{self.pixels}x{self.channels}_{self.numbers}"
+
+
+@dataclass(frozen=True)
+class _Arithmetic:
+    """`weights` [channel, tap], and what turns sums into results: `params` are [channel, any]."""
+
+    numbers: Numbers
+    weights: Array
+    params: Array
+    bounds: tuple[float, float]
+    input_zero: int = 0
+    output_zero: int = 0
+    residual: bool = False
+    in_turn: bool = False
+
+
+@dataclass(frozen=True)
+class _Plane:
+    """The padded input: its elements, those of a row, and where the first real one lies."""
+
+    copied: bool
+    size: int
+    step: int
+    begin: int
+
+
+def weighted(layer: Weighted, vectors: Vectors, function: str, *, fused: bool) -> KernelCode | None:
+    """Return the kernel; None for groups, depth multipliers, and scales of a half or more."""
+    depthwise = isinstance(layer, DepthwiseLayer | DepthwiseF32Layer)
+    g = _geometry(layer)
+    rows = layer.weights.reshape((-1, g.out_channels) if depthwise else (g.out_channels, -1))
+    found = _arithmetic(layer, rows.T if depthwise else rows)
+    if found is None or layer.weights.shape[-1] != g.channels:
+        return None
+    pixels, width = vectors.tile(g.pixels, g.out_channels)
+    kernel = Kernel(depthwise, found.numbers, pixels, width, found.params.shape[1])
+    step = max(g.reach_x, g.left + g.width) * g.channels
+    columns = range(g.window_width if depthwise or g.dilation_x > 1 else 1)
+    offsets = [
+        y * g.dilation_y * step + x * g.dilation_x * g.channels
+        for y in range(g.window_height)
+        for x in columns
+    ]
+    runs = found.weights.reshape(g.out_channels, len(offsets), -1)
+    integer = found.numbers != "f32"
+    together = 2 if integer and not depthwise else 1
+    beyond = -g.channels % width if depthwise else runs.shape[2] % together  # read, but unused
+    runs = np.pad(runs, ((0, 0), (0, 0), (0, runs.shape[2] % together)))
+    plane = _Plane(
+        copied=found.numbers == "s8" or g.padded or beyond > 0,
+        size=max(g.reach_y, g.top + g.height) * step + beyond,
+        step=step,
+        begin=g.top * step + g.left * g.channels,
+    )
+    weights = _blocks(runs.astype(np.int16) if integer and depthwise else runs, width, together)
+    share = -(-_SHARE_MACS // (rows.size * pixels)) * pixels
+    facts = {"runs": len(offsets), "depth": runs.shape[2], "plane": plane, "g": g, "k": kernel}
+    facts["share"] = share if 4 * share <= g.pixels else g.pixels
+    shared = render("convolution/vector_windows", k=kernel, lanes=vectors.lanes, fused=fused)
+    return KernelCode(
+        function,
+        body("convolution/vector_layer", name=function, layer=found, **facts),
+        (
+            Constant(f"{function}_weights", weights),
+            Constant(f"{function}_params", _blocks(found.params, width, 1)),
+            Constant(f"{function}_offsets", np.array(offsets, np.int32)),
+        ),
+        scratch_bytes=(plane.size * (2 if integer else 4) + _ALIGNING) * plane.copied,
+        snippets=(Snippet(f"vec_{kernel.name}", shared),),
+        in_place=plane.copied,
+        preserved=(1,) if found.residual or found.numbers == "scaled" else (),
+        library=vectors.library,
+    )
+
+
+def _geometry(layer: Weighted) -> Geometry:
+    """Return the geometry; a batch is one row of pixels if windows are single ones."""
+    if isinstance(layer, DenseLayer):
+        return Geometry.rows(layer.batch, layer.weights.shape[1], layer.weights.shape[0])
+    g = geometry_of(layer)
+    if g.pointwise and (isinstance(layer, Convolution) or layer.scales is None):
+        return Geometry.rows(g.batch * g.pixels, g.channels, g.out_channels)
+    return g
+
+
+def _arithmetic(layer: Weighted, rows: Array) -> _Arithmetic | None:
+    if isinstance(layer, ConvolutionF32):
+        if layer.scales is None:
+            bias = layer.bias[:, None]
+            return _Arithmetic("f32", rows, bias, layer.bounds, residual=layer.residual)
+        params = np.stack([layer.bias, layer.scales], axis=1)
+        in_turn = layer.in_turn and not isinstance(layer, DepthwiseF32Layer)
+        return _Arithmetic("scaled", rows, params, layer.bounds, in_turn=in_turn)
+    folded = fold(rows, layer.bias, layer.quant)
+    if not folded.narrow:
+        return None
+    # The plane has the inputs less their zero point, which `fold` has put into the bias.
+    sums = folded.bias + folded.input_zero * folded.weights.sum(axis=1, dtype=np.int32)
+    numbers = np.stack([sums, folded.multipliers, folded.right], axis=1).astype(np.int32)
+    bounds = (float(folded.low), float(folded.high))
+    return _Arithmetic("s8", folded.weights, numbers, bounds, folded.input_zero, folded.output_zero)
+
+
+def _blocks(rows: Array, width: int, together: int) -> Array:
+    """Return [channel, …] in blocks of `width` channels, with `together` numbers of each in turn.
+
+    The last channel fills the last block.
+    """
+    whole = np.pad(rows.reshape(len(rows), -1), ((0, -len(rows) % width), (0, 0)), mode="edge")
+    return whole.reshape(len(whole) // width, width, -1, together).transpose(0, 2, 1, 3).ravel()

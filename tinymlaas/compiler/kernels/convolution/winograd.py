@@ -1,0 +1,71 @@
+"""3×3 CONV_2D with stride 1 by Winograd's F(2×2, 3×3) (Lavin and Gray, 2016), for the dual MAC.
+
+With twice the usual matrix G all numbers are integers, and the result is exactly four times the
+accumulator. Nine int8 weights become sixteen int16.
+"""
+
+from __future__ import annotations
+
+import numpy as np
+
+from tinymlaas.compiler.kernels.common.code import Constant, KernelCode
+from tinymlaas.compiler.kernels.common.geometry import Geometry, geometry_of
+from tinymlaas.compiler.kernels.common.isa import Family, Isa
+from tinymlaas.compiler.kernels.common.layouts import as_words, blocks, even_turns
+from tinymlaas.compiler.kernels.common.rescale.fold import fold
+from tinymlaas.compiler.kernels.common.rescale.scale import scale_of
+from tinymlaas.compiler.kernels.common.snippets import dual_mac
+from tinymlaas.compiler.kernels.common.templates import body, shared
+from tinymlaas.compiler.layers import ConvLayer
+
+_TWICE_G = np.array([[2, 0, 0], [1, 1, 1], [1, -1, 1], [0, 0, 2]])
+_CHANNELS = range(12, 1024, 4)  # with fewer, the transforms cost what the products save
+_SUMS_BYTES = 16 * 8 * 4
+
+
+def conv(layer: ConvLayer, isa: Isa, function: str, most: int) -> KernelCode | None:
+    """Return the kernel; None if it does not suit, or needs more than `most` bytes of scratch."""
+    g = geometry_of(layer)
+    scratch = 128 * g.channels + max(_SUMS_BYTES, 16 * g.channels)
+    if isa.family is not Family.DSP or not _suits(g) or scratch > most:
+        return None
+    folded = fold(layer.weights.reshape(g.out_channels, -1), layer.bias, layer.quant)
+    scale = scale_of(folded, 2)
+    if scale is None:
+        return None
+    taps = folded.weights.reshape(layer.weights.shape).astype(np.int64)
+    transformed = np.einsum("ay,oyxc,bx->oabc", _TWICE_G, taps, _TWICE_G)
+    even_then_odd = transformed.reshape(g.out_channels, -1, 4)[:, :, [0, 2, 1, 3]]
+    weights = as_words(even_then_odd.reshape(g.out_channels, -1, 2), "<i2")
+    params = as_words(np.column_stack([4 * folded.bias, scale.numbers]))
+    groups, across = g.channels // 4, -(-g.out_width // 2)
+    sums = shared(
+        "convolution/winograd_sums",
+        f"tk_winograd_sums_{g.channels}",
+        groups=groups,
+        unroll=even_turns(groups, 4),
+        paired=isa.dual_issue,
+    )
+    source = body(
+        "convolution/winograd_3x3_s8",
+        function=function,
+        g=g,
+        zero=folded.input_zero,
+        scale=scale,
+        across=across,
+        tiles=across * -(-g.out_height // 2),
+        product=sums.name,
+    )
+    return KernelCode(
+        function=function,
+        body=source,
+        constants=(Constant(f"{function}_weights", blocks(2, weights, params[:, None])),),
+        scratch_bytes=scratch,
+        snippets=(*dual_mac(), sums),
+    )
+
+
+def _suits(g: Geometry) -> bool:
+    window = (g.window_height, g.window_width, g.step_y, g.step_x) == (3, 3, 1, 1)
+    channels = g.channels in _CHANNELS and g.out_channels % 2 == 0 and g.out_channels >= 8
+    return window and channels and min(g.out_height, g.out_width) >= 4

@@ -1,0 +1,1 @@
+"""FULLY_CONNECTED of int8. Other types, and other kinds of cores, use `convolution`."""

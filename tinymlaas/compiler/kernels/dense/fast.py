@@ -1,0 +1,49 @@
+"""FULLY_CONNECTED of one row for the dual MAC: eight channels share each load of the input."""
+
+from __future__ import annotations
+
+from tinymlaas.compiler.kernels.common.code import Constant, KernelCode
+from tinymlaas.compiler.kernels.common.isa import Isa
+from tinymlaas.compiler.kernels.common.layouts import as_words, blocks, half_unpacked
+from tinymlaas.compiler.kernels.common.rescale.fold import fold
+from tinymlaas.compiler.kernels.common.rescale.scale import scale_of
+from tinymlaas.compiler.kernels.common.snippets import dual_mac
+from tinymlaas.compiler.kernels.common.templates import body, shared
+from tinymlaas.compiler.layers import DenseLayer
+
+_BLOCK = 8
+_FEWEST_TAPS = 32  # with fewer, saving all registers costs more than they gain
+
+
+def dense(layer: DenseLayer, isa: Isa, function: str) -> KernelCode | None:
+    """Return the kernel, which needs no scratch; None if it does not suit."""
+    channels, taps = layer.weights.shape
+    twice = -channels % _BLOCK  # channels of the last block that are computed again
+    if layer.batch != 1 or taps % 4 or taps < _FEWEST_TAPS or _BLOCK * twice > channels:
+        return None
+    folded = fold(layer.weights, layer.bias, layer.quant)
+    weights, scale = half_unpacked(folded.weights, folded.bias), scale_of(folded, 8)
+    if weights is None or scale is None:
+        return None
+    unroll = next(n for n in (4, 3, 2, 1) if taps // 4 % n == 0)
+    name = f"tk_sums_8x1_by_{4 * unroll}"
+    numbers = as_words(scale.numbers)
+    source = body(
+        "dense/fast_8x1_s8",
+        function=function,
+        channels=channels,
+        taps=taps,
+        sums=name,
+        scale=scale,
+        uniform=tuple(numbers[0]) if folded.uniform else None,
+    )
+    scales = () if folded.uniform else (Constant(f"{function}_scales", numbers),)
+    return KernelCode(
+        function=function,
+        body=source,
+        constants=(Constant(f"{function}_weights", blocks(_BLOCK, weights)), *scales),
+        snippets=(
+            *dual_mac(),
+            shared("dense/fast_sums_8x1_s8", name, unroll=unroll, paired=isa.dual_issue),
+        ),
+    )

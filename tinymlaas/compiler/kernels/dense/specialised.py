@@ -1,0 +1,61 @@
+"""FULLY_CONNECTED: four output channels share each load of the input."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from math import gcd
+
+from tinymlaas.compiler.kernels.common.code import KernelCode
+from tinymlaas.compiler.kernels.common.draft import Draft, filling
+from tinymlaas.compiler.kernels.common.isa import Family
+from tinymlaas.compiler.kernels.common.pack import channel_blocks, interleaved, pad_taps, repeated
+from tinymlaas.compiler.kernels.common.templates import body
+from tinymlaas.compiler.kernels.product import plain
+
+
+def kernel(draft: Draft, batch: int) -> KernelCode:
+    """Return the kernel for `batch` rows."""
+    if draft.isa.family is Family.MVE:
+        return _by_vectors(replace(draft, family=Family.MVE), batch)
+    if draft.isa.family is Family.DSP:
+        return _by_pairs(draft, batch)
+    product, call = plain.product(draft, 1, None, "out")
+    source = body("dense/dense_rows_s8", draft=draft, batch=batch, call=call, padded=0)
+    return draft.code(source, [product], *plain.stored(draft))
+
+
+def _by_pairs(draft: Draft, batch: int) -> KernelCode:
+    """Return the kernel for the dual MAC, which needs scratch only to pad a row to whole words.
+
+    There is only one column, so expanding it in advance would save nothing. The weights of four
+    channels are stored side by side, four taps each, for one load-multiple.
+    """
+    folded, uniform = draft.folded, draft.folded.uniform
+    weights = pad_taps(folded.weights, 4)
+    channels, taps = weights.shape
+    scratch = taps if taps != folded.weights.shape[1] else 0
+    turn, blocks = gcd(taps // 4, 4), channel_blocks(channels)
+    name = f"tk_dense_{'_and_'.join(map(str, blocks))}_by_{4 * turn}{'_uniform' * uniform}"
+    product = draft.kernel(
+        "dense/product_4x1_s8", name, unroll=turn, blocks=blocks.items(), uniform=uniform
+    )
+    call = (
+        f"{product.name}({'row' if scratch else 'in'}, {draft.operands(uniform=uniform)}, "
+        f"{taps // 4 // turn}, {channels}, {draft.ending('out')});"
+    )
+    source = body("dense/dense_rows_s8", draft=draft, batch=batch, call=call, padded=scratch)
+    params = folded.bias if uniform else folded.params()
+    return draft.code(source, [product], interleaved(weights, 4), params, scratch_bytes=scratch)
+
+
+def _by_vectors(draft: Draft, batch: int) -> KernelCode:
+    folded, uniform = draft.folded, draft.folded.uniform
+    channels, taps = folded.weights.shape
+    name = f"tk_mve_dense_s8{filling(taps)}{'_uniform' * uniform}"
+    product = draft.kernel("dense/mve_dense_s8", name, taps=taps, uniform=uniform)
+    operands = draft.operands(uniform=uniform) + ("" if uniform else f", {channels}")
+    call = f"{product.name}({{}}, {operands}, {taps}, {channels}, {draft.ending('{}')});"
+    # All biases, then, unless one serves all, all multipliers and all shifts.
+    params = folded.bias if uniform else folded.params().T
+    source = repeated(batch, taps, channels, call)
+    return draft.code(source, [product], folded.weights, params)

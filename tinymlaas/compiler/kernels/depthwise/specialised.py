@@ -1,0 +1,90 @@
+"""DEPTHWISE_CONV_2D: one channel of the NHWC image at a time, copied into a padded plane.
+
+Borders need no special case there, and a channel's weights are loaded once for the whole plane. A
+channel is read before it is written, so the kernels work in place.
+
+With vectors, each tap of four outputs of a row is one widening load and one multiply-accumulate.
+Rows shorter than four are cut off by predication; longer ones end in a vector that overlaps the one
+before.
+
+For the dual MAC the plane is of int16, so two neighbours form an operand. Registers hold for each
+row the pairs of weights that begin at an even tap, and those that begin at an odd one. So two
+neighbouring outputs read the same words.
+
+On ARMv6-M, where only unsigned bytes load in one instruction, the plane holds x + 128.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+
+from tinymlaas.compiler.kernels.common.code import KernelCode, body_of
+from tinymlaas.compiler.kernels.common.draft import Draft
+from tinymlaas.compiler.kernels.common.geometry import Geometry
+from tinymlaas.compiler.kernels.common.isa import Family
+from tinymlaas.compiler.kernels.common.pack import copy_unroll, round_up
+from tinymlaas.compiler.kernels.depthwise.plane import Plane, shape_name
+
+_MOST_TAPS = 25
+_LANES = 4
+_WIDEST = 1 << 16  # channels; gathers have 16-bit offsets
+
+
+def kernels(draft: Draft, g: Geometry) -> Iterator[KernelCode]:
+    """Yield the kernels of one image: that of the core's family if it suits, then the plain one."""
+    plane, own = Plane(g), replace(draft, family=draft.isa.family)
+    size, small = plane.width * plane.height, g.window_height * g.window_width <= _MOST_TAPS
+    if small and own.family is Family.MVE and g.channels * 8 < _WIDEST:
+        # The fill is in whole vectors; loads of a short row reach beyond its end.
+        room = round_up(size + _LANES * g.step_x, 16)
+        yield _kernel(own, "depthwise/mve_depthwise_s8", "tk_mve", plane, room)
+    if small and own.family is Family.DSP and g.dilation_y == g.dilation_x == 1:
+        wide, held = Plane(g, align=2), _holders(g)
+        # The last pair reads beyond the plane's end.
+        room = 2 * (wide.width * wide.height + round_up(g.window_width, 2))
+        products = [[*_products(g, output, held)] for output in range(2)]
+        yield _kernel(
+            own, "depthwise/depthwise_pairs_s8", "tk", wide, room, held=held, products=products
+        )
+    if flipped := not draft.isa.signed_loads:
+        draft = replace(draft, folded=draft.folded.unsigned())
+    yield _kernel(draft, "depthwise/depthwise_plain_s8", "tk_plain", plane, size, flipped=flipped)
+
+
+def _kernel(
+    draft: Draft, template: str, prefix: str, plane: Plane, size: int, **values: object
+) -> KernelCode:
+    g = plane.geometry
+    name, unroll = f"{prefix}_depthwise_{shape_name(g)}", copy_unroll(g.width)
+    kernel = draft.kernel(template, name, g=g, plane=plane, size=size, unroll=unroll, **values)
+    numbers = f"{g.channels}, {draft.folded.input_zero}, {draft.ending()}"
+    call = f"{kernel.name}(in, out, (void *)scratch, {draft.operands()}, {numbers});"
+    return draft.code(body_of([call]), [kernel], scratch_bytes=size, in_place=g.shrinking)
+
+
+def _holders(g: Geometry) -> dict[int, bool]:
+    """Return the taps at which a packed pair of weights begins; False: the tap stands alone."""
+    taps = g.window_width
+    odd = g.out_width > 1 and g.step_x % 2 == 1
+    held = {tap: True for tap in range(taps - 1) if tap % 2 == 0 or odd}
+    if not any(tap in held for tap in (taps - 1, taps - 2)):
+        held[taps - 1] = False
+    return held
+
+
+def _products(g: Geometry, output: int, held: dict[int, bool]) -> Iterator[tuple[str, int, int]]:
+    """Yield a row's products for output 0 or 1 of a pair: which halves, input word, and weights.
+
+    The halves are both ("d"), or bottom or top of each operand.
+    """
+    tap = 0
+    while tap < g.window_width:
+        word, top = divmod(output * g.step_x + tap, 2)
+        if not top and tap + 1 < g.window_width:
+            yield "d", word, tap
+            tap += 2
+        else:
+            start, side = (tap, "b") if tap in held else (tap - 1, "t")
+            yield "bt"[top] + side, word, start
+            tap += 1

@@ -1,0 +1,1 @@
+"""ADD, and the other operators on two tensors."""

@@ -1,0 +1,31 @@
+"""ADD of two int8 tensors, for every core, with all of TFLite's arithmetic as constants."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from tinymlaas.compiler.kernels.common.code import KernelCode
+from tinymlaas.compiler.kernels.common.isa import Family, Isa
+from tinymlaas.compiler.kernels.common.rescale import requant
+from tinymlaas.compiler.kernels.common.templates import templated
+from tinymlaas.compiler.layers import AddLayer
+
+
+def usual(layer: AddLayer) -> bool:
+    """Return whether the multipliers are such as TFLite's converter makes.
+
+    Then each term is at most 2^28, so that doubling it is safe.
+    """
+    inputs = all(
+        m >= 0 and -32 < s <= 0 for m, s in zip(layer.multipliers, layer.shifts[:2], strict=False)
+    )
+    return inputs and -32 < layer.shifts[2] < 0 and layer.left_shift <= 20
+
+
+def add(layer: AddLayer, isa: Isa, function: str) -> KernelCode:
+    """Return the kernel of a `usual` layer; with vectors, for four elements at a time."""
+    if isa.family is Family.MVE:
+        code = templated("elementwise/mve_add_s8", layer, function, in_place=True)
+        return replace(code, includes=requant.HELIUM, snippets=requant.vector_snippets(True, isa))
+    code = templated("elementwise/add_s8", layer, function, in_place=True)
+    return replace(code, snippets=requant.snippets(True, isa))

@@ -1,0 +1,1 @@
+"""The matrix products that convolutions, dense and recurrent layers share."""

@@ -1,0 +1,112 @@
+"""The matrix product of float layers: convolutions, dense layers, LSTM and GRU call it.
+
+A tile of results stays in registers while the weights pass in the order in which they are stored.
+Every sum runs over rows, columns and channels, and gets its bias last, as in TFLite's reference
+kernels: a dynamic-range layer behind it rounds by the last bit.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+
+import numpy as np
+
+from tinymlaas.compiler.graph import Array
+from tinymlaas.compiler.kernels.common.code import Constant, Snippet
+from tinymlaas.compiler.kernels.common.templates import shared
+from tinymlaas.contract.device import CapabilityClass, Core, Fpu
+
+LIBRARY = ("nn_f32.h",)
+
+
+@dataclass(frozen=True)
+class Machine:
+    """What decides about tiles. `vfp`: Arm's FPU, which loads many registers at once."""
+
+    soft_float: bool
+    vfp: bool
+    dsp: bool
+    tiled: bool
+    flash: str  # what qualifies a pointer to weights
+
+    @staticmethod
+    def of(target: CapabilityClass, objective: str) -> Machine:
+        """Return the machine of `target`; for the objective ``flash`` nothing is unrolled."""
+        fpu, tiled = target.fpu is not Fpu.NONE, objective != "flash"
+        host = target.core.hosted
+        return Machine(
+            not (fpu or host),
+            fpu and tiled and not host,
+            target.dsp,
+            tiled,
+            "NN_FLASH " * (target.core is Core.AVR),
+        )
+
+
+@dataclass(frozen=True)
+class Product:
+    """A function of ``product_f32.c.j2``, which layers share: its tile, and how a sum ends.
+
+    `unroll` taps are one turn of its loop; `odd` taps are left after the last turn. An `indirect`
+    product reads its windows where they lie, through a pointer to each of their pixels.
+    """
+
+    pixels: int
+    channels: int
+    unroll: int
+    odd: int
+    ending: str = ""
+    residual: bool = False
+    scaling: str = ""
+    indirect: bool = False
+
+    @property
+    def name(self) -> str:
+        """Its name in C."""
+        tile = f"{self.pixels}x{self.channels}x{self.unroll}"
+        words = [f"plus{self.odd}" * bool(self.odd), self.scaling, "add" * self.residual]
+        return "_".join(
+            filter(None, ("indirect" * self.indirect, "product", tile, *words, self.ending, "f32"))
+        )
+
+
+@dataclass(frozen=True)
+class Part:
+    """`blocks` tiles of a `product` side by side, from output channel `first` on."""
+
+    product: Product
+    first: int
+    blocks: int
+
+
+def parts_of(whole: Product, channels: int) -> list[Part]:
+    """Return the tiles of `whole` that fit into `channels`, and a narrower one for the rest."""
+    blocks, rest = divmod(channels, whole.channels)
+    parts = [Part(whole, 0, blocks), Part(replace(whole, channels=rest), channels - rest, 1)]
+    return [part for part in parts if part.blocks and part.product.channels]
+
+
+def tile_of(machine: Machine, pixels: int, taps: int, *, integer: bool = False) -> Product:
+    """Return the product whose sums fit the machine's registers."""
+    if not machine.tiled:
+        return Product(1, 1, 1, 0)
+    if integer:
+        return Product(min(pixels, 2), 2, min(taps, 8), taps % min(taps, 8))
+    if machine.soft_float:
+        return Product(1, 4, 1, 0)
+    unroll = min(taps, 2)
+    return Product(*((4, 4) if pixels >= 4 else (1, 8)), unroll, taps % unroll)
+
+
+def snippets_of(parts: list[Part], machine: Machine) -> tuple[Snippet, ...]:
+    """Return the functions that `parts` call."""
+    products = dict.fromkeys(part.product for part in parts)
+    return tuple(shared("product/product_f32", p.name, p=p, machine=machine) for p in products)
+
+
+def constants_of(
+    prefix: str, machine: Machine, weights: Array, bias: Array, scales: Array | None = None
+) -> tuple[Constant, ...]:
+    """Return the weights and the biases; with int8 weights each bias is followed by its scale."""
+    bias, far = bias if scales is None else np.stack([bias, scales], axis=1), bool(machine.flash)
+    return Constant(f"{prefix}_weights", weights, far), Constant(f"{prefix}_bias", bias, far)

@@ -1,0 +1,57 @@
+"""The matrix product for cores without vectors: blocks of four output channels.
+
+The weights of a block are stored tap by tap, four channels side by side. With `pixels` = 2 a weight
+is loaded once for two pixels, which pays where there are enough registers. Channels that do not
+fill a block follow as rows.
+
+ARMv6-M loads a signed byte in two instructions, an unsigned one in one. So its weights are stored
+as w + 128, and Σ w × x = Σ (w + 128) × x − 128 × Σ x. The last sum is computed once for each pixel.
+Columns hold x + 128 for the same reason; the difference that this makes is part of the biases.
+"""
+
+from __future__ import annotations
+
+import numpy as np
+
+from tinymlaas.compiler.graph import Array
+from tinymlaas.compiler.kernels.common.code import Snippet
+from tinymlaas.compiler.kernels.common.draft import Draft
+from tinymlaas.compiler.kernels.common.pack import channel_blocks, interleaved
+
+
+def stored(draft: Draft, *, unsigned_input: bool = False) -> tuple[Array, Array]:
+    """Return the weights and parameters in the order in which they are read."""
+    folded = draft.folded.unsigned() if unsigned_input else draft.folded
+    packed = interleaved(folded.weights, 1)
+    weights = packed if draft.isa.signed_loads else packed.view(np.uint8) ^ 0x80
+    return weights, folded.bias if folded.uniform else folded.params()
+
+
+def product(draft: Draft, pixels: int, step: int | None, to: str) -> tuple[Snippet, str]:
+    """Return the shared function for a tile of `pixels`, and its call.
+
+    It reads columns in scratch that are `step` bytes apart; without a step, the tensor itself.
+    """
+    (channels, taps), uniform = draft.folded.weights.shape, draft.folded.uniform
+    unsigned = not draft.isa.signed_loads
+    x_type = "uint8_t" if unsigned and step else "int8_t"
+    unroll = 4 if pixels == 1 else 2  # taps in a turn of the main loop
+    if unsigned:
+        unroll = 8 if taps % 8 == 0 or taps >= 32 else 4
+    blocks, tail = channel_blocks(channels), taps % unroll != 0
+    name = (
+        f"tk_product_{'_and_'.join(f'{n}x{pixels}' for n in blocks)}_by_{unroll}"
+        f"{'_and_1' * tail}{'_uniform' * uniform}_{'s8' if x_type == 'int8_t' else 'u8'}"
+    )
+    loops = {"pixels": pixels, "blocks": blocks.items(), "unroll": unroll, "tail": tail}
+    kernel = draft.kernel(
+        "product/product_plain_s8",
+        name,
+        X=x_type,
+        unsigned_weights=unsigned,
+        uniform=uniform,
+        **loops,
+    )
+    source = f"(const {x_type} *)scratch{f', {step}' * (pixels > 1)}" if step else "in"
+    operands = draft.operands(uniform=uniform)
+    return kernel, f"{kernel.name}({source}, {operands}, {taps}, {channels}, {draft.ending(to)});"

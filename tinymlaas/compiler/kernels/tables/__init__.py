@@ -1,0 +1,1 @@
+"""Which kernel a layer gets: a table for each family, from `generic` to `vector`."""

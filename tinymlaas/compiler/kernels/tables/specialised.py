@@ -1,0 +1,61 @@
+"""Finds the int8 kernels for a single layer, whose shapes and scales are constants in the C.
+
+There are three families: for Helium's vectors, for Arm's 16-bit dual MAC, and for all other cores.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
+from math import prod
+
+from tinymlaas.compiler import layers
+from tinymlaas.compiler.kernels.common.code import KernelCode
+from tinymlaas.compiler.kernels.common.draft import Draft
+from tinymlaas.compiler.kernels.common.geometry import geometry_of
+from tinymlaas.compiler.kernels.common.isa import Isa, isa_of
+from tinymlaas.compiler.kernels.common.pack import repeated
+from tinymlaas.compiler.kernels.convolution import specialised as conv
+from tinymlaas.compiler.kernels.dense import specialised as dense
+from tinymlaas.compiler.kernels.depthwise import specialised as depthwise
+from tinymlaas.compiler.kernels.elementwise import specialised as add
+from tinymlaas.compiler.kernels.pooling import specialised as pool
+from tinymlaas.contract.device import CapabilityClass
+
+
+def specialise(
+    layer: layers.Layer, target: CapabilityClass, prefix: str, *, small: bool = False
+) -> Iterator[KernelCode]:
+    """Yield the kernels of `layer` for `target`: the fastest, then others for less scratch.
+
+    Their names begin with `prefix`. With `small` they save flash.
+    """
+    isa = isa_of(target)
+    match layer:
+        case layers.Convolution():
+            yield from _images(layer, isa, prefix, small)
+        case layers.DenseLayer():
+            yield dense.kernel(Draft.of(layer, isa, prefix), layer.batch)
+        case layers.PoolLayer() if kernel := pool.pool(layer, prefix):
+            yield kernel
+        case layers.AddLayer() if add.usual(layer):
+            yield add.add(layer, isa, prefix)
+
+
+def _images(layer: layers.Convolution, isa: Isa, prefix: str, small: bool) -> Iterator[KernelCode]:
+    g = geometry_of(layer)
+    if isinstance(layer, layers.ConvLayer) and g.pointwise:  # its batch is as one tall image
+        g = replace(g, batch=1, height=g.batch * g.height, out_height=g.batch * g.height)
+    draft = Draft.of(layer, isa, prefix if g.batch == 1 else f"{prefix}_image")
+    kernels: Iterable[KernelCode] = ()
+    if isinstance(layer, layers.DepthwiseLayer):
+        kernels = depthwise.kernels(draft, g)
+    elif layer.weights.shape[3] == g.channels:  # not in groups
+        kernels = [dense.kernel(draft, 1)] if g.whole else conv.kernels(draft, g, small=small)
+    if g.batch == 1:
+        return iter(kernels)
+    sizes = prod(layer.input_shape[1:]), prod(layer.output_shape[1:])
+    loop = repeated(g.batch, *sizes, f"{draft.function}({{}}, {{}}, scratch);")
+    return (
+        replace(k, function=prefix, body=replace(loop, helpers=f"{k.source()}\n")) for k in kernels
+    )

@@ -1,0 +1,78 @@
+"""Says which layers get a vector kernel, and finds it."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from math import gcd, prod
+
+from tinymlaas.compiler.kernels.common.code import KernelCode
+from tinymlaas.compiler.kernels.common.templates import body, shared, templated
+from tinymlaas.compiler.kernels.common.vectors import Vectors, vectors_of
+from tinymlaas.compiler.kernels.convolution.vector import Weighted, weighted
+from tinymlaas.compiler.kernels.elementwise.specialised import usual
+from tinymlaas.compiler.kernels.pooling.specialised import pool
+from tinymlaas.compiler.layers import AddLayer, DenseLayer, Layer, PoolLayer
+from tinymlaas.compiler.layers.float32 import PoolF32Layer, QuantizeRowsLayer
+from tinymlaas.compiler.layers.steps import Program
+from tinymlaas.compiler.switches import Switches
+from tinymlaas.contract.device import CapabilityClass, Core
+
+# `host` is for trying a model: below this it would gain microseconds, and take longer to compile.
+_LEAST_ON_HOST = 200_000
+_LEAST_MACS = 256
+
+
+def with_vectors(
+    program: Program, codes: Sequence[KernelCode], target: CapabilityClass, switches: Switches
+) -> Sequence[KernelCode]:
+    """Return `codes` with vector kernels in their place, where latency is the objective."""
+    vectors, layers = vectors_of(target.core), [step.layer for step in program.steps]
+    if vectors is None or switches.objective != "latency" or switches.least_ram:
+        return codes
+    macs = {i: _macs(layer) for i, layer in enumerate(layers) if isinstance(layer, Weighted)}
+    if target.core is Core.HOST and sum(macs.values()) < _LEAST_ON_HOST:
+        return codes
+    fused = switches.fma and not any(isinstance(layer, QuantizeRowsLayer) for layer in layers)
+    return [
+        code
+        if i in macs and macs[i] < _LEAST_MACS
+        else vector_kernel(layers[i], vectors, code.function, fused=fused) or code
+        for i, code in enumerate(codes)
+    ]
+
+
+def _macs(layer: Weighted) -> int:
+    pixels = layer.batch if isinstance(layer, DenseLayer) else prod(layer.output_shape[:3])
+    return layer.weights.size * pixels
+
+
+def vector_kernel(
+    layer: Layer, vectors: Vectors, function: str, *, fused: bool = True
+) -> KernelCode | None:
+    """Return the kernel of `layer`, if it has one. With `fused` a multiply-add may round once."""
+    lanes = vectors.lanes
+    if isinstance(layer, Weighted):
+        return weighted(layer, vectors, function, fused=fused)
+    if isinstance(layer, PoolLayer | PoolF32Layer):
+        return _pool(layer, function)
+    if isinstance(layer, AddLayer) and usual(layer) and 1 < lanes <= layer.size:
+        source = body("elementwise/vector_add_s8", name=function, layer=layer, lanes=lanes)
+        return KernelCode(function, source, in_place=True, library=vectors.library)
+    if isinstance(layer, QuantizeRowsLayer) and 1 < lanes <= layer.size:
+        kind = "asymmetric" if layer.asymmetric else "symmetric"
+        code = templated("quantisation/quantize_rows_f32", layer, function, lanes=lanes)
+        kernel = shared(
+            "quantisation/vector_quantize_f32", f"vec_quantize_{kind}_f32", kind=kind, lanes=lanes
+        )
+        return replace(code, snippets=(kernel,), library=(*code.library, *vectors.library))
+    return None
+
+
+def _pool(layer: PoolLayer | PoolF32Layer, function: str) -> KernelCode | None:
+    width, integer = gcd(layer.input_shape[3], 16), isinstance(layer, PoolLayer)
+    empty_windows = isinstance(layer, PoolLayer) and pool(layer, function) is None
+    if width < 4 or empty_windows:
+        return None
+    source = body("pooling/vector_pool", name=function, layer=layer, width=width, integer=integer)
+    return KernelCode(function, source, library=("nn_scalar.h" if integer else "nn_f32.h",))

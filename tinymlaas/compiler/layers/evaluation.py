@@ -1,0 +1,85 @@
+"""Computes a layer at compile time, for steps whose inputs are all constants."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import numpy as np
+from numpy.typing import NDArray
+
+from tinymlaas.compiler import layers
+from tinymlaas.compiler.graph import Array
+from tinymlaas.compiler.layers import Layer
+from tinymlaas.compiler.layers.arithmetic import requantize, round_half_away
+from tinymlaas.compiler.layers.scales import RANGES
+
+
+def evaluate(layer: Layer, inputs: Sequence[Array]) -> Array | None:
+    """Return the layer's flat output, or None for layers that only the device computes."""
+    flat, result = [data.reshape(-1) for data in inputs], None
+    match layer:
+        case layers.ReshapeLayer():
+            result = flat[0]
+        case layers.LutLayer():
+            result = layer.table[flat[0].view(np.int8).astype(np.int64) + 128]
+        case layers.MoveLayer():
+            result = _move(layer, flat)
+        case layers.AddLayer():
+            result = combine(layer, *flat).astype(np.int8)
+        case layers.ElementwiseLayer():
+            operands = (flat[n][places(layer.shape, layer.strides[n])] for n in (0, 1))
+            result = combine(layer, *operands).astype(flat[0].dtype)
+        case layers.DequantizeLayer():
+            result = np.float32(layer.scale) * (flat[0].astype(np.float32) - layer.zero_point)
+        case layers.QuantizeLayer():
+            rounding = np.rint if layer.halves_to_even else round_half_away
+            steps = rounding(flat[0] / np.float32(layer.scale)) + layer.zero_point
+            result = np.clip(steps, *RANGES[layer.target]).astype(layer.target.value)
+        case layers.RequantizeLayer():
+            steps = flat[0].astype(np.int64) - layer.input_zero_point
+            steps = requantize(steps, layer.multiplier, layer.shift) + layer.output_zero_point
+            result = np.clip(steps, *RANGES[layer.target]).astype(layer.target.value)
+    return result
+
+
+def places(counts: Sequence[int], strides: Sequence[int]) -> Array:
+    """Return the elements that nested loops over `counts` visit, in order."""
+    found = np.zeros(1, np.int64)
+    for count, stride in zip(counts, strides, strict=True):
+        found = np.add.outer(found, np.arange(count) * stride).ravel()
+    return found
+
+
+def _move(layer: layers.MoveLayer, inputs: Sequence[Array]) -> Array:
+    out = np.full(layer.size, layer.fill or 0, f"u{layer.itemsize}").view(inputs[0].dtype)
+    for each in layer.regions:
+        taken = inputs[each.source][each.source_offset + places(each.counts, each.source_strides)]
+        out[each.target_offset + places(each.counts, each.target_strides)] = taken
+    return out
+
+
+def combine(layer: layers.AddLayer | layers.ElementwiseLayer, first: Array, second: Array) -> Array:
+    """Return the layer's result for each pair of elements, as int64."""
+    a = first.astype(np.int64) - layer.input_zero_points[0]
+    b = second.astype(np.int64) - layer.input_zero_points[1]
+    factors = list(zip(layer.multipliers, layer.shifts, strict=True))
+    match layer.kind:
+        case "minimum":
+            return np.where(a < b, a, b)
+        case "maximum":
+            return np.where(a > b, a, b)
+        case "mul":
+            value = requantize(a * b, *factors[0])
+        case "prelu":
+            value = np.where(a >= 0, requantize(a, *factors[0]), requantize(a * b, *factors[1]))
+        case _:
+            one = requantize(a << layer.left_shift, *factors[0])
+            two = requantize(b << layer.left_shift, *factors[1])
+            value = requantize(one + two if layer.kind == "add" else one - two, *factors[2])
+    return np.clip(value + layer.output_zero_point, layer.activation_min, layer.activation_max)
+
+
+def requantise(sums: NDArray[np.int64], quant: layers.Requantisation) -> NDArray[np.int64]:
+    """Return the int8 outputs of accumulators `sums`, whose last dimension is the channel."""
+    scaled = requantize(sums, quant.multipliers, quant.shifts)
+    return np.clip(scaled + quant.output_zero_point, quant.activation_min, quant.activation_max)

@@ -1,0 +1,68 @@
+"""Tables of 256 entries for functions of one int8 element, equal to TFLM's results to the bit."""
+
+from __future__ import annotations
+
+import numpy as np
+from numpy.typing import NDArray
+
+from tinymlaas.compiler.graph import Affine, Array
+from tinymlaas.compiler.layers import SlopeS16Layer, fixed_point
+from tinymlaas.compiler.layers.arithmetic import (
+    UnusableScale,
+    quantize_multiplier,
+    reduce_multiplier,
+    requantize,
+    rounding_shift_right,
+)
+from tinymlaas.compiler.layers.scales import RANGES, input_radius, ratio
+from tinymlaas.contract.tensors import DType
+
+Table = NDArray[np.int8]
+_INPUT_BITS = 4
+_INT16_MIN, _INT16_MAX = RANGES[DType.INT16]
+EVERY_INT8 = np.arange(-128, 128, dtype=np.int64)
+
+
+def rectifier(slopes: SlopeS16Layer, source: Affine, target: Affine) -> Table:
+    """RELU, RELU6 and LEAKY_RELU: as for int16, but between zero points."""
+    steps = EVERY_INT8 - source.zero_point
+    below = requantize(steps, *slopes.negative) * (-1 if slopes.falling else 1)
+    scaled = np.where(steps >= 0, requantize(steps, *slopes.positive), below)
+    return np.clip(scaled + target.zero_point, slopes.low, slopes.high).astype(np.int8)
+
+
+def sigmoidal(kind: str, source: Affine, target: Affine) -> Table:
+    """LOGISTIC with an output scale of 1/256, or TANH with one of 1/128."""
+    function, bits = (fixed_point.tanh, 24) if kind == "tanh" else (fixed_point.logistic, 23)
+    multiplier, shift = quantize_multiplier(float(source.scale) * 2 ** (31 - _INPUT_BITS), most=31)
+    steps = EVERY_INT8 - source.zero_point
+    results = [function(raw, _INPUT_BITS) for raw in requantize(steps, multiplier, shift).tolist()]
+    inside = np.clip(rounding_shift_right(np.array(results), bits) + target.zero_point, -128, 127)
+    beyond = np.where(steps > 0, 127, -128)
+    return np.where(abs(steps) < input_radius(_INPUT_BITS, shift), inside, beyond).astype(np.int8)
+
+
+def hard_swish(source: Affine, target: Affine) -> Table:
+    """HARD_SWISH in 16-bit fixed point.
+
+    Raises:
+        UnusableScale: the output scale is too small for the input's.
+    """
+    output, output_exponent = quantize_multiplier(ratio(source, target, 1 / 128))
+    if output_exponent > 0:
+        raise UnusableScale("its output scale is too small for its input scale")
+    reluish, exponent = quantize_multiplier(float(source.scale) / 128 / (3 / 32768))
+    steps = (EVERY_INT8 - source.zero_point) * 128
+    if exponent > 0:
+        gate = np.clip(steps << (exponent - 1), _INT16_MIN, _INT16_MAX)
+        gate = np.clip(_high_mul16(gate, reluish) << 1, _INT16_MIN, _INT16_MAX)
+    else:
+        gate = rounding_shift_right(_high_mul16(steps, reluish), -exponent)
+    product = ((gate + (1 << 15)) >> 1) * _high_mul16(steps, output)
+    truncated: Array = np.sign(product) * (abs(product) >> 15)
+    results = rounding_shift_right(truncated, -output_exponent) + target.zero_point
+    return np.clip(results, -128, 127).astype(np.int8)
+
+
+def _high_mul16(values: Array, multiplier: int) -> Array:
+    return (values * reduce_multiplier(multiplier) + (1 << 14)) >> 15

@@ -1,0 +1,172 @@
+"""Activations, SOFTMAX and conversions: tables for int8, loops for other types."""
+
+from __future__ import annotations
+
+from math import isfinite, log2, prod
+
+import numpy as np
+
+from tinymlaas.compiler.graph import Affine
+from tinymlaas.compiler.layers import (
+    DequantizeLayer,
+    Layer,
+    LutLayer,
+    QuantizeLayer,
+    RequantizeLayer,
+    SigmoidS16Layer,
+    SlopeS16Layer,
+    SoftmaxLayer,
+    SoftmaxS16Layer,
+    lookup_tables,
+)
+from tinymlaas.compiler.layers.arithmetic import quantize_multiplier
+from tinymlaas.compiler.layers.evaluation import evaluate
+from tinymlaas.compiler.layers.scales import RANGES, input_radius, quantised, ratio
+from tinymlaas.compiler.lower.context import Context
+from tinymlaas.compiler.read.tensor_checks import Refusal, affine, require_type
+from tinymlaas.contract.tensors import DType
+
+_INTEGERS = (DType.INT8, DType.INT16, DType.UINT8)
+_BYTES = (DType.INT8, DType.UINT8)
+# The types that QUANTIZE converts, in TFLM (quantize_common.cc) or else in LiteRT (quantize.cc).
+# For other pairs of types no result is defined.
+_QUANTISED = {
+    DType.FLOAT32: _INTEGERS,
+    DType.INT8: (*_INTEGERS, DType.INT32),
+    DType.INT16: (DType.INT8, DType.INT16, DType.INT32),
+    DType.INT32: (DType.INT8, DType.INT16),
+    DType.UINT8: _BYTES,
+}
+
+_MOST_CLASSES, _MOST_CLASSES_S16 = 4095, 65_535  # the sum of an int16 softmax has 31 bits
+_UNIT = 2.0**-15  # scale of int16 results between -1 and 1
+
+
+def elements(context: Context) -> int:
+    """Return the number of elements of an operator that maps each to one."""
+    context.arity(1)
+    context.check_shapes(context.input().shape == context.output().shape)
+    return prod(context.input().shape)
+
+
+def rectifier(context: Context) -> None:
+    """Lower RELU and LEAKY_RELU, which requantise, and RELU6, which TFLM only clamps."""
+    size, leaky = elements(context), context.operator.name == "LEAKY_RELU"
+    alpha = context.options.alpha if leaky else 0.0
+    if not isfinite(alpha):
+        raise Refusal(f"alpha {alpha} is not a finite number")
+    source, target = context.ends()
+    low, high = RANGES[context.dtype]
+    if context.operator.name == "RELU6":
+        if not source.same(target):
+            raise Refusal("its input and output must have the same quantisation")
+        high = int(min(high, quantised(6.0, source)))
+    above, below = (quantize_multiplier(ratio(source, target, slope)) for slope in (1, abs(alpha)))
+    layer = SlopeS16Layer(size, above, below, alpha < 0, low if leaky else target.zero_point, high)
+    if context.wide:
+        context.add(layer)
+    else:
+        context.add(LutLayer(size, lookup_tables.rectifier(layer, source, target)))
+
+
+def sigmoidal(context: Context) -> None:
+    """Lower LOGISTIC and TANH."""
+    size, kind = elements(context), context.operator.name.lower()
+    source, target = context.ends()
+    if context.wide:
+        if not _near_power(float(target.scale), -15):
+            raise Refusal(f"its output scale must be 2^-15, not {target.scale}")
+        context.add(SigmoidS16Layer(kind, size, *_table_factor(kind, float(source.scale))))
+        return
+    zero = 0 if kind == "tanh" else -128
+    if target.zero_point != zero:
+        raise Refusal(f"its output zero point must be {zero}, not {target.zero_point}")
+    if not 2.0**-27 <= source.scale < 16:
+        raise Refusal(f"input scale {source.scale:g} is out of range")
+    context.add(LutLayer(size, lookup_tables.sigmoidal(kind, source, target)))
+
+
+def _near_power(scale: float, power: int) -> bool:
+    """Return whether TFLite takes `scale` for 2^`power`."""
+    return abs(log2(scale) - power) < 1e-3
+
+
+def _table_factor(kind: str, scale: float) -> tuple[int, int]:
+    """Return multiplier and right shift from `scale` to that of TFLite's table, 2^-12 / 3."""
+    for left in (0, 1) if kind == "tanh" else (0,):
+        if _near_power(scale, left - 12):
+            return 3 << left, 0
+    multiplier, shift = scale * 4096.0 * 3.0, 0
+    while multiplier <= 32767 / 2 and shift <= 30:
+        multiplier, shift = multiplier * 2, shift + 1
+    if multiplier >= 1 << 15:
+        raise Refusal(f"input scale {scale:g} is out of range")
+    return int(multiplier), shift
+
+
+def hard_swish(context: Context) -> None:
+    """Lower HARD_SWISH."""
+    size = elements(context)
+    source, target = affine(context.input(), DType.INT8), affine(context.output(), DType.INT8)
+    context.add(LutLayer(size, lookup_tables.hard_swish(source, target)))
+
+
+def quantize(context: Context) -> None:
+    """Lower QUANTIZE from float32, or from integers of another scale."""
+    size, kind = elements(context), require_type(context.output(), *RANGES)
+    target, given = affine(context.output(), kind), require_type(context.input(), *_QUANTISED)
+    if kind not in _QUANTISED[given]:
+        raise Refusal(f"TFLite has no kernel that turns {given} into {kind}")
+    if given is DType.FLOAT32:
+        even = hasattr(context.operator.options, "halves_to_even")
+        context.add(QuantizeLayer(size, float(target.scale), target.zero_point, kind, even))
+        return
+    source = affine(context.input(), given)
+    factor = quantize_multiplier(ratio(source, target))
+    layer: Layer = RequantizeLayer(size, given, kind, source.zero_point, target.zero_point, *factor)
+    if given in _BYTES and kind in _BYTES:
+        # A table maps bytes to bytes, both read as int8: the entry for a uint8 of 200 is at −56.
+        results = evaluate(layer, [lookup_tables.EVERY_INT8.astype(given.value)])
+        layer = LutLayer(size, np.asarray(results).view(np.int8))
+    context.add(layer)
+
+
+def dequantize(context: Context) -> None:
+    """Lower DEQUANTIZE to float32."""
+    size, kind = elements(context), require_type(context.input(), *_INTEGERS)
+    source = affine(context.input(), kind)
+    require_type(context.output(), DType.FLOAT32)
+    context.add(DequantizeLayer(size, float(source.scale), source.zero_point, kind))
+
+
+def softmax(context: Context) -> None:
+    """Lower SOFTMAX: int16, or int8 with an output scale of 1/256 and zero point −128."""
+    count, beta = elements(context), context.options.beta
+    source, target = context.ends()
+    context.check_shapes(bool(context.input().shape))
+    size, layer = context.input().shape[-1], _softmax_s16 if context.wide else _softmax_s8
+    context.add(layer(count // size, size, beta, float(source.scale), target))
+
+
+def _softmax_s8(rows: int, size: int, beta: float, scale: float, target: Affine) -> Layer:
+    """Return the layer whose differences from a row's maximum are Q5.26."""
+    if not target.same(Affine.of(1 / 256, -128)):
+        raise Refusal("its output must have scale 1/256 and zero point -128")
+    if not beta * scale * (1 << 26) > 1:  # also refuses NaN
+        raise Refusal(f"input scale {scale:g} with beta {beta:g} is too small")
+    if size > _MOST_CLASSES:
+        raise Refusal(f"rows of {size} elements are not supported: the sum has 12 integer bits")
+    # A limited scale needs a shift of 31. Then only a difference of 0 counts.
+    multiplier, shift = quantize_multiplier(min(beta * scale * (1 << 26), 2.0**31 - 1), most=31)
+    return SoftmaxLayer(rows, size, multiplier, shift, -input_radius(5, shift))
+
+
+def _softmax_s16(rows: int, size: int, beta: float, scale: float, target: Affine) -> Layer:
+    """Return the layer by TFLite's tables, whose inputs lie between −10 and 0."""
+    if not abs(float(target.scale) - _UNIT) <= 0.001 * _UNIT:
+        raise Refusal(f"its output scale must be 2^-15, not {target.scale}")
+    if not isfinite(beta) or beta <= 0:
+        raise Refusal(f"beta {beta:g} is not a positive number")
+    if size > _MOST_CLASSES_S16:
+        raise Refusal(f"rows of {size} elements are too long")
+    return SoftmaxS16Layer(rows, size, *quantize_multiplier(scale * beta / (10.0 / 65535.0)))

@@ -1,0 +1,163 @@
+"""CONV_2D, DEPTHWISE_CONV_2D, TRANSPOSE_CONV and FULLY_CONNECTED.
+
+Weights are int8 with one scale, or one for each channel. Activations are int8 or int16.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from math import prod
+
+import numpy as np
+
+from tinymlaas.compiler import layers
+from tinymlaas.compiler.graph import Array
+from tinymlaas.compiler.layers import Requantisation, ScalingS16, Shape4
+from tinymlaas.compiler.layers.arithmetic import MOST_LEFT, quantize_multiplier, reduce_multiplier
+from tinymlaas.compiler.layers.scales import ratio
+from tinymlaas.compiler.lower.context import Context
+from tinymlaas.compiler.lower.windows import sliding
+from tinymlaas.compiler.read.tensor_checks import Refusal, shape4
+from tinymlaas.contract.tensors import DType
+
+MOST_SHIFT = 7  # to the left, where accumulators have 64 bits
+_MOST_SUM = 1 << 47
+_INT32_BIAS = 2  # of the schema's TensorType, as an operator without bias names it
+# The types of bias that TFLM's int16 kernels take, where these are not int64 and int32.
+_BIASES_S16 = {"DEPTHWISE_CONV_2D": (DType.INT64,), "TRANSPOSE_CONV": (DType.INT64, DType.INT16)}
+
+
+def filtered(context: Context) -> tuple[Shape4, Shape4, Array, int]:
+    """Return a convolution's input and output shapes, its weights, and their axis of channels."""
+    context.arity((2, 3))
+    source, target = shape4(context.input()), shape4(context.output())
+    weights, channels = _weights(context, 4), f"{source[3]} → {target[3]} channels"
+    first, _, _, last = weights.shape
+    if context.operator.name == "CONV_2D":
+        groups, rest = divmod(source[3], last)
+        if rest or first % groups or first != target[3]:
+            raise Refusal(f"weights {weights.shape} do not match {channels}")
+        return source, target, weights, 0
+    times = context.options.depth_multiplier
+    if first != 1 or not last == target[3] == source[3] * times:
+        raise Refusal(
+            f"weights {weights.shape} and depth multiplier {times} do not match {channels}"
+        )
+    return source, target, weights, 3
+
+
+def conv(context: Context) -> None:
+    """Lower CONV_2D, in groups if weights read a part of the channels, and DEPTHWISE_CONV_2D."""
+    source, target, weights, axis = filtered(context)
+    steps = sliding(context, source, target, weights.shape[1:3])
+    if context.wide:
+        wide = layers.DepthwiseS16Layer if axis else layers.ConvS16Layer
+        context.add(wide(source, target, weights, _scaling_s16(context, weights, axis), *steps))
+    else:
+        kind = layers.DepthwiseLayer if axis else layers.ConvLayer
+        bias, quant = _scaling_s8(context, target[3], axis)
+        context.add(kind(source, target, weights, bias, quant, *steps))
+
+
+def matrix(context: Context) -> tuple[int, Array]:
+    """Return the number of rows of a FULLY_CONNECTED, and its weights [O, I]."""
+    context.arity((2, 3))
+    if context.options.weights_format != 0:
+        raise Refusal(f"weights in format {context.options.weights_format} are not supported")
+    weights, source, target = _weights(context, 2), context.input().shape, context.output().shape
+    rows, rest = divmod(prod(source), weights.shape[1])
+    if rest or prod(target) != rows * len(weights):
+        raise Refusal(f"weights {weights.shape} do not match {source} → {target}")
+    return rows, weights
+
+
+def dense(context: Context) -> None:
+    """Lower FULLY_CONNECTED."""
+    rows, weights = matrix(context)
+    channels, depth = weights.shape
+    if context.wide:
+        shapes = (1, rows, 1, depth), (1, rows, 1, channels)
+        scaling = _scaling_s16(context, weights)
+        context.add(layers.ConvS16Layer(*shapes, weights[:, None, None], scaling))
+    else:
+        context.add(layers.DenseLayer(rows, weights, *_scaling_s8(context, channels)))
+
+
+def transpose_conv(context: Context) -> None:
+    """Lower TRANSPOSE_CONV: inputs are output shape, weights OHWI, data, bias."""
+    context.arity((3, 4))
+    _, filters, data, *bias = context.operator.inputs
+    context = replace(context, operator=replace(context.operator, inputs=(data, filters, *bias)))
+    source, target = shape4(context.input()), shape4(context.output())
+    weights = _weights(context, 4)
+    if (weights.shape[3], len(weights)) != (source[3], target[3]):
+        raise Refusal(f"weights {weights.shape} do not match {source[3]} → {target[3]} channels")
+    # The padding is that of the convolution from the output back to the input.
+    images = (source[0], *target[1:]), (target[0], *source[1:])
+    stride, _, padding = steps = sliding(context, *images, weights.shape[1:3])
+    if context.wide:
+        scaling = _scaling_s16(context, weights)
+        context.add(layers.TransposeConvS16Layer(source, target, weights, scaling, *steps))
+    else:
+        scales = _scaling_s8(context, target[3])
+        context.add(
+            layers.TransposeConvLayer(source, target, weights, *scales, stride, padding[:2])
+        )
+
+
+def _weights(context: Context, rank: int) -> Array:
+    real = (DType.FLOAT32,) if context.output().dtype is DType.FLOAT32 else ()
+    weights = context.constant(1, "weights", DType.INT8, *real)
+    if weights.ndim != rank:
+        raise Refusal(f"weights of shape {weights.shape} are not supported")
+    return weights
+
+
+def _factors(context: Context, channels: int, axis: int, most: int = MOST_LEFT) -> Array:
+    """Return multipliers and shifts from accumulator to output: one, or one for each channel."""
+    source, target = context.ends()
+    reals = [ratio(source, target, scale) for scale in weight_scales(context, channels, axis)]
+    return np.array([quantize_multiplier(real, most) for real in reals], np.int32).T
+
+
+def _scaling_s8(context: Context, channels: int, axis: int = 0) -> tuple[Array, Requantisation]:
+    """Return the bias of an int8 layer, and the way from its sums back to int8."""
+    source, target = (each.zero_point for each in context.ends())
+    multipliers, shifts = _factors(context, channels, axis)
+    quant = Requantisation(source, target, multipliers, shifts, *context.clamp())
+    return context.bias(2, channels, DType.INT32), quant
+
+
+def _scaling_s16(context: Context, weights: Array, axis: int = 0) -> ScalingS16:
+    """Return the way from sums back to int16. With a bias of int32, sums have 32 bits."""
+    channels = weights.shape[axis]
+    kinds = _BIASES_S16.get(context.operator.name, (DType.INT64, DType.INT32))
+    short = getattr(context.options, "quantized_bias_type", 0) == _INT32_BIAS
+    if context.has_input(2):
+        short = context.input(2).dtype is DType.INT32
+    factors = _factors(context, channels, axis, MOST_LEFT if short else MOST_SHIFT)
+    multipliers, shifts = np.broadcast_to(factors, (2, channels))
+    bias = context.bias(2, channels, *kinds).astype(np.int64)
+    if not short:
+        rows = np.moveaxis(weights, axis, 0).reshape(channels, -1).astype(float)
+        if (abs(bias.astype(float)) + abs(rows).sum(axis=1) * 2**15 >= _MOST_SUM).any():
+            raise Refusal("its biases need more than 47 bits")
+        multipliers = np.array([reduce_multiplier(int(m)) for m in multipliers], np.int32)
+        shifts = 15 - shifts
+    return ScalingS16(bias, multipliers, shifts, short, *context.clamp())
+
+
+def weight_scales(context: Context, channels: int, axis: int) -> Array:
+    """Return the scale of the weights, or one for each of their `channels` along `axis`."""
+    found = context.input(1).affine
+    if found is None:
+        raise Refusal("its weights are not quantised")
+    if len(found.scales) != 1 and (len(found.scales) != channels or found.axis != axis):
+        raise Refusal(
+            f"{len(found.scales)} weight scales along axis {found.axis} do not match the channels"
+        )
+    if not np.all(np.isfinite(found.scales)) or np.any(found.scales < 0):
+        raise Refusal("a weight scale is negative or not finite")
+    if np.any(found.zero_points):
+        raise Refusal("the zero point of its weights must be 0")
+    return found.scales

@@ -1,0 +1,72 @@
+"""Operators on two tensors: ADD, SUB, MUL, MINIMUM, MAXIMUM, PRELU, with broadcasting.
+
+int8 or int16; TFLite computes both alike.
+"""
+
+from __future__ import annotations
+
+from math import prod
+
+import numpy as np
+
+from tinymlaas.compiler.graph import Affine
+from tinymlaas.compiler.layers import AddLayer, ElementwiseLayer, Layer
+from tinymlaas.compiler.layers.arithmetic import quantize_multiplier
+from tinymlaas.compiler.layers.scales import RANGES, ratio
+from tinymlaas.compiler.lower.context import Context
+from tinymlaas.compiler.read.tensor_checks import Refusal, affine
+from tinymlaas.compiler.strides import Shape, broadcast
+from tinymlaas.contract.tensors import DType
+
+_LEFT_SHIFTS = {DType.INT8: 20, DType.INT16: 15}
+
+
+def operand_strides(context: Context) -> tuple[Shape, Shape]:
+    """Return the strides of both inputs over the output."""
+    context.arity(2)
+    one, other, target = context.input(0).shape, context.input(1).shape, context.output().shape
+    try:
+        strides = broadcast(one, target), broadcast(other, target)
+        size = prod(np.broadcast_shapes(one, other))
+    except ValueError as error:
+        raise Refusal(str(error)) from None
+    if size != prod(target):
+        raise Refusal(f"input shapes {one} and {other} do not match output shape {target}")
+    return strides
+
+
+def binary(context: Context) -> None:
+    """Lower any of these operators. The slopes of PRELU are int8 also where it computes int16."""
+    strides, shape = operand_strides(context), context.output().shape
+    kind, (first, target) = context.operator.name.lower(), context.ends()
+    prelu, other = kind == "prelu", context.input(1)
+    second = affine(other, DType.INT8) if prelu else context.steps_of(other)
+    dtypes = context.dtype, DType.INT8 if prelu else context.dtype
+    if kind in ("minimum", "maximum"):
+        if not (first.same(second) and first.same(target)):
+            raise Refusal("its tensors must have the same quantisation")
+        context.add(ElementwiseLayer(kind, shape, strides, dtypes=dtypes), context.operator.inputs)
+        return
+    left_shift = _LEFT_SHIFTS[context.dtype] if kind in ("add", "sub") else 0
+    reals = _reals(kind, first, second, target, left_shift)
+    multipliers, shifts = zip(*map(quantize_multiplier, reals), strict=True)
+    zeros = (first.zero_point, second.zero_point), target.zero_point
+    clamp = RANGES[context.dtype] if prelu else context.clamp()
+    arithmetic = (*zeros, multipliers, shifts, left_shift, *clamp)
+    layer: Layer = ElementwiseLayer(kind, shape, strides, *arithmetic, dtypes)
+    if kind == "add" and not context.wide and context.input().shape == other.shape:
+        layer = AddLayer(prod(shape), *arithmetic)
+    context.add(layer, context.operator.inputs)
+
+
+def _reals(kind: str, first: Affine, second: Affine, target: Affine, shift: int) -> list[float]:
+    """Return the factors of an `ElementwiseLayer` as real numbers."""
+    if kind == "mul":
+        return [ratio(first, target, second.scale)]
+    if kind == "prelu":
+        return [ratio(first, target), ratio(first, target, second.scale)]
+    twice = 2 * float(max(first.scale, second.scale))
+    last = twice / ((1 << shift) * float(target.scale))
+    if last >= 1:
+        raise Refusal("its output scale is too small for its input scales")
+    return [float(first.scale) / twice, float(second.scale) / twice, last]

@@ -1,0 +1,109 @@
+"""Operators whose result is float32, with weights of float32 or, for dynamic range, of int8."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from math import prod
+
+import numpy as np
+
+from tinymlaas.compiler.layers.float32 import (
+    UNBOUNDED,
+    ActivationF32Layer,
+    BinaryF32Layer,
+    ConvF32Layer,
+    ConvolutionF32,
+    DepthwiseF32Layer,
+    PoolF32Layer,
+    QuantizeRowsLayer,
+    ReduceF32Layer,
+    SoftmaxF32Layer,
+)
+from tinymlaas.compiler.lower import (
+    activations,
+    convolution_and_dense,
+    elementwise,
+    pooling,
+    reductions,
+)
+from tinymlaas.compiler.lower.context import CLAMPS, Context
+from tinymlaas.compiler.lower.windows import sliding
+from tinymlaas.compiler.read.tensor_checks import Refusal, require_type
+from tinymlaas.contract.tensors import DType
+
+
+def _conv(context: Context) -> None:
+    source, target, weights, axis = convolution_and_dense.filtered(context)
+    if not axis and weights.shape[3] != source[3]:
+        raise Refusal("groups are not supported")
+    steps = sliding(context, source, target, weights.shape[1:3])
+    bias, affine = context.bias(2, target[3], DType.FLOAT32), context.input(1).affine
+    # TFLite has one CONV_2D for weights with a scale for each channel, and one for the others.
+    each = not axis and affine is not None and len(set(affine.scales)) > 1
+    kind = DepthwiseF32Layer if axis else ConvF32Layer
+    layer = kind(source, target, weights, bias, context.bounds(), *steps, in_turn=each)
+    _weighted(context, layer, axis=axis, asymmetric=each or bool(axis))
+
+
+def _dense(context: Context) -> None:
+    rows, weights = convolution_and_dense.matrix(context)
+    shapes = (rows, 1, 1, weights.shape[1]), (rows, 1, 1, len(weights))
+    bias = context.bias(2, len(weights), DType.FLOAT32)
+    layer = ConvF32Layer(*shapes, weights[:, None, None], bias, context.bounds())
+    _weighted(context, layer, axis=0, asymmetric=context.options.asymmetric_quantize_inputs)
+
+
+def _weighted(context: Context, layer: ConvolutionF32, *, axis: int, asymmetric: bool) -> None:
+    """Add `layer`. If its weights are int8, its input is quantised first, as TFLite does it."""
+    if layer.weights.dtype != np.int8:
+        context.add(layer)
+        return
+    rows, channels = layer.input_shape[0], layer.output_shape[3]
+    scales = convolution_and_dense.weight_scales(context, channels, axis)
+    between = (
+        context.temporary("steps", layer.input_shape, DType.INT16),
+        context.temporary("scales", (rows,), DType.FLOAT32),
+    )
+    context.add(QuantizeRowsLayer(rows, prod(layer.input_shape[1:]), asymmetric), outputs=between)
+    context.add(replace(layer, scales=np.broadcast_to(scales, channels)), between)
+
+
+def _pool(context: Context) -> None:
+    context.add(PoolF32Layer(*pooling.windows(context), context.bounds()))
+
+
+def _binary(context: Context) -> None:
+    strides = elementwise.operand_strides(context)
+    require_type(context.input(1), DType.FLOAT32)
+    kind = context.operator.name.lower()
+    layer = BinaryF32Layer(kind, context.output().shape, strides, context.bounds())
+    context.add(layer, context.operator.inputs)
+
+
+def _activation(context: Context) -> None:
+    name, size = context.operator.name, activations.elements(context)
+    parameters = (context.options.alpha,) if name == "LEAKY_RELU" else ()
+    kind = "clamp" if name in CLAMPS else name.lower()
+    context.add(ActivationF32Layer(kind, size, parameters, CLAMPS.get(name, UNBOUNDED)))
+
+
+def _reduce(context: Context) -> None:
+    context.add(ReduceF32Layer(*reductions.dimensions(context), context.operator.name == "MEAN"))
+
+
+def _softmax(context: Context) -> None:
+    size, beta = context.input().shape[-1], context.options.beta
+    context.add(SoftmaxF32Layer(activations.elements(context) // size, size, beta))
+
+
+LOWERINGS: dict[str, Callable[[Context], None]] = {
+    "CONV_2D": _conv,
+    "DEPTHWISE_CONV_2D": _conv,
+    "FULLY_CONNECTED": _dense,
+    "SOFTMAX": _softmax,
+    **dict.fromkeys(("AVERAGE_POOL_2D", "MAX_POOL_2D"), _pool),
+    **dict.fromkeys(("ADD", "DIV", "MAXIMUM", "MINIMUM", "MUL", "PRELU", "SUB"), _binary),
+    **dict.fromkeys(("MEAN", "SUM"), _reduce),
+    **dict.fromkeys((*CLAMPS, "HARD_SWISH", "LEAKY_RELU", "LOGISTIC", "TANH"), _activation),
+}

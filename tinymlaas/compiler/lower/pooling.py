@@ -1,0 +1,34 @@
+"""AVERAGE_POOL_2D and MAX_POOL_2D."""
+
+from __future__ import annotations
+
+from typing import Literal
+
+from tinymlaas.compiler.layers import Pair, PoolLayer, PoolS16Layer, Shape4
+from tinymlaas.compiler.lower.context import Context
+from tinymlaas.compiler.lower.windows import sliding
+from tinymlaas.compiler.read.tensor_checks import Refusal, shape4
+
+_SAME_SCALE = 1e-6  # the difference that TFLM allows between a pool's scales
+
+
+def windows(
+    context: Context,
+) -> tuple[Literal["average", "max"], Shape4, Shape4, Pair, Pair, tuple[int, int, int, int]]:
+    """Return a pool's kind, its input and output shapes, its window, stride and padding."""
+    context.arity(1)
+    size = context.options.filter_height, context.options.filter_width
+    source, target = shape4(context.input()), shape4(context.output())
+    context.check_shapes((source[0], source[3]) == (target[0], target[3]))
+    stride, _, padding = sliding(context, source, target, size)
+    average = context.operator.name == "AVERAGE_POOL_2D"
+    return "average" if average else "max", source, target, size, stride, padding
+
+
+def pool(context: Context) -> None:
+    """Lower AVERAGE_POOL_2D and MAX_POOL_2D."""
+    geometry, (source, target) = windows(context), context.ends()
+    if context.wide and abs(source.scale - target.scale) > _SAME_SCALE:
+        raise Refusal("its input and output must have the same quantisation")
+    layer = PoolLayer(*geometry, *context.clamp())
+    context.add(PoolS16Layer(layer) if context.wide else layer)

@@ -1,0 +1,38 @@
+"""MEAN and SUM of int8 or int16."""
+
+from __future__ import annotations
+
+from math import prod
+
+from tinymlaas.compiler.layers import Pair, ReduceLayer
+from tinymlaas.compiler.layers.arithmetic import quantize_multiplier
+from tinymlaas.compiler.layers.scales import ratio
+from tinymlaas.compiler.lower.context import Context
+from tinymlaas.compiler.read.tensor_checks import affine, axis_of
+from tinymlaas.compiler.strides import contiguous
+
+
+def dimensions(context: Context) -> tuple[tuple[Pair, ...], tuple[Pair, ...]]:
+    """Return (count, stride) of the input's dimensions that are kept, and of the others."""
+    context.arity(2)
+    tensor, output = context.input(), context.output()
+    axes = {axis_of(axis, len(tensor.shape)) for axis in context.integers(1, "axes")}
+    dims = list(zip(tensor.shape, contiguous(tensor.shape), strict=True))
+    kept = tuple(d for axis, d in enumerate(dims) if axis not in axes)
+    reduced = tuple(d for axis, d in enumerate(dims) if axis in axes)
+    context.check_shapes(prod(n for n, _ in kept) == prod(output.shape))
+    return kept, reduced
+
+
+def reduce(context: Context) -> None:
+    """Lower SUM, and MEAN, whose division by the count goes into the multiplier."""
+    kept, reduced = dimensions(context)
+    source, target = affine(context.input(), context.dtype), affine(context.output(), context.dtype)
+    multiplier, shift = quantize_multiplier(ratio(source, target))
+    if context.operator.name == "MEAN":
+        count = prod(n for n, _ in reduced)
+        # Add the bits that dividing by the count loses, as far as a shift allows.
+        bits = min(count.bit_length() - 1, 32, 31 + shift)
+        multiplier, shift = (multiplier << bits) // count, shift - bits
+    zeros = source.zero_point, target.zero_point
+    context.add(ReduceLayer(kept, reduced, *zeros, multiplier, shift, context.dtype))

@@ -1,0 +1,71 @@
+"""RESIZE_NEAREST_NEIGHBOR and RESIZE_BILINEAR."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+from tinymlaas.compiler.layers import BilinearLayer, NearestLayer, Shape4
+from tinymlaas.compiler.layers.arithmetic import round_half_away
+from tinymlaas.compiler.lower.context import Context
+from tinymlaas.compiler.operator_options import Options
+from tinymlaas.compiler.read.tensor_checks import Refusal, affine, shape4
+from tinymlaas.contract.tensors import DType
+
+_FRACTION = 1 << 10
+
+
+def _shapes(context: Context, places: type[np.integer[Any]], dtype: DType) -> tuple[Shape4, Shape4]:
+    context.arity(2)
+    source, target = shape4(context.input()), shape4(context.output())
+    context.check_shapes((source[0], *context.integers(1, "size"), source[3]) == target)
+    most = int(np.iinfo(places).max)  # of the tables
+    if max(*source[1:3], *target[1:3]) > most:
+        raise Refusal(f"{source} and {target} have more than {most:,} rows or columns")
+    affine(context.input(), dtype)
+    affine(context.output(), dtype)
+    return source, target
+
+
+def nearest(context: Context) -> None:
+    """Lower RESIZE_NEAREST_NEIGHBOR."""
+    source, target = _shapes(context, np.uint16, context.dtype)
+    places = (nearest_places(source[axis], target[axis], context.options) for axis in (1, 2))
+    in_bytes = (*source[:3], source[3] * context.dtype.itemsize)
+    context.add(NearestLayer(in_bytes, *(each.astype(np.uint16) for each in places)))
+
+
+def nearest_places(size: int, output: int, options: Options) -> NDArray[np.int32]:
+    """Return the input position of each output position, in float32 as TFLite computes it."""
+    aligned = options.align_corners and output > 1
+    span, steps = (size - 1, output - 1) if aligned else (size, output)
+    centres = np.arange(output, dtype=np.float32) + (0.5 if options.half_pixel_centers else 0)
+    real = centres * (np.float32(span) / np.float32(steps))
+    chosen = round_half_away(real) if options.align_corners else np.floor(real)
+    return np.array(np.minimum(chosen, size - 1), np.int32)
+
+
+def bilinear(context: Context) -> None:
+    """Lower RESIZE_BILINEAR."""
+    options = context.options
+    if options.align_corners and options.half_pixel_centers:
+        raise Refusal("aligned corners and half-pixel centres exclude each other")
+    source, target = _shapes(context, np.int16, DType.INT8)
+    rows, columns = (_bilinear_places(source[axis], target[axis], options) for axis in (1, 2))
+    context.add(BilinearLayer(source, rows, columns))
+
+
+def _bilinear_places(size: int, output: int, options: Options) -> NDArray[np.int16]:
+    """Return (lower, upper, weight of upper in 1/1024) for each output position."""
+    aligned = options.align_corners and output > 1
+    span, steps = (size - 1, output - 1) if aligned else (size, output)
+    scale = (_FRACTION * span + steps // 2) // steps
+    first = scale // 2 - _FRACTION // 2 if options.half_pixel_centers else 0
+    scaled = first + np.arange(output) * scale
+    lower = np.maximum(scaled // _FRACTION, 0)
+    if lower[-1] >= size:  # TFLite's rounded steps lead beyond the input, and it reads other memory
+        raise Refusal(f"{output} rows or columns from {size} are too many for 10 fraction bits")
+    upper = np.minimum((scaled + _FRACTION - 1) // _FRACTION, size - 1)
+    return np.array([lower, upper, scaled - _FRACTION * lower], np.int16).T

@@ -1,0 +1,75 @@
+"""Maps each TFLite operator to the function that lowers it, and to its element types."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from tinymlaas.compiler.lower import (
+    activations,
+    convolution_and_dense,
+    data_movement,
+    elementwise,
+    pooling,
+    recurrent,
+    reductions,
+    resizing,
+    state,
+)
+from tinymlaas.compiler.lower.context import Context
+from tinymlaas.contract.tensors import DType
+
+Lowering = Callable[[Context], None]
+
+LOWERINGS: dict[str, Lowering] = {
+    "ASSIGN_VARIABLE": state.assign_variable,
+    "CALL_ONCE": state.call_once,
+    "CONCATENATION": data_movement.concatenation,
+    "DEQUANTIZE": activations.dequantize,
+    "FULLY_CONNECTED": convolution_and_dense.dense,
+    "HARD_SWISH": activations.hard_swish,
+    "PACK": data_movement.pack,
+    "QUANTIZE": activations.quantize,
+    "READ_VARIABLE": state.read_variable,
+    "RESIZE_BILINEAR": resizing.bilinear,
+    "RESIZE_NEAREST_NEIGHBOR": resizing.nearest,
+    "SLICE": data_movement.slice_,
+    "SOFTMAX": activations.softmax,
+    "SPLIT": data_movement.split,
+    "SPLIT_V": data_movement.split_v,
+    "STRIDED_SLICE": data_movement.strided_slice,
+    "SVDF": recurrent.svdf,
+    "TILE": data_movement.tile,
+    "TRANSPOSE": data_movement.transpose,
+    "TRANSPOSE_CONV": convolution_and_dense.transpose_conv,
+    "UNIDIRECTIONAL_SEQUENCE_LSTM": recurrent.lstm,
+    "UNPACK": data_movement.unpack,
+    "VAR_HANDLE": state.var_handle,
+    **dict.fromkeys(("ADD", "MAXIMUM", "MINIMUM", "MUL", "PRELU", "SUB"), elementwise.binary),
+    **dict.fromkeys(("AVERAGE_POOL_2D", "MAX_POOL_2D"), pooling.pool),
+    **dict.fromkeys(("CONV_2D", "DEPTHWISE_CONV_2D"), convolution_and_dense.conv),
+    **dict.fromkeys(("EXPAND_DIMS", "RESHAPE", "SQUEEZE"), data_movement.reshape),
+    **dict.fromkeys(("LEAKY_RELU", "RELU", "RELU6"), activations.rectifier),
+    **dict.fromkeys(("LOGISTIC", "TANH"), activations.sigmoidal),
+    **dict.fromkeys(("MEAN", "SUM"), reductions.reduce),
+    **dict.fromkeys(("PAD", "PADV2"), data_movement.pad),
+}
+
+
+MOVES = tuple(sorted(n for n, how in LOWERINGS.items() if how.__module__ == data_movement.__name__))
+_CONVERSIONS = ("DEQUANTIZE", "QUANTIZE")
+# Operators without int16: TFLM has no kernel for them either.
+_INT8_ONLY = ("HARD_SWISH", "RESIZE_BILINEAR", "SVDF")
+_VARIABLES = ("ASSIGN_VARIABLE", "CALL_ONCE", "READ_VARIABLE", "VAR_HANDLE")
+
+BEYOND_TFLM = ("TILE",)
+"""Operators that TFLM lacks. Their results cannot be compared with it."""
+
+# The operators by the element type that they compute on. Data movement takes any type.
+OPERATORS: dict[DType, tuple[str, ...]] = {
+    **{dtype: MOVES for dtype in DType if dtype is not DType.FLOAT16},
+    DType.INT8: tuple(sorted(LOWERINGS)),
+    DType.UINT8: tuple(sorted((*MOVES, *_CONVERSIONS, *_VARIABLES))),
+    DType.INT16: tuple(sorted(set(LOWERINGS) - set(_INT8_ONLY))),
+    DType.INT32: tuple(sorted((*MOVES, "QUANTIZE"))),
+    DType.FLOAT32: tuple(sorted((*MOVES, *_CONVERSIONS, *_VARIABLES))),
+}

@@ -1,0 +1,1 @@
+"""Plans the arena, and makes the choices of kernels that depend on it."""

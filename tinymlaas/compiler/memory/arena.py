@@ -1,0 +1,237 @@
+"""Places every value in the arena: finds lifetimes and shared buffers, then calls `planner`.
+
+Values share a buffer where that saves a copy: a reshape and its input, an element-wise result and
+an operand that nothing reads afterwards, a concatenation and its parts, a tensor and its slices.
+An output never shares bytes with an input, unless the option ``separate-io`` is off.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass
+from itertools import accumulate
+from math import prod
+
+from tinymlaas.compiler.kernels.common.code import KernelCode
+from tinymlaas.compiler.layers import MoveLayer, Region, ReshapeLayer
+from tinymlaas.compiler.layers.steps import Program, Step
+from tinymlaas.compiler.memory.planner import Buffer, plan
+from tinymlaas.compiler.strides import merge
+from tinymlaas.compiler.switches import Switches
+
+_SCRATCH_ALIGNMENT = 16
+_TENSOR_ALIGNMENT = 4
+
+
+@dataclass(frozen=True)
+class Layout:
+    """The arena: its `size`, and the offsets in bytes of values and of each step's scratch.
+
+    `elided` are the numbers of the steps that need no code, since their result is in place already.
+    """
+
+    values: Mapping[int, int]
+    scratch: Mapping[int, int]
+    size: int
+    elided: frozenset[int]
+    persistent: Mapping[int, int]
+
+
+class _Groups:
+    """Groups of values that share a buffer. Each value has a root, and an offset in its bytes."""
+
+    def __init__(self, program: Program, codes: Sequence[KernelCode], *, overlap: bool) -> None:
+        self.program = program
+        self.inputs = frozenset(() if overlap else program.inputs)  # these always stay roots
+        self.outputs = frozenset(() if overlap else program.outputs)
+        self.first: dict[int, int] = {}
+        self.last: dict[int, int] = {}
+        self.align: dict[int, int] = {}
+        self.parent: dict[int, tuple[int, int]] = {}
+        for number, value in program.values.items():
+            if value.data is None and not value.persistent:
+                self.align[number] = max(_TENSOR_ALIGNMENT, value.dtype.itemsize)
+        end = len(program.steps)
+        for number in program.inputs:
+            self._touch(number, -1)
+        for index, (step, code) in enumerate(zip(program.steps, codes, strict=True)):
+            for number in (*step.inputs, *step.outputs):
+                self._touch(number, index)
+                if number in self.align:
+                    self.align[number] = max(self.align[number], code.alignment)
+        for number in program.outputs:
+            self._touch(number, end)
+
+    def _touch(self, number: int, moment: int) -> None:
+        if number in self.align:
+            self.first[number] = min(self.first.get(number, moment), moment)
+            self.last[number] = max(self.last.get(number, moment), moment)
+
+    def root(self, number: int) -> tuple[int, int]:
+        """Return the root of `number` and its offset there."""
+        offset = 0
+        while number in self.parent:
+            number, step = self.parent[number]
+            offset += step
+        return number, offset
+
+    def planned(self, number: int) -> bool:
+        """Return whether `number` lies in the planned part of the arena."""
+        return number in self.first
+
+    def place(self, target: int, source: int, offset: int = 0) -> bool:
+        """Put root `target` at `offset` bytes of `source`; False if it cannot lie there."""
+        root, start = self.root(source)
+        fits = self.planned(source) and (start + offset) % self.align[target] == 0
+        fits &= not (target in self.outputs and root in self.inputs)
+        if fits:
+            self.join(target, root, start + offset)
+        return fits
+
+    def join(self, inner: int, outer: int, offset: int) -> None:
+        """Place root `inner` at `offset` bytes of root `outer`."""
+        self.parent[inner] = (outer, offset)
+        self.first[outer] = min(self.first[outer], self.first[inner])
+        self.last[outer] = max(self.last[outer], self.last[inner])
+        self.align[outer] = max(self.align[outer], self.align[inner])
+
+    def size(self, number: int) -> int:
+        """Return the bytes of value `number`."""
+        return self.program.values[number].nbytes
+
+
+def lay_out(program: Program, codes: Sequence[KernelCode], switches: Switches) -> Layout:
+    """Return the layout of `program`, whose steps' C is `codes`."""
+    groups, elided = _share(program, codes, switches)
+    return _solve(groups, codes, elided)
+
+
+def occupancy(program: Program, codes: Sequence[KernelCode], switches: Switches) -> list[int]:
+    """Return the bytes of the values that live during each step, without scratch."""
+    groups, _ = _share(program, codes, switches)
+    roots = [n for n in groups.first if n not in groups.parent]
+    changes = [0] * (len(program.steps) + 2)
+    for number in roots:
+        changes[max(groups.first[number], 0)] += groups.size(number)
+        changes[groups.last[number] + 1] -= groups.size(number)
+    return list(accumulate(changes[:-2]))
+
+
+def _share(
+    program: Program, codes: Sequence[KernelCode], switches: Switches
+) -> tuple[_Groups, frozenset[int]]:
+    groups = _Groups(program, codes, overlap=switches.overlap)
+    elided: set[int] = set()
+    results = set(groups.outputs)  # and the same bytes under other shapes
+    for step in reversed(program.steps):
+        if isinstance(step.layer, ReshapeLayer) and step.outputs[0] in results:
+            results.add(step.inputs[0])
+    for index, (step, code) in enumerate(zip(program.steps, codes, strict=True)):
+        layer, target = step.layer, step.outputs[0]
+        if not groups.planned(target) or target in groups.parent:
+            continue
+        if isinstance(layer, ReshapeLayer):
+            wanted = switches.on("reshape-removal") and not layer.apart
+            if wanted and groups.place(target, step.inputs[0]):
+                elided.add(index)
+        elif isinstance(layer, MoveLayer):
+            ways = (_share_slice, _share_concat) if switches.on("placement") else ()
+            if any(share(groups, step, layer) for share in ways):
+                elided.add(index)
+        elif switches.on("in-place") and code.in_place:
+            # A result on an input would have to be copied afterwards.
+            barred = groups.inputs if target in results else ()
+            _share_operand(groups, step, index, code.preserved, barred)
+    return groups, frozenset(elided)
+
+
+def _share_operand(
+    groups: _Groups, step: Step, index: int, preserved: Sequence[int], barred: Collection[int]
+) -> None:
+    """Place the output on an operand that nothing reads afterwards, but not in a `barred` root."""
+    target = step.outputs[0]
+    for source in step.inputs:
+        if not groups.planned(source) or groups.size(source) < groups.size(target):
+            continue
+        root, _ = groups.root(source)
+        free = groups.last[root] == index and root != target and root not in barred
+        clear = all(_same_or_apart(groups, source, n) for n in step.inputs)
+        clear &= all(groups.root(step.inputs[at])[0] != root for at in preserved)
+        if free and clear and groups.place(target, source):
+            return
+
+
+def _same_or_apart(groups: _Groups, one: int, other: int) -> bool:
+    """Return whether every element of `other` can be read before writing `one` overwrites it.
+
+    That holds for two values of the same size at the same place. A smaller one there is broadcast:
+    its elements are read again after they have been overwritten.
+    """
+    (root, start), (base, begin) = groups.root(one), groups.root(other)
+    if root != base or (start == begin and groups.size(one) == groups.size(other)):
+        return True
+    return start + groups.size(one) <= begin or begin + groups.size(other) <= start
+
+
+def _whole(region: Region, nbytes: int, itemsize: int) -> bool:
+    """Return whether `region` copies a whole value as one run of bytes."""
+    counts, (reads, writes) = merge(region.counts, region.source_strides, region.target_strides)
+    return reads == writes and reads in ((), (1,)) and prod(counts) * itemsize == nbytes
+
+
+def _share_slice(groups: _Groups, step: Step, layer: MoveLayer) -> bool:
+    """Leave a part of a split or slice where it already is in its source."""
+    if len(layer.regions) != 1:
+        return False
+    (region,), (target,) = layer.regions, step.outputs
+    source, whole = step.inputs[region.source], _whole(region, groups.size(target), layer.itemsize)
+    return whole and groups.place(target, source, region.source_offset * layer.itemsize)
+
+
+def _share_concat(groups: _Groups, step: Step, layer: MoveLayer) -> bool:
+    """Compute every input at its place in the concatenation, if that is possible for all."""
+    moves: dict[int, int] = {}
+    for region in layer.regions:
+        source, offset = step.inputs[region.source], region.target_offset * layer.itemsize
+        fits = groups.planned(source) and _whole(region, groups.size(source), layer.itemsize)
+        if layer.fill is not None or not fits or source in moves or source in groups.parent:
+            return False
+        if groups.first[source] < 0 or offset % groups.align[source]:
+            return False
+        moves[source] = offset
+    for source, offset in moves.items():
+        groups.join(source, step.outputs[0], offset)
+    return True
+
+
+def _solve(groups: _Groups, codes: Sequence[KernelCode], elided: frozenset[int]) -> Layout:
+    roots = [n for n in groups.first if n not in groups.parent]
+    ends = {groups.root(number)[0] for number in groups.inputs | groups.outputs}
+    buffers = [
+        Buffer(groups.size(n), groups.first[n], groups.last[n], groups.align[n], caller=n in ends)
+        for n in roots
+    ]
+    needy = [
+        index for index, code in enumerate(codes) if code.scratch_bytes and index not in elided
+    ]
+    buffers += [Buffer(codes[i].scratch_bytes, i, i, _SCRATCH_ALIGNMENT) for i in needy]
+    found = plan(buffers)
+    base = dict(zip(roots, found.offsets, strict=False))
+    values = {}
+    for number in groups.first:
+        root, offset = groups.root(number)
+        values[number] = base[root] + offset
+    scratch = dict(zip(needy, found.offsets[len(roots) :], strict=True))
+    persistent, size = _persistent(groups.program, found.size)
+    return Layout(values, scratch, size, elided, persistent)
+
+
+def _persistent(program: Program, size: int) -> tuple[dict[int, int], int]:
+    """Place the persistent values behind all others."""
+    offsets: dict[int, int] = {}
+    for number, value in sorted(program.values.items()):
+        if value.persistent:
+            size = -(-size // _SCRATCH_ALIGNMENT) * _SCRATCH_ALIGNMENT
+            offsets[number] = size
+            size += value.nbytes
+    return offsets, size

@@ -1,0 +1,43 @@
+"""Keeps constants in AVR flash for kernels that read only RAM: each layer copies its own to RAM."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import numpy as np
+
+from tinymlaas.compiler.kernels.common.code import Constant, KernelCode, parameter_names
+from tinymlaas.compiler.layers.steps import Program, Step
+
+_WORD = 8  # the widest element; for less a call costs more than it saves
+
+
+def fetching(program: Program, step: Step, code: KernelCode) -> KernelCode:
+    """Return `code` with copies of its constants and constant operands at its start."""
+    wanted = {
+        f"const {c.ctype} *const {c.name}": c
+        for c in code.constants
+        if not c.far and c.data.nbytes > _WORD and c.name not in code.body.helpers
+    }
+    operands = []
+    for position, name in enumerate(parameter_names(len(step.inputs), 0)[0]):
+        data = program.values[step.inputs[position]].data
+        if data is not None and data.nbytes > _WORD:
+            wanted[name] = Constant(
+                f"{code.function}_{name}", np.frombuffer(data.tobytes(), np.int8)
+            )
+            operands.append(position)
+    lines, size = "", code.scratch_bytes
+    for pointer, c in wanted.items():
+        size += -size % _WORD
+        lines += f"  {pointer} = nn_fetch(scratch + {size}u, {c.name}_flash, {c.data.nbytes}u);\n"
+        size += c.data.nbytes
+    far = (Constant(f"{c.name}_flash", c.data, far=True) for c in wanted.values())
+    return replace(
+        code,
+        body=replace(code.body, statements=lines + code.body.statements),
+        constants=(*(c for c in code.constants if c not in wanted.values()), *far),
+        scratch_bytes=size,
+        library=(*code.library, *["nn_fetch.h"] * bool(wanted)),
+        fetched=tuple(operands),
+    )

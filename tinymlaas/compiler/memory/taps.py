@@ -1,0 +1,69 @@
+"""Finds the model's tensors that are left after all passes, and places their copies in the arena.
+
+A tapped module keeps these copies, so that layers can be compared with the reference one by one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from tinymlaas.compiler.graph import Source
+from tinymlaas.compiler.layers import LutLayer
+from tinymlaas.compiler.layers.steps import Program
+from tinymlaas.compiler.memory.arena import Layout
+from tinymlaas.contract.compiler import ArenaTensor, Tap
+from tinymlaas.contract.tensors import TensorSpec
+
+_ALIGNMENT = 16
+
+
+@dataclass(frozen=True)
+class Kept:
+    """After step `step` the module copies value `value` to `offset` in the arena."""
+
+    step: int
+    value: int
+    offset: int
+    source: Source
+
+
+def place(program: Program, layout: Layout) -> tuple[tuple[Kept, ...], int]:
+    """Return the copies of the model's own tensors, and the arena's size with them.
+
+    Copies lie behind the layout, which stays as it is.
+    """
+    size = layout.size
+    kept = []
+    for index, step in enumerate(program.steps):
+        for number in step.outputs:
+            value = program.values[number]
+            if value.source and number in layout.values:
+                offset = -(-size // _ALIGNMENT) * _ALIGNMENT
+                kept.append(Kept(index, number, offset, value.source))
+                size = offset + value.nbytes
+    return tuple(kept), size
+
+
+def taps(kept: tuple[Kept, ...], program: Program) -> Iterator[Tap]:
+    """Yield `kept` as the compiler interface describes them."""
+    for each in kept:
+        value, source = program.values[each.value], each.source
+        spec = TensorSpec(name=value.name, shape=value.shape, dtype=value.dtype)
+        yield Tap(
+            layer=source.index,
+            output=source.output,
+            operator=_operators(program, each),
+            tensor=ArenaTensor(spec=spec, offset=each.offset),
+            channels=value.channels,
+            axes=source.axes,
+        )
+
+
+def _operators(program: Program, kept: Kept) -> str:
+    """Return the operators that compute a tensor; of an activation also the layer before it."""
+    step = program.steps[kept.step]
+    origins = [step.origin, f"{kept.source.operator} {kept.source.index}"]
+    if isinstance(step.layer, LutLayer) and not program.values[step.inputs[0]].source:
+        origins.insert(0, (program.writer(step.inputs[0]) or step).origin)
+    return "+".join(origin.rpartition(" ")[0] for origin in dict.fromkeys(origins))

@@ -1,0 +1,55 @@
+"""Maps ONNX operators to their readers. List a new ONNX operator here if it has our own kernel."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from tinymlaas.compiler.read.onnx import (
+    data_movement,
+    elementwise,
+    pooling,
+    quantisation,
+    recurrent,
+    weighted,
+)
+from tinymlaas.compiler.read.onnx.translation import Translation
+from tinymlaas.contract.tensors import DType
+from tinymlaas.models.onnx import qlinear
+from tinymlaas.models.onnx.node_fields import Node
+
+READERS: dict[str, Callable[[Translation, Node], None]] = {
+    "BatchNormalization": weighted.batch_normalization,
+    "Concat": data_movement.concat,
+    "Conv": weighted.conv,
+    "DequantizeLinear": quantisation.dequantize,
+    "Gather": data_movement.gather,
+    "Pad": data_movement.pad,
+    "QuantizeLinear": quantisation.quantize,
+    "Slice": data_movement.slice_,
+    "Softmax": elementwise.softmax,
+    "Split": data_movement.split,
+    "Transpose": data_movement.transpose,
+    **dict.fromkeys(("AveragePool", "GlobalAveragePool", "GlobalMaxPool", "MaxPool"), pooling.pool),
+    **dict.fromkeys(("Cast", "Dropout", "Identity"), data_movement.identity),
+    **dict.fromkeys(("Flatten", "Reshape", "Squeeze", "Unsqueeze"), data_movement.reshape),
+    **dict.fromkeys(("Gemm", "MatMul"), weighted.dense),
+    **dict.fromkeys(("GRU", "LSTM"), recurrent.recurrent),
+    **dict.fromkeys(("ReduceMean", "ReduceSum"), pooling.reduce),
+    **dict.fromkeys((*elementwise.ACTIVATIONS, *elementwise.TABULATED), elementwise.activation),
+    **dict.fromkeys(elementwise.BINARY, elementwise.binary),
+}
+
+FOLDED = ("Constant", "ConstantOfShape", "Shape")
+"""Operators that are always computed at compile time, since all shapes are known."""
+_MOVES = (*FOLDED, *(n for n, how in READERS.items() if how.__module__ == data_movement.__name__))
+_QUANTISED = tuple(sorted({*READERS, *FOLDED, *qlinear.REWRITES} - {"GRU", "LSTM"}))
+
+# By the element type in a model's summary, where an operator between DequantizeLinear and
+# QuantizeLinear has the type of the integers.
+INTEGER_OPERATORS: dict[DType, tuple[str, ...]] = {
+    DType.INT8: _QUANTISED,
+    DType.UINT8: _QUANTISED,
+    DType.INT32: tuple(sorted((*_MOVES, "DequantizeLinear"))),
+    DType.INT64: tuple(sorted(_MOVES)),
+    DType.FLOAT32: tuple(sorted((*_MOVES, "DequantizeLinear", "QuantizeLinear"))),
+}

@@ -1,1 +1,0 @@
-"""Kernels for large layers that spend some flash and scratch on fewer cycles."""
