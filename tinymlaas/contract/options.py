@@ -36,6 +36,7 @@ JOB = "The job"
 SAMPLES, PAIRS = "FILE.npz", ("NAME=D,D,…", "NAME=VALUE")  # how files and lists are written
 _MOST_BYTES = 1 << 40
 _MOST_WEIGHT = 1000
+_MOST_ITEMS = 100  # more than an order takes: a huge request is refused before it is read
 _MOST_DIMENSION = 10**12  # whether so large a one is acceptable, inspecting says
 
 
@@ -51,12 +52,18 @@ def _accuracy(value: object) -> float:
     return number
 
 
+def _few(items: Any) -> Any:
+    if len(items) > _MOST_ITEMS:
+        raise ValueError(f"that is more than {_MOST_ITEMS} values")
+    return items
+
+
 def _pairs(value: object, split: Callable[[str, str], tuple[str, str, str]]) -> dict[Any, Any]:
     """Return a mapping, or one or several ``NAME=VALUE``, as a dictionary."""
     if isinstance(value, Mapping):
-        return dict(value)
+        return dict(_few(value))
     found: dict[Any, Any] = {}
-    for each in value if isinstance(value, list | tuple) else [value]:
+    for each in _few(value) if isinstance(value, list | tuple) else [value]:
         name, given = each if isinstance(each, tuple) else split(str(each), "=")[::2]
         if name in found:
             raise ValueError(f"{name[:80]} is given twice")
@@ -69,7 +76,7 @@ def _shapes(value: object) -> dict[str, tuple[int, ...]]:
     for name, shape in found.items():
         try:
             parts = shape.split(",") if isinstance(shape, str) else shape
-            found[name] = tuple(count(part, _MOST_DIMENSION) for part in parts)
+            found[name] = tuple(count(part, _MOST_DIMENSION) for part in _few(parts))
         except (TypeError, ValueError):
             found[name] = None
         if not name or found[name] is None:

@@ -92,6 +92,7 @@ def test_every_way_in_gives_the_same_order(door, given):
         ("shapes", ["x=" + "9" * 5000], r"^.{,100}: write NAME=D,D"),
         ("shapes", ["x=1,0"], "must be positive"),
         ("shapes", [["x=1", "x=2"]], "x is given twice"),
+        ("shapes", [dict.fromkeys(map(str, range(101)), (1,))], "more than 100 values"),
         ("options", ["", "x", "x=", "=on", {"x": None}], "write NAME=VALUE"),
         ("objective", ["", "speed", "ram=1,,flash=2", "ram=1,", {}], "write latency, flash, ram"),
         ("objective", ["ram=", "ram=x", "ram=0", "ram=-1", "ram=nan", "ram=1001"], "weight of ram"),
