@@ -131,3 +131,13 @@ def test_a_slice_on_its_way_back_from_before_the_axis():
 def test_an_index_into_a_short_axis_in_a_model_of_an_old_opset():
     n = onnx(11)
     assert_right(n, n("GatherND", n("Abs", n.input([2, 4])), n.indices([2, 1], 0, 1, "i8")))
+
+
+def test_pytorchs_resize_to_one_element_takes_the_first():
+    """ONNX's Operators.md, Resize: "length_resized > 1 ? … : 0"."""
+    n = onnx(19)
+    how = {"mode": "linear", "coordinate_transformation_mode": "pytorch_half_pixel"}
+    x = n("Resize", n.input([1, 2, 3, 5]), "", [1.0, 1.0, 0.5, 2.0], **how)
+    n.graph.outputs = [x]
+    n.graph.arbiter = n.graph.reference()  # ONNX's own code departs from the specification
+    assert_right(n, x)

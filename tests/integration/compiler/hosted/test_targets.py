@@ -21,6 +21,7 @@ from tests.support.sshd import sshd
 from tests.unit.compiler.operators.running import Oracle
 from tinymlaas.cli.plot import _figure
 from tinymlaas.contract.report import CompileResult
+from tinymlaas.targets.profile_files import PROFILES
 
 MODEL = DIGITS / "digits_int8.tflite"
 SOME = ("--compiler", "cmsis-nn/portable", "--board", "raspberry-pi-4, WASM,host,wasm")
@@ -62,14 +63,16 @@ def test_each_board_says_how_its_time_is_known(results):
 
 
 def test_one_table_also_where_a_board_is_too_small(user, results):
-    boards = (*SOME[:3], "msp-exp430g2et,raspberry-pi-4")
+    small_board = user.home / "small.toml"  # with some compilers the model fits the real one
+    small_board.write_text((PROFILES / "msp-exp430g2et.toml").read_text().replace("512 B", "384 B"))
+    boards = (*SOME[:3], f"{small_board},raspberry-pi-4")
     compiled, fitted = user("compile", MODEL, *boards), user("fit", MODEL, *boards)
     assert (compiled.status, fitted.status) == (2, 0)
     assert compiled.out.startswith(fitted.out)
     small, pi = (line.split() for line in fitted.out.splitlines()[2:4])
     assert small[:2] == ["msp-exp430g2et", "rejected"]
     assert pi[1:3] == ["verified", f"{chosen(results['raspberry-pi-4'])['flash_bytes']:,}"]
-    assert "RAM of 512" in " ".join(fitted.out.split())
+    assert "RAM of 384" in " ".join(fitted.out.split())
 
 
 def test_a_misspelt_board_is_told_before_any_work(cli):

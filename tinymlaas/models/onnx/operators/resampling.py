@@ -48,7 +48,8 @@ def positions(axis: Axis, transformation: str) -> Array:
     if transformation == "half_pixel_symmetric":
         return axis.before / 2 * (1 - axis.after / width) + half_pixel
     if transformation == "pytorch_half_pixel":
-        return half_pixel if width != 1 else np.full_like(x, -0.5)
+        # As specified and as onnxruntime has it; ONNX's own code differs for a single element.
+        return half_pixel if axis.after > 1 else np.zeros_like(x)
     if transformation == "asymmetric":
         return x / scale
     if transformation == "align_corners":
