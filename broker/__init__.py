@@ -1,0 +1,1 @@
+"""RabbitMQ: queues, rights, and the connections of schedulers, workers and clients."""

@@ -105,7 +105,9 @@ _MODULES |= {
         "workers.quantise.measure": _moved("models.quantising", "quantised"),
         "workers.samples": _moved("models.samples", "accuracy"),
         "workers.verify.quantising": _moved("models.quantising", "quantised"),
-        "workers.verify.tflm_host": _moved("models.tflite.tflm_host", "load", "name", "run"),
+        "workers.verify.tflm_host": _moved(
+            "models.tflite.tflm_host", "available", "load", "name", "run"
+        ),
     }.items()
 }
 

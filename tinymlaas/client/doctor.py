@@ -144,7 +144,8 @@ def _toolchains() -> Iterator[Finding]:
 
 def _simulators() -> Iterator[Finding]:
     from tinymlaas.system import tools
-    from tinymlaas.verify import avr_chips, mspdebug
+    from tinymlaas.verify import avr_chips
+    from tinymlaas.verify.simulators import mspdebug
 
     served: dict[tuple[str, str], list[Core]] = {}
     for core in Core:

@@ -1,0 +1,1 @@
+"""Installs modules over the air: the LwM2M server, rollouts, and the agent in C."""

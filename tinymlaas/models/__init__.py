@@ -1,0 +1,1 @@
+"""What users bring, checked and made plain: models, and samples for them."""

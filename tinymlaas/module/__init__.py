@@ -1,0 +1,1 @@
+"""The module format: archive, device image, bill of materials, and exports."""

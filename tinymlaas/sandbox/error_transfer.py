@@ -32,7 +32,7 @@ _PLACES = {
     "CannotSimulate": "tinymlaas.verify.machines",
     "RunFailed": "tinymlaas.verify.run_job",
     "RunTimedOut": "tinymlaas.verify.run_job",
-    "StackTooDeep": "tinymlaas.verify.qemu",
+    "StackTooDeep": "tinymlaas.verify.simulators.qemu",
     "CannotProbe": "tinymlaas.workers.build.layer_probe",
     "NoImage": "tinymlaas.toolchain.image.linking",
 }

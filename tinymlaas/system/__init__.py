@@ -1,0 +1,1 @@
+"""This machine: its processes, tools, files and installed extras."""

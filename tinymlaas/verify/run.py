@@ -23,13 +23,14 @@ from tinymlaas.targets.cores import family_of, record_of
 from tinymlaas.targets.machines import Machine
 from tinymlaas.toolchain.cross_compilers import cannot_link, check_installed
 from tinymlaas.toolchain.firmware import ModuleFiles, firmware_parts, startup_sources
-from tinymlaas.verify import harness_streams, host, mspdebug, qemu, repeats, simavr
+from tinymlaas.verify import harness_streams, repeats
 from tinymlaas.verify.avr_chips import SIMAVR, Chip
 from tinymlaas.verify.cycles.plugin import plugin_for
 from tinymlaas.verify.cycles.trace import Tracing
 from tinymlaas.verify.harness_streams import RESET, Answer, Sample, Script
 from tinymlaas.verify.machines import CannotSimulate, machines_for
 from tinymlaas.verify.run_job import HARNESS_DIR, Job, Place, Ran, RunFailed, RunResult
+from tinymlaas.verify.simulators import host, mspdebug, qemu, simavr
 
 __all__ = ["CannotSimulate", "RunFailed", "RunResult", "run_module"]
 

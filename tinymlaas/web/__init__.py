@@ -1,0 +1,1 @@
+"""What a farm serves over HTTP: the API and the status page."""

@@ -53,11 +53,11 @@ from tinymlaas.toolchain.cross_compilers import cannot_link, check_installed
 from tinymlaas.toolchain.firmware import CannotLink
 from tinymlaas.toolchain.footprint import with_stack
 from tinymlaas.toolchain.static_library import Library, build_library
-from tinymlaas.verify import mspdebug
 from tinymlaas.verify.machines import CannotSimulate
 from tinymlaas.verify.reference import budget
 from tinymlaas.verify.reference.runners import ModelFiles
 from tinymlaas.verify.run import RunResult, run_module
+from tinymlaas.verify.simulators import mspdebug
 from tinymlaas.workers.build.accelerator_work import with_accelerator
 from tinymlaas.workers.build.judging import (
     Judge,

@@ -1,0 +1,1 @@
+"""One adapter for each compiler, behind one interface."""

@@ -1,0 +1,1 @@
+"""Takes tasks from a pool's queue, and does each in a process of its own."""

@@ -11,7 +11,8 @@ from tinymlaas.contract.errors import InvalidBoard, UnknownBoard
 from tinymlaas.targets import catalog
 from tinymlaas.targets.check import check_file
 from tinymlaas.targets.cores import record_of
-from tinymlaas.verify import machines, mspdebug
+from tinymlaas.verify import machines
+from tinymlaas.verify.simulators import mspdebug
 
 SIMULATED = {"mps2-an385", "mps2-an386", "mps2-an500", "mps2-an505", "mps3-an547"}
 ALL = catalog.all_boards()

@@ -1,0 +1,1 @@
+"""Checks ONNX files, fixes their shapes, and rewrites operators in simpler ones."""

@@ -1,0 +1,1 @@
+"""Checks, reads and edits TFLite files, and fixes their shapes."""

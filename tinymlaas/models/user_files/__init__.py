@@ -1,0 +1,1 @@
+"""Opens users' ZIP and NumPy files within limits."""

@@ -16,8 +16,9 @@ from tinymlaas.contract.errors import Failure, UsageError
 from tinymlaas.contract.manifest import Level
 from tinymlaas.sandbox import Step
 from tinymlaas.system import tools
-from tinymlaas.verify import harness_streams, host
+from tinymlaas.verify import harness_streams
 from tinymlaas.verify.run_job import INPUTS, OUTPUTS, Job, RunResult
+from tinymlaas.verify.simulators import host
 
 _DESTINATION = re.compile(r"(ssh://)?(\w[\w.@-]*@)?[\w:\[][\w.:%\[\]-]*", re.ASCII)
 _WITH_PORT = re.compile(r"([^:]+|.*\]):\d+")
@@ -58,7 +59,7 @@ def run_over_ssh(job: Job, place: str, patience: float) -> RunResult:
     command = [ssh, "-T", *(f"-o{each}" for each in options)]
     command += ["--", destination(place), f"sh -c {shlex.quote(_SCRIPT)}"]
     program: bytes = sandbox.call(
-        "tinymlaas.verify.host:static_program",
+        "tinymlaas.verify.simulators.host:static_program",
         job,
         returns=bytes,
         step=Step.LINK,

@@ -1,0 +1,1 @@
+"""Runs a finished module again, from its archive alone."""

@@ -31,12 +31,13 @@ from tinymlaas.module.sbom import SBOM_PATH
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of
 from tinymlaas.toolchain.c_interface import calls_init
-from tinymlaas.verify import harness_streams, host
+from tinymlaas.verify import harness_streams
 from tinymlaas.verify.board.harness_export import counts_instructions
 from tinymlaas.verify.board.links import opened
 from tinymlaas.verify.board.session import run_on_board
 from tinymlaas.verify.run import RunResult, run_module
 from tinymlaas.verify.run_job import Job
+from tinymlaas.verify.simulators import host
 
 Array = NDArray[Any]
 _TIMEOUT = 300.0

@@ -43,7 +43,7 @@ def milliseconds(archives: Sequence[Archive], cache: Path) -> list[float]:
     jobs = [golden_job(archive, cache) for archive in archives]
     distinct = {job.library: replace(job, samples=job.samples[:1]) for job in jobs}
     took: list[int] = sandbox.call(
-        "tinymlaas.verify.host:in_turns",
+        "tinymlaas.verify.simulators.host:in_turns",
         list(distinct.values()),
         returns=list[int],
         step=Step.SIMULATE,
