@@ -29,13 +29,13 @@ from tinymlaas.contract.compiler import ArenaPlan, ArenaTensor, Compiled, Compil
 from tinymlaas.contract.device import CapabilityClass, Core, MemoryKind
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.targets.core_record import CoreFamily
+from tinymlaas.targets.cores import family_of, record_of
 
 MODEL_FILE = "model.c"
 _STACK = 256  # bytes that a module needs beside its arena on a small core, at most
 _WORTH_A_COPY = 64  # bytes of RAM; the copy takes about as many of flash
 _ADDRESSES = 1 << 16  # of an MSP430
-# For these cores gcc computes values early and then keeps them on the stack.
-_SPILLING = (Core.CORTEX_M0, Core.CORTEX_M0PLUS, Core.RV32IMAC, Core.RV32IMC)
 _LESS_STACK = ("-fno-schedule-insns", "-fno-move-loop-invariants")
 
 
@@ -84,9 +84,9 @@ class Built:
         frugal = self.switches.least_ram or self.switches.objective == "flash"
         # RV32 has the registers for the invariants of depthwise loops, which are 2% of a MobileNet.
         depthwise = any(isinstance(step.layer, DepthwiseLayer) for step in self.program.steps)
-        hoists = depthwise and self.core in (Core.RV32IMAC, Core.RV32IMC)
+        hoists = depthwise and family_of(self.core) is CoreFamily.RV32
         return (
-            *_LESS_STACK[: 1 if hoists else 2] * (frugal and self.core in _SPILLING),
+            *_LESS_STACK[: 1 if hoists else 2] * (frugal and record_of(self.core).spills),
             *["-fno-strict-aliasing"] * others,
             *["-ffp-contract=off"] * (rounds or not self.switches.fma),
             *["-fasm", "-DNN_MEMX"] * far,
@@ -169,17 +169,17 @@ def assemble(
         Failure: the program or its layout would compute wrong results.
     """
     check_steps(program)
-    small = codes is None and target.core in (Core.AVR, Core.MSP430)
+    small = codes is None and record_of(target.core).small
     if codes is None:
         codes = generic_kernels(program, entry, target, switches)
         if switches.on("specialise"):
             codes = Chooser(program, codes, target, switches).choose()
             codes = with_vectors(program, codes, target, switches)
         if small:
-            far, pairs = target.core is Core.AVR, zip(program.steps, codes, strict=True)
+            far = family_of(target.core) is CoreFamily.AVR
             codes = [
                 small_cores.kernel(step.layer, code.function, far=far) or code
-                for step, code in pairs
+                for step, code in zip(program.steps, codes, strict=True)
             ]
     if small:
         program, codes = _in_less_ram(program, codes, target, switches)
@@ -237,7 +237,7 @@ def _in_less_ram(
             + far * Built(Module("", *form, layout), switches, 0, target.core).near_bytes
         )
 
-    far, best = target.core is Core.AVR, (program, codes)
+    far, best = family_of(target.core) is CoreFamily.AVR, (program, codes)
     if far:
         fetched = [fetching(program, *pair) for pair in zip(program.steps, codes, strict=True)]
         best = min(best, (program, fetched), key=ram)
@@ -256,19 +256,19 @@ def _in_less_ram(
 
 def _check_room(built: Built, target: CapabilityClass) -> None:
     """Refuse a module that a C compiler with 16-bit pointers would reject."""
-    if target.core not in (Core.AVR, Core.MSP430):
+    if not record_of(target.core).small:
         return
     weights, flash = built.weight_bytes, target.capacity(MemoryKind.FLASH)
     needed = built.arena_bytes + built.near_bytes
     largest = max((constant.data.nbytes for constant in built.module.constants()), default=0)
-    most = _ADDRESSES if target.core is Core.MSP430 else small_cores.LARGEST_OBJECT
+    most = _ADDRESSES if family_of(target.core) is CoreFamily.MSP430 else small_cores.LARGEST_OBJECT
     if max(needed, largest) <= most:
         return
     if flash is not None and weights > flash:
         raise UnsupportedModel(
             f"needs {weights:,} B of flash for weights: the board has {flash:,} B"
         )
-    if target.core is Core.MSP430:
+    if family_of(target.core) is CoreFamily.MSP430:
         raise UnsupportedModel(f"needs {needed:,} B of flash and RAM; 16-bit pointers reach {most}")
     if needed > most:
         raise UnsupportedModel(f"needs {needed:,} B of RAM: no AVR has more than {most:,} B")

@@ -21,7 +21,9 @@ from tinymlaas.compiler.kernels.common.code import KernelCode
 from tinymlaas.compiler.kernels.common.library import portable
 from tinymlaas.compiler.layers.float32 import FloatLayer
 from tinymlaas.contract.compiler import Estimate
-from tinymlaas.contract.device import CapabilityClass, Core, Fpu, Mve
+from tinymlaas.contract.device import CapabilityClass, Fpu, Mve
+from tinymlaas.targets.core_record import CoreFamily
+from tinymlaas.targets.cores import record_of
 
 _TABLE = re.compile(r"static const [^{;]*\{[^}]*\};")
 _COMMENT = re.compile(r"/\*.*?\*/", re.DOTALL)
@@ -47,12 +49,6 @@ _THUMB1 = _Code(0, 0.21, 110, 230)
 _THUMB2 = _Code(700, 0.156, 90, 175)
 _MVE = _Code(800, 0.183, 125, 280)
 _RISCV = _Code(0, 0.27, 64, 190)
-_OTHERS = {
-    Core.CORTEX_M0: _THUMB1,
-    Core.CORTEX_M0PLUS: _THUMB1,
-    Core.RV32IMC: _RISCV,
-    Core.RV32IMAC: _RISCV,
-}
 
 # Bytes of float code: for every image, for each token, for expf, and for tanhf.
 _FPU = (730, 0.71, 900, 900)
@@ -73,20 +69,22 @@ def sizes(built: Built, target: CapabilityClass) -> Estimate:
     An AVR copies some constants from flash into RAM.
     """
     constants, arena, live = built.weight_bytes, built.layout.size, built.module.live()
-    code = _MVE if target.mve is not Mve.NONE else _OTHERS.get(target.core, _THUMB2)
+    core = record_of(target.core)
+    scalar = _RISCV if core.family is CoreFamily.RV32 else _THUMB1 if core.thumb == 1 else _THUMB2
+    code = scalar if target.mve is Mve.NONE else _MVE
     floats = _text([c for _, step, c in live if isinstance(step.layer, FloatLayer)])
     others = [c for _, step, c in live if not isinstance(step.layer, FloatLayer)]
     library, _ = portable(name for c in others for name in c.library)
     plain = _as_compiled(_text(others)) + _COMMENT.sub("", _TABLE.sub("", library))
     text = code.character * (len(plain) + _CALL * len(others))
-    small = target.core in (Core.AVR, Core.MSP430)
+    soft = _SOFT.get(_THUMB1 if core.small else code, _SOFT_THUMB2)
     hard = target.fpu is not Fpu.NONE or target.core.hosted
-    base, token, exp, tanh = _FPU if hard else _SOFT.get(_THUMB1 if small else code, _SOFT_THUMB2)
+    base, token, exp, tanh = _FPU if hard else soft
     text += base if floats or "float" in plain else code.base
     text += token * len(re.findall(r"\w+|\S", _ASSEMBLY.sub("", floats)))
     text += exp * ("expf" in floats or "logistic" in floats) + tanh * ("tanhf" in floats)
     stack = code.deep if _nesting(plain + floats) > _SHALLOW else code.shallow
-    in_ram = built.near_bytes if target.core is Core.AVR else 0
+    in_ram = built.near_bytes if core.family is CoreFamily.AVR else 0
     return Estimate(
         flash_bytes=constants + round(text),
         ram_bytes=arena + in_ram + _BSS + stack,

@@ -214,11 +214,8 @@ def _answers(ran: Ran, job: Job) -> list[Answer]:
 def _result(ran: Ran, job: Job, answers: Sequence[Answer], measured: int) -> RunResult:
     """Return all outputs, with the figures of the first `measured` samples."""
     where = job.places[ran.place].where
-    counts = (
-        ran.instructions
-        if family_of(job.target.core) is CoreFamily.MSP430 or job.places[0].counter
-        else ()
-    )
+    counted = job.places[0].counter or family_of(job.target.core) is CoreFamily.MSP430
+    counts = ran.instructions if counted else ()
     if isinstance(where, Machine):
         counts = tuple(n for each in answers for n in qemu.instructions(each, where.clock))
     if min(counts, default=0) < 0:

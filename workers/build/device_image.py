@@ -61,9 +61,8 @@ def make_image(archive: Archive, cache: Path, address: int | None = None) -> Mad
     manifest = archive.manifest
     name, target = manifest.name, manifest.target
     reason = cannot_link(target.core)
-    if family_of(target.core) is CoreFamily.MSP430 or (
-        target.core.hosted and target.core is not Core.HOST
-    ):
+    hosted = target.core.hosted and target.core is not Core.HOST
+    if hosted or family_of(target.core) is CoreFamily.MSP430:
         reason = f"there is no layout for {target.core}"
     if target.accelerator:
         reason = f"an image cannot call the driver of the {target.accelerator}; link the module"

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import platform
 from dataclasses import dataclass
 
 from tinymlaas.contract.device import Core
+from tinymlaas.targets.cores import record_of
 
 
 @dataclass(frozen=True)
@@ -34,17 +34,10 @@ class Vectors:
         return min(self.tiles, key=cost)
 
 
-_SIXTEEN_REGISTERS = ((4, 8), (1, 16))
-_OF_CORE = {
-    Core.X86_64: Vectors("avx2", 8, ((6, 16), (8, 8), (1, 32))),
-    Core.AARCH64: Vectors("neon", 4, ((4, 16), (8, 8), (1, 32))),
-    Core.ARMV7: Vectors("neon", 4, _SIXTEEN_REGISTERS),
-    Core.RV64GCV: Vectors("rvv", 1, ((4, 16), (1, 16))),
-    Core.WASM32: Vectors("simd128", 4, _SIXTEEN_REGISTERS),
-}
-_HOSTS = {"x86_64": Core.X86_64, "aarch64": Core.AARCH64}
+_LANES = {"avx2": 8, "neon": 4, "rvv": 1, "simd128": 4}
 
 
 def vectors_of(core: Core) -> Vectors | None:
     """Return the vectors of `core`; None if there are no kernels for any."""
-    return _OF_CORE.get(_HOSTS.get(platform.machine(), core) if core is Core.HOST else core)
+    record = record_of(core)
+    return Vectors(record.vectors, _LANES[record.vectors], record.tiles) if record.vectors else None

@@ -14,7 +14,9 @@ import numpy as np
 from tinymlaas.compiler.graph import Array
 from tinymlaas.compiler.kernels.common.code import Constant, Snippet
 from tinymlaas.compiler.kernels.common.templates import shared
-from tinymlaas.contract.device import CapabilityClass, Core, Fpu
+from tinymlaas.contract.device import CapabilityClass, Fpu
+from tinymlaas.targets.core_record import CoreFamily
+from tinymlaas.targets.cores import family_of
 
 LIBRARY = ("nn_f32.h",)
 
@@ -39,7 +41,7 @@ class Machine:
             fpu and tiled and not host,
             target.dsp,
             tiled,
-            "NN_FLASH " * (target.core is Core.AVR),
+            "NN_FLASH " * (family_of(target.core) is CoreFamily.AVR),
         )
 
 

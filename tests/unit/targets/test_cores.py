@@ -1,0 +1,44 @@
+"""Facts about a core stand in its record, and nowhere else."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+from scripts import core_names
+from tinymlaas.contract import core_names as generated
+from tinymlaas.contract.device import Core
+
+PACKAGE = Path(generated.__file__).parents[1]
+MAY_NAME = {
+    "targets/cores.py",
+    "contract/core_names.py",  # generated from it
+    "contract/compiler.py",  # the cores of the first release, for its readers
+    "contract/names.py",  # macros that C compilers predefine
+    "sandbox/seccomp.py",  # this machine's processor, as Linux names it
+    "cli/comparison.py",  # a board that is called as its core
+}
+
+
+def test_the_contract_has_the_names_of_the_records() -> None:
+    assert Path(generated.__file__).read_text() == core_names.render(), "run 'make schemas'"
+    assert max(map(len, Core)) <= 16  # the field in an image's header
+
+
+def test_no_other_source_names_a_core_or_decides_by_its_spelling() -> None:
+    """Prose may name a core. `Core.HOST` is no processor, but this machine."""
+    cores = [core for core in Core if core is not Core.HOST]
+    named = re.compile(
+        rf"\bCore\.({'|'.join(core.name for core in cores)})\b"
+        rf"|[\"'](cortex[-\w]*|rv(32|64)\w*|{'|'.join(cores)})[\"']"
+        r"|core(\.value|\.name)?\.(starts|ends)with|[\"'] in [\w.]*\bcore\b"
+    )
+    found = {
+        f"{name}: {match[0]}"
+        for room in PACKAGE.iterdir()
+        for path in (room, *room.rglob("*"))
+        if path.suffix in (".py", ".j2")
+        and (name := str(path.relative_to(PACKAGE))) not in MAY_NAME
+        for match in named.finditer(path.read_text())
+    }
+    assert found == set()
