@@ -59,6 +59,7 @@ _ALTERNATIVE = re.compile(r"^#else.*?^#endif", re.DOTALL | re.MULTILINE)
 _DIRECTIVE = re.compile(r"^(#|typedef ).*\n", re.MULTILINE)
 _HELPER = re.compile(r"^TK_INLINE \w+_t tk_.*?^}", re.DOTALL | re.MULTILINE)  # a few instructions
 _UNROLLED = re.compile(r"TK_UNROLL\((\d+)\)")
+_NEXT_INSTRUCTION = re.compile(r'"\s+"')  # of assembly; it counts as four characters
 _TURN = 60  # characters for each copy of an unrolled loop's body
 _CALL = 85  # characters of a layer's call in the entry
 
@@ -101,7 +102,7 @@ def _text(codes: Sequence[KernelCode]) -> str:
 
 def _as_compiled(source: str) -> str:
     """Return integer kernels without their alternatives for other compilers, and unrolled."""
-    source = _DIRECTIVE.sub("", _ALTERNATIVE.sub("", source))
+    source = _NEXT_INSTRUCTION.sub("    ", _DIRECTIVE.sub("", _ALTERNATIVE.sub("", source)))
     return _UNROLLED.sub(lambda found: ";" * _TURN * int(found[1]), _HELPER.sub("", source))
 
 

@@ -178,13 +178,6 @@ def _values(words: NDArray[np.uint32], dtype: DType) -> Any:
             return (words >> (32 - 8 * kind.itemsize)).astype(f"u{kind.itemsize}").view(kind)
 
 
-_BLOB = """\
-    .section .text.tinymlaas_image, "ax"
-    .balign 16
-    .global tinymlaas_image
-tinymlaas_image:
-    .incbin "src/image.bin"
-"""
 _CALLS = """\
 #include <stdint.h>
 extern const uint8_t tinymlaas_image[];
@@ -198,33 +191,24 @@ int32_t {name}_image_run(uint8_t *arena) {{
   return ((function *)((uintptr_t)tinymlaas_image + {run}u))(arena);
 }}
 """
-# The linker puts the anchor at the first multiple of a large power of two; the rest is skipped.
-_AVR_BLOB = """\
-    .section .text.tinymlaas_anchor, "ax"
-    .balign {aligned}
-anchor:
-    .section .text.tinymlaas_image, "ax"
-    .fill {skipped}
-    .incbin "src/image.bin"
-    .balign 2
-    .global {name}_image_setup, {name}_image_run
-{name}_image_setup:
-    jmp {setup}
-{name}_image_run:
-    jmp {run}
-    jmp anchor /* so that the linker keeps it */
-"""
 
 
 def _sources(made: Image) -> dict[str, str]:
     """Return the sources of a library that holds the image and calls it."""
     if made.address == image.ANYWHERE:
         calls = _CALLS.format(name=made.name, setup=made.setup, run=made.run)
-        return {"image.S": _BLOB, "calls.c": calls}
+        return {"image.S": Path(__file__).with_name("image.S").read_text(), "calls.c": calls}
     aligned = 1 << made.address.bit_length() - 1
-    places = {"setup": made.address + made.setup, "run": made.address + made.run}
-    skipped = made.address - aligned
-    return {"image.S": _AVR_BLOB.format(name=made.name, aligned=aligned, skipped=skipped, **places)}
+    names = {
+        "ALIGNED": aligned,
+        "SKIPPED": made.address - aligned,
+        "SETUP": f"{made.name}_image_setup",
+        "SETUP_ADDRESS": made.address + made.setup,
+        "RUN": f"{made.name}_image_run",
+        "RUN_ADDRESS": made.address + made.run,
+    }
+    defined = "".join(f"#define {name} {value}\n" for name, value in names.items())
+    return {"image.S": defined + Path(__file__).with_name("image_avr.S").read_text()}
 
 
 def _run(made: Image, archive: Archive, samples: list[list[Array]], cache: Path) -> RunResult:

@@ -25,7 +25,11 @@ int *__errno(void) {
   return &value;
 }
 
-__attribute__((naked)) void fault_entry(void) { __asm volatile("mov r0, sp\n b on_fault"); }
+__attribute__((naked)) void fault_entry(void) {
+  __asm volatile(
+      "mov r0, sp\n"
+      "b on_fault");
+}
 
 __attribute__((used, section(".vectors"))) static const void *const vectors[16] = {
     tinymlaas_stack_top, (const void *)reset_handler, (const void *)fault_entry,
@@ -46,7 +50,10 @@ __attribute__((naked)) void reset_handler(void) {
       "dsb\n"
       "isb\n");
 #endif
-  __asm volatile("bl start_c\n b .\n .ltorg");
+  __asm volatile(
+      "bl start_c\n"
+      "b .\n"
+      ".ltorg");
 }
 
 void start_c(void) {

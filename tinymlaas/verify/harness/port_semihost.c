@@ -14,14 +14,20 @@ static int32_t input_file, output_file;
 __attribute__((naked, noinline, aligned(16))) static int32_t request(UNUSED uint32_t what,
                                                                      UNUSED const void *with) {
   __asm volatile(
-      ".option push\n.option norvc\n"
-      "slli x0, x0, 0x1f\n ebreak\n srai x0, x0, 7\n ret\n"
+      ".option push\n"
+      ".option norvc\n"
+      "slli x0, x0, 0x1f\n"
+      "ebreak\n"
+      "srai x0, x0, 7\n"
+      "ret\n"
       ".option pop");
 }
 #else
 __attribute__((naked, noinline)) static int32_t request(UNUSED uint32_t what,
                                                         UNUSED const void *with) {
-  __asm volatile("bkpt 0xab\n bx lr");
+  __asm volatile(
+      "bkpt 0xab\n"
+      "bx lr");
 }
 #endif
 

@@ -50,7 +50,9 @@ static void halt(void) __attribute__((noreturn));
 static void halt(void) {
   put('\r');
   for (;;) {
-    __asm volatile("cli\n sleep");
+    __asm volatile(
+        "cli\n"
+        "sleep");
   }
 }
 

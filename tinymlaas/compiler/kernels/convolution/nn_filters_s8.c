@@ -17,13 +17,22 @@ NN_SHARED int32_t nn_dot_s8(const int8_t *x, const NN_FLASH int8_t *w, int taps)
   uint8_t a = (uint8_t)(address >> 16), b;
   __asm volatile(
 #if defined(__AVR_HAVE_ELPMX__)
-      "out __RAMPZ__, %[a]\n 1: elpm %[a], Z+\n"
+      "out __RAMPZ__, %[a]\n"
+      "1: elpm %[a], Z+\n"
 #else
       "1: lpm %[a], Z+\n"
 #endif
-      "ld %[b], X+\n muls %[a], %[b]\n sbc %[a], %[a]\n"
-      "add %A[sum], r0\n adc %B[sum], r1\n adc %C[sum], %[a]\n adc %D[sum], %[a]\n"
-      "subi %A[taps], 1\n sbci %B[taps], 0\n brne 1b\n clr r1"
+      "ld %[b], X+\n"
+      "muls %[a], %[b]\n"
+      "sbc %[a], %[a]\n"
+      "add %A[sum], r0\n"
+      "adc %B[sum], r1\n"
+      "adc %C[sum], %[a]\n"
+      "adc %D[sum], %[a]\n"
+      "subi %A[taps], 1\n"
+      "sbci %B[taps], 0\n"
+      "brne 1b\n"
+      "clr r1"
       : [sum] "+r"(sum), [taps] "+d"(taps), [a] "+d"(a), [b] "=&d"(b), "+z"(low), "+x"(x)
       :
       : "memory");

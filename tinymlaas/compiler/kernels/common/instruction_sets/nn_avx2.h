@@ -43,7 +43,8 @@ VEC_INLINE vec_i32 vec_high(vec_i32 a, vec_i32 b) {
 }
 VEC_INLINE vec_half vec_narrow(vec_i32 x) {
   vec_half r;
-  __asm("vextracti128 $1, %1, %0\n\tvpackssdw %0, %x1, %0" : "=&x"(r) : "x"(x));
+  __asm("vextracti128 $1, %1, %0\n\t"
+        "vpackssdw %0, %x1, %0" : "=&x"(r) : "x"(x));
   return r;
 }
 VEC_INLINE void vec_store_i16(int16_t *at, vec_i32 x) {
