@@ -37,16 +37,22 @@ class Recordings:
 
     def as_c(self) -> str:
         """Return recordings.h, which firmware/replay.h plays."""
-        values = str([each.tolist() for each in self.readings]).replace("]],", "]],\n")
-        braces = str.maketrans("[]'", '{}"')
+        values = ",\n".join(_in_braces(each.tolist()) for each in self.readings)
         return (
             "/* From the package seglearn, (c) 2018 David M. Burns, BSD 3-Clause licence. */\n"
             f"enum {{ RECORDINGS = {len(self.readings)}, READINGS = {_REPLAYED} }};\n"
-            f"static const char *const names[] = {str(self.names).translate(braces)};\n"
-            f"static const uint8_t exercises[] = {str(self.exercises).translate(braces)};\n"
+            f"static const char *const names[] = {_in_braces(self.names)};\n"
+            f"static const uint8_t exercises[] = {_in_braces(self.exercises)};\n"
             "static const int16_t recordings[][READINGS][AXES] IN_FLASH =\n"
-            f"{values.translate(braces)};\n"
+            f"{{{values}}};\n"
         )
+
+
+def _in_braces(value: object) -> str:
+    """Return a number, a name or nested lists of them as a C initialiser."""
+    if isinstance(value, list):
+        return "{" + ", ".join(map(_in_braces, value)) + "}"
+    return f'"{value}"' if isinstance(value, str) else str(value)
 
 
 def load() -> tuple[Recordings, Recordings]:

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
 from pathlib import Path
+from string import Template
 
 from tinymlaas.contract.device import FloatAbi, Fpu, Mve
 from tinymlaas.contract.errors import UsageError
@@ -21,6 +21,7 @@ _KEYS = """\
 static const uint8_t tinymlaas_trusted[][64] = {{
 {rows}}};
 """
+_NO_BOARD = {"board": "", "core": "cortex-m4", "fpu": 0, "mve": 0, "dsp": 0, "float_abi": 0}
 
 
 def export(folder: Path, board: str | None, trusted: Sequence[PublicKey]) -> list[str]:
@@ -32,10 +33,8 @@ def export(folder: Path, board: str | None, trusted: Sequence[PublicKey]) -> lis
     files = {path.name: path.read_bytes() for path in sorted(AGENT.glob("*.*")) if path.is_file()}
     files["CMakeLists.txt"] = (AGENT / "port" / "CMakeLists.txt").read_bytes()
     files["keys.h"] = _trusted(trusted).encode()
-    port = (AGENT / "port" / "port.c").read_text(encoding="utf-8")
-    for name, value in _facts(board).items() if board else ():
-        port = re.sub(rf"\.{name} = .*", f".{name} = {value},", port)
-    files["port.c"] = port.encode()
+    port = Template((AGENT / "port" / "port.c.in").read_text(encoding="utf-8"))
+    files["port.c"] = port.substitute(_facts(board) if board else _NO_BOARD).encode()
     write_new(files, folder)
     return sorted(files)
 
@@ -45,8 +44,8 @@ def _facts(board: str) -> dict[str, object]:
     if record_of(device.core).small:
         raise UsageError(f"the agent needs a 32-bit core, and {device.name} has {device.core}")
     return {
-        "board": f'"{device.name}"',
-        "core": f'"{device.core.value}"',
+        "board": device.name,
+        "core": device.core.value,
         "fpu": tuple(Fpu).index(device.fpu),
         "mve": tuple(Mve).index(device.mve),
         "dsp": int(device.dsp),
