@@ -1,1 +1,1 @@
-"""This machine: its processes, tools, files and installed extras."""
+"""The local machine: its processes, tools, files and installed extras."""
