@@ -13,7 +13,7 @@ from tinymlaas.contract.accelerators import COMPILER_OF, GPU
 from tinymlaas.contract.compiler import CompilerDescription, CompileTask, ConditionalVariant
 from tinymlaas.contract.device import CapabilityClass, DeviceProfile, MemoryKind
 from tinymlaas.contract.digest import digest_of
-from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.errors import ReasonCode, UsageError
 from tinymlaas.contract.jobs import CandidateJob, Inspection
 from tinymlaas.contract.messages import CompileOrder, Payload
 from tinymlaas.contract.model import ModelFormat, ModelSummary, OperatorUse
@@ -36,7 +36,6 @@ _WEIGHT_SLACK = 1.25
 _LISTED_CORES = 8
 _LISTED_OPERATORS = 4
 _OBJECTIVE = "objective"
-UNREAD_FLOAT = "does not read float onnx models"
 
 
 @dataclass(frozen=True)
@@ -49,14 +48,15 @@ class Candidate:
     kernels: str
     options: dict[str, str] = field(default_factory=dict)
 
-    def rejected(self, reasons: Iterable[str]) -> CandidateReport:
+    def rejected(self, *reasons: str, code: ReasonCode | None = None) -> CandidateReport:
         """Return the report that this candidate was rejected for `reasons`."""
         return CandidateReport(
             compiler=self.compiler.name,
             kernels=self.kernels,
             options=self.options,
             status=CandidateStatus.REJECTED,
-            reasons=tuple(reasons),
+            reasons=reasons,
+            reason_code=code,
         )
 
 
@@ -140,31 +140,34 @@ def admit(
     """
     admitted: dict[tuple[str, str, object], Candidate | CandidateReport] = {}
     for number, candidate in enumerate(candidates):
-        reasons = reasons_against(candidate, summary, target)
-        step = candidate.rejected(reasons) if reasons else candidate
-        place = (candidate.compiler.name, candidate.kernels, None if reasons else number)
-        admitted.setdefault(place, step)
+        rejected = rejection(candidate, summary, target)
+        place = (candidate.compiler.name, candidate.kernels, None if rejected else number)
+        admitted.setdefault(place, rejected or candidate)
     return list(admitted.values())
 
 
-def reasons_against(
+def rejection(
     candidate: Candidate, summary: ModelSummary, target: CapabilityClass
-) -> list[str]:
-    """Return the reasons why `candidate` cannot work. Empty if it may work.
+) -> CandidateReport | None:
+    """Return the report on why `candidate` cannot work; None if it may work.
 
     No compiler has to run for this. The reasons are: kernels that are not installed, an unsupported
     core, unsupported operators, or weights larger than the flash. The last is not checked for
     compilers that make estimates, as they may leave out a part of the weights.
     """
     if not _serves(candidate.compiler, target.accelerator):
-        return [
+        return candidate.rejected(
             f"the board has no accelerator for {candidate.compiler.name}: see 'tinymlaas boards'"
-        ]
+        )
     if not _reads(candidate.compiler, summary.format):
-        hint = " (--calibration makes an int8 TFLite model of a float one)"
-        return [unread_format(summary.format) + hint * bool(candidate.compiler.accelerators)]
+        reason = f"does not read {summary.format} models"
+        if candidate.compiler.accelerators:  # the hint is needed even if another compiler wins
+            reason += " (--calibration makes an int8 TFLite model of a float one)"
+        elif _reads(candidate.compiler, ModelFormat.TFLITE):
+            return candidate.rejected(reason, code=ReasonCode.NEEDS_INT8)
+        return candidate.rejected(reason, code=ReasonCode.OTHER_FORMAT)
     if _only_quantised(candidate.compiler, summary):
-        return [UNREAD_FLOAT]
+        return candidate.rejected("does not read float onnx models", code=ReasonCode.NEEDS_INT8)
     reasons = []
     lacking = candidate.compiler.unavailable.get(candidate.kernels)
     if lacking is not None:
@@ -180,11 +183,13 @@ def reasons_against(
         and not candidate.compiler.estimates
         and summary.weight_bytes > _WEIGHT_SLACK * flash
     ):
-        reasons.append(
+        return candidate.rejected(
+            *reasons,
             f"does not fit: the weights alone need {summary.weight_bytes:,} B of "
-            f"{flash:,} B flash (estimated)"
+            f"{flash:,} B flash (estimated)",
+            code=None if reasons else ReasonCode.TOO_LARGE,
         )
-    return reasons
+    return candidate.rejected(*reasons) if reasons else None
 
 
 def _serves(compiler: CompilerDescription, accelerator: str) -> bool:
@@ -212,11 +217,6 @@ def _only_as_int8(compiler: CompilerDescription, summary: ModelSummary) -> list[
         f"takes {', '.join(names[:_LISTED_OPERATORS])}{more} as int8 only, this model is float32 "
         "(--calibration makes an int8 one)"
     ]
-
-
-def unread_format(format: ModelFormat) -> str:
-    """Return the reason against a compiler that does not read models of `format`."""
-    return f"does not read {format} models"
 
 
 def unsupported_operators(compiler: CompilerDescription, summary: ModelSummary) -> list[str]:

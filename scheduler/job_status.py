@@ -15,7 +15,7 @@ from tinymlaas.contract.messages import (
     JobStanding,
     JobState,
 )
-from tinymlaas.contract.report import candidate_name, name_of
+from tinymlaas.contract.report import CandidateStatus, candidate_name, name_of
 from tinymlaas.scheduler.actions import SOURCE, Actions
 from tinymlaas.scheduler.candidates import candidate_of
 from tinymlaas.scheduler.effects import Effect, Key, PublishStatus
@@ -81,7 +81,8 @@ def _candidates(plan: Plan, actions: Actions) -> Iterator[CandidateStanding]:
     for place in plan.table:
         report = place.report
         if report is not None:
-            yield CandidateStanding(name=name_of(report), status=report.status)
+            status = report.status if report.applicable else CandidateStatus.SKIPPED
+            yield CandidateStanding(name=name_of(report), status=status)
         elif place.need is not None:
             action = actions.get(place.need.action)
             running = id(place) in judging or (action is not None and bool(action.begun))

@@ -8,7 +8,6 @@ from math import exp, inf, log
 
 from tinymlaas.contract.jobs import CandidateJob
 from tinymlaas.contract.manifest import Level
-from tinymlaas.contract.model import ModelFormat
 from tinymlaas.contract.quantisation import QuantisationReport
 from tinymlaas.contract.race import NEAR, Limits, Race, number_of
 from tinymlaas.contract.report import (
@@ -19,7 +18,6 @@ from tinymlaas.contract.report import (
     ResultStatus,
     total_error,
 )
-from tinymlaas.scheduler.candidates import UNREAD_FLOAT, unread_format
 
 
 def broken_limits(report: CandidateReport, limits: Limits) -> list[str]:
@@ -144,7 +142,6 @@ class _Measures:
 _MEMORIES = {Objective.FLASH: "flash", Objective.RAM: "RAM"}
 _AS_GOOD = f"as good within {NEAR:.0%}"
 _MIGHT_HAVE = (CandidateStatus.FAILED, CandidateStatus.SKIPPED)
-_UNREAD = {UNREAD_FLOAT, *map(unread_format, ModelFormat)}
 _PLAIN = Race()
 
 
@@ -392,7 +389,7 @@ def _reasons(candidates: Sequence[CandidateReport], failed: bool) -> tuple[str, 
     Compilers that do not read the model's format are left out, unless none reads it.
     """
     relevant = sorted((r for r in candidates if _tells(r, failed)), key=_distance)
-    reading = [r for r in relevant if r.lost or not _UNREAD.issuperset(r.reasons)]
+    reading = [r for r in relevant if r.applicable]
     several = len({report.compiler for report in reading or relevant}) > 1
     reasons = (
         f"{report.compiler}: {reason}" if several else reason

@@ -7,18 +7,17 @@ import subprocess
 import sys
 
 from tinymlaas import sandbox
-from tinymlaas.contract.errors import TinymlaasError
-from tinymlaas.sandbox import namespace_rights
+from tinymlaas.contract.errors import NotInstalled, TinymlaasError
 from tinymlaas.settings.sandbox import contain
 
 
-def lack() -> str | None:
+def lack() -> TinymlaasError | None:
     """Return why there is no sandbox; None if there is one."""
     try:
         contain()
         sandbox.check()
     except TinymlaasError as error:
-        return str(error)
+        return error
     return None
 
 
@@ -39,8 +38,8 @@ def main() -> int:
     if reason is None:
         return 0
     print(f"error: {reason}", file=sys.stderr)
-    command = namespace_rights.obstacle().command
-    if command is None or command not in reason or not agrees(command):
+    command = reason.remedy if isinstance(reason, NotInstalled) else None
+    if command is None or not agrees(command):
         return 1
     as_root = command.removeprefix("sudo ") if os.geteuid() == 0 else command
     subprocess.run(["sh", "-c", as_root], check=False)

@@ -173,4 +173,5 @@ def main() -> NoReturn:
         if as_json:
             output.json(explanation.report)
         output.reasons(explanation.kind, explanation.report.reasons)
+        output.notices(explanation.hints)
         sys.exit(explanation.exit_status)

@@ -93,15 +93,15 @@ def compile(
             raise
         from tinymlaas.contract.report import CompileResult
 
-        report = explain(error).report
-        result = CompileResult(status=report.status, reasons=report.reasons)
-        _finish(output, result, board, details=details)
+        found = explain(error)
+        result = CompileResult(status=found.report.status, reasons=found.report.reasons)
+        _finish(output, result, board, details=details, hints=found.hints)
     else:
         result = done.result
         output.notices(done.remarks)
         if profile and result.module:
             result = result.model_copy(update={"profile": _profile(output, result.module, board)})
-        hints = cli_next.steps(result.reasons, model, options, board)
+        hints = cli_next.steps(result, model, options, board)
         _finish(
             output,
             result,

@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import os
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
 import typer
 
-from tinymlaas.contract.errors import TinymlaasError
+from tinymlaas.contract.errors import NotInstalled, TinymlaasError
 
 if TYPE_CHECKING:
     from tinymlaas.contract.report import ErrorReport
+
+DOCTOR = "'tinymlaas doctor' shows all that a machine lacks, and how to mend it"
 
 
 @dataclass(frozen=True)
@@ -20,6 +22,7 @@ class Explanation:
 
     kind: str
     report: ErrorReport
+    hints: tuple[str, ...] = ()
 
     @property
     def exit_status(self) -> int:
@@ -31,6 +34,8 @@ class Explanation:
 
 def explain(error: Exception) -> Explanation:
     """Return what to say of `error`, which ended a command."""
+    if isinstance(error, NotInstalled):
+        return replace(_explanation("error", 1, *error.reasons), hints=(DOCTOR,))
     if isinstance(error, TinymlaasError):
         return _explanation("error", error.exit_code, *error.reasons)
     if isinstance(error, typer.TyperException):
@@ -39,7 +44,7 @@ def explain(error: Exception) -> Explanation:
         from tinymlaas.system import extras
 
         if message := extras.missing(error):
-            return _explanation("error", 1, message)
+            return explain(NotInstalled(message))
     if isinstance(error, OSError) and error.strerror:
         where = f"{error.filename}: " if error.filename else ""
         return _explanation("error", 1, f"{where}{error.strerror}")

@@ -304,8 +304,7 @@ def _show_end(output: Output, found: JobStatus, *, details: bool) -> None:
     else:
         reasons = tuple(reason for reason in found.reasons if reason != found.status)
         output.reasons(str(found.status), reasons)  # "cancelled" is already in the line above
-        if cli_next.too_large(reasons):
-            output.notices((cli_next.where_it_fits(Path("MODEL")),))
+        output.notices(cli_next.after_job(found))
 
 
 def _known(board: str | None) -> DeviceProfile | None:

@@ -14,7 +14,6 @@ from tinymlaas.cli.progress import Count
 from tinymlaas.contract.progress import Progress
 
 _ENDED_SHOWN = 10  # lines of what has ended; with those that run they fit on 24 lines
-_BAD_ENDS = ("rejected", "failed", "skipped")  # as `CandidateStatus` has them
 
 
 @contextlib.contextmanager
@@ -64,8 +63,7 @@ class _Spinners:
     def end(self, who: str, how: str) -> None:
         self.stage(who, how)
         row = self._tasks.pop(who)
-        mark = "✗" if how.partition(",")[0] in _BAD_ENDS else "✓"
-        self._bar.update(row, total=1, completed=1, mark=mark)
+        self._bar.update(row, total=1, completed=1, mark=_mark(how))
         if self._count.end(who):
             self._head()
         self._ended.append(row)
@@ -75,3 +73,11 @@ class _Spinners:
     def _head(self) -> None:
         if self._header is not None:
             self._bar.update(self._header, description=f"{self._count} candidates")
+
+
+def _mark(how: str) -> str:
+    """Return the sign for an end; that of a candidate begins with its label."""
+    from tinymlaas.contract.report import NOT_APPLICABLE, CandidateStatus
+
+    bad = (CandidateStatus.REJECTED, CandidateStatus.FAILED, CandidateStatus.SKIPPED)
+    return "–" if how == NOT_APPLICABLE else "✗" if how.startswith(bad) else "✓"

@@ -2,48 +2,55 @@
 
 from __future__ import annotations
 
-import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from tinymlaas.contract.errors import TinymlaasError
+from tinymlaas.cli.errors import DOCTOR
+from tinymlaas.contract.errors import ReasonCode, TinymlaasError
 from tinymlaas.contract.options import Options
 from tinymlaas.system.host import command_line, is_linux
 
 if TYPE_CHECKING:
     from tinymlaas.contract.device import DeviceProfile
+    from tinymlaas.contract.job_status import JobStatus
     from tinymlaas.contract.model import ModelSummary
+    from tinymlaas.contract.report import CompileResult
 
-_TOO_LARGE = re.compile(r"(^|: )needs [^;]*\b(flash|RAM)\b")
-_FORMAT = re.compile(r"(^|: )does not read (float )?onnx models$")
 _TRY_INT8 = "add --int8 --calibration SAMPLES.npz"
 _INT8_OF_FLOAT = 4  # tensors of float32 take so many times the bytes of int8
 
 
-def too_large(reasons: Iterable[str]) -> bool:
-    """Return whether a reason says that flash or RAM is too small."""
-    return any(_TOO_LARGE.search(reason) for reason in reasons)
+def after_job(job: JobStatus) -> Iterator[str]:
+    """Yield what to do about a farm's job, whose model is not at hand."""
+    from tinymlaas.contract.messages import JobState
+
+    found = {report.cause for report in job.candidates}
+    if job.status is JobState.FAILED and ReasonCode.NOT_INSTALLED in found:
+        yield DOCTOR
+    if job.status is JobState.REJECTED and ReasonCode.TOO_LARGE in found:
+        yield _where_it_fits(Path("MODEL"))
 
 
-def where_it_fits(model: Path) -> str:
-    """Return the line on how to find another board."""
+def _where_it_fits(model: Path) -> str:
     return f"'{command_line(['tinymlaas', 'fit', str(model)])}' lists the boards that have room"
 
 
-def steps(
-    reasons: Iterable[str],
-    model: Path,
-    options: Options,
-    board: str,
-) -> Iterator[str]:
-    """Yield what to do now that `reasons` keep `model`, with checked `options`, from `board`."""
+def steps(result: CompileResult, model: Path, options: Options, board: str) -> Iterator[str]:
+    """Yield what to do if `result` has no module of `model`, with checked `options`."""
+    from tinymlaas.contract.report import ResultStatus
+
     quantised = options.calibration is not None
-    reasons = tuple(reasons)
-    if not quantised and reasons and all(_FORMAT.search(reason) for reason in reasons):
+    found = {report.cause for report in result.candidates}
+    # Before there are candidates, all that can fail is the sandbox and the libraries that read.
+    if result.status is ResultStatus.FAILED and (ReasonCode.NOT_INSTALLED in found or not found):
+        yield DOCTOR
+    if result.status is not ResultStatus.REJECTED:
+        return
+    if not quantised and found - {ReasonCode.OTHER_FORMAT} == {ReasonCode.NEEDS_INT8}:
         yield f"it may work as int8: {_TRY_INT8}"
-    if not too_large(reasons):
+    if ReasonCode.TOO_LARGE not in found:
         return
     if not is_linux() or find_spec("onnx") is None:  # a farm has read the model; we cannot
         if not quantised:
@@ -61,7 +68,7 @@ def steps(
             return
         if summary.dtype is DType.FLOAT32:
             yield _as_int8(summary, device)
-    yield where_it_fits(model)
+    yield _where_it_fits(model)
 
 
 def _as_int8(summary: ModelSummary, device: DeviceProfile) -> str:

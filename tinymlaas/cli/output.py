@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import re
 import sys
 from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING
@@ -17,8 +16,6 @@ if TYPE_CHECKING:
     from tinymlaas.contract.progress import Progress
 
 _LABEL = 12  # columns
-# Reasons travel as text, so that is all there is to tell a lack of the machine by.
-_OF_THE_MACHINE = re.compile(r"apt-get install |no sandbox: | is not installed| has no wheel ")
 
 
 class Output:
@@ -78,11 +75,8 @@ class Output:
 
     def reasons(self, kind: str, reasons: Iterable[str]) -> None:
         """Print one line a reason on stderr, with `kind` before each."""
-        reasons = list(reasons)
         for reason in reasons:
             terminal.write(sys.stderr, f"{kind}: {reason}")
-        if any(map(_OF_THE_MACHINE.search, reasons)):
-            self.notices(("'tinymlaas doctor' shows all that a machine lacks, and how to mend it",))
 
     def json(self, value: Model) -> None:
         """Print `value` as one JSON object on stdout, in ASCII for any encoding of the terminal."""

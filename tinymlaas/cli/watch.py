@@ -60,7 +60,7 @@ def _live(changes: Iterable[JobStatus], console: Console) -> Iterator[JobStatus]
     with Progress(*columns, console=console, transient=True) as bar:
         task = bar.add_task("asking", total=None, what="")
         for status in changes:
-            state, _, what = render_jobs.change(status).partition(": ")
+            state, what = render_jobs.state_and_work(status)
             completed, total = _share(status)
             bar.update(task, description=state, what=what, total=total, completed=completed)
             yield status

@@ -241,7 +241,7 @@ def _followed(farm: HttpClient, job_id: str, progress: Progress) -> JobStatus:
         raise
     progress.expect([name_of(each) for each in status.candidates])
     for each in status.candidates:
-        progress.end(name_of(each), each.verdict + ", in the store" * each.cached)
+        progress.end(name_of(each), each.label + ", in the store" * each.cached)
     progress.end(_FARM, str(status.status))
     return status
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import importlib.util
 import os
 import platform
-import re
 import shlex
 from collections.abc import Callable, Iterator
 from functools import partial
@@ -15,7 +14,7 @@ from typing import Literal
 from tinymlaas import settings
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.device import Core
-from tinymlaas.contract.errors import Failure, TinymlaasError
+from tinymlaas.contract.errors import Failure, NotInstalled, TinymlaasError
 from tinymlaas.settings.sandbox import UNSAFE_VARIABLE, contain
 from tinymlaas.system import extras
 from tinymlaas.system import host as host_system
@@ -24,7 +23,6 @@ from tinymlaas.targets.cores import cores_of, record_of
 from tinymlaas.workers.compilers.built_in_table import BUILT_IN, FOR_ACCELERATORS
 
 Area = Literal["system", "sandbox", "toolchains", "simulators", "compilers", "farm"]
-_COMMAND = re.compile(r"(?:: |, or )((?:sudo sh -c|apt-get install) .*)$")
 _FARM_SECONDS = 5.0
 _PROBE_SECONDS = 30.0
 # What the boards of `make laptop` need besides the sandbox and a compiler.
@@ -105,16 +103,17 @@ def _this_machine() -> Iterator[Finding]:
 
 
 def _tried(area: Area, name: str, serves: str, attempt: Callable[[], str]) -> Finding:
-    """Return what `attempt` says, or its error with the command that this ends with."""
+    """Return what `attempt` says, or its error with the command that mends it."""
     try:
         return Finding(area=area, name=name, ok=True, detail=attempt(), serves=serves)
+    except NotInstalled as error:
+        detail, remedy = error.lack, error.remedy
     except TinymlaasError as error:
         detail, remedy = str(error), None
     except OSError as error:  # a program for another system
         detail, remedy = f"{error.filename}: {error.strerror}", None
-    if command := _COMMAND.search(detail):
-        detail, remedy = detail[: command.start()], command[1].removeprefix("sudo ")
-        remedy = remedy if os.geteuid() == 0 else f"sudo {remedy}"
+    if remedy is not None:
+        remedy = "sudo " * (os.geteuid() != 0) + remedy.removeprefix("sudo ")
     return Finding(area=area, name=name, ok=False, detail=detail, serves=serves, remedy=remedy)
 
 
@@ -163,7 +162,9 @@ def _simulators() -> Iterator[Finding]:
             return path
         done = tools.run([path, "--version"], Path(os.sep), _PROBE_SECONDS)
         if done.returncode != 0:
-            raise Failure(f"{path} does not start: apt-get install --reinstall {package}")
+            raise NotInstalled(
+                f"{path} does not start", remedy=f"apt-get install --reinstall {package}"
+            )
         return done.stdout.partition("\n")[0]
 
     for (program, package), cores in served.items():

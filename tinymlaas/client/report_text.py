@@ -119,7 +119,8 @@ def explanations(result: CompileResult) -> list[str]:
         elif report.lost:
             lines.append(f"{name}: not chosen: {report.lost}")
         if report.reasons:
-            lines.append(f"{name}: {report.status}: {_in_short(report.reasons)}")
+            status = report.status if report.applicable else report.label
+            lines.append(f"{name}: {status}: {_in_short(report.reasons)}")
     return [*lines, *_legend(result.candidates)]
 
 

@@ -22,7 +22,7 @@ from tinymlaas.scheduler.candidates import (
     chosen_compilers,
     job_for,
     list_candidates,
-    reasons_against,
+    rejection,
 )
 from tinymlaas.scheduler.fitting import Estimated
 from tinymlaas.settings import from_environment
@@ -117,9 +117,8 @@ class Machine:
         name = symbol_prefix(module_name(model.stem))
 
         def ask(candidate: Candidate) -> Estimated:
-            reasons = reasons_against(candidate, inspection.summary, target)
-            if reasons:
-                return Estimated(candidate, reasons=tuple(reasons))
+            if rejected := rejection(candidate, inspection.summary, target):
+                return Estimated(candidate, reasons=rejected.reasons)
             job = job_for(
                 candidate,
                 inspection,

@@ -27,7 +27,7 @@ from tinymlaas.compiler.memory.layout_check import check_layout
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.compiler import ArenaPlan, ArenaTensor, Compiled, CompileTask
 from tinymlaas.contract.device import CapabilityClass, Core, MemoryKind
-from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.contract.errors import BeyondAddresses, UnsupportedModel
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of, record_of
@@ -265,13 +265,13 @@ def _check_room(built: Built, target: CapabilityClass) -> None:
     if max(needed, largest) <= most:
         return
     if flash is not None and weights > flash:
-        raise UnsupportedModel(
+        raise BeyondAddresses(
             f"needs {weights:,} B of flash for weights: the board has {flash:,} B"
         )
     if family_of(target.core) is CoreFamily.MSP430:
-        raise UnsupportedModel(f"needs {needed:,} B of flash and RAM; 16-bit pointers reach {most}")
+        raise BeyondAddresses(f"needs {needed:,} B of flash and RAM; 16-bit pointers reach {most}")
     if needed > most:
-        raise UnsupportedModel(f"needs {needed:,} B of RAM: no AVR has more than {most:,} B")
-    raise UnsupportedModel(
+        raise BeyondAddresses(f"needs {needed:,} B of RAM: no AVR has more than {most:,} B")
+    raise BeyondAddresses(
         f"needs {largest:,} B of flash for one layer: an array on AVR has at most {most:,} B"
     )

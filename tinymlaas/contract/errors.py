@@ -7,7 +7,28 @@ fix.
 
 from __future__ import annotations
 
+from enum import StrEnum
+
 _LONGEST = 2000  # characters of a reason: it may quote untrusted names of any length
+
+
+class ReasonCode(StrEnum):
+    """The kind of a rejection or failure, for programs. The wording of reasons may change.
+
+    too-large: the board has too little flash or RAM. other-format: the compiler does not read the
+    model's format. needs-int8: the same, but it reads the model once that is quantised.
+    not-installed: the machine lacks a tool or the sandbox. other: a code of a newer version.
+    """
+
+    TOO_LARGE = "too-large"
+    OTHER_FORMAT = "other-format"
+    NEEDS_INT8 = "needs-int8"
+    NOT_INSTALLED = "not-installed"
+    OTHER = "other"
+
+    @classmethod
+    def _missing_(cls, value: object) -> ReasonCode | None:
+        return cls.OTHER if isinstance(value, str) else None
 
 
 class TinymlaasError(Exception):
@@ -15,6 +36,7 @@ class TinymlaasError(Exception):
 
     exit_code = 1
     retryable = False
+    reason_code: ReasonCode | None = None
 
     def __init__(self, *reasons: str) -> None:
         """Keep the reasons, each as one line of limited length that is safe to print."""
@@ -53,6 +75,12 @@ class UnsupportedModel(Rejection):
     """The model is sound but uses something no candidate compiler supports."""
 
 
+class BeyondAddresses(UnsupportedModel):
+    """The module would be larger than the pointers of the core can address."""
+
+    reason_code = ReasonCode.TOO_LARGE
+
+
 class UnknownBoard(Rejection):
     """No device profile has this name."""
 
@@ -63,6 +91,8 @@ class InvalidBoard(Rejection):
 
 class DoesNotFit(Rejection):
     """The module needs more flash or RAM than the device has."""
+
+    reason_code = ReasonCode.TOO_LARGE
 
 
 class VerificationError(Rejection):
@@ -79,6 +109,21 @@ class CompilerCrashed(Failure):
 
 class ToolchainError(Failure):
     """A cross toolchain or simulator is missing or failed."""
+
+
+class NotInstalled(Failure):
+    """The machine lacks something. `remedy` is the command that mends that, if there is one."""
+
+    reason_code = ReasonCode.NOT_INSTALLED
+
+    def __init__(self, *lacks: str, remedy: str | None = None) -> None:
+        """Make one reason of what is lacking and the `remedy`."""
+        self.lack, self.remedy = one_line("; ".join(lacks)), remedy
+        super().__init__(f"{self.lack}: {remedy}" if remedy else self.lack)
+
+
+class ToolNotInstalled(NotInstalled, ToolchainError):
+    """A cross toolchain or simulator is missing."""
 
 
 class StoreError(Failure):

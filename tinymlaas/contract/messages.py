@@ -180,7 +180,7 @@ class ExtendedEvent(Event):
 
 _NEWER_IN_ORDER: Fields = {"device": {"timing": True}}
 _NEWER_IN_REPORT = dict.fromkeys(
-    ("cycles", "milliseconds", "microjoules", "cycle_level", "coverage"), True
+    ("cycles", "milliseconds", "microjoules", "cycle_level", "coverage", "reason_code"), True
 )
 
 
@@ -474,8 +474,8 @@ class JobEnded(ExtendedEvent):
     lists. They are part of the envelope, where older readers ignore them. The event may also be the
     refusal of a request. Then `subject` is the id in that request, even if it is not a valid job
     id. `additions` is JSON in the shape of `data`, with the fields that older readers would refuse
-    there: each candidate's `cycles`, `milliseconds`, `microjoules` and `cycle_level`, and the
-    device's `timing`.
+    there: each candidate's `cycles`, `milliseconds`, `microjoules`, `cycle_level`, `coverage` and
+    `reason_code`, and the device's `timing`.
     """
 
     TYPE: ClassVar[str] = "tinymlaas.job.result.v1"

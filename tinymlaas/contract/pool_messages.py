@@ -193,7 +193,7 @@ class TaskEnded(ExtendedEvent):
 
     TYPE: ClassVar[str] = "tinymlaas.pool.outcome.v1"
     NEWER: ClassVar[Fields] = {
-        "outcome": {"report": {"work": True, "coverage": True}},
+        "outcome": {"report": {"work": True, "coverage": True, "reason_code": True}},
         "check": True,
     }
     type: Literal["tinymlaas.pool.outcome.v1"] = "tinymlaas.pool.outcome.v1"

@@ -11,6 +11,7 @@ from pydantic import BeforeValidator, ConfigDict, Field
 
 from tinymlaas.contract.base import Model, added
 from tinymlaas.contract.coverage import Coverage, SampleCheck
+from tinymlaas.contract.errors import ReasonCode
 from tinymlaas.contract.manifest import LayerNumerics, Level, RegionUse, SectionUse, Verification
 from tinymlaas.contract.quantisation import QuantisationReport
 from tinymlaas.contract.timing import ModelCheck, ModuleProfile, Work
@@ -41,9 +42,17 @@ class CandidateStatus(StrEnum):
 
 NEAR = "near"
 """The status shown for a verified candidate whose outputs are only close to the reference's."""
+NOT_APPLICABLE = "n/a"
+"""The status shown for a compiler that does not read the model's format."""
 ROUNDING = 1e-4
 """The largest error, as a share of the output's range, that counts as float32 rounding."""
 
+# What schedulers said before there were reason codes. Their records stay in stores.
+_FORMERLY: dict[tuple[str, ...], ReasonCode] = {
+    ("does not read onnx models",): ReasonCode.NEEDS_INT8,
+    ("does not read float onnx models",): ReasonCode.NEEDS_INT8,
+    ("does not read tflite models",): ReasonCode.OTHER_FORMAT,
+}
 _VERDICT = {
     "const": NEAR,
     "description": "In place of the status `verified` where the outputs are only near the "
@@ -73,6 +82,9 @@ class CandidateReport(Model):
     `estimated_flash_bytes` and `estimated_ram_bytes` were predicted before compiling. `sandbox` is
     what the compiler ran in: ``bubblewrap``, or ``none`` if a user asked for that.
 
+    `reason_code` is the kind of its `reasons`. It is left out if they have none, and by older
+    versions.
+
     `coverage` says on how many inputs the errors were measured, and whether that check is weak.
 
     `cycles`, `milliseconds` and `microjoules` are for one inference on the job's board, obtained as
@@ -93,6 +105,7 @@ class CandidateReport(Model):
     options: dict[str, str] = {}
     status: CandidateStatus
     reasons: tuple[str, ...] = ()
+    reason_code: ReasonCode | None = added(None)
     action_digest: str | None = None
     module_digest: str | None = None
     cached: bool = False
@@ -149,6 +162,24 @@ class CandidateReport(Model):
         """The status shown to users: ``near`` for a verified candidate that is only near."""
         near = self.status is CandidateStatus.VERIFIED and not self.equal
         return NEAR if near else self.status.value
+
+    @property
+    def cause(self) -> ReasonCode | None:
+        """`reason_code`, or what it would be for a rejection by an older version."""
+        if self.reason_code is not None or self.status is not CandidateStatus.REJECTED:
+            return self.reason_code
+        sized = (self.flash_bytes, self.estimated_flash_bytes) != (None, None)
+        return ReasonCode.TOO_LARGE if sized else _FORMERLY.get(self.reasons)
+
+    @property
+    def applicable(self) -> bool:
+        """False if the compiler does not read the model's format, which is nobody's fault."""
+        return self.cause not in (ReasonCode.OTHER_FORMAT, ReasonCode.NEEDS_INT8)
+
+    @property
+    def label(self) -> str:
+        """The word in tables and progress: the verdict, or ``n/a`` if it is not applicable."""
+        return self.verdict if self.applicable else NOT_APPLICABLE
 
 
 def printed(value: Model) -> dict[str, Any]:

@@ -15,7 +15,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from tinymlaas.contract.errors import CompilerCrashed, Failure, one_line
+from tinymlaas.contract.errors import CompilerCrashed, Failure, NotInstalled, one_line
 from tinymlaas.sandbox import error_transfer, seccomp
 from tinymlaas.sandbox.frames import (
     ANSWER,
@@ -188,13 +188,13 @@ def call(
             answer = converse(connection)
             why = reason() if answer is None else None
     if answer is None:
-        raise Failure(why or f"{what} was stopped: its sandbox was killed")
+        raise why or Failure(f"{what} was stopped: its sandbox was killed")
     return _value(answer, returns, what)
 
 
 def _forked(
     base: Base, converse: Callable[[socket.socket], bytearray | None]
-) -> tuple[bytearray | None, str | None]:
+) -> tuple[bytearray | None, Failure | None]:
     """Return the answer of a zygote's fork, or why there is none if that is known.
 
     Raises:
@@ -283,7 +283,7 @@ class _Conversation:
             reason, status = "unreadable", None
         if reason == "setup":
             text = one_line(str(ending.get("said")))[:200]
-            raise Failure(
+            raise NotInstalled(
                 f"there is no sandbox: {text}; docs/security.md#requirements says what it needs"
             )
         if reason is not None:

@@ -10,7 +10,7 @@ import sys
 from pathlib import Path
 from typing import Any
 
-from tinymlaas.contract.errors import CompilerCrashed, Failure, TinymlaasError
+from tinymlaas.contract.errors import CompilerCrashed, NotInstalled, TinymlaasError
 from tinymlaas.system import extras
 
 _MOST_REASONS = 20
@@ -22,10 +22,12 @@ _PLACES = {
     "UsageError": "tinymlaas.contract.errors",
     "InvalidModel": "tinymlaas.contract.errors",
     "UnsupportedModel": "tinymlaas.contract.errors",
+    "BeyondAddresses": "tinymlaas.contract.errors",
     "VerificationError": "tinymlaas.contract.errors",
     "Failure": "tinymlaas.contract.errors",
     "CompilerCrashed": "tinymlaas.contract.errors",
     "ToolchainError": "tinymlaas.contract.errors",
+    "ToolNotInstalled": "tinymlaas.contract.errors",
     "LinkOverflow": "tinymlaas.toolchain.firmware",
     "CannotLink": "tinymlaas.toolchain.firmware",
     "TimedOut": "tinymlaas.system.tools",
@@ -81,7 +83,7 @@ def decode(value: Any) -> TinymlaasError:
     if name == _LACKING:
         module = ModuleNotFoundError(name=reasons[0] if reasons else None)
         message = extras.missing(module) or unseen(module.name or "")
-        return Failure(message or "a library that it needs is not installed")
+        return NotInstalled(message or "a library that it needs is not installed")
     kind = getattr(importlib.import_module(_PLACES[str(name)]), str(name))
     found: TinymlaasError = kind(*(reasons[:_MOST_REASONS] or ["it gave no reason"]))
     return found

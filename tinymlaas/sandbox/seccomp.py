@@ -19,7 +19,7 @@ import tempfile
 from enum import StrEnum
 from typing import Any
 
-from tinymlaas.contract.errors import Failure
+from tinymlaas.contract.errors import NotInstalled
 from tinymlaas.sandbox import linux
 
 
@@ -68,6 +68,13 @@ _TOOLS = "execve execveat"
 # Newer calls that the C library can do without, and io_uring, which QEMU tries at each start. Users
 # need not read about these.
 _UNKNOWN = "clone3 statmount listmount map_shadow_stack cachestat fchmodat2 mseal io_uring_setup"
+# What QEMU and its libnuma try at each start, and do without, by an argument and its value. These
+# fail in the same quiet way; the calls with other arguments are reported.
+_PROBES = (
+    ("memfd_create", 1, 0x3),  # MFD_CLOEXEC | MFD_ALLOW_SEALING
+    ("seccomp", 2, 0),  # no filter
+    ("set_mempolicy", 0, 5),  # MPOL_PREFERRED_MANY
+)
 _NAMESPACES = linux.ALL_NAMESPACES | linux.CLONE_NEWTIME
 _AF_UNIX = 1
 _MAP_SHARED, _MAP_ANONYMOUS = 0x01, 0x20
@@ -83,7 +90,7 @@ def compiled(profile: Profile) -> bytes:
     try:
         import pyseccomp as libseccomp
     except (ImportError, RuntimeError, OSError) as error:
-        raise Failure(f"no sandbox: {error}: apt-get install libseccomp2") from None
+        raise NotInstalled(f"no sandbox: {error}", remedy="apt-get install libseccomp2") from None
     rules = libseccomp.SyscallFilter(libseccomp.NOTIFY)
     names = [_MEMORY, _FILES, _WAITING, _SIGNALS, _PROCESS, _PAIRS]
     if profile is Profile.TOOLS:
@@ -102,6 +109,9 @@ def compiled(profile: Profile) -> bytes:
     for name in _UNKNOWN.split():
         if _known(libseccomp, name):
             rules.add_rule(libseccomp.ERRNO(errno.ENOSYS), name)
+    for name, index, value in _PROBES if profile is Profile.TOOLS else ():
+        probe = libseccomp.Arg(index, libseccomp.EQ, value)
+        rules.add_rule(libseccomp.ERRNO(errno.ENOSYS), name, probe)
     with tempfile.TemporaryFile() as file:
         rules.export_bpf(file)
         file.seek(0)

@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from tinymlaas.contract.errors import Failure
+from tinymlaas.contract.errors import Failure, NotInstalled
 from tinymlaas.sandbox import bubblewrap, error_transfer, namespace_rights
 from tinymlaas.sandbox.frames import NO_NESTING
 from tinymlaas.sandbox.step_limits import DEFAULTS, Limits, Step
@@ -119,7 +119,7 @@ class Zygotes:
             zygote = self._running(base)
         with contextlib.suppress(OSError):
             return _connected(zygote.path), zygote
-        raise NoNesting if zygote.cannot_nest else Failure(zygote.why())
+        raise NoNesting if zygote.cannot_nest else zygote.why()
 
     def _running(self, base: Base) -> _Zygote:
         zygote = self._started.get(base)
@@ -194,7 +194,7 @@ class _Zygote:
         self._thread.start()
         begun.wait()
         if self._failed is not None:
-            raise Failure(f"there is no sandbox: {argv[0]}: {self._failed.strerror}")
+            raise NotInstalled(f"there is no sandbox: {argv[0]}: {self._failed.strerror}")
 
     def has_died(self) -> bool:
         """Return whether it has ended, or is about to."""
@@ -213,7 +213,7 @@ class _Zygote:
         """Whether it has given up because its forks can make no namespaces."""
         return NO_NESTING in self._output()
 
-    def why(self) -> str:
+    def why(self) -> NotInstalled:
         """Return why it accepts no jobs."""
         return _why(self._output())
 
@@ -254,7 +254,9 @@ class _Zygote:
 
 
 @contextlib.contextmanager
-def alone(base: Base, limits: Limits) -> Iterator[tuple[socket.socket, Callable[[], str | None]]]:
+def alone(
+    base: Base, limits: Limits
+) -> Iterator[tuple[socket.socket, Callable[[], Failure | None]]]:
     """Start a bubblewrap for one job (`lone_job`), and end it with the context.
 
     Yields the connection, and a function that says why it has broken, if that is known.
@@ -277,7 +279,7 @@ def alone(base: Base, limits: Limits) -> Iterator[tuple[socket.socket, Callable[
         )
         theirs.close()
 
-        def why() -> str | None:
+        def why() -> Failure | None:
             log.seek(0)
             said = log.read().decode(errors="replace")
             return _why(said) if said.strip() else None
@@ -290,17 +292,18 @@ def alone(base: Base, limits: Limits) -> Iterator[tuple[socket.socket, Callable[
                 process.wait()
 
 
-def _why(output: str) -> str:
+def _why(output: str) -> NotInstalled:
     """Return why there is no sandbox, from what bubblewrap or its program printed."""
     lines = [line.strip() for line in output.split("\n") if line.strip()]
     reason = lines[-1][:300] if lines else "its zygote has ended"
     lacks = _LACKS.search(reason)
     if lacks and (unseen := error_transfer.unseen(lacks[1])):
-        return f"there is no sandbox: {unseen}"
+        return NotInstalled(f"there is no sandbox: {unseen}")
     if reason.startswith("bwrap: "):
         first = reason.partition(". ")[0].rstrip(".")  # then come addresses of pages
-        return f"there is no sandbox: {first}; {namespace_rights.obstacle()}"
-    return f"there is no sandbox: {reason}"
+        found = namespace_rights.obstacle()
+        return NotInstalled(f"there is no sandbox: {first}; {found.cause}", remedy=found.command)
+    return NotInstalled(f"there is no sandbox: {reason}")
 
 
 def _connected(path: Path) -> socket.socket:

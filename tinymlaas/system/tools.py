@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from tinymlaas.contract.errors import ToolchainError
+from tinymlaas.contract.errors import ToolchainError, ToolNotInstalled
 from tinymlaas.system import guardian, tool_paths
 
 _POLL = 0.02  # seconds between two calls of `until`
@@ -45,12 +45,10 @@ def require(tool: str, package: str) -> str:
     found = tool_paths.find(tool)
     if found is not None:
         return found
+    lack = f"{tool} is not installed"
     if tool in tool_paths.COMPILERS and (theirs := tool_paths.passed_over(tool)):
-        raise ToolchainError(
-            f"{tool} is not installed where jobs see it: {tool_paths.VARIABLE}={theirs} chooses "
-            f"yours, or apt-get install {package}"
-        )
-    raise ToolchainError(f"{tool} is not installed: apt-get install {package}")
+        lack += f" where jobs see it ({tool_paths.VARIABLE}={theirs} chooses yours)"
+    raise ToolNotInstalled(lack, remedy=f"apt-get install {package}")
 
 
 def run(

@@ -111,7 +111,8 @@ def object_footprint(module: ModuleFiles, compiled: Compiled, target: Capability
         elf_image.Section(ARENA, 0, 0, arena, writable=True, stored=False, executable=False),
     )
     linked = Linked(sections, arena, elf_image.ModuleShare(code, constant))
-    footprint = footprint_of(linked, first_placement(target), target)
+    placement = None if target.core.hosted else first_placement(target)
+    footprint = footprint_of(linked, placement, target)
     reasons = reasons_against(footprint, target)
     footprint = footprint.model_copy(update={"level": Level.ESTIMATED})
     if reasons:

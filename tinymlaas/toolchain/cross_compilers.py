@@ -7,12 +7,13 @@ import os
 from pathlib import Path
 
 from tinymlaas.contract.device import CapabilityClass, Core
-from tinymlaas.contract.errors import ToolchainError
+from tinymlaas.contract.errors import ToolchainError, ToolNotInstalled
 from tinymlaas.system import tool_paths, tools
 from tinymlaas.targets.core_record import CoreFamily, CrossTools
 from tinymlaas.targets.cores import family_of, record_of
 from tinymlaas.toolchain import cflags
 
+_FOR_MSP430 = "apt-get install clang lld mspdebug"
 _PROBE_TIMEOUT = 30.0
 _FORMATS = {b"\x7fELF\x01\x01": "elf32-little", b"\x7fELF\x02\x01": "elf64-little"}
 
@@ -83,8 +84,9 @@ def check_installed(core: Core) -> None:
         for tool in (record.runner, *["wasm-ld"] * (record.family is CoreFamily.WASM)):
             tools.require(tool, toolchain.packages)
     except ToolchainError:
-        raise ToolchainError(
-            f"the tools for {core} are not installed: apt-get install {toolchain.packages}"
+        raise ToolNotInstalled(
+            f"the tools for {core} are not installed",
+            remedy=f"apt-get install {toolchain.packages}",
         ) from None
 
 
@@ -96,7 +98,7 @@ def cannot_link(core: Core, *, objects: bool = False) -> str | None:
     if family_of(core) is not CoreFamily.MSP430:
         return None
     if not all(map(tool_paths.find, ("clang", "ld.lld", "mspdebug"))):
-        return f"modules for {core.value} cannot be linked: apt-get install clang lld mspdebug"
+        return f"modules for {core.value} cannot be linked: {_FOR_MSP430}"
     return (
         f"modules for {core.value} cannot be linked from objects, only from C" if objects else None
     )
@@ -108,9 +110,8 @@ def toolchain_for(core: Core) -> Toolchain:
     Raises:
         ToolchainError: that for MSP430 is not installed.
     """
-    reason = cannot_link(core)
-    if reason is not None:
-        raise ToolchainError(reason)
+    if cannot_link(core):
+        raise ToolNotInstalled(f"modules for {core.value} cannot be linked", remedy=_FOR_MSP430)
     return _TOOLCHAINS[core]
 
 
@@ -138,6 +139,6 @@ def _find_libc(toolchain: Toolchain, gcc: str, here: Path) -> None:
     if found.returncode != 0 or not os.path.isabs(found.stdout.strip()):
         if any(map(Path(gcc).is_relative_to, tool_paths.chosen())):
             raise ToolchainError(f"{gcc} finds no {toolchain.probe}: it lacks that C library")
-        raise ToolchainError(
-            f"{Path(gcc).name} has no C library: apt-get install {toolchain.packages}"
+        raise ToolNotInstalled(
+            f"{Path(gcc).name} has no C library", remedy=f"apt-get install {toolchain.packages}"
         )

@@ -83,9 +83,9 @@ def build(job: CandidateJob, bench: Workbench, expected: tuple[str, str] | None 
     except OtherCompiler:
         raise
     except Rejection as error:
-        outcome = Outcome(report=_plain(job, CandidateStatus.REJECTED, error.reasons))
+        outcome = Outcome(report=_ended_by(error, job))
     except Failure as error:
-        return Outcome(report=_plain(job, CandidateStatus.FAILED, error.reasons))
+        return Outcome(report=_ended_by(error, job))
     except OSError as error:  # for example a full disk
         where = f"{error.filename}: " if error.filename else ""
         reason = f"{where}{error.strerror or error}"
@@ -228,12 +228,16 @@ def _plain(job: CandidateJob, status: CandidateStatus, reasons: tuple[str, ...])
     )
 
 
+def _ended_by(error: Rejection | Failure, job: CandidateJob) -> CandidateReport:
+    status = CandidateStatus.REJECTED if isinstance(error, Rejection) else CandidateStatus.FAILED
+    return _plain(job, status, error.reasons).model_copy(update={"reason_code": error.reason_code})
+
+
 def _too_large(job: CandidateJob, error: DoesNotFit, estimate: Estimate | None) -> CandidateReport:
     from tinymlaas.toolchain.footprint import ModuleDoesNotFit
 
     numbers = _numbers(error.footprint) if isinstance(error, ModuleDoesNotFit) else {}
-    report = _plain(job, CandidateStatus.REJECTED, error.reasons)
-    return report.model_copy(update={**numbers, **_estimated(estimate)})
+    return _ended_by(error, job).model_copy(update={**numbers, **_estimated(estimate)})
 
 
 def _estimated(estimate: Estimate | None) -> dict[str, object]:

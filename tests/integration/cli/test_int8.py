@@ -150,6 +150,8 @@ def test_a_compiler_that_does_not_read_the_format(cli: Cli, tmp_path: Path) -> N
     ran = cli("compile", model, "--board", BOARD, "--compiler", "tflm", "--json")
     assert ran.status == 2
     assert ran.json["reasons"] == ["does not read onnx models"]
+    assert [each["reason_code"] for each in ran.json["candidates"]] == ["needs-int8"]
+    assert "it may work as int8" in ran.err
 
 
 @pytest.mark.slow

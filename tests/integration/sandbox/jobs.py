@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import ctypes
 import mmap
 import os
@@ -17,6 +18,17 @@ from tinymlaas.contract.errors import UnsupportedModel
 _MIB = 1 << 20
 counted = [0]
 _kept: list[mmap.mmap] = []
+
+
+def memory_file() -> None:
+    """Ask for a file in memory, and do without."""
+    with contextlib.suppress(PermissionError):
+        os.memfd_create("m")
+
+
+def start_qemu() -> int:
+    """Start and end the simulator, which tries some system calls."""
+    return subprocess.run(["qemu-system-arm", "-M", "help"], check=False).returncode
 
 
 def facts() -> dict[str, str]:

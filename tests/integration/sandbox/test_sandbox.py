@@ -97,6 +97,14 @@ def test_errors_and_crashes_are_told_as_they_are(unsafe: bool, tmp_path: Path) -
     assert log.stat().st_size == SMALL.log
 
 
+def test_a_refusal_is_logged_unless_it_is_the_probe_of_qemu(small: None, tmp_path: Path) -> None:
+    log = tmp_path / "log"
+    assert job("start_qemu", returns=int, log=log) == 0
+    assert "refused" not in log.read_text()
+    job("memory_file", log=log)
+    assert log.read_text().endswith("sandbox: the job: system call memfd_create refused\n")
+
+
 def test_memory_has_an_end(small: None) -> None:
     with pytest.raises(CompilerCrashed, match=r"ran out of memory|more than 256 MiB of memory"):
         job("hunger")

@@ -10,34 +10,43 @@ from tests.integration.cli.models import small_onnx, write
 from tests.unit.models.tflite.test_signatures import signed
 from tinymlaas.cli import next_steps as cli_next
 from tinymlaas.contract.options import Options
+from tinymlaas.contract.report import CompileResult
 from tinymlaas.targets import profile_files
 
-LARGE = ("tvm: needs 11 kB RAM of 2,048 bytes (estimated)",)
+
+def ended(status: str, *reports: dict[str, object]) -> CompileResult:
+    plain = {"compiler": "a", "kernels": "", "status": status, "reasons": ("in any words",)}
+    return CompileResult.model_validate(
+        {"status": status, "candidates": [plain | each for each in reports]}
+    )
 
 
-def test_a_compiler_of_integers_is_given_some(tmp_path: Path) -> None:
-    reasons = ("does not read onnx models",)
-    (told,) = cli_next.steps(reasons, tmp_path, Options(), "host")
-    assert "--int8 --calibration" in told
-    assert not [*cli_next.steps(reasons, tmp_path, Options(calibration=b""), "host")]
-    assert not [*cli_next.steps((), tmp_path, Options(), "host")]
+LARGE = ended("rejected", {"reason_code": "too-large"}, {"reason_code": "needs-int8"})
 
 
 @pytest.mark.parametrize(
-    ("reason", "large"),
+    ("result", "step"),
     [
-        ("needs 11 kB RAM of 2,048 bytes (estimated)", True),
-        (
-            "tvm: needs 19 kB flash of 16 kB (text 12 kB, rodata 7,592 bytes), 9 bytes too many",
-            True,
-        ),
-        ("needs 900 bytes of RAM; 16-bit pointers reach 65536", True),
-        ("needs a TIR For statement, which has no C form", False),
-        ("operator 3 (Foo, float32) is not supported", False),
+        (ended("rejected", {"reason_code": "needs-int8"}), "may work as int8"),
+        (ended("rejected", {"reason_code": "needs-int8"}, {}), None),
+        (ended("rejected", {"reason_code": "other-format"}), None),
+        (ended("rejected", {"reason_code": "of-a-later-version"}), None),
+        (ended("rejected", {"reasons": ("needs 11 kB RAM of 2 kB",)}), None),
+        (ended("failed", {"reason_code": "not-installed"}), "tinymlaas doctor"),
+        (ended("failed", {}), None),
+        # as versions without codes report them
+        (ended("rejected", {"reasons": ("does not read onnx models",)}), "may work as int8"),
+        (ended("rejected", {"estimated_flash_bytes": 9}), "may fit as int8"),
     ],
 )
-def test_only_what_is_too_large_is(reason: str, large: bool) -> None:
-    assert cli_next.too_large(("does not read onnx models", reason)) == large
+def test_the_code_decides(
+    result: CompileResult, step: str | None, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(cli_next, "is_linux", lambda: False)  # where no model is read
+    told = [*cli_next.steps(result, Path("m"), Options(), "host")]
+    assert [step in each for each in told] == [True] * bool(step)
+    quantised = Options(calibration=b"")
+    assert "int8" not in "".join(cli_next.steps(result, Path("m"), quantised, "host"))
 
 
 def test_a_float_model_has_two_ways_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -149,6 +149,7 @@ def test_many_reasons_are_one_line_and_the_chosen_one_is_told_why() -> None:
         report("a", None, None, reasons=many[:2], **rejected),
         report("b", None, None, reasons=many, **rejected),
         won,
+        report("d", None, None, reasons=("no ONNX",), reason_code="other-format", **rejected),
     )
     result = CompileResult(status=ResultStatus.DONE, candidates=reports, chosen=2)
     assert report_text.explanations(result)[1:] == [
@@ -156,4 +157,5 @@ def test_many_reasons_are_one_line_and_the_chosen_one_is_told_why() -> None:
         "b: rejected: operator 0 is not supported (and 4 more reasons: --json lists all)",
         "c: chosen: the least flash (5,000) of 2; found in the store; outputs checked on "
         "mps2-an386",
+        "d: n/a: no ONNX",
     ]

@@ -9,7 +9,8 @@ from pathlib import Path
 import pytest
 
 from scripts import allow_sandbox
-from tinymlaas.sandbox.namespace_rights import Obstacle, obstacle
+from tinymlaas.contract.errors import NotInstalled
+from tinymlaas.sandbox.namespace_rights import obstacle
 
 APPARMOR = "proc/sys/kernel/apparmor_restrict_unprivileged_userns"
 LOADED = "etc/apparmor.d/bwrap-userns-restrict"
@@ -44,10 +45,9 @@ def test_the_demo_runs_it_only_after_a_yes(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, terminal: bool, typed: str, runs: bool
 ) -> None:
     allowed = tmp_path / "allowed"
-    found = Obstacle("forbidden", f"touch {allowed}")
+    found = NotInstalled("forbidden", remedy=f"touch {allowed}")
     keys = io.StringIO(typed)
     keys.isatty = lambda: terminal
     monkeypatch.setattr("sys.stdin", keys)
-    monkeypatch.setattr(allow_sandbox.namespace_rights, "obstacle", lambda: found)
-    monkeypatch.setattr(allow_sandbox, "lack", lambda: None if allowed.exists() else str(found))
+    monkeypatch.setattr(allow_sandbox, "lack", lambda: None if allowed.exists() else found)
     assert (allow_sandbox.main(), allowed.exists()) == (0 if runs else 1, runs)

@@ -17,8 +17,13 @@ from tinymlaas.scheduler.candidates import (
     job_for,
     jobs_of,
     list_candidates,
-    reasons_against,
+    rejection,
 )
+
+
+def reasons_against(candidate: Candidate, facts, to: CapabilityClass) -> list[str]:
+    report = rejection(candidate, facts, to)
+    return list(report.reasons) if report else []
 
 
 def test_every_kernel_library_is_a_candidate_with_default_options() -> None:

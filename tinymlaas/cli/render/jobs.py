@@ -21,6 +21,11 @@ _UNFINISHED = (JobState.QUEUED, JobState.PLANNING, JobState.COMPILING)
 
 def change(status: JobStatus) -> str:
     """Return how a job stands as one line."""
+    return ": ".join(filter(None, state_and_work(status)))
+
+
+def state_and_work(status: JobStatus) -> tuple[str, str]:
+    """Return the state of a job, and what it does or waits for."""
     parts = []
     if status.stage:
         percent = "" if status.percent is None else f" {status.percent}%"
@@ -32,7 +37,7 @@ def change(status: JobStatus) -> str:
         parts.append(f"about {report_text.seconds(status.estimate_seconds)} left")
     done = _done(status)
     state = f"{status.status}, {done}" if done else str(status.status)
-    return f"{state}: {'; '.join(parts)}" if parts else state
+    return state, "; ".join(parts)
 
 
 def _who(status: JobStatus) -> str:

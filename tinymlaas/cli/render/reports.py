@@ -21,7 +21,14 @@ from tinymlaas.contract.manifest import (
 )
 from tinymlaas.contract.model import ModelSummary
 from tinymlaas.contract.quantisation import QuantisationReport
-from tinymlaas.contract.report import NEAR, CandidateStatus, CompileResult, RunReport, name_of
+from tinymlaas.contract.report import (
+    NEAR,
+    NOT_APPLICABLE,
+    CandidateStatus,
+    CompileResult,
+    RunReport,
+    name_of,
+)
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.contract.timing import ModelCheck
 
@@ -31,6 +38,8 @@ _STYLES = {
     CandidateStatus.REJECTED: "red",
     CandidateStatus.FAILED: "bold red",
     CandidateStatus.SKIPPED: "dim",
+    NEAR: "yellow",
+    NOT_APPLICABLE: "dim",
 }
 
 
@@ -61,9 +70,7 @@ def candidates(result: CompileResult) -> Table:
         table.add_row(
             Text(report_text.mark(result, index), style="green"),
             name_of(report),
-            Text(
-                report.verdict, style="yellow" if report.verdict == NEAR else _STYLES[report.status]
-            ),
+            Text(report.label, style=_STYLES[report.label]),
             number(report.flash_bytes),
             number(report.ram_bytes),
             millions(report.instructions),

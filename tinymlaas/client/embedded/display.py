@@ -86,7 +86,7 @@ class Display(Untrailed):
     def _end(self, name: str, report: CandidateReport) -> None:
         if name in self._open:
             self._open.discard(name)
-            self.progress.end(name, report.verdict + ", in the store" * report.cached)
+            self.progress.end(name, report.label + ", in the store" * report.cached)
 
 
 class _Stages(Silent):

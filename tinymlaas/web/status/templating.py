@@ -10,7 +10,7 @@ from jinja2 import Environment, FileSystemLoader, StrictUndefined
 from markupsafe import Markup
 
 from tinymlaas.client import report_text
-from tinymlaas.contract.report import name_of
+from tinymlaas.contract.report import NOT_APPLICABLE, name_of
 
 FOLDER = Path(__file__).parent
 _TAB = "    "
@@ -30,6 +30,7 @@ _SIGNS = {
     "quarantined": "⚠\ufe0e",
     "cancelled": "–",
     "skipped": "–",
+    NOT_APPLICABLE: "–",
     "online": "✓",
     "offline": "○",
     "paused": "‖",

@@ -141,7 +141,7 @@ def _row(result: CompileResult, index: int) -> Row:
     report = result.candidates[index]
     return Row(
         name_of(report),
-        report.verdict,
+        report.label,
         index == result.chosen,
         report.pareto,
         report_text.number(report.flash_bytes),

@@ -45,6 +45,7 @@ CFLAGS = (
     "-DTF_LITE_MCU_DEBUG_LOG",  # a failed check halts the core: abort() would need system calls
     "-DNDEBUG",
 )
+_NO_TREE = f"a module for the host needs a TFLM source tree: name one in {source_tree.VARIABLE}"
 _UNLINKED = (
     f"not compiled or linked: a TFLM source tree is needed ({source_tree.VARIABLE} names none); "
     "numbers and arena are those of the TFLM interpreter on the host"
@@ -78,6 +79,8 @@ def supports(task: CompileTask) -> Support:
         return Support(reasons=(f"{NAME} takes TFLite, not {task.format.value}",))
     if task.target.core not in _CORES:
         return Support(reasons=(f"TensorFlow Lite Micro has no port to {task.target.core.value}",))
+    if task.target.core.hosted and source_tree.configured() is None:
+        return Support(reasons=(_NO_TREE,))
     unknown = [use for use in task.summary.operators if use.name not in METHODS]
     unknown.sort(key=lambda use: use.indices[0])
     return Support(reasons=tuple(use.unsupported for use in unknown))

@@ -6,6 +6,7 @@ import pytest
 
 from tests.unit.scheduler.test_choice import VERIFIED, report
 from tinymlaas.contract.device import Timing
+from tinymlaas.contract.errors import ReasonCode
 from tinymlaas.contract.messages import CompileOrder, JobEnd, JobEnded, JobState, Payload, reference
 from tinymlaas.contract.report import Objective
 from tinymlaas.contract.timing import FlashReads, Work
@@ -77,6 +78,8 @@ def ended():
     model = Payload(digest="0" * 64, reference=reference("t", "0" * 64))
     order = CompileOrder(tenant="t", name="m", model=model, device=BOARD)
     result = conclude([candidate(1, None), candidate(1000, work(2000, 200))], Objective.LATENCY)
+    coded = result.candidates[0].model_copy(update={"reason_code": ReasonCode.TOO_LARGE})
+    result = result.model_copy(update={"candidates": (coded, result.candidates[1])})
     end = JobEnd(tenant="t", job_id="j", state=JobState.DONE, result=result, order=order)
     return JobEnded(id="e", source="s", data=end)
 
@@ -85,6 +88,9 @@ def test_newer_fields_travel_in_the_envelope():
     event = ended()
     sent = json.loads(event.encoded())
     assert "cycles" not in sent["data"]["result"]["candidates"][1]
+    assert "reason_code" not in sent["data"]["result"]["candidates"][0]
+    later = parse(event.encoded().replace(b"too-large", b"of-a-later-version"), JobEnded)
+    assert later.data.result.candidates[0].reason_code is ReasonCode.OTHER
     assert "timing" not in sent["data"]["order"]["device"]
     assert parse(event.encoded(), JobEnded) == event
     del sent["additions"]  # as an older scheduler would store it

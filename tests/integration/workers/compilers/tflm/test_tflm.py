@@ -47,6 +47,13 @@ def test_the_planner_finds_the_smallest_arena_that_works():
         tflm_host.run_samples(data, [[values]], 1, arena - 16)
 
 
+def test_without_a_tree_the_host_is_a_rejection(cli, tmp_path):
+    (tmp_path / "tiny.tflite").write_bytes(model())
+    ran = cli("compile", tmp_path / "tiny.tflite", "--board", "host", "--compiler", "tflm")
+    assert ran.status == 2
+    assert source_tree.VARIABLE in ran.err
+
+
 def test_without_a_tree_the_module_is_source_judged_on_the_host(cli, tmp_path):
     path = tmp_path / "tiny.tflite"
     path.write_bytes(model())
