@@ -28,6 +28,6 @@ def released() -> Iterator[Path]:
         folder.mkdir(parents=True, exist_ok=True)
         subprocess.run(["tar", "-x"], input=found.stdout, cwd=folder, check=True)
         # It ran with protobuf 4. Here it gets today's libraries, and protobuf 7 has no `label`.
-        wire = folder / "tinymlaas/models/onnx/wire.py"
+        wire = folder / "workers/models/onnx_wire.py"
         wire.write_text(wire.read_text().replace("each.label == _REPEATED", "each.is_repeated"))
         yield folder
