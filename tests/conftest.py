@@ -1,6 +1,7 @@
 from __future__ import annotations
 
 import gc
+import itertools
 import logging
 import signal
 import sys
@@ -30,8 +31,20 @@ def pytest_xdist_make_scheduler(config: Any, log: Any) -> Groups:
     return Groups(config, log)
 
 
+@pytest.hookimpl(tryfirst=True)  # before -m selects
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    for _, same in itertools.groupby(items, lambda item: item.nodeid.partition("[")[0]):
+        _narrow([item for item in same if not item.get_closest_marker("slow")])
     items.sort(key=lambda item: turn_of(item.nodeid))
+
+
+def _narrow(cases: list[Any]) -> None:
+    """Make the cases of a test slow but those that its mark `wide` keeps, if it keeps any."""
+    if cases and (wide := cases[0].get_closest_marker("wide")):
+        named = [case for case in cases if case.callspec.id in wide.args]
+        kept = named or cases[:: wide.kwargs.get("every", 1)]
+        for case in set(cases) - set(kept):
+            case.add_marker("slow")
 
 
 @pytest.hookimpl(trylast=True)

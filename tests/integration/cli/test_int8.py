@@ -45,6 +45,7 @@ def test_the_exact_compiler_is_chosen(cli: Cli, tmp_path: Path) -> None:
     assert not others["tflm"]["bit_exact"]
 
 
+@pytest.mark.wide("kws")
 @pytest.mark.parametrize("name", GOALS)
 def test_modules_are_exact_and_meet_the_goals(cli: Cli, tmp_path: Path, name: str) -> None:
     arguments = ("--board", BOARD, "--compiler", "cmsis-nn/portable", "-o", tmp_path, "--json")

@@ -20,6 +20,7 @@ def on(memory_map, target=M4F):
     return target.model_copy(update={"memory": tuple(memory_map)})
 
 
+@pytest.mark.wide("m0", "m4f", "m55f", "rv32imac", "avr6", "host")
 @pytest.mark.parametrize("core", TARGETS)
 def test_footprint_of_every_core(core, tmp_path, cache):
     target = TARGETS[core]

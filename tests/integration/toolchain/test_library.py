@@ -24,6 +24,7 @@ from tinymlaas.toolchain.static_library import build_library
 CALLS = ("init", "input", "invoke", "output", "setup", "run")
 
 
+@pytest.mark.wide("m0plus", "m4f-softfp", "m55i", "rv32imc", "avr5", "host")
 @pytest.mark.parametrize("core", TARGETS)
 def test_a_module_becomes_a_library_for_every_core(core, tmp_path):
     library = DENSE.build(TARGETS[core])
@@ -43,6 +44,7 @@ def test_a_module_becomes_a_library_for_every_core(core, tmp_path):
     assert "gcc" in library.toolchain
 
 
+@pytest.mark.wide("m4f", "avr6")
 @pytest.mark.parametrize("core", ["m4f", "rv32imac", "avr6", "host"])
 def test_the_librarys_bytes_do_not_depend_on_where_it_is_built(core, tmp_path, monkeypatch):
     one = DENSE.build(TARGETS[core])

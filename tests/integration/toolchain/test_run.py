@@ -92,6 +92,7 @@ def integer_reference(x, bias):
     return np.clip(scaled, -128, 127).astype(np.int8), sum(total * total for total in sums)
 
 
+@pytest.mark.wide("m0", "m3", "m7", "m33", "m55i", "rv32imac", "avr51", "host")
 @pytest.mark.parametrize("core", TARGETS)
 def test_integers_are_bit_equal_on_every_core(core, run):
     samples = integer_samples()
@@ -107,6 +108,7 @@ def test_integers_are_bit_equal_on_every_core(core, run):
     assert 0 <= result.stack_bytes < 600
 
 
+@pytest.mark.wide("m0plus", "m4f", "m55f", "rv32imac", "avr6")
 @pytest.mark.parametrize("core", _with_alike_slow(TARGETS))
 def test_floats_are_right_on_every_core(core, run):
     x = np.linspace(-1, 1, 16, dtype=np.float32).reshape(1, 16)
@@ -117,6 +119,7 @@ def test_floats_are_right_on_every_core(core, run):
         assert np.abs(y - np.tanh(factor * x @ weights.T)).max() < 2e-7
 
 
+@pytest.mark.wide("m0", "m4f", "m55f", "rv32imac")
 @pytest.mark.parametrize("core", _with_alike_slow(COUNTING))
 def test_instructions_are_exact(core, run):
     """The same in every run, and to one instruction the same for every further loop turn."""
@@ -146,6 +149,7 @@ def test_instructions_that_cannot_be_counted_are_not_made_up(core, run):
     assert result.instructions_by_sample == ()
 
 
+@pytest.mark.wide("m4f", "rv32imac", "avr6", "host")
 @pytest.mark.parametrize("core", ["m0", "m4f", "m33f", "m55f", "rv32imac", "avr6", "host"])
 def test_the_watermark_follows_the_stack(core, run):
     small = run(STACK, TARGETS[core], [number(64)]).stack_bytes
@@ -215,6 +219,7 @@ FAULTS = {
 }
 
 
+@pytest.mark.wide("m0", "m4f", "rv32imac")
 @pytest.mark.parametrize("core", ["m0", "m3", "m4f", "m33f", "m55f", "m7", "rv32imac"])
 def test_a_jump_to_nowhere_is_reported(core, run, own_tmp):
     with pytest.raises(RunFailed, match=f"failed on {MACHINES[core]}: (HardFault|trap)"):

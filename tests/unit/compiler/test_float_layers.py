@@ -47,6 +47,14 @@ def checked(model: bytes, folder: Path, target=HOST, objective="latency"):
     return built
 
 
+@pytest.mark.wide(
+    "classifier-tiles",
+    "residual-soft",
+    "gated-small",
+    "branches-tiles",
+    "sequence-soft",
+    "recurrent-small",
+)
 @pytest.mark.parametrize("way", WAYS)
 @pytest.mark.parametrize("name", ALL)
 def test_like_onnxruntime(name, way, tmp_path):

@@ -82,6 +82,13 @@ def assert_every_layer_within_one_step(data: bytes, folder, inputs=None) -> None
             assert np.abs(got.astype(float) - wanted).max() <= most, value.name
 
 
+@pytest.mark.wide(
+    "classifier-int8",
+    "residual-uint8 per tensor",
+    "gated-operators",
+    "branches-as trained",
+    "sequence-int8",
+)
 @pytest.mark.parametrize("form", FORMS)
 @pytest.mark.parametrize("name", NETWORKS)
 def test_every_layer_is_within_one_step_of_onnxruntime(name, form, tmp_path):

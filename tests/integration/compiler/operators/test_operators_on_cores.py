@@ -57,6 +57,7 @@ def _ram(case: Model) -> int:
     )
 
 
+@pytest.mark.wide("conv-m4", "dense-m4", "add-m4", "depthwise-m55", "average_pool-m55")
 @pytest.mark.parametrize(("case", "core"), list(runs()))
 def test_equals_tflm(case: Case, core: str, tmp_path: Path) -> None:
     target = TARGETS[core]

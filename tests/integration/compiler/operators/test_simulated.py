@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from pathlib import Path
 
 import numpy as np
@@ -17,27 +16,8 @@ from tinymlaas.models.summary import summarise
 
 pytestmark = pytest.mark.shared
 
-FEW, MANY = 3, 20  # random inputs beside the golden one
+COUNT = 20  # random inputs beside the golden one
 OPTIONS = {"optimised": {}, "plain": ALL_OFF}
-
-
-def quick() -> set[tuple[str, str, str]]:
-    """Each core runs two models in every test run: with all passes, and with none."""
-    chosen = set()
-    for number, core in enumerate(CORES):
-        chosen.add((MODELS[number % len(MODELS)], core, "optimised"))
-        chosen.add((MODELS[(number + 1) % len(MODELS)], core, "plain"))
-    return chosen
-
-
-def cases() -> Iterator[object]:
-    for name in MODELS:
-        for core in CORES:
-            for option in OPTIONS:
-                which = (name, core, option)
-                yield pytest.param(*which, MANY, id="-".join(which), marks=pytest.mark.slow)
-                if which in quick():
-                    yield pytest.param(*which, FEW, id=f"{'-'.join(which)}-few")
 
 
 def inputs(data: bytes, count: int) -> list[np.ndarray]:
@@ -48,12 +28,15 @@ def inputs(data: bytes, count: int) -> list[np.ndarray]:
     return [np.asarray(golden, np.int8), *random]
 
 
-@pytest.mark.parametrize(("name", "core", "option", "count"), list(cases()))
-def test_equals_tflm(name: str, core: str, option: str, count: int, tmp_path: Path) -> None:
+@pytest.mark.wide("ad-m0+-optimised", "ad-rv32-plain", "kws-m55-optimised", "vww-m4-optimised")
+@pytest.mark.parametrize("option", OPTIONS)
+@pytest.mark.parametrize("core", CORES)
+@pytest.mark.parametrize("name", MODELS)
+def test_equals_tflm(name: str, core: str, option: str, tmp_path: Path) -> None:
     data, target = content(name), CORES[core]
-    oracle, given = Oracle(data), inputs(data, count)
+    oracle, given = Oracle(data), inputs(data, COUNT)
     compiled, ran = simulate(data, target, tmp_path, [[i] for i in given], OPTIONS[option])
-    assert len(ran.outputs) == count + 1
+    assert len(ran.outputs) == COUNT + 1
     distinct = set()
     for sample, (got,) in zip(given, ran.outputs, strict=True):
         (want,) = oracle.run([sample], 1)
@@ -66,10 +49,3 @@ def test_equals_tflm(name: str, core: str, option: str, count: int, tmp_path: Pa
         # The dual MAC's fast kernels store depthwise weights as int16, and more for each channel.
         wider = name == "kws" and core in ("m4", "m7", "m33")
         assert compiled.weight_bytes <= (1.18 if wider else 1.1) * DATA_GOALS[name]
-
-
-def test_every_core_and_model_is_in_the_quick_runs() -> None:
-    assert {core for _, core, _ in quick()} == set(CORES)
-    assert {(name, option) for name, _, option in quick()} == {
-        (name, option) for name in MODELS for option in OPTIONS
-    }

@@ -51,6 +51,7 @@ def by_name(end: JobEnd) -> dict[str, CandidateReport]:
     return {each.compiler: each for each in end.result.candidates}
 
 
+@pytest.mark.slow
 def test_the_first_verified_ends_the_job_and_frees_the_pools(hall: Hall) -> None:
     desk, names = hall.desk, hall.desk.farm.names
     busy = desk.submit(hall.late.order("a", "busy", milliseconds="600000"))
@@ -75,6 +76,7 @@ def test_the_first_verified_ends_the_job_and_frees_the_pools(hall: Hall) -> None
     assert {entry.compiler for form in record.forms for entry in form.entries} == {"quick", "late"}
 
 
+@pytest.mark.slow
 def test_a_budget_ends_the_job_and_leaves_alone_what_another_wants(hall: Hall) -> None:
     desk, order = hall.desk, hall.late.order("a", "endless", milliseconds="600000")
     patient = desk.submit(order)

@@ -151,6 +151,7 @@ def test_who_may_not_drain_longer_gives_its_task_up(ours: RunningFarm, stub: Stu
         client.await_states({"given-up": "cancelled"})
 
 
+@pytest.mark.slow
 def test_pages_when_the_broker_goes_and_comes_back(folder: Path, stub: Stub) -> None:
     broker = running.rabbitmq()
     url = {"TINYMLAAS_AMQP_URL": broker.url}
@@ -168,6 +169,7 @@ def test_pages_when_the_broker_goes_and_comes_back(folder: Path, stub: Stub) -> 
             client.await_states({"back": "done"})
 
 
+@pytest.mark.slow
 def test_farm_up_on_services_that_are_there_and_stopped_at_once(
     ours: RunningFarm, folder: Path, stub: Stub
 ) -> None:

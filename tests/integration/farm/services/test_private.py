@@ -150,6 +150,7 @@ def test_both_are_described_by_variables_and_leave_nothing(used) -> None:
     assert processes_in(folder) == []
 
 
+@pytest.mark.slow
 def test_a_folder_that_was_moved_has_all_its_messages(used, tmp_path: Path) -> None:
     """RabbitMQ's quorum queues remember the folder that they were made in."""
     folder = first = used[0] / "rabbitmq"

@@ -99,6 +99,7 @@ CASES = {
 }
 
 
+@pytest.mark.wide(every=3)
 @pytest.mark.parametrize("activations", list(Activations))
 @pytest.mark.parametrize("case", CASES)
 def test_the_integer_model_is_near_onnxruntimes_floats(case, activations):

@@ -71,6 +71,7 @@ def read(path: Path) -> bytes:
     return pack(path, LIMIT) if path.is_dir() else path.read_bytes()
 
 
+@pytest.mark.wide("keras2.h5", "exported")
 @pytest.mark.parametrize("name", ["keras3.h5", "keras2.h5", "exported", "saved"])
 def test_all_forms_are_quantised_alike(folder: Path, name: str) -> None:
     samples = (folder / "x.npz").read_bytes()

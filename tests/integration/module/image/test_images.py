@@ -33,6 +33,7 @@ def module(board: str, cache: Path, model: bytes | None = None) -> Archive:
     return read_archive(store.get(keys.module_archive(outcome.archive_digest)))
 
 
+@pytest.mark.wide("rpi-pico", "nucleo-l4r5zi", "hifive1-revb", "host")
 @pytest.mark.parametrize(
     "board", ["rpi-pico", "nucleo-f103rb", "nucleo-l4r5zi", "mps3-an547", "hifive1-revb", "host"]
 )

@@ -4,10 +4,14 @@ from __future__ import annotations
 
 import subprocess
 
+import pytest
+
 from tests.integration.observability.metrics.conftest import Watched
 from tests.integration.observability.metrics.faster import RATE_INTERVAL, faster
 from tests.unit.observability.metrics.shipped import alerts, panels, rules
 from tinymlaas.contract.messages import JobState
+
+pytestmark = pytest.mark.slow
 
 # What the story has in it; what may follow of it, depending on the moment; nothing else may fire.
 MUST_FIRE = {

@@ -104,6 +104,7 @@ def submit(farm: Farm, job: str, model: bytes, board: str = "host", **changes: o
     farm.requests.put(CompileRequested(id=job, source="test", data=order).encoded())
 
 
+@pytest.mark.slow
 def test_a_model_goes_in_and_a_signed_module_comes_out(farm: Farm) -> None:
     model = bytes(small_onnx().SerializeToString())
     for job in ("1", "2", "3"):

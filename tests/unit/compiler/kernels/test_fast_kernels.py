@@ -89,6 +89,7 @@ def _check(cases, board, folder, optimise="-O2"):
     assert [case.kernel.function for case, ran in pairs if ran.wrong or ran.guards] == []
 
 
+@pytest.mark.wide("m4", "m55", "m0plus", "rv32")
 @pytest.mark.parametrize("board", ["m4", "m7", "m55", "m0plus", "rv32"])
 def test_random_layers_are_exact(board, tmp_path):
     _check([*_cases(firmware.BOARDS[board].target, 6)], board, tmp_path)

@@ -47,6 +47,7 @@ def _check(kind: str, board: str, count: int, folder: Path, optimise: str = "-O2
     assert not wrong
 
 
+@pytest.mark.wide(every=3)
 @pytest.mark.parametrize("kind", random_layers.MAKERS)
 @pytest.mark.parametrize("board", firmware.BOARDS)
 def test_random_layers_are_exact(kind, board, tmp_path):
@@ -60,6 +61,7 @@ def test_plain_c_stands_in_for_the_dual_mac(kind, tmp_path):
     assert {(answer.wrong, answer.guards) for answer in answers} == {(0, 0)}
 
 
+@pytest.mark.wide(every=3)
 @pytest.mark.parametrize("optimise", ["-O0", "-Os"])
 @pytest.mark.parametrize("kind", random_layers.MAKERS)
 @pytest.mark.parametrize("board", ["m4"])

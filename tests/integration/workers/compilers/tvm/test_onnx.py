@@ -44,6 +44,7 @@ ACTIVATIONS = {
 }
 
 
+@pytest.mark.wide(every=5)
 @pytest.mark.parametrize("cell", GATES)
 @pytest.mark.parametrize("direction", ["forward", "reverse", "bidirectional"])
 @pytest.mark.parametrize("variant", ["plain", "lengths", "states", "activations"])
@@ -168,6 +169,7 @@ def test_outputs_that_are_inputs_constants_or_each_other(tmp_path):
     assert len(set(places)) == len(outputs)
 
 
+@pytest.mark.wide(every=3)
 @pytest.mark.parametrize(
     "idle",
     [

@@ -128,6 +128,7 @@ def test_a_task_that_does_not_describe_its_model_is_refused(tmp_path):
     assert "tensor y" in (out / "unsupported.json").read_text()
 
 
+@pytest.mark.wide("cortex-m4")
 @pytest.mark.parametrize("core", [Core.CORTEX_M4, Core.MSP430, Core.AVR])
 def test_the_same_task_gives_the_same_bytes(core, tmp_path):
     weights = np.random.default_rng(0).normal(size=(3, 5)).astype(np.float32)

@@ -33,6 +33,7 @@ def _outputs(model: bytes, tmp_path):
     return [(g.reshape(e.shape), e) for g, e in zip(got, expected, strict=True)]
 
 
+@pytest.mark.wide(every=3)
 @pytest.mark.parametrize("model", _params(FLOAT))
 def test_float(model, tmp_path):
     for got, expected in _outputs(model, tmp_path):
@@ -40,6 +41,7 @@ def test_float(model, tmp_path):
         np.testing.assert_allclose(got, expected, rtol=1e-4, atol=1e-5)
 
 
+@pytest.mark.wide(every=3)
 @pytest.mark.parametrize("model", _params(QUANTISED))
 def test_quantised_within_one_step(model, tmp_path):
     for got, expected in _outputs(model, tmp_path):

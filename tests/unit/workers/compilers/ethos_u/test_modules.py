@@ -49,6 +49,7 @@ def alone(name: str, *kind: object) -> Model:
     return model
 
 
+@pytest.mark.wide("ethos-u55-128", "ethos-u65-256", "ethos-u85-256")
 @pytest.mark.parametrize("accelerator", ETHOS_U)
 def test_a_residual_block_with_softmax_is_one_stream(accelerator: str, tmp_path: Path) -> None:
     module = equals_tflm(network(), accelerator, tmp_path)

@@ -41,6 +41,7 @@ def test_same_numbers_on_an_fpu_core(family: str) -> None:
     assert _compare(_FAMILIES[family](), cases.CORTEX_M4) == []
 
 
+@pytest.mark.wide("target0")
 @pytest.mark.parametrize("target", [cases.CORTEX_M0PLUS, cases.AVR, cases.HOST])
 def test_same_numbers_with_other_registers(target: Any) -> None:
     modules = {**cases.convolutions(12, seed=2), **cases.integer_convolutions()}
