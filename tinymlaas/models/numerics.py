@@ -99,7 +99,7 @@ def tolerances(
 
     `stepped` means that the model quantises between its operators, as ONNX's QDQ does. Then real
     and narrow integer outputs also result from such steps, although they have no quantisation
-    themselves. A module that shows its layers is judged by those instead: see `onnx_stepwise`.
+    themselves. A module that shows its layers is judged by those instead: see `reference.stepwise`.
     """
     return [
         max(

@@ -26,7 +26,7 @@ _BY_COMPILER = {
 def bill_of(manifest: ModuleManifest, model_format: str, *, from_float: bool = False) -> bytes:
     """Return the bill of materials of a module that was built here from a `model_format` model.
 
-    `from_float` means that the model was quantised here, see `packing.float_origin`.
+    `from_float` means that the model was quantised here, see `models.float_origin`.
     """
     names = {
         *_ALWAYS,

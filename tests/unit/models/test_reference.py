@@ -111,7 +111,7 @@ def test_outputs_of_another_shape_than_declared():
 _NO_ROOM = """
 import resource, sys
 from tests.unit.models.builders import tiny_tflite
-from tinymlaas.verify import tflm_host
+from tinymlaas.models.tflite import tflm_host
 import tflite_micro
 resource.setrlimit(resource.RLIMIT_DATA, (200 << 20, 200 << 20))
 try:

@@ -19,7 +19,7 @@ int32_t tinymlaas_module_run(const struct tinymlaas_image *image, uint8_t *arena
     return call(image, image->run, arena);
 }
 
-/* Fills a tensor with what the seed gives (`drawn` in workers/device_image/making.py). */
+/* Fills a tensor with what the seed gives (`drawn` in workers/build/device_image.py). */
 static uint32_t draw(const struct tinymlaas_tensor *tensor, uint8_t *arena, uint32_t word)
 {
     static const uint8_t SIZES[] = {4, 1, 1, 2, 4, 8, 2, 1};

@@ -17,7 +17,7 @@ from tinymlaas.models.onnx.wire import check_onnx_wire
 def check_onnx(data: bytes, limits: ModelLimits = DEFAULT_LIMITS) -> None:
     """Parse and check an ONNX model.
 
-    First the bytes are checked (`onnx_wire`), then the messages. Only then does onnx's own checker,
+    First the bytes are checked (`wire`), then the messages. Only then does onnx's own checker,
     which is C++, get the model. Nothing outside `data` is ever read.
 
     Raises:

@@ -1,6 +1,6 @@
 """Counts the multiply-accumulates of ONNX operators.
 
-As in `tflite_macs`, multiplications without accumulation count 0, and padding is not subtracted. An
+As in `tflite.macs`, multiplications without accumulation count 0, and padding is not subtracted. An
 operator whose weights have an unknown shape counts 0.
 """
 

@@ -169,7 +169,7 @@ def _quantization(where: str, tensor: TfliteTensor) -> None:
     if outside:
         raise _damaged(f"{where} has zero point {outside[0]}, which {tensor.type} cannot hold")
     if scales > 1:
-        # A row has one dimension, whatever the file says: see `tflite_declared_shapes`.
+        # A row has one dimension, whatever the file says: see `declared_shapes`.
         along = parameters.dimension if len(tensor.shape) != 1 else 0
         if not 0 <= along < len(tensor.shape) or tensor.shape[along] != scales:
             raise _damaged(f"{where} has {scales} scales along dimension {along}")

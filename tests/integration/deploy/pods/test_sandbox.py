@@ -12,7 +12,8 @@ from tests.integration.deploy.pods.container import Container, Mount, run
 from tests.unit.project.project import ROOT
 
 DIGITS = ROOT / "examples" / "digits"
-CHECK = "from tinymlaas.workers import sandbox; sandbox.check()"
+_COPIED = ("tests", "examples", "pyproject.toml", "scripts", "benchmarks")
+CHECK = "from tinymlaas import sandbox; sandbox.check()"
 
 
 def contained(*arguments: str, **changes: object) -> Container:
@@ -22,7 +23,7 @@ def contained(*arguments: str, **changes: object) -> Container:
         "variables": {"HOME": "/tmp"},
         "mounts": [Mount("/tmp", size=4 << 30)],
         "directory": str(ROOT),
-        "extra": (ROOT / "tests", ROOT / "examples", ROOT / "pyproject.toml", ROOT / "scripts"),
+        "extra": tuple(ROOT / name for name in _COPIED),
     }
     return Container(**facts | changes)  # type: ignore[arg-type]
 
