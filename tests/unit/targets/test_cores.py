@@ -17,6 +17,7 @@ MAY_NAME = {
     "contract/names.py",  # macros that C compilers predefine
     "sandbox/seccomp.py",  # this machine's processor, as Linux names it
     "cli/comparison.py",  # a board that is called as its core
+    "devices/export.py",  # the example in a port that the user fills in
 }
 
 
