@@ -88,6 +88,7 @@ nav:
   - compilers.md
   - ethos-u.md
   - gpu.md
+  - compiler.md
   - add-an-operator.md
   - client.md
   - http.md

@@ -12,7 +12,7 @@ from tests.integration.cli.test_reference_models import (
     estimates_hold,
     pytestmark,
 )
-from tests.unit.compiler.operators.test_arm_kernels import network, tree
+from tests.unit.workers.compilers.cmsis_nn.test_arm_kernels import network, tree
 
 __all__ = ["pytestmark", "tree"]
 

@@ -10,9 +10,8 @@ import pytest
 
 from tests.integration.compiler.operators.test_operators_on_cores import CASES, TARGETS
 from tests.integration.compiler.test_on_cores import shared
-from tests.unit.compiler import test_dynamic_range
 from tests.unit.compiler.onnx_networks import quantised
-from tests.unit.compiler.operators import test_int16
+from tests.unit.compiler.operators import test_dynamic_range, test_int16
 from tests.unit.compiler.operators.random_cases import draw, merged
 from tests.unit.compiler.operators.running import Module, Oracle, assert_equal
 from tests.unit.compiler.operators.test_pools_and_sums import add

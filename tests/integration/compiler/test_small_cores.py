@@ -15,7 +15,7 @@ from tests.unit.compiler.operators.options import FullyConnectedOptions
 from tests.unit.compiler.operators.random_cases import draw, merged, values
 from tests.unit.compiler.operators.running import Module, Oracle, assert_equal, compiled
 from tests.unit.compiler.operators.schema import Model, T
-from tests.unit.compiler.test_dynamic_range import CASES
+from tests.unit.compiler.operators.test_dynamic_range import CASES
 from tests.unit.compiler.test_float_layers import ALL
 from tests.unit.project.project import ROOT
 from tests.unit.toolchain.handmade import MSP430

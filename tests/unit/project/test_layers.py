@@ -23,6 +23,8 @@ VIOLATIONS = [
     ("layers", "scheduler", "import tinymlaas.workers"),
     ("layers", "workers", "import tinymlaas.scheduler"),
     ("layers", "workers", "import tinymlaas.cli"),
+    ("compiler", "tinymlaas/compiler/passes", "import tinymlaas.compiler.emit"),
+    ("kernels", "tinymlaas/compiler/kernels/dense", "import tinymlaas.compiler.kernels.pooling"),
     ("scheduler", "scheduler", "import onnx"),
     ("scheduler", "scheduler", "def late():\n    import pika\n"),
     ("contract", "tinymlaas/contract", "from pathlib import Path"),

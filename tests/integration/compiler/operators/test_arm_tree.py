@@ -11,7 +11,7 @@ from tests.unit.compiler.operators import test_pools_and_sums as sums
 from tests.unit.compiler.operators import test_weighted_operators as weighted
 from tests.unit.compiler.operators.random_cases import draw, merged, values
 from tests.unit.compiler.operators.running import Oracle, assert_equal
-from tests.unit.compiler.operators.test_arm_kernels import PADDINGS, padded
+from tests.unit.workers.compilers.cmsis_nn.test_arm_kernels import PADDINGS, padded
 from tinymlaas.sandbox import job_files
 from tinymlaas.toolchain.static_library import build_library
 from tinymlaas.verify.run import run_module

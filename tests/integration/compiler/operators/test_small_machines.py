@@ -10,7 +10,7 @@ import pytest
 from tests.integration.compiler.operators.simulate import CORES, simulate
 from tests.unit.compiler.operators.running import ALL_OFF, Oracle
 from tests.unit.compiler.operators.schema import Model, T
-from tests.unit.compiler.operators.test_arm_kernels import network
+from tests.unit.workers.compilers.cmsis_nn.test_arm_kernels import network
 from tinymlaas.contract.device import CapabilityClass, Core
 
 AVR = CapabilityClass(core=Core.AVR, cpu="atmega2560")

@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 
 from tests.unit.compiler.operators.schema import Model, T
-from tests.unit.compiler.operators.test_passes import conv
+from tests.unit.compiler.passes.test_passes import conv
 from tinymlaas.compiler.kernels.common.code import Body, KernelCode
 from tinymlaas.compiler.memory.kernel_choice import Chooser
 from tinymlaas.compiler.switches import parse
