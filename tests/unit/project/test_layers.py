@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import configparser
+import os
 import re
 import subprocess
 import sys
@@ -39,8 +40,9 @@ def rules() -> configparser.ConfigParser:
 
 
 def lint(folder: Path) -> subprocess.CompletedProcess[str]:
+    command, wide = [str(LINT_IMPORTS), "--no-cache"], os.environ | {"COLUMNS": "300"}  # unwrapped
     return subprocess.run(
-        [str(LINT_IMPORTS), "--no-cache"], cwd=folder, capture_output=True, text=True, check=False
+        command, cwd=folder, env=wide, capture_output=True, text=True, check=False
     )
 
 
