@@ -54,7 +54,7 @@ def run(
 ) -> None:
     """Run a module on samples of your own, in its simulator.
 
-    With labels, report accuracy.
+    Show the first outputs and, with labels, the accuracy.
     """
     from tinymlaas.cli.render import reports as render
     from tinymlaas.client import modules
@@ -65,7 +65,7 @@ def run(
     if as_json:
         output.json(report)
     else:
-        output.show(render.run_report(report))
+        output.show(render.run_report(report, modules.outputs_of(module, key)))
 
 
 def verify(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -10,6 +11,7 @@ from tinymlaas.client.delivery import check_directory
 from tinymlaas.contract.errors import UsageError, VerificationError
 from tinymlaas.contract.manifest import Verification
 from tinymlaas.contract.report import RunReport
+from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models.samples import MAX_SAMPLES_BYTES, accuracy
 from tinymlaas.models.samples.labels import doubt
 from tinymlaas.models.samples.sandboxed import read_samples
@@ -252,6 +254,11 @@ def _check_new(folder: Path) -> None:
         raise UsageError(f"cannot write into {folder}: {error.strerror or error}") from None
     if not empty:
         raise UsageError(f"cannot write into {folder}: it is not empty; name a new or empty folder")
+
+
+def outputs_of(path: Path, key: Path | None = None) -> Sequence[TensorSpec]:
+    """Return the outputs of the module at `path`, verified as by `verify`."""
+    return archive_run.ends_of(verify(path, key).archive).outputs
 
 
 def run_samples(

@@ -125,7 +125,6 @@ def quantise(request: Request, scratch: Path) -> Quantised:
     made = integer_model(model, samples, request.activations)
     summary = summarise(made, ModelFormat.TFLITE)
     got, reference, remarks = integer_outputs(made, summary, samples)
-    errors = deviation.output_errors(expected, got, outputs)
     report = QuantisationReport(
         source=source,
         activations=request.activations,
@@ -136,7 +135,7 @@ def quantise(request: Request, scratch: Path) -> Quantised:
         quantised_bytes=len(made),
         float_accuracy=known.accuracy(expected, outputs),
         quantised_accuracy=known.accuracy(got, outputs),
-        errors=errors,
+        errors=deviation.output_errors(expected, got, outputs),
         float_reference=model.reference,
         quantised_reference=reference,
         converter=converter,
@@ -146,7 +145,7 @@ def quantise(request: Request, scratch: Path) -> Quantised:
             *known.warnings,
             *model.remarks,
             *remarks,
-            *deviation.far_off(errors),
+            *deviation.warnings(model, samples, expected, got, summary.inputs, request.activations),
         ),
     )
     return Quantised(made, report)

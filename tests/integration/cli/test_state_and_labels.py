@@ -55,6 +55,9 @@ def test_state_is_said_and_is_reset_between_samples_but_not_in_a_sequence(cli, c
     apart = cli("run", path, "votes.npz", "--json").json
     assert [y for (y,) in apart["outputs"]] == VOTES.tolist()
     assert "--sequence" in apart["remarks"][0]
+    shown = cli("run", path, "votes.npz").out.splitlines()
+    (line,) = [each for each in shown if each.startswith(" sample 1 ")]
+    assert [float(word) for word in line.partition(": ")[2].split()] == VOTES[1].tolist()
     joined = cli("run", path, "votes.npz", "--json", "--sequence").json
     assert [y for (y,) in joined["outputs"]] == VOTES.cumsum(0).tolist()
     assert (apart["accuracy"], joined["accuracy"]) == (1, 0.5)

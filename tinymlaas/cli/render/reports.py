@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
+from math import isnan
 
 from rich import box
 from rich.console import Group, RenderableType
@@ -32,6 +33,7 @@ from tinymlaas.contract.report import (
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.contract.timing import ModelCheck
 
+_SAMPLES_SHOWN, _VALUES_SHOWN = 5, 5
 _STYLES = {
     CandidateStatus.VERIFIED: "green",
     CandidateStatus.BUILT: "yellow",
@@ -220,7 +222,7 @@ def model_check(measured: float | None, check: ModelCheck | None, *, board_known
     )
 
 
-def run_report(report: RunReport) -> Table:
+def run_report(report: RunReport, outputs: Sequence[TensorSpec]) -> Table:
     """Return what `tinymlaas run` shows."""
     table = facts_table("")
     table.add_row("ran on", f"{report.machine}, {report.samples} samples ({report.level})")
@@ -229,4 +231,23 @@ def run_report(report: RunReport) -> Table:
         table.add_row("accuracy", f"{report.accuracy:.2%} ({right} of {report.samples})")
     table.add_row("instructions", f"{number(report.instructions)} per inference at most")
     table.add_row("stack", f"{number(report.stack_bytes)} B")
+    for index, sample in enumerate(report.outputs[:_SAMPLES_SHOWN]):
+        table.add_row(f"sample {index}", Text("\n".join(map(_output, outputs, sample))))
+    stored = ", as the module's integers" * any(spec.quantization for spec in outputs)
+    table.add_row("", f"--json has every output of every sample{stored}")
     return table
+
+
+def _output(spec: TensorSpec, values: Sequence[float]) -> str:
+    """Return the real numbers of a short output; of a long one, its range and class."""
+    if scaled := spec.quantization:
+        values = [(value - scaled.zero_point) * scaled.scale for value in values]
+    digits = 4 if scaled else 6 if spec.dtype.startswith("float") else 19
+    text = "  ".join(f"{value:.{digits}g}" for value in values[:_VALUES_SHOWN])
+    if len(values) > _VALUES_SHOWN:
+        found = f"{sum(map(isnan, values)):,} of them NaN"
+        if not any(map(isnan, values)):
+            low, high = min(values), max(values)
+            found = f"{low:.4g} to {high:.4g}, the largest at index {values.index(high)}"
+        text = f"{len(values):,} values, {found}"
+    return f"{spec.name if spec.name.isprintable() else ascii(spec.name)}: {text}"

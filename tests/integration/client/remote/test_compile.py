@@ -122,3 +122,11 @@ def test_a_job_outlasts_its_connection_but_not_ctrl_c(
         os.kill(worker.pid, signal.SIGCONT)
         proxy.close()
     assert farm.result(job.job_id, 90).status == "cancelled"
+
+
+@pytest.mark.slow
+def test_the_doctor_asks_the_farm(user: Cli, url: str, running: RunningFarm) -> None:
+    assert user("doctor", "--json", TINYMLAAS_API_URL=url).json["farm"] is True
+    refused = user("doctor", "--json", TINYMLAAS_API_URL=url, TINYMLAAS_API_TOKEN="x" * 20)
+    assert (refused.json["farm"], "does not know your" in refused.out) == (False, True)
+    assert "pools: cmsis-nn" in user("doctor", **running.environment).out

@@ -122,3 +122,16 @@ def with_opset(data, version):
     model = onnx.load_from_string(data)
     model.opset_import[0].version = version
     return model.SerializeToString()
+
+
+@pytest.mark.parametrize(("pressure", "far"), [(0, False), (101_325, True)])
+def test_a_regressor_far_from_the_float_one_is_warned_of(pressure, far):
+    mean = np.float32([pressure, 20, 45])
+    shape, nodes, weights = chain(
+        (1, 3), step("Sub", mean), step("Gemm", np.ones((3, 1), "f"), np.float32([500]))
+    )
+    model = onnx_model(nodes, [("x", shape)], [("y1", (1, 1))], **weights)
+    samples = npz(x=mean + 20 * np.random.default_rng(0).normal(size=(50, 3)))
+    said = " ".join(quantise(Request(model, "m", samples, "c.npz"), Path()).report.warnings)
+    parts = ("output 'y1' is far from the float model's", "standardise", "int16x8")
+    assert [part in said for part in parts] == [far] * 3

@@ -9,6 +9,7 @@ import pytest
 
 from tests.integration.cli.runner import Cli
 from tests.integration.models.quantise.models import npz, quantised, with_tensorflow
+from tests.support.farm import farm
 from tests.support.optional import needs
 from tinymlaas.client.saved_models import pack
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel
@@ -144,3 +145,24 @@ def test_with_samples_it_is_compiled_as_int8(folder: Path, cli: Cli, tmp_path: P
     found = ran.json
     assert found["candidates"][found["chosen"]]["quantised"]
     assert "compiled as int8" in ran.err
+
+
+@pytest.mark.slow
+def test_a_farm_takes_them_as_float_models(folder: Path, cli: Cli, caches: Path) -> None:
+    classes = np.load(folder / "y.npy").argmax(axis=1)
+    np.savez(cli.home / "x.npz", image=np.load(folder / "x.npz")["image"], labels=classes)
+    wish = ("--board", "nucleo-l4r5zi", "--first", "--data", "x.npz", "--min-accuracy", "1")
+    token = cli.environment["TINYMLAAS_API_TOKEN"] = "the-token-of-tenant-acme"
+    variables = {
+        "TINYMLAAS_API_TOKENS": f"acme={token}",
+        "TINYMLAAS_KEYRING": str(cli.home / "farm" / "keys" / "keyring.json"),
+        "XDG_CACHE_HOME": str(caches),
+    }
+    with farm(cli.home / "farm", ["tvm"], **variables) as running:
+        by_http = ("--farm", running.schedulers[0].url)
+        for model in (folder / "m.keras", folder / "exported"):
+            ran = cli("compile", model, *wish, *by_http, "--json")
+            assert ran.status == 0, ran.err
+            assert not ran.json["candidates"][ran.json["chosen"]]["quantised"]
+            ran = cli("submit", model, *wish, "--wait", **running.environment)
+            assert ran.status == 0, ran.err

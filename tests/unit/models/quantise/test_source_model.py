@@ -2,9 +2,7 @@ import numpy as np
 import pytest
 
 from tinymlaas.contract.errors import UnsupportedModel, UsageError
-from tinymlaas.contract.quantisation import OutputError
 from tinymlaas.contract.tensors import DType, TensorSpec
-from tinymlaas.models.quantise import deviation
 from tinymlaas.models.quantise.source_model import (
     difference,
     probe,
@@ -57,13 +55,3 @@ def test_a_sample_the_float_model_has_no_answer_to_is_named():
     bad = np.array([0, np.inf, 1])
     with pytest.raises(UsageError, match=r"c\.npz: for sample 1 the float model's output 'y'"):
         refuse_no_numbers([[WANT], [bad]], [Y], "c.npz")
-
-
-def test_far_off_outputs_are_a_warning():
-    def error(ratio):
-        return OutputError(name="y", range=1, max_error=1, mean_error=1, rms_error=1, sqnr_db=ratio)
-
-    assert deviation.far_off([error(None), error(deviation.FAR_OFF_DB)]) == ()
-    (warning,) = deviation.far_off([error(7.25)])
-    assert "'y'" in warning
-    assert "7.2 dB" in warning
