@@ -116,7 +116,7 @@ def _described(name: str, thing: Any) -> Iterator[str]:
     if record:
         fields = getattr(thing, "model_fields", None) or thing.__annotations__
         yield "Fields: " + ", ".join(f"`{each}`" for each in fields)
-    members = []
+    members: list[tuple[str, Any]] = []
     for key, member in dict(vars(thing)).items():  # pydantic adds to it when it is looked at
         function = getattr(member, "__func__", member)
         if isinstance(member, property) and not key.startswith("_"):

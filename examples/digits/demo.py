@@ -69,7 +69,7 @@ class Spinner(Status, tinymlaas.Progress):
 def compiled(model: Path, board: str, directory: Path) -> tinymlaas.CompiledModel:
     """Compile `model` on this machine, and say which candidate has won."""
     print(f"compiling   {model.name} for {board}", flush=True)
-    with Spinner("starting") as spinner:
+    with (spinner := Spinner("starting")):
         module = tinymlaas.compile(model, board, directory, farm="none", progress=spinner)
     for remark in module.remarks:
         print(remark, file=sys.stderr)

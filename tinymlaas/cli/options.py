@@ -57,7 +57,7 @@ def _parameter(name: str, *, grouped: bool) -> inspect.Parameter:
         autocompletion=_COMPLETED.get(name),
         readable=False,  # whether a file can be read we say ourselves
     )
-    annotation = Annotated[_TYPES.get(option.written, kind) | None, declared]
+    annotation: Any = Annotated[_TYPES.get(option.written, kind) | None, declared]
     return inspect.Parameter(
         name, inspect.Parameter.KEYWORD_ONLY, default=option.default, annotation=annotation
     )

@@ -39,7 +39,8 @@ from tinymlaas.storage.port import ObjectNotFound
 
 if TYPE_CHECKING:
     from tinymlaas.client.fleet_images import ImageMaker
-    from tinymlaas.client.orders import Samples, Source
+    from tinymlaas.client.orders import Source
+from tinymlaas.contract.options import Samples
 
 _LABEL = "[a-z][a-z0-9_.-]{0,62}"
 _LONGEST_VALUE, _MOST_LABELS = 120, 32

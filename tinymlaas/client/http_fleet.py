@@ -27,7 +27,8 @@ from tinymlaas.contract.report import Objective
 
 if TYPE_CHECKING:
     from tinymlaas.client.fleet_images import ImageMaker
-    from tinymlaas.client.orders import Samples, Source
+    from tinymlaas.client.orders import Source
+from tinymlaas.contract.options import Samples
 
 _OF_A_DEVICE: Errors = {HTTPStatus.NOT_FOUND: UnknownDevice}
 _OF_A_ROLLOUT: Errors = {HTTPStatus.NOT_FOUND: UnknownRollout}
