@@ -117,9 +117,9 @@ def measure(file: Path, core: str, compiler: str, folder: Path) -> list[Row]:
 
 
 def _compiled(file: Path, core: str, compiler: str, folder: Path, variant: str = "") -> list[Row]:
-    model, wish = file.stem, Options(compiler=compiler, options=_VARIANTS[variant])
+    model, flags = file.stem, Options(compiler=compiler, options=_VARIANTS[variant])
     try:
-        result = compile_here(file, BOARDS[core], folder, wish).result
+        result = compile_here(file, BOARDS[core], folder, flags).result
     except TinymlaasError as error:
         status = CandidateStatus.REJECTED
         reason = str(error)

@@ -79,8 +79,8 @@ class _Local:
         path.write_bytes(data)
         out.mkdir(exist_ok=True)
         began = time.perf_counter()
-        wish = Options(compiler=COMPILER)
-        answer = compile_here(path, BOARD, out, wish, settings=self._settings)
+        asked = Options(compiler=COMPILER)
+        answer = compile_here(path, BOARD, out, asked, settings=self._settings)
         taken = time.perf_counter() - began
         if answer.result.status is not ResultStatus.DONE:
             raise AssertionError(f"the compile ended {answer.result.status}")

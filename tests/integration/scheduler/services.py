@@ -22,8 +22,8 @@ class Laptop:
 
     settings: Settings
 
-    def compile(self, model: Path, board: str, wish: Options, folder: Path) -> Answer:
-        return compile_here(model, board, folder, wish, settings=self.settings)
+    def compile(self, model: Path, board: str, asked: Options, folder: Path) -> Answer:
+        return compile_here(model, board, folder, asked, settings=self.settings)
 
 
 def service(folder: Path, cache: Path, *compilers: Path) -> Laptop:

@@ -107,9 +107,9 @@ def test_samples_of_no_use_are_refused_before_anything_is_built(
         ({"labels": [0, 64, 1]}, "label 64 is no class of output 'y', which has 64"),
     ):
         np.savez(tmp_path / "data.npz", x=x, **labels)
-        wish = Options(compiler="asleep", data=tmp_path / "data.npz")
+        asked = Options(compiler="asleep", data=tmp_path / "data.npz")
         with pytest.raises(UsageError, match=reason):
-            racing.compile(relu(tmp_path), BOARD, wish, tmp_path)
+            racing.compile(relu(tmp_path), BOARD, asked, tmp_path)
 
 
 def test_what_is_said_of_samples_is_said_of_their_own_race(tmp_path: Path, cache: Path) -> None:
@@ -118,7 +118,7 @@ def test_what_is_said_of_samples_is_said_of_their_own_race(tmp_path: Path, cache
     np.savez(tmp_path / "data.npz", x=x, labels=[0, 1, 2], more=np.zeros(5))
     told = []
     for data in (tmp_path / "data.npz", None):
-        wish = Options(compiler="elementwise", data=data)
-        done = racing.compile(relu(tmp_path), "mps2-an386", wish, tmp_path)
+        asked = Options(compiler="elementwise", data=data)
+        done = racing.compile(relu(tmp_path), "mps2-an386", asked, tmp_path)
         told.append([said for said in done.remarks if "not read" in said and "more" in said])
     assert (len(told[0]), told[1]) == (1, [])

@@ -100,8 +100,8 @@ def test_auto_is_the_best_on_every_core(
 def test_the_flash_decides_whether_winograd_wins(
     tmp_path: Path, shared_service: Callable[..., Laptop], board: str, wins: bool
 ) -> None:
-    wish = Options(options={"objective": "latency", "specialise": "on"})
-    done = shared_service().compile(MLPERF / "ic_int8.tflite", board, wish, tmp_path).result
+    asked = Options(options={"objective": "latency", "specialise": "on"})
+    done = shared_service().compile(MLPERF / "ic_int8.tflite", board, asked, tmp_path).result
     fewest = min((c for c in done.candidates if c.instructions), key=lambda c: c.instructions)
     assert (fewest.options["convolution"], fewest.bit_exact) == ("winograd", True)
     assert bool(fewest.won) == wins

@@ -53,8 +53,8 @@ def test_all_three_objectives_choose_differently(tmp_path: Path, cache: Path) ->
     racing = service(tmp_path, cache)
     winners: dict[Objective, CandidateReport] = {}
     for objective in Objective:
-        wish = Options(objective=objective, calibration=tmp_path / "samples.npz")
-        done = racing.compile(model, "nucleo-l4r5zi", wish, tmp_path).result
+        asked = Options(objective=objective, calibration=tmp_path / "samples.npz")
+        done = racing.compile(model, "nucleo-l4r5zi", asked, tmp_path).result
         assert done.chosen is not None
         winners[objective] = done.candidates[done.chosen]
     fast, small, lean = (winners[objective] for objective in Objective)

@@ -87,8 +87,8 @@ def test_limits_that_nothing_keeps_reject_with_the_numbers(
     tmp_path: Path, shared_service: Callable[..., Laptop]
 ) -> None:
     racing = shared_service()
-    wish = Options(race=Race(limits=Limits(ram_bytes=100)))
-    done = racing.compile(relu(tmp_path), BOARD, wish, tmp_path).result
+    asked = Options(race=Race(limits=Limits(ram_bytes=100)))
+    done = racing.compile(relu(tmp_path), BOARD, asked, tmp_path).result
     assert (done.status, done.module) == (ResultStatus.REJECTED, None)
     assert all("more than the 100 allowed" in reason for reason in done.reasons)
     assert all(c.ram_bytes and c.lost for c in done.candidates if c.compiler == "tvm")
@@ -112,8 +112,8 @@ def test_float_and_int8_race_and_labelled_data_judge(
     calibration = ("--calibration", DIGITS / "calibration_digits.npz")
     labelled = ("--data", some_labelled(tmp_path), "--min-accuracy", "0.95")
     fixed = ("--option", "objective=latency")  # leaves out half of the variants
-    wish = (*labelled, *fixed, "--objective", "latency=2,ram=1")
-    ran = cli(*arguments, *calibration, *wish, **stored)
+    asked = (*labelled, *fixed, "--objective", "latency=2,ram=1")
+    ran = cli(*arguments, *calibration, *asked, **stored)
     assert ran.status == 0, ran.err
     found = ran.json["candidates"]
     verified = [c for c in found if c["status"] == "verified"]

@@ -24,11 +24,11 @@ def samples() -> bytes:
 
 
 def test_it_is_compiled_as_int8_alone():
-    wish = Options(board="host", name="har", calibration=samples())
-    order, _ = order_of("one", keras_file(), wish)
+    asked = Options(board="host", name="har", calibration=samples())
+    order, _ = order_of("one", keras_file(), asked)
     assert order.calibration is not None
     assert order.calibration.only
-    order, _ = order_of("one", b"\x08\x08", wish)  # as an ONNX file begins
+    order, _ = order_of("one", b"\x08\x08", asked)  # as an ONNX file begins
     assert order.calibration is not None
     assert not order.calibration.only
 

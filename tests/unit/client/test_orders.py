@@ -1,4 +1,4 @@
-"""A client's wish as an order."""
+"""A job's options as an order."""
 
 from __future__ import annotations
 
@@ -32,8 +32,8 @@ def test_small_files_travel_inside_and_large_ones_are_uploaded() -> None:
     assert uploads == []
     assert order.model.content() == b"m" * MAX_INLINE
     large = b"m" * (MAX_INLINE + 1)
-    wish = Options(board="host", calibration=b"c" * 10, activations="int16x8")
-    order, uploads = order_of("a", large, wish)
+    asked = Options(board="host", calibration=b"c" * 10, activations="int16x8")
+    order, uploads = order_of("a", large, asked)
     assert uploads == [large]
     assert order.model.reference == f"tenants/a/blobs/{sha256(large)}"
     assert order.calibration is not None
@@ -51,16 +51,16 @@ def test_small_files_travel_inside_and_large_ones_are_uploaded() -> None:
 
 def test_labelled_samples_travel_as_a_model_does() -> None:
     large = b"m" * (MAX_INLINE + 1)
-    wish = Options(
+    asked = Options(
         board="host", calibration=b"c", data=large, race=Race(limits=Limits(accuracy=0.9))
     )
-    order, uploads = order_of("a", b"m", wish)
+    order, uploads = order_of("a", b"m", asked)
     assert uploads == [large]
     assert order.data is not None
     assert order.data.reference == f"tenants/a/blobs/{sha256(large)}"
     assert [each.inline for each in order.by_reference().payloads()] == [None] * 3
     with pytest.raises(UsageError, match="a minimum accuracy needs labelled samples"):
-        order_of("a", b"m", Options(board="host", race=wish.race))
+        order_of("a", b"m", Options(board="host", race=asked.race))
 
 
 def test_an_order_may_be_in_a_hurry() -> None:
@@ -99,7 +99,7 @@ def test_deadlines_have_a_time_zone() -> None:
 
 
 @pytest.mark.parametrize(
-    ("wish", "said"),
+    ("asked", "said"),
     [
         (Options(), "either board or device"),
         (Options(board="Not A Board"), "board"),
@@ -111,9 +111,9 @@ def test_deadlines_have_a_time_zone() -> None:
         (Options(board="host", options={"a": "b c"}), "options"),
     ],
 )
-def test_what_is_malformed_is_named(wish: Options, said: str) -> None:
+def test_what_is_malformed_is_named(asked: Options, said: str) -> None:
     with pytest.raises(UsageError, match=said) as error:
-        order_of("a", b"m", wish)
+        order_of("a", b"m", asked)
     assert len(error.value.reasons) == 1
 
 
@@ -126,17 +126,17 @@ def test_files_the_farm_would_not_take_are_not_sent(tmp_path: Path) -> None:
 
 def test_numpy_arrays_travel_as_a_file_of_what_is_used_of_them() -> None:
     samples, classes = np.arange(8000.0).reshape(2000, 4), np.arange(2000) % 3
-    wish = Options(
+    asked = Options(
         board="host", calibration=samples, data={"x": samples[:5], "labels": classes[:5]}
     )
-    order, uploads = order_of("a", b"m", wish)
+    order, uploads = order_of("a", b"m", asked)
     assert order.calibration is not None
     assert order.data is not None
     sent = uploads or [order.data.content(), order.calibration.samples.content()]
     held = [dict(np.load(io.BytesIO(each))) for each in sent]
     assert {name for each in held for name in each} == {"x", "labels"}
     assert {len(each["x"]) for each in held} == {5, 1001}
-    assert order_of("a", b"m", wish)[0] == order, "the same arrays are the same order"
+    assert order_of("a", b"m", asked)[0] == order, "the same arrays are the same order"
     for wrong in (np.array([{}]), {"x": np.array([None])}):
         with pytest.raises(UsageError, match="'x' is no array of numbers but object"):
             order_of("a", b"m", Options(board="host", calibration=wrong))

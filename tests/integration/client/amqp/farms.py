@@ -29,8 +29,8 @@ class Place:
 def submit(client: Client, name: str, milliseconds: int = 0, **more: Any) -> Job:
     """Have the stub compile a module called `name`: each name is another action."""
     options = {"does": "work", "milliseconds": str(milliseconds)}
-    wish = {"board": FAST, "compiler": "stub", "options": options, "name": name} | more
-    return client.submit(model(), **wish)
+    asked = {"board": FAST, "compiler": "stub", "options": options, "name": name} | more
+    return client.submit(model(), **asked)
 
 
 def until(holds: Callable[[], bool], seconds: float = SECONDS) -> None:

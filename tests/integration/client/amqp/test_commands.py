@@ -96,18 +96,18 @@ def test_from_submit_to_a_verified_module(desk: Desk) -> None:
 
 
 def test_submit_and_wait_ends_as_compile_does(desk: Desk) -> None:
-    wish = ("--board", FAST, "--compiler", "stub")
-    done = desk("submit", desk.model, *wish, "--wait")
+    asked = ("--board", FAST, "--compiler", "stub")
+    done = desk("submit", desk.model, *asked, "--wait")
     assert done.status == 0, done.err
     assert "status      done" in done.out
     assert "queued" in done.err.splitlines()
     assert not done.lines
-    refused = desk("submit", desk.model, *wish, "--option", "does=refuse", "--wait", "--json")
+    refused = desk("submit", desk.model, *asked, "--option", "does=refuse", "--wait", "--json")
     assert refused.status == 2
     assert checked("job-status", refused.json)["status"] == "rejected"
     assert refused.lines
     assert refused.lines[0].startswith("rejected: ")
-    crashed = desk("submit", desk.model, *wish, "--option", "does=crash", "--wait")
+    crashed = desk("submit", desk.model, *asked, "--option", "does=crash", "--wait")
     assert crashed.status == 1
     assert any(line.startswith("failed: ") for line in crashed.lines)
     board = desk("submit", desk.model, "--board", "no-such-board", "--wait")

@@ -67,8 +67,8 @@ def test_another_models_module_is_not_replaced(client: Client, tmp_path: Path) -
     jobs = []
     for name in ("kws-v1.onnx", "kws.v1.onnx"):
         (tmp_path / name).write_bytes(model())
-        wish = {"board": FAST, "compiler": "stub", "options": {"does": "work"}}
-        jobs.append(client.submit(tmp_path / name, **wish))
+        flags = {"board": FAST, "compiler": "stub", "options": {"does": "work"}}
+        jobs.append(client.submit(tmp_path / name, **flags))
     one, other = jobs
     assert one.result(SECONDS).status is other.result(SECONDS).status is JobState.DONE
     for _ in range(2):

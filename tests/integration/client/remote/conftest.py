@@ -19,7 +19,7 @@ from tinymlaas.system import guardian
 TOKEN = "the-token-of-tenant-acme"
 DIGITS = ROOT / "examples" / "digits"
 INT8 = DIGITS / "digits_int8.tflite"
-WISH = ("--board", BOARD, "--compiler", "cmsis-nn")
+FLAGS = ("--board", BOARD, "--compiler", "cmsis-nn")
 
 
 @pytest.fixture(scope="package")
@@ -55,7 +55,7 @@ def laptop(tmp_path_factory: pytest.TempPathFactory, caches: Path) -> Cli:
 def given(laptop: Cli, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """What `tests.portable.tour` is given, after its first tour, on Linux."""
     folder = tmp_path_factory.mktemp("given")
-    assert laptop("compile", INT8, *WISH, "-o", folder).status == 0
+    assert laptop("compile", INT8, *FLAGS, "-o", folder).status == 0
     shutil.copy(laptop.home / ".config/tinymlaas/development.pub", folder / "signer.pub")
     assert "this is linux" in toured("tour.py", folder, laptop.home / "tour")
     return folder

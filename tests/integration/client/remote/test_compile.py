@@ -13,7 +13,7 @@ import pytest
 import tinymlaas
 from tests.integration.cli.runner import Cli
 from tests.integration.client.amqp.farms import Proxy, until
-from tests.integration.client.remote.conftest import DIGITS, INT8, TOKEN, WISH, toured
+from tests.integration.client.remote.conftest import DIGITS, FLAGS, INT8, TOKEN, toured
 from tests.portable.tour import BOARD, MODULE, digests
 from tests.support.farm import RunningFarm
 from tinymlaas import HttpClient
@@ -25,7 +25,7 @@ def test_the_client_needs_nothing_of_posix(given: Path, tmp_path: Path) -> None:
 
 
 def test_it_is_the_same_command(laptop: Cli, user: Cli, url: str) -> None:
-    words = ("compile", INT8, *WISH, "-o", "out", "--export", "cmake", "--report", "report.html")
+    words = ("compile", INT8, *FLAGS, "-o", "out", "--export", "cmake", "--report", "report.html")
     here, there = laptop(*words, "--profile"), user(*words, "--profile", "--farm", url)
     assert (there.status, there.out) == (here.status, here.out) == (0, here.out), there.err
     ours, theirs = digests(laptop.home / "out"), digests(user.home / "out")
@@ -48,14 +48,14 @@ def test_it_is_the_same_command(laptop: Cli, user: Cli, url: str) -> None:
     "words", [(INT8, "--max-flash", "1k"), (DIGITS / "README.md",), ("missing.onnx",)]
 )
 def test_it_refuses_the_same(laptop: Cli, user: Cli, url: str, words: tuple[str, ...]) -> None:
-    here, there = laptop("compile", *words, *WISH), user("compile", *words, *WISH, "--farm", url)
+    here, there = laptop("compile", *words, *FLAGS), user("compile", *words, *FLAGS, "--farm", url)
     assert (there.status, there.out, there.lines) == (2, here.out, here.lines)
     assert here.status == 2
 
 
 def test_what_is_wrong_with_the_farm_is_told(user: Cli, url: str, running: RunningFarm) -> None:
     def reason(status: int, *more: str, **variables: str) -> str:
-        ran = user("compile", INT8, *WISH, "--farm", *more, **variables)
+        ran = user("compile", INT8, *FLAGS, "--farm", *more, **variables)
         assert ran.status == status
         assert not list(user.home.glob("*.zip"))
         return " ".join(ran.lines)
@@ -69,7 +69,7 @@ def test_what_is_wrong_with_the_farm_is_told(user: Cli, url: str, running: Runni
 
 def test_jobs_by_url_and_token(user: Cli, url: str) -> None:
     user.environment["TINYMLAAS_API_URL"] = f"{url}/v1/"
-    assert user("submit", INT8, *WISH, "--job-id", "one", "--deadline", "30m").status == 0
+    assert user("submit", INT8, *FLAGS, "--job-id", "one", "--deadline", "30m").status == 0
     assert "status      done" in user("watch", "one").out
     assert "one" in user("jobs").out
     fetched = user("fetch", "one", "-o", "out", "--json").json
@@ -85,13 +85,13 @@ def home(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Path:
 
 
 def test_from_python(url: str, home: Path, given: Path) -> None:
-    wish = {"compiler": "cmsis-nn", "name": "digits_int8"}
-    made = tinymlaas.compile(INT8.read_bytes(), BOARD, home, farm=url, token=TOKEN, **wish)
+    asked = {"compiler": "cmsis-nn", "name": "digits_int8"}
+    made = tinymlaas.compile(INT8.read_bytes(), BOARD, home, farm=url, token=TOKEN, **asked)
     assert made.path.read_bytes() == (given / MODULE).read_bytes()
     with HttpClient(url, TOKEN) as farm:
-        assert farm.submit(INT8, BOARD, job_id="mine", **wish).result().status == "done"
+        assert farm.submit(INT8, BOARD, job_id="mine", **asked).result().status == "done"
         with pytest.raises(Refused, match="another order"):
-            farm.submit(INT8, "rpi-pico", job_id="mine", **wish)
+            farm.submit(INT8, "rpi-pico", job_id="mine", **asked)
         with pytest.raises(UnknownJob):
             farm.result("never")
 
@@ -102,7 +102,7 @@ def test_a_job_outlasts_its_connection_but_not_ctrl_c(
     worker, farm = running.workers["cmsis-nn"][0], HttpClient(url, TOKEN)
     proxy = Proxy(url)
     near = f"127.0.0.1:{proxy.port}"
-    command = [sys.executable, "-m", "tinymlaas", "compile", INT8, *WISH, "--farm", near]
+    command = [sys.executable, "-m", "tinymlaas", "compile", INT8, *FLAGS, "--farm", near]
     os.kill(worker.pid, signal.SIGSTOP)
     try:
         with subprocess.Popen(

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from tests.integration.cli.runner import Cli
-from tests.integration.client.remote.conftest import DIGITS, INT8, TOKEN, WISH
+from tests.integration.client.remote.conftest import DIGITS, FLAGS, INT8, TOKEN
 from tests.integration.project.install.installed import build
 from tests.portable import wine
 from tests.portable.tour import BOARD, MODULE, digests
@@ -53,12 +53,12 @@ def test_compile_is_the_same(windows: wine.Windows, cli: Cli, url: str, tmp_path
     work = tmp_path / "Jörg's models"
     for folder in (work, cli.home):
         shutil.copytree(DIGITS, folder / "in")
-    assert "three ways" in tinymlaas(windows, work, "compile", INT8.name, *WISH, status=1)
+    assert "three ways" in tinymlaas(windows, work, "compile", INT8.name, *FLAGS, status=1)
     for model, *more in (
         (INT8.name, "--profile", "--export", "arduino", "--report", "report.html"),
         ("digits.onnx", "--int8", "--calibration", "in/calibration_digits.npz"),
     ):
-        words = (*WISH, "-o", "out", *more)
+        words = (*FLAGS, "-o", "out", *more)
         here = cli("compile", f"in/{model}", *words).out
         there = tinymlaas(windows, work, "compile", f"in\\{model}", *words, "--farm", url)
         assert "µJ" in here
@@ -70,7 +70,7 @@ def test_compile_is_the_same(windows: wine.Windows, cli: Cli, url: str, tmp_path
     assert len(ours) == 3
     assert theirs == ours
     assert "and unchanged" in tinymlaas(windows, work, "verify", f"out\\{MODULE}")
-    small = ("compile", "in\\digits_int8.tflite", *WISH, "--max-flash", "1k", "--farm", url)
+    small = ("compile", "in\\digits_int8.tflite", *FLAGS, "--max-flash", "1k", "--farm", url)
     assert "rejected: " in tinymlaas(windows, work, *small, status=2)
 
 
@@ -106,7 +106,7 @@ def test_jobs_and_devices(
     def run(*words: object) -> str:
         return tinymlaas(windows, tmp_path, *words, **variables)
 
-    run("submit", wine.path(INT8), *WISH, "--job-id", way)
+    run("submit", wine.path(INT8), *FLAGS, "--job-id", way)
     assert "status      done" in run("watch", way)
     run("fetch", way, "-o", "out")
     assert (tmp_path / "out" / MODULE).read_bytes() == (given / MODULE).read_bytes()

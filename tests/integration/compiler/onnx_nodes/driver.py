@@ -54,8 +54,8 @@ class Driver:
         model = scratch / f"{case.name}.onnx"
         model.write_bytes(case.model)
         try:
-            wish = Options(compiler="tvm")
-            done = compile_here(model, self._board, scratch, wish, settings=self._settings)
+            asked = Options(compiler="tvm")
+            done = compile_here(model, self._board, scratch, asked, settings=self._settings)
         except Rejection as error:
             return REJECTED, error.reasons[0]
         except Failure as error:

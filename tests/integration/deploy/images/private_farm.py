@@ -72,20 +72,20 @@ def check(image: Image, cli: Cli) -> None:
             volume, made = folder / "volume", (image.root / "farm").stat()
             volume.mkdir(made.st_mode)
             os.chown(volume, made.st_uid, made.st_gid)
-            wish = ("--board", "nucleo-l4r5zi", "--farm", url, "--json")
+            asked = ("--board", "nucleo-l4r5zi", "--farm", url, "--json")
             with started(image, volume, network.namespace("farm"), "first") as said:
                 assert "TINYMLAAS_API_URL=http://127.0.0.1:9100" in said
                 cli.environment.update(re.findall(r"(TINYMLAAS_API_TOKEN)=(\S+)", said))
-                module = cli("compile", DIGITS / "digits.onnx", *wish).json["module"]
+                module = cli("compile", DIGITS / "digits.onnx", *asked).json["module"]
                 assert cli("verify", module, "--require-sandbox").status == 0
                 samples = ("--int8", "--calibration", DIGITS / "calibration_digits.npz")
-                ran = cli("compile", DIGITS / "digits.onnx", *wish, *samples, "--first")
+                ran = cli("compile", DIGITS / "digits.onnx", *asked, *samples, "--first")
                 assert ran.json["status"] == "done", ran.err
                 (token,) = re.findall(r"token of the status page: (\S+)", said)
                 page = output("curl", "-fsS", "--noproxy", "*", "--oauth2-bearer", token, url)
                 assert "digits" in page
             with started(image, volume, network.namespace("farm"), "second"):
-                again = cli("compile", DIGITS / "digits.onnx", *wish)
+                again = cli("compile", DIGITS / "digits.onnx", *asked)
                 assert again.json["candidates"][again.json["chosen"]]["cached"], again.err
                 assert "is new here" not in again.err
     finally:

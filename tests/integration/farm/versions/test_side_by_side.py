@@ -30,8 +30,8 @@ from tinymlaas import Client
 asked = json.loads(sys.argv[1])
 with Client() as client:
     for job in asked["jobs"]:
-        wish = dict(compiler="stub", name=job.replace("-", "_"), options=asked["options"])
-        client.submit(Path(asked["model"]), asked["board"], job_id=job, **wish)
+        flags = dict(compiler="stub", name=job.replace("-", "_"), options=asked["options"])
+        client.submit(Path(asked["model"]), asked["board"], job_id=job, **flags)
     print("sent", flush=True)
     for job in asked["jobs"]:
         status = client.result(job, 100)

@@ -151,7 +151,7 @@ def test_with_samples_it_is_compiled_as_int8(folder: Path, cli: Cli, tmp_path: P
 def test_a_farm_takes_them_as_float_models(folder: Path, cli: Cli, caches: Path) -> None:
     classes = np.load(folder / "y.npy").argmax(axis=1)
     np.savez(cli.home / "x.npz", image=np.load(folder / "x.npz")["image"], labels=classes)
-    wish = ("--board", "nucleo-l4r5zi", "--first", "--data", "x.npz", "--min-accuracy", "1")
+    asked = ("--board", "nucleo-l4r5zi", "--first", "--data", "x.npz", "--min-accuracy", "1")
     token = cli.environment["TINYMLAAS_API_TOKEN"] = "the-token-of-tenant-acme"
     variables = {
         "TINYMLAAS_API_TOKENS": f"acme={token}",
@@ -161,8 +161,8 @@ def test_a_farm_takes_them_as_float_models(folder: Path, cli: Cli, caches: Path)
     with farm(cli.home / "farm", ["tvm"], **variables) as running:
         by_http = ("--farm", running.schedulers[0].url)
         for model in (folder / "m.keras", folder / "exported"):
-            ran = cli("compile", model, *wish, *by_http, "--json")
+            ran = cli("compile", model, *asked, *by_http, "--json")
             assert ran.status == 0, ran.err
             assert not ran.json["candidates"][ran.json["chosen"]]["quantised"]
-            ran = cli("submit", model, *wish, "--wait", **running.environment)
+            ran = cli("submit", model, *asked, "--wait", **running.environment)
             assert ran.status == 0, ran.err

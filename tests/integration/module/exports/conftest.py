@@ -34,8 +34,8 @@ def modules(user: Cli) -> Modules:
         model, compiler = MODELS[name]
         if not model.exists():
             pytest.skip(mlperf.MISSING)
-        wish = ("--board", board, "--compiler", compiler, "--name", name, "--first", "--json")
-        ran = user("compile", model, *wish)
+        asked = ("--board", board, "--compiler", compiler, "--name", name, "--first", "--json")
+        ran = user("compile", model, *asked)
         assert ran.status == 0, ran.err
         return user.home / ran.json["module"]
 

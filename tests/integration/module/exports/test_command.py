@@ -21,8 +21,8 @@ from tinymlaas.module.exports.systems import systems_named
 
 
 def test_version_and_licence_are_the_users(user: Cli, modules: Modules, tmp_path: Path) -> None:
-    wish = ("--as", "PlatformIO, arduino", "--version", "v2.1.0", "--license", "MIT", "--json")
-    first, second = user("export", modules("digits"), *wish, "-o", tmp_path).json["exports"]
+    asked = ("--as", "PlatformIO, arduino", "--version", "v2.1.0", "--license", "MIT", "--json")
+    first, second = user("export", modules("digits"), *asked, "-o", tmp_path).json["exports"]
     library = json.loads(Path(first["path"], "library.json").read_text())
     assert (library["version"], library["license"]) == ("2.1.0", "MIT")
     with zipfile.ZipFile(second["path"]) as packed:
@@ -46,16 +46,16 @@ def test_borrowed_constants_come_with_their_notice(modules: Modules) -> None:
 
 def test_compile_exports_the_same_bytes(user: Cli, tmp_path: Path) -> None:
     model, compiler = MODELS["digits"]
-    wish = ("compile", model, "--board", M4, "--compiler", compiler, "--name", "digits", "--first")
-    refused = user(*wish, "--export", "esp-idf", cwd=tmp_path)
+    asked = ("compile", model, "--board", M4, "--compiler", compiler, "--name", "digits", "--first")
+    refused = user(*asked, "--export", "esp-idf", cwd=tmp_path)
     assert (refused.status, list(tmp_path.iterdir())) == (2, [])
     assert "esp32-c3" in refused.lines[0]
-    assert "digits-arduino.zip" in user(*wish, "--export", "arduino", cwd=tmp_path).out
+    assert "digits-arduino.zip" in user(*asked, "--export", "arduino", cwd=tmp_path).out
     again = exported(tmp_path / f"digits-{M4}.zip", "arduino", tmp_path / "again")
     assert again.read_bytes() == (tmp_path / again.name).read_bytes()
 
 
-def test_malformed_wishes() -> None:
+def test_malformed_requests() -> None:
     with pytest.raises(UsageError, match="choose from arduino"):
         systems_named(["mbed"])
     with pytest.raises(UsageError, match="three numbers"):

@@ -21,9 +21,9 @@ def test_the_report_says_what_the_module_does(user: Cli, tmp_path: Path) -> None
     samples = np.load(model.with_name("calibration_digits.npz"))["x"][:40]
     labels = np.arange(40) % 10  # mostly wrong, so that rows and columns differ
     np.savez(tmp_path / "data.npz", x=samples, labels=labels)
-    wish = ("--board", M4, "--compiler", compiler, "--name", "digits", "--max-ram", "4k")
+    asked = ("--board", M4, "--compiler", compiler, "--name", "digits", "--max-ram", "4k")
     more = ("--data", "data.npz", "--report", "new/report.html", "--json")
-    result = user("compile", model.name, *wish, *more, cwd=tmp_path).json
+    result = user("compile", model.name, *asked, *more, cwd=tmp_path).json
     chosen, module = result["candidates"][result["chosen"]], tmp_path / result["module"]
     outputs = user("run", module, "data.npz", "--json", cwd=tmp_path).json["outputs"]
     matrix = np.zeros((10, 10), int)

@@ -24,8 +24,8 @@ def python(version: str) -> str:
     if (folder / "bin" / "python").exists():
         return str(folder / "bin" / "python")
     if conda := shutil.which("micromamba"):
-        wish = ("-c", "conda-forge", "--override-channels", f"python={version}")
-        subprocess.run([conda, "create", "-q", "-y", "-p", folder, *wish], check=True)
+        asked = ("-c", "conda-forge", "--override-channels", f"python={version}")
+        subprocess.run([conda, "create", "-q", "-y", "-p", folder, *asked], check=True)
         return str(folder / "bin" / "python")
     variables = {**os.environ, "UV_PYTHON_INSTALL_DIR": str(_KEPT / "uv")}
     for words in (("install", "--no-bin"), ("find", "--no-project")):

@@ -24,9 +24,9 @@ def origin(installed: Installed) -> dict:
     return json.loads(said.read_text())
 
 
-def compile_and_run(installed: Installed, *wish: object) -> dict:
+def compile_and_run(installed: Installed, *asked: object) -> dict:
     """Compile the digits, verify the module and run test digits; return the chosen candidate."""
-    words = ("--board", BOARD, "--first", "-o", "out", *wish)
+    words = ("--board", BOARD, "--first", "-o", "out", *asked)
     result = installed.json("compile", DIGITS / "digits.onnx", *words)
     assert installed.json("verify", result["module"])["signer"]
     ran = installed.json("run", result["module"], DIGITS / "test_digits.npz", "--limit", "100")

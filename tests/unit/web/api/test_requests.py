@@ -136,20 +136,20 @@ def test_bytes_count_as_they_come_and_are_given_back(
 
 
 def test_a_large_file_is_ordered_from_disk_as_its_bytes_would_be() -> None:
-    content, wish, seen = bytes(range(256)) * 4096, Options(board="host"), []
+    content, flags, seen = bytes(range(256)) * 4096, Options(board="host"), []
 
     def submit(model: Upload, **others: Any) -> None:
-        seen.extend((model, isinstance(model.stream.name, int), *order_of("acme", model, wish)))
+        seen.extend((model, isinstance(model.stream.name, int), *order_of("acme", model, flags)))
         raise NoScheduler("nobody")
 
     Http(served(Mock(submit=submit)), ACME)("POST", "/v1/jobs", 503, files={"model": content})
     model, on_disk, order, to_store = seen
     assert (model.data, on_disk, model.stream.closed, to_store) == (None, True, True, [model])
-    assert order.model == order_of("acme", content, wish)[0].model
+    assert order.model == order_of("acme", content, flags)[0].model
 
 
 def test_the_http_client_orders_what_the_python_client_would() -> None:
-    wish = {
+    flags = {
         "device": catalog.get("rpi-pico").model_copy(update={"name": "mine"}),
         "name": "Net_1",
         "compiler": "cmsis-nn/portable",
@@ -173,15 +173,15 @@ def test_the_http_client_orders_what_the_python_client_would() -> None:
         "max_error": "1%",
         "min_accuracy": 0.25,
     }
-    assert {"board", *wish} == set(vars(Options()))
+    assert {"board", *flags} == set(vars(Options()))
     seen = []
 
     def submit(model: Any, job_id: str, traceparent: str | None, **given: Any) -> Any:
         seen.append(order_of("acme", model, Options(**given))[0])
         return Mock(id=job_id)
 
-    HttpClient(served(Mock(submit=submit, tenant="acme")), ACME).submit(b"model", **wish)
-    assert seen == [order_of("acme", b"model", Options(**wish))[0]]
+    HttpClient(served(Mock(submit=submit, tenant="acme")), ACME).submit(b"model", **flags)
+    assert seen == [order_of("acme", b"model", Options(**flags))[0]]
 
 
 def test_an_upload_without_room_says_so(http: Http, monkeypatch: pytest.MonkeyPatch) -> None:
