@@ -98,7 +98,7 @@ def startup_sources(core: Core) -> tuple[Path, ...]:
     if runtime := record_of(core).tools.runtime:
         return (
             *sorted((FIRMWARE_DIR / runtime).glob("*.[cS]")),
-            FIRMWARE_DIR.parents[1] / "device_image" / "math.c",
+            FIRMWARE_DIR.parent / "image" / "math.c",
         )
     if family_of(core) is CoreFamily.RV32:
         return (FIRMWARE_DIR / "start_riscv.S", FIRMWARE_DIR / "start_riscv.c")
