@@ -48,7 +48,7 @@ def command(extra: str) -> str:
     try:
         installed = distribution(NAME)
     except PackageNotFoundError:  # run from its sources, by a Python that does not have it
-        here = Path(__file__).resolve().parent.parent
+        here = Path(__file__).resolve().parents[2]
         return f"{installer()} -e {shlex.quote(f'{here}[{extra}]')}"
     origin = _origin(installed)
     return f"{installer()} {_from(origin, extra) or _requirements(installed, extra)}"

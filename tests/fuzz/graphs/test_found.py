@@ -76,6 +76,13 @@ def test_ceil_mode_leaves_out_a_window_that_begins_in_the_padding(op):
     assert_right(n, n("GlobalAveragePool", x))
 
 
+def test_ceil_mode_leaves_out_a_row_and_keeps_an_overhanging_column():
+    n = onnx(13)
+    how = {"kernel_shape": [2, 3], "strides": [3, 2], "pads": [1] * 4, "count_include_pad": 1}
+    x = n("AveragePool", n.input([1, 2, 2, 4]), ceil_mode=1, **how)
+    assert_right(n, n("ReduceMean", x, axes=[2]))
+
+
 def test_float_transpose_conv_has_its_activation_and_its_last_rows():
     n = tflite()
     how = {"table": "TransposeConv", "strideH": 2, "strideW": 2, "fusedActivationFunction": 1}

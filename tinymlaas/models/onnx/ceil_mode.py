@@ -19,17 +19,37 @@ def without_idle_windows(graph: Any, shapes: Mapping[str, Sequence[int]]) -> boo
     """
     from onnx.helper import get_attribute_value, make_attribute
 
-    for node in graph.node:
+    for place, node in enumerate(graph.node):
         if node.op_type not in POOLS or not kernel_of(node, shapes):
             continue
         given = {each.name: get_attribute_value(each) for each in node.attribute}
         sizes, counts = (shapes.get(names[0], ())[2:] for names in (node.input, node.output))
         if changes := _changes(given, sizes, counts):
+            if min(changes["pads"]) < 0:
+                _crop(graph, place, sizes, changes["pads"][len(sizes) :])
+                changes["pads"] = [max(pad, 0) for pad in changes["pads"]]
             kept = [each for each in node.attribute if each.name not in changes]
             del node.attribute[:]
             node.attribute.extend([*kept, *(make_attribute(*each) for each in changes.items())])
             return True
     return False
+
+
+def _crop(graph: Any, place: int, sizes: Sequence[int], pads: Sequence[int]) -> None:
+    """Put a Slice before the node at `place`, in place of negative `pads` at the ends."""
+    from onnx import TensorProto, helper
+
+    node = graph.node[place]
+    name = f"{node.output[0]}/cropped"
+    bounds = {
+        f"{name}/starts": [0] * len(sizes),
+        f"{name}/ends": [size + min(pad, 0) for size, pad in zip(sizes, pads, strict=True)],
+        f"{name}/axes": [2 + axis for axis in range(len(sizes))],
+    }
+    for key, numbers in bounds.items():
+        graph.initializer.append(helper.make_tensor(key, TensorProto.INT64, [len(sizes)], numbers))
+    source, node.input[0] = node.input[0], name
+    graph.node.insert(place, helper.make_node("Slice", [source, *bounds], [name]))
 
 
 def _changes(given: dict[str, Any], sizes: Sequence[int], counts: Sequence[int]) -> dict[str, Any]:
@@ -51,4 +71,4 @@ def _changes(given: dict[str, Any], sizes: Sequence[int], counts: Sequence[int])
     if not (beyond and given.get("count_include_pad")):
         return {"ceil_mode": 0, "pads": [*pads[:rank], *(max(need, 0) for need in needed)]}
     ends = [n if drop else pad for n, drop, pad in zip(needed, idle, pads[rank:], strict=True)]
-    return {"pads": [*pads[:rank], *ends]} if min(ends) >= 0 and ends != pads[rank:] else {}
+    return {"pads": [*pads[:rank], *ends]} if ends != pads[rank:] else {}

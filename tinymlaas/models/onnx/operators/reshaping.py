@@ -22,8 +22,10 @@ def as_reshape(node: Node, walk: Walk) -> None:
 def slice_(node: Node, walk: Walk) -> None:
     """Move a start from before its axis to the first element. TVM would take no element."""
     starts = walk.constant(node.input[1])
-    axes = walk.constant(node.input[3]) if optional(node, 3) else np.arange(np.size(starts))
-    if starts is None or axes is None:
+    if starts is None:
+        return
+    axes = walk.constant(node.input[3]) if optional(node, 3) else np.arange(starts.size)
+    if axes is None:
         return
     first = -np.array(walk.shape(node.input[0]), starts.dtype)[axes]
     if (starts < first).any():
