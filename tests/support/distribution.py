@@ -40,6 +40,7 @@ _TOGETHER = (
 _WHOLE = (
     *(f"{_INTEGRATION}{name}/" for name in ("compiler/hosted", "models/quantise", "verify/board")),
     *(f"{_INTEGRATION}workers/compilers/{name}/" for name in ("accelerators", "tvm")),
+    "tests/integration/cli/test_compile.py",
     "tests/security/",
 )
 UNIT = "tests/unit/"

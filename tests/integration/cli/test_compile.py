@@ -11,7 +11,7 @@ import numpy as np
 import pytest
 
 from tests.integration.cli.models import small_onnx, write
-from tests.integration.cli.runner import Cli
+from tests.integration.cli.runner import Cli, Ran
 from tinymlaas.contract.report import CompileResult
 from tinymlaas.targets import catalog
 
@@ -22,6 +22,21 @@ PLUGIN = Path(__file__).parents[3] / "examples" / "plugin"
 @pytest.fixture
 def model(tmp_path: Path) -> Path:
     return write(tmp_path, "Small-1.onnx", small_onnx().SerializeToString())
+
+
+@pytest.fixture(scope="module")
+def first(tmp_path_factory: pytest.TempPathFactory, caches: Path) -> tuple[Path, Ran]:
+    """The home of a user who has compiled `model` once, and what that command said."""
+    user = Cli(tmp_path_factory.mktemp("home"), caches)
+    model = write(user.home, "Small-1.onnx", small_onnx().SerializeToString())
+    return user.home, user("compile", model, *TVM, "--board", "nucleo-l4r5zi", "--json")
+
+
+@pytest.fixture
+def cli(cli: Cli, first: tuple[Path, Ran]) -> Cli:
+    """A command line in a copy of that home."""
+    shutil.copytree(first[0], cli.home, dirs_exist_ok=True)
+    return cli
 
 
 def compile_for(cli: Cli, model: Path, board: str, out: Path, **environment: str) -> dict:
@@ -63,6 +78,7 @@ def test_every_kind_of_core_is_verified(
     assert machine in (None, chosen["machine"])
 
 
+@pytest.mark.slow
 def test_msp430_is_linked_and_run(cli: Cli, model: Path, tmp_path: Path) -> None:
     result = compile_for(cli, model, "msp-exp430fr5994", tmp_path / "out")
     chosen = result["candidates"][result["chosen"]]
@@ -74,20 +90,20 @@ def test_msp430_is_linked_and_run(cli: Cli, model: Path, tmp_path: Path) -> None
 
 
 def test_the_same_command_twice_gives_the_same_bytes_and_compiles_once(
-    cli: Cli, model: Path, tmp_path: Path
+    cli: Cli, model: Path, tmp_path: Path, first: tuple[Path, Ran]
 ) -> None:
-    first = compile_for(cli, model, "nucleo-l4r5zi", tmp_path / "one")
+    once = first[1].json
     # Whatever were built again would fail: no tool is within reach.
     again = compile_for(cli, model, "nucleo-l4r5zi", tmp_path / "two", PATH=str(tmp_path))
-    assert not chosen_of(first)["cached"]
+    assert not chosen_of(once)["cached"]
     assert chosen_of(again)["cached"]
     shutil.rmtree(cli.home / "store")
     anew = compile_for(cli, model, "nucleo-l4r5zi", tmp_path / "three")
     assert not chosen_of(anew)["cached"]
     for name in ("small_1-nucleo-l4r5zi.zip", "small_1-nucleo-l4r5zi.zip.intoto.jsonl"):
-        one, two, three = (tmp_path / d / name for d in ("one", "two", "three"))
+        one, two, three = first[0] / name, tmp_path / "two" / name, tmp_path / "three" / name
         assert one.read_bytes() == two.read_bytes() == three.read_bytes()
-    assert first["action_digest"] == again["action_digest"] == anew["action_digest"]
+    assert once["action_digest"] == again["action_digest"] == anew["action_digest"]
 
 
 def test_verify_and_rerun_from_the_archive_alone(cli: Cli, model: Path, tmp_path: Path) -> None:
@@ -107,11 +123,10 @@ def test_verify_and_rerun_from_the_archive_alone(cli: Cli, model: Path, tmp_path
 
 
 def test_the_development_key_is_announced_once_and_private(
-    cli: Cli, model: Path, tmp_path: Path
+    cli: Cli, model: Path, first: tuple[Path, Ran]
 ) -> None:
-    first = cli("compile", model, *TVM, "--board", "host", "-o", tmp_path)
-    again = cli("compile", model, *TVM, "--board", "host", "-o", tmp_path)
-    assert "development signing key" in first.err
+    again = cli("compile", model, *TVM, "--board", "nucleo-l4r5zi")
+    assert "development signing key" in first[1].err
     assert "development signing key" not in again.err
     key = cli.home / ".config" / "tinymlaas" / "development.key"
     assert stat.S_IMODE(key.stat().st_mode) == 0o600
@@ -161,6 +176,7 @@ def test_run_on_samples_of_ones_own(cli: Cli, model: Path, tmp_path: Path) -> No
 
 
 def test_text_output_has_what_a_person_wants(cli: Cli, model: Path, tmp_path: Path) -> None:
+    shutil.rmtree(cli.home / "store")
     ran = cli("compile", model, "--board", "nucleo-l4r5zi", "-o", tmp_path)
     assert ran.status == 0
     for word in ("verified", "simulated", "flash", "mps2-an386", "small_1-nucleo-l4r5zi.zip"):
@@ -168,6 +184,7 @@ def test_text_output_has_what_a_person_wants(cli: Cli, model: Path, tmp_path: Pa
     assert "compiling" in ran.err
 
 
+@pytest.mark.slow
 def test_what_was_settled_in_reading_the_model_is_said(cli: Cli, tmp_path: Path) -> None:
     model = write(tmp_path, "open.onnx", small_onnx(shape=("N", 16)).SerializeToString())
     result = cli("compile", model, *TVM, "--board", "nucleo-l4r5zi", "-o", tmp_path, "--json")
@@ -227,13 +244,13 @@ def test_a_warning_is_shown_but_is_no_mistake(cli: Cli, tmp_path: Path) -> None:
     ],
 )
 def test_a_damaged_store_heals_itself(cli: Cli, model: Path, tmp_path: Path, what: str) -> None:
-    first = compile_for(cli, model, "host", tmp_path)
-    whole = Path(first["module"]).read_bytes()
+    before = compile_for(cli, model, "nucleo-l4r5zi", tmp_path)
+    whole = Path(before["module"]).read_bytes()
     for path in (cli.home / "store" / what).rglob("*"):
         if path.is_file():
             path.chmod(0o600)
             path.write_bytes(path.read_bytes()[:-1])
-    again = compile_for(cli, model, "host", tmp_path)
+    again = compile_for(cli, model, "nucleo-l4r5zi", tmp_path)
     assert Path(again["module"]).read_bytes() == whole
 
 
@@ -261,6 +278,7 @@ def test_two_models_have_two_modules(cli: Cli, tmp_path: Path) -> None:
 PICO2 = ("-mcpu=cortex-m33", "-mthumb", "-march=armv8-m.main+fp+dsp", "-mcmse")
 
 
+@pytest.mark.wide("Tanh-False")
 @pytest.mark.parametrize(("operator", "both"), [("Relu", True), ("Tanh", False)])
 def test_firmware_of_either_float_abi_links_a_module(
     cli: Cli, tmp_path: Path, operator: str, both: bool

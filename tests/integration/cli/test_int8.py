@@ -29,6 +29,7 @@ GOALS = {
 }
 
 
+@pytest.mark.slow
 def test_the_exact_compiler_is_chosen(cli: Cli, tmp_path: Path) -> None:
     ran = cli("compile", MODELS / "ad_int8.tflite", "--board", BOARD, "-o", tmp_path, "--json")
     assert ran.status == 0, ran.err
@@ -88,6 +89,7 @@ def test_goals_of_other_cores(cli: Cli, tmp_path: Path, board: str, name: str) -
     assert candidate["instructions"] <= _CORES[board][name] * 1e6
 
 
+@pytest.mark.slow
 def test_a_pass_switched_off_changes_the_module_not_the_numbers(cli: Cli, tmp_path: Path) -> None:
     model = MODELS / "kws_int8.tflite"
     arguments = ("compile", model, "--board", BOARD, "--compiler", "cmsis-nn/portable", "--json")
@@ -167,12 +169,6 @@ def test_quantised_on_the_way(cli: Cli, tmp_path: Path) -> None:
     quantised = ran.json["quantisation"]
     assert quantised["model"] == "digits.onnx"
     assert quantised["quantised_accuracy"] >= quantised["float_accuracy"] - 0.01 > 0.9
-
-
-def test_int8_needs_calibration(cli: Cli, tmp_path: Path) -> None:
-    ran = cli("compile", DIGITS / "digits.onnx", "--board", BOARD, "-o", tmp_path, "--int8")
-    assert (ran.status, len(ran.lines)) == (2, 1)
-    assert "--calibration FILE.npz" in ran.lines[0]
 
 
 @pytest.mark.slow

@@ -56,6 +56,7 @@ def test_float_models_are_right_fit_and_are_fast(cli: Cli, tmp_path: Path, name:
     assert memory is None or chosen["arena_bytes"] + chosen["stack_bytes"] <= memory
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", _NAMES)
 def test_int8_models_run_on_the_integer_kernels_under_tvm_too(
     cli: Cli, tmp_path: Path, name: str

@@ -24,7 +24,8 @@ from tinymlaas.module import image
 TOKEN = "the-token-of-the-tenant"
 
 
-@pytest.mark.parametrize("way", ["amqp", pytest.param("http", marks=pytest.mark.slow)])
+@pytest.mark.slow
+@pytest.mark.parametrize("way", ["amqp", "http"])
 def test_a_model_reaches_the_chosen_devices(
     tmp_path: Path, simulator: Path, monkeypatch: pytest.MonkeyPatch, way: str
 ) -> None:

@@ -63,6 +63,7 @@ def module_of(cli: Cli, model: Path, compiler: str, **environment: str) -> list[
     return [f"-L../{model.stem}/lib", f"-l{model.stem}"]
 
 
+@pytest.mark.wide("cmsis-nn")
 @pytest.mark.parametrize("compiler", ["cmsis-nn", "tvm"])
 def test_two_models_go_into_one_firmware(cli: Cli, tmp_path: Path, compiler: str) -> None:
     everything = tmp_path / "all"

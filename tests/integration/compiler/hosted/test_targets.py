@@ -62,6 +62,7 @@ def test_each_board_says_how_its_time_is_known(results):
     assert min(wasm["milliseconds"], host["milliseconds"]) > 0
 
 
+@pytest.mark.slow
 def test_one_table_also_where_a_board_is_too_small(user, results):
     small_board = user.home / "small.toml"  # with some compilers the model fits the real one
     small_board.write_text((PROFILES / "msp-exp430g2et.toml").read_text().replace("512 B", "384 B"))
@@ -89,6 +90,7 @@ def test_a_machine_without_the_tools_says_what_to_install(cli):
     ]
 
 
+@pytest.mark.slow
 def test_a_race_on_the_host_is_timed_once(user):
     first, again = (
         user("compile", DIGITS / "digits.onnx", "--board", "host", "--json").json for _ in "12"

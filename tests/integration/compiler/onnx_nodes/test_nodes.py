@@ -12,7 +12,7 @@ from scripts.node_tests_table import TABLE, outcome
 from tests.integration.compiler.onnx_nodes.driver import PASSED, REJECTED, Driver
 from tests.integration.workers.compilers.tvm.node_cases import NodeCase, collect
 
-CHUNKS, DAILY = 80, 1
+CHUNKS = 240
 ROW = re.compile(r"^\| (test_\S+) \| (.+) \|$")
 
 
@@ -32,19 +32,10 @@ def host(tmp_path_factory: pytest.TempPathFactory, cache: Path) -> Driver:
     return Driver("host", tmp_path_factory.mktemp("nodes"), cache)
 
 
-def _chunks() -> list[object]:
-    """Each test run has an eightieth of the cases, `make test-all` has all of them.
-
-    A chunk is spread over all cases, since neighbours test the same operator.
-    """
-    return [
-        pytest.param(chunk, marks=() if chunk < DAILY else pytest.mark.slow)
-        for chunk in range(CHUNKS)
-    ]
-
-
-@pytest.mark.parametrize("chunk", _chunks())
+@pytest.mark.wide("0")
+@pytest.mark.parametrize("chunk", range(CHUNKS))
 def test_host(host: Driver, cases: list[NodeCase], documented: dict[str, str], chunk: int) -> None:
+    """A chunk is spread over all cases, since neighbours test the same operator."""
     for case in cases[chunk::CHUNKS]:
         result = host.run(case)
         assert result.status in (PASSED, REJECTED), f"{case.name}: {result.reason}"

@@ -113,6 +113,7 @@ def reaches(source: RunningPod, target: RunningPod, port: int) -> bool:
     return source.containers["worker"].execute([sys.executable, "-c", ask], 10001) == 0
 
 
+@pytest.mark.slow
 def test_a_worker_that_is_told_to_end_ends_its_task_first(farm: Farm, client: Client) -> None:
     farm.one_more("worker-tvm")
     busy, job = started(farm, client)

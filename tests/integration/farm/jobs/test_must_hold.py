@@ -193,6 +193,7 @@ def test_a_thousand_malformed_messages_are_answered_or_kept(desk: Desk, stub: St
     assert unknown.reasons == ("tenant nobody is not known here",)
 
 
+@pytest.mark.slow
 def test_a_scheduler_that_is_ended_leaves_its_jobs_to_the_next(desk: Desk, stub: Stub) -> None:
     scheduler = desk.farm.schedulers[0]
     jobs = desk.submit_all([stub.order("c", f"left{n}", milliseconds="300") for n in range(20)])

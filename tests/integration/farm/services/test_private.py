@@ -78,6 +78,7 @@ def take_message(url: str) -> bytes:
         consumer.close()
 
 
+@pytest.mark.slow
 def test_rabbitmq_keeps_its_messages_through_a_crash(own_rabbitmq: RabbitMQ) -> None:
     url = own_rabbitmq.url
     put_message(url)

@@ -1,3 +1,5 @@
+import pytest
+
 from tests.integration.models.quantise.models import DIGITS
 from tests.support.optional import needs
 
@@ -6,6 +8,7 @@ needs("tflite_micro", "tflm")
 MODEL, SAMPLES = DIGITS / "digits.onnx", DIGITS / "test_digits.npz"
 
 
+@pytest.mark.slow
 def test_quantize_writes_a_model_that_compiles(cli):
     done = cli("quantize", MODEL, "--calibration", SAMPLES, "-o", "small.tflite", "--json")
     assert done.status == 0, done.err

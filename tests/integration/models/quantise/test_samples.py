@@ -1,6 +1,7 @@
 """One file of samples gives one answer, whichever command reads it."""
 
 import numpy as np
+import pytest
 
 from tests.integration.models.quantise.models import DIGITS
 from tests.support.optional import needs
@@ -10,6 +11,7 @@ needs("tflite_micro", "tflm")
 MODEL = DIGITS / "digits.onnx"
 
 
+@pytest.mark.slow
 def test_run_data_calibration_and_quantize_agree(cli, tmp_path):
     """Real numbers stored as int8, axes as scikit-learn has them, classes one-hot."""
     with np.load(DIGITS / "test_digits.npz") as held:

@@ -120,6 +120,7 @@ def test_a_recurrent_layer_is_unrolled(folder: Path) -> None:
     assert report.errors[0].sqnr_db > 25
 
 
+@pytest.mark.slow
 def test_without_samples_it_is_a_float_model_like_any_other(
     folder: Path, cli: Cli, tmp_path: Path
 ) -> None:

@@ -103,6 +103,7 @@ def test_foreign_objects_are_passed_over(s3_store: S3Store) -> None:
     assert [info.key for info in s3_store.list()] == [BLOB]
 
 
+@pytest.mark.slow
 def test_lists_of_more_than_a_page_are_whole(s3_store: S3Store) -> None:
     named = [keys.action_outcome("cc", f"{i:064x}") for i in range(1050)]
     threads = [
