@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.security.benches import open_bench
 from tests.security.hostile import NEEDLE
 from tests.security.tasks import inspected, job
 from tests.security.yard import HURRY, LIMITS, Yard, opened
@@ -62,7 +63,7 @@ class Pool:
         self.store.put(keys.blob(inspection.static_digest), model)
         self.described = yard.compiler.describe()
         identity = Identity("hostile", "hostile-0", "s", self.described)
-        opener = Opener("tests.security.benches:open_bench", str(folder))
+        opener = Opener(open_bench, str(folder))
         self.worker = PoolWorker(identity, opener, self.store, Outbox(), Limits())
 
     def do(self, does: str) -> TaskEnd:

@@ -9,18 +9,20 @@ from pathlib import Path
 from tinymlaas.contract.errors import TinymlaasError
 from tinymlaas.settings import from_environment
 from tinymlaas.settings.sandbox import contain
+from tinymlaas.system.startup import module_names
 
 _LARGEST = 16 << 20  # bytes of a model; reading a larger one twice costs what this saves
-_BUILD = (
-    "models.summary",
-    "workers.compilers.sandbox_jobs",
-    "compiler.warm",
-    "workers.compilers.cmsis_nn.compile_model",
-    "toolchain.library_job",
-    "toolchain.board_fit_job",
-    "verify.reference.jobs",
-    "verify.run",
-)
+
+
+def _build() -> None:
+    import tinymlaas.compiler.warm
+    import tinymlaas.models.summary
+    import tinymlaas.toolchain.board_fit_job
+    import tinymlaas.toolchain.library_job
+    import tinymlaas.verify.reference.jobs
+    import tinymlaas.verify.run
+    import tinymlaas.workers.compilers.cmsis_nn.compile_model
+    import tinymlaas.workers.compilers.sandbox_jobs  # noqa: F401
 
 
 def for_building(model: Path) -> None:
@@ -35,4 +37,4 @@ def for_building(model: Path) -> None:
             from tinymlaas.sandbox.calls import import_ahead
 
             contain()
-            import_ahead([f"tinymlaas.{name}" for name in _BUILD])
+            import_ahead(module_names(_build))

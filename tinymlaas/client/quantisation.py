@@ -97,13 +97,12 @@ def write_with_integer_io(
         Failure: the file cannot be written.
     """
     from tinymlaas import sandbox
-    from tinymlaas.models.summary import Inspected
+    from tinymlaas.workers.build.model_inspection import inspect_with_integer_io
 
     contain()
-    found: Inspected = sandbox.call(
-        "tinymlaas.compiler.integer_io:with_integer_io",
+    found = sandbox.call(
+        inspect_with_integer_io,
         *(read_model(model, DEFAULT_LIMITS.file_bytes), model.name, dict(shapes)),
-        returns=Inspected,
         step=sandbox.Step.INSPECT,
         what="changing the model",
     )

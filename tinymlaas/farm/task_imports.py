@@ -1,19 +1,12 @@
 """Preloads in a worker's fork server the modules that every task's process needs."""
 
-import importlib
-
 from tinymlaas.system import startup
 
-_MODULES = (
-    "tinymlaas.workers.tasks.task_process",
-    "tinymlaas.workers.build.build_stages",
-    "tinymlaas.workers.build.device_image",
-    "tinymlaas.farm.workbench",
-)
-
 with startup.importing():
+    import tinymlaas.farm.workbench
+    import tinymlaas.workers.build.build_stages
+    import tinymlaas.workers.build.device_image
+    import tinymlaas.workers.tasks.task_process  # noqa: F401
     from tinymlaas.contract.base import build_models
 
-    for _module in _MODULES:
-        importlib.import_module(_module)
     build_models()

@@ -42,7 +42,7 @@ from tinymlaas.farm.signals import Stop, die, guarded
 from tinymlaas.farm.spans import open_tracing
 from tinymlaas.farm.stall_watch import Patience
 from tinymlaas.farm.task_trail import TaskTrail
-from tinymlaas.farm.workbench import Place
+from tinymlaas.farm.workbench import Place, open_bench
 from tinymlaas.module.source_digest import service_digest
 from tinymlaas.observability.logs import WORKER_SERVICE, configure, get_logger, identify
 from tinymlaas.observability.metrics import WorkerMetrics
@@ -53,6 +53,7 @@ from tinymlaas.signing.signer_process import SignerProcess
 from tinymlaas.storage import keys
 from tinymlaas.storage.observed import ObservedStore
 from tinymlaas.system import fork_server
+from tinymlaas.system.startup import module_names
 from tinymlaas.web.status.application import Health, Pages
 from tinymlaas.workers.compilers import registry
 from tinymlaas.workers.compilers.built_in_table import BUILT_IN
@@ -172,7 +173,7 @@ class _Worker:
             self._trail.following,
         )
         plugin = [BUILT_IN[pool].module] if pool in BUILT_IN else []
-        fork_server.preload("tinymlaas.farm.task_imports", *plugin)
+        fork_server.preload(*module_names(_task_imports), *plugin)
         fork_server.warm_up()
         self._kills = Consumer(farm.amqp_url, f"{name} kills", [kills_of(pool, services.names)])
         self._metrics.link("publisher", self._publisher)
@@ -357,8 +358,12 @@ def _own_signer(pool: str, environment: Environment) -> SignerProcess | None:
     return SignerProcess(environment.own.keys, pool)
 
 
+def _task_imports() -> None:
+    import tinymlaas.farm.task_imports  # noqa: F401
+
+
 def _opener(pool: str, environment: Environment, signer: Path | None) -> Opener:
     compiler = None if pool == PREPARE_POOL else pool
     farm = environment.farm
     place = Place(compiler, farm.bucket, farm.endpoint, environment.own, signer)
-    return Opener("tinymlaas.farm.workbench:open_bench", place)
+    return Opener(open_bench, place)

@@ -63,6 +63,20 @@ def inspect(
     return Inspected(format, model, summary, (*left, *notes, *float_io_notes(summary)))
 
 
+def readers() -> None:
+    """Name what `inspect` imports on use, for `module_names`."""
+    import onnx
+    import onnx.shape_inference  # noqa: F401
+
+    import tinymlaas.models.library_output
+    import tinymlaas.models.memory_estimate
+    import tinymlaas.models.onnx.rewriting
+    import tinymlaas.models.onnx.shapes
+    import tinymlaas.models.onnx.summary
+    import tinymlaas.models.tflite.shapes
+    import tinymlaas.models.tflite.summary  # noqa: F401
+
+
 def choose(
     data: bytes, format: ModelFormat, signature: str | None
 ) -> tuple[bytes, tuple[str, ...]]:

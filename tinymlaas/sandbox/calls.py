@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import atexit
 import contextlib
+import functools
 import json
 import os
 import pickle
@@ -13,10 +14,20 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any
+from types import SimpleNamespace
+from typing import (
+    Any,
+    NotRequired,
+    TypedDict,
+    TypeVar,
+    TypeVarTuple,
+    Unpack,
+    get_type_hints,
+    overload,
+)
 
 from tinymlaas.contract.errors import CompilerCrashed, Failure, NotInstalled, one_line
-from tinymlaas.sandbox import error_transfer, seccomp
+from tinymlaas.sandbox import error_transfer, inside, seccomp
 from tinymlaas.sandbox.frames import (
     ANSWER,
     END,
@@ -35,26 +46,11 @@ from tinymlaas.sandbox.step_limits import VARIABLE, Limits, Step
 from tinymlaas.sandbox.zygotes import Base, NoNesting, Settings, Zygotes, alone
 from tinymlaas.system import fork_server, guardian
 
+_Args = TypeVarTuple("_Args")
+_Result = TypeVar("_Result")
 _PROFILES = {Step.INSPECT: Profile.PARSE, Step.REFERENCE: Profile.PARSE}
 # Modules that functions of these steps import; the zygote imports them once for all jobs.
-_LIBRARIES = {
-    Step.INSPECT: (
-        "onnx",
-        "onnx.shape_inference",
-        "tinymlaas.models.library_output",
-        "tinymlaas.models.onnx.rewriting",
-        "tinymlaas.models.onnx.shapes",
-        "tinymlaas.models.onnx.summary",
-        "tinymlaas.models.tflite.shapes",
-        "tinymlaas.models.tflite.summary",
-        "tinymlaas.models.memory_estimate",
-    ),
-    Step.LINK: ("elftools.elf.elffile",),
-    Step.REFERENCE: (
-        "tinymlaas.models.sample_inputs",
-        "tinymlaas.models.reference",
-    ),
-}
+_LIBRARIES = {Step.LINK: ("elftools.elf.elffile",)}
 _MIB = 1 << 20
 # What libraries print when they abort for lack of memory.
 _NO_MEMORY = (b"bad_alloc", b"out of memory", b"Cannot allocate memory", b"RESOURCE_EXHAUSTED")
@@ -123,55 +119,51 @@ def check() -> None:
     Raises:
         Failure: there is no sandbox here; says why.
     """
-    log = Path("/dev/null")
-    call(
-        "tinymlaas.sandbox.inside:nothing",
-        returns=None,
-        step=Step.LINK,
-        what="a test of the sandbox",
-        log=log,
-    )
+    call(inside.nothing, step=Step.LINK, what="a test of the sandbox")
 
 
-def call(
-    function: str,
-    *args: Any,
-    returns: Any,
-    step: Step,
-    what: str,
-    log: Path = Path(os.devnull),
-    seconds: float | None = None,
-    readable: Sequence[Path] = (),
-    preload: Sequence[str] = (),
-    imports: Sequence[str] = (),
+class Job(TypedDict):
+    """How a function is to run."""
+
+    step: Step  # selects the limits
+    what: str  # the step's name for error messages
+    log: NotRequired[Path]  # file for the job's output
+    seconds: NotRequired[float | None]  # wall-clock limit, if less than the step's
+    readable: NotRequired[Sequence[Path]]  # folders that are visible to the job
+    preload: NotRequired[Sequence[str]]  # heavy modules; jobs with the same ones share a zygote
+    imports: NotRequired[Sequence[str]]  # lighter ones, imported before the first such job
+
+
+@overload
+def call(function: Callable[[*_Args], _Result], *args: *_Args, **job: Unpack[Job]) -> _Result: ...
+@overload
+def call(function: str, *args: Any, returns: Any, **job: Unpack[Job]) -> Any: ...
+def call(  # type: ignore[misc]  # mypy does not match `*_Args` with `*args: Any`
+    function: Callable[..., Any] | str, *args: Any, returns: Any = None, **job: Unpack[Job]
 ) -> Any:
-    """Call `function` with `args` in the sandbox, and return its result.
+    """Call `function` with the picklable `args` in the sandbox, and return its result.
 
-    Args:
-        function: importable function, as ``package.module:name``; its working directory is empty.
-        args: picklable arguments.
-        returns: type of the value, see `sandbox.decoder`.
-        step: selects the limits.
-        what: the step's name for error messages.
-        log: file for the job's output.
-        seconds: wall-clock limit, if less than the step's.
-        readable: folders that are visible to the job.
-        preload: heavy modules; jobs that name the same ones share a zygote of their own.
-        imports: lighter modules, which the zygote imports before the first such job.
+    The job imports `function` by its name and runs it in an empty folder. So it is defined at the
+    top level of a module, which must import heavy libraries only on use. Its annotated return type
+    says how the answer is decoded (see `decoder`). A function that this process cannot import is
+    given as ``package.module:name``, with the type that it `returns`.
 
     Raises:
         TinymlaasError: raised by the function itself (see `error_transfer`).
         CompilerCrashed: any other exception, a signal, a limit, or an invalid answer.
         Failure: there is no sandbox.
     """
+    if not isinstance(function, str):
+        function, returns = _named(function)
+    step, what, log = job["step"], job["what"], job.get("log", Path(os.devnull))
     ours = _zygotes.settings
     limits = ours.limits[step]
-    if seconds is not None:
+    if (seconds := job.get("seconds")) is not None:
         limits = replace(limits, seconds=min(int(seconds) or 1, limits.seconds))
     program = b"" if ours.unsafe else seccomp.compiled(_PROFILES.get(step, Profile.TOOLS))
     order = Order(function, limits, program, pickle.dumps(args, pickle.HIGHEST_PROTOCOL))
-    base = Base(tuple(preload), tuple(readable))
-    modules = (function.partition(":")[0], *imports, *_LIBRARIES.get(step, ()))
+    base = Base(tuple(job.get("preload", ())), tuple(job.get("readable", ())))
+    modules = (function.partition(":")[0], *job.get("imports", ()), *_LIBRARIES.get(step, ()))
 
     def converse(connection: socket.socket) -> bytearray | None:
         connection.settimeout(limits.seconds)
@@ -190,6 +182,17 @@ def call(
     if answer is None:
         raise why or Failure(f"{what} was stopped: its sandbox was killed")
     return _value(answer, returns, what)
+
+
+@functools.cache
+def _named(function: Callable[..., Any]) -> tuple[str, Any]:
+    """Return the name by which a job finds `function`, and the type of its result."""
+    if not function.__qualname__.isidentifier():
+        raise TypeError(f"{function.__qualname__} is not at the top level of its module")
+    # Only this annotation: those of arguments may name types that are imported for mypy alone.
+    result = SimpleNamespace(__annotations__={"return": function.__annotations__["return"]})
+    returns = get_type_hints(result, function.__globals__)["return"]
+    return f"{function.__module__}:{function.__qualname__}", returns
 
 
 def _forked(

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import importlib
 import importlib.util
 import json
 import os
@@ -10,41 +9,37 @@ import sys
 from pathlib import Path
 from typing import Any
 
+from tinymlaas.contract import errors
 from tinymlaas.contract.errors import CompilerCrashed, NotInstalled, TinymlaasError
 from tinymlaas.system import extras
 
 _MOST_REASONS = 20
 _LACKING = "lacking"
-# The classes that may leave the sandbox. A job may report that an input is bad or that a step
-# failed, and nothing else. They are named and not imported, since most jobs succeed and some of
-# these modules load slowly.
-_PLACES = {
-    "UsageError": "tinymlaas.contract.errors",
-    "InvalidModel": "tinymlaas.contract.errors",
-    "UnsupportedModel": "tinymlaas.contract.errors",
-    "BeyondAddresses": "tinymlaas.contract.errors",
-    "VerificationError": "tinymlaas.contract.errors",
-    "Failure": "tinymlaas.contract.errors",
-    "CompilerCrashed": "tinymlaas.contract.errors",
-    "ToolchainError": "tinymlaas.contract.errors",
-    "ToolNotInstalled": "tinymlaas.contract.errors",
-    "LinkOverflow": "tinymlaas.toolchain.firmware",
-    "CannotLink": "tinymlaas.toolchain.firmware",
-    "TimedOut": "tinymlaas.system.tools",
-    "CannotSimulate": "tinymlaas.verify.machines",
-    "RunFailed": "tinymlaas.verify.run_job",
-    "RunTimedOut": "tinymlaas.verify.run_job",
-    "StackTooDeep": "tinymlaas.verify.simulators.qemu",
-    "CannotProbe": "tinymlaas.workers.build.layer_probe",
-    "NoImage": "tinymlaas.toolchain.image.linking",
-}
+# A job may report that an input is bad or that a step failed, and nothing else: by these classes,
+# and by those that set `leaves_sandbox` themselves.
+_COMMON = (
+    *(errors.UsageError, errors.InvalidModel, errors.UnsupportedModel, errors.BeyondAddresses),
+    *(errors.VerificationError, errors.Failure, errors.CompilerCrashed, errors.ToolchainError),
+    errors.ToolNotInstalled,
+)
+
+
+def _allowed(kind: type[TinymlaasError] = TinymlaasError) -> dict[str, type[TinymlaasError]]:
+    """Return the classes that may leave the sandbox, of the modules that are imported."""
+    found = {kind.__name__: kind} if kind in _COMMON or vars(kind).get("leaves_sandbox") else {}
+    for child in kind.__subclasses__():
+        found |= _allowed(child)
+    return found
 
 
 def encode(error: TinymlaasError) -> str:
-    """Return `error` as text; a class that may not leave becomes its nearest allowed parent."""
-    known = (kind.__name__ for kind in type(error).__mro__)
-    name = next((name for name in known if name in _PLACES), "CompilerCrashed")
-    return json.dumps({"error": name, "reasons": error.reasons[:_MOST_REASONS]})
+    """Return `error` as text; a class that may not leave becomes its nearest allowed parent.
+
+    `common` is for an outside that has not imported the class.
+    """
+    kinds, allowed = (*type(error).__mro__, CompilerCrashed), _allowed().values()
+    name, common = (next(k.__name__ for k in kinds if k in each) for each in (allowed, _COMMON))
+    return json.dumps({"error": name, "common": common, "reasons": error.reasons[:_MOST_REASONS]})
 
 
 def lacking(module: str) -> str:
@@ -72,11 +67,7 @@ def decode(value: Any) -> TinymlaasError:
     """Return the error that a job reported in `value`; an unreadable one counts as a crash."""
     fields = value if isinstance(value, dict) else {}
     name, reasons = fields.get("error"), fields.get("reasons")
-    if (
-        not isinstance(name, str)
-        or name not in {*_PLACES, _LACKING}
-        or not isinstance(reasons, list)
-    ):
+    if not isinstance(name, str) or not isinstance(reasons, list):
         return CompilerCrashed("it ended with an error that cannot be read")
     if not all(isinstance(each, str) for each in reasons):
         return CompilerCrashed("it ended with an error that cannot be read")
@@ -84,6 +75,8 @@ def decode(value: Any) -> TinymlaasError:
         module = ModuleNotFoundError(name=reasons[0] if reasons else None)
         message = extras.missing(module) or unseen(module.name or "")
         return NotInstalled(message or "a library that it needs is not installed")
-    kind = getattr(importlib.import_module(_PLACES[str(name)]), str(name))
-    found: TinymlaasError = kind(*(reasons[:_MOST_REASONS] or ["it gave no reason"]))
-    return found
+    allowed = _allowed()
+    kind = allowed.get(name) or allowed.get(str(fields.get("common")))
+    if kind is None:
+        return CompilerCrashed("it ended with an error that cannot be read")
+    return kind(*(reasons[:_MOST_REASONS] or ["it gave no reason"]))

@@ -20,6 +20,8 @@ _PASSED_ON = ("PATH", "HOME")
 class TimedOut(ToolchainError):
     """A tool was still running at its time limit and was killed."""
 
+    leaves_sandbox = True
+
 
 @dataclass(frozen=True)
 class Completed:

@@ -15,7 +15,7 @@ from tinymlaas.sandbox import Step
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of
 from tinymlaas.toolchain import elf_image
-from tinymlaas.toolchain.board_fit_job import Fitted, first_placement
+from tinymlaas.toolchain.board_fit_job import Fitted, first_placement, fit
 from tinymlaas.toolchain.firmware import (
     FIRMWARE_DIR,
     CannotLink,
@@ -55,10 +55,9 @@ def link(
     sources = [*startup_sources(target.core), FIRMWARE_DIR / "fit_main.c"]
     sources += [FIRMWARE_DIR / "ethos_u_names.c"] * (target.accelerator in ETHOS_U)
     parts = firmware_parts(sources, target, cache=cache)
-    fitted: Fitted = sandbox.call(
-        "tinymlaas.toolchain.board_fit_job:fit",
+    fitted = sandbox.call(
+        fit,
         Linkable(name, target, module.library, module.header, parts),
-        returns=Fitted,
         step=Step.LINK,
         what="linking for the board",
     )
@@ -88,10 +87,9 @@ def object_footprint(module: ModuleFiles, compiled: Compiled, target: Capability
         ModuleDoesNotFit: even this is more than the board has.
         CompilerCrashed: an object is damaged.
     """
-    found: tuple[elf_image.Section, ...] = sandbox.call(
-        "tinymlaas.toolchain.elf_image:object_sections",
+    found = sandbox.call(
+        elf_image.object_sections,
         module.library,
-        returns=tuple[elf_image.Section, ...],
         step=Step.LINK,
         what="reading the module's objects",
     )

@@ -61,9 +61,13 @@ int32_t tinymlaas_restart(void) {{
 class LinkOverflow(ToolchainError):
     """The image does not fit the memory map of its linker script."""
 
+    leaves_sandbox = True
+
 
 class CannotLink(ToolchainError):
     """The module needs more than the toolchain here has, but the vendor's may link it."""
+
+    leaves_sandbox = True
 
 
 class ModuleFiles(Protocol):
@@ -126,12 +130,11 @@ def firmware_parts(
     found = {path: object_cache.kept(cache, key) for path, key in keys.items()}
     missing = [path for path, made in found.items() if made is None]
     if missing:
-        made: list[bytes] = sandbox.call(
-            "tinymlaas.toolchain.firmware:compile_parts",
+        made = sandbox.call(
+            compile_parts,
             target.core,
             [str(path) for path in missing],
             flags,
-            returns=list[bytes],
             step=Step.COMPILE,
             what="compiling the firmware's parts",
         )

@@ -19,6 +19,7 @@ from tinymlaas.sandbox import Step
 from tinymlaas.sandbox.job_files import Files
 from tinymlaas.toolchain import cflags, object_cache
 from tinymlaas.toolchain.cross_compilers import archiver_for
+from tinymlaas.toolchain.library_job import make_object
 
 _JOBS = 2
 # Also #include_next, __has_include(…) and the assembler's .include. A header too many does no harm.
@@ -88,13 +89,12 @@ def _object(wanted: Compilation, cache: Path | None) -> bytes:
     key = wanted.key
     if found := object_cache.kept(object_cache.PREBUILT, key) or object_cache.kept(cache, key):
         return found
-    made: bytes = sandbox.call(
-        "tinymlaas.toolchain.library_job:make_object",
+    made = sandbox.call(
+        make_object,
         wanted.core,
         wanted.source,
         wanted.flags,
         wanted.files,
-        returns=bytes,
         step=Step.COMPILE,
         what=f"compiling {wanted.source.removeprefix('src/')}",
     )

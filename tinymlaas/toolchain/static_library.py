@@ -16,7 +16,7 @@ from tinymlaas.sandbox.job_files import Files
 from tinymlaas.toolchain import c_interface, cflags, float_abi
 from tinymlaas.toolchain.cross_compilers import archiver_for, cannot_link
 from tinymlaas.toolchain.kernel_objects import KernelLibrary
-from tinymlaas.toolchain.library_job import Made, Recipe, object_of
+from tinymlaas.toolchain.library_job import Recipe, make_library, object_of
 
 _HEADERS = {".h", ".hh", ".hpp", ".inc", ".def"}
 _INCLUDED = re.compile(rb'^\s*#\s*include\s*"([^"\n]+)"', re.MULTILINE)
@@ -85,10 +85,9 @@ def build_library(
         {path: _file(files, path) for path in compiled.objects},
         two_abis=float_abi.other(target) is not None,
     )
-    made: Made = sandbox.call(
-        "tinymlaas.toolchain.library_job:make_library",
+    made = sandbox.call(
+        make_library,
         recipe,
-        returns=Made,
         step=Step.COMPILE,
         what="compiling the module's sources",
     )

@@ -77,10 +77,9 @@ def sizes(module: Linkable) -> Linked:
 def members(module: ModuleFiles, manifest: ModuleManifest) -> dict[str, bytes]:
     """Return the WebAssembly file and its loaders, by their paths in the archive."""
     name = manifest.name
-    binary: bytes = sandbox.call(
-        "tinymlaas.toolchain.webassembly:linked",
+    binary = sandbox.call(
+        linked,
         Linkable(name, manifest.target, module.library, module.header, {}),
-        returns=bytes,
         step=Step.LINK,
         what="linking the WebAssembly file",
     )

@@ -61,10 +61,9 @@ def chips_for(cpu: str) -> tuple[Chip, ...]:
     Raises:
         ToolchainError: simavr or avr-gcc is not installed.
     """
-    found: tuple[Chip, ...] = sandbox.call(
-        "tinymlaas.verify.avr_chips:find",
+    found = sandbox.call(
+        find,
         cpu,
-        returns=tuple[Chip, ...],
         step=Step.LINK,
         what=f"looking for a simulated {cpu}",
     )

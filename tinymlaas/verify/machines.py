@@ -13,6 +13,8 @@ from tinymlaas.verify.avr_chips import Chip, chips_for
 class CannotSimulate(ToolchainError):
     """No simulated machine runs code for this target, or none has enough memory for this module."""
 
+    leaves_sandbox = True
+
 
 def machines_for(target: CapabilityClass) -> tuple[Machine | Chip, ...]:
     """Return the simulated machines that run code for `target`, the most similar first; none for

@@ -124,10 +124,9 @@ def run_module(
         script,
         state_bytes=boundary.arena.size if stateful and sequence else 0,
     )
-    ran: Ran = sandbox.call(
-        "tinymlaas.verify.run:run_here",
+    ran = sandbox.call(
+        run_here,
         job,
-        returns=Ran,
         step=Step.SIMULATE,
         what="running the module",
     )

@@ -36,13 +36,19 @@ NO_STACK = "the stack is deeper than there is room for"  # as in harness/measure
 class RunFailed(ToolchainError):
     """The module started but did not finish: a fault, a crash, or a timeout."""
 
+    leaves_sandbox = True
+
 
 class RunTimedOut(RunFailed):
     """The module did not end in time, perhaps only because the machine is busy."""
 
+    leaves_sandbox = True
+
 
 class StackTooDeep(RunFailed):
     """The module needs more stack than this machine has left beside its data."""
+
+    leaves_sandbox = True
 
 
 @dataclass(frozen=True)

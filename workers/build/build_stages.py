@@ -171,9 +171,8 @@ class Stages:
         reference = self._reference(files)
         self._say("running on the host")
         outputs = sandbox.call(
-            "tinymlaas.models.tflite.tflm_host:run_samples",
+            tflm_host.run_samples,
             *(files.static, reference.samples, len(files.summary.outputs), unlinked.arena),
-            returns=list[list[Array]],
             step=Step.REFERENCE,
             what=unlinked.interpreter,
         )

@@ -23,7 +23,7 @@ from tinymlaas.sandbox import Step
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of
 from tinymlaas.toolchain.cross_compilers import cannot_link
-from tinymlaas.toolchain.image.linking import Linked, Recipe
+from tinymlaas.toolchain.image.linking import Recipe, link
 from tinymlaas.toolchain.static_library import build_library
 from tinymlaas.verify.replay.archive_run import judge, may_keep_state
 from tinymlaas.verify.run import RunResult, run_module
@@ -69,10 +69,9 @@ def make_image(archive: Archive, cache: Path, address: int | None = None) -> Mad
     if reason is not None:
         raise Rejection(f"no image can be made: {reason}")
     _check_address(target, address, image.HEADER_BYTES)
-    linked: Linked = sandbox.call(
-        "tinymlaas.toolchain.image.linking:link",
+    linked = sandbox.call(
+        link,
         _recipe(archive, address),
-        returns=Linked,
         step=Step.COMPILE,
         what="linking the image",
     )

@@ -28,7 +28,7 @@ from tinymlaas.toolchain.firmware import CannotLink
 from tinymlaas.toolchain.static_library import build_library
 from tinymlaas.verify.layer_differences import compare_layers, rounding, summarise
 from tinymlaas.verify.machines import CannotSimulate
-from tinymlaas.verify.reference.stepwise import Stepwise
+from tinymlaas.verify.reference.stepwise import stepwise
 from tinymlaas.verify.run import run_module
 from tinymlaas.workers.compilers.interface import Compiler
 
@@ -38,6 +38,8 @@ Outputs = Sequence[Sequence[Array]]
 
 class CannotProbe(Failure):
     """The layers of this module cannot be compared; says why."""
+
+    leaves_sandbox = True
 
 
 class OtherNumbers(CannotProbe):
@@ -118,10 +120,9 @@ class Probe:
         return compiled, ran.outputs
 
     def _stepwise(self, compiled: Compiled, samples: Outputs, got: Outputs) -> Found:
-        found: Stepwise = sandbox.call(
-            "tinymlaas.verify.reference.stepwise:stepwise",
+        found = sandbox.call(
+            stepwise,
             *(self.data, samples, compiled.taps, got),
-            returns=Stepwise,
             step=Step.REFERENCE,
             what="the reference",
         )
@@ -147,13 +148,12 @@ class Probe:
 
     def _reference(self, compiled: Compiled, samples: Outputs) -> tuple[Outputs, int]:
         places = [(tap.layer, tap.output) for tap in compiled.taps]
-        found: tuple[list[list[Array]], int] = sandbox.call(
-            "tinymlaas.workers.build.layer_probe:tensors_of",
+        found = sandbox.call(
+            tensors_of,
             self.data,
             self.job,
             samples,
             places,
-            returns=tuple[list[list[Array]], int],
             step=Step.REFERENCE,
             what="the reference",
         )

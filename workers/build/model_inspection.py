@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from typing import Any
 
 from tinymlaas import sandbox
 from tinymlaas.contract.digest import digest_of, sha256
@@ -15,12 +14,15 @@ from tinymlaas.contract.progress import Progress
 from tinymlaas.contract.quantisation import FloatFormat
 from tinymlaas.models.other_files import of_tensorflow
 from tinymlaas.models.quantise import libraries
-from tinymlaas.models.summary import Inspected, check_reasonable
+from tinymlaas.models.static_shapes import Shapes
+from tinymlaas.models.summary import Inspected, check_reasonable, inspect, readers
 from tinymlaas.models.tflite.schema import IDENTIFIER
+from tinymlaas.sandbox.calls import Job
 from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import read_finished
 from tinymlaas.storage.port import ObjectStore
 from tinymlaas.system import guardian
+from tinymlaas.system.startup import module_names
 
 _MOST_NOTES, _LONGEST_NOTE = 16, 1000
 
@@ -60,17 +62,11 @@ def inspect_stored(
     if stored is not None:
         return stored
     data = model.read()
-    function, needs = _reader(data)
+    function, job = _reader(data)
     progress.stage("model", "inspecting")
     with guardian.scratch("inspect") as scratch:
-        found = sandbox.call(
-            function,
-            *(data, model.name, dict(shapes), signature),
-            returns=Inspected,
-            log=scratch / "log",
-            what="inspecting the model",
-            **needs,
-        )
+        job["log"] = scratch / "log"
+        found = sandbox.call(function, data, model.name, dict(shapes), signature, **job)
     _check(found)
     progress.end("model", "inspected")
     store.put(keys.blob_of(found.model), found.model)
@@ -87,18 +83,33 @@ def inspect_stored(
     return inspection
 
 
-def _reader(data: bytes) -> tuple[str, dict[str, Any]]:
+def inspect_with_integer_io(data: bytes, name: str, shapes: Shapes) -> Inspected:
+    """Run `with_integer_io` as a job; its module loads onnx, which the caller must not."""
+    from tinymlaas.compiler.integer_io import with_integer_io
+
+    return with_integer_io(data, name, shapes)
+
+
+def with_tensorflow() -> None:
+    """Name what the zygote of jobs with TensorFlow imports, for `module_names`."""
+    import tinymlaas.models.quantise.warm  # noqa: F401
+
+
+def _reader(data: bytes) -> tuple[Callable[[bytes, str, Shapes, str | None], Inspected], Job]:
     """Return the function that inspects `data`, and what its job needs of the sandbox.
 
     Raises:
         UsageError: the model is TensorFlow's, which is not installed.
     """
+    what = "inspecting the model"
     if of_tensorflow(data):
+        from tinymlaas.models.quantise.from_tensorflow import inspect_converted
+
         libraries.require(FloatFormat.KERAS)
-        needs = {"step": sandbox.Step.QUANTISE, "preload": (libraries.WARM,)}
-        return "tinymlaas.models.quantise.from_tensorflow:inspect_converted", needs
-    needs = {"step": sandbox.Step.INSPECT, "imports": ("tflite",) * (data[4:8] == IDENTIFIER)}
-    return "tinymlaas.models.summary:inspect", needs
+        warm = module_names(with_tensorflow)
+        return inspect_converted, Job(step=sandbox.Step.QUANTISE, what=what, preload=warm)
+    imports = module_names(readers) + ("tflite",) * (data[4:8] == IDENTIFIER)
+    return inspect, Job(step=sandbox.Step.INSPECT, what=what, imports=imports)
 
 
 def check_boundary(summary: ModelSummary) -> None:

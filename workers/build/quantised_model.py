@@ -19,7 +19,7 @@ from tinymlaas.contract.quantisation import (
     QuantisationOutcome,
     QuantisationReport,
 )
-from tinymlaas.models.quantise import deviation, libraries
+from tinymlaas.models.quantise import deviation, first_look, libraries
 from tinymlaas.models.quantise.calibration import load_calibration
 from tinymlaas.models.quantise.first_look import Given, chosen, format_of, looked_at
 from tinymlaas.models.quantise.from_onnx import OnnxModel
@@ -27,13 +27,15 @@ from tinymlaas.models.quantise.from_tensorflow import ConvertedModel
 from tinymlaas.models.quantise.from_tflite import TfliteModel
 from tinymlaas.models.quantise.integer_model import integer_model, integer_outputs
 from tinymlaas.models.quantise.source_model import FloatModel, refuse_no_numbers
-from tinymlaas.models.summary import summarise
+from tinymlaas.models.summary import readers, summarise
 from tinymlaas.models.user_files.excerpts import Excerpt, ExcerptReader, UserFile
 from tinymlaas.module.source_digest import service_sources
 from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import read_finished
 from tinymlaas.storage.port import ObjectStore
 from tinymlaas.system import guardian
+from tinymlaas.system.startup import module_names
+from tinymlaas.workers.build.model_inspection import with_tensorflow
 
 SECONDS = 1800.0
 WHO = "quantise"
@@ -172,13 +174,13 @@ def quantise_stored(
         progress.stage(WHO, "reading the model")
         file = request.file
         source = sandbox.call(
-            "tinymlaas.models.quantise.first_look:format_of",
+            first_look.format_of,
             request.model,
             request.model_name,
-            returns=FloatFormat,
             step=sandbox.Step.INSPECT,
             log=scratch / "log",
             what="reading the model",
+            imports=module_names(readers),
         )
         used = libraries.require(source)
         key = keys.quantisation_outcome(request.digest(file.digest, used))
@@ -190,15 +192,14 @@ def quantise_stored(
         given = Given(request.model, request.model_name, request.shapes or {}, request.signature)
         excerpt = looked_at(given, file, scratch / "log")
         progress.stage(WHO, f"quantising to {request.activations}")
-        done: Quantised = sandbox.call(
-            "tinymlaas.workers.build.quantised_model:quantise_here",
+        done = sandbox.call(
+            quantise_here,
             replace(request, calibration=excerpt),
-            returns=Quantised,
             step=sandbox.Step.QUANTISE,
             seconds=seconds,
             log=scratch / "log",
             what="quantising",
-            preload=(libraries.WARM,) if source is FloatFormat.KERAS else (),
+            preload=module_names(with_tensorflow) if source is FloatFormat.KERAS else (),
         )
     progress.end(WHO, "done")
     store.put(keys.blob_of(done.model), done.model)

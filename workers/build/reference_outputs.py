@@ -27,9 +27,11 @@ from tinymlaas.models.user_files.zip_files import ZipLimits
 from tinymlaas.module.golden_vectors import Golden, samples_of
 from tinymlaas.module.source_digest import service_digest
 from tinymlaas.sandbox import Step
+from tinymlaas.sandbox.calls import Job
 from tinymlaas.storage import keys
 from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound, ObjectStore
-from tinymlaas.verify.reference import budget
+from tinymlaas.system.startup import module_names
+from tinymlaas.verify.reference import budget, jobs
 from tinymlaas.verify.reference.budget import GOLDEN_SAMPLES
 from tinymlaas.verify.reference.jobs import Effort, Findings
 from tinymlaas.verify.reference.runners import ModelFiles
@@ -38,10 +40,6 @@ from tinymlaas.workers.build.model_inspection import check_boundary
 _FACTS = "facts"
 _BESIDES_BYTES = 2048  # for each array: its header, its directory entries, and all of `Facts`
 _LIBRARIES = ("onnx", "onnxruntime", "ai-edge-litert", "tflite-micro", "numpy")
-_IMPORTS = {
-    ModelFormat.ONNX: ("tinymlaas.models.onnx.ort", "onnx.reference.ops"),
-    ModelFormat.TFLITE: ("ai_edge_litert.interpreter", "tflite_micro", "tflite"),
-}
 
 Array = NDArray[Any]
 _Line = Annotated[str, Field(max_length=400, pattern=r"^[ -~]*$")]
@@ -109,7 +107,9 @@ def reference_of(files: ModelFiles) -> Reference:
     """
     summary = files.summary
     check_boundary(summary)
-    found = _tried(lambda effort: _call("generated", files, effort), *Effort)
+    found = _tried(
+        lambda effort: sandbox.call(jobs.generated, files, effort, **_job(files)), *Effort
+    )
     return _checked(found, summary, range(GOLDEN_SAMPLES, _most(summary) + 1))
 
 
@@ -119,29 +119,39 @@ def reference_for(files: ModelFiles, samples: Sequence[Sequence[Array]]) -> Refe
     Raises:
         UnsupportedModel: there are none. For other errors see `reference_of`.
     """
-    found = _tried(lambda effort: _call("given", files, samples, effort), Effort.BOTH, Effort.ONE)
+    lists, job = [list(sample) for sample in samples], _job(files)
+    found = _tried(
+        lambda effort: sandbox.call(jobs.given, files, lists, effort, **job),
+        Effort.BOTH,
+        Effort.ONE,
+    )
     return _checked(found, files.summary, range(1, len(samples) + 1))
 
 
 def leeway_of(files: ModelFiles, name: str, vectors: Golden, *, sequence: bool) -> Array:
     """Return for each sample and output how far rounding alone moves the reference `name`."""
     samples = samples_of(vectors.inputs, vectors.samples)
-    found: Array = _call("leeway_of", files, samples, name, sequence, returns=Array)
+    found = sandbox.call(jobs.leeway_of, files, samples, name, sequence, **_job(files))
     if found.shape != (vectors.samples, len(vectors.outputs)) or not (found >= 0).all():
         raise CompilerCrashed("the reference returned another leeway than requested")
     return found
 
 
-def _call(function: str, files: ModelFiles, *arguments: Any, returns: Any = Findings) -> Any:
-    return sandbox.call(
-        f"tinymlaas.verify.reference.jobs:{function}",
-        files,
-        *arguments,
-        returns=returns,
-        step=Step.REFERENCE,
-        what="the reference",
-        imports=_IMPORTS[files.summary.format],
-    )
+def _job(files: ModelFiles) -> Job:
+    runners = _for_onnx if files.summary.format is ModelFormat.ONNX else _for_tflite
+    return Job(step=Step.REFERENCE, what="the reference", imports=module_names(runners))
+
+
+def _for_onnx() -> None:
+    import onnx.reference.ops  # noqa: F401
+
+    import tinymlaas.models.onnx.ort  # noqa: F401
+
+
+def _for_tflite() -> None:
+    import ai_edge_litert.interpreter  # noqa: F401
+    import tflite  # noqa: F401
+    import tflite_micro  # noqa: F401
 
 
 def _tried(ask: Callable[[Effort], Findings], *efforts: Effort) -> Findings:

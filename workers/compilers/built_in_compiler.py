@@ -11,7 +11,7 @@ from tinymlaas import sandbox
 from tinymlaas.contract.compiler import CompilerDescription, CompileTask, Estimate, Support
 from tinymlaas.module.source_digest import source_digest
 from tinymlaas.sandbox import Step
-from tinymlaas.sandbox.job_files import Files
+from tinymlaas.system.startup import module_names
 from tinymlaas.workers.compilers.interface import UNSUPPORTED_FILE, Output, task_files
 from tinymlaas.workers.compilers.output_check import read_compiled, read_unsupported
 
@@ -29,7 +29,7 @@ class BuiltInCompiler:
     The module may also have `estimate(task)`, or `estimate_model(task, model)` if an estimate needs
     the model. Functions that read the model run in the sandbox, the others in this process.
     With `needs_preload(task)` it says which tasks need its heavy modules.
-    `IMPORTS` are lighter ones that all its jobs find imported.
+    `imports()` names lighter ones (see `module_names`) that all its jobs find imported.
 
     `TREE_VARIABLE` of the module is an environment variable that may name a tree of kernel sources.
     Sandbox jobs can read that tree.
@@ -63,6 +63,8 @@ class BuiltInCompiler:
 
     def estimate(self, task: CompileTask, model: bytes) -> Estimate | None:
         """Return the compiler's estimate, or None if it makes none."""
+        from tinymlaas.workers.compilers.sandbox_jobs import estimate_built_in
+
         plugin = self._plugin()
         from_facts = getattr(plugin, "estimate", None)
         if from_facts is not None:
@@ -70,12 +72,11 @@ class BuiltInCompiler:
         if not hasattr(plugin, "estimate_model"):
             return None
         variables = self._variables()
-        found: Estimate | None = sandbox.call(
-            "tinymlaas.workers.compilers.sandbox_jobs:estimate_built_in",
+        found = sandbox.call(
+            estimate_built_in,
             self._module,
             task_files(task, model),
             variables,
-            returns=Estimate | None,
             step=Step.ESTIMATE,
             what=f"{self._module.split('.')[-2]} estimate",
             readable=_folders(variables),
@@ -85,15 +86,16 @@ class BuiltInCompiler:
 
     def compile(self, task: CompileTask, model: bytes) -> Output:
         """Compile `task` in a job of the sandbox."""
+        from tinymlaas.workers.compilers.sandbox_jobs import compile_built_in
+
         description = self.describe()
         variables = self._variables()
         heavy = getattr(self._plugin(), "needs_preload", None)
         files = sandbox.call(
-            "tinymlaas.workers.compilers.sandbox_jobs:compile_built_in",
+            compile_built_in,
             self._module,
             task_files(task, model),
             variables,
-            returns=Files,
             step=Step.COMPILE,
             what=f"{description.name} compile",
             readable=_folders(variables),
@@ -118,7 +120,8 @@ class BuiltInCompiler:
 
         precompile()
         library = task.format.value  # each format's is named after it
-        return self._module, library, *getattr(self._plugin(), "IMPORTS", ())
+        imports = getattr(self._plugin(), "imports", None)
+        return self._module, library, *(module_names(imports) if imports else ())
 
     def _variables(self) -> dict[str, str]:
         """Return the environment variables that a job needs: where the kernel sources are."""

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from tinymlaas.system.startup import module_names
+
 
 @dataclass(frozen=True)
 class BuiltIn:
@@ -16,34 +18,53 @@ class BuiltIn:
     without: str = ""  # what else changes where that library is missing
 
 
+def _cmsis_nn() -> None:
+    import tinymlaas.workers.compilers.cmsis_nn.plugin  # noqa: F401
+
+
+def _tflm() -> None:
+    import tinymlaas.workers.compilers.tflm.plugin  # noqa: F401
+
+
+def _tvm() -> None:
+    import tinymlaas.workers.compilers.tvm.plugin  # noqa: F401
+
+
+def _for_tvm() -> None:
+    import tvm  # noqa: F401
+
+    import tinymlaas.models.onnx.operators.table
+    import tinymlaas.workers.compilers.tvm.onnx_to_relax
+    import tinymlaas.workers.compilers.tvm.supplied_steps  # noqa: F401
+
+
+def _ethos_u() -> None:
+    import tinymlaas.workers.compilers.ethos_u.plugin  # noqa: F401
+
+
+def _gpu() -> None:
+    import tinymlaas.workers.compilers.gpu.plugin  # noqa: F401
+
+
+def _for_gpu() -> None:
+    import tvm  # noqa: F401
+
+    import tinymlaas.workers.compilers.gpu.launches  # noqa: F401
+
+
 BUILT_IN = {
-    "cmsis-nn": BuiltIn("tinymlaas.workers.compilers.cmsis_nn.plugin", "tflite", "models"),
+    "cmsis-nn": BuiltIn(module_names(_cmsis_nn)[0], "tflite", "models"),
     "tflm": BuiltIn(
-        "tinymlaas.workers.compilers.tflm.plugin",
+        module_names(_tflm)[0],
         "tflite_micro",
         "tflm",
         without="LiteRT judges integer TFLite models, within a tolerance and not bit for bit",
     ),
-    "tvm": BuiltIn(
-        "tinymlaas.workers.compilers.tvm.plugin",
-        "tvm",
-        "tvm",
-        (
-            "tvm",
-            "tinymlaas.models.onnx.operators.table",
-            "tinymlaas.workers.compilers.tvm.onnx_to_relax",
-            "tinymlaas.workers.compilers.tvm.supplied_steps",
-        ),
-    ),
+    "tvm": BuiltIn(module_names(_tvm)[0], "tvm", "tvm", module_names(_for_tvm)),
 }
 
 FOR_ACCELERATORS = {
-    "ethos-u": BuiltIn("tinymlaas.workers.compilers.ethos_u.plugin", "ethosu", "ethos-u"),
-    "gpu": BuiltIn(
-        "tinymlaas.workers.compilers.gpu.plugin",
-        "tvm",
-        "gpu",
-        ("tvm", "tinymlaas.workers.compilers.gpu.launches"),
-    ),
+    "ethos-u": BuiltIn(module_names(_ethos_u)[0], "ethosu", "ethos-u"),
+    "gpu": BuiltIn(module_names(_gpu)[0], "tvm", "gpu", module_names(_for_gpu)),
 }
 """Compilers that are looked for only if an order or a pool names them, or its board needs them."""

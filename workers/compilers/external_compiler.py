@@ -16,7 +16,7 @@ from tinymlaas.contract.errors import CompilerCrashed, UsageError
 from tinymlaas.contract.text import decoded
 from tinymlaas.sandbox import Step
 from tinymlaas.sandbox.job_files import Files
-from tinymlaas.workers.compilers.external_job import Ended
+from tinymlaas.workers.compilers.external_job import Ended, run_program
 from tinymlaas.workers.compilers.interface import EXIT_UNSUPPORTED, Output, task_files
 from tinymlaas.workers.compilers.output_check import (
     parse,
@@ -131,13 +131,12 @@ class CommandCompiler:
         """Run the program once in a sandbox job that can read the compiler's folder."""
         what = f"{self.name}: {verb}"
         try:
-            ended: Ended = sandbox.call(
-                "tinymlaas.workers.compilers.external_job:run_program",
+            ended = sandbox.call(
+                run_program,
                 self._command(),
                 str(self._folder),
                 verb,
                 task,
-                returns=Ended,
                 step=step,
                 what=what,
                 seconds=seconds,

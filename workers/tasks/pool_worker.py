@@ -43,6 +43,7 @@ from tinymlaas.storage import keys
 from tinymlaas.storage.port import ObjectNotFound, ObjectStore
 from tinymlaas.system import fork_server
 from tinymlaas.system.recent_values import RecentValues
+from tinymlaas.system.startup import module_names
 from tinymlaas.workers.tasks.observations import Note
 from tinymlaas.workers.tasks.task_end import checked, end_of
 from tinymlaas.workers.tasks.task_process import Opener, Watch, run_task
@@ -54,7 +55,7 @@ _ENDS_BYTES = 32 << 20  # an end may have up to 8 MiB
 _LINE = 400
 _TAIL_SECONDS = 1.0  # between two reads of a running task's log
 # The fork server imports these once, which saves each task 0.7 s.
-_PRELOADED = ("tinymlaas.workers.tasks.task_process", "tinymlaas.workers.build.build_stages")
+
 # How far a build is when a stage begins, in percent of its usual time. Other stages have no value.
 _PERCENT = {
     "inspecting": 10,
@@ -123,7 +124,7 @@ class PoolWorker:
         key only is treated as unfinished: its task just signs it again. `note` gets the
         observations of the task's process.
         """
-        fork_server.preload(*_PRELOADED)
+        fork_server.preload(*module_names(_preloaded))
         self._who = identity
         self._opener = opener
         self._store = store
@@ -351,3 +352,8 @@ class PoolWorker:
 def _last_line(tail: str | None) -> str | None:
     lines = [line.strip() for line in (tail or "").split("\n") if line.strip()]
     return lines[-1][-_LINE:] if lines else None
+
+
+def _preloaded() -> None:
+    import tinymlaas.workers.build.build_stages
+    import tinymlaas.workers.tasks.task_process  # noqa: F401

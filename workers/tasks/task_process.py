@@ -8,7 +8,6 @@ sandbox.
 from __future__ import annotations
 
 import contextlib
-import importlib
 import multiprocessing
 import os
 import signal
@@ -38,20 +37,14 @@ _context = multiprocessing.get_context("forkserver")
 
 @dataclass(frozen=True)
 class Opener:
-    """How a task's process opens its workbench: ``module:function``, called with `argument`.
+    """How a task's process opens its workbench, since an open store cannot be sent to it."""
 
-    The function returns a `Workbench`. It is passed by name, since an open store cannot be sent to
-    another process.
-    """
-
-    function: str
+    function: Callable[[Any], Workbench]
     argument: Any = None
 
     def open(self) -> Workbench:
         """Return the workbench."""
-        module, _, name = self.function.partition(":")
-        bench: Workbench = getattr(importlib.import_module(module), name)(self.argument)
-        return bench
+        return self.function(self.argument)
 
 
 class _Reporter(Silent):

@@ -31,6 +31,11 @@ def start_qemu() -> int:
     return subprocess.run(["qemu-system-arm", "-M", "help"], check=False).returncode
 
 
+def halves(number: int) -> tuple[int, ...]:
+    """Return two parts of `number`."""
+    return number // 2, number - number // 2
+
+
 def facts() -> dict[str, str]:
     """Return what a job can tell of where it is."""
     status = Path("/proc/self/status").read_text().splitlines()

@@ -15,6 +15,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.integration.sandbox import jobs
 from tests.unit.project.project import ROOT
 from tinymlaas import sandbox
 from tinymlaas.contract.errors import CompilerCrashed, Failure, UnsupportedModel
@@ -103,6 +104,15 @@ def test_a_refusal_is_logged_unless_it_is_the_probe_of_qemu(small: None, tmp_pat
     assert "refused" not in log.read_text()
     job("memory_file", log=log)
     assert log.read_text().endswith("sandbox: the job: system call memfd_create refused\n")
+
+
+def test_a_function_is_given_itself_and_answers_by_its_annotation(small: None) -> None:
+    facts = {"step": Step.LINK, "what": "the job", "readable": (ROOT / "tests",)}
+    assert sandbox.call(jobs.halves, 3, **facts) == (1, 2)
+    with pytest.raises(CompilerCrashed, match="invalid answer"):
+        sandbox.call(jobs.halves, 3.0, **facts)
+    with pytest.raises(TypeError, match="top level"):
+        sandbox.call(lambda: None, **facts)
 
 
 def test_memory_has_an_end(small: None) -> None:

@@ -7,7 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from tinymlaas.contract.errors import CompilerCrashed, Failure, RetryableFailure, TinymlaasError
 from tinymlaas.sandbox import error_transfer
+from tinymlaas.toolchain.firmware import CannotLink
 
 
 def test_what_only_pythonpath_has_is_said_to_lie_there(
@@ -24,3 +26,16 @@ def test_what_only_pythonpath_has_is_said_to_lie_there(
 @pytest.mark.parametrize("module", ["no_such_library", "", "a b", "../x"])
 def test_what_is_nowhere_is_not_found(module: str) -> None:
     assert error_transfer.unseen(module) is None
+
+
+def test_only_classes_that_say_so_leave_the_sandbox() -> None:
+    class Own(CannotLink):
+        pass
+
+    def outside(error: TinymlaasError, /, **forged: str) -> type[TinymlaasError]:
+        return type(error_transfer.decode(json.loads(error_transfer.encode(error)) | forged))
+
+    assert outside(Own("no")) is CannotLink
+    assert outside(RetryableFailure("no")) is Failure
+    assert outside(Failure("no"), error="RetryableFailure", common="StoreError") is CompilerCrashed
+    assert outside(CannotLink("no"), error="OfAModuleNotImported") is CannotLink.__base__

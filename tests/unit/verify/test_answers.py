@@ -32,8 +32,8 @@ def forged(monkeypatch: pytest.MonkeyPatch) -> Any:
     """Have every job answer with one value; firmware is compiled to nothing."""
 
     def forge(value: object) -> None:
-        def call(function: str, *args: object, **options: object) -> object:
-            return [b""] * len(args[1]) if "compile_parts" in function else value  # type: ignore[arg-type]
+        def call(function: Any, *args: object, **options: object) -> object:
+            return [b""] * len(args[1]) if function.__name__ == "compile_parts" else value  # type: ignore[arg-type]
 
         monkeypatch.setattr(sandbox, "call", call)
 

@@ -98,12 +98,11 @@ def looked_at(given: Given, file: UserFile, log: Path, *, judged: bool = False) 
     """
     _, excerpt = file.read(
         lambda part: sandbox.call(
-            "tinymlaas.models.quantise.first_look:look",
+            look,
             given,
             part,
             file.name,
             judged,
-            returns=Look,
             step=sandbox.Step.INSPECT,
             log=log,
             what="reading the samples",

@@ -13,8 +13,6 @@ from tinymlaas.contract.quantisation import FloatFormat
 from tinymlaas.system import extras
 
 EXTRA = "quantize"
-WARM = "tinymlaas.models.quantise.warm"
-"""What the zygote of jobs with TensorFlow imports."""
 _OF_KERAS = ("tensorflow", "keras", "h5py")
 _REFERENCES = {
     "onnxruntime": "onnxruntime",

@@ -6,7 +6,7 @@ import os
 from pathlib import Path
 
 from tinymlaas import sandbox
-from tinymlaas.models.samples import Ends, Loaded, Samples
+from tinymlaas.models.samples import Ends, Samples, load_excerpt
 from tinymlaas.models.user_files.excerpts import UserFile
 
 
@@ -17,15 +17,13 @@ def read_samples(file: UserFile, ends: Ends, limit: int | None = None) -> Sample
         UsageError: see `models.samples.load`.
         Failure: there is no sandbox.
     """
-    found: Loaded
     found, _ = file.read(
         lambda excerpt: sandbox.call(
-            "tinymlaas.models.samples:load_excerpt",
+            load_excerpt,
             excerpt,
             file.name,
             ends,
             limit,
-            returns=Loaded,
             step=sandbox.Step.INSPECT,
             what=f"reading {file.name}",
             log=Path(os.devnull),

@@ -32,6 +32,8 @@ _INDEPENDENT = ("-fpie", "-fvisibility=hidden")
 class NoImage(Rejection):
     """The module cannot be an image: it is bound to an address, or writes outside its arena."""
 
+    leaves_sandbox = True
+
 
 @dataclass(frozen=True)
 class Recipe:

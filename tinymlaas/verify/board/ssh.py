@@ -58,10 +58,9 @@ def run_over_ssh(job: Job, place: str, patience: float) -> RunResult:
     ssh = shutil.which("ssh") or tools.require("ssh", "openssh-client")  # the user's own: no job
     command = [ssh, "-T", *(f"-o{each}" for each in options)]
     command += ["--", destination(place), f"sh -c {shlex.quote(_SCRIPT)}"]
-    program: bytes = sandbox.call(
-        "tinymlaas.verify.simulators.host:static_program",
+    program = sandbox.call(
+        host.static_program,
         job,
-        returns=bytes,
         step=Step.LINK,
         what="linking the harness",
     )

@@ -29,10 +29,9 @@ def plugin_for(emulator: str, cache: Path | None, source: Path = _SOURCE) -> byt
     made = object_cache.kept(cache, key)
     if made is None and tool_paths.find("gcc"):
         made = sandbox.call(
-            "tinymlaas.verify.cycles.plugin:compile_plugin",
+            compile_plugin,
             api,
             str(source),
-            returns=bytes,
             step=Step.COMPILE,
             what="compiling the cycle model",
         )

@@ -15,6 +15,7 @@ from tinymlaas.storage.finished_work import read_finished
 from tinymlaas.storage.port import ObjectStore
 from tinymlaas.verify.replay.archive_run import golden_job
 from tinymlaas.verify.run_job import RunFailed
+from tinymlaas.verify.simulators.host import in_turns
 
 _LONGEST = 10**12  # nanoseconds; a sandbox job is ended sooner
 
@@ -42,10 +43,9 @@ def milliseconds(archives: Sequence[Archive], cache: Path) -> list[float]:
     """
     jobs = [golden_job(archive, cache) for archive in archives]
     distinct = {job.library: replace(job, samples=job.samples[:1]) for job in jobs}
-    took: list[int] = sandbox.call(
-        "tinymlaas.verify.simulators.host:in_turns",
+    took = sandbox.call(
+        in_turns,
         list(distinct.values()),
-        returns=list[int],
         step=Step.SIMULATE,
         what="timing the modules",
     )

@@ -29,11 +29,6 @@ VERSION = "7.0"
 BUILD = "1"
 PORTABLE, ARM = "portable", "arm"
 TREE_VARIABLE = ROOT_VARIABLE
-IMPORTS = (  # only jobs need them
-    "tinymlaas.compiler.warm",
-    "tinymlaas.compiler.estimate",
-    "tinymlaas.workers.compilers.cmsis_nn.compile_model",
-)
 _NO_TREE = f"kernels {ARM} are not installed: set {ROOT_VARIABLE} to a CMSIS-NN tree"
 
 
@@ -49,6 +44,13 @@ _WINOGRAD = ConditionalVariant(
     dtypes=(DType.INT8, DType.UINT8),
     least_macs=1_000_000,
 )
+
+
+def imports() -> None:
+    """Name the modules that only jobs need."""
+    import tinymlaas.compiler.estimate
+    import tinymlaas.compiler.warm
+    import tinymlaas.workers.compilers.cmsis_nn.compile_model  # noqa: F401
 
 
 def describe() -> CompilerDescription:

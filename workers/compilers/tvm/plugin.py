@@ -26,7 +26,6 @@ VERSION = "0.27.0.post1"
 
 # Values of the option "objective", the default first.
 _OPTIMISE = {"latency": "-O2", "flash": "-Os"}
-IMPORTS = ("tinymlaas.compiler.warm", "tinymlaas.workers.compilers.tvm.generate")
 _OBJECT_FILE = "model.o"
 _UNFUSED = ConditionalVariant(
     options={"objective": "latency", "fma": "off"},
@@ -36,6 +35,12 @@ _UNFUSED = ConditionalVariant(
     dtypes=(DType.FLOAT32,),
     least_macs=200_000,
 )
+
+
+def imports() -> None:
+    """Name the modules that only jobs need."""
+    import tinymlaas.compiler.warm
+    import tinymlaas.workers.compilers.tvm.generate  # noqa: F401
 
 
 def describe() -> CompilerDescription:

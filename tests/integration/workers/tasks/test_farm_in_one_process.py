@@ -53,7 +53,7 @@ class Farm:
             clock,
         )
         self.service = Service(self.core, ports, SERVICE)
-        opener = Opener("tests.integration.workers.tasks.benches:open_bench", str(folder))
+        opener = Opener(open_bench, str(folder))
         described = self.bench.compilers.get("handmade").describe()
         self.workers = [
             PoolWorker(identity, opener, self.bench.store, Outbox(self.pool_events))

@@ -16,6 +16,7 @@ import pytest
 
 from tests.unit.models.builders import tiny_onnx
 from tests.unit.scheduler.facts import BOARD, compiler, inspection, summary
+from tests.unit.workers.tasks.benches import open_bench
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import StoreError
 from tinymlaas.contract.jobs import Outcome
@@ -46,8 +47,6 @@ from tinymlaas.workers.tasks import task_process
 from tinymlaas.workers.tasks.pool_worker import Identity, Limits, PoolWorker
 from tinymlaas.workers.tasks.task_process import Opener, Watch
 
-OPENER = "tests.unit.workers.tasks.benches:open_bench"
-
 
 class Outbox:
     def __init__(self) -> None:
@@ -72,7 +71,7 @@ class Bench:
         self.store = DirectoryStore(folder)
         self.outbox = Outbox()
         identity = Identity(pool, f"{pool}-0", "s", compiler(pool) if pool == "cc" else None)
-        opener = Opener(OPENER, str(folder))
+        opener = Opener(open_bench, str(folder))
         self.worker = PoolWorker(identity, opener, self.store, self.outbox, Limits(**limits))
 
     def do(self, behaviour: str, deliveries: int = 1, **changes: object) -> TaskEnd:
@@ -298,7 +297,7 @@ def test_a_stored_module_that_another_key_signed_is_a_task_like_any_other(tmp_pa
     bench.store.put(keys.module_archive(digest), archive)
     bench.store.put_if_absent(keys.module_envelope(digest, "0" * 64), b"by the key before")
     identity = Identity("cc", "cc-1", "s", compiler("cc"))
-    opener = Opener(OPENER, str(tmp_path))
+    opener = Opener(open_bench, str(tmp_path))
     worker = PoolWorker(identity, opener, bench.store, Outbox(), signer=lambda: ours)
     assert worker._stored(task) is None
     bench.store.put_if_absent(keys.module_envelope(digest, ours), b"by ours")
