@@ -52,9 +52,14 @@ def difference(graph: Graph, got: list[list[np.ndarray]]) -> str:
         else:
             second = graph.arbiter(sample) if hasattr(graph, "arbiter") else None
             alike = second and [*map(np.shape, second)] == [*map(np.shape, wanted)]
-            if not alike or _beyond(graph, outputs, second, room):
+            # Each of the two is wrong about some operators, so each output may follow either.
+            if not alike or _beyond(graph, outputs, map(_nearer, outputs, wanted, second), room):
                 return f"sample {number}: {found}"
     return ""
+
+
+def _nearer(ours, one, other):
+    return min(one, other, key=lambda each: _distance(ours, each).max(initial=0))
 
 
 def _wide(array) -> np.ndarray:

@@ -83,6 +83,12 @@ def test_ceil_mode_leaves_out_a_row_and_keeps_an_overhanging_column():
     assert_right(n, n("ReduceMean", x, axes=[2]))
 
 
+def test_conv_transpose_with_same_padding_and_output_padding():
+    n = onnx(18)
+    how = {"output_padding": [1, 0], "strides": [2, 2], "auto_pad": "SAME_LOWER"}
+    assert_right(n, n("ConvTranspose", n.input([1, 3, 4, 6]), n.weights(3, 2, 2, 3), **how))
+
+
 def test_float_transpose_conv_has_its_activation_and_its_last_rows():
     n = tflite()
     how = {"table": "TransposeConv", "strideH": 2, "strideW": 2, "fusedActivationFunction": 1}

@@ -34,7 +34,11 @@ def test_it_leaves_no_trace(tmp_path: Path) -> None:
 def test_it_is_imported_in_one_place() -> None:
     direct = re.compile(r"^\s*(import|from) onnxruntime\b", re.MULTILINE)
     found = [path for path in tracked() if path.suffix == ".py" and direct.search(_text(path))]
-    assert found == [Path("tinymlaas/models/onnx/ort.py")]
+    assert [path for path in found if path.parts[0] != "examples"] == [
+        Path("tinymlaas/models/onnx/ort.py")
+    ]
+    for path in found:  # examples may use the stable API alone
+        assert 'os.environ["ORT_DISABLE_TELEMETRY"] = "1"' in direct.split(_text(path))[0]
 
 
 def _text(path: Path) -> str:

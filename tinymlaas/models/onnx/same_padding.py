@@ -6,18 +6,19 @@ onnxruntime pads by a negative number: it moves a convolution's windows, and ref
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from tinymlaas.models.onnx.kernel_sizes import POOLS, SAME, kernel_of
 
+Shapes = Mapping[str, Sequence[int]]
 NOTE = (
     "a layer with SAME padding has a stride longer than its kernel: its windows begin at the "
     "first element, as ONNX specifies, so onnxruntime may give other numbers for your file"
 )
 
 
-def explicit_pads(graph: Any, shapes: Mapping[str, Sequence[int]]) -> dict[str, list[int]]:
+def explicit_pads(graph: Any, shapes: Shapes) -> dict[str, list[int]]:
     """Return the ``pads`` of such nodes of a ``GraphProto``, by their first output."""
     found = {}
     for node in graph.node:
@@ -34,10 +35,35 @@ def explicit_pads(graph: Any, shapes: Mapping[str, Sequence[int]]) -> dict[str, 
         axes = zip(sizes, kernel, strides, dilations, strict=True)
         totals = [(taps - 1) * apart - (size - 1) % stride for size, taps, stride, apart in axes]
         if min(totals) < (0 if node.op_type in POOLS else -1):  # half of -1 moves no window
-            less, more = ([(max(total, 0) + up) // 2 for total in totals] for up in (0, 1))
-            upper = given["auto_pad"].s == b"SAME_UPPER"
-            found[node.output[0]] = less + more if upper else more + less
+            found[node.output[0]] = _halves(totals, given["auto_pad"].s)
     return found
+
+
+def transposed_pads(graph: Any, shapes: Callable[[], Shapes]) -> dict[str, list[int]]:
+    """Return the ``pads`` of each ConvTranspose that has both SAME and ``output_padding``.
+
+    Its output is specified as input times stride, but onnx's inference adds ``output_padding``.
+    """
+    from onnx.helper import get_attribute_value
+
+    found = {}
+    for node in (each for each in graph.node if each.op_type == "ConvTranspose"):
+        given = {each.name: get_attribute_value(each) for each in node.attribute}
+        extra = given.get("output_padding", ())
+        if given.get("auto_pad") not in SAME or not any(extra) or "output_shape" in given:
+            continue
+        kernel = given.get("kernel_shape") or shapes().get(node.input[1], ())[2:]
+        rest = (given.get(name, [1] * len(extra)) for name in ("dilations", "strides"))
+        axes = zip(extra, kernel, *rest, strict=False)
+        totals = [more + (taps - 1) * apart + 1 - stride for more, taps, apart, stride in axes]
+        if len(totals) == len(extra) and min(totals) >= 0:
+            found[node.output[0]] = _halves(totals, given["auto_pad"])
+    return found
+
+
+def _halves(totals: Sequence[int], scheme: bytes) -> list[int]:
+    less, more = ([(max(total, 0) + up) // 2 for total in totals] for up in (0, 1))
+    return less + more if scheme == b"SAME_UPPER" else more + less
 
 
 def set_pads(graph: Any, pads: Mapping[str, Sequence[int]]) -> None:

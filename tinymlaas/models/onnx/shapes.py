@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel
@@ -11,7 +12,7 @@ from tinymlaas.models.onnx.ceil_mode import without_idle_windows
 from tinymlaas.models.onnx.graph import parse_onnx, reads, real_inputs, stated
 from tinymlaas.models.onnx.kernel_sizes import check_kernels
 from tinymlaas.models.onnx.operator_sets import default_opset
-from tinymlaas.models.onnx.same_padding import NOTE, explicit_pads, set_pads
+from tinymlaas.models.onnx.same_padding import NOTE, explicit_pads, set_pads, transposed_pads
 from tinymlaas.models.onnx.shape_folding import fold_shapes
 from tinymlaas.models.onnx.stand_ins import with_stand_ins
 from tinymlaas.models.onnx.upgrade import bring_up_to_date
@@ -47,6 +48,7 @@ def fix_onnx_shapes(data: bytes, shapes: Shapes) -> Fixed:
     if not inputs_were_static:
         for value in real_inputs(model.graph):
             _set_dims(value, resolved[value.name])
+    set_pads(model.graph, spread := transposed_pads(model.graph, lambda: _lenient_shapes(model)))
     pooled = _settle_pools(model)
     inferred = infer(model, forget=True)
     names = [each.name for each in declared]
@@ -62,7 +64,7 @@ def fix_onnx_shapes(data: bytes, shapes: Shapes) -> Fixed:
     for value in model.graph.output:
         _settle(value, outputs[value.name], inferred, trust=inputs_were_static)
     changed = not inputs_were_static or model.graph.output != parse_onnx(data).graph.output
-    if not (changed or pads or pooled):
+    if not (changed or pads or spread or pooled):
         return Fixed(data, notes, right)
     del model.graph.value_info[:]  # may still have the names of dimensions that are fixed now
     return Fixed(bytes(model.SerializeToString(deterministic=True)), notes, right)
@@ -73,9 +75,13 @@ def _settle_pools(model: Any) -> bool:
     changed = False
     if any(each.name == "ceil_mode" and each.i for n in model.graph.node for each in n.attribute):
         # Not strictly, since the layers after such a pool do not fit its inferred shape.
-        while without_idle_windows(model.graph, static_shapes(_lenient(model).graph)):
+        while without_idle_windows(model.graph, _lenient_shapes(model)):
             changed = True
     return changed
+
+
+def _lenient_shapes(model: Any) -> Mapping[str, Sequence[int]]:
+    return static_shapes(_lenient(model).graph)
 
 
 def _lenient(model: Any) -> Any:

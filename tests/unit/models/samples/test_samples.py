@@ -1,3 +1,4 @@
+import inspect
 import io
 import zipfile
 from pathlib import Path
@@ -7,6 +8,7 @@ import pytest
 
 from tinymlaas.cli import jobs as cli_jobs
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.options import Options
 from tinymlaas.contract.tensors import DType, Quantization, TensorSpec
 from tinymlaas.models.samples import accuracy, check_file, load_samples
 
@@ -124,7 +126,7 @@ def test_a_farm_is_sent_no_samples_that_fit_no_model(
     file = tmp_path / "d.npz"
     file.write_bytes(data)
     with pytest.raises(UsageError, match=f"^d.npz: .*{reason}"):
-        cli_jobs.submit(file, "host", data=file)
+        inspect.unwrap(cli_jobs.submit)(file, "host", Options(data=file))
 
 
 def test_accuracy() -> None:
