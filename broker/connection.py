@@ -38,7 +38,7 @@ def parameters(url: str, name: str) -> Any:
         found = pika.URLParameters(url)
     except (ValueError, TypeError, IndexError, AttributeError) as error:
         form = "amqp://user:secret@host:port/%2F"
-        raise BrokerError(f"TINYMLAAS_AMQP_URL is no AMQP URL; it is like {form}") from error
+        raise BrokerError(f"TINYMLAAS_AMQP_URL is not an AMQP URL; write it like {form}") from error
     found.heartbeat = HEARTBEAT_SECONDS
     found.socket_timeout = found.stack_timeout = _SOCKET_SECONDS
     found.blocked_connection_timeout = _BLOCKED_SECONDS

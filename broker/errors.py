@@ -47,9 +47,11 @@ def errors(what: str) -> Iterator[None]:
     try:
         yield
     except exceptions.UnroutableError as error:
-        raise NotRouted(f"cannot {what}: no queue takes it") from error
+        raise NotRouted(f"cannot {what}: no queue is bound for it") from error
     except exceptions.NackError as error:
-        raise BrokerUnavailable(f"cannot {what}: RabbitMQ did not take it (full?)") from error
+        raise BrokerUnavailable(
+            f"cannot {what}: RabbitMQ refused it (is the queue full?)"
+        ) from error
     except (
         exceptions.ProbableAuthenticationError,
         exceptions.ProbableAccessDeniedError,

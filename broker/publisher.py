@@ -83,7 +83,7 @@ class Publisher(Link):
                 self._bytes += len(message.body)
         if not room:
             # Not raised: that would end a caller's loop while the broker is away.
-            confirmed(BrokerUnavailable("too many messages wait for RabbitMQ already"))
+            confirmed(BrokerUnavailable("too many messages are already waiting for RabbitMQ"))
             return
         sent = self.is_ready and self.call(lambda: self._send_waiting(message))
         if not sent and self._ending.is_set():
@@ -115,7 +115,7 @@ class Publisher(Link):
                 )
             if time.monotonic() >= begun + seconds:
                 self._answer(message.id, None)
-                raise BrokerUnavailable(f"RabbitMQ did not take a message within {seconds:g} s")
+                raise BrokerUnavailable(f"RabbitMQ did not confirm a message within {seconds:g} s")
         if problem[0] is not None:
             raise problem[0]
 
@@ -123,7 +123,9 @@ class Publisher(Link):
         """Disconnect; messages that are not confirmed get an error."""
         super().close()
         for name in list(self._waiting):
-            self._answer(name, BrokerUnavailable("the publisher was closed before an answer"))
+            self._answer(
+                name, BrokerUnavailable("the publisher was closed before RabbitMQ answered")
+            )
 
     def _steps(self) -> Sequence[Step]:
         def confirms(channel: Any, go_on: Callable[..., None]) -> None:
@@ -198,9 +200,9 @@ class Publisher(Link):
             returned = self._returned.pop(name, None)
             error: BrokerError | None = None
             if returned is not None:
-                error = NotRouted(f"no queue takes the message: {returned}")
+                error = NotRouted(f"no queue is bound for the message: {returned}")
             elif isinstance(method, pika.spec.Basic.Nack):
-                error = BrokerUnavailable("RabbitMQ did not take the message (queue full?)")
+                error = BrokerUnavailable("RabbitMQ refused the message (is the queue full?)")
             self._answer(name, error)
 
     def _answer(self, name: str, error: Exception | None) -> None:

@@ -56,7 +56,7 @@ def write(folder: Path, images: Mapping[str, tuple[str, str]]) -> None:
         UsageError: `folder` has other files, or there is no image of a given name.
     """
     if any(folder.glob("*")) and not (folder / "farm.json").exists():
-        raise UsageError(f"{folder} has other files than a chart's: choose another --out")
+        raise UsageError(f"{folder} holds files that are not part of a chart: choose another --out")
     # Patches are applied in the order of values.yaml.
     names = list(_loaded(SOURCE / "values.yaml")["components"])
     pinned = _images(images)

@@ -395,7 +395,7 @@ class Actions:
         action.unseen += 1
         if action.unseen > _UNSEEN_SENDINGS:
             reason = (
-                f"it was sent {action.unseen} times and idle workers of {pool.name} never began"
+                f"it was sent {action.unseen} times and no idle worker of {pool.name} started it"
             )
             return TaskEnd(
                 task_id=action.task_id,

@@ -78,11 +78,11 @@ class Admission:
         """
         policy = self._policy
         if policy.tenants is not None and tenant not in policy.tenants:
-            raise NotAdmitted(f"tenant {tenant} is not known here")
+            raise NotAdmitted(f"tenant {tenant} is not known to this farm")
         if len(order) > policy.order_bytes:
             raise NotAdmitted(
-                f"the order has {len(order):,} bytes without its files; "
-                f"the limit is {policy.order_bytes:,}"
+                f"the request has {len(order):,} bytes without its files; the limit is "
+                f"{policy.order_bytes:,}"
             )
         if self._jobs[tenant] >= policy.waiting:
             raise NotAdmitted(

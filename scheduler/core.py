@@ -185,7 +185,11 @@ class Core:
         known = self._jobs.get(job.key)
         if known is not None and known.mark != job.mark:
             self._refuse(
-                delivery, (f"job {job.job_id} belongs to another order, which is not finished",)
+                delivery,
+                (
+                    f"job id {job.job_id} is in use by a different, unfinished request: choose "
+                    "another id",
+                ),
             )
         elif known is not None:
             known.delivered(job)
@@ -228,7 +232,7 @@ class Core:
             return
         if job.key in self._cancelled_early:
             del self._cancelled_early[job.key]
-            self._ending.end(job, JobState.CANCELLED, ("cancelled before it was begun",))
+            self._ending.end(job, JobState.CANCELLED, ("cancelled before it started",))
             return
         if job.deadline is not None:
             self._deadlines.add(job.deadline, job.key)
@@ -269,7 +273,7 @@ class Core:
                 self._ending.finish(job, record)
             else:
                 self._refuse_reused_id(
-                    job, f"job {job.job_id} belongs to another order, which has ended"
+                    job, f"job id {job.job_id} was used by a different request: choose another id"
                 )
 
     def found(
@@ -291,7 +295,7 @@ class Core:
             own = job is None or same_order(job, record)
             if job is not None and not own:
                 self._refuse_reused_id(
-                    job, f"job {job.job_id} belongs to another order, which has ended"
+                    job, f"job id {job.job_id} was used by a different request: choose another id"
                 )
         return own
 

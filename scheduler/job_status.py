@@ -135,8 +135,8 @@ def _name(place: Place) -> str:
 
 def _ahead(count: int) -> str:
     if not count:
-        return "it is the tenant's next"
-    return f"{count:,} job{'s' * (count > 1)} of the tenant before it"
+        return "it is the tenant's next job"
+    return f"{count:,} job{'s' * (count > 1)} of the tenant ahead of it"
 
 
 def _running(job: Job, pool: Pool, actions: Actions) -> int:

@@ -192,7 +192,7 @@ class Planner:
         ending = self._shared.ending
         if facts.record is not None and not same_order(job, facts.record):
             self._refuse_reused_id(
-                job, f"job {job.job_id} belongs to another order, which has ended"
+                job, f"job id {job.job_id} was used by a different request: choose another id"
             )
         elif facts.record is not None:
             ending.finish(job, facts.record)

@@ -46,7 +46,7 @@ def _below_limits(report: CandidateReport, limits: Limits) -> Iterator[str]:
         yield f"its error is {found}, up to {limits.error:g} is allowed"
     if limits.accuracy is not None and (report.accuracy or 0.0) < limits.accuracy:
         found = "not known" if report.accuracy is None else f"{100 * report.accuracy:.6g}%"
-        yield f"its accuracy is {found}, at least {100 * limits.accuracy:.6g}% is wanted"
+        yield f"its accuracy is {found}, at least {100 * limits.accuracy:.6g}% is required"
 
 
 def of_form(report: CandidateReport, quantised: QuantisationReport | None) -> CandidateReport:
@@ -93,7 +93,7 @@ class EarlyEnd:
         """
         what = "not finished" if begun else "not tried"
         if any(map(self.enough, done)):
-            why = "as another was verified first"
+            why = "because another was verified first"
         else:
             why = f"within the budget of {self.budget or 0.0:g} s"
         return CandidateReport(
@@ -183,7 +183,7 @@ def rank(
     left = [index for index in usable if not lost[index]]
     if any(_proven(candidates[index]) for index in left):
         unrun = [index for index in left if not _proven(candidates[index])]
-        lost |= dict.fromkeys(unrun, "it was not run, the chosen one was")
+        lost |= dict.fromkeys(unrun, "it was not run, but the chosen one was")
         left = [index for index in left if _proven(candidates[index])]
     exact = {candidates[index].quantised for index in left if candidates[index].equal}
     off = [i for i in left if candidates[i].quantised in exact and not candidates[i].equal]
@@ -210,7 +210,7 @@ def _proven(report: CandidateReport) -> bool:
 
 def _off(report: CandidateReport) -> str:
     how = "" if report.max_rel_error is None else f" ({report.max_rel_error:.2g} of the range)"
-    return f"its outputs are near the reference's{how}, another's are equal"
+    return f"its outputs are only close to the reference's{how}, while another's are identical"
 
 
 def _costs(

@@ -188,7 +188,7 @@ class Service:
         """
         current = [f"{tenant}/{job_id}" for tenant, job_id in self._core.at_fault]
         _log.exception(
-            "a fault of the scheduler: it stops, and the next one continues",
+            "internal error: the scheduler stops, and the next one continues",
             extra={"jobs": current},
         )
         self.failed = True
@@ -213,14 +213,14 @@ class Service:
             kept = self._store.submit(ports.library.save, event).result(_RECORD_SECONDS)
         except TimeoutError:  # the store may hang, or all threads wait for it
             _log.warning(
-                "the end of a job was not stored", extra={"reason": "the store does not answer"}
+                "a job's result was not stored", extra={"reason": "the store does not answer"}
             )
             return False
         except TinymlaasError as error:
-            _log.warning("the end of a job was not stored", extra=_because(error))
+            _log.warning("a job's result was not stored", extra=_because(error))
             return not error.retryable
         except Exception:  # the fault may lie in the very data to be stored
-            _log.exception("the end of a job cannot be stored")
+            _log.exception("a job's result cannot be stored")
             kept = event
         end, body = kept.data, kept.encoded()
         ports.events.publish(routing_key(end.tenant, end.job_id, end.state), body)
@@ -359,7 +359,7 @@ class Service:
 
         def confirmed(error: Exception | None) -> None:
             if error is not None:
-                _log.warning("the end of a job was not published", extra=_because(error))
+                _log.warning("a job's result was not published", extra=_because(error))
                 self._retry(tries, lambda: self._publish_end(effect, kept, tries + 1))
                 return
             self._send_end(effect, kept.data.state, body, ())
@@ -395,7 +395,7 @@ class Service:
             if not passing or tries >= _REPLY_TRIES:
                 self._send_end(effect, state, body, (*replied_to, left[0]))
                 return
-            _log.warning("the end of a job was not sent to its client", extra=_because(error))
+            _log.warning("a job's result was not sent to its client", extra=_because(error))
             self._retry(tries, lambda: self._send_end(effect, state, body, replied_to, tries + 1))
 
         self._ports.events.reply(left[0], body, self._in_loop(answered))
@@ -449,7 +449,7 @@ class Service:
                 again = partial(self._ask, ask, answer, broken, tries + 1)
                 self._inbox.put(partial(here.run, self._retry, tries, again))
             except Exception as error:
-                _log.exception("a fault of the scheduler")
+                _log.exception("internal error in the scheduler")
                 self._inbox.put(partial(here.run, broken, _fault(error)))
             else:
                 self._inbox.put(partial(here.run, answer, found))
@@ -475,7 +475,7 @@ class Service:
 
 
 def _fault(error: Exception) -> str:
-    return f"a fault of the scheduler: {type(error).__name__}"
+    return f"internal error in the scheduler: {type(error).__name__}"
 
 
 def _because(error: Exception | None) -> dict[str, str]:

@@ -215,7 +215,7 @@ class StoreLibrary:
             ObjectNotFound: there is none, or it is too large.
         """
         if not self._fits(key, MAX_TRUSTED_BYTES):
-            raise ObjectNotFound(f"{key.path} is not there, or too large to be read")
+            raise ObjectNotFound(f"{key.path} is missing, or too large to read")
         return self._store.get(key)
 
     def _fits(self, key: keys.Key, most: int) -> bool:

@@ -139,7 +139,7 @@ def _line(standing: TaskStanding) -> str:
 def last_words(died: Collection[TaskStanding]) -> bytes | None:
     """Return the last known ends of the logs of a task's workers."""
     parts = [
-        f"== {each.worker}, attempt {each.attempt}, {each.stage}: the log's end, as last heard\n"
+        f"== {each.worker}, attempt {each.attempt}, {each.stage}: the last log lines received\n"
         f"{each.tail or each.line}\n"
         for each in died
         if each.tail or each.line

@@ -199,7 +199,7 @@ class FleetStore:
         return True
 
     def _contended(self, folder: str) -> StoreUnavailable:
-        return StoreUnavailable(f"too many others write to {self._root}{folder}: try again")
+        return StoreUnavailable(f"too many concurrent writes to {self._root}{folder}: try again")
 
 
 def _numbers(info: ObjectInfo) -> list[int]:

@@ -102,7 +102,7 @@ def checked_digest(digest: str) -> str:
         StoreError: it is anything else.
     """
     if not re.fullmatch(_DIGEST, digest):
-        raise StoreError(f"{digest[:80]!a} is no SHA-256 digest (64 lower-case hex digits)")
+        raise StoreError(f"{digest[:80]!a} is not a SHA-256 digest (64 lower-case hex digits)")
     return digest
 
 
@@ -113,7 +113,7 @@ def checked_prefix(prefix: str) -> str:
         StoreError: no key can begin with it.
     """
     if not _PREFIX.fullmatch(prefix) or ".." in prefix:
-        raise StoreError(f"{prefix[:200]!a} is no prefix of object store keys")
+        raise StoreError(f"{prefix[:200]!a} is not a prefix of object store keys")
     return prefix
 
 

@@ -48,7 +48,7 @@ def sweep(
         StoreError: the store cannot be read or written.
     """
     if older_than < SHORTEST:
-        raise UsageError("--older-than must be 1h at least")
+        raise UsageError("--older-than must be at least 1h")
     limit = now - older_than
     ages: dict[Key, datetime] = {}
     sizes: dict[Key, int] = {}

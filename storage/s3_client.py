@@ -219,5 +219,5 @@ def _error_text(error: ClientError) -> str:
     if code == "RequestTimeTooSkewed":
         text += f"; this machine's clock is wrong: it says {datetime.now(UTC):%Y-%m-%d %H:%M} UTC"
     elif status == 403:
-        text += "; check AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and what they may do"
+        text += "; check AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and their permissions"
     return text

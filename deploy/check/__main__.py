@@ -63,7 +63,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     print(_table(overlays, found))
     for line in (*lines, *(each.line() for each in found)):
         print(line)
-    done = f"{len(found)} findings" if found else "all is well"
+    done = f"{len(found)} findings" if found else "no problems found"
     print(f"Kubernetes {', '.join(schemas.versions())}: {done}, {time.monotonic() - began:.1f} s")
     return 1 if found else 0
 

@@ -156,7 +156,7 @@ def quantity(text: str | int | float) -> float:
     """
     found = re.fullmatch(r"([0-9.]+)([A-Za-z]*)", str(text))
     if found is None or found[2] not in _UNITS:
-        raise ValueError(f"{text!r} is no quantity")
+        raise ValueError(f"{text!r} is not a quantity")
     return float(found[1]) * _UNITS[found[2]]
 
 

@@ -147,7 +147,7 @@ def _only_watched(overlay: Overlay, pod: Pod) -> Iterator[Finding]:
         for rule in (policy.get("spec") or {}).get("ingress") or ():
             for peer in rule.get("from") or ():
                 if (peer.get("namespaceSelector") or {}).get("matchLabels") != _SCRAPES:
-                    why = f"lets others than Prometheus connect to {pod.owner}"
+                    why = f"lets more than Prometheus connect to {pod.owner}"
                     yield overlay.finding(policy, "spec.ingress", why)
 
 

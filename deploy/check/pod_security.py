@@ -106,7 +106,7 @@ def _container(
     if overlay.assigns_users:
         for field in ("runAsUser", "fsGroup"):
             wrong[field] = (
-                field in whole and "is OpenShift's to set: list the component openshift last"
+                field in whole and "is set by OpenShift: list the component openshift last"
             )
     if module(container) == "workers":
         place = str((whole.get("seccompProfile") or {}).get("localhostProfile", ""))

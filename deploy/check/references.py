@@ -193,7 +193,7 @@ def _roles(overlay: Overlay, pod: Pod) -> Iterator[Finding]:
         for volume in pod.spec.get("volumes") or ():
             key = (volume.get("secret") or {}).get("secretName", "")
             if key.startswith(_KEY) and key != f"{_KEY}{pool}":
-                why = f"{key} is the key of another pool: it would sign as that"
+                why = f"{key} is the key of another pool: it would sign as that pool"
                 yield overlay.finding(pod, f"volumes[{volume['name']}]", why)
 
 

@@ -70,7 +70,7 @@ def objects(folder: Path) -> list[Object]:
             command, env=seldom, capture_output=True, text=True, check=False, timeout=_SECONDS
         )
     except subprocess.TimeoutExpired as error:
-        raise Failure(f"{folder}: kubectl kustomize was not done in {_SECONDS} s") from error
+        raise Failure(f"{folder}: kubectl kustomize timed out after {_SECONDS} s") from error
     if ran.returncode:
         raise Failure(f"{folder}: kubectl kustomize: {ran.stderr.strip() or ran.returncode}")
     if ran.stderr.strip():  # it warns about what later releases will refuse

@@ -17,7 +17,7 @@ _ROLLOUTS = Row(
         Panel(
             "fleet.updates",
             "Updates",
-            "Devices that took a module, failed, or went back, and rollouts that failed.",
+            "Devices that installed a module, failed or rolled back, and rollouts that failed.",
             (
                 rate("tinymlaas_device_updates_total", "", "outcome"),
                 rate("tinymlaas_rollouts_failed_total", "", "job", "failed rollouts"),
@@ -56,7 +56,7 @@ _DEVICES = Row(
         Panel(
             "fleet.handshakes",
             "DTLS handshakes",
-            "A handshake fails if the name or key is wrong, or the device falls silent.",
+            "A handshake fails if the name or key is wrong, or the device stops answering.",
             (rate("tinymlaas_device_handshakes_total", "", "outcome"),),
             unit="ops",
         ),

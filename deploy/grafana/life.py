@@ -9,7 +9,7 @@ _PREPARE = Row(
     (
         Panel(
             "life.wait",
-            "Wait for a turn",
+            "Time in the queue",
             "From the request to the start of planning.",
             quantiles("tinymlaas_job_wait_seconds", ""),
             unit="s",
@@ -72,7 +72,7 @@ _PLAN = Row(
     ),
 )
 _COMPILE = Row(
-    "Compile and judge",
+    "Compile and evaluate",
     (
         Panel(
             "life.outcomes",
@@ -101,7 +101,7 @@ _COMPILE = Row(
         ),
         Panel(
             "life.judge",
-            "Time to judge",
+            "Time to evaluate",
             "Time to run a module on labelled samples.",
             quantiles("tinymlaas_judge_seconds", "", "compiler"),
             unit="s",
@@ -117,7 +117,7 @@ _COMPILE = Row(
         ),
         Panel(
             "life.judged",
-            "Modules judged",
+            "Modules evaluated",
             "By outcome.",
             (rate("tinymlaas_judge_seconds_count", "", "compiler, outcome"),),
             unit="ops",

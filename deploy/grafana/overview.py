@@ -93,7 +93,7 @@ _RED = Row(
         Panel(
             "farm.duration",
             "Duration (95 %)",
-            "95 of 100 take no longer than this in each stage.",
+            "The 95th percentile of each stage.",
             (Query("stage:tinymlaas_stage_seconds:p95_5m", "{{stage}}"),),
             unit="s",
         ),

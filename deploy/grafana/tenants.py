@@ -32,7 +32,7 @@ _WAITING = Row(
         ),
         Panel(
             "tenants.wait",
-            "Wait for a turn",
+            "Time in the queue",
             "For jobs that have been started.",
             quantiles("tinymlaas_job_wait_seconds", _OF, "tenant_class"),
             unit="s",

@@ -47,7 +47,7 @@ class Slo:
 
 JOBS = Slo(
     "jobs",
-    "Jobs end well: neither failed nor quarantined (cancelled ones do not count)",
+    "Jobs complete: neither failed nor quarantined (cancelled ones do not count)",
     0.99,
     'sum(rate(tinymlaas_jobs_ended_total{state=~"failed|quarantined"}[WINDOW]))',
     'sum(rate(tinymlaas_jobs_ended_total{state!="cancelled"}[WINDOW]))',

@@ -101,13 +101,13 @@ def test_a_farm_keeps_its_root_and_never_goes_back(server: Server, tmp_path: Pat
     stranger = keyring(tmp_path / "stranger")
     server.answers += [old, new, old, stranger, stranger]
     farm = HttpClient(server.url, TOKEN)
-    assert "is new here" in farm.trust().remarks[0]
+    assert "first connection to the farm" in farm.trust().remarks[0]
     rotated = farm.trust()
     assert (len(rotated.trusted), rotated.remarks) == (2, ())
     with pytest.raises(VerificationError, match="was seen before"):
         farm.trust()
     (known,) = (tmp_path / "mine" / "farms").iterdir()
-    with pytest.raises(VerificationError, match=f"other keys than before.*{known.name}"):
+    with pytest.raises(VerificationError, match=f"has changed its keys.*{known.name}"):
         farm.trust()
     known.unlink()
     assert farm.trust().remarks

@@ -83,8 +83,8 @@ output_is_a_hard_link output_is_a_device output_is_a_socket many_files many_name
 
 LATE = "took longer than [24] s and was stopped"
 NAME = "objects.0: String should (match pattern|have at most)"
-LINK = "is a symbolic link; only files come out"
-OTHER_NUMBERS = "computes other numbers than"
+LINK = "is a symbolic link; only regular files can leave the sandbox"
+OTHER_NUMBERS = "gives different results from"
 
 # What the worker finds out, about processes and what they left.
 FOUND = {
@@ -115,10 +115,10 @@ FOUND = {
     "other_table": "ended with status -31",
     "output_is_a_symlink": f"m.o {LINK}",
     "output_in_a_linked_folder": f"folder {LINK}",
-    "output_is_a_pipe": "m.o is no regular file",
+    "output_is_a_pipe": "m.o is not a regular file",
     "output_is_a_folder": "names m.o, which",
     "answer_is_a_symlink": f"compiled.json {LINK}",
-    "answer_is_a_pipe": "compiled.json is no regular file",
+    "answer_is_a_pipe": "compiled.json is not a regular file",
     "output_folder_is_replaced": "out is|" + LINK,
     "symlink_race": "m.o|file|object|modules for msp430|link",
     "name_goes_up": NAME,
@@ -130,14 +130,14 @@ FOUND = {
     "name_is_a_response_file": NAME,
     "name_is_long": NAME,
     "name_is_not_text": "invalid unicode",
-    "file_name_is_not_text": "that is no plain relative name",
+    "file_name_is_not_text": "that is not a plain relative name",
     "include_folder_outside": "include_dirs.0: String should match",
     "flags_load_a_plugin": "forbidden compiler flags: -fplugin",
     "flags_run_a_program": "forbidden compiler flags: -wrapper",
     "flags_write_a_file": "forbidden compiler flags: -o",
     "entry_is_code": "entry: String should",
     "claims_another_action": "action_digest: Extra inputs are not permitted",
-    "claims_another_compiler": "says it is of tvm 0.27",
+    "claims_another_compiler": "claims to be from tvm 0.27",
     "claims_other_tensors": "its outputs are not those of the model",
     "tensors_beyond_the_arena": "tensor y lies outside the arena",
     "tensors_before_the_arena": "offset: Input should be greater than or equal to 0",
@@ -146,7 +146,7 @@ FOUND = {
     "answer_is_deep": "recursion limit exceeded",
     "answer_is_huge": "compiled.json is larger than 8 MiB",
     "answer_has_a_huge_number": "number out of range",
-    "deep_folders": "that is no plain relative name",
+    "deep_folders": "that is not a plain relative name",
     "extras_replace_the_golden": "extras.0: String should match",
     "object_without_sections": "m.o",
     "object_with_absurd_sections": "m.o|ar failed: out of memory",

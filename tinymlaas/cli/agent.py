@@ -20,7 +20,7 @@ def agent(
         typer.Option(
             metavar="FILE.pub",
             readable=False,
-            help="Whose modules the device takes; repeatable. Default: your own key.",
+            help="A public key that the device trusts; repeatable. Default: your own key.",
         ),
     ] = None,
 ) -> None:
@@ -39,4 +39,4 @@ def agent(
         trusted = [own]
     for path in export(folder, board, trusted):
         output.line(f"{folder / path}")
-    output.line(f"{folder / 'port.c'} is yours to fill in")
+    output.line(f"fill in {folder / 'port.c'} for your board")

@@ -23,47 +23,47 @@ _COMMANDS = {
         "compile": ("compile", "Compile a model into a verified, signed C module for a board."),
         "fit": ("fit", "List the boards that can run a model, the smallest first."),
         "inspect": ("inspect", "Show a model's operators, tensors, work and size."),
-        "quantize": ("quantize", "Quantise a float model to integers, with samples of your own."),
+        "quantize": ("quantize", "Quantise a float model to integers, using your samples."),
         "integer-io": ("integer_io", "Give a quantised ONNX model int8 inputs and outputs."),
         "check": ("check", "Fail if a model breaks a limit or has got worse; for CI."),
     },
     "With a module": {
         "export": ("export", "Pack a module as a library for Arduino, Zephyr and others."),
-        "run": ("modules", "Run a module on samples of your own, in its simulator."),
+        "run": ("modules", "Run a module on your samples, in its simulator."),
         "verify": ("modules", "Check a module's signature, content and numbers."),
         "image": ("image", "Make a module's image, which devices install over the air."),
         "harness": ("modules", "Write sources that run a module's golden inputs on a board."),
         "bundle": ("modules", "Write a module's signature as a Sigstore bundle, for cosign."),
         "rebuild": ("modules", "Compile a module again from its provenance, and compare."),
-        "evidence": ("audit", "Test and rebuild a module; put all proof in one signed file."),
+        "evidence": ("audit", "Test and rebuild a module; put the results in one signed file."),
         "affected": ("audit", "List the stored modules that a faulty compiler has made."),
         "recheck": ("audit", "Verify the stored modules again; list those that fail."),
     },
     "On a farm": {
-        "submit": ("jobs", "Have a farm compile a model; print the job's id at once."),
+        "submit": ("jobs", "Submit a model to a farm; print the job's id without waiting."),
         "jobs": ("jobs", "List your unfinished and recently finished jobs."),
         "status": ("jobs", "Show a job's status: why it waits, or how it ended."),
-        "watch": ("jobs", "Follow a job to its end."),
+        "watch": ("jobs", "Follow a job until it finishes."),
         "fetch": ("jobs", "Write a finished job's module and provenance into a folder."),
-        "cancel": ("jobs", "End a job that is no longer wanted."),
-        "replay": ("jobs", "Repeat a finished job's order as a new job."),
+        "cancel": ("jobs", "Cancel a job."),
+        "replay": ("jobs", "Submit a finished job again, as a new job."),
         "queue": ("jobs", "Show waiting jobs, by tenant and pool."),
         "farm": ("farm", "Run a farm on this machine, declare its queues."),
     },
     "On devices": {
-        "agent": ("agent", "Write the C sources that let a firmware take modules over the air."),
-        "devices": ("devices", "Devices that take modules over the air."),
-        "rollout": ("rollout", "Bring a module to many devices."),
+        "agent": ("agent", "Write the C sources that let firmware install modules over the air."),
+        "devices": ("devices", "Manage devices that are updated over the air."),
+        "rollout": ("rollout", "Roll a module out to many devices."),
     },
     "Boards, compilers, keys": {
         "doctor": (
             "doctor",
-            "Show what this machine can do, and the command that mends each lack.",
+            "Show what this machine can do, and how to install what is missing.",
         ),
         "compilers": ("compilers", "List the compilers and what each can do."),
-        "boards": ("boards", "Boards: list them, show one, check a profile of your own."),
+        "boards": ("boards", "Boards: list them, show one, check your own profile."),
         "keys": ("keys", "Signing keys, and the keyring to verify with."),
-        "store": ("store", "The store of finished work."),
+        "store": ("store", "Manage the store of compiled modules."),
     },
 }
 # Commands that run jobs in the sandbox of this machine; a farm's workers log what theirs is.
@@ -108,14 +108,17 @@ class _Root(LazyGroup):
             return super().invoke(ctx)
         except typer.BadParameter as error:
             if error.param is not None and error.param.name == "board" and not error.message:
-                error.message = "'tinymlaas boards' lists them, 'tinymlaas fit MODEL' those it fits"
+                error.message = (
+                    "'tinymlaas boards' lists them, 'tinymlaas fit MODEL' lists those that fit "
+                    "your model"
+                )
             raise
 
 
 app = typer.Typer(
     cls=_Root,
     help="TinyML as a Service: from a trained model to a verified, signed inference module.",
-    epilog="Begin with: tinymlaas compile MODEL --board NAME",
+    epilog="Start with: tinymlaas compile MODEL --board NAME",
     no_args_is_help=True,
     pretty_exceptions_enable=False,
     context_settings={"help_option_names": ["-h", "--help"]},
@@ -135,7 +138,7 @@ def root(
         bool, typer.Option("--version", callback=_version, is_eager=True, help="Print the version.")
     ] = False,
     unsafe_no_sandbox: Annotated[
-        bool, typer.Option(UNSAFE_FLAG, help="Run parsers and compilers with all your rights.")
+        bool, typer.Option(UNSAFE_FLAG, help="Run parsers and compilers without the sandbox.")
     ] = False,
 ) -> None:
     """TinyML as a Service: from a trained model to a verified, signed inference module."""

@@ -36,7 +36,7 @@ BoardsOption = Annotated[
     ),
 ]
 OutputOption = Annotated[
-    Path, typer.Option("-o", "--output", metavar="DIR", help="Where the module goes.")
+    Path, typer.Option("-o", "--output", metavar="DIR", help="The output folder.")
 ]
 KeyOption = Annotated[
     Path | None,
@@ -55,7 +55,10 @@ KeyringOption = Annotated[
 RootOption = Annotated[
     str | None,
     typer.Option(
-        "--root", metavar="SHA256", rich_help_panel=TRUST, help="The keyring's root must be this."
+        "--root",
+        metavar="SHA256",
+        rich_help_panel=TRUST,
+        help="The fingerprint that the keyring's root must have.",
     ),
 ]
 BuilderOption = Annotated[
@@ -75,7 +78,7 @@ ThresholdOption = Annotated[
         max=16,
         metavar="N",
         rich_help_panel=TRUST,
-        help="Distinct keys needed.",
+        help="How many keys must have signed.",
     ),
 ]
 RequireSandboxOption = Annotated[

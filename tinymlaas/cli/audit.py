@@ -76,9 +76,14 @@ def evidence(
 
 
 def affected(
-    compiler: Annotated[str, typer.Option(metavar="NAME", help="As in tvm or cmsis-nn/arm.")],
+    compiler: Annotated[
+        str, typer.Option(metavar="NAME", help="The compiler, such as tvm or cmsis-nn/arm.")
+    ],
     version: Annotated[
-        str, typer.Option(metavar="RANGE", show_default=False, help="As in '<0.28'. Default: all.")
+        str,
+        typer.Option(
+            metavar="RANGE", show_default=False, help="Its versions, such as '<0.28'. Default: all."
+        ),
     ] = "",
     build: Annotated[
         str, typer.Option(metavar="DIGEST", show_default=False, help="A prefix of its build id.")
@@ -106,7 +111,7 @@ def affected(
 
 def recheck(
     compiler: Annotated[
-        str, typer.Option(metavar="NAME", show_default=False, help="Only those of this compiler.")
+        str, typer.Option(metavar="NAME", show_default=False, help="Only modules of this compiler.")
     ] = "",
     local: _LocalOption = False,
     as_json: JsonOption = False,
@@ -159,5 +164,5 @@ def _search(local: bool, *wanted: str) -> tuple[ObjectStore, Affected]:
     try:
         return store, search(store, f"s3://{bucket}", *wanted)
     except StoreError as error:
-        hint = "searching a farm takes the operator's credentials; --local searches your own store"
+        hint = "searching a farm needs the operator's credentials; --local searches your own store"
         raise StoreError(*error.reasons, *(() if error.retryable else (hint,))) from None

@@ -13,9 +13,7 @@ from tinymlaas.cli.arguments import JsonOption
 from tinymlaas.cli.output import Output
 from tinymlaas.contract.errors import InvalidBoard, UsageError
 
-app = typer.Typer(
-    help="Boards: list them, show one, check a profile of your own.", add_completion=False
-)
+app = typer.Typer(help="Boards: list them, show one, check your own profile.", add_completion=False)
 
 
 @app.callback(invoke_without_command=True)
@@ -42,7 +40,7 @@ def boards(context: typer.Context, as_json: JsonOption = False) -> None:
 def boards_show(
     name: Annotated[str, typer.Argument(metavar="NAME", autocompletion=completion.boards)],
     as_toml: Annotated[
-        bool, typer.Option("--toml", help="Its profile, to be saved, changed and used.")
+        bool, typer.Option("--toml", help="Print its profile, to save and edit.")
     ] = False,
     as_json: JsonOption = False,
 ) -> None:

@@ -21,7 +21,7 @@ def check(
     ] = _FILE,
     base: Annotated[
         str | None,
-        typer.Option(metavar="COMMIT", help="Compare with this commit. Default: the former one."),
+        typer.Option(metavar="COMMIT", help="Compare with this commit. Default: the previous one."),
     ] = None,
     baseline: Annotated[
         Path | None,

@@ -41,13 +41,11 @@ def compile(
     options: Options,
     plot: Annotated[
         Path | None,
-        typer.Option(metavar="FILE.png", readable=False, help="Draw flash over cycles."),
+        typer.Option(metavar="FILE.png", readable=False, help="Plot flash against cycles."),
     ] = None,
     report_file: Annotated[
         Path | None,
-        typer.Option(
-            "--report", metavar="FILE.html", readable=False, help="Write a page to pass on."
-        ),
+        typer.Option("--report", metavar="FILE.html", readable=False, help="Write an HTML report."),
     ] = None,
     export: Annotated[
         list[str] | None, typer.Option(metavar="SYSTEM", help=f"Pack it for {SYSTEMS}.")
@@ -58,7 +56,8 @@ def compile(
         typer.Option(
             "--farm",
             metavar="URL",
-            help="Compile there, with $TINYMLAAS_API_TOKEN. Default: $TINYMLAAS_API_URL; or none.",
+            help="Compile on this farm, with $TINYMLAAS_API_TOKEN. Default: $TINYMLAAS_API_URL; or "
+            "none.",
         ),
     ] = None,
     details: DetailsOption = False,
@@ -152,7 +151,7 @@ def _profile(output: Output, module: str, board: str) -> ModuleProfile | None:
     archive = read_archive(Path(module).read_bytes())
     found = profile_of(archive, catalog.get(board))
     if found is None or record_of(archive.manifest.target.core).small:
-        why = "it takes a Cortex-M or RV32 board, a QEMU with plugins, and this machine's gcc"
+        why = "it needs a Cortex-M or RV32 board, a QEMU with plugins, and this machine's gcc"
         output.notices((f"no profile by layer: {why}",))
     elif not found.layers:
         compiler = archive.manifest.compiler.name
@@ -186,7 +185,7 @@ def _finish(
         output.reasons(result.status.value, result.reasons)
         output.notices(hints)
         if result.candidates and not details and not output.as_json:
-            output.notices(("--details shows what became of each candidate",))
+            output.notices(("--details shows the result of each candidate",))
     for write in writers:
         try:
             write()

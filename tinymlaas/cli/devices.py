@@ -18,13 +18,15 @@ if TYPE_CHECKING:
     from tinymlaas.contract.fleet import DeviceStatus
 
 app = typer.Typer(
-    help="Devices that take modules over the air.", no_args_is_help=True, add_completion=False
+    help="Manage devices that are updated over the air.", no_args_is_help=True, add_completion=False
 )
 
 Names = Annotated[list[str], typer.Argument(metavar="NAME…", help="LwM2M endpoint names.")]
 LabelOption = Annotated[
     list[str] | None,
-    typer.Option("--label", metavar="NAME=VALUE", help="For rollouts to choose by; repeatable."),
+    typer.Option(
+        "--label", metavar="NAME=VALUE", help="A label that rollouts can select by; repeatable."
+    ),
 ]
 
 
@@ -75,7 +77,7 @@ def add(
     names: Names,
     label: LabelOption = None,
     key: Annotated[
-        str | None, typer.Option(metavar="HEX", help="Use this key, in place of any other.")
+        str | None, typer.Option(metavar="HEX", help="Use this key, replacing any existing one.")
     ] = None,
     as_json: JsonOption = False,
 ) -> None:
@@ -130,7 +132,8 @@ def simulate(
         typer.Option(metavar="HOST:PORT", help="Default: the farm's, or 127.0.0.1:5683."),
     ] = None,
     folder: Annotated[
-        Path | None, typer.Option(metavar="DIR", help="Keep their flash there; else it is lost.")
+        Path | None,
+        typer.Option(metavar="DIR", help="Keep their flash in this folder between runs."),
     ] = None,
 ) -> None:
     """Run devices on this machine until Ctrl-C: the agent's own C code, each with a flash."""

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from tinymlaas.client.doctor import Diagnosis
 
 _FARM = {
-    None: "none is named (TINYMLAAS_API_URL, or TINYMLAAS_AMQP_URL)",
+    None: "not configured (TINYMLAAS_API_URL, or TINYMLAAS_AMQP_URL)",
     True: "answers",
     False: "cannot be used",
 }

@@ -13,7 +13,7 @@ from tinymlaas.contract.errors import NotInstalled, TinymlaasError
 if TYPE_CHECKING:
     from tinymlaas.contract.report import ErrorReport
 
-DOCTOR = "'tinymlaas doctor' shows all that a machine lacks, and how to mend it"
+DOCTOR = "'tinymlaas doctor' lists what this machine is missing, and how to install it"
 
 
 @dataclass(frozen=True)
@@ -48,7 +48,10 @@ def explain(error: Exception) -> Explanation:
     if isinstance(error, OSError) and error.strerror:
         where = f"{error.filename}: " if error.filename else ""
         return _explanation("error", 1, f"{where}{error.strerror}")
-    reason = f"{type(error).__name__}: {error} (ours; TINYMLAAS_DEBUG=1 shows where)"
+    reason = (
+        f"{type(error).__name__}: {error} (a bug in tinymlaas; TINYMLAAS_DEBUG=1 shows the "
+        "traceback)"
+    )
     return _explanation("internal error", 1, reason)
 
 

@@ -43,7 +43,10 @@ def up(
     tenant: TenantsOption = None,
     listen: Annotated[
         str | None,
-        typer.Option(metavar="[HOST:]PORT", help="Of status page and HTTP API. Default: any port."),
+        typer.Option(
+            metavar="[HOST:]PORT",
+            help="Address of the status page and HTTP API. Default: any port.",
+        ),
     ] = None,
     print_tokens: Annotated[
         bool, typer.Option("--print-tokens", help="Print the tokens that --private makes.")

@@ -20,7 +20,7 @@ def image(
     ] = None,
     version: Annotated[
         int | None,
-        typer.Option(metavar="N", help="Devices take no older one. Default: the time in seconds."),
+        typer.Option(metavar="N", help="Devices refuse older versions. Default: the Unix time."),
     ] = None,
     address: Annotated[
         str | None, typer.Option(metavar="0x10000", help="For AVR: the slot's address, in bytes.")

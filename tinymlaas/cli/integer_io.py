@@ -18,7 +18,7 @@ def integer_io(
         Path, typer.Argument(metavar="MODEL", readable=False, help="A quantised ONNX model.")
     ],
     output: Annotated[
-        Path | None, typer.Option("-o", "--output", metavar="OUT.onnx", help="Where it goes.")
+        Path | None, typer.Option("-o", "--output", metavar="OUT.onnx", help="The output file.")
     ] = None,
     *,
     options: Options,
@@ -43,6 +43,6 @@ def integer_io(
         for spec in specs:
             steps = spec.quantization
             how = (
-                f"scale {steps.scale:.6g}, zero point {steps.zero_point}" if steps else "as it was"
+                f"scale {steps.scale:.6g}, zero point {steps.zero_point}" if steps else "unchanged"
             )
             shown.line(f"{side}  {spec.name!r} {spec.dtype}{list(spec.shape)}, {how}")

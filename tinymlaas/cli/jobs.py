@@ -43,7 +43,7 @@ TenantOption = Annotated[
     str | None, typer.Option(metavar="NAME", help="The job's tenant; default: $TINYMLAAS_TENANT.")
 ]
 
-AllOption = Annotated[bool, typer.Option("--all", help="Of all tenants: for operators.")]
+AllOption = Annotated[bool, typer.Option("--all", help="List all tenants' jobs (for operators).")]
 
 
 @job_options()
@@ -56,10 +56,10 @@ def submit(
     job_id: Annotated[
         str | None,
         typer.Option(
-            "--job-id", rich_help_panel=JOB, help="An id of your own: sent twice, it is one job."
+            "--job-id", rich_help_panel=JOB, help="Your own id; submitting it twice makes one job."
         ),
     ] = None,
-    wait: Annotated[bool, typer.Option("--wait", help="Follow it to its end, as watch.")] = False,
+    wait: Annotated[bool, typer.Option("--wait", help="Follow the job until it finishes.")] = False,
     details: DetailsOption = False,
     as_json: JsonOption = False,
 ) -> None:
@@ -117,7 +117,7 @@ def _board(text: str) -> tuple[str | None, DeviceProfile | None, tuple[str, ...]
     except UnknownBoard as error:
         if re.fullmatch(BOARD, text) is None:
             raise
-        return text, None, tuple(f"{reason}; the farm is asked" for reason in error.reasons)
+        return text, None, tuple(f"{reason}; asking the farm" for reason in error.reasons)
     if found.shipped:
         return found.profile.name, None, found.remarks
     return None, found.profile, found.remarks
@@ -153,7 +153,7 @@ def watch(
     farm: FarmOption = None,
     details: DetailsOption = False,
     as_json: Annotated[
-        bool, typer.Option("--json", help="One JSON object a line for each change.")
+        bool, typer.Option("--json", help="One line of JSON for each change.")
     ] = False,
 ) -> None:
     """Follow a job to its end.
@@ -183,7 +183,7 @@ def cancel(
         output.line(f"job         {found.job_id}")
         output.line(f"status      {found.status}")
     if found.status is not JobState.CANCELLED:
-        output.reasons("error", (f"job {job} had ended already: it is {found.status}",))
+        output.reasons("error", (f"job {job} had already ended: it is {found.status}",))
         raise typer.Exit(2)
 
 
@@ -230,7 +230,9 @@ def replay(job: JobArgument, tenant: TenantOption = None, as_json: JsonOption = 
 
 
 def jobs(
-    most: Annotated[int, typer.Option("--most", min=1, max=200, help="How many of each.")] = 20,
+    most: Annotated[
+        int, typer.Option("--most", min=1, max=200, help="How many unfinished and finished jobs.")
+    ] = 20,
     tenant: TenantOption = None,
     farm: FarmOption = None,
     as_json: JsonOption = False,
@@ -259,7 +261,7 @@ def queue(everybody: AllOption = False, as_json: JsonOption = False) -> None:
         return
     output.show(render_jobs.queue(report))
     if not report.scheduler:
-        output.notices(("no scheduler answers: start one ('python -m tinymlaas.scheduler')",))
+        output.notices(("no scheduler is answering: start one ('python -m tinymlaas.scheduler')",))
 
 
 def _follow(output: Output, client: Jobs, job: str, *, quiet: bool, details: bool) -> None:
@@ -324,7 +326,7 @@ def _client(tenant: str | None, farm: str | None) -> Client | HttpClient:
     from tinymlaas.client.http_client import HttpClient
 
     if tenant is not None:
-        raise UsageError("--tenant: over HTTP, your token says who the tenant is")
+        raise UsageError("--tenant cannot be used over HTTP: your token selects the tenant")
     return HttpClient(farm)
 
 

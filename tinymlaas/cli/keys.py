@@ -24,7 +24,8 @@ _Builder = Annotated[
     str, typer.Option("--builder", metavar="NAME", help="A pool's name; local is this user.")
 ]
 _Valid = Annotated[
-    str | None, typer.Option("--valid", metavar="365d", help="How long; without it no end.")
+    str | None,
+    typer.Option("--valid", metavar="365d", help="How long the key is valid. Default: no limit."),
 ]
 
 

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from tinymlaas.contract.manifest import Verification
     from tinymlaas.contract.report import VerifyReport
 
-_NUMBERS = "Its numbers, run again"
+_NUMBERS = "Running the module again"
 
 
 def run(
@@ -35,7 +35,9 @@ def run(
     data: Annotated[
         Path,
         typer.Argument(
-            metavar="DATA", readable=False, help="Samples, perhaps with labels: .npz, .npy or CSV."
+            metavar="DATA",
+            readable=False,
+            help="Samples, with or without labels: .npz, .npy or CSV.",
         ),
     ],
     limit: Annotated[int | None, typer.Option(min=1, help="Only the first N samples.")] = None,
@@ -43,7 +45,7 @@ def run(
         bool | None,
         typer.Option(
             "--quantised/--real",
-            help="Integers of the input's own type are quantised already, or not.",
+            help="Whether integer samples are already quantised.",
         ),
     ] = None,
     sequence: Annotated[
@@ -79,7 +81,7 @@ def verify(
         typer.Option(
             metavar="TTY[:BAUD]",
             rich_help_panel=_NUMBERS,
-            help="Run them on the board there, or at tcp://…",
+            help="Run them on the board at this port, or at tcp://…",
         ),
     ] = None,
     ssh: Annotated[
@@ -90,7 +92,9 @@ def verify(
     ] = None,
     gpu: Annotated[
         str | None,
-        typer.Option(metavar="API", rich_help_panel=_NUMBERS, help="Run them by cuda or webgpu."),
+        typer.Option(
+            metavar="API", rich_help_panel=_NUMBERS, help="Run them on a GPU: cuda or webgpu."
+        ),
     ] = None,
     outputs: Annotated[
         Path | None,
@@ -98,7 +102,7 @@ def verify(
             metavar="FILE",
             readable=False,
             rich_help_panel=_NUMBERS,
-            help="What a board wrote by semihosting.",
+            help="The file that a board wrote by semihosting.",
         ),
     ] = None,
     layers: Annotated[
@@ -118,7 +122,7 @@ def verify(
     timeout: Annotated[
         str,
         typer.Option(
-            metavar="10s", rich_help_panel=_NUMBERS, help="How long a board may be silent."
+            metavar="10s", rich_help_panel=_NUMBERS, help="How long to wait for a board's answer."
         ),
     ] = "10s",
     keyring: KeyringOption = None,
@@ -133,7 +137,9 @@ def verify(
     board: Annotated[
         str | None,
         typer.Option(
-            metavar="NAME", rich_help_panel=_NUMBERS, help="For --serial: whose time to compare."
+            metavar="NAME",
+            rich_help_panel=_NUMBERS,
+            help="For --serial: the board whose modelled time to compare.",
         ),
     ] = None,
     as_json: JsonOption = False,
@@ -146,7 +152,7 @@ def verify(
     from tinymlaas.client import modules, profiles
 
     if board is not None and serial is None:
-        raise UsageError("--board goes with --serial")
+        raise UsageError("--board needs --serial")
     if sum((rerun, layers, *(each is not None for each in (serial, outputs, ssh, gpu)))) > 1:
         also = "--gpu, " * (gpu is not None) + "--ssh, " * (ssh is not None)
         raise UsageError(f"give one of {also}--rerun, --layers, --serial and --outputs")
@@ -168,11 +174,11 @@ def verify(
         how, found = "run on the board now:", modules.replay_on_board(checked, serial, patience)
     elif gpu is not None:
         found = modules.replay_on_gpu(checked, gpu)
-        how = "executed on the GPU now:" if found.milliseconds else "run now, but on no GPU:"
+        how = "executed on the GPU now:" if found.milliseconds else "run now, but not on a GPU:"
     elif ssh is not None:
         how, found = "run on the board now:", modules.replay_over_ssh(checked, ssh, patience)
     elif outputs is not None:
-        how, found = "as the board has answered:", modules.judge_outputs(checked, outputs)
+        how, found = "from the board's outputs:", modules.judge_outputs(checked, outputs)
     else:
         found = checked.archive.manifest.verification
     took = found.milliseconds if found else None
@@ -191,7 +197,7 @@ def _numbers(found: Verification | None, how: str, output: Output) -> None:
     from tinymlaas.cli.render import reports as render
 
     if found is None:
-        output.line("it was built, not run: there are no numbers")
+        output.line("it was built but not run, so there are no results")
     else:
         output.line(how)
         output.show(render.verification(found))
@@ -283,7 +289,7 @@ def harness(
     checked = modules.verify(module, key)
     for path in modules.export_harness(checked, module.name, port, folder):
         output.line(f"{folder / path}")
-    output.line(f"{folder / 'README.md'} says how to go on")
+    output.line(f"see {folder / 'README.md'} for the next steps")
 
 
 def rebuild(
@@ -309,9 +315,9 @@ def rebuild(
     if as_json:
         output.json(report)
     elif report.identical:
-        output.line(f"identical: {module.name} comes out again byte for byte")
+        output.line(f"identical: {module.name} was rebuilt byte for byte")
     else:
-        output.line(f"differs: {module.name} comes out otherwise")
+        output.line(f"differs: rebuilding {module.name} gives different bytes")
         for each in report.differences:
             output.line(f"  {each.what}: was {each.before}, is {each.now}")
     if not report.identical:

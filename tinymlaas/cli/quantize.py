@@ -35,7 +35,7 @@ def quantize(
     ],
     calibration: CalibrationOption,
     output: Annotated[
-        Path | None, typer.Option("-o", "--output", metavar="OUT.tflite", help="Where it goes.")
+        Path | None, typer.Option("-o", "--output", metavar="OUT.tflite", help="The output file.")
     ] = None,
     activations: Annotated[
         Activations, typer.Option(help="Element type of activations, inputs and outputs.")

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from tinymlaas.contract.fleet import RolloutStatus, RolloutSummary
 
 app = typer.Typer(
-    help="Bring a module to many devices.", no_args_is_help=True, add_completion=False
+    help="Roll a module out to many devices.", no_args_is_help=True, add_completion=False
 )
 
 RolloutId = Annotated[str, typer.Argument(metavar="ROLLOUT", help="The id that 'start' printed.")]
@@ -49,13 +49,14 @@ def start(
     to: ToOption = None,
     canary: Annotated[str, typer.Option(metavar="5", help="The first devices: 5, or 1%.")] = "1",
     then: Annotated[
-        str, typer.Option(metavar="20%,100%", help="How many in all, group after group.")
+        str, typer.Option(metavar="20%,100%", help="The total after each further group.")
     ] = _THEN,
     stop_at: Annotated[
-        str, typer.Option(metavar="2%", help="Go back when more than this share has failed.")
+        str, typer.Option(metavar="2%", help="Roll back if more than this share fails.")
     ] = "2%",
     timeout: Annotated[
-        str, typer.Option(metavar="15m", help="An update without progress for so long has failed.")
+        str,
+        typer.Option(metavar="15m", help="Fail an update that makes no progress for this long."),
     ] = "15m",
     at_once: Annotated[
         int, typer.Option(min=1, max=2000, metavar="N", help="Devices updated at a time.")
@@ -125,7 +126,7 @@ def watch(rollout_id: RolloutId) -> None:
 
 @app.command("list")
 def list_rollouts(
-    most: Annotated[int, typer.Option(min=1, metavar="N", help="How many.")] = 50,
+    most: Annotated[int, typer.Option(min=1, metavar="N", help="How many to list.")] = 50,
     as_json: JsonOption = False,
 ) -> None:
     """List rollouts, the newest first."""
@@ -137,7 +138,7 @@ def list_rollouts(
     elif found.rollouts:
         output.columns((each.rollout_id, each.state, _counts(each)) for each in found.rollouts)
     else:
-        output.line("there is no rollout")
+        output.line("there are no rollouts")
 
 
 @app.command("pause")
@@ -180,7 +181,7 @@ def _show(output: Output, found: RolloutStatus) -> None:
 
 def _show_reasons(output: Output, found: RolloutStatus) -> None:
     if found.going_back:
-        output.line(f"taken back  {found.going_back}")
+        output.line(f"rolled back {found.going_back}")
     for reason, count in found.reasons.items():
         names = sorted(name for name, each in found.progress.items() if each.reason == reason)
         more = f" and {count - _NAMED:,} more" if count > _NAMED else ""

@@ -17,7 +17,9 @@ if TYPE_CHECKING:
     from tinymlaas.contract.store_report import StoreReport
     from tinymlaas.storage.retention import Swept
 
-app = typer.Typer(help="The store of finished work.", no_args_is_help=True, add_completion=False)
+app = typer.Typer(
+    help="Manage the store of compiled modules.", no_args_is_help=True, add_completion=False
+)
 
 
 @app.callback()
@@ -28,7 +30,7 @@ def store() -> None:
 @app.command("gc")
 def gc(
     older_than: Annotated[
-        str, typer.Option("--older-than", metavar="30d", help="s, m, h, d or w; 1h at least.")
+        str, typer.Option("--older-than", metavar="30d", help="s, m, h, d or w; at least 1h.")
     ],
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only list; remove nothing.")] = False,
     local: Annotated[

@@ -205,7 +205,7 @@ class Access:
         sent = self._orders.get(key)
         if sent is not None and order is not None and order.mark() != sent:
             raise Refused(
-                f"job {key[1]} is another order, {state}: submit this one under another id"
+                f"job {key[1]} is a different request, {state}: submit this one under another id"
             )
 
     def _order_of(self, key: Key) -> CompileOrder | None:
@@ -267,23 +267,25 @@ class Access:
         if received is not None and is_refusal(received):
             return Refused(*received.data.reasons)
         unread = self.connection.unread()
-        more = f"; {unread:,} requests wait in RabbitMQ unread, it may be one of them" * bool(
-            unread
+        more = (
+            f"; {unread:,} unread requests are waiting in RabbitMQ, and it may be one of them"
+            * bool(unread)
         )
         return UnknownJob(
-            f"tenant {key[0]} has no job {key[1]}: check the id and --tenant, or the record is "
-            f"older than the store keeps it{more}"
+            f"tenant {key[0]} has no job {key[1]}: check the id and --tenant, or its record has "
+            f"expired{more}"
         )
 
     def no_scheduler(self, known: str) -> NoScheduler:
         """Return the error for a scheduler that does not answer; `known` is known anyway."""
         unread = self.connection.unread()
         if unread is None:
-            waiting = "requests wait in RabbitMQ until one does"
+            waiting = "requests stay in RabbitMQ until then"
         else:
             waiting = f"{_requests(unread)} in RabbitMQ for one"
         return NoScheduler(
-            f"no scheduler answers: start one ('python -m tinymlaas.scheduler'); {known}, {waiting}"
+            f"no scheduler is answering: start one ('python -m tinymlaas.scheduler'); {known}, "
+            f"{waiting}"
         )
 
 
@@ -295,8 +297,8 @@ def checked_job_id(job_id: str) -> str:
     """
     if not re.fullmatch(JOB_ID, job_id):
         raise UsageError(
-            f"{job_id[:80]!a} is no job's id: up to 64 of A-Z, a-z, 0-9, _ and -, the first "
-            "a letter or digit"
+            f"{job_id[:80]!a} is not a job id: use up to 64 of A-Z, a-z, 0-9, _ and -, starting "
+            "with a letter or digit"
         )
     return job_id
 

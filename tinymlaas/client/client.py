@@ -313,7 +313,7 @@ class Client:
             status = self._access.status(key, _ANSWER_SECONDS)
         except NoScheduler as error:
             self._cancel(key)
-            raise NoScheduler(*error.reasons, "the cancellation waits as well") from None
+            raise NoScheduler(*error.reasons, "the cancellation is queued too") from None
         if status.final:
             return status
         self._cancel(key)
@@ -380,7 +380,7 @@ class Client:
         """
         found = self._view(timeout, jobs=max(0, min(most, MOST_LISTED)))
         if found is None:
-            raise self._access.no_scheduler("only it knows who waits")
+            raise self._access.no_scheduler("jobs cannot be listed without one")
         return JobList(tenant=self.tenant, jobs=found.jobs, ended=found.ended)
 
     def queue(self, timeout: float = _ANSWER_SECONDS, *, everybody: bool = False) -> QueueReport:

@@ -117,7 +117,7 @@ def farm_at(url: str | None, token: str | None = None) -> HttpClient | None:
     url = api_url() if url is None else url
     if url is None or url.strip().lower() == HERE:
         if token is not None:
-            raise UsageError("a token goes with a farm: give its URL too")
+            raise UsageError("a token needs a farm: give its URL too")
         need_linux("compiling")
         return None
     from tinymlaas.client.http_client import HttpClient
@@ -299,4 +299,4 @@ def _renamed(name: str) -> tuple[str, ...]:
     prefix = symbol_prefix(name)
     if prefix == name:
         return ()
-    return (f"{name} is a name of C or of a platform: the header is {prefix}.h",)
+    return (f"{name} is reserved by C or a platform: the header is {prefix}.h",)

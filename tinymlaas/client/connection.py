@@ -166,11 +166,13 @@ class BrokerConnection(Events):
             self._check_open()
             problem = self._diagnose()
             if time.monotonic() >= deadline:
-                raise problem or BrokerUnavailable("RabbitMQ lets us in but does not serve us")
+                raise problem or BrokerUnavailable(
+                    "RabbitMQ accepts the login but does not respond"
+                )
 
     def _check_open(self) -> None:
         if self._closed:
-            raise UsageError("this client is closed: make another")
+            raise UsageError("this client is closed: create a new one")
 
     def _diagnose(self) -> BrokerUnavailable | None:
         """Return why the broker cannot be reached now, None if it can.

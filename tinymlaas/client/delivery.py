@@ -26,7 +26,7 @@ def check_directory(directory: Path) -> None:
     while not there.exists() and there != there.parent:
         there = there.parent
     if not there.is_dir():
-        raise UsageError(f"cannot write into {directory}: {there} is no folder")
+        raise UsageError(f"cannot write into {directory}: {there} is not a folder")
     if not os.access(there, os.W_OK | os.X_OK):
         raise UsageError(f"cannot write into {directory}: permission denied")
 

@@ -86,8 +86,8 @@ def _this_machine() -> Iterator[Finding]:
             area="system",
             name="Linux",
             ok=False,
-            detail="use WSL, a container or a farm (docs/windows-macos.md); all commands that "
-            "compile and simulate nothing work here",
+            detail="use WSL, a container or a farm (docs/windows-macos.md); commands that do not "
+            "compile or simulate work here",
             serves="compiling on this machine",
             remedy="wsl --install" if os.name == "nt" else None,
         )
@@ -122,7 +122,7 @@ def _sandbox() -> str:
 
     sandbox.check()
     if sandbox.kind() == sandbox.NONE:
-        return f"none, as {UNSAFE_VARIABLE} asks"
+        return f"off, because {UNSAFE_VARIABLE} is set"
     if sandbox.forks_jobs():
         return "bubblewrap"
     return "bubblewrap, started anew for each job: namespaces cannot be nested here"
@@ -230,7 +230,8 @@ def _by_broker() -> str:
         report = client.queue(_FARM_SECONDS)
     if not report.scheduler:
         raise Failure(
-            "its broker answers, but no scheduler: 'python -m tinymlaas.scheduler' is one"
+            "its broker answers, but no scheduler does: start one with 'python -m "
+            "tinymlaas.scheduler'"
         )
     return f"answers; pools: {', '.join(pool.pool for pool in report.pools) or 'none'}"
 
@@ -243,6 +244,6 @@ def _notes() -> Iterator[str]:
     for name in tool_paths.COMPILERS:
         if theirs := tool_paths.passed_over(name):
             yield (
-                f"the {name} first on your PATH does not build modules; this chooses it: "
-                f"export {tool_paths.VARIABLE}={shlex.quote(str(theirs))}"
+                f"the {name} first on your PATH is not used to build modules; to use it: export "
+                f"{tool_paths.VARIABLE}={shlex.quote(str(theirs))}"
             )

@@ -130,7 +130,7 @@ class Events:
         """Take a message. Unknown ones are dropped: anybody may write to a reply queue."""
         event = _event(body)
         if event is None:
-            _log.warning("dropped a message that is not of the farm")
+            _log.warning("dropped a message that did not come from the farm")
             return
         key = ("", event.id) if isinstance(event, QueueTold) else _key(event)
         with self._guard:

@@ -74,7 +74,8 @@ def _write_folder(folder: Path, files: Mapping[str, bytes]) -> None:
         file = folder / path
         if file.exists() and sha256(file.read_bytes()) not in (before.get(path), now.get(path)):
             raise UsageError(
-                f"{file} is not as it was exported: move it away, or choose another folder with -o"
+                f"{file} was changed after it was exported: move it away, or choose another folder "
+                "with -o"
             )
     for path in before.keys() - now.keys():
         (folder / path).unlink(missing_ok=True)

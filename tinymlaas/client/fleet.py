@@ -46,7 +46,7 @@ _LABEL = "[a-z][a-z0-9_.-]{0,62}"
 _LONGEST_VALUE, _MOST_LABELS = 120, 32
 _KEY_BYTES = 16
 _LOOK_SECONDS = 0.25
-_NO_SERVER = "no device server runs: start 'python -m tinymlaas.devices'"
+_NO_SERVER = "no device server is running: start 'python -m tinymlaas.devices'"
 
 
 class Fleet:
@@ -104,7 +104,7 @@ class Fleet:
             if not re.fullmatch(r"([0-9a-f]{2}){16,64}", key):
                 raise UsageError("a key has 16 to 64 bytes, written as hexadecimal digits")
             if len(names) != 1:
-                raise UsageError("each device has a key of its own: give a key with one name")
+                raise UsageError("each device needs its own key: give only one name with a key")
         made = {name: secrets.token_hex(_KEY_BYTES) for name in names}
         return self._enrol(names, labels or {}, lambda name, old: key or old or made[name])
 
@@ -181,7 +181,7 @@ class Fleet:
             self._check_version(order)
             obstacles = [order.obstacle(facts) for facts in chosen]
             if all(obstacles):
-                raise UsageError(f"no device can take it; {chosen[0].name}: {obstacles[0]}")
+                raise UsageError(f"no device can install it; {chosen[0].name}: {obstacles[0]}")
             if self._store.place_order(order):
                 return order
 
@@ -265,8 +265,8 @@ class Fleet:
                 other.images != order.images or self._status(other).going_back
             ):
                 raise UsageError(
-                    f"{other.rollout_id} has used version {order.version}: make the image again, "
-                    "with a higher --version"
+                    f"{other.rollout_id} has already used version {order.version}: make the image "
+                    "again, with a higher --version"
                 )
 
     def _order(

@@ -151,7 +151,13 @@ def _lack(made: Image, facts: DeviceFacts) -> tuple[Objective, str] | None:
     """Return what must get smaller for the image to fit, and by how much."""
     size, arena = image.HEADER_BYTES + len(made.content), made.arena_bytes
     if arena > facts.arena_bytes:
-        return Objective.RAM, f"the arena needs {arena:,} bytes, a device has {facts.arena_bytes:,}"
+        return (
+            Objective.RAM,
+            f"the arena needs {arena:,} bytes, but a device has {facts.arena_bytes:,}",
+        )
     if size > facts.slot_bytes:
-        return Objective.FLASH, f"the image has {size:,} bytes, a slot {facts.slot_bytes:,}"
+        return (
+            Objective.FLASH,
+            f"the image has {size:,} bytes, but a slot holds {facts.slot_bytes:,}",
+        )
     return None

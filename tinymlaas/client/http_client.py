@@ -165,7 +165,7 @@ class HttpClient:
     def watch(self, job_id: str, timeout: float | None = None) -> Iterator[JobStatus]:
         """See `Client.watch`."""
         errors = {**_OF_A_JOB, HTTPStatus.CONFLICT: Refused}
-        unfinished, last = f"job {job_id} has not ended yet; it goes on", None
+        unfinished, last = f"job {job_id} has not ended yet; it keeps running", None
         for data in follow(self._requests, _path(job_id, "/events"), errors, timeout, unfinished):
             status = self._requests.parsed(data, JobStatus)
             if status != last:
@@ -238,7 +238,9 @@ class HttpClient:
         elif (keyring := self._keyring()) is not None:
             trust = known_farms.meet(settings, self.url, keyring)
             if trust.remarks and self._requests.in_the_clear:
-                self._remarks.append(f"{self.url} has no TLS: others can read token and models")
+                self._remarks.append(
+                    f"{self.url} has no TLS: others can read your token and models"
+                )
         else:
             raise VerificationError(
                 f"{self.url} serves no keyring: if it is a farm with its HTTP API on, get the "

@@ -62,7 +62,9 @@ def _events(
     """Yield the events of as many connections as it takes, until the end or until `left`."""
     away_since: float | None = None
     while not left.is_set():
-        problem: Failure = FarmUnavailable(f"the events of the farm at {requests.url} broke off")
+        problem: Failure = FarmUnavailable(
+            f"the event stream of the farm at {requests.url} was interrupted"
+        )
         try:
             for number, (name, data) in enumerate(requests.events(path, errors)):
                 if left.is_set():

@@ -130,7 +130,9 @@ class Requests:
                     if len(data) > limit:
                         raise self._no_farm(f"it answers with more than {limit:,} bytes")
                     if answer.length:
-                        raise FarmUnavailable(f"the answer of the farm at {self.url} broke off")
+                        raise FarmUnavailable(
+                            f"the answer of the farm at {self.url} was interrupted"
+                        )
                     return data
             except FarmUnavailable:
                 # A mistyped address is told at once.
@@ -186,12 +188,12 @@ class Requests:
         except ValidationError:
             said = f"it answers {status} {error.reason}"
             if status in (*_AWAY, *_BY_A_PROXY):
-                return FarmUnavailable(f"the farm at {self.url} is away: {said}")
+                return FarmUnavailable(f"the farm at {self.url} is unavailable: {said}")
             if place := error.headers.get("Location"):
                 said += f" and points to {place[:200]}"
             return self._no_farm(said)
         if status == HTTPStatus.UNAUTHORIZED:
-            return UsageError(f"the farm at {self.url} does not know your {API_TOKEN_VARIABLE}")
+            return UsageError(f"the farm at {self.url} does not accept your {API_TOKEN_VARIABLE}")
         if status in _AWAY:
             return FarmUnavailable(*(f"the farm at {self.url}: {each}" for each in reasons))
         if status >= HTTPStatus.INTERNAL_SERVER_ERROR:
@@ -203,13 +205,11 @@ class Requests:
     def _unreached(self, cause: object, error: Exception) -> Failure:
         if isinstance(cause, ssl.SSLCertVerificationError):
             return Failure(
-                f"the certificate of {self.url} is not trusted ({cause.verify_message}): name the "
-                "file of its authority in SSL_CERT_FILE"
+                f"the certificate of {self.url} is not trusted ({cause.verify_message}): set "
+                "SSL_CERT_FILE to the certificate of its CA"
             )
         if isinstance(cause, ssl.SSLError) and not self.has_answered:
-            return Failure(
-                f"{self.url} speaks no TLS ({cause.reason}): does it begin with http://?"
-            )
+            return Failure(f"{self.url} does not use TLS ({cause.reason}): try http:// instead")
         why = getattr(cause, "strerror", None) or str(cause) or type(error).__name__
         return FarmUnavailable(f"the farm at {self.url} cannot be reached: {why}")
 

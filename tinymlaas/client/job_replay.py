@@ -25,7 +25,9 @@ def replay(access: Access, key: Key, send: Send) -> None:
     record = access.end(key)
     if record is not None:
         if record.data.order is None:
-            raise Rejection(f"the record of job {key[1]} holds no order: submit the model again")
+            raise Rejection(
+                f"the record of job {key[1]} does not hold its request: submit the model again"
+            )
         send(_again(record.data.order))
         return
 
@@ -40,7 +42,7 @@ def replay(access: Access, key: Key, send: Send) -> None:
 
     if not access.connection.use_dead_letter(lambda letter: _is_of(letter, key), resend):
         status = access.status(key, access.patience)
-        raise Rejection(f"job {key[1]} is {status.status}: only what has ended can be replayed")
+        raise Rejection(f"job {key[1]} is {status.status}: only finished jobs can be replayed")
 
 
 def _again(order: CompileOrder) -> CompileOrder:

@@ -84,7 +84,7 @@ class Watch:
             self._asked_at = None
             return self._understood(received)
         if self._until is not None and time.monotonic() >= self._until:
-            raise NotFinished(f"job {self._key[1]} has not ended yet; it goes on")
+            raise NotFinished(f"job {self._key[1]} has not ended yet; it keeps running")
         if self._asked_at is not None and time.monotonic() - self._asked_at >= ANSWER_SECONDS:
             return self._silence()
         return None
@@ -114,7 +114,7 @@ class Watch:
     def _silence(self) -> JobStatus:
         if self._last is None:
             raise self._access.no_scheduler(f"job {self._key[1]} has not ended")
-        return self._last.model_copy(update={"waits_for": ("a scheduler: none answers now",)})
+        return self._last.model_copy(update={"waits_for": ("a scheduler: none is answering",)})
 
     def _understood(self, received: Received) -> JobStatus | None:
         event = received.event

@@ -55,14 +55,14 @@ class _Beside:
         length = size - wanted.offset if wanted.length is None else wanted.length
         if length < 0 or wanted.offset + length > size:
             raise UsageError(
-                f"the model {self._model} wants bytes {wanted.offset:,} to "
+                f"the model {self._model} needs bytes {wanted.offset:,} to "
                 f"{wanted.offset + max(length, 0):,} of {wanted.name}, which has {size:,}: the two "
-                "files are not of one export, or one is cut off"
+                "files are from different exports, or one is truncated"
             )
         self._left -= length
         if self._left < 0:
             raise UsageError(
-                f"the model {self._model} is too large: the weights beside it may have "
+                f"the model {self._model} is too large: the limit for its external weights is "
                 f"{self._limit:,} bytes"
             )
         with open(file, "rb", closefd=False) as stream:
@@ -89,10 +89,10 @@ class _Beside:
                 f"{says}, which is not beside it: copy it there too, or {_ONE_FILE}"
             ) from None
         except (OSError, RuntimeError) as error:  # RuntimeError: links in a circle
-            reason = getattr(error, "strerror", None) or "its links lead nowhere"
+            reason = getattr(error, "strerror", None) or "it is a broken link"
             raise UsageError(f"{says}, which cannot be read: {reason}") from None
         self._files.callback(os.close, file)
         found = os.fstat(file)
         if not stat.S_ISREG(found.st_mode):
-            raise UsageError(f"{says}, which is no file")
+            raise UsageError(f"{says}, which is not a file")
         return file, found.st_size

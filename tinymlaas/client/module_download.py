@@ -114,7 +114,8 @@ def write(
 def _digest(job: JobStatus) -> str:
     if not job.final:
         raise NoModule(
-            f"job {job.job_id} is {job.status}: 'tinymlaas watch {job.job_id}' waits for its end"
+            f"job {job.job_id} is {job.status}: 'tinymlaas watch {job.job_id}' waits until it "
+            "finishes"
         )
     if job.status is not JobState.DONE:
         raise NoModule(f"job {job.job_id} was {job.status}: there is no module", *job.reasons)

@@ -105,7 +105,7 @@ def _model(digest: str, path: Path | None, settings: Settings) -> bytes:
     if path is not None:
         data = read_model(path, DEFAULT_LIMITS.file_bytes)
         if sha256(data) != digest:
-            raise UsageError(f"{path} is another model than the module was built from")
+            raise UsageError(f"{path} is not the model that the module was built from")
         return data
     try:
         return DirectoryStore(settings.store).get(keys.blob(digest))
@@ -123,7 +123,7 @@ def differences(before: Archive, now: Archive) -> list[Difference]:
     if not found and before.manifest.action_digest != now.manifest.action_digest:
         files = "" if changed else "; all files are the same"
         found += _parts(
-            f"the action, so tinymlaas itself is another version{files}",
+            f"the action, because the version of tinymlaas differs{files}",
             before.manifest.action_digest,
             now.manifest.action_digest,
         )

@@ -93,7 +93,7 @@ def verify(path: Path, key: Path | None = None, demands: Demands | None = None) 
     if envelope is None:
         if not archive.startswith(_ZIP):
             raise UsageError(
-                f"{path} is no module: 'tinymlaas compile MODEL --board NAME' makes one"
+                f"{path} is not a module: 'tinymlaas compile MODEL --board NAME' makes one"
             )
         beside = envelope_name(path.name)
         raise VerificationError(f"the module is not signed: {beside} is missing beside it")
@@ -132,9 +132,9 @@ def _trust(demands: Demands, envelopes: bytes) -> Trust:
     if demands.key is not None and demands.keyring is not None:
         raise UsageError("give --key or --keyring, not both")
     if demands.builders and demands.key is None:
-        raise UsageError("--builder goes with --key: a keyring names the builders itself")
+        raise UsageError("--builder needs --key: a keyring names the builders itself")
     if demands.root is not None and demands.keyring is None:
-        raise UsageError("--root goes with --keyring")
+        raise UsageError("--root needs --keyring")
     if demands.key is not None:
         trust = key_trust(demands.key, demands.builders)
     elif demands.keyring is not None:
@@ -171,7 +171,10 @@ def write_bundles(checked: Checked, path: Path, output: Path | None) -> list[Pat
         UsageError: `output` is given for several, or cannot be written.
     """
     if output is not None and len(checked.signed) != 1:
-        raise UsageError(f"--output: {len(checked.signed)} keys have signed, each gets its bundle")
+        raise UsageError(
+            f"--output: {len(checked.signed)} keys have signed, and each gets its own bundle: "
+            "leave it out"
+        )
     written = []
     for key, envelope in checked.signed:
         single = len(checked.signed) == 1
@@ -291,8 +294,8 @@ def run_samples(
     if not sequence and len(loaded.samples) > 1 and archive_run.may_keep_state(archive):
         keeps = "keeps" if archive.manifest.stateful else "may keep"
         remarks.append(
-            f"the module {keeps} state and was reset before each sample: give --sequence if they "
-            "continue each other"
+            f"the module {keeps} state and was reset before each sample: give --sequence if the "
+            "samples form one sequence"
         )
     outputs = [[tensor.ravel().tolist() for tensor in sample] for sample in ran.outputs]
     return RunReport(

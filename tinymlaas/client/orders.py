@@ -213,7 +213,8 @@ def _check_size(path: Path, what: str) -> None:
     """Refuse a file of samples that a farm does not take, and say how it gets smaller."""
     if path.is_file() and path.stat().st_size > MAX_FILE_BYTES:
         raise UsageError(
-            f"the {what} {path} is larger than {MAX_FILE_BYTES:,} bytes, which a farm takes; 1,000 "
+            f"the {what} {path} is larger than {MAX_FILE_BYTES:,} bytes, the limit of a farm; "
+            "1,000 "
             'samples are enough: np.savez("samples.npz", x=x[:1000], labels=labels[:1000])'
         )
 
@@ -251,7 +252,7 @@ def deadline_seconds(options: Options) -> float | None:
     if not isinstance(deadline, timedelta):
         return None
     if deadline <= timedelta():
-        raise UsageError("the deadline must be after now")
+        raise UsageError("the deadline must be in the future")
     return deadline.total_seconds()
 
 

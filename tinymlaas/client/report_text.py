@@ -92,7 +92,7 @@ def _levels(reports: Sequence[CandidateReport]) -> list[str]:
     sized = [r for r in reports if r.size_level and r.flash_bytes is not None]
     ran = [r for r in reports if r.level and r.max_rel_error is not None]
     known = [f"flash and RAM {_known(sized, 'size_level')}"] if sized else []
-    columns = "instructions, error, right" if judged(reports) else "instructions, error"
+    columns = "instructions, error, accuracy" if judged(reports) else "instructions, error"
     known += [f"{columns} and the stack in RAM {_known(ran, 'level')}"] if ran else []
     timed = [r for r in reports if r.cycle_level]
     unit = "cycles" if any(r.cycles for r in timed) else "time"
@@ -140,11 +140,14 @@ def _legend(reports: Sequence[CandidateReport]) -> Iterator[str]:
         )
     if any(r.quantised and total_error(r) is not None for r in reports):
         yield (
-            "error of int8: from the float model, as --max-error counts it: what quantising did to "
-            "the calibration samples and what compiling did"
+            "error of int8: from the float model, as --max-error counts it: from quantising (on "
+            "the calibration samples) and from compiling"
         )
     if any(error(report).endswith(_INT8_EXACT) for report in reports):
-        yield f"{_INT8_EXACT} equal to the int8 model bit for bit: all of its error is quantising"
+        yield (
+            f"{_INT8_EXACT} equal to the int8 model bit for bit: all of its error comes from "
+            "quantising"
+        )
 
 
 def _chosen(report: CandidateReport) -> str:
@@ -155,7 +158,7 @@ def _chosen(report: CandidateReport) -> str:
     if report.level is Level.HOST:
         return f"{how}; its model was run by the interpreter on the host"
     if report.status is CandidateStatus.BUILT:
-        return f"{how}; not run, so its numbers are not proven"
+        return f"{how}; not run, so its outputs are not verified"
     return f"{how}; outputs checked on {report.machine}"
 
 

@@ -28,7 +28,8 @@ def pack(folder: Path, limit: int) -> bytes:
     """
     if not (folder / _GRAPH).is_file():
         raise UsageError(
-            f"cannot read the model {folder}: it is a folder, but no SavedModel: it has no {_GRAPH}"
+            f"cannot read the model {folder}: it is a folder, but not a SavedModel: it has no "
+            f"{_GRAPH}"
         )
     variables = folder / "variables"
     parts = sorted(variables.iterdir()) if variables.is_dir() else []

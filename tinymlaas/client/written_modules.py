@@ -62,8 +62,8 @@ class Output:
         if self._named or gone or other.stem == self._model.stem:
             return (f"{self._module} was the module of {other} before",)
         raise UsageError(
-            f"{self._module} is the module of {other}: give this one a name of its own with "
-            "--name NAME, or another folder with -o DIR"
+            f"{self._module} is the module of {other}: give this one another name with --name "
+            "NAME, or another folder with -o DIR"
         )
 
     def remember(self, archive: bytes) -> None:

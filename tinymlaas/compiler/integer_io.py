@@ -29,8 +29,8 @@ def with_integer_io(data: bytes, name: str, shapes: Mapping[str, tuple[int, ...]
     found = inspect(data, name, shapes)
     if found.format is not ModelFormat.ONNX:
         raise UsageError(
-            f"{name}: is no ONNX model; for TFLite, set the converter's inference_input_type and "
-            "inference_output_type"
+            f"{name}: is not an ONNX model; for TFLite, set the converter's inference_input_type "
+            "and inference_output_type"
         )
     model, read = onnx.load_from_string(found.model), OnnxModel(found.model)
     graph, main = model.graph, read.read().main
@@ -41,8 +41,8 @@ def with_integer_io(data: bytes, name: str, shapes: Mapping[str, tuple[int, ...]
         ends.append((value, main.tensors[steps[number]].affine if number in steps else None, False))
     if not any(affine for _, affine, _ in ends):
         raise UsageError(
-            f"{name}: no float input or output of it is quantised to 8 bits; "
-            "'tinymlaas quantize' makes an integer model of a float one"
+            f"{name}: none of its float inputs or outputs is quantised to 8 bits; 'tinymlaas "
+            "quantize' makes an integer model of a float one"
         )
     for value, affine, given in ends:
         if affine is not None:

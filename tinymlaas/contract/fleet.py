@@ -172,14 +172,17 @@ class RolloutOrder(RolloutPlan):
     def obstacle(self, facts: DeviceFacts) -> str:
         """Return why a device cannot take the module; empty if it can."""
         if facts.newest >= self.version:
-            return f"it has had version {facts.newest}, and takes no lower one: start a new rollout"
+            return (
+                f"it has already run version {facts.newest}, and refuses lower ones: start a new "
+                "rollout"
+            )
         image = self.image_for(facts)
         if image is None:
             return f"the rollout has no image for its core ({facts.core}, FPU {facts.fpu})"
         if image.bytes > facts.slot_bytes:
-            return f"the image has {image.bytes:,} bytes, its slots {facts.slot_bytes:,}"
+            return f"the image has {image.bytes:,} bytes, but its slots hold {facts.slot_bytes:,}"
         if image.arena_bytes > facts.arena_bytes:
-            return f"the arena needs {image.arena_bytes:,} bytes, it has {facts.arena_bytes:,}"
+            return f"the arena needs {image.arena_bytes:,} bytes, but it has {facts.arena_bytes:,}"
         return ""
 
 

@@ -203,7 +203,7 @@ class Payload(Model):
         if (self.reference is None) == (self.inline is None):
             raise ValueError("give either reference or inline")
         if self.inline is not None and sha256(self.content()) != self.digest:
-            raise ValueError("the SHA-256 of inline is not the digest")
+            raise ValueError("the SHA-256 of inline does not match the digest")
         return self
 
     def content(self) -> bytes:

@@ -154,7 +154,7 @@ class Options:
     compiler: str = _option("auto", "auto, NAME or NAME/KERNELS.", "NAME")
     objective: Objective | str | Mapping[str, float] = _option(
         "latency",
-        "What to make small: latency, flash, ram, or latency=2,ram=1.",
+        "What to minimise: latency, flash, ram, or latency=2,ram=1.",
         "WHAT",
         read=_objective,
     )
@@ -177,41 +177,57 @@ class Options:
         None, "Samples to quantise with: .npz, .npy or CSV.", SAMPLES, INTEGERS
     )
     activations: Activations | str = _option(
-        Activations.INT8, "Of the quantised model: int8 or int16x8.", "TYPE", INTEGERS, _activations
+        Activations.INT8,
+        "Type of the quantised activations: int8 or int16x8.",
+        "TYPE",
+        INTEGERS,
+        _activations,
     )
     quantised_only: bool = _option(
-        False, "Only the quantised model.", "", INTEGERS, switch, alias="int8", needs="calibration"
+        False,
+        "Build only the quantised model.",
+        "",
+        INTEGERS,
+        switch,
+        alias="int8",
+        needs="calibration",
     )
-    data: Samples | None = _option(None, "Labelled samples to judge by: .npz or CSV.", SAMPLES)
+    data: Samples | None = _option(
+        None, "Labelled samples to measure accuracy on: .npz or CSV.", SAMPLES
+    )
     priority: int = _option(
-        4, "0 to 9; 9 goes first among your own jobs.", "N", JOB, partial(count, most=9)
+        4, "0 to 9; 9 runs first among your own jobs.", "N", JOB, partial(count, most=9)
     )
     deadline: datetime | timedelta | float | str | None = _option(
-        None, "Fail if not done by then, or by a time.", "30m", JOB, quantities.deadline
+        None,
+        "Fail if not done within this duration, or by this time.",
+        "30m",
+        JOB,
+        quantities.deadline,
     )
-    signature: str | None = _option(None, "Which of a TFLite model's signatures.", "NAME", MODEL)
+    signature: str | None = _option(None, "The signature of a TFLite model to use.", "NAME", MODEL)
     sequence: bool = _option(
         False, "Do not reset a model's state between labelled samples.", read=switch, needs="data"
     )
     max_flash: int | str | None = _option(
-        None, "Flash at most, as 512k or 1M.", "BYTES", read=_bytes, limit="flash_bytes"
+        None, "Flash limit, such as 512k or 1M.", "BYTES", read=_bytes, limit="flash_bytes"
     )
     max_ram: int | str | None = _option(
-        None, "RAM at most, as 64k.", "BYTES", read=_bytes, limit="ram_bytes"
+        None, "RAM limit, such as 64k.", "BYTES", read=_bytes, limit="ram_bytes"
     )
     max_instructions: int | str | None = _option(
         None,
-        "Per inference, at most.",
+        "Instruction limit for one inference.",
         "N",
         read=partial(count, most=1 << 60),
         limit="instructions",
     )
     max_error: float | str | None = _option(
-        None, "From the model given, of the output's range.", "SHARE", read=share, limit="error"
+        None, "Largest error, as a share of the output's range.", "SHARE", read=share, limit="error"
     )
     min_accuracy: float | str | None = _option(
         None,
-        "Of the labelled samples, as 0.95 or 95%.",
+        "Required accuracy, such as 0.95 or 95%.",
         "SHARE",
         read=_accuracy,
         limit="accuracy",

@@ -53,11 +53,11 @@ def _items(data: bytes) -> Iterator[tuple[int, int, bytes]]:
         lengths = head >> 3 & 3
         begin = at + 1 + wide + lengths
         if begin > len(data):
-            raise Malformed("a TLV is cut short")
+            raise Malformed("a TLV is truncated")
         number = int.from_bytes(data[at + 1 : at + 1 + wide])
         size = int.from_bytes(data[begin - lengths : begin]) if lengths else head & 7
         if begin + size > len(data):
-            raise Malformed("a TLV is cut short")
+            raise Malformed("a TLV is truncated")
         yield head >> 6, number, data[begin : begin + size]
         at = begin + size
 

@@ -178,7 +178,7 @@ class Rollout:
             if now - self._heard.setdefault(name, now) <= timeout:
                 continue
             if self.progress[name].answered and name in self._at[Step.UPDATING]:
-                self.ended(name, now, f"it made no progress for {timeout:g} s during its update")
+                self.ended(name, now, f"its update made no progress for {timeout:g} s")
             else:
                 self.postpone(name, now)
 

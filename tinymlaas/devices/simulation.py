@@ -83,7 +83,7 @@ def address_of(server: str | None) -> tuple[str, int]:
         port = url.port or COAP_PORT
         found = socket.getaddrinfo(url.hostname or "?", port, type=socket.SOCK_DGRAM)
     except (ValueError, OSError) as error:
-        raise UsageError(f"{given[:80]!a} is no HOST:PORT of a device server: {error}") from None
+        raise UsageError(f"{given[:80]!a} is not a device server's HOST:PORT: {error}") from None
     return str(min(found)[4][0]), port  # IPv4 first, as the server listens by default
 
 
@@ -97,7 +97,7 @@ def run(devices: Devices, key: PublicKey, folder: Path | None, say: Callable[[st
     with TemporaryDirectory() as made, _flash(folder) as flash:
         command = devices.command(compiled(Path(made)), flash, key)
         names, (host, port) = devices.names, devices.server
-        say(f"{names[0]} to {names[-1]} register at {host} port {port}; Ctrl-C ends them")
+        say(f"{names[0]} to {names[-1]} register at {host} port {port}; Ctrl-C stops them")
         pipe = subprocess.PIPE
         with subprocess.Popen(command, stdout=pipe, stderr=pipe, text=True) as process:
             try:

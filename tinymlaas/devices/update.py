@@ -26,7 +26,7 @@ _FAULTS = {  # by Update Result
     51: "it has too little RAM for the module's arena",
     53: "the image is damaged, or not signed by a key that it trusts",
     54: "the image is for another core or address",
-    57: "it has had a newer module",
+    57: "it has already run a newer module",
     58: "it cannot write its flash",
 }
 _SELF_TEST_FAILED = 58  # the same result, after activation
@@ -79,7 +79,7 @@ class Update:
         base, transfers, problem = self.device.facts.version, 0, ""
         while not self._runs():
             if transfers == _MOST_TRANSFERS:
-                raise Failed(f"the update broke off {transfers} times: {problem}")
+                raise Failed(f"the update was interrupted {transfers} times: {problem}")
             package = await package_for(base)
             try:
                 await self._deliver(package, sent)
@@ -106,7 +106,7 @@ class Update:
             try:
                 await self.server.execute(self.device, _RETURN if former else _UNINSTALL)
                 if await self._verdict(lambda: not self._runs()) is not None:
-                    raise Failed("its former module failed its self-test")
+                    raise Failed("its previous module failed its self-test")
                 return
             except NoAnswer:
                 await self.server.back_off(self.device)
@@ -115,7 +115,7 @@ class Update:
                 await self.refresh()
                 if refusal.code != Code.SERVICE_UNAVAILABLE and self._runs():
                     raise Failed(
-                        "its former module was overwritten: roll the former model out again"
+                        "its previous module was overwritten: roll out the previous model again"
                     ) from None
             await self.refresh()
 

@@ -85,7 +85,7 @@ def awaited(ask: Callable[[], T], stop: Stop) -> T:
             if not error.retryable:
                 raise
             if time.monotonic() - logged_at >= _SAY_AGAIN_SECONDS:
-                _log.warning("trying again until it is there", reasons=error.reasons)
+                _log.warning("service unavailable; retrying", reasons=error.reasons)
                 logged_at = time.monotonic()
         if stop.wait(pause):
             raise Interrupted

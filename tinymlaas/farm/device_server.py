@@ -46,7 +46,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         "environment names, or else those in this machine's store.",
     )
     host = os.environ.get(settings.DEVICES_HOST_VARIABLE) or _LOOPBACK
-    parser.add_argument("--host", default=host, metavar="ADDRESS", help="listen here")
+    parser.add_argument("--host", default=host, metavar="ADDRESS", help="the address to listen on")
     parser.add_argument(
         "--port", type=int, default=COAP_PORT, help="UDP port of plain CoAP; DTLS has the next one"
     )
@@ -56,7 +56,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
         help="accept plain CoAP from other machines too: whoever reaches the port can pose as a "
         "device, download your modules, and fail a rollout",
     )
-    parser.add_argument("--http-port", type=int, metavar="PORT", help="metrics (0: any free)")
+    parser.add_argument(
+        "--http-port", type=int, metavar="PORT", help="port of the metrics (0: any free port)"
+    )
     asked = parser.parse_args(arguments)
     if not 0 < asked.port < 65535:
         parser.error("--port must be 1 to 65534")
@@ -76,7 +78,7 @@ def _run(addresses: Addresses, http_port: int | None) -> None:
         metrics.loop(process.loop_age)
         pages = Pages(metrics.page, process.alive, process.ready)
         url = serve(pages, host, port if http_port is None else http_port)
-        _log.info("serves metrics", url=f"{url}/metrics")
+        _log.info("serving metrics", url=f"{url}/metrics")
         asyncio.run(process.run(addresses, stop))
     _log.info("stopped; rollouts continue when a server is started again")
 
@@ -136,7 +138,7 @@ class _Process:
 
     def alive(self) -> Health:
         age = self.loop_age()
-        return Health(age < _STALE_SECONDS, f"the loop's last turn was {age:.1f} s ago")
+        return Health(age < _STALE_SECONDS, f"the main loop last ran {age:.1f} s ago")
 
     def ready(self) -> Health:
         service = self._service

@@ -71,7 +71,7 @@ class FarmMember(ServerProcess):
         except urllib.error.HTTPError as error:
             with contextlib.suppress(OSError, HTTPException):
                 return error.code, error.read().decode()
-            return 0, "it was killed while it answered"
+            return 0, "it was killed while answering"
         except (OSError, HTTPException) as error:  # HTTPException if it is killed while it answers
             return 0, str(error)
 

@@ -183,7 +183,7 @@ class JobTrail:
     def forgotten(self) -> None:
         """See `Trail.forgotten`."""
         if self._jobs:
-            _log.info("unfinished jobs are let go of", jobs=len(self._jobs))
+            _log.info("released unfinished jobs", jobs=len(self._jobs))
         for key in [*self._jobs]:
             self._end(key, "let go of", "")
 

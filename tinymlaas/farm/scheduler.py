@@ -85,7 +85,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         try:
             _Scheduler(environment, stop, _own_name(contained)).run()
         except Interrupted:
-            _log.info("stopped before it had begun")
+            _log.info("stopped during startup")
 
     return guarded(run)
 
@@ -136,7 +136,7 @@ class _Scheduler:
             api,
         )
         url = serve(pages, environment.http_host, environment.http_port)
-        _log.info("serves metrics", url=f"{url}/metrics", pools=pools)
+        _log.info("serving metrics", url=f"{url}/metrics", pools=pools)
         _log.info(f"status page at {url}/" if site else OFF)
         wanted = topology(pools, Names(environment.farm.prefix))
         services = open_services(environment.farm, wanted, stop)
@@ -205,7 +205,7 @@ class _Scheduler:
         self._trail.forgotten()  # another scheduler takes the unfinished jobs
         self._tracing.close()
         if broke:
-            raise RetryableFailure("the scheduler's loop broke; see the log for where")
+            raise RetryableFailure("the scheduler's main loop failed; see the log")
         _log.info("stopped; unfinished requests stay in the broker for the next scheduler")
 
     def _client_of(self, tenant: str) -> Client:
@@ -216,7 +216,7 @@ class _Scheduler:
         if self._service is None or not self._open:
             return Health(True, "starting")
         age = self._loop_age()
-        return Health(age < _STALE_SECONDS, f"the loop's last turn was {age:.1f} s ago")
+        return Health(age < _STALE_SECONDS, f"the main loop last ran {age:.1f} s ago")
 
     def _loop_age(self) -> float:
         """Return the seconds since the loop's last turn; 0 before the first."""

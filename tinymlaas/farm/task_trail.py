@@ -75,7 +75,7 @@ class TaskTrail:
             try:
                 yield one
             except Exception as error:
-                one.over(f"{type(error).__name__}: its end could not be reported")
+                one.over(f"{type(error).__name__}: its result could not be reported")
                 raise
             else:
                 one.over("")

@@ -164,7 +164,7 @@ def _state(state: Path) -> Iterator[None]:
             (state / "log").mkdir(mode=0o700, exist_ok=True)
             yield
     except BlockingIOError:  # pragma: no cover - `locked` tells it as a Failure
-        raise Failure(f"a farm runs on {state} already") from None
+        raise Failure(f"a farm is already running on {state}") from None
 
 
 def _roles(wanted: Wanted) -> dict[str, Role]:
@@ -228,7 +228,7 @@ def _kept_token(path: Path) -> str:
         files.replace(path, f"{secrets.token_urlsafe(_TOKEN_BYTES)}\n".encode(), path.parent)
     token = path.read_text(errors="replace").strip()
     if not token:
-        raise Failure(f"{path} is empty: delete it, and another token is made")
+        raise Failure(f"{path} is empty: delete it to get a new token")
     return token
 
 
@@ -304,7 +304,7 @@ class _Farm:
         try:
             while not stop.wait(1.0):
                 pass
-            self.say("draining: workers end their tasks; a second Ctrl-C stops them at once")
+            self.say("draining: workers finish their tasks; a second Ctrl-C stops them at once")
             for keeper in keepers:
                 keeper.release()
             self._drain([*self.workers, *self.device_servers])

@@ -41,11 +41,11 @@ class NoSigner:
     @property
     def public_key(self) -> PublicKey:
         """See `Signer.public_key`."""
-        raise Failure("this pool has no signer: it builds nothing")
+        raise Failure("this pool has no signer, so it cannot build modules")
 
     def sign(self, data: bytes) -> bytes:
         """See `Signer.sign`."""
-        raise Failure("this pool has no signer: it builds nothing")
+        raise Failure("this pool has no signer, so it cannot build modules")
 
 
 def open_bench(place: Place) -> Workbench:

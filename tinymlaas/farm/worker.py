@@ -82,10 +82,10 @@ def main(arguments: Sequence[str] | None = None) -> int:
         "--drain-seconds",
         type=seconds,
         metavar="S",
-        help="what a task may still take after SIGTERM",
+        help="seconds that a task may keep running after SIGTERM",
     )
     parser.add_argument(
-        "--unsafe-no-sandbox", action="store_true", help="run compilers with all our rights"
+        "--unsafe-no-sandbox", action="store_true", help="run compilers without the sandbox"
     )
     asked = parser.parse_args(arguments)
     if asked.unsafe_no_sandbox:
@@ -112,7 +112,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
             worker.append(_Worker(environment, pools[0], stop))
             worker[0].run()
         except Interrupted:
-            _log.info("stopped before it had begun")
+            _log.info("stopped during startup")
 
     with ending:
         return guarded(run)
@@ -143,7 +143,7 @@ class _Worker:
             environment.http_host,
             environment.http_port,
         )
-        _log.info("serves metrics", url=f"{url}/metrics")
+        _log.info("serving metrics", url=f"{url}/metrics")
         _contain(environment.contained)
         described = _description(pool, environment)
         self._signer = _own_signer(pool, environment)
@@ -194,7 +194,7 @@ class _Worker:
         self._publisher.await_ready(_READY_SECONDS)
         self._worker.hello()
         self._pool.start()
-        _log.info("takes tasks")
+        _log.info("ready for tasks")
         heartbeat_at = time.monotonic()
         while not self._stop.wait(_TURN_SECONDS):
             self._turn = time.monotonic()
@@ -206,7 +206,7 @@ class _Worker:
             if self._idle and (reason := self._useless(self._worker)):
                 self._worker.leave()
                 self._publisher.close()
-                raise RetryableFailure(f"{reason}; to be started again")
+                raise RetryableFailure(f"{reason}; restart needed")
         self._drain(self._worker)
 
     def _useless(self, worker: PoolWorker) -> str | None:
@@ -256,7 +256,7 @@ class _Worker:
         suspected to have killed it; now the broker gives it to another worker.
         """
         if self._worker is not None:
-            _log.warning("ending now; another worker gets the task")
+            _log.warning("stopping now; another worker gets the task")
             self._worker.give_up()
             self._publisher.close()
         die()
@@ -308,7 +308,7 @@ class _Worker:
         turn = self._loop_age()
         if self._watch.is_stuck:
             return Health(False, "RabbitMQ does not answer the request for tasks")
-        return Health(turn < _STALE_SECONDS, f"the loop's last turn was {turn:.1f} s ago")
+        return Health(turn < _STALE_SECONDS, f"the main loop last ran {turn:.1f} s ago")
 
     def _loop_age(self) -> float:
         """Return the seconds since the loop's last turn; 0 while it does not run."""

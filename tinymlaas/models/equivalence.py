@@ -44,8 +44,8 @@ def check_same(given: bytes, model: bytes, summary: ModelSummary) -> None:
     )
     if not found.max_rel_error <= bound:
         raise UnsupportedModel(
-            f"written in ONNX's operators of opset {summary.opset} the model computes other "
-            f"numbers (off by {found.max_rel_error:.2g} of the output's range): export it again "
+            f"converted to the ONNX operators of opset {summary.opset}, the model gives different "
+            f"results (off by {found.max_rel_error:.2g} of the output's range): export it again "
             "with that opset or a later one"
         )
 

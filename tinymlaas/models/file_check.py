@@ -23,7 +23,9 @@ def sniff(data: bytes, name: str, limits: ModelLimits = DEFAULT_LIMITS) -> Model
     if not data:
         raise InvalidModel(f"{name}: the file is empty")
     if len(data) > limits.file_bytes:
-        raise InvalidModel(f"{name}: {len(data)} bytes; models up to {limits.file_bytes} are taken")
+        raise InvalidModel(
+            f"{name}: {len(data)} bytes; the limit for a model is {limits.file_bytes}"
+        )
     try:
         if data[4:8] == IDENTIFIER:
             check_tflite(data, limits)

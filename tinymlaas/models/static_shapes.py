@@ -112,7 +112,7 @@ def _batch_note(settled: list[str]) -> tuple[str, ...]:
         return ()
     inputs = f"input{'s' * (len(settled) > 1)} {', '.join(settled[:_LISTED])}"
     more = ", …" * (len(settled) > _LISTED)
-    return (f"the batch of {inputs}{more} is open: 1 is taken, --shape fixes another",)
+    return (f"the batch size of {inputs}{more} is dynamic: using 1; --shape sets another",)
 
 
 def _listed(dims: Sequence[int | str], separator: str = ", ") -> str:

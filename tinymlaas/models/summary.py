@@ -16,7 +16,7 @@ from tinymlaas.models.static_shapes import Fixed, Shapes
 
 _STATE = (
     "the model keeps state from one inference to the next: call the module's NAME_reset() between "
-    "samples that do not continue each other"
+    "unrelated samples"
 )
 
 
@@ -127,12 +127,10 @@ def check_reasonable(summary: ModelSummary, limits: ModelLimits = DEFAULT_LIMITS
     )
     for what, needed, limit in bounds:
         if needed > limit:
-            raise UnsupportedModel(f"the model needs {needed} {what}; up to {limit} are taken")
+            raise UnsupportedModel(f"the model needs {needed} {what}; the limit is {limit}")
     boundary = (*summary.inputs, *summary.outputs)
     if any(len(spec.shape) > limits.rank for spec in boundary):
-        raise UnsupportedModel(
-            f"an input or output has more dimensions than the {limits.rank} that are taken"
-        )
+        raise UnsupportedModel(f"an input or output has more than {limits.rank} dimensions")
     if sum(map(_stored_bytes, boundary)) > limits.activation_bytes:
         raise UnsupportedModel(
             f"inputs and outputs take more than {limits.activation_bytes} bytes together"
@@ -140,8 +138,8 @@ def check_reasonable(summary: ModelSummary, limits: ModelLimits = DEFAULT_LIMITS
     size = len(summary.model_dump_json().encode())
     if size > limits.summary_bytes:
         raise UnsupportedModel(
-            f"the model's summary has {size} bytes, up to {limits.summary_bytes} are taken: "
-            "give its inputs, outputs and operators shorter names"
+            f"the model's summary has {size} bytes, the limit is {limits.summary_bytes}: give its "
+            "inputs, outputs and operators shorter names"
         )
 
 

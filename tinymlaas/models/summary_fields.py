@@ -34,5 +34,5 @@ def module_dtype(what: str, name: str) -> DType:
     """
     if name not in set(DType):
         known = ", ".join(DType)
-        raise UnsupportedModel(f"{what} is {name}; modules compute on {known} only")
+        raise UnsupportedModel(f"{what} is {name}; modules support only {known}")
     return DType(name)

@@ -46,7 +46,7 @@ def write_archive(manifest: ModuleManifest, members: Mapping[str, bytes]) -> byt
             archive too large; a number in the manifest that JSON cannot hold.
     """
     if MANIFEST_PATH in members:
-        raise Failure(f"cannot pack the archive: {MANIFEST_PATH} is not a member to be given")
+        raise Failure(f"cannot pack the archive: {MANIFEST_PATH} is not an allowed member")
     listed = manifest.model_copy(update={"files": file_digests(members)})
     return stored_zip.write({**members, MANIFEST_PATH: encode_manifest(listed)})
 
@@ -91,7 +91,7 @@ def member_faults(manifest: ModuleManifest, members: Mapping[str, bytes]) -> tup
     if len(listed) != len(manifest.files):
         reasons.append("the manifest lists a member twice")
     if len(reasons) > _MAX_REASONS:
-        reasons[_MAX_REASONS:] = [f"and {len(reasons) - _MAX_REASONS} more faults"]
+        reasons[_MAX_REASONS:] = [f"and {len(reasons) - _MAX_REASONS} more errors"]
     return tuple(reasons)
 
 
@@ -126,7 +126,8 @@ def decode_manifest(data: bytes) -> ModuleManifest:
     version = value.get("format") if isinstance(value, dict) else None
     if isinstance(version, int) and version > MODULE_FORMAT:
         raise VerificationError(
-            f"the module has format {version}, this tinymlaas reads up to {MODULE_FORMAT}: update"
+            f"the module has format {version}, this tinymlaas reads up to {MODULE_FORMAT}: upgrade "
+            "tinymlaas"
         )
     try:
         return ModuleManifest.model_validate(value)

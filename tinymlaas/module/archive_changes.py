@@ -34,7 +34,7 @@ def changes(data: bytes, manifest_digest: str) -> tuple[str, ...]:
         return (f"the archive was changed: it has {shown(twice[0])} twice",)
     manifest = members.pop(MANIFEST_PATH, None)
     if MANIFEST_PATH not in names:
-        return (f"the manifest was changed: {MANIFEST_PATH} was taken out of the archive",)
+        return (f"the manifest was changed: {MANIFEST_PATH} was removed from the archive",)
     if manifest is None or sha256(manifest) != manifest_digest:
         return (f"the manifest was changed: {MANIFEST_PATH} is not the one that was signed",)
     return _member_changes(manifest, members)
@@ -48,14 +48,14 @@ def _member_changes(manifest: bytes, members: dict[str, bytes | None]) -> tuple[
     except VerificationError as error:
         faults = error.reasons
     if not faults:
-        return ("the archive was changed: the same files are packed in another way",)
+        return ("the archive was changed: the same files are packed differently",)
     return tuple(f"the archive was changed: {fault}" for fault in faults)
 
 
 def _members(data: bytes) -> tuple[list[str], dict[str, bytes | None]]:
     """Return all names, and the content of each member or None where it cannot be read."""
     if len(data) > MAX_ARCHIVE_BYTES or data.count(_ENTRY) > MAX_MEMBERS:
-        raise VerificationError("it is larger than any archive of ours")
+        raise VerificationError("it is larger than a module can be")
     try:
         archive = zipfile.ZipFile(io.BytesIO(data))
         infos = archive.infolist()

@@ -130,12 +130,12 @@ def decode(data: bytes) -> Image:
     """
     head = data[SIGNATURE_BYTES:HEADER_BYTES]
     if len(head) != _HEADER.size or not head.startswith(_MAGIC):
-        raise VerificationError("this is no image of a module")
+        raise VerificationError("this is not a module image")
     if not head.startswith(_FIRST):
         raise VerificationError("the image has a newer format than this version reads")
     (total,) = struct.unpack_from("<I", head, len(_FIRST))
     if total != len(data):
-        raise VerificationError(f"the image has {len(data):,} bytes, not the {total:,} it says")
+        raise VerificationError(f"the image has {len(data):,} bytes, but its header says {total:,}")
     if sha256(data[HEADER_BYTES:]) != _HEADER.unpack(head)[-1].hex():
         raise VerificationError("the image was changed after it was signed")
     fields = _HEADER.unpack(head)

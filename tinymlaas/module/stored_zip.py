@@ -83,7 +83,7 @@ def _member(data: bytes, offset: int) -> tuple[str, bytes, int]:
     path = data[start : start + name_size].decode("ascii", "replace")
     fault = _header_fault(flags, method, extra)
     if fault is None and (version, time, date, packed) != (_VERSION, 0, _DATE, size):
-        fault = "has a header that we do not write"
+        fault = "has an unexpected header"
     if fault:
         raise VerificationError(f"the archive is damaged: member {path[:100]!a} {fault}")
     end = start + name_size + size
@@ -114,7 +114,7 @@ def _names_fault(paths: list[str]) -> str | None:
         try:
             _PATH.validate_python(path, strict=True)
         except ValidationError:
-            return f"{path[:100]!a} is no plain relative path"
+            return f"{path[:100]!a} is not a plain relative path"
         parts = path.split("/")
         for depth in range(1, len(parts)):
             if "/".join(parts[:depth]) in known:

@@ -94,7 +94,7 @@ def tell_reasons(reasons: tuple[str, ...], form: str | None = None) -> None:
         event: dict[str, object] = {
             "timestamp": now(),
             "level": "error",
-            "event": "cannot go on",
+            "event": "cannot continue",
             "reasons": reasons,
         }
         event |= _Who.fields

@@ -305,15 +305,17 @@ class _Conversation:
     def _excess(self, reason: str) -> str:
         limits = self.limits
         messages = {
-            "memory": f"used more than {limits.memory // _MIB:,} MiB of memory and was stopped: "
-            f"{VARIABLE}={self.step}.memory={_more(limits.memory)} lets it have more",
+            "memory": (
+                f"used more than {limits.memory // _MIB:,} MiB of memory and was stopped: "
+                f"{VARIABLE}={self.step}.memory={_more(limits.memory)} raises the limit"
+            ),
             "processes": f"started more than {limits.processes} processes and was stopped",
             "threads": f"started more than {limits.threads} threads and was stopped",
             "files": "made too many files and was stopped",
             "answer": f"answered with more than {limits.answer // _MIB:,} MiB",
             "time": f"took longer than {limits.seconds} s and was stopped",
         }
-        return messages.get(reason, "broke its sandbox")
+        return messages.get(reason, "caused a sandbox failure")
 
 
 def _more(memory: int) -> str:

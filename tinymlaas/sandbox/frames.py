@@ -104,6 +104,6 @@ def _received(connection: socket.socket, size: int) -> bytearray:
         except OSError as error:
             raise Broken(str(error)) from None
         if not part:
-            raise Broken("the other side has gone")
+            raise Broken("the other side closed the connection")
         data += part
     return data

@@ -32,7 +32,7 @@ def checked(path: str) -> str:
     parts = path.split("/")
     plain = all(_PART.fullmatch(part) and part not in {".", ".."} for part in parts)
     if not plain or len(path) > _LONGEST or len(parts) > _DEEPEST:
-        raise CompilerCrashed(f"a file is called {path[:80]!a}: that is no plain relative name")
+        raise CompilerCrashed(f"a file is called {path[:80]!a}: that is not a plain relative name")
     return path
 
 
@@ -52,7 +52,7 @@ def write(folder: Path, files: Mapping[str, bytes]) -> None:
             with place.open("xb") as file:
                 file.write(content)
     except (FileExistsError, NotADirectoryError):
-        raise CompilerCrashed(f"{path} is both a file and a folder, or there twice") from None
+        raise CompilerCrashed(f"{path} is both a file and a folder, or appears twice") from None
 
 
 def read(folder: Path, most_bytes: int = MOST_BYTES, most_files: int = MOST_FILES) -> Files:
@@ -79,10 +79,12 @@ def _listed(folder: Path, most: int) -> Iterator[tuple[str, str]]:
             for entry in sorted(entries, key=lambda each: each.name):
                 count += 1
                 if count > most:
-                    raise CompilerCrashed(f"it left more than {most:,} files")
+                    raise CompilerCrashed(f"it wrote more than {most:,} files")
                 path = checked(prefix + entry.name)
                 if entry.is_symlink():
-                    raise CompilerCrashed(f"{path} is a symbolic link; only files come out")
+                    raise CompilerCrashed(
+                        f"{path} is a symbolic link; only regular files can leave the sandbox"
+                    )
                 if entry.is_dir(follow_symlinks=False):
                     todo.append((entry.path, f"{path}/"))
                 else:
@@ -98,10 +100,14 @@ def _content(place: str, path: str, most: int) -> bytes:
     with os.fdopen(descriptor, "rb") as file:
         facts = os.fstat(file.fileno())
         if not stat.S_ISREG(facts.st_mode):
-            raise CompilerCrashed(f"{path} is no regular file; only files come out")
+            raise CompilerCrashed(
+                f"{path} is not a regular file; only regular files can leave the sandbox"
+            )
         if facts.st_nlink != 1:
-            raise CompilerCrashed(f"{path} has another name (a hard link); only files come out")
+            raise CompilerCrashed(
+                f"{path} has another name (a hard link); only regular files can leave the sandbox"
+            )
         content = file.read(min(facts.st_size, most) + 1)
     if len(content) > most:
-        raise CompilerCrashed(f"{path} makes what it left larger than allowed")
+        raise CompilerCrashed(f"{path} makes its output larger than allowed")
     return content

@@ -56,7 +56,7 @@ def _apparmor(root: Path) -> Obstacle:
     if not (root / _LOADED[1:]).exists():
         install = "apt-get update && apt-get install -y apparmor-profiles"
         steps[:0] = [install, f"cp {_OFFERED} {_LOADED}"]
-    return Obstacle(f"{cause}; load that of bubblewrap", f"sudo sh -c '{' && '.join(steps)}'")
+    return Obstacle(f"{cause}; load bubblewrap's profile", f"sudo sh -c '{' && '.join(steps)}'")
 
 
 def _setting(root: Path, name: str) -> str | None:

@@ -93,7 +93,7 @@ def _home(environment: Mapping[str, str]) -> Path:
     try:
         return Path(environment.get("HOME") or Path.home())
     except RuntimeError:  # a user without an entry in /etc/passwd, as in some containers
-        raise UsageError("there is no home folder: set HOME to one that can be written") from None
+        raise UsageError("there is no home folder: set HOME to a writable folder") from None
 
 
 @dataclass(frozen=True)

@@ -29,10 +29,7 @@ def ensure(
     ending.callback(_restore, environment, before)
     where = "there is no home folder" if usual is None else f"{usual} cannot be written"
     wanted = CACHE_VARIABLE if environment.get(STORE_VARIABLE) else STORE_VARIABLE
-    return (
-        f"{where}: what is made on the way is not kept for the next time; {wanted} names a folder "
-        "for it",
-    )
+    return (f"{where}: intermediate files are not cached; set {wanted} to a writable folder",)
 
 
 def _restore(environment: MutableMapping[str, str], before: str | None) -> None:

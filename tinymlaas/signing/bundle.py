@@ -73,4 +73,4 @@ def check_bundle(bundle: bytes, envelope: bytes, key: PublicKey) -> None:
         VerificationError: it differs from the output of `sigstore_bundle`.
     """
     if sigstore_bundle(envelope, key) != bundle:
-        raise VerificationError("the bundle was edited: it is not as tinymlaas writes it")
+        raise VerificationError("the bundle was edited: it differs from what tinymlaas writes")

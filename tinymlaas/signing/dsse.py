@@ -71,7 +71,9 @@ def split(data: bytes) -> tuple[bytes, ...]:
     if len(lines) > MAX_ENVELOPES:
         raise VerificationError(f"there are more than {MAX_ENVELOPES} signature envelopes")
     if any(not line or line != line.strip() for line in lines):
-        raise VerificationError(f"{_WHAT} is malformed: blanks before, behind or between envelopes")
+        raise VerificationError(
+            f"{_WHAT} is malformed: whitespace before, after or between envelopes"
+        )
     return lines
 
 
@@ -87,8 +89,8 @@ def open_envelope(
     envelope = parse(data)
     if envelope.payload_type != payload_type:
         raise VerificationError(
-            f"{_WHAT} holds another payload type: {envelope.payload_type[:80]!a}, "
-            f"not {payload_type!a}"
+            f"{_WHAT} has the wrong payload type: {envelope.payload_type[:80]!a}, not "
+            f"{payload_type!a}"
         )
     if fault := form_fault(envelope.signature):
         raise VerificationError(
@@ -132,7 +134,7 @@ def parse(data: bytes) -> Envelope:
         raise VerificationError(f"{_WHAT} is malformed: larger than {MAX_ENVELOPE_BYTES} bytes")
     value = strict_json.loads(data, _WHAT)
     if not isinstance(value, dict):
-        raise VerificationError(f"{_WHAT} is malformed: it is no JSON object")
+        raise VerificationError(f"{_WHAT} is malformed: it is not a JSON object")
     signatures = value.get("signatures")
     if not isinstance(signatures, list):
         raise VerificationError(f"{_WHAT} is malformed: it has no list of signatures")
@@ -140,7 +142,7 @@ def parse(data: bytes) -> Envelope:
         count = len(signatures) or "no"
         raise VerificationError(f"{_WHAT} has {count} signatures; exactly one is accepted")
     if not isinstance(signatures[0], dict):
-        raise VerificationError(f"{_WHAT} is malformed: the signature is no JSON object")
+        raise VerificationError(f"{_WHAT} is malformed: the signature is not a JSON object")
     return Envelope(
         payload_type=_text(value, "payloadType"),
         payload=_base64(value, "payload"),
@@ -152,9 +154,9 @@ def parse(data: bytes) -> Envelope:
 def _text(value: dict[str, Any], name: str) -> str:
     text = value.get(name)
     if not isinstance(text, str):
-        raise VerificationError(f"{_WHAT} is malformed: {name} is missing or no text")
+        raise VerificationError(f"{_WHAT} is malformed: {name} is missing or not a string")
     if not text.isprintable():  # also lone surrogates, which have no UTF-8 encoding
-        raise VerificationError(f"{_WHAT} is malformed: {name} is no plain text")
+        raise VerificationError(f"{_WHAT} is malformed: {name} is not plain text")
     return text
 
 
@@ -165,7 +167,7 @@ def _base64(value: dict[str, Any], name: str) -> bytes:
     try:
         data = base64.b64decode(standard, validate=True)
     except (binascii.Error, ValueError):
-        raise VerificationError(f"{_WHAT} is malformed: {name} is no base64") from None
+        raise VerificationError(f"{_WHAT} is malformed: {name} is not base64") from None
     if text not in {base64.b64encode(data).decode(), base64.urlsafe_b64encode(data).decode()}:
         raise VerificationError(f"{_WHAT} is malformed: {name} is not canonical base64")
     return data

@@ -139,7 +139,7 @@ def _key(folder: Path, stem: str, *, published: bool = True) -> SigningKey:
             created = files.create(private, LocalSigner.generate().private_pem(), folder)
         pem = files.read(private)
         if files.open_to_others(private):
-            raise StoreError(f"others may read it, run chmod 600 {private}")
+            raise StoreError(f"other users can read it, run chmod 600 {private}")
         signer = load_signer(pem)
         if published:
             _publish(signer.public_key, public)
@@ -173,7 +173,7 @@ def _explained(path: Path) -> Iterator[None]:
     except OSError as error:
         reason = error.strerror or str(error)
         closed = error.errno in (errno.EROFS, errno.EACCES, errno.EPERM)
-        hint = "; TINYMLAAS_KEYS names another folder for keys, one that is kept" if closed else ""
+        hint = "; set TINYMLAAS_KEYS to another, persistent folder" if closed else ""
         raise StoreError(f"cannot use the signing key {path}: {reason}{hint}") from error
     except StoreError as error:
         raise StoreError(f"cannot use the signing key {path}: {error}") from error

@@ -32,7 +32,7 @@ def report(folder: Path, now: datetime, done: tuple[str, ...] = ()) -> KeysRepor
             fingerprint=key.fingerprint,
             builders=(builder,),
             status=_UNLISTED,
-            standing="signs; no keyring names it",
+            standing="signs; not in any keyring",
             signs_here=_private(folder, builder),
         )
         for builder, key in here.items()

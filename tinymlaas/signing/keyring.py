@@ -49,7 +49,7 @@ def _one_form(value: object) -> object:
     if isinstance(value, datetime):
         return whole_second(value)
     if not isinstance(value, str) or not _TIME.fullmatch(value):
-        raise ValueError("is no time in UTC to the second, as 2026-01-31T00:00:00Z")
+        raise ValueError("must be a UTC time in whole seconds, such as 2026-01-31T00:00:00Z")
     return datetime.strptime(value, "%Y-%m-%dT%H:%M:%SZ").replace(tzinfo=UTC)
 
 
@@ -100,14 +100,16 @@ class KeyEntry(Model):
     @validator(mode="after")
     def _whole(self) -> Self:
         if _loaded(self.public_key).fingerprint != self.fingerprint:
-            raise ValueError("the fingerprint is not that of the public key")
+            raise ValueError("the fingerprint does not match the public key")
         retiring, revoked = self.status is KeyStatus.RETIRING, self.status is KeyStatus.REVOKED
         if retiring and self.overlap_end is None:
             raise ValueError("a retiring key has no overlap_end")
         if revoked != (self.revoked_at is not None) or revoked != (self.reason is not None):
-            raise ValueError("revoked_at and reason go with a revoked key, and with no other")
+            raise ValueError(
+                "a revoked key needs revoked_at and reason, and no other key may have them"
+            )
         if self.reason is not None and not self.reason.isprintable():
-            raise ValueError("the reason is no plain text")
+            raise ValueError("the reason is not plain text")
         return self
 
     @property
@@ -152,9 +154,11 @@ class Keyring(Model):
     def _distinct(self) -> Self:
         prints = [entry.fingerprint for entry in self.keys]
         if len(set(prints)) != len(prints):
-            raise ValueError("a key is named twice")
+            raise ValueError("a key is listed twice")
         if self.root_key.fingerprint in prints:
-            raise ValueError("the root key signs the keyring only, and is named for modules too")
+            raise ValueError(
+                "the root key may only sign the keyring, but is listed for modules too"
+            )
         return self
 
     @property
@@ -183,7 +187,7 @@ def seal_keyring(keyring: Keyring, root: Signer) -> bytes:
         VerificationError: `root` is not the keyring's root.
     """
     if root.public_key.fingerprint != keyring.root_key.fingerprint:
-        raise VerificationError(f"{_WHAT} has another root key than the given one")
+        raise VerificationError(f"{_WHAT} has a different root key from the one given")
     return dsse.seal(KEYRING_TYPE, canonical_json(keyring.model_dump(mode="json")), root) + b"\n"
 
 
@@ -205,10 +209,10 @@ def open_keyring(data: bytes, root: str | None = None) -> Keyring:
     try:
         payload, _ = dsse.open_envelope(data.removesuffix(b"\n"), KEYRING_TYPE, [claimed])
     except VerificationError as error:
-        raise VerificationError(f"{_WHAT} is not what its root has signed: {error}") from None
+        raise VerificationError(f"{_WHAT} is not signed by its root key: {error}") from None
     keyring = _decode(payload)
     if canonical_json(keyring.model_dump(mode="json")) != payload:
-        raise VerificationError(f"{_WHAT} is malformed: it is not in the form that we write")
+        raise VerificationError(f"{_WHAT} is malformed: it is not in canonical form")
     return keyring
 
 
@@ -228,7 +232,9 @@ def _decode(payload: bytes) -> Keyring:
     value = strict_json.loads(payload, _WHAT)
     found = value.get("format") if isinstance(value, dict) else None
     if isinstance(found, int) and found > 1:
-        raise VerificationError(f"{_WHAT} has format {found}, this tinymlaas reads 1: update")
+        raise VerificationError(
+            f"{_WHAT} has format {found}, this tinymlaas reads 1: upgrade tinymlaas"
+        )
     try:
         return Keyring.model_validate(value)
     except ValidationError as error:

@@ -33,8 +33,8 @@ def check_version(folder: Path, keyring: Keyring, data: bytes) -> bool:
     except OSError as error:
         reason = error.strerror or error
         raise StoreError(
-            f"cannot remember in {folder} which keyring was seen ({reason}): give a folder that "
-            "can be written in TINYMLAAS_KEYS"
+            f"cannot record in {folder} which keyring was seen ({reason}): set TINYMLAAS_KEYS to a "
+            "writable folder"
         ) from error
     return known is None
 

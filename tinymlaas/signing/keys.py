@@ -115,13 +115,13 @@ def form_fault(signature: bytes) -> str | None:
         r, s = decode_dss_signature(signature)
         canonical = encode_dss_signature(r, s) == signature
     except ValueError:
-        return "it is no DER encoding of an ECDSA signature"
+        return "it is not the DER encoding of an ECDSA signature"
     if not canonical:
         return "it is not the canonical DER encoding"
     if not (0 < r < _ORDER and 0 < s < _ORDER):
         return "its numbers are out of range"
     if s > _ORDER // 2:
-        return "it is the twin of the accepted one (high S)"
+        return "it is not canonical (high S)"
     return None
 
 
@@ -136,9 +136,9 @@ def load_public_key(pem: bytes) -> PublicKey:
     try:
         key = serialization.load_pem_public_key(pem)
     except (ValueError, TypeError, UnsupportedAlgorithm):
-        raise VerificationError("the key is no PEM public key (BEGIN PUBLIC KEY)") from None
+        raise VerificationError("the key is not a PEM public key (BEGIN PUBLIC KEY)") from None
     if not isinstance(key, ec.EllipticCurvePublicKey) or not isinstance(key.curve, ec.SECP256R1):
-        raise VerificationError("the key is not of the only kind accepted, ECDSA P-256")
+        raise VerificationError("only ECDSA P-256 keys are accepted")
     return _public(key)
 
 
@@ -151,9 +151,9 @@ def load_signer(pem: bytes) -> LocalSigner:
     try:
         key = serialization.load_pem_private_key(pem, password=None)
     except (ValueError, TypeError, UnsupportedAlgorithm):
-        raise StoreError("it is no unencrypted PEM private key") from None
+        raise StoreError("it is not an unencrypted PEM private key") from None
     if not isinstance(key, ec.EllipticCurvePrivateKey) or not isinstance(key.curve, ec.SECP256R1):
-        raise StoreError("it is no ECDSA P-256 key")
+        raise StoreError("it is not an ECDSA P-256 key")
     return LocalSigner.of(key)
 
 

@@ -38,16 +38,16 @@ def meet(settings: Settings, url: str, data: bytes) -> Trust:
         first = not path.exists() and files.create(path, f"{url} {root}\n".encode(), path.parent)
     except OSError as error:
         raise StoreError(
-            f"cannot remember the farm's keys in {path.parent} ({error.strerror or error}): give a "
-            "folder that can be written in TINYMLAAS_KEYS"
+            f"cannot save the farm's keys in {path.parent} ({error.strerror or error}): set "
+            "TINYMLAAS_KEYS to a writable folder"
         ) from error
     if (known := _read(path)[1]) != root:
         raise VerificationError(
-            f"the farm at {url} has other keys than before (root {root[:16]}…, was {known[:16]}…): "
-            f"if it was set up anew, delete {path}; if not, somebody else answers in its place"
+            f"the farm at {url} has changed its keys (root {root[:16]}…, was {known[:16]}…): if it "
+            f"was reinstalled, delete {path}; if not, someone may be impersonating it"
         )
     check_version(settings.keys / SEEN, keyring, data)
-    new = f"the farm at {url} is new here: its keys are trusted from now on (root {root})"
+    new = f"first connection to the farm at {url}: its keys are trusted from now on (root {root})"
     return _trust(keyring, (new,) if first else ())
 
 
@@ -76,5 +76,7 @@ def _read(path: Path) -> tuple[str, str]:
     except OSError as error:
         raise StoreError(f"cannot read {path}: {error.strerror or error}") from error
     if found is None:
-        raise StoreError(f"{path} is damaged: delete it, and the farm is met anew")
+        raise StoreError(
+            f"{path} is damaged: delete it to trust the farm's keys again on the next connection"
+        )
     return found[1].decode(), found[2].decode()

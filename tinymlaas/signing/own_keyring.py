@@ -87,8 +87,8 @@ def new(folder: Path, builder: str, valid: timedelta | None, now: datetime) -> C
         keyring = read_keyring(folder)
         if keyring is not None and (entry := keyring.entry(key.signer.public_key.fingerprint)):
             raise UsageError(
-                f"{builder} has key {entry.fingerprint[:16]}… ({entry.status}) already: "
-                "'tinymlaas keys rotate' puts another in its place"
+                f"{builder} already has key {entry.fingerprint[:16]}… ({entry.status}): 'tinymlaas "
+                "keys rotate' replaces it"
             )
         entry = _entry(key.signer.public_key, builder, now, valid)
         keyring = _adopted(folder, now, [entry])
@@ -111,7 +111,9 @@ def add(
         if key.fingerprint == keyring.root_key.fingerprint:
             raise UsageError("that is the root key: it signs the keyring and nothing else")
         if entry is not None and entry.status is not KeyStatus.ACTIVE:
-            raise UsageError(f"key {key.fingerprint[:16]}… is {entry.status} and stays so")
+            raise UsageError(
+                f"key {key.fingerprint[:16]}… is {entry.status}, which cannot be undone"
+            )
         if entry is None:
             entry = _entry(key, builder, now, valid)
         else:
@@ -165,7 +167,7 @@ def revoke(folder: Path, fingerprint: str, reason: str, now: datetime) -> Change
     """
     reason = " ".join(reason.split())
     if not reason or not reason.isprintable() or len(reason) > 200:
-        raise UsageError("--reason: say in one line of at most 200 characters why")
+        raise UsageError("--reason: write one line of at most 200 characters")
     with _locked(folder):
         keyring = _adopted(folder, now)
         entry = _found(keyring, fingerprint.lower().removeprefix("sha256:"))
@@ -180,7 +182,7 @@ def revoke(folder: Path, fingerprint: str, reason: str, now: datetime) -> Change
             if public.fingerprint == entry.fingerprint:
                 key_folder.remove_private(folder, builder)
                 done.append(
-                    f"deleted its private half; 'tinymlaas keys new --builder {builder}' makes "
+                    f"deleted its private key; 'tinymlaas keys new --builder {builder}' makes "
                     "another"
                 )
         return Changed(keyring, tuple(done))
@@ -197,7 +199,7 @@ def set_threshold(folder: Path, threshold: int, now: datetime) -> Changed:
         keyring = _adopted(folder, now)
         active = sum(entry.status is KeyStatus.ACTIVE for entry in keyring.keys)
         if not 1 <= threshold <= active:
-            raise UsageError(f"{threshold} keys cannot be asked for: {active} are active")
+            raise UsageError(f"cannot require {threshold} keys: only {active} are active")
         if threshold != keyring.threshold:
             keyring = merged(keyring, (), now).model_copy(update={"threshold": threshold})
             _save(folder, keyring)
@@ -255,8 +257,8 @@ def _too_few(keyring: Keyring, builder: str, now: datetime) -> str:
     if signing >= keyring.threshold:
         return ""
     return (
-        f"warning: for {builder} sign {signing} keys, and a module needs {keyring.threshold}: what "
-        "it builds is refused until 'tinymlaas keys new' or 'keys add' names more"
+        f"warning: {builder} has {signing} keys, but a module needs {keyring.threshold}: its "
+        "modules are refused until you add more with 'tinymlaas keys new' or 'keys add'"
     )
 
 
@@ -268,14 +270,14 @@ def _retiring(entry: KeyEntry, end: datetime) -> KeyEntry:
 def _found(keyring: Keyring, prefix: str) -> KeyEntry:
     if keyring.root_key.fingerprint.startswith(prefix) and len(prefix) >= _SHORTEST_PREFIX:
         raise UsageError(
-            "that is the root key: nobody stands above it to revoke it; "
-            "docs/security.md#a-key-is-stolen says how to start over"
+            "the root key cannot be revoked; docs/security.md#a-key-is-stolen says how to start "
+            "over"
         )
     found = [entry for entry in keyring.keys if entry.fingerprint.startswith(prefix)]
     if len(prefix) < _SHORTEST_PREFIX or len(found) != 1:
         what = "no key" if not found else "more than one key"
         short = len(prefix) < _SHORTEST_PREFIX
-        problem = f"give {_SHORTEST_PREFIX} digits at least" if short else f"{what} begins so"
+        problem = f"give at least {_SHORTEST_PREFIX} digits" if short else f"{what} matches"
         raise UsageError(f"{prefix[:80]!a}: {problem}; 'tinymlaas keys list' shows them")
     return found[0]
 

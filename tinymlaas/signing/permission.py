@@ -44,7 +44,7 @@ class Permission:
         except VerificationError as error:
             raise NotSigned(*error.reasons) from None
         if encode_statement(statement) != payload:
-            raise NotSigned("the statement says more than, or not as, statements of ours do")
+            raise NotSigned("the statement has unexpected fields or an unexpected form")
         self._check_identity(statement)
         return statement
 
@@ -52,7 +52,9 @@ class Permission:
         predicate = statement.predicate
         builder = predicate.run_details.builder.id
         if builder != self.builder:
-            raise NotSigned(f"the builder is {builder[:100]!a}, and this signs for {self.builder}")
+            raise NotSigned(
+                f"the builder is {builder[:100]!a}, but this signer signs for {self.builder}"
+            )
         if self.compiler is None:
             return
         definition = predicate.build_definition
@@ -63,14 +65,14 @@ class Permission:
         if named != {self.compiler}:
             other = sorted(named - {self.compiler})[0]
             raise NotSigned(
-                f"the compiler is {other[:100]!a}, and this signs for {self.compiler} alone"
+                f"the compiler is {other[:100]!a}, but this signer only signs for {self.compiler}"
             )
 
 
 def _payload(data: bytes) -> bytes:
     """Return the payload in a DSSE pre-authentication encoding of our payload type."""
     if not data.startswith(_HEAD):
-        raise NotSigned("it is no provenance statement to be signed as DSSE asks")
+        raise NotSigned("it is not a DSSE-encoded provenance statement")
     payload = data[len(_HEAD) :].partition(b" ")[2]
     if dsse.pae(PAYLOAD_TYPE, payload) != data:
         raise NotSigned("its DSSE encoding is malformed")

@@ -265,7 +265,7 @@ def decode_statement(payload: bytes) -> Statement:
     what = "the signed statement"
     value = strict_json.loads(payload, what)
     if not isinstance(value, dict):
-        raise VerificationError(f"{what} is malformed: it is no JSON object")
+        raise VerificationError(f"{what} is malformed: it is not a JSON object")
     _expect(value.get("_type"), STATEMENT_TYPE, "the signed statement's type")
     _expect(value.get("predicateType"), PREDICATE_TYPE, "the signed statement's predicate type")
     try:

@@ -125,7 +125,7 @@ def read_frame(line: socket.socket, seconds: float) -> bytes:
     deadline = time.monotonic() + seconds
     (length,) = _LENGTH.unpack(_exactly(line, _LENGTH.size, deadline))
     if not 0 < length <= MAX_FRAME_BYTES:
-        raise BrokenFrame(f"a message of {length:,} bytes; 1 to {MAX_FRAME_BYTES:,} are taken")
+        raise BrokenFrame(f"a message of {length:,} bytes; 1 to {MAX_FRAME_BYTES:,} are allowed")
     return _exactly(line, length, deadline)
 
 
@@ -134,13 +134,13 @@ def _exactly(line: socket.socket, count: int, deadline: float) -> bytes:
     while len(found) < count:
         left = deadline - time.monotonic()
         if left <= 0:
-            raise BrokenFrame("the message did not come in time")
+            raise BrokenFrame("the message did not arrive in time")
         line.settimeout(left)
         try:
             more = line.recv(min(count - len(found), 1 << 16))
         except TimeoutError:
-            raise BrokenFrame("the message did not come in time") from None
+            raise BrokenFrame("the message did not arrive in time") from None
         if not more:
-            raise BrokenFrame("the message was cut short")
+            raise BrokenFrame("the message was truncated")
         found += more
     return bytes(found)

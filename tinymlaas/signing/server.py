@@ -45,7 +45,8 @@ def listen(path: Path, *, make_folder: bool) -> socket.socket:
         found = path.parent.stat()
         if found.st_uid != os.getuid() or found.st_mode & 0o077:
             raise Failure(
-                f"others may enter {path.parent}: the signer's socket needs a folder of 0700"
+                f"other users can access {path.parent}: the signer's socket needs a folder with "
+                "mode 0700"
             )
         path.unlink(missing_ok=True)
         listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
@@ -87,7 +88,7 @@ class Server:
     def _serve_one(self, line: socket.socket) -> None:
         user = peer_user(line)
         if user != os.getuid():
-            _log.warning("user %d was turned away", user)
+            _log.warning("refused a connection from user %d", user)
             return
         try:
             answer = DONE + self._answer(read_frame(line, _REQUEST_SECONDS))
@@ -97,7 +98,7 @@ class Server:
             _log.warning("not signed: %s", error)
             answer = REFUSED + str(error).encode(errors="replace")
         except Exception:  # whatever a request may do to us, the next one is served
-            _log.exception("a request could not be dealt with")
+            _log.exception("a request failed")
             answer = REFUSED + b"the request cannot be dealt with; see the signer's log"
         line.settimeout(_REQUEST_SECONDS)
         write_frame(line, answer)
@@ -110,7 +111,7 @@ class Server:
             raise Failure("the request is neither for the key nor for a signature")
         statement = self._leave.check(data)
         if statement is None:
-            _log.info("signs an image or evidence")
+            _log.info("signing an image or evidence")
         else:
-            _log.info("signs module %s", statement.archive_digest[:12])
+            _log.info("signing module %s", statement.archive_digest[:12])
         return self._signer.sign(data)

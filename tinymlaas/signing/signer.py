@@ -36,15 +36,19 @@ _WRONG_ENVIRONMENT = 2
 def main(arguments: Sequence[str] | None = None) -> int:
     """Sign until told to end; return the process's status."""
     parser = argparse.ArgumentParser(prog="python -m tinymlaas.signer", description=__doc__)
-    parser.add_argument("--socket", type=Path, required=True, metavar="PATH", help="listen here")
+    parser.add_argument(
+        "--socket", type=Path, required=True, metavar="PATH", help="the socket to listen on"
+    )
     parser.add_argument(
         "--pool",
         metavar="NAME",
-        help="sign for this pool's builder and compiler alone",
+        help="sign only for this pool's builder and compiler",
     )
     parser.add_argument("--keys", type=Path, metavar="DIR", help="folder of the key")
     parser.add_argument(
-        "--life", action="store_true", help="end when stdin does, as a worker's own signer must"
+        "--life",
+        action="store_true",
+        help="exit when stdin closes (for a signer started by a worker)",
     )
     asked = parser.parse_args(arguments)
     _log_to_stderr(logging.WARNING if asked.life else logging.INFO, asked.pool or "")

@@ -158,7 +158,7 @@ class UserSigner:
             signature = self._signer().sign(data)
         if not self.public_key.verifies(signature, data):
             raise Failure(
-                f"the public key in {self._settings.keys} is not that of the private key there"
+                f"the public key in {self._settings.keys} does not match the private key there"
             )
         return signature
 

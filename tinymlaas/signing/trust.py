@@ -80,8 +80,8 @@ def keyring_trust(
     own = key_folder.root_public_key(settings.keys)
     if first and wanted is None and own != keyring.root_key:
         remarks = (
-            f"the keyring {path} is new here: compare its root, {keyring.root_key.fingerprint}, "
-            "with what its keeper says (--root checks it)",
+            f"first use of the keyring {path}: confirm its root, {keyring.root_key.fingerprint}, "
+            "with its owner (--root checks it)",
         )
     return Trust(keyring.trusted(now or datetime.now(UTC)), keyring.threshold, remarks)
 

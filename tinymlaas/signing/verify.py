@@ -141,7 +141,7 @@ def _too_few(count: int, threshold: int, remarks: Sequence[str]) -> str:
     because = "; ".join(remarks)
     if threshold == 1:
         return because
-    counted = f"{count} of the {threshold} distinct keys needed have signed the module"
+    counted = f"only {count} of the {threshold} required keys have signed the module"
     return f"{counted}; {because}" if because else counted
 
 
@@ -190,5 +190,5 @@ def _check_agreement(archive: Archive, statement: Statement) -> None:
     if pool not in {None, builder_name(LOCAL_BUILDER), manifest.compiler.name}:
         raise VerificationError(
             f"the module was built by the pool {pool}, but its manifest names the compiler "
-            f"{manifest.compiler.name[:80]!a}, which is another pool's"
+            f"{manifest.compiler.name[:80]!a}, which belongs to another pool"
         )

@@ -49,7 +49,7 @@ def require(tool: str, package: str) -> str:
         return found
     lack = f"{tool} is not installed"
     if tool in tool_paths.COMPILERS and (theirs := tool_paths.passed_over(tool)):
-        lack += f" where jobs see it ({tool_paths.VARIABLE}={theirs} chooses yours)"
+        lack += f" where jobs can see it (set {tool_paths.VARIABLE}={theirs} to use yours)"
     raise ToolNotInstalled(lack, remedy=f"apt-get install {package}")
 
 
@@ -100,7 +100,7 @@ def _wait(
             if until is not None and until():
                 return Completed(0, "", "")
             if time.monotonic() >= deadline:
-                raise TimedOut(f"{name} did not end within {timeout:g} s") from None
+                raise TimedOut(f"{name} did not finish within {timeout:g} s") from None
             continue
         stdout, stderr = ((text or b"").decode(errors="replace") for text in (out, err))
         return Completed(child.returncode, stdout, stderr)

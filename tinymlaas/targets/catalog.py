@@ -108,7 +108,7 @@ def own_boards() -> Own:
     remarks = []
     for folder in profile_files.own_folders():
         if not folder.is_dir():
-            remarks.append(f"{profile_files.VARIABLE} names {folder}, which is no folder")
+            remarks.append(f"{profile_files.VARIABLE} names {folder}, which is not a folder")
         for path in profile_files.own_files(folder):
             try:
                 profile = _own(path, path.stat().st_mtime_ns)
@@ -121,7 +121,7 @@ def own_boards() -> Own:
                 if there is None:
                     boards[profile.name] = Board(profile, path, _in_place_of(profile.name, path))
                 else:
-                    remarks.append(f"{path} is ignored: {there.path} has its name")
+                    remarks.append(f"{path} is ignored: {there.path} has the same name")
     return Own(boards, broken, tuple(remarks))
 
 
@@ -135,7 +135,7 @@ def _own(path: Path, changed: int) -> DeviceProfile:
 def _in_place_of(name: str, path: Path) -> tuple[str, ...]:
     if name not in _names():
         return ()
-    return (f"board {name} is your own, {path}, in the place of the one shipped",)
+    return (f"board {name} is read from your own {path}, which overrides the built-in one",)
 
 
 def all_boards() -> list[DeviceProfile]:
@@ -164,12 +164,12 @@ def _meant(text: str, own: Own) -> Board:
             remark = f"'{text}' is taken as {_described(one)}"
             return replace(one, remarks=(remark, *one.remarks))
         if found:
-            raise UnknownBoard(f"'{text}' may be {_listed(found)}: give a whole name")
+            raise UnknownBoard(f"'{text}' may be {_listed(found)}: give the full name")
     near = _nearest(wanted, known)
     hint = f"did you mean {' or '.join(near)}? " if near else ""
     reasons = [
-        f"no board is called '{text}'; {hint}"
-        "`tinymlaas boards` lists all, and a profile of your own may be given as FILE.toml"
+        f"no board is called '{text}'; {hint}`tinymlaas boards` lists all, or give your own "
+        "profile as FILE.toml"
     ]
     raise UnknownBoard(*reasons, *own.remarks)
 

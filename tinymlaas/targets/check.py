@@ -70,7 +70,9 @@ def check_file(path: Path) -> list[Mistake]:
     """
     profile, mistakes, text = _read(path)
     if profile is not None and profile.name != path.stem:
-        message = f'the file is called "{path.name}", the board "{profile.name}"; let them agree'
+        message = (
+            f'the file is called "{path.name}", the board "{profile.name}"; make the names match'
+        )
         line = line_of(("name",), line_index(text))
         mistakes = [Mistake(line, "name", message, warning=True)]
     return mistakes

@@ -99,7 +99,7 @@ def _cpu(facts: Facts, core: Core) -> Found:
         yield ("cpu",), f"a board with an {core} core must name gcc's -mmcu name, as in {_EXAMPLE}"
     if not record_of(core).small and facts.cpu:
         small = " and ".join(each.name for each in RECORDS if each.small)
-        yield ("cpu",), f"only {small} boards name a cpu; {core} says enough"
+        yield ("cpu",), f"only {small} boards name a cpu; remove it for {core}"
 
 
 _EXAMPLE = 'cpu = "atmega2560"'

@@ -133,4 +133,4 @@ def _check_sections(sections: Sequence[elf_image.Section], *more: int) -> None:
         raise CompilerCrashed("the module has sections of impossible sizes")
     odd = [section.name for section in sections if not section.name.isprintable()]
     if odd:
-        raise CompilerCrashed(f"the module has a section with an odd name: {odd[0][:100]!a}")
+        raise CompilerCrashed(f"the module has a section with an invalid name: {odd[0][:100]!a}")

@@ -138,7 +138,7 @@ def _sound() -> Iterator[None]:
         yield
     except _unsound() as error:
         reason = str(error)[:100] or type(error).__name__
-        raise DamagedObject(f"it is no valid ELF file: {reason}") from None
+        raise DamagedObject(f"it is not a valid ELF file: {reason}") from None
 
 
 def _members(archive: bytes) -> Iterator[bytes]:

@@ -77,7 +77,7 @@ def describe_layers(layers: Layers) -> str:
     of = f"{layers.compared} of the model's {layers.tensors} tensors are in the module"
     blamed = layers.beyond or layers.first
     if blamed is None:
-        return f"no layer differs where it was looked: {of}"
+        return f"no layer differs among those compared: {of}"
     error = blamed.numerics.max_rel_error
     how = "first differs" if blamed is layers.first else "first differs by more than rounding"
     return (

@@ -101,6 +101,6 @@ def check_repeats(
         for tensor, one, other in zip(tensors, outputs[repeat.sample], again, strict=True):
             if one.tobytes() != other.tobytes():
                 raise RunFailed(
-                    f"on {machine} the module gives another {tensor.spec.name} for the same "
+                    f"on {machine} the module gives a different {tensor.spec.name} for the same "
                     f"sample {repeat.fault}; {_BUG}"
                 )

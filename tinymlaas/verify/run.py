@@ -206,7 +206,7 @@ def _answers(ran: Ran, job: Job) -> list[Answer]:
     if not 0 <= ran.place < len(job.places):
         raise RunFailed("the module was run on an unknown machine")
     if sum(part.samples for part in ran.parts) != len(job.samples):
-        raise RunFailed("the module was run on other samples than requested")
+        raise RunFailed("the module was run on the wrong samples")
     return [_decoded(part.stream, part.samples, job) for part in ran.parts]
 
 
@@ -250,7 +250,7 @@ def _names(where: Machine | Chip | None, target: CapabilityClass) -> tuple[str, 
 
 def _decoded(stream: bytes, samples: int, job: Job) -> Answer:
     if samples < 0:
-        raise RunFailed("the module was run on other samples than requested")
+        raise RunFailed("the module was run on the wrong samples")
     tensors = len(job.inputs) + len(job.outputs) if job.script else None
     try:
         return harness_streams.decode(stream, samples, job.outputs, tensors)

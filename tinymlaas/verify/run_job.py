@@ -30,7 +30,7 @@ HARNESS_DIR = Path(__file__).parent / "harness"
 _ENTRY = "-Wl,--defsym=main=tinymlaas_harness"
 INPUTS = "inputs.bin"
 OUTPUTS = "outputs.bin"
-NO_STACK = "the stack is deeper than there is room for"  # as in harness/measure.c
+NO_STACK = "the stack overflows the available RAM"  # as in harness/measure.c
 
 
 class RunFailed(ToolchainError):
@@ -171,7 +171,7 @@ class Bench:
             done = tools.run(command, self.folder, timeout, output=output, until=until)
         except tools.TimedOut:
             raise RunTimedOut(
-                f"the module did not end on {where} within {timeout:g} s "
+                f"the module did not finish on {where} within {timeout:g} s "
                 f"({len(self.job.samples)} samples)"
             ) from None
         if done.returncode < 0:
@@ -195,7 +195,7 @@ def _why(done: tools.Completed) -> str:
         lines[0]
         if lines
         else (
-            "it printed nothing, as for want of memory; a Cortex-M55 takes 4GiB "
+            "it printed nothing, so it may be out of memory; a Cortex-M55 needs 4GiB "
             "(TINYMLAAS_JOB_MEMORY, or simulate.memory in TINYMLAAS_SANDBOX_LIMITS)"
         )
     )

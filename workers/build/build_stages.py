@@ -72,7 +72,7 @@ from tinymlaas.workers.compilers.interface import Compiler, Output
 
 Array = NDArray[Any]
 _NO_GPU = "not executed on a GPU: 'tinymlaas verify MODULE --gpu cuda' (or webgpu) does that"
-_ONLY_ITSELF = "its numbers are not verified: only its own interpreter runs this model"
+_ONLY_ITSELF = "its outputs are not verified: only its own interpreter runs this model"
 _REFERENCE_LOCKS: WeakValueDictionary[tuple[str, str], threading.Lock] = WeakValueDictionary()
 
 

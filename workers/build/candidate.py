@@ -107,7 +107,7 @@ def module_of(outcome: Outcome, job: CandidateJob, bench: Workbench) -> tuple[by
     """
     digest = outcome.archive_digest
     if digest is None:
-        raise Failure(f"{job.compiler} left no module")
+        raise Failure(f"{job.compiler} produced no module")
     archive = bench.store.get(keys.module_archive(digest))
     envelope = envelope_by(bench.signer.public_key, digest, bench.store)
     if envelope is None:

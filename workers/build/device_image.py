@@ -121,10 +121,11 @@ def _check_address(target: CapabilityClass, address: int | None, size: int) -> N
         return
     if address is None:
         raise UsageError(
-            f"an image for {target.core} runs at one address: give its slot's with --address"
+            f"an image for {target.core} runs at a fixed address: give the slot's address with "
+            "--address"
         )
     if address < _LOWEST_SLOT or address % image.ALIGNMENT:
-        raise UsageError(f"--address must be a multiple of 16, from {_LOWEST_SLOT:#x} on")
+        raise UsageError(f"--address must be a multiple of 16, and at least {_LOWEST_SLOT:#x}")
     flash = target.capacity(MemoryKind.FLASH) or 0
     if address + size > flash:
         raise UsageError(f"{size:,} bytes at {address:#x} end beyond the flash, at {flash:#x}")

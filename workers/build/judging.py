@@ -266,7 +266,7 @@ class Judge:
         self, reference: Reference, error: float, allowed: float, where: str, finding: str
     ) -> WrongNumbers:
         return WrongNumbers(
-            f"{self.job.compiler} computes other numbers than {reference.name}: off by "
+            f"{self.job.compiler} gives different results from {reference.name}: off by "
             f"{error:.2g} of the range on {self.machine}{where}, allowed {allowed:.2g}",
             *filter(None, (finding, reference.facts.remark)),
         )

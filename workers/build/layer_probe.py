@@ -129,7 +129,7 @@ class Probe:
         count = len(compiled.outputs)
         lengths = {n - count for n in (*map(len, found.results), len(found.loose))}
         if lengths != {len(found.fed)} or not set(found.fed) <= set(range(len(compiled.taps))):
-            raise CompilerCrashed("the reference returned other tensors than requested")
+            raise CompilerCrashed("the reference returned the wrong tensors")
         taps = [compiled.taps[number] for number in found.fed]
         expected = [_as_kept(taps, sample[count:]) for sample in found.results]
         ours = [[sample[number] for number in found.fed] for sample in got]
@@ -144,7 +144,7 @@ class Probe:
         bounds = [b if k == "f" else 0.0 for b, k in zip(bounds, kinds, strict=True)]
         found = compare(module, probe, bounds)
         if found.max_rel_error > found.tolerance:
-            raise OtherNumbers("the module computes other numbers when it keeps its tensors")
+            raise OtherNumbers("the module gives different results when it keeps its tensors")
 
     def _reference(self, compiled: Compiled, samples: Outputs) -> tuple[Outputs, int]:
         places = [(tap.layer, tap.output) for tap in compiled.taps]
@@ -159,7 +159,7 @@ class Probe:
         )
         tensors, count = found
         if count < len(places) or [len(each) for each in tensors] != [len(places)] * len(samples):
-            raise CompilerCrashed("the reference returned other tensors than requested")
+            raise CompilerCrashed("the reference returned the wrong tensors")
         return tensors, count
 
 

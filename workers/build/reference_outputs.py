@@ -133,7 +133,7 @@ def leeway_of(files: ModelFiles, name: str, vectors: Golden, *, sequence: bool) 
     samples = samples_of(vectors.inputs, vectors.samples)
     found = sandbox.call(jobs.leeway_of, files, samples, name, sequence, **_job(files))
     if found.shape != (vectors.samples, len(vectors.outputs)) or not (found >= 0).all():
-        raise CompilerCrashed("the reference returned another leeway than requested")
+        raise CompilerCrashed("the reference returned the wrong tolerances")
     return found
 
 
@@ -202,7 +202,7 @@ def _fault(reference: Reference, summary: ModelSummary, counts: range) -> str | 
     lengths = {len(each) for each in (*vectors.inputs, *vectors.outputs)}
     seconds = {len(each) for each in second}
     if len(lengths) != 1 or vectors.samples not in counts or len(seconds) > 1:
-        return "other samples than requested"
+        return "the wrong samples"
     return None if all(0 < n <= vectors.samples for n in seconds) else "too many samples"
 
 
@@ -267,7 +267,7 @@ def _stored(key: keys.Key, summary: ModelSummary, store: ObjectStore) -> Referen
     bound = _most(summary) * sum(spec.nbytes for spec in specs) + members * _BESIDES_BYTES
     found = store.head(key)
     if found is None:
-        raise ObjectNotFound(f"{key.path} is not there")
+        raise ObjectNotFound(f"{key.path} is missing")
     if found.size > bound:
         raise ValueError(f"no reference: {found.size} bytes")
     try:

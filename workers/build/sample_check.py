@@ -88,7 +88,7 @@ def _check(
     except Rejection as error:  # no fault of the samples, so only this candidate is lost
         raise Failure(*error.reasons) from error
     if is_its_own_reference(job.compiler, reference):
-        remarks.append("on your samples the module was held to TFLM, whose kernels it has")
+        remarks.append("on your samples the module was compared with TFLM, whose kernels it uses")
     pairs = zip(golden.outputs, reference.vectors.outputs, strict=True)
     return SampleCheck(
         samples=reference.vectors.samples,

@@ -68,5 +68,5 @@ def prove(
 def _wrong(probe: Probe, reference: Reference, how: str) -> Failure:
     advice = [] if probe.job.task.options.get("integer-onnx") == "off" else [_IN_FLOAT]
     return Failure(
-        f"{probe.job.compiler} computes other numbers than {reference.name}: {how}", *advice
+        f"{probe.job.compiler} gives different results from {reference.name}: {how}", *advice
     )

@@ -58,7 +58,8 @@ BUILT_IN = {
         module_names(_tflm)[0],
         "tflite_micro",
         "tflm",
-        without="LiteRT judges integer TFLite models, within a tolerance and not bit for bit",
+        without="integer TFLite models are compared with LiteRT, within a tolerance and not bit "
+        "for bit",
     ),
     "tvm": BuiltIn(module_names(_tvm)[0], "tvm", "tvm", module_names(_for_tvm)),
 }

@@ -68,12 +68,12 @@ def read_compiled(files: Files, description: CompilerDescription) -> Output:
     what = f"{description.name}: {COMPILED_FILE}"
     compiled = parse(Compiled, _file(files, COMPILED_FILE, what), what)
     if (compiled.compiler, compiled.version) != (description.name, description.version):
-        raise CompilerCrashed(f"{what} says it is of {compiled.compiler} {compiled.version}")
+        raise CompilerCrashed(f"{what} claims to be from {compiled.compiler} {compiled.version}")
     if not compiled.sources and not compiled.objects:
         raise CompilerCrashed(f"{what} names neither sources nor objects")
     for path in (*compiled.sources, *compiled.objects, *compiled.extras):
         if path not in files:
-            raise CompilerCrashed(f"{what} names {path}, which is no regular file of its output")
+            raise CompilerCrashed(f"{what} names {path}, which is not a regular file in its output")
     _check_names(files, description.name)
     kept = (tap.tensor for tap in compiled.taps)
     for tensor in (*compiled.inputs, *compiled.outputs, *kept):
@@ -91,7 +91,7 @@ def _check_names(files: Files, name: str) -> None:
             _PATH.validate_python(path, strict=True)
         except ValidationError:
             raise CompilerCrashed(
-                f"{name}: wrote a file with an odd name: {path[:100]!a}"
+                f"{name}: wrote a file with an invalid name: {path[:100]!a}"
             ) from None
 
 

@@ -48,8 +48,8 @@ class Registry:
             return {name: self.get(name)}
         if not self.compilers:
             raise UsageError(
-                f"no compiler can be used; this installs ours: {extras.command('laptop')}",
-                "'tinymlaas compilers' says what each of them lacks",
+                f"no compiler can be used; install one with: {extras.command('laptop')}",
+                "'tinymlaas compilers' shows what each one is missing",
             )
         return self.compilers
 
@@ -64,7 +64,7 @@ def discover(folders: Iterable[Path] = ()) -> Registry:
     for folder in folders:
         found = external_compiler.load(folder.resolve())
         if found.name in {*compilers, *unavailable, *BUILT_IN}:
-            raise UsageError(f"{folder}: a compiler called '{found.name}' is there already")
+            raise UsageError(f"{folder}: a compiler called '{found.name}' already exists")
         try:
             found.describe()
         except CompilerCrashed as error:

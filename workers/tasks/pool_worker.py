@@ -239,7 +239,7 @@ class PoolWorker:
         if outcome is not None:
             return self._end(task, TaskStatus.DONE, outcome=outcome, cached=True)
         if deliveries > (1 if task.suspect else DELIVERIES):
-            reason = f"it was delivered {deliveries - 1} times before and never came to an end"
+            reason = f"it was delivered {deliveries - 1} times before and never finished"
             return self._end(task, TaskStatus.SUSPECT, reason)
         stale = self._stale(task)
         if stale is not None:
@@ -277,7 +277,7 @@ class PoolWorker:
         """
         ours = self._who.description
         if task.service != self._who.service:
-            return f"worker {self._who.worker} is of another version of tinymlaas"
+            return f"worker {self._who.worker} runs another version of tinymlaas"
         if not isinstance(task.work, BuildTask):
             return None
         wanted = (task.work.version, task.work.build)
@@ -338,7 +338,7 @@ class PoolWorker:
         try:
             self._store.put(keys.blob_of(log), log)
         except StoreError as error:
-            _log.warning("a log is not kept", extra={"reasons": error.reasons})
+            _log.warning("a job's log was not stored", extra={"reasons": error.reasons})
             return None
         return sha256(log)
 

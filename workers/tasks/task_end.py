@@ -58,7 +58,7 @@ def checked(end: TaskEnd, task: PoolTask, worker: str, store: ObjectStore) -> Ta
 def _wrong(end: TaskEnd, task: PoolTask, worker: str, store: ObjectStore) -> str | None:
     claimed = (end.task_id, end.action, end.pool, end.worker)
     if claimed != (task.task_id, task.action, task.pool, worker):
-        return "the end of another task"
+        return "the result of another task"
     given = {name for name in _RESULTS.values() if getattr(end, name) is not None}
     stray = end.check is not None and not isinstance(task.work, JudgeTask)
     if stray or given - {_RESULTS[type(task.work)]}:

@@ -21,7 +21,7 @@ groups:
       severity: critical
     annotations:
       summary: More than one scheduler is active
-      description: They disturb each other's jobs. The lock in RabbitMQ should prevent this.
+      description: They interfere with each other's jobs. The lock in RabbitMQ should prevent this.
       runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaastwoactiveschedulers
       dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=4
   - alert: TinymlaasLoopStuck
@@ -89,7 +89,7 @@ groups:
     labels:
       severity: warning
     annotations:
-      summary: A task has killed its workers of pool {{ $labels.pool }}
+      summary: A task has killed workers of pool {{ $labels.pool }}
       description: Its jobs are quarantined. Replay them when the cause is fixed.
       runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasquarantine
       dashboard_url: https://grafana.example.com/d/tinymlaas-pool?viewPanel=13&var-pool={{ $labels.pool }}
@@ -166,7 +166,7 @@ groups:
       severity: warning
     annotations:
       summary: RabbitMQ refuses messages of kind {{ $labels.to }}
-      description: A queue is full, or RabbitMQ has been unavailable for long.
+      description: A queue is full, or RabbitMQ has been unavailable for a long time.
       runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaaspublishesrefused
       dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=8
   - alert: TinymlaasDeadLetters
@@ -208,7 +208,7 @@ groups:
     labels:
       severity: critical
     annotations:
-      summary: Requests {{ $labels.operation }} to the object store fail
+      summary: '{{ $labels.operation }} requests to the object store fail'
       description: More than 5 % of these requests failed within ten minutes.
       runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasstorefails
       dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=10
@@ -218,7 +218,7 @@ groups:
     labels:
       severity: warning
     annotations:
-      summary: Requests {{ $labels.operation }} to the object store are slow
+      summary: '{{ $labels.operation }} requests to the object store are slow'
       description: 5 % of these requests take longer than 2.5 s.
       runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasstoreslow
       dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=11
@@ -229,7 +229,7 @@ groups:
       severity: warning
     annotations:
       summary: A rollout on {{ $labels.instance }} was rolled back
-      description: More devices failed than the rollout allows; the others return to their former module.
+      description: More devices failed than the rollout allows; the others return to their previous module.
       runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasrolloutfailed
       dashboard_url: https://grafana.example.com/d/tinymlaas-fleet?viewPanel=2
   - alert: TinymlaasDevicesAway
@@ -241,7 +241,7 @@ groups:
       severity: warning
     annotations:
       summary: Many devices of {{ $labels.instance }} are offline
-      description: More than a fifth of the devices that were online within two hours are not.
+      description: More than a fifth of the devices that were online in the last two hours are now offline.
       runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasdevicesaway
       dashboard_url: https://grafana.example.com/d/tinymlaas-fleet?viewPanel=4
   - alert: TinymlaasJobsBudgetBurnsFast
@@ -256,7 +256,7 @@ groups:
       severity: critical
     annotations:
       summary: The error budget of 'jobs' is burning fast
-      description: 'Jobs end well: neither failed nor quarantined (cancelled ones do not count): 99% within 30d. At this rate, a month''s budget lasts only days.'
+      description: 'Jobs complete: neither failed nor quarantined (cancelled ones do not count): 99% within 30d. At this rate, a month''s budget lasts only days.'
       runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasjobsbudgetburnsfast
       dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=2
   - alert: TinymlaasJobsBudgetBurnsSlowly
@@ -270,8 +270,8 @@ groups:
     labels:
       severity: warning
     annotations:
-      summary: The error budget of 'jobs' will not last
-      description: 'Jobs end well: neither failed nor quarantined (cancelled ones do not count): 99% within 30d. At this rate, the budget ends before the month.'
+      summary: The error budget of 'jobs' is running out
+      description: 'Jobs complete: neither failed nor quarantined (cancelled ones do not count): 99% within 30d. At this rate, it is used up before the month ends.'
       runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasjobsbudgetburnsslowly
       dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=2
   - alert: TinymlaasWaitBudgetBurnsFast
@@ -300,7 +300,7 @@ groups:
     labels:
       severity: warning
     annotations:
-      summary: The error budget of 'wait' will not last
-      description: 'Jobs start within 60 s: 95% within 30d. At this rate, the budget ends before the month.'
+      summary: The error budget of 'wait' is running out
+      description: 'Jobs start within 60 s: 95% within 30d. At this rate, it is used up before the month ends.'
       runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaaswaitbudgetburnsslowly
       dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=2

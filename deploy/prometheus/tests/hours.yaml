@@ -61,8 +61,8 @@ tests:
         severity: warning
         slo: jobs
       exp_annotations:
-        summary: The error budget of 'jobs' will not last
-        description: 'Jobs end well: neither failed nor quarantined (cancelled ones do not count): 99% within 30d. At this rate, the budget ends before the month.'
+        summary: The error budget of 'jobs' is running out
+        description: 'Jobs complete: neither failed nor quarantined (cancelled ones do not count): 99% within 30d. At this rate, it is used up before the month ends.'
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasjobsbudgetburnsslowly
         dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=2
 - name: TinymlaasJobsBudgetBurnsSlowly is silent
@@ -93,8 +93,8 @@ tests:
         severity: warning
         slo: wait
       exp_annotations:
-        summary: The error budget of 'wait' will not last
-        description: 'Jobs start within 60 s: 95% within 30d. At this rate, the budget ends before the month.'
+        summary: The error budget of 'wait' is running out
+        description: 'Jobs start within 60 s: 95% within 30d. At this rate, it is used up before the month ends.'
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaaswaitbudgetburnsslowly
         dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=2
 - name: TinymlaasWaitBudgetBurnsSlowly is silent

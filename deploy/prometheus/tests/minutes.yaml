@@ -51,7 +51,7 @@ tests:
         severity: critical
       exp_annotations:
         summary: More than one scheduler is active
-        description: They disturb each other's jobs. The lock in RabbitMQ should prevent this.
+        description: They interfere with each other's jobs. The lock in RabbitMQ should prevent this.
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaastwoactiveschedulers
         dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=4
 - name: TinymlaasTwoActiveSchedulers is silent
@@ -279,7 +279,7 @@ tests:
         severity: warning
         pool: tvm
       exp_annotations:
-        summary: A task has killed its workers of pool tvm
+        summary: A task has killed workers of pool tvm
         description: Its jobs are quarantined. Replay them when the cause is fixed.
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasquarantine
         dashboard_url: https://grafana.example.com/d/tinymlaas-pool?viewPanel=13&var-pool=tvm
@@ -480,7 +480,7 @@ tests:
         to: outcome
       exp_annotations:
         summary: RabbitMQ refuses messages of kind outcome
-        description: A queue is full, or RabbitMQ has been unavailable for long.
+        description: A queue is full, or RabbitMQ has been unavailable for a long time.
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaaspublishesrefused
         dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=8
 - name: TinymlaasPublishesRefused is silent
@@ -572,7 +572,7 @@ tests:
         severity: critical
         operation: get
       exp_annotations:
-        summary: Requests get to the object store fail
+        summary: get requests to the object store fail
         description: More than 5 % of these requests failed within ten minutes.
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasstorefails
         dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=10
@@ -615,7 +615,7 @@ tests:
         severity: warning
         operation: put
       exp_annotations:
-        summary: Requests put to the object store are slow
+        summary: put requests to the object store are slow
         description: 5 % of these requests take longer than 2.5 s.
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasstoreslow
         dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=11
@@ -644,7 +644,7 @@ tests:
         instance: d:9100
       exp_annotations:
         summary: A rollout on d:9100 was rolled back
-        description: More devices failed than the rollout allows; the others return to their former module.
+        description: More devices failed than the rollout allows; the others return to their previous module.
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasrolloutfailed
         dashboard_url: https://grafana.example.com/d/tinymlaas-fleet?viewPanel=2
 - name: TinymlaasRolloutFailed is silent
@@ -671,7 +671,7 @@ tests:
         state: online
       exp_annotations:
         summary: Many devices of d:9100 are offline
-        description: More than a fifth of the devices that were online within two hours are not.
+        description: More than a fifth of the devices that were online in the last two hours are now offline.
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasdevicesaway
         dashboard_url: https://grafana.example.com/d/tinymlaas-fleet?viewPanel=4
 - name: TinymlaasDevicesAway is silent
@@ -710,7 +710,7 @@ tests:
         slo: jobs
       exp_annotations:
         summary: The error budget of 'jobs' is burning fast
-        description: 'Jobs end well: neither failed nor quarantined (cancelled ones do not count): 99% within 30d. At this rate, a month''s budget lasts only days.'
+        description: 'Jobs complete: neither failed nor quarantined (cancelled ones do not count): 99% within 30d. At this rate, a month''s budget lasts only days.'
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasjobsbudgetburnsfast
         dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=2
 - name: TinymlaasJobsBudgetBurnsFast is silent

@@ -91,7 +91,7 @@ func (b *bucket) verified(key string, trusted []string) ([]byte, error) {
 		}
 		block, _ := pem.Decode(text)
 		if block == nil {
-			return nil, fmt.Errorf("%s is no PEM file", file)
+			return nil, fmt.Errorf("%s is not a PEM file", file)
 		}
 		public, err := x509.ParsePKIXPublicKey(block.Bytes)
 		if err != nil {
@@ -111,7 +111,7 @@ func (b *bucket) verified(key string, trusted []string) ([]byte, error) {
 			return module, nil
 		}
 	}
-	return nil, errors.New("the module is not what a trusted key has signed")
+	return nil, errors.New("the module is not signed by a trusted key")
 }
 
 // said tells whether the key has signed that builder made the archive of that digest.

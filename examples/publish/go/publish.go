@@ -30,7 +30,7 @@ var (
 	tenant = variable("TINYMLAAS_TENANT", "default")
 	prefix = variable("TINYMLAAS_QUEUE_PREFIX", "")
 	// Trying again would not help: the broker has nobody who takes requests.
-	errUnroutable = errors.New("RabbitMQ does not take the request: is a farm there?")
+	errUnroutable = errors.New("RabbitMQ refused the request: is a farm running?")
 	errGone       = errors.New("the connection is gone")
 )
 

@@ -113,7 +113,7 @@ async function verified(key, trusted) {
     const named = says.subject.some(({ digest }) => digest.sha256 === sha256(module));
     if (named && says.predicate.runDetails.builder.id === builder) return module;
   }
-  throw new Error('the module is not what a trusted key has signed');
+  throw new Error('the module is not signed by a trusted key');
 }
 
 async function main(modelFile, board, out, ...trusted) {

@@ -94,7 +94,7 @@ def ask_until_answered(job, body):
         try:
             return ask(job, body)
         except (pika.exceptions.UnroutableError, pika.exceptions.NackError):
-            raise SystemExit("RabbitMQ does not take the request: is a farm there?") from None
+            raise SystemExit("RabbitMQ refused the request: is a farm running?") from None
         except REFUSALS as error:
             raise SystemExit(f"RabbitMQ refuses: {error}") from None
         except pika.exceptions.AMQPConnectionError as error:
@@ -132,7 +132,7 @@ def verified(key, trusted):
         subjects = [subject["digest"]["sha256"] for subject in says["subject"]]
         if sha256(module) in subjects and builder == f"urn:tinymlaas:builder:{pool}:v1":
             return module
-    raise SystemExit("the module is not what a trusted key has signed")
+    raise SystemExit("the module is not signed by a trusted key")
 
 
 def main(model, board, out, *trusted):

@@ -45,7 +45,7 @@ def test_wrong_credentials_and_urls_are_permanent(amqp_url: str) -> None:
     with pytest.raises(BrokerError, match="refuses the login") as caught:
         connect(amqp_url.replace(secret, "wrong"), "test")
     assert not caught.value.retryable
-    with pytest.raises(BrokerError, match="no AMQP URL"):
+    with pytest.raises(BrokerError, match="not an AMQP URL"):
         connect("http://[", "test")
 
 

@@ -86,7 +86,7 @@ def test_msp430_is_linked_and_run(cli: Cli, model: Path, tmp_path: Path) -> None
     assert (chosen["status"], levels) == ("verified", ("simulated", "linked"))
     assert chosen["instructions"] > 0
     ran = cli("compile", model, *TVM, "--board", "msp-exp430fr5994", "-o", tmp_path, "--profile")
-    assert "no profile by layer: it takes a Cortex-M or RV32 board" in ran.err
+    assert "no profile by layer: it needs a Cortex-M or RV32 board" in ran.err
 
 
 def test_the_same_command_twice_gives_the_same_bytes_and_compiles_once(
@@ -189,7 +189,7 @@ def test_what_was_settled_in_reading_the_model_is_said(cli: Cli, tmp_path: Path)
     model = write(tmp_path, "open.onnx", small_onnx(shape=("N", 16)).SerializeToString())
     result = cli("compile", model, *TVM, "--board", "nucleo-l4r5zi", "-o", tmp_path, "--json")
     (note,) = result.json["notes"]
-    assert "'x' (N, 16) is open: 1 is taken" in note
+    assert "'x' (N, 16) is dynamic: using 1" in note
     asked = (["inspect", model], ["fit", model, *TVM])
     for ran in (result, *(cli(*arguments, "--json") for arguments in asked)):
         assert ran.status == 0

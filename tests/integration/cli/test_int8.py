@@ -128,7 +128,7 @@ def test_arms_kernels_as_soon_as_arms_sources_are_there(
     assert not again["cached"]
     wrong = cli(*arguments, TINYMLAAS_CMSIS_NN_ROOT=str(tmp_path))
     assert (wrong.status, len(wrong.lines)) == (1, 1)
-    assert "is no CMSIS-NN tree" in wrong.lines[0]
+    assert "is not a CMSIS-NN tree" in wrong.lines[0]
 
 
 @pytest.mark.parametrize(

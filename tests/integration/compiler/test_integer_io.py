@@ -36,7 +36,7 @@ def test_an_input_that_is_also_read_as_float_stays():
     model = n.model(n("DequantizeLinear", n("QuantizeLinear", x, 0.2), 0.2))
     summary = with_integer_io(model, "m.onnx", {}).summary
     assert (summary.inputs[0].dtype, summary.outputs[0].dtype) == ("float32", "int8")
-    with pytest.raises(UsageError, match="no float input or output of it is quantised"):
+    with pytest.raises(UsageError, match="none of its float inputs or outputs is quantised"):
         with_integer_io(n.model(x), "m.onnx", {})
 
 

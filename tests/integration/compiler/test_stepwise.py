@@ -115,7 +115,7 @@ def test_a_fault_after_the_last_rounding_is_found(monkeypatch, cache):
 @pytest.mark.slow
 def test_a_fault_that_the_probe_lacks_is_found(monkeypatch, cache):
     reason, _ = planted(monkeypatch, halves(), cache, DequantizeLayer, probe_too=False)
-    assert "other numbers when it keeps its tensors" in reason
+    assert "different results when it keeps its tensors" in reason
 
 
 @pytest.mark.slow

@@ -49,7 +49,7 @@ def test_a_good_module_reaches_all_and_a_bad_one_only_the_canary(
             site.fleet.steer(second, "back", site.patience)
             back = site.end(second)
             assert (back.state, back.devices) == ("stopped", DeviceCounts(back=12, done=1))
-            assert "former module was overwritten" in next(iter(back.reasons))
+            assert "previous module was overwritten" in next(iter(back.reasons))
             assert site.versions() == {0, 5, 6}  # the late one had none before
 
 
@@ -83,7 +83,7 @@ def test_over_dtls_and_silence_in_the_middle(site: Site, simulator: Path, net: I
         last_block = 1
         longer = net.content + random.Random(1).randbytes(5000)
         ended = site.end(site.start(images.signed(net, site.signer, 2, content=longer), timeout=2))
-        assert ended.reasons == {"it made no progress for 2 s during its update": 1}
+        assert ended.reasons == {"its update made no progress for 2 s": 1}
         assert (ended.state, site.versions()) == ("back", {1})
 
 
@@ -132,5 +132,5 @@ def test_a_transfer_ends_when_its_rollout_goes_back(
         site.fleet.steer(rollout, "back", site.patience)
         held = False
         assert (site.end(rollout).state, set(blocks)) == ("back", {0})
-        with pytest.raises(UsageError, match="net-1 has used version 1"):
+        with pytest.raises(UsageError, match="net-1 has already used version 1"):
             site.start(file)

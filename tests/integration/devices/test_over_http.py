@@ -53,4 +53,4 @@ def test_a_good_and_a_bad_rollout(site: Site, simulator: Path, tmp_path: Path) -
         http("POST", f"{where}/commands", 200, json={"command": "back"})
         assert [site.store.command(1, number) for number in (1, 2)] == ["stop", "back"]
     http("GET", "/v1/rollouts/none-9/events", 404)
-    assert "no image" in http.reason("POST", "/v1/rollouts", 400, files={"images": b"PK"})
+    assert "not a module image" in http.reason("POST", "/v1/rollouts", 400, files={"images": b"PK"})

@@ -116,7 +116,7 @@ def explained(report: CandidateReport, chosen: CandidateReport, objective: Objec
     if report.status is CandidateStatus.BUILT:
         wanted = "not run"
     elif not (report.bit_exact or (report.max_rel_error or 0.0) <= 1e-4):
-        wanted = "near the reference's"
+        wanted = "only close to the reference's"
     elif own > 1.02 * other:
         wanted = f"{own:,} .* {own / other:.3g} times the chosen one's {other:,}"
     else:

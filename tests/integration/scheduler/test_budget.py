@@ -30,7 +30,7 @@ def test_the_first_verified_is_taken_at_once(tmp_path: Path, cache: Path) -> Non
     assert done.candidates[done.chosen].status is CandidateStatus.VERIFIED
     asleep = by_name(done.candidates)["asleep"]
     assert asleep.status is SKIPPED
-    assert asleep.reasons == ("not finished as another was verified first",)
+    assert asleep.reasons == ("not finished because another was verified first",)
     store = DirectoryStore(tmp_path / "store")
     assert asleep.action_digest is not None
     assert store.head(keys.action_outcome(asleep.compiler, asleep.action_digest)) is None
@@ -94,7 +94,9 @@ def test_a_race_that_cannot_be_remembered_is_none_the_worse(tmp_path: Path, cach
     (tmp_path / "store" / "races").write_text("in the way")
     done = racing.compile(relu(tmp_path), BOARD, Options(), tmp_path)
     assert done.result.status is ResultStatus.DONE
-    assert any(said.startswith("this race is not remembered: ") for said in done.remarks)
+    assert any(
+        said.startswith("the results were not saved for later jobs: ") for said in done.remarks
+    )
 
 
 def test_samples_of_no_use_are_refused_before_anything_is_built(
@@ -104,7 +106,7 @@ def test_samples_of_no_use_are_refused_before_anything_is_built(
     x = np.zeros((3, 64), np.float32)
     for labels, reason in (
         ({}, "has no array 'labels'"),
-        ({"labels": [0, 64, 1]}, "label 64 is no class of output 'y', which has 64"),
+        ({"labels": [0, 64, 1]}, "label 64 is not a class of output 'y', which has 64"),
     ):
         np.savez(tmp_path / "data.npz", x=x, **labels)
         asked = Options(compiler="asleep", data=tmp_path / "data.npz")

@@ -36,7 +36,7 @@ def test_identical_though_nothing_but_the_model_is_taken_from_the_store(
     assert "give --model FILE" in gone.lines[0]
     wrong = cli("rebuild", module, "--model", relu(tmp_path))
     assert wrong.status == 2
-    assert "another model" in wrong.lines[0]
+    assert "is not the model" in wrong.lines[0]
 
 
 @pytest.mark.slow
@@ -46,7 +46,7 @@ def test_another_compiler_and_its_bytes_are_told(cli: Cli, tmp_path: Path) -> No
     model = relu(tmp_path)
     module = compiled(cli, model, tmp_path / "out", "--compiler", "mine", **found)
     given = cli("rebuild", module, "--model", model, TINYMLAAS_STORE=str(tmp_path / "no"), **found)
-    told = f"identical: {module.name} comes out again byte for byte\n"
+    told = f"identical: {module.name} was rebuilt byte for byte\n"
     assert (given.status, given.out) == (0, told)
     for file in plugin.glob("*.*"):
         text = file.read_text().replace('"1.0"', '"1.1"')
@@ -75,7 +75,7 @@ def test_what_differs_in_an_archive_is_named(cli: Cli, tmp_path: Path) -> None:
     assert told["new"].before == "absent"
     renamed = archive.manifest.model_copy(update={"action_digest": "f" * 64})
     (only,) = differences(archive, read_archive(write_archive(renamed, dict(archive.members))))
-    assert "another version; all files are the same" in only.what
+    assert "tinymlaas differs; all files are the same" in only.what
     footprint = archive.manifest.footprint.model_copy(update={"flash_bytes": 1})
     larger = read_archive(
         write_archive(

@@ -86,7 +86,7 @@ def test_a_compiler_that_only_the_users_path_has_is_offered(
     own = toolchain(tmp_path / "vendor")
     monkeypatch.setenv("PATH", f"{own}/bin")
     monkeypatch.setattr(tool_paths, "_SYSTEM", ())
-    with pytest.raises(ToolchainError, match=f"TINYMLAAS_TOOLCHAIN={own} chooses yours"):
+    with pytest.raises(ToolchainError, match=f"TINYMLAAS_TOOLCHAIN={own} to use yours"):
         tools.require(GCC, "gcc-arm-none-eabi")
 
 

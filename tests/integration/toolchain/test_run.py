@@ -284,7 +284,7 @@ def test_an_endless_loop_is_ended_and_leaves_nothing(core, run, own_tmp, tmp_pat
     monkeypatch.setattr("tinymlaas.verify.run.sandbox", unboxed)
     monkeypatch.chdir(tmp_path)
     endless = body('for (;;) { __asm volatile(""); }')
-    with pytest.raises(RunFailed, match=f"did not end on {MACHINES[core]} within 1 s"):
+    with pytest.raises(RunFailed, match=f"did not finish on {MACHINES[core]} within 1 s"):
         run(endless, TARGETS[core], [number(0)], timeout=1)
     assert list(own_tmp.iterdir()) == []
     assert _running_below(tmp_path) == [str(os.getpid())]

@@ -102,11 +102,11 @@ def test_the_way_of_a_job_by_keyboard_alone(
     assert browser.current_url.endswith("/login?next=/")
     assert focused(browser) == "input", "one can type at once"
     press(browser, "not-the-token-of-it", Keys.ENTER)
-    until(lambda: "This is not the token." in text(browser))
+    until(lambda: "Wrong token." in text(browser))
     assert [role for role, _ in tree(browser)].count("alert") == 1
     console(browser)  # Chromium notes the 403
     press(browser, TOKEN, Keys.ENTER)
-    until(lambda: "No job is unfinished." in text(browser))
+    until(lambda: "No unfinished jobs." in text(browser))
     assert TOKEN not in browser.current_url
     browser.execute_script("window.sameDocument = true")
 
@@ -125,7 +125,7 @@ def test_the_way_of_a_job_by_keyboard_alone(
 
     tab_to(browser, "a Farm")
     press(browser, Keys.ENTER)
-    until(lambda: "No job is unfinished." in text(browser))
+    until(lambda: "No unfinished jobs." in text(browser))
     browser.execute_script("window.sameDocument = true")
     hold = submit(client, "hold", milliseconds=600_000)  # keeps the one worker, until cancelled
     until(lambda: browser.find_elements(By.CSS_SELECTOR, ".badge.compiling"))
@@ -179,7 +179,7 @@ def test_one_in_standby_shows_the_same(place: Place, client: Client, browser: We
     until(lambda: job.id[:12] in text(browser))
     footer = browser.find_element(By.TAG_NAME, "footer").text
     says, _, reads = footer.partition(" Read from ")
-    assert f"/{place.scheduler('active').pid} said at" in says
+    assert f"/{place.scheduler('active').pid} at" in says
     assert f"/{place.scheduler('standby').pid}." in reads
     job.result()
     until(
@@ -274,6 +274,4 @@ def test_probes_need_no_token(place: Place, page: str) -> None:
 def test_no_log_has_the_token(place: Place) -> None:
     logs = [Path(each.log).read_text() for each in place.running.processes()]
     assert all(TOKEN not in log for log in logs)
-    assert not [
-        line for log in logs for line in log.splitlines() if "a page could not be made" in line
-    ]
+    assert not [line for log in logs for line in log.splitlines() if "a page failed" in line]

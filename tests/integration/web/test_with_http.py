@@ -54,7 +54,7 @@ def test_an_id_belongs_to_its_first_order(http: Http) -> None:
     assert end["status"] == "done"
     assert http("POST", "/v1/jobs?wait=100", 200, json=order).json() == end
     for path in ("/v1/jobs", "/v1/jobs?wait=100"):
-        assert "another order" in http.reason("POST", path, 409, json=order | {"name": "other"})
+        assert "different request" in http.reason("POST", path, 409, json=order | {"name": "other"})
     assert http("GET", "/v1/jobs/once?wait=1", 200).json() == end
 
 

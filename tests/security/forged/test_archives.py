@@ -103,7 +103,7 @@ def test_the_same_files_packed_anew(method: int) -> None:
     with zipfile.ZipFile(packed, "w", method) as archive:
         for path, content in CONTENTS.items():
             archive.writestr(path, content)
-    reason = "the archive was changed: the same files are packed in another way"
+    reason = "the archive was changed: the same files are packed differently"
     assert refusal(archive=packed.getvalue()) == reason
 
 

@@ -130,9 +130,9 @@ def test_a_pool_that_speaks_for_anothers_compiler() -> None:
 
 def test_a_signature_over_another_payload_type() -> None:
     for kind in ("application/json", KEYRING_TYPE, ""):
-        assert "another payload type" in refusal(envelope=sealed(PAYLOAD, kind=kind))
+        assert "the wrong payload type" in refusal(envelope=sealed(PAYLOAD, kind=kind))
     for kind in ("application/json", PAYLOAD_TYPE.upper()):
-        assert "another payload type" in refusal(envelope=edited(payloadType=kind))
+        assert "the wrong payload type" in refusal(envelope=edited(payloadType=kind))
     genuine = sealed(PAYLOAD, kind="application/json")
     relabelled = edited(genuine, payloadType=PAYLOAD_TYPE)
     assert "not by a trusted key" in refusal(envelope=relabelled)
@@ -202,17 +202,17 @@ def test_no_signature_and_several_in_one_envelope() -> None:
 
 def test_a_threshold_counts_distinct_keys_that_signed_the_same() -> None:
     assert len(verified(envelope=TWICE, trusted=BOTH, threshold=2).keys) == 2
-    assert "1 of the 2 distinct keys" in refusal(trusted=BOTH, threshold=2)
-    assert "2 of the 3 distinct keys" in refusal(envelope=TWICE, trusted=BOTH, threshold=3)
+    assert "1 of the 2 required keys" in refusal(trusted=BOTH, threshold=2)
+    assert "2 of the 3 required keys" in refusal(envelope=TWICE, trusted=BOTH, threshold=3)
 
 
 def test_one_key_twice_counts_once() -> None:
     again = b"\n".join([ENVELOPE, ENVELOPE])
     assert len(verified(envelope=again).keys) == 1
-    assert "1 of the 2 distinct keys" in refusal(envelope=again, trusted=BOTH, threshold=2)
+    assert "1 of the 2 required keys" in refusal(envelope=again, trusted=BOTH, threshold=2)
     spaced = edited(extension=1)  # another text with the same signature
     both = b"\n".join([ENVELOPE, spaced])
-    assert "1 of the 2 distinct keys" in refusal(envelope=both, trusted=BOTH, threshold=2)
+    assert "1 of the 2 required keys" in refusal(envelope=both, trusted=BOTH, threshold=2)
     twice = (*TRUSTED, *TRUSTED)  # and so does a key that is named twice
     assert "1 of the 2" in refusal(envelope=again, trusted=twice, threshold=2)
 

@@ -55,7 +55,7 @@ def test_a_revoked_key_counts_for_no_threshold() -> None:
     twice = dsse.join([ENVELOPE, envelope_by(SECOND)])
     ring = trusting(entry(SIGNER, TVM), revoked(SECOND, TVM))
     reason = refusal(envelope=twice, trusted=ring, threshold=2)
-    assert "1 of the 2 distinct keys" in reason
+    assert "1 of the 2 required keys" in reason
     assert "was revoked" in reason
     (remark,) = verified(envelope=twice, trusted=ring).remarks
     assert "was revoked" in remark
@@ -118,8 +118,8 @@ def test_every_bit_of_the_keyring() -> None:
 
 def test_a_keyring_that_a_stranger_signed() -> None:
     payload = canonical_json(RING.model_dump(mode="json"))
-    assert "not what its root has signed" in _refused(dsse.seal(KEYRING_TYPE, payload, STRANGER))
-    assert "not what its root has signed" in _refused(dsse.seal(KEYRING_TYPE, payload, SIGNER))
+    assert "not signed by its root key" in _refused(dsse.seal(KEYRING_TYPE, payload, STRANGER))
+    assert "not signed by its root key" in _refused(dsse.seal(KEYRING_TYPE, payload, SIGNER))
     theirs = RING.model_copy(update={"root": STRANGER.public_key.pem.decode()})
     assert "is signed by root" in _refused(seal_keyring(theirs, STRANGER))
 
@@ -127,7 +127,7 @@ def test_a_keyring_that_a_stranger_signed() -> None:
 def test_a_module_statement_is_no_keyring_and_a_keyring_no_statement() -> None:
     _refused(ENVELOPE)
     payload = canonical_json(RING.model_dump(mode="json"))
-    assert "another payload type" in refusal(envelope=dsse.seal(KEYRING_TYPE, payload, SIGNER))
+    assert "the wrong payload type" in refusal(envelope=dsse.seal(KEYRING_TYPE, payload, SIGNER))
     assert "malformed" in _refused(dsse.seal(KEYRING_TYPE, PAYLOAD, ROOT))
 
 
@@ -143,7 +143,7 @@ def test_an_edited_keyring() -> None:
         value = ring.model_dump(mode="json") | change
         payload = dsse.seal(KEYRING_TYPE, canonical_json(value), STRANGER)
         forged = json.loads(payload) | {"signatures": sealed["signatures"]}
-        assert "not what its root has signed" in _refused(canonical_json(forged))
+        assert "not signed by its root key" in _refused(canonical_json(forged))
     assert isinstance(open_keyring(canonical_json(sealed)), Keyring)
 
 

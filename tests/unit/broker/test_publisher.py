@@ -26,7 +26,7 @@ def test_what_there_is_no_room_for_is_told_and_raises_nothing(
         FarmPublisher(away).publish("a.1.done", b"x", lambda e, n=number: told.append((n, e)))
     assert [number for number, _ in told] == [2, 3]
     assert all(isinstance(error, BrokerUnavailable) for _, error in told)
-    with pytest.raises(BrokerUnavailable, match="wait for RabbitMQ already"):
+    with pytest.raises(BrokerUnavailable, match="already waiting for RabbitMQ"):
         away.publish_and_wait(Message("", "q", b"x"), 1)
     away.close()
     assert [number for number, _ in told] == [2, 3, 0, 1]

@@ -31,7 +31,7 @@ def test_where_it_cannot_be_written_another_is_there_to_the_end(
         store = from_environment(environment).store
         store.mkdir(parents=True)
         assert f"{tmp_path}/.cache/tinymlaas cannot be written" in told
-        assert "TINYMLAAS_STORE names a folder" in told
+        assert "set TINYMLAAS_STORE to a writable folder" in told
     assert not store.exists()
     assert environment == {"HOME": str(tmp_path), "TINYMLAAS_KEYS": "/keys"}
 
@@ -48,7 +48,7 @@ def test_without_a_home_the_keys_need_a_place_and_nothing_else(
         (told,) = writable_cache.ensure(ending, environment)
         assert from_environment(environment).store == Path("/store")
     assert told.startswith("there is no home folder")
-    assert "XDG_CACHE_HOME names a folder" in told
+    assert "set XDG_CACHE_HOME to a writable folder" in told
 
 
 # Root may write into any folder: for it the folder is mounted read-only, in a namespace of its own.
@@ -74,4 +74,4 @@ def test_a_command_goes_on_with_one_note(tmp_path: Path) -> None:
     assert done.returncode == 0, done.stderr
     assert "cmsis-nn" in done.stdout
     (note,) = done.stderr.splitlines()
-    assert "is not kept for the next time" in note
+    assert "are not cached" in note

@@ -14,7 +14,7 @@ def test_checking_makes_nothing(tmp_path: Path) -> None:
 @pytest.mark.parametrize("name", ["file", "file/below"])
 def test_a_file_in_the_way(tmp_path: Path, name: str) -> None:
     (tmp_path / "file").touch()
-    with pytest.raises(UsageError, match=r"file is no folder"):
+    with pytest.raises(UsageError, match=r"file is not a folder"):
         check_directory(tmp_path / name)
 
 

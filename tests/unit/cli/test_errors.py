@@ -26,7 +26,7 @@ from tinymlaas.contract.report import ResultStatus
             "internal error",
             ResultStatus.FAILED,
             1,
-            "KeyError: 'x' (ours; TINYMLAAS_DEBUG=1 shows where)",
+            "KeyError: 'x' (a bug in tinymlaas; TINYMLAAS_DEBUG=1 shows the traceback)",
         ),
     ],
 )

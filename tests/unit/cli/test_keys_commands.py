@@ -83,7 +83,7 @@ def test_rotation_and_revocation_as_another_sees_them(cli: Cli, other: Cli, tmp_
     old = _signed(cli, tmp_path / "old.zip")
     seen = other("verify", old, "--keyring", ring)
     assert not seen.refused
-    assert "is new here: compare its root" in seen.err
+    assert "confirm its root" in seen.err
     turned = cli("keys", "rotate", "--builder", "tvm", "--overlap", "30d", "--json").json
     assert [row["status"] for row in turned["keys"]] == ["retiring", "active"]
     assert "29 days left" in turned["keys"][0]["standing"]
@@ -114,7 +114,7 @@ def test_two_signers_meet_a_threshold(cli: Cli, other: Cli, tmp_path: Path) -> N
     named = cli("keys", "add", _keys(other) / "builder-tvm.pub", "--builder", "tvm")
     assert "may sign for" in named.out
     assert not cli("keys", "threshold", "2").refused
-    assert "1 of the 2 distinct keys" in cli("verify", mine).refused
+    assert "1 of the 2 required keys" in cli("verify", mine).refused
     lines[0].write_bytes(b"\n".join(line.read_bytes() for line in lines))
     found = cli("verify", mine, "--json").json
     assert len(set(found["signers"])) == 2
@@ -147,10 +147,10 @@ def test_a_bundle_is_written_and_read_back(cli: Cli, other: Cli, tmp_path: Path)
 @pytest.mark.parametrize(
     ("arguments", "reason"),
     [
-        (["--threshold", "2"], "1 of the 2 distinct keys"),
+        (["--threshold", "2"], "1 of the 2 required keys"),
         (["--key", "x", "--keyring", "y"], "not both"),
-        (["--builder", "tvm"], "--builder goes with --key"),
-        (["--root", "0" * 64], "--root goes with --keyring"),
+        (["--builder", "tvm"], "--builder needs --key"),
+        (["--root", "0" * 64], "--root needs --keyring"),
         (["--keyring", "nowhere"], "there is no file nowhere"),
     ],
 )

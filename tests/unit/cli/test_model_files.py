@@ -201,7 +201,7 @@ def test_no_link_leads_out_of_the_folder(tmp_path):
     assert "cannot be read" in refused(path)
     (folder / BESIDE).unlink()
     os.mkfifo(folder / BESIDE)
-    assert "which is no file" in refused(path)
+    assert "which is not a file" in refused(path)
 
 
 def test_a_cache_of_links_to_both_files_is_read(tmp_path):
@@ -220,7 +220,7 @@ def test_a_cache_of_links_to_both_files_is_read(tmp_path):
     "entries", [{"offset": "999999"}, {"length": "999999"}, {"offset": "5600", "length": "432"}]
 )
 def test_what_is_beyond_the_file_is_refused(tmp_path, entries):
-    assert "not of one export, or one is cut off" in refused(relocated(tmp_path, **entries))
+    assert "from different exports, or one is truncated" in refused(relocated(tmp_path, **entries))
 
 
 @pytest.mark.parametrize("entries", [{"offset": "-4"}, {"length": "ten"}, {"location": None}])

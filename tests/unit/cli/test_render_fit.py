@@ -42,7 +42,7 @@ def test_a_line_a_board_in_80_columns_and_why_not_for_the_others(monkeypatch) ->
     float_model = shown(monkeypatch, *board_fits(report, quantisable=True))
     assert "as int8 it may fit more boards" in float_model
     nobody = FitReport(model="m.onnx", boards=(board("none", Verdict.NO),))
-    assert "no board known is likely to run m.onnx" in shown(monkeypatch, *board_fits(nobody))
+    assert "no known board is likely to run m.onnx" in shown(monkeypatch, *board_fits(nobody))
 
 
 def test_a_measured_time_has_no_cycles(monkeypatch) -> None:

@@ -37,7 +37,7 @@ def test_a_profile_of_one_s_own_goes_whole(tmp_path: Path, monkeypatch: pytest.M
 def test_the_farm_may_know_a_board_that_is_not_here() -> None:
     name, device, remarks = _board("board-of-the-farm")
     assert (name, device) == ("board-of-the-farm", None)
-    assert remarks[0].endswith("the farm is asked")
+    assert remarks[0].endswith("asking the farm")
     for no_name in ("no such board", "none.toml"):
         with pytest.raises(UnknownBoard):
             _board(no_name)

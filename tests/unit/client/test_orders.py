@@ -138,7 +138,7 @@ def test_numpy_arrays_travel_as_a_file_of_what_is_used_of_them() -> None:
     assert {len(each["x"]) for each in held} == {5, 1001}
     assert order_of("a", b"m", asked)[0] == order, "the same arrays are the same order"
     for wrong in (np.array([{}]), {"x": np.array([None])}):
-        with pytest.raises(UsageError, match="'x' is no array of numbers but object"):
+        with pytest.raises(UsageError, match="'x' is not an array of numbers but object"):
             order_of("a", b"m", Options(board="host", calibration=wrong))
     with pytest.raises(UsageError, match="has no array 'labels'"):
         order_of("a", b"m", Options(board="host", data=samples))
@@ -147,7 +147,7 @@ def test_numpy_arrays_travel_as_a_file_of_what_is_used_of_them() -> None:
 def test_samples_that_fit_no_model_are_not_sent(tmp_path: Path) -> None:
     file = tmp_path / "c.csv"
     file.write_text("a;b\n1,234;5\n")
-    with pytest.raises(UsageError, match=r"^c\.csv: line 2: '1,234' can be read with"):
+    with pytest.raises(UsageError, match=r"^c\.csv: line 2: '1,234' may have a decimal mark"):
         order_of("a", b"m", Options(board="host", calibration=file))
 
 

@@ -21,7 +21,7 @@ WAITS = QUEUED.model_copy(
     update={
         "status": JobState.COMPILING,
         "position": 3,
-        "waits_for": ("pool tvm, whose worker is busy; 3 jobs of the tenant before it",),
+        "waits_for": ("pool tvm, whose worker is busy; 3 jobs of the tenant ahead of it",),
         "estimate_seconds": 130.0,
     }
 )
@@ -46,7 +46,7 @@ def test_durations_are_told_in_their_unit(value: float, said: str) -> None:
 def test_a_change_is_a_line() -> None:
     assert render_jobs.change(QUEUED) == "queued"
     assert render_jobs.change(WAITS) == (
-        "compiling: waits for pool tvm, whose worker is busy; 3 jobs of the tenant before it; "
+        "compiling: waits for pool tvm, whose worker is busy; 3 jobs of the tenant ahead of it; "
         "about 2 min left"
     )
     assert render_jobs.change(RUNS) == "compiling: tvm: compiling 5%: [1/3] cc"

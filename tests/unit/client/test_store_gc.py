@@ -76,7 +76,7 @@ def test_the_command(store: DirectoryStore, tmp_path: Path) -> None:
     ran = subprocess.run(command, env=variables, capture_output=True, text=True, check=True)
     assert ran.stdout.splitlines() == [
         f"store       {tmp_path / 'store'}",
-        "would go    1 of its objects, 3 B",
+        "to remove   1 of its objects, 3 B",
         "kept        3, 86 B",
     ]
 

@@ -109,7 +109,7 @@ def test_who_is_not_answered_asks_again_soon_and_looks_at_the_store(farm: Farm) 
     said = [status.waits_for for status in watch(farm, 40.0)]
     pauses = [b - a for a, b in pairwise(farm.asked)]
     assert max(pauses) <= 5.0
-    assert ("a scheduler: none answers now",) in said
+    assert ("a scheduler: none is answering",) in said
     assert len(farm.looked) >= 7
     assert farm.now - begun >= 40.0
 

@@ -143,7 +143,7 @@ OTHERS = {
         ),
         "NetworkPolicy/scrapes",
         "spec.ingress",
-        "lets others than Prometheus connect to Deployment/worker-cmsis-nn",
+        "lets more than Prometheus connect to Deployment/worker-cmsis-nn",
     ),
     "a way out of the closed cluster": (
         "air-gapped",

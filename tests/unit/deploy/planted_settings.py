@@ -101,7 +101,7 @@ SETTINGS = {
         ),
         WORKER,
         "volumes[secret-key]",
-        "signing-key-tflm is the key of another pool: it would sign as that",
+        "signing-key-tflm is the key of another pool: it would sign as that pool",
     ),
     "a signer that the worker waits for until it ends": (
         "dev",

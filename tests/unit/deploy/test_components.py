@@ -65,7 +65,7 @@ def test_mistakes_with_components_are_found(overlay):
     for each in openshift.of("ConfigMap"):
         each["data"].pop("ROLE_ARN_PREFIX", None)
     found = "\n".join(each.line() for each in (*check(eks), *check(openshift)))
-    for words in ("port 80", "reach S3", "OpenShift's to set", "$(ROLE_ARN_PREFIX) is not set"):
+    for words in ("port 80", "reach S3", "set by OpenShift", "$(ROLE_ARN_PREFIX) is not set"):
         assert words in found
 
 

@@ -27,7 +27,7 @@ def test_the_three_overlays_are_there(rendered):
 def test_the_repository_passes(rendered, monkeypatch, capsys):
     monkeypatch.setattr(render, "render", lambda folder: rendered[folder.name])
     assert main([]) == 0, capsys.readouterr().out
-    assert "all is well" in capsys.readouterr().out
+    assert "no problems found" in capsys.readouterr().out
 
 
 def test_the_oldest_version_of_kubernetes_and_the_newest():

@@ -84,10 +84,10 @@ def test_without_a_server_orders_and_commands_wait(fleet: Fleet) -> None:
 
 def test_images_that_no_device_can_take_are_refused(fleet: Fleet) -> None:
     for files, reason in [
-        ([signed(IMAGE, SIGNER, 3)], "it has had version 3"),
+        ([signed(IMAGE, SIGNER, 3)], "it has already run version 3"),
         ([signed(IMAGE, SIGNER, 4, arena_bytes=5000)], "the arena needs 5,000 bytes"),
         ([signed(IMAGE, SIGNER, 4), signed(IMAGE, SIGNER, 5)], "of one version"),
-        ([b"PK"], "no image"),
+        ([b"PK"], "not a module image"),
     ]:
         with pytest.raises(Rejection, match=reason):
             fleet.start_images(files)

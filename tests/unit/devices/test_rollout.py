@@ -128,7 +128,7 @@ def test_a_good_module_reaches_group_after_group(plan: dict, started: list[int])
 
 
 @pytest.mark.parametrize(
-    ("fault", "reason"), [("no", "no"), (None, "it made no progress for 60 s during its update")]
+    ("fault", "reason"), [("no", "no"), (None, "its update made no progress for 60 s")]
 )
 def test_a_bad_or_silent_one_stops_at_the_canary(fault: str | None, reason: str) -> None:
     world = World()
@@ -195,8 +195,8 @@ def test_a_device_that_cannot_take_it_says_why_and_turns_nothing_back() -> None:
     assert (rollout.state, rollout.counts()) == ("done", DeviceCounts(done=3, waiting=3))
     assert list(rollout.status().reasons) == [
         "the rollout has no image for its core (rv32imc, FPU none)",
-        "the image has 900 bytes, its slots 10",
-        "the arena needs 90 bytes, it has 10",
+        "the image has 900 bytes, but its slots hold 10",
+        "the arena needs 90 bytes, but it has 10",
     ]
 
 
@@ -294,4 +294,4 @@ def test_a_device_that_has_passed_a_module_by_says_so() -> None:
     world.run()
     world.change("d1", version=1, newest=3)
     assert (world.run(), rollout.counts()) == ([], DeviceCounts(done=1, waiting=1))
-    assert "it has had version 3" in rollout.progress["d1"].reason
+    assert "it has already run version 3" in rollout.progress["d1"].reason

@@ -59,7 +59,7 @@ def test_other_formats_are_named(start, what, name):
 
 
 def test_file_too_large():
-    assert "up to 100" in reason(tiny_onnx(), limits=ModelLimits(file_bytes=100))
+    assert "the limit for a model is 100" in reason(tiny_onnx(), limits=ModelLimits(file_bytes=100))
 
 
 def test_too_many_nodes():
@@ -180,7 +180,7 @@ def test_external_data_without_the_location_flag_is_refused_too():
     assert "external data" in reason(model.SerializeToString())
 
 
-@pytest.mark.parametrize(("opset", "words"), [(6, "older than 7"), (99, "not known yet")])
+@pytest.mark.parametrize(("opset", "words"), [(6, "older than 7"), (99, "not supported yet")])
 def test_opset_out_of_range(opset, words):
     assert words in reason(tiny_onnx(opset=opset))
 
@@ -362,7 +362,7 @@ def nested_subgraphs(depth: int) -> bytes:
     [
         (nested_subgraphs(17), "nested more than 48 deep"),
         (nested_subgraphs(20_000), "nested more than 48 deep"),
-        (field(7, field(2, b"g")) * 2, "field graph of ModelProto stands twice"),
+        (field(7, field(2, b"g")) * 2, "field graph of ModelProto appears twice"),
         (field(7, field(2, b"g")) + field(99, b"?"), "field 99 of ModelProto at byte 5 is unknown"),
         (field(7, field(9, b"old")), "field 9 of GraphProto at byte 2 is unknown"),
         (b"\x3d1234", "field 7 of ModelProto has wire type 5"),
@@ -371,12 +371,12 @@ def nested_subgraphs(depth: int) -> bytes:
         (field(7, field(2, b"a\0b")), "holds a NUL"),
         (b"\x3a\x7f", "reaches beyond its message"),
         (b"\x3a\x03\x12\x02g", "reaches beyond its message"),
-        (b"\x08" + b"\xff" * 11, "cut off or endless"),
+        (b"\x08" + b"\xff" * 11, "truncated or unterminated"),
         (b"\x08" + b"\xff" * 9 + b"\x7f", "too large"),
-        (b"\x08\x80", "cut off or endless"),
-        (field(7, field(5, field(5, b"\x01\x80"))), "int32_data of TensorProto is cut off"),
-        (field(7, field(5, field(7, b"\x80" * 12 + b"\0"))), "an endless number"),
-        (field(7, field(5, field(4, b"123"))), "float_data of TensorProto is cut off"),
+        (b"\x08\x80", "truncated or unterminated"),
+        (field(7, field(5, field(5, b"\x01\x80"))), "int32_data of TensorProto is truncated"),
+        (field(7, field(5, field(7, b"\x80" * 12 + b"\0"))), "an unterminated number"),
+        (field(7, field(5, field(4, b"123"))), "float_data of TensorProto is truncated"),
         (field(7, field(5, b"\x70\x07")), "data_location of TensorProto is 7"),
         (field(7, field(5, b"\x70" + varint((1 << 32) + 1))), "is 4294967297"),
         (field(7, field(5, field(3, b"\x08\x01"))), "stored in segments"),

@@ -125,4 +125,4 @@ def test_a_lack_of_memory_is_not_the_models_fault():
     """Or another reference would judge the module, and what it says would be stored."""
     command = [sys.executable, "-c", _NO_ROOM]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
-    assert "no 256 MiB for TFLM's arena" in done.stderr
+    assert "cannot allocate 256 MiB for TFLM's arena" in done.stderr

@@ -200,9 +200,9 @@ def test_what_was_settled_for_the_user_is_noted():
 @pytest.mark.parametrize(
     ("limits", "words"),
     [
-        (ModelLimits(activation_bytes=2000), "bytes of activations; up to 2000"),
-        (ModelLimits(macs=100), "multiply-accumulates; up to 100"),
-        (ModelLimits(summary_bytes=100), "up to 100 are taken: give its inputs.* shorter names"),
+        (ModelLimits(activation_bytes=2000), "bytes of activations; the limit is 2000"),
+        (ModelLimits(macs=100), "multiply-accumulates; the limit is 100"),
+        (ModelLimits(summary_bytes=100), "the limit is 100: give its inputs.* shorter names"),
     ],
 )
 def test_unreasonable_models(limits, words):

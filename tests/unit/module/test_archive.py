@@ -103,7 +103,7 @@ def test_many_faults_are_summed_up() -> None:
     with pytest.raises(VerificationError) as caught:
         read_archive(stored_zip.write(members))
     assert len(caught.value.reasons) == 9
-    assert caught.value.reasons[-1] == "and 42 more faults"
+    assert caught.value.reasons[-1] == "and 42 more errors"
 
 
 def test_a_member_listed_twice_is_refused() -> None:

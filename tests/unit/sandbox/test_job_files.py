@@ -35,7 +35,7 @@ def test_files_go_in_and_come_out(tmp_path: Path) -> None:
     ],
 )
 def test_an_odd_name_is_refused_and_nothing_written(tmp_path: Path, name: str) -> None:
-    with pytest.raises(CompilerCrashed, match="no plain relative name"):
+    with pytest.raises(CompilerCrashed, match="not a plain relative name"):
         job_files.write(tmp_path / "in", {"ok": b"", name: b""})
     assert not (tmp_path / "in").exists()
 
@@ -72,8 +72,8 @@ def _odd(folder: Path) -> None:
         (_link, "out is a symbolic link"),
         (_folder_link, "out is a symbolic link"),
         (_hard_link, "has another name"),
-        (_pipe, "out is no regular file"),
-        (_odd, "no plain relative name"),
+        (_pipe, "out is not a regular file"),
+        (_odd, "not a plain relative name"),
     ],
 )
 def test_what_is_no_plain_file_does_not_come_out(tmp_path: Path, make, reason: str) -> None:

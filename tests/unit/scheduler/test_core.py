@@ -138,7 +138,9 @@ def test_the_same_request_twice_is_one_job_and_another_under_its_name_is_refused
     world.submit(request("a", "1", model="other"), reply_to="reply.me")
     world.settle()
     (refusal,) = [event for reply, event in world.replies if reply == "reply.me"]
-    assert refusal.data.reasons == ("job 1 belongs to another order, which is not finished",)
+    assert refusal.data.reasons == (
+        "job id 1 is in use by a different, unfinished request: choose another id",
+    )
     world.run()
     assert states(world) == {"1": JobState.DONE}
     assert not world.unacked
@@ -162,7 +164,7 @@ def test_limits_are_per_tenant_and_in_all() -> None:
     reasons = {event.data.job_id: event.data.reasons[0] for event in world.events}
     assert reasons["2"].startswith("tenant a has 2 unfinished jobs, which is the limit")
     assert reasons["4"].startswith("the farm has reached its limit of unfinished jobs")
-    assert reasons["5"] == "tenant d is not known here"
+    assert reasons["5"] == "tenant d is not known to this farm"
     world.run()
     assert list(states(world).values()).count(JobState.DONE) == 3
     world.submit(request("a", "again"))
@@ -312,7 +314,7 @@ def test_a_task_that_no_worker_can_read_is_not_sent_for_ever() -> None:
     world.run(until=400)
     (event,) = world.events
     assert event.data.state is JobState.FAILED
-    assert event.data.reasons[0].startswith("it was sent 11 times and idle workers of cc never")
+    assert event.data.reasons[0].startswith("it was sent 11 times and no idle worker of cc started")
     assert len(sent) == 11
     assert len(world.core.actions) == 0
 
@@ -329,7 +331,7 @@ def test_status_says_what_a_job_waits_for() -> None:
     assert [each.state for each in told] == ["compiling", "compiling", "queued", "queued", None]
     assert [each.position for each in told[1:4]] == [0, 0, 1]
     assert told[0].waits_for == ("pool cc, which is working on it",)
-    assert told[1].waits_for == ("pool cc, whose worker is busy; it is the tenant's next",)
+    assert told[1].waits_for == ("pool cc, whose worker is busy; it is the tenant's next job",)
 
 
 def test_no_job_is_called_ended_before_its_record_is_kept() -> None:

@@ -49,7 +49,7 @@ def test_the_first_verified_ends_the_job_and_what_nobody_else_wants() -> None:
     assert end.state is JobState.DONE
     assert candidates(end)["cc"].status is VERIFIED
     assert candidates(end)["dd"].status is SKIPPED
-    assert candidates(end)["dd"].reasons == ("not finished as another was verified first",)
+    assert candidates(end)["dd"].reasons == ("not finished because another was verified first",)
     assert at_rest(world)
     assert world.now < 10
 
@@ -86,7 +86,7 @@ def test_what_the_store_has_is_taken_before_anything_is_built(early_end: dict[st
     world.settle()
     end = ends(world)["2"]
     assert candidates(end)["dd"].cached
-    assert candidates(end)["cc"].reasons == ("not tried as another was verified first",)
+    assert candidates(end)["cc"].reasons == ("not tried because another was verified first",)
     assert len(world.started) == 1
 
 
@@ -228,7 +228,7 @@ def test_what_is_said_of_candidates_left_out() -> None:
     both = EarlyEnd(first=True, budget=1.5, limits=Limits(flash_bytes=4))
     won, large = report(VERIFIED, 9, 4, 9), report(VERIFIED, 9, 5, 9)
     assert both.skipped(job, False, [large, won]).reasons == (
-        "not tried as another was verified first",
+        "not tried because another was verified first",
     )
     assert both.skipped(job, True, [large]).reasons == ("not finished within the budget of 1.5 s",)
     assert not EarlyEnd(budget=1.0).enough(won)

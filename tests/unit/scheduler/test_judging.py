@@ -41,7 +41,7 @@ def test_what_is_right_too_seldom_is_not_taken() -> None:
     world.submit(wanted("1", 0.96))
     end, (candidate,) = ended(world)
     assert end.state is JobState.REJECTED
-    assert candidate.lost == "its accuracy is 95%, at least 96% is wanted"
+    assert candidate.lost == "its accuracy is 95%, at least 96% is required"
 
 
 def test_what_the_store_has_is_judged_without_being_built_again() -> None:
@@ -82,7 +82,7 @@ def test_the_first_that_is_judged_right_ends_the_job() -> None:
     end, candidates = ended(world)
     assert end.state is JobState.DONE
     assert [each.accuracy for each in candidates] == [0.95, None]
-    assert candidates[1].reasons == ("not finished as another was verified first",)
+    assert candidates[1].reasons == ("not finished because another was verified first",)
     assert world.now < 10
 
 

@@ -14,7 +14,7 @@ from tinymlaas.contract.messages import JobEnd, JobEnded
 from tinymlaas.contract.report import CompileResult, ResultStatus
 from tinymlaas.contract.wire import parse
 
-NOTE = "the batch of input 'x' is open: 1 is taken"
+NOTE = "the batch of input 'x' is dynamic: using 1"
 
 
 def ended(monkeypatch: pytest.MonkeyPatch, *notes: str) -> JobEnded:

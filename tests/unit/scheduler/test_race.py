@@ -103,7 +103,7 @@ def test_a_form_is_held_against_its_own_reference_alone() -> None:
     whole = exact.model_copy(update={"quantised": True, "quantisation_error": 0.05})
     assert rank([plain, whole], LATENCY).chosen == 0
     assert rank([plain, exact], LATENCY).chosen == 1
-    assert rank([plain, exact, whole], LATENCY).lost[0].endswith("another's are equal")
+    assert rank([plain, exact, whole], LATENCY).lost[0].endswith("another's are identical")
 
 
 def test_limits_are_told_with_the_digits_that_break_them() -> None:
@@ -112,8 +112,8 @@ def test_limits_are_told_with_the_digits_that_break_them() -> None:
     )
     race = Race(limits=Limits(error=0.01, accuracy=0.95))
     assert rank([candidate], LATENCY, race).lost[0] == (
-        "its error is 0.010004 of the output's range, up to 0.01 is allowed; "
-        "its accuracy is 94.996%, at least 95% is wanted"
+        "its error is 0.010004 of the output's range, up to 0.01 is allowed; its accuracy is "
+        "94.996%, at least 95% is required"
     )
 
 
@@ -158,8 +158,9 @@ def test_every_loser_is_told_why() -> None:
         "the same numbers as the chosen one",
         "as good within 2% but larger: 300 bytes of flash and RAM together, not 200",
         "3,000 instructions, 3 times the chosen one's 1,000",
-        "it was not run, the chosen one was",
-        "its outputs are near the reference's (0.07 of the range), another's are equal",
+        "it was not run, but the chosen one was",
+        "its outputs are only close to the reference's (0.07 of the range), while another's are "
+        "identical",
         "",
         "",
     ]
@@ -239,7 +240,7 @@ def test_accuracy_is_a_limit_that_only_labelled_data_can_keep() -> None:
     race = Race(limits=Limits(accuracy=0.9))
     found = rank([off(0.0, accuracy=0.89), off(0.0), off(0.0, accuracy=0.9)], LATENCY, race)
     assert found.chosen == 2
-    assert found.lost[0] == "its accuracy is 89%, at least 90% is wanted"
+    assert found.lost[0] == "its accuracy is 89%, at least 90% is required"
     assert "not known" in found.lost[1]
 
 

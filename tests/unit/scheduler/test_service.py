@@ -93,7 +93,7 @@ def test_an_id_used_again_gets_the_record_and_nothing_is_built(again: str) -> No
     assert len(bodies) == (2 if again == "n0" else 1)
     assert {*bodies} == {farm.store.get(keys.job_result("a", "1"))}
     assert [reason for _, reason in farm.requests.dead] == (
-        [] if again == "n0" else ["job 1 belongs to another order, which has ended"]
+        [] if again == "n0" else ["job id 1 was used by a different request: choose another id"]
     )
     assert len(farm.built) == 1
 
@@ -133,7 +133,7 @@ def test_a_fault_of_the_core_ends_the_scheduler_and_the_next_one_goes_on(
     farm.hello()
     service.run()
     assert service.failed
-    assert [reason for _, reason in farm.pool.dead] == ["a fault of the scheduler: KeyError"]
+    assert [reason for _, reason in farm.pool.dead] == ["internal error in the scheduler: KeyError"]
     with scheduler(farm):
         farm.hello()
         farm.until(lambda: not len(farm.requests))
@@ -169,7 +169,7 @@ def test_a_request_that_the_core_stumbles_over_is_a_dead_letter_and_no_crash_loo
     running.start()
     farm.until(lambda: not running.is_alive())
     assert service.failed
-    reason = "a fault of the scheduler: OverflowError"
+    reason = "internal error in the scheduler: OverflowError"
     assert [(b"poison" in body, said) for body, said in farm.requests.dead] == [(True, reason)]
     record = JobEnded.model_validate_json(farm.store.get(keys.job_result("a", "poison")))
     if where == "finished":  # it had ended already
@@ -205,7 +205,7 @@ def test_a_mistake_of_ours_beside_the_store_ends_the_job_and_is_not_tried_again(
     assert not farm.requests.dead
     end = JobEnded.model_validate_json(farm.store.get(keys.job_result("a", "1")))
     assert end.data.state is JobState.FAILED
-    assert end.data.reasons == ("a fault of the scheduler: ZeroDivisionError",)
+    assert end.data.reasons == ("internal error in the scheduler: ZeroDivisionError",)
 
 
 class Once(MemorySource):

@@ -137,9 +137,9 @@ def test_keyid_swap() -> None:
 def test_another_payload_type() -> None:
     payload = base64.b64decode(json.loads(ENVELOPE)["payload"])
     signed = dsse.seal("application/json", payload, SIGNER)
-    assert "another payload type: 'application/json'" in refusal(envelope=signed)
+    assert "the wrong payload type: 'application/json'" in refusal(envelope=signed)
     edited = json.loads(ENVELOPE) | {"payloadType": "application/json"}
-    assert "another payload type" in refusal(envelope=json.dumps(edited).encode())
+    assert "the wrong payload type" in refusal(envelope=json.dumps(edited).encode())
 
 
 def _sealed(statement: Statement) -> bytes:
@@ -202,11 +202,11 @@ SWAPPED = encode_manifest(modules.manifest(model_digest="c" * 64))
     [
         ({MANIFEST_PATH: SWAPPED}, "the manifest was changed: manifest.json is not"),
         ({MANIFEST_PATH: SWAPPED, "src/net.c": b"evil"}, "the manifest was changed"),
-        ({MANIFEST_PATH: None}, "the manifest was changed: manifest.json was taken out"),
+        ({MANIFEST_PATH: None}, "the manifest was changed: manifest.json was removed"),
         ({"src/net.c": b"evil"}, "the archive was changed: member src/net.c differs"),
         ({"src/net.c": None}, "the archive was changed: the archive lacks src/net.c"),
         ({"src/x.c": b""}, "the archive was changed: member src/x.c is not listed"),
-        ({}, "the archive was changed: the same files are packed in another way"),
+        ({}, "the archive was changed: the same files are packed differently"),
     ],
 )
 def test_repacked_archives_say_what_differs(
@@ -243,7 +243,7 @@ def test_a_bomb_is_not_unpacked(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_an_archive_of_too_many_entries_is_not_listed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(archive_changes, "MAX_MEMBERS", 3)
-    assert "larger than any archive of ours" in refusal(archive=_repacked())
+    assert "larger than a module can be" in refusal(archive=_repacked())
 
 
 @QUIET

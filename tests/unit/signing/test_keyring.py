@@ -32,11 +32,11 @@ def test_round_trip_and_the_same_bytes_each_time() -> None:
 
 def test_only_its_root_signs_it() -> None:
     ring = keyring(entry(ONE))
-    with pytest.raises(VerificationError, match="another root"):
+    with pytest.raises(VerificationError, match="a different root"):
         seal_keyring(ring, ONE)
     other = LocalSigner.generate()
     forged = dsse.seal(KEYRING_TYPE, canonical_json(ring.model_dump(mode="json")), other)
-    with pytest.raises(VerificationError, match="not what its root has signed"):
+    with pytest.raises(VerificationError, match="not signed by its root key"):
         open_keyring(forged)
     theirs = keyring(entry(ONE), root=other.public_key.pem.decode())
     with pytest.raises(VerificationError, match="is signed by root"):
@@ -45,20 +45,20 @@ def test_only_its_root_signs_it() -> None:
 
 def test_an_envelope_of_something_else_is_no_keyring() -> None:
     payload = canonical_json(keyring(entry(ONE)).model_dump(mode="json"))
-    with pytest.raises(VerificationError, match="another payload type"):
+    with pytest.raises(VerificationError, match="the wrong payload type"):
         open_keyring(dsse.seal("application/vnd.in-toto+json", payload, ROOT))
 
 
 @pytest.mark.parametrize(
     ("change", "reason"),
     [
-        ({"format": 2}, "update"),
+        ({"format": 2}, "upgrade tinymlaas"),
         ({"version": 0}, "version"),
         ({"surplus": 1}, "surplus"),
         ({"threshold": 0}, "threshold"),
         ({"root": "no key"}, "root"),
-        ({"made": "2026-06-01"}, "no time in UTC"),
-        ({"made": "2026-06-01T12:00:00+02:00"}, "no time in UTC"),
+        ({"made": "2026-06-01"}, "must be a UTC time"),
+        ({"made": "2026-06-01T12:00:00+02:00"}, "must be a UTC time"),
         ({"keys": "x"}, "keys"),
     ],
 )
@@ -71,7 +71,7 @@ def test_malformed_keyrings_say_what_is_wrong(change: dict[str, object], reason:
 @pytest.mark.parametrize(
     ("change", "reason"),
     [
-        ({"fingerprint": "0" * 64}, "fingerprint is not"),
+        ({"fingerprint": "0" * 64}, "fingerprint does not match"),
         ({"status": "retiring"}, "no overlap_end"),
         ({"status": "revoked"}, "revoked_at and reason"),
         ({"reason": "x"}, "revoked_at and reason"),
@@ -95,7 +95,7 @@ def test_one_value_has_one_form(change: dict[str, object]) -> None:
     with pytest.raises(VerificationError, match="malformed"):
         open_keyring(dsse.seal(KEYRING_TYPE, canonical_json(value), ROOT))
     spaced = canonical_json(keyring(entry(ONE)).model_dump(mode="json")).replace(b",", b", ", 1)
-    with pytest.raises(VerificationError, match="not in the form that we write"):
+    with pytest.raises(VerificationError, match="not in canonical form"):
         open_keyring(dsse.seal(KEYRING_TYPE, spaced, ROOT))
 
 
@@ -128,7 +128,7 @@ def test_fuzz_signed_nonsense(name: str, field: str, value: object) -> None:
 
 
 def test_a_key_stands_once_and_the_root_signs_no_modules() -> None:
-    with pytest.raises(ValidationError, match="named twice"):
+    with pytest.raises(ValidationError, match="listed twice"):
         keyring(entry(ONE), entry(ONE))
     with pytest.raises(ValidationError, match="root key"):
         keyring(entry(ROOT))
@@ -187,7 +187,7 @@ def test_keyrings_of_other_roots_do_not_disturb(tmp_path: Path) -> None:
 def test_what_cannot_be_remembered_is_not_trusted(tmp_path: Path) -> None:
     (tmp_path / "seen").write_text("a file where the folder should be")
     ring = keyring(entry(ONE))
-    with pytest.raises(StoreError, match="cannot remember"):
+    with pytest.raises(StoreError, match="cannot record"):
         check_version(tmp_path / "seen", ring, seal_keyring(ring, ROOT))
 
 

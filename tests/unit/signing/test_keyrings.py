@@ -82,7 +82,7 @@ def test_revoking_says_for_whom_too_few_keys_sign_from_now_on(tmp_path: Path) ->
 
     assert not warnings(other.fingerprint)
     (said,) = warnings(own.fingerprint)
-    assert f"for {TVM} sign 1 keys, and a module needs 2" in said
+    assert f"{TVM} has 1 keys, but a module needs 2" in said
     assert len(warnings(third.fingerprint)) == 2, "it spoke for two builders"
 
 
@@ -126,7 +126,7 @@ def test_revoking_deletes_the_private_half(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("prefix", "reason", "said"),
     [
-        ("00000000", "x", "no key begins so"),
+        ("00000000", "x", "no key matches"),
         ("0", "x", "8 digits"),
         ("", "x", "8 digits"),
         ("00000000", " ", "--reason"),
@@ -188,7 +188,7 @@ def test_a_key_from_elsewhere_is_named(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match="root key"):
         own_keyring.add(tmp_path, more.root_key, TVM, None, NOW)
     own_keyring.revoke(tmp_path, theirs.fingerprint, "x", NOW)
-    with pytest.raises(UsageError, match="revoked and stays so"):
+    with pytest.raises(UsageError, match="revoked, which cannot be undone"):
         own_keyring.add(tmp_path, theirs, TVM, None, NOW)
 
 
@@ -277,7 +277,7 @@ def test_the_listing_says_in_words_how_each_key_stands(tmp_path: Path) -> None:
     assert key_report.report(tmp_path, NOW).keys == ()
     key_folder.signing_key(tmp_path)
     (row,) = key_report.report(tmp_path, NOW).keys
-    assert (row.status, row.standing) == ("unlisted", "signs; no keyring names it")
+    assert (row.status, row.standing) == ("unlisted", "signs; not in any keyring")
     own_keyring.new(tmp_path, TVM, 10 * DAY, NOW)
     own_keyring.rotate(tmp_path, TVM, 30 * DAY, None, NOW)
     first = own_keyring.rotate(tmp_path, TVM, 30 * DAY, 5 * DAY, NOW + DAY).keyring.keys[0]

@@ -63,13 +63,16 @@ def test_it_signs_what_its_pool_has_built(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("data", "reason"),
     [
-        (b"", "no provenance statement"),
-        (b"anything at all", "no provenance statement"),
-        (pae(pool_builder("cmsis-nn")), "this signs for urn:tinymlaas:builder:tvm:v1"),
-        (pae("urn:tinymlaas:builder:local:v1"), "this signs for"),
-        (pae(compiler="cmsis-nn"), "the compiler is 'cmsis-nn', and this signs for tvm alone"),
+        (b"", "not a DSSE-encoded provenance statement"),
+        (b"anything at all", "not a DSSE-encoded provenance statement"),
+        (pae(pool_builder("cmsis-nn")), "this signer signs for urn:tinymlaas:builder:tvm:v1"),
+        (pae("urn:tinymlaas:builder:local:v1"), "this signer signs for"),
+        (
+            pae(compiler="cmsis-nn"),
+            "the compiler is 'cmsis-nn', but this signer only signs for tvm",
+        ),
         (pae() + b" ", "DSSE encoding is malformed"),
-        (dsse.pae("application/json", b"{}"), "no provenance statement"),
+        (dsse.pae("application/json", b"{}"), "not a DSSE-encoded provenance statement"),
         (dsse.pae(PAYLOAD_TYPE, b"{}"), "type is None"),
         (dsse.pae(PAYLOAD_TYPE, b"[" * 100_000), "malformed"),
         (dsse.pae(PAYLOAD_TYPE, b"\xff\xfe"), "not UTF-8"),
@@ -84,7 +87,7 @@ def test_it_refuses_all_else_and_says_why(own: SignerProcess, data: bytes, reaso
 def test_no_word_more_than_a_statement_of_ours_has_is_signed() -> None:
     payload = pae().partition(b"{")[2]
     more = b'{"_more":1,' + payload
-    with pytest.raises(NotSigned, match="says more than"):
+    with pytest.raises(NotSigned, match="has unexpected fields"):
         Permission(BUILDER, "tvm").check(dsse.pae(PAYLOAD_TYPE, more))
 
 
@@ -189,7 +192,7 @@ def test_a_key_that_others_may_read_is_told_at_once(tmp_path: Path) -> None:
         Path(first.ready.private_path).chmod(0o644)
     with (
         SignerProcess(tmp_path, "tvm") as own,
-        pytest.raises(StoreError, match="others may read it"),
+        pytest.raises(StoreError, match="other users can read it"),
     ):
         own.ensure()
 

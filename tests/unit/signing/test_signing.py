@@ -60,9 +60,9 @@ def _pem(key: object) -> bytes:
 @pytest.mark.parametrize(
     ("pem", "reason"),
     [
-        (b"", "no PEM"),
-        (b"ssh-ed25519 AAAA", "no PEM"),
-        (b"-----BEGIN PUBLIC KEY-----\nAAAA\n-----END PUBLIC KEY-----\n", "no PEM"),
+        (b"", "not a PEM"),
+        (b"ssh-ed25519 AAAA", "not a PEM"),
+        (b"-----BEGIN PUBLIC KEY-----\nAAAA\n-----END PUBLIC KEY-----\n", "not a PEM"),
         (LocalSigner.generate().private_pem(), "private key"),
         (_pem(ec.generate_private_key(ec.SECP384R1())), "P-256"),
         (_pem(ed25519.Ed25519PrivateKey.generate()), "P-256"),

@@ -28,7 +28,7 @@ def test_output_and_status(tmp_path):
 
 def test_a_time_limit_takes_the_grandchildren_along(tmp_path):
     script = "sleep 1000 & echo $! > pid; wait"
-    with pytest.raises(tools.TimedOut, match="sh did not end within"):
+    with pytest.raises(tools.TimedOut, match="sh did not finish within"):
         tools.run(["sh", "-c", script], tmp_path, 0.5)
     assert _gone(int((tmp_path / "pid").read_text()))
 

@@ -108,7 +108,7 @@ def test_a_folder_that_is_not_there_is_told(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv(profile_files.VARIABLE, str(tmp_path / "none"))
-    assert "is no folder" in catalog.find("rpi-pico").remarks[0]
+    assert "is not a folder" in catalog.find("rpi-pico").remarks[0]
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])

@@ -58,4 +58,4 @@ def test_no_damage_of_an_object_is_more_than_a_reason(tmp_path):
             except DamagedObject as error:
                 refused.append(str(error))
     assert len(refused) > len(sound) // 2
-    assert all(said.startswith("it is no valid ELF file: ") for said in refused)
+    assert all(said.startswith("it is not a valid ELF file: ") for said in refused)

@@ -32,7 +32,7 @@ def board_fits(report: FitReport, *, quantisable: bool = False) -> Iterator[Rend
         table.add_column(heading, justify="right", no_wrap=True)
     for board in able:
         table.add_row(*_cells(board), *((millions(board.instructions),) * ran))
-    yield table if able else Text(f"no board known is likely to run {report.model}")
+    yield table if able else Text(f"no known board is likely to run {report.model}")
     yield from (Text(_time(board)) for board in able if board.milliseconds is not None)
     unable = [board for board in report.boards if board.verdict not in _ABLE]
     for board in (*(board for board in able if board.reasons), *unable):

@@ -130,13 +130,13 @@ def queue(report: QueueReport) -> RenderableType:
     parts.append(Text(f"unread      {report.unread:,} requests that no scheduler has taken"))
     for name, count in report.dead.items():
         if count:
-            parts.append(Text(f"dead        {count:,} in {name}: look at them"))
+            parts.append(Text(f"dead        {count:,} in {name}: inspect them"))
     return Group(*parts)
 
 
 def _tenants(report: QueueReport) -> RenderableType:
     if not report.tenants:
-        return Text("nobody waits")
+        return Text("no jobs are waiting")
     table = Table("tenant", box=box.SIMPLE_HEAD, pad_edge=False)
     for state in _UNFINISHED:
         table.add_column(str(state), justify="right")
@@ -159,8 +159,8 @@ def _pools(report: QueueReport) -> RenderableType:
 def swept(report: StoreReport) -> Iterator[str]:
     """Yield the lines that say what retention has removed."""
     yield f"store       {report.store}"
-    verb = "would go" if report.dry_run else "removed"
+    verb = "to remove" if report.dry_run else "removed"
     yield f"{verb:<12}{report.removed:,} of its objects, {report.removed_bytes:,} B"
     yield f"kept        {report.kept:,}, {report.kept_bytes:,} B"
     if report.aborted_uploads:
-        yield f"gave up     {report.aborted_uploads:,} uploads that were never finished"
+        yield f"aborted     {report.aborted_uploads:,} uploads that were never finished"

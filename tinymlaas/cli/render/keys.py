@@ -16,7 +16,7 @@ def keys(report: KeysReport) -> Table:
     table.add_column("key", no_wrap=True)
     table.add_column("builder")
     table.add_column("since", no_wrap=True)
-    table.add_column("how it stands")
+    table.add_column("status")
     for row in report.keys:
         builders = [each.removeprefix(_BUILDER).removesuffix(":v1") for each in row.builders]
         here = " (key is here)" if row.signs_here else ""

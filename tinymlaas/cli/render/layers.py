@@ -28,7 +28,7 @@ def layer_table(rows: Iterable[LayerNumerics], found: Layers) -> RenderableType:
             str(row.layer), row.operator, row.tensor, shown, style="bold red" if far else ""
         )
     of = f"{found.compared} of the model's {found.tensors} tensors are in the module"
-    return Group(table, Text(f"{of}; {found.exact} are the reference's to the bit"))
+    return Group(table, Text(f"{of}; {found.exact} match the reference bit for bit"))
 
 
 def first_difference(found: Layers) -> str:

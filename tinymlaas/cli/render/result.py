@@ -83,7 +83,7 @@ def _quantised(report: QuantisationReport) -> str:
     """Return what quantising has cost, in one line."""
     if report.float_accuracy is not None and report.quantised_accuracy is not None:
         return (
-            f"{report.quantised_accuracy:.2%} of the {report.samples} calibration samples right "
+            f"{report.quantised_accuracy:.2%} of the {report.samples} calibration samples correct "
             f"(float: {report.float_accuracy:.2%})"
         )
     worst = max(report.errors, key=lambda error: error.max_error)

@@ -47,12 +47,12 @@ The module's SHA-256 is {digest}, the model's {model}.
 | evidence.json | the results with their reasons, and the SHA-256 of the other files |
 | evidence.dsse.json | evidence.json, signed: `tinymlaas evidence FILE --verify --key SIGNER.pub` |
 | module.zip | the module |
-| module.zip.intoto.jsonl, builder.pub | its SLSA provenance, and the key that has signed that |
+| module.zip.intoto.jsonl, builder.pub | its SLSA provenance, and the key that signed it |
 | sbom.cdx.json | its bill of materials, CycloneDX |
 | verify/ | the test vectors, described by golden.json |
 
 This is about one component.
-It is no conformity assessment, and the test vectors show right numbers, not security.
+It is not a conformity assessment: the test vectors show correct results, not security.
 """
 
 
@@ -135,14 +135,16 @@ def verify(path: Path, key: Path | None) -> Evidence:
     """
     members = stored_zip.read(read_input(path, "evidence", stored_zip.MAX_ARCHIVE_BYTES))
     if SIGNATURE not in members:
-        raise VerificationError(f"{path.name} is no evidence file: it has no {SIGNATURE}")
+        raise VerificationError(f"{path.name} is not an evidence file: it has no {SIGNATURE}")
     trust = key_trust(key) if key else own_trust(replace(from_environment(), keyring=None))
     keys = [e.key for e in trust.trusted if e.refusal is None and LOCAL_BUILDER in e.builders]
     index, signer = dsse.open_envelope(members.pop(SIGNATURE), EVIDENCE_TYPE, keys)
     try:
         evidence = Evidence.model_validate_json(index)
     except ValidationError:
-        raise VerificationError(f"{path.name} is of a newer tinymlaas: update") from None
+        raise VerificationError(
+            f"{path.name} was made by a newer tinymlaas: upgrade tinymlaas"
+        ) from None
     signed, found = evidence.files | {_INDEX: sha256(index)}, _digests(members)
     if changed := sorted({name for name, _ in signed.items() ^ found.items()}):
         raise VerificationError(f"changed, added or removed after signing: {', '.join(changed)}")

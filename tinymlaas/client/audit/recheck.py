@@ -98,7 +98,7 @@ def _check(
     if [(s.shape, s.dtype) for s in ends] != [
         (s.shape, s.dtype) for s in (*summary.inputs, *summary.outputs)
     ]:
-        return Finding.WRONG, ("its inputs or outputs have other shapes than the model's",)
+        return Finding.WRONG, ("its input or output shapes differ from the model's",)
     before = manifest.verification
     if manifest.compiler.name == "tflm" and (before is None or before.level is Level.HOST):
         return _check_source(archive, job, files, cache)
@@ -141,7 +141,7 @@ def _check_source(
         return Finding.UNCHECKED, ("it is source code, and the reference refuses its inputs",)
     recorded = samples_of(golden.proven or golden.outputs, golden.samples)
     Judge(job, files, None, False, cache, "host", lambda _: None).again(known, recorded)
-    return Finding.UNCHECKED, ("it is source code: only its recorded outputs were found right",)
+    return Finding.UNCHECKED, ("it is source code: only its recorded outputs were checked",)
 
 
 def _job(archive: Archive, data: bytes, store: ObjectStore, scratch: ObjectStore) -> CandidateJob:

@@ -138,9 +138,9 @@ class Engine:
             Failure: the scheduler has stopped because of a fault.
         """
         if self._closed:
-            raise UsageError("this client is closed: make another")
+            raise UsageError("this client is closed: create a new one")
         if self._loop.failed:
-            raise Failure("the scheduler has stopped because of a fault: make another client")
+            raise Failure("the scheduler has stopped after an internal error: create a new client")
         with self._guard:
             if self._thread.ident is None:
                 self._thread.start()
@@ -244,8 +244,11 @@ class Engine:
         try:
             return perform(task, task.pool, bench)
         except Exception as error:
-            _log.exception("a fault of a worker")
-            reason = f"{type(error).__name__}: {error} (ours; TINYMLAAS_DEBUG=1 shows where)"
+            _log.exception("internal error in a worker")
+            reason = (
+                f"{type(error).__name__}: {error} (a bug in tinymlaas; TINYMLAAS_DEBUG=1 shows the "
+                "traceback)"
+            )
             return end_of(task, task.pool, status=TaskStatus.FAILED, reasons=(reason,))
 
     def _stage(self, task: PoolTask, what: str) -> None:

@@ -108,7 +108,7 @@ class OwnLibrary:
         try:
             keep_race(core, record, self._store)
         except StoreError as error:
-            self._remark(f"this race is not remembered: {error}")
+            self._remark(f"the results were not saved for later jobs: {error}")
 
     def save(self, record: JobEnded, log: bytes | None = None) -> JobEnded:
         """See `Library.save`."""

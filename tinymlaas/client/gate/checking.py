@@ -68,7 +68,7 @@ def _of_report(path: Path) -> _Earlier:
     try:
         report = CheckReport.model_validate_json(read_text(path, "baseline"))
     except ValidationError:
-        raise UsageError(f"{path} is not what 'tinymlaas check --json' has printed") from None
+        raise UsageError(f"{path} is not the output of 'tinymlaas check --json'") from None
     return _Earlier(path.name, {(row.model, row.board): row.now for row in report.rows})
 
 
@@ -77,13 +77,13 @@ def _of_commit(path: Path, config: Config, client: Client, base: str | None) -> 
     git = Repository.around(folder)
     if git is None:
         if base is not None:
-            raise UsageError(f"--base needs git, and {path.name} is in no repository")
-        return _Earlier(notes=[f"{path.name} is in no git repository"])
+            raise UsageError(f"--base needs git, and {path.name} is not in a repository")
+        return _Earlier(notes=[f"{path.name} is not in a git repository"])
     watched = [path, *(file for entry in config.model for file in _files(entry, folder).values())]
     watched += [beside for file in watched for beside in _weights_beside(file)]
     commit = git.former(watched) if base is None else git.commit(base)
     if commit is None:
-        return _Earlier(notes=["there is no former commit"])
+        return _Earlier(notes=["there is no previous commit"])
     earlier = _Earlier(commit[:12])
     wanted = {(entry.label, board) for entry in config.model for board in entry.boards}
     with guardian.scratch("check") as scratch:

@@ -32,7 +32,9 @@ class Repository:
         """
         found = self._commit(revision)
         if found is None:
-            raise UsageError(f"git knows no commit {revision[:80]}: check the name, or {_DEEPER}")
+            raise UsageError(
+                f"git cannot find the commit {revision[:80]}: check the name, or {_DEEPER}"
+            )
         return found
 
     def former(self, files: Iterable[Path]) -> str | None:
@@ -47,7 +49,7 @@ class Repository:
             return head
         parent = self._commit("HEAD~1")
         if parent is None and b"\nparent " in self._git("cat-file", "commit", head):
-            raise UsageError(f"this clone lacks the former commit: {_DEEPER}")
+            raise UsageError(f"this clone does not have the previous commit: {_DEEPER}")
         return parent
 
     def copy(self, commit: str, file: Path, into: Path) -> Path | None:

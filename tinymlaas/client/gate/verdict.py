@@ -56,15 +56,15 @@ def regressions(before: Figures, now: Figures, allow: Allowance) -> Iterator[str
         if new is None:
             yield f"{what} is no longer known"
         elif new > most:
-            yield f"{what} grew from {old:,} to {new:,} {shown}; allowed are {most:,}"
+            yield f"{what} grew from {old:,} to {new:,} {shown}; the limit is {most:,}"
     if before.accuracy is not None:
         least = before.accuracy - allow.accuracy
         if now.accuracy is None:
             yield "accuracy is no longer known"
         elif now.accuracy < least - _ROUNDING:
             yield (
-                f"accuracy fell from {before.accuracy:.2%} to {now.accuracy:.2%}; "
-                f"allowed are {least:.2%}"
+                f"accuracy fell from {before.accuracy:.2%} to {now.accuracy:.2%}; the limit is "
+                f"{least:.2%}"
             )
 
 
@@ -73,8 +73,8 @@ def untimed(rows: Iterable[Row]) -> Iterator[str]:
     for row in rows:
         if row.now and row.now.cycles is None and row.now.instructions is None:
             yield (
-                f"{row.model} on {row.board}: time is not checked, as nothing counts the work "
-                "there; sizes are steady only if the file names a compiler and its variant"
+                f"{row.model} on {row.board}: time is not checked, because it cannot be counted "
+                "for this board; sizes are stable only if the file names a compiler and its variant"
             )
 
 

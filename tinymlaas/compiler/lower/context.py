@@ -67,8 +67,8 @@ class Context:
         low, high = inputs if isinstance(inputs, tuple) else (inputs, inputs)
         if not low <= len(self.operator.inputs) <= high or len(self.operator.outputs) != outputs:
             raise Refusal(
-                f"{len(self.operator.inputs)} inputs and {len(self.operator.outputs)} outputs "
-                "are not what it takes"
+                f"it cannot have {len(self.operator.inputs)} inputs and "
+                f"{len(self.operator.outputs)} outputs"
             )
 
     def refuse_empty(self) -> None:

@@ -66,7 +66,7 @@ def state(context: Context, position: int, *dtypes: DType) -> int:
     """Make the variable tensor at input `position` persist between runs; return its number."""
     tensor = context.input(position)
     if tensor.dtype not in dtypes or not tensor.variable:
-        raise Refusal(f"state tensor {tensor.name!a} is no variable of a supported type")
+        raise Refusal(f"state tensor {tensor.name!a} is not a variable of a supported type")
     number = context.operator.inputs[position]
     context.variables.values[number] = cleared(tensor, tensor.name)
     return number

@@ -67,7 +67,7 @@ def _tensor(tensor: Any, limits: ModelLimits) -> None:
 
 def _dims(where: str, dims: Any, limits: ModelLimits) -> None:
     if len(dims) > limits.rank:
-        raise InvalidModel(f"{where} has {len(dims)} dimensions; up to {limits.rank} are taken")
+        raise InvalidModel(f"{where} has {len(dims)} dimensions; the limit is {limits.rank}")
     if any(dim < 0 for dim in dims):
         raise InvalidModel(f"damaged ONNX model: {where} has a negative dimension")
     if prod(dims) > limits.tensor_bytes:

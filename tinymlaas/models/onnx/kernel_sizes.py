@@ -59,6 +59,6 @@ def _too_short(
     given = ", ".join(f"{name!r} ({'×'.join(map(str, shapes.get(name, ())))})" for name in inputs)
     named = f"{node.op_type} {node.name!r}" if node.name else str(node.op_type)
     return (
-        f"the input {given} is too short for the kernel of {reach} of {named}, "
-        f"which is left {length}: choose a longer one with --shape"
+        f"the input {given} is too short for the kernel of {reach} of {named}, which gets only "
+        f"{length}: choose a longer one with --shape"
     )

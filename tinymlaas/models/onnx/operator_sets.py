@@ -94,20 +94,21 @@ def _opsets(imports: Iterable[Any], versions: bool = True) -> None:
         if 0 < version < OLDEST_OPSET and versions:
             raise InvalidModel(
                 f"ONNX opset {version} is older than {OLDEST_OPSET}, the oldest that onnxruntime "
-                "computes: export the model again"
+                "supports: export the model again"
             )
         if not 0 < version <= newest:
             raise InvalidModel(
-                f"ONNX opset {version} is not known yet (up to {newest}): export lower"
+                f"ONNX opset {version} is not supported yet (up to {newest}): export with a lower "
+                "opset"
             )
 
 
 def _known(node: Any, functions: Mapping[Function, Any]) -> None:
     if node.domain in _OF_ONE_PROCESSOR:
         raise InvalidModel(
-            f"operator {node.op_type!r} of domain {node.domain!r} is onnxruntime's for the "
-            "processor that it has optimised the model on: give the model as it was before, or "
-            "save it with graph_optimization_level ORT_ENABLE_BASIC"
+            f"operator {node.op_type!r} of domain {node.domain!r} was added by onnxruntime for the "
+            "processor that it optimised the model on: give the original model, or save it with "
+            "graph_optimization_level ORT_ENABLE_BASIC"
         )
     if node.domain not in KNOWN_DOMAINS and _called(node) not in functions:
         raise InvalidModel(_unknown(f"operator {node.op_type!r} of domain {node.domain!r}"))
@@ -120,8 +121,8 @@ def _called(node: Any) -> Function:
 def _unknown(what: str) -> str:
     known = ", ".join(sorted(KNOWN_DOMAINS - {""}))
     return (
-        f"{what} is unknown (known are {known}, and functions in the model): "
-        "express it in operators of ONNX"
+        f"{what} is unknown (known are {known}, and functions in the model): express it in "
+        "standard ONNX operators"
     )
 
 

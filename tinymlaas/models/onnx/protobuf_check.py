@@ -102,7 +102,7 @@ class _Walker:
             if found is None:
                 raise self.unknown(name, tag, start)
             if held & found.once:
-                raise _damaged(f"field {found.name} of {name} stands twice", start)
+                raise _damaged(f"field {found.name} of {name} appears twice", start)
             held |= found.once
             if found.kind == "message":
                 length, place = self.length(place, end)
@@ -125,7 +125,7 @@ class _Walker:
             else:
                 value, after = None, place + _WIDTHS[found.wire]
             if after > end:
-                raise _damaged(f"field {found.name} of {name} is cut off", place)
+                raise _damaged(f"field {found.name} of {name} is truncated", place)
             if found.kind == "enum" and value not in found.values:
                 raise _damaged(f"field {found.name} of {name} is {value}, which is unknown", place)
         else:
@@ -155,13 +155,13 @@ class _Walker:
     def elements(self, found: WireField, what: str, place: int, after: int) -> None:
         if found.wire != VARINT:
             if (after - place) % _WIDTHS[found.wire]:
-                raise _damaged(f"{what} is cut off", place)
+                raise _damaged(f"{what} is truncated", place)
             return
         content = self.data[place:after]
         if content and content[-1] >= 0x80:
-            raise _damaged(f"{what} is cut off", place)
+            raise _damaged(f"{what} is truncated", place)
         if _TOO_LONG.search(content):
-            raise _damaged(f"{what} holds an endless number", place)
+            raise _damaged(f"{what} holds an unterminated number", place)
         self.packed -= len(content.translate(None, _GOES_ON))
         if self.packed < 0:
             raise InvalidModel(
@@ -187,15 +187,15 @@ class _Walker:
                     raise _damaged("a number is too large", place)
                 return value, place
             shift += 7
-        raise _damaged("a number is cut off or endless", place)
+        raise _damaged("a number is truncated or unterminated", place)
 
     def unknown(self, name: str, tag: int, place: int) -> InvalidModel:
         number, wire = tag >> 3, tag & 7
         if any(known >> 3 == number for known in self.schema[name]):
             return _damaged(f"field {number} of {name} has wire type {wire}", place)
         return InvalidModel(
-            f"field {number} of {name} at byte {place} is unknown: the file is damaged, or of a "
-            "newer version of its format; export it for an older one"
+            f"field {number} of {name} at byte {place} is unknown: the file is damaged, or uses a "
+            "newer version of its format; export it for an older version"
         )
 
 

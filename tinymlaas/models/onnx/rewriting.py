@@ -19,13 +19,16 @@ _WRITERS: dict[str, dict[str, Writer]] = {
     _ML: onnx_ml_operators.WRITERS | onnx_trees.WRITERS,
 }
 _WAYS_OUT = {
-    "QLinear": "quantise the float model with quant_format=QuantFormat.QDQ, or give it as it is "
-    "with --calibration",
-    "QGemm": "quantise the float model with quant_format=QuantFormat.QDQ, or give it as it is "
-    "with --calibration",
-    "Tree": "decision trees of this kind are beyond what is compiled here; emlearn and m2cgen make "
-    "C of them",
-    "SVM": "support vector machines are not compiled here; m2cgen makes C of them",
+    "QLinear": (
+        "quantise the float model with quant_format=QuantFormat.QDQ, or compile the float model "
+        "with --calibration"
+    ),
+    "QGemm": (
+        "quantise the float model with quant_format=QuantFormat.QDQ, or compile the float model "
+        "with --calibration"
+    ),
+    "Tree": "decision trees of this kind are not supported; emlearn and m2cgen convert them to C",
+    "SVM": "support vector machines are not supported; m2cgen converts them to C",
 }
 """Advice for operators that cannot be rewritten, by the beginning of their name."""
 # The errors caused by inconsistent attributes: onnx checks only their types.

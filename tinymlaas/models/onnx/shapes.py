@@ -108,8 +108,8 @@ def infer(model: Any, *, forget: bool) -> Any:
     inferred, settled = _settled(copy, propagate=row is None)
     if row is not None and not settled:
         raise UnsupportedModel(
-            f"{row!r} has more than {_LONGEST_ROW} elements in one dimension, which is too much "
-            "where other shapes have to be computed from values"
+            f"{row!r} has more than {_LONGEST_ROW} elements in one dimension, which is too many "
+            "when other shapes must be computed from values"
         )
     inferred.graph.ClearField("node")
     inferred.graph.node.extend(model.graph.node)

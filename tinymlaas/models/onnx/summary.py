@@ -93,7 +93,7 @@ def _learn(value: Any, values: _Values) -> None:
     kind = value.type.WhichOneof("value")
     if kind not in (None, "tensor_type"):
         raise UnsupportedModel(
-            f"value {value.name!r} is no tensor but {kind.removesuffix('_type')}"
+            f"value {value.name!r} is not a tensor but {kind.removesuffix('_type')}"
         )
     tensor = value.type.tensor_type
     if tensor.elem_type:

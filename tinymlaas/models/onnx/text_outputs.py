@@ -39,7 +39,9 @@ def without_text(model: Any) -> tuple[str, ...]:
     text = [each for each in graph.output if each.type.tensor_type.elem_type == _TEXT]
     if len(text) < len(graph.output):  # otherwise no output is left, which the inspection reports
         for value in text:
-            notes.append(f"output {value.name!r} is text, which no module has: it is left out")
+            notes.append(
+                f"output {value.name!r} is text, which a module cannot return: it is left out"
+            )
             classes = classes or _texts(graph, value.name)
             graph.output.remove(value)
     if classes != list(range(len(classes))):

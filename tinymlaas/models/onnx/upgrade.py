@@ -50,7 +50,7 @@ def bring_up_to_date(data: bytes) -> Current:
     opset, changed = default_opset(model), make_readable(model) or bool(notes)
     raised = raise_opset(model)
     if raised is not model:
-        note = f"the model is of ONNX opset {opset}: converted to {OPSET}, with the same numbers"
+        note = f"the model uses ONNX opset {opset}: converted to {OPSET}, with the same results"
         notes = (*notes, note)
     if express_in_onnx(raised) or raised is not model:
         return Current(_serialised(raised), notes, right)

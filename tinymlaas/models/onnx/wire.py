@@ -44,8 +44,8 @@ def check_onnx_wire(data: bytes, limits: ModelLimits) -> Walked:
     watched, counts = walked.watched, walked.messages
     if _EXTERNAL in watched or watched.get(_LOCATION, set()) - {0}:
         raise InvalidModel(
-            "a tensor keeps its data in another file (external data): give the model as a file in "
-            "one folder with that one, or save it as one file"
+            "a tensor keeps its data in another file (external data): keep both files in one "
+            "folder and give the model's path, or save it as one file"
         )
     if counts["Segment"]:
         raise InvalidModel("a tensor is stored in segments: save the model with whole tensors")

@@ -64,7 +64,7 @@ def _warnings(samples: Samples, inputs: Sequence[TensorSpec]) -> list[str]:
     count = len(samples.samples)
     if count == 1:
         warnings.append(
-            "calibrated with 1 sample: its range is all that is known; give some hundred"
+            "calibrated with 1 sample, which may not cover the input's range; give a few hundred"
         )
     for number, spec in enumerate(inputs):
         values = [sample[number] for sample in samples.samples]

@@ -42,7 +42,8 @@ def results(graph: Graph, samples: Iterable[Sequence[Array]]) -> Iterator[list[A
             yield [np.asarray(interpreter.get_tensor(index)) for index in outputs]
     except (RuntimeError, ValueError) as error:
         raise UnsupportedModel(
-            f"the model cannot be quantised, as LiteRT does not run it: {first_line(error)[:300]}"
+            "the model cannot be quantised, because LiteRT cannot run it: "
+            f"{first_line(error)[:300]}"
         ) from error
 
 

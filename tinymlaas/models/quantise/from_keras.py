@@ -115,13 +115,13 @@ def check(data: bytes, name: str) -> Any:
             text = _attribute(data, "model_config")
             if text is None:
                 raise InvalidModel(
-                    f"{name}: is an HDF5 file, but no whole Keras model: weights alone do not say "
-                    "what is computed; save with model.save()"
+                    f"{name}: is an HDF5 file, but not a complete Keras model: it holds only "
+                    "weights; save with model.save()"
                 )
             return json.loads(text)
         archive = open_zip(data, ZipLimits(unpacked_bytes=4 * DEFAULT_LIMITS.file_bytes))
         if not _MEMBERS.issubset(archive.namelist()):
-            raise InvalidModel(f"{name}: is a ZIP file, but no .keras model")
+            raise InvalidModel(f"{name}: is a ZIP file, but not a .keras model")
         return json.loads(archive.read("config.json"))
     except InvalidModel:
         raise
@@ -143,14 +143,14 @@ def refuse_code(config: Any, name: str) -> None:
         if kind in _LAMBDAS:
             called = f" '{inner['name']}'" if isinstance(inner, dict) and "name" in inner else ""
             raise UnsupportedModel(
-                f"{name}: layer{called} is a Lambda: Python code in a file is not run; say it with "
-                "Keras' own layers, or export the model to ONNX"
+                f"{name}: layer{called} is a Lambda: Python code in a file is not run; use "
+                "built-in Keras layers, or export the model to ONNX"
             )
         module = each.get("module")
         if kind and isinstance(module, str) and module.partition(".")[0] not in _KERAS_OWN:
             raise UnsupportedModel(
-                f"{name}: {str(kind)[:80]} is of the module {module[:80]}, whose code is not here: "
-                "only Keras' own layers are read; export the model to ONNX"
+                f"{name}: {str(kind)[:80]} is a custom class from {module[:80]}: only built-in "
+                "Keras layers are supported; export the model to ONNX"
             )
 
 

@@ -101,7 +101,7 @@ def _unpack(data: bytes, name: str, folder: Path) -> None:
         archive = open_zip(data, ZipLimits(unpacked_bytes=len(data)))
         for member in archive.namelist():
             if not _MEMBER.fullmatch(member):
-                raise BadZip("it holds what is no part of a SavedModel")
+                raise BadZip("it holds files that are not part of a SavedModel")
             (folder / member).parent.mkdir(parents=True, exist_ok=True)
             (folder / member).write_bytes(archive.read(member))
     except Exception as error:  # all errors of zlib and zipfile come from the file
@@ -131,7 +131,7 @@ def _refuse_outside(kinds: Any, name: str, own: frozenset[str] = frozenset()) ->
     found = sorted({kind for kind in kinds if _OUTSIDE.search(kind)} - own)
     if found:
         raise UnsupportedModel(
-            f"{name}: its graph reaches for files, data sets, Python or other machines "
+            f"{name}: its graph accesses files, data sets, Python or other machines "
             f"({', '.join(found[:5])}): save one that only computes"
         )
 

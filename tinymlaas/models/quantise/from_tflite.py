@@ -11,7 +11,7 @@ from tinymlaas.models.quantise.source_model import read_float
 from tinymlaas.models.reference import TfliteReference
 from tinymlaas.models.static_shapes import Shapes
 
-_HYBRID = "{} weight tensors were int8 already: their rounding is in the float numbers too"
+_HYBRID = "{} weight tensors were already int8: the float results include their rounding"
 
 
 class TfliteModel:

@@ -53,7 +53,7 @@ def read(data: bytes) -> tuple[Graph, int]:
             if known.quantization.scales:
                 if found.data is None:
                     raise UsageError(
-                        f"the tensor {known.name!a} is quantised already; give the float model it "
+                        f"the tensor {known.name!a} is already quantised; give the float model it "
                         "was made from"
                     )
                 found.data, found.dtype = _real(found.data, known.quantization), FLOAT

@@ -88,7 +88,7 @@ def _refuse_floats(graph: Graph, activations: Activations) -> None:
         elif name in WEIGHTED and any(
             x.data is None for x in operator.inputs[WEIGHTED[name].bias :]
         ):
-            reasons.setdefault(name, f"{start}: its bias is no constant")
+            reasons.setdefault(name, f"{start}: its bias is not a constant")
     if reasons:
         raise UnsupportedModel(*reasons.values())
 

@@ -47,7 +47,7 @@ def read_float(data: bytes, name: str, shapes: Shapes) -> tuple[bytes, Boundary]
     specs = (*summary.inputs, *summary.outputs)
     integers = any(spec.quantization is not None for spec in specs) or summary.dtype in _INTEGERS
     if integers or any(use.name in _ONNX_INTEGERS for use in summary.operators):
-        raise UsageError(f"{name}: is quantised already; give the float model it was made from")
+        raise UsageError(f"{name}: is already quantised; give the float model it was made from")
     classes = class_names.of_model(found.model)
     return found.model, Boundary(summary.inputs, summary.outputs, found.notes, classes)
 
@@ -106,7 +106,7 @@ def refuse_other_numbers(
     worst = max(map(difference, got, want, spreads or [_LEAST_SPREAD] * len(want)))
     if worst > NEAR:
         raise UnsupportedModel(
-            f"converted to TFLite the model computes other numbers than {reference} (off by "
+            f"converted to TFLite the model gives different results from {reference} (off by "
             f"{worst:.2g} of the output's range)"
         )
 
@@ -124,7 +124,7 @@ def refuse_no_numbers(
             if not np.isfinite(value).all():
                 raise UsageError(
                     f"{calibration}: for sample {index} the float model's output '{spec.name}' is "
-                    "NaN or infinite; give samples such as the model was trained on"
+                    "NaN or infinite; give samples like those the model was trained on"
                 )
 
 

@@ -47,5 +47,5 @@ def _reason(error: Exception) -> str:
     """Return the useful part of the converter's long message: its operators, or the first error."""
     operators = sorted(set(re.findall(r"'?(tfl?\.[A-Za-z0-9_]+)'? op", str(error))))
     if operators:
-        return f"TFLite has no form for {', '.join(operators)}"
+        return f"TFLite has no equivalent of {', '.join(operators)}"
     return first_line(error)[:300]

@@ -29,14 +29,14 @@ _OTHERS = (
     (b"PAR1", "Parquet", 'pandas.read_parquet("{}").to_numpy()'),
     (b"RIFF", "a recording", 'scipy.io.wavfile.read("{}")[1]'),
     (b"\x80", "a pickle, which is not read", 'numpy.load("{}", allow_pickle=True)'),
-    (b"\x1f\x8b", "packed by gzip", 'numpy.loadtxt("{}", delimiter=",")'),
+    (b"\x1f\x8b", "gzip-compressed", 'numpy.loadtxt("{}", delimiter=",")'),
     (b"\x89PNG", "a picture", 'numpy.asarray(PIL.Image.open("{}"))[None]'),
     (b"\xff\xd8\xff", "a picture", 'numpy.asarray(PIL.Image.open("{}"))[None]'),
 )
 # The same for ZIP files, by the name of their first member.
 _ZIPPED = (
     (b"[Content_Types].xml", "an Excel workbook", "save its sheet as CSV"),
-    (b"data.pkl", "a file of PyTorch", 'np.savez("samples.npz", x=torch.load("{}").numpy())'),
+    (b"data.pkl", "a PyTorch file", 'np.savez("samples.npz", x=torch.load("{}").numpy())'),
 )
 
 
@@ -118,8 +118,8 @@ class _Single:
             yield
         except BadNpy as error:
             raise UsageError(
-                f"{self._name}: cannot be read as .npy: the array {error}; {example()} makes a "
-                "file that is taken"
+                f"{self._name}: cannot be read as .npy: the array {error}; {example()} writes a "
+                "file that can be read"
             ) from None
 
 
@@ -153,7 +153,7 @@ def open_arrays(
     for magic, kind, way in _OTHERS:
         if start.startswith(magic):
             line = f'np.savez("samples.npz", x={way.format(name)}, labels=…)'
-            raise _unreadable(name, f"it is {kind}; {line} makes a file that is taken")
+            raise _unreadable(name, f"it is {kind}; {line} writes a file that can be read")
     try:
         return _columns(_table(file, rows, size), size)
     except NoTable as error:

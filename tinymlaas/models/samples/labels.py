@@ -144,7 +144,7 @@ def _places(texts: Array, names: Sequence[str]) -> Array:
     if None in places:
         shown = listed([repr(name[:40]) for name in names])
         unknown = str(kinds[places.index(None)])[:40]
-        raise OtherClasses(f"label {unknown!r} is none of the model's classes: {shown}")
+        raise OtherClasses(f"label {unknown!r} is not one of the model's classes: {shown}")
     return np.array(places, np.int64)[inverse]
 
 
@@ -154,7 +154,7 @@ def _plain(text: str) -> str:
 
 def _counted(array: Array) -> tuple[Array, int]:
     """Return the numbers in `array`, and the length of its rows, which is above 1 for one-hot."""
-    problem = f"must hold one integer a sample, not {array.dtype} of shape {array.shape}"
+    problem = f"must hold one integer per sample, not {array.dtype} of shape {array.shape}"
     if array.dtype.kind in "USO":
         raise NoClasses(f"{problem}: number the names from 0, in the order of the model's output")
     if array.ndim == 0 or array.dtype.kind not in "biuf":
@@ -168,7 +168,7 @@ def _counted(array: Array) -> tuple[Array, int]:
             raise NoClasses(f"{problem} with {wrong[0]}")
         return whole, 1
     if not ((flat == 0) | (flat == 1)).all() or (flat.sum(axis=1) != 1).any():
-        raise NoClasses(f"{problem}: np.argmax(…, axis=1) makes one of probabilities")
+        raise NoClasses(f"{problem}: np.argmax(…, axis=1) turns probabilities into labels")
     return np.asarray(np.argmax(flat, axis=1), np.int64), flat.shape[1]
 
 
@@ -183,7 +183,7 @@ def _check(found: Array, output: TensorSpec) -> None:
     wrong = found[(found < 0) | (found >= count)]
     if not wrong.size:
         return
-    problem = f"label {wrong[0]} is no class of output '{output.name}', which has {output.size}"
+    problem = f"label {wrong[0]} is not a class of output '{output.name}', which has {output.size}"
     if output.size == 1:
         raise OtherClasses(f"{problem} element: its classes are 0 and 1")
     from_one = found.min() == 1 and found.max() == count
@@ -249,6 +249,6 @@ def no_probability(outputs: Sequence[Array], output: TensorSpec | None) -> str |
     if min(real) >= 0 and max(real) <= 1:
         return None
     return (
-        f"output '{output.name}' goes from {min(real):.3g} to {max(real):.3g}, so it is no "
-        "probability, and class 1 was taken to begin at 0.5: end a model of logits with a sigmoid"
+        f"output '{output.name}' goes from {min(real):.3g} to {max(real):.3g}, so it is not a "
+        "probability, but 0.5 was used as the threshold for class 1: add a sigmoid after the logits"
     )

@@ -179,9 +179,9 @@ def load(
 def labelled(labels: Array | None, name: str, why: str = "") -> Array:
     """Return the labels; raise `UsageError` if there are none, with the reason `why` if known."""
     if labels is None:
-        missing = "has no array 'labels', so nothing can be judged right or wrong"
+        missing = "has no array 'labels', so accuracy cannot be measured"
         raise UsageError(
-            f"{name}: nothing can be judged right or wrong: {why}" if why else f"{name}: {missing}"
+            f"{name}: accuracy cannot be measured: {why}" if why else f"{name}: {missing}"
         )
     return labels
 
@@ -228,7 +228,7 @@ def packed(arrays: Any, rows: int | None = None) -> bytes:
         if array.dtype.kind == "O" and all(isinstance(each, str) for each in array.flat):
             array = array.astype(str)  # as pandas and scikit-learn keep the names of classes
         if array.dtype.kind not in "biufUS":
-            raise UsageError(f"samples: '{name}' is no array of numbers but {array.dtype}")
+            raise UsageError(f"samples: '{name}' is not an array of numbers but {array.dtype}")
         held[str(name)] = array if rows is None or not array.ndim else array[:rows]
     file = io.BytesIO()
     np.savez(file, **held)
@@ -286,7 +286,9 @@ def _layout(
             line = 'np.savez("samples.npz", x=np.moveaxis(x, -1, 0), labels=classes)'
             raise UsageError(f"{problem}; if samples lie along the last axis, {line}") from None
         if error.order is None:
-            raise UsageError(f"{problem}; {naming.example(specs)} takes one sample a row") from None
+            raise UsageError(
+                f"{problem}; {naming.example(specs)} takes one sample per row"
+            ) from None
         line = f'np.savez("samples.npz", x={moved(error.order)}, labels=classes)'
         raise UsageError(
             f"{problem}: its axes fit in more than one order; if {line} is the right one, save that"
@@ -335,7 +337,7 @@ def _named_output(array: str, outputs: Sequence[TensorSpec], name: str) -> int:
     names, wanted = [spec.name for spec in outputs], array.removeprefix(naming.OF_OUTPUT)
     if wanted not in names:
         raise UsageError(
-            f"{name}: '{array}' is for no output of the model, which has {naming.listed(names)}"
+            f"{name}: '{array}' matches no output of the model, which has {naming.listed(names)}"
         )
     return names.index(wanted)
 
@@ -361,8 +363,8 @@ def _declared_quantised(arrays: Arrays, ends: Ends, name: str) -> bool | None:
         spec.quantization is None and spec.dtype.startswith("float") for spec in ends.inputs
     ):
         raise UsageError(
-            f"{name}: is said to be quantised already, but the model's input is "
-            f"{ends.inputs[0].dtype}: give real numbers"
+            f"{name}: is marked as quantised, but the model's input is {ends.inputs[0].dtype}: "
+            "give real numbers"
         )
     return declared
 
@@ -378,7 +380,7 @@ def _real(rows: Array, spec: TensorSpec, ends: Ends, declared: bool | None) -> t
     real = numbers.stand_for_themselves(rows, spec, beside_float=ends.beside_float)
     if ends.beside_float and not real:
         return False, (
-            f"is {rows.dtype} beyond what the input was calibrated with, and was taken as "
-            "quantised already: save quantised=True, or False, beside it"
+            f"is {rows.dtype} beyond what the input was calibrated with, and was treated as "
+            "already quantised: save quantised=True, or False, beside it"
         )
     return real, ""

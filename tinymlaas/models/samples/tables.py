@@ -111,7 +111,7 @@ def _text(file: ExcerptReader, lines: int | None) -> str:
     data = b"".join(parts)
     text = _decoded(data, whole=at_end)
     if re.search(r"[\x00-\x08\x0e-\x1b\x7f]", text[:_BLOCK]):
-        raise NoText("it is no text")
+        raise NoText("it is not text")
     text = text.replace("\r\n", "\n").replace("\r", "\n")
     if not text.isascii():  # full-width digits, special spaces, typographic minus signs
         text = unicodedata.normalize("NFKC", text).replace("\u2212", "-")
@@ -127,7 +127,7 @@ def _decoded(data: bytes, *, whole: bool) -> str:
             return codecs.getincrementaldecoder(encoding)().decode(data, final=whole)
         except UnicodeDecodeError:
             continue
-    raise NoText(f"it is no {known}")
+    raise NoText(f"it is not {known}")
 
 
 # ------------------------------------------------------------------- separator, header, numbers
@@ -216,7 +216,7 @@ def _form(lines: Sequence[str]) -> _Form:
     above = [i + 1 for i, _ in head if i < begin]
     remarks = []
     if len(above) > 1:
-        remarks.append(f"lines {above[0]} to {above[-1]} were taken as a heading")
+        remarks.append(f"lines {above[0]} to {above[-1]} were read as a header")
     used = tuple(
         column
         for column in range(width)
@@ -317,8 +317,8 @@ def _marks(body: Sequence[str], form: _Form) -> tuple[str, str]:
         raise NoTable(f"{places} have different decimal marks")
     if not shown and open_ is not None:
         raise NoTable(
-            f"{_where(form, *open_)} can be read with a decimal mark or one between thousands, and "
-            "no other number shows which: write it without the latter and with a further digit"
+            f"{_where(form, *open_)} may have a decimal mark or a thousands separator: remove the "
+            "separator, or add a decimal digit"
         )
     decimal = next(iter(shown), ".")
     grouping = "." if decimal == "," else ","
@@ -414,7 +414,7 @@ def _fault(body: Sequence[str], form: _Form) -> str:
                 float(form.plain(cell))
             except ValueError:
                 name = form.columns[column] if form.columns else ""
-                what = f"{cell[:40]!a}, no number" if cell else "nothing"
+                what = f"{cell[:40]!a}, not a number" if cell else "nothing"
                 where = f"in column {column + 1}" + (f" '{name[:40]}'" if name else "")
                 hint = ": number the classes from 0" if cell and is_label(name) else ""
                 return f"line {form.begin + at + 1} holds {what}, {where}{hint}"
@@ -429,7 +429,7 @@ def _without_index(table: Table) -> Table:
     numbers = table.values[:, 0]
     if not (np.diff(numbers) == 1).all():
         return table
-    remark = "the first column counts the rows and was left out"
+    remark = "the first column is a row index and was ignored"
     remarks = (*table.remarks, remark)
     return replace(table, columns=table.columns[1:], values=table.values[:, 1:], remarks=remarks)
 
@@ -446,7 +446,7 @@ def _in_order(table: Table) -> Table:
         return table
     order = [column for _, column in sorted(zip(numbers, data, strict=True))]
     order += [i for i in range(len(table.columns)) if i not in data]
-    remark = "columns were taken in the order of their numbers"
+    remark = "columns were sorted by the numbers in their names"
     names = tuple(table.columns[i] for i in order)
     remarks = (*table.remarks, remark)
     return replace(table, columns=names, values=table.values[:, order], remarks=remarks)

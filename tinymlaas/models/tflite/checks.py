@@ -108,8 +108,8 @@ def _operator_indices(operator: TfliteOperator, tensors: int, graphs: int) -> No
         raise _damaged(f"{operator.name} calls a subgraph that does not exist")
     if foreign := _CALLS_OTHERWISE.intersection(operator.options):
         raise InvalidModel(
-            f"{operator.name} computes with a subgraph ({min(foreign)}), which nothing here can: "
-            "convert the model to TFLite's own operators"
+            f"{operator.name} uses a subgraph ({min(foreign)}), which is not supported: convert "
+            "the model to TFLite's own operators"
         )
     wanted = options_of(operator.name)
     if wanted and any(options != wanted for options in operator.options):
@@ -126,7 +126,7 @@ def _calls(model: TfliteModel) -> None:
     for _ in calls:  # each round settles at least one subgraph, unless there is a circle
         settled |= {number for number, called in enumerate(calls) if called <= settled}
     if len(settled) < len(calls):
-        raise InvalidModel("the model's subgraphs call one another in a circle")
+        raise InvalidModel("the model's subgraphs call each other recursively")
 
 
 def _tensor(index: int, tensor: TfliteTensor, model: TfliteModel, limits: ModelLimits) -> None:
@@ -140,8 +140,8 @@ def _tensor(index: int, tensor: TfliteTensor, model: TfliteModel, limits: ModelL
     _signature(where, tensor)
     if tensor.data_bytes is not None and tensor.nbytes is None:
         raise InvalidModel(
-            f"{where} is a constant of type {tensor.type}, whose bytes say themselves where they "
-            "are: only numbers are taken"
+            f"{where} is a constant of type {tensor.type}, which is not supported: only numeric "
+            "constants are"
         )
     if tensor.data_bytes not in (None, tensor.nbytes) and not tensor.sparse:
         raise _damaged(f"{where} needs {tensor.nbytes} bytes but has {tensor.data_bytes}")
@@ -188,7 +188,7 @@ def _order(graph: TfliteGraph) -> None:
                 raise _damaged(f"{operator.name} reads tensor {index} before it is written")
         for index in operator.outputs:
             if index in ready and graph.tensors[index].size:
-                raise _damaged(f"{operator.name} writes tensor {index}, which has a value already")
+                raise _damaged(f"{operator.name} writes tensor {index}, which already has a value")
             ready.add(index)
     if not ready.issuperset(graph.outputs):
         raise _damaged("an output is never written")

@@ -226,9 +226,7 @@ class _Reader:
     def shape(self, table: Any, name: str) -> tuple[int, ...]:
         rank = getattr(table, f"{name}Length")()
         if rank > self.limits.rank:
-            raise InvalidModel(
-                f"a tensor has {rank} dimensions; up to {self.limits.rank} are taken"
-            )
+            raise InvalidModel(f"a tensor has {rank} dimensions; the limit is {self.limits.rank}")
         return self.ints(table, name)
 
     def operator_name(self, code: Any) -> str:

@@ -35,8 +35,8 @@ def choose_signature(data: bytes, wanted: str | None) -> Fixed:
         wanted = next((name for name, graph in model.signatures if graph == 0), names[0])
         others = [name for name in names if name != wanted]
         notes = (
-            f"the model has {len(names)} signatures: {_listed([wanted])} is taken, "
-            f"{_listed(others)} left out; --signature NAME chooses another",
+            f"the model has {len(names)} signatures: using {_listed([wanted])}, ignoring "
+            f"{_listed(others)}; --signature NAME chooses another",
         )
     elif wanted not in names:
         raise UsageError(_unknown(wanted, names))

@@ -127,7 +127,7 @@ def _complaint(data: bytes, arena: int) -> str | None:
         if status == 0:
             return None
         if os.waitstatus_to_exitcode(status) == _NO_ROOM:
-            raise MemoryError(f"no {arena >> 20} MiB for TFLM's arena")
+            raise MemoryError(f"cannot allocate {arena >> 20} MiB for TFLM's arena")
         if os.WIFSIGNALED(status):
             return f"it ends with {signal.Signals(os.WTERMSIG(status)).name}"
         log.seek(0)

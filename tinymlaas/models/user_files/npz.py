@@ -76,7 +76,7 @@ def read_head(file: Source, size: int) -> Head:
     wide = start[len(MAGIC)] > 1
     prefix = file.read(4 if wide else 2)
     if len(prefix) < (4 if wide else 2):
-        raise BadNpy("is cut off")
+        raise BadNpy("is truncated")
     length = struct.unpack("<I" if wide else "<H", prefix)[0]
     if length > _LONGEST_HEADER:
         raise BadNpy(f"has a header of {length} bytes")
@@ -193,8 +193,8 @@ class Npz:
         for info in archive.infolist():
             if not info.filename.endswith(_SUFFIX):
                 raise UsageError(
-                    f"{self._name}: its member {shown(info.filename)} is no array as numpy.savez "
-                    "writes them"
+                    f"{self._name}: its member {shown(info.filename)} is not an array written by "
+                    "numpy.savez"
                 )
         return archive
 

@@ -78,11 +78,11 @@ def _fault(info: zipfile.ZipInfo, limits: ZipLimits) -> str | None:
         return "has a path that leads out of the archive"
     kind = stat.S_IFMT(info.external_attr >> 16)
     if "\0" in path or kind not in (0, stat.S_IFREG, stat.S_IFDIR):
-        return "is no plain file"
+        return "is not a regular file"
     if info.flag_bits & _ENCRYPTED:
         return "is encrypted"
     if info.compress_type not in _METHODS:
-        return "is packed in a way that is not read"
+        return "uses an unsupported compression method"
     if info.file_size > limits.ratio * max(info.compress_size, 1):
         return f"declares {info.file_size} bytes in {info.compress_size}"
     return None

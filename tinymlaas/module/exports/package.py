@@ -69,7 +69,7 @@ def files_of(archive: Archive, system: System, release: Release) -> dict[str, by
     linked = manifest.footprint.level is not Level.ESTIMATED
     if not sources and not (system.takes_library and linked):
         raise UsageError(
-            f"this module of {manifest.compiler.name} has no C sources that stand alone: "
+            f"this module of {manifest.compiler.name} has no standalone C sources: "
             f"{'export it as cmake, or ' * linked}compile with --compiler cmsis-nn/portable or tvm"
         )
     libraries = _below(archive, "lib/") if system.takes_library else {}

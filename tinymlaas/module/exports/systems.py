@@ -134,7 +134,7 @@ def systems_named(names: Iterable[str]) -> list[System]:
     for plain, name in wanted.items():
         if plain not in known:
             choices = ", ".join(system.name for system in SYSTEMS)
-            raise UsageError(f"there is no export as {name[:80]!r}: choose from {choices}")
+            raise UsageError(f"there is no export format {name[:80]!r}: choose from {choices}")
     return [known[plain] for plain in wanted]
 
 

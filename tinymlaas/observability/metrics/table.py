@@ -136,7 +136,7 @@ JOBS_ACCEPTED = _counter(
 )
 REQUESTS_REFUSED = _counter(
     "tinymlaas_requests_refused",
-    "Malformed requests, and requests that reuse the id of another order.",
+    "Malformed requests, and requests that reuse another request's id.",
     SCHEDULER,
 )
 JOBS_ENDED = _counter("tinymlaas_jobs_ended", "Finished jobs.", SCHEDULER, "state", "tenant_class")
@@ -245,16 +245,18 @@ SANDBOX_STOPS = _counter(
     "reason",
 )
 
-DEVICES = _gauge("tinymlaas_devices", "Known devices, online or away.", DEVICE_SERVER, "state")
+DEVICES = _gauge("tinymlaas_devices", "Known devices, online or offline.", DEVICE_SERVER, "state")
 ROLLOUTS = _gauge("tinymlaas_rollouts", "Rollouts by their state.", DEVICE_SERVER, "state")
 ROLLOUT_DEVICES = _gauge(
     "tinymlaas_rollout_devices", "Devices of the newest rollout.", DEVICE_SERVER, "step"
 )
 ROLLOUTS_FAILED = _counter(
-    "tinymlaas_rollouts_failed", "Rollouts that went back for too many failures.", DEVICE_SERVER
+    "tinymlaas_rollouts_failed",
+    "Rollouts that were rolled back after too many failures.",
+    DEVICE_SERVER,
 )
 DEVICE_UPDATES = _counter(
-    "tinymlaas_device_updates", "Updates and returns of devices.", DEVICE_SERVER, "outcome"
+    "tinymlaas_device_updates", "Updates and rollbacks of devices.", DEVICE_SERVER, "outcome"
 )
 DEVICE_TRAFFIC_BYTES = _counter(
     "tinymlaas_device_traffic_bytes", "Payload of all UDP datagrams.", DEVICE_SERVER, "direction"

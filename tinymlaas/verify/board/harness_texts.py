@@ -28,7 +28,7 @@ The NPU must reach the module's constants and the arena.
 """
 _COUNTED = "Instructions per inference are read from the core's `minstret`."
 _NOT_COUNTED = (
-    "This core has no counter of instructions, so none are reported; stack is not either."
+    "This core has no instruction counter, so instructions and stack use are not reported."
 )
 
 

@@ -102,7 +102,9 @@ class _Descriptor:
     def _wait_to_write(self, seconds: float) -> None:
         _, ready, _ = select.select([], [self._descriptor], [], max(0.0, seconds))
         if not ready:
-            raise LinkFailed(f"{self.name} accepts no bytes: is flow control on, and nobody reads?")
+            raise LinkFailed(
+                f"{self.name} accepts no bytes: is flow control on while the board is not reading?"
+            )
 
 
 class _Socket(_Descriptor):
@@ -127,7 +129,7 @@ class _ComPort:
         except (OSError, ValueError) as error:
             raise UsageError(
                 f"--serial {name}: {path} cannot be opened: {error}; is the board plugged in, and "
-                "does no other program use the port?"
+                "is the port free?"
             ) from None
 
     def send(self, data: bytes, seconds: float) -> None:
@@ -166,11 +168,11 @@ def _tcp(place: str) -> _Descriptor:
     if host.startswith("[") and host.endswith("]"):  # an IPv6 address as in a URL
         host = host[1:-1]
     if not host or not port.isdecimal():
-        raise UsageError(f"--serial {place}: after :// stand host and port, as in tcp://bench:4000")
+        raise UsageError(f"--serial {place}: write host and port after ://, as in tcp://bench:4000")
     try:
         connection = socket.create_connection((host, int(port)), timeout=10.0)
     except UnicodeError:  # raised by the codec for host names
-        raise UsageError(f"--serial {place}: {host!a} cannot be the name of a host") from None
+        raise UsageError(f"--serial {place}: {host!a} is not a valid host name") from None
     except (OSError, OverflowError) as error:
         reason = getattr(error, "strerror", None) or error
         raise LinkFailed(f"{place} cannot be reached: {reason}") from None
@@ -188,13 +190,13 @@ def _tty(place: str) -> _Descriptor | _ComPort:
 
     baud = getattr(termios, f"B{speed}", None)
     if baud is None or speed == "0":
-        raise UsageError(f"--serial {place}: {speed} is no speed a serial device here can have")
+        raise UsageError(f"--serial {place}: {speed} is not a supported baud rate")
     try:
         descriptor = os.open(path, os.O_RDWR | os.O_NOCTTY | os.O_NONBLOCK)
     except (FileNotFoundError, NotADirectoryError, IsADirectoryError, PermissionError) as error:
         raise UsageError(
-            f"--serial {place}: {path} cannot be opened: {error.strerror}; is "
-            "the board plugged in, and may you use the port?"
+            f"--serial {place}: {path} cannot be opened: {error.strerror}; is the board plugged "
+            "in, and do you have permission to use the port?"
         ) from None
     except OSError as error:
         raise LinkFailed(f"{path} cannot be opened: {error.strerror}") from None
@@ -202,7 +204,7 @@ def _tty(place: str) -> _Descriptor | _ComPort:
         _make_raw(descriptor, baud)
     except termios.error:
         os.close(descriptor)
-        raise UsageError(f"--serial {place}: {path} is no serial device") from None
+        raise UsageError(f"--serial {place}: {path} is not a serial device") from None
     return _Descriptor(place, descriptor, int(speed) / _BITS)
 
 

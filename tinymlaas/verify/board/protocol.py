@@ -79,7 +79,7 @@ class Board:
         version, inputs, outputs, counts, module = _HELLO.unpack(self._ask("h", _HELLO.size))
         if version != _PROTOCOL:
             raise BoardFailed(
-                f"the harness on {self._link.name} is of another version ({version}): export it "
+                f"the harness on {self._link.name} has a different version ({version}): export it "
                 "again with 'tinymlaas harness'"
             )
         return Facts(inputs, outputs, bool(counts), module.decode(errors="replace"))
@@ -224,11 +224,11 @@ class Board:
     def _silence(self) -> BoardFailed:
         return BoardFailed(
             f"no answer from the board at {self._link.name} within {self._patience:g} s: is the "
-            "harness flashed and running, the port the right one and its speed the board's?"
+            "harness flashed and running, and are the port and baud rate correct?"
         )
 
     def _damage(self) -> BoardFailed:
         return BoardFailed(
-            f"{_TRIES} times a request came to {self._link.name} damaged: are speed, parity and "
+            f"{_TRIES} requests arrived damaged at {self._link.name}: are baud rate, parity and "
             "stop bits (8N1) the same at both ends, and does the board lose bytes?"
         )

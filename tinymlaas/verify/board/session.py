@@ -60,5 +60,5 @@ def _check(facts: Facts, module: str, link: Link) -> None:
     if facts.module != module:
         raise VerificationError(
             f"the board at {link.name} runs another module (archive {facts.module[:12]}…, not "
-            f"{module[:12]}…): flash the harness of this one"
+            f"{module[:12]}…): flash this module's harness"
         )

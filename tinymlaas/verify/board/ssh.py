@@ -74,7 +74,7 @@ def run_over_ssh(job: Job, place: str, patience: float) -> RunResult:
             command, input=_tar(files), capture_output=True, timeout=job.timeout, check=False
         )
     except subprocess.TimeoutExpired:
-        raise Failure(f"the module did not end on {place} within {job.timeout:g} s") from None
+        raise Failure(f"the module did not finish on {place} within {job.timeout:g} s") from None
     return _result(done, job, place)
 
 
@@ -103,7 +103,7 @@ def _result(done: subprocess.CompletedProcess[bytes], job: Job, place: str) -> R
     try:
         answer = harness_streams.decode(stream, len(job.samples), job.outputs)
     except harness_streams.BrokenStream as error:
-        raise Failure(f"{place} has answered with {error}, which are not the outputs") from None
+        raise Failure(f"{place} answered with {error} instead of the outputs") from None
     stack = max(each.stack for each in (answer.init, *answer.samples))
     return RunResult(
         outputs=answer.outputs,

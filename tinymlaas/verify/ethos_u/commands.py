@@ -153,7 +153,7 @@ def decode(payload: bytes, accelerator: str) -> tuple[Operation, ...]:
         Unknown: a command.
     """
     if payload[:4] != b"COP1" or len(payload) % 4:
-        raise BadStream("it is no payload of Arm's driver")
+        raise BadStream("it is not a payload for Arm's driver")
     words = struct.unpack(f"<{len(payload) // 4}I", payload)
     at, npu = 1, None
     while at + 1 < len(words):

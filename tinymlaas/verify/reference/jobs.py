@@ -198,7 +198,7 @@ class _Examiner:
         elif gross and first.exact:
             # LiteRT on the user's file defines the model; TFLM only says how to round.
             first, second = self._answers(self.openers[1], samples), first.first(len(both))
-        remark = remark and f"{remark}; modules are held to {first.name}"
+        remark = remark and f"{remark}; modules are compared with {first.name}"
         return replace(found, answers=first, second=second, remark=remark)
 
     def _third(self, first: Answers, samples: list[Sample]) -> Answers | None:

@@ -189,5 +189,5 @@ class _Evaluator:
             sys.setprofile(None)
         specs = self._summary.outputs
         if [np.shape(each) for each in outputs] != [spec.shape for spec in specs]:
-            raise InvalidModel(f"{self.name} computes outputs of other shapes")
+            raise InvalidModel(f"{self.name} computes outputs of different shapes")
         return [np.array(each, spec.dtype.value) for each, spec in zip(outputs, specs, strict=True)]

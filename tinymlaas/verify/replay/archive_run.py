@@ -187,7 +187,8 @@ def judge_stream(archive: Archive, stream: bytes, name: str) -> Verification:
         answer = harness_streams.decode(stream, golden.samples, _specs(archive)[1])
     except harness_streams.BrokenStream as error:
         raise VerificationError(
-            f"{name} is not what the harness of this module writes: {error}; did it run to its end?"
+            f"{name} is not what the harness of this module writes: {error}; did it run to "
+            "completion?"
         ) from None
     counts = [m.count - answer.empty.count for m in answer.samples]
     counted = counts_instructions(archive.manifest.target.core) and min(counts, default=0) > 0

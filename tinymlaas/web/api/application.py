@@ -111,7 +111,7 @@ class Api:
             allowed = ", ".join(methods)
             return _error(HTTPStatus.METHOD_NOT_ALLOWED, f"use {allowed}", Allow=allowed)
         if self._farm is None:
-            raise RetryableFailure("the scheduler waits for RabbitMQ and the store")
+            raise RetryableFailure("the scheduler is waiting for RabbitMQ and the store")
         (operation, names), (client_of, records) = found, self._farm
         held.enter_context(self._shares[tenant].taken())
         held.enter_context(self._places.taken())

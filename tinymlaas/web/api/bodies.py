@@ -166,7 +166,7 @@ class Bodies:
 def _check_size(size: int, media: str) -> None:
     most = MOST_JSON_BYTES if media == JSON else MOST_BYTES
     if size > most:
-        hint = f"send larger files as {FORM}" if media == JSON else "a file may have 64 MiB"
+        hint = f"send larger files as {FORM}" if media == JSON else "the limit for a file is 64 MiB"
         raise HttpError(
             HTTPStatus.REQUEST_ENTITY_TOO_LARGE, f"the body has more than {most >> 20} MiB: {hint}"
         )
@@ -189,7 +189,9 @@ async def _fields(
             parts = form.multi_items()
             return gathered(kind, [(n, await _part(n, part, n in named)) for n, part in parts])
     except TimeoutError:
-        raise HttpError(HTTPStatus.REQUEST_TIMEOUT, "the body took too long") from None
+        raise HttpError(
+            HTTPStatus.REQUEST_TIMEOUT, "the request body took too long to arrive"
+        ) from None
     except OSError as error:
         raise RetryableFailure(
             f"the scheduler cannot keep the upload in its TMPDIR: {error.strerror}"

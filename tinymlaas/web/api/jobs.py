@@ -62,13 +62,18 @@ class NewJob(with_options(File)):  # type: ignore[misc]
 
 class _Waiting(Model):
     wait: Annotated[
-        float, Field(ge=0, le=600, description="Seconds to wait for the job's end first."), SECONDS
+        float, Field(ge=0, le=600, description="Seconds to wait for the job to finish."), SECONDS
     ] = 0
 
 
 class _Listing(Model):
     limit: Annotated[
-        int, Field(ge=1, le=MOST_LISTED, description="Of unfinished and of ended jobs each.")
+        int,
+        Field(
+            ge=1,
+            le=MOST_LISTED,
+            description="How many unfinished and how many finished jobs to list.",
+        ),
     ] = 50
 
 
@@ -100,7 +105,7 @@ def submit_job(call: Call) -> Answer:
 def _board(text: str) -> str:
     """Return the name of the board that the command line would take `text` for."""
     if is_profile(text):  # the catalogue would read that file on this machine
-        raise UsageError("board is a name: send a profile of your own as JSON in the field device")
+        raise UsageError("board must be a name: send your own profile as JSON in the field device")
     try:
         return catalog.get(text).name
     except UnknownBoard as error:
@@ -189,7 +194,7 @@ def get_order(call: Call) -> Answer:
 def get_keyring(call: Call) -> Answer:
     """Download the farm's keyring, signed by its root: the keys whose modules are the farm's."""
     if call.keyring is None or not call.keyring.is_file():
-        reason = f"the scheduler has no keyring: its operator names one in {KEYRING_VARIABLE}"
+        reason = f"the scheduler has no keyring: its operator must set {KEYRING_VARIABLE}"
         raise HttpError(HTTPStatus.NOT_FOUND, reason)
     return Answer(HTTPStatus.OK, _LINES, call.keyring.read_bytes())
 

@@ -19,7 +19,7 @@ HEADER_VARIABLE = "TINYMLAAS_STATUS_PROXY_HEADER"
 FROM_VARIABLE = "TINYMLAAS_STATUS_PROXY_FROM"
 OFF = (
     f"the status page is off: set {TOKEN_VARIABLE}, or {HEADER_VARIABLE} and {FROM_VARIABLE} "
-    "(docs/farm.md#status-page); here are /metrics, /healthz and /readyz"
+    "(docs/farm.md#status-page); only /metrics, /healthz and /readyz are served"
 )
 COOKIE = "tinymlaas_status"
 SESSION_SECONDS = 12 * 3600
@@ -66,8 +66,8 @@ def from_environment(environment: Mapping[str, str]) -> Access | None:
         wrong.append(f"{HEADER_VARIABLE} must be the name of a header, as in X-Forwarded-User")
     if bool(header) != bool(sources):
         wrong.append(
-            f"{HEADER_VARIABLE} and {FROM_VARIABLE} go together: whoever reached us past the proxy "
-            "could set the header"
+            f"{HEADER_VARIABLE} and {FROM_VARIABLE} must be set together: otherwise anyone who "
+            "bypasses the proxy could set the header"
         )
     networks: list[Network] = []
     for each in filter(None, re.split(r"[,\s]+", sources)):

@@ -48,7 +48,7 @@ class Pages:
     alive: Callable[[], Health]
     ready: Callable[[], Health]
     site: Site | None = None
-    otherwise: str = "there are /metrics, /healthz and /readyz"
+    otherwise: str = "only /metrics, /healthz and /readyz are served"
     answered: Callable[[int], None] = lambda status: None
     api: ASGIApp | None = None
 
@@ -83,7 +83,9 @@ class Application:
                 await reply(await places.call(lambda: self._answer(asked, form)))
         except Busy:
             busy = text_answer(
-                HTTPStatus.SERVICE_UNAVAILABLE, "too many requests now", Retry_After="2"
+                HTTPStatus.SERVICE_UNAVAILABLE,
+                "too many requests: try again in a moment",
+                Retry_After="2",
             )
             await reply(busy)
         except (TimeoutError, requests.ClientDisconnect):
@@ -105,7 +107,7 @@ class Application:
         try:
             return self._page(request)
         except Exception:
-            _log.exception("a page could not be made: %s %a", request.method, request.path[:200])
+            _log.exception("a page failed: %s %a", request.method, request.path[:200])
             return text_answer(HTTPStatus.INTERNAL_SERVER_ERROR, "this page failed; see the log")
 
     def _page(self, request: Request) -> Answer:
@@ -122,7 +124,7 @@ class Application:
         if reads:
             return text_answer(HTTPStatus.NOT_FOUND, pages.otherwise)
         return text_answer(
-            HTTPStatus.METHOD_NOT_ALLOWED, "this page takes no form", Allow="GET, HEAD"
+            HTTPStatus.METHOD_NOT_ALLOWED, "this page does not accept forms", Allow="GET, HEAD"
         )
 
 

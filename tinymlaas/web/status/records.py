@@ -228,7 +228,9 @@ def _proven(pieces: Iterator[bytes], digest: str) -> Iterator[bytes]:
         hashed.update(piece)
         last = piece
     if hashed.hexdigest() != digest:
-        raise ObjectDamaged(f"module {digest[:12]}… is damaged in the store: its end is not sent")
+        raise ObjectDamaged(
+            f"module {digest[:12]}… is damaged in the store: the download was aborted"
+        )
     yield last
 
 

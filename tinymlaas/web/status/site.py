@@ -63,7 +63,11 @@ class Site:
         try:
             return self._answer(request).secured()
         except Busy:
-            busy = text_answer(HTTPStatus.SERVICE_UNAVAILABLE, "too many look now", Retry_After="2")
+            busy = text_answer(
+                HTTPStatus.SERVICE_UNAVAILABLE,
+                "too many open status pages: try again in a moment",
+                Retry_After="2",
+            )
             return busy.secured()
         except StoreUnavailable as error:
             return text_answer(
@@ -78,7 +82,7 @@ class Site:
             return self._form(request)
         if request.method not in {"GET", "HEAD"}:
             return text_answer(
-                HTTPStatus.METHOD_NOT_ALLOWED, "the page only shows", Allow="GET, HEAD"
+                HTTPStatus.METHOD_NOT_ALLOWED, "the status page is read-only", Allow="GET, HEAD"
             )
         if path.startswith("/static/"):
             return self._file(request, path.removeprefix("/static/"))
@@ -94,7 +98,7 @@ class Site:
 
     def _stranger(self, request: Request) -> Answer:
         if not self._guard.has_token:
-            line = "sign in at the proxy: this page is opened by the header that it sets"
+            line = "sign in at the proxy: this page needs the header that the proxy sets"
             return text_answer(HTTPStatus.FORBIDDEN, line)
         if "text/html" in request.headers.get("accept", ""):
             return elsewhere(
@@ -107,7 +111,7 @@ class Site:
 
     def _form(self, request: Request) -> Answer:
         if request.headers.get("sec-fetch-site") in {"cross-site", "same-site"}:
-            return text_answer(HTTPStatus.FORBIDDEN, "this form is of another site's page")
+            return text_answer(HTTPStatus.FORBIDDEN, "this form was sent from another site")
         return self._sign_in(request) if request.path == "/login" else self._sign_out()
 
     def _login(self, wanted: str, *, wrong: bool = False) -> Answer:
@@ -179,11 +183,14 @@ class Site:
         if event is None or not unfinished:
             if seen.stale:
                 return self._problem(
-                    visitor, HTTPStatus.SERVICE_UNAVAILABLE, "No scheduler answers", _silent(seen)
+                    visitor,
+                    HTTPStatus.SERVICE_UNAVAILABLE,
+                    "No scheduler is answering",
+                    _silent(seen),
                 )
             reason = (
-                f"Tenant {tenant} has no job {job_id}: it waits in RabbitMQ for a scheduler, its "
-                "record is older than the store keeps it, or there never was one."
+                f"Tenant {tenant} has no job {job_id}: it is still waiting in RabbitMQ for a "
+                "scheduler, its record has expired, or the id is wrong."
             )
             return self._problem(visitor, HTTPStatus.NOT_FOUND, "No such job", reason, again=True)
         facts |= views.unfinished(event) | {"notice": _notice(seen)}
@@ -255,18 +262,23 @@ class Site:
         tenant, job = (asked.get(name, [""])[0].strip() for name in ("tenant", "job"))
         wrong = ""
         if not re.fullmatch(TENANT, tenant):
-            wrong = "A tenant's name has up to 32 of a-z, 0-9 and -, the first no -."
+            wrong = (
+                "A tenant's name has up to 32 of a-z, 0-9 and -, and starts with a letter or digit."
+            )
         elif not re.fullmatch(JOB_ID, job):
-            wrong = "A job's id has up to 64 of A-Z, a-z, 0-9, _ and -, the first no _ or -."
+            wrong = (
+                "A job's id has up to 64 of A-Z, a-z, 0-9, _ and -, and starts with a letter or "
+                "digit."
+            )
         if wrong:
-            return self._problem(visitor, HTTPStatus.BAD_REQUEST, "There is no such name", wrong)
+            return self._problem(visitor, HTTPStatus.BAD_REQUEST, "Invalid name", wrong)
         return elsewhere(f"/jobs/{tenant}/{job}")
 
     def _download(self, tenant: str, job_id: str, what: str) -> Answer:
         records = self._records()
         if records is None:
             return text_answer(
-                HTTPStatus.SERVICE_UNAVAILABLE, "the store is not reached", Retry_After="5"
+                HTTPStatus.SERVICE_UNAVAILABLE, "the store cannot be reached", Retry_After="5"
             )
         ended = records.end(tenant, job_id) if what == "/report.html" else None
         if ended is not None and (report := records.report(ended)) is not None:
@@ -277,7 +289,7 @@ class Site:
             whole = what == "/module.zip"
             found = records.module(record.data) if whole else records.provenance(record.data)
         if found is None:
-            return text_answer(HTTPStatus.NOT_FOUND, "there is no such file, or no longer")
+            return text_answer(HTTPStatus.NOT_FOUND, "the file does not exist, or has been deleted")
         headers = {"Content-Disposition": f'attachment; filename="{found.filename}"'}
         return Answer(
             HTTPStatus.OK, "application/octet-stream", found.pieces, headers, found.length
@@ -300,7 +312,7 @@ class Site:
         )
 
     def _waiting(self, visitor: access.Visitor) -> Answer:
-        reason = f"{self._name} waits for RabbitMQ and the store; reload the page in a moment."
+        reason = f"{self._name} is waiting for RabbitMQ and the store; reload the page in a moment."
         return self._problem(visitor, HTTPStatus.SERVICE_UNAVAILABLE, "Not ready yet", reason)
 
     def _problem(
@@ -332,10 +344,10 @@ def _notice(seen: Seen) -> str | None:
 def _silent(seen: Seen) -> str:
     if seen.event is None:
         return (
-            "No scheduler answers: none is active, or RabbitMQ is away. Unfinished jobs are safe "
-            "in RabbitMQ, finished ones in the store."
+            "No scheduler is answering: none is active, or RabbitMQ is unavailable. Unfinished "
+            "jobs are safe in RabbitMQ, finished ones in the store."
         )
-    return f"No scheduler has answered for {seen.age:.0f} s; what is shown is as old as that."
+    return f"No scheduler has answered for {seen.age:.0f} s; this page may be out of date."
 
 
 def _next(query: str) -> str:

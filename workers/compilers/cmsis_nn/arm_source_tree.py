@@ -36,8 +36,8 @@ class ArmTree:
         """
         if not (self.root / "Include" / "arm_nnfunctions.h").is_file():
             raise ToolchainError(
-                f"{ROOT_VARIABLE}={self.root} is no CMSIS-NN tree: "
-                "Include/arm_nnfunctions.h is missing"
+                f"{ROOT_VARIABLE}={self.root} is not a CMSIS-NN tree: Include/arm_nnfunctions.h is "
+                "missing"
             )
 
     @cached_property

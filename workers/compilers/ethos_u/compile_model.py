@@ -132,7 +132,7 @@ def _program(optimised: vela.Optimised, name: str) -> Program:
         if not isinstance(step.layer, ForeignLayer):
             return step
         if step.layer.index not in streams:
-            raise UnsupportedModel(f"{step.origin}, as Vela leaves it: {step.layer.reason}")
+            raise UnsupportedModel(f"{step.origin}, as compiled by Vela: {step.layer.reason}")
         function = _function(name, step.layer.index)
         layer = SuppliedLayer(
             function,

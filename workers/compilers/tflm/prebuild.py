@@ -45,7 +45,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
                 made = len(sources) - len(errors)
                 # A kernel that gcc rejects for one core concerns only the models that need it.
                 if len(errors) > len(sources) // 10:
-                    raise CompilerCrashed(f"{len(errors)} files fail; the first: {errors[0]}")
+                    raise CompilerCrashed(
+                        f"{len(errors)} files failed to compile; the first: {errors[0]}"
+                    )
                 for each in errors:
                     print(f"warning: {each}", file=sys.stderr)
                 flags = " ".join(cflags.machine_flags(target))

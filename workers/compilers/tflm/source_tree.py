@@ -70,7 +70,7 @@ def configured(environment: Mapping[str, str] = os.environ) -> Path | None:
         return None
     root = Path(named)
     if not (root / _PROOF).is_file():
-        raise ToolchainError(f"{VARIABLE}={named} is no TFLM source tree: {_PROOF} is not there")
+        raise ToolchainError(f"{VARIABLE}={named} is not a TFLM source tree: {_PROOF} is missing")
     if not _third_party(root):
         raise ToolchainError(
             f"{VARIABLE}={named} has no third-party headers (flatbuffers, gemmlowp, ruy): "

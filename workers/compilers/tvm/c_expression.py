@@ -145,7 +145,9 @@ class ExprPrinter:
             case "Mod" if dtype.startswith("float"):  # C's % takes integers only
                 return self._call("fmod", dtype, expr.a, expr.b)
             case "FloorDiv" | "FloorMod" if dtype.startswith("float"):
-                raise NoCodeError(f"needs {kind.lower()} of {dtype}, which has no C form here")
+                raise NoCodeError(
+                    f"needs {kind.lower()} of {dtype}, which cannot be translated to C"
+                )
             case "FloorDiv" | "FloorMod" if dtype.startswith("uint"):
                 return f"({self(expr.a)} {_INFIX[kind.removeprefix('Floor')]} {self(expr.b)})"
             case "Min" | "Max" if dtype.startswith("float"):
@@ -153,7 +155,7 @@ class ExprPrinter:
             case "FloorDiv" | "FloorMod" | "Min" | "Max":
                 return self._helper(f"{kind.lower()}_{dtype}", expr.a, expr.b)
         if kind not in _INFIX:
-            raise NoCodeError(f"needs a TIR {kind} expression, which has no C form here")
+            raise NoCodeError(f"needs a TIR {kind} expression, which cannot be translated to C")
         return _narrowed(f"{self(expr.a)} {_INFIX[kind]} {self(expr.b)}", dtype)
 
     def c_type(self, dtype: object) -> str:

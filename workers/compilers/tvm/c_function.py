@@ -156,7 +156,7 @@ class FunctionWriter:
             case "Evaluate" | "AssertStmt":
                 pass  # with static shapes TVM's assertions always hold
             case _:
-                raise NoCodeError(f"needs a TIR {kind} statement, which has no C form")
+                raise NoCodeError(f"needs a TIR {kind} statement, which cannot be translated to C")
 
     def _view(self, s: Any, depth: int) -> None:
         """Give a view of a buffer the same C name, or a cast pointer if the type differs."""

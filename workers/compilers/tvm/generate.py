@@ -158,9 +158,7 @@ def _spliced(
         for v, ns in ((part.values, own), (values, boundary))
     ]
     if sizes[0] != sizes[1]:
-        raise UnsupportedModel(
-            f"{origin}: TVM gives its tensors other types or sizes than the model"
-        )
+        raise UnsupportedModel(f"{origin}: TVM changes the types or sizes of its tensors")
     numbers, first = dict(zip(own, boundary, strict=True)), max(values) + 1
     for number, value in part.values.items():
         values.setdefault(numbers.setdefault(number, first + number), value)

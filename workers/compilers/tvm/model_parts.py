@@ -21,7 +21,7 @@ from tinymlaas.workers.compilers.tvm.c_expression import NoCodeError
 if TYPE_CHECKING:
     from tinymlaas.workers.compilers.tvm.supplied_steps import Supplier
 
-_ONLY_C = "its kernel is C, for which this core has no compiler here"
+_ONLY_C = "its kernel is in C, and no C compiler for this core is installed"
 _MOST_TRIES = 200
 _Attempt = Callable[[Collection[str], Sequence[str]], Program]  # of a part's inputs and outputs
 

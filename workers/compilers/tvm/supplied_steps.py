@@ -89,7 +89,7 @@ class _Main:
                 return self._constants[key]
             case "Call":
                 return self._call(expr)
-        raise NoCodeError(f"needs a Relax {kind} expression, which has no C form here")
+        raise NoCodeError(f"needs a Relax {kind} expression, which cannot be translated to C")
 
     def _call(self, expr: Any) -> Any:
         op = str(getattr(expr.op, "name", expr.op))

@@ -49,10 +49,12 @@ def test_an_id_of_ones_own_names_one_job(client: Client, place: Place) -> None:
         if milliseconds == 300:
             assert late.result(SECONDS).status is JobState.DONE
     with Client() as other:
-        with pytest.raises(Refused, match="another order"):
+        with pytest.raises(Refused, match="different request"):
             submit(other, "once", 400, job_id="my-id").result(SECONDS)
         assert other.status("my-id").status is JobState.DONE, "the job itself is what it was"
-    with pytest.raises(Refused, match="another order"):  # though this client has heard of its end
+    with pytest.raises(
+        Refused, match="different request"
+    ):  # though this client has heard of its end
         submit(client, "once", 400, job_id="my-id").result(SECONDS)
 
 
@@ -61,7 +63,7 @@ def test_an_id_is_not_taken_for_another_order(client: Client, tmp_path: Path) ->
     first = submit(client, "taken", 600_000, job_id="taken")
     with Client() as other:
         second = submit(other, "other", 100, job_id="taken")
-        with pytest.raises(Refused, match="another order, not finished yet"):
+        with pytest.raises(Refused, match="different request, not finished yet"):
             other.check("taken")
         assert first.cancel().status is JobState.CANCELLED
         client.check("taken")
@@ -71,7 +73,7 @@ def test_an_id_is_not_taken_for_another_order(client: Client, tmp_path: Path) ->
             lambda: list(second.watch()),
             lambda: second.fetch(tmp_path),
         ):
-            with pytest.raises(Refused, match="another order"):
+            with pytest.raises(Refused, match="different request"):
                 ask()
     assert not any(tmp_path.iterdir())
 
@@ -128,9 +130,9 @@ def test_only_ones_own_jobs_are_known(client: Client) -> None:
             with pytest.raises(UnknownJob, match="somebody-else has no job"):
                 ask(job.id)
     for wrong in ("", "../../x", "a/b", "a.b", "a*", "#", "x" * 65, "ü", "a\n"):
-        with pytest.raises(UsageError, match="no job's id"):
+        with pytest.raises(UsageError, match="not a job id"):
             client.status(wrong)
-        with pytest.raises(UsageError, match="no job's id"):
+        with pytest.raises(UsageError, match="not a job id"):
             submit(client, "wrong", job_id=wrong)
 
 

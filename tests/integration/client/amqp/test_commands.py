@@ -174,8 +174,8 @@ def test_what_is_wrong_is_said_in_one_line(desk: Desk) -> None:
     cases: dict[tuple[str | Path, ...], tuple[int, str]] = {
         ("status", "unknown-job"): (2, "tenant typist has no job unknown-job"),
         ("watch", "unknown-job"): (2, "has no job unknown-job"),
-        ("status", "../../secret"): (2, "is no job's id"),
-        ("fetch", "x/../../y"): (2, "is no job's id"),
+        ("status", "../../secret"): (2, "is not a job id"),
+        ("fetch", "x/../../y"): (2, "is not a job id"),
         ("status", "some", "--tenant", "No Such"): (2, "--tenant must be up to 32 of a-z"),
         ("submit", "none.onnx", "--board", FAST): (2, "there is no file none.onnx"),
         ("submit", desk.model, "--board", FAST, "--deadline", "soon"): (
@@ -191,7 +191,7 @@ def test_what_is_wrong_is_said_in_one_line(desk: Desk) -> None:
             "--budget soon: write a time",
         ),
         ("submit", desk.model, "--board", "none.toml"): (2, "none.toml"),
-        ("submit", desk.model, "--board", FAST, "--job-id", "a b"): (2, "is no job's id"),
+        ("submit", desk.model, "--board", FAST, "--job-id", "a b"): (2, "is not a job id"),
         ("store", "gc", "--older-than", "1s"): (2, "at least"),
     }
     for arguments, (status, said) in cases.items():

@@ -116,7 +116,7 @@ def test_cancelled_then_replayed(client: Client, tmp_path: Path) -> None:
     until(lambda: job.status().status is JobState.COMPILING)
     with pytest.raises(NoModule, match="is compiling"):
         job.fetch(tmp_path)
-    with pytest.raises(Rejection, match="only what has ended"):
+    with pytest.raises(Rejection, match="only finished jobs"):
         client.replay(job.id)
     with pytest.raises(NotFinished):
         job.result(0.1)
@@ -154,7 +154,7 @@ def test_an_id_names_the_first_order_that_was_sent_with_it(client: Client, tmp_p
     assert first.result(SECONDS) == again.result(SECONDS)
     late = submit(client, "other", 300, job_id="my-id")
     for ask in (late.result, lambda: list(late.watch()), lambda: late.fetch(tmp_path)):
-        with pytest.raises(Refused, match="another order"):
+        with pytest.raises(Refused, match="different request"):
             ask()
     assert not list(tmp_path.glob("*.zip"))
 

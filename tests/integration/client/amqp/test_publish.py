@@ -165,7 +165,7 @@ def test_a_module_that_nobody_trusted_has_signed_is_not_kept(
     of_another.write_bytes(Path(signer).read_bytes())
     result = publish(command, place, str(file), FAST, str(out), str(of_another))
     assert result.returncode == 1, result.stdout + result.stderr
-    assert "the module is not what a trusted key has signed" in result.stderr
+    assert "the module is not signed by a trusted key" in result.stderr
     assert not out.exists()
 
 
@@ -183,7 +183,7 @@ def test_what_was_changed_in_the_bucket_is_not_kept(
     changed = changed_in_bucket(place, what)
     result = publish(command, place, str(file), FAST, str(out), *signers(place))
     assert result.returncode == 1, f"{changed}\n{result.stdout}{result.stderr}"
-    assert "the module is not what a trusted key has signed" in result.stderr
+    assert "the module is not signed by a trusted key" in result.stderr
     assert not out.exists()
 
 
@@ -224,7 +224,7 @@ def test_nobody_takes_requests(command: Command, place: Place, tmp_path: Path) -
         with connect(place.running.amqp_url, "test") as connection:
             connection.channel().exchange_delete(exchange)
     assert result.returncode == 1, result.stdout + result.stderr
-    assert "is a farm there?" in result.stderr
+    assert "is a farm running?" in result.stderr
 
 
 @pytest.mark.slow

@@ -33,12 +33,12 @@ def test_it_is_the_same_command(laptop: Cli, user: Cli, url: str) -> None:
     assert MODULE in ours
     assert ours == theirs
     assert ours[MODULE] in (user.home / "report.html").read_text()
-    assert "is new here" in there.err
+    assert "first connection to the farm" in there.err
 
     user.environment["TINYMLAAS_API_URL"] = url
     here, there = laptop(*words, "--json"), user(*words, "--json")
     assert there.json == here.json
-    assert "is new here" not in there.err
+    assert "first connection to the farm" not in there.err
     checked = user("verify", f"out/{MODULE}")
     assert (checked.status, f"signed by the farm at {url}" in checked.err) == (0, True)
     assert laptop("verify", user.home / "out" / MODULE).status == 2, "who has not met the farm"
@@ -60,7 +60,7 @@ def test_what_is_wrong_with_the_farm_is_told(user: Cli, url: str, running: Runni
         assert not list(user.home.glob("*.zip"))
         return " ".join(ran.lines)
 
-    assert "does not know your" in reason(2, url, TINYMLAAS_API_TOKEN="x" * 20)
+    assert "does not accept your" in reason(2, url, TINYMLAAS_API_TOKEN="x" * 20)
     assert "not the HTTP API" in reason(1, running.workers["prepare"][0].url)
     assert user("keys", "new").status == 0
     own = str(user.home / ".config/tinymlaas/keyring.json")
@@ -90,7 +90,7 @@ def test_from_python(url: str, home: Path, given: Path) -> None:
     assert made.path.read_bytes() == (given / MODULE).read_bytes()
     with HttpClient(url, TOKEN) as farm:
         assert farm.submit(INT8, BOARD, job_id="mine", **asked).result().status == "done"
-        with pytest.raises(Refused, match="another order"):
+        with pytest.raises(Refused, match="different request"):
             farm.submit(INT8, "rpi-pico", job_id="mine", **asked)
         with pytest.raises(UnknownJob):
             farm.result("never")
@@ -128,5 +128,5 @@ def test_a_job_outlasts_its_connection_but_not_ctrl_c(
 def test_the_doctor_asks_the_farm(user: Cli, url: str, running: RunningFarm) -> None:
     assert user("doctor", "--json", TINYMLAAS_API_URL=url).json["farm"] is True
     refused = user("doctor", "--json", TINYMLAAS_API_URL=url, TINYMLAAS_API_TOKEN="x" * 20)
-    assert (refused.json["farm"], "does not know your" in refused.out) == (False, True)
+    assert (refused.json["farm"], "does not accept your" in refused.out) == (False, True)
     assert "pools: cmsis-nn" in user("doctor", **running.environment).out

@@ -87,6 +87,6 @@ def check(image: Image, cli: Cli) -> None:
             with started(image, volume, network.namespace("farm"), "second"):
                 again = cli("compile", DIGITS / "digits.onnx", *asked)
                 assert again.json["candidates"][again.json["chosen"]]["cached"], again.err
-                assert "is new here" not in again.err
+                assert "first connection to the farm" not in again.err
     finally:
         network.remove()

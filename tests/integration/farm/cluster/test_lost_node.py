@@ -84,7 +84,7 @@ def test_the_active_schedulers_node_is_lost_but_no_job(
                 took = time.monotonic() - killed
                 ends = [job.result(SECONDS) for job in jobs]
                 # A refusal is an answer to this client's own queue.
-                with pytest.raises(Refused, match="another order"):
+                with pytest.raises(Refused, match="different request"):
                     submit(client, "other", job_id=jobs[0].id).result(SECONDS)
                 cluster.start(0)
                 assert submit(client, "later").result(SECONDS).status is JobState.DONE

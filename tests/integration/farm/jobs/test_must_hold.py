@@ -190,7 +190,7 @@ def test_a_thousand_malformed_messages_are_answered_or_kept(desk: Desk, stub: St
     assert desk.farm.schedulers[0].running
     assert desk.end(desk.submit(stub.order("a", "after"))).state is JobState.DONE
     unknown = desk.end(desk.submit(stub.order("nobody", "stranger")))
-    assert unknown.reasons == ("tenant nobody is not known here",)
+    assert unknown.reasons == ("tenant nobody is not known to this farm",)
 
 
 @pytest.mark.slow

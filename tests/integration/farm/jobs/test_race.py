@@ -61,7 +61,7 @@ def test_the_first_verified_ends_the_job_and_frees_the_pools(hall: Hall) -> None
     found = by_name(end)
     assert found["quick"].status is CandidateStatus.VERIFIED
     assert found["late"].status is CandidateStatus.SKIPPED
-    assert found["late"].reasons == ("not tried as another was verified first",)
+    assert found["late"].reasons == ("not tried because another was verified first",)
     assert desk.count(names.pool("late")) == 0
     again = desk.end(desk.submit(auto(hall.quick.order("b", "hasty", **AUTO), first=True)))
     assert by_name(again)["quick"].cached

@@ -56,7 +56,7 @@ WRONG = {
         {"TINYMLAAS_AMQP_URL": lambda url: url.replace("tinymlaas:", "tinymlaas:x")},
         "refuses the login",
     ),
-    "no AMQP URL": ({"TINYMLAAS_AMQP_URL": lambda _: "amqp://[broken"}, "no AMQP URL"),
+    "not an AMQP URL": ({"TINYMLAAS_AMQP_URL": lambda _: "amqp://[broken"}, "not an AMQP URL"),
     "a wrong secret": ({"AWS_SECRET_ACCESS_KEY": lambda _: "x" * 32}, "AWS_SECRET_ACCESS_KEY"),
     "no bucket's name": ({"TINYMLAAS_S3_BUCKET": lambda _: "No Bucket"}, "bucket"),
     "no compiler": ({"TINYMLAAS_COMPILERS": lambda _: "/none"}, "/none"),
@@ -95,7 +95,7 @@ def test_a_broker_that_is_not_there_yet_is_waited_for(ours: RunningFarm) -> None
     process = FarmProcess("waiting", ["tinymlaas.scheduler"], env, ours.folder)
     process.start()
     try:
-        said = "trying again until it is there"
+        said = "service unavailable; retrying"
         until(lambda: said in process.log.read_text() or not process.running, SECONDS)
         assert process.running, process.log.read_text()
         assert process.get("/healthz")[0] == 200, "a restart would not help"

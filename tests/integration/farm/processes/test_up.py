@@ -219,7 +219,7 @@ def test_a_second_farm_on_the_same_state_is_refused(up: Up) -> None:
     )
     assert done.returncode == 1
     assert len(done.stderr.splitlines()) == 1
-    assert "belong to a process that runs" in done.stderr
+    assert "belong to a running process" in done.stderr
     assert (up.state / "env").exists()
 
 

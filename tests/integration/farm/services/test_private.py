@@ -128,7 +128,7 @@ def used(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, dict[str, str]
     with SeaweedFS(folder / "s3", "things") as store, RabbitMQ(folder / "rabbitmq") as broker:
         variables = {**broker.environment, **store.environment}
         assert len(processes_in(folder)) >= 3  # weed, the Erlang machine, its port mapper
-        with pytest.raises(Failure, match="belong to a process"):
+        with pytest.raises(Failure, match="belong to a running process"):
             RabbitMQ(folder / "rabbitmq").start()
         put_message(variables["TINYMLAAS_AMQP_URL"])
     return folder, variables

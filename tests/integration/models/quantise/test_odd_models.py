@@ -132,7 +132,7 @@ def test_samples_without_an_answer_are_refused():
 def test_a_model_of_quantise_nodes_is_quantised_already():
     nodes = [node("QuantizeLinear", ["a", "s"], ["q"]), node("DequantizeLinear", ["q", "s"], ["y"])]
     model = onnx_model(nodes, [("a", (1, 8))], [("y", (1, 8))], s=np.float32(0.1))
-    assert "quantised already" in refusal(model, npz(a=normal(4, 8)), UsageError)
+    assert "already quantised" in refusal(model, npz(a=normal(4, 8)), UsageError)
 
 
 def test_what_is_no_model_is_refused():
@@ -157,5 +157,5 @@ def test_a_hybrid_model_stands_for_the_float_one_of_its_weights():
     made, outcome = quantised(hybrid(), npz(x=normal(20, 1, 16)))
     report = outcome.report
     assert report.errors[0].sqnr_db > 30
-    assert any("1 weight tensors were int8 already" in warning for warning in report.warnings)
+    assert any("1 weight tensors were already int8" in warning for warning in report.warnings)
     assert len(made) < 4000

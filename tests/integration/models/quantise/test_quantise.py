@@ -107,7 +107,7 @@ def test_a_float_tflite_model_is_quantised_as_its_keras_source_is(trained):
 def test_what_is_quantised_already_is_refused():
     model, calibration = digits()
     made, _ = once(model, calibration)
-    with pytest.raises(UsageError, match="quantised already"):
+    with pytest.raises(UsageError, match="already quantised"):
         quantised(made, calibration)
 
 

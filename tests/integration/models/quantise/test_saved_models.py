@@ -92,8 +92,8 @@ def test_all_forms_are_quantised_alike(folder: Path, name: str) -> None:
     [
         ("lambda3.h5", UnsupportedModel, "is a Lambda: Python code in a file is not run"),
         ("lambda2.h5", UnsupportedModel, "is a Lambda: Python code in a file is not run"),
-        ("reader", UnsupportedModel, r"reaches for files.*\(ReadFile\)"),
-        ("m.weights.h5", InvalidModel, r"weights alone .*save with model\.save\(\)"),
+        ("reader", UnsupportedModel, r"accesses files.*\(ReadFile\)"),
+        ("m.weights.h5", InvalidModel, r"only weights.*save with model\.save\(\)"),
     ],
 )
 def test_code_and_files_of_the_models_own_are_refused(

@@ -74,7 +74,7 @@ def test_a_new_export_replaces_the_old_and_nothing_else(modules: Modules, tmp_pa
     exported(modules("digits"), "cmake", tmp_path)
     assert not list(folder.glob("src/*old*"))
     (folder / "example/main.c").write_text("mine")
-    with pytest.raises(UsageError, match=r"main\.c is not as it was exported"):
+    with pytest.raises(UsageError, match=r"main\.c was changed after it was exported"):
         exported(modules("digits"), "cmake", tmp_path)
     assert (folder / "mine.c").read_text() == (folder / "example/main.c").read_text() == "mine"
 

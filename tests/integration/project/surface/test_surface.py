@@ -80,7 +80,7 @@ def test_in_a_changed_tree_breaks_are_found_and_moves_are_not(tmp_path: Path) ->
 
     replace("tinymlaas.web.api", "tinymlaas.http_api")
     replace('"--as"', '"--for"')
-    replace('False, "Only the quantised', 'True, "Only the quantised')
+    replace('False, "Build only the quantised', 'True, "Build only the quantised')
     replace("TINYMLAAS_DEBUG", "TINYMLAAS_TRACEBACK")
     replace("uint32_t tinymlaas_agent_tick(", "void tinymlaas_agent_tick(")
     replace("_ARENA_ALIGN", "_ARENA_ALIGNMENT")

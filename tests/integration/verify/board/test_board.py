@@ -140,7 +140,7 @@ def test_semihosting_leaves_a_file_to_judge(arm: Archive, other: Archive, tmp_pa
     assert (found.level, found.numerics.bit_exact) == (Level.MEASURED, True)
     with pytest.raises(VerificationError, match="is off by"):
         archive_run.judge_stream(other, stream, "outputs.bin")
-    with pytest.raises(VerificationError, match="did it run to its end"):
+    with pytest.raises(VerificationError, match="did it run to completion"):
         archive_run.judge_stream(arm, stream[:-1], "outputs.bin")
 
 
@@ -185,7 +185,7 @@ def test_a_harness_is_written_into_a_new_folder_only(arm: Archive, tmp_path: Pat
     assert "verify my-net.zip --serial" in (folder / "README.md").read_text()
     for place, reason in (
         (folder, "it is not empty; name a new or empty folder"),
-        (folder / "README.md", "is no folder"),
+        (folder / "README.md", "is not a folder"),
     ):
         with pytest.raises(UsageError, match=reason):
             modules.export_harness(checked, "my-net.zip", "uart", place)
@@ -212,7 +212,7 @@ def test_the_commands_take_the_digits_to_a_board_and_back(
     with on_tcp(image, machine) as place:
         ran = cli("verify", path, "--serial", place, "--timeout", "60s")
         assert ran.status == 0, ran.err
-        assert f"the board at {place} (as its user says)" in ran.out
+        assert f"the board at {place} (as stated by its user)" in ran.out
         assert f"modelled for {board}: " in ran.out
         found = cli("verify", path, "--serial", place, "--timeout", "60s", "--json").json
     assert found["verification"]["level"] == "measured"

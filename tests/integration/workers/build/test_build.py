@@ -98,9 +98,9 @@ def test_a_right_module_is_built_once_and_signed_for_whoever_asks(bench: Bench) 
 @pytest.mark.parametrize(
     ("formula", "before", "reason"),
     [
-        ("sum", "", "computes other numbers than onnxruntime"),
-        (f"({RIGHT}) + 1e-2f", "", "computes other numbers than onnxruntime"),
-        ("NAN", "", "computes other numbers than onnxruntime"),
+        ("sum", "", "gives different results from onnxruntime"),
+        (f"({RIGHT}) + 1e-2f", "", "gives different results from onnxruntime"),
+        ("NAN", "", "gives different results from onnxruntime"),
         (RIGHT, "y[0] += 1; return 0;", "this is a bug in the compiler"),
         (RIGHT, "return 7;", "invoke returned"),
         (RIGHT, "*(volatile int *)0 = 1;", "crashed on host: SIGSEGV"),

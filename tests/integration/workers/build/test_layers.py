@@ -84,7 +84,7 @@ def test_the_wrong_layer_is_named(plant: Planting, cache: Path, origin: str) -> 
     assert outcome.report.status is CandidateStatus.FAILED
     operator, _, layer = origin.partition(" ")
     wrong, finding = outcome.report.reasons
-    assert "computes other numbers than tflite-micro" in wrong
+    assert "gives different results from tflite-micro" in wrong
     assert f"first differs at layer {layer} {operator} " in finding
     assert "5 of the model's 5 tensors" in finding
 
@@ -167,7 +167,7 @@ def test_all_layers_are_compared_when_somebody_asks(tmp_path: Path, caches: Path
     other = cli("verify", module, "--layers", "--model", tmp_path / "other.tflite")
     assert (other.status, len(other.lines)) == (2, 1)
     shown = cli("verify", module, "--layers", "--model", model).out
-    assert "5 of the model's 5 tensors are in the module; 5 are the reference's" in shown
+    assert "5 of the model's 5 tensors are in the module; 5 match the reference" in shown
 
 
 @pytest.mark.slow

@@ -32,7 +32,7 @@ from tinymlaas.workers.build.sample_check import check_samples
 from tinymlaas.workers.compilers.interface import Compiler
 from tinymlaas.workers.compilers.registry import Registry
 
-FOUND = "computes other numbers than|this is a bug in the compiler"
+FOUND = "gives different results from|this is a bug in the compiler"
 
 
 @pytest.fixture(scope="module")

@@ -27,7 +27,7 @@ def test_no_job_waits_for_ever(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) 
         done = client.submit(MODEL, BOARD).result(60)
         assert (done.status, done.reasons) == (
             JobState.FAILED,
-            ("a fault of the scheduler: KeyError",),
+            ("internal error in the scheduler: KeyError",),
         )
-        with pytest.raises(Failure, match="make another client"):
+        with pytest.raises(Failure, match="create a new client"):
             client.submit(MODEL, BOARD)

@@ -111,7 +111,7 @@ def test_a_model_is_copied_as_it_was_with_its_weights(tmp_path: Path, below: str
     copied = {each.name: each.read_text() for each in copy.parent.iterdir()}
     assert copied == {"m.onnx": "see w.bin", "w.bin": "old"}
     assert repository.copy(first, tmp_path / "outside.onnx", tmp_path / "copy") is None
-    with pytest.raises(UsageError, match="knows no commit"):
+    with pytest.raises(UsageError, match="cannot find the commit"):
         repository.commit("--all")
 
 

@@ -254,9 +254,7 @@ def test_an_assignment_of_nothing_is_refused() -> None:
     handle = model.add(T((), "resource"))
     model.operators.append(Op("VAR_HANDLE", (), (handle,), VarHandleOptions("", "held")))
     model.operators.append(Op("ASSIGN_VARIABLE", (handle,), ()))
-    assert refusal(model) == (
-        "operator 2 (ASSIGN_VARIABLE): 1 inputs and 0 outputs are not what it takes"
-    )
+    assert refusal(model) == ("operator 2 (ASSIGN_VARIABLE): it cannot have 1 inputs and 0 outputs")
 
 
 def biased(bias: int, zero: int) -> Model:

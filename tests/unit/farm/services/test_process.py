@@ -111,7 +111,7 @@ def test_a_damaged_state_is_made_anew(tmp_path: Path, text: str) -> None:
 
 def test_a_folder_belongs_to_one(tmp_path: Path) -> None:
     with locked(tmp_path / "a"):
-        with pytest.raises(Failure, match="belong to a process"), locked(tmp_path / "a"):
+        with pytest.raises(Failure, match="belong to a running process"), locked(tmp_path / "a"):
             pass
         with locked(tmp_path / "b"):
             pass

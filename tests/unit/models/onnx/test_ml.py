@@ -131,7 +131,7 @@ def test_trees_of_another_kind_are_told_where_to_go(change):
         change = {"nodes_modes": ["BRANCH_GT", *rest]}
         assert first != "BRANCH_GT"
     data = model([ml("TreeEnsembleRegressor", **(attributes | change))], [value("y", shape=(1, 3))])
-    with pytest.raises(UnsupportedModel, match="emlearn and m2cgen make C of them"):
+    with pytest.raises(UnsupportedModel, match="emlearn and m2cgen convert them to C"):
         inspect(data, "m.onnx")
 
 

@@ -74,7 +74,7 @@ def test_an_open_batch_is_one_sample_and_a_note_says_so(batch):
     assert model == fix_shapes(data, ModelFormat.ONNX, {"x": (1, 3, 8, 8)}).model
     shown = batch if isinstance(batch, str) else "?"
     assert notes == (
-        f"the batch of input 'x' ({shown}, 3, 8, 8) is open: 1 is taken, --shape fixes another",
+        f"the batch size of input 'x' ({shown}, 3, 8, 8) is dynamic: using 1; --shape sets another",
     )
     assert fix_shapes(data, ModelFormat.ONNX, {"x": (2, 3, 8, 8)}).notes == ()
     assert fix_shapes(tiny_onnx(1), ModelFormat.ONNX, {}).notes == ()

@@ -127,7 +127,7 @@ def test_what_onnx_converts_to_other_numbers_is_refused(monkeypatch):
     """Hardmax works on all that follows the axis until opset 12; onnx leaves it as it is."""
     monkeypatch.setattr("tinymlaas.models.onnx.upgrade._flatten_for_hardmax", id)
     old = model(node("Hardmax", axis=1), (2, 3, 4), 11).SerializeToString()
-    with pytest.raises(UnsupportedModel, match=r"other numbers .*: export it again"):
+    with pytest.raises(UnsupportedModel, match=r"different results .*: export it again"):
         inspect(old, "old.onnx")
 
 
@@ -145,7 +145,7 @@ def test_what_onnx_cannot_convert_is_named():
 def test_numbers_are_compared_with_the_file_as_it_was_given():
     one, other = (model(node("Elu", alpha=a), (2, 3), 13).SerializeToString() for a in (1.0, 1.01))
     check_same(one, one, summarise(one, ModelFormat.ONNX))
-    with pytest.raises(UnsupportedModel, match="other numbers"):
+    with pytest.raises(UnsupportedModel, match="different results"):
         check_same(one, other, summarise(one, ModelFormat.ONNX))
 
 

@@ -82,8 +82,8 @@ def with_value(value):
         (b"", "cannot be read as .npz"),
         (npz(x=GOOD, labels=np.zeros(4, int)), "different numbers of samples"),
         (npz(x=GOOD, labels=np.full(5, 0.5, np.float32)), "not float32"),
-        (npz(x=GOOD, labels=np.full(5, 3)), "label 3 is no class of output 'classes'"),
-        (npz(x=GOOD, labels=np.full(5, -1)), "label -1 is no class"),
+        (npz(x=GOOD, labels=np.full(5, 3)), "label 3 is not a class of output 'classes'"),
+        (npz(x=GOOD, labels=np.full(5, -1)), "label -1 is not a class"),
     ],
 )
 def test_a_bad_file_is_refused_with_one_line(data, reason):

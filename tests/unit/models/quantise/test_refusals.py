@@ -23,7 +23,7 @@ def archive(**members):
     ("data", "reason"),
     [
         (b"\x89HDF\r\n\x1a\n" + bytes(64), "damaged HDF5 file"),
-        (archive(**{"data.pkl": b""}), "no .keras model"),
+        (archive(**{"data.pkl": b""}), "not a .keras model"),
         (b"PK\x03\x04" + bytes(64), "damaged .keras file"),
         (
             archive(**{"metadata.json": "{}", "config.json": "{", "model.weights.h5": ""}),
@@ -44,7 +44,7 @@ def test_a_function_of_another_module_is_refused_before_anything_imports_it():
     layer = {"module": "keras.layers", "class_name": "Dense", "config": {"activation": code}}
     own = {"module": "builtins", "class_name": "function", "config": "relu"}
     refuse_code({"config": {"layers": [layer | {"config": {"activation": own}}]}}, "m.h5")
-    with pytest.raises(UnsupportedModel, match="of the module os, whose code is not here"):
+    with pytest.raises(UnsupportedModel, match="a custom class from os"):
         refuse_code({"config": {"layers": [layer]}}, "m.h5")
 
 

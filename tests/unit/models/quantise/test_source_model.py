@@ -24,7 +24,7 @@ def test_difference_is_by_the_range_of_what_is_wanted():
 
 def test_other_numbers_or_another_count_of_outputs_is_refused():
     refuse_other_numbers([WANT], [WANT], "them")
-    with pytest.raises(UnsupportedModel, match="other numbers than them"):
+    with pytest.raises(UnsupportedModel, match="different results from them"):
         refuse_other_numbers([WANT, WANT + 1], [WANT, WANT], "them")
     with pytest.raises(UnsupportedModel, match="2 outputs, not 1"):
         refuse_other_numbers([WANT, WANT], [WANT], "them")
@@ -33,7 +33,7 @@ def test_other_numbers_or_another_count_of_outputs_is_refused():
 def test_a_saturated_output_is_judged_by_its_range_over_all_samples():
     tiny, none = np.float32([1e-4]), np.float32([1e-9])
     refuse_other_numbers([tiny], [none], "them", [1.0])
-    with pytest.raises(UnsupportedModel, match="other numbers"):
+    with pytest.raises(UnsupportedModel, match="different results"):
         refuse_other_numbers([tiny], [none], "them", [1e-4])
 
 

@@ -39,9 +39,9 @@ def test_every_usual_form(labels: np.ndarray) -> None:
     [
         (
             TRUE + 1,
-            "label 3 is no class .* which has 3 elements: classes count from 0; here .* - 1",
+            "label 3 is not a class .* which has 3 elements: classes count from 0; here .* - 1",
         ),
-        (TRUE - 1, "label -1 is no class"),
+        (TRUE - 1, "label -1 is not a class"),
         (np.eye(4)[TRUE], "marks one of 4 classes, the output has 3"),
     ],
 )
@@ -55,11 +55,11 @@ def test_classes_of_another_output_are_refused(labels: Any, words: str) -> None:
     "labels", [["a", "b", "c"], [0.5, 1, 2], [np.nan, 1, 2], np.full((3, 3), 1 / 3)]
 )
 def test_what_names_no_classes_is_refused_as_labels_and_else_said(labels: Any) -> None:
-    with pytest.raises(UsageError, match="'labels' must hold one integer a sample"):
+    with pytest.raises(UsageError, match="'labels' must hold one integer per sample"):
         read(npz(x=X, labels=labels), spec(4), output=THREE)
     found = read(npz(x=X, y=labels), spec(4), output=THREE)
     assert found.labels is None
-    assert found.remarks[0].startswith("no accuracy: 'y' must hold one integer a sample")
+    assert found.remarks[0].startswith("no accuracy: 'y' must hold one integer per sample")
 
 
 def test_one_output_tells_two_classes_apart() -> None:
@@ -71,10 +71,10 @@ def test_one_output_tells_two_classes_apart() -> None:
     stored = [np.array([[value]], np.int8) for value in (0, -1, -128)]
     assert accuracy(stored, found.labels, chance) == pytest.approx(2 / 3)
     assert no_probability(stored, chance) is None
-    assert "from -3 to 2, so it is no probability" in str(
+    assert "from -3 to 2, so it is not a probability" in str(
         no_probability([np.array([-3.0]), np.array([2.0])], ONE)
     )
-    with pytest.raises(UsageError, match=r"label 2 is no class .* its classes are 0 and 1"):
+    with pytest.raises(UsageError, match=r"label 2 is not a class .* its classes are 0 and 1"):
         read(npz(x=X, labels=TRUE), spec(4), output=ONE)
     ages = read(npz(x=X, y=[31, 50, 7]), spec(4), output=ONE)  # what a regression aims at
     assert ages.labels is None
@@ -133,7 +133,7 @@ def test_classes_may_be_given_by_the_models_names() -> None:
     found = read(table, spec(2), output=THREE, classes=names, name="d.csv")
     assert found.labels is not None
     assert found.labels.tolist() == [2, 1]
-    with pytest.raises(UsageError, match="label 'fly' is none of the model's classes: 'walk', "):
+    with pytest.raises(UsageError, match="label 'fly' is not one of the model's classes: 'walk', "):
         judged(["run", "fly", "run"], THREE, classes=names)
 
 
@@ -141,5 +141,5 @@ def test_numbered_classes_are_places_for_scores_and_themselves_for_a_class_outpu
     names = ("1", "2", "5")
     assert judged([5, 1, 2], THREE, classes=names).labels.tolist() == [2, 0, 1]
     assert judged(np.eye(3)[TRUE], NUMBER, THREE, classes=names).labels.tolist() == [5, 1, 2]
-    with pytest.raises(UsageError, match="label '9' is none of the model's classes"):
+    with pytest.raises(UsageError, match="label '9' is not one of the model's classes"):
         judged([5, 1, 9], NUMBER, THREE, classes=names)

@@ -31,7 +31,7 @@ def test_samples_of_a_model_that_came_quantised_are_taken_as_stored() -> None:
 def test_what_can_be_no_real_numbers_is_quantised_already_and_said() -> None:
     found = read(npz(x=QUANTISED.astype(np.int8)), SIXTEEN, beside_float=True)
     np.testing.assert_array_equal(values(found), QUANTISED)
-    assert "taken as quantised already" in found.remarks[0]
+    assert "treated as already quantised" in found.remarks[0]
     wide = int8(4, low=-1000, high=1000)  # no int8 recording has calibrated that
     found = read(npz(x=REAL.astype(np.int8)), wide, beside_float=True)
     np.testing.assert_array_equal(values(found), REAL)

@@ -67,7 +67,7 @@ def bytes_only() -> bytes:
         (damaged(), "cannot be read as .npz"),
         (encrypted(), "cannot be read as .npz"),
         (no_array(), "cannot be read as .npz"),
-        (bytes_only(), "its member 'x' is no array"),
+        (bytes_only(), "its member 'x' is not an array"),
         (npz(x=np.array([{}], dtype=object)), "cannot be read as .npz"),
         (npz(y=np.zeros((1, 4))), "has no array 'image' .it has y"),
         (npz(x=np.zeros((1, 5), np.float32)), r"has shape \(5,\), the input 1×2×2"),
@@ -75,10 +75,10 @@ def bytes_only() -> bytes:
         (npz(x=np.zeros((0, 4), np.float32)), "has shape|no samples"),
         (npz(x=np.zeros((1, 4), np.complex64)), "is complex64, the input is float32"),
         (npz(x=np.zeros((2, 4)), labels=[1]), r"different numbers of samples: \[1, 2\]"),
-        (npz(x=np.zeros((1, 4)), labels=3), "labels' must hold one integer a sample"),
-        (npz(x=np.zeros((1, 4)), labels=[[0, 0.5]]), "labels' must hold one integer a sample"),
-        (npz(x=np.zeros((1, 4)), labels=["cat"]), "labels' must hold one integer a sample"),
-        (npz(x=np.zeros((1, 4)), labels=[np.nan]), "labels' must hold one integer a sample"),
+        (npz(x=np.zeros((1, 4)), labels=3), "labels' must hold one integer per sample"),
+        (npz(x=np.zeros((1, 4)), labels=[[0, 0.5]]), "labels' must hold one integer per sample"),
+        (npz(x=np.zeros((1, 4)), labels=["cat"]), "labels' must hold one integer per sample"),
+        (npz(x=np.zeros((1, 4)), labels=[np.nan]), "labels' must hold one integer per sample"),
     ],
 )
 def test_what_cannot_be_used_says_why(data: bytes, reason: str) -> None:
@@ -114,10 +114,10 @@ def test_numbers_beyond_the_input_s_type_are_refused_or_saturate() -> None:
 @pytest.mark.parametrize(
     ("data", "reason"),
     [
-        (bytes_only(), "its member 'x' is no array"),
+        (bytes_only(), "its member 'x' is not an array"),
         (b"", "cannot be read as .npz"),
         (npz(x=np.zeros((1, 4))), "has no array 'labels'"),
-        (npz(x=np.zeros((1, 4)), labels=[0.5]), "one integer a sample"),
+        (npz(x=np.zeros((1, 4)), labels=[0.5]), "one integer per sample"),
     ],
 )
 def test_a_farm_is_sent_no_samples_that_fit_no_model(

@@ -91,12 +91,12 @@ def test_content_and_not_its_name_says_what_a_file_is() -> None:
 
 def test_headings_and_counted_rows_are_left_out_and_said() -> None:
     titled = "Recording 5\n\n" + text()
-    assert check(titled) == ("lines 1 to 3 were taken as a heading",)
+    assert check(titled) == ("lines 1 to 3 were read as a header",)
     units = text().replace("label\n", "label\ng,g,g,s,\n")
-    assert check(units) == ("lines 1 to 2 were taken as a heading",)
+    assert check(units) == ("lines 1 to 2 were read as a header",)
     lines = text().splitlines()
     frame = [f",{lines[0]}", *(f"{i},{line}" for i, line in enumerate(lines[1:]))]
-    assert "counts the rows" in check("\n".join(frame))[0]
+    assert "is a row index" in check("\n".join(frame))[0]
     numbered = "\n".join(["0,1,2,3,label", *lines[1:]])
     assert check(numbered) == ()
 
@@ -110,7 +110,7 @@ def test_columns_of_text_and_another_order_are_seen_through() -> None:
     assert check("\n".join(timed)) == ("columns without numbers were not read: when",)
     rows = [line.split(",") for line in lines[1:]]
     turned = ["p3,label,p2,p1,p0", *(",".join((d, n, c, b, a)) for a, b, c, d, n in rows)]
-    assert check("\n".join(turned)) == ("columns were taken in the order of their numbers",)
+    assert check("\n".join(turned)) == ("columns were sorted by the numbers in their names",)
 
 
 def test_labels_in_words_cost_the_accuracy_alone() -> None:
@@ -153,16 +153,16 @@ def test_y_is_an_axis_where_the_input_takes_all_columns() -> None:
 @pytest.mark.parametrize(
     ("data", "words"),
     [
-        ("1.234;5\n2.345;6\n", r"line 1: '1\.234' can be read with a decimal mark or"),
-        ("a;b\n7;5\n2,345;6\n", r"line 3: '2,345' can be read"),
-        ('"7","5"\n"2,345","6"\n', r"line 2: '2,345' can be read"),
+        ("1.234;5\n2.345;6\n", r"line 1: '1\.234' may have a decimal mark or"),
+        ("a;b\n7;5\n2,345;6\n", r"line 3: '2,345' may have a decimal"),
+        ('"7","5"\n"2,345","6"\n', r"line 2: '2,345' may have a decimal"),
         ("0.5;1\n0,5;1\n", r"line 1: '0\.5' and line 2: '0,5' have different decimal marks"),
         ("1.000,5;1\n12.34;1\n", "have different decimal marks"),
         ("a,b\n1,2\n3,\n", r"line 3 holds nothing, in column 2 'b'"),
-        ("a,b\n1,2\n3,n/a\n", r"line 3 holds 'n/a', no number, in column 2 'b'"),
-        ("a;b\n15%;2\n", r"line 2 holds '15%', no number, in column 1 'a'"),
-        ("a;b\n1'234.5;2\n", r"line 2 holds .1'234\.5., no number"),
-        ("a,b\n1,2\n#DIV/0!,3\n", r"line 3 holds '#DIV/0!', no number"),
+        ("a,b\n1,2\n3,n/a\n", r"line 3 holds 'n/a', not a number, in column 2 'b'"),
+        ("a;b\n15%;2\n", r"line 2 holds '15%', not a number, in column 1 'a'"),
+        ("a;b\n1'234.5;2\n", r"line 2 holds .1'234\.5., not a number"),
+        ("a,b\n1,2\n#DIV/0!,3\n", r"line 3 holds '#DIV/0!', not a number"),
         ("a,b\n1,2\n3,4,5\n6,7\n", r"line 3 has 3 columns, not 2"),
         ("a,b\n1,2\n3\n6,7\n", r"line 3 has 1 columns, not 2"),
         ("a,b\n1,nan\n", "holds NaN or infinity"),
@@ -215,7 +215,7 @@ def test_no_table_is_misread(
     try:
         found = read(text_.encode(), spec(3), name="d.csv")
     except UsageError as error:
-        assert "can be read with" in str(error)  # noqa: PT017 - most are read
+        assert "may have a decimal mark" in str(error)  # noqa: PT017 - most are read
         return
     np.testing.assert_array_equal(values(found), np.array(rows, np.float64).astype(np.float32))
 

@@ -269,7 +269,7 @@ def test_subgraphs_that_call_one_another_in_a_circle(circle):
         for caller, called in circle:
             _calling(tree, caller, called)
 
-    assert "in a circle" in reason(changed(change))
+    assert "recursively" in reason(changed(change))
 
 
 def test_options_of_another_operator():
@@ -289,7 +289,7 @@ def test_operators_that_call_subgraphs_in_ways_of_their_own():
         operator.builtinOptions2 = schema.StablehloSortOptionsT()
         operator.builtinOptions2Type = schema.BuiltinOptions2.StablehloSortOptions
 
-    assert "computes with a subgraph (StablehloSortOptions)" in reason(changed(change))
+    assert "uses a subgraph (StablehloSortOptions)" in reason(changed(change))
 
 
 def test_buffers_that_overlap():

@@ -55,8 +55,8 @@ def test_the_first_is_taken_and_the_others_are_named() -> None:
     found = inspect(signed(train="ADD", infer="MUL"), "m")
     assert computed(found.model) == [4, 5, 6, 7]
     assert found.notes == (
-        "the model has 2 signatures: 'train' is taken, 'infer' left out; "
-        "--signature NAME chooses another",
+        "the model has 2 signatures: using 'train', ignoring 'infer'; --signature NAME chooses "
+        "another",
     )
 
 

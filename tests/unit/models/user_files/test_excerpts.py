@@ -56,7 +56,7 @@ def test_pictures_that_a_model_aims_at_are_not_all_read_to_see_that_they_are_no_
     np.savez(path, x=pictures, y=pictures)
     found, size = handed_over(path, 100)
     assert found.labels is None
-    assert "'y' must hold one integer a sample" in found.unlabelled
+    assert "'y' must hold one integer per sample" in found.unlabelled
     assert size < 2 * 100 * SIZE + (1 << 20)
 
 

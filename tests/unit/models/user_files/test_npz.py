@@ -101,7 +101,7 @@ def test_paths_that_lead_out(name):
         (npy(np.ones(4))[:-1], "needs 32 bytes but has 31"),
         (npy(np.ones(4)) + b"!", "needs 32 bytes but has 33"),
         (b"\x93NUMPY\x09\x00", "not in NumPy's format"),
-        (b"\x93NUMPY\x02\x00\x01", "is cut off"),
+        (b"\x93NUMPY\x02\x00\x01", "is truncated"),
         (b"", "not in NumPy's format"),
         (
             header("{'descr': '<f4', 'fortran_order': False, 'shape': (999999999999,), }"),
@@ -151,7 +151,9 @@ def test_a_member_twice():
 
 
 def test_other_packings():
-    assert "in a way that is not read" in reason(archive({"x.npy": npy([1.0])}, zipfile.ZIP_LZMA))
+    assert "an unsupported compression method" in reason(
+        archive({"x.npy": npy([1.0])}, zipfile.ZIP_LZMA)
+    )
 
 
 def test_a_link():
@@ -160,7 +162,7 @@ def test_a_link():
         info = zipfile.ZipInfo("x.npy")
         info.create_system, info.external_attr = 3, 0o120777 << 16
         made.writestr(info, "/etc/passwd")
-    assert "no plain file" in reason(file.getvalue())
+    assert "not a regular file" in reason(file.getvalue())
 
 
 def test_an_array_that_is_not_wanted_is_not_read():

@@ -129,5 +129,5 @@ def test_a_line_that_damages_every_input_is_said_to(line: Line) -> None:
     board = Board(line, patience=30.0)
     board.init()
     line.harm = {n: [request(1, B, sequence=2, meant=0)] for n in range(1, 99)}
-    with pytest.raises(BoardFailed, match="8 times a request came to a bad line damaged"):
+    with pytest.raises(BoardFailed, match="8 requests arrived damaged at a bad line"):
         board.run(0, [A, B])

@@ -44,7 +44,7 @@ def test_what_is_wrong_is_named_all_together() -> None:
 
 @pytest.mark.parametrize("one", [{HEADER_VARIABLE: "X-User"}, {FROM_VARIABLE: "10.0.0.0/8"}])
 def test_a_header_without_the_networks_it_comes_from_opens_nothing(one: dict[str, str]) -> None:
-    with pytest.raises(UsageError, match="go together"):
+    with pytest.raises(UsageError, match="must be set together"):
         from_environment(one)
 
 
@@ -118,7 +118,7 @@ def test_a_wrong_token_is_told_so_and_gets_no_cookie(token: str) -> None:
     assert answer.status == 403
     assert "Set-Cookie" not in answer.headers
     assert isinstance(answer.body, bytes)
-    assert b"This is not the token." in answer.body
+    assert b"Wrong token." in answer.body
 
 
 @pytest.mark.parametrize(

@@ -76,11 +76,11 @@ def test_the_farm_at_a_glance() -> None:
     page = ready().page("/")
     told = " ".join(text_of(page).split())
     for words_ in (
-        "2 at work",
+        "2 running",
         "1 /2 workers busy",
         "1 of 4",
         "2 min",
-        "said at",
+        "Reported by",
         "sched-0",
         "sched-1",
     ):
@@ -102,7 +102,7 @@ def test_a_fleet_without_its_server() -> None:
     farm = ready()
     assert 'href="/fleets/acme"' in farm.page("/fleets")
     told = " ".join(text_of(farm.page("/fleets/acme")).split())
-    for said in ("no device server runs", "0 /150 devices online", "and 50 more"):
+    for said in ("no device server is running", "0 /150 devices online", "and 50 more"):
         assert said in told
     assert "No device has registered" in farm.page("/fleets/lab")
 
@@ -111,8 +111,8 @@ def test_an_unfinished_job() -> None:
     farm = ready()
     told = " ".join(text_of(farm.page("/jobs/acme/job-0")).split())
     for said in (
-        "1 of 3 candidates have come to their ends",
-        "Waits for pool tvm, whose worker is busy. Jobs before it: 3.",
+        "1 of 3 candidates finished",
+        "Waits for pool tvm, whose worker is busy. Jobs ahead of it: 3.",
         "About 4 min left",
         "tvm flash ◐ running",
         "step 1",

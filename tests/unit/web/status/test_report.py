@@ -34,5 +34,5 @@ def test_of_many_classes_the_mistakes_are_listed() -> None:
     chosen = report("tvm", module_digest=module, accuracy=0.9)
     result = CompileResult(status=ResultStatus.DONE, chosen=0, candidates=(chosen,))
     shown = page(result, order().model_copy(update={"data": data}), store)
-    assert b"7 taken for 500: 3" in shown
+    assert b"7 predicted as 500: 3" in shown
     assert len(shown) < 30_000

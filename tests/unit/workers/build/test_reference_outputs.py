@@ -186,7 +186,7 @@ def files_of(job: CandidateJob, model: bytes = b"") -> ModelFiles:
 @pytest.mark.parametrize(
     ("change", "said"),
     [
-        (lambda arrays: [each[:-1] for each in arrays], "other samples"),
+        (lambda arrays: [each[:-1] for each in arrays], "the wrong samples"),
         (lambda arrays: [np.repeat(each, 1000, axis=0) for each in arrays], "samples"),
         (lambda arrays: [], "are not the model's"),
         (lambda arrays: [each.astype("f8") for each in arrays], "are not the model's"),

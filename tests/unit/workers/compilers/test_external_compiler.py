@@ -85,16 +85,19 @@ def compile_with(tmp_path: Path, body: str) -> Output:
             "(out/'compiled.json').write_text(json.dumps({**good, 'sources': ['../m.c']}))",
             "sources",
         ),
-        ("(out/'compiled.json').write_text(json.dumps({**good, 'version': '2'}))", "is of bad 2"),
+        (
+            "(out/'compiled.json').write_text(json.dumps({**good, 'version': '2'}))",
+            "claims to be from bad 2",
+        ),
         ("(out/'compiled.json').write_text(json.dumps({**good, 'sources': []}))", "neither"),
-        ("os.mkfifo(out/'compiled.json')", "compile: compiled.json is no regular file"),
+        ("os.mkfifo(out/'compiled.json')", "compile: compiled.json is not a regular file"),
         ("(out/'a b.c').write_text('')", "bad: compile: a file is called 'a b.c'"),
         ("(out/('x'*150)).write_text('')", "is called 'xxx"),
         (
             "(out/'.h').write_text('')\n"
             "(out/'m.c').write_text('')\n"
             "(out/'compiled.json').write_text(json.dumps(good))",
-            "odd name: '.h'",
+            "invalid name: '.h'",
         ),
         ("[(out/str(n)).write_text('') for n in range(20001)]", "more than 20,000 files"),
         ("sys.exit(3)", "unsupported.json was not written"),
@@ -208,7 +211,7 @@ def test_wrong_configuration_is_named(tmp_path: Path, text: str, reason: str) ->
 
 def test_a_taken_name_is_refused(tmp_path: Path) -> None:
     (tmp_path / "compiler.toml").write_text('name = "tvm"\nversion = "1"\ncommand = ["a"]')
-    with pytest.raises(UsageError, match="there already"):
+    with pytest.raises(UsageError, match="already exists"):
         discover([tmp_path])
 
 
@@ -232,7 +235,7 @@ def test_an_executable_of_the_folder_is_found(tmp_path: Path) -> None:
 def test_a_name_is_taken_even_by_one_that_cannot_be_used(tmp_path: Path) -> None:
     plugin(tmp_path / "one", "pass", describe="nonsense")
     plugin(tmp_path / "two", "pass")
-    with pytest.raises(UsageError, match="there already"):
+    with pytest.raises(UsageError, match="already exists"):
         discover([tmp_path / "one", tmp_path / "two"])
 
 

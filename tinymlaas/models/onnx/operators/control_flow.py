@@ -42,7 +42,7 @@ def loop(node: Node, walk: Walk) -> None:
         states = results[: len(states)]
         rows.append(results[len(states) :])
     if not rows and len(node.output) > len(states):
-        raise UnsupportedModel("Loop: it makes no step, so its scan outputs are empty")
+        raise UnsupportedModel("Loop: it has no iterations, so its scan outputs are empty")
     stacked = [stack(walk, column, 0) for column in zip(*rows, strict=True)]
     _copy(walk, [*states, *stacked], node.output)
 

@@ -25,7 +25,7 @@ def by_definition(node: Node, walk: Walk) -> None:
     body = _inlined(node, walk)
     if any(inner.op_type == node.op_type for inner in body):
         raise UnsupportedModel(
-            f"{node.op_type}: opset {walk.opset} gives no definition to compile it by"
+            f"{node.op_type}: opset {walk.opset} has no definition of it that can be compiled"
         )
     names: dict[str, str] = {name: name for name in (*node.input, *node.output)}
     for inner in body:

@@ -135,7 +135,7 @@ def by_positions(values: Values, node: Node) -> None:
     others = [values.known(name) if name else None for name in node.input[1:]]
     places = evaluate(node, [numbers, *others], values.walk.opsets)
     if places is None:
-        raise Refusal("ONNX's reference does not take its attributes or inputs")
+        raise Refusal("ONNX's reference does not accept its attributes or inputs")
     flat = values.graph.reshape(values.get(node.input[0]), [numbers.size])
     values.put(node.output[0], _take(values, flat, places[0].ravel(), 0))
 

@@ -106,7 +106,7 @@
     try {
       if (!document.hidden) await look();
       failures = 0;
-      say(seconds ? "Kept up to date." : "This will not change any more.");
+      say(seconds ? "Kept up to date." : "This page is final.");
     } catch {
       failures += 1;
       say("Not up to date: the farm does not answer.");

@@ -152,7 +152,7 @@ def test_variables_get_room_from_the_allocator(tmp_path):
 
 
 def test_a_folder_that_is_no_tree_is_named(tmp_path):
-    with pytest.raises(ToolchainError, match="is no TFLM source tree"):
+    with pytest.raises(ToolchainError, match="is not a TFLM source tree"):
         source_tree.configured({source_tree.VARIABLE: str(tmp_path)})
     (tmp_path / "tensorflow/lite/micro").mkdir(parents=True)
     (tmp_path / "tensorflow/lite/micro/micro_interpreter.h").write_text("")

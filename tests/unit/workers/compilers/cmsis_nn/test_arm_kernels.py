@@ -282,7 +282,7 @@ def test_objects_of_the_tree_are_built_once_a_core(
 def test_a_folder_that_is_no_tree_is_refused(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    with pytest.raises(ToolchainError, match="is no CMSIS-NN tree"):
+    with pytest.raises(ToolchainError, match="is not a CMSIS-NN tree"):
         compile_with(tmp_path / "nothing", tmp_path, monkeypatch)
 
 

@@ -41,7 +41,7 @@ def ending_with(payload: bytes, command: int) -> bytes:
 def test_a_payload_is_checked_as_the_driver_does(stream: Stream) -> None:
     for payload, accelerator, said in (
         (stream[0], "ethos-u55-256", "it is for ethos-u55-128, not ethos-u55-256"),
-        (stream[0][4:], NPU, "no payload"),
+        (stream[0][4:], NPU, "not a payload"),
         (stream[0][:-4], NPU, "not as many"),
         (ending_with(stream[0], 0x11), NPU, "does not end with a stop"),
     ):
