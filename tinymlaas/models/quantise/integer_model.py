@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+import numpy as np
+
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.model import ModelFormat, ModelSummary
 from tinymlaas.contract.quantisation import Activations
@@ -19,6 +21,8 @@ from tinymlaas.models.reference import TflmReference, open_reference
 from tinymlaas.models.tflite import tflm_host
 
 Samples = Sequence[Sequence[Array]]
+_INT32 = 2
+"""In the schema's ``TensorType``."""
 
 
 def integer_model(model: FloatModel, samples: Samples, activations: Activations) -> bytes:
@@ -37,6 +41,7 @@ def integer_model(model: FloatModel, samples: Samples, activations: Activations)
         raise UnsupportedModel("the model has nothing to quantise: its outputs are its inputs")
     _refuse_floats(graph, activations)
     _own_outputs(graph)
+    _narrow_classes(graph)
     ranges = float_run.ranges(graph, samples)
     _refuse_negative_roots(graph, ranges)
     tried = probe(samples)
@@ -107,6 +112,20 @@ def _own_outputs(graph: Graph) -> None:
     for place, x in enumerate(graph.outputs):
         if x.data is not None or x in (*graph.inputs, *graph.outputs[:place]):
             graph.outputs[place] = graph.add("RESHAPE", x, indices(x.shape), shape=x.shape)
+
+
+def _narrow_classes(graph: Graph) -> None:
+    """Make int32 of the outputs that are an ARG_MAX or ARG_MIN: TFLM's kernel writes no other."""
+    readers = graph.readers()
+    for x in graph.outputs:
+        chain = [x]
+        while reshape := graph.writer(chain[-1], "RESHAPE"):
+            chain.append(reshape.inputs[0])
+        found = graph.writer(chain[-1], "ARG_MAX", "ARG_MIN")
+        if found and all(readers[each] == 1 for each in chain):
+            found.options = {"outputType": _INT32}
+            for each in chain:
+                each.dtype = np.dtype(np.int32)
 
 
 def integer_outputs(

@@ -71,5 +71,5 @@ INTEGER = frozenset(
     )
 )
 """Operators that have a kernel for quantised numbers."""
-INT8_ONLY = frozenset((*COMPARISONS, "ARG_MAX", "ARG_MIN", "L2_NORMALIZATION", "LOG_SOFTMAX"))
+INT8_ONLY = frozenset((*COMPARISONS, "ARG_MAX", "ARG_MIN", "LOG_SOFTMAX"))
 """Those of them that have none for int16."""

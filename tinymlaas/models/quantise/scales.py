@@ -154,12 +154,17 @@ class _Rounding:
     def _weighted(self, operator: Operator) -> list[Tensor]:
         """Return the inputs: int8 weights with a scale for each channel, and a wide bias."""
         place, weights = WEIGHTED[operator.name], operator.inputs[1]
-        inputs = [x if x is weights else self._own(x) for x in operator.inputs[: place.bias]]
+        given = operator.inputs[: place.bias]
+        inputs = [x if at == 1 else self._own(x) for at, x in enumerate(given)]
         (step,) = self._scale(operator.inputs[place.source]).steps
         bias = operator.inputs[place.bias].data if place.bias < len(operator.inputs) else None
         if weights.data is None:
             scale = self._scale(weights, symmetric=True)
-            inputs = [self._at(x, scale) if x is weights else x for x in inputs]
+            inputs[1] = self._at(weights, scale)
+            if self._dtype == np.int16:  # the kernels read int8 weights, whatever their type
+                scale = Scale((_step(scale.steps[0] * np.iinfo(np.int16).max / _LARGEST_WEIGHT),))
+                inputs[1] = self.result.add("QUANTIZE", inputs[1], dtype=np.int8)
+                inputs[1].scale = scale
         else:
             others = tuple(axis for axis in range(weights.data.ndim) if axis != place.axis)
             steps = np.abs(weights.data).max(axis=others).astype(np.float64) / _LARGEST_WEIGHT

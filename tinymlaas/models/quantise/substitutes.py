@@ -15,6 +15,7 @@ from tinymlaas.models.quantise.graph import (
     Rule,
     Tensor,
     constant,
+    indices,
 )
 from tinymlaas.models.quantise.operator_kinds import ACTIVATION, FUSED, VALID, WEIGHTED
 
@@ -164,6 +165,12 @@ def _prelu(graph: Graph, operator: Operator) -> Tensor:
     return graph.add("ADD", graph.add("RELU", x), below)
 
 
+def _unit_length(graph: Graph, x: Tensor) -> Tensor:
+    squares, shape = graph.add("MUL", x, x), (*x.shape[:-1], 1)
+    total = graph.add("SUM", squares, indices([len(shape) - 1]), shape=shape, keepDims=True)
+    return graph.add("MUL", x, graph.add("RSQRT", plus(graph, total, 1e-12)))  # zeros stay zeros
+
+
 def _maximum_as_pool(graph: Graph, operator: Operator) -> Tensor | None:
     """Take the maximum over neighbouring axes by a pool, which has faster kernels and int16."""
     x, given = operator.inputs[0], operator.inputs[1].data
@@ -250,5 +257,6 @@ AFTER_FUSION: dict[str, Rule] = {
 FOR_INT16: dict[str, Rule] = {
     "ELU": _of_input(_elu),
     "HARD_SWISH": _of_input(_hard_swish),
+    "L2_NORMALIZATION": _of_input(_unit_length),
     "PRELU": _prelu,
 }

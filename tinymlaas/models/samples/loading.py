@@ -97,7 +97,7 @@ class Loaded:
     def samples(self) -> Samples:
         """Return the samples one by one."""
         count = len(self.inputs[0]) if self.inputs else 0
-        each = [[array[index] for array in self.inputs] for index in range(count)]
+        each = [[array[index, ...] for array in self.inputs] for index in range(count)]
         return Samples(each, self.labels, tuple(self.remarks), self.unlabelled, self.output)
 
 

@@ -22,11 +22,9 @@ from tinymlaas.models.onnx.node_fields import (
 from tinymlaas.models.onnx.operators import table as for_tvm
 from tinymlaas.models.onnx.operators.graph_pieces import ints, real, reduce, reshape
 from tinymlaas.models.onnx.operators.onnx_definitions import by_definition
+from tinymlaas.models.quantise.onnx_to_tflite import places
+from tinymlaas.models.quantise.onnx_to_tflite.places import result_is
 from tinymlaas.models.quantise.onnx_to_tflite.windows import resizer
-
-
-def _is(node: Node, walk: Walk, result: str) -> None:
-    walk.op("Identity", result, outputs=node.output[:1])
 
 
 def _gemm(node: Node, walk: Walk) -> None:
@@ -39,7 +37,7 @@ def _gemm(node: Node, walk: Walk) -> None:
     if optional(node, 2):
         offset = walk.op("Mul", node.input[2], real(walk, given.get("beta", 1.0)))
         result = walk.op("Add", result, offset)
-    _is(node, walk, result)
+    result_is(node, walk, result)
 
 
 def _by_channel(walk: Walk, name: str, x: str) -> str:
@@ -54,7 +52,7 @@ def _batch_normalization(node: Node, walk: Walk) -> None:
     gain, bias, mean, variance = (_by_channel(walk, name, x) for name in node.input[1:])
     epsilon = real(walk, attributes(node).get("epsilon", 1e-5))
     factor = op("Div", gain, op("Sqrt", op("Add", variance, epsilon)))
-    _is(node, walk, op("Add", op("Mul", x, factor), op("Sub", bias, op("Mul", mean, factor))))
+    result_is(node, walk, op("Add", op("Mul", x, factor), op("Sub", bias, op("Mul", mean, factor))))
 
 
 def _standardised(node: Node, walk: Walk, x: str, axes: Sequence[int], least: float = 1e-5) -> str:
@@ -72,7 +70,7 @@ def _layer_normalization(node: Node, walk: Walk) -> None:
     rank = len(walk.shape(node.input[0]))
     axes = range(attributes(node).get("axis", -1) % rank, rank)
     result = walk.op("Mul", _standardised(node, walk, node.input[0], axes), node.input[1])
-    _is(node, walk, walk.op("Add", result, node.input[2]) if optional(node, 2) else result)
+    result_is(node, walk, walk.op("Add", result, node.input[2]) if optional(node, 2) else result)
 
 
 def _group_normalization(node: Node, walk: Walk) -> None:
@@ -82,19 +80,19 @@ def _group_normalization(node: Node, walk: Walk) -> None:
     grouped = reshape(walk, x, [shape[0], groups, prod(shape[1:]) // groups])
     result = reshape(walk, _standardised(node, walk, grouped, [2]), shape)
     for operator, name in zip(("Mul", "Add"), node.input[1:], strict=True):
-        places = np.arange(shape[1]) * walk.shape(name)[0] // shape[1]  # opset 18: one a group
-        each = walk.op("Gather", name, walk.const(places))
+        at = np.arange(shape[1]) * walk.shape(name)[0] // shape[1]  # opset 18: one a group
+        each = walk.op("Gather", name, walk.const(at))
         result = walk.op(operator, result, _by_channel(walk, each, x))
-    _is(node, walk, result)
+    result_is(node, walk, result)
 
 
 def _mean_variance_normalization(node: Node, walk: Walk) -> None:
     axes = attributes(node).get("axes", (0, 2, 3))
-    _is(node, walk, _standardised(node, walk, node.input[0], axes, 1e-18))
+    result_is(node, walk, _standardised(node, walk, node.input[0], axes, 1e-18))
 
 
 def _mean(node: Node, walk: Walk) -> None:
-    _is(node, walk, walk.op("Div", walk.op("Sum", *node.input), real(walk, len(node.input))))
+    result_is(node, walk, walk.op("Div", walk.op("Sum", *node.input), real(walk, len(node.input))))
 
 
 def _blocks(node: Node, walk: Walk) -> None:
@@ -109,11 +107,17 @@ def _blocks(node: Node, walk: Walk) -> None:
     else:
         shape, order = [batch, depth // block**2, block, block, height, width], [0, 1, 4, 2, 5, 3]
     moved = walk.op("Transpose", reshape(walk, node.input[0], shape), perm=order)
-    _is(node, walk, reshape(walk, moved, walk.infer_shape(node)))
+    result_is(node, walk, reshape(walk, moved, walk.infer_shape(node)))
 
 
 def _resize(node: Node, walk: Walk) -> None:
-    if resizer(node, walk) is None:
+    given = attributes(node)
+    if given.get("coordinate_transformation_mode") == "align_corners" and not optional(node, 3):
+        # onnxruntime, which the result is compared with, aligns whole numbers of elements.
+        shape = walk.infer_shape(node)
+        sizes = ints(walk, *(shape[axis] for axis in given.get("axes", range(len(shape)))))
+        walk.op("Resize", node.input[0], "", "", sizes, outputs=node.output, **given)
+    elif resizer(node, walk) is None:
         for_tvm.REWRITES["Resize"](node, walk)
 
 
@@ -121,19 +125,48 @@ def _trilu(node: Node, walk: Walk) -> None:
     ones = np.ones(walk.shape(node.input[0])[-2:], walk.dtype(node.input[0]))
     mask = evaluate(node, [ones, *map(walk.constant, node.input[1:])], walk.opsets)
     if mask is not None:
-        _is(node, walk, walk.op("Mul", node.input[0], walk.const(mask[0])))
+        result_is(node, walk, walk.op("Mul", node.input[0], walk.const(mask[0])))
 
 
-def _scatter(node: Node, walk: Walk) -> None:
-    """Rewrite ScatterND and ScatterElements at constant places as a choice among both inputs."""
-    x, at, updates = node.input
-    if walk.constant(at) is None or attributes(node).get("reduction", "none") != "none":
-        return
-    old, new = (np.arange(prod(walk.shape(n))).reshape(walk.shape(n)) for n in (x, updates))
-    places = evaluate(node, [old, walk.constant(at), new + old.size], walk.opsets)
-    if places is not None:
-        flat = reshape(walk, x, [old.size]), reshape(walk, updates, [new.size])
-        _is(node, walk, walk.op("Gather", walk.op("Concat", *flat, axis=0), walk.const(places[0])))
+def _conv(node: Node, walk: Walk) -> None:
+    """Add a computed bias afterwards: the integer kernels take a constant."""
+    if optional(node, 2) and walk.constant(node.input[2]) is None:
+        plain = walk.op(node.op_type, *node.input[:2], **attributes(node))
+        result_is(node, walk, walk.op("Add", plain, _by_channel(walk, node.input[2], plain)))
+    elif node.op_type == "ConvTranspose":
+        for_tvm.REWRITES[node.op_type](node, walk)
+
+
+def _pad(node: Node, walk: Walk) -> None:
+    """Choose a computed value wherever padding ones gives a zero."""
+    if optional(node, 2) and walk.constant(node.input[2]) is None:
+        ones = walk.const(np.ones(walk.shape(node.input[0]), np.float32))
+        padded, inside = (
+            walk.op("Pad", x, node.input[1], "", *node.input[3:], **attributes(node))
+            for x in (node.input[0], ones)
+        )
+        result_is(node, walk, walk.op("Where", walk.cast(inside, np.bool_), padded, node.input[2]))
+
+
+def _lp_pool(node: Node, walk: Walk) -> None:
+    x, given = node.input[0], attributes(node)
+    power = given.pop("p", 2)
+    terms = walk.op("Pow", walk.op("Abs", x), real(walk, power))
+    given.setdefault("kernel_shape", walk.shape(x)[2:])
+    means = walk.op("AveragePool", terms, count_include_pad=1, **given)
+    sums = walk.op("Mul", means, real(walk, prod(given["kernel_shape"])))
+    result_is(node, walk, walk.op("Pow", sums, real(walk, 1 / power)))
+
+
+def _affine_grid(node: Node, walk: Walk) -> None:
+    """Multiply the points of the grid that nothing moves, in homogeneous form, by theta."""
+    (batch, rank, _), size = walk.shape(node.input[0]), walk.constant(node.input[1])
+    unmoved = evaluate(node, [np.eye(rank, rank + 1, dtype=np.float32)[None], size], walk.opsets)
+    if unmoved is not None:
+        points = np.insert(unmoved[0][0].reshape(-1, rank), rank, 1, axis=1).astype(np.float32)
+        moved = walk.op("MatMul", node.input[0], walk.const(points.T))
+        last = walk.op("Transpose", moved, perm=[0, 2, 1])
+        result_is(node, walk, reshape(walk, last, [batch, *unmoved[0].shape[1:]]))
 
 
 def _col2im(node: Node, walk: Walk) -> None:
@@ -149,7 +182,7 @@ def _col2im(node: Node, walk: Walk) -> None:
     blocks = reshape(walk, node.input[0], [batch * depth // size, size, *(last + 1).tolist()])
     places = walk.const(np.eye(size, dtype=np.float32).reshape(size, 1, *block))
     planes = walk.op("ConvTranspose", blocks, places, output_padding=rest.tolist(), **given)
-    _is(node, walk, reshape(walk, planes, [batch, depth // size, *image.tolist()]))
+    result_is(node, walk, reshape(walk, planes, [batch, depth // size, *image.tolist()]))
 
 
 def _or_equal(node: Node, walk: Walk) -> None:
@@ -169,7 +202,7 @@ def _sign(node: Node, walk: Walk) -> None:
     x, op = node.input[0], walk.op
     zero, one, minus = (walk.const(np.array(value, walk.dtype(x))) for value in (0, 1, -1))
     below = op("Where", op("Less", x, zero), minus, zero)
-    _is(node, walk, op("Where", op("Greater", x, zero), one, below))
+    result_is(node, walk, op("Where", op("Greater", x, zero), one, below))
 
 
 def _einsum(node: Node, walk: Walk) -> None:
@@ -198,7 +231,7 @@ def _einsum(node: Node, walk: Walk) -> None:
         has = "".join(batch + rows + columns)
         product = walk.op("MatMul", left, right)
         x = reshape(walk, product, [*walk.shape(product)[:-2], *(sizes[c] for c in rows + columns)])
-    _is(node, walk, _in_order(walk, x, has, wanted))
+    result_is(node, walk, _in_order(walk, x, has, wanted))
 
 
 def _summed(walk: Walk, x: str, has: str, needed: str) -> tuple[str, str]:
@@ -224,13 +257,13 @@ def _reduction_of(inner: str, outer: str = "Identity") -> Rewrite:
         given, x = attributes(node), node.input[0]
         axes = [ints(walk, *given.pop("axes"))] if "axes" in given else node.input[1:]
         terms = walk.op(inner, *[x] * (2 if inner == "Mul" else 1))
-        _is(node, walk, walk.op(outer, walk.op("ReduceSum", terms, *axes, **given)))
+        result_is(node, walk, walk.op(outer, walk.op("ReduceSum", terms, *axes, **given)))
 
     return rewrite
 
 
 _AS_FOR_TVM = (
-    *("Attention", "ai.onnx.ml.Binarizer", "CenterCropPad", "Compress", "ConvTranspose", "CumSum"),
+    *("Attention", "ai.onnx.ml.Binarizer", "CenterCropPad", "Compress", "CumSum"),
     *("DFT", "Dropout", "GRU", "If", "Loop", "LSTM", "MaxPool", "OneHot", "RMSNormalization"),
     *("RNN", "RotaryEmbedding", "Scan", "STFT", "Swish"),
 )
@@ -239,15 +272,23 @@ REWRITES: dict[str, Rewrite] = {
     **dict.fromkeys(("DepthToSpace", "SpaceToDepth"), _blocks),
     **dict.fromkeys(("GreaterOrEqual", "LessOrEqual"), _or_equal),
     **dict.fromkeys(("GroupNormalization", "InstanceNormalization"), _group_normalization),
-    **dict.fromkeys(("ScatterElements", "ScatterND"), _scatter),
+    **dict.fromkeys(("ScatterElements", "ScatterND"), places.scatter),
+    **dict.fromkeys(("Conv", "ConvTranspose"), _conv),
+    **dict.fromkeys(("GlobalLpPool", "LpPool"), _lp_pool),
+    "AffineGrid": _affine_grid,
     "BatchNormalization": _batch_normalization,
     "Col2Im": _col2im,
+    "DeformConv": places.deform_conv,
     "Einsum": _einsum,
+    "GatherElements": places.gather_elements,
     "Gemm": _gemm,
+    "GridSample": places.grid_sample,
     "Hardmax": _hardmax,
     "LayerNormalization": _layer_normalization,
+    "MaxUnpool": places.max_unpool,
     "Mean": _mean,
     "MeanVarianceNormalization": _mean_variance_normalization,
+    "Pad": _pad,
     "ReduceL1": _reduction_of("Abs"),
     "ReduceL2": _reduction_of("Mul", "Sqrt"),
     "ReduceLogSum": _reduction_of("Identity", "Log"),
@@ -255,5 +296,7 @@ REWRITES: dict[str, Rewrite] = {
     "ReduceSumSquare": _reduction_of("Mul"),
     "Resize": _resize,
     "Sign": _sign,
+    "Slice": places.window,
+    "TensorScatter": places.tensor_scatter,
     "Trilu": _trilu,
 }

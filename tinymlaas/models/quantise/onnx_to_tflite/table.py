@@ -45,6 +45,12 @@ def _lp_normalization(values: Values, node: Node) -> None:
     along_axis("L2_NORMALIZATION")(values, node)
 
 
+def _modulo(values: Values, node: Node) -> None:
+    if attributes(node).get("fmod"):
+        raise Refusal("with fmod it has no integer form")
+    broadcasting("FLOOR_MOD")(values, node)
+
+
 _ONE_INPUT = {
     **{"Abs": "ABS", "Exp": "EXP", "HardSwish": "HARD_SWISH", "Log": "LOG", "Neg": "NEG"},
     **{"Not": "LOGICAL_NOT", "Relu": "RELU", "Sigmoid": "LOGISTIC", "Sqrt": "SQRT", "Tanh": "TANH"},
@@ -94,6 +100,7 @@ TRANSLATORS: dict[str, Translator] = {
     "LpNormalization": _lp_normalization,
     "MatMul": arithmetic.matmul,
     "Mish": unary(lambda g, x: g.add("MUL", x, g.add("TANH", softplus(g, x)))),
+    "Mod": _modulo,
     "Pad": arranging.pad,
     "Reciprocal": unary(lambda g, x: g.add("DIV", constant(1), x)),
     "Resize": windows.resize,
