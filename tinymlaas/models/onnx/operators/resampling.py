@@ -10,6 +10,7 @@ import numpy as np
 import numpy.typing as npt
 
 Array = npt.NDArray[np.float64]
+_HALF_WAY = 1e-6  # so near to the middle of two elements, onnxruntime takes the preferred one
 
 
 @dataclass(frozen=True)
@@ -34,19 +35,20 @@ class Axis:
     roi: tuple[float, float] = (0.0, 1.0)
 
 
-def positions(axis: Axis, transformation: str) -> Array:
-    """Return the position in the input of each output element, [after].
+def positions(axis: Axis, transformation: str, real: Any = np.float64) -> Array:
+    """Return the position in the input of each output element, [after], computed as `real`.
 
     Raises:
         ValueError: the transformation is unknown.
     """
-    x = np.arange(axis.after, dtype=np.float64)
-    width, scale = axis.scale * axis.before, axis.scale
+    x = np.arange(axis.after, dtype=real)
+    width, scale = axis.scale * axis.before, real(axis.scale)
     half_pixel = (x + 0.5) / scale - 0.5
     if transformation == "half_pixel":
         return half_pixel
     if transformation == "half_pixel_symmetric":
-        return axis.before / 2 * (1 - axis.after / width) + half_pixel
+        offset = real(axis.before / 2) * (1 - real(axis.after) / (scale * real(axis.before)))
+        return (offset + (x + 0.5) / np.float64(scale) - 0.5).astype(real)
     if transformation == "pytorch_half_pixel":
         # As specified and as onnxruntime has it; ONNX's own code differs for a single element.
         return half_pixel if axis.after > 1 else np.zeros_like(x)
@@ -68,7 +70,9 @@ def weights(axis: Axis, sampling: Sampling) -> Array:
     Raises:
         ValueError: a mode is unknown.
     """
-    at = positions(axis, sampling.coordinate_transformation_mode)
+    # On the border between two elements the last digit decides, so it is onnxruntime's: float32.
+    real = np.float32 if sampling.mode == "nearest" else np.float64
+    at = positions(axis, sampling.coordinate_transformation_mode, real)
     matrix = np.zeros((axis.after, axis.before))
     rows = np.arange(axis.after)
     if sampling.mode == "nearest":
@@ -91,8 +95,8 @@ def weights(axis: Axis, sampling: Sampling) -> Array:
 def _nearest(at: Array, axis: Axis, mode: str) -> npt.NDArray[Any]:
     """Return the input element next to each position."""
     rounding: dict[str, Callable[[Array], Array]] = {
-        "round_prefer_floor": lambda p: np.ceil(p - 0.5),
-        "round_prefer_ceil": lambda p: np.floor(p + 0.5),
+        "round_prefer_floor": lambda p: np.ceil(p.astype(float) - 0.5 - _HALF_WAY),
+        "round_prefer_ceil": lambda p: np.floor(p.astype(float) + 0.5 + _HALF_WAY),
         "floor": np.floor,
         "ceil": np.ceil,
     }

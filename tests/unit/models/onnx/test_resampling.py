@@ -1,9 +1,12 @@
 """Resize weights against ONNX's reference implementation, one axis at a time."""
 
+import itertools
+
 import numpy as np
 import pytest
 
 from tinymlaas.models.onnx.operators.resampling import Axis, Sampling, weights
+from tinymlaas.models.onnx.ort import ort
 
 TRANSFORMATIONS = (
     "half_pixel",
@@ -24,7 +27,10 @@ def reference(x, scale, **attrs):
     scales = h.make_tensor("s", onnx.TensorProto.FLOAT, [1], [scale])
     node = h.make_node("Resize", ["x", "", "s"], ["y"], **attrs)
     graph = h.make_graph([node], "g", inputs, outputs, [scales])
-    model = h.make_model(graph, opset_imports=[h.make_opsetid("", 19)])
+    model = h.make_model(graph, opset_imports=[h.make_opsetid("", 19)], ir_version=9)
+    # On borders the two differ, and modules are held to onnxruntime; `resize` refuses the rest.
+    if attrs["mode"] == "nearest" and attrs["coordinate_transformation_mode"] != "align_corners":
+        return ort.InferenceSession(model.SerializeToString()).run(None, {"x": x})[0]
     return ReferenceEvaluator(model).run(None, {"x": x})[0]
 
 
@@ -60,3 +66,22 @@ def test_unknown_modes_are_named():
         weights(Axis(4, 8, 2.0), Sampling(mode="sinc"))
     with pytest.raises(ValueError, match="polar"):
         weights(Axis(4, 8, 2.0), Sampling(coordinate_transformation_mode="polar"))
+
+
+@pytest.mark.parametrize("transformation", TRANSFORMATIONS)
+@pytest.mark.parametrize("rounding", ["round_prefer_floor", "round_prefer_ceil", "floor", "ceil"])
+def test_on_a_border_the_nearest_is_onnxruntimes(rounding, transformation):
+    from onnx import helper as h
+
+    how = {"nearest_mode": rounding, "coordinate_transformation_mode": transformation}
+    node = h.make_node("Resize", ["x", "", "", "size"], ["y"], **how)
+    x, size, y = map(h.make_tensor_value_info, ("x", "size", "y"), (1, 7, 1), (["n"], [1], ["m"]))
+    graph = h.make_graph([node], "g", [x, size], [y])
+    model = h.make_model(graph, opset_imports=[h.make_opsetid("", 19)], ir_version=9)
+    session = ort.InferenceSession(model.SerializeToString())
+    for before, after in itertools.permutations(range(1, 24), 2):
+        (taken,) = session.run(
+            None, {"x": np.arange(before, dtype="f4"), "size": np.int64([after])}
+        )
+        ours = weights(Axis(before, after, after / before), Sampling(**how)).argmax(axis=1)
+        assert ours.tolist() == taken.tolist(), (before, after)
