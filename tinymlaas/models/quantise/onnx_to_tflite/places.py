@@ -79,8 +79,8 @@ def scatter(node: Node, walk: Walk) -> None:
         strides = ints(walk, *(prod(outer[axis + 1 :]) for axis in range(len(outer))))
         steps = walk.op("Mul", _positions(walk, at, outer), strides)
         at = reshape(walk, walk.op("ReduceSum", steps, ints(walk, -1)), [-1, 1])
-        rows, new = (reshape(walk, name, [-1, prod(shape[len(outer) :])]) for name in (x, updates))
-        result_is(node, walk, reshape(walk, _written(walk, rows, at, new, 0), shape))
+        rows, put = (reshape(walk, name, [-1, prod(shape[len(outer) :])]) for name in (x, updates))
+        result_is(node, walk, reshape(walk, _written(walk, rows, at, put, 0), shape))
 
 
 def tensor_scatter(node: Node, walk: Walk) -> None:
@@ -130,7 +130,7 @@ def grid_sample(node: Node, walk: Walk) -> None:
     batch, channels, *sizes = walk.shape(node.input[0])
     points = grid.reshape(-1, len(sizes))
     places = np.repeat(np.arange(batch), len(points) // batch)[:, None]
-    weights = np.ones(places.shape, FLOAT)
+    weights: Array = np.ones(places.shape, FLOAT)
     for size, along in zip(sizes, points.T[::-1], strict=True):
         at, shares = _taps(node, walk, size, along)
         places = (places[:, :, None] * size + at[:, None]).reshape(len(points), -1)
