@@ -110,7 +110,7 @@ def _scripted(number: int, step: Step) -> str:
     command = step.command
     if shlex.split(command)[:3] == ["tinymlaas", "farm", "up"]:
         waiting = "until grep -q ready: up.log; do kill -0 $! || break; sleep 0.2; done"
-        command = f"{command} > up.log 2>&1 &\n{waiting}; cat up.log"
+        command = f": > up.log; {command} > up.log 2>&1 &\n{waiting}; cat up.log; kill -0 $!"
     return f'{command}\necho "{MARK % number}$?"\n'
 
 

@@ -49,8 +49,6 @@ def test_a_page_that_is_wrong_is_told(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     "name",
     [
-        "README.md",
-        "docs/quickstart.md",
         "docs/compile.md",
         "docs/speed.md",
         "docs/linux.md",
@@ -68,8 +66,14 @@ def test_what_a_page_shows_is_what_happens(name: str) -> None:
     with guardian.scratch("test-pages") as folder:
         newcomer(folder)
         assert run(page_of(name), folder, environment_of(folder), SECONDS) == []
-        if name in ("README.md", "docs/quickstart.md"):
-            firmware_compiles(folder, page_of(name))
+
+
+def test_a_newcomer_follows_the_readme_and_then_the_quickstart() -> None:
+    with guardian.scratch("test-pages") as folder:
+        newcomer(folder)
+        for page in map(page_of, ("README.md", "docs/quickstart.md")):
+            assert run(page, folder, environment_of(folder), SECONDS) == []
+            firmware_compiles(folder, page)
 
 
 def firmware_compiles(folder: Path, page: str) -> None:

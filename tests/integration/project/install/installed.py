@@ -2,18 +2,14 @@
 
 from __future__ import annotations
 
-import contextlib
 import json
-import struct
 import subprocess
 import sys
-import sysconfig
-from importlib.util import cache_from_source
 from pathlib import Path
 
 import pytest
 
-from tests.unit.project.project import ROOT, copy, packages, tracked
+from tests.unit.project.project import copy, packages, tracked
 
 UV = str(Path(sys.executable).with_name("uv"))
 # What uv says where no package index answers, and what it needs is not in its cache.
@@ -32,30 +28,6 @@ def build(kind: str, sources: Path, folder: Path) -> Path:
     subprocess.run(command, cwd=sources, check=True, capture_output=True)
     (built,) = folder.iterdir()
     return built
-
-
-def _share_bytecode(installed: Path) -> None:
-    """Give each module in `installed` the bytecode of our own copy, if that has the same source.
-
-    Unlike pip, uv compiles nothing, and each start of a sandbox would do it again.
-    """
-    libraries = Path(sysconfig.get_path("purelib"))
-    for source in installed.rglob("*.py"):
-        name, wanted = source.relative_to(installed), Path(cache_from_source(source))
-        ours = (ROOT if name.parts[0] == "tinymlaas" else libraries) / name
-        with contextlib.suppress(FileNotFoundError):
-            if wanted.exists() or ours.read_bytes() != source.read_bytes():
-                continue
-            code = Path(cache_from_source(ours)).read_bytes()
-            if code[4:16] == _stamp(ours):
-                wanted.parent.mkdir(exist_ok=True)
-                wanted.write_bytes(code[:4] + _stamp(source) + code[16:])
-
-
-def _stamp(source: Path) -> bytes:
-    """Return what bytecode says of its source, after its magic number (PEP 552)."""
-    facts = source.stat()
-    return struct.pack("<3I", 0, int(facts.st_mtime), facts.st_size)
 
 
 class Installed:
@@ -77,8 +49,6 @@ class Installed:
         if ran.returncode and any(said in ran.stderr for said in _NO_INDEX):
             pytest.skip("no package index answers")
         assert ran.returncode == 0, ran.stderr
-        for same in self.folder.glob(f"v/lib/python{sysconfig.get_python_version()}/site-packages"):
-            _share_bytecode(same)
 
     def run(self, *command: str, cwd: Path | None = None, **variables: str) -> str:
         """Run a command outside the checkout, in the home by default; return what it prints."""

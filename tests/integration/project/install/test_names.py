@@ -61,7 +61,7 @@ def installed() -> Iterator[Installed]:
         made = Installed(folder)
         made.install("broker", "scheduler")
         made.install("--no-deps", "storage", "workers")
-        made.install(f"tinymlaas[farm,models] @ {wheel.as_uri()}")
+        made.install(f"tinymlaas[farm,laptop] @ {wheel.as_uri()}")
         yield made
 
 
@@ -98,6 +98,12 @@ def test_installed_packages_of_these_names_stay_what_they_are(installed: Install
         assert f"{name}/__init__.py," in (distribution / "RECORD").read_text()
 
 
+def test_a_model_is_compiled_beside_them(installed: Installed, folder: Path) -> None:
+    model = ROOT / "examples" / "digits" / "digits.onnx"
+    words = ("compile", str(model), "--board", "nucleo-l4r5zi", "--first", "--compiler", "tvm")
+    assert "verified" in installed.run(installed.tinymlaas, *words, cwd=folder)
+
+
 @pytest.mark.parametrize("name", ["scheduler", "workers", "signer"])
 def test_our_programs_start_beside_them(installed: Installed, folder: Path, name: str) -> None:
     said = installed.run(installed.python, "-m", f"tinymlaas.{name}", "--help", cwd=folder)
@@ -114,6 +120,7 @@ def test_a_signer_signs_in_a_project_with_these_names(installed: Installed, fold
     assert (folder / "keys" / "builder-tvm.key").exists(), said
 
 
+@pytest.mark.slow
 def test_a_farm_does_a_job_for_a_project_with_these_names(
     installed: Installed, folder: Path, services: Mapping[str, str]
 ) -> None:
