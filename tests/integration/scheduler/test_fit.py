@@ -2,6 +2,8 @@
 
 from pathlib import Path
 
+import pytest
+
 from tests.integration.cli.runner import Cli
 from tests.integration.scheduler.services import DIGITS
 from tests.unit.compiler.onnx_networks import Net
@@ -36,6 +38,7 @@ def test_boards_by_estimate(cli: Cli) -> None:
     assert "msp-exp430g2et: no: needs" in shown.out
 
 
+@pytest.mark.slow
 def test_the_next_command_asks_for_the_same(cli: Cli) -> None:
     asked = ("--compiler", "tvm", "--shape", "x=1,1,8,8")
     shown = cli("fit", DIGITS / "digits.onnx", *asked)

@@ -55,6 +55,7 @@ def attributes(library: bytes, folder: Path) -> set[str]:
     return {line.strip() for line in said.splitlines() if "Tag_ABI_VFP_args" in line}
 
 
+@pytest.mark.wide(every=3)
 @pytest.mark.parametrize("module", [INTEGER, HALVES])
 @pytest.mark.parametrize(
     ("built_for", "firmware"), [(M4F, SOFTFP), (SOFTFP, M4F), (UNUSED, M4F), (UNUSED, SOFTFP)]

@@ -70,6 +70,7 @@ def test_the_command_signs_with_the_own_key(caches: Path, tmp_path: Path) -> Non
     image_signature.verify(file.read_bytes(), [key])
 
 
+@pytest.mark.slow
 @pytest.mark.shared
 @pytest.mark.skipif(not MLPERF.is_dir(), reason=mlperf.MISSING)
 def test_a_delta_for_weights_off_by_one_is_a_small_part_of_kws(cache: Path) -> None:
