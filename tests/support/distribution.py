@@ -12,7 +12,7 @@ _LONG = tuple(
     f"{_INTEGRATION}{name}"
     for name in (
         *("farm/chaos", "farm/jobs", "farm/processes", "farm/versions", "client/amqp"),
-        *("project/install", "observability/metrics", "deploy/pods"),
+        *("project/install", "observability/metrics", "deploy/pods", "docs", "web"),
     )
 )
 # Folders and files whose tests need RabbitMQ or the S3 server, of which each process has its own.

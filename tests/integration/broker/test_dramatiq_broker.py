@@ -134,6 +134,7 @@ def test_what_is_no_task_is_kept_too(amqp_url: str, names: Names, tmp_path: Path
         text_of(b"\xff not a task")
 
 
+@pytest.mark.slow
 def test_a_worker_survives_a_restart_of_the_broker(
     own_rabbitmq: RabbitMQ, names: Names, tmp_path: Path
 ) -> None:

@@ -96,7 +96,7 @@ def classifier(path, classes):
     return x, labels
 
 
-@pytest.mark.wide(every=2)
+@pytest.mark.slow
 @pytest.mark.parametrize("classes", [[30, -1, 7], ["walk", "über", 'a "run"']], ids=str)
 def test_the_models_own_classes_are_labels(cli, classes):
     x, labels = classifier(cli.home / "m.onnx", classes)

@@ -88,6 +88,7 @@ def test_history_has_the_best_guess_tried_first(
     assert chosen.status is CandidateStatus.VERIFIED
 
 
+@pytest.mark.slow
 def test_a_race_that_cannot_be_remembered_is_none_the_worse(tmp_path: Path, cache: Path) -> None:
     racing = service(tmp_path, cache, PLUGIN)
     (tmp_path / "store").mkdir()

@@ -9,6 +9,7 @@ from tests.integration.scheduler.services import DIGITS
 from tests.unit.compiler.onnx_networks import Net
 
 
+@pytest.mark.slow
 def test_the_cheapest_board_is_verified(cli: Cli, tmp_path: Path) -> None:
     """A small model: a simulated MSP430 takes 1,400 instructions for a product of floats."""
     net, model = Net(1, 1000), tmp_path / "m.onnx"

@@ -104,6 +104,7 @@ def some_labelled(folder: Path, count: int = 40) -> Path:
     return folder / "some.npz"
 
 
+@pytest.mark.slow
 def test_float_and_int8_race_and_labelled_data_judge(
     tmp_path: Path, common: Path, cli: Cli
 ) -> None:

@@ -59,6 +59,7 @@ def test_two_deaths_right_after_a_takeover_while_others_die_too_are_no_proof() -
     assert ends(world) == {"unlucky": JobState.DONE}
 
 
+@pytest.mark.wide(every=4)
 @pytest.mark.parametrize("seed", range(20))
 def test_workers_killed_at_random_cost_no_innocent_job(seed: int) -> None:
     """For two minutes a worker is killed every 3 s, every second time a busy one. The scheduler is

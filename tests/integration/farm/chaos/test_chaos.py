@@ -13,6 +13,7 @@ from tests.integration.farm.chaos.chaos import FULL, SMALL, run
 SEED = int(os.environ.get("TINYMLAAS_TEST_SEED") or secrets.randbelow(10**6))
 
 
+@pytest.mark.slow
 def test_killed_at_random_every_job_ends_once() -> None:
     assert run(SMALL, SEED).problems == []
 

@@ -71,6 +71,7 @@ def scales(model):
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("activations", list(Activations))
 def test_a_keras_cnn_is_quantised_with_one_scale_a_channel(trained, activations):
     keras, _, calibration = trained
@@ -86,6 +87,7 @@ def test_a_keras_cnn_is_quantised_with_one_scale_a_channel(trained, activations)
     assert 8 in kernels
 
 
+@pytest.mark.slow
 def test_sixteen_bit_activations_are_nearer_to_the_float_model(trained):
     keras, _, calibration = trained
     errors = [
@@ -95,6 +97,7 @@ def test_sixteen_bit_activations_are_nearer_to_the_float_model(trained):
     assert errors[1].rms_error < errors[0].rms_error
 
 
+@pytest.mark.slow
 def test_a_float_tflite_model_is_quantised_as_its_keras_source_is(trained):
     keras, tflite, calibration = trained
     direct, _ = once(keras.read_bytes(), calibration.read_bytes(), Activations.INT8)

@@ -139,6 +139,7 @@ def test_without_samples_it_is_a_float_model_like_any_other(
     assert ran.json["accuracy"] == 1
 
 
+@pytest.mark.slow
 def test_with_samples_it_is_compiled_as_int8(folder: Path, cli: Cli, tmp_path: Path) -> None:
     given = ("--calibration", folder / "x.npz", "--first", "-o", tmp_path, "--json")
     ran = cli("compile", folder / "exported", "--board", "host", *given)

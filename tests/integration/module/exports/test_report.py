@@ -7,6 +7,7 @@ import shutil
 from pathlib import Path
 
 import numpy as np
+import pytest
 from selenium.webdriver.common.by import By
 
 from tests.integration.cli.runner import Cli
@@ -15,6 +16,7 @@ from tests.support.browser import chromium, console, emulate, requests_of
 from tinymlaas.contract.digest import sha256
 
 
+@pytest.mark.slow
 def test_the_report_says_what_the_module_does(user: Cli, tmp_path: Path) -> None:
     model, compiler = MODELS["digits"]
     shutil.copy(model, tmp_path)

@@ -47,6 +47,7 @@ def one_changed() -> list[object]:
     ]
 
 
+@pytest.mark.wide(every=4)
 @pytest.mark.parametrize(
     "options",
     [pytest.param({}, id="optimised"), pytest.param(ALL_OFF, id="plain"), *one_changed()],

@@ -79,6 +79,7 @@ def test_without_a_tree_the_module_is_source_judged_on_the_host(cli, tmp_path):
     assert "never run" in again.err
 
 
+@pytest.mark.wide(every=2)
 @pytest.mark.parametrize("namespace", ["tflite", "tflite::micro"])
 def test_with_a_tree_the_module_is_linked_and_simulated(cli, tmp_path, namespace):
     """TFLM moved its classes to another namespace in 2026. A module compiles with both."""

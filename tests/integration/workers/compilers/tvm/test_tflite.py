@@ -65,6 +65,7 @@ def _claims(dtype: DType) -> dict[str, bytes]:
 STEPS = {"RESIZE_BILINEAR": 100, "SOFTMAX": 2}
 
 
+@pytest.mark.wide("int16")
 @pytest.mark.parametrize(
     "dtype", [DType.UINT8, DType.INT16, DType.INT32, DType.INT64, DType.BOOL], ids=str
 )

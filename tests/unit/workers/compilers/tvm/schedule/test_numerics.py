@@ -36,6 +36,7 @@ def _compare(modules: dict[str, Any], target: Any) -> list[str]:
     return wrong
 
 
+@pytest.mark.wide("others", "integers")
 @pytest.mark.parametrize("family", _FAMILIES)
 def test_same_numbers_on_an_fpu_core(family: str) -> None:
     assert _compare(_FAMILIES[family](), cases.CORTEX_M4) == []
