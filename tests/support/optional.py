@@ -10,8 +10,6 @@ from typing import Any
 
 import pytest
 
-from benchmarks import mlperf
-
 _OPTIONAL = "optional: "
 
 
@@ -40,6 +38,8 @@ def needs(library: str, extra: str) -> None:
 def pytest_runtest_makereport() -> Generator[None, Any, Any]:
     report = yield
     if os.environ.get("CI") == "true" and report.skipped and not hasattr(report, "wasxfail"):
+        from benchmarks import mlperf  # not visible to the tests that run inside a pod
+
         reason = report.longrepr[2].removeprefix("Skipped: ")
         if not reason.startswith((_OPTIONAL, mlperf.MISSING)):
             report.outcome, report.longrepr = "failed", f"CI=true allows no skip: {reason}"
