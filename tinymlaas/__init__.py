@@ -59,7 +59,7 @@ if TYPE_CHECKING:
     )
     from tinymlaas.storage.port import StoreUnavailable
 
-__version__ = "0.1.0"
+__version__ = "0.2.0"
 
 __all__ = [
     "compile", "run_samples", "Client", "HttpClient", "Job", "Fleet", "Progress",

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.unit.project.project import ROOT, packages, tracked
+from tinymlaas import __version__
 
 PAGES = [path for path in tracked() if path.suffix == ".md"]
 FOLDERS = "|".join([*packages(), "scripts", "tests", "docs", "examples", "benchmarks"])
@@ -46,3 +47,11 @@ def test_the_index_lists_every_decision() -> None:
     for record in folder.glob("[0-9]*.md"):
         title = record.read_text(encoding="utf-8").partition("\n")[0].partition(": ")[2]
         assert f"| [{record.name[:4]}]({record.name}) | {title} |" in index
+
+
+def test_package_changelog_and_manual_name_one_version() -> None:
+    assert f'\nversion = "{__version__}"\n' in (ROOT / "pyproject.toml").read_text(encoding="utf-8")
+    assert f"\n## {__version__}\n" in (ROOT / "CHANGELOG.md").read_text(encoding="utf-8")
+    for page in ("gitops.md", "images.md", "windows-macos.md"):
+        text = (ROOT / "docs" / page).read_text(encoding="utf-8")
+        assert set(re.findall(r"[ :=v](\d+\.\d+\.\d+)\b(?!\.)", text)) == {__version__}, page
