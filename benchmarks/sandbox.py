@@ -28,7 +28,7 @@ from rich.table import Table
 
 from tinymlaas import sandbox
 from tinymlaas.models.summary import Inspected, inspect
-from tinymlaas.sandbox import Settings, Step, bubblewrap
+from tinymlaas.sandbox import Settings, WorkKind, bubblewrap
 from tinymlaas.sandbox.inside import nothing
 
 MOST_MS = 60.0
@@ -69,7 +69,7 @@ class Job:
             where,
             *self.arguments,
             returns=self.returns,
-            step=Step.COMPILE,
+            step=WorkKind.COMPILE,
             what=self.title,
             log=Path(os.devnull),
             preload=self.preload,

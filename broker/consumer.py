@@ -10,8 +10,8 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
-from tinymlaas.broker.link import Link, Step
-from tinymlaas.broker.lock import Lock, Try
+from tinymlaas.broker.link import Link, SetupStep
+from tinymlaas.broker.lock import Lock, LockAttempt
 from tinymlaas.contract.delivery import Delivery, Token
 
 _BACKLOG_BYTES = 16 * 1024 * 1024
@@ -62,7 +62,7 @@ class Consumer(Link):
         self._end: Callable[[], None] = lambda: None
         self._subscriptions = tuple(subscriptions)
         self._lock = lock
-        self._try: Try | None = None
+        self._try: LockAttempt | None = None
         self._inbox: queue.SimpleQueue[Delivery | None] = queue.SimpleQueue()
         self._backlog = 0
         self._waited = False  # in this turn of the loop; used by the link's thread only
@@ -126,8 +126,8 @@ class Consumer(Link):
         if token.epoch == self.epoch and self._channel is not None and self._channel.is_open:
             getattr(self._channel, verb)(token.tag, **how)
 
-    def _steps(self) -> Sequence[Step]:
-        steps: list[Step] = [self._check_other, self._watch_cancel]
+    def _steps(self) -> Sequence[SetupStep]:
+        steps: list[SetupStep] = [self._check_other, self._watch_cancel]
         if self._lock is not None:
             steps.append(self._take)
         steps += [partial(_empty, name) for name in self._purge]
@@ -148,7 +148,7 @@ class Consumer(Link):
 
     def _take(self, channel: Any, go_on: Callable[..., None]) -> None:
         assert self._lock is not None  # noqa: S101 - for the type checker
-        self._try = Try(self._lock, self._connection, self._close_connection)
+        self._try = LockAttempt(self._lock, self._connection, self._close_connection)
         self._try.take(go_on)
 
     def _may_wait(self) -> bool:
@@ -163,7 +163,7 @@ class Consumer(Link):
         self._begin()
         go_on()
 
-    def _subscribe(self, wanted: Subscription) -> list[Step]:
+    def _subscribe(self, wanted: Subscription) -> list[SetupStep]:
         names = {"queue": wanted.queue}
 
         def limit(channel: Any, go_on: Callable[..., None]) -> None:

@@ -23,7 +23,7 @@ _LOOK_SECONDS = 0.1
 _LOG_AGAIN_SECONDS = 30.0
 _log = logging.getLogger(__name__)
 
-Step = Callable[[Any, Callable[..., None]], None]  # (channel, next step)
+SetupStep = Callable[[Any, Callable[..., None]], None]  # (channel, next step)
 
 
 class Link(ABC):
@@ -91,7 +91,7 @@ class Link(ABC):
             work()
 
     @abstractmethod
-    def _steps(self) -> Sequence[Step]:
+    def _steps(self) -> Sequence[SetupStep]:
         """Return the requests to make on a new channel, in order."""
 
     def _may_connect(self) -> bool:

@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
 
-from tinymlaas.broker.link import Link, Step
+from tinymlaas.broker.link import Link, SetupStep
 
 _log = logging.getLogger(__name__)
 
@@ -81,7 +81,7 @@ class Listener(Link):
         if self._channel is not None and self._channel.is_open:
             self._channel.queue_unbind(self.queue, self._exchange, topic)
 
-    def _steps(self) -> Sequence[Step]:
+    def _steps(self) -> Sequence[SetupStep]:
         def declare(channel: Any, go_on: Callable[..., None]) -> None:
             channel.add_on_cancel_callback(lambda _: self._close_connection())
             channel.queue_declare(self.queue, exclusive=True, auto_delete=True, callback=go_on)

@@ -34,7 +34,7 @@ class Lock:
     consumed: str
 
 
-class Try:
+class LockAttempt:
     """One connection's attempt to get the lock. Use it on that connection's thread only."""
 
     def __init__(self, lock: Lock, connection: Any, lose: Callable[[], None]) -> None:

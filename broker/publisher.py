@@ -17,7 +17,7 @@ from tinymlaas.broker.errors import (
     NotAllowed,
     NotRouted,
 )
-from tinymlaas.broker.link import Link, Step
+from tinymlaas.broker.link import Link, SetupStep
 
 Confirmed = Callable[[Exception | None], None]
 _LOOK_SECONDS = 0.1
@@ -127,7 +127,7 @@ class Publisher(Link):
                 name, BrokerUnavailable("the publisher was closed before RabbitMQ answered")
             )
 
-    def _steps(self) -> Sequence[Step]:
+    def _steps(self) -> Sequence[SetupStep]:
         def confirms(channel: Any, go_on: Callable[..., None]) -> None:
             channel.add_on_return_callback(self._on_return)
             channel.confirm_delivery(self._on_confirm, callback=go_on)

@@ -54,7 +54,7 @@ and one of these, without or with RabbitMQ's operators:
 
 
 @dataclass(frozen=True)
-class Wanted:
+class SecretsSpec:
     """The wanted secrets.
 
     `without` are tenants to remove. `broker` and `management` are URLs without a user, or None for
@@ -95,7 +95,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         "--pool", action="append", metavar="NAME", help="default: all that tinymlaas has"
     )
     for name in ("namespace", "prefix", "bucket"):
-        kept.add_argument(f"--{name}", metavar="NAME", help=f"{getattr(Wanted, name)!r}")
+        kept.add_argument(f"--{name}", metavar="NAME", help=f"{getattr(SecretsSpec, name)!r}")
     kept.add_argument("--broker", metavar="URL", help="another RabbitMQ: amqps://HOST:5671")
     kept.add_argument("--management", metavar="URL", help="its management: https://HOST:15671")
     kept.add_argument("--s3", type=Path, metavar="FILE", help='{"role": ["id", "secret"], …}')
@@ -121,7 +121,7 @@ def _given(asked: argparse.Namespace) -> dict[str, Any]:
     return found | ({"s3": _credentials_of(asked.s3)} if asked.s3 else {})
 
 
-def _wanted(asked: argparse.Namespace, options: Mapping[str, Any]) -> Wanted:
+def _wanted(asked: argparse.Namespace, options: Mapping[str, Any]) -> SecretsSpec:
     """Return the wanted secrets, from the options of this run and of earlier ones.
 
     Raises:
@@ -131,7 +131,7 @@ def _wanted(asked: argparse.Namespace, options: Mapping[str, Any]) -> Wanted:
     pools = parse_pools(",".join(found.pop("pool", POOLS)))
     prefix_from_environment({PREFIX_VARIABLE: found.get("prefix", "")})
     for name, pattern in _NAMES.items():
-        if not re.fullmatch(pattern, found.get(name, getattr(Wanted, name))):
+        if not re.fullmatch(pattern, found.get(name, getattr(SecretsSpec, name))):
             raise UsageError(f"--{name}: '{found[name][:80]}' is not a valid name")
     for name, schemes in (("broker", ("amqp", "amqps")), ("management", ("http", "https"))):
         if found.get(name):
@@ -140,7 +140,7 @@ def _wanted(asked: argparse.Namespace, options: Mapping[str, Any]) -> Wanted:
         raise UsageError("--broker: give --management as well, for KEDA: https://HOST:15671")
     tenants = tuple(checked_tenant(name, "--tenant") for name in asked.tenant)
     without = tuple(checked_tenant(name, "--without") for name in asked.without)
-    return Wanted(pools, tenants, without, **found)
+    return SecretsSpec(pools, tenants, without, **found)
 
 
 def _address(option: str, text: str, schemes: Sequence[str]) -> str:
@@ -152,7 +152,7 @@ def _address(option: str, text: str, schemes: Sequence[str]) -> str:
     return text
 
 
-def write(wanted: Wanted, folder: Path) -> Path:
+def write(wanted: SecretsSpec, folder: Path) -> Path:
     """Write the secrets into `folder`, created with mode 0700; return the path of the YAML.
 
     Raises:
@@ -188,7 +188,7 @@ def _write_store(made: Iterable[Mapping[str, Any]], folder: Path) -> None:
             _save(folder / f"{each['metadata']['name']}.json", each["stringData"])
 
 
-def _tenants(wanted: Wanted) -> list[dict[str, Any]]:
+def _tenants(wanted: SecretsSpec) -> list[dict[str, Any]]:
     """Return tenants and additional pools as users of RabbitMQ's operator. Its component has the
     others.
     """
@@ -200,7 +200,7 @@ def _tenants(wanted: Wanted) -> list[dict[str, Any]]:
 
 def keys_made(pools: Iterable[str] = POOLS) -> dict[tuple[str, str], set[str]]:
     """Return the objects that this module creates, by kind and name, with their keys."""
-    wanted = Wanted(tuple(pools), ())
+    wanted = SecretsSpec(tuple(pools), ())
     made = _objects(wanted, _State(None), None)
     found = {(each["kind"], each["metadata"]["name"]): set(each["stringData"]) for each in made}
     return found | {("ConfigMap", "keyring"): {"keyring.json"}}
@@ -216,7 +216,7 @@ class _State:
     def of(self, name: str) -> str:
         return self._known.setdefault(name, secrets.token_urlsafe(24))
 
-    def tenants(self, wanted: Wanted) -> tuple[str, ...]:
+    def tenants(self, wanted: SecretsSpec) -> tuple[str, ...]:
         """Return all tenants: the wanted ones and earlier ones, without those to remove.
 
         Raises:
@@ -237,7 +237,7 @@ class _State:
             _save(self._path, self._known)
 
 
-def _objects(wanted: Wanted, state: _State, keys: Path | None) -> list[dict[str, Any]]:
+def _objects(wanted: SecretsSpec, state: _State, keys: Path | None) -> list[dict[str, Any]]:
     """Return all Secrets; without the folder `keys`, those of signing keys are empty."""
     named: dict[str, Role] = {
         OPERATOR: Role(on_broker.operator(), in_bucket.operator()),
@@ -261,7 +261,7 @@ def _objects(wanted: Wanted, state: _State, keys: Path | None) -> list[dict[str,
     return made
 
 
-def _role(name: str, s3: tuple[str, str], wanted: Wanted, state: _State) -> dict[str, Any]:
+def _role(name: str, s3: tuple[str, str], wanted: SecretsSpec, state: _State) -> dict[str, Any]:
     url = _url(wanted.broker_url, name, state)
     return _secret(
         name,
@@ -281,7 +281,7 @@ def _url(address: str, user: str, state: _State) -> str:
     return address.rstrip("/").replace("//", f"//{user}:{state.of(user)}@") + "/%2F"
 
 
-def _credentials(name: str, wanted: Wanted, state: _State) -> tuple[str, str]:
+def _credentials(name: str, wanted: SecretsSpec, state: _State) -> tuple[str, str]:
     if wanted.s3 is None:
         return name, state.of(f"s3 {name}")
     if name not in wanted.s3:

@@ -10,7 +10,7 @@ from collections import Counter, OrderedDict
 from collections.abc import Callable, Iterable, Iterator
 
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.load import PoolNow
+from tinymlaas.contract.load import PoolLoad
 from tinymlaas.contract.pool_messages import (
     PoolTask,
     RollCall,
@@ -24,18 +24,18 @@ from tinymlaas.contract.pool_messages import (
     WorkerStanding,
 )
 from tinymlaas.scheduler.admission import Policy
-from tinymlaas.scheduler.candidates import Need
-from tinymlaas.scheduler.effects import CallWorkers, Effect, Key, KillTask, SendTask
+from tinymlaas.scheduler.candidates import WorkItem
+from tinymlaas.scheduler.effects import CallWorkers, Effect, JobKey, KillTask, SendTask
 from tinymlaas.scheduler.jobs import CurrentJobs, Job
 from tinymlaas.scheduler.pools import Action, Pool
 from tinymlaas.scheduler.suspect_tasks import Suspects
-from tinymlaas.scheduler.telemetry import Meter, Sent, Trail
+from tinymlaas.scheduler.telemetry import Meter, TraceContexts, Trail
 from tinymlaas.scheduler.worker_deaths import DEATHS, as_begun
 
 SOURCE = "tinymlaas/scheduler"
 
 
-def task_message(action: Action, seconds: float, sent: Sent | None) -> bytes:
+def task_message(action: Action, seconds: float, sent: TraceContexts | None) -> bytes:
     """Return the message that sends `action` to its pool. `seconds` is the time limit, and `sent`
     has the trace contexts.
     """
@@ -121,7 +121,7 @@ class Actions:
             self.pools[name] = Pool(name, self._policy)
         return self.pools[name]
 
-    def want(self, job: Job, needs: Iterable[Need]) -> None:
+    def want(self, job: Job, needs: Iterable[WorkItem]) -> None:
         """Have `job` wait for `needs`. An action that other jobs wait for already is shared."""
         groups: dict[str, list[str]] = {}
         for need in needs:
@@ -468,7 +468,7 @@ class Actions:
         """Return the action called `digest`, or None."""
         return self._actions.get(digest)
 
-    def now(self, now: float) -> dict[str, PoolNow]:
+    def now(self, now: float) -> dict[str, PoolLoad]:
         """Return the load of each pool. Takes O(actions)."""
         waiting = Counter(a.need.pool for a in self._actions.values() if a.sent is None)
         oldest: dict[str, float] = {}
@@ -476,7 +476,7 @@ class Actions:
             pool = action.need.pool
             oldest[pool] = max(oldest.get(pool, 0.0), action.idle(now))
         return {
-            name: PoolNow(
+            name: PoolLoad(
                 pool.workers.count(),
                 pool.workers.count() - pool.workers.idle(),
                 waiting[name],
@@ -491,7 +491,7 @@ class Actions:
         return _index(pool.queue.waiting(job.tenant), job.key)
 
 
-def _index(keys: Iterator[Key], key: Key) -> int:
+def _index(keys: Iterator[JobKey], key: JobKey) -> int:
     for position, each in enumerate(keys):
         if each == key:
             return position

@@ -15,11 +15,11 @@ from tinymlaas.contract.jobs import Outcome
 from tinymlaas.contract.messages import JobState
 from tinymlaas.contract.pool_messages import JudgeTask, TaskEnd, TaskStatus, TimeTask
 from tinymlaas.contract.report import CandidateReport, CandidateStatus
-from tinymlaas.scheduler.candidates import Need, candidate_of, judging_need
+from tinymlaas.scheduler.candidates import WorkItem, candidate_of, judging_need
 from tinymlaas.scheduler.deadlines import Deadlines
-from tinymlaas.scheduler.effects import Key, StoreRace
+from tinymlaas.scheduler.effects import JobKey, StoreRace
 from tinymlaas.scheduler.job_end import report_of
-from tinymlaas.scheduler.jobs import Job, Place, Plan, Step, plan_of
+from tinymlaas.scheduler.jobs import CandidateRow, Job, Phase, Plan, plan_of
 from tinymlaas.scheduler.measured_times import take_times, timing_need
 from tinymlaas.scheduler.pools import Action
 from tinymlaas.scheduler.race_history import core_of, promise, record_of
@@ -34,7 +34,7 @@ class Builds:
         """Start with no job."""
         self._shared = shared
         self._times = Deadlines(shared.jobs)
-        self._unbegun: dict[Key, None] = {}  # jobs with a budget, of which no build has begun
+        self._unbegun: dict[JobKey, None] = {}  # jobs with a budget, of which no build has begun
         self.hits = 0
 
     def found(
@@ -43,7 +43,7 @@ class Builds:
         """Process the stored `outcomes` and have pools build the rest. Past `races` decide the
         order.
         """
-        plan, judges = plan_of(job), list[Need]()
+        plan, judges = plan_of(job), list[WorkItem]()
         self._shared.trail.planned(job)
         places = [*plan.places.values()]
         for place in places:
@@ -62,7 +62,9 @@ class Builds:
         else:
             self._build(job, _ordered(needs, plan, races), judges)
 
-    def _take_report(self, plan: Plan, place: Place, report: CandidateReport) -> list[Need]:
+    def _take_report(
+        self, plan: Plan, place: CandidateRow, report: CandidateReport
+    ) -> list[WorkItem]:
         """Set a candidate's report. If it must first run on the user's samples, return that."""
         need = None
         if place.need is not None and plan.order.has_samples:
@@ -83,11 +85,11 @@ class Builds:
         plan = plan_of(job)
         return any(map(plan.early_end.enough, plan.reports()))
 
-    def _build(self, job: Job, needs: Sequence[Need], judges: Sequence[Need]) -> None:
+    def _build(self, job: Job, needs: Sequence[WorkItem], judges: Sequence[WorkItem]) -> None:
         plan = plan_of(job)
         if needs:  # many jobs share this string
             plan.core = sys.intern(core_of(candidate_of(needs[0]).task.target))
-        self._shared.want(job, Step.BUILDING, [*judges, *needs])
+        self._shared.want(job, Phase.BUILDING, [*judges, *needs])
         for need in needs:  # the description is large, so jobs share it
             if (wanted := self._shared.actions.get(need.action)) is not None:
                 plan.places[need.action].need = wanted.need
@@ -99,7 +101,7 @@ class Builds:
         """Record that a worker has begun one of the job's builds. The job's time budget
         starts now.
         """
-        if job.step is Step.BUILDING and job.key in self._unbegun:
+        if job.step is Phase.BUILDING and job.key in self._unbegun:
             del self._unbegun[job.key]
             job.until = self._shared.clock.seconds() + (plan_of(job).order.budget or 0.0)
             self._times.add(job.until, job.key)
@@ -114,13 +116,13 @@ class Builds:
         jobs, current = self._shared.jobs, self._shared.current
         for key in current.each([*self._unbegun]):
             job = jobs.get(key)
-            if job is None or job.step is not Step.BUILDING:
+            if job is None or job.step is not Phase.BUILDING:
                 del self._unbegun[key]
             else:
                 self._look(job)
         for until, key in self._times.due(self._shared.clock.seconds()):
             job = jobs.get(key)
-            if job is not None and job.until == until and job.step is Step.BUILDING:
+            if job is not None and job.until == until and job.step is Phase.BUILDING:
                 with current.working_on(key):
                     self._stop(job)
 
@@ -146,7 +148,7 @@ class Builds:
             needs = self._take_report(plan, place, report_of(action, end))
             needs += [spare.need for spare in called_up(plan, place) if spare.need]
             if needs:
-                self._shared.want(job, Step.BUILDING, needs)
+                self._shared.want(job, Phase.BUILDING, needs)
         if not plan.wants:
             self._finish(job)
         elif self._may_end(job):
@@ -158,7 +160,7 @@ class Builds:
         if need is None or self._may_end(job):
             self._conclude(job)
         else:
-            self._shared.want(job, Step.BUILDING, [need])
+            self._shared.want(job, Phase.BUILDING, [need])
 
     def _stop(self, job: Job) -> None:
         """End a job with the candidates that are finished. Builds that no other job needs are
@@ -198,7 +200,7 @@ def _judged(plan: Plan, work: JudgeTask, end: TaskEnd) -> None:
             place.take(report.model_copy(update=failed if lacking else {"accuracy": end.accuracy}))
 
 
-def _ordered(needs: list[Need], plan: Plan, races: Sequence[RaceRecord]) -> list[Need]:
+def _ordered(needs: list[WorkItem], plan: Plan, races: Sequence[RaceRecord]) -> list[WorkItem]:
     """Return `needs`. If the job may end early, the most promising come first."""
     if not plan.early_end.any:
         return needs

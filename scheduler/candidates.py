@@ -291,7 +291,7 @@ def job_for(
 
 
 @dataclass(frozen=True)
-class Making:
+class BuildSettings:
     """What all candidates of an order have in common, whichever form of the model they are built
     from.
     """
@@ -307,7 +307,7 @@ class Making:
 def jobs_of(
     inspection: Inspection,
     descriptions: Sequence[CompilerDescription],
-    making: Making,
+    making: BuildSettings,
     service_of: Callable[[str], str],
 ) -> list[CandidateJob | CandidateReport]:
     """Return for each candidate the job that builds it, or its rejection.
@@ -345,7 +345,7 @@ Boards = Callable[[str], DeviceProfile]
 
 
 @dataclass(frozen=True, slots=True)
-class Need:
+class WorkItem:
     """One piece of work for `pool`. Its result is stored under the name `action`.
 
     `service` is the version of our software for which that name was made.
@@ -364,7 +364,7 @@ def inspection_facts(order: CompileOrder, service: str) -> str:
     return digest_of({"shapes": shapes, "service": service} | signature)
 
 
-def quantisation_need(order: CompileOrder, service: str) -> Need:
+def quantisation_need(order: CompileOrder, service: str) -> WorkItem:
     """Return the work of quantising the order's model. The order must have calibration samples."""
     calibration = order.calibration
     assert calibration is not None  # noqa: S101 - for the type checker: the caller has asked
@@ -381,17 +381,17 @@ def quantisation_need(order: CompileOrder, service: str) -> Need:
         "activations": calibration.activations,
         "inspection": inspection_facts(order, service),
     }
-    return Need(digest_of(facts), PREPARE_POOL, task, service)
+    return WorkItem(digest_of(facts), PREPARE_POOL, task, service)
 
 
-def inspection_need(order: CompileOrder, quantised: str | None, service: str) -> Need:
+def inspection_need(order: CompileOrder, quantised: str | None, service: str) -> WorkItem:
     """Return the work of inspecting the order's model, or its quantised form."""
     own = ModelFile(digest=quantised, filename="quantised.tflite") if quantised else None
     model = own or _file(order.model)
     facts = {"inspect": model.digest, "facts": inspection_facts(order, service)}
     signature = None if quantised else order.signature  # the quantised form has only one signature
     task = InspectTask(model=model, shapes=order.shapes, signature=signature)
-    return Need(digest_of(facts), PREPARE_POOL, task, service)
+    return WorkItem(digest_of(facts), PREPARE_POOL, task, service)
 
 
 def _file(payload: Payload, what: str = "model") -> ModelFile:
@@ -408,7 +408,7 @@ def build_needs(
     described: Sequence[CompilerDescription],
     device: DeviceProfile,
     service_of: Callable[[str], str],
-) -> list[Need | CandidateReport]:
+) -> list[WorkItem | CandidateReport]:
     """Return for each candidate the work of building it, or its rejection.
 
     `service_of` returns the version of our software that the workers of a pool run.
@@ -417,14 +417,14 @@ def build_needs(
         Rejection: the compiler, kernels or options are not valid.
     """
     chosen = chosen_compilers(order.compiler, described)
-    absent: list[Need | CandidateReport] = []
+    absent: list[WorkItem | CandidateReport] = []
     if order.compiler == AUTO:
         chosen = [each for each in chosen if _serves(each, device.accelerator)]
         if device.accelerator == GPU:  # a verified module for the core would beat one that is built
             chosen = [each for each in chosen if each.accelerators]
         if device.accelerator and not any(each.accelerators for each in chosen):
             absent.append(_without_compiler(device.accelerator))
-    making = Making(
+    making = BuildSettings(
         device.capability_class(),
         symbol_prefix(order.name),
         order.objective,
@@ -454,14 +454,14 @@ def _how_to_add(name: str) -> str:
     return f"not installed: it needs the extra '{name}', and on a farm the pool {name}"
 
 
-def _build(job: CandidateJob, compiler: CompilerDescription, service: str) -> Need:
+def _build(job: CandidateJob, compiler: CompilerDescription, service: str) -> WorkItem:
     task = BuildTask(job=job, version=compiler.version, build=compiler.build)
-    return Need(job.action_digest, compiler.name, task, service)
+    return WorkItem(job.action_digest, compiler.name, task, service)
 
 
 def judging_need(
     order: CompileOrder, job: CandidateJob, report: CandidateReport, service: str
-) -> Need | None:
+) -> WorkItem | None:
     """Return the work of running a verified module on the order's samples, if there is any.
 
     Its accuracy is measured on labelled ones, and it is compared with the reference on all. A
@@ -483,10 +483,10 @@ def judging_need(
     elif order.data is None:
         return None
     task = JudgeTask(module=module, samples=files[0], sequence=order.sequence, comparing=comparing)
-    return Need(digest_of(facts), report.compiler, task, service)
+    return WorkItem(digest_of(facts), report.compiler, task, service)
 
 
-def candidate_of(need: Need) -> CandidateJob:
+def candidate_of(need: WorkItem) -> CandidateJob:
     """Return the candidate that a build is for."""
     assert isinstance(need.work, BuildTask)  # noqa: S101 - for the type checker
     return need.work.job

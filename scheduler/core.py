@@ -22,7 +22,7 @@ from collections.abc import Mapping, Sequence
 from tinymlaas.contract.delivery import Delivery, Token
 from tinymlaas.contract.history import RaceRecord
 from tinymlaas.contract.jobs import Outcome
-from tinymlaas.contract.load import PoolNow
+from tinymlaas.contract.load import PoolLoad
 from tinymlaas.contract.messages import JobEnded, JobName, JobState
 from tinymlaas.contract.pool_messages import (
     PREPARE_POOL,
@@ -43,32 +43,38 @@ from tinymlaas.scheduler.candidates import Boards
 from tinymlaas.scheduler.deadlines import Deadlines
 from tinymlaas.scheduler.effects import (
     Ack,
-    Answer,
     DeadLetter,
     Effect,
-    Key,
+    JobKey,
     ReadPools,
     Refuse,
+    SendAnswer,
     StoreFiles,
     StorePool,
 )
-from tinymlaas.scheduler.fair_queue import Turns
-from tinymlaas.scheduler.job_end import Ending, FinishedJobs, answered, end_event, refused_event
+from tinymlaas.scheduler.fair_queue import PlanningQueue
+from tinymlaas.scheduler.job_end import (
+    FinishedJobs,
+    JobFinisher,
+    answered,
+    end_event,
+    refused_event,
+)
 from tinymlaas.scheduler.job_status import StatusMessages, UnfinishedJobs
-from tinymlaas.scheduler.jobs import CurrentJobs, Job, Step, plan_of
+from tinymlaas.scheduler.jobs import CurrentJobs, Job, Phase, plan_of
 from tinymlaas.scheduler.planner import Planner
 from tinymlaas.scheduler.pools import KnownPools
-from tinymlaas.scheduler.ports import Clock, Facts
+from tinymlaas.scheduler.ports import Clock, OrderFacts
 from tinymlaas.scheduler.requests import read_request, refusal, same_order
 from tinymlaas.scheduler.state import SharedState
-from tinymlaas.scheduler.telemetry import Meter, Trail, Unmetered, Untrailed, kind_of
+from tinymlaas.scheduler.telemetry import Meter, NullMeter, NullTrail, Trail, kind_of
 from tinymlaas.scheduler.worker_deaths import last_words
 
 _EARLY_CANCELS = 10_000
 _REDELIVERY_SECONDS = 1.0  # enough for most unacknowledged messages to be delivered again
 _BEFORE_BUILDS = frozenset(
-    {Step.KEEPING, Step.HELD}
-)  # steps that neither `Turns` nor `Actions` counts
+    {Phase.KEEPING, Phase.HELD}
+)  # steps that neither `PlanningQueue` nor `Actions` counts
 
 
 class Core:
@@ -90,9 +96,9 @@ class Core:
         self._boards = boards
         self._pools = tuple(pools)
         self._effects: list[Effect] = []
-        self._meter = meter or Unmetered()
-        self._trail: Trail = trail or Untrailed()
-        self._cancelled_early: OrderedDict[Key, None] = OrderedDict()
+        self._meter = meter or NullMeter()
+        self._trail: Trail = trail or NullTrail()
+        self._cancelled_early: OrderedDict[JobKey, None] = OrderedDict()
         self.known = KnownPools(pools, service)
         self._status = StatusMessages(self._effects, clock)
         self._events: Counter[str] = Counter()
@@ -104,13 +110,13 @@ class Core:
 
     def _begin(self) -> None:
         """Start with no job and no task."""
-        self._jobs: dict[Key, Job] = {}
+        self._jobs: dict[JobKey, Job] = {}
         self._admission = Admission(self._policy)
         self._deadlines = Deadlines(self._jobs)
-        self._turns = Turns(self._policy)
+        self._turns = PlanningQueue(self._policy)
         self.unfinished = UnfinishedJobs(self._jobs, self._turns, self._clock)
         self.actions = Actions(self._policy, self._effects, self._meter, self._current, self._trail)
-        self._ending = Ending(
+        self._ending = JobFinisher(
             self._jobs,
             self._effects,
             self._clock,
@@ -241,32 +247,32 @@ class Core:
         else:
             self._wait(job)
 
-    def kept(self, key: Key) -> None:
+    def kept(self, key: JobKey) -> None:
         """Queue a job for planning, as its files are stored now."""
         with self._current.working_on(key):
-            job = self._at(key, Step.KEEPING)
+            job = self._at(key, Phase.KEEPING)
             if job is not None:
                 self._wait(job)
 
     def _wait(self, job: Job) -> None:
-        job.step = Step.WAITING
+        job.step = Phase.WAITING
         self._turns.wait(job)
 
     # Answers of the store
 
-    def looked(self, key: Key, facts: Facts) -> None:
+    def looked(self, key: JobKey, facts: OrderFacts) -> None:
         """Process what the store knows of a job's order."""
         with self._current.working_on(key):
-            job = self._at(key, Step.LOOKING)
+            job = self._at(key, Phase.LOOKING)
             if job is not None:
                 self._planner.looked(job, facts)
 
-    def recorded(self, key: Key, record: JobEnded) -> None:
+    def recorded(self, key: JobKey, record: JobEnded) -> None:
         """Process the record of a job that has already ended, and whose request was delivered
         again.
         """
         with self._current.working_on(key):
-            job = self._at(key, Step.LOOKING_UP)
+            job = self._at(key, Phase.LOOKING_UP)
             if job is None:
                 pass
             elif same_order(job, record):
@@ -277,17 +283,17 @@ class Core:
                 )
 
     def found(
-        self, key: Key, outcomes: Mapping[str, Outcome], races: Sequence[RaceRecord] = ()
+        self, key: JobKey, outcomes: Mapping[str, Outcome], races: Sequence[RaceRecord] = ()
     ) -> None:
         """Process the stored outcomes of a job's candidates, and past races if they were
         asked for.
         """
         with self._current.working_on(key):
-            job = self._at(key, Step.LOOKING_UP)
+            job = self._at(key, Phase.LOOKING_UP)
             if job is not None:
                 self._builds.found(job, outcomes, races)
 
-    def saved(self, key: Key, record: JobEnded) -> bool:
+    def saved(self, key: JobKey, record: JobEnded) -> bool:
         """Return whether `record`, which is stored as the end of a job, is to be published."""
         with self._current.working_on(key):
             self._turns.saved(key)
@@ -299,7 +305,7 @@ class Core:
                 )
         return own
 
-    def finished(self, key: Key, state: JobState) -> None:
+    def finished(self, key: JobKey, state: JobState) -> None:
         """Drop a job whose record is stored and published. `state` is that of the record."""
         with self._current.working_on(key):
             self._ending.finished(key, state, self._admission)
@@ -361,7 +367,7 @@ class Core:
             self._do(Ack(token))
             return
         job.tokens = (*job.tokens, token)
-        if job.step is not Step.ENDING:
+        if job.step is not Phase.ENDING:
             with self._current.working_on(key):
                 self._ending.end(job, JobState.CANCELLED, ("cancelled",))
 
@@ -370,7 +376,7 @@ class Core:
         now = self._clock.seconds()
         for deadline, key in self._deadlines.due(now):
             job = self._jobs.get(key)
-            if job is not None and job.deadline == deadline and job.step is not Step.ENDING:
+            if job is not None and job.deadline == deadline and job.step is not Phase.ENDING:
                 reason = f"its deadline passed while it was {job.state}"
                 with self._current.working_on(key):
                     self._ending.end(job, JobState.FAILED, (reason,))
@@ -403,7 +409,7 @@ class Core:
         """Move a message to the dead letters."""
         self._do(DeadLetter(token, "; ".join(reasons)))
 
-    def about(self, key: Key) -> dict[str, str]:
+    def about(self, key: JobKey) -> dict[str, str]:
         """Return the log fields of a job: tenant, id and trace."""
         job = self._jobs.get(key)
         found = {"tenant": key[0], "job_id": key[1]}
@@ -415,16 +421,16 @@ class Core:
 
     def answer(self, reply: str, body: bytes) -> None:
         """Send `body` to the queue `reply`."""
-        self._do(Answer(reply, body))
+        self._do(SendAnswer(reply, body))
 
-    def fail(self, key: Key, reason: str) -> None:
+    def fail(self, key: JobKey, reason: str) -> None:
         """End a job that a fault of the scheduler keeps from going on."""
         job = self._jobs.get(key)
-        if job is not None and job.step is not Step.ENDING:
+        if job is not None and job.step is not Phase.ENDING:
             with self._current.working_on(key):
                 self._ending.end(job, JobState.FAILED, (reason,))
 
-    def failure(self, key: Key, reason: str) -> JobEnded | None:
+    def failure(self, key: JobKey, reason: str) -> JobEnded | None:
         """Return the record of a job that failed by a fault of the scheduler. None if the job is
         unknown.
         """
@@ -434,11 +440,11 @@ class Core:
         return end_event(job, JobState.FAILED, (reason,), None, self._clock.utc())
 
     @property
-    def at_fault(self) -> tuple[Key, ...]:
+    def at_fault(self) -> tuple[JobKey, ...]:
         """The jobs that were being processed when a method raised an exception, if any."""
         return self._current.keys
 
-    def take_tokens(self, key: Key) -> tuple[Token, ...]:
+    def take_tokens(self, key: JobKey) -> tuple[Token, ...]:
         """Return the tokens of a job's messages, which the caller then acknowledges or rejects.
 
         The core forgets them, as RabbitMQ closes the channel if a message is acknowledged twice.
@@ -449,7 +455,7 @@ class Core:
         tokens, job.tokens = job.tokens, ()
         return tokens
 
-    def replies_of(self, key: Key) -> tuple[str, ...]:
+    def replies_of(self, key: JobKey) -> tuple[str, ...]:
         """Return the queues that get the result of a job. Empty if the job is unknown."""
         job = self._jobs.get(key)
         return job.replies if job is not None else ()
@@ -459,13 +465,13 @@ class Core:
         """Counts of events: requests, candidates found in the store, and task ends by status."""
         return self._events + Counter(hit=self._builds.hits)
 
-    def pools_now(self) -> dict[str, PoolNow]:
+    def pools_now(self) -> dict[str, PoolLoad]:
         """Return the load of each pool."""
         for name in self._pools:
             self.actions.pool(name)
         return self.actions.now(self._clock.seconds())
 
-    def _at(self, key: Key, step: Step) -> Job | None:
+    def _at(self, key: JobKey, step: Phase) -> Job | None:
         """Return the job if it is still at `step`. It may have ended before the answer came."""
         job = self._jobs.get(key)
         if job is None or job.step is not step:

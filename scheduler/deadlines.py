@@ -6,12 +6,12 @@ import heapq
 from collections.abc import Container, Iterator, Sized
 from typing import Protocol
 
-from tinymlaas.scheduler.effects import Key
+from tinymlaas.scheduler.effects import JobKey
 
 _STALE = 1000
 
 
-class _Keys(Sized, Container[Key], Protocol):
+class _Keys(Sized, Container[JobKey], Protocol):
     """The keys of unfinished jobs."""
 
 
@@ -21,18 +21,18 @@ class Deadlines:
     def __init__(self, jobs: _Keys) -> None:
         """Start with no deadline. `jobs` are the unfinished jobs."""
         self._jobs = jobs
-        self._heap: list[tuple[float, Key]] = []
+        self._heap: list[tuple[float, JobKey]] = []
 
     def __len__(self) -> int:
         return len(self._heap)
 
-    def add(self, at: float, key: Key) -> None:
+    def add(self, at: float, key: JobKey) -> None:
         """Add a deadline."""
         heapq.heappush(self._heap, (at, key))
         if len(self._heap) > 2 * len(self._jobs) + _STALE:
             self._heap = sorted(entry for entry in self._heap if entry[1] in self._jobs)
 
-    def due(self, now: float) -> Iterator[tuple[float, Key]]:
+    def due(self, now: float) -> Iterator[tuple[float, JobKey]]:
         """Remove and yield deadlines that have passed. Their jobs may have ended already."""
         while self._heap and self._heap[0][0] <= now:
             yield heapq.heappop(self._heap)

@@ -10,7 +10,7 @@ from tinymlaas.contract.history import RaceRecord
 from tinymlaas.contract.messages import CompileOrder, JobChanged, JobEnded
 from tinymlaas.contract.pool_messages import PoolDescription
 
-Key = tuple[str, str]  # tenant and job id
+JobKey = tuple[str, str]  # tenant and job id
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,7 +44,7 @@ class Refuse:
 class StoreFiles:
     """Store the files of a request, then call `Core.kept`."""
 
-    key: Key
+    key: JobKey
     files: tuple[bytes, ...]
 
 
@@ -52,7 +52,7 @@ class StoreFiles:
 class ReadFacts:
     """Read what the store knows of an order, then call `Core.looked`."""
 
-    key: Key
+    key: JobKey
     order: CompileOrder
 
 
@@ -66,7 +66,7 @@ class ReadOutcomes:
     candidates still have to be run on labelled samples, which is such work.
     """
 
-    key: Key
+    key: JobKey
     actions: Mapping[str, str]
     core: str | None = None
     judged: bool = False
@@ -127,7 +127,7 @@ class PublishStatus:
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class SendAnswer:
     """Send an answer to the queue `reply`. It may be lost."""
 
     reply: str
@@ -142,7 +142,7 @@ class SaveEnd:
     `log` is a log that the record refers to and that is not in the store yet.
     """
 
-    key: Key
+    key: JobKey
     event: JobEnded
     replies: tuple[str, ...]
     log: bytes | None = None
@@ -162,6 +162,6 @@ Effect = (
     | StoreRace
     | ReadPools
     | PublishStatus
-    | Answer
+    | SendAnswer
     | SaveEnd
 )

@@ -14,7 +14,7 @@ from collections.abc import Callable, Hashable, Iterator
 from typing import Generic, TypeVar
 
 from tinymlaas.scheduler.admission import Policy
-from tinymlaas.scheduler.effects import Key
+from tinymlaas.scheduler.effects import JobKey
 from tinymlaas.scheduler.jobs import Job
 
 K = TypeVar("K", bound=Hashable)
@@ -129,19 +129,19 @@ class FairQueue(Generic[K]):
             self._purge_above = 2 * len(self._past) + _PURGE_ABOVE
 
 
-class Turns:
+class PlanningQueue:
     """The jobs that wait to be planned. Planned jobs take memory, so each tenant has only a few."""
 
     def __init__(self, policy: Policy) -> None:
         """Start with no job."""
         self._policy = policy
-        self.queue: FairQueue[Key] = FairQueue(policy.weight)
-        self._asking: set[Key] = set()
-        self._saving: set[Key] = set()
-        self._planned: dict[Key, Job] = {}
+        self.queue: FairQueue[JobKey] = FairQueue(policy.weight)
+        self._asking: set[JobKey] = set()
+        self._saving: set[JobKey] = set()
+        self._planned: dict[JobKey, Job] = {}
         self._by_level: Counter[tuple[str, int]] = Counter()
         self._by_tenant: Counter[str] = Counter()
-        self._parked: dict[Key, Job] = {}
+        self._parked: dict[JobKey, Job] = {}
         self._parked_by_tenant: Counter[str] = Counter()
 
     def wait(self, job: Job) -> None:
@@ -152,7 +152,7 @@ class Turns:
         """Remove `job` from the queue."""
         self.queue.discard(job.tenant, job.priority, job.key)
 
-    def next(self) -> Key | None:
+    def next(self) -> JobKey | None:
         """Return the next job to plan, or None if no more may be planned now.
 
         Jobs whose end is being stored count too: otherwise one tenant's finished jobs could fill
@@ -206,19 +206,19 @@ class Turns:
         _add(self._by_level, (job.tenant, job.priority), change)
         _add(self._by_tenant, job.tenant, change)
 
-    def asking(self, key: Key) -> None:
+    def asking(self, key: JobKey) -> None:
         """Record that the store is being asked about a job."""
         self._asking.add(key)
 
-    def answered(self, key: Key) -> None:
+    def answered(self, key: JobKey) -> None:
         """Record that the store has answered."""
         self._asking.discard(key)
 
-    def saving(self, key: Key) -> None:
+    def saving(self, key: JobKey) -> None:
         """Record that a job's end is being stored."""
         self._saving.add(key)
 
-    def saved(self, key: Key) -> None:
+    def saved(self, key: JobKey) -> None:
         """Record that a job's end was stored, or could not be."""
         self._saving.discard(key)
 

@@ -12,14 +12,14 @@ from tinymlaas.contract.queue_messages import (
     FarmView,
     JobLine,
     PoolQueue,
+    QueueAnswered,
     QueueAsked,
-    QueueTold,
     TenantQueue,
 )
 from tinymlaas.scheduler.actions import SOURCE
 from tinymlaas.scheduler.core import Core
 from tinymlaas.scheduler.job_status import progress_of, short_wait
-from tinymlaas.scheduler.jobs import Job, Step
+from tinymlaas.scheduler.jobs import Job, Phase
 from tinymlaas.scheduler.pools import Pool
 
 
@@ -74,7 +74,7 @@ def _first(core: Core, of: str | None, most: int) -> list[Job]:
 
 def _rank(job: Job) -> tuple[bool, bool, float]:
     progress = job.plan.progress if job.plan else None
-    return progress is None, job.step is not Step.BUILDING, job.received
+    return progress is None, job.step is not Phase.BUILDING, job.received
 
 
 def _line(core: Core, job: Job) -> JobLine:
@@ -107,5 +107,5 @@ def answer(
 ) -> tuple[str, bytes]:
     """Return the reply queue and the answer to `asked`. A tenant sees only its own jobs."""
     found = overview(core, tenant or asked.data.tenant, asked.data.jobs, name)
-    event = QueueTold(id=asked.id, source=SOURCE, traceparent=asked.traceparent, data=found)
+    event = QueueAnswered(id=asked.id, source=SOURCE, traceparent=asked.traceparent, data=found)
     return asked.data.reply, event.encoded()

@@ -22,7 +22,7 @@ _ORDER = {verdict: place for place, verdict in enumerate(Verdict)}  # the best f
 
 
 @dataclass(frozen=True)
-class Estimated:
+class CandidateEstimate:
     """A candidate with its compiler's estimate, or with the reasons why it cannot be built."""
 
     candidate: Candidate
@@ -30,7 +30,7 @@ class Estimated:
     reasons: tuple[str, ...] = ()
 
 
-def fit(profile: DeviceProfile, found: Sequence[Estimated]) -> BoardFit:
+def fit(profile: DeviceProfile, found: Sequence[CandidateEstimate]) -> BoardFit:
     """Return the best verdict of all candidates on a board, and the numbers of one of them.
 
     The numbers are those of the compiler that leaves most room. Of its variants, the first with the
@@ -38,7 +38,7 @@ def fit(profile: DeviceProfile, found: Sequence[Estimated]) -> BoardFit:
     compiler accepts the model but gives no estimate, the verdict is uncertain. The exception is a
     model that is far too large even by the lowest estimate.
     """
-    room = _Room.on(profile)
+    room = _Capacity.on(profile)
     known = [(each, each.estimate) for each in found if each.estimate is not None]
     silent = any(each.estimate is None and not each.reasons for each in found)
     if not known:
@@ -69,7 +69,7 @@ def fit(profile: DeviceProfile, found: Sequence[Estimated]) -> BoardFit:
     )
 
 
-def _alike(one: Estimated, other: Estimated) -> bool:
+def _alike(one: CandidateEstimate, other: CandidateEstimate) -> bool:
     """Return whether two candidates differ only in their options."""
     a, b = one.candidate, other.candidate
     return (a.compiler.name, a.kernels) == (b.compiler.name, b.kernels)
@@ -141,7 +141,7 @@ def cheapest_first(boards: Iterable[BoardFit]) -> list[BoardFit]:
 
 
 @dataclass(frozen=True)
-class _Room:
+class _Capacity:
     """Bytes of flash and RAM of a board: all regions together, and the largest one.
 
     The arena must fit into one region, and so must the constants.
@@ -151,13 +151,13 @@ class _Room:
     largest: tuple[int, int]
 
     @staticmethod
-    def on(profile: DeviceProfile) -> _Room:
+    def on(profile: DeviceProfile) -> _Capacity:
         """Return the memory of a board."""
         flash, ram = (
             [region.length for region in profile.memory if region.kind is kind] or [0]
             for kind in (MemoryKind.FLASH, MemoryKind.RAM)
         )
-        return _Room((sum(flash), sum(ram)), (max(flash), max(ram)))
+        return _Capacity((sum(flash), sum(ram)), (max(flash), max(ram)))
 
     def share(self, estimate: Estimate) -> float:
         """Return the used share of flash or RAM, whichever is larger."""
@@ -196,7 +196,7 @@ def _share(needed: tuple[int, int], capacities: tuple[int, int]) -> float:
 
 
 def _plain(profile: DeviceProfile, verdict: Verdict, reasons: tuple[str, ...]) -> BoardFit:
-    flash, ram = _Room.on(profile).total
+    flash, ram = _Capacity.on(profile).total
     return BoardFit(
         board=profile.name,
         mcu=profile.mcu,

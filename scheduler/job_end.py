@@ -21,9 +21,9 @@ from tinymlaas.contract.report import (
 )
 from tinymlaas.scheduler.actions import SOURCE, Actions
 from tinymlaas.scheduler.admission import Admission
-from tinymlaas.scheduler.effects import Ack, Effect, Key, SaveEnd
-from tinymlaas.scheduler.fair_queue import Turns
-from tinymlaas.scheduler.jobs import Job, Plan, Step, read_order
+from tinymlaas.scheduler.effects import Ack, Effect, JobKey, SaveEnd
+from tinymlaas.scheduler.fair_queue import PlanningQueue
+from tinymlaas.scheduler.jobs import Job, Phase, Plan, read_order
 from tinymlaas.scheduler.pools import Action
 from tinymlaas.scheduler.ports import Clock
 from tinymlaas.scheduler.race_rules import conclude
@@ -124,15 +124,15 @@ def report_of(action: Action, end: TaskEnd) -> CandidateReport:
     )
 
 
-class Ending:
+class JobFinisher:
     """Ends jobs. New `effects` are appended to the list."""
 
     def __init__(
         self,
-        jobs: dict[Key, Job],
+        jobs: dict[JobKey, Job],
         effects: list[Effect],
         clock: Clock,
-        turns: Turns,
+        turns: PlanningQueue,
         actions: Actions,
         meter: Meter,
         trail: Trail,
@@ -176,7 +176,7 @@ class Ending:
         self._turns.withdraw(job)
         self.drop_plan(job)
         self._turns.saving(job.key)
-        job.step, job.end = Step.ENDING, event
+        job.step, job.end = Phase.ENDING, event
         self._trail.ending(job, event)
         self._finished_jobs.ending(job.key, event.data)
         self._effects.append(SaveEnd(job.key, event, job.replies, log))
@@ -195,7 +195,7 @@ class Ending:
             job.plan = None
             self._turns.dropped(job)
 
-    def finished(self, key: Key, state: JobState, admission: Admission) -> None:
+    def finished(self, key: JobKey, state: JobState, admission: Admission) -> None:
         """Drop a job whose record is stored and published. `state` is that of the record.
 
         If the request was delivered again meanwhile, the job has restarted: it will find its
@@ -203,7 +203,7 @@ class Ending:
         """
         self._turns.saved(key)
         job = self._jobs.get(key)
-        if job is None or job.step is not Step.ENDING:
+        if job is None or job.step is not Phase.ENDING:
             return
         del self._jobs[key]
         if job.order:
@@ -221,7 +221,7 @@ class Ending:
 _REASON = 200  # characters of a reason
 
 
-class _Short(NamedTuple):
+class _RecordSummary(NamedTuple):
     """The parts of a record that are listed. A whole record takes a hundred times as much
     memory.
     """
@@ -238,8 +238,10 @@ class FinishedJobs:
     """
 
     def __init__(self) -> None:
-        self._ending: dict[Key, _Short] = {}
-        self._ended: dict[Key, tuple[JobState, datetime, float, _Short]] = {}  # the oldest first
+        self._ending: dict[JobKey, _RecordSummary] = {}
+        self._ended: dict[
+            JobKey, tuple[JobState, datetime, float, _RecordSummary]
+        ] = {}  # the oldest first
 
     def forget_unfinished(self) -> None:
         """Drop jobs whose record is not published yet, as their requests will be delivered
@@ -247,19 +249,19 @@ class FinishedJobs:
         """
         self._ending.clear()
 
-    def ending(self, key: Key, end: JobEnd) -> None:
+    def ending(self, key: JobKey, end: JobEnd) -> None:
         """Remember how a job is about to end."""
         result = end.result
         chosen = result.candidates[result.chosen] if result and result.chosen is not None else None
         reasons = end.reasons or (result.reasons if result else ())
-        self._ending[key] = _Short(
+        self._ending[key] = _RecordSummary(
             end.order.name if end.order else "",
             end.board,
             name_of(chosen) if chosen else None,
             reasons[0][:_REASON] if reasons else "",
         )
 
-    def ended(self, key: Key, state: JobState, time: datetime, seconds: float) -> None:
+    def ended(self, key: JobKey, state: JobState, time: datetime, seconds: float) -> None:
         """List a job as finished at `time`, after `seconds`. A repetition is ignored."""
         short = self._ending.pop(key, None)
         if short is not None and key not in self._ended:

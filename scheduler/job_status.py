@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from tinymlaas.contract.load import JobsNow
+from tinymlaas.contract.load import TenantLoad
 from tinymlaas.contract.messages import (
     CandidateStanding,
     JobChanged,
@@ -18,29 +18,29 @@ from tinymlaas.contract.messages import (
 from tinymlaas.contract.report import CandidateStatus, candidate_name, name_of
 from tinymlaas.scheduler.actions import SOURCE, Actions
 from tinymlaas.scheduler.candidates import candidate_of
-from tinymlaas.scheduler.effects import Effect, Key, PublishStatus
-from tinymlaas.scheduler.fair_queue import FairQueue, Turns
-from tinymlaas.scheduler.jobs import Job, Place, Plan, Step, read_order, state_at
+from tinymlaas.scheduler.effects import Effect, JobKey, PublishStatus
+from tinymlaas.scheduler.fair_queue import FairQueue, PlanningQueue
+from tinymlaas.scheduler.jobs import CandidateRow, Job, Phase, Plan, read_order, state_at
 from tinymlaas.scheduler.pools import KnownPools, Pool
 from tinymlaas.scheduler.ports import Clock
 
 
 def standing_of(
-    job: Job, queue: FairQueue[Key], actions: Actions, known: KnownPools
+    job: Job, queue: FairQueue[JobKey], actions: Actions, known: KnownPools
 ) -> JobStanding:
     """Return the status of `job`. Takes O(waiting jobs of the tenant)."""
     plan = job.plan
     position: int | None = None
     waits: list[str] = []
     estimate: float | None = None
-    if job.step is Step.KEEPING:
+    if job.step is Phase.KEEPING:
         waits.append("the store, which is saving its files")
-    elif job.step is Step.ENDING:
+    elif job.step is Phase.ENDING:
         waits.append("the store, which is saving its result")
-    elif job.step is Step.WAITING:
+    elif job.step is Phase.WAITING:
         position = next((i for i, key in enumerate(queue.waiting(job.tenant)) if key == job.key), 0)
         waits.append(f"its turn; {_ahead(position)}")
-    elif plan is not None and job.step is Step.HELD:
+    elif plan is not None and job.step is Phase.HELD:
         needed = known.needed(plan.order.compiler)
         waits += [f"pool {name}, which has never had a worker" for name in needed]
     elif plan is not None and plan.wants:
@@ -92,11 +92,11 @@ def _candidates(plan: Plan, actions: Actions) -> Iterator[CandidateStanding]:
 def short_wait(job: Job, actions: Actions) -> str:
     """Return in a few words what `job` waits for. Takes no time that depends on queues."""
     plan = job.plan
-    if job.step in {Step.KEEPING, Step.ENDING, Step.LOOKING, Step.LOOKING_UP}:
+    if job.step in {Phase.KEEPING, Phase.ENDING, Phase.LOOKING, Phase.LOOKING_UP}:
         return "the store"
-    if job.step is Step.WAITING or plan is None:
+    if job.step is Phase.WAITING or plan is None:
         return "its turn"
-    if job.step is Step.HELD:
+    if job.step is Phase.HELD:
         return "a pool's first worker"
     names = {a.need.pool for digest in plan.wants if (a := actions.get(digest))}
     return f"pool {', '.join(sorted(names))}" if names else ""
@@ -108,7 +108,7 @@ def progress_of(job: Job) -> dict[str, Any]:
     if plan is None:
         return {}
     found: dict[str, Any] = {}
-    if job.step is Step.BUILDING:
+    if job.step is Phase.BUILDING:
         found["candidates_done"] = sum(each.report is not None for each in plan.places.values())
         found["candidates_total"] = len(plan.places)
     if (progress := plan.progress) is not None and progress.action in plan.wants:
@@ -126,7 +126,7 @@ def _candidate(plan: Plan, action: str) -> str | None:
     return None if place is None or place.need is None else _name(place)
 
 
-def _name(place: Place) -> str:
+def _name(place: CandidateRow) -> str:
     assert place.need is not None  # noqa: S101 - for the type checker: the caller has asked
     job = candidate_of(place.need)
     quantised = place.quantisation is not None
@@ -194,7 +194,7 @@ class StatusMessages:
         self,
         name: JobName,
         job: Job | None,
-        queue: FairQueue[Key],
+        queue: FairQueue[JobKey],
         actions: Actions,
         known: KnownPools,
     ) -> None:
@@ -229,40 +229,40 @@ _COUNT_SECONDS = 0.9  # less than the time between two ticks
 class UnfinishedJobs:
     """Counts and lists `jobs`, which are in order of arrival."""
 
-    def __init__(self, jobs: Mapping[Key, Job], turns: Turns, clock: Clock) -> None:
+    def __init__(self, jobs: Mapping[JobKey, Job], turns: PlanningQueue, clock: Clock) -> None:
         """Share the core's state."""
         self._jobs = jobs
         self._turns = turns
         self._clock = clock
-        self._counted: dict[tuple[str, JobState], JobsNow] = {}
+        self._counted: dict[tuple[str, JobState], TenantLoad] = {}
         self._counted_at = float("-inf")
 
     def states(self) -> Counter[JobState]:
         """Return the number of unfinished jobs in each state."""
         return Counter(job.state for job in self._jobs.values())
 
-    def now(self) -> dict[tuple[str, JobState], JobsNow]:
+    def now(self) -> dict[tuple[str, JobState], TenantLoad]:
         """Return for each tenant and state the number of unfinished jobs, and the age of the
         oldest.
 
         There may be 50,000 jobs, so only a few fields of each are read. Jobs are in order of
         arrival, so the first of a kind is the oldest.
         """
-        alike: dict[tuple[str, Step, JobState | None], list[float]] = {}
+        alike: dict[tuple[str, Phase, JobState | None], list[float]] = {}
         for job in self._jobs.values():
             kind = job.tenant, job.step, job.before_end
             if kind in alike:
                 alike[kind][0] += 1
             else:
                 alike[kind] = [1, job.received]
-        now, found = self._clock.seconds(), dict[tuple[str, JobState], JobsNow]()
+        now, found = self._clock.seconds(), dict[tuple[str, JobState], TenantLoad]()
         for (tenant, step, before), (number, received) in alike.items():
             state = state_at(step, before)
             others, oldest = found.get((tenant, state), (0, 0.0))
-            found[tenant, state] = JobsNow(others + int(number), max(oldest, now - received))
+            found[tenant, state] = TenantLoad(others + int(number), max(oldest, now - received))
         return found
 
-    def recent(self) -> dict[tuple[str, JobState], JobsNow]:
+    def recent(self) -> dict[tuple[str, JobState], TenantLoad]:
         """Return what `now` returned within the last second. This limits how often jobs are
         counted.
         """
@@ -271,7 +271,7 @@ class UnfinishedJobs:
             self._counted_at, self._counted = now, self.now()
         return self._counted
 
-    def get(self, key: Key) -> Job | None:
+    def get(self, key: JobKey) -> Job | None:
         """Return an unfinished job, or None."""
         return self._jobs.get(key)
 

@@ -16,8 +16,8 @@ from tinymlaas.contract.model import ModelSummary
 from tinymlaas.contract.pool_messages import TaskStanding
 from tinymlaas.contract.quantisation import QuantisationReport
 from tinymlaas.contract.report import CandidateReport, CandidateStatus
-from tinymlaas.scheduler.candidates import Need
-from tinymlaas.scheduler.effects import Key
+from tinymlaas.scheduler.candidates import WorkItem
+from tinymlaas.scheduler.effects import JobKey
 from tinymlaas.scheduler.race_rules import EarlyEnd, of_form
 from tinymlaas.targets.speed import timed
 
@@ -52,7 +52,7 @@ def notes_of(inspections: Iterable[Inspection]) -> tuple[str, ...]:
     return tuple(dict.fromkeys(note for found in inspections for note in found.notes))
 
 
-class Step(IntEnum):
+class Phase(IntEnum):
     """What a job is doing or waiting for."""
 
     KEEPING = 0
@@ -68,18 +68,18 @@ class Step(IntEnum):
 _ORDERS = 128  # parsed orders; each has up to `Policy.order_bytes`
 _REPLIES = 8  # queues that get one job's result; a client that reconnects has a new one
 _STATES = {
-    Step.KEEPING: JobState.QUEUED,
-    Step.WAITING: JobState.QUEUED,
-    Step.LOOKING: JobState.PLANNING,
-    Step.PREPARING: JobState.PLANNING,
-    Step.HELD: JobState.PLANNING,
-    Step.LOOKING_UP: JobState.PLANNING,
-    Step.BUILDING: JobState.COMPILING,
+    Phase.KEEPING: JobState.QUEUED,
+    Phase.WAITING: JobState.QUEUED,
+    Phase.LOOKING: JobState.PLANNING,
+    Phase.PREPARING: JobState.PLANNING,
+    Phase.HELD: JobState.PLANNING,
+    Phase.LOOKING_UP: JobState.PLANNING,
+    Phase.BUILDING: JobState.COMPILING,
 }
 
 
 @dataclass(slots=True, eq=False)
-class Place:
+class CandidateRow:
     """One row of a job's table of candidates: the task that builds it, then its report.
 
     `summary` describes the model form that the candidate is built from. It is None for a row that
@@ -90,11 +90,11 @@ class Place:
 
     summary: ModelSummary | None = None
     quantisation: QuantisationReport | None = None
-    need: Need | None = None
+    need: WorkItem | None = None
     built: CandidateReport | None = None
     report: CandidateReport | None = None
     board: DeviceProfile | None = None
-    spare: Place | None = None
+    spare: CandidateRow | None = None
 
     def take(self, report: CandidateReport) -> None:
         """Set the candidate's report, and add what the job knows: its model form and its board."""
@@ -122,9 +122,9 @@ class Plan:
     quantisation: QuantisationReport | None = None
     not_quantised: CandidateReport | None = None
     notes: tuple[str, ...] = ()
-    table: list[Place] = field(default_factory=list)
-    places: dict[str, Place] = field(default_factory=dict)
-    judging: dict[str, list[Place]] | None = None
+    table: list[CandidateRow] = field(default_factory=list)
+    places: dict[str, CandidateRow] = field(default_factory=dict)
+    judging: dict[str, list[CandidateRow]] | None = None
     wants: set[str] = field(default_factory=set)
     quarantined: list[str] = field(default_factory=list)
     log: str | None = None
@@ -152,7 +152,7 @@ class Plan:
         """Return the reports of finished candidates, in order."""
         return [each.report for each in self.table if each.report is not None]
 
-    def open(self) -> list[Need]:
+    def open(self) -> list[WorkItem]:
         """Return the builds that are still needed."""
         return [e.need for e in self.table if e.need is not None and e.built is None]
 
@@ -180,7 +180,7 @@ class Job:
     replies: tuple[str, ...]
     traceparent: str | None
     tracestate: str | None
-    step: Step = Step.KEEPING
+    step: Phase = Phase.KEEPING
     before_end: JobState | None = None
     replans: int = 0
     until: float | None = None
@@ -189,7 +189,7 @@ class Job:
     end: JobEnded | None = None
 
     @property
-    def key(self) -> Key:
+    def key(self) -> JobKey:
         """Tenant and job id."""
         return self.tenant, self.job_id
 
@@ -211,7 +211,7 @@ class Job:
         self.tokens = (*others, *same, token)
 
 
-def state_at(step: Step, before_end: JobState | None) -> JobState:
+def state_at(step: Phase, before_end: JobState | None) -> JobState:
     """Return the state that clients see of a job at `step`. `before_end` is its last state, if it
     is ending.
     """
@@ -239,16 +239,16 @@ class CurrentJobs:
 
     def __init__(self) -> None:
         """Start with no job."""
-        self.keys: tuple[Key, ...] = ()
+        self.keys: tuple[JobKey, ...] = ()
 
     @contextmanager
-    def working_on(self, *keys: Key) -> Iterator[None]:
+    def working_on(self, *keys: JobKey) -> Iterator[None]:
         """List `keys` within this context."""
         before, self.keys = self.keys, keys
         yield
         self.keys = before  # not after an exception
 
-    def each(self, keys: Iterable[Key]) -> Iterator[Key]:
+    def each(self, keys: Iterable[JobKey]) -> Iterator[JobKey]:
         """Yield `keys`, and list each one until the next is asked for."""
         for key in keys:
             with self.working_on(key):

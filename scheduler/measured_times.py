@@ -14,7 +14,7 @@ from tinymlaas.contract.manifest import Level
 from tinymlaas.contract.pool_messages import TaskEnd, TimeTask
 from tinymlaas.contract.report import CandidateReport, CandidateStatus
 from tinymlaas.contract.timing import NATIVE_MACHINES, Times
-from tinymlaas.scheduler.candidates import Need
+from tinymlaas.scheduler.candidates import WorkItem
 from tinymlaas.scheduler.jobs import Plan
 from tinymlaas.scheduler.pools import KnownPools
 from tinymlaas.targets.speed import with_time
@@ -32,7 +32,7 @@ def _rivals(reports: Iterable[CandidateReport]) -> dict[str, str]:
     return dict(sorted(found.items())) if len(found) > 1 else {}
 
 
-def timing_need(plan: Plan, pools: KnownPools) -> Need | None:
+def timing_need(plan: Plan, pools: KnownPools) -> WorkItem | None:
     """Return the work of timing the candidates, for a pool that has built one of them."""
     modules = _rivals(plan.reports())
     if all(r.milliseconds for r in plan.reports() if r.module_digest in modules):
@@ -43,7 +43,7 @@ def timing_need(plan: Plan, pools: KnownPools) -> Need | None:
         return None
     pool, task = min(able), TimeTask(modules=tuple(modules))
     service = pools.service(pool)
-    return Need(digest_of({"time": list(modules), "service": service}), pool, task, service)
+    return WorkItem(digest_of({"time": list(modules), "service": service}), pool, task, service)
 
 
 def take_times(plan: Plan, end: TaskEnd) -> None:

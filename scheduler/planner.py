@@ -24,17 +24,25 @@ from tinymlaas.contract.report import CandidateReport
 from tinymlaas.scheduler.candidates import (
     AUTO,
     Boards,
-    Need,
+    WorkItem,
     build_needs,
     candidate_of,
     inspection_need,
     quantisation_need,
     unknown_pool,
 )
-from tinymlaas.scheduler.effects import Key, ReadFacts, ReadOutcomes
-from tinymlaas.scheduler.jobs import Job, Place, Plan, Step, not_quantised, plan_of, read_order
+from tinymlaas.scheduler.effects import JobKey, ReadFacts, ReadOutcomes
+from tinymlaas.scheduler.jobs import (
+    CandidateRow,
+    Job,
+    Phase,
+    Plan,
+    not_quantised,
+    plan_of,
+    read_order,
+)
 from tinymlaas.scheduler.pools import Action
-from tinymlaas.scheduler.ports import Facts
+from tinymlaas.scheduler.ports import OrderFacts
 from tinymlaas.scheduler.race_history import core_of
 from tinymlaas.scheduler.requests import same_order
 from tinymlaas.scheduler.spares import without_spares
@@ -45,12 +53,13 @@ _CACHE_BYTES, _CACHE_SECONDS = 8 << 20, 60.0  # of candidates, for jobs with the
 _LISTED_BYTES = 2000  # of a candidate or a kind of operator, about
 
 _Listed = tuple[
-    tuple[Inspection, DeviceProfile, tuple[CompilerDescription, ...]], list[Need | CandidateReport]
+    tuple[Inspection, DeviceProfile, tuple[CompilerDescription, ...]],
+    list[WorkItem | CandidateReport],
 ]
 """Candidates, after the objects that they were listed for."""
 
 
-class Preparing:
+class ModelPreparer:
     """Has workers inspect and quantise models. Calls `ready` with each job whose model is
     prepared.
     """
@@ -73,7 +82,7 @@ class Preparing:
         if plan.order.calibration is not None:
             needs.append(quantisation_need(plan.order, service))
         if needs:
-            self._shared.want(job, Step.PREPARING, needs)
+            self._shared.want(job, Phase.PREPARING, needs)
         else:
             self._ready(job)
 
@@ -90,7 +99,7 @@ class Preparing:
             plan.quantised = end.inspection
             if end.inspection is None:
                 self._go_without(job, end)
-        if job.step is Step.PREPARING and not plan.wants:
+        if job.step is Phase.PREPARING and not plan.wants:
             self._ready(job)
 
     def _quantised(self, job: Job, end: TaskEnd) -> None:
@@ -101,7 +110,7 @@ class Preparing:
             service = self._shared.pools.service(PREPARE_POOL)
             digest = end.quantisation.model_digest
             need = inspection_need(plan.order, digest, service)
-            self._shared.want(job, Step.PREPARING, [need])
+            self._shared.want(job, Phase.PREPARING, [need])
         elif (
             end.refused and not end.unsupported
         ):  # the samples are unusable, which is the user's mistake
@@ -151,16 +160,16 @@ class Planner:
         self._boards = boards
         self._pool_seconds = pool_seconds
         self._refuse_reused_id = refuse_reused_id
-        self._held: dict[Key, None] = {}
+        self._held: dict[JobKey, None] = {}
         self._listed = RecentValues[tuple[bytes, str], _Listed](_CACHE_BYTES, _CACHE_SECONDS)
-        self.preparing = Preparing(shared, self._prepared)
+        self.preparing = ModelPreparer(shared, self._prepared)
 
     def go_on(self) -> None:
         """Plan as many jobs as the limits allow, and continue those whose pools are known now."""
         shared = self._shared
         for held in shared.current.each([*self._held]):
             waiting = shared.jobs.get(held)
-            if waiting is None or waiting.step is not Step.HELD:
+            if waiting is None or waiting.step is not Phase.HELD:
                 del self._held[held]
             elif not self._must_wait(waiting):
                 del self._held[held]
@@ -171,7 +180,7 @@ class Planner:
 
     def _ask(self, job: Job) -> None:
         shared = self._shared
-        job.step = Step.LOOKING
+        job.step = Phase.LOOKING
         job.since = shared.clock.seconds()
         if not job.replans:
             shared.meter.waited(job.tenant, job.since - job.received)
@@ -187,7 +196,7 @@ class Planner:
         for job in self._shared.turns.jobs():
             self._shared.park(job)
 
-    def looked(self, job: Job, facts: Facts) -> None:
+    def looked(self, job: Job, facts: OrderFacts) -> None:
         """Process what the store knows of a job's order."""
         ending = self._shared.ending
         if facts.record is not None and not same_order(job, facts.record):
@@ -204,7 +213,7 @@ class Planner:
 
     def _prepared(self, job: Job) -> None:
         """List the candidates of a job whose model is prepared, once its pools are known."""
-        self._shared.step(job, Step.HELD)
+        self._shared.step(job, Phase.HELD)
         if self._must_wait(job):
             self._held[job.key] = None
             self._shared.park(job)
@@ -237,7 +246,7 @@ class Planner:
             return
         plan.places = {each.need.action: each for each in plan.table if each.need is not None}
         if plan.places:
-            shared.step(job, Step.LOOKING_UP)
+            shared.step(job, Phase.LOOKING_UP)
             shared.turns.asking(job.key)
             core = core_of(candidate_of(plan.open()[0]).task.target) if plan.early_end.any else None
             judged = plan.order.has_samples
@@ -247,7 +256,7 @@ class Planner:
         else:
             shared.ending.conclude(job)
 
-    def _table(self, mark: bytes, plan: Plan, away: list[str]) -> list[Place]:
+    def _table(self, mark: bytes, plan: Plan, away: list[str]) -> list[CandidateRow]:
         """Return the candidates of all forms of the model, and the reports of those that cannot be
         built.
         """
@@ -260,14 +269,14 @@ class Planner:
         for form in plan.take_forms():
             of = (form.inspection.summary, form.quantisation)
             for step in self._steps(mark, plan.order, device, form.inspection, described):
-                if isinstance(step, Need):
-                    table.append(Place(*of, step, board=device))
+                if isinstance(step, WorkItem):
+                    table.append(CandidateRow(*of, step, board=device))
                 else:
-                    table.append(Place(*of))
+                    table.append(CandidateRow(*of))
                     table[-1].take(step)
         if plan.not_quantised is not None:
-            table.append(Place(report=plan.not_quantised))
-        return table + [Place(report=unknown_pool(name)) for name in away]
+            table.append(CandidateRow(report=plan.not_quantised))
+        return table + [CandidateRow(report=unknown_pool(name)) for name in away]
 
     def _steps(
         self,
@@ -276,7 +285,7 @@ class Planner:
         device: DeviceProfile,
         inspection: Inspection,
         described: tuple[CompilerDescription, ...],
-    ) -> list[Need | CandidateReport]:
+    ) -> list[WorkItem | CandidateReport]:
         """Return the builds and rejections of all candidates of one form of the model.
 
         Jobs with the same order (`mark`) share them, unless anything they depend on has changed.
@@ -303,5 +312,5 @@ class Planner:
             self._shared.ending.end(job, JobState.FAILED, (reason,))
             return
         self._shared.ending.drop_plan(job)
-        job.step = Step.WAITING
+        job.step = Phase.WAITING
         self._shared.turns.wait(job)

@@ -15,8 +15,8 @@ from tinymlaas.contract.pool_messages import (
     WorkerStanding,
 )
 from tinymlaas.scheduler.admission import Policy
-from tinymlaas.scheduler.candidates import Need
-from tinymlaas.scheduler.effects import Key
+from tinymlaas.scheduler.candidates import WorkItem
+from tinymlaas.scheduler.effects import JobKey
 from tinymlaas.scheduler.fair_queue import FairQueue
 from tinymlaas.scheduler.jobs import Job
 from tinymlaas.scheduler.worker_deaths import DEATHS, enough
@@ -40,7 +40,7 @@ class LiveWorker:
     compiler: tuple[str, str] | None
     kill_sent: bool = False
 
-    def can_do(self, need: Need) -> bool:
+    def can_do(self, need: WorkItem) -> bool:
         """Return whether the worker has the versions that `need` was planned for."""
         work = need.work
         if isinstance(work, BuildTask) and self.compiler != (work.version, work.build):
@@ -104,7 +104,7 @@ class LiveWorkers:
         """Return the workers that have a task."""
         return [worker for worker in self._workers.values() if worker.action is not None]
 
-    def others_for(self, need: Need, worker: str) -> list[LiveWorker]:
+    def others_for(self, need: WorkItem, worker: str) -> list[LiveWorker]:
         """Return the workers besides `worker` that have the versions for `need`."""
         return [w for name, w in self._workers.items() if name != worker and w.can_do(need)]
 
@@ -197,8 +197,8 @@ class Action:
     of another version since its jobs last made progress.
     """
 
-    need: Need
-    waiters: dict[Key, Job] = field(default_factory=dict)
+    need: WorkItem
+    waiters: dict[JobKey, Job] = field(default_factory=dict)
     task_id: str = ""
     sent: float | None = None
     seen: float = 0.0
@@ -236,8 +236,8 @@ class Pool:
         """Start empty."""
         self.name = name
         self.workers = LiveWorkers(policy.worker_seconds)
-        self.queue: FairQueue[Key] = FairQueue(policy.weight)
-        self.groups: dict[Key, list[str]] = {}
+        self.queue: FairQueue[JobKey] = FairQueue(policy.weight)
+        self.groups: dict[JobKey, list[str]] = {}
         self.ready: deque[str] = deque()  # the rest of a group of which some were sent
         self.out: set[str] = set()
         self.average: float | None = None

@@ -75,7 +75,7 @@ class EventPublisher(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class Facts:
+class OrderFacts:
     """What the store knows of an order: missing files, the inspection of the model as given and, if
     a worker has to prepare the model, the job's record.
     """
@@ -85,18 +85,18 @@ class Facts:
     inspection: Inspection | None = None
 
 
-class NotRemembered(Exception):
+class CacheMiss(Exception):
     """The answer is not in memory: the store has to be asked."""
 
 
-class Library(Protocol):
+class SchedulerStore(Protocol):
     """The scheduler's view of the store. Methods block, are thread-safe and raise StoreError."""
 
     def keep(self, tenant: str, files: Sequence[bytes]) -> None:
         """Store the files of a request in the tenant's folder."""
         ...
 
-    def look(self, tenant: str, job_id: str, order: CompileOrder, service: str) -> Facts:
+    def look(self, tenant: str, job_id: str, order: CompileOrder, service: str) -> OrderFacts:
         """Return what is known of an order before its job is planned."""
         ...
 

@@ -30,7 +30,14 @@ from tinymlaas.observability.log_context import bound
 from tinymlaas.scheduler import effects as do
 from tinymlaas.scheduler.core import Core
 from tinymlaas.scheduler.inbox import Budget, Intake
-from tinymlaas.scheduler.ports import Clock, Confirmed, EventPublisher, Library, PoolSender, Source
+from tinymlaas.scheduler.ports import (
+    Clock,
+    Confirmed,
+    EventPublisher,
+    PoolSender,
+    SchedulerStore,
+    Source,
+)
 
 _log = logging.getLogger(__name__)
 _TICK_SECONDS = 1.0
@@ -59,17 +66,17 @@ class Ports:
     """Everything outside the scheduler.
 
     `roles` maps the names of queues to their roles. Messages are trusted by their queue, so no
-    client can pass for a worker. `memory` is a library that answers only from memory: see
-    `NotRemembered`.
+    client can pass for a worker. `memory` is a store that answers only from memory: see
+    `CacheMiss`.
     """
 
     source: Source
     roles: Mapping[str, Role]
     pools: PoolSender
     events: EventPublisher
-    library: Library
+    store: SchedulerStore
     clock: Clock
-    memory: Library | None = None
+    memory: SchedulerStore | None = None
 
 
 class Service:
@@ -87,7 +94,7 @@ class Service:
         self._ports = ports
         self._version = service
         self._inbox: queue.SimpleQueue[Callable[[], None]] = queue.SimpleQueue()
-        self._store = ThreadPoolExecutor(max_workers=threads, thread_name_prefix="store")
+        self._store_threads = ThreadPoolExecutor(max_workers=threads, thread_name_prefix="store")
         self._later: list[tuple[float, int, Callable[[], None]]] = []
         self._order = itertools.count()
         self._stopping = threading.Event()
@@ -132,7 +139,7 @@ class Service:
                 self._stop_by_fault(error)
         self._close_budgets()
         ports.source.stop()
-        self._store.shutdown(wait=True, cancel_futures=True)
+        self._store_threads.shutdown(wait=True, cancel_futures=True)
 
     def _run_once(self) -> None:
         now = self.last_turn = self._ports.clock.seconds()
@@ -200,7 +207,7 @@ class Service:
             self._ports.source.dead_letter(token, reason)
         time.sleep(_LETTER_SECONDS)  # the next scheduler receives what is not sent by then
 
-    def _end_by_fault(self, key: do.Key, reason: str) -> bool:
+    def _end_by_fault(self, key: do.JobKey, reason: str) -> bool:
         """Store and publish that a job has failed, or its client would wait for ever.
 
         Return False if the store does not answer: then the request must be delivered again.
@@ -210,7 +217,7 @@ class Service:
             return True
         ports = self._ports
         try:
-            kept = self._store.submit(ports.library.save, event).result(_RECORD_SECONDS)
+            kept = self._store_threads.submit(ports.store.save, event).result(_RECORD_SECONDS)
         except TimeoutError:  # the store may hang, or all threads wait for it
             _log.warning(
                 "a job's result was not stored", extra={"reason": "the store does not answer"}
@@ -248,7 +255,7 @@ class Service:
                 self._keep(effect)
             case do.ReadFacts(key, order):
                 self._ask_cached(
-                    lambda library: library.look(key[0], key[1], order, self._version),
+                    lambda store: store.look(key[0], key[1], order, self._version),
                     lambda facts: self._core.looked(key, facts),
                     partial(self._core.fail, key),
                 )
@@ -258,16 +265,16 @@ class Service:
                     partial(self._read_outcomes, effect), lambda answer: answer(), failed
                 )
             case do.StoreRace(core, record):
-                self._try_once(lambda: ports.library.keep_race(core, record))
+                self._try_once(lambda: ports.store.keep_race(core, record))
             case do.SendTask() | do.KillTask() | do.CallWorkers() | do.StorePool() | do.ReadPools():
                 self._do_for_pools(effect)
             case do.PublishStatus():
                 self._announce(effect)
-            case do.Answer(reply, body):
+            case do.SendAnswer(reply, body):
                 ports.events.reply(reply, body)
             case do.SaveEnd():
                 self._ask(
-                    lambda: ports.library.save(effect.event, effect.log),
+                    lambda: ports.store.save(effect.event, effect.log),
                     lambda kept: self._end_stored(effect, kept),
                     lambda reason: self._end_not_stored(effect, reason),
                 )
@@ -284,7 +291,7 @@ class Service:
             self.budget.release(size)
             self._core.fail(key, reason)
 
-        self._ask_cached(lambda library: library.keep(key[0], effect.files), kept, broken)
+        self._ask_cached(lambda store: store.keep(key[0], effect.files), kept, broken)
 
     def _do_for_pools(
         self, effect: do.SendTask | do.KillTask | do.CallWorkers | do.StorePool | do.ReadPools
@@ -296,23 +303,23 @@ class Service:
             case do.KillTask(pool, body) | do.CallWorkers(pool, body):
                 ports.pools.kill(pool, body)
             case do.StorePool(description):
-                self._ask(lambda: ports.library.remember(description), lambda _: None)
+                self._ask(lambda: ports.store.remember(description), lambda _: None)
             case do.ReadPools(pools):
-                self._ask(lambda: ports.library.pools(pools), self._core.recalled)
+                self._ask(lambda: ports.store.pools(pools), self._core.recalled)
 
-    def _read_outcomes(self, wanted: do.ReadOutcomes, library: Library) -> Callable[[], None]:
+    def _read_outcomes(self, wanted: do.ReadOutcomes, store: SchedulerStore) -> Callable[[], None]:
         """Read outcomes, and return the call that passes them to the core.
 
         If a worker would be needed, look first whether the job has already ended. If not, storing
         its record will show that, which saves a request to the store.
         """
         key = wanted.key
-        outcomes = library.outcomes(wanted.actions)
+        outcomes = store.outcomes(wanted.actions)
         whole = len(outcomes) == len(wanted.actions)
-        record = library.record(*key) if wanted.judged or not whole else None
+        record = store.record(*key) if wanted.judged or not whole else None
         if record is not None:
             return partial(self._core.recorded, key, record)
-        races = () if whole or wanted.core is None else library.races(wanted.core)
+        races = () if whole or wanted.core is None else store.races(wanted.core)
         return partial(self._core.found, key, outcomes, races)
 
     def _announce(self, effect: do.PublishStatus) -> None:
@@ -409,22 +416,20 @@ class Service:
 
     def _ask_cached(
         self,
-        ask: Callable[[Library], T],
+        ask: Callable[[SchedulerStore], T],
         answer: Callable[[T], None],
         broken: Callable[[str], None],
     ) -> None:
         """Like `_ask`, but answer at once if the store need not be asked. That saves a change of
         threads, which takes longer than the work itself.
         """
-        memory, library = self._ports.memory, self._ports.library
+        memory, store = self._ports.memory, self._ports.store
         if memory is not None:
-            with contextlib.suppress(
-                Exception
-            ):  # `NotRemembered`, or an error that `_ask` will report
+            with contextlib.suppress(Exception):  # `CacheMiss`, or an error that `_ask` will report
                 found = partial(contextvars.copy_context().run, answer, ask(memory))
                 self._inbox.put(found)
                 return
-        self._ask(lambda: ask(library), answer, broken)
+        self._ask(lambda: ask(store), answer, broken)
 
     def _ask(
         self,
@@ -454,7 +459,7 @@ class Service:
             else:
                 self._inbox.put(partial(here.run, answer, found))
 
-        self._store.submit(there.run, asked)
+        self._store_threads.submit(there.run, asked)
 
     def _try_once(self, what: Callable[[], None]) -> None:
         """Call `what` once in another thread. A failure is only logged."""
@@ -465,7 +470,7 @@ class Service:
             except Exception as error:
                 _log.warning("a hint for later jobs was not stored", extra=_because(error))
 
-        self._store.submit(contextvars.copy_context().run, tried)
+        self._store_threads.submit(contextvars.copy_context().run, tried)
 
     def _retry(self, tries: int, what: Callable[[], None]) -> None:
         wait = min(_FIRST_RETRY_SECONDS * 2**tries, _MAX_RETRY_SECONDS)

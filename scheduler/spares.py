@@ -8,13 +8,13 @@ from __future__ import annotations
 
 from tinymlaas.contract.report import CandidateStatus
 from tinymlaas.scheduler.candidates import candidate_of
-from tinymlaas.scheduler.jobs import Place, Plan
+from tinymlaas.scheduler.jobs import CandidateRow, Plan
 
 _FIRST, _SPARE = ("cmsis-nn", "portable"), ("tvm", "generated")
 _DEFAULTS = frozenset(("on", "direct"))  # of their options but the objective
 
 
-def without_spares(table: list[Place]) -> list[Place]:
+def without_spares(table: list[CandidateRow]) -> list[CandidateRow]:
     """Return `table` without the candidates that have become the `spare` of another."""
     firsts = {key: place for place in table if (key := _module(place, _FIRST))}
     left = []
@@ -26,7 +26,7 @@ def without_spares(table: list[Place]) -> list[Place]:
     return left
 
 
-def _module(place: Place, compiler: tuple[str, str]) -> tuple[str, ...]:
+def _module(place: CandidateRow, compiler: tuple[str, str]) -> tuple[str, ...]:
     """Return model and objective of a candidate of `compiler` with default options, else ()."""
     if place.need is None or place.need.pool != compiler[0]:
         return ()
@@ -38,7 +38,7 @@ def _module(place: Place, compiler: tuple[str, str]) -> tuple[str, ...]:
     return (job.static_digest, objective) if plain else ()
 
 
-def called_up(plan: Plan, place: Place) -> list[Place]:
+def called_up(plan: Plan, place: CandidateRow) -> list[CandidateRow]:
     """Add the spare of a finished candidate to the race, and return it, if it may do better."""
     spare, report, place.spare = place.spare, place.report, None
     if spare is None or spare.need is None or report is None:

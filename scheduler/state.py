@@ -6,12 +6,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from tinymlaas.scheduler.actions import Actions
-from tinymlaas.scheduler.candidates import Need
-from tinymlaas.scheduler.effects import Effect, Key
-from tinymlaas.scheduler.fair_queue import Turns
-from tinymlaas.scheduler.job_end import Ending
+from tinymlaas.scheduler.candidates import WorkItem
+from tinymlaas.scheduler.effects import Effect, JobKey
+from tinymlaas.scheduler.fair_queue import PlanningQueue
+from tinymlaas.scheduler.job_end import JobFinisher
 from tinymlaas.scheduler.job_status import StatusMessages
-from tinymlaas.scheduler.jobs import CurrentJobs, Job, Step, plan_of
+from tinymlaas.scheduler.jobs import CurrentJobs, Job, Phase, plan_of
 from tinymlaas.scheduler.pools import KnownPools
 from tinymlaas.scheduler.ports import Clock
 from tinymlaas.scheduler.telemetry import Meter, Trail
@@ -21,19 +21,19 @@ from tinymlaas.scheduler.telemetry import Meter, Trail
 class SharedState:
     """The scheduler's state. New `effects` are appended to the list."""
 
-    jobs: dict[Key, Job]
+    jobs: dict[JobKey, Job]
     effects: list[Effect]
     clock: Clock
-    turns: Turns
+    turns: PlanningQueue
     actions: Actions
     pools: KnownPools
     status: StatusMessages
-    ending: Ending
+    ending: JobFinisher
     meter: Meter
     trail: Trail
     current: CurrentJobs
 
-    def step(self, job: Job, step: Step) -> None:
+    def step(self, job: Job, step: Phase) -> None:
         """Move `job` to `step`, after the store has answered."""
         before = job.state
         job.step = step
@@ -41,7 +41,7 @@ class SharedState:
             self.ending.staged(job, before)
         self.turns.answered(job.key)
 
-    def want(self, job: Job, step: Step, needs: Sequence[Need]) -> None:
+    def want(self, job: Job, step: Phase, needs: Sequence[WorkItem]) -> None:
         """Have `job` wait at `step` for `needs`, in addition to what it already waits for."""
         self.step(job, step)
         plan_of(job).wants |= {need.action for need in needs}
@@ -55,4 +55,4 @@ class SharedState:
         """
         wants = plan_of(job).wants
         away = bool(wants) and all(map(self.actions.without_workers, wants))
-        self.turns.park(job, away or job.step is Step.HELD)
+        self.turns.park(job, away or job.step is Phase.HELD)

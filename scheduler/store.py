@@ -26,7 +26,7 @@ from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, is_damaged, stored
 from tinymlaas.module.stored_zip import MAX_ARCHIVE_BYTES
 from tinymlaas.scheduler.candidates import inspection_facts
 from tinymlaas.scheduler.measured_times import with_stored_times
-from tinymlaas.scheduler.ports import Facts, NotRemembered
+from tinymlaas.scheduler.ports import CacheMiss, OrderFacts
 from tinymlaas.scheduler.race_history import keep_race, past_races
 from tinymlaas.signing.dsse import MAX_ENVELOPE_BYTES
 from tinymlaas.storage import keys
@@ -42,15 +42,15 @@ _INSPECTION_BYTES = _RACE_BYTES = 8 << 20  # likewise
 _NAME_BYTES = 4 << 20  # of the names of files
 
 
-class _Unasked:
+class _RefusingStore:
     """An `ObjectStore` that refuses every call."""
 
     def __getattr__(self, name: str) -> Any:
-        raise NotRemembered
+        raise CacheMiss
 
 
-class StoreLibrary:
-    """Implements `scheduler.ports.Library` with an object store."""
+class FarmStore:
+    """Implements `scheduler.ports.SchedulerStore` with an object store."""
 
     def __init__(
         self,
@@ -75,29 +75,29 @@ class StoreLibrary:
         self._outcomes = RecentValues[str, Outcome](_OUTCOME_BYTES, seconds, now)
         self._races = RecentValues[str, list[RaceRecord]](_RACE_BYTES, seconds, now)
 
-    def remembered(self) -> StoreLibrary:
-        """Return a copy that answers only from the cache. It raises `NotRemembered` if it would
+    def remembered(self) -> FarmStore:
+        """Return a copy that answers only from the cache. It raises `CacheMiss` if it would
         have to ask the store.
         """
         found = copy.copy(self)
-        found._store = _Unasked()
+        found._store = _RefusingStore()
         found._reading = contextlib.nullcontext()
         return found
 
     def keep(self, tenant: str, files: Sequence[bytes]) -> None:
-        """See `Library.keep`."""
+        """See `SchedulerStore.keep`."""
         for data in files:
             key = keys.tenant_blob(tenant, sha256(data))
             if self._files.get(key.path) is None:
                 self._store.put(key, data)
                 self._files.put(key.path, 1)
 
-    def look(self, tenant: str, job_id: str, order: CompileOrder, service: str) -> Facts:
-        """See `Library.look`."""
+    def look(self, tenant: str, job_id: str, order: CompileOrder, service: str) -> OrderFacts:
+        """See `SchedulerStore.look`."""
         lacking = [each for each in order.payloads() if not self._has(tenant, each)]
         if lacking:
             missing = tuple(f"{each.filename} {each.digest[:12]}…" for each in lacking)
-            return Facts(missing=missing)
+            return OrderFacts(missing=missing)
         inspection = None
         if order.float_races:
             inspection = self._inspection(order.model.digest, inspection_facts(order, service))
@@ -106,11 +106,11 @@ class StoreLibrary:
         if (
             inspection is not None and order.calibration is None
         ):  # no worker has to prepare anything
-            return Facts(inspection=inspection)
-        return Facts(record=self.record(tenant, job_id), inspection=inspection)
+            return OrderFacts(inspection=inspection)
+        return OrderFacts(record=self.record(tenant, job_id), inspection=inspection)
 
     def record(self, tenant: str, job_id: str) -> JobEnded | None:
-        """See `Library.record`. A damaged record counts as none; `save` replaces it."""
+        """See `SchedulerStore.record`. A damaged record counts as none; `save` replaces it."""
         try:
             return self._record(tenant, job_id)
         except (ObjectNotFound, ValidationError):
@@ -163,8 +163,8 @@ class StoreLibrary:
         return found
 
     def outcomes(self, actions: Mapping[str, str]) -> Mapping[str, Outcome]:
-        """See `Library.outcomes`. An outcome does not count if it is damaged or belongs elsewhere,
-        or if its module is lost or has to be signed again.
+        """See `SchedulerStore.outcomes`. An outcome does not count if it is damaged, belongs
+        elsewhere, or its module is lost or has to be signed again.
         """
         found = {action: self._outcome(pool, action) for action, pool in actions.items()}
         return with_stored_times(found, self._times)
@@ -224,7 +224,7 @@ class StoreLibrary:
         return found is not None and found.size <= most
 
     def pools(self, names: Sequence[str]) -> Sequence[PoolDescription]:
-        """See `Library.pools`. Damaged descriptions are left out."""
+        """See `SchedulerStore.pools`. Damaged descriptions are left out."""
         found = []
         for name in names:
             with contextlib.suppress(ObjectNotFound, ValidationError):
@@ -233,7 +233,7 @@ class StoreLibrary:
         return found
 
     def remember(self, description: PoolDescription) -> None:
-        """See `Library.remember`."""
+        """See `SchedulerStore.remember`."""
         key, data = keys.pool_description(description.pool), description.model_dump_json().encode()
         if self._store.put_if_absent(key, data):
             return
@@ -244,7 +244,7 @@ class StoreLibrary:
         self._store.put_if_absent(key, data)
 
     def races(self, core: str) -> Sequence[RaceRecord]:
-        """See `Library.races`."""
+        """See `SchedulerStore.races`."""
         found = self._races.get(core)
         if found is None:
             try:
@@ -255,11 +255,11 @@ class StoreLibrary:
         return found
 
     def keep_race(self, core: str, record: RaceRecord) -> None:
-        """See `Library.keep_race`."""
+        """See `SchedulerStore.keep_race`."""
         keep_race(core, record, self._store)
 
     def save(self, record: JobEnded, log: bytes | None = None) -> JobEnded:
-        """See `Library.save`. After a StoreError it is to be called again."""
+        """See `SchedulerStore.save`. After a StoreError it is to be called again."""
         tenant, job_id = record.data.tenant, record.data.job_id
         if log is not None:
             self._store.put(keys.blob_of(log), log)

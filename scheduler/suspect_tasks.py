@@ -10,7 +10,7 @@ from collections.abc import Collection
 
 from tinymlaas.contract.pool_messages import TaskEnd, TaskStanding, TaskStatus
 from tinymlaas.scheduler.pools import Action, Pool
-from tinymlaas.scheduler.worker_deaths import Death, DeathToll, at_work, cause, enough, guilty
+from tinymlaas.scheduler.worker_deaths import Death, RecentDeaths, at_work, cause, enough, guilty
 
 _MOST_PAUSE = 20.0  # the longest wait, in multiples of the time after which a worker counts as gone
 _WATCH = 2.0  # likewise the time to watch: deaths in its first half are known at its end
@@ -27,7 +27,7 @@ class Suspects:
     def __init__(self, seconds: float) -> None:
         """Start with none. A worker counts as dead after `seconds` without a heartbeat."""
         self._seconds = seconds
-        self._toll = DeathToll()
+        self._toll = RecentDeaths()
         self._held: dict[str, Action] = {}
         self._sent_again: dict[str, Action] = {}  # tasks sent again although workers have died
         self._last_heartbeat = -math.inf  # time of the last heartbeat of any worker

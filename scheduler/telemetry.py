@@ -7,7 +7,7 @@ from typing import NamedTuple, Protocol
 from tinymlaas.contract.messages import JobEnded, JobState
 from tinymlaas.contract.pool_messages import PREPARE_POOL, TaskEnd
 from tinymlaas.contract.report import CandidateReport
-from tinymlaas.scheduler.candidates import Need
+from tinymlaas.scheduler.candidates import WorkItem
 from tinymlaas.scheduler.jobs import Job
 from tinymlaas.scheduler.pools import Action
 
@@ -48,7 +48,7 @@ class Meter(Protocol):
         return None
 
 
-class Unmetered(Meter):
+class NullMeter(Meter):
     """Counts nothing."""
 
 
@@ -61,7 +61,7 @@ def kind_of(end: TaskEnd) -> str:
     return "judge" if end.accuracy is not None else "build"
 
 
-class Sent(NamedTuple):
+class TraceContexts(NamedTuple):
     """W3C trace contexts of the jobs that a task is sent for: the first, and the `others`."""
 
     traceparent: str
@@ -81,19 +81,19 @@ class Trail(Protocol):
         """Record that the candidates are known, and which of them are in the store."""
         return None
 
-    def found(self, job: Job, need: Need, report: CandidateReport) -> None:
+    def found(self, job: Job, need: WorkItem, report: CandidateReport) -> None:
         """Record that a candidate's outcome was in the store."""
         return None
 
-    def wanted(self, job: Job, need: Need) -> None:
+    def wanted(self, job: Job, need: WorkItem) -> None:
         """Record that the job waits for a task."""
         return None
 
-    def sent(self, action: Action) -> Sent | None:
+    def sent(self, action: Action) -> TraceContexts | None:
         """Record that a task is sent to its pool. Return None where nothing is traced."""
         return None
 
-    def ended(self, job: Job, need: Need, end: TaskEnd, traceparent: str | None) -> None:
+    def ended(self, job: Job, need: WorkItem, end: TaskEnd, traceparent: str | None) -> None:
         """Record the result of a task that the job waits for, and the trace it was published in."""
         return None
 
@@ -118,5 +118,5 @@ class Trail(Protocol):
         return None
 
 
-class Untrailed(Trail):
+class NullTrail(Trail):
     """Records nothing."""

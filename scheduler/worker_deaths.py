@@ -52,7 +52,7 @@ class Death:
     at: float
 
 
-class DeathToll:
+class RecentDeaths:
     """The recent deaths of workers of all pools."""
 
     def __init__(self) -> None:

@@ -26,7 +26,7 @@ _MODULES = "modules/"
 
 
 @dataclass(frozen=True)
-class Swept:
+class SweepResult:
     """What a sweep has removed, or would have; sizes in bytes."""
 
     removed: tuple[Key, ...]
@@ -37,7 +37,7 @@ class Swept:
 
 def sweep(
     store: AgedStore, older_than: timedelta, now: datetime, *, dry_run: bool = False
-) -> Swept:
+) -> SweepResult:
     """Remove what is older than `older_than` and not needed by anything kept.
 
     Others may write meanwhile: an object that is rewritten during the sweep is kept. An interrupted
@@ -60,7 +60,7 @@ def sweep(
         removed = _remove_all(store, removed, limit)
     gone = set(removed)
     kept = [size for key, size in sizes.items() if key not in gone]
-    return Swept(tuple(removed), sum(sizes[key] for key in removed), len(kept), sum(kept))
+    return SweepResult(tuple(removed), sum(sizes[key] for key in removed), len(kept), sum(kept))
 
 
 def _needed(store: AgedStore, ages: dict[Key, datetime], limit: datetime) -> set[Key]:

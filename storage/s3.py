@@ -23,7 +23,7 @@ from tinymlaas.storage.keys import Key, checked_prefix
 from tinymlaas.storage.port import ObjectInfo, ObjectNotFound, StoreUnavailable
 from tinymlaas.storage.s3_client import (
     Driver,
-    LateClient,
+    LazyClient,
     code_of,
     errors,
     is_missing,
@@ -77,7 +77,7 @@ def reopen_s3(bucket: str, *, endpoint: str | None = None, region: str | None = 
         StoreError: boto3 is missing.
     """
     driver = Driver(endpoint, region)
-    return S3Store(LateClient(driver), bucket, direct=direct_for(driver, bucket))
+    return S3Store(LazyClient(driver), bucket, direct=direct_for(driver, bucket))
 
 
 class S3Store:

@@ -136,7 +136,7 @@ def _misconfigured(error: Exception) -> StoreError:
     return StoreError(f"the AWS configuration cannot be used: {error}; see AWS_* variables")
 
 
-class LateClient:
+class LazyClient:
     """A proxy for the boto3 client of a `Driver`, which creates the client on first use."""
 
     def __init__(self, driver: Driver) -> None:

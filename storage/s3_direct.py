@@ -32,7 +32,7 @@ _log = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True)
-class Answer:
+class Response:
     """A response: status 200 or 404 (no such object) for a read; 200, 409 or 412 for a write."""
 
     status: int
@@ -55,26 +55,26 @@ class DirectS3:
         self._lock = threading.Lock()
         self._rests_until = 0.0
 
-    def get(self, path: str) -> Answer | None:
+    def get(self, path: str) -> Response | None:
         """Read an object."""
         answer = self._request("GET", path)
         if answer is not None and answer.status == 404 and b"NoSuchKey" not in answer.body:
             return None  # it is the bucket that is missing
         return answer
 
-    def head(self, path: str) -> Answer | None:
+    def head(self, path: str) -> Response | None:
         """Ask whether an object exists, and for its length."""
         return self._request("HEAD", path)
 
     def put(
         self, path: str, data: bytes, headers: Mapping[str, str] | None = None
-    ) -> Answer | None:
+    ) -> Response | None:
         """Write an object; after None, it may or may not have been written."""
         return self._request("PUT", path, data, headers)
 
     def _request(
         self, method: str, path: str, body: bytes = b"", headers: Mapping[str, str] | None = None
-    ) -> Answer | None:
+    ) -> Response | None:
         if time.monotonic() < self._rests_until:
             return None
         try:
@@ -93,7 +93,7 @@ class DirectS3:
         self._rests_until = time.monotonic() + _REST_SECONDS
         return None
 
-    def _exchange(self, method: str, path: str, body: bytes, extra: Mapping[str, str]) -> Answer:
+    def _exchange(self, method: str, path: str, body: bytes, extra: Mapping[str, str]) -> Response:
         """Send and receive.
 
         Raises:
@@ -112,7 +112,7 @@ class DirectS3:
             connection.close()
         else:
             self._keep(connection)
-        return Answer(answer.status, data, int(answer.headers.get("content-length") or 0))
+        return Response(answer.status, data, int(answer.headers.get("content-length") or 0))
 
     def _signed(
         self, method: str, path: str, body: bytes, extra: Mapping[str, str]

@@ -11,7 +11,7 @@ from grafana_foundation_sdk.models import common as common_models
 from grafana_foundation_sdk.models import dashboard as models
 from grafana_foundation_sdk.models import prometheus as prometheus_models
 
-from deploy.grafana.panel import Board, Book, Panel, Query, Show, Variable
+from deploy.grafana.panel import Dashboard, DashboardSet, Panel, Query, Show, Variable
 
 TAG = "tinymlaas"
 _COLOURS = {
@@ -24,13 +24,13 @@ _Built = timeseries.Panel | stat.Panel | table.Panel
 SOURCE = models.DataSourceRef(type_val="prometheus", uid="${datasource}")
 
 
-def text_of(board: Board, book: Book) -> str:
+def text_of(board: Dashboard, book: DashboardSet) -> str:
     """Return the dashboard's JSON, the same for the same board."""
     built = _dashboard(board, book).build()
     return json.dumps(built, cls=JSONEncoder, indent=2, sort_keys=True, ensure_ascii=False) + "\n"
 
 
-def _dashboard(board: Board, book: Book) -> dashboard.Dashboard:
+def _dashboard(board: Dashboard, book: DashboardSet) -> dashboard.Dashboard:
     made = (
         dashboard.Dashboard(board.title)
         .uid(board.uid)
@@ -72,7 +72,7 @@ def _variable(variable: Variable) -> dashboard.QueryVariable:
     return made.all_value(".+") if variable.several else made
 
 
-def _link(board: Board) -> dashboard.DashboardLink:
+def _link(board: Dashboard) -> dashboard.DashboardLink:
     return (
         dashboard.DashboardLink(board.title)
         .type(models.DashboardLinkType.LINK)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from deploy.grafana.panel import Board, Panel, Query, Row, Show, rate
+from deploy.grafana.panel import Dashboard, Panel, Query, Row, Show, rate
 
 _ROLLOUTS = Row(
     "Rollouts",
@@ -62,7 +62,7 @@ _DEVICES = Row(
         ),
     ),
 )
-BOARD = Board(
+BOARD = Dashboard(
     "tinymlaas-fleet",
     "tinymlaas: fleet",
     "Devices and rollouts of all device servers.",

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from deploy.grafana.panel import Board, Panel, Query, Row, Show, quantiles, rate
+from deploy.grafana.panel import Dashboard, Panel, Query, Row, Show, quantiles, rate
 
 _PREPARE = Row(
     "Wait and prepare",
@@ -163,7 +163,7 @@ _PUBLISH = Row(
         ),
     ),
 )
-BOARD = Board(
+BOARD = Dashboard(
     "tinymlaas-life",
     "tinymlaas: life of a model",
     "All stages of a model, from the request to the signed module.",

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from deploy.grafana.panel import Board, Panel, Query, Row, Show, quantiles, rate
+from deploy.grafana.panel import Dashboard, Panel, Query, Row, Show, quantiles, rate
 
 _NOW = Row(
     "Now",
@@ -216,7 +216,7 @@ _PROCESSES = Row(
         ),
     ),
 )
-BOARD = Board(
+BOARD = Dashboard(
     "tinymlaas-farm",
     "tinymlaas: the farm",
     "What the farm does now, with rate, errors and duration of each stage.",

@@ -70,7 +70,7 @@ class Variable:
 
 
 @dataclass(frozen=True)
-class Board:
+class Dashboard:
     """One dashboard; its `uid` is part of links and never changes."""
 
     uid: str
@@ -85,10 +85,10 @@ class Board:
 
 
 @dataclass(frozen=True)
-class Book:
+class DashboardSet:
     """All dashboards."""
 
-    boards: tuple[Board, ...]
+    boards: tuple[Dashboard, ...]
 
     def panel(self, key: str) -> tuple[str, int]:
         """Return dashboard and number of the panel called `key`. Raises KeyError."""

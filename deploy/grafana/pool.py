@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from deploy.grafana.panel import Board, Panel, Query, Row, Show, Variable, quantiles, rate
+from deploy.grafana.panel import Dashboard, Panel, Query, Row, Show, Variable, quantiles, rate
 
 _OF = '{pool="$pool"}'
 _OF_COMPILER = '{compiler="$pool"}'
@@ -141,7 +141,7 @@ _TROUBLE = Row(
         ),
     ),
 )
-BOARD = Board(
+BOARD = Dashboard(
     "tinymlaas-pool",
     "tinymlaas: a pool",
     "Workers, tasks and results of one pool.",

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from deploy.grafana.panel import Board, Panel, Query, Row, Show, quantiles, rate
+from deploy.grafana.panel import Dashboard, Panel, Query, Row, Show, quantiles, rate
 from deploy.prometheus import slo
 
 _BUDGET = "on (slo) group_left () (1 - slo:tinymlaas_objective:ratio)"
@@ -134,7 +134,7 @@ _SERVICES = Row(
         ),
     ),
 )
-BOARD = Board(
+BOARD = Dashboard(
     "tinymlaas-reliability",
     "tinymlaas: reliability",
     "Objectives, error budgets, alerts, and the services that the farm needs.",

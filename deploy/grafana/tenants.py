@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from deploy.grafana.panel import Board, Panel, Query, Row, Show, Variable, quantiles, rate
+from deploy.grafana.panel import Dashboard, Panel, Query, Row, Show, Variable, quantiles, rate
 
 _OF = '{tenant_class=~"$tenant_class"}'
 _WAITING = Row(
@@ -90,7 +90,7 @@ _SERVED = Row(
         ),
     ),
 )
-BOARD = Board(
+BOARD = Dashboard(
     "tinymlaas-tenants",
     "tinymlaas: tenants",
     "Figures by class of tenants; single tenants are not shown.",

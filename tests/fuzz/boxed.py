@@ -9,7 +9,7 @@ from pathlib import Path
 from tests.fuzz.inside import UNTYPED
 from tinymlaas.contract.errors import CompilerCrashed
 from tinymlaas.sandbox import calls
-from tinymlaas.sandbox.step_limits import Step
+from tinymlaas.sandbox.step_limits import WorkKind
 
 ROOT = Path(__file__).parents[2]
 _PRELOAD = (
@@ -35,7 +35,7 @@ def _all(mutants: list[bytes], log: Path) -> list[str]:
             FUNCTION,
             mutants,
             returns=list[str],
-            step=Step.INSPECT,
+            step=WorkKind.INSPECT,
             what="inspecting the model",
             log=log,
             readable=(ROOT,),

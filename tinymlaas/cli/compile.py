@@ -28,7 +28,7 @@ from tinymlaas.settings import api_url
 from tinymlaas.system.host import is_linux
 
 if TYPE_CHECKING:
-    from tinymlaas.client.compilation import Answer
+    from tinymlaas.client.compilation import CompileOutcome
     from tinymlaas.client.http_client import HttpClient
     from tinymlaas.contract.report import CompileResult
     from tinymlaas.contract.timing import ModuleProfile
@@ -206,7 +206,9 @@ def _check_report(file: Path | None) -> None:
     check_file(file)
 
 
-def _write_report(output: Output, file: Path | None, done: Answer, farm: HttpClient | None) -> None:
+def _write_report(
+    output: Output, file: Path | None, done: CompileOutcome, farm: HttpClient | None
+) -> None:
     if file is None or done.order is None:
         return
     from tinymlaas.client.delivery import write_file

@@ -68,7 +68,9 @@ def up(
     tenants = farm.parse_tenants(tenant or ())
     address = None if listen is None else farm.parse_listen(listen)
     workers = farm.parse_workers(pool or ())
-    farm.up(farm.Wanted(state.expanduser(), private, workers, tenants, address, print_tokens), say)
+    farm.up(
+        farm.FarmSpec(state.expanduser(), private, workers, tenants, address, print_tokens), say
+    )
 
 
 @app.command("declare")

@@ -20,7 +20,7 @@ from tinymlaas.contract.errors import TinymlaasError, UsageError
 from tinymlaas.contract.options import Options, flag
 
 if TYPE_CHECKING:
-    from tinymlaas.client.this_machine import Machine
+    from tinymlaas.client.this_machine import LocalMachine
     from tinymlaas.contract.device import DeviceProfile
     from tinymlaas.contract.fit import BoardFit
     from tinymlaas.contract.progress import Progress
@@ -49,7 +49,7 @@ def fit(
     Sizes are estimated. The board with the least memory is usually the cheapest.
     """
     from tinymlaas.cli.render.fit import board_fits
-    from tinymlaas.client.this_machine import Machine
+    from tinymlaas.client.this_machine import LocalMachine
     from tinymlaas.contract.fit import FitReport, Verdict
     from tinymlaas.contract.tensors import DType
     from tinymlaas.scheduler.fitting import cheapest_first
@@ -64,7 +64,7 @@ def fit(
         _compare(model, options, board, output)
         return
     with output.progress() as progress:
-        machine = Machine(progress)
+        machine = LocalMachine(progress)
         progress.stage("estimates", "asking the compilers for each core")
         boards = cheapest_first(estimated(machine, model, options))
         progress.end("estimates", f"of {len(boards)} boards")
@@ -92,11 +92,11 @@ def fit(
 def _compare(model: Path, options: Options, boards: str | None, output: Output) -> None:
     from tinymlaas.cli.comparison import CLASSES, compare
     from tinymlaas.cli.render.comparison import comparison
-    from tinymlaas.client.this_machine import Machine
+    from tinymlaas.client.this_machine import LocalMachine
     from tinymlaas.contract.fit import FitReport
     from tinymlaas.scheduler.fitting import compared
 
-    Machine().inspect(model, options)  # a bad model is refused once, not for each board
+    LocalMachine().inspect(model, options)  # a bad model is refused once, not for each board
     names = CLASSES if boards is None else parse_boards(boards)
     with tempfile.TemporaryDirectory() as folder:
         rows = compare(model, names, Path(folder), options, output)
@@ -107,13 +107,13 @@ def _compare(model: Path, options: Options, boards: str | None, output: Output) 
         output.show(*comparison({row.board.name: row.result for row in rows}))
 
 
-def estimated(machine: Machine, model: Path, options: Options) -> list[BoardFit]:
+def estimated(machine: LocalMachine, model: Path, options: Options) -> list[BoardFit]:
     """Return the verdict for each board shipped; boards with the same core are asked once."""
-    from tinymlaas.scheduler.fitting import Estimated
+    from tinymlaas.scheduler.fitting import CandidateEstimate
     from tinymlaas.scheduler.fitting import fit as judged
     from tinymlaas.targets import catalog
 
-    known: dict[str, list[Estimated]] = {}
+    known: dict[str, list[CandidateEstimate]] = {}
     found = []
     for profile in catalog.all_boards():
         if not profile.memory or profile.accelerator:  # nothing is estimated for these

@@ -12,10 +12,10 @@ from tinymlaas.contract.options import Options, flag
 def inspect(model: ModelPath, options: Options, as_json: JsonOption = False) -> None:
     """Show a model's operators, tensors, work and size."""
     from tinymlaas.cli.render import reports as render
-    from tinymlaas.client.this_machine import Machine
+    from tinymlaas.client.this_machine import LocalMachine
 
     output = Output(as_json)
-    found = Machine().inspect(model, options.checked(flag))
+    found = LocalMachine().inspect(model, options.checked(flag))
     output.notices(found.notes)
     if as_json:
         output.json(found.summary)

@@ -23,7 +23,7 @@ from tinymlaas.contract.quantities import parsed, positive_seconds
 from tinymlaas.system.host import need_linux
 
 if TYPE_CHECKING:
-    from tinymlaas.client.modules import Checked
+    from tinymlaas.client.modules import CheckedModule
     from tinymlaas.contract.manifest import Verification
     from tinymlaas.contract.report import VerifyReport
 
@@ -158,7 +158,7 @@ def verify(
         raise UsageError(f"give one of {also}--rerun, --layers, --serial and --outputs")
     output = Output(as_json)
     patience = parsed(positive_seconds, timeout, "--timeout")
-    demands = modules.Demands(
+    demands = modules.SignaturePolicy(
         key, keyring, root, tuple(builder or ()), threshold, require_sandbox, bundle
     )
     checked = modules.verify(module, demands=demands)
@@ -205,7 +205,7 @@ def _numbers(found: Verification | None, how: str, output: Output) -> None:
             output.line(f"first differs at {render_layers.first_difference(found.layers)}")
 
 
-def _layers(checked: Checked, model: Path | None, name: str, output: Output) -> None:
+def _layers(checked: CheckedModule, model: Path | None, name: str, output: Output) -> None:
     need_linux("--layers")
     from tinymlaas.cli.render import layers as render_layers
     from tinymlaas.client import layer_comparison
@@ -220,7 +220,7 @@ def _layers(checked: Checked, model: Path | None, name: str, output: Output) -> 
     output.show(render_layers.layer_table(found.rows, found.layers))
 
 
-def _report(checked: Checked, found: Verification | None, *, rerun: bool) -> VerifyReport:
+def _report(checked: CheckedModule, found: Verification | None, *, rerun: bool) -> VerifyReport:
     from tinymlaas.contract.report import VerifyReport
 
     return VerifyReport(
@@ -233,7 +233,7 @@ def _report(checked: Checked, found: Verification | None, *, rerun: bool) -> Ver
     )
 
 
-def _print_checked(checked: Checked, name: str, output: Output) -> None:
+def _print_checked(checked: CheckedModule, name: str, output: Output) -> None:
     output.notices(checked.remarks)
     signers = [key.fingerprint for key, _ in checked.signed]
     by = f"key {signers[0]}" if len(signers) == 1 else f"{len(signers)} keys"
@@ -262,7 +262,9 @@ def bundle(
     from tinymlaas.client import modules
 
     lines = Output()
-    demands = modules.Demands(key, keyring, root, tuple(builder or ()), threshold, require_sandbox)
+    demands = modules.SignaturePolicy(
+        key, keyring, root, tuple(builder or ()), threshold, require_sandbox
+    )
     checked = modules.verify(module, demands=demands)
     lines.notices(checked.remarks)
     for path in modules.write_bundles(checked, module, output):
@@ -309,7 +311,9 @@ def rebuild(
     from tinymlaas.client import module_rebuild, modules
 
     output = Output(as_json)
-    checked = modules.verify(module, demands=modules.Demands(key, builders=tuple(builder or ())))
+    checked = modules.verify(
+        module, demands=modules.SignaturePolicy(key, builders=tuple(builder or ()))
+    )
     with output.progress() as progress:
         report = module_rebuild.rebuild(checked.archive, checked.asked, model, progress)
     if as_json:

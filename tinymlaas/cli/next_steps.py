@@ -56,13 +56,13 @@ def steps(result: CompileResult, model: Path, options: Options, board: str) -> I
         if not quantised:
             yield f"a float model may fit as int8: {_TRY_INT8}"
         return
-    from tinymlaas.client.this_machine import Machine
+    from tinymlaas.client.this_machine import LocalMachine
     from tinymlaas.contract.tensors import DType
     from tinymlaas.targets import catalog
 
     if not quantised:
         try:
-            summary = Machine().inspect(model, options).summary
+            summary = LocalMachine().inspect(model, options).summary
             device = catalog.get(board)
         except TinymlaasError:  # what is wrong with either was already reported
             return

@@ -15,7 +15,7 @@ from tinymlaas.contract import quantities
 
 if TYPE_CHECKING:
     from tinymlaas.contract.store_report import StoreReport
-    from tinymlaas.storage.retention import Swept
+    from tinymlaas.storage.retention import SweepResult
 
 app = typer.Typer(
     help="Manage the store of compiled modules.", no_args_is_help=True, add_completion=False
@@ -85,7 +85,7 @@ def collect(
     return _report(f"s3://{bucket}", found, dry_run, aborted)
 
 
-def _report(name: str, found: Swept, dry_run: bool, aborted: int) -> StoreReport:
+def _report(name: str, found: SweepResult, dry_run: bool, aborted: int) -> StoreReport:
     from tinymlaas.contract.store_report import StoreReport
 
     return StoreReport(

@@ -16,7 +16,7 @@ from typing import Protocol
 from pydantic import ValidationError
 
 from tinymlaas.client.errors import JobLost, NoScheduler, Refused, UnknownJob
-from tinymlaas.client.events import Inbox, Key, is_refusal
+from tinymlaas.client.events import EventKey, Inbox, is_refusal
 from tinymlaas.client.orders import Source
 from tinymlaas.client.written_modules import Output
 from tinymlaas.contract.errors import StoreError, UsageError
@@ -58,13 +58,13 @@ class Connection(Protocol):
     def send(self, event: Event, who: str | None) -> None:
         """Send a request of tenant `who`; None is an operator."""
 
-    def following(self, key: Key, *, events: bool) -> AbstractContextManager[Inbox]:
+    def following(self, key: EventKey, *, events: bool) -> AbstractContextManager[Inbox]:
         """Listen for answers about a job, and if asked for its `events` too."""
 
-    def end_of(self, key: Key) -> JobEnded | None:
+    def end_of(self, key: EventKey) -> JobEnded | None:
         """Return how a job ended, or that it was refused, if that was received recently."""
 
-    def forget_refusal(self, key: Key) -> None:
+    def forget_refusal(self, key: EventKey) -> None:
         """Forget that a request of this name was refused."""
 
     def unread(self) -> int | None:
@@ -127,9 +127,9 @@ class Access:
         self.connection = farm.connection
         self.patience = farm.patience
         self._guard = threading.Lock()
-        self._orders: OrderedDict[Key, str] = OrderedDict()
+        self._orders: OrderedDict[EventKey, str] = OrderedDict()
 
-    def key(self, job_id: str) -> Key:
+    def key(self, job_id: str) -> EventKey:
         """Return the key of the tenant's job.
 
         Raises:
@@ -137,7 +137,7 @@ class Access:
         """
         return self.farm.tenant, checked_job_id(job_id)
 
-    def record(self, key: Key) -> JobEnded | None:
+    def record(self, key: EventKey) -> JobEnded | None:
         """Return a job's record, None if it has not ended or is unknown.
 
         Raises:
@@ -155,7 +155,7 @@ class Access:
                 f"the record of job {key[1]} cannot be read: was it written by a newer version?"
             ) from None
 
-    def end(self, key: Key) -> JobEnded | None:
+    def end(self, key: EventKey) -> JobEnded | None:
         """Return how a job ended, by its event or its record."""
         received = self.connection.end_of(key)
         if received is not None and not is_refusal(received):
@@ -166,7 +166,7 @@ class Access:
         """Return the status of an ended job."""
         return status_of_end(event.data, self.farm.url, event.remarks)
 
-    def sent(self, key: Key, order: CompileOrder) -> None:
+    def sent(self, key: EventKey, order: CompileOrder) -> None:
         """Remember the order that was sent with a job's id."""
         with self._guard:
             self._orders.pop(key, None)
@@ -174,11 +174,11 @@ class Access:
             while len(self._orders) > _REMEMBERED:
                 self._orders.popitem(last=False)
 
-    def has_sent(self, key: Key) -> bool:
+    def has_sent(self, key: EventKey) -> bool:
         """Whether this client has recently sent an order with this id."""
         return key in self._orders
 
-    def own_end(self, key: Key) -> JobEnded | None:
+    def own_end(self, key: EventKey) -> JobEnded | None:
         """Return how a job ended, None if it has not.
 
         Raises:
@@ -189,11 +189,11 @@ class Access:
             self.check_end(key, end)
         return end
 
-    def check_end(self, key: Key, end: JobEnded) -> None:
+    def check_end(self, key: EventKey, end: JobEnded) -> None:
         """Raise `Refused` if `end` is of another order than we have sent under that name."""
         self._check(key, end.data.order, "which has ended")
 
-    def check(self, key: Key) -> None:
+    def check(self, key: EventKey) -> None:
         """See `Client.check`. A client that cannot read records relies on the scheduler."""
         end = None
         with contextlib.suppress(StoreError, JobLost):
@@ -201,14 +201,14 @@ class Access:
         if end is None:
             self._check(key, self._order_of(key), "not finished yet")
 
-    def _check(self, key: Key, order: CompileOrder | None, state: str) -> None:
+    def _check(self, key: EventKey, order: CompileOrder | None, state: str) -> None:
         sent = self._orders.get(key)
         if sent is not None and order is not None and order.mark() != sent:
             raise Refused(
                 f"job {key[1]} is a different request, {state}: submit this one under another id"
             )
 
-    def _order_of(self, key: Key) -> CompileOrder | None:
+    def _order_of(self, key: EventKey) -> CompileOrder | None:
         """Return the order of an unfinished job, None if the scheduler does not answer soon."""
         with contextlib.suppress(NoScheduler):
             found = self._standing(key, _SOON_SECONDS, details=True)
@@ -216,7 +216,7 @@ class Access:
                 return found.details.order
         return None
 
-    def ask(self, key: Key, *, details: bool = False) -> None:
+    def ask(self, key: EventKey, *, details: bool = False) -> None:
         """Send the question how a job stands; the answer comes to its inboxes.
 
         Raises:
@@ -226,7 +226,7 @@ class Access:
         question = StatusAsked(id=uuid.uuid4().hex, source=SOURCE, data=name)
         self.connection.send(question, key[0])
 
-    def status(self, key: Key, seconds: float) -> JobStatus:
+    def status(self, key: EventKey, seconds: float) -> JobStatus:
         """Return the status of a job: from its record, else from the scheduler.
 
         Raises:
@@ -248,7 +248,7 @@ class Access:
         raise self.unknown(key)
 
     def _standing(
-        self, key: Key, seconds: float, *, details: bool = False
+        self, key: EventKey, seconds: float, *, details: bool = False
     ) -> JobStanding | JobEnded:
         deadline = time.monotonic() + seconds
         with self.connection.following(key, events=False) as inbox:
@@ -261,7 +261,7 @@ class Access:
                     return received.event.data
         raise self.no_scheduler(f"job {key[1]} has not ended")
 
-    def unknown(self, key: Key) -> Refused | UnknownJob:
+    def unknown(self, key: EventKey) -> Refused | UnknownJob:
         """Return the error for a job that neither store nor scheduler know."""
         received = self.connection.end_of(key)
         if received is not None and is_refusal(received):

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Protocol, Unpack
 from tinymlaas.client import job_replay, module_download
 from tinymlaas.client.access import SOURCE, Access, Farm
 from tinymlaas.client.errors import NoScheduler, NotFinished, Refused
-from tinymlaas.client.events import Key, is_refusal
+from tinymlaas.client.events import EventKey, is_refusal
 from tinymlaas.client.job_watch import Watch
 from tinymlaas.client.keywords import Keywords
 from tinymlaas.client.orders import Source, deadline_seconds, takes_options
@@ -34,11 +34,11 @@ from tinymlaas.contract.queue_messages import (
     MOST_LISTED,
     FarmView,
     JobList,
+    QueueAnswered,
     QueueAsked,
     QueueOverview,
     QueueQuestion,
     QueueReport,
-    QueueTold,
 )
 from tinymlaas.settings import FarmSettings, Settings, checked_tenant, farm_from_environment
 from tinymlaas.settings import from_environment as own_settings
@@ -288,7 +288,7 @@ class Client:
                 return status
         raise NotFinished(f"job {job_id} has not ended")  # pragma: no cover - `watch` ends final
 
-    def _end_within(self, key: Key, seconds: float) -> JobEnded | None:
+    def _end_within(self, key: EventKey, seconds: float) -> JobEnded | None:
         with self._access.connection.following(key, events=False) as inbox:
             end = self._access.connection.end_of(key)
             deadline = time.monotonic() + seconds
@@ -319,7 +319,7 @@ class Client:
         self._cancel(key)
         return self.result(job_id, timeout)
 
-    def _cancel(self, key: Key) -> None:
+    def _cancel(self, key: EventKey) -> None:
         name = JobName(tenant=key[0], job_id=key[1])
         event = CancelRequested(id=uuid.uuid4().hex, source=SOURCE, data=name)
         self._access.connection.send(event, key[0])
@@ -406,6 +406,6 @@ class Client:
         with connection.following(("", question.id), events=False) as inbox:
             connection.send(question, None if everybody else self.tenant)
             received = inbox.get(timeout)
-        if received is None or not isinstance(received.event, QueueTold):
+        if received is None or not isinstance(received.event, QueueAnswered):
             return None
         return received.event.data

@@ -60,7 +60,7 @@ class CompiledModel:
 
 
 @dataclass(frozen=True)
-class Answer:
+class CompileOutcome:
     """How a compile ended, well or not, and lines that the user should read; `job_id` on a farm."""
 
     result: CompileResult
@@ -132,7 +132,7 @@ def compile_on(
     directory: Path,
     options: Options,
     progress: Progress | None = None,
-) -> Answer:
+) -> CompileOutcome:
     """Compile `model` on `farm`, or else here, and return how that ended.
 
     Raises:
@@ -163,7 +163,7 @@ def compile_here(
     wish: Options,  # a name that released programs may use
     progress: Progress | None = None,
     settings: Settings | None = None,
-) -> Answer:
+) -> CompileOutcome:
     """Compile `model` as `compile` does, and return how that ended.
 
     Raises:
@@ -214,11 +214,11 @@ class _Plan:
         remarks: Sequence[str],
         order: CompileOrder | None,
         job_id: str | None = None,
-    ) -> Answer:
+    ) -> CompileOutcome:
         result = _result(status, module, self._file)
         warnings = result.quantisation.warnings if result.quantisation else ()
         lines = (*result.notes, *warnings, *self._remarks, *remarks, *_renamed(self._name))
-        return Answer(result, tuple(dict.fromkeys(lines)), order, job_id)
+        return CompileOutcome(result, tuple(dict.fromkeys(lines)), order, job_id)
 
 
 def _followed(farm: HttpClient, job_id: str, progress: Progress) -> JobStatus:

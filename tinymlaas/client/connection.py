@@ -13,7 +13,7 @@ from tinymlaas.broker.link import Link
 from tinymlaas.broker.listener import Listener
 from tinymlaas.broker.publisher import Message, Publisher
 from tinymlaas.broker.topology import CANCEL_KEY, COMPILE_KEY, STATUS_KEY, Names, sent_by
-from tinymlaas.client.events import Events, Inbox, Key
+from tinymlaas.client.events import EventKey, Events, Inbox
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.messages import CancelRequested, CompileRequested, Event
 
@@ -92,7 +92,7 @@ class BrokerConnection(Events):
                     raise
 
     @contextlib.contextmanager
-    def following(self, key: Key, *, events: bool) -> Iterator[Inbox]:
+    def following(self, key: EventKey, *, events: bool) -> Iterator[Inbox]:
         """Yield an inbox for a job: for answers, and if asked for its `events` on the exchange too.
 
         Raises:

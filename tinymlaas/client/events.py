@@ -12,10 +12,10 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from tinymlaas.contract.messages import Event, JobChanged, JobEnded
-from tinymlaas.contract.queue_messages import QueueTold
+from tinymlaas.contract.queue_messages import QueueAnswered
 from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, MalformedMessage, loads, parse, stored
 
-Key = tuple[str, str]  # tenant and job id, or "" and a question's id
+EventKey = tuple[str, str]  # tenant and job id, or "" and a question's id
 BYTES = 8 * 1024 * 1024
 _REFUSAL = "refusal-"
 _SLICE_SECONDS = 1.0  # Windows interrupts no wait for Ctrl-C
@@ -26,7 +26,7 @@ _log = logging.getLogger(__name__)
 class Received:
     """An event; `answer` if it was sent to this client alone."""
 
-    event: JobEnded | JobChanged | QueueTold
+    event: JobEnded | JobChanged | QueueAnswered
     answer: bool
 
     @property
@@ -58,7 +58,7 @@ class Inbox:
                 return None
 
 
-class Ends:
+class RecentResults:
     """How the latest jobs ended, as encoded messages of up to `limit` bytes in all.
 
     Parsed they would take ten times that. Older ones are in the store. For one thread at a time.
@@ -67,18 +67,18 @@ class Ends:
     def __init__(self, limit: int = BYTES) -> None:
         """Begin with none."""
         self._limit = limit
-        self._bodies: OrderedDict[Key, bytes] = OrderedDict()
+        self._bodies: OrderedDict[EventKey, bytes] = OrderedDict()
         self.size = 0
 
-    def __contains__(self, key: Key) -> bool:
+    def __contains__(self, key: EventKey) -> bool:
         return key in self._bodies
 
-    def get(self, key: Key) -> JobEnded | None:
+    def get(self, key: EventKey) -> JobEnded | None:
         """Return how a job ended, None if that is not known here."""
         body = self._bodies.get(key)
         return None if body is None else stored(body, JobEnded)
 
-    def put(self, key: Key, body: bytes) -> None:
+    def put(self, key: EventKey, body: bytes) -> None:
         """Keep `body`, an encoded end."""
         self.forget(key)
         self._bodies[key] = body
@@ -86,7 +86,7 @@ class Ends:
         while self.size > self._limit:
             self.forget(next(iter(self._bodies)))
 
-    def forget(self, key: Key) -> None:
+    def forget(self, key: EventKey) -> None:
         """Keep it no longer."""
         self.size -= len(self._bodies.pop(key, b""))
 
@@ -97,11 +97,11 @@ class Events:
     def __init__(self) -> None:
         """Begin without an inbox."""
         self._guard = threading.Lock()
-        self._inboxes: defaultdict[Key, list[Inbox]] = defaultdict(list)
-        self._ends = Ends()
+        self._inboxes: defaultdict[EventKey, list[Inbox]] = defaultdict(list)
+        self._ends = RecentResults()
 
     @contextlib.contextmanager
-    def subscribed(self, key: Key) -> Iterator[Inbox]:
+    def subscribed(self, key: EventKey) -> Iterator[Inbox]:
         """Yield an inbox for the events of a job or the answer to a question."""
         inbox = Inbox()
         with self._guard:
@@ -114,12 +114,12 @@ class Events:
                 if not self._inboxes[key]:
                     del self._inboxes[key]
 
-    def end_of(self, key: Key) -> JobEnded | None:
+    def end_of(self, key: EventKey) -> JobEnded | None:
         """Return how a job ended, or that it was refused, if that was received recently."""
         with self._guard:
             return self._ends.get(key)
 
-    def forget_refusal(self, key: Key) -> None:
+    def forget_refusal(self, key: EventKey) -> None:
         """Forget that a request of this name was refused, for another one is sent."""
         with self._guard:
             known = self._ends.get(key)
@@ -132,7 +132,7 @@ class Events:
         if event is None:
             _log.warning("dropped a message that did not come from the farm")
             return
-        key = ("", event.id) if isinstance(event, QueueTold) else _key(event)
+        key = ("", event.id) if isinstance(event, QueueAnswered) else _key(event)
         with self._guard:
             # A refusal by the name of a job that has ended is of another request.
             if isinstance(event, JobEnded) and not (is_refusal(event) and key in self._ends):
@@ -142,12 +142,12 @@ class Events:
             inbox.put(Received(event, answer))
 
 
-_KINDS: dict[str, type[JobEnded] | type[JobChanged] | type[QueueTold]] = {
-    kind.TYPE: kind for kind in (JobEnded, JobChanged, QueueTold)
+_KINDS: dict[str, type[JobEnded] | type[JobChanged] | type[QueueAnswered]] = {
+    kind.TYPE: kind for kind in (JobEnded, JobChanged, QueueAnswered)
 }
 
 
-def _event(body: bytes) -> JobEnded | JobChanged | QueueTold | None:
+def _event(body: bytes) -> JobEnded | JobChanged | QueueAnswered | None:
     try:
         value = loads(body, MAX_TRUSTED_BYTES)
         kind = _KINDS.get(str(value.get("type"))) if isinstance(value, dict) else None
@@ -156,5 +156,5 @@ def _event(body: bytes) -> JobEnded | JobChanged | QueueTold | None:
         return None
 
 
-def _key(event: JobEnded | JobChanged) -> Key:
+def _key(event: JobEnded | JobChanged) -> EventKey:
     return event.data.tenant, event.data.job_id

@@ -22,14 +22,14 @@ from tinymlaas.signing.signer_process import UserSigner
 from tinymlaas.system import files
 
 if TYPE_CHECKING:
-    from tinymlaas.client.modules import Checked
+    from tinymlaas.client.modules import CheckedModule
     from tinymlaas.signing.keys import PublicKey
-    from tinymlaas.workers.build.device_image import Made
+    from tinymlaas.workers.build.device_image import UnsignedImage
 
 _LARGEST_VERSION = (1 << 32) - 1
 
 
-def make(archive: Archive, address: int | None = None) -> Made:
+def make(archive: Archive, address: int | None = None) -> UnsignedImage:
     """Make a module's image on this machine; see `make_image`."""
     contain()
     from tinymlaas.workers.build.device_image import make_image
@@ -56,7 +56,7 @@ def sign(made: Image) -> tuple[bytes, tuple[str, ...]]:
 
 
 def write_image(
-    checked: Checked, target: Path, version: int | None = None, address: int | None = None
+    checked: CheckedModule, target: Path, version: int | None = None, address: int | None = None
 ) -> ImageReport:
     """Write the signed image of a verified module to `target`.
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from tinymlaas.client.access import Access
-from tinymlaas.client.events import Key
+from tinymlaas.client.events import EventKey
 from tinymlaas.contract.errors import Rejection
 from tinymlaas.contract.messages import CompileOrder, CompileRequested
 from tinymlaas.contract.wire import MalformedMessage, loads, parse
@@ -13,7 +13,7 @@ from tinymlaas.contract.wire import MalformedMessage, loads, parse
 Send = Callable[[CompileOrder], None]
 
 
-def replay(access: Access, key: Key, send: Send) -> None:
+def replay(access: Access, key: EventKey, send: Send) -> None:
     """Have `send` send the order of an ended job again, or of a request that is a dead letter.
 
     A dead letter is removed once its order was sent.
@@ -50,7 +50,7 @@ def _again(order: CompileOrder) -> CompileOrder:
     return order.model_copy(update={"deadline": None, "reply": None})
 
 
-def _is_of(letter: bytes, key: Key) -> bool:
+def _is_of(letter: bytes, key: EventKey) -> bool:
     try:
         value = loads(letter)
     except MalformedMessage:

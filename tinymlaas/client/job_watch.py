@@ -14,10 +14,10 @@ from collections.abc import Iterator
 from tinymlaas.broker.errors import BrokerUnavailable
 from tinymlaas.client.access import Access
 from tinymlaas.client.errors import NotFinished, Refused
-from tinymlaas.client.events import Inbox, Key, Received
+from tinymlaas.client.events import EventKey, Inbox, Received
 from tinymlaas.contract.job_status import JobStatus, status_of_standing
 from tinymlaas.contract.messages import JobEnded, JobState
-from tinymlaas.contract.queue_messages import QueueTold
+from tinymlaas.contract.queue_messages import QueueAnswered
 from tinymlaas.storage.port import StoreUnavailable
 
 LOOK_SECONDS = 5.0  # from the first question to the second, and between those that go unanswered
@@ -31,7 +31,9 @@ _DOUBTS = 5
 class Watch:
     """One job followed: `statuses` yields every change of it, the last one final."""
 
-    def __init__(self, access: Access, key: Key, accepted: bool, timeout: float | None) -> None:
+    def __init__(
+        self, access: Access, key: EventKey, accepted: bool, timeout: float | None
+    ) -> None:
         """Follow the job for `timeout` seconds, None for as long as it takes.
 
         `accepted` says that the broker is known to have the request.
@@ -122,7 +124,7 @@ class Watch:
             raise Refused(*event.data.reasons if isinstance(event, JobEnded) else ())
         if isinstance(event, JobEnded):
             return self._access.ended(event)
-        if isinstance(event, QueueTold):
+        if isinstance(event, QueueAnswered):
             return None
         if event.data.state is None:
             self._doubt()

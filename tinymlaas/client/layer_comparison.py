@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from tinymlaas.client.module_rebuild import job_again
-from tinymlaas.client.modules import Checked
+from tinymlaas.client.modules import CheckedModule
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.progress import Progress
 from tinymlaas.models.tflite import tflm_host
@@ -18,11 +18,11 @@ from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.verify.replay import archive_run
 from tinymlaas.workers.build.candidate import Workbench
 from tinymlaas.workers.build.judging import promises_exactness
-from tinymlaas.workers.build.layer_probe import Found, Probe, can_probe
+from tinymlaas.workers.build.layer_probe import Probe, ProbeResult, can_probe
 from tinymlaas.workers.compilers.registry import discover
 
 
-def layers(checked: Checked, model: Path | None, progress: Progress) -> Found:
+def layers(checked: CheckedModule, model: Path | None, progress: Progress) -> ProbeResult:
     """Compile the module's program again with its tensors kept, run it and compare every tensor.
 
     The probe must compute what the module in the archive computes, else it shows nothing. `model`

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 
 from tinymlaas.client.embedded.engine import REPLY, Engine
-from tinymlaas.client.events import Events, Inbox, Key
+from tinymlaas.client.events import EventKey, Events, Inbox
 from tinymlaas.client.orders import Source, own_order
 from tinymlaas.client.written_modules import Output
 from tinymlaas.contract.accelerators import COMPILER_OF
@@ -45,7 +45,7 @@ class LocalConnection(Events):
         self.engine.take(event, Role.REQUESTS if requests else Role.CONTROL)
 
     @contextlib.contextmanager
-    def following(self, key: Key, *, events: bool) -> Iterator[Inbox]:
+    def following(self, key: EventKey, *, events: bool) -> Iterator[Inbox]:
         """See `Connection.following`; all events come here."""
         with self.subscribed(key) as inbox:
             yield inbox
@@ -95,7 +95,7 @@ class LocalFarm:
         prefix, *rest = key.path.split("/")
         if prefix != "jobs":
             return self.store.get(keys.Key(key.path.removeprefix(f"tenants/{self.tenant}/")))
-        record = self._engine.library.record(rest[0], rest[1])
+        record = self._engine.records.record(rest[0], rest[1])
         if record is None:
             raise ObjectNotFound(f"there is no record of job {rest[1]}")
         return record.encoded()

@@ -30,10 +30,10 @@ def read_model(path: Path, limit: int) -> bytes:
         return pack(path, limit)
     data = read_input(path, "model", limit)
     with ExitStack() as files:
-        return with_external_data(data, _Beside(path, limit - len(data), files).read)
+        return with_external_data(data, _ExternalFiles(path, limit - len(data), files).read)
 
 
-class _Beside:
+class _ExternalFiles:
     """The files beside a model, each opened once; at most `left` bytes are read of all of them."""
 
     def __init__(self, model: Path, left: int, files: ExitStack) -> None:

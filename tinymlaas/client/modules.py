@@ -44,7 +44,7 @@ _ZIP = b"PK"  # what an archive begins with
 
 
 @dataclass(frozen=True)
-class Checked:
+class CheckedModule:
     """A module whose signatures and content are sound, and the SHA-256 of the first signer's key.
 
     `asked` is what its provenance says was decided by who had it built, `builder` who that was.
@@ -60,7 +60,7 @@ class Checked:
 
 
 @dataclass(frozen=True)
-class Demands:
+class SignaturePolicy:
     """What a user asks of a module's signatures; by default what their own keys or keyring say.
 
     `key` and `keyring` are files, and so is `bundle`, which is then read in place of the envelopes
@@ -77,14 +77,16 @@ class Demands:
     bundle: Path | None = None
 
 
-def verify(path: Path, key: Path | None = None, demands: Demands | None = None) -> Checked:
+def verify(
+    path: Path, key: Path | None = None, demands: SignaturePolicy | None = None
+) -> CheckedModule:
     """Verify the archive at `path` against the envelopes beside it, as `demands` (or `key`) say.
 
     Raises:
         UsageError: a file is not there, there is no own key to trust, or the demands disagree.
         VerificationError: the module is not what they demand; says what was changed.
     """
-    demands = demands or Demands(key=key)
+    demands = demands or SignaturePolicy(key=key)
     archive = read_input(path, "module", MAX_ARCHIVE_BYTES)
     bundle = None
     if demands.bundle is not None:
@@ -108,7 +110,7 @@ def verify(path: Path, key: Path | None = None, demands: Demands | None = None) 
     if bundle is not None:
         check_bundle(bundle, verified.envelopes[0], verified.key)
     provenance = verified.statement.predicate
-    return Checked(
+    return CheckedModule(
         verified.archive,
         verified.key.fingerprint,
         provenance.build_definition.external_parameters,
@@ -126,7 +128,7 @@ def _beside(path: Path) -> bytes | None:
     return read_input(beside, "signature envelope", MAX_ENVELOPE_BYTES)
 
 
-def _trust(demands: Demands, envelopes: bytes) -> Trust:
+def _trust(demands: SignaturePolicy, envelopes: bytes) -> Trust:
     """Return the trusted keys; a threshold may be raised above the keyring's, not lowered."""
     settings = from_environment()
     if demands.key is not None and demands.keyring is not None:
@@ -161,7 +163,7 @@ def _usual_trust(settings: Settings, envelopes: bytes) -> Trust:
     return farm
 
 
-def write_bundles(checked: Checked, path: Path, output: Path | None) -> list[Path]:
+def write_bundles(checked: CheckedModule, path: Path, output: Path | None) -> list[Path]:
     """Write a Sigstore bundle for each key that signed the module at `path`; return their paths.
 
     One goes to `output` or beside the module; of several each has its key's fingerprint in its
@@ -190,7 +192,7 @@ def write_bundles(checked: Checked, path: Path, output: Path | None) -> list[Pat
     return written
 
 
-def rerun(checked: Checked) -> Verification:
+def rerun(checked: CheckedModule) -> Verification:
     """Run the golden inputs of a verified module again and compare with its golden outputs.
 
     Raises:
@@ -201,26 +203,26 @@ def rerun(checked: Checked) -> Verification:
     return archive_run.replay_golden(checked.archive, from_environment().toolchain_cache)
 
 
-def replay_on_board(checked: Checked, place: str, patience: float) -> Verification:
+def replay_on_board(checked: CheckedModule, place: str, patience: float) -> Verification:
     """Run the golden inputs of a verified module on the board at `place`; see `archive_run`."""
     return archive_run.replay_on_board(checked.archive, place, patience)
 
 
-def replay_on_gpu(checked: Checked, api: str) -> Verification:
+def replay_on_gpu(checked: CheckedModule, api: str) -> Verification:
     """Run the golden inputs of a verified module by ``cuda`` or ``webgpu``; see `gpu_run`."""
     from tinymlaas.verify.replay import gpu_run
 
     return gpu_run.replay_on_gpu(checked.archive, api.lower())
 
 
-def replay_over_ssh(checked: Checked, place: str, patience: float) -> Verification:
+def replay_over_ssh(checked: CheckedModule, place: str, patience: float) -> Verification:
     """Run and time the golden inputs of a verified module on a Linux board; see `archive_run`."""
     contain()
     cache = from_environment().toolchain_cache
     return archive_run.replay_over_ssh(checked.archive, place, patience, cache)
 
 
-def judge_outputs(checked: Checked, path: Path) -> Verification:
+def judge_outputs(checked: CheckedModule, path: Path) -> Verification:
     """Compare the file that a board has written by semihosting with the golden outputs.
 
     Raises:
@@ -231,7 +233,7 @@ def judge_outputs(checked: Checked, path: Path) -> Verification:
     return archive_run.judge_stream(checked.archive, data, path.name)
 
 
-def export_harness(checked: Checked, file: str, port: str, folder: Path) -> list[str]:
+def export_harness(checked: CheckedModule, file: str, port: str, folder: Path) -> list[str]:
     """Write what a firmware needs to run the module's golden inputs; return the paths in `folder`.
 
     `file` is the name of the module's archive.

@@ -103,7 +103,7 @@ def write_with_integer_io(
     found = sandbox.call(
         inspect_with_integer_io,
         *(read_model(model, DEFAULT_LIMITS.file_bytes), model.name, dict(shapes)),
-        step=sandbox.Step.INSPECT,
+        step=sandbox.WorkKind.INSPECT,
         what="changing the model",
     )
     _write(found.model, path)

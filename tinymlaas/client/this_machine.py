@@ -24,7 +24,7 @@ from tinymlaas.scheduler.candidates import (
     list_candidates,
     rejection,
 )
-from tinymlaas.scheduler.fitting import Estimated
+from tinymlaas.scheduler.fitting import CandidateEstimate
 from tinymlaas.settings import from_environment
 from tinymlaas.settings.sandbox import contain
 from tinymlaas.storage import keys
@@ -74,7 +74,7 @@ def _entries(registry: Registry) -> tuple[CompilerEntry, ...]:
     return tuple(CompilerEntry(description=c.describe(), origin=c.origin) for _, c in found)
 
 
-class Machine:
+class LocalMachine:
     """Answers questions about models, in the sandbox or from the store."""
 
     def __init__(self, progress: Progress | None = None) -> None:
@@ -103,7 +103,9 @@ class Machine:
         stages = (self._service, self._store, self._progress)
         return inspect_stored(source, options["shapes"] or {}, *stages, signature=options.signature)
 
-    def estimates(self, model: Path, options: Options, target: CapabilityClass) -> list[Estimated]:
+    def estimates(
+        self, model: Path, options: Options, target: CapabilityClass
+    ) -> list[CandidateEstimate]:
         """Return what every candidate will take on a core like `target`'s, however much it has.
 
         Raises:
@@ -116,9 +118,9 @@ class Machine:
         target = target.model_copy(update={"memory": ()})
         name = symbol_prefix(module_name(model.stem))
 
-        def ask(candidate: Candidate) -> Estimated:
+        def ask(candidate: Candidate) -> CandidateEstimate:
             if rejected := rejection(candidate, inspection.summary, target):
-                return Estimated(candidate, reasons=rejected.reasons)
+                return CandidateEstimate(candidate, reasons=rejected.reasons)
             job = job_for(
                 candidate,
                 inspection,
@@ -129,11 +131,11 @@ class Machine:
             )
             try:
                 compiler = self._registry.get(candidate.compiler.name)
-                return Estimated(candidate, estimate(job.task, data, compiler))
+                return CandidateEstimate(candidate, estimate(job.task, data, compiler))
             except Rejection as error:
-                return Estimated(candidate, reasons=error.reasons)
+                return CandidateEstimate(candidate, reasons=error.reasons)
             except TinymlaasError:  # what breaks here and now is nothing against the board
-                return Estimated(candidate)
+                return CandidateEstimate(candidate)
 
         described = [each.describe() for each in self._registry.chosen(options.compiler).values()]
         chosen = chosen_compilers(options.compiler, described)

@@ -5,14 +5,14 @@ from __future__ import annotations
 from typing import NamedTuple
 
 
-class JobsNow(NamedTuple):
+class TenantLoad(NamedTuple):
     """Unfinished jobs of one tenant in one state; `oldest` is the age of the oldest in seconds."""
 
     number: int
     oldest: float
 
 
-class PoolNow(NamedTuple):
+class PoolLoad(NamedTuple):
     """Workers and tasks of a pool.
 
     `busy` workers are among the `workers` alive. Tasks are `waiting` in the scheduler, or sent and

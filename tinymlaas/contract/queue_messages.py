@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated, ClassVar, Literal
 
-from pydantic import AwareDatetime, Field
+from pydantic import AwareDatetime, ConfigDict, Field
 
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.messages import Event, JobId, JobState, ReplyQueue, TenantName
@@ -23,7 +23,7 @@ class QueueQuestion(Model):
 
 
 class QueueAsked(Event):
-    """A client's question about the queue. The answer is a `QueueTold` on its reply queue."""
+    """A client's question about the queue. The answer comes on its reply queue."""
 
     TYPE: ClassVar[str] = "tinymlaas.queue.query.v1"
     type: Literal["tinymlaas.queue.query.v1"] = "tinymlaas.queue.query.v1"
@@ -102,9 +102,10 @@ class FarmView(QueueOverview):
     ended: tuple[EndLine, ...] = ()
 
 
-class QueueTold(Event):
+class QueueAnswered(Event):
     """The answer; `id` is that of the question."""
 
+    model_config = ConfigDict(title="QueueTold")  # generated clients are named after the title
     TYPE: ClassVar[str] = "tinymlaas.queue.state.v1"
     type: Literal["tinymlaas.queue.state.v1"] = "tinymlaas.queue.state.v1"
     data: FarmView

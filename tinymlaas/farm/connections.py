@@ -101,7 +101,7 @@ class Ready(Protocol):
         ...
 
 
-class Redeclaring:
+class TopologyDeclarer:
     """Declares the topology again after each new connection, as the broker may have lost it.
 
     A broker that is killed right after a declaration may restart without that queue. Nobody could

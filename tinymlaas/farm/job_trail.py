@@ -29,11 +29,11 @@ from tinymlaas.farm.spans import messaging
 from tinymlaas.observability.logs import get_logger
 from tinymlaas.observability.metrics import outcome_of
 from tinymlaas.observability.tracing import Reference, Tracing, end_span, reference_to
-from tinymlaas.scheduler.candidates import Need, candidate_of
-from tinymlaas.scheduler.effects import Key
+from tinymlaas.scheduler.candidates import WorkItem, candidate_of
+from tinymlaas.scheduler.effects import JobKey
 from tinymlaas.scheduler.jobs import Job
 from tinymlaas.scheduler.pools import Action
-from tinymlaas.scheduler.telemetry import Sent
+from tinymlaas.scheduler.telemetry import TraceContexts
 
 _BAD = (JobState.FAILED, JobState.QUARANTINED)
 _log = get_logger(__name__)
@@ -56,7 +56,7 @@ class JobTrail:
         self._tracing = tracing
         self._requests = requests
         self._results = results
-        self._jobs: dict[Key, _Spans] = {}
+        self._jobs: dict[JobKey, _Spans] = {}
         self._logged = ""  # the task whose end was logged last
 
     def planning(self, job: Job) -> str | None:
@@ -101,18 +101,18 @@ class JobTrail:
             known.phase.end()
             known.phase = INVALID_SPAN
 
-    def found(self, job: Job, need: Need, report: CandidateReport) -> None:
+    def found(self, job: Job, need: WorkItem, report: CandidateReport) -> None:
         """See `Trail.found`."""
         span = self._work(job, need)
         span.set_attributes({spans.OUTCOME: report.status.value, spans.CACHED: True})
         span.end()
 
-    def wanted(self, job: Job, need: Need) -> None:
+    def wanted(self, job: Job, need: WorkItem) -> None:
         """See `Trail.wanted`."""
         if (known := self._jobs.get(job.key)) is not None:
             known.works[need.action] = self._work(job, need)
 
-    def sent(self, action: Action) -> Sent | None:
+    def sent(self, action: Action) -> TraceContexts | None:
         """See `Trail.sent`."""
         need, first = action.need, next(iter(action.waiters.values()))
         names = {"action": need.action, "task_id": action.task_id, "pool": need.pool}
@@ -127,9 +127,9 @@ class JobTrail:
                 contexts.append(own.traceparent)
             if len(contexts) > MAX_LINKS:
                 break
-        return Sent(contexts[0], tuple(contexts[1:])) if contexts else None
+        return TraceContexts(contexts[0], tuple(contexts[1:])) if contexts else None
 
-    def ended(self, job: Job, need: Need, end: TaskEnd, traceparent: str | None) -> None:
+    def ended(self, job: Job, need: WorkItem, end: TaskEnd, traceparent: str | None) -> None:
         """See `Trail.ended`."""
         outcome, work = outcome_of(end), need.work.kind
         names = {"action": end.action, "task_id": end.task_id, "pool": end.pool}
@@ -200,7 +200,7 @@ class JobTrail:
         )
         return known.phase
 
-    def _work(self, job: Job, need: Need) -> Span:
+    def _work(self, job: Job, need: WorkItem) -> Span:
         known = self._jobs.get(job.key)
         if known is None:
             return INVALID_SPAN
@@ -216,7 +216,7 @@ class JobTrail:
         facts |= {spans.ACTION: need.action, spans.POOL: need.pool}
         return self._tracing.begin(name, parent=known.request, facts=facts | _whose(job))
 
-    def _end(self, key: Key, state: str, error: str) -> None:
+    def _end(self, key: JobKey, state: str, error: str) -> None:
         known = self._jobs.pop(key, None)
         if known is None:
             return

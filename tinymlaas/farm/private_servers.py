@@ -20,7 +20,7 @@ DIRECT = ("no_proxy", "NO_PROXY")
 
 @dataclass
 class Server:
-    """One of the two servers, as a `supervision.Kept`."""
+    """One of the two servers, as a `supervision.Supervised`."""
 
     name: str
     inner: RabbitMQ | SeaweedFS
@@ -44,7 +44,7 @@ class Server:
 
 
 @dataclass
-class Private:
+class PrivateServers:
     """Both servers, and the operator's variables for them."""
 
     servers: tuple[Server, ...]
@@ -63,7 +63,7 @@ class Private:
 
 
 @contextlib.contextmanager
-def private_servers(state: Path, roles: Mapping[str, Role]) -> Iterator[Private]:
+def private_servers(state: Path, roles: Mapping[str, Role]) -> Iterator[PrivateServers]:
     """Run both servers below `state`, with a user for each of the `roles` besides the operator.
 
     Raises:
@@ -77,7 +77,7 @@ def private_servers(state: Path, roles: Mapping[str, Role]) -> Iterator[Private]
     ):
         servers = (Server("S3", store), Server("RabbitMQ", broker))
         variables = {**broker.environment, **store.environment}
-        yield Private(servers, variables, store, broker)
+        yield PrivateServers(servers, variables, store, broker)
 
 
 def isolate(environment: MutableMapping[str, str] = os.environ) -> None:

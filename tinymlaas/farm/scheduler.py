@@ -18,7 +18,7 @@ from tinymlaas.client import Client
 from tinymlaas.client.remote import RemoteFarm
 from tinymlaas.contract.errors import RetryableFailure
 from tinymlaas.contract.pool_messages import PREPARE_POOL
-from tinymlaas.farm.connections import Interrupted, Redeclaring, open_services
+from tinymlaas.farm.connections import Interrupted, TopologyDeclarer, open_services
 from tinymlaas.farm.environment import Environment, from_environment
 from tinymlaas.farm.http_server import serve
 from tinymlaas.farm.init_process import leave_the_first_process
@@ -32,16 +32,16 @@ from tinymlaas.observability.metrics import SchedulerMetrics
 from tinymlaas.scheduler.core import Core
 from tinymlaas.scheduler.in_memory import SystemClock
 from tinymlaas.scheduler.service import Ports, Role, Service
-from tinymlaas.scheduler.store import StoreLibrary
+from tinymlaas.scheduler.store import FarmStore
 from tinymlaas.signing.trust import signers_of
 from tinymlaas.storage.observed import ObservedStore
 from tinymlaas.targets import catalog
 from tinymlaas.web.api.application import Api
 from tinymlaas.web.status.access import OFF, Guard
 from tinymlaas.web.status.application import Health, Pages
-from tinymlaas.web.status.asking import Line
 from tinymlaas.web.status.records import Records
 from tinymlaas.web.status.site import Site
+from tinymlaas.web.status.status_client import BrokerLink
 from tinymlaas.workers.compilers import registry
 
 _LOOK_SECONDS = 0.5
@@ -156,27 +156,27 @@ class _Scheduler:
         core = _MeteredCore(policy, clock, catalog.get, pools, version, self._metrics, self._trail)
         core.metrics = self._metrics
         store = ObservedStore(services.store, self._metrics.stored)
-        library = StoreLibrary(store, signers=signers_of(environment.own))
+        records = FarmStore(store, signers=signers_of(environment.own))
         ports = Ports(
             self._source,
             roles(services.names),
             sender,
             sender,
-            library,
+            records,
             clock,
-            library.remembered(),
+            records.remembered(),
         )
         self._clock = clock
         self._service = Service(core, ports, version, name=own_name)
-        self._line: Line | None = None
+        self._line: BrokerLink | None = None
         if site is not None:
             publisher = self._publisher
-            self._line = Line(amqp, names, publisher.publish, lambda: publisher.is_ready)
+            self._line = BrokerLink(amqp, names, publisher.publish, lambda: publisher.is_ready)
             self._records = Records(services.store)
             site.asks(self._line.asking)
         self._farm = RemoteFarm(environment.farm, _PATIENCE_SECONDS)
         api.open(self._client_of, Records(services.store, _DOWNLOADS))
-        self._redeclaring = Redeclaring(amqp, services.wanted, self._publisher, self._source)
+        self._redeclaring = TopologyDeclarer(amqp, services.wanted, self._publisher, self._source)
 
     def run(self) -> None:
         """Schedule until told to stop; unfinished jobs stay in the broker."""

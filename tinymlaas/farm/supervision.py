@@ -17,7 +17,7 @@ _LONGEST_PAUSE = 10.0
 Say = Callable[[str], None]
 
 
-class Kept(Protocol):
+class Supervised(Protocol):
     """A process that is kept running."""
 
     name: str
@@ -40,10 +40,10 @@ class Kept(Protocol):
         ...
 
 
-class Keeper:
+class Supervisor:
     """Restarts one process whenever it ends."""
 
-    def __init__(self, what: Kept, say: Say) -> None:
+    def __init__(self, what: Supervised, say: Say) -> None:
         """Watch `what`, which runs already, on a new thread; `say` gets a line for each restart."""
         self._what = what
         self._say = say

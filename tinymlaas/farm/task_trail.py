@@ -22,7 +22,7 @@ from tinymlaas.observability.log_context import bound
 from tinymlaas.observability.logs import get_logger
 from tinymlaas.observability.metrics import outcome_of
 from tinymlaas.observability.tracing import Reference, Tracing, end_span, reference_to
-from tinymlaas.workers.tasks.observations import Note, What
+from tinymlaas.workers.tasks.observations import Note, NoteKind
 from tinymlaas.workers.tasks.task_trace import TaskTrace
 
 # The spans' names; other stages keep theirs.
@@ -69,7 +69,7 @@ class TaskTrail:
         sent_in = Reference(message.traceparent) if message.traceparent else None
         here = reference_to(self._task) or sent_in
         names = {"task_id": message.data.task_id, "action": message.data.action}
-        one = _One(self._tracing, self._task, here, self._exchange)
+        one = _TracedTask(self._tracing, self._task, here, self._exchange)
         with bound({**names, **(here.ids if here else {}), **_job_trace(message, self._task)}):
             _log.info("task begun", work=message.data.work.kind, attempt=deliveries)
             try:
@@ -86,22 +86,22 @@ class TaskTrail:
         """Make a span of what the task's process reports."""
         name = ""
         match note.what:
-            case What.STAGE:
+            case NoteKind.STAGE:
                 name = STAGES.get(note.name, note.name)
-            case What.STORE:
+            case NoteKind.STORE:
                 name = _STORE.get(note.name, "")
-            case What.SIGNATURE:
+            case NoteKind.SIGNATURE:
                 name = "sign"
-            case What.STOP:
+            case NoteKind.STOP:
                 self._task.add_event("stopped", {"step": note.name, "reason": note.detail})
         if name:
-            facts = {"tinymlaas.stage": note.name} if note.what is What.STAGE else {}
+            facts = {"tinymlaas.stage": note.name} if note.what is NoteKind.STAGE else {}
             span = self._tracing.begin(name, parent=self._task, facts=facts, ago=note.seconds)
-            failed = note.what is What.SIGNATURE and note.name != "made"
+            failed = note.what is NoteKind.SIGNATURE and note.name != "made"
             end_span(span, note.detail or ("not signed" if failed else ""))
 
 
-class _One:
+class _TracedTask:
     """Implements `workers.tasks.task_trace.TaskTrace`."""
 
     def __init__(self, tracing: Tracing, task: Span, here: Reference | None, exchange: str) -> None:

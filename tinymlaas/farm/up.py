@@ -29,13 +29,13 @@ from tinymlaas.farm.environment import (
     parse_pools,
 )
 from tinymlaas.farm.farm_process import FarmMember
-from tinymlaas.farm.private_servers import DIRECT, Private, isolate, private_servers
+from tinymlaas.farm.private_servers import DIRECT, PrivateServers, isolate, private_servers
 from tinymlaas.farm.roles import SCHEDULER, Role, roles, tenant_role, worker_role
 from tinymlaas.farm.services.ports import kept_udp_ports
 from tinymlaas.farm.services.process import NotReady
 from tinymlaas.farm.services.state import locked
 from tinymlaas.farm.signals import Stop
-from tinymlaas.farm.supervision import Keeper, Kept, Say
+from tinymlaas.farm.supervision import Say, Supervised, Supervisor
 from tinymlaas.settings import checked_tenant
 from tinymlaas.signing.own_keyring import KEYRING_NAME, adopt
 from tinymlaas.system import extras, files
@@ -71,7 +71,7 @@ _CLIENTS = (
 
 
 @dataclass(frozen=True)
-class Wanted:
+class FarmSpec:
     """What `farm up` runs: `workers` is the number for each pool, `tenants` are the users of
     private servers, `listen` is host and port of the status page and the HTTP API.
     """
@@ -127,7 +127,7 @@ def parse_tenants(names: Sequence[str]) -> tuple[str, ...]:
     return tuple(dict.fromkeys(checked_tenant(name, "--tenant") for name in found))
 
 
-def up(wanted: Wanted, say: Say) -> None:
+def up(wanted: FarmSpec, say: Say) -> None:
     """Run the farm until told to stop, then drain it; `say` gets lines for a person.
 
     Raises:
@@ -167,14 +167,14 @@ def _state(state: Path) -> Iterator[None]:
         raise Failure(f"a farm is already running on {state}") from None
 
 
-def _roles(wanted: Wanted) -> dict[str, Role]:
+def _roles(wanted: FarmSpec) -> dict[str, Role]:
     """Return the roles of a private farm."""
     names = Names(settings.prefix_from_environment())
     return roles(wanted.workers, wanted.tenants, names)
 
 
 def _env_files(
-    wanted: Wanted, environment: Mapping[str, str], private: Private | None, keyring: Path
+    wanted: FarmSpec, environment: Mapping[str, str], private: PrivateServers | None, keyring: Path
 ) -> Iterator[tuple[Path, Mapping[str, str]]]:
     """Yield the environment files and their variables: for the first tenant, for each other one,
     and for the operator, who has all rights.
@@ -192,7 +192,7 @@ def _env_files(
         yield state / name, {**known, **own, settings.TENANT_VARIABLE: tenant}
 
 
-def _environment(wanted: Wanted, private: Private | None) -> dict[str, str]:
+def _environment(wanted: FarmSpec, private: PrivateServers | None) -> dict[str, str]:
     """Return the environment of all child processes."""
     environment = {**os.environ, POOLS_VARIABLE: ",".join(sorted(wanted.workers))}
     if private is not None:
@@ -234,9 +234,9 @@ def _kept_token(path: Path) -> str:
 
 @dataclass
 class _Farm:
-    wanted: Wanted
+    wanted: FarmSpec
     environment: dict[str, str]
-    private: Private | None
+    private: PrivateServers | None
     say: Say
     opened: Mapping[str, str] = field(default_factory=dict)
     scheduler: FarmMember = field(init=False)
@@ -289,8 +289,8 @@ class _Farm:
         """Keep all processes running until told to stop, then drain them."""
         stop = Stop(self._hurry.set)
         servers = self.private.servers if self.private else ()
-        kept: list[Kept] = [*self.members, *servers]
-        keepers = [Keeper(each, self.say) for each in kept]
+        kept: list[Supervised] = [*self.members, *servers]
+        keepers = [Supervisor(each, self.say) for each in kept]
         if status.from_environment({**self.environment, **self.opened}) is not None:
             token = self.wanted.state.absolute() / TOKEN_FILE
             where = f"   (its token is in {token})" if self.opened else ""

@@ -23,7 +23,7 @@ from tinymlaas.workers.compilers import registry
 
 
 @dataclass(frozen=True)
-class Place:
+class WorkbenchConfig:
     """What is needed to open a bench: the compiler (None: none), the store, folders, and the socket
     of the pool's signer. The key itself stays with the signer.
     """
@@ -48,7 +48,7 @@ class NoSigner:
         raise Failure("this pool has no signer, so it cannot build modules")
 
 
-def open_bench(place: Place) -> Workbench:
+def open_bench(place: WorkbenchConfig) -> Workbench:
     """Return the workbench. The worker has checked the store at its start.
 
     Raises:

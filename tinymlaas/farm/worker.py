@@ -33,16 +33,16 @@ from tinymlaas.contract.pool_messages import PREPARE_POOL, TaskEnd
 from tinymlaas.contract.quantities import seconds
 from tinymlaas.contract.wire import MalformedMessage
 from tinymlaas.farm import spans
-from tinymlaas.farm.connections import Interrupted, Redeclaring, open_services
+from tinymlaas.farm.connections import Interrupted, TopologyDeclarer, open_services
 from tinymlaas.farm.environment import Environment, from_environment, parse_pools
 from tinymlaas.farm.http_server import serve
 from tinymlaas.farm.init_process import leave_the_first_process
 from tinymlaas.farm.outbox import BrokerOutbox
 from tinymlaas.farm.signals import Stop, die, guarded
 from tinymlaas.farm.spans import open_tracing
-from tinymlaas.farm.stall_watch import Patience
+from tinymlaas.farm.stall_detector import StallDetector
 from tinymlaas.farm.task_trail import TaskTrail
-from tinymlaas.farm.workbench import Place, open_bench
+from tinymlaas.farm.workbench import WorkbenchConfig, open_bench
 from tinymlaas.module.source_digest import service_digest
 from tinymlaas.observability.logs import WORKER_SERVICE, configure, get_logger, identify
 from tinymlaas.observability.metrics import WorkerMetrics
@@ -57,7 +57,7 @@ from tinymlaas.system.startup import module_names
 from tinymlaas.web.status.application import Health, Pages
 from tinymlaas.workers.compilers import registry
 from tinymlaas.workers.compilers.built_in_table import BUILT_IN
-from tinymlaas.workers.tasks.observations import STAGES, Note, What
+from tinymlaas.workers.tasks.observations import STAGES, Note, NoteKind
 from tinymlaas.workers.tasks.pool_worker import Identity, Limits, PoolWorker
 from tinymlaas.workers.tasks.task_process import Opener
 
@@ -131,12 +131,12 @@ class _Worker:
         self._environment = environment
         self._stop = stop
         self._turn = time.monotonic()
-        self._watch = Patience()
+        self._watch = StallDetector()
         self._worker: PoolWorker | None = None
         self._idle = True
         version = service_digest()
         self._metrics = WorkerMetrics(version, pool)
-        self._metrics.expect(STAGES, sandbox.Step, sandbox.REASONS, signs=pool != PREPARE_POOL)
+        self._metrics.expect(STAGES, sandbox.WorkKind, sandbox.REASONS, signs=pool != PREPARE_POOL)
         self._metrics.loop(self._loop_age)
         url = serve(
             Pages(self._metrics.page, self._alive, self._ready),
@@ -182,7 +182,7 @@ class _Worker:
         queue = services.names.pool(pool)
         make_actor(self._broker, queue, self._work)
         self._pool = make_worker(self._broker, queue)
-        self._redeclaring = Redeclaring(
+        self._redeclaring = TopologyDeclarer(
             farm.amqp_url, services.wanted, self._publisher, self._kills
         )
 
@@ -284,13 +284,13 @@ class _Worker:
         """Count an observation of the task's process."""
         self._trail.note(note)
         match note.what:
-            case What.STAGE:
+            case NoteKind.STAGE:
                 self._metrics.staged(note.name, note.seconds)
-            case What.STORE:
+            case NoteKind.STORE:
                 self._metrics.stored(note.name, note.detail or None, note.seconds)
-            case What.SIGNATURE:
+            case NoteKind.SIGNATURE:
                 self._metrics.signed(note.name == "made")
-            case What.STOP:
+            case NoteKind.STOP:
                 self._metrics.stopped(note.name, note.detail)
 
     def _kill(self, delivery: Delivery) -> None:
@@ -365,5 +365,5 @@ def _task_imports() -> None:
 def _opener(pool: str, environment: Environment, signer: Path | None) -> Opener:
     compiler = None if pool == PREPARE_POOL else pool
     farm = environment.farm
-    place = Place(compiler, farm.bucket, farm.endpoint, environment.own, signer)
+    place = WorkbenchConfig(compiler, farm.bucket, farm.endpoint, environment.own, signer)
     return Opener(open_bench, place)

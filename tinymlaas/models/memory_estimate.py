@@ -28,7 +28,7 @@ STACK_BYTES = 256
 
 
 @dataclass(frozen=True)
-class Step:
+class TensorUse:
     """The activations that one operator reads and writes, by name.
 
     `renames`: the result is the first input under another name or shape. `elementwise`: the result
@@ -48,7 +48,10 @@ def estimated_flash(weight_bytes: int, operators: int) -> int:
 
 
 def estimated_ram(
-    steps: Sequence[Step], inputs: Sequence[str], outputs: Sequence[str], nbytes: Mapping[str, int]
+    steps: Sequence[TensorUse],
+    inputs: Sequence[str],
+    outputs: Sequence[str],
+    nbytes: Mapping[str, int],
 ) -> int:
     """Return the estimated RAM in bytes; the module's docstring has the formula.
 
@@ -58,7 +61,10 @@ def estimated_ram(
 
 
 def fused_ram(
-    steps: Sequence[Step], inputs: Sequence[str], outputs: Sequence[str], nbytes: Mapping[str, int]
+    steps: Sequence[TensorUse],
+    inputs: Sequence[str],
+    outputs: Sequence[str],
+    nbytes: Mapping[str, int],
 ) -> int:
     """Return the estimated RAM in bytes if all element-wise operators are fused.
 
@@ -69,7 +75,7 @@ def fused_ram(
 
 
 def _peak(
-    steps: Sequence[Step],
+    steps: Sequence[TensorUse],
     inputs: Sequence[str],
     outputs: Sequence[str],
     nbytes: Mapping[str, int],
@@ -97,7 +103,7 @@ def _peak(
     return peak + STACK_BYTES
 
 
-def _roots(steps: Sequence[Step], kept: Sequence[str]) -> dict[str, str]:
+def _roots(steps: Sequence[TensorUse], kept: Sequence[str]) -> dict[str, str]:
     """Map each result without memory of its own to the tensor whose memory it uses.
 
     `kept` are tensors that must not be overwritten: inputs and outputs of the model.
@@ -118,7 +124,7 @@ class _Shared:
     """Finds values that share memory if element-wise operators are fused with the one before."""
 
     def __init__(
-        self, steps: Sequence[Step], kept: Sequence[str], nbytes: Mapping[str, int]
+        self, steps: Sequence[TensorUse], kept: Sequence[str], nbytes: Mapping[str, int]
     ) -> None:
         self._kept = frozenset(kept)
         self._nbytes = nbytes

@@ -35,7 +35,7 @@ class DeclaredInput:
         return self.dims is not None and all(isinstance(dim, int) for dim in self.dims)
 
 
-class Fixed(NamedTuple):
+class StaticModel(NamedTuple):
     """A model with static shapes, and notes for its user.
 
     If operators were replaced, `right` is a model with the original numbers; the two have yet to be

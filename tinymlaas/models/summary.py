@@ -12,7 +12,7 @@ from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models.file_check import sniff
 from tinymlaas.models.model_limits import DEFAULT_LIMITS, ModelLimits
 from tinymlaas.models.onnx.quantised import float_io_notes
-from tinymlaas.models.static_shapes import Fixed, Shapes
+from tinymlaas.models.static_shapes import Shapes, StaticModel
 
 _STATE = (
     "the model keeps state from one inference to the next: call the module's NAME_reset() between "
@@ -94,7 +94,7 @@ def choose(
     return choose_signature(data, signature)[:2]
 
 
-def fix_shapes(data: bytes, format: ModelFormat, shapes: Shapes) -> Fixed:
+def fix_shapes(data: bytes, format: ModelFormat, shapes: Shapes) -> StaticModel:
     """Return `data` with all dimensions of inputs and outputs static.
 
     A static model that agrees with `shapes` is returned unchanged. An open batch becomes 1. `data`

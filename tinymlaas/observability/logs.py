@@ -43,7 +43,7 @@ class Style:
     form: str = CONSOLE
 
 
-class _Who:
+class _ProcessFields:
     """The fields of the process; some are known only after its start."""
 
     fields: dict[str, str] = {}
@@ -67,7 +67,7 @@ def configure(
 
     The secrets in `environment` never appear in the log.
     """
-    _Who.fields, _Who.form = dict(who), style.form
+    _ProcessFields.fields, _ProcessFields.form = dict(who), style.form
     cleaner = Cleaner(secrets_of(environment))
     handler = logging.StreamHandler(stream or sys.stderr)
     handler.setFormatter(_formatter(style.form, cleaner))
@@ -84,20 +84,20 @@ def configure(
 
 def identify(**who: str) -> None:
     """Add fields of the process to all later lines, such as a worker's name."""
-    _Who.fields |= who
+    _ProcessFields.fields |= who
 
 
 def tell_reasons(reasons: tuple[str, ...], form: str | None = None) -> None:
     """Write to stderr why the process ends: a line for each reason, or one event in JSON."""
     cleaner = Cleaner(secrets_of(os.environ))
-    if (form or _Who.form) == JSON:
+    if (form or _ProcessFields.form) == JSON:
         event: dict[str, object] = {
             "timestamp": now(),
             "level": "error",
             "event": "cannot continue",
             "reasons": reasons,
         }
-        event |= _Who.fields
+        event |= _ProcessFields.fields
         print(render(cleaner.event(event), JSON), file=sys.stderr)
     else:
         for reason in reasons:
@@ -141,7 +141,7 @@ def _add_who(_: object, __: str, event: _Event) -> _Event:
         event["exc_info"] = record.exc_info
     for name, value in log_context.fields().items():
         event.setdefault(name, value)
-    event.update(_Who.fields)
+    event.update(_ProcessFields.fields)
     event["timestamp"] = now()
     return event
 

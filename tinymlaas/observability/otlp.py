@@ -45,7 +45,7 @@ def export_by_otlp(
     # Not at exit, where the SDK would wait without a limit: `Tracing.close` has one.
     provider = TracerProvider(resource=resource, shutdown_on_exit=False)
     if follow_links:
-        provider.sampler = _AsLinked(provider.sampler)
+        provider.sampler = _LinkSampler(provider.sampler)
     provider.add_span_processor(BatchSpanProcessor(_LoggingExporter(exporter or _exporter())))
     return Tracing(provider.get_tracer("tinymlaas", __version__), provider.shutdown)
 
@@ -90,7 +90,7 @@ class _LoggingExporter(SpanExporter):
             _log.warning("spans are not exported", extra={"lost": self._lost, "reason": why[:300]})
 
 
-class _AsLinked(Sampler):
+class _LinkSampler(Sampler):
     """Samples a span with links if one of the linked spans was sampled, and others as `inner`."""
 
     def __init__(self, inner: Sampler) -> None:

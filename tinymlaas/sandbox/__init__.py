@@ -17,7 +17,7 @@ from tinymlaas.sandbox.calls import (
     settings,
     shared,
 )
-from tinymlaas.sandbox.step_limits import Limits, Step
+from tinymlaas.sandbox.step_limits import Limits, WorkKind
 from tinymlaas.sandbox.zygotes import Settings
 
 __all__ = [
@@ -25,7 +25,7 @@ __all__ = [
     "REASONS",
     "Limits",
     "Settings",
-    "Step",
+    "WorkKind",
     "call",
     "check",
     "configure",

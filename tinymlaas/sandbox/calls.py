@@ -42,22 +42,22 @@ from tinymlaas.sandbox.frames import (
     send_order,
 )
 from tinymlaas.sandbox.seccomp import Profile
-from tinymlaas.sandbox.step_limits import VARIABLE, Limits, Step
+from tinymlaas.sandbox.step_limits import VARIABLE, Limits, WorkKind
 from tinymlaas.sandbox.zygotes import Base, NoNesting, Settings, Zygotes, alone
 from tinymlaas.system import fork_server, guardian
 
 _Args = TypeVarTuple("_Args")
 _Result = TypeVar("_Result")
-_PROFILES = {Step.INSPECT: Profile.PARSE, Step.REFERENCE: Profile.PARSE}
+_PROFILES = {WorkKind.INSPECT: Profile.PARSE, WorkKind.REFERENCE: Profile.PARSE}
 # Modules that functions of these steps import; the zygote imports them once for all jobs.
-_LIBRARIES = {Step.LINK: ("elftools.elf.elffile",)}
+_LIBRARIES = {WorkKind.LINK: ("elftools.elf.elffile",)}
 _MIB = 1 << 20
 # What libraries print when they abort for lack of memory.
 _NO_MEMORY = (b"bad_alloc", b"out of memory", b"Cannot allocate memory", b"RESOURCE_EXHAUSTED")
 BUBBLEWRAP, NONE = "bubblewrap", "none"
 # Why a job was stopped: a limit, a signal, an exception, or a fault of the sandbox.
 REASONS = ("memory", "processes", "threads", "answer", "time", "cpu", "signal", "crash", "sandbox")
-_on_stop: list[Callable[[Step, str], None]] = []
+_on_stop: list[Callable[[WorkKind, str], None]] = []
 _zygotes = Zygotes()
 atexit.register(_zygotes.close)
 
@@ -72,7 +72,7 @@ def settings() -> Settings:
     return _zygotes.settings
 
 
-def on_stop(callback: Callable[[Step, str], None]) -> None:
+def on_stop(callback: Callable[[WorkKind, str], None]) -> None:
     """Call `callback` when a job of this process is stopped, with its step and one of `REASONS`.
     This happens on the thread that called the job.
     """
@@ -119,13 +119,13 @@ def check() -> None:
     Raises:
         Failure: there is no sandbox here; says why.
     """
-    call(inside.nothing, step=Step.LINK, what="a test of the sandbox")
+    call(inside.nothing, step=WorkKind.LINK, what="a test of the sandbox")
 
 
 class Job(TypedDict):
     """How a function is to run."""
 
-    step: Step  # selects the limits
+    step: WorkKind  # selects the limits
     what: str  # the step's name for error messages
     log: NotRequired[Path]  # file for the job's output
     seconds: NotRequired[float | None]  # wall-clock limit, if less than the step's
@@ -229,7 +229,7 @@ class _Conversation:
     """Reads a job's output until it ends."""
 
     what: str
-    step: Step
+    step: WorkKind
     limits: Limits
     sink: Any
 

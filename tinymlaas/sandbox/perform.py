@@ -35,7 +35,7 @@ _VARIABLES = (
 
 
 @dataclass(frozen=True)
-class Ends:
+class Descriptors:
     """The job's descriptors: pipes for its answer and its output, a socket to its supervisor."""
 
     answer: int
@@ -43,7 +43,7 @@ class Ends:
     supervisor_socket: socket.socket
 
 
-def perform(order: Order, folder: Path, ends: Ends, processes: Processes | None) -> NoReturn:
+def perform(order: Order, folder: Path, ends: Descriptors, processes: Processes | None) -> NoReturn:
     """Run `order` in `folder`, then end the process; never raises.
 
     `processes` are those of our namespaces, None if there are none.
@@ -95,7 +95,7 @@ def _limit(limits: Limits) -> None:
         resource.setrlimit(kind, (least, least))
 
 
-def _descriptors(ends: Ends) -> socket.socket:
+def _descriptors(ends: Descriptors) -> socket.socket:
     """Keep the output, the answer's pipe and the supervisor's socket; close all others."""
     nothing = os.open(os.devnull, os.O_RDONLY)
     supervisor_socket = ends.supervisor_socket.detach()

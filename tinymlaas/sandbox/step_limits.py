@@ -18,7 +18,7 @@ _MOST = 1 << 60  # as good as no limit, and what system calls still take
 _THREADS = 8  # for each process, since libraries start one for each processor
 
 
-class Step(StrEnum):
+class WorkKind(StrEnum):
     """The kinds of work in the sandbox; each has its own limits."""
 
     INSPECT = "inspect"
@@ -55,24 +55,26 @@ class Limits:
         return _THREADS * self.processes
 
 
-DEFAULTS: Mapping[Step, Limits] = {
-    Step.INSPECT: Limits(
+DEFAULTS: Mapping[WorkKind, Limits] = {
+    WorkKind.INSPECT: Limits(
         memory=3 * _GIB, files=256 * _MIB, seconds=120, cpu=240, answer=512 * _MIB
     ),
-    Step.QUANTISE: Limits(memory=8 * _GIB, files=2 * _GIB, seconds=1800, processes=256),
-    Step.ESTIMATE: Limits(memory=3 * _GIB, files=256 * _MIB, seconds=60, cpu=120),
-    Step.COMPILE: Limits(
+    WorkKind.QUANTISE: Limits(memory=8 * _GIB, files=2 * _GIB, seconds=1800, processes=256),
+    WorkKind.ESTIMATE: Limits(memory=3 * _GIB, files=256 * _MIB, seconds=60, cpu=120),
+    WorkKind.COMPILE: Limits(
         memory=6 * _GIB, files=1 * _GIB, seconds=600, cpu=1200, processes=128, answer=512 * _MIB
     ),
-    Step.LINK: Limits(
+    WorkKind.LINK: Limits(
         memory=4 * _GIB, files=1 * _GIB, seconds=900, cpu=1200, processes=128, answer=512 * _MIB
     ),
-    Step.REFERENCE: Limits(memory=4 * _GIB, files=256 * _MIB, seconds=300, cpu=600),
-    Step.SIMULATE: Limits(memory=4 * _GIB, files=512 * _MIB, seconds=600, cpu=1200, processes=128),
+    WorkKind.REFERENCE: Limits(memory=4 * _GIB, files=256 * _MIB, seconds=300, cpu=600),
+    WorkKind.SIMULATE: Limits(
+        memory=4 * _GIB, files=512 * _MIB, seconds=600, cpu=1200, processes=128
+    ),
 }
 
 
-def parse(text: str) -> dict[Step, Limits]:
+def parse(text: str) -> dict[WorkKind, Limits]:
     """Return the limits of all steps, changed by comma-separated ``step.limit=value`` items.
 
     ``compile.memory=2GiB, simulate.seconds=900``; or ``simulate.seconds=15m``.
@@ -93,20 +95,20 @@ def parse(text: str) -> dict[Step, Limits]:
     return found
 
 
-def at_most(limits: Mapping[Step, Limits], memory: int | None) -> dict[Step, Limits]:
+def at_most(limits: Mapping[WorkKind, Limits], memory: int | None) -> dict[WorkKind, Limits]:
     """Return `limits` with at most `memory` bytes for each step (None: unchanged)."""
     if memory is None:
         return dict(limits)
     return {step: replace(each, memory=min(each.memory, memory)) for step, each in limits.items()}
 
 
-def _item(item: str) -> tuple[Step, dict[str, int]]:
+def _item(item: str) -> tuple[WorkKind, dict[str, int]]:
     name, equals, value = (part.strip() for part in item.partition("="))
     step, dot, limit = name.partition(".")
     if not (equals and dot):
         raise ValueError("write step.limit=value")
-    if step not in list(Step):
-        raise ValueError(f"there is no step '{step}'; there are {', '.join(Step)}")
+    if step not in list(WorkKind):
+        raise ValueError(f"there is no step '{step}'; there are {', '.join(WorkKind)}")
     known = [field.name for field in fields(Limits)]
     if limit not in known:
         raise ValueError(f"there is no limit '{limit}'; there are {', '.join(known)}")
@@ -115,4 +117,4 @@ def _item(item: str) -> tuple[Step, dict[str, int]]:
     amount = int(seconds(value)) if is_time else size(value)
     if amount < _LEAST.get(limit, 1):
         raise ValueError(f"at least {_LEAST.get(limit, 1):,}")
-    return Step(step), {limit: min(amount, _MOST)}
+    return WorkKind(step), {limit: min(amount, _MOST)}

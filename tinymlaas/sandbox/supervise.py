@@ -143,7 +143,7 @@ class _Job:
         self._pid = os.fork()
         if self._pid == 0:
             ours.close()
-            ends = perform.Ends(answer[1], log[1], theirs)
+            ends = perform.Descriptors(answer[1], log[1], theirs)
             perform.perform(order, folder, ends, processes)
         os.close(answer[1])
         os.close(log[1])

@@ -21,7 +21,7 @@ from pathlib import Path
 from tinymlaas.contract.errors import Failure, NotInstalled
 from tinymlaas.sandbox import bubblewrap, error_transfer, namespace_rights
 from tinymlaas.sandbox.frames import NO_NESTING
-from tinymlaas.sandbox.step_limits import DEFAULTS, Limits, Step
+from tinymlaas.sandbox.step_limits import DEFAULTS, Limits, WorkKind
 from tinymlaas.system import guardian, tool_paths
 
 _BACKLOG = 64
@@ -39,7 +39,7 @@ class Settings:
     `folder`, if any.
     """
 
-    limits: Mapping[Step, Limits] = field(default_factory=lambda: DEFAULTS)
+    limits: Mapping[WorkKind, Limits] = field(default_factory=lambda: DEFAULTS)
     unsafe: bool = False
     folder: Path | None = None
 

@@ -33,7 +33,7 @@ _SHORTEST_PREFIX = 8
 
 
 @dataclass(frozen=True)
-class Changed:
+class KeyringChange:
     """The keyring after a change, and what was done, in lines for people."""
 
     keyring: Keyring
@@ -75,7 +75,7 @@ def adopt(folder: Path, now: datetime | None = None) -> Path:
     return folder / KEYRING_NAME
 
 
-def new(folder: Path, builder: str, valid: timedelta | None, now: datetime) -> Changed:
+def new(folder: Path, builder: str, valid: timedelta | None, now: datetime) -> KeyringChange:
     """Make a key for `builder` and name it; one that is there but not named is named.
 
     Raises:
@@ -93,12 +93,12 @@ def new(folder: Path, builder: str, valid: timedelta | None, now: datetime) -> C
         entry = _entry(key.signer.public_key, builder, now, valid)
         keyring = _adopted(folder, now, [entry])
         how = "made" if key.created else "named"
-        return Changed(keyring, (f"{how} key {entry.fingerprint[:16]}… of {builder}",))
+        return KeyringChange(keyring, (f"{how} key {entry.fingerprint[:16]}… of {builder}",))
 
 
 def add(
     folder: Path, key: PublicKey, builder: str, valid: timedelta | None, now: datetime
-) -> Changed:
+) -> KeyringChange:
     """Name a key that was made elsewhere, by its public half, or let a named one speak for more.
 
     Raises:
@@ -122,12 +122,12 @@ def add(
         if entry != keyring.entry(key.fingerprint):
             keyring = merged(keyring, [entry], now)
             _save(folder, keyring)
-        return Changed(keyring, (f"key {key.fingerprint[:16]}… may sign for {builder}",))
+        return KeyringChange(keyring, (f"key {key.fingerprint[:16]}… may sign for {builder}",))
 
 
 def rotate(
     folder: Path, builder: str, overlap: timedelta, valid: timedelta | None, now: datetime
-) -> Changed:
+) -> KeyringChange:
     """Put a new key in the place of the builder's; what the old signed is accepted for `overlap`.
 
     Other keys that sign for the builder, those of a second signer elsewhere, go on as they are.
@@ -153,10 +153,10 @@ def rotate(
         ends = [e.overlap_end for e in keyring.keys if builder in e.builders and e.overlap_end]
         until = f"; what the old one signed is accepted until {max(ends):%Y-%m-%d %H:%M} UTC"
         done = f"key {fresh.fingerprint[:16]}… signs for {builder} now{until if ends else ''}"
-        return Changed(keyring, (done,))
+        return KeyringChange(keyring, (done,))
 
 
-def revoke(folder: Path, fingerprint: str, reason: str, now: datetime) -> Changed:
+def revoke(folder: Path, fingerprint: str, reason: str, now: datetime) -> KeyringChange:
     """Refuse from now on all that a key ever signed, and delete its private half if it is here.
 
     `fingerprint` may be shortened to what tells it from the others, 8 digits at least.
@@ -185,10 +185,10 @@ def revoke(folder: Path, fingerprint: str, reason: str, now: datetime) -> Change
                     f"deleted its private key; 'tinymlaas keys new --builder {builder}' makes "
                     "another"
                 )
-        return Changed(keyring, tuple(done))
+        return KeyringChange(keyring, tuple(done))
 
 
-def set_threshold(folder: Path, threshold: int, now: datetime) -> Changed:
+def set_threshold(folder: Path, threshold: int, now: datetime) -> KeyringChange:
     """Ask for signatures by `threshold` distinct keys from now on.
 
     Raises:
@@ -203,7 +203,9 @@ def set_threshold(folder: Path, threshold: int, now: datetime) -> Changed:
         if threshold != keyring.threshold:
             keyring = merged(keyring, (), now).model_copy(update={"threshold": threshold})
             _save(folder, keyring)
-        return Changed(keyring, (f"a module needs signatures by {threshold} distinct keys now",))
+        return KeyringChange(
+            keyring, (f"a module needs signatures by {threshold} distinct keys now",)
+        )
 
 
 def _adopted(folder: Path, now: datetime, entries: Iterable[KeyEntry] = ()) -> Keyring:

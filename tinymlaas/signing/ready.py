@@ -9,7 +9,7 @@ from typing import Protocol
 
 
 @dataclass(frozen=True)
-class Ready:
+class KeyState:
     """Where the key is, and whether it was `created` just now; or what is `wrong`."""
 
     private_path: str = ""
@@ -22,7 +22,7 @@ class Ready:
         return json.dumps(asdict(self))
 
     @classmethod
-    def read(cls, line: str) -> Ready | None:
+    def read(cls, line: str) -> KeyState | None:
         """Return what `line` says, None if it is no such line."""
         try:
             value = json.loads(line)
@@ -31,7 +31,7 @@ class Ready:
             return None
 
 
-class Made(Protocol):
+class CreatedKey(Protocol):
     """A key that may have been made just now: where its halves lie."""
 
     @property
@@ -47,7 +47,7 @@ class Made(Protocol):
         """The file of the public key."""
 
 
-def notice(key: Made | None) -> tuple[str, ...]:
+def notice(key: CreatedKey | None) -> tuple[str, ...]:
     """Return what the one who made `key` just now must know; nothing if it was there."""
     if key is None or not key.created:
         return ()

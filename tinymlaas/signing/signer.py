@@ -1,6 +1,6 @@
 """``python -m tinymlaas.signer``: holds a private key and signs what its pool may state.
 
-It says on stdout, in a line of JSON, that it listens (`Ready`), or why it cannot.
+It says on stdout, in a line of JSON, that it listens (`KeyState`), or why it cannot.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from tinymlaas.settings import from_environment
 from tinymlaas.signing.key_folder import signing_key
 from tinymlaas.signing.permission import Permission
 from tinymlaas.signing.provenance import LOCAL_BUILDER, pool_builder
-from tinymlaas.signing.ready import Ready
+from tinymlaas.signing.ready import KeyState
 from tinymlaas.signing.server import Server, leave_nothing, listen
 
 _PR_SET_DUMPABLE = 4
@@ -61,10 +61,10 @@ def main(arguments: Sequence[str] | None = None) -> int:
         server = Server(key.signer, Permission(builder, asked.pool))
         listener = listen(asked.socket, make_folder=not asked.life)
     except TinymlaasError as error:
-        _say(Ready(wrong=error.reasons))
+        _say(KeyState(wrong=error.reasons))
         return _WRONG_ENVIRONMENT
     with listener:
-        _say(Ready(str(key.private_path), str(key.public_path), created=key.created))
+        _say(KeyState(str(key.private_path), str(key.public_path), created=key.created))
         server.serve(listener, life)
     if asked.life:
         leave_nothing(asked.socket)
@@ -104,5 +104,5 @@ def _log_to_stderr(level: int, pool: str) -> None:
     logging.basicConfig(level=level, handlers=[handler])
 
 
-def _say(ready: Ready) -> None:
+def _say(ready: KeyState) -> None:
     print(ready.line(), flush=True)

@@ -17,7 +17,7 @@ from tinymlaas.settings import Settings
 from tinymlaas.signing.key_folder import public_key_of, signing_key
 from tinymlaas.signing.keys import PublicKey, Signer
 from tinymlaas.signing.provenance import LOCAL_BUILDER
-from tinymlaas.signing.ready import Ready
+from tinymlaas.signing.ready import KeyState
 from tinymlaas.signing.remote_signer import RemoteSigner
 from tinymlaas.system import guardian
 from tinymlaas.system.host import is_linux, need_linux
@@ -46,7 +46,7 @@ class SignerProcess:
         self._guard = threading.Lock()
         self._process: subprocess.Popen[str] | None = None
         self._folder: Path | None = None
-        self.ready = Ready()
+        self.ready = KeyState()
 
     def __enter__(self) -> SignerProcess:
         return self
@@ -103,12 +103,12 @@ class SignerProcess:
             self._end()
             raise StoreError(*self.ready.wrong)
 
-    def _read_ready(self, process: subprocess.Popen[str]) -> Ready:
+    def _read_ready(self, process: subprocess.Popen[str]) -> KeyState:
         assert process.stdout is not None  # noqa: S101 - for the type checker: we asked for a pipe
         if not select.select([process.stdout], [], [], _READY_SECONDS)[0]:
             self._end()
             raise Failure(f"the signer was not ready within {_READY_SECONDS:.0f} s")
-        ready = Ready.read(process.stdout.readline())
+        ready = KeyState.read(process.stdout.readline())
         if ready is None:
             self._end()
             raise Failure("the signer ended while starting; its output is on stderr")
@@ -132,12 +132,12 @@ class UserSigner:
             need_linux("a signer in another process")
         self._settings = settings
         self._own = None if settings.signer else _kept(settings.keys.absolute())
-        self._made: Ready | None = None
+        self._made: KeyState | None = None
         self._remote = RemoteSigner(settings.signer) if settings.signer else None
         self._known: PublicKey | None = None
 
     @property
-    def made(self) -> Ready | None:
+    def made(self) -> KeyState | None:
         """The process's note about a key that it has just made; None if one existed already."""
         return self._made
 
@@ -180,7 +180,7 @@ class UserSigner:
         if self._own is not None and not is_linux():  # no model is parsed here, to keep it from
             key = signing_key(self._settings.keys)
             if key.created:
-                self._made = Ready(str(key.private_path), str(key.public_path), created=True)
+                self._made = KeyState(str(key.private_path), str(key.public_path), created=True)
             return key.signer
         if self._own is not None:
             runs = self._own.pid is not None

@@ -202,7 +202,7 @@ def _message(detail: ErrorDetails, fields: list[str]) -> str:
 _REGION_PARTS = {(), *((field,) for field in MemoryRegion.model_fields)}
 
 
-def _facts(data: dict[str, Any], wrong: set[KeyPath]) -> rules.Facts:
+def _facts(data: dict[str, Any], wrong: set[KeyPath]) -> rules.ProfileValues:
     """Return what is well formed in `data`, defaults included; `wrong` paths are not."""
 
     def text(key: str, default: str) -> str | None:
@@ -220,7 +220,7 @@ def _facts(data: dict[str, Any], wrong: set[KeyPath]) -> rules.Facts:
         for place, item in enumerate(memory)
         if place not in spoilt
     )
-    return rules.Facts(
+    return rules.ProfileValues(
         core=None if ("core",) in wrong else Core(data["core"]),
         cpu=text("cpu", ""),
         fpu=member("fpu", Fpu, Fpu.NONE),

@@ -22,7 +22,7 @@ _MACHINES = sorted({name for record in RECORDS for name in record.machine_names}
 
 
 @dataclass(frozen=True)
-class Facts:
+class ProfileValues:
     """The well-formed values of a profile; None where one is malformed or missing.
 
     `clock_given` says whether there is a clock at all. `regions` are those well formed, with their
@@ -42,7 +42,7 @@ class Facts:
     accelerator: str | None = None
 
 
-def broken(facts: Facts) -> Found:
+def broken(facts: ProfileValues) -> Found:
     """Yield every rule broken by `facts`."""
     if facts.core is not None:
         yield from _extensions(facts, facts.core)
@@ -57,7 +57,7 @@ def broken(facts: Facts) -> Found:
     yield from _accelerator(facts)
 
 
-def _accelerator(facts: Facts) -> Found:
+def _accelerator(facts: ProfileValues) -> Found:
     name = facts.accelerator
     if name and name not in COMPILER_OF:
         yield ("accelerator",), f'there is no "{name}"; known: {", ".join(COMPILER_OF)}'
@@ -67,7 +67,7 @@ def _accelerator(facts: Facts) -> Found:
         yield ("accelerator",), 'a GPU module is source for any machine: write core = "host"'
 
 
-def _extensions(facts: Facts, core: Core) -> Found:
+def _extensions(facts: ProfileValues, core: Core) -> Found:
     record = record_of(core)
     fpus = set(Fpu) if core.hosted else {Fpu.NONE, *record.fpus}
     if facts.fpu is not None and facts.fpu not in fpus:
@@ -83,7 +83,7 @@ def _extensions(facts: Facts, core: Core) -> Found:
         yield ("mve",), "floating-point MVE needs an FPU, and fpu is none"
 
 
-def _float_abi(facts: Facts) -> Found:
+def _float_abi(facts: ProfileValues) -> Found:
     if facts.float_abi in (None, FloatAbi.SOFT):
         return
     if facts.core and not facts.core.hosted and family_of(facts.core) is not CoreFamily.CORTEX_M:
@@ -92,7 +92,7 @@ def _float_abi(facts: Facts) -> Found:
         yield ("float_abi",), f"the {facts.float_abi} ABI needs an FPU, and fpu is none"
 
 
-def _cpu(facts: Facts, core: Core) -> Found:
+def _cpu(facts: ProfileValues, core: Core) -> Found:
     if facts.cpu is None:
         return
     if record_of(core).small and not facts.cpu:
@@ -105,7 +105,7 @@ def _cpu(facts: Facts, core: Core) -> Found:
 _EXAMPLE = 'cpu = "atmega2560"'
 
 
-def _address_space(facts: Facts, core: Core) -> Found:
+def _address_space(facts: ProfileValues, core: Core) -> Found:
     record = record_of(core)
     for place, region in facts.regions:
         space = record.flash_space if region.kind is MemoryKind.FLASH else record.ram_space
@@ -117,7 +117,7 @@ def _address_space(facts: Facts, core: Core) -> Found:
             )
 
 
-def _memory_kinds(facts: Facts, core: Core) -> Found:
+def _memory_kinds(facts: ProfileValues, core: Core) -> Found:
     if core.hosted and core is not Core.HOST and facts.regions:
         yield ("memory",), f"{core} has no memory map: leave it out, and limit with --max-ram"
     if not facts.complete or core.hosted:
@@ -127,7 +127,7 @@ def _memory_kinds(facts: Facts, core: Core) -> Found:
             yield ("memory",), f'no memory region of kind "{kind}"'
 
 
-def _overlaps(facts: Facts) -> Found:
+def _overlaps(facts: ProfileValues) -> Found:
     for position, (place, region) in enumerate(facts.regions):
         for _, other in facts.regions[:position]:
             if region.name == other.name:
@@ -149,7 +149,7 @@ def _range(region: MemoryRegion) -> str:
     return f"{region.name} ({region.origin:#x} to {region.origin + region.length - 1:#x})"
 
 
-def _simulator(facts: Facts) -> Found:
+def _simulator(facts: ProfileValues) -> Found:
     if facts.simulator is None:
         return
     if facts.simulator not in _MACHINES:

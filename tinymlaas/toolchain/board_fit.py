@@ -11,11 +11,11 @@ from tinymlaas.contract.compiler import Compiled
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.errors import CompilerCrashed
 from tinymlaas.contract.manifest import Footprint, Level
-from tinymlaas.sandbox import Step
+from tinymlaas.sandbox import WorkKind
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of
 from tinymlaas.toolchain import elf_image
-from tinymlaas.toolchain.board_fit_job import Fitted, first_placement, fit
+from tinymlaas.toolchain.board_fit_job import LinkResult, first_placement, fit
 from tinymlaas.toolchain.firmware import (
     FIRMWARE_DIR,
     CannotLink,
@@ -58,7 +58,7 @@ def link(
     fitted = sandbox.call(
         fit,
         Linkable(name, target, module.library, module.header, parts),
-        step=Step.LINK,
+        step=WorkKind.LINK,
         what="linking for the board",
     )
     _check(fitted, target)
@@ -90,7 +90,7 @@ def object_footprint(module: ModuleFiles, compiled: Compiled, target: Capability
     found = sandbox.call(
         elf_image.object_sections,
         module.library,
-        step=Step.LINK,
+        step=WorkKind.LINK,
         what="reading the module's objects",
     )
     _check_sections(found)
@@ -118,7 +118,7 @@ def object_footprint(module: ModuleFiles, compiled: Compiled, target: Capability
     return footprint
 
 
-def _check(fitted: Fitted, target: CapabilityClass) -> None:
+def _check(fitted: LinkResult, target: CapabilityClass) -> None:
     """Refuse an impossible answer: negative sizes, or memory that the board does not have."""
     linked, placement = fitted.linked, fitted.placement
     ours = sum(s.size for s in linked.sections if s.writable) - linked.arena_bytes

@@ -28,7 +28,7 @@ _AVR_RELAXED = ("-Wl,--defsym=__TEXT_REGION_LENGTH__=8M,--defsym=__DATA_REGION_L
 
 
 @dataclass(frozen=True)
-class Fitted:
+class LinkResult:
     """The sizes and their placement, which is None if memory is not limited.
 
     `overflow` is the linker's message if no placement fits; the sizes are then from a link without
@@ -40,7 +40,7 @@ class Fitted:
     overflow: tuple[str, ...] = ()
 
 
-def fit(module: Linkable) -> Fitted:
+def fit(module: Linkable) -> LinkResult:
     """Link `module` for the memory map of its target.
 
     Raises:
@@ -50,16 +50,16 @@ def fit(module: Linkable) -> Fitted:
     """
     family = family_of(module.target.core)
     if family is CoreFamily.WASM:
-        return Fitted(webassembly.sizes(module), None)
+        return LinkResult(webassembly.sizes(module), None)
     job = _Job(module, lay_out(module, Path()))
     if module.target.core.hosted:
-        return Fitted(job.link(None), None)
+        return LinkResult(job.link(None), None)
     first = first_placement(module.target)
     if family is CoreFamily.AVR:
-        return Fitted(job.link(None, _AVR_RELAXED), first)
+        return LinkResult(job.link(None, _AVR_RELAXED), first)
     if family is CoreFamily.MSP430:  # gives the sizes even beyond the reach of 16 bits
         relaxed = linker_scripts.script(first, module.name, relaxed=True)
-        return Fitted(job.link(relaxed, ("--no-check-sections", "--noinhibit-exec")), first)
+        return LinkResult(job.link(relaxed, ("--no-check-sections", "--noinhibit-exec")), first)
     return _fit_placed(job, first)
 
 
@@ -77,11 +77,11 @@ class _Job:
             share=elf_image.module_share(linker_map, self.module.name),
         )
 
-    def place(self, placement: Placement) -> Fitted:
-        return Fitted(self.link(linker_scripts.script(placement, self.module.name)), placement)
+    def place(self, placement: Placement) -> LinkResult:
+        return LinkResult(self.link(linker_scripts.script(placement, self.module.name)), placement)
 
 
-def _fit_placed(job: _Job, first: Placement) -> Fitted:
+def _fit_placed(job: _Job, first: Placement) -> LinkResult:
     """Link everything into the first flash region and the largest RAM region. If that overflows,
     get the sizes from a link without limits, and look for a placement that fits.
     """
@@ -99,7 +99,7 @@ def _fit_placed(job: _Job, first: Placement) -> Fitted:
             return job.place(placement)
         except LinkOverflow as overflow:
             reasons = overflow.reasons
-    return Fitted(needed, best, reasons)
+    return LinkResult(needed, best, reasons)
 
 
 def _regions(target: CapabilityClass, kind: MemoryKind) -> list[MemoryRegion]:

@@ -15,7 +15,7 @@ from typing import Protocol
 from tinymlaas import sandbox
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.errors import CompilerCrashed, ToolchainError
-from tinymlaas.sandbox import Step, job_files
+from tinymlaas.sandbox import WorkKind, job_files
 from tinymlaas.sandbox.job_files import Files
 from tinymlaas.system import tools
 from tinymlaas.targets.core_record import CoreFamily
@@ -135,7 +135,7 @@ def firmware_parts(
             target.core,
             [str(path) for path in missing],
             flags,
-            step=Step.COMPILE,
+            step=WorkKind.COMPILE,
             what="compiling the firmware's parts",
         )
         for path, content in zip(missing, made, strict=True):

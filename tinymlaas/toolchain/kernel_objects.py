@@ -15,7 +15,7 @@ from pathlib import Path
 
 from tinymlaas import sandbox
 from tinymlaas.contract.device import CapabilityClass, Core
-from tinymlaas.sandbox import Step
+from tinymlaas.sandbox import WorkKind
 from tinymlaas.sandbox.job_files import Files
 from tinymlaas.toolchain import cflags, object_cache
 from tinymlaas.toolchain.cross_compilers import archiver_for
@@ -95,7 +95,7 @@ def _object(wanted: Compilation, cache: Path | None) -> bytes:
         wanted.source,
         wanted.flags,
         wanted.files,
-        step=Step.COMPILE,
+        step=WorkKind.COMPILE,
         what=f"compiling {wanted.source.removeprefix('src/')}",
     )
     object_cache.keep(cache, key, made)

@@ -37,7 +37,7 @@ class Recipe:
 
 
 @dataclass(frozen=True)
-class Made:
+class BuiltArchive:
     """``lib<name>.a``; a `neutral` one works with firmware of every float ABI of the core."""
 
     library: bytes
@@ -45,7 +45,7 @@ class Made:
     other: bytes = b""  # the library for the other float ABI, if it needed no compiling
 
 
-def make_library(recipe: Recipe) -> Made:
+def make_library(recipe: Recipe) -> BuiltArchive:
     """Make the library.
 
     All paths given to tools are relative, and the archive has no times or owners, so the same input
@@ -72,14 +72,14 @@ def make_library(recipe: Recipe) -> Made:
     library = here / f"lib{recipe.name}.a"
     _archive(toolchain, library, here)
     if not recipe.two_abis:
-        return Made(library.read_bytes(), neutral=True)
+        return BuiltArchive(library.read_bytes(), neutral=True)
     if given:  # objects that were not compiled here have other attributes
-        return Made(library.read_bytes(), neutral=False)
+        return BuiltArchive(library.read_bytes(), neutral=False)
     if calls := float_abi.float_calls(library, recipe.name, toolchain, here):
         other = float_abi.for_softfp(library, recipe.name, calls, toolchain, recipe.flags)
-        return Made(library.read_bytes(), neutral=False, other=other)
+        return BuiltArchive(library.read_bytes(), neutral=False, other=other)
     float_abi.mark_neutral(library, toolchain, recipe.flags, here)
-    return Made(library.read_bytes(), neutral=True)
+    return BuiltArchive(library.read_bytes(), neutral=True)
 
 
 def make_object(core: Core, source: str, flags: tuple[str, ...], given: Files) -> bytes:

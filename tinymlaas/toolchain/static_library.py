@@ -11,7 +11,7 @@ from tinymlaas import sandbox
 from tinymlaas.contract.compiler import Compiled
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.errors import CompilerCrashed, ToolchainError
-from tinymlaas.sandbox import Step
+from tinymlaas.sandbox import WorkKind
 from tinymlaas.sandbox.job_files import Files
 from tinymlaas.toolchain import c_interface, cflags, float_abi
 from tinymlaas.toolchain.cross_compilers import archiver_for, cannot_link
@@ -88,7 +88,7 @@ def build_library(
     made = sandbox.call(
         make_library,
         recipe,
-        step=Step.COMPILE,
+        step=WorkKind.COMPILE,
         what="compiling the module's sources",
     )
     return Library(

@@ -10,7 +10,7 @@ from tinymlaas import sandbox
 from tinymlaas.contract.compiler import ArenaTensor
 from tinymlaas.contract.errors import CompilerCrashed, ToolchainError
 from tinymlaas.contract.manifest import ModuleManifest
-from tinymlaas.sandbox import Step
+from tinymlaas.sandbox import WorkKind
 from tinymlaas.system import tools
 from tinymlaas.toolchain.c_interface import has_reset
 from tinymlaas.toolchain.cross_compilers import toolchain_for
@@ -80,7 +80,7 @@ def members(module: ModuleFiles, manifest: ModuleManifest) -> dict[str, bytes]:
     binary = sandbox.call(
         linked,
         Linkable(name, manifest.target, module.library, module.header, {}),
-        step=Step.LINK,
+        step=WorkKind.LINK,
         what="linking the WebAssembly file",
     )
     values = {

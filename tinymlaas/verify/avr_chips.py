@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tinymlaas import sandbox
-from tinymlaas.sandbox import Step
+from tinymlaas.sandbox import WorkKind
 from tinymlaas.system import tools
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import cores_of
@@ -64,7 +64,7 @@ def chips_for(cpu: str) -> tuple[Chip, ...]:
     found = sandbox.call(
         find,
         cpu,
-        step=Step.LINK,
+        step=WorkKind.LINK,
         what=f"looking for a simulated {cpu}",
     )
     return found

@@ -56,7 +56,7 @@ class Measurement:
 
 
 @dataclass(frozen=True)
-class Answer:
+class HarnessOutput:
     """The harness's output: an empty call, init, and each sample's measurement and outputs.
 
     A script adds the `offsets` of inputs and outputs, and for each sample the offset at which the
@@ -116,7 +116,7 @@ def raw(sample: Sample, inputs: Sequence[TensorSpec]) -> list[bytes]:
 
 def decode(
     stream: bytes, samples: int, outputs: Sequence[TensorSpec], tensors: int | None = None
-) -> Answer:
+) -> HarnessOutput:
     """Return the harness's output for `samples` samples.
 
     For a run with a script, `tensors` is the number of inputs and outputs.
@@ -134,7 +134,7 @@ def decode(
     empty, init, *measured = (
         Measurement(*_MEASUREMENT.unpack_from(stream, at)) for at in (0, _MEASUREMENT.size, *starts)
     )
-    return Answer(
+    return HarnessOutput(
         empty,
         init,
         tuple(measured),

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from tinymlaas.contract.compiler import ArenaTensor
-from tinymlaas.verify.harness_streams import FILL, RESET, Answer, Array
+from tinymlaas.verify.harness_streams import FILL, RESET, Array, HarnessOutput
 from tinymlaas.verify.run_job import RunFailed
 
 FIRST = 5
@@ -64,7 +64,7 @@ def _in_order(numbers: Sequence[int], order: int, fault: str) -> list[Repeat]:
 
 
 def check_memory(
-    answer: Answer, tensors: Sequence[ArenaTensor], arena_bytes: int, machine: str
+    answer: HarnessOutput, tensors: Sequence[ArenaTensor], arena_bytes: int, machine: str
 ) -> None:
     """Check that the module has kept within its arena, and has its `tensors` at their offsets.
 

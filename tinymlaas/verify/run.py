@@ -17,7 +17,7 @@ from tinymlaas.contract.compiler import ArenaPlan, ArenaTensor, CompiledLayer
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.manifest import Level
 from tinymlaas.contract.timing import NATIVE_MACHINES
-from tinymlaas.sandbox import Step
+from tinymlaas.sandbox import WorkKind
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of, record_of
 from tinymlaas.targets.machines import Machine
@@ -27,9 +27,9 @@ from tinymlaas.verify import harness_streams, repeats
 from tinymlaas.verify.avr_chips import SIMAVR, Chip
 from tinymlaas.verify.cycles.plugin import plugin_for
 from tinymlaas.verify.cycles.trace import Tracing
-from tinymlaas.verify.harness_streams import RESET, Answer, Sample, Script
+from tinymlaas.verify.harness_streams import RESET, HarnessOutput, Sample, Script
 from tinymlaas.verify.machines import CannotSimulate, machines_for
-from tinymlaas.verify.run_job import HARNESS_DIR, Job, Place, Ran, RunFailed, RunResult
+from tinymlaas.verify.run_job import HARNESS_DIR, Job, JobResult, RunFailed, RunResult, RunTarget
 from tinymlaas.verify.simulators import host, mspdebug, qemu, simavr
 
 __all__ = ["CannotSimulate", "RunFailed", "RunResult", "run_module"]
@@ -127,7 +127,7 @@ def run_module(
     ran = sandbox.call(
         run_here,
         job,
-        step=Step.SIMULATE,
+        step=WorkKind.SIMULATE,
         what="running the module",
     )
     answers = _answers(ran, job)
@@ -145,7 +145,7 @@ def _guard(core: Core) -> int:
     return _SMALL_GUARD if record_of(core).small else _GUARD
 
 
-def run_here(job: Job) -> Ran:
+def run_here(job: Job) -> JobResult:
     """Link and run `job`; runs in the sandbox."""
     if job.target.core.hosted:
         return host.run_on_host(job)
@@ -156,14 +156,16 @@ def run_here(job: Job) -> Ran:
     return qemu.run_in_qemu(job)
 
 
-def _tracing(place: Place, layers: tuple[CompiledLayer, ...], cache: Path | None) -> Tracing | None:
+def _tracing(
+    place: RunTarget, layers: tuple[CompiledLayer, ...], cache: Path | None
+) -> Tracing | None:
     if not isinstance(place.where, Machine):
         return None
     plugin = plugin_for(qemu.version(place.where), cache)
     return None if plugin is None else Tracing(plugin, layers)
 
 
-def _places(target: CapabilityClass, cache: Path | None) -> Iterator[Place]:
+def _places(target: CapabilityClass, cache: Path | None) -> Iterator[RunTarget]:
     """Yield the places that run code for `target`, the most similar first.
 
     Raises:
@@ -173,7 +175,7 @@ def _places(target: CapabilityClass, cache: Path | None) -> Iterator[Place]:
         yield host.place(target, cache)
         return
     if family_of(target.core) is CoreFamily.MSP430:
-        yield Place(None, target, _parts(target, mspdebug.SOURCES, (), cache))
+        yield RunTarget(None, target, _parts(target, mspdebug.SOURCES, (), cache))
         return
     machines = machines_for(target)
     if not machines:
@@ -183,10 +185,10 @@ def _places(target: CapabilityClass, cache: Path | None) -> Iterator[Place]:
     for machine in machines:
         if isinstance(machine, Chip):
             own = target.model_copy(update={"cpu": machine.cpu})
-            yield Place(machine, own, _parts(own, simavr.SOURCES, (), cache))
+            yield RunTarget(machine, own, _parts(own, simavr.SOURCES, (), cache))
         else:
             defines = machine.clock.defines
-            yield Place(machine, target, _parts(target, qemu.sources(machine), defines, cache))
+            yield RunTarget(machine, target, _parts(target, qemu.sources(machine), defines, cache))
 
 
 def _parts(
@@ -197,7 +199,7 @@ def _parts(
     return firmware_parts(paths, target, defines=defines, cache=cache)
 
 
-def _answers(ran: Ran, job: Job) -> list[Answer]:
+def _answers(ran: JobResult, job: Job) -> list[HarnessOutput]:
     """Return the harness's answers in `ran`, after checking them.
 
     Raises:
@@ -210,7 +212,7 @@ def _answers(ran: Ran, job: Job) -> list[Answer]:
     return [_decoded(part.stream, part.samples, job) for part in ran.parts]
 
 
-def _result(ran: Ran, job: Job, answers: Sequence[Answer], measured: int) -> RunResult:
+def _result(ran: JobResult, job: Job, answers: Sequence[HarnessOutput], measured: int) -> RunResult:
     """Return all outputs, with the figures of the first `measured` samples."""
     where = job.places[ran.place].where
     counted = job.places[0].counter or family_of(job.target.core) is CoreFamily.MSP430
@@ -248,7 +250,7 @@ def _names(where: Machine | Chip | None, target: CapabilityClass) -> tuple[str, 
     return where.name, SIMAVR if isinstance(where, Chip) else qemu.version(where)
 
 
-def _decoded(stream: bytes, samples: int, job: Job) -> Answer:
+def _decoded(stream: bytes, samples: int, job: Job) -> HarnessOutput:
     if samples < 0:
         raise RunFailed("the module was run on the wrong samples")
     tensors = len(job.inputs) + len(job.outputs) if job.script else None
@@ -258,7 +260,7 @@ def _decoded(stream: bytes, samples: int, job: Job) -> Answer:
         raise RunFailed(f"the harness ended early, after {error} of its answer") from None
 
 
-def _deepest(answers: Sequence[Answer], samples: int) -> int | None:
+def _deepest(answers: Sequence[HarnessOutput], samples: int) -> int | None:
     """Return the deepest stack of init and the first `samples`; None if it cannot be measured."""
     depths = [m.stack for answer in answers for m in answer.samples][:samples]
     depths += [answer.init.stack for answer in answers]

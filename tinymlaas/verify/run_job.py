@@ -74,7 +74,7 @@ class RunResult:
 
 
 @dataclass(frozen=True)
-class Place:
+class RunTarget:
     """A machine, a chip, or the core's only place (None), with the harness compiled for it."""
 
     where: Machine | Chip | None
@@ -92,7 +92,7 @@ class Part:
 
 
 @dataclass(frozen=True)
-class Ran:
+class JobResult:
     """The result of a job: the number of the place where it ran, and its runs."""
 
     place: int
@@ -115,7 +115,7 @@ class Job:
     inputs: tuple[TensorSpec, ...]
     outputs: tuple[TensorSpec, ...]
     samples: Sequence[Sample]
-    places: tuple[Place, ...]
+    places: tuple[RunTarget, ...]
     timeout: float
     tracing: Tracing | None = None
     script: Script | None = None
@@ -181,11 +181,11 @@ class Bench:
             raise RunFailed(f"the module crashed on {where}: {name}")
         return done
 
-    def ran(self, number: int, work: ModuleWork | None = None) -> Ran:
+    def ran(self, number: int, work: ModuleWork | None = None) -> JobResult:
         """Return the output in the harness's file, as the answer to all samples."""
         path = self.folder / OUTPUTS
         stream = path.read_bytes() if path.exists() else b""
-        return Ran(number, (Part(len(self.job.samples), stream),), work)
+        return JobResult(number, (Part(len(self.job.samples), stream),), work)
 
 
 def _why(done: tools.Completed) -> str:

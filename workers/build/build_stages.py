@@ -43,7 +43,7 @@ from tinymlaas.module.golden_vectors import Golden, encode_golden
 from tinymlaas.module.materials import bill_of
 from tinymlaas.module.notice import NOTICE_PATH, notice
 from tinymlaas.module.sbom import SBOM_PATH
-from tinymlaas.sandbox import Step
+from tinymlaas.sandbox import WorkKind
 from tinymlaas.storage.port import ObjectStore
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of
@@ -173,7 +173,7 @@ class Stages:
         outputs = sandbox.call(
             tflm_host.run_samples,
             *(files.static, reference.samples, len(files.summary.outputs), unlinked.arena),
-            step=Step.REFERENCE,
+            step=WorkKind.REFERENCE,
             what=unlinked.interpreter,
         )
         ran = RunResult(

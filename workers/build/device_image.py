@@ -19,7 +19,7 @@ from tinymlaas.module import image
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.golden_vectors import decode_golden, samples_of
 from tinymlaas.module.image import Image
-from tinymlaas.sandbox import Step
+from tinymlaas.sandbox import WorkKind
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of
 from tinymlaas.toolchain.cross_compilers import cannot_link
@@ -41,14 +41,14 @@ _LOWEST_SLOT = 0x2000  # the program that runs the image in the simulator lies b
 
 
 @dataclass(frozen=True)
-class Made:
+class UnsignedImage:
     """An image that is not signed yet, and the run that has proven it."""
 
     image: Image
     ran: RunResult
 
 
-def make_image(archive: Archive, cache: Path, address: int | None = None) -> Made:
+def make_image(archive: Archive, cache: Path, address: int | None = None) -> UnsignedImage:
     """Link the module of `archive` anew as an image, and run that on the module's golden inputs.
 
     AVR has no position-independent code: its image is for the slot at `address`, in bytes.
@@ -72,7 +72,7 @@ def make_image(archive: Archive, cache: Path, address: int | None = None) -> Mad
     linked = sandbox.call(
         link,
         _recipe(archive, address),
-        step=Step.COMPILE,
+        step=WorkKind.COMPILE,
         what="linking the image",
     )
     tensors = image.tensor_table((*manifest.inputs, *manifest.outputs))
@@ -111,7 +111,7 @@ def make_image(archive: Archive, cache: Path, address: int | None = None) -> Mad
     exact = all(array.dtype.kind in "iub" for array in ran.outputs[0])
     expected = [array.astype(array.dtype.newbyteorder("<")).tobytes() for array in ran.outputs[0]]
     selftest = image.selftest_table(seed, 0.0 if exact else _FLOAT_TOLERANCE, expected)
-    return Made(replace(bare, content=bare.content + selftest), ran)
+    return UnsignedImage(replace(bare, content=bare.content + selftest), ran)
 
 
 def _check_address(target: CapabilityClass, address: int | None, size: int) -> None:

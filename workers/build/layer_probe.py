@@ -23,7 +23,7 @@ from tinymlaas.contract.manifest import LayerNumerics, Layers
 from tinymlaas.models.numerics import compare
 from tinymlaas.models.onnx.quantised import rounds_between
 from tinymlaas.module.golden_vectors import Golden, samples_of
-from tinymlaas.sandbox import Step
+from tinymlaas.sandbox import WorkKind
 from tinymlaas.toolchain.firmware import CannotLink
 from tinymlaas.toolchain.static_library import build_library
 from tinymlaas.verify.layer_differences import compare_layers, rounding, summarise
@@ -47,7 +47,7 @@ class OtherNumbers(CannotProbe):
 
 
 @dataclass(frozen=True)
-class Found:
+class ProbeResult:
     """The result of a probe: all compared tensors, and their summary for the certificate.
 
     Of a quantised ONNX model, `outputs` are what the reference computes from the module's last
@@ -78,7 +78,7 @@ class Probe:
     exact: bool
     cache: Path
 
-    def look(self, golden: Golden, outputs: Outputs) -> Found:
+    def look(self, golden: Golden, outputs: Outputs) -> ProbeResult:
         """Compare layer by layer; `outputs` are what the module itself computed from `golden`.
 
         Raises:
@@ -104,7 +104,7 @@ class Probe:
         whole_tensors, tensors = self._reference(compiled, samples)
         expected = [_as_kept(compiled.taps, sample) for sample in whole_tensors]
         rows = compare_layers(compiled.taps, expected, got, exact=self.exact)
-        return Found(tuple(rows), summarise(rows, tensors))
+        return ProbeResult(tuple(rows), summarise(rows, tensors))
 
     def _run(self, target: CapabilityClass, samples: Outputs) -> tuple[Compiled, Outputs]:
         """Return the probe for `target`, and its outputs followed by the tensors that it keeps."""
@@ -119,11 +119,11 @@ class Probe:
         ran = run_module(library, task.name, target, whole, samples, cache=self.cache)
         return compiled, ran.outputs
 
-    def _stepwise(self, compiled: Compiled, samples: Outputs, got: Outputs) -> Found:
+    def _stepwise(self, compiled: Compiled, samples: Outputs, got: Outputs) -> ProbeResult:
         found = sandbox.call(
             stepwise,
             *(self.data, samples, compiled.taps, got),
-            step=Step.REFERENCE,
+            step=WorkKind.REFERENCE,
             what="the reference",
         )
         count = len(compiled.outputs)
@@ -135,7 +135,7 @@ class Probe:
         ours = [[sample[number] for number in found.fed] for sample in got]
         rows = compare_layers(taps, expected, ours, exact=False, loose=found.loose[count:])
         outputs = [sample[:count] for sample in found.results]
-        return Found(tuple(rows), summarise(rows, found.tensors), outputs, found.loose)
+        return ProbeResult(tuple(rows), summarise(rows, found.tensors), outputs, found.loose)
 
     def _same(self, probe: Outputs, module: Outputs) -> None:
         """Refuse a probe whose outputs are not the module's: its layers would say nothing."""
@@ -154,7 +154,7 @@ class Probe:
             self.job,
             samples,
             places,
-            step=Step.REFERENCE,
+            step=WorkKind.REFERENCE,
             what="the reference",
         )
         tensors, count = found

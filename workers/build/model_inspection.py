@@ -107,9 +107,9 @@ def _reader(data: bytes) -> tuple[Callable[[bytes, str, Shapes, str | None], Ins
 
         libraries.require(FloatFormat.KERAS)
         warm = module_names(with_tensorflow)
-        return inspect_converted, Job(step=sandbox.Step.QUANTISE, what=what, preload=warm)
+        return inspect_converted, Job(step=sandbox.WorkKind.QUANTISE, what=what, preload=warm)
     imports = module_names(readers) + ("tflite",) * (data[4:8] == IDENTIFIER)
-    return inspect, Job(step=sandbox.Step.INSPECT, what=what, imports=imports)
+    return inspect, Job(step=sandbox.WorkKind.INSPECT, what=what, imports=imports)
 
 
 def check_boundary(summary: ModelSummary) -> None:

@@ -177,7 +177,7 @@ def quantise_stored(
             first_look.format_of,
             request.model,
             request.model_name,
-            step=sandbox.Step.INSPECT,
+            step=sandbox.WorkKind.INSPECT,
             log=scratch / "log",
             what="reading the model",
             imports=module_names(readers),
@@ -195,7 +195,7 @@ def quantise_stored(
         done = sandbox.call(
             quantise_here,
             replace(request, calibration=excerpt),
-            step=sandbox.Step.QUANTISE,
+            step=sandbox.WorkKind.QUANTISE,
             seconds=seconds,
             log=scratch / "log",
             what="quantising",

@@ -26,7 +26,7 @@ from tinymlaas.models.user_files.npz import Npz
 from tinymlaas.models.user_files.zip_files import ZipLimits
 from tinymlaas.module.golden_vectors import Golden, samples_of
 from tinymlaas.module.source_digest import service_digest
-from tinymlaas.sandbox import Step
+from tinymlaas.sandbox import WorkKind
 from tinymlaas.sandbox.calls import Job
 from tinymlaas.storage import keys
 from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound, ObjectStore
@@ -38,7 +38,9 @@ from tinymlaas.verify.reference.runners import ModelFiles
 from tinymlaas.workers.build.model_inspection import check_boundary
 
 _FACTS = "facts"
-_BESIDES_BYTES = 2048  # for each array: its header, its directory entries, and all of `Facts`
+_BESIDES_BYTES = (
+    2048  # for each array: its header, its directory entries, and all of `ReferenceInfo`
+)
 _LIBRARIES = ("onnx", "onnxruntime", "ai-edge-litert", "tflite-micro", "numpy")
 
 Array = NDArray[Any]
@@ -46,7 +48,7 @@ _Line = Annotated[str, Field(max_length=400, pattern=r"^[ -~]*$")]
 _Name = Annotated[_Line, Field(min_length=1, max_length=100)]
 
 
-class Facts(Model):
+class ReferenceInfo(Model):
     """The reference's `name`, whether the bits must match, and the rest of its `Findings`."""
 
     name: _Name
@@ -61,7 +63,7 @@ class Facts(Model):
 class Reference:
     """Inputs with the reference's outputs, and the `second` reference's for the first few."""
 
-    facts: Facts
+    facts: ReferenceInfo
     vectors: Golden
     second: tuple[Array, ...] = ()
 
@@ -139,7 +141,7 @@ def leeway_of(files: ModelFiles, name: str, vectors: Golden, *, sequence: bool) 
 
 def _job(files: ModelFiles) -> Job:
     runners = _for_onnx if files.summary.format is ModelFormat.ONNX else _for_tflite
-    return Job(step=Step.REFERENCE, what="the reference", imports=module_names(runners))
+    return Job(step=WorkKind.REFERENCE, what="the reference", imports=module_names(runners))
 
 
 def _for_onnx() -> None:
@@ -171,7 +173,7 @@ def _most(summary: ModelSummary) -> int:
 def _checked(found: Findings, summary: ModelSummary, counts: range) -> Reference:
     second = found.second
     try:
-        facts = Facts(
+        facts = ReferenceInfo(
             name=found.answers.name,
             exact=found.answers.exact,
             second=second.name if second else None,
@@ -272,7 +274,7 @@ def _stored(key: keys.Key, summary: ModelSummary, store: ObjectStore) -> Referen
         raise ValueError(f"no reference: {found.size} bytes")
     try:
         file = Npz(store.get(key), key.path, ZipLimits(members=members, unpacked_bytes=bound))
-        facts = Facts.model_validate_json(_array(file, _FACTS).tobytes())
+        facts = ReferenceInfo.model_validate_json(_array(file, _FACTS).tobytes())
         inputs = _tensors(file, "input", summary.inputs)
         outputs = _tensors(file, "output", summary.outputs)
         second = _tensors(file, "second", summary.outputs) if facts.second else ()

@@ -10,7 +10,7 @@ from typing import Protocol, cast
 from tinymlaas import sandbox
 from tinymlaas.contract.compiler import CompilerDescription, CompileTask, Estimate, Support
 from tinymlaas.module.source_digest import source_digest
-from tinymlaas.sandbox import Step
+from tinymlaas.sandbox import WorkKind
 from tinymlaas.system.startup import module_names
 from tinymlaas.workers.compilers.interface import UNSUPPORTED_FILE, Output, task_files
 from tinymlaas.workers.compilers.output_check import read_compiled, read_unsupported
@@ -77,7 +77,7 @@ class BuiltInCompiler:
             self._module,
             task_files(task, model),
             variables,
-            step=Step.ESTIMATE,
+            step=WorkKind.ESTIMATE,
             what=f"{self._module.split('.')[-2]} estimate",
             readable=_folders(variables),
             imports=self._imports(task),
@@ -96,7 +96,7 @@ class BuiltInCompiler:
             self._module,
             task_files(task, model),
             variables,
-            step=Step.COMPILE,
+            step=WorkKind.COMPILE,
             what=f"{description.name} compile",
             readable=_folders(variables),
             preload=self._preload if heavy is None or heavy(task) else (),

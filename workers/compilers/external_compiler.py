@@ -14,7 +14,7 @@ from tinymlaas.contract.base import Model
 from tinymlaas.contract.compiler import CompilerDescription, CompileTask, Estimate, Support
 from tinymlaas.contract.errors import CompilerCrashed, UsageError
 from tinymlaas.contract.text import decoded
-from tinymlaas.sandbox import Step
+from tinymlaas.sandbox import WorkKind
 from tinymlaas.sandbox.job_files import Files
 from tinymlaas.workers.compilers.external_job import Ended, run_program
 from tinymlaas.workers.compilers.interface import EXIT_UNSUPPORTED, Output, task_files
@@ -92,7 +92,7 @@ class CommandCompiler:
     def compile(self, task: CompileTask, model: bytes) -> Output:
         """Run ``compile TASK.json OUT/`` and return its checked result."""
         seconds = self._compile_seconds
-        ended = self._run("compile", Step.COMPILE, seconds, task_files(task, model))
+        ended = self._run("compile", WorkKind.COMPILE, seconds, task_files(task, model))
         if ended.status == EXIT_UNSUPPORTED:
             raise read_unsupported(ended.files, self.name)
         self._check(ended, "compile")
@@ -112,7 +112,7 @@ class CommandCompiler:
         sandbox.prepare(readable=(self._folder,))
 
     def _ask(self, verb: str, task: Files | None = None) -> bytes:
-        ended = self._run(verb, Step.ESTIMATE, _ASK_SECONDS, task)
+        ended = self._run(verb, WorkKind.ESTIMATE, _ASK_SECONDS, task)
         self._check(ended, verb)
         return ended.output
 
@@ -127,7 +127,7 @@ class CommandCompiler:
         beside = self._folder / program
         return [str(beside) if beside.is_file() else program, *rest]
 
-    def _run(self, verb: str, step: Step, seconds: float | None, task: Files | None) -> Ended:
+    def _run(self, verb: str, step: WorkKind, seconds: float | None, task: Files | None) -> Ended:
         """Run the program once in a sandbox job that can read the compiler's folder."""
         what = f"{self.name}: {verb}"
         try:

@@ -34,7 +34,7 @@ STAGES = (
 )
 
 
-class What(StrEnum):
+class NoteKind(StrEnum):
     """The kind of a `Note`."""
 
     STAGE = "stage"
@@ -51,7 +51,7 @@ class Note(NamedTuple):
     `seconds`. For a sandbox job that was stopped: the step, and the reason as `detail`.
     """
 
-    what: What
+    what: NoteKind
     name: str
     detail: str = ""
     seconds: float = 0.0
@@ -66,9 +66,9 @@ def noted(bench: Workbench, note: Notes) -> Workbench:
     """
 
     def stored(operation: str, fault: str | None, seconds: float) -> None:
-        note(Note(What.STORE, operation, fault or "", seconds))
+        note(Note(NoteKind.STORE, operation, fault or "", seconds))
 
-    sandbox.on_stop(lambda step, reason: note(Note(What.STOP, step.value, reason)))
+    sandbox.on_stop(lambda step, reason: note(Note(NoteKind.STOP, step.value, reason)))
     return replace(
         bench,
         store=ObservedStore(bench.store, stored),
@@ -89,7 +89,7 @@ class _NotedSigner:
         try:
             return self.inner.public_key
         except TinymlaasError:
-            self.note(Note(What.SIGNATURE, "failed"))
+            self.note(Note(NoteKind.SIGNATURE, "failed"))
             raise
 
     def sign(self, data: bytes) -> bytes:
@@ -98,7 +98,7 @@ class _NotedSigner:
         try:
             signature = self.inner.sign(data)
         except TinymlaasError:
-            self.note(Note(What.SIGNATURE, "failed", seconds=time.monotonic() - began))
+            self.note(Note(NoteKind.SIGNATURE, "failed", seconds=time.monotonic() - began))
             raise
-        self.note(Note(What.SIGNATURE, "made", seconds=time.monotonic() - began))
+        self.note(Note(NoteKind.SIGNATURE, "made", seconds=time.monotonic() - began))
         return signature

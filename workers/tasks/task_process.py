@@ -27,7 +27,7 @@ from tinymlaas.system import fork_server, guardian
 from tinymlaas.system.fork_server import last_line, launch
 from tinymlaas.workers.build.candidate import Workbench
 from tinymlaas.workers.tasks.execution import perform
-from tinymlaas.workers.tasks.observations import Note, What, noted
+from tinymlaas.workers.tasks.observations import Note, NoteKind, noted
 from tinymlaas.workers.tasks.task_end import end_of
 
 POLL_SECONDS = 0.1
@@ -181,7 +181,7 @@ class _Follower:
     def over(self) -> None:
         """Report how long the current stage took."""
         now = time.monotonic()
-        self._watch.note(Note(What.STAGE, self._stage, seconds=now - self._since))
+        self._watch.note(Note(NoteKind.STAGE, self._stage, seconds=now - self._since))
         self._since = now
 
     def look(self, now: float) -> None:

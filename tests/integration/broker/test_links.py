@@ -20,7 +20,7 @@ from tinymlaas.broker.declaration import declare
 from tinymlaas.broker.errors import BrokerError, BrokerUnavailable, NotRouted
 from tinymlaas.broker.farm_publisher import FarmPublisher
 from tinymlaas.broker.listener import Listener
-from tinymlaas.broker.lock import Try
+from tinymlaas.broker.lock import LockAttempt
 from tinymlaas.broker.publisher import Message, Publisher
 from tinymlaas.broker.scheduler_source import SchedulerSource
 from tinymlaas.broker.subscriptions import events_of, kills_of
@@ -377,13 +377,13 @@ def test_who_holds_the_lock_gives_it_up_once_another_has_it(
     monkeypatch.setattr("tinymlaas.broker.lock._RENEW_SECONDS", 0.5)
     monkeypatch.setattr("tinymlaas.broker.lock._PATIENCE_SECONDS", 1.0)
     taken_back = threading.Event()
-    told = Try._on_token
+    told = LockAttempt._on_token
 
-    def hear(self: Try, *token: Any) -> None:
+    def hear(self: LockAttempt, *token: Any) -> None:
         if not taken_back.is_set():
             told(self, *token)
 
-    monkeypatch.setattr(Try, "_on_token", hear)
+    monkeypatch.setattr(LockAttempt, "_on_token", hear)
     with Received(amqp_url, names.control, lock=names.lock) as scheduler:
         until(lambda: scheduler.consumer.is_ready)
         epoch = scheduler.consumer.epoch

@@ -18,7 +18,7 @@ from tests.integration.sandbox.test_sandbox import SMALL, facts, job
 from tests.unit.project.project import ROOT
 from tinymlaas import sandbox
 from tinymlaas.contract.errors import CompilerCrashed
-from tinymlaas.sandbox import Step, calls
+from tinymlaas.sandbox import WorkKind, calls
 from tinymlaas.sandbox.step_limits import DEFAULTS
 
 
@@ -34,7 +34,7 @@ def without_nesting(folder: Path) -> str:
 @pytest.fixture(scope="module", autouse=True)
 def restricted(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
     fresh = calls.Zygotes()
-    fresh.configure(sandbox.Settings({**DEFAULTS, Step.LINK: SMALL}))
+    fresh.configure(sandbox.Settings({**DEFAULTS, WorkKind.LINK: SMALL}))
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("PATH", without_nesting(tmp_path_factory.mktemp("bin")))
         patch.setattr(calls, "_zygotes", fresh)

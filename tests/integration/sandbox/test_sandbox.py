@@ -19,19 +19,19 @@ from tests.integration.sandbox import jobs
 from tests.unit.project.project import ROOT
 from tinymlaas import sandbox
 from tinymlaas.contract.errors import CompilerCrashed, Failure, UnsupportedModel
-from tinymlaas.sandbox import Step, calls
+from tinymlaas.sandbox import WorkKind, calls
 from tinymlaas.sandbox.step_limits import DEFAULTS
 
 _MIB = 1 << 20
 SMALL = replace(
-    DEFAULTS[Step.LINK], memory=256 * _MIB, files=32 * _MIB, answer=16 * _MIB, seconds=20
+    DEFAULTS[WorkKind.LINK], memory=256 * _MIB, files=32 * _MIB, answer=16 * _MIB, seconds=20
 )
 
 
 @pytest.fixture(params=[False, True], ids=["sandbox", "bare"])
 def unsafe(request: pytest.FixtureRequest) -> Iterator[bool]:
     before = sandbox.settings()
-    sandbox.configure(sandbox.Settings({**DEFAULTS, Step.LINK: SMALL}, request.param))
+    sandbox.configure(sandbox.Settings({**DEFAULTS, WorkKind.LINK: SMALL}, request.param))
     yield request.param
     sandbox.configure(before)
 
@@ -39,7 +39,7 @@ def unsafe(request: pytest.FixtureRequest) -> Iterator[bool]:
 @pytest.fixture
 def small() -> Iterator[None]:
     before = sandbox.settings()
-    sandbox.configure(sandbox.Settings({**DEFAULTS, Step.LINK: SMALL}))
+    sandbox.configure(sandbox.Settings({**DEFAULTS, WorkKind.LINK: SMALL}))
     yield
     sandbox.configure(before)
 
@@ -47,7 +47,7 @@ def small() -> Iterator[None]:
 def job(name: str, *args: object, returns: object = None, **more: object):
     where = f"tests.integration.sandbox.jobs:{name}"
     facts = {
-        "step": Step.LINK,
+        "step": WorkKind.LINK,
         "what": "the job",
         "log": Path(os.devnull),
         "readable": (ROOT / "tests",),
@@ -107,7 +107,7 @@ def test_a_refusal_is_logged_unless_it_is_the_probe_of_qemu(small: None, tmp_pat
 
 
 def test_a_function_is_given_itself_and_answers_by_its_annotation(small: None) -> None:
-    facts = {"step": Step.LINK, "what": "the job", "readable": (ROOT / "tests",)}
+    facts = {"step": WorkKind.LINK, "what": "the job", "readable": (ROOT / "tests",)}
     assert sandbox.call(jobs.halves, 3, **facts) == (1, 2)
     with pytest.raises(CompilerCrashed, match="invalid answer"):
         sandbox.call(jobs.halves, 3.0, **facts)

@@ -7,7 +7,7 @@ import numpy as np
 from onnx import TensorProto, helper, numpy_helper
 
 from benchmarks import mlperf
-from tinymlaas.client.compilation import Answer, compile_here
+from tinymlaas.client.compilation import CompileOutcome, compile_here
 from tinymlaas.contract.options import Options
 from tinymlaas.settings import Settings
 
@@ -22,7 +22,7 @@ class Laptop:
 
     settings: Settings
 
-    def compile(self, model: Path, board: str, asked: Options, folder: Path) -> Answer:
+    def compile(self, model: Path, board: str, asked: Options, folder: Path) -> CompileOutcome:
         return compile_here(model, board, folder, asked, settings=self.settings)
 
 

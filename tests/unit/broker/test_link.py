@@ -9,12 +9,12 @@ from types import SimpleNamespace
 import pytest
 
 from tinymlaas.broker.consumer import Consumer, Subscription
-from tinymlaas.broker.link import Link, Step
+from tinymlaas.broker.link import Link, SetupStep
 from tinymlaas.broker.listener import Listener
 
 
 class Plain(Link):
-    def _steps(self) -> Sequence[Step]:
+    def _steps(self) -> Sequence[SetupStep]:
         return []
 
 

@@ -7,7 +7,7 @@ import time
 import pytest
 
 from tinymlaas.client.connection import BrokerConnection
-from tinymlaas.client.events import Ends
+from tinymlaas.client.events import RecentResults
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.messages import JobEnd, JobEnded, JobState
 
@@ -23,7 +23,7 @@ def end(job_id: str) -> bytes:
 
 
 def test_the_latest_ends_are_kept_up_to_so_many_bytes() -> None:
-    ends = Ends(10_000)
+    ends = RecentResults(10_000)
     for number in range(100):
         ends.put(("a", f"{number}"), end(f"{number}"))
     assert 5_000 < ends.size <= 10_000

@@ -71,8 +71,8 @@ def test_mistakes_with_components_are_found(overlay):
 
 def test_secrets_are_ready_for_a_store_and_for_the_operator(rendered, tmp_path):
     folder = tmp_path / "secrets"
-    secrets.write(secrets.Wanted(secrets.POOLS, ("acme", "lab")), folder)
-    path = secrets.write(secrets.Wanted(secrets.POOLS, (), ("lab",)), folder)
+    secrets.write(secrets.SecretsSpec(secrets.POOLS, ("acme", "lab")), folder)
+    path = secrets.write(secrets.SecretsSpec(secrets.POOLS, (), ("lab",)), folder)
     made = {name_of(each): each for each in yaml.safe_load_all(path.read_text())}
     stored = {each.stem: json.loads(each.read_text()) for each in (folder / "store").iterdir()}
     assert stored == {name: each["stringData"] for name, each in made.items() if name != "keyring"}

@@ -164,9 +164,9 @@ def test_images_are_not_set_to_nothing(capsys, tmp_path):
 
 
 def test_secrets_are_made_once_and_are_what_the_manifests_ask_for(tmp_path):
-    wanted = secrets.Wanted(secrets.POOLS, ("acme",))
+    wanted = secrets.SecretsSpec(secrets.POOLS, ("acme",))
     first = secrets.write(wanted, tmp_path / "s").read_text()
-    more = secrets.Wanted(secrets.POOLS, ("lab",))  # who was there stays
+    more = secrets.SecretsSpec(secrets.POOLS, ("lab",))  # who was there stays
     second = secrets.write(more, tmp_path / "s").read_text()
     made = {each["metadata"]["name"]: each for each in yaml.safe_load_all(first)}
     again = {each["metadata"]["name"]: each for each in yaml.safe_load_all(second)}
@@ -183,24 +183,24 @@ def test_secrets_are_made_once_and_are_what_the_manifests_ask_for(tmp_path):
 
 
 def test_a_tenant_that_is_no_more_is_in_nothing_any_more(tmp_path):
-    secrets.write(secrets.Wanted(secrets.POOLS, ("acme", "lab")), tmp_path / "s")
-    path = secrets.write(secrets.Wanted(secrets.POOLS, (), ("lab",)), tmp_path / "s")
+    secrets.write(secrets.SecretsSpec(secrets.POOLS, ("acme", "lab")), tmp_path / "s")
+    path = secrets.write(secrets.SecretsSpec(secrets.POOLS, (), ("lab",)), tmp_path / "s")
     for name in ("secrets.yaml", "tenants.yaml", "passwords.json"):
         text = path.with_name(name).read_text()
         assert "tenant-acme" in text
         assert "tenant-lab" not in text
     with pytest.raises(UsageError, match="--tenant NAME"):
-        secrets.write(secrets.Wanted(secrets.POOLS, (), ("acme",)), tmp_path / "s")
+        secrets.write(secrets.SecretsSpec(secrets.POOLS, (), ("acme",)), tmp_path / "s")
 
 
 def test_the_addresses_are_such_as_other_namespaces_find(tmp_path):
     """KEDA, which scales from nothing, lives in its own; so do tenants."""
-    wanted = secrets.Wanted(secrets.POOLS, ("acme",), namespace="farm")
+    wanted = secrets.SecretsSpec(secrets.POOLS, ("acme",), namespace="farm")
     made = yaml.safe_load_all(secrets.write(wanted, tmp_path / "s").read_text())
     found = {each["metadata"]["name"]: each.get("stringData") for each in made}
     for url in (found["scaler"]["host"], found["tenant-acme"]["amqp-url"]):
         assert urlsplit(url).hostname == "rabbitmq.farm.svc"
-    elsewhere = secrets.Wanted(("tvm",), ("acme",), broker="amqps://mq.example.com:5671/")
+    elsewhere = secrets.SecretsSpec(("tvm",), ("acme",), broker="amqps://mq.example.com:5671/")
     made = yaml.safe_load_all(secrets.write(elsewhere, tmp_path / "t").read_text())
     url = urlsplit(next(each for each in made)["stringData"]["amqp-url"])
     assert (url.scheme, url.hostname, url.port, url.path) == (
@@ -239,7 +239,7 @@ def test_the_ingress_leads_to_every_page_and_to_nothing_else(rendered):
 
 
 def test_tenants_are_users_of_the_operator_too(tmp_path, rendered):
-    wanted = secrets.Wanted(secrets.POOLS, ("acme",))
+    wanted = secrets.SecretsSpec(secrets.POOLS, ("acme",))
     path = secrets.write(wanted, tmp_path / "s").with_name("tenants.yaml")
     made = list(yaml.safe_load_all(path.read_text()))
     assert [(each["kind"], each["metadata"]["name"]) for each in made] == [
@@ -250,7 +250,7 @@ def test_tenants_are_users_of_the_operator_too(tmp_path, rendered):
         ("TopicPermission", "tenant-acme-tinymlaas-fleets"),
     ]
     assert all(schemas.mistakes(each) == () for each in made)
-    own = secrets.Wanted((*secrets.POOLS, "elementwise"), ("acme",))  # in no component
+    own = secrets.SecretsSpec((*secrets.POOLS, "elementwise"), ("acme",))  # in no component
     path = secrets.write(own, tmp_path / "s").with_name("tenants.yaml")
     users = [each for each in yaml.safe_load_all(path.read_text()) if each["kind"] == "User"]
     assert [u["metadata"]["name"] for u in users] == ["worker-elementwise", "tenant-acme"]
@@ -262,7 +262,7 @@ def test_credentials_made_elsewhere_are_taken_and_missing_ones_named(tmp_path):
     given = dict.fromkeys(
         ("operator", "scheduler", "worker-tvm", "worker-prepare", "tenant-acme"), ("id", "secret")
     )
-    wanted = secrets.Wanted(("tvm", "prepare"), ("acme",), s3=given)
+    wanted = secrets.SecretsSpec(("tvm", "prepare"), ("acme",), s3=given)
     made = yaml.safe_load_all(secrets.write(wanted, tmp_path / "s").read_text())
     assert {
         each["stringData"]["s3-secret-access-key"]

@@ -6,7 +6,7 @@ import threading
 
 from tests.integration.broker.helpers import until
 from tinymlaas.contract.errors import Failure
-from tinymlaas.farm.supervision import Keeper
+from tinymlaas.farm.supervision import Supervisor
 
 
 class Mortal:
@@ -31,7 +31,7 @@ class Mortal:
 def test_what_dies_is_started_again_and_told() -> None:
     said: list[str] = []
     mortal = Mortal()
-    keeper = Keeper(mortal, said.append)
+    keeper = Supervisor(mortal, said.append)
     for number in (1, 2):
         mortal.running = False
         until(lambda number=number: mortal.running and mortal.started == number)
@@ -42,7 +42,7 @@ def test_what_dies_is_started_again_and_told() -> None:
 def test_who_cannot_be_started_is_tried_again() -> None:
     said: list[str] = []
     mortal = Mortal(refusals=2)
-    keeper = Keeper(mortal, said.append)
+    keeper = Supervisor(mortal, said.append)
     mortal.running = False
     until(lambda: mortal.running)
     keeper.release()
@@ -52,7 +52,7 @@ def test_who_cannot_be_started_is_tried_again() -> None:
 
 def test_what_is_released_may_end() -> None:
     mortal = Mortal()
-    keeper = Keeper(mortal, lambda _: None)
+    keeper = Supervisor(mortal, lambda _: None)
     keeper.release()
     mortal.running = False
     assert not keeper._thread.is_alive()

@@ -9,7 +9,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from tests.unit.project.project import ROOT
 from tinymlaas.contract.jobs import Outcome
-from tinymlaas.contract.load import JobsNow, PoolNow
+from tinymlaas.contract.load import PoolLoad, TenantLoad
 from tinymlaas.contract.messages import JobState
 from tinymlaas.contract.pool_messages import TaskEnd, TaskStatus
 from tinymlaas.contract.report import CandidateReport, CandidateStatus
@@ -57,8 +57,8 @@ def test_tenants_are_told_by_class_only() -> None:
 def test_a_state_that_nobody_is_in_any_more_is_zero() -> None:
     metrics = scheduler()
     queued = JobState.QUEUED
-    metrics.look({("acme", queued): JobsNow(3, 9.0), ("a", queued): JobsNow(4, 5.0)}, {})
-    metrics.look({("b", queued): JobsNow(2, 7.0), ("c", queued): JobsNow(2, 8.0)}, {})
+    metrics.look({("acme", queued): TenantLoad(3, 9.0), ("a", queued): TenantLoad(4, 5.0)}, {})
+    metrics.look({("b", queued): TenantLoad(2, 7.0), ("c", queued): TenantLoad(2, 8.0)}, {})
     found = values(metrics)
     assert found["tinymlaas_jobs", "queued", "gold"] == 0
     assert found["tinymlaas_jobs", "queued", "standard"] == 4
@@ -68,7 +68,7 @@ def test_a_state_that_nobody_is_in_any_more_is_zero() -> None:
 
 def test_pools() -> None:
     metrics = scheduler()
-    metrics.look({}, {"tvm": PoolNow(3, 2, 40, 2, 17.0)})
+    metrics.look({}, {"tvm": PoolLoad(3, 2, 40, 2, 17.0)})
     found = values(metrics)
     assert found["tinymlaas_pool_workers", "tvm", "busy"] == 2
     assert found["tinymlaas_pool_workers", "tvm", "idle"] == 1

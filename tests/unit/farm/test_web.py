@@ -18,7 +18,7 @@ from tinymlaas.farm import http_server
 from tinymlaas.farm.http_server import serve
 from tinymlaas.web.status import application
 from tinymlaas.web.status.application import Health, Pages
-from tinymlaas.web.status.http import TEXT, Answer, Request, text_answer
+from tinymlaas.web.status.http import TEXT, HttpResponse, Request, text_answer
 
 SECONDS = 120.0  # which no test takes unless something is wrong
 
@@ -74,7 +74,7 @@ def test_who_goes_away_or_stops_reading_gives_the_place_back(
         finally:
             closed.set()
 
-    url, _ = site_of(Answer(HTTPStatus.OK, TEXT, endless()))
+    url, _ = site_of(HttpResponse(HTTPStatus.OK, TEXT, endless()))
     with urllib.request.urlopen(url, timeout=SECONDS) as answer:
         answer.read(1)
         if not stays:
@@ -83,11 +83,11 @@ def test_who_goes_away_or_stops_reading_gives_the_place_back(
     assert "Traceback" not in caplog.text
 
 
-def site_of(*answers: Answer) -> tuple[str, list[int]]:
+def site_of(*answers: HttpResponse) -> tuple[str, list[int]]:
     """Serve a site that gives `answers` in turn, then breaks; also the statuses it has sent."""
     left, statuses = iter(answers), []
 
-    def site(request: Request) -> Answer:
+    def site(request: Request) -> HttpResponse:
         return next(left).secured()
 
     def metrics(accept: str) -> tuple[str, bytes]:
@@ -120,7 +120,7 @@ def test_what_comes_in_pieces_is_sent_in_pieces_and_closed() -> None:
             self.closed += 1
 
     pieces = Pieces()
-    answer = Answer(HTTPStatus.OK, "x/y", pieces, length=4)  # type: ignore[arg-type]
+    answer = HttpResponse(HTTPStatus.OK, "x/y", pieces, length=4)  # type: ignore[arg-type]
     url, _ = site_of(answer, answer)
     assert get(url) == (200, "x/y", "abcd")
     head = urllib.request.Request(url, method="HEAD")
@@ -182,7 +182,9 @@ def test_a_crowd_is_put_off_and_health_is_told_all_the_same() -> None:
         going.wait(SECONDS)
         yield b"x"
 
-    url, statuses = site_of(*(Answer(HTTPStatus.OK, TEXT, slow(), length=1) for _ in range(30)))
+    url, statuses = site_of(
+        *(HttpResponse(HTTPStatus.OK, TEXT, slow(), length=1) for _ in range(30))
+    )
     crowd = [threading.Thread(target=get, args=(url,)) for _ in range(24)]
     for each in crowd:
         each.start()
@@ -222,7 +224,7 @@ def listening() -> tuple[str, list[Request]]:
     """Return the URL of a site that is content with every request, and those it was given."""
     asked: list[Request] = []
 
-    def site(request: Request) -> Answer:
+    def site(request: Request) -> HttpResponse:
         asked.append(request)
         return text_answer(HTTPStatus.OK, "fine")
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tinymlaas.farm.workbench import Place, open_bench
+from tinymlaas.farm.workbench import WorkbenchConfig, open_bench
 from tinymlaas.settings import from_environment
 from tinymlaas.signing.provenance import LOCAL_BUILDER, pool_builder
 from tinymlaas.storage.keys import LOCAL_POOL
@@ -27,5 +27,5 @@ def test_it_is_of_the_compilers_pool(
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", "nobody")
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "secret")
     own = from_environment({"HOME": str(tmp_path)})
-    bench = open_bench(Place(compiler, "bucket", "http://127.0.0.1:9", own, None))
+    bench = open_bench(WorkbenchConfig(compiler, "bucket", "http://127.0.0.1:9", own, None))
     assert (bench.builder, bench.pool) == (builder, pool)

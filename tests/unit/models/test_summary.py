@@ -24,7 +24,7 @@ from tinymlaas.contract.model import ModelFormat, ModelSummary
 from tinymlaas.contract.tensors import DType, Quantization
 from tinymlaas.models.memory_estimate import (
     STACK_BYTES,
-    Step,
+    TensorUse,
     estimated_flash,
     estimated_ram,
     fused_ram,
@@ -333,48 +333,52 @@ def ram(steps, inputs, outputs, **nbytes) -> int:
 
 
 def test_ram_is_the_peak_of_what_lives_together():
-    chain = [Step(("x",), ("a",)), Step(("a",), ("b",)), Step(("b",), ("y",))]
+    chain = [TensorUse(("x",), ("a",)), TensorUse(("a",), ("b",)), TensorUse(("b",), ("y",))]
     assert ram(chain, ["x"], ["y"], x=10, a=30, b=5, y=1) == 40
     assert ram(chain, ["x"], ["y"], x=10, a=3, b=50, y=7) == 57
 
 
 def test_a_residual_keeps_its_tensor_alive():
-    steps = [Step(("x",), ("a",)), Step(("a",), ("b",)), Step(("x", "b"), ("y",))]
+    steps = [TensorUse(("x",), ("a",)), TensorUse(("a",), ("b",)), TensorUse(("x", "b"), ("y",))]
     assert ram(steps, ["x"], ["y"], x=10, a=10, b=10, y=10) == 30
 
 
 def test_all_inputs_and_outputs_live_from_start_and_to_the_end():
-    steps = [Step(("p",), ("y1",)), Step(("q",), ("y2",))]
+    steps = [TensorUse(("p",), ("y1",)), TensorUse(("q",), ("y2",))]
     assert ram(steps, ["p", "q"], ["y1", "y2"], p=1, q=2, y1=4, y2=8) == 14
 
 
 def test_renaming_takes_no_memory_and_keeps_the_source_alive():
-    steps = [Step(("x",), ("r",), renames=True), Step(("r",), ("y",)), Step(("r", "y"), ("z",))]
+    steps = [
+        TensorUse(("x",), ("r",), renames=True),
+        TensorUse(("r",), ("y",)),
+        TensorUse(("r", "y"), ("z",)),
+    ]
     assert ram(steps, ["x"], ["z"], x=10, r=10, y=3, z=1) == 14
 
 
-def relu(source: str, result: str) -> Step:
-    return Step((source,), (result,), elementwise=True)
+def relu(source: str, result: str) -> TensorUse:
+    return TensorUse((source,), (result,), elementwise=True)
 
 
 def test_a_fused_activation_takes_no_memory():
-    steps = [Step(("x",), ("a",)), relu("a", "r"), Step(("r",), ("y",))]
+    steps = [TensorUse(("x",), ("a",)), relu("a", "r"), TensorUse(("r",), ("y",))]
     assert ram(steps, ["x"], ["y"], x=1, a=10, r=10, y=3) == 13
 
 
 def test_an_activation_whose_source_is_needed_later_takes_its_own():
-    steps = [Step(("x",), ("a",)), relu("a", "r"), Step(("r", "a"), ("y",))]
+    steps = [TensorUse(("x",), ("a",)), relu("a", "r"), TensorUse(("r", "a"), ("y",))]
     assert ram(steps, ["x"], ["y"], x=1, a=10, r=10, y=3) == 23
 
 
 def test_inputs_and_outputs_are_not_overwritten():
     assert ram([relu("x", "y")], ["x"], ["y"], x=10, y=10) == 20
-    steps = [Step(("x",), ("a",)), relu("a", "y")]
+    steps = [TensorUse(("x",), ("a",)), relu("a", "y")]
     assert ram(steps, ["x"], ["a", "y"], x=1, a=10, y=10) == 20
 
 
 def test_constants_and_unknown_sizes_count_nothing():
-    assert ram([Step(("x", "w"), ("y",))], ["x"], ["y"], x=1, y=1) == 2
+    assert ram([TensorUse(("x", "w"), ("y",))], ["x"], ["y"], x=1, y=1) == 2
 
 
 def test_flash_grows_with_weights_and_operators():
@@ -393,14 +397,14 @@ def fused(steps, inputs, outputs, **nbytes) -> int:
     return fused_ram(steps, inputs, outputs, nbytes) - STACK_BYTES
 
 
-def residual(**last: bool) -> list[Step]:
+def residual(**last: bool) -> list[TensorUse]:
     """x → a → b → c, y = a + c, then out."""
     return [
-        Step(("x",), ("a",)),
-        Step(("a",), ("b",)),
-        Step(("b",), ("c",)),
-        Step(("a", "c"), ("y",), joins=True),
-        Step(("y", *(("a",) if last.get("again") else ())), ("z",)),
+        TensorUse(("x",), ("a",)),
+        TensorUse(("a",), ("b",)),
+        TensorUse(("b",), ("c",)),
+        TensorUse(("a", "c"), ("y",), joins=True),
+        TensorUse(("y", *(("a",) if last.get("again") else ())), ("z",)),
     ]
 
 
@@ -415,9 +419,13 @@ def test_a_residual_sum_overwrites_what_dies_in_it():
 
 
 def test_a_sum_with_a_constant_is_fused_as_an_activation_is():
-    chain = [Step(("x",), ("a",)), Step(("a", "w"), ("b",), joins=True), Step(("b",), ("y",))]
+    chain = [
+        TensorUse(("x",), ("a",)),
+        TensorUse(("a", "w"), ("b",), joins=True),
+        TensorUse(("b",), ("y",)),
+    ]
     assert fused(chain, ["x"], ["y"], x=1, a=50, b=50, y=1) == 51
-    both = [*chain, Step(("a", "y"), ("z",))]
+    both = [*chain, TensorUse(("a", "y"), ("z",))]
     assert fused(both, ["x"], ["z"], x=1, a=50, b=50, y=1, z=1) == 101
 
 
@@ -430,7 +438,7 @@ def test_fused_ram_is_never_more_than_without_fusing():
             operands = tuple(rng.choice(names) for _ in range(rng.randrange(1, 3)))
             kind = rng.choice(("joins", "elementwise", "renames", "plain"))
             steps.append(
-                Step(operands, (f"v{number}",), **({kind: True} if kind != "plain" else {}))
+                TensorUse(operands, (f"v{number}",), **({kind: True} if kind != "plain" else {}))
             )
             names.append(f"v{number}")
         sizes = dict.fromkeys(names, 8)

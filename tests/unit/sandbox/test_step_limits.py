@@ -5,25 +5,25 @@ from __future__ import annotations
 import pytest
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.sandbox import Step
+from tinymlaas.sandbox import WorkKind
 from tinymlaas.sandbox.step_limits import DEFAULTS, at_most, parse
 
 
 def test_every_step_has_limits() -> None:
-    assert set(DEFAULTS) == set(Step)
+    assert set(DEFAULTS) == set(WorkKind)
     assert parse("") == dict(DEFAULTS)
 
 
 def test_a_limit_is_changed_and_no_other() -> None:
     found = parse(" compile.memory=2GiB , simulate.seconds=900,")
-    assert found[Step.COMPILE].memory == 2 << 30
-    assert found[Step.COMPILE].files == DEFAULTS[Step.COMPILE].files
-    assert found[Step.SIMULATE].seconds == 900
-    assert found[Step.LINK] == DEFAULTS[Step.LINK]
+    assert found[WorkKind.COMPILE].memory == 2 << 30
+    assert found[WorkKind.COMPILE].files == DEFAULTS[WorkKind.COMPILE].files
+    assert found[WorkKind.SIMULATE].seconds == 900
+    assert found[WorkKind.LINK] == DEFAULTS[WorkKind.LINK]
 
 
 def test_a_capital_letter_multiplies_any_number() -> None:
-    found = parse("link.seconds=2M, link.cpu=2m, link.memory=2G, link.files=0.5g")[Step.LINK]
+    found = parse("link.seconds=2M, link.cpu=2m, link.memory=2G, link.files=0.5g")[WorkKind.LINK]
     assert (found.seconds, found.cpu, found.memory, found.files) == (2 << 20, 120, 2 << 30, 1 << 29)
 
 

@@ -32,7 +32,7 @@ from tinymlaas.scheduler.admission import Policy
 from tinymlaas.scheduler.core import Core
 from tinymlaas.scheduler.in_memory import JoinedSources, MemorySource, SystemClock
 from tinymlaas.scheduler.service import Ports, Role, Service
-from tinymlaas.scheduler.store import StoreLibrary
+from tinymlaas.scheduler.store import FarmStore
 from tinymlaas.storage import keys
 from tinymlaas.storage.keys import Key
 from tinymlaas.storage.memory import MemoryStore
@@ -79,7 +79,7 @@ class Farm:
         self.judged: list[str] = []
 
     def ports(self) -> Ports:
-        library = StoreLibrary(self.store)
+        library = FarmStore(self.store)
         return Ports(
             JoinedSources(self.requests, self.pool, self.control),
             ROLES,

@@ -11,7 +11,7 @@ import pytest
 from tests.unit.scheduler.world import Worker, World, request
 from tinymlaas.contract.messages import JobState
 from tinymlaas.contract.pool_messages import PoolTask
-from tinymlaas.scheduler.worker_deaths import DEATHS, Death, DeathToll, guilty
+from tinymlaas.scheduler.worker_deaths import DEATHS, Death, RecentDeaths, guilty
 
 POOLS = {"tvm": 2, "cc": 2}
 
@@ -140,7 +140,7 @@ def test_after_bad_times_two_deaths_are_proof_again() -> None:
 
 
 def test_a_worker_that_was_out_of_reach_is_no_alibi() -> None:
-    toll = DeathToll()
+    toll = RecentDeaths()
     for number in range(3):
         toll.add(Death(f"idle{number}", None, 10.0))
     assert toll.others("bad", (), 20.0) == 3
@@ -149,7 +149,7 @@ def test_a_worker_that_was_out_of_reach_is_no_alibi() -> None:
 
 
 def test_what_counts_as_another_thing() -> None:
-    toll = DeathToll()
+    toll = RecentDeaths()
     toll.add(Death("w0", "mine", 1000.0))
     toll.add(Death("w1", "mine", 1010.0))
     toll.add(Death("w2", "long before", 1000.0 - 301.0))

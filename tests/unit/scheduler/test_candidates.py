@@ -11,8 +11,8 @@ from tinymlaas.contract.report import CandidateReport, Objective
 from tinymlaas.contract.tensors import DType
 from tinymlaas.contract.wire import parse
 from tinymlaas.scheduler.candidates import (
+    BuildSettings,
     Candidate,
-    Making,
     admit,
     job_for,
     jobs_of,
@@ -80,7 +80,9 @@ def test_a_conditional_variant_races_only_where_it_suits(unmet: dict[str, object
     met = {"cores": ["cortex-m4"], "operators": ["Relu"], "dtypes": ["float32"]}
     variant = ConditionalVariant(options={"trick": "on"}, **met | unmet)
     one = compiler(options={"trick": ("off", "on")}, conditional_variants=(variant,))
-    jobs = jobs_of(inspection(summary(Relu=DType.FLOAT32)), [one], Making(BOARD, race=True), str)
+    jobs = jobs_of(
+        inspection(summary(Relu=DType.FLOAT32)), [one], BuildSettings(BOARD, race=True), str
+    )
     assert len(jobs) == (1 if unmet else 2)
     standing = WorkerStanding(pool="cc", worker="w", service="s", description=one)
     sent = WorkerSeen(id="e", source="s", data=standing).encoded()

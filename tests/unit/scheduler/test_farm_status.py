@@ -10,21 +10,21 @@ from tests.unit.contract.test_asyncapi import payload
 from tests.unit.scheduler.world import World, request
 from tinymlaas.contract.delivery import Delivery, Token
 from tinymlaas.contract.messages import JobName, JobStanding, JobState
-from tinymlaas.contract.queue_messages import FarmView, QueueAsked, QueueQuestion, QueueTold
+from tinymlaas.contract.queue_messages import FarmView, QueueAnswered, QueueAsked, QueueQuestion
 from tinymlaas.scheduler.admission import Policy
 from tinymlaas.scheduler.effects import PublishStatus
 from tinymlaas.scheduler.farm_status import answer, overview
 from tinymlaas.scheduler.inbox import Intake
 
 
-def asked(world: World) -> QueueTold:
+def asked(world: World) -> QueueAnswered:
     question = QueueAsked(id="q", source="t", data=QueueQuestion(reply="reply.t"))
     Intake(world.core).control(Delivery(Token("control", 0, 1), question.encoded(), None))
     world.settle()
     ((reply, body),) = world.answers
     assert reply == "reply.t"
     jsonschema.validate(json.loads(body), payload("queue-state"))
-    return QueueTold.model_validate_json(body)
+    return QueueAnswered.model_validate_json(body)
 
 
 def test_jobs_are_counted_by_tenant_and_state_and_pools_by_work() -> None:
@@ -56,7 +56,7 @@ def test_an_idle_farm_has_nobody_waiting() -> None:
 def asked_for(world: World, most: int, tenant: str | None = None) -> FarmView:
     question = QueueQuestion(reply="reply.t", jobs=most, tenant=tenant)
     event = QueueAsked(id="q", source="t", data=question)
-    return QueueTold.model_validate_json(answer(world.core, event, None, "s")[1]).data
+    return QueueAnswered.model_validate_json(answer(world.core, event, None, "s")[1]).data
 
 
 def test_the_first_jobs_are_those_at_work_and_the_last_ends_come_first() -> None:

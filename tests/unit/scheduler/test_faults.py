@@ -13,7 +13,7 @@ from tinymlaas.contract.pool_messages import TaskStatus
 from tinymlaas.scheduler import planner
 from tinymlaas.scheduler.actions import Actions
 from tinymlaas.scheduler.builds import Builds
-from tinymlaas.scheduler.job_end import Ending
+from tinymlaas.scheduler.job_end import JobFinisher
 from tinymlaas.scheduler.planner import Planner
 
 
@@ -33,9 +33,9 @@ def cancelled(world: World) -> None:
         (Builds, "found", World.settle),
         (planner, "build_needs", World.settle),
         (Actions, "_send", World.settle),
-        (Ending, "conclude", World.run),
-        (Ending, "end", cancelled),
-        (Ending, "finished", World.run),
+        (JobFinisher, "conclude", World.run),
+        (JobFinisher, "end", cancelled),
+        (JobFinisher, "finished", World.run),
     ],
 )
 def test_a_fault_names_the_job_it_came_by(

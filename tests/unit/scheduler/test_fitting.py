@@ -8,7 +8,7 @@ from tinymlaas.contract.fit import Verdict
 from tinymlaas.contract.manifest import Level
 from tinymlaas.contract.report import CandidateReport, CompileResult, ResultStatus
 from tinymlaas.scheduler.candidates import Candidate
-from tinymlaas.scheduler.fitting import Estimated, cheapest_first, fit, verified
+from tinymlaas.scheduler.fitting import CandidateEstimate, cheapest_first, fit, verified
 
 PROFILE = DeviceProfile(
     name="board",
@@ -21,14 +21,14 @@ PROFILE = DeviceProfile(
 )
 
 
-def said(flash: int, ram: int, name: str = "cc") -> Estimated:
+def said(flash: int, ram: int, name: str = "cc") -> CandidateEstimate:
     estimate = Estimate(
         flash_bytes=flash,
         ram_bytes=ram,
         flash_at_least=flash // 2,
         ram_at_least=ram // 2,
     )
-    return Estimated(Candidate(compiler(name), "generated", {"o": name}), estimate)
+    return CandidateEstimate(Candidate(compiler(name), "generated", {"o": name}), estimate)
 
 
 @pytest.mark.parametrize(
@@ -56,7 +56,7 @@ def test_the_error_an_estimate_may_have_is_allowed_for(
 
 def test_what_is_not_certain_is_unlikely_however_much_it_is() -> None:
     guess = Estimate(flash_bytes=9000, ram_bytes=9000, ram_at_least=1000)
-    found = fit(PROFILE, [Estimated(Candidate(compiler(), "generated"), guess)])
+    found = fit(PROFILE, [CandidateEstimate(Candidate(compiler(), "generated"), guess)])
     assert found.verdict is Verdict.UNLIKELY
 
 
@@ -64,24 +64,24 @@ def test_a_board_is_refused_only_if_every_candidate_is() -> None:
     small_and_sure = Estimate(flash_bytes=1010, ram_bytes=1, flash_at_least=1001)
     larger_but_not_sure = Estimate(flash_bytes=1020, ram_bytes=1, flash_at_least=900)
     both = [
-        Estimated(Candidate(compiler(name), "generated"), said)
+        CandidateEstimate(Candidate(compiler(name), "generated"), said)
         for name, said in (("a", small_and_sure), ("b", larger_but_not_sure))
     ]
     assert fit(PROFILE, both[:1]).verdict is Verdict.NO
     assert (fit(PROFILE, both).verdict, fit(PROFILE, both).compiler) == (Verdict.TIGHT, "b")
-    silent = Estimated(Candidate(compiler("y"), "generated"))
+    silent = CandidateEstimate(Candidate(compiler("y"), "generated"))
     assert fit(PROFILE, [both[0], silent]).verdict is Verdict.UNLIKELY
 
 
 def test_where_nothing_fits_what_needs_least_speaks() -> None:
-    unsure = Estimated(
+    unsure = CandidateEstimate(
         Candidate(compiler("tvm"), "generated"), Estimate(flash_bytes=9000, ram_bytes=3000)
     )
-    silent = Estimated(Candidate(compiler("y"), "generated"))
+    silent = CandidateEstimate(Candidate(compiler("y"), "generated"))
 
-    def sure(ram: int) -> Estimated:
+    def sure(ram: int) -> CandidateEstimate:
         said = Estimate(flash_bytes=10, ram_bytes=ram, ram_at_least=ram)
-        return Estimated(Candidate(compiler("cc"), "generated"), said)
+        return CandidateEstimate(Candidate(compiler("cc"), "generated"), said)
 
     for others in ([unsure], [silent], [unsure, silent]):
         near, far = (fit(PROFILE, [sure(ram), *others]) for ram in (1100, 1200))
@@ -91,10 +91,10 @@ def test_where_nothing_fits_what_needs_least_speaks() -> None:
 
 
 def test_the_variant_that_the_objective_asks_for_speaks_for_its_compiler() -> None:
-    def variant(objective: str, flash: int, name: str = "cc") -> Estimated:
+    def variant(objective: str, flash: int, name: str = "cc") -> CandidateEstimate:
         options = {"objective": objective}
         estimate = Estimate(flash_bytes=flash, ram_bytes=1)
-        return Estimated(Candidate(compiler(name), "generated", options), estimate)
+        return CandidateEstimate(Candidate(compiler(name), "generated", options), estimate)
 
     fast, small = variant("latency", 600), variant("flash", 500)
     other = variant("latency", 550, "other")
@@ -114,13 +114,15 @@ def test_what_fits_only_in_two_memories_is_not_sure_to() -> None:
 
 
 def test_the_candidate_that_leaves_most_room_speaks_for_the_board() -> None:
-    refused = Estimated(Candidate(compiler("z"), "generated"), reasons=("no Foo",))
+    refused = CandidateEstimate(Candidate(compiler("z"), "generated"), reasons=("no Foo",))
     found = fit(PROFILE, [said(900, 10, "a"), refused, said(500, 600, "b"), said(10, 700, "c")])
     assert (found.compiler, found.options) == ("b", {"o": "b"})
     assert (found.flash_bytes, found.ram_bytes) == (500, 600)
     nobody = fit(PROFILE, [refused, refused])
     assert (nobody.verdict, nobody.reasons, nobody.level) == (Verdict.NO, ("z: no Foo",), None)
-    silent = Estimated(Candidate(compiler("y"), "generated"))  # it may work, but gives no estimate
+    silent = CandidateEstimate(
+        Candidate(compiler("y"), "generated")
+    )  # it may work, but gives no estimate
     assert fit(PROFILE, [refused, silent]).verdict is Verdict.TIGHT
 
 

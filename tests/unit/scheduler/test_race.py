@@ -19,7 +19,7 @@ from tinymlaas.contract.report import (
     total_error,
 )
 from tinymlaas.scheduler.job_end import conclusion
-from tinymlaas.scheduler.jobs import Place, Plan
+from tinymlaas.scheduler.jobs import CandidateRow, Plan
 from tinymlaas.scheduler.race_rules import conclude, of_form, pareto, rank
 
 LATENCY, FLASH, RAM = Objective.LATENCY, Objective.FLASH, Objective.RAM
@@ -225,7 +225,7 @@ def test_a_farms_limit_on_the_error_counts_from_the_float_model() -> None:
         race=Race(limits=Limits(error=0.02)),
     )
     exact = report(VERIFIED, 1, 1, 1).model_copy(update={"max_rel_error": 0.0, "bit_exact": True})
-    given, quantised = Place(summary()), Place(summary(), quantisation(0.03))
+    given, quantised = CandidateRow(summary()), CandidateRow(summary(), quantisation(0.03))
     for place in (given, quantised):
         place.take(exact)
     state, result = conclusion(Plan(order, table=[quantised, given]))

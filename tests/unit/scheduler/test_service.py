@@ -34,14 +34,14 @@ from tinymlaas.scheduler.admission import Policy
 from tinymlaas.scheduler.builds import Builds
 from tinymlaas.scheduler.candidates import inspection_facts
 from tinymlaas.scheduler.core import Core
-from tinymlaas.scheduler.fair_queue import Turns
+from tinymlaas.scheduler.fair_queue import PlanningQueue
 from tinymlaas.scheduler.in_memory import MemorySource, SystemClock
 from tinymlaas.scheduler.inbox import Budget
-from tinymlaas.scheduler.job_end import Ending
+from tinymlaas.scheduler.job_end import JobFinisher
 from tinymlaas.scheduler.planner import Planner
 from tinymlaas.scheduler.ports import Confirmed
 from tinymlaas.scheduler.service import Service
-from tinymlaas.scheduler.store import StoreLibrary
+from tinymlaas.scheduler.store import FarmStore
 from tinymlaas.storage import keys
 from tinymlaas.storage.keys import Key
 from tinymlaas.storage.port import StoreUnavailable
@@ -152,9 +152,9 @@ def test_a_request_that_the_core_stumbles_over_is_a_dead_letter_and_no_crash_loo
 
     owner, name = {
         "looked": (Planner, "looked"),
-        "go_on": (Turns, "asking"),
+        "go_on": (PlanningQueue, "asking"),
         "found": (Builds, "found"),
-        "finished": (Ending, "finished"),
+        "finished": (JobFinisher, "finished"),
     }[where]
     real = getattr(owner, name)
 
@@ -189,15 +189,15 @@ def test_a_mistake_of_ours_beside_the_store_ends_the_job_and_is_not_tried_again(
 ) -> None:
     farm = Farm()
     calls = []
-    real = getattr(StoreLibrary, call)
+    real = getattr(FarmStore, call)
 
-    def mistaken(self: StoreLibrary, *given: Any) -> Any:
+    def mistaken(self: FarmStore, *given: Any) -> Any:
         calls.append(call)
         if call != "save" or len(calls) == 1:  # only a failure can be stored
             raise ZeroDivisionError
         return real(self, *given)
 
-    monkeypatch.setattr(StoreLibrary, call, mistaken)
+    monkeypatch.setattr(FarmStore, call, mistaken)
     with scheduler(farm):
         farm.hello()
         farm.requests.put(request("a", "1").encoded())
@@ -230,7 +230,7 @@ def test_an_end_that_can_never_be_recorded_is_told_and_its_request_settled_once(
     def mistaken(*_: object) -> None:
         raise ZeroDivisionError
 
-    monkeypatch.setattr(StoreLibrary, "save", mistaken)
+    monkeypatch.setattr(FarmStore, "save", mistaken)
     farm = Farm()
     farm.requests = requests = Once()
     told = farm.events.queues["reply.me"]
@@ -257,7 +257,7 @@ def test_a_fault_while_the_store_is_silent_costs_no_request(
         raise StoreUnavailable("too late")
 
     monkeypatch.setattr(Planner, "looked", looked)
-    monkeypatch.setattr(StoreLibrary, "save", silent)
+    monkeypatch.setattr(FarmStore, "save", silent)
     monkeypatch.setattr("tinymlaas.scheduler.service._RECORD_SECONDS", 0.1)
     monkeypatch.setattr("tinymlaas.scheduler.service._LETTER_SECONDS", 0.0)
     core = Core(Policy(settle_seconds=0.0), SystemClock(), board, ["cc", PREPARE_POOL], SERVICE)

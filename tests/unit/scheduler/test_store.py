@@ -17,7 +17,7 @@ from tinymlaas.contract.report import (
 )
 from tinymlaas.contract.wire import MAX_TRUSTED_BYTES
 from tinymlaas.scheduler import store as store_module
-from tinymlaas.scheduler.store import StoreLibrary
+from tinymlaas.scheduler.store import FarmStore
 from tinymlaas.signing.dsse import MAX_ENVELOPE_BYTES
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore
@@ -34,7 +34,7 @@ def test_a_record_that_cannot_be_read_is_none_and_is_written_anew(damage: bytes)
     assert store.put_if_absent(keys.job_result("a", "1"), damage)
     order = request("a", "1").data
     store.put(keys.tenant_blob("a", order.model.digest), b"m")
-    library = StoreLibrary(store)
+    library = FarmStore(store)
     assert library.record("a", "1") is None
     facts = library.look("a", "1", order, SERVICE)
     assert (facts.missing, facts.record) == ((), None)
@@ -45,7 +45,7 @@ def test_a_record_that_cannot_be_read_is_none_and_is_written_anew(damage: bytes)
 
 
 def test_the_first_end_of_a_job_stands() -> None:
-    library = StoreLibrary(MemoryStore())
+    library = FarmStore(MemoryStore())
     assert library.save(RECORD) == RECORD
     other = RECORD.data.model_copy(update={"state": JobState.DONE})
     assert library.save(RECORD.model_copy(update={"data": other})) == RECORD
@@ -79,7 +79,7 @@ def test_what_a_worker_could_not_have_told_is_not_read() -> None:
     store = Reads()
     store.put_if_absent(keys.action_outcome("tvm", "a" * 64), VAST)
     store.put(keys.blob_of(VAST), VAST)
-    library = StoreLibrary(store)
+    library = FarmStore(store)
     assert not library.outcomes({"a" * 64: "tvm"})
     library.save(_built(log=sha256(VAST), result=None))
     summary = keys.model_summary("b" * 64, "c" * 40)
@@ -96,7 +96,7 @@ def test_of_what_lies_beside_a_module_its_tenant_is_given_what_its_pool_has_sign
         store.put_if_absent(keys.module_envelope(digest, fingerprint), b"an envelope")
     store.put_if_absent(keys.module_envelope(digest, vast), bytes(MAX_ENVELOPE_BYTES + 1))
     known = {"tvm": {ours, vast, "3" * 64}, "tflm": {forged}}
-    StoreLibrary(store, signers=lambda pool: known.get(pool, ())).save(_built())
+    FarmStore(store, signers=lambda pool: known.get(pool, ())).save(_built())
     given = {info.key for info in store.list("tenants/a/modules/")}
     wanted = (keys.module_archive(digest), keys.module_envelope(digest, ours))
     assert given == {keys.given("a", each) for each in wanted}
@@ -107,7 +107,7 @@ def test_where_no_key_is_known_not_all_that_lies_beside_a_module_is_given() -> N
     store.put(keys.module_archive(digest), ARCHIVE)
     for number in range(100):
         store.put_if_absent(keys.module_envelope(digest, f"{number:064x}"), b"an envelope")
-    StoreLibrary(store).save(_built())
+    FarmStore(store).save(_built())
     assert len(list(store.list(f"tenants/a/modules/{digest}/provenance/"))) == 64
 
 
@@ -115,7 +115,7 @@ def test_an_archive_that_nobody_would_read_is_not_given(monkeypatch: pytest.Monk
     monkeypatch.setattr(store_module, "MAX_ARCHIVE_BYTES", len(ARCHIVE) - 1)
     store = Reads()
     store.put(keys.module_archive(sha256(ARCHIVE)), ARCHIVE)
-    StoreLibrary(store).save(_built())
+    FarmStore(store).save(_built())
     assert not store.read
     assert not list(store.list("tenants/"))
 
@@ -137,10 +137,10 @@ def test_a_module_that_only_a_key_before_signed_is_given_to_a_worker_again() -> 
     store.put_if_absent(keys.module_envelope(digest, old), b"by the old key")
 
     def found(*signers: str) -> bool:
-        library = StoreLibrary(store, signers=lambda pool: signers if pool == "tvm" else ())
+        library = FarmStore(store, signers=lambda pool: signers if pool == "tvm" else ())
         return action in library.outcomes({action: "tvm"})
 
-    assert action in StoreLibrary(store).outcomes({action: "tvm"})
+    assert action in FarmStore(store).outcomes({action: "tvm"})
     assert found()  # no key of the pool is known
     assert found(old)
     assert not found(new)

@@ -28,8 +28,8 @@ from tinymlaas.contract.report import (
     ResultStatus,
 )
 from tinymlaas.scheduler.inbox import Intake
-from tinymlaas.scheduler.ports import NotRemembered
-from tinymlaas.scheduler.store import StoreLibrary
+from tinymlaas.scheduler.ports import CacheMiss
+from tinymlaas.scheduler.store import FarmStore
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore
 
@@ -43,11 +43,11 @@ def by_reference(tenant: str) -> CompileOrder:
     return order.model_copy(update={"model": payload})
 
 
-def uploaded(*tenants: str) -> tuple[MemoryStore, StoreLibrary]:
+def uploaded(*tenants: str) -> tuple[MemoryStore, FarmStore]:
     store = MemoryStore()
     for tenant in tenants:
         store.put(keys.tenant_blob(tenant, DIGEST), MODEL)
-    return store, StoreLibrary(store)
+    return store, FarmStore(store)
 
 
 def test_a_digest_is_no_proof_whoever_else_has_the_file() -> None:
@@ -95,19 +95,19 @@ def test_what_is_remembered_is_told_without_the_store_and_proves_no_more() -> No
     store, library = uploaded("acme")
     memory = library.remembered()
     asked = ("acme", "1", by_reference("acme"), SERVICE)
-    with pytest.raises(NotRemembered):
+    with pytest.raises(CacheMiss):
         memory.look(*asked)
     facts = library.look(*asked)  # not inspected yet, so the record is read each time
-    with pytest.raises(NotRemembered):
+    with pytest.raises(CacheMiss):
         memory.look(*asked)
     library.keep("acme", [MODEL])
     store.delete(keys.tenant_blob("acme", DIGEST))
     memory.keep("acme", [MODEL])
-    with pytest.raises(NotRemembered):
+    with pytest.raises(CacheMiss):
         memory.keep("rival", [MODEL])
-    with pytest.raises(NotRemembered):
+    with pytest.raises(CacheMiss):
         memory.look("rival", "1", by_reference("rival"), SERVICE)
-    with pytest.raises(NotRemembered):
+    with pytest.raises(CacheMiss):
         memory.outcomes({DIGEST: "cc"})
     assert library.look(*asked) == facts
 
@@ -159,7 +159,7 @@ def test_an_ended_job_gives_its_tenant_module_provenance_and_log() -> None:
 def test_after_a_rotation_the_new_envelope_is_given_too() -> None:
     store = MemoryStore()
     signing = ["a" * 64]
-    library = StoreLibrary(store, signers=lambda pool: signing)
+    library = FarmStore(store, signers=lambda pool: signing)
     archive, digest = keys.module_archive(sha256(b"zip")), sha256(b"zip")
     store.put(archive, b"zip")
     store.put_if_absent(keys.module_envelope(digest, "a" * 64), b"old")
@@ -197,7 +197,7 @@ def test_nobody_speaks_for_another_tenant(sender: str) -> None:
         intake.control(Delivery(token, event.encoded(), routing_key=f"cancel.{sender}"))
     effects = [type(each).__name__ for each in world.core.drain()]
     assert effects.count("DeadLetter") == 2
-    assert "Answer" not in effects
+    assert "SendAnswer" not in effects
     assert "Announce" not in effects
     assert len(world.core) == 1, "the job goes on"
     world.run()

@@ -51,7 +51,7 @@ from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, parse
 from tinymlaas.scheduler import effects as do
 from tinymlaas.scheduler.admission import Policy
 from tinymlaas.scheduler.core import Core
-from tinymlaas.scheduler.ports import Facts
+from tinymlaas.scheduler.ports import OrderFacts
 
 START = datetime(2026, 1, 1, tzinfo=UTC)
 SERVICE = "service-1"
@@ -111,7 +111,7 @@ class World:
         self.unacked: dict[int, Delivery] = {}
         self.dead: list[tuple[Delivery, str]] = []
         self.queues: dict[str, deque[tuple[PoolTask, int]]] = {}
-        self.records: dict[do.Key, JobEnded] = {}
+        self.records: dict[do.JobKey, JobEnded] = {}
         self.outcomes: dict[str, Outcome] = {}
         self.told: dict[str, PoolDescription] = {}
         self.logs: dict[str, bytes] = {}
@@ -228,7 +228,7 @@ class World:
             case do.ReadFacts(key, _):
                 found = MODEL if self.inspected or key in self.inspections else None
                 record = None if found else self.records.get(key)
-                core.looked(key, Facts(record, (), self._of(effect, found)))
+                core.looked(key, OrderFacts(record, (), self._of(effect, found)))
             case do.ReadOutcomes(key, actions, wanted, judged):
                 known = {a: self.outcomes[a] for a in actions if a in self.outcomes}
                 told = self.records.get(key) if judged or len(known) < len(actions) else None
@@ -252,7 +252,7 @@ class World:
                 self.told[told.pool] = told
             case do.ReadPools(pools):
                 core.recalled([told for pool, told in self.told.items() if pool in pools])
-            case do.Answer(reply, body):
+            case do.SendAnswer(reply, body):
                 self.answers.append((reply, body))
             case do.PublishStatus(event, reply):
                 self.replies.append((reply or "topic", event))

@@ -17,7 +17,7 @@ from urllib3 import HTTPResponse
 
 from tinymlaas.contract.errors import StoreError
 from tinymlaas.storage.s3_client import Driver, errors
-from tinymlaas.storage.s3_direct import Answer, DirectS3, direct_for
+from tinymlaas.storage.s3_direct import DirectS3, Response, direct_for
 
 
 class Server(http.server.ThreadingHTTPServer):
@@ -76,10 +76,10 @@ def server() -> Iterator[Server]:
 def test_a_connection_is_used_again(server: Server) -> None:
     direct = server.direct()
     server.say = said(200, b"data")
-    assert [direct.get("k") for _ in range(5)] == [Answer(200, b"data", 4)] * 5
+    assert [direct.get("k") for _ in range(5)] == [Response(200, b"data", 4)] * 5
     assert server.connections == 1
     server.say = said(200, b"data", more="Connection: close\r\n")
-    assert direct.get("k") == direct.get("k") == Answer(200, b"data", 4)
+    assert direct.get("k") == direct.get("k") == Response(200, b"data", 4)
     assert server.connections == 2
 
 
@@ -117,7 +117,7 @@ def test_after_an_error_the_driver_does_all_for_a_while(
     assert server.requests == 1
     later = time.monotonic() + 60
     monkeypatch.setattr("tinymlaas.storage.s3_direct.time.monotonic", lambda: later)
-    assert direct.get("k") == Answer(200, b"data", 4)
+    assert direct.get("k") == Response(200, b"data", 4)
 
 
 def test_a_connection_that_the_server_has_closed_costs_one_request(server: Server) -> None:
@@ -127,7 +127,7 @@ def test_a_connection_that_the_server_has_closed_costs_one_request(server: Serve
     ((_, connection),) = direct._idle
     connection.sock.shutdown(2)
     assert direct.get("k") is None
-    assert direct.get("k") == Answer(200, b"data", 4)
+    assert direct.get("k") == Response(200, b"data", 4)
 
 
 def test_nobody_is_there() -> None:

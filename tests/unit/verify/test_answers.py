@@ -13,13 +13,13 @@ from tinymlaas import sandbox
 from tinymlaas.contract.device import MemoryKind
 from tinymlaas.contract.errors import CompilerCrashed
 from tinymlaas.toolchain import board_fit
-from tinymlaas.toolchain.board_fit_job import Fitted
+from tinymlaas.toolchain.board_fit_job import LinkResult
 from tinymlaas.toolchain.elf_image import ModuleShare, Section
 from tinymlaas.toolchain.footprint import Linked
 from tinymlaas.toolchain.linker_scripts import Placement
 from tinymlaas.toolchain.static_library import Library
 from tinymlaas.verify import run
-from tinymlaas.verify.run_job import Part, Ran
+from tinymlaas.verify.run_job import JobResult, Part
 
 LIBRARY = Library(b"", b"", {}, (), "")
 FLASH, RAM = M4F.memory
@@ -54,22 +54,25 @@ ELSEWHERE = region("moon", MemoryKind.FLASH, 0, 1 << 30)
 @pytest.mark.parametrize(
     ("fitted", "said"),
     [
-        (Fitted(linked(named(".text", -1)), SOUND), "impossible sizes"),
-        (Fitted(linked(arena=8), SOUND), "impossible sizes"),
-        (Fitted(linked(code=-1), SOUND), "impossible sizes"),
-        (Fitted(linked(named("\x1b[2J")), SOUND), "a section with an invalid name"),
-        (Fitted(linked(), None), "memory that the board does not have"),
-        (Fitted(linked(), Placement(ELSEWHERE, FLASH, RAM, RAM)), "memory that the board does not"),
+        (LinkResult(linked(named(".text", -1)), SOUND), "impossible sizes"),
+        (LinkResult(linked(arena=8), SOUND), "impossible sizes"),
+        (LinkResult(linked(code=-1), SOUND), "impossible sizes"),
+        (LinkResult(linked(named("\x1b[2J")), SOUND), "a section with an invalid name"),
+        (LinkResult(linked(), None), "memory that the board does not have"),
+        (
+            LinkResult(linked(), Placement(ELSEWHERE, FLASH, RAM, RAM)),
+            "memory that the board does not",
+        ),
     ],
 )
-def test_a_link_that_cannot_be_is_refused(forged: Any, fitted: Fitted, said: str) -> None:
+def test_a_link_that_cannot_be_is_refused(forged: Any, fitted: LinkResult, said: str) -> None:
     forged(fitted)
     with pytest.raises(CompilerCrashed, match=said):
         board_fit.link(LIBRARY, NAME, M4F)
 
 
 def test_a_link_that_claims_to_fit_is_judged_by_its_sizes(forged: Any) -> None:
-    forged(Fitted(linked(named(".text", FLASH.length + 1)), SOUND))
+    forged(LinkResult(linked(named(".text", FLASH.length + 1)), SOUND))
     with pytest.raises(board_fit.ModuleDoesNotFit, match="1 bytes too many"):
         board_fit.link(LIBRARY, NAME, M4F)
 
@@ -81,16 +84,16 @@ WHOLE = 3 * MEASUREMENT + np.zeros(10, np.float32).tobytes()
 @pytest.mark.parametrize(
     ("ran", "said"),
     [
-        (Ran(1, (Part(1, WHOLE),)), "run on an unknown machine"),
-        (Ran(-1, (Part(1, WHOLE),)), "run on an unknown machine"),
-        (Ran(0, ()), "the wrong samples"),
-        (Ran(0, (Part(-1, b""), Part(2, WHOLE))), "the wrong samples"),
-        (Ran(0, (Part(2, WHOLE), Part(-1, b""))), "the wrong samples|ended early"),
-        (Ran(0, (Part(1, WHOLE[:-1]),)), "ended early, after 87 bytes"),
-        (Ran(0, (Part(1, WHOLE + b"x"),)), "ended early"),
+        (JobResult(1, (Part(1, WHOLE),)), "run on an unknown machine"),
+        (JobResult(-1, (Part(1, WHOLE),)), "run on an unknown machine"),
+        (JobResult(0, ()), "the wrong samples"),
+        (JobResult(0, (Part(-1, b""), Part(2, WHOLE))), "the wrong samples"),
+        (JobResult(0, (Part(2, WHOLE), Part(-1, b""))), "the wrong samples|ended early"),
+        (JobResult(0, (Part(1, WHOLE[:-1]),)), "ended early, after 87 bytes"),
+        (JobResult(0, (Part(1, WHOLE + b"x"),)), "ended early"),
     ],
 )
-def test_a_run_that_cannot_be_is_refused(forged: Any, ran: Ran, said: str) -> None:
+def test_a_run_that_cannot_be_is_refused(forged: Any, ran: JobResult, said: str) -> None:
     forged(ran)
     sample = [np.zeros((1, 16), np.float32)]
     with pytest.raises(run.RunFailed, match=said):
@@ -99,6 +102,6 @@ def test_a_run_that_cannot_be_is_refused(forged: Any, ran: Ran, said: str) -> No
 
 def test_fewer_instructions_than_none_are_refused(forged: Any) -> None:
     empty = struct.pack("<iIII", 0, 4000, 0, 100)
-    forged(Ran(0, (Part(1, empty + WHOLE[len(MEASUREMENT) :]),)))
+    forged(JobResult(0, (Part(1, empty + WHOLE[len(MEASUREMENT) :]),)))
     with pytest.raises(run.RunFailed, match="fewer instructions than an empty call"):
         run.run_module(LIBRARY, NAME, M4F, DENSE.compiled, [[np.zeros((1, 16), np.float32)]])

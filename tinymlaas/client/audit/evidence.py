@@ -79,7 +79,11 @@ class Evidence(Model):
 
 
 def make(
-    checked: modules.Checked, module: Path, model: Path | None, signer: Signer, progress: Progress
+    checked: modules.CheckedModule,
+    module: Path,
+    model: Path | None,
+    signer: Signer,
+    progress: Progress,
 ) -> tuple[Evidence, bytes]:
     """Run the test vectors of the verified `module`, rebuild it, and return the signed file.
 
@@ -155,7 +159,7 @@ def _digests(members: Mapping[str, bytes]) -> dict[str, str]:
     return {path: sha256(members[path]) for path in sorted(members)}
 
 
-def _tested(command: str, checked: modules.Checked) -> Check:
+def _tested(command: str, checked: modules.CheckedModule) -> Check:
     proven = checked.archive.manifest.verification
     if proven is None or proven.level == "host":
         return Check(command=command, outcome="not run", reasons=("no simulator runs this module",))

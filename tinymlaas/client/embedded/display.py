@@ -14,12 +14,12 @@ from tinymlaas.contract.report import (
     candidate_name,
     name_of,
 )
-from tinymlaas.scheduler.candidates import Need, candidate_of
+from tinymlaas.scheduler.candidates import WorkItem, candidate_of
 from tinymlaas.scheduler.jobs import Job, plan_of
-from tinymlaas.scheduler.telemetry import Untrailed
+from tinymlaas.scheduler.telemetry import NullTrail
 
 
-class Display(Untrailed):
+class Display(NullTrail):
     """`scheduler.telemetry.Trail` that passes on to `progress` what happens to each candidate."""
 
     def __init__(self, progress: Progress) -> None:
@@ -42,7 +42,7 @@ class Display(Untrailed):
         """See `Trail.planned`."""
         self.progress.expect([self._enter(job, need) for need in plan_of(job).open()])
 
-    def _enter(self, job: Job, need: Need) -> str:
+    def _enter(self, job: Job, need: WorkItem) -> str:
         """Note the name of a candidate that has not ended, and return it."""
         task, place = candidate_of(need).task, plan_of(job).places[need.action]
         name = self._names[need.action] = candidate_name(
@@ -51,12 +51,12 @@ class Display(Untrailed):
         self._open.add(name)
         return name
 
-    def found(self, job: Job, need: Need, report: CandidateReport) -> None:
+    def found(self, job: Job, need: WorkItem, report: CandidateReport) -> None:
         """See `Trail.found`."""
         self._enter(job, need)
         self._built(job, need, report)
 
-    def wanted(self, job: Job, need: Need) -> None:
+    def wanted(self, job: Job, need: WorkItem) -> None:
         """See `Trail.wanted`."""
         self._places[need.action] = next(self._count)
         if isinstance(need.work, BuildTask):
@@ -67,7 +67,7 @@ class Display(Untrailed):
                 if place.need is not None:
                     self._names[need.action] = self._names[place.need.action]
 
-    def ended(self, job: Job, need: Need, end: TaskEnd, traceparent: str | None) -> None:
+    def ended(self, job: Job, need: WorkItem, end: TaskEnd, traceparent: str | None) -> None:
         """See `Trail.ended`."""
         if end.outcome is not None:
             self._built(job, need, end.outcome.report.model_copy(update={"cached": end.cached}))
@@ -78,7 +78,7 @@ class Display(Untrailed):
         for report in result.candidates if result is not None else ():
             self._end(name_of(report), report)
 
-    def _built(self, job: Job, need: Need, report: CandidateReport) -> None:
+    def _built(self, job: Job, need: WorkItem, report: CandidateReport) -> None:
         """Report the result of a build, unless the candidate is still to be judged."""
         if not plan_of(job).order.has_samples or report.status is not CandidateStatus.VERIFIED:
             self._end(self._names[need.action], report)

@@ -14,7 +14,7 @@ from dataclasses import replace
 
 from tinymlaas.client.embedded.descriptions import describe
 from tinymlaas.client.embedded.display import Display
-from tinymlaas.client.embedded.library import OwnLibrary
+from tinymlaas.client.embedded.local_store import LocalStore
 from tinymlaas.client.embedded.workers import SOURCE, Workers
 from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.errors import Failure, StoreError, UsageError
@@ -114,7 +114,7 @@ class Engine:
         self._known: set[str] = set()
         self._closed = False
         self._guard = threading.Lock()
-        self.library = OwnLibrary(self.store, self.signer, remark)
+        self.records = LocalStore(self.store, self.signer, remark)
         clock = SystemClock()
         pools = (*self.registry.compilers, PREPARE_POOL)
         core = _Core(_POLICY, clock, catalog.get, pools, self._service, trail=self._display)
@@ -124,7 +124,7 @@ class Engine:
             {role.value: role for role in Role},
             self._workers,
             self,
-            self.library,
+            self.records,
             clock,
         )
         self._loop = Service(core, ports, self._service)

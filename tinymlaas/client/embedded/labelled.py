@@ -13,7 +13,7 @@ from tinymlaas.contract.progress import Progress
 from tinymlaas.models import class_names
 from tinymlaas.models.float_origin import made_from_float
 from tinymlaas.models.quantise.first_look import Given, looked_at
-from tinymlaas.models.samples import Ends
+from tinymlaas.models.samples import ModelTensors
 from tinymlaas.models.user_files.excerpts import UserFile
 from tinymlaas.module.source_digest import service_digest
 from tinymlaas.storage import keys
@@ -69,5 +69,7 @@ def _remarks(
     facts = inspection.summary
     static = store.get(keys.blob(inspection.static_digest))
     classes = class_names.of_model(static)
-    ends = Ends.of(facts.inputs, facts.outputs, classes, beside_float=made_from_float(static))
+    ends = ModelTensors.of(
+        facts.inputs, facts.outputs, classes, beside_float=made_from_float(static)
+    )
     return labelled_samples(data, ends).remarks

@@ -18,15 +18,15 @@ from tinymlaas.system import guardian
 from tinymlaas.targets import catalog
 from tinymlaas.targets.profile_files import is_profile
 
-Key = tuple[str, str]  # a model's label, and a board
+RowKey = tuple[str, str]  # a model's label, and a board
 
 
 @dataclass
-class _Earlier:
+class _Baseline:
     """The figures to compare with, where they are from, and why some are missing."""
 
     base: str | None = None
-    figures: dict[Key, Figures | None] = field(default_factory=dict)
+    figures: dict[RowKey, Figures | None] = field(default_factory=dict)
     notes: list[str] = field(default_factory=list)
 
 
@@ -64,27 +64,27 @@ def check(path: Path, client: Client, base: str | None, baseline: Path | None) -
     )
 
 
-def _of_report(path: Path) -> _Earlier:
+def _of_report(path: Path) -> _Baseline:
     try:
         report = CheckReport.model_validate_json(read_text(path, "baseline"))
     except ValidationError:
         raise UsageError(f"{path} is not the output of 'tinymlaas check --json'") from None
-    return _Earlier(path.name, {(row.model, row.board): row.now for row in report.rows})
+    return _Baseline(path.name, {(row.model, row.board): row.now for row in report.rows})
 
 
-def _of_commit(path: Path, config: Config, client: Client, base: str | None) -> _Earlier:
+def _of_commit(path: Path, config: Config, client: Client, base: str | None) -> _Baseline:
     folder = path.parent
     git = Repository.around(folder)
     if git is None:
         if base is not None:
             raise UsageError(f"--base needs git, and {path.name} is not in a repository")
-        return _Earlier(notes=[f"{path.name} is not in a git repository"])
+        return _Baseline(notes=[f"{path.name} is not in a git repository"])
     watched = [path, *(file for entry in config.model for file in _files(entry, folder).values())]
     watched += [beside for file in watched for beside in _weights_beside(file)]
     commit = git.former(watched) if base is None else git.commit(base)
     if commit is None:
-        return _Earlier(notes=["there is no previous commit"])
-    earlier = _Earlier(commit[:12])
+        return _Baseline(notes=["there is no previous commit"])
+    earlier = _Baseline(commit[:12])
     wanted = {(entry.label, board) for entry in config.model for board in entry.boards}
     with guardian.scratch("check") as scratch:
         copy = git.copy(commit, path, scratch)

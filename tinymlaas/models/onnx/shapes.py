@@ -16,7 +16,7 @@ from tinymlaas.models.onnx.same_padding import NOTE, explicit_pads, set_pads, tr
 from tinymlaas.models.onnx.shape_folding import fold_shapes
 from tinymlaas.models.onnx.stand_ins import with_stand_ins
 from tinymlaas.models.onnx.upgrade import bring_up_to_date
-from tinymlaas.models.static_shapes import UNNAMED, DeclaredInput, Fixed, Shapes, resolve
+from tinymlaas.models.static_shapes import UNNAMED, DeclaredInput, Shapes, StaticModel, resolve
 
 # Operators whose output shape depends on the values of these inputs (None: of any input), from the
 # operators' documentation. All are accepted if that input is a constant.
@@ -37,7 +37,7 @@ _FOLDING_PASSES = 32
 _LONGEST_ROW = 1 << 20
 
 
-def fix_onnx_shapes(data: bytes, shapes: Shapes) -> Fixed:
+def fix_onnx_shapes(data: bytes, shapes: Shapes) -> StaticModel:
     """Return the model with static inputs and outputs; see `summary.fix_shapes`."""
     data, notes, right = bring_up_to_date(data)
     model = parse_onnx(data)
@@ -65,9 +65,9 @@ def fix_onnx_shapes(data: bytes, shapes: Shapes) -> Fixed:
         _settle(value, outputs[value.name], inferred, trust=inputs_were_static)
     changed = not inputs_were_static or model.graph.output != parse_onnx(data).graph.output
     if not (changed or pads or spread or pooled):
-        return Fixed(data, notes, right)
+        return StaticModel(data, notes, right)
     del model.graph.value_info[:]  # may still have the names of dimensions that are fixed now
-    return Fixed(bytes(model.SerializeToString(deterministic=True)), notes, right)
+    return StaticModel(bytes(model.SerializeToString(deterministic=True)), notes, right)
 
 
 def _settle_pools(model: Any) -> bool:

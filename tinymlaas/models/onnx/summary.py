@@ -10,7 +10,7 @@ from typing import Any
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.model import ModelFormat, ModelSummary
 from tinymlaas.contract.tensors import DType, TensorSpec
-from tinymlaas.models.memory_estimate import Step, estimated_flash, estimated_ram, fused_ram
+from tinymlaas.models.memory_estimate import TensorUse, estimated_flash, estimated_ram, fused_ram
 from tinymlaas.models.needed_weights import Use, multiplied_bytes
 from tinymlaas.models.onnx.graph import parse_onnx, reads, real_inputs, stated
 from tinymlaas.models.onnx.macs import Shape, macs
@@ -172,7 +172,7 @@ def _multiplied(graph: Any) -> int:
 def _ram(graph: Any, values: _Values) -> tuple[int, int]:
     """Return the estimated RAM in bytes, without and with all element-wise operators fused."""
     steps = [
-        Step(
+        TensorUse(
             reads=(*node.input, *sorted(reads(node))),
             writes=tuple(name for name in node.output if name),
             renames=node.op_type in _RENAMING,

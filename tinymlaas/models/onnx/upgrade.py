@@ -21,7 +21,7 @@ _NO_MODE_OPSET = 11
 """From this opset on Resize has attributes for its coordinates and rounding."""
 
 
-class Current(NamedTuple):
+class UpgradedModel(NamedTuple):
     """A model in a supported version. If its operators have been replaced, `right` is a model with
     the original numbers, to compare it with.
     """
@@ -31,7 +31,7 @@ class Current(NamedTuple):
     right: bytes | None = None
 
 
-def bring_up_to_date(data: bytes) -> Current:
+def bring_up_to_date(data: bytes) -> UpgradedModel:
     """Return a checked ONNX model in a supported version; `data` itself if it is one already.
 
     Raises:
@@ -53,8 +53,8 @@ def bring_up_to_date(data: bytes) -> Current:
         note = f"the model uses ONNX opset {opset}: converted to {OPSET}, with the same results"
         notes = (*notes, note)
     if express_in_onnx(raised) or raised is not model:
-        return Current(_serialised(raised), notes, right)
-    return Current(_serialised(model) if changed else data, notes)
+        return UpgradedModel(_serialised(raised), notes, right)
+    return UpgradedModel(_serialised(model) if changed else data, notes)
 
 
 def _serialised(model: Any) -> bytes:

@@ -9,7 +9,7 @@ from typing import Any
 from numpy.typing import NDArray
 
 from tinymlaas.contract.tensors import TensorSpec
-from tinymlaas.models.samples import Ends, Samples, accuracy, load
+from tinymlaas.models.samples import ModelTensors, Samples, accuracy, load
 from tinymlaas.models.user_files.excerpts import Excerpt, ExcerptReader
 
 Array = NDArray[Any]
@@ -50,7 +50,9 @@ def load_calibration(
         UsageError: see `models.samples.load`.
     """
     opened = ExcerptReader(Excerpt.whole(file)) if isinstance(file, bytes) else file
-    found = load(opened, name, Ends.of(inputs, outputs, classes), MOST_SAMPLES + 1).samples()
+    found = load(
+        opened, name, ModelTensors.of(inputs, outputs, classes), MOST_SAMPLES + 1
+    ).samples()
     labels = None if found.labels is None else found.labels[:MOST_SAMPLES]
     samples = Samples(found.samples[:MOST_SAMPLES], labels, output=found.output)
     warnings = [*found.remarks, *_warnings(samples, inputs)]

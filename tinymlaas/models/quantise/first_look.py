@@ -14,9 +14,15 @@ from tinymlaas.models.file_check import sniff
 from tinymlaas.models.quantise.calibration import MOST_SAMPLES, load_calibration
 from tinymlaas.models.quantise.from_keras import is_keras
 from tinymlaas.models.quantise.source_model import read_float
-from tinymlaas.models.samples import Ends, labelled, load, touch
+from tinymlaas.models.samples import ModelTensors, labelled, load, touch
 from tinymlaas.models.summary import choose
-from tinymlaas.models.user_files.excerpts import Excerpt, ExcerptReader, Lack, UserFile, attempt
+from tinymlaas.models.user_files.excerpts import (
+    Excerpt,
+    ExcerptReader,
+    MissingRange,
+    UserFile,
+    attempt,
+)
 
 
 @dataclass(frozen=True)
@@ -33,7 +39,7 @@ class Given:
 class Look:
     """The samples match the model, or the part of their file that is missing to decide."""
 
-    lack: Lack | None = None
+    lack: MissingRange | None = None
 
 
 def format_of(data: bytes, name: str) -> FloatFormat:
@@ -81,7 +87,9 @@ def look(given: Given, excerpt: Excerpt, name: str, judged: bool) -> Look:
         data, _ = chosen(given.model, source, given.signature)
         _, boundary = read_float(data, given.name, given.shapes)
         if judged:
-            found = load(file, name, Ends.of(boundary.inputs, boundary.outputs, boundary.classes))
+            found = load(
+                file, name, ModelTensors.of(boundary.inputs, boundary.outputs, boundary.classes)
+            )
             labelled(found.labels, name, found.unlabelled)
             return
         load_calibration(file, name, boundary.inputs, *boundary.outputs, classes=boundary.classes)
@@ -103,7 +111,7 @@ def looked_at(given: Given, file: UserFile, log: Path, *, judged: bool = False) 
             part,
             file.name,
             judged,
-            step=sandbox.Step.INSPECT,
+            step=sandbox.WorkKind.INSPECT,
             log=log,
             what="reading the samples",
         )

@@ -8,8 +8,8 @@ combines these.
 from tinymlaas.models.samples.labels import accuracy
 from tinymlaas.models.samples.loading import (
     MAX_SAMPLES_BYTES,
-    Ends,
     Loaded,
+    ModelTensors,
     Samples,
     check_file,
     check_labelled,
@@ -23,7 +23,7 @@ from tinymlaas.models.samples.loading import (
 
 __all__ = [
     "MAX_SAMPLES_BYTES",
-    "Ends",
+    "ModelTensors",
     "Loaded",
     "Samples",
     "accuracy",

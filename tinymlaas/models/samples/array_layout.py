@@ -36,7 +36,7 @@ class Layout:
         return rows.reshape(count, *shape)
 
 
-class Unfit(Exception):
+class LayoutMismatch(Exception):
     """No sample of the input's shape can be read; `order` is given if there are several ways."""
 
     def __init__(self, order: Shape | None = None) -> None:
@@ -52,7 +52,7 @@ def layout(array: Shape, wanted: Shape) -> Layout:
     neighbouring axes do not matter. Otherwise exactly one order of the axes must fit.
 
     Raises:
-        Unfit: none fits, or more than one.
+        LayoutMismatch: none fits, or more than one.
     """
     while True:
         if array and prod(array[1:]) == prod(wanted):
@@ -60,7 +60,7 @@ def layout(array: Shape, wanted: Shape) -> Layout:
         if array and prod(array) == prod(wanted):
             return Layout(1, array, _order(array, wanted))
         if len(array) < 2 or array[0] != 1:
-            raise Unfit
+            raise LayoutMismatch
         array = array[1:]
 
 
@@ -71,12 +71,12 @@ def _order(sample: Shape, wanted: Shape) -> Shape | None:
     if _joined(sizes, target) or _joined(target, sizes):
         return None
     if sorted(sizes) != sorted(target) or len(sizes) > _MOST_MOVED:
-        raise Unfit
+        raise LayoutMismatch
     found = [order for order in permutations(ours) if [sample[axis] for axis in order] == target]
     rest = tuple(axis for axis, size in enumerate(sample) if size == 1)
     orders = [(*rest, *order) for order in found]
     if len(orders) != 1:
-        raise Unfit(orders[0])
+        raise LayoutMismatch(orders[0])
     return orders[0]
 
 

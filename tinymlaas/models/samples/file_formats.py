@@ -13,7 +13,7 @@ from tinymlaas.contract.errors import UsageError, one_line
 from tinymlaas.models.samples.naming import ANONYMOUS, LABELS, OF_OUTPUT, example, is_label
 from tinymlaas.models.samples.tables import NoTable, NoText, Table, read_table
 from tinymlaas.models.user_files.excerpts import ExcerptReader
-from tinymlaas.models.user_files.npz import MAGIC, BadNpy, Head, Npz, read_head, read_rows
+from tinymlaas.models.user_files.npz import MAGIC, ArrayHeader, BadNpy, Npz, read_head, read_rows
 from tinymlaas.models.user_files.zip_files import ZipLimits
 
 Array = NDArray[Any]
@@ -50,7 +50,7 @@ class Arrays(Protocol):
     def names(self) -> tuple[str, ...]:
         """Names of the arrays."""
 
-    def head(self, name: str) -> Head:
+    def head(self, name: str) -> ArrayHeader:
         """Return shape and type of an array.
 
         Raises:
@@ -65,7 +65,7 @@ class Arrays(Protocol):
         """
 
 
-class _Held:
+class _InMemory:
     """Arrays in memory."""
 
     def __init__(
@@ -79,9 +79,9 @@ class _Held:
     def names(self) -> tuple[str, ...]:
         return tuple(self._arrays)
 
-    def head(self, name: str) -> Head:
+    def head(self, name: str) -> ArrayHeader:
         array = self._arrays[name]
-        return Head(array.shape, array.dtype, fortran=False)
+        return ArrayHeader(array.shape, array.dtype, fortran=False)
 
     def get(self, name: str, rows: int | None = None) -> Array | None:
         array = self._arrays.get(name)
@@ -101,7 +101,7 @@ class _Single:
             self._head = read_head(file, file.size)
         self._start = file.tell()
 
-    def head(self, name: str) -> Head:
+    def head(self, name: str) -> ArrayHeader:
         return self._head
 
     def get(self, name: str, rows: int | None = None) -> Array | None:
@@ -184,12 +184,12 @@ def _columns(table: Table, size: int | None) -> Arrays:
     column = _label_column(table.columns, table.values.shape[1], size)
     if column is None:
         words = {} if table.words is None else {LABELS: table.words}
-        return _Held({ANONYMOUS: table.values, **words}, table.remarks, table.unlabelled)
+        return _InMemory({ANONYMOUS: table.values, **words}, table.remarks, table.unlabelled)
     rest = np.delete(table.values, column, axis=1)
     name = table.columns[column]
     if name.casefold() not in _WEAK and not name.startswith(OF_OUTPUT):
         name = LABELS
-    return _Held({ANONYMOUS: rest, name: table.values[:, column]}, table.remarks)
+    return _InMemory({ANONYMOUS: rest, name: table.values[:, column]}, table.remarks)
 
 
 def _label_column(columns: Sequence[str], width: int, size: int | None) -> int | None:

@@ -33,7 +33,7 @@ class NoClasses(Exception):
     """The array holds no classes; the text says why and, if possible, what to do."""
 
 
-class OtherClasses(Exception):
+class UnknownClasses(Exception):
     """The array holds classes that the model's output does not have."""
 
 
@@ -55,7 +55,7 @@ def read_labels(array: Array, outputs: Sequence[TensorSpec], names: Sequence[str
 
     Raises:
         NoClasses: it holds anything else.
-        OtherClasses: no output has all of the classes.
+        UnknownClasses: no output has all of the classes.
     """
     if not outputs:
         return Labels(_counted(array)[0])
@@ -63,10 +63,10 @@ def read_labels(array: Array, outputs: Sequence[TensorSpec], names: Sequence[str
     for number, output in enumerate(outputs):
         try:
             fitting.append(Labels(_classes(array, output, names), number))
-        except (NoClasses, OtherClasses) as error:
+        except (NoClasses, UnknownClasses) as error:
             problems.append(error)
     if not fitting:
-        raise next((each for each in problems if isinstance(each, OtherClasses)), problems[0])
+        raise next((each for each in problems if isinstance(each, UnknownClasses)), problems[0])
     best = min(fitting, key=lambda each: _rank(each, outputs[each.output]))
     if len(outputs) == 1 or _rank(best, outputs[best.output]) == 0:
         return best
@@ -144,7 +144,7 @@ def _places(texts: Array, names: Sequence[str]) -> Array:
     if None in places:
         shown = listed([repr(name[:40]) for name in names])
         unknown = str(kinds[places.index(None)])[:40]
-        raise OtherClasses(f"label {unknown!r} is not one of the model's classes: {shown}")
+        raise UnknownClasses(f"label {unknown!r} is not one of the model's classes: {shown}")
     return np.array(places, np.int64)[inverse]
 
 
@@ -174,7 +174,7 @@ def _counted(array: Array) -> tuple[Array, int]:
 
 def _check_width(width: int, count: int) -> None:
     if width != count:
-        raise OtherClasses(f"marks one of {width} classes, the output has {count}")
+        raise UnknownClasses(f"marks one of {width} classes, the output has {count}")
 
 
 def _check(found: Array, output: TensorSpec) -> None:
@@ -185,10 +185,10 @@ def _check(found: Array, output: TensorSpec) -> None:
         return
     problem = f"label {wrong[0]} is not a class of output '{output.name}', which has {output.size}"
     if output.size == 1:
-        raise OtherClasses(f"{problem} element: its classes are 0 and 1")
+        raise UnknownClasses(f"{problem} element: its classes are 0 and 1")
     from_one = found.min() == 1 and found.max() == count
     hint = "; here they count from 1: save labels - 1" if from_one else ""
-    raise OtherClasses(f"{problem} elements: classes count from 0{hint}")
+    raise UnknownClasses(f"{problem} elements: classes count from 0{hint}")
 
 
 def accuracy(

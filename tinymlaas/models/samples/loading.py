@@ -14,11 +14,11 @@ from numpy.typing import NDArray
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models.samples import naming, numbers
-from tinymlaas.models.samples.array_layout import Layout, Unfit, layout, moved, written
+from tinymlaas.models.samples.array_layout import Layout, LayoutMismatch, layout, moved, written
 from tinymlaas.models.samples.file_formats import MAX_SAMPLES_BYTES, Arrays, open_arrays
-from tinymlaas.models.samples.labels import Labels, NoClasses, OtherClasses, is_text, read_labels
-from tinymlaas.models.user_files.excerpts import Excerpt, ExcerptReader, Lack, attempt
-from tinymlaas.models.user_files.npz import Head
+from tinymlaas.models.samples.labels import Labels, NoClasses, UnknownClasses, is_text, read_labels
+from tinymlaas.models.user_files.excerpts import Excerpt, ExcerptReader, MissingRange, attempt
+from tinymlaas.models.user_files.npz import ArrayHeader
 
 __all__ = ["MAX_SAMPLES_BYTES"]
 
@@ -29,7 +29,7 @@ _MOST_OUT = 256 << 20  # of samples that leave the sandbox to be run
 
 
 @dataclass(frozen=True)
-class Ends:
+class ModelTensors:
     """The tensors that samples are for: a model's `inputs`, its first `output` and the others.
 
     `beside_float` means that the model was quantised here from a float one, so its users expect
@@ -54,7 +54,7 @@ class Ends:
         *,
         beside_float: bool = False,
         quantised: bool | None = None,
-    ) -> Ends:
+    ) -> ModelTensors:
         """Return the ends of a model with these `outputs`."""
         return cls(inputs, outputs[0], beside_float, quantised, outputs[1:], classes)
 
@@ -91,7 +91,7 @@ class Loaded:
     labels: Array | None
     remarks: list[str]
     unlabelled: str = ""
-    lack: Lack | None = None
+    lack: MissingRange | None = None
     output: int = 0
 
     def samples(self) -> Samples:
@@ -109,19 +109,21 @@ def load_samples(
     Raises:
         UsageError: see `load`.
     """
-    return load(ExcerptReader(Excerpt.whole(data)), name, Ends(specs), limit).samples()
+    return load(ExcerptReader(Excerpt.whole(data)), name, ModelTensors(specs), limit).samples()
 
 
-def load_excerpt(excerpt: Excerpt, name: str, ends: Ends, limit: int | None = None) -> Loaded:
+def load_excerpt(
+    excerpt: Excerpt, name: str, ends: ModelTensors, limit: int | None = None
+) -> Loaded:
     """Call `load` on an excerpt of the file; runs in the sandbox."""
     found = attempt(excerpt, lambda file: load(file, name, ends, limit, _MOST_OUT))
-    return Loaded([], None, [], lack=found) if isinstance(found, Lack) else found
+    return Loaded([], None, [], lack=found) if isinstance(found, MissingRange) else found
 
 
 def load(
     file: ExcerptReader,
     name: str,
-    ends: Ends,
+    ends: ModelTensors,
     limit: int | None = None,
     most: int = _MOST_BYTES,
 ) -> Loaded:
@@ -208,7 +210,7 @@ def check_file(data: bytes, name: str, *, need_labels: bool = False) -> None:
         raise UsageError(f"{name}: holds no arrays; {naming.example()} makes a file that does")
     if _has_words(arrays, chosen):
         return
-    labels, unlabelled = _labels(arrays, chosen, Ends(()), name)
+    labels, unlabelled = _labels(arrays, chosen, ModelTensors(()), name)
     if need_labels:
         labelled(None if labels is None else labels.classes, name, unlabelled)
 
@@ -249,10 +251,10 @@ def touch(file: ExcerptReader, name: str, rows: int) -> None:
         except UsageError:  # this array may not be needed
             continue
     if not _has_words(arrays, chosen, rows):
-        _labels(arrays, chosen, Ends(()), name, rows)
+        _labels(arrays, chosen, ModelTensors(()), name, rows)
 
 
-def _has_words(arrays: Arrays, chosen: naming.Chosen, rows: int | None = None) -> bool:
+def _has_words(arrays: Arrays, chosen: naming.ArrayRoles, rows: int | None = None) -> bool:
     """Return whether the labels are words; only the model shows whether they name its classes."""
     array = None if chosen.labels is None else arrays.get(chosen.labels, rows)
     return array is not None and is_text(array)
@@ -263,13 +265,13 @@ def _fits(arrays: Arrays, array: str, spec: TensorSpec) -> bool:
     try:
         head = arrays.head(array)
         layout(head.shape, spec.shape)
-    except (UsageError, Unfit):
+    except (UsageError, LayoutMismatch):
         return False
     return head.dtype.kind in "biuf"
 
 
 def _layout(
-    head: Head, array: str, spec: TensorSpec, specs: Sequence[TensorSpec], name: str
+    head: ArrayHeader, array: str, spec: TensorSpec, specs: Sequence[TensorSpec], name: str
 ) -> Layout:
     """Return how samples lie in an input's array, after checking its type and shape."""
     numbers.check_kind(head.dtype, spec, spec.name, name)
@@ -277,7 +279,7 @@ def _layout(
         return Layout(0, head.shape[1:])
     try:
         return layout(head.shape, spec.shape)
-    except Unfit as error:
+    except LayoutMismatch as error:
         problem = (
             f"{name}: a sample of '{spec.name}' has shape {head.shape[1:]}, "
             f"the input {written(spec.shape)}"
@@ -297,8 +299,8 @@ def _layout(
 
 def _labels(
     arrays: Arrays,
-    chosen: naming.Chosen,
-    ends: Ends,
+    chosen: naming.ArrayRoles,
+    ends: ModelTensors,
     name: str,
     rows: int | None = None,
 ) -> tuple[Labels | None, str]:
@@ -324,7 +326,7 @@ def _labels(
         if arrays.unlabelled:  # a table's words, for a model that has no names for its classes
             return None, arrays.unlabelled
         problem = f"'{chosen.labels}' {error}"
-    except OtherClasses as error:
+    except UnknownClasses as error:
         problem = f"'{chosen.labels}': {error}"
         sure = sure or outputs[0].size > 1  # else perhaps a regression's targets
     if sure and not arrays.unlabelled:  # a table's words cost the accuracy alone
@@ -342,14 +344,14 @@ def _named_output(array: str, outputs: Sequence[TensorSpec], name: str) -> int:
     return names.index(wanted)
 
 
-def _passed_over(chosen: naming.Chosen, unlabelled: str) -> list[str]:
+def _passed_over(chosen: naming.ArrayRoles, unlabelled: str) -> list[str]:
     """Return a remark about the parts of the file that were not read."""
     if unlabelled:
         return [f"no accuracy: {unlabelled}"]
     return [f"not read: {naming.listed(chosen.rest)}"] if chosen.rest else []
 
 
-def _declared_quantised(arrays: Arrays, ends: Ends, name: str) -> bool | None:
+def _declared_quantised(arrays: Arrays, ends: ModelTensors, name: str) -> bool | None:
     """Return whether the user or the file says that integers are quantised already; None if
     unknown.
     """
@@ -369,7 +371,9 @@ def _declared_quantised(arrays: Arrays, ends: Ends, name: str) -> bool | None:
     return declared
 
 
-def _real(rows: Array, spec: TensorSpec, ends: Ends, declared: bool | None) -> tuple[bool, str]:
+def _real(
+    rows: Array, spec: TensorSpec, ends: ModelTensors, declared: bool | None
+) -> tuple[bool, str]:
     """Return whether an array holds real numbers, and a remark if that was not obvious."""
     if spec.quantization is None:
         return True, ""

@@ -23,7 +23,7 @@ _LISTED = 8
 
 
 @dataclass(frozen=True)
-class Chosen:
+class ArrayRoles:
     """The names of the arrays for the inputs, for the labels if any, and of the rest.
 
     `unlabelled` says why there are no labels; it is "" if there are, or if no array could hold
@@ -56,7 +56,7 @@ def example(specs: Sequence[TensorSpec] = ()) -> str:
 
 def choose(
     names: Sequence[str], specs: Sequence[TensorSpec], fits: Callable[[str], bool], file: str
-) -> Chosen:
+) -> ArrayRoles:
     """Choose among the arrays `names`; `fits` says whether one holds samples of the only input.
 
     Raises:
@@ -69,7 +69,7 @@ def choose(
     rest = tuple(name for name in left if name != labels)
     if labels is None and rest and not why:
         why = f"it has no array '{LABELS}' (but {listed(rest)})"
-    return Chosen(inputs, labels, rest, why)
+    return ArrayRoles(inputs, labels, rest, why)
 
 
 def listed(names: Sequence[str]) -> str:

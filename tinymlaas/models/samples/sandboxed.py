@@ -6,11 +6,11 @@ import os
 from pathlib import Path
 
 from tinymlaas import sandbox
-from tinymlaas.models.samples import Ends, Samples, load_excerpt
+from tinymlaas.models.samples import ModelTensors, Samples, load_excerpt
 from tinymlaas.models.user_files.excerpts import UserFile
 
 
-def read_samples(file: UserFile, ends: Ends, limit: int | None = None) -> Samples:
+def read_samples(file: UserFile, ends: ModelTensors, limit: int | None = None) -> Samples:
     """Return the first `limit` samples of `file` for a model's `ends`.
 
     Raises:
@@ -24,7 +24,7 @@ def read_samples(file: UserFile, ends: Ends, limit: int | None = None) -> Sample
             file.name,
             ends,
             limit,
-            step=sandbox.Step.INSPECT,
+            step=sandbox.WorkKind.INSPECT,
             what=f"reading {file.name}",
             log=Path(os.devnull),
         )

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.models.library_output import first_line, quiet
-from tinymlaas.models.static_shapes import UNNAMED, DeclaredInput, Fixed, Shapes, resolve
+from tinymlaas.models.static_shapes import UNNAMED, DeclaredInput, Shapes, StaticModel, resolve
 from tinymlaas.models.tflite.batch_padding import padded_apart
 from tinymlaas.models.tflite.declared_shapes import as_declared
 from tinymlaas.models.tflite.model import TfliteGraph, TfliteTensor, read_tflite
@@ -22,7 +22,7 @@ from tinymlaas.models.tflite.shape_folding import (
 )
 
 
-def fix_tflite_shapes(data: bytes, shapes: Shapes) -> Fixed:
+def fix_tflite_shapes(data: bytes, shapes: Shapes) -> StaticModel:
     """Return the model with static inputs and outputs; see `summary.fix_shapes`.
 
     A dynamic batch (the first dimension, stored as 1) stays 1 unless `shapes` says otherwise. All
@@ -39,7 +39,7 @@ def fix_tflite_shapes(data: bytes, shapes: Shapes) -> Fixed:
         raise UnsupportedModel("a TFLite model with several subgraphs cannot be resized")
     if resized or foldable(graph) or _stale(data, graph, resolved):
         data = _settled(data, graph, resolved, resized=resized)
-    return Fixed(padded_apart(data), notes)
+    return StaticModel(padded_apart(data), notes)
 
 
 def _stale(data: bytes, graph: TfliteGraph, resolved: dict[str, tuple[int, ...]]) -> bool:

@@ -9,7 +9,7 @@ from difflib import get_close_matches
 from typing import Any
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.models.static_shapes import Fixed
+from tinymlaas.models.static_shapes import StaticModel
 from tinymlaas.models.tflite.editing import pack, unpack
 from tinymlaas.models.tflite.model import TfliteModel, read_tflite
 
@@ -18,7 +18,7 @@ _CALLS = ("thenSubgraphIndex", "elseSubgraphIndex", "condSubgraphIndex", "bodySu
 _CALLED = (*_CALLS, "initSubgraphIndex", "subgraph")
 
 
-def choose_signature(data: bytes, wanted: str | None) -> Fixed:
+def choose_signature(data: bytes, wanted: str | None) -> StaticModel:
     """Return the model of signature `wanted`, by default that of the first subgraph, and the rest.
 
     A model without other signatures is returned unchanged.
@@ -31,7 +31,7 @@ def choose_signature(data: bytes, wanted: str | None) -> Fixed:
     notes: tuple[str, ...] = ()
     if wanted is None:
         if len(names) < 2:
-            return Fixed(data)
+            return StaticModel(data)
         wanted = next((name for name, graph in model.signatures if graph == 0), names[0])
         others = [name for name in names if name != wanted]
         notes = (
@@ -44,8 +44,8 @@ def choose_signature(data: bytes, wanted: str | None) -> Fixed:
     if not model.graphs[chosen].outputs:
         raise UsageError(f"signature {wanted!r} has no outputs: choose another of {_listed(names)}")
     if len(names) == 1 and chosen == 0:
-        return Fixed(data)
-    return Fixed(_alone(data, model, chosen, names.index(wanted)), notes)
+        return StaticModel(data)
+    return StaticModel(_alone(data, model, chosen, names.index(wanted)), notes)
 
 
 def _listed(names: list[str]) -> str:

@@ -9,7 +9,7 @@ from math import prod
 
 from tinymlaas.contract.model import ModelFormat, ModelSummary
 from tinymlaas.contract.tensors import DType, Quantization, TensorSpec
-from tinymlaas.models.memory_estimate import Step, estimated_flash, estimated_ram, fused_ram
+from tinymlaas.models.memory_estimate import TensorUse, estimated_flash, estimated_ram, fused_ram
 from tinymlaas.models.needed_weights import Use, multiplied_bytes
 from tinymlaas.models.summary_fields import dominant_dtype, locate_operators, module_dtype
 from tinymlaas.models.tflite.macs import macs
@@ -125,7 +125,7 @@ def _operator_dtype(
 def _ram(graph: TfliteGraph, activations: list[int]) -> tuple[int, int]:
     """Return the estimated RAM in bytes, without and with all element-wise operators fused."""
     steps = [
-        Step(
+        TensorUse(
             reads=tuple(str(index) for index in operator.inputs),
             writes=tuple(str(index) for index in operator.outputs),
             renames=operator.name in _RENAMING,
@@ -146,8 +146,8 @@ def _ram(graph: TfliteGraph, activations: list[int]) -> tuple[int, int]:
 
 
 def _as_real_numbers(
-    graph: TfliteGraph, steps: list[Step], nbytes: dict[str, int]
-) -> tuple[list[Step], dict[str, int]]:
+    graph: TfliteGraph, steps: list[TensorUse], nbytes: dict[str, int]
+) -> tuple[list[TensorUse], dict[str, int]]:
     """Return steps and sizes if quantised values are stored as float32 between operators.
 
     Inputs are converted first, one by one. Outputs, and values that are only moved or compared,
@@ -167,7 +167,7 @@ def _as_real_numbers(
     }
     copies = {name: f"{name} converted" for name in map(str, graph.inputs) if name in real}
     sizes = nbytes | {copies.get(name, name): size for name, size in real.items()}
-    converting = [Step((name,), (copy,)) for name, copy in copies.items()]
+    converting = [TensorUse((name,), (copy,)) for name, copy in copies.items()]
     own = [
         replace(step, reads=tuple(copies.get(name, name) for name in step.reads)) for step in steps
     ]

@@ -27,7 +27,7 @@ _MOST = 1 << 30  # bytes of a file that are passed together
 
 
 @dataclass(frozen=True)
-class Lack:
+class MissingRange:
     """Bytes of the file that a reader needs but does not have."""
 
     start: int
@@ -63,7 +63,7 @@ class ExcerptReader(io.RawIOBase):
         """Begin at the file's first byte."""
         self._excerpt = excerpt
         self._at = 0
-        self.lack: Lack | None = None
+        self.lack: MissingRange | None = None
 
     def count(self, pattern: bytes) -> int:
         """Return how often `pattern` occurs in the pieces."""
@@ -104,22 +104,22 @@ class ExcerptReader(io.RawIOBase):
                 found = piece[self._at - start : end - start]
                 self._at = end
                 return found
-        self.lack = Lack(self._at, end - self._at)
+        self.lack = MissingRange(self._at, end - self._at)
         raise _Absent
 
 
-class Answer(Protocol):
+class ExcerptResult(Protocol):
     """The result of a function that reads an excerpt."""
 
     @property
-    def lack(self) -> Lack | None:
+    def lack(self) -> MissingRange | None:
         """The part that is missing, with which it has to be called again."""
 
 
-_A = TypeVar("_A", bound=Answer)
+_A = TypeVar("_A", bound=ExcerptResult)
 
 
-def attempt(excerpt: Excerpt, work: Callable[[ExcerptReader], _T]) -> _T | Lack:
+def attempt(excerpt: Excerpt, work: Callable[[ExcerptReader], _T]) -> _T | MissingRange:
     """Return the result of `work` on the excerpt, or the part that was missing for it."""
     file = ExcerptReader(excerpt)
     try:
@@ -195,10 +195,10 @@ class UserFile:
     def _beginning(self) -> Excerpt:
         if self.data is not None:
             return Excerpt.whole(self.data)
-        ends = (Lack(0, _END), Lack(self.size - _END, _END))
+        ends = (MissingRange(0, _END), MissingRange(self.size - _END, _END))
         return Excerpt(self.size, tuple((end.start, self._bytes(end)) for end in ends))
 
-    def _more(self, excerpt: Excerpt, lack: Lack) -> Excerpt:
+    def _more(self, excerpt: Excerpt, lack: MissingRange) -> Excerpt:
         """Return the excerpt with the missing part, joined to the pieces next to it."""
         start, end = max(lack.start, 0), min(lack.start + lack.size, self.size)
         apart: list[tuple[int, bytes]] = []
@@ -213,16 +213,16 @@ class UserFile:
         parts, at = [], start
         for offset, data in joined:
             if offset > at:
-                parts.append(self._bytes(Lack(at, offset - at)))
+                parts.append(self._bytes(MissingRange(at, offset - at)))
             elif offset < start:
                 start = offset
             parts.append(data)
             at = max(at, offset + len(data))
         if at < end:
-            parts.append(self._bytes(Lack(at, end - at)))
+            parts.append(self._bytes(MissingRange(at, end - at)))
         return Excerpt(self.size, tuple(sorted([*apart, (start, b"".join(parts))])))
 
-    def _bytes(self, part: Lack) -> bytes:
+    def _bytes(self, part: MissingRange) -> bytes:
         assert self.path is not None  # noqa: S101 - for the type checker
         try:
             with self.path.open("rb") as file:

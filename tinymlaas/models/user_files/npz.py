@@ -50,7 +50,7 @@ class BadNpy(Exception):
 
 
 @dataclass(frozen=True)
-class Head:
+class ArrayHeader:
     """Shape and type of an array."""
 
     shape: tuple[int, ...]
@@ -63,7 +63,7 @@ class Head:
         return prod(self.shape) * self.dtype.itemsize
 
 
-def read_head(file: Source, size: int) -> Head:
+def read_head(file: Source, size: int) -> ArrayHeader:
     """Return the header of the array in `file` of `size` bytes, leaving `file` at the first
     element.
 
@@ -87,7 +87,7 @@ def read_head(file: Source, size: int) -> Head:
     return head
 
 
-def _parsed(text: str) -> Head:
+def _parsed(text: str) -> ArrayHeader:
     keys = [pattern.findall(text) for pattern in (_DESCR, _FORTRAN, _SHAPE)]
     if _HEADER.fullmatch(text) is None or any(len(found) != 1 for found in keys):
         raise BadNpy("has a header that numpy.savez does not write")
@@ -95,7 +95,7 @@ def _parsed(text: str) -> Head:
     shape = tuple(int(dim.strip().rstrip("L")) for dim in dims.split(",") if dim.strip())
     if len(shape) > _MOST_DIMENSIONS:
         raise BadNpy(f"has {len(shape)} dimensions")
-    return Head(shape, _dtype(descr), fortran == "True")
+    return ArrayHeader(shape, _dtype(descr), fortran == "True")
 
 
 def _dtype(descr: str) -> np.dtype[Any]:
@@ -107,7 +107,7 @@ def _dtype(descr: str) -> np.dtype[Any]:
         raise BadNpy(f"has elements of type {descr!a}") from None
 
 
-def read_rows(file: Source, head: Head, rows: int | None = None) -> Array:
+def read_rows(file: Source, head: ArrayHeader, rows: int | None = None) -> Array:
     """Return the first `rows` along the first dimension of the array at which `file` stands.
 
     Raises:
@@ -152,7 +152,7 @@ class Npz:
         """Names of the arrays, in the file's order."""
         return tuple(self._members)
 
-    def head(self, name: str) -> Head:
+    def head(self, name: str) -> ArrayHeader:
         """Return shape and type of the array `name`, which must exist.
 
         Raises:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter as Count
 from collections.abc import Callable, Iterable, Mapping
 
-from tinymlaas.contract.load import JobsNow, PoolNow
+from tinymlaas.contract.load import PoolLoad, TenantLoad
 from tinymlaas.contract.messages import JobState
 from tinymlaas.contract.pool_messages import PREPARE_POOL, TaskEnd, TaskStatus
 from tinymlaas.contract.report import CandidateStatus
@@ -133,7 +133,7 @@ class SchedulerMetrics(Page):
         self._job.labels(*labels).observe(seconds)
 
     def look(
-        self, jobs: Mapping[tuple[str, JobState], JobsNow], pools: Mapping[str, PoolNow]
+        self, jobs: Mapping[tuple[str, JobState], TenantLoad], pools: Mapping[str, PoolLoad]
     ) -> None:
         """Export the present numbers of `jobs`, by tenant and state, and of `pools`."""
         counted: Count[tuple[str, str]] = Count()

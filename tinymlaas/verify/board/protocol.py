@@ -30,12 +30,12 @@ class BoardFailed(Failure):
     """The board did not answer, or answered that it failed."""
 
 
-class _InputsSpoiled(Exception):
+class _InputsDamaged(Exception):
     """An input arrived damaged, and may have overwritten another one."""
 
 
 @dataclass(frozen=True)
-class Facts:
+class HarnessInfo:
     """The harness's description of itself; `module` is the SHA-256 of its archive."""
 
     inputs: int
@@ -70,7 +70,7 @@ class Board:
         self._sequence = 0
         self._received = b""
 
-    def hello(self) -> Facts:
+    def hello(self) -> HarnessInfo:
         """Ask the harness for its description.
 
         Raises:
@@ -82,7 +82,7 @@ class Board:
                 f"the harness on {self._link.name} has a different version ({version}): export it "
                 "again with 'tinymlaas harness'"
             )
-        return Facts(inputs, outputs, bool(counts), module.decode(errors="replace"))
+        return HarnessInfo(inputs, outputs, bool(counts), module.decode(errors="replace"))
 
     def init(self) -> Measured:
         """Initialise the module; return the cost of an empty measurement.
@@ -130,7 +130,7 @@ class Board:
         """Run the module once, even if the request is repeated; None if an input was damaged."""
         try:
             found = self._measured("x", run)
-        except _InputsSpoiled:
+        except _InputsDamaged:
             return None
         if found.status != 0:
             raise BoardFailed(f"on {self._link.name} the module's invoke returned {found.status}")
@@ -155,7 +155,7 @@ class Board:
             elif answer.status == _DAMAGED:
                 damaged, silence = damaged + 1, 0.0
             elif answer.status == _SPOILED:
-                raise _InputsSpoiled
+                raise _InputsDamaged
             elif len(answer.payload) == size:
                 return answer.payload
             else:

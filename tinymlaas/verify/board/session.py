@@ -9,7 +9,7 @@ from tinymlaas.contract.manifest import Level
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.verify import harness_streams
 from tinymlaas.verify.board.links import Link
-from tinymlaas.verify.board.protocol import Board, Facts
+from tinymlaas.verify.board.protocol import Board, HarnessInfo
 from tinymlaas.verify.board.stopwatch import time_inference
 from tinymlaas.verify.harness_streams import Sample
 from tinymlaas.verify.run_job import RunResult
@@ -56,7 +56,7 @@ def run_on_board(
     )
 
 
-def _check(facts: Facts, module: str, link: Link) -> None:
+def _check(facts: HarnessInfo, module: str, link: Link) -> None:
     if facts.module != module:
         raise VerificationError(
             f"the board at {link.name} runs another module (archive {facts.module[:12]}…, not "

@@ -14,7 +14,7 @@ from collections.abc import Mapping
 from tinymlaas import sandbox
 from tinymlaas.contract.errors import Failure, UsageError
 from tinymlaas.contract.manifest import Level
-from tinymlaas.sandbox import Step
+from tinymlaas.sandbox import WorkKind
 from tinymlaas.system import tools
 from tinymlaas.verify import harness_streams
 from tinymlaas.verify.run_job import INPUTS, OUTPUTS, Job, RunResult
@@ -61,7 +61,7 @@ def run_over_ssh(job: Job, place: str, patience: float) -> RunResult:
     program = sandbox.call(
         host.static_program,
         job,
-        step=Step.LINK,
+        step=WorkKind.LINK,
         what="linking the harness",
     )
     files = {

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from tinymlaas import sandbox
 from tinymlaas.contract.errors import ToolchainError
-from tinymlaas.sandbox import Step
+from tinymlaas.sandbox import WorkKind
 from tinymlaas.system import tool_paths, tools
 from tinymlaas.toolchain import object_cache
 
@@ -32,7 +32,7 @@ def plugin_for(emulator: str, cache: Path | None, source: Path = _SOURCE) -> byt
             compile_plugin,
             api,
             str(source),
-            step=Step.COMPILE,
+            step=WorkKind.COMPILE,
             what="compiling the cycle model",
         )
         object_cache.keep(cache, key, made)

@@ -24,7 +24,7 @@ _FLOATS = (DType.FLOAT32, DType.FLOAT16)
 _COUNTS = (DType.INT32, DType.INT64)
 
 
-class Drawing:
+class InputGenerator:
     """Draws the points of one model; the same model always gets the same."""
 
     def __init__(self, summary: ModelSummary, hints: Hints) -> None:

@@ -15,7 +15,7 @@ from tinymlaas.models.reference import Reference
 from tinymlaas.models.sample_inputs import golden_inputs
 from tinymlaas.module.golden_vectors import stacked
 from tinymlaas.verify.reference import budget
-from tinymlaas.verify.reference.drawing import Drawing, Sample
+from tinymlaas.verify.reference.drawing import InputGenerator, Sample
 from tinymlaas.verify.reference.hints import Array, Hints
 from tinymlaas.verify.reference.leeway import leeway
 from tinymlaas.verify.reference.onnx_hints import onnx_hints
@@ -41,14 +41,14 @@ class Effort(StrEnum):
 
 
 @dataclass(frozen=True)
-class Answers:
+class ReferenceOutputs:
     """A reference's name, its outputs, each of shape (samples, …), and whether bits must match."""
 
     name: str
     outputs: list[Array]
     exact: bool
 
-    def first(self, count: int) -> Answers:
+    def first(self, count: int) -> ReferenceOutputs:
         """Return the answers for the first `count` samples."""
         return replace(self, outputs=[each[:count] for each in self.outputs])
 
@@ -62,8 +62,8 @@ class Findings:
     """
 
     inputs: list[Array]
-    answers: Answers
-    second: Answers | None = None
+    answers: ReferenceOutputs
+    second: ReferenceOutputs | None = None
     as_given: bool = True
     needed: int = 0
     remark: str = ""
@@ -81,7 +81,7 @@ def generated(files: ModelFiles, effort: Effort) -> Findings:
         samples = golden_inputs(summary, budget.GOLDEN_SAMPLES)
         return _Examiner(files, None, samples[0], effort, sequence=True).findings(samples)
     hints = _hints(files)
-    drawing = Drawing(summary, hints)
+    drawing = InputGenerator(summary, hints)
     usual, _ = drawing.golden(budget.GOLDEN_SAMPLES)
     examiner = _Examiner(files, drawing, usual[0], effort, sequence=True)
     if effort is Effort.PLAIN:
@@ -101,7 +101,7 @@ def given(files: ModelFiles, samples: list[Sample], effort: Effort) -> Findings:
     Raises:
         UnsupportedModel: no reference can run the model, or any of the samples.
     """
-    drawing = Drawing(files.summary, _hints(files))
+    drawing = InputGenerator(files.summary, _hints(files))
     examiner = _Examiner(files, drawing, samples[0], effort, sequence=False)
     valid = Search(files.summary, drawing, examiner.quickest().run).accepted(samples)
     if not valid:
@@ -111,7 +111,7 @@ def given(files: ModelFiles, samples: list[Sample], effort: Effort) -> Findings:
 
 def leeway_of(files: ModelFiles, samples: list[Sample], name: str, sequence: bool) -> Array:
     """Return `leeway` by the reference called `name`."""
-    drawing = Drawing(files.summary, _hints(files))
+    drawing = InputGenerator(files.summary, _hints(files))
     examiner = _Examiner(files, drawing, samples[0], Effort.BOTH, sequence=sequence)
     return examiner.leeway(next(each for each in examiner.openers if each().name == name), samples)
 
@@ -130,7 +130,7 @@ class _Examiner:
     def __init__(
         self,
         files: ModelFiles,
-        drawing: Drawing | None,
+        drawing: InputGenerator | None,
         sample: Sample,
         effort: Effort,
         *,
@@ -158,12 +158,12 @@ class _Examiner:
             reference.reset()
         return reference.run(sample)
 
-    def _answers(self, opener: Opener, samples: Sequence[Sample]) -> Answers:
+    def _answers(self, opener: Opener, samples: Sequence[Sample]) -> ReferenceOutputs:
         reference = opener()
         outputs = [self._outputs(reference, sample) for sample in samples]
-        return Answers(reference.name, list(stacked(outputs)), reference.exact)
+        return ReferenceOutputs(reference.name, list(stacked(outputs)), reference.exact)
 
-    def _opinion(self, samples: Sequence[Sample]) -> Answers | None:
+    def _opinion(self, samples: Sequence[Sample]) -> ReferenceOutputs | None:
         """Return the second reference's answers, for as many of `samples` as it runs."""
         if not self._both or len(self.openers) < 2:
             return None
@@ -174,7 +174,7 @@ class _Examiner:
                 outputs.append(self._outputs(reference, sample))
         except Rejection:
             pass
-        return Answers(reference.name, list(stacked(outputs)), False) if outputs else None
+        return ReferenceOutputs(reference.name, list(stacked(outputs)), False) if outputs else None
 
     def leeway(self, opener: Opener, samples: Sequence[Sample]) -> Array:
         """See `leeway`."""
@@ -201,13 +201,13 @@ class _Examiner:
         remark = remark and f"{remark}; modules are compared with {first.name}"
         return replace(found, answers=first, second=second, remark=remark)
 
-    def _third(self, first: Answers, samples: list[Sample]) -> Answers | None:
+    def _third(self, first: ReferenceOutputs, samples: list[Sample]) -> ReferenceOutputs | None:
         """Return the answers of LiteRT's fast kernels if these agree with TFLM's."""
         third = self._answers(lambda: self._runners.standard(fast=True), samples)
         return None if self._disagreement(first, third, samples)[1] else third
 
     def _disagreement(
-        self, first: Answers, second: Answers, samples: list[Sample]
+        self, first: ReferenceOutputs, second: ReferenceOutputs, samples: list[Sample]
     ) -> tuple[str, bool]:
         """Return a remark if two references differ by more than rounding, and whether by much."""
         files, expected = self._files, first.first(len(samples)).outputs
@@ -236,11 +236,11 @@ def _opens(opener: Opener) -> bool:
     return True
 
 
-def _forms(answers: Answers) -> list[tuple[object, ...]]:
+def _forms(answers: ReferenceOutputs) -> list[tuple[object, ...]]:
     return [(each.dtype, each.shape[1:]) for each in answers.outputs]
 
 
-def _steps(*answers: Answers) -> list[float]:
+def _steps(*answers: ReferenceOutputs) -> list[float]:
     """Return the least distance between two values of each output: a step, if it is quantised."""
     found = []
     for outputs in zip(*(each.outputs for each in answers), strict=True):
@@ -250,7 +250,7 @@ def _steps(*answers: Answers) -> list[float]:
     return found
 
 
-def _remark(first: Answers, second: Answers, errors: Errors, wrong: Array) -> str:
+def _remark(first: ReferenceOutputs, second: ReferenceOutputs, errors: Errors, wrong: Array) -> str:
     return (
         f"{first.name} and {second.name} disagree on {wrong.any(axis=1).sum()} of {len(wrong)} "
         f"inputs, by up to {min(errors.relative[wrong].max(), 1.0):.1%} of the output's range"

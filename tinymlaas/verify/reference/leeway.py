@@ -15,7 +15,7 @@ from tinymlaas.contract.errors import Rejection
 from tinymlaas.contract.model import ModelFormat
 from tinymlaas.models.numerics import WORST, is_discrete
 from tinymlaas.models.reference import Place, Reference, open_reference
-from tinymlaas.verify.reference.drawing import Drawing, Sample
+from tinymlaas.verify.reference.drawing import InputGenerator, Sample
 from tinymlaas.verify.reference.hints import Array
 from tinymlaas.verify.reference.runners import ModelFiles
 from tinymlaas.verify.sample_errors import differences
@@ -28,7 +28,9 @@ Run = Callable[[Sequence[Sample]], list[Array]]
 """Computes the outputs of samples, each of shape (samples, …)."""
 
 
-def leeway(files: ModelFiles, drawing: Drawing, run: Run, samples: Sequence[Sample]) -> Array:
+def leeway(
+    files: ModelFiles, drawing: InputGenerator, run: Run, samples: Sequence[Sample]
+) -> Array:
     """Return for each sample and output how far a right module may differ, beyond its tolerance."""
     expected = run(samples)
     found = np.zeros((len(samples), len(expected)))

@@ -13,7 +13,7 @@ from tinymlaas.contract.model import ModelSummary
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models.numerics import compare, is_discrete, tolerances, within
 from tinymlaas.verify.reference import budget
-from tinymlaas.verify.reference.drawing import Drawing, Sample
+from tinymlaas.verify.reference.drawing import InputGenerator, Sample
 from tinymlaas.verify.reference.hints import Array
 
 Run = Callable[[Sample], list[Array]]
@@ -37,7 +37,7 @@ class Trial:
 
 
 @dataclass(frozen=True)
-class Chosen:
+class ChosenInputs:
     """The `golden` and the `further` inputs. The first `needed` of the further ones reach all rows
     of the model's tables, and all the leaves that the hints have inputs for.
     """
@@ -50,12 +50,12 @@ class Chosen:
 class Search:
     """Tries inputs of one model in a reference, which may refuse some."""
 
-    def __init__(self, summary: ModelSummary, drawing: Drawing, run: Run) -> None:
+    def __init__(self, summary: ModelSummary, drawing: InputGenerator, run: Run) -> None:
         """`run` computes the outputs of an input."""
         self._summary, self._drawing, self._run = summary, drawing, run
         self._scored = max(range(len(summary.outputs)), key=lambda n: summary.outputs[n].size > 1)
 
-    def choose(self, *, replace_golden: bool) -> Chosen:
+    def choose(self, *, replace_golden: bool) -> ChosenInputs:
         """Return the inputs, the most telling first: a slow simulator gets only the first ones."""
         summary = self._summary
         varied = budget.varied(summary)
@@ -70,7 +70,7 @@ class Search:
         further[_FIRST:_FIRST] = reaching
         samples = [trial.sample for trial in further[: budget.further(summary)]]
         golden = self._golden(novel if replace_golden else [], pool)
-        return Chosen(golden, samples, needed if next(points, None) is None else NEVER)
+        return ChosenInputs(golden, samples, needed if next(points, None) is None else NEVER)
 
     def accepted(self, samples: Sequence[Sample]) -> list[Sample]:
         """Return the samples that the reference has finite outputs for."""

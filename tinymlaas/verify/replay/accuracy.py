@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tinymlaas.models.samples import Ends, Samples, accuracy, labelled
+from tinymlaas.models.samples import ModelTensors, Samples, accuracy, labelled
 from tinymlaas.models.samples.labels import confusion
 from tinymlaas.models.samples.sandboxed import read_samples
 from tinymlaas.models.user_files.excerpts import UserFile
@@ -53,7 +53,7 @@ def accuracy_of(
     return found
 
 
-def labelled_samples(data: UserFile, ends: Ends) -> Samples:
+def labelled_samples(data: UserFile, ends: ModelTensors) -> Samples:
     """Read samples for a model's `ends`, each labelled with a class of its output.
 
     Raises:

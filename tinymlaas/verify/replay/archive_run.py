@@ -22,7 +22,7 @@ from tinymlaas.models.numerics import (
     unrounded,
     within,
 )
-from tinymlaas.models.samples import Ends
+from tinymlaas.models.samples import ModelTensors
 from tinymlaas.models.tflite.tflm_operators import STATEFUL_METHODS
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.archive_layout import header_path, library_path
@@ -43,12 +43,12 @@ Array = NDArray[Any]
 _TIMEOUT = 300.0
 
 
-def ends_of(archive: Archive, *, quantised: bool | None = None) -> Ends:
+def ends_of(archive: Archive, *, quantised: bool | None = None) -> ModelTensors:
     """Return the module's inputs and outputs; `quantised` says what the user's samples are."""
     inputs, outputs = _specs(archive)
     beside_float = made_from_float(archive.members.get(SBOM_PATH, b""))
     classes = class_names.of_archive(archive.members)
-    return Ends.of(inputs, outputs, classes, beside_float=beside_float, quantised=quantised)
+    return ModelTensors.of(inputs, outputs, classes, beside_float=beside_float, quantised=quantised)
 
 
 def run_archive(

@@ -9,7 +9,7 @@ from pathlib import Path
 from tinymlaas import sandbox
 from tinymlaas.contract.timing import Times
 from tinymlaas.module.archive import Archive, read_archive
-from tinymlaas.sandbox import Step
+from tinymlaas.sandbox import WorkKind
 from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import read_finished
 from tinymlaas.storage.port import ObjectStore
@@ -46,7 +46,7 @@ def milliseconds(archives: Sequence[Archive], cache: Path) -> list[float]:
     took = sandbox.call(
         in_turns,
         list(distinct.values()),
-        step=Step.SIMULATE,
+        step=WorkKind.SIMULATE,
         what="timing the modules",
     )
     if len(took) != len(distinct) or not all(0 <= each < _LONGEST for each in took):

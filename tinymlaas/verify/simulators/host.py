@@ -17,7 +17,7 @@ from tinymlaas.toolchain.cross_compilers import toolchain_for
 from tinymlaas.toolchain.firmware import firmware_parts
 from tinymlaas.verify import harness_streams
 from tinymlaas.verify.cycles.plugin import plugin_for
-from tinymlaas.verify.run_job import HARNESS_DIR, Bench, Job, Place, Ran, RunFailed
+from tinymlaas.verify.run_job import HARNESS_DIR, Bench, Job, JobResult, RunFailed, RunTarget
 
 HOST = "host"
 SOURCES = ("harness_streams.c", "port_host.c")
@@ -28,15 +28,15 @@ _TURN_MICROSECONDS = 2000
 _CALLS_BEFORE = 3  # the harness measures two empty calls and init before the samples
 
 
-def place(target: CapabilityClass, cache: Path | None, *, counted: bool = True) -> Place:
+def place(target: CapabilityClass, cache: Path | None, *, counted: bool = True) -> RunTarget:
     """Return the harness for `target`; under qemu-user its instructions may be `counted`."""
     if family_of(target.core) is CoreFamily.WASM:
-        return Place(None, target, {})
+        return RunTarget(None, target, {})
     parts = firmware_parts([HARNESS_DIR / name for name in SOURCES], target, cache=cache)
     counter = None
     if counted and record_of(target.core).runner and "-plugin" in _asked(target.core, "--help"):
         counter = plugin_for(names(target.core)[1], cache, HARNESS_DIR / "count_plugin.c")
-    return Place(None, target, parts, counter)
+    return RunTarget(None, target, parts, counter)
 
 
 def names(core: Core) -> tuple[str, str]:
@@ -74,7 +74,7 @@ def _prepared(job: Job) -> tuple[Bench, list[str]]:
     return bench, [*command, bench.link(extra=["-static"]).name]
 
 
-def _finished(bench: Bench, command: Sequence[str]) -> Ran:
+def _finished(bench: Bench, command: Sequence[str]) -> JobResult:
     """Run what was `_prepared`.
 
     Raises:
@@ -87,7 +87,7 @@ def _finished(bench: Bench, command: Sequence[str]) -> Ran:
     return bench.ran(0)
 
 
-def run_on_host(job: Job) -> Ran:
+def run_on_host(job: Job) -> JobResult:
     """Link and run `job`, inside the sandbox."""
     bench, command = _prepared(job)
     ran = _finished(bench, command)

@@ -17,7 +17,7 @@ from tinymlaas.toolchain.firmware import CannotLink, LinkOverflow
 from tinymlaas.verify import harness_streams
 from tinymlaas.verify.cycles import msp430
 from tinymlaas.verify.machines import CannotSimulate
-from tinymlaas.verify.run_job import Bench, Job, Part, Ran, RunFailed
+from tinymlaas.verify.run_job import Bench, Job, JobResult, Part, RunFailed
 
 SIMULATOR, MACHINE = "mspdebug", "mspdebug-msp430"
 SOURCES = ("harness_streams.c", "measure.c", "port_mspdebug.c")
@@ -55,7 +55,7 @@ def check_duration(summary: ModelSummary) -> None:
         )
 
 
-def run_in_mspdebug(job: Job) -> Ran:
+def run_in_mspdebug(job: Job) -> JobResult:
     """Run `job`; runs in the sandbox.
 
     Raises:
@@ -82,7 +82,7 @@ def run_in_mspdebug(job: Job) -> Ran:
     calls = [after - before for before, after in zip(marks[::2], marks[1::2], strict=False)]
     counts = tuple(count - calls[1] for count in calls[_FIRST_INFERENCE:])
     work = _work(bench, counts[0]) if counts and counts[0] > 0 else None
-    return Ran(0, (Part(len(job.samples), stream),), work, instructions=counts)
+    return JobResult(0, (Part(len(job.samples), stream),), work, instructions=counts)
 
 
 def _simulate(bench: Bench, commands: Iterable[str]) -> str:

@@ -14,9 +14,9 @@ from tinymlaas.targets.machines import Clock, Machine
 from tinymlaas.toolchain import elf_image, linker_scripts
 from tinymlaas.toolchain.firmware import FIRMWARE, LinkOverflow
 from tinymlaas.verify.cycles.trace import Trace
-from tinymlaas.verify.harness_streams import Answer
+from tinymlaas.verify.harness_streams import HarnessOutput
 from tinymlaas.verify.machines import CannotSimulate
-from tinymlaas.verify.run_job import NO_STACK, Bench, Job, Ran, RunFailed, StackTooDeep
+from tinymlaas.verify.run_job import NO_STACK, Bench, Job, JobResult, RunFailed, StackTooDeep
 
 _FAULT = re.compile(r"(?:HardFault|trap): [^=]*= (0x[0-9a-f]+)")
 
@@ -32,7 +32,7 @@ def sources(machine: Machine) -> tuple[str, ...]:
     )
 
 
-def run_in_qemu(job: Job) -> Ran:
+def run_in_qemu(job: Job) -> JobResult:
     """Run `job` on the most similar machine with enough memory, inside the sandbox.
 
     Raises:
@@ -107,7 +107,7 @@ def _culprit(line: str, bench: Bench) -> str:
     return f" (in {name})" if name else " (at an address with no code)"
 
 
-def instructions(answer: Answer, clock: Clock) -> tuple[int, ...]:
+def instructions(answer: HarnessOutput, clock: Clock) -> tuple[int, ...]:
     """Return the instructions of each sample, without the cost of counting."""
     empty = clock.instructions(answer.empty.fine, answer.empty.coarse)
     return tuple(clock.instructions(m.fine, m.coarse) - empty for m in answer.samples)

@@ -24,8 +24,8 @@ from tinymlaas.verify.run_job import (
     NO_STACK,
     Bench,
     Job,
+    JobResult,
     Part,
-    Ran,
     RunFailed,
     StackTooDeep,
 )
@@ -40,7 +40,7 @@ _CRASHED = "avr_gdb_init"  # printed after a crash, before it waits for a debugg
 _LINE = re.compile(r"O:([DE])([^\x1b\n]*)")
 
 
-def run_in_simavr(job: Job) -> Ran:
+def run_in_simavr(job: Job) -> JobResult:
     """Run `job` on its own chip, or on one with the same instruction set and more memory.
 
     Runs in the sandbox.
@@ -60,7 +60,7 @@ def run_in_simavr(job: Job) -> Ran:
             if chip is chips[-1]:
                 raise
             continue
-        return Ran(number, tuple(part for part, _ in runs), runs[0][1])
+        return JobResult(number, tuple(part for part, _ in runs), runs[0][1])
     raise CannotSimulate(f"the module is too large for {' and '.join(c.cpu for c in chips)}")
 
 

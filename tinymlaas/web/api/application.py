@@ -29,8 +29,8 @@ from tinymlaas.web.api import fleet, jobs, openapi
 from tinymlaas.web.api.bodies import Bodies, gathered, validated
 from tinymlaas.web.api.operation import JSON, Call, HttpError, Operation, as_json
 from tinymlaas.web.api.tokens import TOKENS_VARIABLE, Tokens
-from tinymlaas.web.status.asgi import Places
-from tinymlaas.web.status.http import Answer, Busy
+from tinymlaas.web.status.asgi import RequestLimiter
+from tinymlaas.web.status.http import Busy, HttpResponse
 from tinymlaas.web.status.records import Records
 
 OPERATIONS = (*jobs.OPERATIONS, *fleet.OPERATIONS)
@@ -68,8 +68,10 @@ class Api:
         self._tokens = tokens
         self._answered = answered
         self._farm: tuple[Callable[[str], Client], Records] | None = None
-        self._places = Places(REQUESTS)
-        self._shares = {name: Places(REQUESTS_OF_A_TENANT) for name in tokens.tenants.values()}
+        self._limiter = RequestLimiter(REQUESTS)
+        self._shares = {
+            name: RequestLimiter(REQUESTS_OF_A_TENANT) for name in tokens.tenants.values()
+        }
         self._bodies = Bodies()
 
     def open(self, client_of: Callable[[str], Client], records: Records) -> None:
@@ -92,15 +94,15 @@ class Api:
                 answer = _error(HTTPStatus.INTERNAL_SERVER_ERROR, "see the scheduler's log")
             self._answered(int(answer.status))
             answer = replace(answer, headers={**_ALWAYS, **answer.headers})
-            await self._places.send(answer, scope, receive, send)
+            await self._limiter.send(answer, scope, receive, send)
 
-    async def _answer(self, request: Request, held: contextlib.ExitStack) -> Answer:
+    async def _answer(self, request: Request, held: contextlib.ExitStack) -> HttpResponse:
         path = request.scope["path"]
         if not self._shares:
             reason = f"the HTTP API is off: set {TOKENS_VARIABLE} for the scheduler"
             raise HttpError(HTTPStatus.NOT_FOUND, reason)
         if path == DOCUMENT:
-            return Answer(HTTPStatus.OK, JSON, await self._places.call(_document))
+            return HttpResponse(HTTPStatus.OK, JSON, await self._limiter.call(_document))
         tenant = self._tokens.tenant(request.headers.get("authorization", ""))
         if tenant is None:
             reason = "a tenant's token is needed: Authorization: Bearer TOKEN"
@@ -114,12 +116,12 @@ class Api:
             raise RetryableFailure("the scheduler is waiting for RabbitMQ and the store")
         (operation, names), (client_of, records) = found, self._farm
         held.enter_context(self._shares[tenant].taken())
-        held.enter_context(self._places.taken())
+        held.enter_context(self._limiter.taken())
         query = validated(
             operation.query, gathered(operation.query, request.query_params.multi_items())
         )
         async with self._bodies.read(request, operation.body) as body:
-            return await self._places.call(
+            return await self._limiter.call(
                 lambda: operation.run(
                     Call(
                         client_of(tenant),
@@ -158,7 +160,7 @@ def _status(error: TinymlaasError) -> HTTPStatus:
     return next((status for kind, status in _STATUSES if isinstance(error, kind)), ours)
 
 
-def _error(status: HTTPStatus, *reasons: str, **headers: str) -> Answer:
+def _error(status: HTTPStatus, *reasons: str, **headers: str) -> HttpResponse:
     whose = ResultStatus.REJECTED if status < 500 else ResultStatus.FAILED
     report = ErrorReport(status=whose, reasons=reasons)
     return as_json(report, status, **_HEADERS.get(status, {}), **headers)

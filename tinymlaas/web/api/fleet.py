@@ -33,7 +33,7 @@ from tinymlaas.web.api.operation import (
     event,
     stream,
 )
-from tinymlaas.web.status.http import Answer
+from tinymlaas.web.status.http import HttpResponse
 
 
 class NewRollout(Model):
@@ -64,35 +64,35 @@ class _Listing(Model):
     limit: Annotated[int, Field(ge=1, le=200)] = 50
 
 
-def list_devices(call: Call) -> Answer:
+def list_devices(call: Call) -> HttpResponse:
     """List your devices that meet all conditions."""
     return as_json(call.client.fleet.devices(call.query.to))
 
 
-def add_devices(call: Call) -> Answer:
+def add_devices(call: Call) -> HttpResponse:
     """Give each device a key, unless it has one; the answer has the keys."""
     return as_json(call.client.fleet.add(call.body.names, call.body.labels, call.body.key))
 
 
-def get_device(call: Call) -> Answer:
+def get_device(call: Call) -> HttpResponse:
     """Show a device."""
     return as_json(call.client.fleet.device(call.path["name"]))
 
 
-def label_device(call: Call) -> Answer:
+def label_device(call: Call) -> HttpResponse:
     """Set labels of a device, also of a future one."""
     call.client.fleet.label([call.path["name"]], call.body.labels)
     return get_device(call)
 
 
-def remove_device(call: Call) -> Answer:
+def remove_device(call: Call) -> HttpResponse:
     """Forget a device with its key and labels; the answer shows it as it was."""
     before = get_device(call)
     call.client.fleet.remove([call.path["name"]])
     return before
 
 
-def start_rollout(call: Call) -> Answer:
+def start_rollout(call: Call) -> HttpResponse:
     """Roll out signed images."""
     fleet = call.client.fleet
     order = fleet.start_images([each.opened().read() for each in call.body.images], call.body.plan)
@@ -100,22 +100,22 @@ def start_rollout(call: Call) -> Answer:
     return as_json(fleet.status(order.rollout_id), HTTPStatus.ACCEPTED, Location=location)
 
 
-def list_rollouts(call: Call) -> Answer:
+def list_rollouts(call: Call) -> HttpResponse:
     """List your rollouts, the newest first."""
     return as_json(call.client.fleet.rollouts(call.query.limit))
 
 
-def get_rollout(call: Call) -> Answer:
+def get_rollout(call: Call) -> HttpResponse:
     """Show how a rollout and each of its devices stand."""
     return as_json(call.client.fleet.status(call.path["id"]))
 
 
-def get_rollout_order(call: Call) -> Answer:
+def get_rollout_order(call: Call) -> HttpResponse:
     """Show what a rollout was started with."""
     return as_json(call.client.fleet.order(call.path["id"]))
 
 
-def steer_rollout(call: Call) -> Answer:
+def steer_rollout(call: Call) -> HttpResponse:
     """Have a rollout pause, resume, stop or go back.
 
     If no device server answers within ten seconds, the command stays stored for it.
@@ -123,12 +123,12 @@ def steer_rollout(call: Call) -> Answer:
     return as_json(call.client.fleet.steer(call.path["id"], call.body.command))
 
 
-def stop_rollout(call: Call) -> Answer:
+def stop_rollout(call: Call) -> HttpResponse:
     """Stop a rollout; devices keep what they run."""
     return as_json(call.client.fleet.steer(call.path["id"], Command.STOP))
 
 
-def follow_rollout(call: Call) -> Answer:
+def follow_rollout(call: Call) -> HttpResponse:
     """Follow a rollout as server-sent events: those of a job, with a RolloutSummary as data."""
     fleet = call.client.fleet
     return stream(_events(fleet, fleet.status(call.path["id"]).summary()))

@@ -40,7 +40,7 @@ from tinymlaas.web.api.operation import (
     event,
     stream,
 )
-from tinymlaas.web.status.http import Answer
+from tinymlaas.web.status.http import HttpResponse
 from tinymlaas.web.status.records import Download
 
 _AGAIN_SECONDS = 1.0
@@ -77,7 +77,7 @@ class _Listing(Model):
     ] = 50
 
 
-def submit_job(call: Call) -> Answer:
+def submit_job(call: Call) -> HttpResponse:
     """Send a job.
 
     The answer is 202 once the job cannot be lost any more, or 200 if it ends within `wait`.
@@ -112,12 +112,12 @@ def _board(text: str) -> str:
         raise UsageError(*error.reasons) from None
 
 
-def list_jobs(call: Call) -> Answer:
+def list_jobs(call: Call) -> HttpResponse:
     """List your unfinished jobs, and those that ended last."""
     return as_json(call.client.jobs(call.query.limit))
 
 
-def get_job(call: Call) -> Answer:
+def get_job(call: Call) -> HttpResponse:
     """Show how a job stands, or how it ended."""
     if call.query.wait:
         # A refusal may be of another request with this id; `status` knows.
@@ -126,12 +126,12 @@ def get_job(call: Call) -> Answer:
     return as_json(call.client.status(call.path["id"]))
 
 
-def cancel_job(call: Call) -> Answer:
+def cancel_job(call: Call) -> HttpResponse:
     """Cancel a job; one that has ended stays as it is."""
     return as_json(call.client.cancel(call.path["id"]))
 
 
-def follow_job(call: Call) -> Answer:
+def follow_job(call: Call) -> HttpResponse:
     """Follow a job as server-sent events.
 
     Each change is an event `status`, the last one is `end`; their data is a JobStatus.
@@ -156,17 +156,17 @@ def _events(client: Client, last: JobStatus) -> Iterator[bytes]:
             time.sleep(0 if isinstance(error, NotFinished) else _AGAIN_SECONDS)
 
 
-def get_module(call: Call) -> Answer:
+def get_module(call: Call) -> HttpResponse:
     """Download a job's module."""
     return _download(call, call.records.module, _ZIP)
 
 
-def get_provenance(call: Call) -> Answer:
+def get_provenance(call: Call) -> HttpResponse:
     """Download the module's signed provenance, which `tinymlaas verify` needs beside it."""
     return _download(call, call.records.provenance, _LINES)
 
 
-def get_report(call: Call) -> Answer:
+def get_report(call: Call) -> HttpResponse:
     """Download a job's report, as `tinymlaas compile --report` writes it."""
     job = call.client.status(call.path["id"])
     record = call.records.end(job.tenant, job.job_id)
@@ -176,14 +176,14 @@ def get_report(call: Call) -> Answer:
     return found
 
 
-def get_image(call: Call) -> Answer:
+def get_image(call: Call) -> HttpResponse:
     """Download the module's unsigned image for devices, by the digest in its provenance."""
     if not re.fullmatch(r"[0-9a-f]{64}", call.path["digest"]):
         raise UsageError("an image's digest has 64 digits of 0-9a-f")
     return _download(call, lambda end: call.records.image(end, call.path["digest"]), _BYTES)
 
 
-def get_order(call: Call) -> Answer:
+def get_order(call: Call) -> HttpResponse:
     """Show what an ended job was asked to do."""
     order = call.client.order(call.path["id"])
     if order is None:
@@ -191,15 +191,15 @@ def get_order(call: Call) -> Answer:
     return as_json(order)
 
 
-def get_keyring(call: Call) -> Answer:
+def get_keyring(call: Call) -> HttpResponse:
     """Download the farm's keyring, signed by its root: the keys whose modules are the farm's."""
     if call.keyring is None or not call.keyring.is_file():
         reason = f"the scheduler has no keyring: its operator must set {KEYRING_VARIABLE}"
         raise HttpError(HTTPStatus.NOT_FOUND, reason)
-    return Answer(HTTPStatus.OK, _LINES, call.keyring.read_bytes())
+    return HttpResponse(HTTPStatus.OK, _LINES, call.keyring.read_bytes())
 
 
-def _download(call: Call, read: Callable[[JobEnd], Download | None], kind: str) -> Answer:
+def _download(call: Call, read: Callable[[JobEnd], Download | None], kind: str) -> HttpResponse:
     job = call.client.status(call.path["id"])
     if job.status is not JobState.DONE:
         when = "" if job.final else " yet"
@@ -210,7 +210,7 @@ def _download(call: Call, read: Callable[[JobEnd], Download | None], kind: str) 
         reason = f"the module of job {job.job_id} is no longer in the store: send a new job"
         raise HttpError(HTTPStatus.NOT_FOUND, reason)
     headers = {"Content-Disposition": f'attachment; filename="{found.filename}"'}
-    return Answer(HTTPStatus.OK, kind, found.pieces, headers, found.length)
+    return HttpResponse(HTTPStatus.OK, kind, found.pieces, headers, found.length)
 
 
 _OK = HTTPStatus.OK

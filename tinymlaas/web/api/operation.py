@@ -12,7 +12,7 @@ from tinymlaas.client import Client
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.errors import TinymlaasError
 from tinymlaas.contract.report import ErrorReport, ResultStatus
-from tinymlaas.web.status.http import Answer
+from tinymlaas.web.status.http import HttpResponse
 from tinymlaas.web.status.records import Records
 
 JSON = "application/json"
@@ -46,7 +46,7 @@ class Operation:
 
     method: str
     path: str
-    run: Callable[[Call], Answer]
+    run: Callable[[Call], HttpResponse]
     answers: Mapping[HTTPStatus, type[Model] | str]
     query: type[Model] = NoQuery
     body: type[Model] | None = None
@@ -61,12 +61,12 @@ class HttpError(TinymlaasError):
         self.status = status
 
 
-def as_json(value: Model, status: HTTPStatus = HTTPStatus.OK, **headers: str) -> Answer:
+def as_json(value: Model, status: HTTPStatus = HTTPStatus.OK, **headers: str) -> HttpResponse:
     """Return `value` as an answer."""
-    return Answer(status, JSON, value.model_dump_json().encode() + b"\n", headers)
+    return HttpResponse(status, JSON, value.model_dump_json().encode() + b"\n", headers)
 
 
-def stream(events: Iterator[bytes]) -> Answer:
+def stream(events: Iterator[bytes]) -> HttpResponse:
     """Return server-sent events as an answer; an error on the way is the last of them."""
 
     def guarded() -> Iterator[bytes]:
@@ -75,7 +75,7 @@ def stream(events: Iterator[bytes]) -> Answer:
         except TinymlaasError as error:
             yield event("error", ErrorReport(status=ResultStatus.FAILED, reasons=error.reasons))
 
-    return Answer(HTTPStatus.OK, EVENTS, guarded())
+    return HttpResponse(HTTPStatus.OK, EVENTS, guarded())
 
 
 def event(name: str, value: Model) -> bytes:

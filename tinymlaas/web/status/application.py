@@ -16,14 +16,14 @@ from http import HTTPStatus
 from starlette import requests
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from tinymlaas.web.status.asgi import Places
-from tinymlaas.web.status.http import MOST_FORM_BYTES, Answer, Busy, Request, text_answer
+from tinymlaas.web.status.asgi import RequestLimiter
+from tinymlaas.web.status.http import MOST_FORM_BYTES, Busy, HttpResponse, Request, text_answer
 
 _FORM_SECONDS = 10.0
 _PAGES, _FORMS, _SCRAPES, _PROBES = 24, 24, 8, 64  # at a time
 _log = logging.getLogger(__name__)
 
-Site = Callable[[Request], Answer]
+Site = Callable[[Request], HttpResponse]
 
 
 @dataclass(frozen=True)
@@ -59,9 +59,9 @@ class Application:
     def __init__(self, pages: Pages) -> None:
         """Begin with all places free."""
         self._pages = pages
-        probes = Places(_PROBES)
-        self._own = {"/metrics": Places(_SCRAPES), "/healthz": probes, "/readyz": probes}
-        self._site, self._forms = Places(_PAGES), Places(_FORMS)
+        probes = RequestLimiter(_PROBES)
+        self._own = {"/metrics": RequestLimiter(_SCRAPES), "/healthz": probes, "/readyz": probes}
+        self._site, self._forms = RequestLimiter(_PAGES), RequestLimiter(_FORMS)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer one request."""
@@ -71,7 +71,7 @@ class Application:
         reads = scope["method"] in {"GET", "HEAD"}
         places = self._own.get(scope["path"], self._site) if reads else self._forms
 
-        async def reply(answer: Answer) -> None:
+        async def reply(answer: HttpResponse) -> None:
             if self._pages.site is not None and places in (self._site, self._forms):
                 self._pages.answered(int(answer.status))
             await places.send(answer, scope, receive, send)
@@ -91,7 +91,7 @@ class Application:
         except (TimeoutError, requests.ClientDisconnect):
             await reply(text_answer(HTTPStatus.REQUEST_TIMEOUT, "the form took too long"))
 
-    def _answer(self, asked: requests.Request, form: bytes | None) -> Answer:
+    def _answer(self, asked: requests.Request, form: bytes | None) -> HttpResponse:
         """Return a page; an error is logged, and the answer is one line."""
         if form is None:
             return text_answer(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, "the form is too long")
@@ -110,10 +110,10 @@ class Application:
             _log.exception("a page failed: %s %a", request.method, request.path[:200])
             return text_answer(HTTPStatus.INTERNAL_SERVER_ERROR, "this page failed; see the log")
 
-    def _page(self, request: Request) -> Answer:
+    def _page(self, request: Request) -> HttpResponse:
         pages, reads = self._pages, request.method in {"GET", "HEAD"}
         if reads and request.path == "/metrics":
-            return Answer(HTTPStatus.OK, *pages.metrics(request.headers.get("accept", "")))
+            return HttpResponse(HTTPStatus.OK, *pages.metrics(request.headers.get("accept", "")))
         if reads and request.path in {"/healthz", "/readyz"}:
             found = pages.alive() if request.path == "/healthz" else pages.ready()
             return text_answer(

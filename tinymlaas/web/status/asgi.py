@@ -1,4 +1,4 @@
-"""Sends an `Answer` over ASGI, and limits how many requests are served at a time."""
+"""Sends an `HttpResponse` over ASGI, and limits how many requests are served at a time."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from anyio import CapacityLimiter, to_thread
 from starlette.responses import Response, StreamingResponse
 from starlette.types import Receive, Scope, Send
 
-from tinymlaas.web.status.http import Answer, Busy
+from tinymlaas.web.status.http import Busy, HttpResponse
 
 T = TypeVar("T")
 _PIECE = 64 << 10
 
 
-class Places:
+class RequestLimiter:
     """Limits concurrent requests, each with a thread for blocking calls. For one event loop."""
 
     def __init__(self, count: int) -> None:
@@ -43,7 +43,7 @@ class Places:
         """Run `function` in a thread and return its result."""
         return await to_thread.run_sync(function, limiter=self._threads)
 
-    async def send(self, answer: Answer, scope: Scope, receive: Receive, send: Send) -> None:
+    async def send(self, answer: HttpResponse, scope: Scope, receive: Receive, send: Send) -> None:
         """Send `answer`; a streamed body is closed even if the client disconnects."""
         headers = {"Content-Type": answer.kind, "X-Content-Type-Options": "nosniff"}
         headers |= answer.headers

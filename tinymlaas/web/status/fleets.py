@@ -14,8 +14,8 @@ from tinymlaas.contract.digest import sha256
 from tinymlaas.storage import fleet_store
 from tinymlaas.storage.port import ObjectStore
 from tinymlaas.system.recent_values import RecentValues
-from tinymlaas.web.status.asking import Seen
 from tinymlaas.web.status.http import Busy
+from tinymlaas.web.status.status_client import Snapshot
 
 _ROLLOUTS, _DEVICES, _MODULES = 10, 100, 10  # that are shown
 _FRESH_SECONDS = 1.5
@@ -33,19 +33,19 @@ class Fleets:
         """Read nothing yet."""
         self._store = store
         self._reading = threading.Lock()
-        self._views = RecentValues[str, tuple[float, Seen, Facts]](_KEPT_BYTES)
+        self._views = RecentValues[str, tuple[float, Snapshot, Facts]](_KEPT_BYTES)
 
-    def tenants(self) -> tuple[Seen, Facts]:
+    def tenants(self) -> tuple[Snapshot, Facts]:
         """Return the tenants that have a fleet."""
         return self._fresh("", lambda: {"tenants": fleet_store.tenants(self._store)})
 
-    def of(self, tenant: str) -> tuple[Seen, Facts]:
+    def of(self, tenant: str) -> tuple[Snapshot, Facts]:
         """Return a tenant's last rollouts and its devices."""
         return self._fresh(
             tenant, lambda: _view(Fleet(fleet_store.FleetStore(self._store, tenant)))
         )
 
-    def _fresh(self, key: str, read: Callable[[], Facts]) -> tuple[Seen, Facts]:
+    def _fresh(self, key: str, read: Callable[[], Facts]) -> tuple[Snapshot, Facts]:
         if not self._reading.acquire(timeout=_WAIT_SECONDS):
             raise Busy
         try:
@@ -54,7 +54,7 @@ class Fleets:
                 facts = read()
                 text = repr(facts).encode()
                 until = began + max(_FRESH_SECONDS, _REST * (time.monotonic() - began))
-                known = until, Seen(None, sha256(text), datetime.now(UTC), 0.0), facts
+                known = until, Snapshot(None, sha256(text), datetime.now(UTC), 0.0), facts
                 self._views.put(key, known, len(text))
             return known[1:]
         finally:

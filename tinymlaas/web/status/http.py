@@ -42,7 +42,7 @@ class Request:
 
 
 @dataclass(frozen=True)
-class Answer:
+class HttpResponse:
     """A response: `body` whole, or piece by piece with its `length` in bytes."""
 
     status: HTTPStatus
@@ -51,18 +51,18 @@ class Answer:
     headers: Mapping[str, str] = field(default_factory=dict)
     length: int | None = None
 
-    def secured(self) -> Answer:
+    def secured(self) -> HttpResponse:
         """Return it with the headers that every page has; its own take precedence."""
         return replace(self, headers={**SECURE, **self.headers})
 
 
-def text_answer(status: HTTPStatus, line: str, **headers: str) -> Answer:
+def text_answer(status: HTTPStatus, line: str, **headers: str) -> HttpResponse:
     """Return an answer of one line; underscores in names of headers are hyphens."""
     named = {name.replace("_", "-"): value for name, value in headers.items()}
-    return Answer(status, TEXT, f"{line}\n".encode(), named)
+    return HttpResponse(status, TEXT, f"{line}\n".encode(), named)
 
 
-def elsewhere(path: str, **headers: str) -> Answer:
+def elsewhere(path: str, **headers: str) -> HttpResponse:
     """Return the answer that sends a browser to a `path` of ours, to GET it."""
     return text_answer(HTTPStatus.SEE_OTHER, f"see {path}", Location=path, **headers)
 

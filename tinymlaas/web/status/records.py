@@ -22,7 +22,7 @@ from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound, ObjectStore
 from tinymlaas.system.recent_values import RecentValues
 from tinymlaas.web.status import report
 from tinymlaas.web.status.fleets import Fleets
-from tinymlaas.web.status.http import HTML, Answer, Busy
+from tinymlaas.web.status.http import HTML, Busy, HttpResponse
 
 READS, DOWNLOADS = 6, 4  # at a time
 _END_BYTES, _TAIL_BYTES = 8 << 20, 1 << 20  # cache sizes
@@ -55,7 +55,7 @@ class Download:
     pieces: Iterator[bytes]
 
 
-class Pieces(Iterator[bytes]):
+class ChunkStream(Iterator[bytes]):
     """The pieces of a download; `close` releases its place once, whether sent or not."""
 
     def __init__(self, inner: Iterator[bytes], done: Callable[[], None]) -> None:
@@ -155,7 +155,7 @@ class Records:
         except BaseException:
             self._sending.release()
             raise
-        sent = Pieces(_proven(pieces, digest), self._sending.release)
+        sent = ChunkStream(_proven(pieces, digest), self._sending.release)
         return Download(f"{_filename(end)}.zip", length, sent)
 
     def provenance(self, end: JobEnd) -> Download | None:
@@ -195,7 +195,7 @@ class Records:
             return None
         return Download(f"{_filename(end)}.tmi", len(data), iter((data,)))
 
-    def report(self, record: JobEnded) -> Answer | None:
+    def report(self, record: JobEnded) -> HttpResponse | None:
         """Return the report of a job, None if nothing was compiled for it.
 
         Raises:
@@ -207,7 +207,7 @@ class Records:
         result = end.result.model_copy(update={"notes": record.remarks})
         with self._place():
             page = report.page(result, end.order, self._store)
-        return Answer(HTTPStatus.OK, HTML, page, {"Content-Security-Policy": report.POLICY})
+        return HttpResponse(HTTPStatus.OK, HTML, page, {"Content-Security-Policy": report.POLICY})
 
     @contextlib.contextmanager
     def _place(self) -> Iterator[None]:

@@ -15,13 +15,13 @@ from urllib.parse import parse_qs
 from tinymlaas.contract.errors import StoreError
 from tinymlaas.contract.messages import JobChanged, JobEnded
 from tinymlaas.contract.patterns import JOB_ID, TENANT
-from tinymlaas.contract.queue_messages import QueueTold
+from tinymlaas.contract.queue_messages import QueueAnswered
 from tinymlaas.storage.port import StoreUnavailable
 from tinymlaas.system.recent_values import RecentValues
 from tinymlaas.web.status import access, views
-from tinymlaas.web.status.asking import Asking, Seen
-from tinymlaas.web.status.http import HTML, Answer, Busy, Request, elsewhere, text_answer
+from tinymlaas.web.status.http import HTML, Busy, HttpResponse, Request, elsewhere, text_answer
 from tinymlaas.web.status.records import Download, Records
+from tinymlaas.web.status.status_client import Snapshot, StatusClient
 from tinymlaas.web.status.templating import FOLDER, Templates, iso
 
 STATIC = {"style.css": "text/css", "live.js": "text/javascript", "icon.svg": "image/svg+xml"}
@@ -47,18 +47,18 @@ class Site:
         self._guard = guard
         self._name = name
         self._records = reads
-        self._asking: Asking | None = None
+        self._asking: StatusClient | None = None
         self._templates = Templates()
         self._static = {name: (FOLDER / "static" / name).read_bytes() for name in STATIC}
         self._lock = Lock()
         self._pages = RecentValues[tuple[str, str, str], bytes](_PAGE_BYTES)
         self._looks: deque[float] = deque(maxlen=_MOST_LOOKS)
 
-    def asks(self, asking: Asking) -> None:
+    def asks(self, asking: StatusClient) -> None:
         """Use `asking` to query the scheduler from now on."""
         self._asking = asking
 
-    def answer(self, request: Request) -> Answer:
+    def answer(self, request: Request) -> HttpResponse:
         """Return the answer to `request`, with the headers of every page."""
         try:
             return self._answer(request).secured()
@@ -76,7 +76,7 @@ class Site:
         except StoreError as error:
             return text_answer(HTTPStatus.BAD_GATEWAY, str(error)).secured()
 
-    def _answer(self, request: Request) -> Answer:
+    def _answer(self, request: Request) -> HttpResponse:
         path = request.path
         if request.method == "POST" and path in {"/login", "/logout"}:
             return self._form(request)
@@ -96,7 +96,7 @@ class Site:
 
     # Access
 
-    def _stranger(self, request: Request) -> Answer:
+    def _stranger(self, request: Request) -> HttpResponse:
         if not self._guard.has_token:
             line = "sign in at the proxy: this page needs the header that the proxy sets"
             return text_answer(HTTPStatus.FORBIDDEN, line)
@@ -109,30 +109,32 @@ class Site:
             HTTPStatus.UNAUTHORIZED, line, WWW_Authenticate='Bearer realm="tinymlaas"'
         )
 
-    def _form(self, request: Request) -> Answer:
+    def _form(self, request: Request) -> HttpResponse:
         if request.headers.get("sec-fetch-site") in {"cross-site", "same-site"}:
             return text_answer(HTTPStatus.FORBIDDEN, "this form was sent from another site")
         return self._sign_in(request) if request.path == "/login" else self._sign_out()
 
-    def _login(self, wanted: str, *, wrong: bool = False) -> Answer:
+    def _login(self, wanted: str, *, wrong: bool = False) -> HttpResponse:
         if not self._guard.has_token:
             return elsewhere("/")
         status = HTTPStatus.FORBIDDEN if wrong else HTTPStatus.OK
-        return Answer(status, HTML, self._render("login.html", None, next=wanted, wrong=wrong))
+        return HttpResponse(
+            status, HTML, self._render("login.html", None, next=wanted, wrong=wrong)
+        )
 
-    def _sign_in(self, request: Request) -> Answer:
+    def _sign_in(self, request: Request) -> HttpResponse:
         form = _fields(request.body.decode(errors="replace"))
         wanted = _local(form.get("next", [""])[0])
         if not self._guard.opens(form.get("token", [""])[0].strip()):
             return self._login(wanted, wrong=True)
         return elsewhere(wanted, Set_Cookie=self._guard.cookie(request))
 
-    def _sign_out(self) -> Answer:
+    def _sign_out(self) -> HttpResponse:
         return elsewhere("/login", Set_Cookie=self._guard.no_cookie())
 
     # Pages
 
-    def _page(self, request: Request, visitor: access.Visitor) -> Answer:
+    def _page(self, request: Request, visitor: access.Visitor) -> HttpResponse:
         path = request.path
         if found := re.fullmatch(rf"/fleets(?:/({TENANT}))?", path):
             return self._fleet(request, visitor, found[1])
@@ -146,18 +148,18 @@ class Site:
             return self._download(found[1], found[2], found[3])
         return self._missing(visitor, "There is no such page")
 
-    def _farm(self, request: Request, visitor: access.Visitor, tenant: str | None) -> Answer:
+    def _farm(self, request: Request, visitor: access.Visitor, tenant: str | None) -> HttpResponse:
         if self._asking is None:
             return self._waiting(visitor)
         seen = self._asking.overview(tenant)
         facts: Facts = {"tenant": tenant, "view": None, "notice": _notice(seen)}
         by = ""
-        if isinstance(seen.event, QueueTold):
+        if isinstance(seen.event, QueueAnswered):
             facts |= views.farm(seen.event.data)
             by = seen.event.data.scheduler
         return self._live("farm.html", request, visitor, seen, seen_by=by, **facts)
 
-    def _fleet(self, request: Request, visitor: access.Visitor, tenant: str | None) -> Answer:
+    def _fleet(self, request: Request, visitor: access.Visitor, tenant: str | None) -> HttpResponse:
         records = self._records()
         if records is None:
             return self._waiting(visitor)
@@ -166,7 +168,9 @@ class Site:
         template = "fleet.html" if tenant else "fleets.html"
         return self._live(template, request, visitor, seen, **frame, **facts)
 
-    def _job(self, request: Request, visitor: access.Visitor, tenant: str, job_id: str) -> Answer:
+    def _job(
+        self, request: Request, visitor: access.Visitor, tenant: str, job_id: str
+    ) -> HttpResponse:
         records = self._records()
         if self._asking is None or records is None:
             return self._waiting(visitor)
@@ -203,7 +207,7 @@ class Site:
         record: JobEnded,
         records: Records,
         facts: Facts,
-    ) -> Answer:
+    ) -> HttpResponse:
         """Return the page of a job that will not change any more: browsers do not poll it."""
 
         def render(tag: str) -> bytes:
@@ -214,8 +218,8 @@ class Site:
         return self._tagged(request, {"ETag": tag, "X-Poll": "0"}, (request.path, tag, ""), render)
 
     def _live(
-        self, template: str, request: Request, visitor: access.Visitor, seen: Seen, **facts: Any
-    ) -> Answer:
+        self, template: str, request: Request, visitor: access.Visitor, seen: Snapshot, **facts: Any
+    ) -> HttpResponse:
         """Return a page that browsers poll, or 304 if it has not changed."""
         poll, tag = self._poll(), _tag(f"{visitor} {seen.mark} {facts['notice']}".encode())
 
@@ -232,16 +236,16 @@ class Site:
         headers: dict[str, str],
         key: tuple[str, str, str],
         render: Callable[[str], bytes],
-    ) -> Answer:
+    ) -> HttpResponse:
         """Return a page as it was rendered before under `key`, or rendered now."""
         tag = headers["ETag"]
         if request.headers.get("if-none-match") == tag:
-            return Answer(HTTPStatus.NOT_MODIFIED, HTML, b"", headers)
+            return HttpResponse(HTTPStatus.NOT_MODIFIED, HTML, b"", headers)
         body = self._pages.get(key)
         if body is None:
             body = render(tag)
             self._pages.put(key, body, len(body))
-        return Answer(HTTPStatus.OK, HTML, body, headers)
+        return HttpResponse(HTTPStatus.OK, HTML, body, headers)
 
     def _poll(self) -> int:
         """Return the polling interval in seconds.
@@ -257,7 +261,7 @@ class Site:
         wanted = round(_FASTEST_SECONDS * rate / _CALM)
         return max(_FASTEST_SECONDS, min(_SLOWEST_SECONDS, wanted))
 
-    def _find(self, request: Request, visitor: access.Visitor) -> Answer:
+    def _find(self, request: Request, visitor: access.Visitor) -> HttpResponse:
         asked = _fields(request.query)
         tenant, job = (asked.get(name, [""])[0].strip() for name in ("tenant", "job"))
         wrong = ""
@@ -274,7 +278,7 @@ class Site:
             return self._problem(visitor, HTTPStatus.BAD_REQUEST, "Invalid name", wrong)
         return elsewhere(f"/jobs/{tenant}/{job}")
 
-    def _download(self, tenant: str, job_id: str, what: str) -> Answer:
+    def _download(self, tenant: str, job_id: str, what: str) -> HttpResponse:
         records = self._records()
         if records is None:
             return text_answer(
@@ -291,27 +295,27 @@ class Site:
         if found is None:
             return text_answer(HTTPStatus.NOT_FOUND, "the file does not exist, or has been deleted")
         headers = {"Content-Disposition": f'attachment; filename="{found.filename}"'}
-        return Answer(
+        return HttpResponse(
             HTTPStatus.OK, "application/octet-stream", found.pieces, headers, found.length
         )
 
-    def _file(self, request: Request, name: str) -> Answer:
+    def _file(self, request: Request, name: str) -> HttpResponse:
         data = self._static.get(name)
         if data is None:
             return text_answer(HTTPStatus.NOT_FOUND, "there is no such file")
         headers = {"ETag": _tag(data), "Cache-Control": "no-cache"}
         if request.headers.get("if-none-match") == headers["ETag"]:
-            return Answer(HTTPStatus.NOT_MODIFIED, STATIC[name], b"", headers)
-        return Answer(HTTPStatus.OK, f"{STATIC[name]}; charset=utf-8", data, headers)
+            return HttpResponse(HTTPStatus.NOT_MODIFIED, STATIC[name], b"", headers)
+        return HttpResponse(HTTPStatus.OK, f"{STATIC[name]}; charset=utf-8", data, headers)
 
     # Error pages
 
-    def _missing(self, visitor: access.Visitor, title: str) -> Answer:
+    def _missing(self, visitor: access.Visitor, title: str) -> HttpResponse:
         return self._problem(
             visitor, HTTPStatus.NOT_FOUND, title, "Follow a link from the farm's page."
         )
 
-    def _waiting(self, visitor: access.Visitor) -> Answer:
+    def _waiting(self, visitor: access.Visitor) -> HttpResponse:
         reason = f"{self._name} is waiting for RabbitMQ and the store; reload the page in a moment."
         return self._problem(visitor, HTTPStatus.SERVICE_UNAVAILABLE, "Not ready yet", reason)
 
@@ -323,13 +327,13 @@ class Site:
         reason: str,
         *,
         again: bool = False,
-    ) -> Answer:
+    ) -> HttpResponse:
         """Return an error page; it refreshes itself if the error is temporary, or with `again`."""
         passes = status is HTTPStatus.SERVICE_UNAVAILABLE
         poll = _FASTEST_SECONDS if passes or again else 0
         body = self._render("problem.html", visitor, title=title, reason=reason, poll=poll)
         retry = {"Retry-After": "5"} if passes else {}
-        return Answer(status, HTML, body, retry)
+        return HttpResponse(status, HTML, body, retry)
 
     def _render(self, template: str, visitor: access.Visitor | None, **facts: Any) -> bytes:
         frame = {"path": "", "seen": None, "seen_by": "", "poll": 0, "tag": ""}
@@ -337,11 +341,11 @@ class Site:
         return self._templates.page(template, **known)
 
 
-def _notice(seen: Seen) -> str | None:
+def _notice(seen: Snapshot) -> str | None:
     return _silent(seen) if seen.stale else None
 
 
-def _silent(seen: Seen) -> str:
+def _silent(seen: Snapshot) -> str:
     if seen.event is None:
         return (
             "No scheduler is answering: none is active, or RabbitMQ is unavailable. Unfinished "

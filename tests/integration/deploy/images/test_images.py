@@ -105,7 +105,7 @@ def check_job(client: Client, out: Path, model: Path, board: str, compiler: str,
     done = job.result(900)
     assert done.status is JobState.DONE, done.reasons
     module = Path(job.fetch(out / "out").module)
-    checked = modules.verify(module, demands=modules.Demands(require_sandbox=True))
+    checked = modules.verify(module, demands=modules.SignaturePolicy(require_sandbox=True))
     manifest = checked.archive.manifest
     assert manifest.compiler.name == compiler.partition("/")[0]
     assert manifest.verification.level == ("measured" if board == "host" else "simulated")

@@ -19,7 +19,7 @@ from tests.integration.deploy.pods.pods import RunningPod
 from tests.unit.project.project import ROOT
 from tinymlaas import Client
 from tinymlaas.client import Job, modules
-from tinymlaas.client.modules import Demands
+from tinymlaas.client.modules import SignaturePolicy
 from tinymlaas.contract.messages import JobState
 
 SECONDS = 300.0
@@ -44,7 +44,7 @@ def test_a_job_comes_out_verified_and_signed(farm: Farm, client: Client, tmp_pat
     done = job.result(SECONDS)
     assert done.status is JobState.DONE, done.reasons
     fetched = job.fetch(tmp_path / "out")
-    checked = modules.verify(Path(fetched.module), demands=Demands(require_sandbox=True))
+    checked = modules.verify(Path(fetched.module), demands=SignaturePolicy(require_sandbox=True))
     assert checked.archive.manifest.verification is not None
     assert checked.archive.manifest.compiler.name == "tvm"
     secret = farm.cluster.data("Secret", "signing-key-tvm")["builder-tvm.key"]

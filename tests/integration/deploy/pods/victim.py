@@ -10,7 +10,7 @@ import sys
 from pathlib import Path
 
 from tinymlaas import sandbox
-from tinymlaas.sandbox import Step
+from tinymlaas.sandbox import WorkKind
 
 
 def look(pids: list[int], needle: str) -> dict[str, str]:
@@ -46,7 +46,7 @@ def main() -> None:
         [1, os.getpid(), other.pid],
         needle,
         returns=dict[str, str],
-        step=Step.LINK,
+        step=WorkKind.LINK,
         what="looking about",
         log=Path(os.devnull),
         readable=(Path(__file__).resolve().parents[3],),

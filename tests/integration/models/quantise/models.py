@@ -55,7 +55,7 @@ def with_tensorflow(program: str, folder: Path, **given: object) -> Path:
         "exec(program, given) or read(here)",
         {"program": program, "given": given, "read": job_files.read, "here": Path()},
         returns=job_files.Files,
-        step=sandbox.Step.QUANTISE,
+        step=sandbox.WorkKind.QUANTISE,
         what="making models",
         preload=("tinymlaas.models.quantise.warm",),
     )

@@ -179,7 +179,7 @@ def test_the_same_module_gives_the_same_harness(arm: Archive, cache: Path) -> No
 def test_a_harness_is_written_into_a_new_folder_only(arm: Archive, tmp_path: Path) -> None:
     target = arm.manifest.target
     asked = ExternalParameters(model="0" * 64, name="net", target=target, compiler="auto")
-    checked = modules.Checked(arm, "a signer", asked)
+    checked = modules.CheckedModule(arm, "a signer", asked)
     folder = tmp_path / "harness"
     assert "README.md" in modules.export_harness(checked, "my-net.zip", "uart", folder)
     assert "verify my-net.zip --serial" in (folder / "README.md").read_text()

@@ -19,7 +19,7 @@ from tinymlaas.scheduler.admission import Policy
 from tinymlaas.scheduler.core import Core
 from tinymlaas.scheduler.in_memory import JoinedSources, MemorySource, SystemClock
 from tinymlaas.scheduler.service import Ports, Role, Service
-from tinymlaas.scheduler.store import StoreLibrary
+from tinymlaas.scheduler.store import FarmStore
 from tinymlaas.signing.verify import trusted_key, verify_module
 from tinymlaas.storage import keys
 from tinymlaas.targets import catalog
@@ -42,7 +42,7 @@ class Farm:
         self.pools, self.events = MemoryPools(), MemoryPublisher()
         clock = SystemClock()
         self.core = Core(Policy(), clock, catalog.get, ["handmade", PREPARE_POOL])
-        library = StoreLibrary(self.bench.store)
+        library = FarmStore(self.bench.store)
         control = MemorySource("control")
         ports = Ports(
             JoinedSources(self.requests, self.pool_events, control),

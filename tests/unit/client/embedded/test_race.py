@@ -21,7 +21,7 @@ from tinymlaas.contract.messages import CompileOrder, Payload
 from tinymlaas.contract.report import CandidateReport, CandidateStatus
 from tinymlaas.contract.tensors import DType
 from tinymlaas.models.user_files.excerpts import UserFile
-from tinymlaas.scheduler.candidates import Making, inspection_facts, jobs_of
+from tinymlaas.scheduler.candidates import BuildSettings, inspection_facts, jobs_of
 from tinymlaas.settings import Settings
 from tinymlaas.signing import dsse
 from tinymlaas.signing.keys import LocalSigner
@@ -81,7 +81,7 @@ class Race:
         self.store.put(keys.blob_of(static), static)
         inspector = inspection_facts(order, "s")[:40]
         self._put(keys.model_summary(sha256(MODEL), inspector), facts.model_dump_json())
-        making = Making(catalog.get(BOARD).capability_class(), race=True)
+        making = BuildSettings(catalog.get(BOARD).capability_class(), race=True)
         for job in jobs_of(facts, [compiler(name) for name in NAMES], making, lambda _: "s"):
             assert isinstance(job, CandidateJob)
             module = job.compiler.encode()

@@ -8,7 +8,7 @@ from typing import Any
 import numpy as np
 
 from tinymlaas.contract.tensors import DType, Quantization, TensorSpec
-from tinymlaas.models.samples import Ends, Samples, load
+from tinymlaas.models.samples import ModelTensors, Samples, load
 from tinymlaas.models.user_files.excerpts import Excerpt, ExcerptReader
 
 
@@ -44,7 +44,7 @@ def read(
     **said: Any,
 ) -> Samples:
     return load(
-        ExcerptReader(Excerpt.whole(data)), name, Ends(inputs, output, **said), limit
+        ExcerptReader(Excerpt.whole(data)), name, ModelTensors(inputs, output, **said), limit
     ).samples()
 
 

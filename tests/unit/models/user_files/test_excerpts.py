@@ -9,9 +9,9 @@ import pytest
 
 from tests.unit.models.samples.files import spec, values
 from tinymlaas.contract.errors import CompilerCrashed, UsageError
-from tinymlaas.models.samples import Ends, Loaded, load_excerpt
+from tinymlaas.models.samples import Loaded, ModelTensors, load_excerpt
 from tinymlaas.models.samples.tables import MAX_TEXT_BYTES
-from tinymlaas.models.user_files.excerpts import Excerpt, Lack, UserFile
+from tinymlaas.models.user_files.excerpts import Excerpt, MissingRange, UserFile
 
 ROWS, SIZE = 3000, 5000  # 15 MB of bytes
 LIMIT = 1 << 30
@@ -26,7 +26,7 @@ def handed_over(path: Path, limit: int | None) -> tuple[Loaded, int]:
     """Read as a sandbox is made to; also return how many bytes of the file went in at last."""
     file = UserFile.at(path, "data", LIMIT)
     found, excerpt = file.read(
-        lambda part: load_excerpt(part, path.name, Ends([spec(SIZE)]), limit)
+        lambda part: load_excerpt(part, path.name, ModelTensors([spec(SIZE)]), limit)
     )
     return found, sum(len(piece) for _, piece in excerpt.pieces)
 
@@ -93,7 +93,7 @@ def test_a_file_that_changes_meanwhile_is_noticed(tmp_path: Path, pictures: np.n
     os.utime(path, (1, 1))
 
     def call(part: Excerpt) -> Any:
-        return load_excerpt(part, "x.npy", Ends([spec(SIZE)]))
+        return load_excerpt(part, "x.npy", ModelTensors([spec(SIZE)]))
 
     with pytest.raises(UsageError, match="was changed while it was read"):
         file.read(call)
@@ -105,7 +105,9 @@ def test_a_reader_that_asks_for_what_it_has_is_given_up(
     path = tmp_path / "x.npy"
     np.save(path, pictures)
     with pytest.raises(CompilerCrashed, match="repeatedly asks for the same part"):
-        UserFile.at(path, "data", LIMIT).read(lambda _: Loaded([], None, [], lack=Lack(5, 10)))
+        UserFile.at(path, "data", LIMIT).read(
+            lambda _: Loaded([], None, [], lack=MissingRange(5, 10))
+        )
 
 
 def test_a_whole_table_is_asked_for_at_once(tmp_path: Path) -> None:
@@ -115,7 +117,7 @@ def test_a_whole_table_is_asked_for_at_once(tmp_path: Path) -> None:
 
     def call(part: Excerpt) -> Loaded:
         calls.append(part)
-        return load_excerpt(part, "x.csv", Ends([spec(2)]))
+        return load_excerpt(part, "x.csv", ModelTensors([spec(2)]))
 
     found, _ = UserFile.at(path, "data", LIMIT).read(call)
     assert found.inputs[0].shape == (2_000_000, 2)

@@ -7,7 +7,7 @@ import subprocess
 import pytest
 
 from tinymlaas import sandbox
-from tinymlaas.contract.load import JobsNow, PoolNow
+from tinymlaas.contract.load import PoolLoad, TenantLoad
 from tinymlaas.contract.messages import JobState
 from tinymlaas.observability.metrics import SchedulerMetrics, WorkerMetrics
 from tinymlaas.workers.tasks.observations import STAGES
@@ -20,14 +20,14 @@ class Link:
 def scheduler() -> SchedulerMetrics:
     metrics = SchedulerMetrics("f" * 64, lambda tenant: "standard")
     metrics.expect(["tvm", "prepare"], ["standard", "gold"])
-    metrics.look({("a", JobState.QUEUED): JobsNow(1, 2.0)}, {"tvm": PoolNow(1, 1, 1, 1, 1.0)})
+    metrics.look({("a", JobState.QUEUED): TenantLoad(1, 2.0)}, {"tvm": PoolLoad(1, 1, 1, 1, 1.0)})
     metrics.ended("a", JobState.DONE, 2.0)
     return metrics
 
 
 def worker() -> WorkerMetrics:
     metrics = WorkerMetrics("f" * 64, "tvm")
-    metrics.expect(STAGES, sandbox.Step, sandbox.REASONS, signs=True)
+    metrics.expect(STAGES, sandbox.WorkKind, sandbox.REASONS, signs=True)
     return metrics
 
 

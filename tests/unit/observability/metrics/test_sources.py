@@ -12,7 +12,7 @@ from tinymlaas.broker.farm_publisher import FarmPublisher
 from tinymlaas.broker.publisher import Confirmed, Message
 from tinymlaas.contract.errors import CompilerCrashed, RetryableFailure
 from tinymlaas.contract.progress import Silent
-from tinymlaas.sandbox import Step
+from tinymlaas.sandbox import WorkKind
 from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.storage import keys
 from tinymlaas.storage.directory import DirectoryStore
@@ -21,7 +21,7 @@ from tinymlaas.storage.observed import ObservedStore
 from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound, StoreUnavailable
 from tinymlaas.workers.build.candidate import Workbench
 from tinymlaas.workers.compilers.registry import Registry
-from tinymlaas.workers.tasks.observations import Note, What, noted
+from tinymlaas.workers.tasks.observations import Note, NoteKind, noted
 
 
 class Told:
@@ -91,13 +91,13 @@ def test_signatures_are_told_made_or_failed(tmp_path: Path) -> None:
     with pytest.raises(RetryableFailure):
         noted(bench(Mute(), tmp_path), notes.append).signer.sign(b"data")
     assert [(note.what, note.name) for note in notes] == [
-        (What.SIGNATURE, "made"),
-        (What.SIGNATURE, "failed"),
+        (NoteKind.SIGNATURE, "made"),
+        (NoteKind.SIGNATURE, "failed"),
     ]
 
 
 def test_what_the_sandbox_stops_is_told_with_its_step_and_reason() -> None:
-    stops: list[tuple[Step, str]] = []
+    stops: list[tuple[WorkKind, str]] = []
     sandbox.on_stop(lambda step, reason: stops.append((step, reason)))
     try:
         with pytest.raises(CompilerCrashed, match="took longer than 1 s"):
@@ -109,11 +109,11 @@ def test_what_the_sandbox_stops_is_told_with_its_step_and_reason() -> None:
         _call("tinymlaas.sandbox.inside:nothing")
     finally:
         sandbox.on_stop(lambda step, reason: None)
-    assert stops == [(Step.LINK, "time"), (Step.LINK, "signal"), (Step.LINK, "crash")]
+    assert stops == [(WorkKind.LINK, "time"), (WorkKind.LINK, "signal"), (WorkKind.LINK, "crash")]
 
 
 def _call(function: str, *args: object, seconds: float | None = None) -> None:
-    sandbox.call(function, *args, returns=None, step=Step.LINK, what="a test", seconds=seconds)
+    sandbox.call(function, *args, returns=None, step=WorkKind.LINK, what="a test", seconds=seconds)
 
 
 class Broker:

@@ -26,8 +26,8 @@ from tinymlaas.contract.queue_messages import (
     FarmView,
     JobLine,
     PoolQueue,
+    QueueAnswered,
     QueueAsked,
-    QueueTold,
     TenantQueue,
 )
 from tinymlaas.contract.report import (
@@ -40,10 +40,10 @@ from tinymlaas.contract.wire import loads
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.web.status.access import Access, Guard
-from tinymlaas.web.status.asking import Asking
-from tinymlaas.web.status.http import Answer, Request
+from tinymlaas.web.status.http import HttpResponse, Request
 from tinymlaas.web.status.records import Records
 from tinymlaas.web.status.site import Site
+from tinymlaas.web.status.status_client import StatusClient
 
 TOKEN = "correct-horse-battery-staple"
 NOW = datetime(2026, 1, 1, 12, tzinfo=UTC)
@@ -180,7 +180,7 @@ class Farm:
         self.silent = False
         self.questions: list[object] = []
         self.store = Store()
-        self.asking = Asking(self._send, lambda: "reply.page")
+        self.asking = StatusClient(self._send, lambda: "reply.page")
         self.records = Records(self.store)
         self.site = Site(Guard(access or Access(token=TOKEN)), "sched-1", lambda: self.records)
         self.site.asks(self.asking)
@@ -189,7 +189,9 @@ class Farm:
         key = keys.job_result(ended.data.tenant, ended.data.job_id)
         assert self.store.put_if_absent(key, ended.encoded())
 
-    def get(self, path: str, method: str = "GET", peer: str = "10.1.2.3", **headers: str) -> Answer:
+    def get(
+        self, path: str, method: str = "GET", peer: str = "10.1.2.3", **headers: str
+    ) -> HttpResponse:
         """Ask with the token, unless other headers are given."""
         named = {name.replace("_", "-"): value for name, value in headers.items()}
         path, _, query = path.partition("?")
@@ -209,7 +211,9 @@ class Farm:
             return True
         if kind == QueueAsked.TYPE:
             asked = QueueAsked.model_validate_json(body)
-            self.asking.receive(QueueTold(id=asked.id, source="s", data=self.view).encoded(), True)
+            self.asking.receive(
+                QueueAnswered(id=asked.id, source="s", data=self.view).encoded(), True
+            )
         else:
             name: JobName = StatusAsked.model_validate_json(body).data
             unknown = JobStanding(tenant=name.tenant, job_id=name.job_id, state=None)

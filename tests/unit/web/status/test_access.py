@@ -17,7 +17,7 @@ from tinymlaas.web.status.access import (
     Guard,
     from_environment,
 )
-from tinymlaas.web.status.http import Answer, Request
+from tinymlaas.web.status.http import HttpResponse, Request
 
 BY_PROXY = from_environment(
     {HEADER_VARIABLE: "X-Forwarded-User", FROM_VARIABLE: "10.1.0.0/16, fd00::/8"}
@@ -77,7 +77,9 @@ def test_the_token_opens_it() -> None:
     assert Farm().get("/").status == 200
 
 
-def sign_in(farm: Farm, token: str, wanted: str = "/jobs/acme/job-0", **headers: str) -> Answer:
+def sign_in(
+    farm: Farm, token: str, wanted: str = "/jobs/acme/job-0", **headers: str
+) -> HttpResponse:
     body = f"next={wanted}&token={token}&username=x".encode()
     return farm.site.answer(Request("POST", "/login", "", headers, body=body))
 

@@ -8,7 +8,7 @@ from tinymlaas.broker.publisher import Message
 from tinymlaas.broker.topology import Names
 from tinymlaas.contract.queue_messages import QueueAsked
 from tinymlaas.contract.wire import parse
-from tinymlaas.web.status import asking
+from tinymlaas.web.status import status_client as asking
 
 
 def test_the_answer_comes_to_the_queue_of_the_connection_there_is(
@@ -16,7 +16,7 @@ def test_the_answer_comes_to_the_queue_of_the_connection_there_is(
 ) -> None:
     """A first try to connect may fail, and each connection has a queue of its own."""
     sent: list[Message] = []
-    line = asking.Line("amqp://nowhere.invalid", Names(), sent.append, lambda: True)
+    line = asking.BrokerLink("amqp://nowhere.invalid", Names(), sent.append, lambda: True)
     listener = line._listener
 
     def connected(_: float) -> bool:

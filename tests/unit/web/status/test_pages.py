@@ -16,13 +16,13 @@ from tinymlaas.client import report_text
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.fleet import DeviceFacts, DeviceList, DeviceStatus
 from tinymlaas.contract.messages import JobState
-from tinymlaas.contract.queue_messages import QueueTold
+from tinymlaas.contract.queue_messages import QueueAnswered
 from tinymlaas.contract.report import CompileResult, ResultStatus
 from tinymlaas.storage import keys
 from tinymlaas.storage.fleet_store import FleetStore
 from tinymlaas.storage.port import ObjectDamaged
-from tinymlaas.web.status.asking import Asking
 from tinymlaas.web.status.http import SECURE
+from tinymlaas.web.status.status_client import StatusClient
 
 PAGES = [
     "/",
@@ -229,7 +229,7 @@ def test_nothing_new_costs_nothing() -> None:
 def still(monkeypatch: pytest.MonkeyPatch) -> None:
     """All of it happens at one moment."""
     clock = SimpleNamespace(monotonic=lambda: 1000.0)
-    monkeypatch.setattr("tinymlaas.web.status.asking.time", clock)
+    monkeypatch.setattr("tinymlaas.web.status.status_client.time", clock)
     monkeypatch.setattr("tinymlaas.web.status.site.monotonic", lambda: 1000.0)
 
 
@@ -262,8 +262,8 @@ def test_too_many_different_questions_are_put_off() -> None:
 def test_who_is_not_answered_sees_what_was_known_and_how_old_it_is(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("tinymlaas.web.status.asking._PATIENCE_SECONDS", 0.05)
-    monkeypatch.setattr("tinymlaas.web.status.asking._FRESH_SECONDS", -0.5)
+    monkeypatch.setattr("tinymlaas.web.status.status_client._PATIENCE_SECONDS", 0.05)
+    monkeypatch.setattr("tinymlaas.web.status.status_client._FRESH_SECONDS", -0.5)
     farm = ready()
     farm.page("/")
     farm.silent = True
@@ -291,14 +291,14 @@ def test_a_job_that_nobody_knows_yet_is_looked_for_again() -> None:
 
 
 def test_who_was_silent_once_is_waited_for_again_later(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("tinymlaas.web.status.asking._PATIENCE_SECONDS", 60)
+    monkeypatch.setattr("tinymlaas.web.status.status_client._PATIENCE_SECONDS", 60)
 
     def send(key: str, body: bytes) -> bool:
-        told = QueueTold(id="page-", source="s", data=view()).encoded()
+        told = QueueAnswered(id="page-", source="s", data=view()).encoded()
         threading.Timer(0.1, asking.receive, (told, True)).start()
         return True
 
-    asking = Asking(send, lambda: "reply.page")
+    asking = StatusClient(send, lambda: "reply.page")
     asking.overview()
     (question,) = asking._known.values()
     question.answered_at -= 120

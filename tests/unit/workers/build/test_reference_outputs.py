@@ -26,11 +26,11 @@ from tinymlaas.storage.keys import Key
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.targets import catalog
 from tinymlaas.verify.reference.budget import GOLDEN_SAMPLES
-from tinymlaas.verify.reference.jobs import Answers, Findings
+from tinymlaas.verify.reference.jobs import Findings, ReferenceOutputs
 from tinymlaas.verify.reference.runners import ModelFiles
 from tinymlaas.workers.build.reference_outputs import (
-    Facts,
     Reference,
+    ReferenceInfo,
     reference_of,
     stored_reference,
 )
@@ -59,7 +59,7 @@ def reference(job: CandidateJob) -> Reference:
         tuple(np.ones((GOLDEN_SAMPLES, *spec.shape), spec.dtype.value) for spec in side)
         for side in (job.task.summary.inputs, job.task.summary.outputs)
     )
-    return Reference(Facts(name="an implementation", exact=True), Golden(inputs, outputs))
+    return Reference(ReferenceInfo(name="an implementation", exact=True), Golden(inputs, outputs))
 
 
 def test_whatever_bit_of_a_directory_entry_flips_the_reference_is_computed_anew_or_right(
@@ -168,7 +168,7 @@ def test_what_another_pool_has_stored_is_not_believed(job: CandidateJob) -> None
     """Who took over one pool's worker would choose what another pool signs as verified."""
     store, ours = MemoryStore(), reference(job)
     golden = Golden(ours.golden.inputs, tuple(7 * each for each in ours.golden.outputs))
-    stored_reference(job, "tflm", store, lambda: Reference(Facts(name="forged"), golden))
+    stored_reference(job, "tflm", store, lambda: Reference(ReferenceInfo(name="forged"), golden))
     found = stored_reference(job, "tvm", store, lambda: ours)
     assert (found.name, found.golden.outputs[0].max()) == (ours.name, 1)
     assert stored_reference(job, "tvm", store, pytest.fail).name == ours.name
@@ -176,7 +176,7 @@ def test_what_another_pool_has_stored_is_not_believed(job: CandidateJob) -> None
 
 def _findings(job: CandidateJob, name: str = "one") -> Findings:
     vectors = reference(job).vectors
-    return Findings(list(vectors.inputs), Answers(name, list(vectors.outputs), exact=True))
+    return Findings(list(vectors.inputs), ReferenceOutputs(name, list(vectors.outputs), exact=True))
 
 
 def files_of(job: CandidateJob, model: bytes = b"") -> ModelFiles:

@@ -20,7 +20,7 @@ from tinymlaas.broker.publisher import Message
 from tinymlaas.broker.topology import STATUS_KEY, Names, sent_by
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.messages import JobChanged, JobName, StatusAsked
-from tinymlaas.contract.queue_messages import QueueAsked, QueueQuestion, QueueTold
+from tinymlaas.contract.queue_messages import QueueAnswered, QueueAsked, QueueQuestion
 from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, MalformedMessage, loads, parse
 from tinymlaas.web.status.http import Busy
 
@@ -34,12 +34,12 @@ _REMEMBERED = 128  # questions of which the last answer is kept
 _OVERVIEWS_A_SECOND, _JOBS_A_SECOND = 5, 20
 _log = logging.getLogger(__name__)
 
-StatusEvent = QueueTold | JobChanged
-Key = tuple[str, ...]  # ("", tenant or "") of an overview, tenant and id of a job
+StatusEvent = QueueAnswered | JobChanged
+QueryKey = tuple[str, ...]  # ("", tenant or "") of an overview, tenant and id of a job
 
 
 @dataclass(frozen=True)
-class Seen:
+class Snapshot:
     """The last answer (None before the first), its time of arrival and its age in seconds.
 
     `mark` changes whenever the content does.
@@ -66,7 +66,7 @@ class _Question:
         self.at = datetime.now(UTC)
 
 
-class Asking:
+class StatusClient:
     """Sends questions with `send`, takes answers in `receive`; safe to share between threads."""
 
     def __init__(self, send: Callable[[str, bytes], bool], reply: Callable[[], str]) -> None:
@@ -76,13 +76,13 @@ class Asking:
         """
         self._send = send
         self._reply = reply
-        self._known: OrderedDict[Key, _Question] = OrderedDict()
+        self._known: OrderedDict[QueryKey, _Question] = OrderedDict()
         self._answered = threading.Condition()
         self._overviews: deque[float] = deque(maxlen=_OVERVIEWS_A_SECOND)
         self._jobs: deque[float] = deque(maxlen=_JOBS_A_SECOND)
 
-    def overview(self, tenant: str | None = None) -> Seen:
-        """Return a `QueueTold`, of all tenants or of one.
+    def overview(self, tenant: str | None = None) -> Snapshot:
+        """Return a `QueueAnswered`, of all tenants or of one.
 
         Raises:
             Busy: too many different questions within a second.
@@ -94,7 +94,7 @@ class Asking:
 
         return self._answer(("", tenant or ""), STATUS_KEY, question)
 
-    def job(self, tenant: str, job_id: str) -> Seen:
+    def job(self, tenant: str, job_id: str) -> Snapshot:
         """Return a `JobChanged`, whose state is None for a job that has ended or is unknown.
 
         Raises:
@@ -111,17 +111,17 @@ class Asking:
         """Take a message of the reply queue; a malformed one is logged and skipped."""
         try:
             value = loads(body, MAX_TRUSTED_BYTES)
-            queue = isinstance(value, dict) and value.get("type") == QueueTold.TYPE
+            queue = isinstance(value, dict) and value.get("type") == QueueAnswered.TYPE
             event: StatusEvent = (
-                parse(body, QueueTold, MAX_TRUSTED_BYTES, known=False)
+                parse(body, QueueAnswered, MAX_TRUSTED_BYTES, known=False)
                 if queue
                 else parse(body, JobChanged, MAX_TRUSTED_BYTES, known=False)
             )
         except MalformedMessage as error:
             _log.warning("the status page got a malformed message: %s", error)
             return
-        if isinstance(event, QueueTold):
-            key: Key = ("", event.id.removeprefix("page-"))
+        if isinstance(event, QueueAnswered):
+            key: QueryKey = ("", event.id.removeprefix("page-"))
         else:
             key = (event.data.tenant, event.data.job_id)
         mark = sha256(event.data.model_dump_json().encode())
@@ -133,7 +133,7 @@ class Asking:
                 question.at = datetime.now(UTC)
                 self._answered.notify_all()
 
-    def _answer(self, key: Key, routing: str, asked: Callable[[], bytes]) -> Seen:
+    def _answer(self, key: QueryKey, routing: str, asked: Callable[[], bytes]) -> Snapshot:
         with self._answered:
             question = self._known.setdefault(key, _Question())
             self._known.move_to_end(key)
@@ -155,7 +155,7 @@ class Asking:
             if sent and not silent and left > 0:
                 self._answered.wait_for(lambda: question.answered_at >= question.asked_at, left)
             age = max(0.0, time.monotonic() - question.answered_at)
-            return Seen(question.event, question.mark, question.at, age)
+            return Snapshot(question.event, question.mark, question.at, age)
 
 
 def _count(sent: deque[float], now: float) -> None:
@@ -165,7 +165,7 @@ def _count(sent: deque[float], now: float) -> None:
     sent.append(now)
 
 
-class Line:
+class BrokerLink:
     """The page's own connection to the broker, opened at the first visit."""
 
     def __init__(
@@ -182,7 +182,7 @@ class Line:
         self._guard = threading.Lock()
         self._opened = False
         self._listener = Listener(url, "status page", names.results, self._receive)
-        self.asking = Asking(self._send, self._reply)
+        self.asking = StatusClient(self._send, self._reply)
 
     def close(self) -> None:
         """End the connection."""

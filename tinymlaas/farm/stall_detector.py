@@ -6,7 +6,7 @@ SECONDS = 60.0
 _AWAY_SECONDS = 10.0  # a longer gap between two checks means that this process itself was suspended
 
 
-class Patience:
+class StallDetector:
     """Counts only the time in which the broker was connected and this process ran."""
 
     def __init__(self, seconds: float = SECONDS) -> None:

@@ -14,7 +14,7 @@ from tinymlaas.contract.pool_messages import PoolDescription
 from tinymlaas.contract.timing import Times
 from tinymlaas.scheduler.candidates import inspection_facts
 from tinymlaas.scheduler.measured_times import with_stored_times
-from tinymlaas.scheduler.ports import Facts
+from tinymlaas.scheduler.ports import OrderFacts
 from tinymlaas.scheduler.race_history import keep_race, past_races
 from tinymlaas.signing.keys import Signer
 from tinymlaas.storage import keys
@@ -23,8 +23,8 @@ from tinymlaas.storage.finished_work import read_finished
 from tinymlaas.workers.build.candidate import envelope_by
 
 
-class OwnLibrary:
-    """`scheduler.ports.Library` of the only user of a store.
+class LocalStore:
+    """`scheduler.ports.SchedulerStore` of the only user of a store.
 
     Models and samples stay where the user has them, and modules are stored once: there is no
     tenant to keep apart from others. A job's record is kept for as long as the process lives.
@@ -43,20 +43,20 @@ class OwnLibrary:
         self._records: dict[tuple[str, str], JobEnded] = {}
 
     def keep(self, tenant: str, files: Sequence[bytes]) -> None:
-        """See `Library.keep`; the engine has the files already."""
+        """See `SchedulerStore.keep`; the engine has the files already."""
 
-    def look(self, tenant: str, job_id: str, order: CompileOrder, service: str) -> Facts:
-        """See `Library.look`."""
+    def look(self, tenant: str, job_id: str, order: CompileOrder, service: str) -> OrderFacts:
+        """See `SchedulerStore.look`."""
         inspection = None
         if order.float_races:
             facts = inspection_facts(order, service)
             key = keys.model_summary(order.model.digest, facts[:40])
             with contextlib.suppress(StoreError):
                 inspection = read_finished(self._store, key, Inspection, _static_model)
-        return Facts(record=self.record(tenant, job_id), inspection=inspection)
+        return OrderFacts(record=self.record(tenant, job_id), inspection=inspection)
 
     def outcomes(self, actions: Mapping[str, str]) -> Mapping[str, Outcome]:
-        """See `Library.outcomes`."""
+        """See `SchedulerStore.outcomes`."""
         found = {action: self._outcome(pool, action) for action, pool in actions.items()}
         return with_stored_times(found, self._times)
 
@@ -86,32 +86,32 @@ class OwnLibrary:
         return found
 
     def record(self, tenant: str, job_id: str) -> JobEnded | None:
-        """See `Library.record`."""
+        """See `SchedulerStore.record`."""
         return self._records.get((tenant, job_id))
 
     def pools(self, names: Sequence[str]) -> Sequence[PoolDescription]:
-        """See `Library.pools`; the compilers are here and describe themselves."""
+        """See `SchedulerStore.pools`; the compilers are here and describe themselves."""
         return ()
 
     def remember(self, description: PoolDescription) -> None:
-        """See `Library.remember`; the compilers are here and describe themselves."""
+        """See `SchedulerStore.remember`; the compilers are here and describe themselves."""
 
     def races(self, core: str) -> Sequence[RaceRecord]:
-        """See `Library.races`."""
+        """See `SchedulerStore.races`."""
         try:
             return past_races(core, self._store)
         except StoreError:
             return ()
 
     def keep_race(self, core: str, record: RaceRecord) -> None:
-        """See `Library.keep_race`; a failure to store the record does not fail the race."""
+        """See `SchedulerStore.keep_race`; a failure to store the record does not fail the race."""
         try:
             keep_race(core, record, self._store)
         except StoreError as error:
             self._remark(f"the results were not saved for later jobs: {error}")
 
     def save(self, record: JobEnded, log: bytes | None = None) -> JobEnded:
-        """See `Library.save`."""
+        """See `SchedulerStore.save`."""
         return self._records.setdefault((record.data.tenant, record.data.job_id), record)
 
 
