@@ -43,7 +43,6 @@ def float_and_int8(installed: Installed) -> None:
     assert integer["ram_bytes"] < plain["ram_bytes"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("version", [OLDEST, NEWEST])
 def test_digits_from_a_wheel(tmp_path: Path, version: str) -> None:
     wheel = build("wheel", project(tmp_path / "project"), tmp_path / "wheel")
