@@ -13,7 +13,9 @@ from tests.unit.project.project import ROOT
 FOLDERS = ("tinymlaas", "broker", "scheduler", "storage", "workers")
 RUNBOOKS = (ROOT / "docs/observability.md").read_text(encoding="utf-8").partition("## Runbooks")[2]
 # Words in backticks that no command, path or name begins with.
-QUOTED = re.compile(r"`((?:a|the|no|internal|cannot|does|refuses|job|RabbitMQ) ?[^`]* [^`]*|refuses: …)`")
+QUOTED = re.compile(
+    r"`((?:a|the|no|internal|cannot|does|refuses|job|RabbitMQ) ?[^`]* [^`]*|refuses: …)`"
+)
 
 
 def phrases(tree: ast.AST) -> Iterator[str]:
