@@ -4,15 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any
 
 import numpy as np
 import numpy.typing as npt
 
 from tinymlaas.compiler.operator_options import Options
 from tinymlaas.contract.tensors import DType
+from tinymlaas.models.arrays import Array
 
-Array = npt.NDArray[Any]
 LAYER = "LAYER"  # an operator that TFLite lacks: its options are the `layer` that its reader made
 
 

@@ -6,7 +6,8 @@ import numpy as np
 
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.model import ModelFormat, ModelSummary
-from tinymlaas.models.numerics import Array, compare
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.numerics import compare
 from tinymlaas.models.onnx.quantised import rounds_between
 from tinymlaas.models.reference import open_reference
 from tinymlaas.models.sample_inputs import golden_inputs

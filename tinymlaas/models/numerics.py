@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any
 
 import numpy as np
-from numpy.typing import NDArray
 
 from tinymlaas.contract.errors import Failure
 from tinymlaas.contract.manifest import Numerics
 from tinymlaas.contract.tensors import DType, TensorSpec
+from tinymlaas.models.arrays import Array
 
-Array = NDArray[Any]
 Outputs = Sequence[Array]
 """The outputs of one sample, in the model's order."""
 

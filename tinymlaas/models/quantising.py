@@ -5,14 +5,10 @@ TFLite's quantisation specification: q = round(real ÷ scale) + zero point.
 
 from __future__ import annotations
 
-from typing import Any
-
 import numpy as np
-from numpy.typing import NDArray
 
 from tinymlaas.contract.tensors import TensorSpec
-
-Array = NDArray[Any]
+from tinymlaas.models.arrays import Array
 
 
 def quantised(value: Array, spec: TensorSpec) -> Array:

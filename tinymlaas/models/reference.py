@@ -9,17 +9,16 @@ from importlib.metadata import version
 from typing import Any, Protocol
 
 import numpy as np
-from numpy.typing import NDArray
 
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel
 from tinymlaas.contract.model import ModelFormat, ModelSummary
 from tinymlaas.contract.tensors import DType
+from tinymlaas.models.arrays import Array
 from tinymlaas.models.library_output import first_line, quiet
 from tinymlaas.models.onnx.exact_products import exact_products
 from tinymlaas.models.tflite import tflm_host
 from tinymlaas.models.tflite.model import TfliteGraph, read_tflite
 
-Array = NDArray[Any]
 Place = tuple[int, int]
 """A tensor between operators: the index of the operator in the file, and that of its output."""
 _SILENT = 4

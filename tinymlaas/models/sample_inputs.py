@@ -4,15 +4,13 @@ from __future__ import annotations
 
 import hashlib
 from math import prod
-from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
 
 from tinymlaas.contract.model import ModelSummary
 from tinymlaas.contract.tensors import DType, TensorSpec
-
-Array = NDArray[Any]
+from tinymlaas.models.arrays import Array
 
 INDEX_LIMIT = 4
 """int32 and int64 inputs are mostly indices or counts, and small ones are nearly always valid."""

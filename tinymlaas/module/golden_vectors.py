@@ -13,7 +13,6 @@ from math import prod
 from typing import Annotated, Any
 
 import numpy as np
-import numpy.typing as npt
 from pydantic import Field, ValidationError
 
 from tinymlaas.contract import strict_json
@@ -21,12 +20,11 @@ from tinymlaas.contract.base import Model
 from tinymlaas.contract.digest import canonical_json
 from tinymlaas.contract.errors import Failure, VerificationError
 from tinymlaas.contract.tensors import DType, TensorSpec
+from tinymlaas.models.arrays import Array
 
 GOLDEN_INDEX = "verify/golden.json"
 _PROVEN = "verify/proven_{}.bin"  # not in the index, which older readers take strictly
 _FORMAT = 1
-
-Array = npt.NDArray[Any]
 
 
 @dataclass(frozen=True)

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import Any
 
 import numpy as np
-from numpy.typing import NDArray
 
 from tinymlaas.contract.compiler import Tap
 from tinymlaas.contract.manifest import LayerNumerics, Layers, Numerics
+from tinymlaas.models.arrays import Array
 from tinymlaas.models.numerics import (
     FLOAT16_TOLERANCE,
     FLOAT32_TOLERANCE,
@@ -19,7 +18,6 @@ from tinymlaas.models.numerics import (
     value_range,
 )
 
-Array = NDArray[Any]
 _FLOATS = {4: FLOAT32_TOLERANCE, 2: FLOAT16_TOLERANCE}
 
 

@@ -7,7 +7,8 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from tinymlaas.models.numerics import WORST, Array, value_range
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.numerics import WORST, value_range
 
 _TYPICAL = 75  # percent of the samples, those with the smallest outputs
 _FLOOR = 0.01

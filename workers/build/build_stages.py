@@ -10,10 +10,7 @@ import threading
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any
 from weakref import WeakValueDictionary
-
-from numpy.typing import NDArray
 
 from tinymlaas import sandbox
 from tinymlaas.contract.accelerators import GPU
@@ -70,7 +67,6 @@ from tinymlaas.workers.build.reference_outputs import Reference, reference_of, s
 from tinymlaas.workers.build.size_estimate import check_room, hint
 from tinymlaas.workers.compilers.interface import Compiler, Output
 
-Array = NDArray[Any]
 _NO_GPU = "not executed on a GPU: 'tinymlaas verify MODULE --gpu cuda' (or webgpu) does that"
 _ONLY_ITSELF = "its outputs are not verified: only its own interpreter runs this model"
 _REFERENCE_LOCKS: WeakValueDictionary[tuple[str, str], threading.Lock] = WeakValueDictionary()

@@ -15,6 +15,7 @@ from tinymlaas.contract.compiler import Compiled
 from tinymlaas.contract.device import CapabilityClass, Core, MemoryKind
 from tinymlaas.contract.errors import Rejection, UsageError
 from tinymlaas.contract.tensors import DType, TensorSpec
+from tinymlaas.models.arrays import Array
 from tinymlaas.module import image
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.golden_vectors import decode_golden, samples_of
@@ -27,8 +28,6 @@ from tinymlaas.toolchain.image.linking import Recipe, link
 from tinymlaas.toolchain.static_library import build_library
 from tinymlaas.verify.replay.archive_run import judge, may_keep_state
 from tinymlaas.verify.run import RunResult, run_module
-
-Array = NDArray[Any]
 
 COMPILERS = ("cmsis-nn", "tvm")
 """Whose modules a farm makes images of. TFLM's interpreter has tables of addresses."""

@@ -14,6 +14,7 @@ from tinymlaas.contract.errors import Failure, Rejection, TinymlaasError
 from tinymlaas.contract.jobs import CandidateJob
 from tinymlaas.contract.manifest import PARTLY_STEPWISE, STEPWISE, Layers, Numerics
 from tinymlaas.contract.model import ModelSummary
+from tinymlaas.models.arrays import Array
 from tinymlaas.models.numerics import (
     FLOAT32_TOLERANCE,
     QUANTIZED_STEPS,
@@ -28,7 +29,7 @@ from tinymlaas.models.numerics import (
 )
 from tinymlaas.models.onnx.quantised import rounds_between
 from tinymlaas.models.tflite import tflm_host
-from tinymlaas.module.golden_vectors import Array, Golden, samples_of, stacked
+from tinymlaas.module.golden_vectors import Golden, samples_of, stacked
 from tinymlaas.verify.layer_differences import describe_layers
 from tinymlaas.verify.machines import CannotSimulate
 from tinymlaas.verify.reference.budget import GOLDEN_SAMPLES

@@ -9,10 +9,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
 
 import numpy as np
-from numpy.typing import NDArray
 
 from tinymlaas import sandbox
 from tinymlaas.contract.compiler import Compiled, Tap
@@ -20,6 +18,7 @@ from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.errors import CompilerCrashed, Failure, Rejection, ToolchainError
 from tinymlaas.contract.jobs import CandidateJob
 from tinymlaas.contract.manifest import LayerNumerics, Layers
+from tinymlaas.models.arrays import Array
 from tinymlaas.models.numerics import compare
 from tinymlaas.models.onnx.quantised import rounds_between
 from tinymlaas.module.golden_vectors import Golden, samples_of
@@ -32,7 +31,6 @@ from tinymlaas.verify.reference.stepwise import stepwise
 from tinymlaas.verify.run import run_module
 from tinymlaas.workers.compilers.interface import Compiler
 
-Array = NDArray[Any]
 Outputs = Sequence[Sequence[Array]]
 
 

@@ -12,7 +12,6 @@ from importlib import metadata
 from typing import Annotated, Any
 
 import numpy as np
-from numpy.typing import NDArray
 from pydantic import Field, ValidationError
 
 from tinymlaas import sandbox
@@ -22,6 +21,7 @@ from tinymlaas.contract.errors import CompilerCrashed, Rejection, UsageError
 from tinymlaas.contract.jobs import CandidateJob
 from tinymlaas.contract.model import ModelFormat, ModelSummary
 from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.models.arrays import Array
 from tinymlaas.models.user_files.npz import Npz
 from tinymlaas.models.user_files.zip_files import ZipLimits
 from tinymlaas.module.golden_vectors import Golden, samples_of
@@ -43,7 +43,6 @@ _BESIDES_BYTES = (
 )
 _LIBRARIES = ("onnx", "onnxruntime", "ai-edge-litert", "tflite-micro", "numpy")
 
-Array = NDArray[Any]
 _Line = Annotated[str, Field(max_length=400, pattern=r"^[ -~]*$")]
 _Name = Annotated[_Line, Field(min_length=1, max_length=100)]
 

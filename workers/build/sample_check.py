@@ -13,10 +13,11 @@ import numpy as np
 from tinymlaas.contract.coverage import SampleCheck
 from tinymlaas.contract.errors import Failure, Rejection
 from tinymlaas.contract.jobs import CandidateJob
+from tinymlaas.models.arrays import Array
 from tinymlaas.models.samples.sandboxed import read_samples
 from tinymlaas.models.user_files.excerpts import UserFile
 from tinymlaas.module.archive import Archive, read_archive
-from tinymlaas.module.golden_vectors import Array, decode_golden
+from tinymlaas.module.golden_vectors import decode_golden
 from tinymlaas.storage import keys
 from tinymlaas.storage.accuracies import check_key, known_check
 from tinymlaas.verify.reference import budget

@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 
 import numpy as np
 
-from tinymlaas.compiler.graph import Array
+from tinymlaas.models.arrays import Array
 
 _INT32_MIN, _INT32_MAX = -(1 << 31), (1 << 31) - 1
 MOST_LEFT = 30  # bits by which TFLite shifts an int32 to the left at most

@@ -8,10 +8,10 @@ import numpy as np
 from numpy.typing import NDArray
 
 from tinymlaas.compiler import layers
-from tinymlaas.compiler.graph import Array
 from tinymlaas.compiler.layers import Layer
 from tinymlaas.compiler.layers.arithmetic import requantize, round_half_away
 from tinymlaas.compiler.layers.scales import RANGES
+from tinymlaas.models.arrays import Array
 
 
 def evaluate(layer: Layer, inputs: Sequence[Array]) -> Array | None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 from numpy.typing import NDArray
 
-from tinymlaas.compiler.graph import Affine, Array
+from tinymlaas.compiler.graph import Affine
 from tinymlaas.compiler.layers import SlopeS16Layer, fixed_point
 from tinymlaas.compiler.layers.arithmetic import (
     UnusableScale,
@@ -16,6 +16,7 @@ from tinymlaas.compiler.layers.arithmetic import (
 )
 from tinymlaas.compiler.layers.scales import RANGES, input_radius, ratio
 from tinymlaas.contract.tensors import DType
+from tinymlaas.models.arrays import Array
 
 Table = NDArray[np.int8]
 _INPUT_BITS = 4

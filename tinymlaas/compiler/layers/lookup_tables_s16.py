@@ -10,8 +10,8 @@ from collections.abc import Callable
 import numpy as np
 from numpy.typing import NDArray
 
-from tinymlaas.compiler.graph import Array
 from tinymlaas.compiler.layers.arithmetic import round_half_away
+from tinymlaas.models.arrays import Array
 
 _LOW, _HIGH = -32768, 32767
 _STEPS = 512

@@ -11,9 +11,10 @@ from typing import Any
 
 import numpy as np
 
-from tinymlaas.compiler.graph import Affine, Array
+from tinymlaas.compiler.graph import Affine
 from tinymlaas.compiler.layers.arithmetic import round_half_away
 from tinymlaas.contract.tensors import DType
+from tinymlaas.models.arrays import Array
 
 RANGES = {
     **{DType.INT8: (-128, 127), DType.INT16: (-32768, 32767)},

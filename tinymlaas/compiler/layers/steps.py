@@ -7,9 +7,10 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from math import prod
 
-from tinymlaas.compiler.graph import Array, Source
+from tinymlaas.compiler.graph import Source
 from tinymlaas.compiler.layers import Layer, ReshapeLayer
 from tinymlaas.contract.tensors import DType
+from tinymlaas.models.arrays import Array
 
 
 @dataclass(frozen=True, eq=False)

@@ -8,7 +8,7 @@ from math import inf
 
 import numpy as np
 
-from tinymlaas.compiler.graph import Affine, Array, Graph, Model, Operator, Tensor
+from tinymlaas.compiler.graph import Affine, Graph, Model, Operator, Tensor
 from tinymlaas.compiler.layers import Layer
 from tinymlaas.compiler.layers.float32 import UNBOUNDED, Bounds
 from tinymlaas.compiler.layers.scales import RANGES, quantised
@@ -17,6 +17,7 @@ from tinymlaas.compiler.lower.variables import Variables
 from tinymlaas.compiler.operator_options import Activation, Options
 from tinymlaas.compiler.read.tensor_checks import Refusal, affine, require_type
 from tinymlaas.contract.tensors import DType
+from tinymlaas.models.arrays import Array
 
 _LIST_TYPES = (DType.INT32, DType.INT64)
 CLAMPS: dict[str, Bounds] = {

@@ -11,7 +11,6 @@ from math import prod
 import numpy as np
 
 from tinymlaas.compiler import layers
-from tinymlaas.compiler.graph import Array
 from tinymlaas.compiler.layers import Requantisation, ScalingS16, Shape4
 from tinymlaas.compiler.layers.arithmetic import MOST_LEFT, quantize_multiplier, reduce_multiplier
 from tinymlaas.compiler.layers.scales import ratio
@@ -19,6 +18,7 @@ from tinymlaas.compiler.lower.context import Context
 from tinymlaas.compiler.lower.windows import sliding
 from tinymlaas.compiler.read.tensor_checks import Refusal, shape4
 from tinymlaas.contract.tensors import DType
+from tinymlaas.models.arrays import Array
 
 MOST_SHIFT = 7  # to the left, where accumulators have 64 bits
 _MOST_SUM = 1 << 47

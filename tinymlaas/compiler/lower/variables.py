@@ -7,10 +7,11 @@ from math import prod
 
 import numpy as np
 
-from tinymlaas.compiler.graph import Array, Graph, Model, Operator, Tensor
+from tinymlaas.compiler.graph import Graph, Model, Operator, Tensor
 from tinymlaas.compiler.layers.steps import Value
 from tinymlaas.compiler.read.tensor_checks import Refusal, require_type
 from tinymlaas.contract.tensors import DType
+from tinymlaas.models.arrays import Array
 
 ASSIGN = "ASSIGN_VARIABLE"
 VariableName = tuple[str, str]

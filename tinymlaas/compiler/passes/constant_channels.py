@@ -13,7 +13,6 @@ from math import prod
 import numpy as np
 from numpy.typing import NDArray
 
-from tinymlaas.compiler.graph import Array
 from tinymlaas.compiler.layers import (
     AddLayer,
     ConvLayer,
@@ -29,6 +28,7 @@ from tinymlaas.compiler.layers.arithmetic import requantize
 from tinymlaas.compiler.layers.evaluation import combine, requantise
 from tinymlaas.compiler.layers.steps import Program, Step
 from tinymlaas.contract.tensors import DType
+from tinymlaas.models.arrays import Array
 
 Mask = NDArray[np.bool_]
 Ints = NDArray[np.int64]

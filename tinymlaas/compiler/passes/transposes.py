@@ -10,12 +10,12 @@ from math import prod
 
 import numpy as np
 
-from tinymlaas.compiler.graph import Array
 from tinymlaas.compiler.layers import DenseLayer, MoveLayer, ReshapeLayer
 from tinymlaas.compiler.layers.evaluation import evaluate
 from tinymlaas.compiler.layers.float32 import ConvF32Layer
 from tinymlaas.compiler.layers.steps import Program, Step
 from tinymlaas.compiler.passes.fusion import drop_unread
+from tinymlaas.models.arrays import Array
 
 
 def fold_transposes(

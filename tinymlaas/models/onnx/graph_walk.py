@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.models.numerics import Array
+from tinymlaas.models.arrays import Array
 from tinymlaas.models.onnx.node_evaluation import NOT_FOLDED, evaluate
 from tinymlaas.models.onnx.node_fields import Node, operator_name
 from tinymlaas.models.onnx.stand_ins import stand_in

@@ -7,7 +7,7 @@ from typing import Any
 
 import numpy as np
 
-from tinymlaas.models.numerics import Array
+from tinymlaas.models.arrays import Array
 from tinymlaas.models.onnx.node_fields import Node
 
 RANDOM = (

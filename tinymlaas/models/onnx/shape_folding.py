@@ -10,9 +10,8 @@ from math import prod
 from typing import Any
 
 import numpy as np
-from numpy.typing import NDArray
 
-Array = NDArray[Any]
+from tinymlaas.models.arrays import Array
 
 _MOST_ELEMENTS = 1024
 """Shapes are short: anything longer is data, and not worth computing."""

@@ -4,15 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Any
-
-from numpy.typing import NDArray
 
 from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.models.arrays import Array
 from tinymlaas.models.samples import ModelTensors, Samples, accuracy, load
 from tinymlaas.models.user_files.excerpts import Excerpt, ExcerptReader
-
-Array = NDArray[Any]
 
 MOST_SAMPLES = 1000
 """More samples hardly change the ranges, but each one costs two inferences."""

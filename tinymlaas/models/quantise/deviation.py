@@ -4,19 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from math import log10
-from typing import Any
 
 import numpy as np
-from numpy.typing import NDArray
 
 from tinymlaas.contract.quantisation import Activations, OutputError
 from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.models.arrays import Array
 from tinymlaas.models.numerics import value_range
 from tinymlaas.models.quantise.source_model import FloatModel
 from tinymlaas.models.quantising import dequantised, quantised
 from tinymlaas.models.reference import Reference
 
-Array = NDArray[Any]
 _MOST_NOISE = 0.18
 """RMS error by the standard deviation, 15 dB. Unlike the SQNR, an offset does not flatter it."""
 _MOST_ERROR = 0.2

@@ -7,8 +7,9 @@ from collections.abc import Iterable, Iterator, Sequence
 import numpy as np
 
 from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.models.arrays import Array
 from tinymlaas.models.library_output import first_line, quiet
-from tinymlaas.models.quantise.graph import FLOAT, Array, Graph, Tensor
+from tinymlaas.models.quantise.graph import FLOAT, Graph, Tensor
 from tinymlaas.models.quantise.graph_file import write
 
 Ranges = dict[Tensor, tuple[float, float]]

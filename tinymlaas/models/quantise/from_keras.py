@@ -10,10 +10,10 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
-from numpy.typing import NDArray
 
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel
 from tinymlaas.contract.tensors import DType, TensorSpec
+from tinymlaas.models.arrays import Array
 from tinymlaas.models.library_output import first_line
 from tinymlaas.models.model_limits import DEFAULT_LIMITS
 from tinymlaas.models.quantise import libraries
@@ -22,8 +22,6 @@ from tinymlaas.models.quantise.source_model import Boundary
 from tinymlaas.models.quantise.tensorflow_converter import convert
 from tinymlaas.models.static_shapes import Shapes
 from tinymlaas.models.user_files.zip_files import ZipLimits, open_zip
-
-Array = NDArray[Any]
 
 _MEMBERS = {"metadata.json", "config.json", "model.weights.h5"}
 _HDF5 = b"\x89HDF\r\n\x1a\n"

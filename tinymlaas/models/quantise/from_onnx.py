@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from pathlib import Path
 
-from tinymlaas.models.quantise.graph import Array, Graph
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.quantise.graph import Graph
 from tinymlaas.models.quantise.onnx_to_tflite.table import translate
 from tinymlaas.models.quantise.source_model import read_float
 from tinymlaas.models.reference import OnnxReference

@@ -8,10 +8,10 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
-from numpy.typing import NDArray
 
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel
 from tinymlaas.contract.tensors import DType, TensorSpec
+from tinymlaas.models.arrays import Array
 from tinymlaas.models.library_output import first_line
 from tinymlaas.models.quantise import libraries
 from tinymlaas.models.quantise.fixed_inputs import check_names, input_spec
@@ -19,8 +19,6 @@ from tinymlaas.models.quantise.source_model import Boundary
 from tinymlaas.models.quantise.tensorflow_converter import convert
 from tinymlaas.models.static_shapes import Shapes
 from tinymlaas.models.user_files.zip_files import BadZip, ZipLimits, open_zip
-
-Array = NDArray[Any]
 
 GRAPH = "saved_model.pb"
 _MEMBER = re.compile(r"saved_model\.pb|variables/variables\.(index|data-\d{5}-of-\d{5})")

@@ -9,10 +9,11 @@ from pathlib import Path
 import numpy as np
 
 from tinymlaas.contract.errors import UnsupportedModel, UsageError
+from tinymlaas.models.arrays import Array
 from tinymlaas.models.quantise import graph_file
 from tinymlaas.models.quantise.from_keras import KerasModel
 from tinymlaas.models.quantise.from_saved_model import SavedModel, is_saved_model
-from tinymlaas.models.quantise.graph import Array, Graph
+from tinymlaas.models.quantise.graph import Graph
 from tinymlaas.models.quantise.source_model import probe, refuse_other_numbers
 from tinymlaas.models.reference import TfliteReference
 from tinymlaas.models.static_shapes import Shapes

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from pathlib import Path
 
+from tinymlaas.models.arrays import Array
 from tinymlaas.models.quantise import graph_file
-from tinymlaas.models.quantise.graph import Array, Graph
+from tinymlaas.models.quantise.graph import Graph
 from tinymlaas.models.quantise.source_model import read_float
 from tinymlaas.models.reference import TfliteReference
 from tinymlaas.models.static_shapes import Shapes

@@ -6,7 +6,8 @@ from math import prod
 
 import numpy as np
 
-from tinymlaas.models.quantise.graph import FLOAT, Array, Graph, Operator, Tensor, constant
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.quantise.graph import FLOAT, Graph, Operator, Tensor, constant
 from tinymlaas.models.quantise.operator_kinds import ACTIVATION, FUSED, SAME, VALID, WEIGHTED
 
 _DILATIONS = ("dilationHFactor", "dilationWFactor")

@@ -10,9 +10,9 @@ from math import prod
 from typing import Any
 
 import numpy as np
-from numpy.typing import NDArray
 
-Array = NDArray[Any]
+from tinymlaas.models.arrays import Array
+
 Shape = tuple[int, ...]
 FLOAT = np.dtype(np.float32)
 PLAIN_RANK = 4

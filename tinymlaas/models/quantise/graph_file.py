@@ -8,7 +8,8 @@ from typing import Any
 import numpy as np
 
 from tinymlaas.contract.errors import UnsupportedModel, UsageError
-from tinymlaas.models.quantise.graph import FLOAT, Array, Graph, Operator, Scale, Tensor
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.quantise.graph import FLOAT, Graph, Operator, Scale, Tensor
 from tinymlaas.models.tflite import editing as tflite_editing
 from tinymlaas.models.tflite.model import read_tflite
 

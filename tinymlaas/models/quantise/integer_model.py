@@ -10,10 +10,11 @@ from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.model import ModelFormat, ModelSummary
 from tinymlaas.contract.quantisation import Activations
 from tinymlaas.models import class_names
+from tinymlaas.models.arrays import Array
 from tinymlaas.models.float_origin import MARK
 from tinymlaas.models.quantise import deviation, float_run, graph_file, substitutes
 from tinymlaas.models.quantise.fusion import fused
-from tinymlaas.models.quantise.graph import FLOAT, Array, Graph, Tensor, constant, indices
+from tinymlaas.models.quantise.graph import FLOAT, Graph, Tensor, constant, indices
 from tinymlaas.models.quantise.operator_kinds import INT8_ONLY, INTEGER, WEIGHTED
 from tinymlaas.models.quantise.scales import with_integers
 from tinymlaas.models.quantise.source_model import FloatModel, probe, refuse_other_numbers

@@ -8,8 +8,9 @@ from typing import Any
 import numpy as np
 
 from tinymlaas.contract.quantisation import Activations
+from tinymlaas.models.arrays import Array
 from tinymlaas.models.quantise.float_run import Ranges, extremes
-from tinymlaas.models.quantise.graph import FLOAT, Array, Graph, Operator, Scale, Tensor
+from tinymlaas.models.quantise.graph import FLOAT, Graph, Operator, Scale, Tensor
 from tinymlaas.models.quantise.operator_kinds import (
     FIXED_SCALE,
     SHARED_SCALE,

@@ -4,19 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Any, Protocol
+from typing import Protocol
 
 import numpy as np
-from numpy.typing import NDArray
 
 from tinymlaas.contract.errors import UnsupportedModel, UsageError
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models import class_names
+from tinymlaas.models.arrays import Array
 from tinymlaas.models.quantise.graph import Graph
 from tinymlaas.models.static_shapes import Shapes
 from tinymlaas.models.summary import inspect
-
-Array = NDArray[Any]
 
 
 @dataclass(frozen=True)

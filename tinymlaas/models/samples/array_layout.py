@@ -6,11 +6,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import permutations
 from math import prod
-from typing import Any
 
-from numpy.typing import NDArray
+from tinymlaas.models.arrays import Array
 
-Array = NDArray[Any]
 Shape = tuple[int, ...]
 
 _MOST_MOVED = 6  # arrays with more axes longer than 1 are not tried in every order

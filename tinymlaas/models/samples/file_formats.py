@@ -4,19 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from typing import Any, Protocol
+from typing import Protocol
 
 import numpy as np
-from numpy.typing import NDArray
 
 from tinymlaas.contract.errors import UsageError, one_line
+from tinymlaas.models.arrays import Array
 from tinymlaas.models.samples.naming import ANONYMOUS, LABELS, OF_OUTPUT, example, is_label
 from tinymlaas.models.samples.tables import NoTable, NoText, Table, read_table
 from tinymlaas.models.user_files.excerpts import ExcerptReader
 from tinymlaas.models.user_files.npz import MAGIC, ArrayHeader, BadNpy, Npz, read_head, read_rows
 from tinymlaas.models.user_files.zip_files import ZipLimits
-
-Array = NDArray[Any]
 
 MAX_SAMPLES_BYTES = 16 << 30
 _LIMITS = ZipLimits(unpacked_bytes=2 * MAX_SAMPLES_BYTES)

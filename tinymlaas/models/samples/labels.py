@@ -12,16 +12,13 @@ from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass
 from math import prod
-from typing import Any
 
 import numpy as np
-from numpy.typing import NDArray
 
 from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.models.arrays import Array
 from tinymlaas.models.quantising import dequantised
 from tinymlaas.models.samples.naming import OF_OUTPUT, listed
-
-Array = NDArray[Any]
 
 _HALF = 0.5
 _INTEGER = re.compile(r"[+-]?[0-9]{1,18}")

@@ -9,10 +9,10 @@ from math import prod
 from typing import Any
 
 import numpy as np
-from numpy.typing import NDArray
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.models.arrays import Array
 from tinymlaas.models.samples import naming, numbers
 from tinymlaas.models.samples.array_layout import Layout, LayoutMismatch, layout, moved, written
 from tinymlaas.models.samples.file_formats import MAX_SAMPLES_BYTES, Arrays, open_arrays
@@ -22,7 +22,6 @@ from tinymlaas.models.user_files.npz import ArrayHeader
 
 __all__ = ["MAX_SAMPLES_BYTES"]
 
-Array = NDArray[Any]
 
 _MOST_BYTES = 1 << 30  # of samples in the input's type
 _MOST_OUT = 256 << 20  # of samples that leave the sandbox to be run

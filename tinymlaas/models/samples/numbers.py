@@ -5,14 +5,12 @@ from __future__ import annotations
 from typing import Any
 
 import numpy as np
-from numpy.typing import NDArray
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.models.arrays import Array
 from tinymlaas.models.quantising import quantised
 from tinymlaas.models.samples.array_layout import Layout, blocks
-
-Array = NDArray[Any]
 
 _WIDER = 1.5  # times the type's range: no input calibrated with such recordings has more
 _OUTSIDE = 0.2  # no recording has more than this share of its numbers outside the calibrated range

@@ -14,15 +14,12 @@ import unicodedata
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
-from typing import Any
 
 import numpy as np
-from numpy.typing import NDArray
 
+from tinymlaas.models.arrays import Array
 from tinymlaas.models.samples.naming import is_label, listed
 from tinymlaas.models.user_files.excerpts import ExcerptReader
-
-Array = NDArray[Any]
 
 MAX_TEXT_BYTES = 256 << 20
 _BLOCK = 1 << 20

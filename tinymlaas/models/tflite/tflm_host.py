@@ -16,12 +16,10 @@ from importlib.metadata import version
 from typing import Any, NoReturn
 
 import numpy as np
-from numpy.typing import NDArray
 
 from tinymlaas.contract.errors import UnsupportedModel, UsageError
+from tinymlaas.models.arrays import Array
 from tinymlaas.system import extras
-
-Array = NDArray[Any]
 
 LIBRARY = "tflite_micro"
 DISTRIBUTION = "tflite-micro"

@@ -17,13 +17,11 @@ from math import prod
 from typing import IO, Any
 
 import numpy as np
-from numpy.typing import NDArray
 
 from tinymlaas.contract.errors import UsageError, one_line
+from tinymlaas.models.arrays import Array
 from tinymlaas.models.user_files.excerpts import ExcerptReader
 from tinymlaas.models.user_files.zip_files import BadZip, ZipLimits, open_zip, shown
-
-Array = NDArray[Any]
 
 MAGIC = b"\x93NUMPY"
 _SUFFIX = ".npy"

@@ -8,8 +8,9 @@ from tinymlaas.contract.device import MemoryKind
 from tinymlaas.contract.manifest import ModuleManifest
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models import numerics
+from tinymlaas.models.arrays import Array
 from tinymlaas.module.archive import Archive
-from tinymlaas.module.golden_vectors import Array, decode_golden, samples_of
+from tinymlaas.module.golden_vectors import decode_golden, samples_of
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of
 

@@ -8,8 +8,9 @@ from itertools import product
 
 import numpy as np
 
+from tinymlaas.models.arrays import Array
 from tinymlaas.verify.ethos_u.commands import BadStream, Operation, Unknown
-from tinymlaas.verify.ethos_u.memory import Array, Memory, element, zero_point
+from tinymlaas.verify.ethos_u.memory import Memory, element, zero_point
 from tinymlaas.verify.ethos_u.output import activated, by_register, rounding_of, scaled
 from tinymlaas.verify.ethos_u.weights import scales_of, weights_of
 

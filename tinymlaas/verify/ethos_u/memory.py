@@ -6,11 +6,10 @@ from collections.abc import Sequence
 from typing import Any
 
 import numpy as np
-from numpy.typing import NDArray
 
+from tinymlaas.models.arrays import Array
 from tinymlaas.verify.ethos_u.commands import BadStream, Operation, Unknown
 
-Array = NDArray[Any]
 _TABLE_BYTES = 2048
 _BRICK = 16  # channels that lie together in the format NHCWB16
 _TILED, _CHAINED = 0, 2  # how a U85 stores a feature map

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import numpy as np
 
+from tinymlaas.models.arrays import Array
 from tinymlaas.verify.ethos_u.commands import Operation, Unknown
-from tinymlaas.verify.ethos_u.memory import Array, Memory, element, zero_point
+from tinymlaas.verify.ethos_u.memory import Memory, element, zero_point
 
 _ROUNDINGS = ("double", "to zero", "natural")
 _U85_ROUNDINGS = ("double", "natural", "double up", "symmetric", "to zero", "down")

@@ -8,9 +8,10 @@ from itertools import product
 
 import numpy as np
 
+from tinymlaas.models.arrays import Array
 from tinymlaas.system.recent_values import RecentValues
 from tinymlaas.verify.ethos_u.commands import BadStream, Npu, Operation, Unknown
-from tinymlaas.verify.ethos_u.memory import Array, Memory, element
+from tinymlaas.verify.ethos_u.memory import Memory, element
 
 _RECORD = 10  # bytes of one channel's bias, scale and shift
 _SUBKERNEL = 8  # larger kernels are taken in pieces

@@ -13,8 +13,9 @@ import numpy as np
 
 from tinymlaas.contract.model import ModelSummary
 from tinymlaas.contract.tensors import DType, TensorSpec
+from tinymlaas.models.arrays import Array
 from tinymlaas.models.sample_inputs import INDEX_LIMIT, edge_inputs, golden_inputs
-from tinymlaas.verify.reference.hints import Array, Hints
+from tinymlaas.verify.reference.hints import Hints
 
 Sample = list[Array]
 

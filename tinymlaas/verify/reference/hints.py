@@ -9,14 +9,12 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable, Sequence
 from dataclasses import dataclass, field, replace
 from operator import itemgetter
-from typing import Any
 
 import numpy as np
-from numpy.typing import NDArray
 
 from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.models.arrays import Array
 
-Array = NDArray[Any]
 Name = Hashable
 
 _MOST_TRACED = 1 << 23  # elements of all traced tensors together

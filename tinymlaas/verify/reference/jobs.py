@@ -10,13 +10,14 @@ import numpy as np
 
 from tinymlaas.contract.errors import Rejection, UnsupportedModel
 from tinymlaas.contract.model import ModelFormat
+from tinymlaas.models.arrays import Array
 from tinymlaas.models.numerics import QUANTIZED_STEPS, QUANTIZED_TOLERANCE, unrounded
 from tinymlaas.models.reference import Reference
 from tinymlaas.models.sample_inputs import golden_inputs
 from tinymlaas.module.golden_vectors import stacked
 from tinymlaas.verify.reference import budget
 from tinymlaas.verify.reference.drawing import InputGenerator, Sample
-from tinymlaas.verify.reference.hints import Array, Hints
+from tinymlaas.verify.reference.hints import Hints
 from tinymlaas.verify.reference.leeway import leeway
 from tinymlaas.verify.reference.onnx_hints import onnx_hints
 from tinymlaas.verify.reference.runners import ModelFiles, Runners

@@ -13,10 +13,10 @@ import numpy as np
 
 from tinymlaas.contract.errors import Rejection
 from tinymlaas.contract.model import ModelFormat
+from tinymlaas.models.arrays import Array
 from tinymlaas.models.numerics import WORST, is_discrete
 from tinymlaas.models.reference import Place, Reference, open_reference
 from tinymlaas.verify.reference.drawing import InputGenerator, Sample
-from tinymlaas.verify.reference.hints import Array
 from tinymlaas.verify.reference.runners import ModelFiles
 from tinymlaas.verify.sample_errors import differences
 

@@ -8,10 +8,11 @@ from typing import Any
 import numpy as np
 
 from tinymlaas.contract.model import ModelSummary
+from tinymlaas.models.arrays import Array
 from tinymlaas.models.onnx.graph import parse_onnx
 from tinymlaas.models.onnx.shapes import static_shapes
 from tinymlaas.verify.reference import budget
-from tinymlaas.verify.reference.hints import Array, Hints, Tracer
+from tinymlaas.verify.reference.hints import Hints, Tracer
 from tinymlaas.verify.reference.tree_leaves import trace_trees
 
 _RESHAPES = ("Dropout", "Flatten", "Identity", "Reshape", "Squeeze", "Unsqueeze")

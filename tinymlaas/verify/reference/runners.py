@@ -18,6 +18,7 @@ import numpy as np
 from tinymlaas.contract.errors import InvalidModel, Rejection, UnsupportedModel
 from tinymlaas.contract.model import ModelFormat, ModelSummary
 from tinymlaas.contract.tensors import DType
+from tinymlaas.models.arrays import Array
 from tinymlaas.models.library_output import first_line
 from tinymlaas.models.reference import (
     OnnxReference,
@@ -26,7 +27,6 @@ from tinymlaas.models.reference import (
     TflmReference,
 )
 from tinymlaas.models.tflite import tflm_host
-from tinymlaas.verify.reference.hints import Array
 
 _MOST_CALLS = 300_000  # of Python functions in ONNX's evaluator, about a quarter of a second
 _MOST_MACS = 200_000_000

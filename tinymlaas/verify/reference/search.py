@@ -11,10 +11,10 @@ import numpy as np
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.model import ModelSummary
 from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.models.arrays import Array
 from tinymlaas.models.numerics import compare, is_discrete, tolerances, within
 from tinymlaas.verify.reference import budget
 from tinymlaas.verify.reference.drawing import InputGenerator, Sample
-from tinymlaas.verify.reference.hints import Array
 
 Run = Callable[[Sample], list[Array]]
 

@@ -11,13 +11,12 @@ from dataclasses import dataclass
 from typing import Any
 
 import numpy as np
-from numpy.typing import NDArray
 
 from tinymlaas.contract.compiler import Tap
+from tinymlaas.models.arrays import Array
 from tinymlaas.models.onnx.graph import reads
 from tinymlaas.models.onnx.quantised import ROUNDING, STATIC_ROUNDING
 
-Array = NDArray[Any]
 Samples = Sequence[Sequence[Array]]
 
 

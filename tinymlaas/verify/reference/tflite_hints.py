@@ -8,8 +8,9 @@ from typing import Any
 import numpy as np
 
 from tinymlaas.contract.model import ModelSummary
+from tinymlaas.models.arrays import Array
 from tinymlaas.models.tflite.model import TfliteOperator, read_tflite
-from tinymlaas.verify.reference.hints import Array, Hints, Tracer
+from tinymlaas.verify.reference.hints import Hints, Tracer
 
 _RESHAPES = ("EXPAND_DIMS", "RESHAPE", "SQUEEZE")
 _MOVES = ("PAD", "PADV2", "TILE", "UNPACK")

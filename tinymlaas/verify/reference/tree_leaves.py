@@ -13,7 +13,8 @@ from typing import Any
 
 import numpy as np
 
-from tinymlaas.verify.reference.hints import Affine, Array, Tracer
+from tinymlaas.models.arrays import Array
+from tinymlaas.verify.reference.hints import Affine, Tracer
 
 _MOST_STEPS = 1_000_000
 _BELOW_IS_TRUE = {

@@ -5,15 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
-
-from numpy.typing import NDArray
 
 from tinymlaas.contract.accelerators import GPU
 from tinymlaas.contract.errors import UsageError, VerificationError
 from tinymlaas.contract.manifest import Level, Verification
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models import class_names
+from tinymlaas.models.arrays import Array
 from tinymlaas.models.float_origin import made_from_float
 from tinymlaas.models.numerics import (
     QUANTIZED_TOLERANCE,
@@ -39,7 +37,6 @@ from tinymlaas.verify.run import RunResult, run_module
 from tinymlaas.verify.run_job import Job
 from tinymlaas.verify.simulators import host
 
-Array = NDArray[Any]
 _TIMEOUT = 300.0
 
 

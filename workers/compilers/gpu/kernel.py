@@ -16,7 +16,7 @@ import numpy as np
 import tvm
 from tvm import tirx
 
-from tinymlaas.compiler.graph import Array
+from tinymlaas.models.arrays import Array
 
 Expr: TypeAlias = Any
 BLOCK = 128  # threads: the most that every WebGPU device allows

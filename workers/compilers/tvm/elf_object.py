@@ -16,9 +16,9 @@ from tvm import tirx
 from tvm.ir import PointerType, PrimType
 
 from tinymlaas.compiler.emit.source import Module
-from tinymlaas.compiler.graph import Array
 from tinymlaas.compiler.kernels.common.code import parameter_names
 from tinymlaas.compiler.layers import SuppliedLayer
+from tinymlaas.models.arrays import Array
 from tinymlaas.workers.compilers.tvm.c_function import Kernel
 
 MSP430 = {"kind": "llvm", "mtriple": "msp430-unknown-elf", "vector-width": 16}

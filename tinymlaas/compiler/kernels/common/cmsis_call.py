@@ -8,9 +8,9 @@ from dataclasses import dataclass, field
 import numpy as np
 
 from tinymlaas.compiler import layers
-from tinymlaas.compiler.graph import Array
 from tinymlaas.compiler.kernels.common.code import KernelCode, braces, library_call
 from tinymlaas.compiler.strides import Shape
+from tinymlaas.models.arrays import Array
 
 
 @dataclass(frozen=True, eq=False)

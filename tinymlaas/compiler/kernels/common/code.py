@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from math import isfinite, isnan
 
-from tinymlaas.compiler.graph import Array
+from tinymlaas.models.arrays import Array
 
 _INTEGERS = [f"{sign}int{bits}" for sign in ("", "u") for bits in (8, 16, 32, 64)]
 C_TYPES = {"bool": "uint8_t", "float32": "float", "float64": "double"}

@@ -9,7 +9,6 @@ from typing import Any
 
 import numpy as np
 
-from tinymlaas.compiler.graph import Array
 from tinymlaas.compiler.kernels.common.code import Body, Constant, KernelCode, Snippet
 from tinymlaas.compiler.kernels.common.isa import Family, Isa
 from tinymlaas.compiler.kernels.common.rescale import requant
@@ -17,6 +16,7 @@ from tinymlaas.compiler.kernels.common.rescale.fold import Folded, fold
 from tinymlaas.compiler.kernels.common.snippets import dual_mac
 from tinymlaas.compiler.kernels.common.templates import shared
 from tinymlaas.compiler.layers import Convolution, DenseLayer, DepthwiseLayer
+from tinymlaas.models.arrays import Array
 
 
 @dataclass(frozen=True, eq=False)

@@ -5,11 +5,11 @@ from __future__ import annotations
 import numpy as np
 from numpy.typing import NDArray
 
-from tinymlaas.compiler.graph import Array
 from tinymlaas.compiler.kernels.common.code import KernelCode, braces, library_call
 from tinymlaas.compiler.kernels.common.pack import in_blocks
 from tinymlaas.compiler.layers import ConvolutionS16, ScalingS16
 from tinymlaas.compiler.strides import Shape
+from tinymlaas.models.arrays import Array
 
 ENDS = "(const int16_t *)in, (int16_t *)out"
 

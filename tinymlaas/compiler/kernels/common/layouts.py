@@ -5,9 +5,9 @@ from __future__ import annotations
 import numpy as np
 from numpy.typing import NDArray
 
-from tinymlaas.compiler.graph import Array
 from tinymlaas.compiler.kernels.common.pack import Int8, pad_taps
 from tinymlaas.compiler.kernels.common.rescale.fold import Folded
+from tinymlaas.models.arrays import Array
 
 Words = NDArray[np.uint32]
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import numpy as np
 from numpy.typing import NDArray
 
-from tinymlaas.compiler.graph import Array
 from tinymlaas.compiler.kernels.common.code import Body, body_of
+from tinymlaas.models.arrays import Array
 
 Int8 = NDArray[np.int8]
 

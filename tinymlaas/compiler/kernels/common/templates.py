@@ -11,7 +11,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from tinymlaas.compiler import strides
-from tinymlaas.compiler.graph import Array
 from tinymlaas.compiler.kernels.common.code import (
     Body,
     Constant,
@@ -22,6 +21,7 @@ from tinymlaas.compiler.kernels.common.code import (
 )
 from tinymlaas.compiler.kernels.common.library import FOLDER
 from tinymlaas.compiler.layers.scales import RANGES
+from tinymlaas.models.arrays import Array
 
 if TYPE_CHECKING:
     from jinja2 import Environment

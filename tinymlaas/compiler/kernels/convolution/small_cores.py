@@ -6,11 +6,11 @@ from dataclasses import replace
 
 import numpy as np
 
-from tinymlaas.compiler.graph import Array
 from tinymlaas.compiler.kernels.common.code import Constant, KernelCode
 from tinymlaas.compiler.kernels.common.geometry import geometry_of
 from tinymlaas.compiler.kernels.common.templates import body, templated
 from tinymlaas.compiler.layers import ConvLayer, DenseLayer, DepthwiseLayer, Layer, LutLayer
+from tinymlaas.models.arrays import Array
 
 LARGEST_OBJECT = 32_767  # bytes, in 16-bit C; no AVR has more internal RAM
 

@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from tinymlaas.compiler.graph import Array
 from tinymlaas.compiler.kernels.common.code import Body, KernelCode, Snippet
 from tinymlaas.compiler.kernels.common.draft import Draft, filling
 from tinymlaas.compiler.kernels.common.geometry import Geometry
@@ -18,6 +17,7 @@ from tinymlaas.compiler.kernels.common.isa import Family
 from tinymlaas.compiler.kernels.common.pack import pad_taps, round_up
 from tinymlaas.compiler.kernels.common.templates import body, shared
 from tinymlaas.compiler.kernels.product import plain
+from tinymlaas.models.arrays import Array
 
 _MOST_UNROLLED = 8
 _LANES = 4

@@ -11,7 +11,6 @@ from typing import Literal
 
 import numpy as np
 
-from tinymlaas.compiler.graph import Array
 from tinymlaas.compiler.kernels.common.code import Constant, KernelCode, Snippet
 from tinymlaas.compiler.kernels.common.geometry import Geometry, geometry_of
 from tinymlaas.compiler.kernels.common.rescale.fold import fold
@@ -19,6 +18,7 @@ from tinymlaas.compiler.kernels.common.templates import body, render
 from tinymlaas.compiler.kernels.common.vectors import Vectors
 from tinymlaas.compiler.layers import Convolution, DenseLayer, DepthwiseLayer
 from tinymlaas.compiler.layers.float32 import ConvolutionF32, DepthwiseF32Layer
+from tinymlaas.models.arrays import Array
 
 Weighted = Convolution | ConvolutionF32 | DenseLayer
 Numbers = Literal["s8", "f32", "scaled"]  # the last is dynamic range: integer sums, float results

@@ -11,10 +11,10 @@ from dataclasses import dataclass, replace
 
 import numpy as np
 
-from tinymlaas.compiler.graph import Array
 from tinymlaas.compiler.kernels.common.code import Constant, Snippet
 from tinymlaas.compiler.kernels.common.templates import shared
 from tinymlaas.contract.device import CapabilityClass, Fpu
+from tinymlaas.models.arrays import Array
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of
 

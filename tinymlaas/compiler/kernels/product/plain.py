@@ -13,10 +13,10 @@ from __future__ import annotations
 
 import numpy as np
 
-from tinymlaas.compiler.graph import Array
 from tinymlaas.compiler.kernels.common.code import Snippet
 from tinymlaas.compiler.kernels.common.draft import Draft
 from tinymlaas.compiler.kernels.common.pack import channel_blocks, interleaved
+from tinymlaas.models.arrays import Array
 
 
 def stored(draft: Draft, *, unsigned_input: bool = False) -> tuple[Array, Array]:

@@ -6,9 +6,10 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from tinymlaas.compiler.graph import Affine, Array
+from tinymlaas.compiler.graph import Affine
 from tinymlaas.compiler.read.onnx.translation import Held, Translation
 from tinymlaas.compiler.read.tensor_checks import Refusal
+from tinymlaas.models.arrays import Array
 from tinymlaas.models.onnx.node_fields import Node, attributes, optional
 
 # Rounding before these operators gives the same as rounding after them.

@@ -15,12 +15,13 @@ from typing import Any
 
 import numpy as np
 
-from tinymlaas.compiler.graph import LAYER, Affine, Array, Operator, Source, Tensor
+from tinymlaas.compiler.graph import LAYER, Affine, Operator, Source, Tensor
 from tinymlaas.compiler.layers import LutLayer, ReshapeLayer
 from tinymlaas.compiler.operator_options import Options
 from tinymlaas.compiler.read.tensor_checks import Refusal
 from tinymlaas.compiler.strides import Shape, permuted
 from tinymlaas.contract.tensors import DType
+from tinymlaas.models.arrays import Array
 from tinymlaas.models.onnx.graph_walk import Walk
 from tinymlaas.models.onnx.node_fields import Node
 

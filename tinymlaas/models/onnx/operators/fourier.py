@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.models.numerics import Array
+from tinymlaas.models.arrays import Array
 from tinymlaas.models.onnx.graph_walk import Walk
 from tinymlaas.models.onnx.node_fields import Node, attributes, optional
 from tinymlaas.models.onnx.operators.graph_pieces import (

@@ -7,9 +7,10 @@ from math import prod
 
 import numpy as np
 
+from tinymlaas.models.arrays import Array
 from tinymlaas.models.onnx.node_evaluation import evaluate
 from tinymlaas.models.onnx.node_fields import Node, attributes, optional
-from tinymlaas.models.quantise.graph import Array, Shape, Tensor, indices
+from tinymlaas.models.quantise.graph import Shape, Tensor, indices
 from tinymlaas.models.quantise.onnx_to_tflite.values import Refusal, Values
 from tinymlaas.models.quantise.substitutes import joined
 

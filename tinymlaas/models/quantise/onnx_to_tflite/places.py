@@ -10,11 +10,12 @@ from math import prod
 
 import numpy as np
 
+from tinymlaas.models.arrays import Array
 from tinymlaas.models.onnx.graph_walk import Walk
 from tinymlaas.models.onnx.node_evaluation import evaluate
 from tinymlaas.models.onnx.node_fields import Node, attributes, optional
 from tinymlaas.models.onnx.operators.graph_pieces import ints, reduce, reshape
-from tinymlaas.models.quantise.graph import FLOAT, Array
+from tinymlaas.models.quantise.graph import FLOAT
 from tinymlaas.models.reference import OnnxReference
 
 

@@ -9,8 +9,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from tinymlaas.models.arrays import Array
 from tinymlaas.models.onnx.graph_walk import Walk
-from tinymlaas.models.quantise.graph import FLOAT, Array, Graph, Shape, Tensor, constant
+from tinymlaas.models.quantise.graph import FLOAT, Graph, Shape, Tensor, constant
 
 
 class Refusal(Exception):

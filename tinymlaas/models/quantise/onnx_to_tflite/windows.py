@@ -9,12 +9,13 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
+from tinymlaas.models.arrays import Array
 from tinymlaas.models.onnx.graph_walk import Walk
 from tinymlaas.models.onnx.node_fields import Node, attributes, optional
 from tinymlaas.models.onnx.operators.resampling import Axis, Sampling, weights
 from tinymlaas.models.onnx.operators.resize import changed_axes, sampling_of
 from tinymlaas.models.quantise.float_run import LOWEST
-from tinymlaas.models.quantise.graph import FLOAT, Array, Shape, Tensor, constant, indices
+from tinymlaas.models.quantise.graph import FLOAT, Shape, Tensor, constant, indices
 from tinymlaas.models.quantise.onnx_to_tflite.values import Refusal, Values
 from tinymlaas.models.quantise.operator_kinds import SAME, VALID
 
