@@ -30,7 +30,7 @@ HARNESS_DIR = Path(__file__).parent / "harness"
 _ENTRY = "-Wl,--defsym=main=tinymlaas_harness"
 INPUTS = "inputs.bin"
 OUTPUTS = "outputs.bin"
-NO_STACK = "the stack overflows the available RAM"  # as in harness/measure.c
+NO_STACK = "the stack is deeper than there is room for"  # as the harness's C prints it
 
 
 class RunFailed(ToolchainError):
