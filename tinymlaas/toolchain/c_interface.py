@@ -71,7 +71,7 @@ int32_t {name}_invoke(void);
 {reset}
 /* More instances, each in an arena of its own, also at the same time: {name}_setup once for
  * each arena, then {name}_run for each inference. Inputs and outputs lie in the arena at their
- * _OFFSET. Both return 0 if no problems found, and check nothing of the arena. */
+ * _OFFSET. Both return 0 if all is well, and check nothing of the arena. */
 int32_t {name}_setup(uint8_t *arena);
 int32_t {name}_run(uint8_t *arena);
 
@@ -84,7 +84,7 @@ int32_t {name}_run(uint8_t *arena);
 
 _STATE = """
 /* This module keeps state: its outputs depend on all inferences since {name}_init or {name}_reset.
- * Reset it between unrelated samples. */
+ * Reset it between samples that do not continue each other. */
 #define {upper}_STATEFUL 1
 """
 
