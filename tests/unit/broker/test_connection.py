@@ -15,7 +15,7 @@ from tinymlaas.broker.errors import BrokerError, BrokerUnavailable
 
 @pytest.mark.parametrize("url", ["http://x", "foo", "amqp://:port/x", ""])
 def test_what_is_no_amqp_url_is_refused_with_its_form(url: str) -> None:
-    with pytest.raises(BrokerError, match="is like amqp://user:secret@host:port/%2F"):
+    with pytest.raises(BrokerError, match="write it like amqp://user:secret@host:port/%2F"):
         parameters(url, "test")
 
 
