@@ -13,7 +13,6 @@ from tinymlaas.farm.services.process import NotReady, ServerProcess
 
 _NODES = 3
 _READY_SECONDS = 240.0
-_STOP_SECONDS = 30.0
 _USER = "tinymlaas"
 _ERLANG = "-kernel inet_dist_use_interface {127,0,0,1} +sbwt none +sbwtdcpu none +sbwtdio none"
 _CONFIGURATION = """\

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import queue
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 
 import pika
 
@@ -63,13 +62,6 @@ class Received:
 
     def __exit__(self, *_: object) -> None:
         self.consumer.close()
-
-
-def until(holds: Callable[[], bool], seconds: float = SECONDS) -> None:
-    deadline = time.monotonic() + seconds
-    while not holds():
-        assert time.monotonic() < deadline, "it did not come about"
-        time.sleep(0.05)
 
 
 def count(url: str, name: str) -> int:

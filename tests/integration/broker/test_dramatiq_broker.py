@@ -14,7 +14,8 @@ import dramatiq
 import pika.exceptions
 import pytest
 
-from tests.integration.broker.helpers import count, opened, to, until
+from tests.integration.broker.helpers import count, opened, to
+from tests.support.waiting import until
 from tests.unit.project.project import ROOT
 from tinymlaas.broker.connection import connect
 from tinymlaas.broker.dramatiq_broker import QuorumBroker, make_worker, task_message, text_of

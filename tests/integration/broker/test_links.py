@@ -13,7 +13,8 @@ from typing import Any
 import pika
 import pytest
 
-from tests.integration.broker.helpers import Received, count, opened, to, until
+from tests.integration.broker.helpers import Received, count, opened, to
+from tests.support.waiting import until
 from tinymlaas.broker.connection import connect
 from tinymlaas.broker.consumer import Consumer, Subscription
 from tinymlaas.broker.declaration import declare

@@ -12,11 +12,11 @@ import pytest
 
 from tests.integration.cli.models import small_onnx, write
 from tests.integration.cli.runner import Cli, Ran
+from tests.unit.project.project import PLUGIN
 from tinymlaas.contract.report import CompileResult
 from tinymlaas.targets import catalog
 
 TVM = ("--compiler", "tvm")  # where the choice is no matter: the race has tests of its own
-PLUGIN = Path(__file__).parents[3] / "examples" / "plugin"
 
 
 @pytest.fixture

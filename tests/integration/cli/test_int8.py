@@ -12,11 +12,11 @@ from tests.integration.cli.test_reference_models import (
     estimates_hold,
     pytestmark,
 )
+from tests.unit.project.project import DIGITS
 from tests.unit.workers.compilers.cmsis_nn.test_arm_kernels import network, tree
 
 __all__ = ["pytestmark", "tree"]
 
-DIGITS = Path(__file__).parents[3] / "examples" / "digits"
 # Softmax's powers of e lie among the constants of a model that has one: 28 B and their padding.
 _TABLES = 32
 # Per model on Cortex-M4, not to be exceeded: modelled cycles, code, constants and arena in bytes.

@@ -7,14 +7,13 @@ import signal
 import subprocess
 import sys
 import tempfile
-import time
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
 from tests.integration.cli.models import small_onnx, write
 from tests.integration.cli.runner import Cli
+from tests.support.waiting import eventually
 
 # A compiler that never ends at compiling, or whose module never ends at running.
 PLUGIN = """
@@ -37,14 +36,6 @@ compiled = {"compiler": "endless", "version": "1", "entry": "endless", "arena": 
   "sources": ["m.c"], "weight_bytes": 0}
 (out / "compiled.json").write_text(json.dumps(compiled))
 """
-
-
-def eventually(condition: Callable[[], bool]) -> bool:
-    for _ in range(2400):
-        if condition():
-            return True
-        time.sleep(0.05)
-    return False
 
 
 class Family:

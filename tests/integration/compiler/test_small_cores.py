@@ -17,7 +17,7 @@ from tests.unit.compiler.operators.running import Module, Oracle, assert_equal, 
 from tests.unit.compiler.operators.schema import Model, T
 from tests.unit.compiler.operators.test_dynamic_range import CASES
 from tests.unit.compiler.test_float_layers import ALL
-from tests.unit.project.project import ROOT
+from tests.unit.project.project import DIGITS
 from tests.unit.toolchain.handmade import MSP430
 from tinymlaas.compiler.integer_io import with_integer_io
 from tinymlaas.contract.device import CapabilityClass, Core
@@ -30,7 +30,6 @@ from tinymlaas.workers.compilers.tvm.generate import generate
 
 MEGA, UNO = "arduino-mega2560", "arduino-uno"
 MSP = "msp-exp430fr5994"
-DIGITS = ROOT / "examples" / "digits"
 INTEGER_CASES = [*test_operators_on_cores.CASES, *test_int16.CASES]
 AVR = CapabilityClass(core=Core.AVR, cpu="atmega1284p")
 

@@ -16,6 +16,7 @@ from pathlib import Path
 import pytest
 
 from tests.integration.sandbox import jobs
+from tests.support.waiting import eventually
 from tests.unit.project.project import ROOT
 from tinymlaas import sandbox
 from tinymlaas.contract.errors import CompilerCrashed, Failure, UnsupportedModel
@@ -165,10 +166,7 @@ def sleeping(seconds: int) -> list[str]:
 
 
 def gone(seconds: int) -> bool:
-    deadline = time.monotonic() + 20
-    while sleeping(seconds) and time.monotonic() < deadline:
-        time.sleep(0.05)
-    return not sleeping(seconds)
+    return eventually(lambda: not sleeping(seconds), 20)
 
 
 def test_what_a_job_starts_ends_with_it(small: None) -> None:

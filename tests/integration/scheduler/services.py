@@ -4,15 +4,15 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import numpy as np
-from onnx import TensorProto, helper, numpy_helper
+from onnx import helper
 
 from benchmarks import mlperf
+from tests.unit.models.builders import float_onnx
+from tests.unit.project.project import PLUGIN
 from tinymlaas.client.compilation import CompileOutcome, compile_here
 from tinymlaas.contract.options import Options
 from tinymlaas.settings import Settings
 
-PLUGIN = Path(__file__).parents[3] / "examples" / "plugin"
-DIGITS = Path(__file__).parents[3] / "examples" / "digits"
 MLPERF = mlperf.FOLDER
 
 
@@ -57,33 +57,15 @@ def slow(folder: Path, name: str) -> Path:
 
 def relu(folder: Path, size: int = 64) -> Path:
     """Write x → relu(x), and return the file."""
-    graph = helper.make_graph(
-        [helper.make_node("Relu", ["x"], ["y"])],
-        "relu",
-        [helper.make_tensor_value_info("x", TensorProto.FLOAT, (1, size))],
-        [helper.make_tensor_value_info("y", TensorProto.FLOAT, (1, size))],
-    )
-    opset = [helper.make_opsetid("", 17)]
     path = folder / "relu.onnx"
-    path.write_bytes(
-        helper.make_model(graph, opset_imports=opset, ir_version=8).SerializeToString()
-    )
+    path.write_bytes(float_onnx([helper.make_node("Relu", ["x"], ["y"])], (1, size), (1, size)))
     return path
 
 
 def dense(folder: Path, classes: int = 4, inputs: int = 16) -> Path:
     """Write a classifier whose weights are known, and return the file."""
     weights = np.random.default_rng(7).standard_normal((inputs, classes)).astype(np.float32)
-    graph = helper.make_graph(
-        [helper.make_node("MatMul", ["x", "w"], ["y"])],
-        "dense",
-        [helper.make_tensor_value_info("x", TensorProto.FLOAT, (1, inputs))],
-        [helper.make_tensor_value_info("y", TensorProto.FLOAT, (1, classes))],
-        [numpy_helper.from_array(weights, "w")],
-    )
-    opset = [helper.make_opsetid("", 17)]
+    product = helper.make_node("MatMul", ["x", "w"], ["y"])
     path = folder / "dense.onnx"
-    path.write_bytes(
-        helper.make_model(graph, opset_imports=opset, ir_version=8).SerializeToString()
-    )
+    path.write_bytes(float_onnx([product], (1, inputs), (1, classes), {"w": weights}))
     return path

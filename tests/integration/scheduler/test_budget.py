@@ -5,7 +5,8 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.integration.scheduler.services import PLUGIN, relu, service, slow
+from tests.integration.scheduler.services import relu, service, slow
+from tests.unit.project.project import PLUGIN
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.history import RaceRecord
 from tinymlaas.contract.options import Options

@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 
 from tests.integration.cli.runner import Cli
-from tests.integration.scheduler.services import DIGITS
 from tests.unit.compiler.onnx_networks import Net
+from tests.unit.project.project import DIGITS
 
 
 @pytest.mark.slow

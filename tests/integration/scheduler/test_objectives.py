@@ -5,9 +5,10 @@ from pathlib import Path
 
 import numpy as np
 import pytest
-from onnx import TensorProto, helper, numpy_helper
+from onnx import helper
 
 from tests.integration.scheduler.services import service
+from tests.unit.models.builders import float_onnx
 from tinymlaas.contract.options import Options
 from tinymlaas.contract.report import CandidateReport, Objective
 
@@ -17,28 +18,17 @@ SIZES = (8, 6, 4)
 def dense_with_leaky_relu(folder: Path) -> Path:
     """Two small dense layers, then a leaky relu, for which integer kernels need a table."""
     rng = np.random.default_rng(1)
-    nodes, constants, last = [], [], "x"
+    nodes, constants, last = [], {}, "x"
     for number, (inputs, outputs) in enumerate(itertools.pairwise(SIZES)):
         weights = rng.standard_normal((inputs, outputs)).astype(np.float32) * 0.3
         biases = rng.standard_normal(outputs).astype(np.float32)
-        constants += [numpy_helper.from_array(weights, f"w{number}")]
-        constants += [numpy_helper.from_array(biases, f"b{number}")]
+        constants |= {f"w{number}": weights, f"b{number}": biases}
         nodes += [helper.make_node("Gemm", [last, f"w{number}", f"b{number}"], [f"c{number}"])]
         nodes += [helper.make_node("Relu", [f"c{number}"], [f"r{number}"])]
         last = f"r{number}"
     nodes[-1] = helper.make_node("LeakyRelu", [nodes[-1].input[0]], ["y"], alpha=0.1)
-    graph = helper.make_graph(
-        nodes,
-        "leaky",
-        [helper.make_tensor_value_info("x", TensorProto.FLOAT, (1, SIZES[0]))],
-        [helper.make_tensor_value_info("y", TensorProto.FLOAT, (1, SIZES[-1]))],
-        constants,
-    )
-    opset = [helper.make_opsetid("", 17)]
     path = folder / "leaky.onnx"
-    path.write_bytes(
-        helper.make_model(graph, opset_imports=opset, ir_version=8).SerializeToString()
-    )
+    path.write_bytes(float_onnx(nodes, (1, SIZES[0]), (1, SIZES[-1]), constants))
     samples = rng.standard_normal((50, SIZES[0])).astype(np.float32)
     np.savez(folder / "samples.npz", x=samples)
     return path

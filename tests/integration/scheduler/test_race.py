@@ -8,8 +8,9 @@ import numpy as np
 import pytest
 
 from tests.integration.cli.runner import Cli
-from tests.integration.scheduler.services import DIGITS, PLUGIN, Laptop, planted, relu
+from tests.integration.scheduler.services import Laptop, planted, relu
 from tests.unit.compiler.onnx_networks import Net
+from tests.unit.project.project import DIGITS, PLUGIN
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.manifest import Level
 from tinymlaas.contract.options import Options

@@ -5,11 +5,12 @@ import io
 
 import pytest
 
+from tests.unit.scheduler.facts import summary_of
 from tinymlaas.cli.output import Output
 from tinymlaas.cli.render import reports as render
 from tinymlaas.client import report_text
 from tinymlaas.contract.manifest import Level, RegionUse
-from tinymlaas.contract.model import ModelFormat, ModelSummary, OperatorUse
+from tinymlaas.contract.model import ModelSummary, OperatorUse
 from tinymlaas.contract.report import (
     CandidateReport,
     CandidateStatus,
@@ -28,19 +29,9 @@ def shown(monkeypatch, *parts: object, columns: int = 80) -> str:
 
 
 def summary(name: str) -> ModelSummary:
-    return ModelSummary(
-        digest="0" * 64,
-        format=ModelFormat.ONNX,
-        opset=17,
+    return summary_of(
         inputs=(TensorSpec(name=name, shape=(1, 2), dtype=DType.FLOAT32),),
-        outputs=(),
         operators=(OperatorUse(name=name, dtype=DType.FLOAT32, indices=(0,)),),
-        dtype=DType.FLOAT32,
-        macs=1,
-        weight_bytes=1,
-        parameters=1,
-        estimated_flash_bytes=1,
-        estimated_ram_bytes=1,
     )
 
 

@@ -4,15 +4,14 @@ import json
 import re
 import subprocess
 import sys
-from pathlib import Path
 
 import jsonschema
 import pytest
 
 from deploy.check.model import name_of
 from scripts import image_locks
+from tests.unit.project.project import ROOT
 
-ROOT = Path(__file__).parents[3]
 IMAGES = ROOT / "deploy" / "images"
 NAMES = sorted(image_locks.IMAGES)
 _BOM = ROOT / "tests" / "support" / "schemas" / "cyclonedx-1.6.schema.json"

@@ -4,7 +4,6 @@ import copy
 import json
 import re
 import shutil
-from pathlib import Path
 from urllib.parse import urlsplit
 
 import kubernetes_validate
@@ -15,9 +14,8 @@ from deploy import generate, secrets, set_images
 from deploy.check import components, render, schemas, sizes, variables
 from deploy.check.__main__ import check, main, report
 from deploy.check.model import Overlay
+from tests.unit.project.project import ROOT
 from tinymlaas.contract.errors import Failure, UsageError
-
-ROOT = Path(__file__).parents[3]
 
 
 def test_the_three_overlays_are_there(rendered):

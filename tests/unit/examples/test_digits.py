@@ -2,22 +2,21 @@
 
 import importlib.util
 import sys
-from pathlib import Path
 
 import numpy as np
 import pytest
 
+from tests.unit.project.project import DIGITS
 from tinymlaas.contract.model import ModelFormat
 from tinymlaas.models.reference import open_reference
 from tinymlaas.models.summary import inspect
 
-EXAMPLE = Path(__file__).parents[3] / "examples" / "digits"
-MODEL = (EXAMPLE / "digits.onnx").read_bytes()
+MODEL = (DIGITS / "digits.onnx").read_bytes()
 
 
 @pytest.fixture(scope="module")
 def trainer():
-    spec = importlib.util.spec_from_file_location("digits_train", EXAMPLE / "train.py")
+    spec = importlib.util.spec_from_file_location("digits_train", DIGITS / "train.py")
     module = importlib.util.module_from_spec(spec)
     sys.modules[spec.name] = module  # dataclasses look themselves up there
     spec.loader.exec_module(module)
@@ -27,7 +26,7 @@ def trainer():
 
 @pytest.fixture(scope="module")
 def held_out():
-    with np.load(EXAMPLE / "test_digits.npz", allow_pickle=False) as data:
+    with np.load(DIGITS / "test_digits.npz", allow_pickle=False) as data:
         return data["x"], data["labels"]
 
 
@@ -49,7 +48,7 @@ def test_first_hundred_hold_every_digit(held_out):
 
 def test_checked_in_files_are_small():
     for name in ("digits.onnx", "test_digits.npz"):
-        assert (EXAMPLE / name).stat().st_size < 40_000
+        assert (DIGITS / name).stat().st_size < 40_000
 
 
 def test_model_is_what_the_readme_says():
@@ -57,7 +56,7 @@ def test_model_is_what_the_readme_says():
     assert summary.parameters == 1898
     assert [(spec.name, spec.shape) for spec in summary.inputs] == [("x", (1, 1, 8, 8))]
     assert [(spec.name, spec.shape) for spec in summary.outputs] == [("probabilities", (1, 10))]
-    assert "1,898 parameters" in (EXAMPLE / "README.md").read_text()
+    assert "1,898 parameters" in (DIGITS / "README.md").read_text()
 
 
 def test_held_out_digits_are_those_the_trainer_holds_out(trainer, held_out):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 
-from tests.integration.broker.helpers import until
+from tests.support.waiting import until
 from tinymlaas.contract.errors import Failure
 from tinymlaas.farm.supervision import Supervisor
 

@@ -13,6 +13,7 @@ from http import HTTPStatus
 
 import pytest
 
+from tests.support.waiting import until
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.farm import http_server
 from tinymlaas.farm.http_server import serve
@@ -126,9 +127,7 @@ def test_what_comes_in_pieces_is_sent_in_pieces_and_closed() -> None:
     head = urllib.request.Request(url, method="HEAD")
     with urllib.request.urlopen(head, timeout=SECONDS) as found:
         assert (found.headers["Content-Length"], found.read()) == ("4", b"")
-    deadline = time.monotonic() + SECONDS
-    while pieces.closed < 2 and time.monotonic() < deadline:
-        time.sleep(0.01)
+    until(lambda: pieces.closed >= 2)
     assert pieces.closed == 2
 
 

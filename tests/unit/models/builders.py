@@ -124,6 +124,12 @@ def onnx_model(nodes, inputs, outputs, initializers=None, opset=13, **more) -> o
     return helper.make_model(graph, opset_imports=imports, ir_version=8, **more)
 
 
+def float_onnx(nodes, x, y, initializers=None, opset=17) -> bytes:
+    """Return the file of a float32 model from "x" to "y", which have the shapes `x` and `y`."""
+    ends = {"x": (x, TensorProto.FLOAT)}, {"y": (y, TensorProto.FLOAT)}
+    return onnx_model(nodes, *ends, initializers, opset).SerializeToString()
+
+
 def cnn(batch: int | str | None = 1, **more) -> onnx.ModelProto:
     """Conv 3×3 3→4 on 8×8, relu, flatten, gemm 256→5: 6,912 + 1,280 MACs."""
     generator = np.random.default_rng(2)

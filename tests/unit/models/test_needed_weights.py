@@ -2,8 +2,9 @@
 
 import numpy as np
 import pytest
-from onnx import TensorProto, helper, numpy_helper
+from onnx import helper
 
+from tests.unit.models.builders import float_onnx
 from tinymlaas.models.summary import inspect
 
 W, W2 = (
@@ -14,15 +15,7 @@ NEEDED = W.nbytes
 
 
 def summary(nodes: list, shape: tuple[int, ...], constants: dict[str, np.ndarray]):
-    graph = helper.make_graph(
-        nodes,
-        "g",
-        [helper.make_tensor_value_info("x", TensorProto.FLOAT, (1, 10))],
-        [helper.make_tensor_value_info("y", TensorProto.FLOAT, shape)],
-        [numpy_helper.from_array(value, name) for name, value in constants.items()],
-    )
-    model = helper.make_model(graph, opset_imports=[helper.make_opsetid("", 13)], ir_version=8)
-    return inspect(model.SerializeToString(), "m.onnx").summary
+    return inspect(float_onnx(nodes, (1, 10), shape, constants, opset=13), "m.onnx").summary
 
 
 def node(kind: str, reads: str, write: str, **attributes):

@@ -12,6 +12,8 @@ import pytest
 from tests.support.optional import optional
 
 ROOT = Path(__file__).parents[3]
+DIGITS = ROOT / "examples" / "digits"
+PLUGIN = ROOT / "examples" / "plugin"
 
 
 def packages() -> list[str]:

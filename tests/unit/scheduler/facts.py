@@ -12,24 +12,31 @@ RAM = MemoryRegion(name="ram", kind=MemoryKind.RAM, origin=0x2000_0000, length=1
 BOARD = CapabilityClass(core=Core.CORTEX_M4, memory=(FLASH, RAM))
 
 
-def summary(weight_bytes: int = 10, **operators: DType) -> ModelSummary:
-    return ModelSummary(
+def summary_of(**facts: object) -> ModelSummary:
+    """Return the summary of an ONNX model of float32 that has nothing but `facts`."""
+    empty = ModelSummary(
         digest="d" * 64,
         format=ModelFormat.ONNX,
         opset=17,
         inputs=(),
         outputs=(),
-        operators=tuple(
-            OperatorUse(name=name, dtype=dtype, indices=(index,))
-            for index, (name, dtype) in enumerate(operators.items())
-        ),
+        operators=(),
         dtype=DType.FLOAT32,
         macs=0,
-        weight_bytes=weight_bytes,
+        weight_bytes=0,
         parameters=0,
         estimated_flash_bytes=0,
         estimated_ram_bytes=0,
     )
+    return ModelSummary(**dict(empty) | facts)
+
+
+def summary(weight_bytes: int = 10, **operators: DType) -> ModelSummary:
+    uses = tuple(
+        OperatorUse(name=name, dtype=dtype, indices=(index,))
+        for index, (name, dtype) in enumerate(operators.items())
+    )
+    return summary_of(operators=uses, weight_bytes=weight_bytes)
 
 
 def inspection(facts: ModelSummary) -> Inspection:

@@ -5,16 +5,14 @@ import os
 import signal
 import subprocess
 import sys
-import time
-from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 
+from tests.support.waiting import eventually
+from tests.unit.project.project import ROOT
 from tinymlaas.system import guardian, guardian_program
-
-ROOT = Path(__file__).parents[3]
 
 # Starts a session that writes on and on into a scratch folder, and says so.
 WORK = """
@@ -27,14 +25,6 @@ with guardian.scratch("test", pathlib.Path(sys.argv[1])) as folder:
         print(child.pid, flush=True)
         time.sleep(1000)
 """
-
-
-def eventually(condition: Callable[[], bool]) -> bool:
-    for _ in range(600):
-        if condition():
-            return True
-        time.sleep(0.05)
-    return False
 
 
 def group_is_gone(leader: int) -> bool:

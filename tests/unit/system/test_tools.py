@@ -1,8 +1,8 @@
 import os
-import time
 
 import pytest
 
+from tests.support.waiting import alive, eventually
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.errors import ToolchainError
 from tinymlaas.system import tools
@@ -10,15 +10,7 @@ from tinymlaas.toolchain.cross_compilers import cannot_link, toolchain_for
 
 
 def _gone(pid):
-    for _ in range(100):
-        try:
-            with open(f"/proc/{pid}/stat") as stat:
-                if stat.read().rpartition(")")[2].split()[0] == "Z":
-                    return True
-        except (FileNotFoundError, ProcessLookupError):
-            return True
-        time.sleep(0.05)
-    return False
+    return eventually(lambda: not alive(pid), 5)
 
 
 def test_output_and_status(tmp_path):

@@ -5,10 +5,10 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
+from tests.unit.project.project import ROOT
 from tinymlaas.contract.device import Core, DeviceProfile, MemoryRegion
 from tinymlaas.targets.check import check_file
 
-ROOT = Path(__file__).parents[3]
 PAGE = (ROOT / "docs" / "boards.md").read_text(encoding="utf-8")
 
 

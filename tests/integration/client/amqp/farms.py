@@ -5,8 +5,7 @@ from __future__ import annotations
 import contextlib
 import socket
 import threading
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from typing import Any
 from urllib.parse import urlsplit
@@ -31,13 +30,6 @@ def submit(client: Client, name: str, milliseconds: int = 0, **more: Any) -> Job
     options = {"does": "work", "milliseconds": str(milliseconds)}
     asked = {"board": FAST, "compiler": "stub", "options": options, "name": name} | more
     return client.submit(model(), **asked)
-
-
-def until(holds: Callable[[], bool], seconds: float = SECONDS) -> None:
-    deadline = time.monotonic() + seconds
-    while not holds():
-        assert time.monotonic() < deadline, "it did not come about"
-        time.sleep(0.05)
 
 
 class Proxy:

@@ -13,11 +13,12 @@ from typing import Any
 import onnx
 import pytest
 
-from tests.integration.client.amqp.farms import SECONDS, Place, submit, through_proxy, until
+from tests.integration.client.amqp.farms import SECONDS, Place, submit, through_proxy
 from tests.support import running
 from tests.support.fixtures import own_rabbitmq  # noqa: F401
 from tests.support.optional import optional
 from tests.support.stub_compiler import FAST, model
+from tests.support.waiting import until
 from tinymlaas import Client
 from tinymlaas.broker.errors import BrokerError, BrokerUnavailable
 from tinymlaas.client import (

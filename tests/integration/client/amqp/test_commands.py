@@ -12,8 +12,9 @@ import pika
 import pytest
 
 from tests.integration.cli.runner import Cli, Ran
-from tests.integration.client.amqp.farms import Place, until
+from tests.integration.client.amqp.farms import Place
 from tests.support.stub_compiler import FAST, model
+from tests.support.waiting import until
 from tests.unit.project.project import ROOT
 from tinymlaas.cli import app as cli
 from tinymlaas.contract.messages import CompileRequested

@@ -10,8 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.client.amqp.farms import SECONDS, submit, until
+from tests.integration.client.amqp.farms import SECONDS, submit
 from tests.support.stub_compiler import FAST, install, model
+from tests.support.waiting import until
 from tinymlaas import Client
 from tinymlaas.client import NoModule, NotFinished, Refused, UnknownJob, modules
 from tinymlaas.contract.errors import Rejection, UsageError

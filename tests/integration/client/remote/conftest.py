@@ -13,11 +13,10 @@ import pytest
 from tests.integration.cli.runner import Cli
 from tests.portable.tour import BOARD
 from tests.support.farm import RunningFarm, farm
-from tests.unit.project.project import ROOT
+from tests.unit.project.project import DIGITS, ROOT
 from tinymlaas.system import guardian
 
 TOKEN = "the-token-of-tenant-acme"
-DIGITS = ROOT / "examples" / "digits"
 INT8 = DIGITS / "digits_int8.tflite"
 FLAGS = ("--board", BOARD, "--compiler", "cmsis-nn")
 

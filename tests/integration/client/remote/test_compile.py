@@ -12,10 +12,12 @@ import pytest
 
 import tinymlaas
 from tests.integration.cli.runner import Cli
-from tests.integration.client.amqp.farms import Proxy, until
-from tests.integration.client.remote.conftest import DIGITS, FLAGS, INT8, TOKEN, toured
+from tests.integration.client.amqp.farms import Proxy
+from tests.integration.client.remote.conftest import FLAGS, INT8, TOKEN, toured
 from tests.portable.tour import BOARD, MODULE, digests
 from tests.support.farm import RunningFarm
+from tests.support.waiting import until
+from tests.unit.project.project import DIGITS
 from tinymlaas import HttpClient
 from tinymlaas.client import NotFinished, Refused, UnknownJob
 

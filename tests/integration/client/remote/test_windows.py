@@ -14,12 +14,12 @@ from pathlib import Path
 import pytest
 
 from tests.integration.cli.runner import Cli
-from tests.integration.client.remote.conftest import DIGITS, FLAGS, INT8, TOKEN
+from tests.integration.client.remote.conftest import FLAGS, INT8, TOKEN
 from tests.integration.project.install.installed import build
 from tests.portable import wine
 from tests.portable.tour import BOARD, MODULE, digests
 from tests.support.farm import RunningFarm
-from tests.unit.project.project import ROOT
+from tests.unit.project.project import DIGITS, ROOT
 from tinymlaas.system import guardian
 
 pytestmark = pytest.mark.slow

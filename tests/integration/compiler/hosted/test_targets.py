@@ -15,10 +15,11 @@ import pytest
 
 from benchmarks import mlperf
 from tests.integration.cli.runner import Cli
-from tests.integration.scheduler.services import DIGITS, MLPERF
+from tests.integration.scheduler.services import MLPERF
 from tests.support.optional import optional
 from tests.support.sshd import sshd
 from tests.unit.compiler.operators.running import Oracle
+from tests.unit.project.project import DIGITS
 from tinymlaas.cli.plot import _figure
 from tinymlaas.contract.report import CompileResult
 from tinymlaas.targets.profile_files import PROFILES

@@ -15,10 +15,9 @@ from tests.integration.cli.runner import Cli
 from tests.integration.deploy.images.buildah import Image, output
 from tests.integration.deploy.pods.container import Container, Mount, Running
 from tests.integration.deploy.pods.network import Network
-from tests.unit.project.project import ROOT
+from tests.unit.project.project import DIGITS, ROOT
 from tinymlaas.system import guardian
 
-DIGITS = ROOT / "examples" / "digits"
 SECONDS = 900
 
 

@@ -24,7 +24,7 @@ from tests.integration.deploy.pods.farm import Farm, opened
 from tests.integration.deploy.pods.manifests import overlay
 from tests.integration.workers.compilers.tflm import fake_tree
 from tests.support.optional import optional
-from tests.unit.project.project import ROOT
+from tests.unit.project.project import DIGITS, ROOT
 from tinymlaas import Client
 from tinymlaas.client import modules
 from tinymlaas.contract.device import Core
@@ -37,7 +37,6 @@ from tinymlaas.toolchain.cross_compilers import toolchain_for
 
 pytestmark = pytest.mark.slow
 
-DIGITS = ROOT / "examples" / "digits"
 INT8, FLOAT = DIGITS / "digits_int8.tflite", DIGITS / "digits.onnx"
 M55 = "mps3-an547"
 TFLM, CMSIS_NN = (os.environ.get(f"TINYMLAAS_TEST_{name}") for name in ("TFLM", "CMSIS_NN"))

@@ -8,7 +8,7 @@ from __future__ import annotations
 import base64
 import subprocess
 import sys
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -272,8 +272,3 @@ def loaded(path: Path) -> list[Object]:
 def overlay(name: str) -> Path:
     """Return the folder of an overlay of ours."""
     return ROOT / "deploy" / "k8s" / "overlays" / name
-
-
-def names(objects: Iterable[Object]) -> list[str]:
-    """Return kind and name of each, for messages."""
-    return [f"{each['kind']} {each['metadata']['name']}" for each in objects]

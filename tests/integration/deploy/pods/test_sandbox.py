@@ -9,9 +9,8 @@ import pytest
 
 from tests.integration.deploy.pods import seccomp
 from tests.integration.deploy.pods.container import Container, Mount, run
-from tests.unit.project.project import ROOT
+from tests.unit.project.project import DIGITS, ROOT
 
-DIGITS = ROOT / "examples" / "digits"
 _COPIED = ("tests", "examples", "pyproject.toml", "scripts", "benchmarks")
 CHECK = "from tinymlaas import sandbox; sandbox.check()"
 

@@ -28,6 +28,7 @@ from tests.integration.farm.chaos.takeover import is_active
 from tests.support import running
 from tests.support.farm import FarmProcess, RunningFarm, farm, stop
 from tests.support.stub_compiler import Stub, install
+from tests.support.waiting import eventually
 from tinymlaas.broker.connection import connect
 from tinymlaas.broker.consumer import Consumer, Subscription
 from tinymlaas.broker.publisher import Message, Publisher
@@ -43,6 +44,7 @@ _FINAL = [state.value for state in JobState if state.final]
 _POLL_SECONDS = 0.25
 _CALM_SECONDS = 240.0  # for the next job to end, when nothing is killed any more
 _EMPTY_SECONDS = 40.0
+_until = partial(eventually, pause=_POLL_SECONDS)
 
 
 @dataclass(frozen=True)
@@ -305,15 +307,6 @@ def _settle(started: RunningFarm) -> None:
             _EMPTY_SECONDS,
         )
     stop(started.schedulers)
-
-
-def _until(true: Callable[[], bool], seconds: float) -> bool:
-    deadline = time.monotonic() + seconds
-    while not true():
-        if time.monotonic() > deadline:
-            return False
-        time.sleep(_POLL_SECONDS)
-    return True
 
 
 def _line(outcome: Outcome) -> str:

@@ -11,11 +11,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.client.amqp.farms import SECONDS, Proxy, submit, until
+from tests.integration.client.amqp.farms import SECONDS, Proxy, submit
 from tests.integration.farm.chaos.takeover import TAKEOVER_SECONDS, is_active
 from tests.support.cluster import Cluster
 from tests.support.farm import farm
 from tests.support.stub_compiler import install
+from tests.support.waiting import until
 from tests.unit.project.project import ROOT
 from tinymlaas import Client
 from tinymlaas.client import Refused

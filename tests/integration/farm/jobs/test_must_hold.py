@@ -4,25 +4,18 @@ from __future__ import annotations
 
 import time
 from datetime import UTC, datetime, timedelta
-from pathlib import Path
 
 import pytest
 
 from tests.integration.farm.jobs.desk import Desk, count, kept_alive, waiting_queues
 from tests.support.stub_compiler import Stub
+from tests.support.waiting import alive
 from tests.unit.contract.malformed import kinds
 from tinymlaas.broker.topology import CANCEL_KEY, COMPILE_KEY, sent_by
 from tinymlaas.contract.messages import JobState
 from tinymlaas.contract.report import CandidateStatus
 
 WORKERS = 2
-
-
-def alive(pid: int) -> bool:
-    try:
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
-    except OSError:
-        return False
 
 
 def begun(stub: Stub, name: str) -> bool:

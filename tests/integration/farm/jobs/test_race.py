@@ -9,15 +9,15 @@ from typing import NamedTuple
 import pytest
 
 from tests.integration.farm.jobs.desk import Desk
-from tests.integration.farm.jobs.test_must_hold import alive
 from tests.support.farm import farm
 from tests.support.stub_compiler import Stub, install
+from tests.support.waiting import alive
+from tests.unit.project.project import DIGITS
 from tinymlaas.contract.messages import Calibration, CompileOrder, JobEnd, JobState, Payload
 from tinymlaas.contract.race import Limits, Race
 from tinymlaas.contract.report import CandidateReport, CandidateStatus
 from tinymlaas.scheduler.race_history import past_races
 
-DIGITS = Path(__file__).parents[4] / "examples" / "digits"
 BOARD = "nucleo-l4r5zi"
 AUTO = {"board": "host"}  # where what the stub makes is run and verified
 

@@ -9,7 +9,6 @@ import shlex
 import signal
 import subprocess
 import sys
-import time
 import urllib.error
 import urllib.request
 from collections.abc import Iterator, Mapping, Sequence
@@ -19,6 +18,7 @@ from typing import Any
 
 import pika
 
+from tests.support import waiting
 from tests.unit.project.project import ROOT
 from tinymlaas.contract.messages import (
     CancelRequested,
@@ -55,10 +55,7 @@ class Up:
         self.until(lambda: words in self.said())
 
     def until(self, holds: Any) -> None:
-        deadline = time.monotonic() + SECONDS
-        while not holds():
-            assert time.monotonic() < deadline, self.said()
-            time.sleep(0.05)
+        assert waiting.eventually(holds, SECONDS), self.said()
 
     def pids(self) -> dict[str, int]:
         """Process ids by name, the latest that it has told."""
@@ -171,14 +168,7 @@ class Client:
 
 def alive(pids: Sequence[int]) -> list[int]:
     """Those of `pids` that still run."""
-    return [pid for pid in pids if Path(f"/proc/{pid}/cmdline").exists() and _state(pid) != "Z"]
-
-
-def _state(pid: int) -> str:
-    try:
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
-    except OSError:
-        return "Z"
+    return [pid for pid in pids if waiting.alive(pid)]
 
 
 def family(pid: int) -> list[int]:

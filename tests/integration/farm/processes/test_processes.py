@@ -12,11 +12,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.broker.helpers import until
 from tests.integration.farm.processes.running_up import Client, alive, family, farm_up
 from tests.support import running, stub_compiler
 from tests.support.farm import FarmProcess, RunningFarm, farm
 from tests.support.stub_compiler import Stub
+from tests.support.waiting import until
 from tests.unit.project.project import ROOT
 from tinymlaas.broker.connection import connect
 from tinymlaas.broker.declaration import remove

@@ -2,20 +2,17 @@
 
 from __future__ import annotations
 
-import io
 from collections.abc import Sequence
 from pathlib import Path
 
 import numpy as np
 
+from tests.unit.project.project import DIGITS
 from tinymlaas import sandbox
 from tinymlaas.contract.quantisation import Activations, QuantisationOutcome
 from tinymlaas.sandbox import job_files
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.workers.build.quantised_model import Request, quantise_stored
-
-ROOT = Path(__file__).parents[4]
-DIGITS = ROOT / "examples" / "digits"
 
 _KERAS = """
 import keras
@@ -67,12 +64,6 @@ def train(folder: Path) -> tuple[Path, Path, Path]:
     """Train a small CNN on half of the digits; return .keras, .tflite and calibration files."""
     with_tensorflow(_KERAS, folder, data=dict(np.load(DIGITS / "test_digits.npz")))
     return folder / "d.keras", folder / "d.tflite", folder / "d.npz"
-
-
-def npz(**arrays: np.ndarray) -> bytes:
-    buffer = io.BytesIO()
-    np.savez(buffer, **arrays)
-    return buffer.getvalue()
 
 
 def quantised(

@@ -11,7 +11,7 @@ from typing import Any
 
 import numpy as np
 
-from tests.integration.models.quantise.models import npz
+from tests.unit.models.samples.files import npz
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.quantisation import Activations
 from tinymlaas.models.quantise import libraries

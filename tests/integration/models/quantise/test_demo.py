@@ -6,8 +6,8 @@ import sys
 
 import numpy as np
 
-from tests.integration.models.quantise.models import DIGITS
 from tests.support.optional import needs
+from tests.unit.project.project import DIGITS
 
 needs("tvm", "tvm")
 needs("tflite_micro", "tflm")

@@ -4,10 +4,11 @@ import numpy as np
 import pytest
 from onnx import helper
 
-from tests.integration.models.quantise.models import npz, onnx_model, quantised
+from tests.integration.models.quantise.models import onnx_model, quantised
 from tests.support.optional import needs
 from tests.unit.compiler.operators.options import FullyConnectedOptions
 from tests.unit.compiler.operators.schema import Model, T
+from tests.unit.models.samples.files import npz
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel, UsageError
 from tinymlaas.contract.tensors import DType
 

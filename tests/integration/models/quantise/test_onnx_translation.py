@@ -6,7 +6,8 @@ import numpy as np
 import pytest
 from onnx import helper
 
-from tests.integration.models.quantise.models import npz, onnx_model
+from tests.integration.models.quantise.models import onnx_model
+from tests.unit.models.samples.files import npz
 from tinymlaas.contract.quantisation import Activations
 from tinymlaas.models.tflite.model import read_tflite
 from tinymlaas.workers.build.quantised_model import Request, quantise

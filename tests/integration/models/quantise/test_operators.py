@@ -6,8 +6,8 @@ import sys
 
 import pytest
 
-from tests.integration.models.quantise.models import ROOT
 from tests.support.optional import needs
+from tests.unit.project.project import ROOT
 
 pytestmark = pytest.mark.slow
 needs("tensorflow", "quantize")

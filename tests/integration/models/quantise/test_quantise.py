@@ -5,8 +5,10 @@ import sys
 import numpy as np
 import pytest
 
-from tests.integration.models.quantise.models import DIGITS, ROOT, npz, quantised, rgb_model, train
+from tests.integration.models.quantise.models import quantised, rgb_model, train
 from tests.support.optional import needs
+from tests.unit.models.samples.files import npz
+from tests.unit.project.project import DIGITS, ROOT
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.model import ModelFormat
 from tinymlaas.contract.quantisation import Activations, FloatFormat

@@ -6,8 +6,8 @@ import numpy as np
 import onnx
 import pytest
 
-from tests.integration.models.quantise.models import npz
 from tests.integration.workers.compilers.tvm.node_cases import collect
+from tests.unit.models.samples.files import npz
 from tinymlaas.contract.quantisation import Activations
 from tinymlaas.workers.build.quantised_model import Request, quantise
 

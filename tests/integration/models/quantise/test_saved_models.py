@@ -8,9 +8,10 @@ import numpy as np
 import pytest
 
 from tests.integration.cli.runner import Cli
-from tests.integration.models.quantise.models import npz, quantised, with_tensorflow
+from tests.integration.models.quantise.models import quantised, with_tensorflow
 from tests.support.farm import farm
 from tests.support.optional import needs
+from tests.unit.models.samples.files import npz
 from tinymlaas.client.saved_models import pack
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel
 

@@ -13,6 +13,7 @@ from tests.integration.cli.runner import Cli
 from tests.integration.scheduler.services import MLPERF
 from tests.integration.workers.build.networks import build_with, five_layers
 from tests.unit.devices.images import signed
+from tests.unit.project.project import DIGITS
 from tinymlaas.contract.errors import Rejection
 from tinymlaas.devices import delta
 from tinymlaas.module.archive import Archive, read_archive
@@ -60,7 +61,7 @@ def test_an_image_for_avr_runs_at_its_slots_address(cache: Path) -> None:
 
 def test_the_command_signs_with_the_own_key(caches: Path, tmp_path: Path) -> None:
     cli, own = Cli(tmp_path, caches), {"TINYMLAAS_KEYS": str(tmp_path / "keys")}
-    digits = Path(__file__).parents[4] / "examples" / "digits" / "digits.onnx"
+    digits = DIGITS / "digits.onnx"
     cli("compile", digits, "--board", "nucleo-l4r5zi", "--first", **own)
     file = tmp_path / "digits.tmi"
     done = cli("image", "digits-nucleo-l4r5zi.zip", "-o", file, "--version", "5", "--json", **own)

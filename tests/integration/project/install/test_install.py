@@ -13,9 +13,8 @@ import pytest
 from tests.integration.project.install.installed import Installed, build, project
 from tests.integration.project.install.pythons import NEWEST, OLDEST, python
 from tests.support.optional import optional
-from tests.unit.project.project import ROOT
+from tests.unit.project.project import DIGITS, ROOT
 
-DIGITS = ROOT / "examples" / "digits"
 BOARD = "nucleo-l4r5zi"
 
 

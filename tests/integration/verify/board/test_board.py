@@ -11,6 +11,7 @@ from tests.integration.cli.runner import Cli
 from tests.integration.verify.board.boards import UARTS, firmware, on_tcp, on_tty, semihosted
 from tests.integration.verify.board.wires import Wire, babbling, silent
 from tests.integration.workers.build.networks import build_with, five_layers
+from tests.unit.project.project import DIGITS
 from tinymlaas.client import modules, profiles
 from tinymlaas.contract.errors import Failure, UsageError, VerificationError
 from tinymlaas.contract.manifest import Level
@@ -197,7 +198,7 @@ def test_the_commands_take_the_digits_to_a_board_and_back(
     board: str, tmp_path: Path, caches: Path
 ) -> None:
     cli = Cli(tmp_path, caches)
-    model = Path(__file__).parents[4] / "examples" / "digits" / "digits.onnx"
+    model = DIGITS / "digits.onnx"
     done = cli("compile", model, "--board", board, "--json", "-o", tmp_path)
     assert done.status == 0, done.err
     path = Path(done.json["module"])

@@ -10,6 +10,7 @@ import pytest
 
 from tests.integration.cli.models import small_onnx
 from tests.integration.workers.tasks.benches import open_bench
+from tests.support.waiting import until
 from tests.unit.scheduler.memory_ports import MemoryPools, MemoryPublisher
 from tinymlaas.contract.messages import CompileOrder, CompileRequested, JobEnded, JobState, Payload
 from tinymlaas.contract.pool_messages import PREPARE_POOL
@@ -111,10 +112,7 @@ def test_a_model_goes_in_and_a_signed_module_comes_out(farm: Farm) -> None:
         submit(farm, job, model)
     submit(farm, "bad", b"this is no model")
     submit(farm, "other", model, board="arduino-uno-rev3-of-another-world")
-    for _ in range(6000):
-        if len(farm.ends()) == 5:
-            break
-        time.sleep(0.01)
+    until(lambda: len(farm.ends()) == 5)
     ends = {event.data.job_id: event.data for event in farm.ends()}
     reasons = {job: end.reasons for job, end in ends.items()}
     assert {job: end.state for job, end in ends.items()} == {

@@ -18,6 +18,7 @@ from tests.unit.compiler.operators.draws import (
     weights,
     zero_points,
 )
+from tests.unit.compiler.operators.networks import int32
 from tests.unit.compiler.operators.options import (
     ConcatenationOptions,
     LeakyReluOptions,
@@ -40,11 +41,6 @@ _WIDE = ("int16", "int32", "float32")
 
 def _shape(draw: st.DrawFn, low: int = 1, high: int = 4) -> tuple[int, ...]:
     return tuple(draw(st.lists(st.integers(1, 6), min_size=low, max_size=high)))
-
-
-def _ints(model: Model, values: object) -> int:
-    data = np.array(values, np.int32)
-    return model.add(T(data.shape, "int32", data=data))
 
 
 def _activation(draw, model, name, target, options=None, scale=None):
@@ -139,7 +135,7 @@ def reshape(draw: st.DrawFn, model: Model) -> None:
     source = model.input(T(shape, *kind))
     total = int(np.prod(shape))
     target = draw(st.sampled_from([(total,), (1, total), (total, 1, 1)]))
-    numbers = (source, _ints(model, target))
+    numbers = (source, int32(model, target))
     model.outputs.append(model.op("RESHAPE", numbers, T(target, *kind)))
 
 
@@ -155,7 +151,7 @@ def expand_dims(draw: st.DrawFn, model: Model) -> None:
     axis = draw(st.integers(0, len(shape)))
     source = model.input(T(shape, *kind))
     target = (*shape[:axis], 1, *shape[axis:])
-    numbers = (source, _ints(model, axis))
+    numbers = (source, int32(model, axis))
     model.outputs.append(model.op("EXPAND_DIMS", numbers, T(target, *kind)))
 
 
@@ -164,7 +160,7 @@ def transpose(draw: st.DrawFn, model: Model) -> None:
     order = draw(st.permutations(range(len(shape))))
     source = model.input(T(shape, *kind))
     target = T(tuple(shape[a] for a in order), *kind)
-    model.outputs.append(model.op("TRANSPOSE", (source, _ints(model, order)), target))
+    model.outputs.append(model.op("TRANSPOSE", (source, int32(model, order)), target))
 
 
 def _pad(draw: st.DrawFn, model: Model, name: str) -> None:
@@ -172,7 +168,7 @@ def _pad(draw: st.DrawFn, model: Model, name: str) -> None:
     amounts_ = [[draw(st.integers(0, 2)), draw(st.integers(0, 2))] for _ in shape]
     source = model.input(T(shape, *kind))
     target = T(tuple(n + sum(a) for n, a in zip(shape, amounts_, strict=True)), *kind)
-    numbers = [source, _ints(model, amounts_)]
+    numbers = [source, int32(model, amounts_)]
     if name == "PADV2":
         numbers.append(model.add(_constant(np.random.default_rng(draw(seeds)), (1,), kind)))
     model.outputs.append(model.op(name, numbers, target))
@@ -194,7 +190,7 @@ def slice_(draw: st.DrawFn, model: Model) -> None:
     if draw(st.booleans()):
         size = [-1 if s == n - b else s for s, n, b in zip(size, shape, begin, strict=True)]
     source = model.input(T(shape, *kind))
-    numbers = (source, _ints(model, begin), _ints(model, size))
+    numbers = (source, int32(model, begin), int32(model, size))
     model.outputs.append(model.op("SLICE", numbers, T(counts, *kind)))
 
 
@@ -220,7 +216,7 @@ def strided_slice(draw: st.DrawFn, model: Model) -> None:
         begin = start - n if draw(st.booleans()) else start
         parts.append((begin, stop if stop >= 0 else -n - 1, step))
     source = model.input(T(shape, *kind))
-    numbers = [source] + [_ints(model, [part[k] for part in parts]) for k in range(3)]
+    numbers = [source] + [int32(model, [part[k] for part in parts]) for k in range(3)]
     options = StridedSliceOptions(masks[0], masks[1], 0, 0, masks[2], False)
     model.outputs.append(model.op("STRIDED_SLICE", numbers, T(tuple(counts), *kind), options))
 
@@ -265,7 +261,7 @@ def split_v(draw: st.DrawFn, model: Model) -> None:
     parts = [(*shape[:axis], size, *shape[axis + 1 :]) for size in sizes]
     source = model.input(T((*shape[:axis], sum(sizes), *shape[axis + 1 :]), *kind))
     which = model.add(T((), "int32", data=np.array(axis, np.int32)))
-    _several(model, "SPLIT_V", (source, _ints(model, sizes), which), parts, kind)
+    _several(model, "SPLIT_V", (source, int32(model, sizes), which), parts, kind)
 
 
 def pack(draw: st.DrawFn, model: Model) -> None:
@@ -292,7 +288,7 @@ def _resize(draw: st.DrawFn, model: Model, name: str, kind: type) -> None:
     aligned, centred = draw(st.sampled_from([(0, 0), (0, 1), (1, 0)]))
     source = model.input(T(shape, *tensor))
     target = T((shape[0], *size, shape[3]), *tensor)
-    numbers = (source, _ints(model, size))
+    numbers = (source, int32(model, size))
     model.outputs.append(model.op(name, numbers, target, kind(bool(aligned), bool(centred))))
 
 
@@ -321,7 +317,7 @@ def transpose_conv(draw: st.DrawFn, model: Model) -> None:
     reach = depth * window[0] * window[1]
     numbers = weighted(model, rng, data, one, out, 0, reach, per_channel=wide, bias=biased)
     target = T((1, *shape, channels), "int8", out, draw(zero_points))
-    where = _ints(model, target.shape)
+    where = int32(model, target.shape)
     options = TransposeConvOptions(padding, stride[1], stride[0], draw(clamps))
     inputs = (where, numbers[0], source, *numbers[1:])
     model.outputs.append(model.op("TRANSPOSE_CONV", inputs, target, options))

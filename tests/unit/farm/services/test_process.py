@@ -7,11 +7,11 @@ import signal
 import socket
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 import pytest
 
+from tests.support.waiting import until
 from tinymlaas.contract.errors import Failure
 from tinymlaas.farm.services.ports import free_ports, is_free
 from tinymlaas.farm.services.process import NotReady, ServerProcess
@@ -84,10 +84,7 @@ time.sleep(600)
     pid = int(owner.stdout.readline())
     owner.send_signal(signal.SIGKILL)
     owner.wait()
-    deadline = time.monotonic() + 20
-    while Path(f"/proc/{pid}").exists() and time.monotonic() < deadline:
-        time.sleep(0.02)
-    assert not Path(f"/proc/{pid}").exists()
+    until(lambda: not Path(f"/proc/{pid}").exists(), 20)
 
 
 def test_ports_are_kept_unless_taken(tmp_path: Path) -> None:

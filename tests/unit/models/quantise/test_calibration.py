@@ -1,9 +1,9 @@
-import io
 import pickle
 
 import numpy as np
 import pytest
 
+from tests.unit.models.samples.files import npz
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models.quantise.calibration import MOST_SAMPLES, load_calibration
@@ -11,12 +11,6 @@ from tinymlaas.models.quantise.calibration import MOST_SAMPLES, load_calibration
 IMAGE = TensorSpec(name="image", shape=(1, 4, 4), dtype=DType.FLOAT32)
 CLASSES = TensorSpec(name="classes", shape=(1, 3), dtype=DType.FLOAT32)
 GOOD = np.linspace(0, 1, 5 * 16, dtype=np.float32).reshape(5, 4, 4)
-
-
-def npz(**arrays):
-    buffer = io.BytesIO()
-    np.savez(buffer, **arrays)
-    return buffer.getvalue()
 
 
 def load(data):

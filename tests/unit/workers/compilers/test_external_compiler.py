@@ -4,12 +4,12 @@ import json
 import os
 import stat
 import textwrap
-import time
 from pathlib import Path
 
 import pytest
 
 from tests.integration.workers.compilers.plugins.cases import task_of
+from tests.support.waiting import until
 from tinymlaas.contract.compiler import Estimate
 from tinymlaas.contract.errors import CompilerCrashed, UnsupportedModel, UsageError
 from tinymlaas.contract.model import ModelFormat
@@ -130,10 +130,7 @@ def test_a_hanging_compile_and_its_children_are_killed(tmp_path: Path) -> None:
     compiler = external_compiler.CommandCompiler(folder, config, compile_seconds=2)
     with pytest.raises(CompilerCrashed, match="bad: compile took longer than 2 s"):
         compiler.compile(*task_of(["Relu"]))
-    deadline = time.monotonic() + 10
-    while _running(mark) and time.monotonic() < deadline:
-        time.sleep(0.05)
-    assert not _running(mark)
+    until(lambda: not _running(mark), 10)
 
 
 def test_what_a_compiler_leaves_running_is_not_waited_for(tmp_path: Path) -> None:

@@ -7,13 +7,13 @@ import re
 import struct
 import tempfile
 import threading
-import time
 from multiprocessing import Pipe
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
+from tests.support.waiting import alive, until
 from tests.unit.models.builders import tiny_onnx
 from tests.unit.scheduler.facts import BOARD, compiler, inspection, summary
 from tests.unit.workers.tasks.benches import open_bench
@@ -174,8 +174,8 @@ def test_a_kill_ends_the_task_and_all_it_started(tmp_path: Path) -> None:
     task = build_task("sleeps")
     thread = threading.Thread(target=bench.worker.handle, args=(message(task),))
     thread.start()
-    wait(lambda: pids.exists() and len(pids.read_text().split()) == 2)
-    wait(lambda: said(bench).count(task.action) >= 3)  # heartbeats while it runs
+    until(lambda: pids.exists() and len(pids.read_text().split()) == 2)
+    until(lambda: said(bench).count(task.action) >= 3)  # heartbeats while it runs
     kill = TaskKill(task_id=task.task_id, action=task.action)
     bench.worker.kill(TaskKilled(id="k", source="s", data=kill).encoded())
     thread.join(60)
@@ -183,29 +183,13 @@ def test_a_kill_ends_the_task_and_all_it_started(tmp_path: Path) -> None:
     (end,) = bench.outbox.ends
     assert end.status is TaskStatus.KILLED
     for pid in map(int, pids.read_text().split()):
-        wait(lambda pid=pid: not alive(pid))
+        until(lambda pid=pid: not alive(pid))
     assert said(bench)[-1] is None
 
 
 def said(bench: Bench) -> list[str | None]:
     """What the worker's heartbeats said it does."""
     return [e.data.action for e in bench.outbox.mentioned if isinstance(e, WorkerSeen)]
-
-
-def alive(pid: int) -> bool:
-    try:
-        state = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
-    except OSError:
-        return False
-    return state != "Z"
-
-
-def wait(true) -> None:
-    for _ in range(6000):
-        if true():
-            return
-        time.sleep(0.01)
-    pytest.fail("it did not come about")
 
 
 def test_a_kill_may_come_first(bench: Bench) -> None:

@@ -6,10 +6,11 @@ from pathlib import Path
 
 import numpy as np
 
+from tests.unit.scheduler.facts import summary_of
 from tinymlaas.contract.compiler import CompileTask
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.model import ModelFormat, ModelSummary, OperatorUse
+from tinymlaas.contract.model import ModelFormat, OperatorUse
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.sandbox import job_files
 from tinymlaas.workers.compilers.interface import Output
@@ -37,19 +38,12 @@ def task_of(operators: list[str], core: Core = Core.HOST, dtype: DType = DType.F
     """Return the task for `model_of(operators)`."""
     spec = {name: TensorSpec(name=name, shape=SHAPE, dtype=dtype) for name in ("a", "b", "y")}
     data = model_of(operators)
-    summary = ModelSummary(
+    summary = summary_of(
         digest=sha256(data),
-        format=ModelFormat.ONNX,
-        opset=17,
         inputs=(spec["a"], spec["b"]),
         outputs=(spec["y"],),
         operators=tuple(OperatorUse(name=o, dtype=dtype, indices=(0,)) for o in operators),
         dtype=dtype,
-        macs=0,
-        weight_bytes=0,
-        parameters=0,
-        estimated_flash_bytes=0,
-        estimated_ram_bytes=0,
     )
     task = CompileTask(
         name="tiny",

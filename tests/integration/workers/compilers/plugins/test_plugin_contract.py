@@ -6,18 +6,17 @@ import numpy as np
 import pytest
 
 from tests.integration.workers.compilers.plugins.cases import run_on_host, task_of
+from tests.unit.project.project import PLUGIN
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.tensors import DType
 from tinymlaas.workers.compilers.interface import Compiler
 from tinymlaas.workers.compilers.registry import discover
 
-EXAMPLE = Path(__file__).parents[5] / "examples" / "plugin"
-
 
 @pytest.fixture(params=["tvm", "elementwise"])
 def compiler(request: pytest.FixtureRequest) -> Compiler:
-    return discover([EXAMPLE]).get(request.param)
+    return discover([PLUGIN]).get(request.param)
 
 
 def test_describe_names_operators_and_cores(compiler: Compiler) -> None:

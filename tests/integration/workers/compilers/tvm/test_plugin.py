@@ -12,6 +12,7 @@ import pytest
 from onnx import helper
 
 from tests.integration.workers.compilers.tvm.onnx_models import build
+from tests.unit.scheduler.facts import summary_of
 from tinymlaas.contract.compiler import (
     Compiled,
     CompileTask,
@@ -19,7 +20,7 @@ from tinymlaas.contract.compiler import (
 )
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.model import ModelFormat, ModelSummary, OperatorUse
+from tinymlaas.contract.model import ModelFormat, OperatorUse
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.workers.compilers.sandbox_jobs import compile_folder
 from tinymlaas.workers.compilers.tvm import plugin
@@ -40,19 +41,11 @@ def write_task(folder, model=RELU, operator="Relu", outputs=(2, 3), **changes):
         name: TensorSpec(name=name, shape=shape, dtype=DType.FLOAT32)
         for name, shape in (("x", (2, 3)), ("y", outputs))
     }
-    summary = ModelSummary(
+    summary = summary_of(
         digest=sha256(model),
-        format=ModelFormat.ONNX,
-        opset=17,
         inputs=(specs["x"],),
         outputs=(specs["y"],),
         operators=(OperatorUse(name=operator, dtype=DType.FLOAT32, indices=(0,)),),
-        dtype=DType.FLOAT32,
-        macs=0,
-        weight_bytes=0,
-        parameters=0,
-        estimated_flash_bytes=0,
-        estimated_ram_bytes=0,
     )
     task = CompileTask(
         name="relu",

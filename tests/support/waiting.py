@@ -1,0 +1,27 @@
+"""Waits for what other threads and processes do."""
+
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+
+def eventually(holds: Callable[[], object], seconds: float = 120.0, pause: float = 0.05) -> bool:
+    """Return whether `holds` comes true within `seconds`."""
+    deadline = time.monotonic() + seconds
+    while not holds():
+        if time.monotonic() > deadline:
+            return False
+        time.sleep(pause)
+    return True
+
+
+def until(holds: Callable[[], object], seconds: float = 120.0) -> None:
+    assert eventually(holds, seconds), "it did not come about"
+
+
+def alive(pid: int) -> bool:
+    """Return whether the process is there, and is no zombie."""
+    try:
+        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
+    except OSError:
+        return False
