@@ -151,9 +151,8 @@ def test_nothing_but_what_the_build_needs_is_sent_to_it():
 
 def test_the_scheduler_imports_nothing_that_its_image_lacks():
     assert image_locks.WITHOUT == {"scheduler": ("numpy", "pyelftools")}
-    files = [
-        p for name in ("api", "status", "scheduler") for p in ROOT.glob(f"tinymlaas/{name}/*.py")
-    ]
+    rooms = ("web/api", "web/status", "scheduler")
+    files = [p for room in rooms for p in (ROOT / "tinymlaas" / room).iterdir() if p.is_file()]
     late = [m for p in files for m in re.findall(r"from (tinymlaas\S+) import", p.read_text())]
     names = ", ".join({"tinymlaas.farm.scheduler", "tinymlaas.client.fleet_images", *late})
     program = f"import sys; sys.modules.update(numpy=None, elftools=None); import {names}"
