@@ -301,6 +301,8 @@ def _won(
 ) -> str:
     """Return why `chosen` won among those `left`. `near` are the candidates of similar cost."""
     if len(left) == 1:
+        if any(each.status is CandidateStatus.SKIPPED for each in candidates):
+            return "the only usable candidate of those that were tried"
         return "the only candidate that can be used"
     if len(weights) > 1:
         best = f"least cost ({_weighted(weights, by)})"

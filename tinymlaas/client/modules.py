@@ -7,11 +7,15 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from pydantic import ValidationError
+
 from tinymlaas.client.delivery import check_directory
+from tinymlaas.contract.coverage import COVERAGE_PATH, Coverage
 from tinymlaas.contract.errors import UsageError, VerificationError
 from tinymlaas.contract.manifest import Verification
 from tinymlaas.contract.report import RunReport
 from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.contract.wire import stored
 from tinymlaas.models.samples import MAX_SAMPLES_BYTES, accuracy
 from tinymlaas.models.samples.labels import doubt
 from tinymlaas.models.samples.sandboxed import read_samples
@@ -116,8 +120,17 @@ def verify(
         provenance.build_definition.external_parameters,
         provenance.run_details.builder.id,
         tuple(zip(verified.keys, verified.envelopes, strict=True)),
-        (*trust.remarks, *verified.remarks),
+        (*trust.remarks, *verified.remarks, *_weaknesses(verified.archive)),
     )
+
+
+def _weaknesses(archive: Archive) -> tuple[str, ...]:
+    """Return what the build noted of its own check; earlier modules have no such record."""
+    try:
+        coverage = stored(archive.members[COVERAGE_PATH], Coverage)
+    except (KeyError, ValidationError):
+        return ()
+    return (f"when it was built, {coverage.notes[0]}",) if coverage.weak else ()
 
 
 def _beside(path: Path) -> bytes | None:

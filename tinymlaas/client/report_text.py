@@ -78,8 +78,8 @@ def checked(coverage: Coverage) -> str:
     """Return on what a module was compared, and with which references."""
     own = f" and {coverage.samples:,} of yours" if coverage.samples else ""
     first, *others = (name.split()[0] for name in coverage.references)
-    second = f", a few by {others[0]} too" if others else ""
-    return f"{'weakly, ' * coverage.weak}on {coverage.inputs:,} inputs{own}, by {first}{second}"
+    second = f"; {others[0]} is the second reference" if others else ""
+    return f"{'weakly, ' * coverage.weak}on {coverage.inputs:,} inputs{own} against {first}{second}"
 
 
 def judged(reports: Sequence[CandidateReport]) -> bool:

@@ -71,6 +71,7 @@ def size(value: object, *, kilo: int = 1024, exact: bool = False) -> int:
 def seconds(value: object) -> float:
     """Read a time: ``90``, ``90s``, ``1.5m``, ``2h``, ``30d`` or ``4w``."""
     text = str(value.total_seconds() if isinstance(value, timedelta) else value)
+    text = text if text.rstrip().endswith("M") else text.lower()  # M is also mega, and months
     number = _scaled(text, _SECONDS, "write a time as in 30s, 1.5m, 2h or 30d")
     if number > _MOST_SECONDS:
         raise ValueError(f"that is more than {LONGEST.days:,} days")

@@ -57,7 +57,7 @@ def _facts(
     if chosen.accuracy is not None:
         yield "accuracy", f"{chosen.accuracy:.2%} of the labelled samples"
     if chosen.quantised and result.quantisation is not None:
-        yield "int8", _quantised(result.quantisation)
+        yield result.quantisation.activations.value, _quantised(result.quantisation)
 
 
 def _proven(report: CandidateReport) -> str:
@@ -87,7 +87,7 @@ def _quantised(report: QuantisationReport) -> str:
             f"(float: {report.float_accuracy:.2%})"
         )
     worst = max(report.errors, key=lambda error: error.max_error)
-    return f"at most {worst.max_error:.1%} of the output's range from the float model"
+    return f"differs from the float model by up to {worst.max_error:.1%} of the output's range"
 
 
 def next_steps(result: CompileResult, board: str) -> Iterator[str]:

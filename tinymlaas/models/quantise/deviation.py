@@ -90,12 +90,13 @@ def warnings(
         step = "Calibrate with more typical samples and no outliers"
         if name in by_inputs:
             step = (
-                "Rounding the inputs is enough for that, as all values of an input share one "
+                "The cause is the rounding of the inputs, as all values of an input share one "
                 "scale: standardise them before they reach the model"
             )
         yield (
             f"as {activations}, output '{name}' is far from the float model's on the calibration "
-            f"samples: {how}. {step}, {wider}or compile the float model without --calibration"
+            f"samples: {how}. {step}, {wider}or compile the float model without --calibration; "
+            "--max-error or --min-accuracy keep such a module from being chosen"
         )
 
 

@@ -56,7 +56,7 @@ def test_who_may_not_make_namespaces_is_told_what_lacks(tmp_path: Path) -> None:
     status, said = run(contained(*command, filter=plain), tmp_path / "log")
     assert status == 1
     last = said.strip().splitlines()[-1]
-    assert "Failure: there is no sandbox: " in last
+    assert "NotInstalled: there is no sandbox: " in last
     assert "deploy/node/README.md" in last
 
 

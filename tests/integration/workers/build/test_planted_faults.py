@@ -152,6 +152,7 @@ def test_a_weak_check_says_so_until_samples_make_it_strong(tmp_path: Path, cache
     ran = cli(*order)
     assert "weakly" in ran.out
     assert "the check is weak" in ran.err
+    assert "the check is weak" in cli("verify", next(tmp_path.glob("*.zip"))).err
     weak, strong = (
         json.loads(cli(*order, "--json", *more).out)
         for more in ((), ("--data", tmp_path / "x.npz"))

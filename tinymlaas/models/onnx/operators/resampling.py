@@ -41,14 +41,15 @@ def positions(axis: Axis, transformation: str, real: Any = np.float64) -> Array:
     Raises:
         ValueError: the transformation is unknown.
     """
-    x = np.arange(axis.after, dtype=real)
-    width, scale = axis.scale * axis.before, real(axis.scale)
-    half_pixel = (x + 0.5) / scale - 0.5
+    x: Array = np.arange(axis.after, dtype=real)
+    scale: float = real(axis.scale)
+    width = axis.scale * axis.before
+    half_pixel: Array = (x + 0.5) / scale - 0.5
     if transformation == "half_pixel":
         return half_pixel
     if transformation == "half_pixel_symmetric":
-        offset = real(axis.before / 2) * (1 - real(axis.after) / (scale * real(axis.before)))
-        return (offset + (x + 0.5) / np.float64(scale) - 0.5).astype(real)
+        offset: float = real(axis.before / 2) * (1 - real(axis.after) / (scale * real(axis.before)))
+        return np.asarray(offset + (x + 0.5) / np.float64(scale) - 0.5, real)
     if transformation == "pytorch_half_pixel":
         # As specified and as onnxruntime has it; ONNX's own code differs for a single element.
         return half_pixel if axis.after > 1 else np.zeros_like(x)
