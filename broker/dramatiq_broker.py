@@ -7,7 +7,6 @@ private methods.
 
 from __future__ import annotations
 
-import json
 import time
 from collections.abc import Callable, Iterator
 from typing import Any
@@ -195,15 +194,3 @@ def task_message(pool: str, body: bytes, names: Names | None = None) -> tuple[st
         queue_name=queue, actor_name=ACTOR, args=(text,), kwargs={}, options={}
     )
     return queue, message.encode()
-
-
-def text_of(body: bytes) -> str:
-    """Return the task in a dramatiq message, such as a pool's dead letter.
-
-    Raises:
-        BrokerError: `body` is not such a message.
-    """
-    try:
-        return str(json.loads(body)["args"][0])
-    except (ValueError, KeyError, IndexError, TypeError) as error:
-        raise BrokerError("this is not a task in a dramatiq message") from error

@@ -15,14 +15,6 @@ _LETTERS = 10_000  # read at a time; each time counts as a delivery of the lette
 
 
 @dataclass(frozen=True)
-class Depth:
-    """Messages in a queue that no consumer has yet, and how many consumers it has."""
-
-    ready: int
-    consumers: int
-
-
-@dataclass(frozen=True)
 class Letter:
     """A dead letter: the message, the queue it was in, and the reason."""
 
@@ -57,14 +49,10 @@ class Inspection:
                     "with 'tinymlaas farm declare'"
                 )
 
-    def depths(self, queues: Iterable[str]) -> dict[str, Depth]:
-        """Return the depth of each of `queues` that exists."""
+    def depths(self, queues: Iterable[str]) -> dict[str, int]:
+        """Return, for each of `queues` that exists, how many messages no consumer has yet."""
         found = {name: self._passively("queue", name) for name in queues}
-        return {
-            name: Depth(frame.method.message_count, frame.method.consumer_count)
-            for name, frame in found.items()
-            if frame is not None
-        }
+        return {name: got.method.message_count for name, got in found.items() if got is not None}
 
     @contextlib.contextmanager
     def dead_letters(self) -> Iterator[DeadLetters]:

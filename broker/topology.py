@@ -211,7 +211,7 @@ def topology(pools: Iterable[str], names: Names | None = None) -> Topology:
         Queue(
             names.dead_letters,
             "messages that could not be processed, for a person to look at",
-            _kept(),
+            dead_arguments(),
         ),
         *(queue for pool in sorted(set(pools)) for queue in pool_queues(pool, names)),
     )
@@ -246,7 +246,11 @@ def pool_queues(pool: str, names: Names) -> tuple[Queue, Queue, Queue]:
             # A worker holds them while they wait; its death is not their fault.
             task_arguments(names.pool_dead(pool), deliveries=REQUEST_DELIVERIES),
         ),
-        Queue(names.pool_dead(pool), f"tasks of the pool {pool} that failed for good", _kept()),
+        Queue(
+            names.pool_dead(pool),
+            f"tasks of the pool {pool} that failed for good",
+            dead_arguments(),
+        ),
     )
 
 
@@ -261,7 +265,8 @@ def task_arguments(dead_queue: str, deliveries: int = TASK_DELIVERIES) -> dict[s
 
 def dead_arguments() -> dict[str, Argument]:
     """Return the arguments of a queue that keeps dead letters until they are removed."""
-    return _kept()
+    # Each look at a letter is a delivery, so the limit is high.
+    return _quorum(REQUEST_DELIVERIES, _DEAD)
 
 
 def _work(queue: str, names: Names, deliveries: int, *, single: bool) -> dict[str, Argument]:
@@ -271,11 +276,6 @@ def _work(queue: str, names: Names, deliveries: int, *, single: bool) -> dict[st
         "x-dead-letter-strategy": "at-least-once",
     }
     return arguments | {"x-single-active-consumer": True} if single else arguments
-
-
-def _kept() -> dict[str, Argument]:
-    # Each look at a letter is a delivery, so the limit is high.
-    return _quorum(REQUEST_DELIVERIES, _DEAD)
 
 
 def _quorum(deliveries: int, length: int) -> dict[str, Argument]:

@@ -154,13 +154,6 @@ class Ranking:
     won: str = ""
 
 
-def choose(
-    candidates: Sequence[CandidateReport], objective: Objective, race: Race = _PLAIN
-) -> int | None:
-    """Return the index of the best candidate, or None if none can be used. See `rank`."""
-    return rank(candidates, objective, race).chosen
-
-
 def rank(
     candidates: Sequence[CandidateReport], objective: Objective, race: Race = _PLAIN
 ) -> Ranking:

@@ -12,6 +12,8 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from tests.support import running
+from tests.support.farm import RunningFarm
 from tinymlaas.broker.consumer import Consumer
 from tinymlaas.broker.publisher import Message, Publisher
 from tinymlaas.broker.subscriptions import events_of
@@ -115,6 +117,16 @@ def connected(url: str, names: Names, tenants: Iterable[str] = ("a",)) -> Iterat
     finally:
         events.close()
         publisher.close()
+
+
+def farm_cpu(farm: RunningFarm) -> dict[str, float]:
+    """Return the processor seconds of the scheduler, and of the servers that we have started."""
+    pids = {
+        "scheduler": farm.schedulers[0].pid,
+        "rabbitmq": None if running.AMQP_URL else running.rabbitmq().pid,
+        "s3": None if running.S3_ENDPOINT else running.seaweedfs().pid,
+    }
+    return {name: cpu_seconds(pid) for name, pid in pids.items() if pid is not None}
 
 
 def cpu_seconds(leader: int) -> float:

@@ -8,8 +8,7 @@ import time
 from typing import Any
 
 from benchmarks.farm_figures.figure import Figure
-from benchmarks.farm_figures.load import Client, Sent, connected, cpu_seconds, p50_ms
-from tests.support import running
+from benchmarks.farm_figures.load import Client, Sent, connected, farm_cpu, p50_ms
 from tests.support.farm import RunningFarm
 from tests.support.stub_compiler import Stub
 from tinymlaas.broker.topology import task_arguments
@@ -121,15 +120,7 @@ def _check(sent: list[Sent]) -> list[Sent]:
 
 
 def _cpu(farm: RunningFarm) -> dict[str, float]:
-    found = {"client": time.process_time()}
-    for name, pid in (
-        ("scheduler", farm.schedulers[0].pid),
-        ("rabbitmq", running.rabbitmq().pid if not running.AMQP_URL else None),
-        ("s3", running.seaweedfs().pid if not running.S3_ENDPOINT else None),
-    ):
-        if pid is not None:
-            found[name] = cpu_seconds(pid)
-    return found
+    return {"client": time.process_time()} | farm_cpu(farm)
 
 
 def bare_round_trip_ms(farm: RunningFarm) -> float:

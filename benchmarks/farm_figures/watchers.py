@@ -13,8 +13,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from benchmarks.farm_figures.figure import Figure
-from benchmarks.farm_figures.load import Client, Sent, connected, cpu_seconds
-from tests.support import running
+from benchmarks.farm_figures.load import Client, Sent, connected, cpu_seconds, farm_cpu
 from tests.support.farm import RunningFarm
 from tests.support.stub_compiler import Stub
 from tinymlaas.contract.messages import CompileOrder, CompileRequested, JobState
@@ -134,12 +133,4 @@ def _crowd(farm: RunningFarm, jobs: list[str]) -> Iterator[list[int]]:
 
 
 def _cpu(farm: RunningFarm, crowd: list[int]) -> dict[str, float]:
-    found = {"crowd's own": sum(map(cpu_seconds, crowd))}
-    for name, pid in (
-        ("scheduler", farm.schedulers[0].pid),
-        ("rabbitmq", None if running.AMQP_URL else running.rabbitmq().pid),
-        ("s3", None if running.S3_ENDPOINT else running.seaweedfs().pid),
-    ):
-        if pid is not None:
-            found[name] = cpu_seconds(pid)
-    return found
+    return {"crowd's own": sum(map(cpu_seconds, crowd))} | farm_cpu(farm)

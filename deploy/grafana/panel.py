@@ -99,11 +99,11 @@ class DashboardSet:
         raise KeyError(key)
 
 
-def quantiles(histogram: str, where: str, by: str = "", title: str = "") -> tuple[Query, ...]:
+def quantiles(histogram: str, where: str, by: str = "") -> tuple[Query, ...]:
     """Return median and 95th percentile of `histogram`, for each value of the label `by`."""
     labels = f"{by}, le" if by else "le"
     rate = f"sum by ({labels}) (rate({histogram}_bucket{where}[$__rate_interval]))"
-    name = f"{{{{{by}}}}} " if by else title
+    name = f"{{{{{by}}}}} " if by else ""
     return tuple(
         Query(f"histogram_quantile({share}, {rate})", f"{name}{called}")
         for share, called in ((0.5, "median"), (0.95, "95 %"))

@@ -120,19 +120,17 @@ class BrokerConnection(Events):
         dead = [names.dead_letters, *(names.pool_dead(pool) for pool in pools)]
         with inspecting(self._url, names) as look:
             found = look.depths([names.compile_requests, *dead])
-        requests = found.get(names.compile_requests)
-        letters = {name: found[name].ready for name in dead if name in found}
-        return (None if requests is None else requests.ready), letters
+        letters = {name: found[name] for name in dead if name in found}
+        return found.get(names.compile_requests), letters
 
     def unread(self) -> int | None:
         """Return how many requests no scheduler has taken yet, None if that is not known."""
         queue = self.names.compile_requests
         try:
             with inspecting(self._url, self.names) as look:
-                depth = look.depths([queue]).get(queue)
+                return look.depths([queue]).get(queue)
         except BrokerError:
             return None
-        return None if depth is None else depth.ready
 
     def use_dead_letter(
         self, wanted: Callable[[bytes], bool], use: Callable[[bytes, str], None]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import ipaddress
 import re
 import secrets
 import ssl
@@ -26,6 +25,7 @@ from tinymlaas.contract.errors import Failure, Rejection, TinymlaasError, UsageE
 from tinymlaas.contract.report import ErrorReport
 from tinymlaas.contract.wire import stored
 from tinymlaas.settings import API_TOKEN_VARIABLE
+from tinymlaas.system.host import is_loopback
 
 M = TypeVar("M", bound=Model)
 Errors = Mapping[HTTPStatus, type[TinymlaasError]]
@@ -76,7 +76,7 @@ class Requests:
         """
         self.url, host = _base(url)
         self.patience = patience
-        self.in_the_clear = self.url.startswith("http:") and not _is_loopback(host)
+        self.in_the_clear = self.url.startswith("http:") and not is_loopback(host)
         token = token.strip().strip("\"'")  # cmd.exe keeps the quotes of set NAME="value"
         if not re.fullmatch(r"[!-~]+", token):
             raise UsageError(
@@ -87,7 +87,7 @@ class Requests:
             "Authorization": f"Bearer {token}",
             "User-Agent": f"tinymlaas/{__version__}",
         }
-        proxies = urllib.request.ProxyHandler({} if _is_loopback(host) else None)
+        proxies = urllib.request.ProxyHandler({} if is_loopback(host) else None)
         self._opener = urllib.request.build_opener(proxies, _NoRedirect)
         self.has_answered = False
 
@@ -236,12 +236,5 @@ def _base(url: str) -> tuple[str, str]:
     plain = host and re.fullmatch(r"[!-~]*", place + parts.path)
     if not plain or parts.scheme not in ("", "http", "https"):
         raise UsageError(f"{text[:120]!a} is not a farm's URL: write it as http://localhost:9100")
-    scheme = parts.scheme or ("http" if _is_loopback(host) else "https")
+    scheme = parts.scheme or ("http" if is_loopback(host) else "https")
     return f"{scheme}://{place}{parts.path.rstrip('/').removesuffix('/v1')}", host
-
-
-def _is_loopback(host: str) -> bool:
-    try:
-        return ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return host == "localhost"

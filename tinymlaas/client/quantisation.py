@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 from collections.abc import Mapping
-from dataclasses import dataclass
 from pathlib import Path
 
 from tinymlaas.client.delivery import check_directory
@@ -12,7 +11,7 @@ from tinymlaas.client.model_files import read_model
 from tinymlaas.contract.errors import Failure, UsageError
 from tinymlaas.contract.model import ModelSummary
 from tinymlaas.contract.progress import Progress, Silent
-from tinymlaas.contract.quantisation import Activations, QuantisationReport
+from tinymlaas.contract.quantisation import Activations, QuantisationReport, Quantised
 from tinymlaas.models.model_limits import DEFAULT_LIMITS
 from tinymlaas.models.user_files.excerpts import UserFile
 from tinymlaas.settings import from_environment
@@ -23,14 +22,6 @@ from tinymlaas.system import guardian
 
 _SILENT = Silent()
 SUFFIX = {Activations.INT8: "int8", Activations.INT16X8: "int16x8"}
-
-
-@dataclass(frozen=True)
-class Quantised:
-    """The integer TFLite model's bytes, and its report."""
-
-    model: bytes
-    report: QuantisationReport
 
 
 def quantise_file(

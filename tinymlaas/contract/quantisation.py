@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from enum import StrEnum
 
 from tinymlaas.contract.activations import Activations as Activations  # noqa: PLC0414 - known here
@@ -63,4 +64,12 @@ class QuantisationOutcome(Model):
     """The result of a quantisation; the model is the blob `model_digest`."""
 
     model_digest: Sha256
+    report: QuantisationReport
+
+
+@dataclass(frozen=True)
+class Quantised:
+    """The integer TFLite model's bytes, and its report."""
+
+    model: bytes
     report: QuantisationReport

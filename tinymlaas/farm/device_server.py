@@ -5,7 +5,6 @@ from __future__ import annotations
 import argparse
 import asyncio
 import contextlib
-import ipaddress
 import logging
 import os
 import time
@@ -28,6 +27,7 @@ from tinymlaas.settings import COAP_PORT, FarmSettings
 from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.storage.fleet_store import FleetStore
 from tinymlaas.storage.observed import ObservedStore
+from tinymlaas.system.host import is_loopback
 from tinymlaas.web.status.application import Health, Pages
 
 _LOOPBACK = "127.0.0.1"
@@ -62,7 +62,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     asked = parser.parse_args(arguments)
     if not 0 < asked.port < 65535:
         parser.error("--port must be 1 to 65534")
-    plain = asked.host if asked.plain or _is_loopback(asked.host) else _LOOPBACK
+    plain = asked.host if asked.plain or is_loopback(asked.host) else _LOOPBACK
     addresses = Addresses((asked.host, asked.port + 1), (plain, asked.port))
     return guarded(lambda: _run(addresses, asked.http_port))
 
@@ -146,10 +146,3 @@ class _Process:
             return Health(True, f"standby: {service.active_elsewhere} serves this fleet")
         problem = "starting" if service is None else service.problem
         return Health(not problem, problem or "active")
-
-
-def _is_loopback(host: str) -> bool:
-    try:
-        return ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return host == "localhost"

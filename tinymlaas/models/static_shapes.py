@@ -36,7 +36,7 @@ class DeclaredInput:
 
 
 class StaticModel(NamedTuple):
-    """A model with static shapes, and notes for its user.
+    """A model after a step towards static shapes, and notes for its user.
 
     If operators were replaced, `right` is a model with the original numbers; the two have yet to be
     compared.

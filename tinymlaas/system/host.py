@@ -1,7 +1,8 @@
-"""Tells what this operating system can do: the sandbox and the toolchains need Linux."""
+"""Tells about this machine: its addresses, and whether it runs Linux, which builds need."""
 
 from __future__ import annotations
 
+import ipaddress
 import re
 import shlex
 import sys
@@ -37,6 +38,14 @@ def need_linux(what: str) -> None:
         "a container: 'docker run' the image private-farm, which is a farm on this machine",
         "a farm: set TINYMLAAS_API_TOKEN, and give 'tinymlaas compile' the option --farm URL",
     )
+
+
+def is_loopback(host: str) -> bool:
+    """Return whether `host`, a name or an address, can be reached only from this machine."""
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return host == "localhost"
 
 
 def command_line(words: Iterable[str]) -> str:

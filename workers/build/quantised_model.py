@@ -18,6 +18,7 @@ from tinymlaas.contract.quantisation import (
     FloatFormat,
     QuantisationOutcome,
     QuantisationReport,
+    Quantised,
 )
 from tinymlaas.models.quantise import deviation, first_look, libraries
 from tinymlaas.models.quantise.calibration import load_calibration
@@ -94,14 +95,6 @@ class Request:
         if self.signature is not None:
             facts["signature"] = self.signature
         return digest_of(facts)
-
-
-@dataclass(frozen=True)
-class Quantised:
-    """An integer TFLite model and the report on it."""
-
-    model: bytes
-    report: QuantisationReport
 
 
 def quantise(request: Request, scratch: Path) -> Quantised:

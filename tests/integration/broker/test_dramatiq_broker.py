@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import os
 import subprocess
 import sys
@@ -18,8 +19,7 @@ from tests.integration.broker.helpers import count, opened, to
 from tests.support.waiting import until
 from tests.unit.project.project import ROOT
 from tinymlaas.broker.connection import connect
-from tinymlaas.broker.dramatiq_broker import QuorumBroker, make_worker, task_message, text_of
-from tinymlaas.broker.errors import BrokerError
+from tinymlaas.broker.dramatiq_broker import QuorumBroker, make_worker, task_message
 from tinymlaas.broker.topology import Names, topology
 from tinymlaas.farm.services.rabbitmq import RabbitMQ
 
@@ -56,7 +56,7 @@ def dead(url: str, names: Names) -> list[str]:
     with connect(url, "test") as connection:
         channel = connection.channel()
         while (body := channel.basic_get(names.pool_dead("p"), auto_ack=True)[2]) is not None:
-            found.append(text_of(body))
+            found.append(json.loads(body)["args"][0])
     return found
 
 
@@ -131,8 +131,6 @@ def test_what_is_no_task_is_kept_too(amqp_url: str, names: Names, tmp_path: Path
         until(lambda: count(amqp_url, names.pool_dead("p")) == 1)
         send(amqp_url, names, "ok")
         until(lambda: bool(given(tmp_path, "ok")))
-    with pytest.raises(BrokerError, match="not a task in a dramatiq message"):
-        text_of(b"\xff not a task")
 
 
 @pytest.mark.slow

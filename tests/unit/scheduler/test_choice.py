@@ -6,7 +6,7 @@ from tinymlaas.contract.report import (
     Objective,
     ResultStatus,
 )
-from tinymlaas.scheduler.race_rules import choose, conclude
+from tinymlaas.scheduler.race_rules import conclude, rank
 
 VERIFIED, BUILT = CandidateStatus.VERIFIED, CandidateStatus.BUILT
 REJECTED, FAILED = CandidateStatus.REJECTED, CandidateStatus.FAILED
@@ -37,30 +37,32 @@ def report(
 )
 def test_the_objective_decides(objective: Objective, best: int) -> None:
     candidates = [report(VERIFIED, 1, 9, 9), report(VERIFIED, 9, 1, 8), report(VERIFIED, 8, 8, 1)]
-    assert choose(candidates, objective) == best
+    assert rank(candidates, objective).chosen == best
 
 
 @pytest.mark.parametrize("objective", Objective)
 def test_proven_comes_before_better_and_known_before_unknown(objective: Objective) -> None:
-    assert choose([report(BUILT, 1, 1, 1), report(VERIFIED, 9, 9, 9)], objective) == 1
-    assert choose([report(VERIFIED), report(VERIFIED, 9, 9, 9)], objective) == 1
-    assert choose([report(FAILED, 1, 1, 1), report(REJECTED, 1, 1, 1)], objective) is None
-    assert choose([], objective) is None
+    assert rank([report(BUILT, 1, 1, 1), report(VERIFIED, 9, 9, 9)], objective).chosen == 1
+    assert rank([report(VERIFIED), report(VERIFIED, 9, 9, 9)], objective).chosen == 1
+    assert rank([report(FAILED, 1, 1, 1), report(REJECTED, 1, 1, 1)], objective).chosen is None
+    assert rank([], objective).chosen is None
 
 
 def test_right_to_the_bit_or_to_rounding_comes_before_fast_but_off() -> None:
     off = report(VERIFIED, 1).model_copy(update={"max_rel_error": 0.07, "bit_exact": False})
     rounded = report(VERIFIED, 9).model_copy(update={"max_rel_error": 4e-7, "bit_exact": False})
     exact = report(VERIFIED, 10).model_copy(update={"max_rel_error": 0.0, "bit_exact": True})
-    assert choose([off, exact], Objective.LATENCY) == 1
-    assert choose([off, exact, rounded], Objective.LATENCY) == 2
-    assert choose([off], Objective.LATENCY) == 0
+    assert rank([off, exact], Objective.LATENCY).chosen == 1
+    assert rank([off, exact, rounded], Objective.LATENCY).chosen == 2
+    assert rank([off], Objective.LATENCY).chosen == 0
 
 
 def test_ties_are_broken_by_the_rest_and_at_last_by_name() -> None:
-    assert choose([report(VERIFIED, 5, 9, 1), report(VERIFIED, 5, 8, 1)], Objective.LATENCY) == 1
-    assert choose([report(compiler="b"), report(compiler="a")], Objective.LATENCY) == 1
-    assert choose([report(), report()], Objective.LATENCY) == 0
+    assert (
+        rank([report(VERIFIED, 5, 9, 1), report(VERIFIED, 5, 8, 1)], Objective.LATENCY).chosen == 1
+    )
+    assert rank([report(compiler="b"), report(compiler="a")], Objective.LATENCY).chosen == 1
+    assert rank([report(), report()], Objective.LATENCY).chosen == 0
 
 
 def test_done_with_the_chosen_one_whatever_became_of_others() -> None:

@@ -36,7 +36,7 @@ def quantised(real: float | Array, affine: Affine) -> Any:
     return affine.zero_point + round_half_away(np.asarray(real, np.float32) / affine.scale)
 
 
-def input_radius(integer_bits: int, left_shift: int, total_bits: int = 31) -> int:
+def input_radius(integer_bits: int, left_shift: int) -> int:
     """Return the largest input whose rescaled value still fits Q`integer_bits`."""
-    top = ((1 << integer_bits) - 1) * (1 << (total_bits - integer_bits))
+    top = ((1 << integer_bits) - 1) * (1 << (31 - integer_bits))
     return math.floor(float(top) / float(1 << left_shift))

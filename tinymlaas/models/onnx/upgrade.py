@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any, NamedTuple
+from typing import Any
 
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.models.library_output import first_line, quiet
@@ -14,6 +14,7 @@ from tinymlaas.models.onnx.operator_sets import (
     default_opset,
     nested,
 )
+from tinymlaas.models.static_shapes import StaticModel
 
 _HIDDEN_CONSTANTS_IR = 4
 """From this version on a constant need not be listed as an input too."""
@@ -21,17 +22,7 @@ _NO_MODE_OPSET = 11
 """From this opset on Resize has attributes for its coordinates and rounding."""
 
 
-class UpgradedModel(NamedTuple):
-    """A model in a supported version. If its operators have been replaced, `right` is a model with
-    the original numbers, to compare it with.
-    """
-
-    model: bytes
-    notes: tuple[str, ...] = ()
-    right: bytes | None = None
-
-
-def bring_up_to_date(data: bytes) -> UpgradedModel:
+def bring_up_to_date(data: bytes) -> StaticModel:
     """Return a checked ONNX model in a supported version; `data` itself if it is one already.
 
     Raises:
@@ -53,8 +44,8 @@ def bring_up_to_date(data: bytes) -> UpgradedModel:
         note = f"the model uses ONNX opset {opset}: converted to {OPSET}, with the same results"
         notes = (*notes, note)
     if express_in_onnx(raised) or raised is not model:
-        return UpgradedModel(_serialised(raised), notes, right)
-    return UpgradedModel(_serialised(model) if changed else data, notes)
+        return StaticModel(_serialised(raised), notes, right)
+    return StaticModel(_serialised(model) if changed else data, notes)
 
 
 def _serialised(model: Any) -> bytes:
