@@ -31,10 +31,15 @@ with stopping.handle_signals():
 
 
 def start(setup: str = "", pause: str = "") -> subprocess.Popen[str]:
-    code = CODE.replace("SETUP", setup).replace("PAUSE", pause)
+    return python("-c", CODE.replace("SETUP", setup).replace("PAUSE", pause))
+
+
+def python(*arguments: str, **variables: str) -> subprocess.Popen[str]:
+    """Start Python, and wait until it says that it is ready."""
     process = subprocess.Popen(
-        [sys.executable, "-c", code],
+        [sys.executable, *arguments],
         cwd=ROOT,
+        env=os.environ | variables,
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
         text=True,
@@ -75,16 +80,7 @@ def test_what_was_ignored_stays_ignored() -> None:
 def test_it_is_heeded_while_the_command_line_still_loads(tmp_path: Path) -> None:
     slow = 'import time\nprint("ready", flush=True)\nwhile True:\n    time.sleep(0.05)\n'
     (tmp_path / "typer.py").write_text(slow)
-    process = subprocess.Popen(
-        [sys.executable, "-m", "tinymlaas", "boards"],
-        cwd=ROOT,
-        env={**os.environ, "PYTHONPATH": str(tmp_path)},
-        stdout=subprocess.PIPE,
-        stderr=subprocess.PIPE,
-        text=True,
-    )
-    assert process.stdout is not None
-    assert process.stdout.readline() == "ready\n"
+    process = python("-m", "tinymlaas", "boards", PYTHONPATH=str(tmp_path))
     process.send_signal(signal.SIGINT)
     assert process.communicate(timeout=60) == ("", "stopped by SIGINT\n")
     assert process.returncode == -signal.SIGINT

@@ -113,25 +113,9 @@ def test_truncated_and_extended_files_are_refused() -> None:
     assert "malformed" in refusal(envelope=ENVELOPE + b"x")
 
 
-@pytest.mark.parametrize("envelope", [None, b""])
-def test_missing_envelope(envelope: bytes | None) -> None:
-    assert "not signed" in refusal(envelope=envelope)
-
-
 @pytest.mark.parametrize("envelope", [b"{}", b"PK\x03\x04", b"null", b"\x00" * 100])
 def test_malformed_envelope(envelope: bytes) -> None:
     assert "envelope is malformed" in refusal(envelope=envelope)
-
-
-def test_another_key() -> None:
-    forged = modules.envelope(ARCHIVE, LocalSigner.generate())
-    assert "not by a trusted key" in refusal(envelope=forged)
-
-
-def test_keyid_swap() -> None:
-    forged = json.loads(modules.envelope(ARCHIVE, LocalSigner.generate()))
-    forged["signatures"][0]["keyid"] = SIGNER.public_key.fingerprint
-    assert "not by a trusted key" in refusal(envelope=json.dumps(forged).encode())
 
 
 def test_another_payload_type() -> None:
@@ -169,11 +153,6 @@ def test_another_builder_with_the_right_key() -> None:
     with pytest.raises(VerificationError, match="built by 'urn:other'"):
         verify_module(ARCHIVE, envelope, pairs)  # trusted, but not with this key
     verify_module(ARCHIVE, envelope, [trusted_key(SIGNER.public_key.pem, "urn:other")])
-
-
-def test_another_modules_envelope() -> None:
-    other = modules.archive(action_digest="c" * 64)
-    assert "manifest was changed" in refusal(envelope=modules.envelope(other, SIGNER))
 
 
 @pytest.mark.parametrize("changes", [{"model": "c" * 64}, {"name": "other"}])

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from pathlib import Path
 
 import numpy as np
@@ -34,21 +33,11 @@ CASES: list[Case] = [
     test_state.lstm,
     test_state.variable,
 ]
-# those that have kernels of their own for DSP and MVE
-_SPECIALISED = [*CASES[:3], test_pools_and_sums.add, test_pools_and_sums.average_pool]
 _DRAWN = 60  # the first that are drawn are the simplest
 _USED = {"avr": 2}
 _AVR_BYTES = 3_500  # two cases, the harness and the stack share 8 KiB
 _ELSEWHERE = 25
 _RUNS = 3
-
-
-def runs() -> Iterator[object]:
-    for core in TARGETS:
-        for case in CASES:
-            quick = core in ("m4", "m55") and case in _SPECIALISED
-            marks = () if quick else (pytest.mark.slow,)
-            yield pytest.param(case, core, id=f"{case.__name__}-{core}", marks=marks)
 
 
 def _ram(case: Model) -> int:
@@ -57,8 +46,10 @@ def _ram(case: Model) -> int:
     )
 
 
+# These have kernels of their own for DSP and MVE.
 @pytest.mark.wide("conv-m4", "dense-m4", "add-m4", "depthwise-m55", "average_pool-m55")
-@pytest.mark.parametrize(("case", "core"), list(runs()))
+@pytest.mark.parametrize("core", TARGETS)
+@pytest.mark.parametrize("case", CASES)
 def test_equals_tflm(case: Case, core: str, tmp_path: Path) -> None:
     target = TARGETS[core]
     drawn = [each for each in draw(case, _DRAWN) if core != "avr" or _ram(each) <= _AVR_BYTES]
