@@ -50,12 +50,25 @@ def difference(graph: Graph, got: list[list[np.ndarray]]) -> str:
             if not (found := _beyond(graph, outputs, wanted, room)):
                 break
         else:
-            second = graph.arbiter(sample) if hasattr(graph, "arbiter") else None
+            second = _arbitrated(graph, sample) if hasattr(graph, "arbiter") else None
             alike = second and [*map(np.shape, second)] == [*map(np.shape, wanted)]
             # Each of the two is wrong about some operators, so each output may follow either.
             if not alike or _beyond(graph, outputs, map(_nearer, outputs, wanted, second), room):
                 return f"sample {number}: {found}"
     return ""
+
+
+def _arbitrated(graph: Graph, sample):
+    """Return the second opinion; where it cannot run a node, the reference does that one."""
+    if whole := graph.arbiter(sample):
+        return whole
+    values = dict(zip(graph.inputs, sample, strict=True))
+    for part in map(graph.alone, graph.nodes):
+        given = [values[name] for name in part.inputs]
+        first = part.reference()(given)
+        for name, one, other in zip(part.outputs, first, part.arbiter(given) or first, strict=True):
+            values[name] = np.asarray(other, one.dtype) if np.shape(other) == one.shape else one
+    return [values[name] for name in graph.outputs]
 
 
 def _nearer(ours, one, other):

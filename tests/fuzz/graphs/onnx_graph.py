@@ -72,6 +72,12 @@ class OnnxGraph(Graph):
                 sums = np.stack([(each**2).sum(axis=1) for each in near], axis=1)
                 return ((x / (bias + alpha / size * sums) ** beta).astype(x.dtype),)
 
+        class GlobalMaxPool(OpRun):
+            """ONNX's own is right only for images."""
+
+            def _run(self, x):
+                return (x.max(axis=tuple(range(2, x.ndim)), keepdims=True),)
+
         def wide(array):
             return array.astype("f8") if array.dtype.kind == "f" else array
 
@@ -90,7 +96,9 @@ class OnnxGraph(Graph):
             try:
                 with np.errstate(all="ignore"):
                     feeds = dict(zip(self.inputs, given, strict=True))
-                    return ReferenceEvaluator(graph._model(), new_ops=[LRN]).run(None, feeds)
+                    return ReferenceEvaluator(graph._model(), new_ops=[LRN, GlobalMaxPool]).run(
+                        None, feeds
+                    )
             except Exception:  # some of its operators take no doubles
                 continue
         return None

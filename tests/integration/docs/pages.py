@@ -7,6 +7,7 @@ background, as in a terminal of its own, until the page is at its end.
 
 from __future__ import annotations
 
+import functools
 import re
 import shlex
 import subprocess
@@ -20,6 +21,7 @@ from tests.unit.project.project import ROOT
 FENCE = re.compile(r"^( *)```(\w+)\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
 # What sets up a machine, and takes the whole clone: the tests run in what it has set up.
 NOT_RUN = re.compile(r"make |sudo |python3 -m venv |\. \S+/bin/activate|pip install ")
+_FIGURE = re.compile(r"\d[\d,.]*(?=\)| (?:B|instructions|cycles|ms|µJ)\b)")
 MARK = "-- command %d ended with "
 
 
@@ -83,10 +85,22 @@ def missing(shown: list[str], said: str) -> str | None:
     """Say which line of `shown` does not come in `said`, after those before it."""
     lines = iter([_plain(line) for line in said.splitlines()])
     for line in shown:
-        pattern = re.compile(".*".join(map(re.escape, _plain(line).split("…"))))
+        pattern = re.compile(".*".join(map(_literal, _plain(line).split("…"))))
         if line.strip() != "…" and not any(pattern.fullmatch(each) for each in lines):
             return f"it does not say, or not there: {line}"
     return None
+
+
+def _literal(text: str) -> str:
+    """Pages show the sizes and counts of Debian 12's gcc; those of another gcc may be any."""
+    if _gcc_version().startswith("12."):
+        return re.escape(text)
+    return r"[\d,.]+".join(map(re.escape, _FIGURE.split(text)))
+
+
+@functools.cache
+def _gcc_version() -> str:
+    return subprocess.getoutput("arm-none-eabi-gcc -dumpfullversion")
 
 
 def _plain(line: str) -> str:
