@@ -126,7 +126,7 @@ def test_memory_has_an_end(small: None) -> None:
 
 
 def test_a_library_that_ends_the_process_is_asked_why(small: None) -> None:
-    enough = r"more than 256 MiB of memory .*TINYMLAAS_SANDBOX_LIMITS=link\.memory=512MiB lets it"
+    enough = r"more than 256 MiB of memory .*TINYMLAAS_SANDBOX_LIMITS=link\.memory=512MiB raises"
     with pytest.raises(CompilerCrashed, match=enough):
         job("hunger_of_a_library")
     with pytest.raises(CompilerCrashed, match="was killed by SIGABRT: Check failed: the sky"):

@@ -78,11 +78,21 @@ def link(recipe: Recipe) -> Linked:
         (here / own).write_bytes((_FOLDER / own).read_bytes())
         objects.append(f"obj/{own}.o")
         compile_source(toolchain, (*flags, *_OWN), own, objects[-1], here)
+    if family_of(recipe.core) is CoreFamily.LINUX:
+        _align_code(toolchain.tool("objcopy"), objects)
     bases = _BASES if recipe.address is None else (recipe.address,)
     made = [_linked(recipe, flags, objects, base) for base in bases]
     if made[0] != made[-1]:
         raise NoImage(_bound(made, Path(f"{bases[0]:x}.elf")))
     return made[0]
+
+
+def _align_code(objcopy: str, objects: Sequence[str]) -> None:
+    """Align code as an image is: gcc 14 aligns short x86 loops to 64 bytes, and has no switch."""
+    for path in objects:
+        done = tools.run([objcopy, "--set-section-alignment", ".text*=16", path], Path(), _TIMEOUT)
+        if done.returncode != 0:
+            raise ToolchainError(f"the image cannot be linked: {first_error(done.stderr)}")
 
 
 def _linked(recipe: Recipe, flags: Sequence[str], objects: Sequence[str], base: int) -> Linked:
