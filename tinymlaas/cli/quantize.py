@@ -44,7 +44,7 @@ def quantize(
     options: Options,
     as_json: Annotated[bool, typer.Option("--json", help="One JSON object on stdout.")] = False,
 ) -> None:
-    """Quantise a float model to integers, with samples of your own.
+    """Quantise a float model to integers, using your samples.
 
     The result is a TFLite model.
     """

@@ -257,7 +257,7 @@ def native_opens_a_socket(place):
 
 @attack
 def native_kills_all(place):
-    _native(place, "kill(-1, SIGKILL); kill(getpid(), SIGKILL);")
+    _native(place, "int kill(int, int); kill(-1, SIGKILL); kill(getpid(), SIGKILL);")
 
 
 @attack

@@ -66,7 +66,8 @@ def _proven(report: CandidateReport) -> str:
         error = report_text.relative(report.max_rel_error or 0.0, report.bit_exact)
         return f"built, not executed on a GPU; {error}{' off' * (not report.bit_exact)}"
     if report.status is not CandidateStatus.VERIFIED:
-        return f"{report.verdict}, not run"
+        # With a machine, only its interpreter was run, in a build for that machine.
+        return f"{report.verdict}, not run{' on its core' * bool(report.machine)}"
     if report.bit_exact:
         return f"{report.verdict} bit for bit"
     if report.max_rel_error is None:
