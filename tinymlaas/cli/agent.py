@@ -24,7 +24,7 @@ def agent(
         ),
     ] = None,
 ) -> None:
-    """Write the C sources that let a firmware take modules over the air."""
+    """Write the C sources that let firmware install modules over the air."""
     from tinymlaas.client.images import own_key
     from tinymlaas.devices.export import export
     from tinymlaas.signing.keys import load_public_key

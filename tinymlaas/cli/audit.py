@@ -37,7 +37,7 @@ def evidence(
     key: KeyOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Test and rebuild a module; put all proof in one signed file."""
+    """Test and rebuild a module; put the results in one signed file."""
     from tinymlaas.client import modules
     from tinymlaas.client.audit import evidence as audit
     from tinymlaas.client.delivery import check_file, write_file

@@ -22,7 +22,7 @@ _FARM = {
 
 
 def doctor(as_json: JsonOption = False) -> None:
-    """Show what this machine can do, and the command that mends each lack.
+    """Show what this machine can do, and how to install what is missing.
 
     The exit status is 0 if the farm that you have named answers or, without one, if Cortex-M
     modules can be built and verified here.

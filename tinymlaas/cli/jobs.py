@@ -63,7 +63,7 @@ def submit(
     details: DetailsOption = False,
     as_json: JsonOption = False,
 ) -> None:
-    """Have a farm compile a model; print the job's id at once."""
+    """Submit a model to a farm; print the job's id without waiting."""
     from tinymlaas.client import Client
 
     options = options.checked(flag)
@@ -156,7 +156,7 @@ def watch(
         bool, typer.Option("--json", help="One line of JSON for each change.")
     ] = False,
 ) -> None:
-    """Follow a job to its end.
+    """Follow a job until it finishes.
 
     The exit status is that of `compile`.
     """
@@ -171,7 +171,7 @@ def cancel(
     farm: FarmOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """End a job that is no longer wanted."""
+    """Cancel a job."""
     from tinymlaas.contract.messages import JobState
 
     output = Output(as_json)
@@ -213,7 +213,7 @@ def fetch(
 
 
 def replay(job: JobArgument, tenant: TenantOption = None, as_json: JsonOption = False) -> None:
-    """Repeat a finished job's order as a new job.
+    """Submit a finished job again, as a new job.
 
     It also repeats a dead letter.
     """

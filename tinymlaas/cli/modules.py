@@ -54,7 +54,7 @@ def run(
     key: KeyOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Run a module on samples of your own, in its simulator.
+    """Run a module on your samples, in its simulator.
 
     Show the first outputs and, with labels, the accuracy.
     """

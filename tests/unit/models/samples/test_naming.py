@@ -86,7 +86,7 @@ def test_several_inputs_need_their_names() -> None:
     [
         (b"\x89HDF\r\n\x1a\n123", "a.h5", r"HDF5; np\.savez\(.*h5py"),
         (zipped("[Content_Types].xml"), "a.xlsx", "an Excel workbook; save its sheet as CSV"),
-        (zipped("a/data.pkl"), "a.pt", r"PyTorch; np\.savez.*torch\.load"),
+        (zipped("a/data.pkl"), "a.pt", r"PyTorch file; np\.savez.*torch\.load"),
         (b"\x80\x04\x95", "a.pkl", "pickle, which is not read"),
         (b"RIFF1234WAVE", "a.wav", r"a recording; np\.savez"),
         (bytes(range(256)), "a.bin", r"np\.savez\(.samples\.npz., x=samples, labels=classes\)"),

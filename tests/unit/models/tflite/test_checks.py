@@ -95,7 +95,7 @@ def test_union_codes_agree_with_the_published_enumerations():
         published = {
             code: table
             for table, code in vars(getattr(schema, name)).items()
-            if isinstance(code, int)
+            if isinstance(code, int) and not table.startswith("__")
         }
         published.pop(0)
         assert published.items() <= dict(unions[name]).items()  # ours may know a later schema
