@@ -193,7 +193,7 @@ class Core:
             self._refuse(
                 delivery,
                 (
-                    f"job id {job.job_id} is in use by a different, unfinished request: choose "
+                    f"job id {job.job_id} is in use by a different request, still open: choose "
                     "another id",
                 ),
             )

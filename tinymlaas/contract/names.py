@@ -30,7 +30,7 @@ _HEADERS = """
     stdbit stdbool stdckdint stddef stdfix stdint stdio stdio_ext stdlib stdnoreturn string strings
     stropts syscall sysexits syslimits syslog tar termio termios tgmath thread_db threads time trace
     ttyent uchar ucontext ulimit unctrl unistd unwind utime utmp utmpx values varargs wait wchar
-    wctype wordexp
+    wctype wordexp riscv_bitmanip riscv_crypto riscv_th_vector riscv_vector
 """
 # Headers that RTOSes, vendors' libraries and their code generators have without a folder or prefix
 # (FreeRTOS, Arduino, STM32CubeMX), and peripherals whose <name>_init an SDK defines itself.

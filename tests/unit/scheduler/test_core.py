@@ -139,7 +139,7 @@ def test_the_same_request_twice_is_one_job_and_another_under_its_name_is_refused
     world.settle()
     (refusal,) = [event for reply, event in world.replies if reply == "reply.me"]
     assert refusal.data.reasons == (
-        "job id 1 is in use by a different, unfinished request: choose another id",
+        "job id 1 is in use by a different request, still open: choose another id",
     )
     world.run()
     assert states(world) == {"1": JobState.DONE}

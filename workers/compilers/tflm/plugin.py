@@ -79,9 +79,9 @@ def supports(task: CompileTask) -> Support:
         return Support(reasons=(f"{NAME} takes TFLite, not {task.format.value}",))
     if task.target.core not in _CORES:
         return Support(reasons=(f"TensorFlow Lite Micro has no port to {task.target.core.value}",))
-    if task.target.core.hosted and source_tree.configured() is None:
-        return Support(reasons=(_NO_TREE,))
     unknown = [use for use in task.summary.operators if use.name not in METHODS]
+    if not unknown and task.target.core.hosted and source_tree.configured() is None:
+        return Support(reasons=(_NO_TREE,))
     unknown.sort(key=lambda use: use.indices[0])
     return Support(reasons=tuple(use.unsupported for use in unknown))
 
