@@ -14,7 +14,7 @@ from tinymlaas.client.orders import order_of
 from tinymlaas.contract import quantities as read
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.options import OPTIONS, Options, by_name, flag
-from tinymlaas.web.api.jobs import NewJob
+from tinymlaas.web.api.job_routes import NewJob
 
 TYPED = {
     **{"name": "kws", "compiler": "tvm", "objective": "flash=0.5, ram=2", "first": "yes"},

@@ -25,7 +25,7 @@ from tinymlaas.contract.errors import (
     VerificationError,
 )
 from tinymlaas.contract.report import ErrorReport, ResultStatus
-from tinymlaas.web.api import fleet, jobs, openapi
+from tinymlaas.web.api import fleet_routes, job_routes, openapi
 from tinymlaas.web.api.bodies import Bodies, gathered, validated
 from tinymlaas.web.api.operation import JSON, Call, HttpError, Operation, as_json
 from tinymlaas.web.api.tokens import TOKENS_VARIABLE, Tokens
@@ -33,7 +33,7 @@ from tinymlaas.web.status.asgi import RequestLimiter
 from tinymlaas.web.status.http import Busy, HttpResponse
 from tinymlaas.web.status.records import Records
 
-OPERATIONS = (*jobs.OPERATIONS, *fleet.OPERATIONS)
+OPERATIONS = (*job_routes.OPERATIONS, *fleet_routes.OPERATIONS)
 DOCUMENT = "/v1/openapi.json"
 REQUESTS, REQUESTS_OF_A_TENANT = 256, 128  # at a time; one that waits or follows holds a thread
 # A device's name may have slashes.

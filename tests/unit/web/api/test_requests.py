@@ -28,7 +28,7 @@ from tinymlaas.farm.http_server import serve
 from tinymlaas.targets import catalog
 from tinymlaas.web.api import application, bodies, tokens
 from tinymlaas.web.api.application import Api
-from tinymlaas.web.api.jobs import NewJob
+from tinymlaas.web.api.job_routes import NewJob
 from tinymlaas.web.status.application import Health, Pages
 
 ACME, LAB = "acme-0123456789abcdef==", "lab-0123456789abcdef"
