@@ -94,7 +94,7 @@ def compiles_as_c_and_cpp(folder: Path, include: str, *sources: str) -> None:
 
 @pytest.mark.slow
 def test_a_board_is_added_as_the_page_says() -> None:
-    page = page_of("docs/boards.md")
+    page = page_of("docs/boards.md").partition("## Add a core")[0]  # that has a test of its own
     with guardian.scratch("test-pages") as folder:
         (profile,) = blocks(page, "toml")
         (newcomer(folder) / "my-l476.toml").write_text(profile)
