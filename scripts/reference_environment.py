@@ -147,13 +147,35 @@ VARIABLES = (
         "and 4.2 are tested",
         "Debian's",
     ),
-    Variable("TINYMLAAS_S3_BUCKET", "clients, farm", "bucket; created if it does not exist"),
+    Variable(
+        "TINYMLAAS_S3_ADDRESSING",
+        "clients, farm",
+        "`virtual` puts the bucket into the host's name, `path` into the path",
+        "the AWS profile's `addressing_style`, or `auto`: virtual on AWS, else path",
+    ),
+    Variable(
+        "TINYMLAAS_S3_BUCKET",
+        "clients, farm",
+        "bucket, created if it does not exist; `BUCKET/PREFIX` keeps all objects under a prefix",
+    ),
     Variable(
         "TINYMLAAS_S3_ENDPOINT",
         "clients, farm",
         "S3 server. Region and credentials are boto3's: `AWS_ACCESS_KEY_ID`, "
         "`AWS_SECRET_ACCESS_KEY`, `AWS_DEFAULT_REGION`, …",
         "`AWS_ENDPOINT_URL`, the AWS profile's, or AWS",
+    ),
+    Variable(
+        "TINYMLAAS_S3_SSE",
+        "clients, farm",
+        "server-side encryption that each upload asks for: `AES256`, `aws:kms` or `aws:kms:dsse`",
+        "the bucket's own",
+    ),
+    Variable(
+        "TINYMLAAS_S3_SSE_KMS_KEY_ID",
+        "clients, farm",
+        "the KMS key for it; implies `aws:kms`",
+        "AWS's key for S3",
     ),
     Variable(
         "TINYMLAAS_SANDBOX_LIMITS",

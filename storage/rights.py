@@ -9,6 +9,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any
 
+from tinymlaas.storage.s3_options import location
+
 _PROBE = ".probe/*"  # `storage.s3_probe` tests conditional writes there
 
 
@@ -69,18 +71,21 @@ def tenant(name: str) -> Rights:
 
 
 def aws_policy(rights: Rights, bucket: str) -> dict[str, Any]:
-    """Return the policy to attach to the role's user or role in AWS IAM."""
-    whole = f"arn:aws:s3:::{bucket}"
+    """Return the policy to attach to the role's user or role in AWS IAM.
+
+    If `bucket` has a prefix, the policy allows no object outside it.
+    """
+    where = location(bucket)
+    whole = f"arn:aws:s3:::{where.bucket}"
 
     def statement(sid: str, actions: list[str], keys: tuple[str, ...]) -> dict[str, Any]:
-        resources = [f"{whole}/{key}" for key in keys]
+        resources = [f"{whole}/{where.prefix}{key}" for key in keys]
         return {"Sid": sid, "Effect": "Allow", "Action": actions, "Resource": resources}
 
     statements: list[dict[str, Any]] = []
     if rights.all:
-        statements.append(
-            {"Sid": "All", "Effect": "Allow", "Action": ["s3:*"], "Resource": [whole]}
-        )
+        actions = ["s3:ListBucketMultipartUploads" if where.prefix else "s3:*"]
+        statements.append({"Sid": "All", "Effect": "Allow", "Action": actions, "Resource": [whole]})
     if rights.read:
         statements.append(statement("Read", ["s3:GetObject"], rights.read))
     if rights.write:
@@ -89,8 +94,8 @@ def aws_policy(rights: Rights, bucket: str) -> dict[str, Any]:
     if rights.delete:
         statements.append(statement("Delete", ["s3:DeleteObject"], rights.delete))
     listed = ["*"] if "*" in rights.own else sorted({*rights.list, *rights.own})
-    if listed and not rights.all:
-        allowed = {"StringLike": {"s3:prefix": listed}}
+    if listed and (where.prefix or not rights.all):
+        allowed = {"StringLike": {"s3:prefix": [where.prefix + each for each in listed]}}
         statements.append(
             {
                 "Sid": "List",
@@ -108,4 +113,6 @@ def seaweedfs_actions(rights: Rights, bucket: str) -> list[str]:
     if rights.all:
         return ["Admin", "Read", "Write", "List", "Tagging"]
     verbs = {"Read": rights.read, "Write": rights.write, "List": rights.list}
-    return [f"{verb}:{bucket}/{key}" for verb, keys in verbs.items() for key in keys]
+    where = location(bucket)
+    root = f"{where.bucket}/{where.prefix}"
+    return [f"{verb}:{root}{key}" for verb, keys in verbs.items() for key in keys]

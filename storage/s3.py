@@ -31,6 +31,7 @@ from tinymlaas.storage.s3_client import (
     status_of,
 )
 from tinymlaas.storage.s3_direct import DirectS3, direct_for
+from tinymlaas.storage.s3_options import location
 from tinymlaas.storage.s3_probe import check_conditional_writes
 
 if TYPE_CHECKING:
@@ -55,6 +56,7 @@ def open_s3(
 ) -> S3Store:
     """Open `bucket`, creating it if needed, and check that the server has conditional writes.
 
+    `bucket` may be followed by a prefix for all keys, as in ``company/teams/tinyml``.
     `endpoint` None is AWS; boto3 finds the credentials (AWS_ACCESS_KEY_ID and so on).
 
     Raises:
@@ -63,9 +65,10 @@ def open_s3(
     """
     driver = Driver(endpoint, region)
     client = driver.client()
-    _open_bucket(client, bucket, create=create)
-    check_conditional_writes(client, bucket)
-    return S3Store(client, bucket, direct=direct_for(driver, bucket))
+    store = S3Store(client, bucket, direct=direct_for(driver, bucket))
+    _open_bucket(client, store.bucket, create=create)
+    check_conditional_writes(client, store.bucket, store.prefix)
+    return store
 
 
 def reopen_s3(bucket: str, *, endpoint: str | None = None, region: str | None = None) -> S3Store:
@@ -96,7 +99,8 @@ class S3Store:
         Requests go through `direct` where possible, because `client` is slower.
         """
         self.client = client
-        self.bucket = bucket
+        where = location(bucket)
+        self.bucket, self.prefix = where.bucket, where.prefix
         self._part_bytes = part_bytes
         self._direct = direct
         self._warned_of_hiding = False
@@ -108,13 +112,13 @@ class S3Store:
             if len(data) > self._part_bytes:
                 self._put_in_parts(key, bytes(data))
             elif not self._put_directly(key, bytes(data)):
-                self.client.put_object(Bucket=self.bucket, Key=key.path, Body=bytes(data))
+                self.client.put_object(Bucket=self.bucket, Key=self._path(key), Body=bytes(data))
 
     def put_file(self, key: Key, file: BinaryIO) -> None:
         """As `put`, but piece by piece. The caller has made `key` from the file's digest."""
         file.seek(0)
         with errors("write", key.path):
-            self.client.put_object(Bucket=self.bucket, Key=key.path, Body=file)
+            self.client.put_object(Bucket=self.bucket, Key=self._path(key), Body=file)
 
     def put_if_absent(self, key: Key, data: bytes) -> bool:
         """See `ObjectStore.put_if_absent`."""
@@ -148,7 +152,7 @@ class S3Store:
 
         with errors("read", key.path):
             try:
-                answer = self.client.get_object(Bucket=self.bucket, Key=key.path)
+                answer = self.client.get_object(Bucket=self.bucket, Key=self._path(key))
             except ClientError as error:
                 if self._is_missing(key, error):
                     raise ObjectNotFound(f"the store has no object {key.path}") from None
@@ -189,9 +193,9 @@ class S3Store:
         pages = self.client.get_paginator("list_multipart_uploads")
         count = 0
         with errors("tidy", f"the bucket {self.bucket}"):
-            for page in pages.paginate(Bucket=self.bucket):
+            for page in pages.paginate(Bucket=self.bucket, Prefix=self.prefix):
                 for upload in page.get("Uploads", ()):
-                    if upload["Initiated"] < before:
+                    if upload["Initiated"] < before and self._is_of_the_layout(upload["Key"]):
                         place = {"Bucket": self.bucket, "Key": upload["Key"]}
                         self._abort(place, upload["UploadId"])
                         count += 1
@@ -202,15 +206,21 @@ class S3Store:
         if self._head(key) is None:
             return False
         with errors("delete", key.path):
-            self.client.delete_object(Bucket=self.bucket, Key=key.path)
+            self.client.delete_object(Bucket=self.bucket, Key=self._path(key))
         return True
+
+    def _is_of_the_layout(self, path: str) -> bool:
+        return path.startswith(self.prefix) and bool(_key_or_none(path.removeprefix(self.prefix)))
+
+    def _path(self, key: Key) -> str:
+        return self.prefix + key.path
 
     def _head(self, key: Key) -> Any:
         from botocore.exceptions import ClientError
 
         with errors("read", key.path):
             try:
-                return self.client.head_object(Bucket=self.bucket, Key=key.path)
+                return self.client.head_object(Bucket=self.bucket, Key=self._path(key))
             except ClientError as error:
                 if self._is_missing(key, error):
                     return None
@@ -230,7 +240,7 @@ class S3Store:
             return False
         if code_of(error) == "403":  # a HEAD's answer has no body, and so no reason
             try:
-                self.client.get_object(Bucket=self.bucket, Key=key.path, Range="bytes=0-0")
+                self.client.get_object(Bucket=self.bucket, Key=self._path(key), Range="bytes=0-0")
             except ClientError as caught:
                 error = caught
         if not may_be_missing(error):
@@ -251,7 +261,7 @@ class S3Store:
             raise ObjectNotFound(missing)
         with errors("read", key.path):
             try:
-                answer = self.client.get_object(Bucket=self.bucket, Key=key.path)
+                answer = self.client.get_object(Bucket=self.bucket, Key=self._path(key))
                 return bytes(answer["Body"].read())
             except ClientError as error:
                 if self._is_missing(key, error):
@@ -265,9 +275,9 @@ class S3Store:
     def _list(self, prefix: str) -> Iterator[tuple[ObjectInfo, datetime]]:
         pages = self.client.get_paginator("list_objects_v2")
         with errors("list", prefix or "the objects"):
-            for page in pages.paginate(Bucket=self.bucket, Prefix=prefix):
+            for page in pages.paginate(Bucket=self.bucket, Prefix=self.prefix + prefix):
                 for found in page.get("Contents", ()):
-                    key = _key_or_none(found["Key"])
+                    key = _key_or_none(found["Key"].removeprefix(self.prefix))
                     if key is not None:
                         yield ObjectInfo(key, int(found["Size"])), found["LastModified"]
 
@@ -288,7 +298,7 @@ class S3Store:
         try:
             self.client.put_object(
                 Bucket=self.bucket,
-                Key=key.path,
+                Key=self._path(key),
                 Body=data,
                 IfNoneMatch="*",
                 Metadata={_WRITER: writer},
@@ -309,7 +319,7 @@ class S3Store:
 
     def _put_in_parts(self, key: Key, data: bytes) -> None:
         """Upload in parts, several at once; the object appears whole with the last call."""
-        place = {"Bucket": self.bucket, "Key": key.path}
+        place = {"Bucket": self.bucket, "Key": self._path(key)}
         upload = self.client.create_multipart_upload(**place)["UploadId"]
         view = memoryview(data)
 

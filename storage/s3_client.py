@@ -14,6 +14,7 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
 from tinymlaas.contract.errors import StoreError
+from tinymlaas.storage import s3_options
 from tinymlaas.storage.port import StoreUnavailable
 from tinymlaas.system import extras
 
@@ -41,6 +42,7 @@ class Driver:
 
         Raises:
             StoreError: boto3 is missing, or its configuration (AWS_PROFILE …) is malformed.
+            UsageError: the encryption or the addressing style is unknown.
         """
         try:
             import boto3
@@ -55,8 +57,13 @@ class Driver:
             self._session = boto3.Session(botocore_session=core)
             self.endpoint = endpoint or _configured_endpoint(core)
             self.region = str(region or self._session.region_name or DEFAULT_REGION)
+            of_profile = (core.get_config_variable("s3") or {}).get("addressing_style")
         except BotoCoreError as error:
             raise _misconfigured(error) from error
+        self.addressing = s3_options.addressing(os.environ, of_profile)
+        if self.addressing == "auto" and self.endpoint:  # few servers know buckets as host names
+            self.addressing = "path"
+        self.encryption = s3_options.encryption(os.environ)
 
     def credentials(self) -> Any:
         """Return boto3's credentials (AWS_ACCESS_KEY_ID etc.) or None; temporary ones are renewed.
@@ -92,23 +99,26 @@ class Driver:
             connect_timeout=_CONNECT_SECONDS,
             read_timeout=_READ_SECONDS,
             max_pool_connections=_CONNECTIONS,
-            # Servers other than AWS know neither the newer checksums nor buckets as host names;
-            # with a signed payload they still check the upload.
+            # Servers other than AWS do not know the newer checksums; with a signed payload they
+            # still check the upload.
             request_checksum_calculation="when_required",
             response_checksum_validation="when_required",
-            s3={
-                "addressing_style": "path" if self.endpoint else "auto",
-                "payload_signing_enabled": True,
-            },
+            s3={"addressing_style": self.addressing, "payload_signing_enabled": True},
         )
         try:
-            return self._session.client(
+            client = self._session.client(
                 "s3", endpoint_url=self.endpoint, region_name=self.region, config=config
             )
         except (ValueError, BotoCoreError) as error:
             raise StoreError(
                 f"no S3 client for endpoint {self.endpoint}, region {self.region}: {error}"
             ) from error
+        for upload in ("PutObject", "CreateMultipartUpload"):
+            client.meta.events.register(f"provide-client-params.s3.{upload}", self._encrypt)
+        return client
+
+    def _encrypt(self, params: dict[str, Any], **_: object) -> None:
+        params.update(self.encryption.parameters)
 
 
 def _configured_endpoint(session: Any) -> str | None:

@@ -17,9 +17,10 @@ from collections import deque
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
-from urllib.parse import urlsplit
+from urllib.parse import quote, urlsplit
 
 from tinymlaas.storage.s3_client import Driver
+from tinymlaas.storage.s3_options import location
 
 _CONNECT_SECONDS = 5.0
 _READ_SECONDS = 60.0
@@ -28,6 +29,7 @@ _CONNECTIONS = 32
 _REST_SECONDS = 5.0  # after an unexpected response, use only boto3 for this long
 _EXPECTED = {"GET": {200, 404}, "HEAD": {200, 404}, "PUT": {200, 409, 412}}
 _PLAIN = re.compile(r"[a-z0-9][a-z0-9.-]*")  # bucket names that need no escapes
+_HOST_LABEL = re.compile(r"[a-z0-9][a-z0-9-]{1,61}[a-z0-9]")
 _log = logging.getLogger(__name__)
 
 
@@ -43,8 +45,16 @@ class Response:
 class DirectS3:
     """Requests for objects of one bucket; safe to share between threads."""
 
-    def __init__(self, base: str, region: str, credentials: Any, tls: Any = None) -> None:
+    def __init__(
+        self,
+        base: str,
+        region: str,
+        credentials: Any,
+        tls: Any = None,
+        put_headers: Mapping[str, str] | None = None,
+    ) -> None:
         """Use the URL prefix `base`, botocore's `credentials`, and `tls`, an SSL context."""
+        self._put_headers = put_headers or {}
         parts = urlsplit(base)
         self._tls = tls if parts.scheme == "https" else None
         self._host, self._port = parts.hostname or "", parts.port
@@ -70,7 +80,7 @@ class DirectS3:
         self, path: str, data: bytes, headers: Mapping[str, str] | None = None
     ) -> Response | None:
         """Write an object; after None, it may or may not have been written."""
-        return self._request("PUT", path, data, headers)
+        return self._request("PUT", path, data, {**self._put_headers, **(headers or {})})
 
     def _request(
         self, method: str, path: str, body: bytes = b"", headers: Mapping[str, str] | None = None
@@ -177,10 +187,12 @@ def direct_for(driver: Driver, bucket: str) -> DirectS3 | None:
     from botocore.utils import get_environ_proxies
 
     credentials = driver.credentials()
-    base = _base(driver, bucket) if credentials is not None else None
+    where = location(bucket)
+    base = _base(driver, where.bucket) if credentials is not None else None
     if base is None or get_environ_proxies(base):
         return None
-    return DirectS3(base, driver.region, credentials, _tls(base))
+    base += quote(where.prefix)
+    return DirectS3(base, driver.region, credentials, _tls(base), driver.encryption.headers)
 
 
 def _base(driver: Driver, bucket: str) -> str | None:
@@ -188,9 +200,12 @@ def _base(driver: Driver, bucket: str) -> str | None:
     if not _PLAIN.fullmatch(bucket):
         return None
     endpoint = (driver.endpoint or str(driver.client().meta.endpoint_url)).rstrip("/")
-    if driver.endpoint is None and "." not in bucket:  # AWS wants the bucket in the host's name
-        return f"{endpoint.replace('://', f'://{bucket}.', 1)}/"
-    return f"{endpoint}/{bucket}/"
+    is_address = re.fullmatch(r"[0-9.]+|.*:.*", urlsplit(endpoint).hostname or "")
+    if driver.addressing == "path" or is_address or ("." in bucket and endpoint[:6] == "https:"):
+        return f"{endpoint}/{bucket}/"
+    if not _HOST_LABEL.fullmatch(bucket):
+        return None
+    return f"{endpoint.replace('://', f'://{bucket}.', 1)}/"
 
 
 def _tls(url: str) -> Any:

@@ -21,7 +21,7 @@ _ROUNDS = 2
 _FOLDER = ".probe"  # no key of the layout begins with a dot
 
 
-def check_conditional_writes(client: Any, bucket: str) -> None:
+def check_conditional_writes(client: Any, bucket: str, prefix: str = "") -> None:
     """Check that exactly one of several concurrent conditional PUTs wins, in a few rounds.
 
     Raises:
@@ -30,11 +30,11 @@ def check_conditional_writes(client: Any, bucket: str) -> None:
     """
     with ThreadPoolExecutor(_WRITERS) as pool:
         for _ in range(_ROUNDS):
-            _round(client, bucket, pool)
+            _round(client, bucket, prefix, pool)
 
 
-def _round(client: Any, bucket: str, pool: ThreadPoolExecutor) -> None:
-    key = f"{_FOLDER}/{secrets.token_hex(16)}"
+def _round(client: Any, bucket: str, prefix: str, pool: ThreadPoolExecutor) -> None:
+    key = f"{prefix}{_FOLDER}/{secrets.token_hex(16)}"
     line = threading.Barrier(_WRITERS)
 
     def write(number: int) -> bool:

@@ -32,6 +32,7 @@ class Aws(http.server.ThreadingHTTPServer):
         self.explains = explains
         self.objects: dict[str, bytes] = {}
         self.lock = threading.Lock()
+        self.required: dict[str, str] = {}  # headers without which the bucket denies an upload
 
     @property
     def endpoint(self) -> str:
@@ -85,6 +86,9 @@ class _Handler(http.server.BaseHTTPRequestHandler):
     def do_PUT(self) -> None:
         data = self.rfile.read(int(self.headers["content-length"]))
         if not self._allowed("s3:PutObject"):
+            return
+        if any(self.headers.get(name) != value for name, value in self.server.required.items()):
+            self._fail(403, "AccessDenied")
             return
         with self.server.lock:
             there = self._key() in self.server.objects

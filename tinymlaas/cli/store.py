@@ -82,7 +82,7 @@ def collect(
     store = reopen_s3(bucket, endpoint=environment.get(settings.ENDPOINT_VARIABLE) or None)
     found = sweep(store, older_than, now, dry_run=dry_run)
     aborted = 0 if dry_run else store.abort_uploads(now - older_than)
-    return _report(f"s3://{bucket}", found, dry_run, aborted)
+    return _report(f"s3://{store.bucket}/{store.prefix}".rstrip("/"), found, dry_run, aborted)
 
 
 def _report(name: str, found: SweepResult, dry_run: bool, aborted: int) -> StoreReport:

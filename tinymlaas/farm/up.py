@@ -38,6 +38,7 @@ from tinymlaas.farm.signals import Stop
 from tinymlaas.farm.supervision import Say, Supervised, Supervisor
 from tinymlaas.settings import checked_tenant
 from tinymlaas.signing.own_keyring import KEYRING_NAME, adopt
+from tinymlaas.storage import s3_options
 from tinymlaas.system import extras, files
 from tinymlaas.web.api import tokens as api
 from tinymlaas.web.status import access as status
@@ -62,6 +63,7 @@ _CLIENTS = (
     settings.KEYRING_VARIABLE,
     api.TOKEN_VARIABLE,
     settings.DEVICES_URL_VARIABLE,
+    *s3_options.VARIABLES,
     "AWS_ACCESS_KEY_ID",
     "AWS_SECRET_ACCESS_KEY",
     "AWS_SESSION_TOKEN",

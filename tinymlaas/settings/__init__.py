@@ -137,7 +137,7 @@ def farm_from_environment(environment: Mapping[str, str] = os.environ) -> FarmSe
     tenant = checked_tenant(environment.get(TENANT_VARIABLE) or "default", TENANT_VARIABLE)
     return FarmSettings(
         amqp_url=environment[AMQP_VARIABLE],
-        bucket=environment[BUCKET_VARIABLE],
+        bucket=environment[BUCKET_VARIABLE].removeprefix("s3://"),
         endpoint=environment.get(ENDPOINT_VARIABLE) or None,
         prefix=prefix_from_environment(environment),
         tenant=tenant,

@@ -25,6 +25,7 @@ import (
 type bucket struct {
 	client *minio.Client
 	name   string
+	folder string
 }
 
 func openBucket() (*bucket, error) {
@@ -37,18 +38,19 @@ func openBucket() (*bucket, error) {
 		Secure: endpoint.Scheme == "https",
 		Region: variable("AWS_DEFAULT_REGION", "us-east-1"),
 	})
-	return &bucket{client, os.Getenv("TINYMLAAS_S3_BUCKET")}, err
+	name, folder, _ := strings.Cut(strings.TrimPrefix(os.Getenv("TINYMLAAS_S3_BUCKET"), "s3://"), "/")
+	return &bucket{client, name, folder}, err
 }
 
 func (b *bucket) put(key string, data []byte) error {
 	_, err := b.client.PutObject(
-		context.Background(), b.name, key, bytes.NewReader(data), int64(len(data)),
+		context.Background(), b.name, path.Join(b.folder, key), bytes.NewReader(data), int64(len(data)),
 		minio.PutObjectOptions{})
 	return err
 }
 
 func (b *bucket) get(key string) ([]byte, error) {
-	object, err := b.client.GetObject(context.Background(), b.name, key, minio.GetObjectOptions{})
+	object, err := b.client.GetObject(context.Background(), b.name, path.Join(b.folder, key), minio.GetObjectOptions{})
 	if err != nil {
 		return nil, err
 	}

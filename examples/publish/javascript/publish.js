@@ -17,7 +17,8 @@ const INLINE = 48 * 1024 - 1; // bytes that may travel inside the message; large
 const env = process.env;
 const tenant = env.TINYMLAAS_TENANT ?? 'default';
 const prefix = env.TINYMLAAS_QUEUE_PREFIX ?? '';
-const Bucket = env.TINYMLAAS_S3_BUCKET;
+const [Bucket, ...folder] = (env.TINYMLAAS_S3_BUCKET ?? '').replace('s3://', '').split('/').filter(Boolean);
+const inBucket = (key) => [...folder, key].join('/');
 const s3 = new S3Client({
   endpoint: env.TINYMLAAS_S3_ENDPOINT,
   region: env.AWS_DEFAULT_REGION ?? 'us-east-1',
@@ -33,7 +34,7 @@ async function payload(data) {
   const digest = sha256(data);
   if (data.length <= INLINE) return { digest, inline: data.toString('base64') };
   const reference = `tenants/${tenant}/blobs/${digest}`;
-  await s3.send(new PutObjectCommand({ Bucket, Key: reference, Body: data }));
+  await s3.send(new PutObjectCommand({ Bucket, Key: inBucket(reference), Body: data }));
   return { digest, reference };
 }
 
@@ -86,8 +87,8 @@ async function askUntilAnswered(request) {
   }
 }
 
-const get = async (Key) =>
-  Buffer.from(await (await s3.send(new GetObjectCommand({ Bucket, Key }))).Body.transformToByteArray());
+const get = async (key) =>
+  Buffer.from(await (await s3.send(new GetObjectCommand({ Bucket, Key: inBucket(key) }))).Body.transformToByteArray());
 
 // Return the module at `key`, if one of the keys in the files `trusted` has signed it.
 async function verified(key, trusted) {

@@ -12,6 +12,7 @@ import hashlib
 import json
 import os
 import pathlib
+import posixpath
 import sys
 import time
 import uuid
@@ -28,7 +29,7 @@ INLINE = 48 * 1024 - 1  # bytes that may travel inside the message; larger files
 TENANT = os.environ.get("TINYMLAAS_TENANT", "default")
 PREFIX = os.environ.get("TINYMLAAS_QUEUE_PREFIX", "")
 AMQP_URL = os.environ.get("TINYMLAAS_AMQP_URL")
-BUCKET = os.environ.get("TINYMLAAS_S3_BUCKET")
+BUCKET, _, FOLDER = os.environ.get("TINYMLAAS_S3_BUCKET", "").removeprefix("s3://").partition("/")
 S3 = boto3.client(
     "s3",
     endpoint_url=os.environ.get("TINYMLAAS_S3_ENDPOINT"),
@@ -50,7 +51,7 @@ def payload(data):
     if len(data) <= INLINE:
         return {"digest": digest, "inline": base64.b64encode(data).decode()}
     key = f"tenants/{TENANT}/blobs/{digest}"
-    S3.put_object(Bucket=BUCKET, Key=key, Body=data)
+    S3.put_object(Bucket=BUCKET, Key=posixpath.join(FOLDER, key), Body=data)
     return {"digest": digest, "reference": key}
 
 
@@ -104,7 +105,7 @@ def ask_until_answered(job, body):
 
 def verified(key, trusted):
     """Return the module at `key`, if one of the keys in the files `trusted` has signed it."""
-    module = S3.get_object(Bucket=BUCKET, Key=key)["Body"].read()
+    module = S3.get_object(Bucket=BUCKET, Key=posixpath.join(FOLDER, key))["Body"].read()
     folder = key.rpartition("/")[0]
     for file in trusted:
         public = serialization.load_pem_public_key(file.read_bytes())
@@ -113,7 +114,9 @@ def verified(key, trusted):
         )
         try:
             at = f"{folder}/provenance/{sha256(der)}.intoto.jsonl"
-            envelope = json.loads(S3.get_object(Bucket=BUCKET, Key=at)["Body"].read())
+            envelope = json.loads(
+                S3.get_object(Bucket=BUCKET, Key=posixpath.join(FOLDER, at))["Body"].read()
+            )
         except ClientError as error:
             if error.response["Error"]["Code"] in ("NoSuchKey", "AccessDenied"):
                 continue  # this key has not signed it; AWS says so to whoever may not list

@@ -150,19 +150,26 @@ def test_only_the_driver_knows_its_way_through_a_proxy(monkeypatch: pytest.Monke
 
 
 @pytest.mark.parametrize(
-    ("endpoint", "bucket", "base"),
+    ("style", "endpoint", "bucket", "base"),
     [
-        ("http://127.0.0.1:1/", "bucket", "http://127.0.0.1:1/bucket/"),
-        (None, "bucket", "https://bucket.s3.eu-west-3.amazonaws.com/"),
-        (None, "my.bucket", "https://s3.eu-west-3.amazonaws.com/my.bucket/"),
+        ("", "http://127.0.0.1:1/", "bucket", "http://127.0.0.1:1/bucket/"),
+        ("", None, "bucket", "https://bucket.s3.eu-west-3.amazonaws.com/"),
+        ("", None, "my.bucket", "https://s3.eu-west-3.amazonaws.com/my.bucket/"),
+        ("auto", "https://s3.example", "bucket", "https://s3.example/bucket/"),
+        ("path", None, "bucket", "https://s3.eu-west-3.amazonaws.com/bucket/"),
+        ("Virtual", "https://s3.example:444/s3", "bucket", "https://bucket.s3.example:444/s3/"),
+        ("virtual", "https://s3.example", "my.bucket", "https://s3.example/my.bucket/"),
+        ("virtual", "http://127.0.0.1:1", "bucket", "http://127.0.0.1:1/bucket/"),
+        ("virtual", "http://[::1]:1", "bucket", "http://[::1]:1/bucket/"),
     ],
 )
 def test_keys_are_where_the_driver_has_them(
-    monkeypatch: pytest.MonkeyPatch, endpoint: str | None, bucket: str, base: str
+    monkeypatch: pytest.MonkeyPatch, style: str, endpoint: str | None, bucket: str, base: str
 ) -> None:
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", "user")
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "secret")
     monkeypatch.setenv("no_proxy", "*")
+    monkeypatch.setenv("TINYMLAAS_S3_ADDRESSING", style)
     driver = Driver(endpoint, "eu-west-3")
     made: list[str] = []
     monkeypatch.setattr("tinymlaas.storage.s3_direct.DirectS3", lambda base, *_: made.append(base))

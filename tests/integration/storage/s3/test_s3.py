@@ -202,3 +202,22 @@ def test_a_server_that_is_away_is_worth_another_try(
     assert store.delete(BLOB) is True
     with pytest.raises(ObjectNotFound):
         store.get(BLOB)
+
+
+def test_farms_share_a_bucket_by_prefixes(s3_store: S3Store) -> None:
+    client, bucket = s3_store.client, s3_store.bucket
+    ours = open_s3(f"{bucket}/teams/größe 1+1", endpoint=client.meta.endpoint_url)
+    theirs = S3Store(client, f"{bucket}/teams/größe 1+10", part_bytes=5 << 20)
+    small, large = b"small", bytes(6 << 20)
+    ours.put(keys.blob_of(small), small)
+    theirs.put(keys.blob_of(large), large)
+    found = client.get_object(Bucket=bucket, Key=f"teams/größe 1+1/{keys.blob_of(small).path}")
+    assert found["Body"].read() == small
+    assert [each.key for each in ours.list("blobs/")] == [keys.blob_of(small)]
+    assert [each.key for each in theirs.list()] == [keys.blob_of(large)]
+    assert not list(s3_store.list())
+    assert not ours.delete(keys.blob_of(large))
+    client.create_multipart_upload(Bucket=bucket, Key=theirs.prefix + keys.blob_of(b"").path)
+    later = datetime.now(UTC) + timedelta(days=1)
+    assert [each.abort_uploads(later) for each in (ours, s3_store, theirs)] == [0, 0, 1]
+    assert ours.delete(keys.blob_of(small))

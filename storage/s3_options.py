@@ -1,0 +1,111 @@
+"""Reads how a company's bucket is to be used: a key prefix, encryption, the addressing style.
+
+The prefix is written after the bucket's name. A client that knows no prefixes then fails at once;
+with a variable of its own it would silently use the root of the bucket.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from tinymlaas.contract.errors import UsageError
+
+SSE_VARIABLE = "TINYMLAAS_S3_SSE"
+KMS_KEY_VARIABLE = "TINYMLAAS_S3_SSE_KMS_KEY_ID"
+ADDRESSING_VARIABLE = "TINYMLAAS_S3_ADDRESSING"
+VARIABLES = (SSE_VARIABLE, KMS_KEY_VARIABLE, ADDRESSING_VARIABLE)
+
+_KMS = "aws:kms"
+_ALGORITHMS = ("AES256", _KMS, "aws:kms:dsse")
+_STYLES = ("auto", "path", "virtual")
+# The ARN of an access point may stand for a bucket, and has slashes of its own.
+_LOCATION = re.compile(r"(?:s3://)?(arn:.*?accesspoint[/:][^/]+|[^/]*)/?(.*)", re.DOTALL | re.I)
+_PREFIX_BYTES = 512  # a key has 1,024 at most
+
+
+@dataclass(frozen=True)
+class Location:
+    """A bucket, and what goes before each key: nothing, or text that ends in a slash."""
+
+    bucket: str
+    prefix: str = ""
+
+
+def location(text: str) -> Location:
+    """Read ``BUCKET`` or ``BUCKET/PREFIX``, with or without ``s3://``.
+
+    Raises:
+        UsageError: the prefix is one that S3 servers or their policies would read differently.
+    """
+    found = _LOCATION.fullmatch(text.strip())
+    bucket, prefix = (found[1], found[2].rstrip("/")) if found else (text, "")
+    if not prefix:
+        return Location(bucket)
+    if not prefix.isprintable() or len(prefix.encode()) > _PREFIX_BYTES:
+        raise UsageError(f"the prefix after the bucket must be text of up to {_PREFIX_BYTES} bytes")
+    if {"", ".", ".."} & set(prefix.split("/")) or re.search(r"[*?$\\]", prefix):
+        raise UsageError(
+            f"the prefix '{prefix}' after the bucket may not contain * ? $ \\ // or a part that "
+            "is . or ..; write it like company-bucket/teams/tinyml"
+        )
+    return Location(bucket, f"{prefix}/")
+
+
+@dataclass(frozen=True)
+class Encryption:
+    """The server-side encryption that each upload asks for; None leaves it to the bucket."""
+
+    algorithm: str | None = None
+    key: str | None = None
+
+    @property
+    def parameters(self) -> dict[str, str]:
+        """The arguments of boto3's PutObject and CreateMultipartUpload."""
+        named = {"ServerSideEncryption": self.algorithm, "SSEKMSKeyId": self.key}
+        return {name: value for name, value in named.items() if value}
+
+    @property
+    def headers(self) -> dict[str, str]:
+        """The same as HTTP headers."""
+        header = "x-amz-server-side-encryption"
+        named = {header: self.algorithm, f"{header}-aws-kms-key-id": self.key}
+        return {name: value for name, value in named.items() if value}
+
+
+def encryption(environment: Mapping[str, str]) -> Encryption:
+    """Return what `environment` asks for; a key alone means ``aws:kms``.
+
+    Raises:
+        UsageError: the algorithm is unknown, or takes no key.
+    """
+    key = environment.get(KMS_KEY_VARIABLE, "").strip() or None
+    algorithm = _one_of(environment, SSE_VARIABLE, _ALGORITHMS) or (_KMS if key else None)
+    if key and not (key.isascii() and key.isprintable()):
+        raise UsageError(f"{KMS_KEY_VARIABLE} must be the id, ARN or alias of a key")
+    if key and algorithm == "AES256":
+        raise UsageError(f"{KMS_KEY_VARIABLE} needs {SSE_VARIABLE}={_KMS}; AES256 takes no key")
+    return Encryption(algorithm, key)
+
+
+def addressing(environment: Mapping[str, str], of_profile: str | None) -> str:
+    """Return the style that `environment` names, or else the AWS profile, or else ``auto``.
+
+    Raises:
+        UsageError: there is no such style.
+    """
+    name = "addressing_style of the AWS profile"
+    return (
+        _one_of(environment, ADDRESSING_VARIABLE, _STYLES)
+        or _one_of({name: of_profile or ""}, name, _STYLES)
+        or "auto"
+    )
+
+
+def _one_of(environment: Mapping[str, str], name: str, known: tuple[str, ...]) -> str | None:
+    text = environment.get(name, "").strip()
+    found = next((each for each in known if each.lower() == text.lower()), None)
+    if text and found is None:
+        raise UsageError(f"{name} must be one of {', '.join(known)}, not '{text[:80]}'")
+    return found
