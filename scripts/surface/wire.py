@@ -29,7 +29,7 @@ def routes(tree: Tree) -> Part:
         for method, operation in methods.items():
             name = f"{method.upper()} {path}"
             found[name] = {"statuses": sorted(operation["responses"])}
-            for each in operation["parameters"]:
+            for each in operation.get("parameters", ()):
                 found[f"{name} :: ?{each['name']}"] = {"required": each.get("required", False)}
             for media, body in operation.get("requestBody", {}).get("content", {}).items():
                 found |= _fields(f"{name} :: {media}", body["schema"], api, given=True)

@@ -88,7 +88,8 @@ def add(
     if as_json:
         output.json(added)
     else:
-        output.columns((name, each.key) for name, each in added.devices.items())
+        known = "has a key, which is shown only once: --key replaces it"
+        output.columns((name, each.key or known) for name, each in added.devices.items())
 
 
 @app.command("label")

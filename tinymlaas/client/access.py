@@ -25,6 +25,7 @@ from tinymlaas.contract.messages import (
     CompileOrder,
     Event,
     JobChanged,
+    JobDetails,
     JobEnded,
     JobName,
     JobStanding,
@@ -215,6 +216,18 @@ class Access:
             if isinstance(found, JobStanding) and found.details is not None:
                 return found.details.order
         return None
+
+    def details(self, key: EventKey, seconds: float) -> JobDetails | JobEnded | None:
+        """Return how a job has ended, or what the scheduler knows of it; raises as `status`."""
+        if (end := self.end(key)) is not None:
+            return end
+        found = self._standing(key, seconds, details=True)
+        if isinstance(found, JobEnded):
+            return found
+        if found.state is None:  # it is unknown, on its way, or has just ended
+            self.status(key, seconds)
+            return self.end(key)
+        return found.details
 
     def ask(self, key: EventKey, *, details: bool = False) -> None:
         """Send the question how a job stands; the answer comes to its inboxes.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import time
 import uuid
 from collections.abc import Iterator
@@ -23,6 +24,7 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.job_status import FetchedModule, JobStatus
 from tinymlaas.contract.messages import (
     CancelRequested,
+    CandidateStanding,
     CompileOrder,
     CompileRequested,
     JobEnded,
@@ -40,9 +42,12 @@ from tinymlaas.contract.queue_messages import (
     QueueQuestion,
     QueueReport,
 )
+from tinymlaas.contract.report import name_of
 from tinymlaas.settings import FarmSettings, Settings, checked_tenant, farm_from_environment
 from tinymlaas.settings import from_environment as own_settings
 from tinymlaas.signing.trust import MAX_KEY_BYTES
+from tinymlaas.storage import keys
+from tinymlaas.storage.port import ObjectNotFound
 from tinymlaas.system.host import need_linux
 from tinymlaas.system.inputs import read_input
 
@@ -355,6 +360,27 @@ class Client:
         """Return what an ended job was asked to do; None if that is not known."""
         end = self._access.end(self._access.key(job_id))
         return None if end is None else end.data.order
+
+    def candidates(self, job_id: str) -> tuple[CandidateStanding, ...]:
+        """Return how each of a job's candidates stands; raises as `status`."""
+        found = self._access.details(self._access.key(job_id), _ANSWER_SECONDS)
+        if not isinstance(found, JobEnded):
+            return () if found is None else found.candidates
+        reports = found.data.result.candidates if found.data.result else ()
+        return tuple(CandidateStanding(name=name_of(each), status=each.status) for each in reports)
+
+    def log(self, job_id: str) -> str | None:
+        """Return the log of the build by which a job has failed, or the latest lines of a build
+        that is running; None if there is neither. Raises as `status`.
+        """
+        found = self._access.details(self._access.key(job_id), _ANSWER_SECONDS)
+        if not isinstance(found, JobEnded):
+            return None if found is None else found.tail
+        if found.data.log is not None:
+            with contextlib.suppress(ObjectNotFound):
+                data = self._farm.read(keys.tenant_log(self.tenant, found.data.log))
+                return data.decode(errors="replace")
+        return None
 
     def replay(self, job_id: str) -> Job:
         """Send an ended job's order again, as a new job; return that.

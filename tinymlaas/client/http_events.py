@@ -8,9 +8,8 @@ import time
 from collections.abc import Iterator
 
 from tinymlaas.client.errors import FarmUnavailable, NotFinished
-from tinymlaas.client.http_requests import Errors, Requests
+from tinymlaas.client.http_requests import ErrorBody, Errors, Requests
 from tinymlaas.contract.errors import Failure
-from tinymlaas.contract.report import ErrorReport
 
 _SLICE_SECONDS = 0.25  # Windows interrupts no wait for Ctrl-C
 _AGAIN_SECONDS = 1.0
@@ -70,7 +69,7 @@ def _events(
                 if left.is_set():
                     return
                 if name == "error":
-                    problem = Failure(*requests.parsed(data, ErrorReport).reasons)
+                    problem = Failure(*requests.parsed(data, ErrorBody).reasons)
                     break
                 if number:  # the first event comes also where all that follows fails
                     away_since = None

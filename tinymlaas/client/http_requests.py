@@ -22,7 +22,6 @@ from tinymlaas import __version__
 from tinymlaas.client.errors import FarmUnavailable
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.errors import Failure, Rejection, TinymlaasError, UsageError
-from tinymlaas.contract.report import ErrorReport
 from tinymlaas.contract.wire import stored
 from tinymlaas.settings import API_TOKEN_VARIABLE
 from tinymlaas.system.host import is_loopback
@@ -35,6 +34,13 @@ _SILENT_SECONDS = 60.0  # a stream of events sends a comment four times as often
 _AGAIN_SECONDS = 1.0
 _AWAY = (HTTPStatus.TOO_MANY_REQUESTS, HTTPStatus.SERVICE_UNAVAILABLE)
 _BY_A_PROXY = (HTTPStatus.BAD_GATEWAY, HTTPStatus.GATEWAY_TIMEOUT)
+
+
+class ErrorBody(Model):
+    """What the body of an error has in every version of the API."""
+
+    status: str
+    reasons: tuple[str, ...]
 
 
 @dataclass(frozen=True)
@@ -85,6 +91,7 @@ class Requests:
             )
         self._headers = {
             "Authorization": f"Bearer {token}",
+            "Accept": "*/*",  # earlier versions send none, and get errors as they know them
             "User-Agent": f"tinymlaas/{__version__}",
         }
         proxies = urllib.request.ProxyHandler({} if is_loopback(host) else None)
@@ -184,7 +191,7 @@ class Requests:
     def _refusal(self, error: urllib.error.HTTPError, errors: Errors) -> TinymlaasError:
         status = error.code
         try:
-            reasons = stored(error.read(1 << 20), ErrorReport).reasons
+            reasons = stored(error.read(1 << 20), ErrorBody).reasons
         except ValidationError:
             said = f"it answers {status} {error.reason}"
             if status in (*_AWAY, *_BY_A_PROXY):

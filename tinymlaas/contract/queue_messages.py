@@ -7,6 +7,7 @@ from typing import Annotated, ClassVar, Literal
 from pydantic import AwareDatetime, ConfigDict, Field
 
 from tinymlaas.contract.base import Model
+from tinymlaas.contract.compiler import CompilerDescription
 from tinymlaas.contract.messages import Event, JobId, JobState, ReplyQueue, TenantName
 from tinymlaas.contract.pool_messages import PoolName
 
@@ -119,6 +120,20 @@ class JobList(Model):
     tenant: TenantName
     jobs: tuple[JobLine, ...] = ()
     ended: tuple[EndLine, ...] = ()
+
+
+class FarmCompiler(Model):
+    """A compiler's pool; `description` is None if the pool has never had a worker."""
+
+    pool: PoolName
+    workers: Count
+    description: CompilerDescription | None
+
+
+class FarmCompilers(Model):
+    """The compilers of a farm."""
+
+    compilers: tuple[FarmCompiler, ...]
 
 
 class QueueReport(QueueOverview):

@@ -132,8 +132,13 @@ def _too_deep() -> MalformedMessage:
 
 def faults(error: ValidationError) -> str:
     """Return the first errors of a validation with their places, without the input."""
-    faults = error.errors(include_url=False, include_context=False, include_input=False)
-    listed = [_fault(fault["loc"], fault["msg"]) for fault in faults[:_LISTED]]
+    found = error.errors(include_url=False, include_context=False, include_input=False)
+    return listed_faults([(fault["loc"], fault["msg"]) for fault in found])
+
+
+def listed_faults(faults: list[tuple[tuple[int | str, ...], str]]) -> str:
+    """Return the first of `faults`, each a place and a message, as one line."""
+    listed = [_fault(*fault) for fault in faults[:_LISTED]]
     more = f" (and {len(faults) - _LISTED} more)" if len(faults) > _LISTED else ""
     return "; ".join(listed) + more
 

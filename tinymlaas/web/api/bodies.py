@@ -1,4 +1,4 @@
-"""Reads the body of a request, JSON or a multipart form, into a model. No file is parsed."""
+"""Reads the body of a request, JSON or a multipart form, within limits. No file is parsed."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Iterable
 from http import HTTPStatus
 from typing import Annotated, Any, BinaryIO, get_args, get_origin
 
-from pydantic import BeforeValidator, Field, PrivateAttr, ValidationError, WithJsonSchema
+from pydantic import BeforeValidator, Field, PrivateAttr, WithJsonSchema
 from python_multipart.exceptions import FormParserError
 from starlette.datastructures import FormData, UploadFile
 from starlette.formparsers import MultiPartException, MultiPartParser
@@ -21,9 +21,8 @@ from starlette.requests import Request
 from tinymlaas.client.uploads import uploaded
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.errors import RetryableFailure, UsageError
-from tinymlaas.contract.wire import faults
 from tinymlaas.models.user_files.excerpts import UserFile
-from tinymlaas.web.api.operation import JSON, HttpError
+from tinymlaas.web.api.errors import JSON, HttpError
 from tinymlaas.web.status.http import Busy
 
 FORM = "multipart/form-data"
@@ -98,18 +97,6 @@ def gathered(kind: type[Model], pairs: Iterable[tuple[str, Any]]) -> dict[str, A
     return found
 
 
-def validated(kind: type[Model], fields: object) -> Model:
-    """Return `fields` as a `kind`.
-
-    Raises:
-        UsageError: names the fields that are wrong.
-    """
-    try:
-        return kind.model_validate(fields)
-    except ValidationError as error:
-        raise UsageError(faults(error)) from None
-
-
 class _Parser(MultiPartParser):
     spool_max_size = _MOST_FIELD_BYTES  # a larger file goes to a temporary file without a name
 
@@ -122,17 +109,14 @@ class Bodies:
         self._held = 0
 
     @contextlib.asynccontextmanager
-    async def read(self, request: Request, kind: type[Model] | None) -> AsyncIterator[Model | None]:
-        """Yield the body as a `kind`; its bytes count until the context ends.
+    async def read(self, request: Request, kind: type[Model]) -> AsyncIterator[Any]:
+        """Yield the fields of a body for a `kind`; its bytes count until the context ends.
 
         Raises:
             UsageError: it is malformed.
             HttpError: it is too large, too slow, or of another media type.
             Busy: too many bytes are held.
         """
-        if kind is None:
-            yield None
-            return
         media = request.headers.get("content-type", "").partition(";")[0].strip().lower()
         if media not in (JSON, FORM):
             raise HttpError(
@@ -158,7 +142,7 @@ class Bodies:
 
         try:
             async with contextlib.AsyncExitStack() as files:
-                yield validated(kind, await _fields(request, media, pieces(), kind, files))
+                yield await _fields(request, media, pieces(), kind, files)
         finally:
             self._held -= size
 

@@ -1,4 +1,4 @@
-"""The operations on devices and rollouts; each is a call of the Python client's `fleet`."""
+"""The routes of devices and rollouts; each is a call of the Python client's `fleet`."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from http import HTTPStatus
 from typing import Annotated
 
+from fastapi import Query, Response
 from pydantic import Field
 
 from tinymlaas.client.errors import NotFinished
@@ -24,16 +25,19 @@ from tinymlaas.contract.fleet import (
     RolloutSummary,
 )
 from tinymlaas.web.api.bodies import File
-from tinymlaas.web.api.operation import (
+from tinymlaas.web.api.routing import (
     EVENTS,
     QUIET_SECONDS,
     Call,
-    Operation,
     as_json,
     event,
+    media,
+    routes,
     stream,
 )
-from tinymlaas.web.status.http import HttpResponse
+
+devices, rollouts = routes("devices"), routes("rollouts")
+_DEVICE, _ROLLOUT = "/v1/devices/{name:path}", "/v1/rollouts/{id}"  # a name may have slashes
 
 
 class NewRollout(Model):
@@ -64,74 +68,89 @@ class _Listing(Model):
     limit: Annotated[int, Field(ge=1, le=200)] = 50
 
 
-def list_devices(call: Call) -> HttpResponse:
+@devices.get("/v1/devices", response_model=DeviceList)
+def list_devices(call: Call, query: Annotated[_Conditions, Query()]) -> Response:
     """List your devices that meet all conditions."""
-    return as_json(call.client.fleet.devices(call.query.to))
+    return as_json(call.client.fleet.devices(query.to))
 
 
-def add_devices(call: Call) -> HttpResponse:
-    """Give each device a key, unless it has one; the answer has the keys."""
-    return as_json(call.client.fleet.add(call.body.names, call.body.labels, call.body.key))
+@devices.post("/v1/devices", response_model=Enrolment)
+def add_devices(call: Call, body: NewDevices) -> Response:
+    """Give each device a key, unless it has one.
+
+    A key is shown once, in the answer that makes it: that of a device which had one is empty.
+    """
+    return as_json(call.client.fleet.add(body.names, body.labels, body.key))
 
 
-def get_device(call: Call) -> HttpResponse:
+@devices.get(_DEVICE, response_model=DeviceStatus)
+def get_device(call: Call, name: str) -> Response:
     """Show a device."""
-    return as_json(call.client.fleet.device(call.path["name"]))
+    return as_json(call.client.fleet.device(name))
 
 
-def label_device(call: Call) -> HttpResponse:
+@devices.patch(_DEVICE, response_model=DeviceStatus)
+def label_device(call: Call, name: str, body: Labels) -> Response:
     """Set labels of a device, also of a future one."""
-    call.client.fleet.label([call.path["name"]], call.body.labels)
-    return get_device(call)
+    call.client.fleet.label([name], body.labels)
+    return get_device(call, name)
 
 
-def remove_device(call: Call) -> HttpResponse:
+@devices.delete(_DEVICE, response_model=DeviceStatus)
+def remove_device(call: Call, name: str) -> Response:
     """Forget a device with its key and labels; the answer shows it as it was."""
-    before = get_device(call)
-    call.client.fleet.remove([call.path["name"]])
+    before = get_device(call, name)
+    call.client.fleet.remove([name])
     return before
 
 
-def start_rollout(call: Call) -> HttpResponse:
+@rollouts.post("/v1/rollouts", response_model=RolloutStatus, status_code=202)
+def start_rollout(call: Call, body: NewRollout) -> Response:
     """Roll out signed images."""
     fleet = call.client.fleet
-    order = fleet.start_images([each.opened().read() for each in call.body.images], call.body.plan)
+    order = fleet.start_images([each.opened().read() for each in body.images], body.plan)
     location = f"/v1/rollouts/{order.rollout_id}"
     return as_json(fleet.status(order.rollout_id), HTTPStatus.ACCEPTED, Location=location)
 
 
-def list_rollouts(call: Call) -> HttpResponse:
+@rollouts.get("/v1/rollouts", response_model=RolloutList)
+def list_rollouts(call: Call, query: Annotated[_Listing, Query()]) -> Response:
     """List your rollouts, the newest first."""
-    return as_json(call.client.fleet.rollouts(call.query.limit))
+    return as_json(call.client.fleet.rollouts(query.limit))
 
 
-def get_rollout(call: Call) -> HttpResponse:
+@rollouts.get(_ROLLOUT, response_model=RolloutStatus)
+def get_rollout(call: Call, id: str) -> Response:
     """Show how a rollout and each of its devices stand."""
-    return as_json(call.client.fleet.status(call.path["id"]))
+    return as_json(call.client.fleet.status(id))
 
 
-def get_rollout_order(call: Call) -> HttpResponse:
+@rollouts.get(f"{_ROLLOUT}/order", response_model=RolloutOrder)
+def get_rollout_order(call: Call, id: str) -> Response:
     """Show what a rollout was started with."""
-    return as_json(call.client.fleet.order(call.path["id"]))
+    return as_json(call.client.fleet.order(id))
 
 
-def steer_rollout(call: Call) -> HttpResponse:
+@rollouts.post(f"{_ROLLOUT}/commands", response_model=RolloutStatus)
+def steer_rollout(call: Call, id: str, body: RolloutCommand) -> Response:
     """Have a rollout pause, resume, stop or go back.
 
     If no device server answers within ten seconds, the command stays stored for it.
     """
-    return as_json(call.client.fleet.steer(call.path["id"], call.body.command))
+    return as_json(call.client.fleet.steer(id, body.command))
 
 
-def stop_rollout(call: Call) -> HttpResponse:
+@rollouts.delete(_ROLLOUT, response_model=RolloutStatus)
+def stop_rollout(call: Call, id: str) -> Response:
     """Stop a rollout; devices keep what they run."""
-    return as_json(call.client.fleet.steer(call.path["id"], Command.STOP))
+    return as_json(call.client.fleet.steer(id, Command.STOP))
 
 
-def follow_rollout(call: Call) -> HttpResponse:
+@rollouts.get(f"{_ROLLOUT}/events", **media(EVENTS))
+def follow_rollout(call: Call, id: str) -> Response:
     """Follow a rollout as server-sent events: those of a job, with a RolloutSummary as data."""
     fleet = call.client.fleet
-    return stream(_events(fleet, fleet.status(call.path["id"]).summary()))
+    return stream(call, _events(fleet, fleet.status(id).summary()))
 
 
 def _events(fleet: Fleet, last: RolloutSummary) -> Iterator[bytes]:
@@ -147,25 +166,3 @@ def _events(fleet: Fleet, last: RolloutSummary) -> Iterator[bytes]:
         else:
             yield event("end", last)
             return
-
-
-_OK = HTTPStatus.OK
-_DEVICE, _ROLLOUT = "/v1/devices/{name}", "/v1/rollouts/{id}"
-OPERATIONS = (
-    Operation("GET", "/v1/devices", list_devices, {_OK: DeviceList}, _Conditions),
-    Operation("POST", "/v1/devices", add_devices, {_OK: Enrolment}, body=NewDevices),
-    Operation("GET", _DEVICE, get_device, {_OK: DeviceStatus}),
-    Operation("PATCH", _DEVICE, label_device, {_OK: DeviceStatus}, body=Labels),
-    Operation("DELETE", _DEVICE, remove_device, {_OK: DeviceStatus}),
-    Operation("GET", "/v1/rollouts", list_rollouts, {_OK: RolloutList}, _Listing),
-    Operation(
-        "POST", "/v1/rollouts", start_rollout, {HTTPStatus.ACCEPTED: RolloutStatus}, body=NewRollout
-    ),
-    Operation("GET", _ROLLOUT, get_rollout, {_OK: RolloutStatus}),
-    Operation("GET", f"{_ROLLOUT}/order", get_rollout_order, {_OK: RolloutOrder}),
-    Operation("DELETE", _ROLLOUT, stop_rollout, {_OK: RolloutStatus}),
-    Operation(
-        "POST", f"{_ROLLOUT}/commands", steer_rollout, {_OK: RolloutStatus}, body=RolloutCommand
-    ),
-    Operation("GET", f"{_ROLLOUT}/events", follow_rollout, {_OK: EVENTS}),
-)

@@ -1,14 +1,14 @@
-"""The operations on jobs; each is a call of the Python client."""
+"""The routes of jobs; each is a call of the Python client."""
 
 from __future__ import annotations
 
 import contextlib
-import re
 import time
 from collections.abc import Callable, Iterator
 from http import HTTPStatus
 from typing import Annotated
 
+from fastapi import Path, Query, Response
 from pydantic import Field
 
 from tinymlaas.client import Client
@@ -19,32 +19,37 @@ from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import TinymlaasError, UnknownBoard, UsageError
 from tinymlaas.contract.job_status import JobStatus
 from tinymlaas.contract.messages import (
+    CandidateStanding,
     CompileOrder,
     JobEnd,
     JobId,
     JobState,
 )
 from tinymlaas.contract.options_model import with_options
+from tinymlaas.contract.patterns import JOB_ID
 from tinymlaas.contract.queue_messages import MOST_LISTED, JobList
-from tinymlaas.settings import KEYRING_VARIABLE
-from tinymlaas.targets import catalog
-from tinymlaas.targets.profile_files import is_profile
 from tinymlaas.web.api.bodies import File
-from tinymlaas.web.api.operation import (
+from tinymlaas.web.api.catalog_routes import LINES, named_board
+from tinymlaas.web.api.errors import HttpError
+from tinymlaas.web.api.routing import (
     EVENTS,
     QUIET_SECONDS,
     Call,
-    HttpError,
-    Operation,
+    answer,
     as_json,
     event,
+    media,
+    routes,
     stream,
 )
-from tinymlaas.web.status.http import HttpResponse
+from tinymlaas.web.status.http import TEXT, HttpResponse
 from tinymlaas.web.status.records import Download
 
 _AGAIN_SECONDS = 1.0
-_ZIP, _LINES, _BYTES = "application/zip", "application/jsonl", "application/octet-stream"
+_ZIP, _BYTES = "application/zip", "application/octet-stream"
+router = routes("jobs")
+# The client checks an id, and says how to write one.
+Id = Annotated[str, Path(json_schema_extra={"pattern": f"^{JOB_ID}$"})]
 
 
 class NewJob(with_options(File)):  # type: ignore[misc]
@@ -77,13 +82,20 @@ class _Listing(Model):
     ] = 50
 
 
-def submit_job(call: Call) -> HttpResponse:
+class Candidates(Model):
+    """A job's candidates as they stand; none while it is queued or planned."""
+
+    candidates: tuple[CandidateStanding, ...]
+
+
+@router.post("/v1/jobs", response_model=JobStatus, responses={202: {"model": JobStatus}})
+def submit_job(call: Call, order: NewJob, query: Annotated[_Waiting, Query()]) -> Response:
     """Send a job.
 
     The answer is 202 once the job cannot be lost any more, or 200 if it ends within `wait`.
     The same order sent again with the same `job_id` is the same job; another order is 409.
     """
-    order, trace = call.body, call.headers.get("traceparent", "")
+    trace = call.headers.get("traceparent", "")
     job = call.client.submit(
         model=order.model.given(),
         board=None if order.board is None else _board(order.board),
@@ -93,9 +105,9 @@ def submit_job(call: Call) -> HttpResponse:
         **order.job_options(File.given),
     )
     location = f"/v1/jobs/{job.id}"
-    if call.query.wait:
+    if query.wait:
         with contextlib.suppress(NotFinished):
-            return as_json(job.result(call.query.wait), Location=location)
+            return as_json(job.result(query.wait), Location=location)
     if order.job_id is not None:
         call.client.check(job.id)
     accepted = JobStatus(job_id=job.id, tenant=call.client.tenant, status=JobState.QUEUED)
@@ -103,41 +115,42 @@ def submit_job(call: Call) -> HttpResponse:
 
 
 def _board(text: str) -> str:
-    """Return the name of the board that the command line would take `text` for."""
-    if is_profile(text):  # the catalogue would read that file on this machine
-        raise UsageError("board must be a name: send your own profile as JSON in the field device")
     try:
-        return catalog.get(text).name
+        return named_board(text).name
     except UnknownBoard as error:
         raise UsageError(*error.reasons) from None
 
 
-def list_jobs(call: Call) -> HttpResponse:
+@router.get("/v1/jobs", response_model=JobList)
+def list_jobs(call: Call, query: Annotated[_Listing, Query()]) -> Response:
     """List your unfinished jobs, and those that ended last."""
-    return as_json(call.client.jobs(call.query.limit))
+    return as_json(call.client.jobs(query.limit))
 
 
-def get_job(call: Call) -> HttpResponse:
+@router.get("/v1/jobs/{id}", response_model=JobStatus)
+def get_job(call: Call, id: Id, query: Annotated[_Waiting, Query()]) -> Response:
     """Show how a job stands, or how it ended."""
-    if call.query.wait:
+    if query.wait:
         # A refusal may be of another request with this id; `status` knows.
         with contextlib.suppress(NotFinished, Refused):
-            return as_json(call.client.result(call.path["id"], call.query.wait))
-    return as_json(call.client.status(call.path["id"]))
+            return as_json(call.client.result(id, query.wait))
+    return as_json(call.client.status(id))
 
 
-def cancel_job(call: Call) -> HttpResponse:
+@router.delete("/v1/jobs/{id}", response_model=JobStatus)
+def cancel_job(call: Call, id: Id) -> Response:
     """Cancel a job; one that has ended stays as it is."""
-    return as_json(call.client.cancel(call.path["id"]))
+    return as_json(call.client.cancel(id))
 
 
-def follow_job(call: Call) -> HttpResponse:
+@router.get("/v1/jobs/{id}/events", **media(EVENTS))
+def follow_job(call: Call, id: Id) -> Response:
     """Follow a job as server-sent events.
 
     Each change is an event `status`, the last one is `end`; their data is a JobStatus.
-    After `error`, whose data is an ErrorReport, connect again.
+    After `error`, whose data is an ApiError, connect again.
     """
-    return stream(_events(call.client, call.client.status(call.path["id"])))
+    return stream(call, _events(call.client, call.client.status(id)))
 
 
 def _events(client: Client, last: JobStatus) -> Iterator[bytes]:
@@ -156,51 +169,66 @@ def _events(client: Client, last: JobStatus) -> Iterator[bytes]:
             time.sleep(0 if isinstance(error, NotFinished) else _AGAIN_SECONDS)
 
 
-def get_module(call: Call) -> HttpResponse:
+@router.get("/v1/jobs/{id}/candidates", response_model=Candidates)
+def get_candidates(call: Call, id: Id) -> Response:
+    """Show how each of a job's candidates stands."""
+    return as_json(Candidates(candidates=call.client.candidates(id)))
+
+
+@router.get("/v1/jobs/{id}/log", **media("text/plain"))
+def get_log(call: Call, id: Id) -> Response:
+    """Download the log of the build that failed, or the latest lines of one that is running."""
+    log = call.client.log(id)
+    if log is None:
+        reason = f"job {id} has no log: one is kept only if the job ends by a build that failed"
+        raise HttpError(HTTPStatus.NOT_FOUND, reason)
+    return answer(HttpResponse(HTTPStatus.OK, TEXT, log.encode()))
+
+
+@router.get("/v1/jobs/{id}/module", **media(_ZIP))
+def get_module(call: Call, id: Id) -> Response:
     """Download a job's module."""
-    return _download(call, call.records.module, _ZIP)
+    return _download(call, id, call.records.module, _ZIP)
 
 
-def get_provenance(call: Call) -> HttpResponse:
+@router.get("/v1/jobs/{id}/provenance", **media(LINES))
+def get_provenance(call: Call, id: Id) -> Response:
     """Download the module's signed provenance, which `tinymlaas verify` needs beside it."""
-    return _download(call, call.records.provenance, _LINES)
+    return _download(call, id, call.records.provenance, LINES)
 
 
-def get_report(call: Call) -> HttpResponse:
+@router.get("/v1/jobs/{id}/report", **media("text/html"))
+def get_report(call: Call, id: Id) -> Response:
     """Download a job's report, as `tinymlaas compile --report` writes it."""
-    job = call.client.status(call.path["id"])
+    job = call.client.status(id)
     record = call.records.end(job.tenant, job.job_id)
     found = call.records.report(record) if record else None
     if found is None:
         raise NoModule(f"job {job.job_id} is {job.status}: there is no report", *job.reasons)
-    return found
+    return answer(found)
 
 
-def get_image(call: Call) -> HttpResponse:
+@router.get("/v1/jobs/{id}/images/{digest}", **media(_BYTES))
+def get_image(
+    call: Call, id: Id, digest: Annotated[str, Path(pattern="^[0-9a-f]{64}$")]
+) -> Response:
     """Download the module's unsigned image for devices, by the digest in its provenance."""
-    if not re.fullmatch(r"[0-9a-f]{64}", call.path["digest"]):
-        raise UsageError("an image's digest has 64 digits of 0-9a-f")
-    return _download(call, lambda end: call.records.image(end, call.path["digest"]), _BYTES)
+    return _download(call, id, lambda end: call.records.image(end, digest), _BYTES)
 
 
-def get_order(call: Call) -> HttpResponse:
+@router.get("/v1/jobs/{id}/order", response_model=CompileOrder)
+def get_order(call: Call, id: Id) -> Response:
     """Show what an ended job was asked to do."""
-    order = call.client.order(call.path["id"])
+    order = call.client.order(id)
     if order is None:
-        raise HttpError(HTTPStatus.NOT_FOUND, f"there is no record of job {call.path['id']}")
+        raise HttpError(HTTPStatus.NOT_FOUND, f"there is no record of job {id}")
     return as_json(order)
 
 
-def get_keyring(call: Call) -> HttpResponse:
-    """Download the farm's keyring, signed by its root: the keys whose modules are the farm's."""
-    if call.keyring is None or not call.keyring.is_file():
-        reason = f"the scheduler has no keyring: its operator must set {KEYRING_VARIABLE}"
-        raise HttpError(HTTPStatus.NOT_FOUND, reason)
-    return HttpResponse(HTTPStatus.OK, _LINES, call.keyring.read_bytes())
-
-
-def _download(call: Call, read: Callable[[JobEnd], Download | None], kind: str) -> HttpResponse:
-    job = call.client.status(call.path["id"])
+def _download(
+    call: Call, id: str, read: Callable[[JobEnd], Download | None], kind: str
+) -> Response:
+    job = call.client.status(id)
     if job.status is not JobState.DONE:
         when = "" if job.final else " yet"
         raise NoModule(f"job {job.job_id} is {job.status}: there is no module{when}", *job.reasons)
@@ -210,27 +238,4 @@ def _download(call: Call, read: Callable[[JobEnd], Download | None], kind: str) 
         reason = f"the module of job {job.job_id} is no longer in the store: send a new job"
         raise HttpError(HTTPStatus.NOT_FOUND, reason)
     headers = {"Content-Disposition": f'attachment; filename="{found.filename}"'}
-    return HttpResponse(HTTPStatus.OK, kind, found.pieces, headers, found.length)
-
-
-_OK = HTTPStatus.OK
-OPERATIONS = (
-    Operation(
-        "POST",
-        "/v1/jobs",
-        submit_job,
-        {_OK: JobStatus, HTTPStatus.ACCEPTED: JobStatus},
-        _Waiting,
-        NewJob,
-    ),
-    Operation("GET", "/v1/jobs", list_jobs, {_OK: JobList}, _Listing),
-    Operation("GET", "/v1/jobs/{id}", get_job, {_OK: JobStatus}, _Waiting),
-    Operation("DELETE", "/v1/jobs/{id}", cancel_job, {_OK: JobStatus}),
-    Operation("GET", "/v1/jobs/{id}/events", follow_job, {_OK: EVENTS}),
-    Operation("GET", "/v1/jobs/{id}/module", get_module, {_OK: _ZIP}),
-    Operation("GET", "/v1/jobs/{id}/provenance", get_provenance, {_OK: _LINES}),
-    Operation("GET", "/v1/jobs/{id}/report", get_report, {_OK: "text/html"}),
-    Operation("GET", "/v1/jobs/{id}/images/{digest}", get_image, {_OK: _BYTES}),
-    Operation("GET", "/v1/jobs/{id}/order", get_order, {_OK: CompileOrder}),
-    Operation("GET", "/v1/keyring", get_keyring, {_OK: _LINES}),
-)
+    return answer(HttpResponse(HTTPStatus.OK, kind, found.pieces, headers, found.length))

@@ -18,17 +18,35 @@ _PAIR = re.compile(rf"({TENANT})=([!-~]{{16,256}})")
 
 
 @dataclass(frozen=True)
+class Grant:
+    """What a token may do as its `tenant`: all, unless it has `scopes`."""
+
+    tenant: str
+    scopes: frozenset[str] | None = None
+
+    def allows(self, scope: str) -> bool:
+        """Return whether it has `scope`; who may write may read."""
+        return self.scopes is None or bool({scope, scope.replace(":read", ":write")} & self.scopes)
+
+
+@dataclass(frozen=True)
 class Tokens:
     """Tenants by the SHA-256 of their tokens, so that a look-up's time tells nothing of a token."""
 
     tenants: Mapping[str, str] = field(default_factory=dict, repr=False)
 
-    def tenant(self, authorization: str) -> str | None:
-        """Return the tenant whose token is in this Authorization header."""
+    @property
+    def any(self) -> bool:
+        """Whether the API is on."""
+        return bool(self.tenants)
+
+    def grant(self, authorization: str) -> Grant | None:
+        """Return what the token in this Authorization header may do."""
         scheme, _, token = authorization.partition(" ")
         if scheme.lower() != "bearer":
             return None
-        return self.tenants.get(sha256(token.strip().encode()))
+        tenant = self.tenants.get(sha256(token.strip().encode()))
+        return None if tenant is None else Grant(tenant)
 
 
 def from_environment(environment: Mapping[str, str]) -> Tokens:

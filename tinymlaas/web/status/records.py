@@ -14,7 +14,10 @@ from typing import Protocol
 
 from pydantic import ValidationError
 
+from tinymlaas.client.errors import NoScheduler
 from tinymlaas.contract.messages import JobEnd, JobEnded
+from tinymlaas.contract.pool_messages import PREPARE_POOL, PoolDescription
+from tinymlaas.contract.queue_messages import FarmCompiler, FarmCompilers, QueueReport
 from tinymlaas.contract.wire import stored
 from tinymlaas.signing import dsse
 from tinymlaas.storage import keys
@@ -208,6 +211,24 @@ class Records:
         with self._place():
             page = report.page(result, end.order, self._store)
         return HttpResponse(HTTPStatus.OK, HTML, page, {"Content-Security-Policy": report.POLICY})
+
+    def compilers(self, queue: QueueReport) -> FarmCompilers:
+        """Return the compilers of the pools in `queue`, as their workers have described them.
+
+        Raises:
+            NoScheduler: none has answered, so the pools are not known.
+            Busy, StoreError: see `end`.
+        """
+        if not queue.scheduler:
+            raise NoScheduler("no scheduler is answering: compilers cannot be listed without one")
+        found = []
+        for pool in (each for each in queue.pools if each.pool != PREPARE_POOL):
+            described = None
+            with contextlib.suppress(ObjectNotFound, ValidationError), self._place():
+                data = self._store.get(keys.pool_description(pool.pool))
+                described = stored(data, PoolDescription).description
+            found.append(FarmCompiler(pool=pool.pool, workers=pool.workers, description=described))
+        return FarmCompilers(compilers=tuple(found))
 
     @contextlib.contextmanager
     def _place(self) -> Iterator[None]:

@@ -78,7 +78,8 @@ def test_without_tokens_it_is_off_and_without_services_not_ready() -> None:
 @pytest.mark.parametrize("header", ["", "Bearer", f"Basic {ACME}", f"Bearer {ACME}x", "Bearer ä"])
 def test_every_operation_needs_a_token(http: Http, header: str) -> None:
     for each in application.OPERATIONS:
-        answer = http(each.method, each.path, 401, headers={"Authorization": header})
+        (method,) = each.methods
+        answer = http(method, each.path_format, 401, headers={"Authorization": header})
         assert answer.headers["WWW-Authenticate"].startswith("Bearer")
 
 

@@ -1,0 +1,86 @@
+"""The routes that say what the farm offers; any token may read them."""
+
+from __future__ import annotations
+
+from http import HTTPStatus
+
+from fastapi import Response
+
+from tinymlaas.contract.base import Model
+from tinymlaas.contract.device import Core, DeviceProfile
+from tinymlaas.contract.errors import UnknownBoard
+from tinymlaas.contract.queue_messages import FarmCompilers
+from tinymlaas.module.exports.systems import SYSTEMS
+from tinymlaas.settings import KEYRING_VARIABLE
+from tinymlaas.targets import catalog
+from tinymlaas.targets.catalog import BoardList
+from tinymlaas.targets.profile_files import is_profile
+from tinymlaas.web.api.errors import HttpError
+from tinymlaas.web.api.routing import Call, answer, as_json, media, routes
+from tinymlaas.web.status.http import HttpResponse
+
+LINES = "application/jsonl"
+router = routes(None)
+
+
+class ExportFormat(Model):
+    """A build system that modules are exported for, and the cores that it builds for."""
+
+    system: str
+    cores: tuple[Core, ...]
+
+
+class ExportFormats(Model):
+    """The build systems that modules are exported for."""
+
+    exports: tuple[ExportFormat, ...]
+
+
+def named_board(text: str) -> DeviceProfile:
+    """Return the board that the command line would take `text` for.
+
+    Raises:
+        UnknownBoard: there is none.
+    """
+    if is_profile(text):  # the catalogue would read that file on this machine
+        raise UnknownBoard(
+            "board must be a name: send your own profile as JSON in the field device"
+        )
+    return catalog.get(text)
+
+
+@router.get("/v1/boards", response_model=BoardList)
+def list_boards() -> Response:
+    """List the boards that the farm knows by name."""
+    return as_json(BoardList(boards=tuple(catalog.all_boards())))
+
+
+@router.get("/v1/boards/{name}", response_model=DeviceProfile)
+def get_board(name: str) -> Response:
+    """Show a board's profile."""
+    try:
+        return as_json(named_board(name))
+    except UnknownBoard as error:
+        raise HttpError(HTTPStatus.NOT_FOUND, *error.reasons) from None
+
+
+@router.get("/v1/compilers", response_model=FarmCompilers)
+def list_compilers(call: Call) -> Response:
+    """List the farm's compilers, each with its pool and the number of its workers."""
+    return as_json(call.records.compilers(call.client.queue()))
+
+
+@router.get("/v1/exports", response_model=ExportFormats)
+def list_exports() -> Response:
+    """List the build systems that a job's module can be exported for."""
+    found = (ExportFormat(system=each.name, cores=tuple(sorted(each.cores))) for each in SYSTEMS)
+    return as_json(ExportFormats(exports=tuple(found)))
+
+
+@router.get("/v1/keyring", **media(LINES))
+def get_keyring(call: Call) -> Response:
+    """Download the farm's keyring, signed by its root: the keys whose modules are the farm's."""
+    if call.keyring is None or not call.keyring.is_file():
+        reason = f"the scheduler has no keyring: its operator must set {KEYRING_VARIABLE}"
+        raise HttpError(HTTPStatus.NOT_FOUND, reason)
+    return answer(HttpResponse(HTTPStatus.OK, LINES, call.keyring.read_bytes()))

@@ -1,0 +1,42 @@
+"""Completes FastAPI's OpenAPI document: tokens, and bodies that may also come as a form."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from fastapi.openapi.utils import get_openapi
+
+from tinymlaas import __version__
+from tinymlaas.web.api.bodies import FORM, file_fields
+from tinymlaas.web.api.routing import Route
+
+_BINARY = {"type": "string", "format": "binary", "contentMediaType": "application/octet-stream"}
+
+
+def document(operations: Sequence[Route]) -> dict[str, Any]:
+    """Return the document."""
+    found = get_openapi(
+        title="tinymlaas",
+        version=__version__,
+        license_info={"name": "Apache-2.0", "identifier": "Apache-2.0"},
+        routes=operations,
+        separate_input_output_schemas=False,
+    )
+    found["components"]["securitySchemes"] = {"token": {"type": "http", "scheme": "bearer"}}
+    for route in operations:
+        if (kind := route.body_model) is not None:
+            (method,) = route.methods or ()
+            content = found["paths"][route.path_format][method.lower()]["requestBody"]["content"]
+            schema = found["components"]["schemas"][kind.__name__]
+            content[FORM] = {"schema": _as_form(schema, file_fields(kind))}
+    return found
+
+
+def _as_form(schema: dict[str, Any], files: frozenset[str]) -> dict[str, Any]:
+    parts = {
+        name: field | {"items": _BINARY} if "items" in field else _BINARY
+        for name, field in schema["properties"].items()
+        if name in files
+    }
+    return schema | {"title": f"{schema['title']}Form", "properties": schema["properties"] | parts}

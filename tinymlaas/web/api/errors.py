@@ -1,0 +1,119 @@
+"""Turns what has gone wrong with a request into its HTTP status and the body of an error."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from http import HTTPStatus
+from typing import Literal
+
+from fastapi.exceptions import RequestValidationError
+from starlette.exceptions import HTTPException
+from starlette.requests import ClientDisconnect
+
+from tinymlaas.client.errors import UnknownDevice, UnknownJob, UnknownRollout
+from tinymlaas.contract.base import Model
+from tinymlaas.contract.errors import Rejection, TinymlaasError, UsageError, VerificationError
+from tinymlaas.contract.wire import listed_faults
+from tinymlaas.web.status.http import Busy, HttpResponse
+
+JSON = "application/json"
+_STATUSES = (
+    ((UnknownJob, UnknownDevice, UnknownRollout), HTTPStatus.NOT_FOUND),
+    ((UsageError, VerificationError), HTTPStatus.BAD_REQUEST),
+    ((Rejection,), HTTPStatus.CONFLICT),
+)
+CODES = {
+    HTTPStatus.BAD_REQUEST: "malformed",
+    HTTPStatus.UNAUTHORIZED: "unauthenticated",
+    HTTPStatus.FORBIDDEN: "forbidden",
+    HTTPStatus.NOT_FOUND: "not-found",
+    HTTPStatus.METHOD_NOT_ALLOWED: "wrong-method",
+    HTTPStatus.REQUEST_TIMEOUT: "too-slow",
+    HTTPStatus.CONFLICT: "conflict",
+    HTTPStatus.REQUEST_ENTITY_TOO_LARGE: "too-large",
+    HTTPStatus.UNSUPPORTED_MEDIA_TYPE: "wrong-media-type",
+    HTTPStatus.TOO_MANY_REQUESTS: "busy",
+    HTTPStatus.INTERNAL_SERVER_ERROR: "internal",
+    HTTPStatus.BAD_GATEWAY: "service-failed",
+    HTTPStatus.SERVICE_UNAVAILABLE: "unavailable",
+}
+_RETRY_SECONDS = {HTTPStatus.TOO_MANY_REQUESTS: 2, HTTPStatus.SERVICE_UNAVAILABLE: 5}
+
+
+class ApiError(Model):
+    """Why a request was not served; it says nothing of how a job has ended.
+
+    Only an error has the field `error`, its kind. If it is `retryable`, send the same request again
+    as Retry-After says. `status` is ``rejected`` if the request is at fault, and else ``error``.
+    """
+
+    error: str
+    status: Literal["rejected", "error"]
+    reasons: tuple[str, ...]
+    retryable: bool
+
+
+class HttpError(TinymlaasError):
+    """A request that is answered with `status`."""
+
+    def __init__(
+        self, status: HTTPStatus, *reasons: str, headers: Mapping[str, str] | None = None
+    ) -> None:
+        """Keep the status, the reasons and the answer's headers."""
+        super().__init__(*reasons)
+        self.status = status
+        self.headers = headers or {}
+
+
+def as_http_error(error: Exception) -> HttpError:
+    """Return how `error` is answered."""
+    if isinstance(error, HttpError):
+        return error
+    if isinstance(error, Busy):
+        return HttpError(HTTPStatus.TOO_MANY_REQUESTS, "too many requests at a time")
+    if isinstance(error, RequestValidationError):  # a place begins with "body", "query" or "path"
+        places = [(each["loc"][1:], each["msg"]) for each in error.errors()]
+        return HttpError(HTTPStatus.BAD_REQUEST, listed_faults(places))
+    if isinstance(error, HTTPException | ClientDisconnect):
+        return HttpError(HTTPStatus.BAD_REQUEST, "the request's body cannot be read")
+    if isinstance(error, TinymlaasError):
+        return _of_ours(error)
+    return HttpError(HTTPStatus.INTERNAL_SERVER_ERROR, "see the scheduler's log")
+
+
+def _of_ours(error: TinymlaasError) -> HttpError:
+    if (seconds := getattr(error, "retry_after", None)) is not None:
+        later = {"Retry-After": str(seconds)}
+        return HttpError(HTTPStatus.TOO_MANY_REQUESTS, *error.reasons, headers=later)
+    ours = HTTPStatus.SERVICE_UNAVAILABLE if error.retryable else HTTPStatus.BAD_GATEWAY
+    status = next((status for kind, status in _STATUSES if isinstance(error, kind)), ours)
+    return HttpError(status, *error.reasons)
+
+
+def error_body(error: HttpError, request_headers: Mapping[str, str]) -> bytes:
+    """Return the `ApiError` as JSON."""
+    retryable = error.status in _RETRY_SECONDS
+    ours = retryable or error.status >= HTTPStatus.INTERNAL_SERVER_ERROR
+    body = ApiError(
+        error=CODES[error.status],
+        status="error" if ours else "rejected",
+        reasons=error.reasons,
+        retryable=retryable,
+    )
+    if ours and _is_earlier_client(request_headers):
+        body = body.model_copy(update={"status": "failed"})
+    return body.model_dump_json(warnings=False).encode()
+
+
+def _is_earlier_client(headers: Mapping[str, str]) -> bool:
+    """Tell a tinymlaas that would drop the reasons of an error whose status is no job's."""
+    return headers.get("user-agent", "").startswith("tinymlaas/") and "accept" not in headers
+
+
+def error_answer(error: Exception, request_headers: Mapping[str, str]) -> HttpResponse:
+    """Return the answer to a request that has raised `error`."""
+    found = as_http_error(error)
+    headers = dict(found.headers)
+    if found.status in _RETRY_SECONDS:
+        headers.setdefault("Retry-After", str(_RETRY_SECONDS[found.status]))
+    return HttpResponse(found.status, JSON, error_body(found, request_headers) + b"\n", headers)

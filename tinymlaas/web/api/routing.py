@@ -1,0 +1,222 @@
+"""What FastAPI's routes are made with here: scopes and limits come before a body is read."""
+
+from __future__ import annotations
+
+import inspect
+import warnings
+from collections.abc import Callable, Coroutine, Iterator, Mapping
+from dataclasses import dataclass
+from functools import cached_property
+from http import HTTPStatus
+from pathlib import Path
+from typing import Annotated, Any
+
+from fastapi import APIRouter, Depends, Request, Response
+from fastapi.routing import APIRoute
+from pydantic.warnings import UnsupportedFieldAttributeWarning
+from starlette.datastructures import Headers
+from starlette.types import Receive, Scope, Send
+
+from tinymlaas.client import Client
+from tinymlaas.contract.base import Model
+from tinymlaas.contract.errors import RetryableFailure, TinymlaasError, UsageError
+from tinymlaas.web.api.bodies import Bodies, gathered
+from tinymlaas.web.api.errors import JSON, ApiError, HttpError, as_http_error, error_body
+from tinymlaas.web.api.tokens import Grant
+from tinymlaas.web.status.asgi import RequestLimiter
+from tinymlaas.web.status.http import HttpResponse
+from tinymlaas.web.status.records import Records
+
+EVENTS = "text/event-stream"
+QUIET_SECONDS = 15.0  # after which a stream sends a comment, so that proxies keep it open
+CONTEXT = "tinymlaas.context"  # the key of a request's `Context` in its ASGI scope
+_ERRORS: dict[int | str, dict[str, Any]] = {
+    "4XX": {
+        "model": ApiError,
+        "description": "400 malformed, 401 no valid token, 403 not in the token's scopes, 404 "
+        "unknown, 408 too slow, 409 not possible in this state, 413 too large, 415 another media "
+        "type, 429 busy: try again as Retry-After says.",
+    },
+    "5XX": {
+        "model": ApiError,
+        "description": "The farm or one of its services failed. After 503, try again as "
+        "Retry-After says.",
+    },
+}
+
+
+@dataclass(frozen=True)
+class Services:
+    """What routes work with: a new client for a tenant, and the files of the store."""
+
+    client_of: Callable[[str], Client]
+    records: Records
+
+
+@dataclass(frozen=True)
+class Context:
+    """A request whose token is good. `keyring` is the file that names the farm's keys."""
+
+    grant: Grant
+    headers: Mapping[str, str]
+    head_only: bool
+    services: Services | None
+    keyring: Path | None
+    bodies: Bodies
+    limiter: RequestLimiter
+
+    @property
+    def farm(self) -> Services:
+        """The services; raises RetryableFailure while the scheduler starts."""
+        if self.services is None:
+            raise RetryableFailure("the scheduler is waiting for RabbitMQ and the store")
+        return self.services
+
+    @cached_property
+    def client(self) -> Client:
+        """A client of the token's tenant."""
+        return self.farm.client_of(self.grant.tenant)
+
+    @property
+    def records(self) -> Records:
+        """The files of the store."""
+        return self.farm.records
+
+
+async def _context(request: Request) -> Context:
+    found: Context = request.scope[CONTEXT]
+    return found
+
+
+Call = Annotated[Context, Depends(_context)]
+
+
+class _ReadRequest(Request):
+    """A request whose body, a form or JSON, was read within our limits; FastAPI validates it."""
+
+    def __init__(self, request: Request, fields: Any) -> None:
+        super().__init__(request.scope, request.receive)
+        self._fields = fields
+        others = [pair for pair in request.headers.raw if pair[0] != b"content-type"]
+        self._headers = Headers(raw=[*others, (b"content-type", JSON.encode())])
+
+    async def body(self) -> bytes:
+        return b"read"
+
+    async def json(self) -> Any:
+        return self._fields
+
+
+class Route(APIRoute):
+    """A route of the area that is its tag. Its docstring's first line is its summary."""
+
+    def __init__(self, path: str, endpoint: Callable[..., Any], **more: Any) -> None:
+        """Take what `APIRouter` passes."""
+        summary, _, description = (inspect.getdoc(endpoint) or "").partition("\n\n")
+        verb = "read" if set(more["methods"]) == {"GET"} else "write"
+        self.scope = f"{more['tags'][0]}:{verb}" if more["tags"] else None
+        more |= {
+            "operation_id": endpoint.__name__,
+            "summary": summary,
+            "description": description or summary,
+            "openapi_extra": {"security": [{"token": [self.scope] if self.scope else []}]},
+        }
+        super().__init__(path, endpoint, **more)
+        # Our models are built on first use, which is outside FastAPI's filter of this warning.
+        with warnings.catch_warnings(action="ignore", category=UnsupportedFieldAttributeWarning):
+            for field in (*self.dependant.body_params, *self.dependant.query_params):
+                field.validate({})
+
+    @property
+    def body_model(self) -> type[Model] | None:
+        """The type of its body."""
+        return None if self.body_field is None else self.body_field.field_info.annotation
+
+    def get_route_handler(self) -> Callable[[Request], Coroutine[Any, Any, Response]]:
+        """See `APIRoute.get_route_handler`."""
+        handle = super().get_route_handler()
+
+        async def checked(request: Request) -> Response:
+            context: Context = request.scope[CONTEXT]
+            self._check_scope(context.grant)
+            _ = context.farm
+            self._check_query(request)
+            if (kind := self.body_model) is None:
+                return await handle(request)
+            async with context.bodies.read(request, kind) as fields:
+                return await handle(_ReadRequest(request, fields))
+
+        return checked
+
+    def _check_scope(self, grant: Grant) -> None:
+        if self.scope is not None and not grant.allows(self.scope):
+            challenge = f'Bearer error="insufficient_scope", scope="{self.scope}"'  # RFC 6750, 3.1
+            raise HttpError(
+                HTTPStatus.FORBIDDEN,
+                f"your token lacks the scope {self.scope}: ask the farm's operator for one with it",
+                headers={"WWW-Authenticate": challenge},
+            )
+
+    def _check_query(self, request: Request) -> None:
+        """Refuse what FastAPI would drop in silence: a repeated value, and a query for nothing."""
+        pairs = request.query_params.multi_items()
+        if pairs and not self.dependant.query_params:
+            raise UsageError(f"{pairs[0][0][:80]}: this request takes no query")
+        for parameter in self.dependant.query_params if pairs else ():
+            kind = parameter.field_info.annotation
+            if isinstance(kind, type) and issubclass(kind, Model):
+                gathered(kind, pairs)
+
+
+def routes(area: str | None) -> APIRouter:
+    """Return a router whose GET needs the scope ``area:read``, and all else ``area:write``.
+
+    Without an area, any token will do.
+    """
+    return APIRouter(route_class=Route, tags=[area] if area else [], responses=_ERRORS)
+
+
+def media(*kinds: str) -> dict[str, Any]:
+    """Return the arguments of a route that answers with one of these media types."""
+    return {"response_class": _Answer, "responses": {200: {"content": {k: {} for k in kinds}}}}
+
+
+class _Answer(Response):
+    """Sends an `HttpResponse`, whose pieces are made in a thread and closed in any case."""
+
+    def __init__(self, response: HttpResponse, status_code: int = HTTPStatus.OK) -> None:
+        self.background = None
+        self._response = response
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        context: Context = scope[CONTEXT]
+        asked = {**scope, "method": "HEAD"} if context.head_only else scope
+        await context.limiter.send(self._response, asked, receive, send)
+
+
+def answer(response: HttpResponse) -> Response:
+    """Return `response` as a route returns it."""
+    return _Answer(response)
+
+
+def as_json(value: Model, status: HTTPStatus = HTTPStatus.OK, **headers: str) -> Response:
+    """Return `value` as an answer."""
+    return answer(HttpResponse(status, JSON, value.model_dump_json().encode() + b"\n", headers))
+
+
+def stream(call: Context, events: Iterator[bytes]) -> Response:
+    """Return server-sent events as an answer; an error on the way is the last of them."""
+
+    def guarded() -> Iterator[bytes]:
+        try:
+            yield from events
+        except TinymlaasError as error:
+            ours = as_http_error(error)
+            yield b"event: error\ndata: %b\n\n" % error_body(ours, call.headers)
+
+    return answer(HttpResponse(HTTPStatus.OK, EVENTS, guarded()))
+
+
+def event(name: str, value: Model) -> bytes:
+    """Return one server-sent event (HTML Standard, 9.2.5)."""
+    return f"event: {name}\ndata: {value.model_dump_json()}\n\n".encode()
