@@ -154,3 +154,17 @@ def decode(data: bytes) -> Image:
         content=data[HEADER_BYTES:],
         signature=data[:SIGNATURE_BYTES],
     )
+
+
+def interface(image: Image) -> str:
+    """Return an image's inputs and outputs as the agent writes them: ``int8[490]->int8[12]``."""
+    named = []
+    for index in range(image.inputs + image.outputs):
+        at = image.tensors - HEADER_BYTES + index * _TENSOR.size
+        try:
+            _, size, kind, _, _ = _TENSOR.unpack_from(image.content, at)
+            dtype = DTYPES[kind]
+        except (struct.error, IndexError):
+            raise VerificationError("the image's table of tensors cannot be read") from None
+        named.append(f"{dtype.value}[{size // dtype.itemsize}]")
+    return f"{','.join(named[: image.inputs])}->{','.join(named[image.inputs :])}"
