@@ -20,6 +20,10 @@ class BrokerUnavailable(BrokerError):
     retryable = True
 
 
+class BrokerBlocked(BrokerUnavailable):
+    """RabbitMQ takes no messages while it has a memory or disk alarm."""
+
+
 class NotRouted(BrokerError):
     """No queue takes a published message."""
 

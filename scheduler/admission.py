@@ -6,11 +6,11 @@ from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from tinymlaas.contract.errors import Rejection
+from tinymlaas.contract.errors import FarmBusy, Rejection
 
 
 class NotAdmitted(Rejection):
-    """A valid request that is refused because of a limit."""
+    """A valid request that this farm will never take."""
 
 
 @dataclass(frozen=True)
@@ -31,8 +31,9 @@ class Policy:
 
     Workers: a pool is sent `per_worker` tasks for each worker. A worker counts as gone after
     `worker_seconds` without a heartbeat. A task is sent again if no idle worker has begun it after
-    `unseen_seconds`. A task may take `build_seconds` (RabbitMQ's own limit is 1800) and is repeated
-    up to `retries` times. A job is planned again up to `replans` times if no worker of its version
+    `unseen_seconds`. A task may take `build_seconds` (RabbitMQ's own limit is 1800). It is repeated
+    for as long as a service is away if the farm is `patient`, and up to `retries` times for other
+    causes. A job is planned again up to `replans` times if no worker of its version
     takes it. Pools that have never had a worker are waited for up to `pool_seconds`. A scheduler
     that becomes active sends nothing for `settle_seconds`, in which workers report their tasks.
     """
@@ -51,6 +52,7 @@ class Policy:
     unseen_seconds: float = 20.0
     build_seconds: float = 1500.0
     retries: int = 5
+    patient: bool = True
     replans: int = 10
     pool_seconds: float = 30.0
     settle_seconds: float = 1.0
@@ -70,11 +72,15 @@ class Admission:
         self._total = 0
         self._bytes = 0
 
-    def admit(self, tenant: str, order: bytes) -> None:
+    def admit(self, tenant: str, order: bytes, *, again: bool = False) -> None:
         """Count a new job.
 
+        A request that is delivered `again` may have been accepted by the scheduler before this one,
+        and its client relies on that. So there is always room for it.
+
         Raises:
-            NotAdmitted: the job exceeds a limit, which the reason names.
+            NotAdmitted: the tenant is not served, or the order is too large.
+            FarmBusy: there are too many unfinished jobs now.
         """
         policy = self._policy
         if policy.tenants is not None and tenant not in policy.tenants:
@@ -84,19 +90,20 @@ class Admission:
                 f"the request has {len(order):,} bytes without its files; the limit is "
                 f"{policy.order_bytes:,}"
             )
-        if self._jobs[tenant] >= policy.waiting:
-            raise NotAdmitted(
-                f"tenant {tenant} has {self._jobs[tenant]:,} unfinished jobs, which is the limit: "
-                "send it as a new job when some have ended"
-            )
-        full = self._total >= policy.total or self._bytes + len(order) > policy.total_bytes
-        if full:
-            raise NotAdmitted(
-                "the farm has reached its limit of unfinished jobs: send it as a new job later"
-            )
+        if not again:
+            self._check_room(tenant, order)
         self._jobs[tenant] += 1
         self._total += 1
         self._bytes += len(order)
+
+    def _check_room(self, tenant: str, order: bytes) -> None:
+        policy, own = self._policy, self._jobs[tenant]
+        later = "try again later, with the same id if you like"
+        if own >= policy.waiting:
+            jobs = f"{own:,} unfinished job{'s' * (own > 1)}"
+            raise FarmBusy(f"tenant {tenant} has {jobs}, which is the limit: {later}")
+        if self._total >= policy.total or self._bytes + len(order) > policy.total_bytes:
+            raise FarmBusy(f"the farm has reached its limit of unfinished jobs: {later}")
 
     def release(self, tenant: str, order: bytes) -> None:
         """Stop counting a job."""

@@ -20,6 +20,7 @@ from collections import Counter, OrderedDict
 from collections.abc import Mapping, Sequence
 
 from tinymlaas.contract.delivery import Delivery, Token
+from tinymlaas.contract.errors import FarmBusy
 from tinymlaas.contract.history import RaceRecord
 from tinymlaas.contract.jobs import Outcome
 from tinymlaas.contract.load import PoolLoad
@@ -51,12 +52,14 @@ from tinymlaas.scheduler.effects import (
     SendAnswer,
     StoreFiles,
     StorePool,
+    TryLater,
 )
 from tinymlaas.scheduler.fair_queue import PlanningQueue
 from tinymlaas.scheduler.job_end import (
     FinishedJobs,
     JobFinisher,
     answered,
+    busy_event,
     end_event,
     refused_event,
 )
@@ -65,13 +68,16 @@ from tinymlaas.scheduler.jobs import CurrentJobs, Job, Phase, plan_of
 from tinymlaas.scheduler.planner import Planner
 from tinymlaas.scheduler.pools import KnownPools
 from tinymlaas.scheduler.ports import Clock, OrderFacts
-from tinymlaas.scheduler.requests import read_request, refusal, same_order
+from tinymlaas.scheduler.requests import read_request, refusal, same_order, tries_again
 from tinymlaas.scheduler.state import SharedState
 from tinymlaas.scheduler.telemetry import Meter, NullMeter, NullTrail, Trail, kind_of
 from tinymlaas.scheduler.worker_deaths import last_words
 
-_EARLY_CANCELS = 10_000
+_EARLY_CANCELS = _TURNED_AWAY = 10_000
 _REDELIVERY_SECONDS = 1.0  # enough for most unacknowledged messages to be delivered again
+_TOO_LATE = (
+    "its deadline passed before the scheduler received it: send it again with a later deadline"
+)
 _BEFORE_BUILDS = frozenset(
     {Phase.KEEPING, Phase.HELD}
 )  # steps that neither `PlanningQueue` nor `Actions` counts
@@ -99,6 +105,7 @@ class Core:
         self._meter = meter or NullMeter()
         self._trail: Trail = trail or NullTrail()
         self._cancelled_early: OrderedDict[JobKey, None] = OrderedDict()
+        self._turned_away: OrderedDict[JobKey, tuple[str, ...]] = OrderedDict()  # and why
         self.known = KnownPools(pools, service)
         self._status = StatusMessages(self._effects, clock)
         self._events: Counter[str] = Counter()
@@ -197,10 +204,13 @@ class Core:
                     "another id",
                 ),
             )
-        elif known is not None:
-            known.delivered(job)
+        elif known is None:
+            self._new(delivery, job, files)
+        elif known.saved and known.end is not None and tries_again(job, known.end):
+            self.finished(known.key, known.end.data.state)  # its client has heard of the failure
+            self._new(delivery, job, files)
         else:
-            self._new(job, files)
+            known.delivered(job)
 
     def _refuse(self, delivery: Delivery, reasons: tuple[str, ...]) -> None:
         self._events["refused"] += 1
@@ -226,19 +236,39 @@ class Core:
             else:
                 self._do(DeadLetter(token, reason))
 
-    def _new(self, job: Job, files: tuple[bytes, ...]) -> None:
+    def _turn_away(self, delivery: Delivery, job: Job, busy: FarmBusy) -> None:
+        """Answer "try later". Nothing is stored, so the id stays free."""
+        self._events["busy"] += 1
+        self._meter.busy(job.tenant)
+        self._turned_away[job.key] = busy.reasons
+        if len(self._turned_away) > _TURNED_AWAY:
+            self._turned_away.popitem(last=False)
+        reply = job.replies[0] if job.replies else None
+        self._do(TryLater(delivery.token, reply, busy_event(job, busy), delivery.correlation_id))
+
+    def _new(self, delivery: Delivery, job: Job, files: tuple[bytes, ...]) -> None:
+        refused: tuple[str, ...] = ()
+        try:
+            self._admission.admit(job.tenant, job.order, again=job.redelivered)
+        except FarmBusy as busy:
+            self._turn_away(delivery, job, busy)
+            return
+        except NotAdmitted as error:
+            refused = error.reasons
+        self._turned_away.pop(job.key, None)
         self._jobs[job.key] = job
         self._events["accepted"] += 1
         self._meter.accepted(job.tenant)
-        try:
-            self._admission.admit(job.tenant, job.order)
-        except NotAdmitted as error:
-            self._ending.end(job, JobState.REJECTED, error.reasons)
+        if refused:
+            self._ending.end(job, JobState.REJECTED, refused)
             job.order = b""  # it was not counted, so it must not be released
             return
         if job.key in self._cancelled_early:
             del self._cancelled_early[job.key]
             self._ending.end(job, JobState.CANCELLED, ("cancelled before it started",))
+            return
+        if job.deadline is not None and job.deadline <= job.received:
+            self._ending.end(job, JobState.FAILED, (_TOO_LATE,))
             return
         if job.deadline is not None:
             self._deadlines.add(job.deadline, job.key)
@@ -303,10 +333,18 @@ class Core:
                 self._refuse_reused_id(
                     job, f"job id {job.job_id} was used by a different request: choose another id"
                 )
+            elif job is not None and job.end is not None and job.end.time == record.time:
+                job.saved = True
         return own
 
-    def finished(self, key: JobKey, state: JobState) -> None:
-        """Drop a job whose record is stored and published. `state` is that of the record."""
+    def finished(self, key: JobKey, state: JobState, received: float | None = None) -> None:
+        """Drop a job whose record is stored and published. `state` is that of the record.
+
+        Nothing happens if the job of that name is not the one that was `received` then.
+        """
+        job = self._jobs.get(key)
+        if job is not None and received not in (None, job.received):
+            return
         with self._current.working_on(key):
             self._ending.finished(key, state, self._admission)
 
@@ -398,8 +436,12 @@ class Core:
         """Send the status of a job. Its state is None if it is not here: then its record is in the
         store.
         """
-        job = self._jobs.get((name.tenant, name.job_id))
-        self._status.answer(name, job, self._turns.queue, self.actions, self.known)
+        key = name.tenant, name.job_id
+        job = self._jobs.get(key)
+        if job is None or job.saved:
+            self._status.unknown(name, self._turned_away.get(key, ()))
+        else:
+            self._status.answer(name, job, self._turns.queue, self.actions, self.known)
 
     def acknowledge(self, token: Token) -> None:
         """Acknowledge a message."""
@@ -455,10 +497,10 @@ class Core:
         tokens, job.tokens = job.tokens, ()
         return tokens
 
-    def replies_of(self, key: JobKey) -> tuple[str, ...]:
-        """Return the queues that get the result of a job. Empty if the job is unknown."""
+    def replies_of(self, key: JobKey, received: float | None = None) -> tuple[str, ...]:
+        """Return the queues that get the result of a job, if it is known; see `finished`."""
         job = self._jobs.get(key)
-        return job.replies if job is not None else ()
+        return job.replies if job is not None and received in (None, job.received) else ()
 
     @property
     def events(self) -> Counter[str]:

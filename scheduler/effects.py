@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
 from tinymlaas.contract.delivery import Token
@@ -11,6 +11,8 @@ from tinymlaas.contract.messages import CompileOrder, JobChanged, JobEnded
 from tinymlaas.contract.pool_messages import PoolDescription
 
 JobKey = tuple[str, str]  # tenant and job id
+Outdated = Callable[[JobEnded], bool]
+"""Tells whether a stored record is of an earlier try of the job. Any thread may call it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,6 +38,18 @@ class Refuse:
 
     token: Token
     reply: str
+    event: JobEnded
+    correlation_id: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class TryLater:
+    """Publish that a request found the farm busy, send that to the queue `reply` too, then
+    acknowledge the message.
+    """
+
+    token: Token
+    reply: str | None
     event: JobEnded
     correlation_id: str | None = None
 
@@ -70,6 +84,7 @@ class ReadOutcomes:
     actions: Mapping[str, str]
     core: str | None = None
     judged: bool = False
+    outdated: Outdated = lambda _: False
 
 
 @dataclass(frozen=True, slots=True)
@@ -139,19 +154,23 @@ class SaveEnd:
     """Store the record of a finished job, publish the record that is stored, then call
     `Core.finished`.
 
-    `log` is a log that the record refers to and that is not in the store yet.
+    `log` is a log that the record refers to and that is not in the store yet. `received` tells
+    this try of the job from a later one.
     """
 
     key: JobKey
     event: JobEnded
     replies: tuple[str, ...]
     log: bytes | None = None
+    outdated: Outdated = lambda _: False
+    received: float | None = None
 
 
 Effect = (
     Ack
     | DeadLetter
     | Refuse
+    | TryLater
     | StoreFiles
     | ReadFacts
     | ReadOutcomes

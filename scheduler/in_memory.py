@@ -35,6 +35,7 @@ class MemorySource:
         self._epoch = 0
         self._waiting: deque[tuple[int, bytes, str | None]] = deque()
         self._unacked: dict[int, tuple[bytes, str | None]] = {}
+        self._returned: set[int] = set()
         self._deliver: Callable[[Delivery], None] | None = None
         self.dead: list[tuple[bytes, str]] = []
 
@@ -66,6 +67,7 @@ class MemorySource:
             self._deliver = None
             back = [(tag, *message) for tag, message in self._unacked.items()]
             self._waiting.extendleft(reversed(back))
+            self._returned |= self._unacked.keys()
             self._unacked.clear()
 
     def ack(self, token: Token) -> None:
@@ -90,7 +92,9 @@ class MemorySource:
                 tag, body, reply_to = self._waiting.popleft()
                 self._unacked[tag] = (body, reply_to)
                 token = Token(self.name, self._epoch, tag)
-            deliver(Delivery(token, body, reply_to))  # may block while other threads acknowledge
+                delivery = Delivery(token, body, reply_to, earlier=int(tag in self._returned))
+                self._returned.discard(tag)
+            deliver(delivery)  # may block while other threads acknowledge
 
 
 class JoinedSources:

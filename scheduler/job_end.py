@@ -6,9 +6,11 @@ import json
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from datetime import datetime
+from functools import partial
 from typing import NamedTuple
 
 from tinymlaas.contract.digest import digest_of, sha256
+from tinymlaas.contract.errors import FarmBusy
 from tinymlaas.contract.messages import JobEnd, JobEnded, JobState
 from tinymlaas.contract.pool_messages import BuildTask, TaskEnd, TaskStatus
 from tinymlaas.contract.queue_messages import MOST_LISTED, EndLine
@@ -27,6 +29,7 @@ from tinymlaas.scheduler.jobs import Job, Phase, Plan, read_order
 from tinymlaas.scheduler.pools import Action
 from tinymlaas.scheduler.ports import Clock
 from tinymlaas.scheduler.race_rules import conclude
+from tinymlaas.scheduler.requests import tries_again
 from tinymlaas.scheduler.telemetry import Meter, Trail
 
 _STATES = {
@@ -88,6 +91,7 @@ def end_event(
         tracestate=job.tracestate,
         data=end,
         notes=json.dumps(notes) if notes else None,
+        sendings=" ".join(job.sendings) if state.repeatable else None,
     )
 
 
@@ -95,6 +99,16 @@ def refused_event(job: Job, reasons: tuple[str, ...]) -> JobEnded:
     """Return the answer to a request that does not become a job. It is not stored."""
     end = JobEnd(tenant=job.tenant, job_id=job.job_id, state=JobState.REJECTED, reasons=reasons)
     return JobEnded(id=f"refusal-{job.job_id}", source=SOURCE, data=end)
+
+
+def busy_event(job: Job, busy: FarmBusy) -> JobEnded:
+    """Return the answer to a request for which there is no room now. It is not stored.
+
+    Clients that do not know `retryafter` read a failure, which may be tried again.
+    """
+    end = JobEnd(tenant=job.tenant, job_id=job.job_id, state=JobState.FAILED, reasons=busy.reasons)
+    name = f"refusal-{job.job_id}-{job.received:.6f}"  # receivers drop events whose id they know
+    return JobEnded(id=name, source=SOURCE, data=end, retryafter=busy.retry_after)
 
 
 def answered(end: TaskEnd) -> TaskEnd:
@@ -179,7 +193,8 @@ class JobFinisher:
         job.step, job.end = Phase.ENDING, event
         self._trail.ending(job, event)
         self._finished_jobs.ending(job.key, event.data)
-        self._effects.append(SaveEnd(job.key, event, job.replies, log))
+        outdated = partial(tries_again, job)
+        self._effects.append(SaveEnd(job.key, event, job.replies, log, outdated, job.received))
 
     def staged(self, job: Job, stage: str) -> None:
         """Record how long `job` was in `stage`, which is over."""
@@ -264,6 +279,8 @@ class FinishedJobs:
     def ended(self, key: JobKey, state: JobState, time: datetime, seconds: float) -> None:
         """List a job as finished at `time`, after `seconds`. A repetition is ignored."""
         short = self._ending.pop(key, None)
+        if short is not None and key in self._ended and self._ended[key][0].repeatable:
+            del self._ended[key]  # it was tried again
         if short is not None and key not in self._ended:
             self._ended[key] = state, time, seconds, short
             if len(self._ended) > MOST_LISTED:

@@ -193,23 +193,25 @@ class StatusMessages:
     def answer(
         self,
         name: JobName,
-        job: Job | None,
+        job: Job,
         queue: FairQueue[JobKey],
         actions: Actions,
         known: KnownPools,
     ) -> None:
-        """Answer a client's question. The state is None if the job is unknown: its record may be
-        stored.
-        """
+        """Answer a client's question."""
         if name.reply is None:
             return
-        standing = JobStanding(tenant=name.tenant, job_id=name.job_id, state=None)
-        if job is not None:
-            standing = standing_of(job, queue, actions, known)
-        if job is not None and name.details and job.order:
+        standing = standing_of(job, queue, actions, known)
+        if name.details and job.order:
             details = details_of(job, actions, self._clock.seconds())
             standing = standing.model_copy(update={"details": details})
         self._tell(standing, job, name.reply)
+
+    def unknown(self, name: JobName, busy: tuple[str, ...]) -> None:
+        """Answer that a job is not here: its record may be stored, or the farm was `busy`."""
+        if name.reply is not None:
+            standing = JobStanding(tenant=name.tenant, job_id=name.job_id, state=None, reasons=busy)
+            self._tell(standing, None, name.reply)
 
     def _tell(self, standing: JobStanding, job: Job | None, reply: str | None) -> None:
         self.count += 1

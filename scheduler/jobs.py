@@ -166,7 +166,8 @@ class Job:
     in seconds of the scheduler's clock. So is `until`, the end of the build budget, which is None
     until the first build begins. `since` is the time at which the present stage began. `plan` is
     None while the job waits for its turn. `end` is the record that is being stored as the job's
-    end.
+    end, and `saved` says that it is. `sendings` name its requests, and `redelivered` says that the
+    broker had delivered the first of them before.
     """
 
     tenant: str
@@ -187,6 +188,9 @@ class Job:
     since: float = 0.0
     plan: Plan | None = None
     end: JobEnded | None = None
+    saved: bool = False
+    sendings: tuple[str, ...] = ()
+    redelivered: bool = False
 
     @property
     def key(self) -> JobKey:
@@ -206,6 +210,7 @@ class Job:
         """
         (token,) = other.tokens
         self.replies = tuple(dict.fromkeys(self.replies + other.replies))[-_REPLIES:]
+        self.sendings = tuple(dict.fromkeys(self.sendings + other.sendings))[-_REPLIES:]
         same = (t for t in self.tokens if (t.source, t.epoch) == (token.source, token.epoch))
         others = (t for t in self.tokens if t.source != token.source)
         self.tokens = (*others, *same, token)

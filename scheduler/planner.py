@@ -7,6 +7,7 @@ the model cannot be quantised, it is compiled as given, and one report says why.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
 from tinymlaas.contract.compiler import CompilerDescription
 from tinymlaas.contract.device import DeviceProfile
@@ -44,7 +45,7 @@ from tinymlaas.scheduler.jobs import (
 from tinymlaas.scheduler.pools import Action
 from tinymlaas.scheduler.ports import OrderFacts
 from tinymlaas.scheduler.race_history import core_of
-from tinymlaas.scheduler.requests import same_order
+from tinymlaas.scheduler.requests import same_order, tries_again
 from tinymlaas.scheduler.spares import without_spares
 from tinymlaas.scheduler.state import SharedState
 from tinymlaas.system.recent_values import RecentValues
@@ -203,7 +204,7 @@ class Planner:
             self._refuse_reused_id(
                 job, f"job id {job.job_id} was used by a different request: choose another id"
             )
-        elif facts.record is not None:
+        elif facts.record is not None and not tries_again(job, facts.record):
             ending.finish(job, facts.record)
         elif facts.missing:
             reason = f"not in the store: {', '.join(facts.missing)}; upload it first"
@@ -252,7 +253,9 @@ class Planner:
             judged = plan.order.has_samples
             spares = [each.spare.need for each in plan.table if each.spare and each.spare.need]
             actions = {each.action: each.pool for each in (*plan.open(), *spares)}
-            shared.effects.append(ReadOutcomes(job.key, actions, core, judged))
+            shared.effects.append(
+                ReadOutcomes(job.key, actions, core, judged, partial(tries_again, job))
+            )
         else:
             shared.ending.conclude(job)
 

@@ -136,6 +136,10 @@ class SchedulerStore(Protocol):
         """
         ...
 
+    def forget(self, tenant: str, job_id: str) -> None:
+        """Remove the record of a job that has failed, to make room for that of its next try."""
+        ...
+
 
 class Clock(Protocol):
     """The time. Tests have a clock of their own."""

@@ -53,6 +53,18 @@ def same_order(job: Job, record: JobEnded) -> bool:
     return order is None or bytes.fromhex(order.mark()) == job.mark
 
 
+def tries_again(job: Job, record: JobEnded) -> bool:
+    """Return whether `record` is the failure of an earlier try, which this job's end replaces.
+
+    It is not if the broker only delivers again a request that the record has answered.
+    """
+    if not record.data.state.repeatable or not same_order(job, record):
+        return False
+    if not job.redelivered:
+        return True
+    return record.sendings is not None and not {*job.sendings} <= {*record.sendings.split()}
+
+
 def read_request(delivery: Delivery, clock: Clock) -> tuple[Job, tuple[bytes, ...]]:
     """Return the job that a message asks for, and the files inside the message.
 
@@ -85,6 +97,8 @@ def read_request(delivery: Delivery, clock: Clock) -> tuple[Job, tuple[bytes, ..
         replies=(reply,) if reply else (),
         traceparent=message.traceparent,
         tracestate=message.tracestate,
+        sendings=(message.sending(),),
+        redelivered=delivery.earlier > 0,
     )
     inline = (each.content() for each in message.data.payloads() if each.inline is not None)
     return job, tuple(inline)

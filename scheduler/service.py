@@ -24,6 +24,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from tinymlaas.contract.delivery import Delivery, Token
+from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.errors import TinymlaasError
 from tinymlaas.contract.messages import JobEnded, JobState, routing_key
 from tinymlaas.observability.log_context import bound
@@ -251,6 +252,8 @@ class Service:
                     self._in_loop(self._refused, effect),
                     effect.correlation_id,
                 )
+            case do.TryLater():
+                self._turn_away(effect)
             case do.StoreFiles():
                 self._keep(effect)
             case do.ReadFacts(key, order):
@@ -274,7 +277,7 @@ class Service:
                 ports.events.reply(reply, body)
             case do.SaveEnd():
                 self._ask(
-                    lambda: ports.store.save(effect.event, effect.log),
+                    _Saving(ports.store, effect),
                     lambda kept: self._end_stored(effect, kept),
                     lambda reason: self._end_not_stored(effect, reason),
                 )
@@ -317,7 +320,7 @@ class Service:
         outcomes = store.outcomes(wanted.actions)
         whole = len(outcomes) == len(wanted.actions)
         record = store.record(*key) if wanted.judged or not whole else None
-        if record is not None:
+        if record is not None and not wanted.outdated(record):
             return partial(self._core.recorded, key, record)
         races = () if whole or wanted.core is None else store.races(wanted.core)
         return partial(self._core.found, key, outcomes, races)
@@ -330,12 +333,20 @@ class Service:
             key = routing_key(standing.tenant, standing.job_id, standing.state)
             self._ports.events.publish(key, body)
 
-    def _refused(self, effect: do.Refuse, error: Exception | None) -> None:
+    def _refused(self, effect: do.Refuse | do.TryLater, error: Exception | None) -> None:
         source = self._ports.source
         if error is None:
             source.ack(effect.token)
         else:
             source.dead_letter(effect.token, "; ".join(effect.event.data.reasons))
+
+    def _turn_away(self, effect: do.TryLater) -> None:
+        """Tell the request's sender and all listeners. If that fails, it is a dead letter."""
+        events, end, body = self._ports.events, effect.event.data, effect.event.encoded()
+        if effect.reply is not None:
+            events.reply(effect.reply, body, None, effect.correlation_id)
+        key = routing_key(end.tenant, end.job_id, end.state)
+        events.publish(key, body, self._in_loop(self._refused, effect))
 
     def _send(self, effect: do.SendTask, tries: int = 0) -> None:
         def confirmed(error: Exception | None) -> None:
@@ -390,11 +401,10 @@ class Service:
         from another client meanwhile, that one gets the record too, as its request is not delivered
         again.
         """
-        left = [
-            r for r in (*effect.replies, *self._core.replies_of(effect.key)) if r not in replied_to
-        ]
+        later = self._core.replies_of(effect.key, effect.received)
+        left = [r for r in (*effect.replies, *later) if r not in replied_to]
         if not left:
-            self._core.finished(effect.key, state)
+            self._core.finished(effect.key, state, effect.received)
             return
 
         def answered(error: Exception | None) -> None:
@@ -477,6 +487,22 @@ class Service:
         at = self._ports.clock.seconds() + wait
         here: Callable[[], None] = partial(contextvars.copy_context().run, what)
         heapq.heappush(self._later, (at, next(self._order), here))
+
+
+class _Saving:
+    """Stores a job's end, in place of an earlier try's. Called again if the store fails."""
+
+    def __init__(self, store: SchedulerStore, effect: do.SaveEnd) -> None:
+        self._store, self._effect, self._event = store, effect, effect.event
+
+    def __call__(self) -> JobEnded:
+        kept = self._store.save(self._event, self._effect.log)
+        if kept.time == self._event.time or not self._effect.outdated(kept):
+            return kept
+        # Receivers drop events whose id they know.
+        self._event = self._event.model_copy(update={"id": digest_of([kept.id, "again"])[:32]})
+        self._store.forget(*self._effect.key)
+        return self._store.save(self._event, self._effect.log)
 
 
 def _fault(error: Exception) -> str:

@@ -284,6 +284,10 @@ class FarmStore:
             reason = f"the record of job {job_id} is damaged and will be replaced"
             raise StoreError(reason) from error
 
+    def forget(self, tenant: str, job_id: str) -> None:
+        """See `SchedulerStore.forget`."""
+        self._store.delete(keys.job_result(tenant, job_id))
+
     def _give(self, tenant: str, digest: str, pool: str) -> None:
         """Copy a module to its tenant's folder. The archive is copied last, so that its signatures
         are there once it is.

@@ -23,6 +23,10 @@ class Meter(Protocol):
         """Count a message that is no request, or has the job id of another order."""
         return None
 
+    def busy(self, tenant: str) -> None:
+        """Count a request that is told to try later."""
+        return None
+
     def waited(self, tenant: str, seconds: float) -> None:
         """Record how long a job waited for its turn."""
         return None

@@ -9,10 +9,11 @@ import sys
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from tinymlaas.broker.errors import BrokerError, BrokerUnavailable
+    from tinymlaas.broker.errors import BrokerBlocked, BrokerError, BrokerUnavailable
     from tinymlaas.client.client import Client, Job
     from tinymlaas.client.compilation import CompiledModel, compile
     from tinymlaas.client.errors import (
+        FarmBusy,
         FarmUnavailable,
         JobLost,
         NoModule,
@@ -73,7 +74,7 @@ __all__ = [
     "UnknownBoard", "InvalidBoard", "DoesNotFit", "VerificationError", "Refused", "NoModule",
     "UnknownJob", "UnknownDevice", "UnknownRollout", "Failure", "ToolchainError", "StoreError",
     "StoreUnavailable", "BrokerError", "BrokerUnavailable", "JobLost", "RetryableFailure",
-    "NoScheduler", "NotFinished", "FarmUnavailable",
+    "NoScheduler", "NotFinished", "FarmUnavailable", "FarmBusy", "BrokerBlocked",
 ]  # fmt: skip
 
 # Searched in this order, so that a name loads little more than it needs.

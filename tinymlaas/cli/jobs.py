@@ -78,8 +78,8 @@ def submit(
         if wait:
             _follow(output, client, job.id, quiet=as_json, details=details)
             return
-        if job_id is not None and isinstance(client, Client):  # the HTTP API has checked it
-            client.check(job_id)
+        if isinstance(client, Client):  # the HTTP API has checked it
+            client.check(job.id)
         if as_json:
             from tinymlaas.contract.job_status import Submitted
 
@@ -220,6 +220,7 @@ def replay(job: JobArgument, tenant: TenantOption = None, as_json: JsonOption = 
     output = Output(as_json)
     with _by_amqp(tenant) as client:
         new = client.replay(job)
+        client.check(new.id)
         if as_json:
             from tinymlaas.contract.job_status import Submitted
 

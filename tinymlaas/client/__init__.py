@@ -4,6 +4,7 @@ from typing import TYPE_CHECKING
 
 from tinymlaas.client.client import Client, Job
 from tinymlaas.client.errors import (
+    FarmBusy,
     FarmUnavailable,
     JobLost,
     NoModule,
@@ -23,6 +24,7 @@ else:
 
 __all__ = [
     "Client",
+    "FarmBusy",
     "FarmUnavailable",
     "FetchedModule",
     "Job",

@@ -11,12 +11,14 @@ from collections import OrderedDict
 from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager
 from pathlib import Path
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from pydantic import ValidationError
 
-from tinymlaas.client.errors import JobLost, NoScheduler, Refused, UnknownJob
-from tinymlaas.client.events import EventKey, Inbox, is_refusal
+from tinymlaas.broker.errors import BrokerError, BrokerUnavailable
+from tinymlaas.client.errors import FarmBusy, JobLost, NoScheduler, Refused, UnknownJob
+from tinymlaas.client.events import EventKey, Inbox, is_refusal, refusal_error
+from tinymlaas.client.impatience import within
 from tinymlaas.client.orders import Source
 from tinymlaas.client.written_modules import Output
 from tinymlaas.contract.errors import StoreError, UsageError
@@ -36,11 +38,12 @@ from tinymlaas.contract.patterns import JOB_ID
 from tinymlaas.contract.wire import stored
 from tinymlaas.signing.trust import Trust
 from tinymlaas.storage import keys
-from tinymlaas.storage.port import ObjectNotFound, ObjectStore
+from tinymlaas.storage.port import ObjectNotFound, ObjectStore, StoreUnavailable
 
 SOURCE = "tinymlaas/client"
 _REMEMBERED = 10_000
 _SOON_SECONDS = 1.0  # in which an active scheduler answers
+_GLANCE_SECONDS = 2.0  # for the store or the broker, where the other may know enough
 # A question may overtake the request it is about, which is in another queue.
 _DOUBTS = (0.05, 0.2, 0.5)
 
@@ -66,7 +69,7 @@ class Connection(Protocol):
         """Return how a job ended, or that it was refused, if that was received recently."""
 
     def forget_refusal(self, key: EventKey) -> None:
-        """Forget that a request of this name was refused."""
+        """Forget that a request of this name was refused, or has failed."""
 
     def unread(self) -> int | None:
         """Return how many requests no scheduler has taken yet, None if that is not known."""
@@ -119,6 +122,14 @@ class Farm(Protocol):
         """Return the file `module` as one made of the order's model, if such things are noted."""
 
 
+class _Sent(NamedTuple):
+    """A request of this client: the marks of its order and its sending; whether its id is new."""
+
+    order: str
+    sending: str
+    new: bool
+
+
 class Access:
     """One tenant's jobs on a farm. Safe to share between threads."""
 
@@ -128,7 +139,7 @@ class Access:
         self.connection = farm.connection
         self.patience = farm.patience
         self._guard = threading.Lock()
-        self._orders: OrderedDict[EventKey, str] = OrderedDict()
+        self._orders: OrderedDict[EventKey, _Sent] = OrderedDict()
 
     def key(self, job_id: str) -> EventKey:
         """Return the key of the tenant's job.
@@ -167,11 +178,13 @@ class Access:
         """Return the status of an ended job."""
         return status_of_end(event.data, self.farm.url, event.remarks)
 
-    def sent(self, key: EventKey, order: CompileOrder) -> None:
-        """Remember the order that was sent with a job's id."""
+    def sent(
+        self, key: EventKey, order: CompileOrder, sending: str = "", new: bool = False
+    ) -> None:
+        """Remember the order that was sent with a job's id, which may be `new`: made up for it."""
         with self._guard:
             self._orders.pop(key, None)
-            self._orders[key] = order.mark()
+            self._orders[key] = _Sent(order.mark(), sending, new)
             while len(self._orders) > _REMEMBERED:
                 self._orders.popitem(last=False)
 
@@ -180,15 +193,54 @@ class Access:
         return key in self._orders
 
     def own_end(self, key: EventKey) -> JobEnded | None:
-        """Return how a job ended, None if it has not.
+        """Return how a job ended, None if it has not or is being tried again.
 
         Raises:
             Refused: it is another order's than the one that we have sent under that name.
+            FarmBusy: the request that we have sent was turned away.
+            StoreUnavailable: the store does not answer at once.
         """
-        end = self.end(key)
+        end = self._last_end(key)
         if end is not None:
             self.check_end(key, end)
+        else:
+            self._check_busy(key)
         return end
+
+    def _last_end(self, key: EventKey) -> JobEnded | None:
+        """Return how a job ended, unless that is a failure and the job has been sent again."""
+        heard = self.connection.end_of(key)
+        end = heard if heard is not None and not is_refusal(heard) else self._record_soon(key)
+        if end is None or not end.data.state.repeatable:
+            return end
+        if (sent := self._orders.get(key)) is not None:
+            other = end.data.order is not None and end.data.order.mark() != sent.order
+            dated = end is heard or end.sendings is not None
+            return end if other or (dated and self.answers(key, end)) else None
+        with contextlib.suppress(BrokerError, NoScheduler):  # then the record is all there is
+            late = NoScheduler("no scheduler is answering")
+            found = within(_GLANCE_SECONDS, lambda: self._standing(key, _SOON_SECONDS), late)
+            if isinstance(found, JobEnded):
+                return found
+            if found.state is not None:
+                return None
+        with contextlib.suppress(StoreError):  # the next try may have ended meanwhile
+            return self._record_soon(key) or end
+        return end
+
+    def _record_soon(self, key: EventKey) -> JobEnded | None:
+        late = StoreUnavailable("the store does not answer")
+        return within(_GLANCE_SECONDS, lambda: self.record(key), late)
+
+    def answers(self, key: EventKey, end: JobEnded) -> bool:
+        """Return False if `end` is the failure of a try before the one that we have asked for."""
+        sent = self._orders.get(key)
+        return sent is None or end.sendings is None or sent.sending in end.sendings.split()
+
+    def _check_busy(self, key: EventKey) -> None:
+        heard = self.connection.end_of(key) if self.has_sent(key) else None
+        if heard is not None and heard.retryafter is not None:
+            raise refusal_error(heard)
 
     def check_end(self, key: EventKey, end: JobEnded) -> None:
         """Raise `Refused` if `end` is of another order than we have sent under that name."""
@@ -196,25 +248,37 @@ class Access:
 
     def check(self, key: EventKey) -> None:
         """See `Client.check`. A client that cannot read records relies on the scheduler."""
-        end = None
-        with contextlib.suppress(StoreError, JobLost):
-            end = self.own_end(key)
+        sent, end = self._orders.get(key), None
+        if sent is None or not sent.new:
+            with contextlib.suppress(StoreError, JobLost):
+                end = self.own_end(key)
         if end is None:
             self._check(key, self._order_of(key), "not finished yet")
 
     def _check(self, key: EventKey, order: CompileOrder | None, state: str) -> None:
         sent = self._orders.get(key)
-        if sent is not None and order is not None and order.mark() != sent:
+        if sent is not None and order is not None and order.mark() != sent.order:
             raise Refused(
                 f"job {key[1]} is a different request, {state}: submit this one under another id"
             )
 
     def _order_of(self, key: EventKey) -> CompileOrder | None:
-        """Return the order of an unfinished job, None if the scheduler does not answer soon."""
-        with contextlib.suppress(NoScheduler):
-            found = self._standing(key, _SOON_SECONDS, details=True)
-            if isinstance(found, JobStanding) and found.details is not None:
-                return found.details.order
+        """Return the order of a job that was just sent, None if the scheduler does not know soon.
+
+        Raises:
+            FarmBusy: it was turned away.
+        """
+        with contextlib.suppress(NoScheduler, BrokerUnavailable):
+            for pause in (*_DOUBTS, 0.0):
+                found = self._standing(key, _SOON_SECONDS, details=True)
+                if isinstance(found, JobEnded):
+                    return found.data.order
+                if found.state is not None:
+                    return None if found.details is None else found.details.order
+                self._check_busy(key)
+                if self.connection.end_of(key) is not None:
+                    break
+                time.sleep(pause)
         return None
 
     def details(self, key: EventKey, seconds: float) -> JobDetails | JobEnded | None:
@@ -247,18 +311,31 @@ class Access:
             Refused: its request, sent by this client, was not taken.
             NoScheduler: none has answered within `seconds`.
         """
-        for pause in (*_DOUBTS, None):
-            end = self.end(key)
+        for pause in (*_DOUBTS, 0.0):
+            end, unread = None, False
+            try:
+                end = self._last_end(key)
+            except StoreUnavailable:  # the scheduler knows an unfinished job, and why it waits
+                unread = True
             if end is not None:
                 return self.ended(end)
-            found = self._standing(key, seconds)
+            try:
+                found = self._standing(key, seconds)
+            except (NoScheduler, BrokerUnavailable):
+                if unread and (end := self.end(key)) is not None:
+                    return self.ended(end)
+                raise
             if isinstance(found, JobEnded):
                 return self.ended(found)
             if found.state is not None:
                 return status_of_standing(found, found.state)
-            if pause is not None:
-                time.sleep(pause)
-        raise self.unknown(key)
+            if unread and (end := self.end(key)) is not None:
+                return self.ended(end)
+            self._check_busy(key)
+            time.sleep(pause)
+        if (end := self.end(key)) is not None:
+            return self.ended(end)
+        raise self.unknown(key, found.reasons)
 
     def _standing(
         self, key: EventKey, seconds: float, *, details: bool = False
@@ -268,16 +345,23 @@ class Access:
             self.ask(key, details=details)
             while (received := inbox.get(deadline - time.monotonic())) is not None:
                 if isinstance(received.event, JobEnded):
-                    if not received.refusal:
+                    if not received.refusal and self.answers(key, received.event):
                         return received.event
                 elif received.answer and isinstance(received.event, JobChanged):
                     return received.event.data
         raise self.no_scheduler(f"job {key[1]} has not ended")
 
-    def unknown(self, key: EventKey) -> Refused | UnknownJob:
-        """Return the error for a job that neither store nor scheduler know."""
+    def unknown(self, key: EventKey, busy: tuple[str, ...] = ()) -> Refused | UnknownJob | FarmBusy:
+        """Return the error for a job that neither store nor scheduler know.
+
+        `busy` is why the scheduler has turned its request away, if it has.
+        """
+        if busy and self.has_sent(key):
+            return FarmBusy(*busy)
+        if busy:
+            return UnknownJob(f"job {key[1]} was not accepted", *busy)
         received = self.connection.end_of(key)
-        if received is not None and is_refusal(received):
+        if received is not None and is_refusal(received) and received.retryafter is None:
             return Refused(*received.data.reasons)
         unread = self.connection.unread()
         more = (

@@ -212,7 +212,8 @@ class Client:
         the request.
 
         The `keywords` are the fields of `Options`. The same order sent again under the same
-        `job_id` is the same job. `traceparent` is W3C trace context; by default OpenTelemetry's,
+        `job_id` is the same job, which runs again if it has failed.
+        `traceparent` is W3C trace context; by default OpenTelemetry's,
         where the caller has a span, or a new one. A deadline such as ``"30m"`` counts from
         when the scheduler reads the request, and restarts when another scheduler takes over.
 
@@ -226,13 +227,14 @@ class Client:
         return self._send(order, job_id, traceparent, deadline_seconds(given))
 
     def check(self, job_id: str) -> None:
-        """Check that a job's id belongs to the order that this client has submitted with it.
+        """Check that the scheduler takes the order that this client has submitted with this id.
 
         An id belongs to the first order that was sent with it; `watch`, `result` and `fetch` of a
-        later one are refused.
+        later one are refused. If no scheduler answers soon, the request waits for one.
 
         Raises:
-            Refused: it is another order's.
+            Refused: the id is another order's.
+            FarmBusy: a limit is reached for now; submit it again later.
         """
         self._access.check(self._access.key(job_id))
 
@@ -254,7 +256,7 @@ class Client:
             data=order,
         )
         self._access.connection.send(event, key[0])
-        self._access.sent(key, order)
+        self._access.sent(key, order, event.sending(), new=job_id is None)
         return Job(key[1], self)
 
     def status(self, job_id: str, timeout: float = _ANSWER_SECONDS) -> JobStatus:
@@ -272,6 +274,7 @@ class Client:
         Raises:
             UnknownJob: there is no such job of this tenant.
             Refused: the request, sent by this client, was not taken as a job.
+            FarmBusy: the same, but only for now.
             NoScheduler: nobody knows of the job, for no scheduler answers.
             NotFinished: `timeout` seconds have passed.
         """
@@ -299,6 +302,8 @@ class Client:
             deadline = time.monotonic() + seconds
             while end is None and (received := inbox.get(deadline - time.monotonic())) is not None:
                 end = received.event if isinstance(received.event, JobEnded) else None
+        if end is not None and (end.retryafter is not None or not self._access.answers(key, end)):
+            return None  # `watch` looks closer
         if end is not None and is_refusal(end):
             raise Refused(*end.data.reasons)
         if end is not None:  # of an earlier order under that name, perhaps
@@ -345,7 +350,9 @@ class Client:
                 or there is no key.
         """
         own = self._farm.trust() if key is None else None
-        end = self._access.own_end(self._access.key(job_id))
+        end = self._access.end(self._access.key(job_id))
+        if end is not None:
+            self._access.check_end(self._access.key(job_id), end)
         status = self.status(job_id)
         if own is None:
             assert key is not None  # noqa: S101 - for the type checker

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from tinymlaas.contract.errors import Failure, Rejection, RetryableFailure
+from tinymlaas.contract.errors import FarmBusy as FarmBusy  # noqa: PLC0414 - exported
 
 
 class UnknownJob(Rejection):

@@ -11,6 +11,7 @@ from collections import OrderedDict, defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass
 
+from tinymlaas.client.errors import FarmBusy, Refused
 from tinymlaas.contract.messages import Event, JobChanged, JobEnded
 from tinymlaas.contract.queue_messages import QueueAnswered
 from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, MalformedMessage, loads, parse, stored
@@ -38,6 +39,13 @@ class Received:
 def is_refusal(event: Event) -> bool:
     """Whether `event` says that a request became no job; the job of that name may be another's."""
     return event.id.startswith(_REFUSAL)
+
+
+def refusal_error(refusal: JobEnded) -> Refused | FarmBusy:
+    """Return the error for a request that became no job."""
+    if refusal.retryafter is None:
+        return Refused(*refusal.data.reasons)
+    return FarmBusy(*refusal.data.reasons, retry_after=refusal.retryafter)
 
 
 class Inbox:
@@ -120,10 +128,10 @@ class Events:
             return self._ends.get(key)
 
     def forget_refusal(self, key: EventKey) -> None:
-        """Forget that a request of this name was refused, for another one is sent."""
+        """Forget that a request of this name was refused or has failed, for another one is sent."""
         with self._guard:
             known = self._ends.get(key)
-            if known is not None and is_refusal(known):
+            if known is not None and (is_refusal(known) or known.data.state.repeatable):
                 self._ends.forget(key)
 
     def receive(self, body: bytes, answer: bool) -> None:

@@ -7,14 +7,15 @@ does not know the job or does not answer.
 
 from __future__ import annotations
 
+import contextlib
 import random
 import time
 from collections.abc import Iterator
 
 from tinymlaas.broker.errors import BrokerUnavailable
 from tinymlaas.client.access import Access
-from tinymlaas.client.errors import NotFinished, Refused
-from tinymlaas.client.events import EventKey, Inbox, Received
+from tinymlaas.client.errors import NotFinished
+from tinymlaas.client.events import EventKey, Inbox, Received, refusal_error
 from tinymlaas.contract.job_status import JobStatus, status_of_standing
 from tinymlaas.contract.messages import JobEnded, JobState
 from tinymlaas.contract.queue_messages import QueueAnswered
@@ -49,10 +50,11 @@ class Watch:
         self._pause = LOOK_SECONDS
         self._asked_at: float | None = None  # the first question without an answer
         self._record = False
+        self._held_up = False  # by an outage, whose end no event reports
 
     def statuses(self) -> Iterator[JobStatus]:
         """Yield how the job stands whenever that changes; see `Client.watch`."""
-        end = self._access.own_end(self._key)
+        end = self._end()
         if end is not None:
             yield self._access.ended(end)
             return
@@ -68,6 +70,11 @@ class Watch:
                 yield status
                 if status.final:
                     return
+
+    def _end(self) -> JobEnded | None:
+        with contextlib.suppress(StoreUnavailable):  # the scheduler knows an unfinished job
+            return self._access.own_end(self._key)
+        return None
 
     def _queued(self) -> JobStatus:
         tenant, job_id = self._key
@@ -102,16 +109,21 @@ class Watch:
         self._look_at = now + self._pause * random.uniform(0.5, 1.0)  # noqa: S311 - to spread them
         self._asked_at = now if self._asked_at is None else self._asked_at
         record, self._record = self._record or again, False
+        end = self._end() if record else None
+        if end is not None:
+            return self._access.ended(end)
         try:
-            end = self._access.own_end(self._key) if record else None
-            if end is not None:
-                return self._access.ended(end)
             self._access.ask(self._key)
-        except (BrokerUnavailable, StoreUnavailable) as error:
-            if self._last is None:
-                raise
-            return self._last.model_copy(update={"waits_for": error.reasons})
+        except BrokerUnavailable as error:
+            return self._waiting_for(error)
         return None
+
+    def _waiting_for(self, error: BrokerUnavailable | StoreUnavailable) -> JobStatus:
+        if self._last is None:
+            raise error
+        self._asked_at = None  # no scheduler is to blame
+        self._record, self._held_up, self._pause = True, True, LOOK_SECONDS / _GROWTH
+        return self._last.model_copy(update={"waits_for": error.reasons})
 
     def _silence(self) -> JobStatus:
         if self._last is None:
@@ -120,30 +132,41 @@ class Watch:
 
     def _understood(self, received: Received) -> JobStatus | None:
         event = received.event
-        if received.refusal:
-            raise Refused(*event.data.reasons if isinstance(event, JobEnded) else ())
         if isinstance(event, JobEnded):
-            return self._access.ended(event)
+            if received.refusal:
+                raise refusal_error(event)
+            return self._access.ended(event) if self._access.answers(self._key, event) else None
         if isinstance(event, QueueAnswered):
             return None
         if event.data.state is None:
-            self._doubt()
-            return None
+            return self._doubt(event.data.reasons)
         self._doubts = 0
         status = status_of_standing(event.data, event.data.state)
         if self._last is None or self._last.status is not status.status:
             self._pause = LOOK_SECONDS  # only an answer says what the job waits for now
             self._look_at = min(self._look_at, time.monotonic() + LOOK_SECONDS)
-        if not received.answer and self._last is not None and self._last.status is status.status:
-            # Only answers say what a job waits for.
+        if not received.answer and (status.waits_for or self._held_up):
+            self._held_up = bool(status.waits_for)
+        elif not received.answer and self._last is not None and self._last.status is status.status:
+            # Only answers say what a job waits for, unless that is an outage.
             kept = ("position", "waits_for", "estimate_seconds")
             return status.model_copy(update={name: getattr(self._last, name) for name in kept})
         return status
 
-    def _doubt(self) -> None:
+    def _doubt(self, busy: tuple[str, ...]) -> JobStatus | None:
         """Ask again soon: the question may have overtaken the request, or the end its record."""
         self._record = True
         self._doubts += 1
-        if self._doubts > _DOUBTS and not self._accepted:
-            raise self._access.unknown(self._key)
         self._look_at = time.monotonic() + _DOUBT_SECONDS * self._doubts
+        if self._doubts <= _DOUBTS:
+            return None
+        try:  # however long it takes, and whichever try it is of
+            end = None if busy else self._access.end(self._key)
+        except StoreUnavailable as error:
+            return self._waiting_for(error)
+        if end is not None:
+            self._access.check_end(self._key, end)
+            return self._access.ended(end)
+        if busy or not self._accepted:
+            raise self._access.unknown(self._key, busy)
+        return None

@@ -17,13 +17,15 @@ class ReasonCode(StrEnum):
 
     too-large: the board has too little flash or RAM. other-format: the compiler does not read the
     model's format. needs-int8: the same, but it reads the model once that is quantised.
-    not-installed: the machine lacks a tool or the sandbox. other: a code of a newer version.
+    not-installed: the machine lacks a tool or the sandbox. busy: a limit is reached for now.
+    other: a code of a newer version.
     """
 
     TOO_LARGE = "too-large"
     OTHER_FORMAT = "other-format"
     NEEDS_INT8 = "needs-int8"
     NOT_INSTALLED = "not-installed"
+    BUSY = "busy"
     OTHER = "other"
 
     @classmethod
@@ -134,3 +136,14 @@ class RetryableFailure(Failure):
     """A failure that a retry may fix."""
 
     retryable = True
+
+
+class FarmBusy(RetryableFailure):
+    """A limit of the farm is reached: no job was made, and the same request may work later."""
+
+    reason_code = ReasonCode.BUSY
+
+    def __init__(self, *reasons: str, retry_after: int = 10) -> None:
+        """Keep the reasons, and after how many seconds it is worth trying again."""
+        super().__init__(*reasons)
+        self.retry_after = retry_after

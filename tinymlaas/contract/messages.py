@@ -93,6 +93,11 @@ class JobState(StrEnum):
         """Whether the job has ended."""
         return self not in (JobState.QUEUED, JobState.PLANNING, JobState.COMPILING)
 
+    @property
+    def repeatable(self) -> bool:
+        """Whether a job that has ended so runs again if its request is sent again."""
+        return self in (JobState.FAILED, JobState.QUARANTINED)
+
 
 def _plain_json(value: object) -> object:
     """Accept any JSON media type (RFC 9110, 8.3.1). A missing type means JSON too."""
@@ -363,6 +368,10 @@ class CompileRequested(ExtendedEvent):
     deadlineseconds: DeadlineSeconds | None = None
     data: CompileOrder
 
+    def sending(self) -> str:
+        """Return a name for this sending of the request, which `source` and `time` decide."""
+        return sha256(f"{self.source} {self.time and self.time.timestamp()}".encode())[:12]
+
 
 class JobName(Model):
     """A tenant's job, and the queue for the answer. With `details`, the answer includes
@@ -476,6 +485,11 @@ class JobEnded(ExtendedEvent):
     id. `additions` is JSON in the shape of `data`, with the fields that older readers would refuse
     there: each candidate's `cycles`, `milliseconds`, `microjoules`, `cycle_level`, `coverage` and
     `reason_code`, and the device's `timing`.
+
+    With `retryafter` the farm is busy: the state is `failed`, but no job was made and nothing is
+    stored. Send the same request again after that many seconds. A job that is `failed` or
+    `quarantined` runs again if its request is sent again, and its new end has another `id`;
+    `sendings` names the requests that such an end answers.
     """
 
     TYPE: ClassVar[str] = "tinymlaas.job.result.v1"
@@ -487,6 +501,8 @@ class JobEnded(ExtendedEvent):
     data: JobEnd
     notes: str | None = added(None)
     subject: Annotated[str, Field(max_length=200)] | None = added(None)
+    retryafter: Annotated[int, Field(ge=0)] | None = added(None)
+    sendings: str | None = added(None)
 
     @property
     def remarks(self) -> tuple[str, ...]:

@@ -64,6 +64,8 @@ class Farm:
         self.looked.append(self.now)
         return self.record
 
+    end = own_end
+
     def ended(self, event: JobEnded) -> JobStatus:
         return JobStatus(job_id="j", tenant="t", status=event.data.state)
 

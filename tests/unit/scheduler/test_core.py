@@ -12,7 +12,7 @@ from tests.unit.scheduler.facts import compiler
 from tests.unit.scheduler.world import START, Worker, World, request
 from tinymlaas.broker.scheduler_source import REQUESTS_AT_ONCE
 from tinymlaas.contract.delivery import Token
-from tinymlaas.contract.messages import JobName, JobState
+from tinymlaas.contract.messages import JobEnded, JobName, JobState
 from tinymlaas.contract.pool_messages import PREPARE_POOL, PoolTask, TaskStatus
 from tinymlaas.contract.wire import MalformedMessage, parse
 from tinymlaas.scheduler import effects as do
@@ -84,7 +84,7 @@ def test_a_model_is_inspected_first_and_once() -> None:
         ({"compiler": "nonesuch"}, "no compiler is called 'nonesuch'; there are: cc"),
         ({"compiler": "cc/nonesuch"}, "cc has no kernels called 'nonesuch'"),
         ({"options": {"speed": "1"}}, "no compiler has an option speed"),
-        ({"deadline": START - timedelta(seconds=1)}, "its deadline passed while it was"),
+        ({"deadline": START - timedelta(seconds=1)}, "its deadline passed before the scheduler"),
     ],
 )
 def test_what_cannot_be_done_is_said(changes: dict[str, object], reason: str) -> None:
@@ -161,7 +161,8 @@ def test_limits_are_per_tenant_and_in_all() -> None:
     for number, tenant in enumerate("aaabcd"):
         world.submit(request(tenant, f"{number}"))
     world.settle()
-    reasons = {event.data.job_id: event.data.reasons[0] for event in world.events}
+    ends = [*world.events, *(event for _, event in world.replies if isinstance(event, JobEnded))]
+    reasons = {event.data.job_id: event.data.reasons[0] for event in ends}
     assert reasons["2"].startswith("tenant a has 2 unfinished jobs, which is the limit")
     assert reasons["4"].startswith("the farm has reached its limit of unfinished jobs")
     assert reasons["5"] == "tenant d is not known to this farm"

@@ -193,7 +193,7 @@ class World:
         self.queues.clear()
         self.core.activated()
         for tag, old in list(self.unacked.items()):
-            again = Delivery(Token("requests", self.epoch, tag), old.body, old.reply_to)
+            again = Delivery(Token("requests", self.epoch, tag), old.body, old.reply_to, earlier=1)
             self.unacked[tag] = again
             self.core.request(again)
         for worker in self.workers:
@@ -222,6 +222,9 @@ class World:
             case do.Refuse(token, reply, event, _):
                 self.replies.append((reply, event))
                 self.unacked.pop(token.tag)
+            case do.TryLater(token, reply, event, _):
+                self.replies.append((reply or "topic", event))
+                self.unacked.pop(token.tag)
             case do.StoreFiles(key, files):
                 self.files |= {(key[0], hash(data)) for data in files}
                 core.kept(key)
@@ -232,7 +235,7 @@ class World:
             case do.ReadOutcomes(key, actions, wanted, judged):
                 known = {a: self.outcomes[a] for a in actions if a in self.outcomes}
                 told = self.records.get(key) if judged or len(known) < len(actions) else None
-                if told is not None:
+                if told is not None and not effect.outdated(told):
                     core.recorded(key, told)
                 else:
                     core.found(key, known, [r for c, r in self.races if c == wanted])
@@ -260,6 +263,8 @@ class World:
                 if log is not None:
                     self.logs[sha256(log)] = log
                 kept = self.records.setdefault(key, event)
+                if effect.outdated(kept):
+                    kept = self.records[key] = event
                 if core.saved(key, kept):
                     self.events.append(kept)
                     self.replies += [(reply, kept) for reply in replies]

@@ -65,6 +65,7 @@ _POLICY = Policy(
     unseen_seconds=math.inf,
     build_seconds=_QUANTISING_SECONDS,
     retries=0,
+    patient=False,
     settle_seconds=0.0,
 )
 

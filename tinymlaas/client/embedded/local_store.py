@@ -114,6 +114,10 @@ class LocalStore:
         """See `SchedulerStore.save`."""
         return self._records.setdefault((record.data.tenant, record.data.job_id), record)
 
+    def forget(self, tenant: str, job_id: str) -> None:
+        """See `SchedulerStore.forget`."""
+        self._records.pop((tenant, job_id), None)
+
 
 def _static_model(found: Inspection) -> list[keys.Key]:
     return [keys.blob(found.static_digest)]

@@ -39,6 +39,7 @@ class SchedulerMetrics(Page):
         self._oldest_job = self.gauge(table.OLDEST_JOB_SECONDS)
         self._accepted = self.counter(table.JOBS_ACCEPTED)
         self._refused = self.counter(table.REQUESTS_REFUSED)
+        self._busy = self.counter(table.REQUESTS_BUSY)
         self._ended = self.counter(table.JOBS_ENDED)
         self._wait = self.histogram(table.JOB_WAIT_SECONDS)
         self._job = self.histogram(table.JOB_SECONDS)
@@ -77,6 +78,7 @@ class SchedulerMetrics(Page):
                 self._prepare.labels(kind, outcome)
         for name in classes:
             self._accepted.labels(name)
+            self._busy.labels(name)
             self._wait.labels(name)
             self._seen |= {(state.value, name) for state in _UNFINISHED}
             for state in JobState:
@@ -90,6 +92,10 @@ class SchedulerMetrics(Page):
     def refused(self) -> None:
         """See `scheduler.telemetry.Meter`."""
         self._refused.inc()
+
+    def busy(self, tenant: str) -> None:
+        """See `scheduler.telemetry.Meter`."""
+        self._busy.labels(self._class(tenant)).inc()
 
     def waited(self, tenant: str, seconds: float) -> None:
         """See `scheduler.telemetry.Meter`."""

@@ -134,6 +134,12 @@ JOBS_ACCEPTED = _counter(
     SCHEDULER,
     "tenant_class",
 )
+REQUESTS_BUSY = _counter(
+    "tinymlaas_requests_busy",
+    "Requests that were told to try later, because a limit was reached.",
+    SCHEDULER,
+    "tenant_class",
+)
 REQUESTS_REFUSED = _counter(
     "tinymlaas_requests_refused",
     "Malformed requests, and requests that reuse another request's id.",

@@ -62,12 +62,12 @@ def _cancel_all(desk: Desk, stub: Stub, crowd: list[str]) -> None:
     desk.until(lambda: sum(job in desk.ends for job in more) >= 50)
     refused = [desk.ends[job] for job in more if job in desk.ends]
     assert all("unfinished jobs, which is the limit" in end.reasons[0] for end in refused)
-    assert {end.state for end in refused} == {JobState.REJECTED}
+    assert {end.state for end in refused} == {JobState.FAILED}
     for job in [*crowd, *more]:
         if job not in desk.ends:
             desk.cancel("crowd", job)
     states = {end.state for end in desk.all_ended([*crowd, *more])}
-    assert states <= {JobState.DONE, JobState.CANCELLED, JobState.REJECTED}
+    assert states <= {JobState.DONE, JobState.CANCELLED, JobState.FAILED}
 
 
 def test_priority_decides_among_a_tenants_own_jobs(desk: Desk, stub: Stub) -> None:
