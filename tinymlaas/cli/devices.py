@@ -136,6 +136,50 @@ def simulate(
         Path | None,
         typer.Option(metavar="DIR", help="Keep their flash in this folder between runs."),
     ] = None,
+    restart: Annotated[
+        bool, typer.Option("--restart", help="A crash resets its device, and does not end all.")
+    ] = False,
+    crash_on: Annotated[
+        int,
+        typer.Option(
+            min=0, max=2**32 - 1, metavar="VERSION", help="This module crashes on real inputs."
+        ),
+    ] = 0,
+    reset_every: Annotated[
+        int, typer.Option(min=0, max=10**6, metavar="SECONDS", help="Each loses power that often.")
+    ] = 0,
+    rebind_every: Annotated[
+        int, typer.Option(min=0, max=10**6, metavar="SECONDS", help="Each gets a new UDP port.")
+    ] = 0,
+    sleeps: Annotated[
+        bool, typer.Option("--sleeps", help="They listen only for 5 s after they have sent.")
+    ] = False,
+    sensor: Annotated[
+        list[int] | None,
+        typer.Option(min=3200, max=3449, metavar="3303", help="An IPSO object; repeatable."),
+    ] = None,
+    interface: Annotated[
+        str, typer.Option(metavar="TENSORS", help="What their firmware takes: 'int8[8]->int8[2]'.")
+    ] = "",
+    stack_bytes: Annotated[
+        int, typer.Option(min=0, max=2**32 - 1, metavar="N", help="Their stack for a module.")
+    ] = 0,
+    trial_inferences: Annotated[
+        int,
+        typer.Option(
+            min=1, max=65535, metavar="N", help="So many end a trial; 65535: only a confirmation."
+        ),
+    ] = 10,
+    noise: Annotated[bool, typer.Option("--noise", help="Random inputs, not zeros.")] = False,
+    bad_firmware: Annotated[
+        bool, typer.Option("--bad-firmware", help="A new firmware fails and is reverted.")
+    ] = False,
+    commands: Annotated[
+        bool,
+        typer.Option(
+            "--commands", help="Obey lines such as 'sim-3 reset' (flip, rebind, confirm)."
+        ),
+    ] = False,
 ) -> None:
     """Run devices on this machine until Ctrl-C: the agent's own C code, each with a flash."""
     need_linux("simulating devices")
@@ -143,7 +187,26 @@ def simulate(
     from tinymlaas.devices import simulation
 
     output = Output()
-    wanted = simulation.Devices(simulation.address_of(server), count, first, share(loss, "--loss"))
+    if len(sensor or ()) > simulation.MOST_SENSORS:
+        raise UsageError(f"a simulated device has at most {simulation.MOST_SENSORS} sensors")
+    wanted = simulation.Devices(
+        simulation.address_of(server),
+        count,
+        first,
+        share(loss, "--loss"),
+        restart=restart,
+        crash_on=crash_on,
+        reset_every=reset_every,
+        rebind_every=rebind_every,
+        sleeps=sleeps,
+        sensors=tuple(sensor or ()),
+        interface="".join(interface.lower().split()),
+        stack_bytes=stack_bytes,
+        trial_inferences=trial_inferences,
+        noise=noise,
+        bad_firmware=bad_firmware,
+        commands=commands,
+    )
     if label:
         with opened(output) as fleet:
             fleet.label(wanted.names, _given(label))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import shutil
+import signal
 import socket
 import subprocess
 from collections.abc import Callable, Iterator
@@ -21,17 +22,38 @@ from tinymlaas.settings import COAP_PORT, DEVICES_URL_VARIABLE
 from tinymlaas.signing.keys import PublicKey
 
 AGENT = Path(__file__).parent / "agent"
+MOST_SENSORS = 8
+_FAULTS = ("SIGILL", "SIGSEGV", "SIGBUS", "SIGFPE", "SIGTRAP", "SIGVTALRM")  # the last: watchdog
+_SWITCHES = (
+    *("restart", "crash_on", "reset_every", "rebind_every", "sleeps", "stack_bytes"),
+    *("trial_inferences", "noise", "bad_firmware", "commands"),
+)
 
 
 @dataclass(frozen=True)
 class Devices:
-    """Devices to simulate. They lose the share `loss` of their datagrams, each way."""
+    """Devices to simulate. They lose the share `loss` of their datagrams, each way.
+
+    The fields after `lifetime` are the options of ``tinymlaas devices simulate``.
+    """
 
     server: tuple[str, int]
     count: int
     first: int = 1
     loss: float = 0.0
     lifetime: int = 120
+    restart: bool = False
+    crash_on: int = 0
+    reset_every: int = 0
+    rebind_every: int = 0
+    sleeps: bool = False
+    sensors: tuple[int, ...] = ()
+    interface: str = ""
+    stack_bytes: int = 0
+    trial_inferences: int = 0
+    noise: bool = False
+    bad_firmware: bool = False
+    commands: bool = False
 
     @property
     def names(self) -> list[str]:
@@ -41,7 +63,10 @@ class Devices:
     def command(self, program: Path, flash: Path, key: PublicKey) -> list[str]:
         """Return the command that runs them, with their flash in the folder `flash`."""
         numbers = (self.count, self.first, round(self.loss * 1000), self.lifetime)
-        return [str(each) for each in (program, flash, digits_of(key), *self.server, *numbers)]
+        words = [str(each) for each in (program, flash, digits_of(key), *self.server, *numbers)]
+        words += [f"{name}={value:d}" for name in _SWITCHES if (value := getattr(self, name))]
+        words += [f"sensor={number}" for number in self.sensors]
+        return words + [f"interface={self.interface}"] * bool(self.interface)
 
 
 def compiled(folder: Path) -> Path:
@@ -106,6 +131,8 @@ def run(devices: Devices, key: PublicKey, folder: Path | None, say: Callable[[st
             finally:
                 process.terminate()
             stderr = process.communicate()[1].strip()
+        if -process.returncode in (signal.Signals[name] for name in _FAULTS):
+            stderr = "a module has crashed; with --restart that resets only its device"
         raise Failure(f"the simulator has ended: {stderr or f'status {process.returncode}'}")
 
 

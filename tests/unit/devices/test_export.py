@@ -35,8 +35,8 @@ def test_they_compile_for_a_cortex_m4_and_are_small(folder: Path) -> None:
         )
         sizes[made] = int(listed.stdout.splitlines()[1].split()[0])
     sizes.pop("port.o")  # the firmware's own
-    assert sum(sizes.values()) <= 12_000
-    assert sum(size for name, size in sizes.items() if name not in CRYPTO) <= 8000
+    assert sum(sizes.values()) < 16_000
+    assert sum(size for name, size in sizes.items() if name not in CRYPTO) <= 13_500
 
 
 def test_the_port_says_what_board_it_is_for(folder: Path) -> None:
@@ -51,7 +51,7 @@ def test_the_object_is_described(folder: Path) -> None:
     root = ET.fromstring((folder / "object.xml").read_text())
     assert root.findtext("Object/ObjectID") == "26241"
     readable = {int(i.get("ID", "")) for i in root.iter("Item") if i.findtext("Operations") == "R"}
-    assert readable == set(range(16))  # which agent.c lists, too
+    assert readable == {*range(20), 22, 23, 24}  # which agent.c lists, too
 
 
 def test_no_agent_for_a_small_core(tmp_path: Path) -> None:

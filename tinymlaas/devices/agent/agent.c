@@ -7,28 +7,51 @@
 #include "delta.h"
 #include "slots.h"
 
-enum { IDLE, REGISTER, UPDATE, FETCH };
+enum { IDLE, REGISTER, UPDATE, FETCH, NOTIFY };
 enum { SERVER = 1, DEVICE = 3, FIRMWARE = 5, SOFTWARE = 9, MODULE = 26241 }; /* object.xml describes the last */
 enum { TEXT = 0, LINKS = 40, OPAQUE = 42, TLV = 11542, DELTA = 65042 }; /* the last from the experimental range */
-enum { MOST_TRIES = 4, FETCHED_BYTES = 512, LONGEST_PAUSE = 600, LONGEST_TEXT = 120 };
+enum { MOST_TRIES = 4, FETCHED_BYTES = 512, LONGEST_PAUSE = 600, LONGEST_TEXT = 120, DAY = 86400 };
+enum { SENSOR_VALUE = 5700, SENSOR_UNITS, SENSOR_X };
+/* State and Update Result of object 5, version 1.0. */
+enum { FIRMWARE_IDLE, FIRMWARE_DOWNLOADING, FIRMWARE_DOWNLOADED, FIRMWARE_UPDATING, FIRMWARE_APPLIED };
+enum { FIRMWARE_CONNECTION_LOST = 4, FIRMWARE_INVALID_URI = 7 };
+
+#ifdef __GNUC__
+#define APART __attribute__((noinline)) /* inlined into its one caller, it takes more flash */
+#else
+#define APART
+#endif
 
 struct value {
-    const char *text; /* or, if there is none, a number */
+    enum { NUMBER, THOUSANDTHS, WORDS, BYTES, NO_ERRORS } kind;
     uint32_t number, bytes;
-    char digits[10];
+    const void *at;
+    union {
+        char text[LONGEST_TEXT];
+        struct tinymlaas_counters counters;
+    } own;
 };
 
-struct object {
-    uint16_t id;
-    const char *readable; /* the resources that can be read; the first is 0 in some, so their count comes first */
+/* An instance of an object. Bit n of the masks stands for resource `first` + n; `others` are written or executed. */
+struct instance {
+    uint16_t object, number, first;
+    uint32_t readable, others;
+    const struct tinymlaas_sensor *sensor;
 };
 
-static const struct object OBJECTS[] = {
-    {SERVER, "\4\0\1\6\7"},
-    {DEVICE, "\6\0\1\2\3\13\20"},
-    {SOFTWARE, "\5\0\1\7\11\14"},
-    {MODULE, "\20\0\1\2\3\4\5\6\7\10\11\12\13\14\15\16\17"},
-    {FIRMWARE, "\2\3\5"}, /* the last: not all firmware has it */
+#define BIT(n) (1u << (n))
+static const struct instance INSTANCES[] = {
+    {SERVER, 0, 0, BIT(0) | BIT(1) | BIT(6) | BIT(7), BIT(8), 0},
+    {DEVICE, 0, 0, 0xfu | BIT(11) | BIT(16), BIT(4), 0},
+    {SOFTWARE, 0, 0, BIT(0) | BIT(1) | BIT(7) | BIT(9) | BIT(12), BIT(2) | BIT(3) | BIT(4) | BIT(6) | 3u << 10, 0},
+    {MODULE, 0, 0, 0xfffffu | BIT(22) | BIT(23) | BIT(24), BIT(20) | BIT(21), 0},
+    {FIRMWARE, 0, 0, BIT(1) | BIT(3) | BIT(5) | BIT(9), BIT(0) | BIT(2), 0}, /* the last: not all firmware has it */
+};
+
+/* Takes a representation, of which the bytes from `begin` to `end` go into a message. */
+struct sink {
+    struct coap_writer *writer;
+    uint32_t begin, end, bytes, digest;
 };
 
 /* The resources that are fields of the port; the low byte tells their objects apart. */
@@ -41,12 +64,54 @@ static const struct field {
     FIELD(DEVICE, 3, STRING, firmware),    FIELD(MODULE, 0, STRING, board),    FIELD(MODULE, 1, STRING, core),
     FIELD(MODULE, 2, BYTE, fpu),           FIELD(MODULE, 3, BYTE, mve),        FIELD(MODULE, 4, BYTE, dsp),
     FIELD(MODULE, 5, WORD, arena_bytes),   FIELD(MODULE, 6, WORD, slot_bytes), FIELD(MODULE, 7, STRING, system),
-    FIELD(MODULE, 8, STRING, peripherals), FIELD(MODULE, 13, BYTE, float_abi),
+    FIELD(MODULE, 8, STRING, peripherals), FIELD(MODULE, 13, BYTE, float_abi),  FIELD(MODULE, 16, STRING, interface),
+    FIELD(MODULE, 18, WORD, stack_bytes),
 };
 
-static uint32_t objects(const struct tinymlaas_agent *agent)
+/* Finds the instance with that index among all that the device has; false after the last. */
+static bool instance_at(const struct tinymlaas_port *port, uint32_t index, struct instance *instance)
 {
-    return sizeof OBJECTS / sizeof *OBJECTS - (agent->port->firmware_update == 0 ? 1 : 0);
+    bool updates = port->firmware_write != 0;
+    uint32_t own = sizeof INSTANCES / sizeof *INSTANCES - (!updates && port->firmware_update == 0);
+    const struct tinymlaas_sensor *sensor;
+    bool has_axes;
+
+    if (index < own) {
+        *instance = INSTANCES[index];
+        if (instance->object == FIRMWARE && !updates) { /* it only tells of updates that come another way */
+            instance->readable = BIT(3) | BIT(5);
+            instance->others = 0;
+        }
+        return true;
+    }
+    if (index - own >= port->sensor_count) {
+        return false;
+    }
+    sensor = port->sensors + (index - own);
+    has_axes = sensor->object == 3313 || sensor->object == 3314 || sensor->object == 3334;
+    *instance = (struct instance){sensor->object, 0, SENSOR_VALUE, has_axes ? 0x1e : 3, 0, sensor};
+    for (const struct tinymlaas_sensor *earlier = port->sensors; earlier < sensor; earlier++) {
+        instance->number = (uint16_t)(instance->number + (earlier->object == sensor->object));
+    }
+    return true;
+}
+
+static uint32_t bit_of(const struct instance *instance, uint16_t resource)
+{
+    uint32_t place = (uint32_t)resource - instance->first;
+
+    return place < 32 ? BIT(place) : 0;
+}
+
+/* Finds the first instance that a path leads to; false if there is no such object, instance or resource. */
+static bool find(const struct tinymlaas_port *port, const uint16_t *path, uint8_t segments, struct instance *instance)
+{
+    for (uint32_t i = 0; segments >= 1 && segments <= 3 && instance_at(port, i, instance); i++) {
+        if (instance->object == path[0] && (segments == 1 || instance->number == path[1])) {
+            return segments < 3 || ((instance->readable | instance->others) & bit_of(instance, path[2])) != 0;
+        }
+    }
+    return false;
 }
 
 static uint32_t decimal(char text[10], uint32_t number)
@@ -64,8 +129,9 @@ static uint32_t decimal(char text[10], uint32_t number)
 
 static void say(struct value *value, const char *text, uint32_t most)
 {
-    value->text = text != 0 ? text : "";
-    while (value->bytes < most && value->text[value->bytes] != 0) {
+    value->kind = WORDS;
+    value->at = text;
+    while (text != 0 && value->bytes < most && text[value->bytes] != 0) {
         value->bytes++;
     }
 }
@@ -85,17 +151,83 @@ static void field_of(const struct tinymlaas_port *port, uint16_t object, uint16_
     }
 }
 
-/* What a resource of instance 0 holds. */
-static void value_of(const struct tinymlaas_agent *agent, uint16_t object, uint16_t resource, struct value *value)
+APART static void module_value(const struct tinymlaas_agent *agent, uint16_t resource, struct value *value)
+{
+    const struct tinymlaas_image *module = agent->active == SLOT_NONE ? 0 : slots_image(agent, agent->active);
+    uint32_t version;
+
+    switch (resource) {
+    case 9: /* the module that runs: its version, and its content's digest */
+        value->number = agent->counters.version;
+        break;
+    case 10:
+        value->kind = BYTES;
+        value->at = module != 0 ? module->content_digest : 0;
+        value->bytes = module != 0 ? sizeof module->content_digest : 0;
+        break;
+    case 11:
+        value->number = agent->floor;
+        break;
+    case 12: /* how far a package has come */
+        value->number = agent->received;
+        break;
+    case 14:
+        value->number = sizeof agent->port->slots / sizeof *agent->port->slots;
+        break;
+    case 15:
+        say(value, module != 0 ? module->name : 0, sizeof module->name);
+        break;
+    case 17:
+        if (module != 0) {
+            (void)tinymlaas_module_interface(module, value->own.text, LONGEST_TEXT, 0);
+        }
+        say(value, value->own.text, LONGEST_TEXT);
+        break;
+    case 19:
+        value->number = slots_phase(agent);
+        break;
+    case 22:
+        value->number = slots_fault(agent, &version);
+        break;
+    case 23:
+        (void)slots_fault(agent, &value->number);
+        break;
+    case 24:
+        slots_counters(agent, &value->own.counters);
+        value->kind = BYTES;
+        value->at = &value->own.counters;
+        value->bytes = sizeof value->own.counters;
+        break;
+    default:
+        field_of(agent->port, MODULE, resource, value);
+    }
+}
+
+/* What a resource holds. */
+static void value_of(const struct tinymlaas_agent *agent, const struct instance *instance, uint16_t resource,
+                     struct value *value)
 {
     const struct tinymlaas_port *port = agent->port;
-    const struct tinymlaas_image *module = agent->active == SLOT_NONE ? 0 : slots_image(agent, agent->active);
-    const struct tinymlaas_image *package =
-        agent->state >= DELIVERED ? slots_image(agent, agent->receiving) : module;
-    uint8_t update[2] = {0, 0};
+    uint8_t slot = agent->state >= DELIVERED ? agent->receiving : agent->active;
+    const struct tinymlaas_image *package = slot == SLOT_NONE ? 0 : slots_image(agent, slot);
+    uint8_t update[2] = {agent->firmware_state, agent->firmware_result};
 
     memset(value, 0, sizeof *value);
-    switch (object << 8 | resource) {
+    if (instance->sensor != 0 && resource == SENSOR_UNITS) {
+        say(value, instance->sensor->units, LONGEST_TEXT);
+        return;
+    }
+    if (instance->sensor != 0) {
+        uint32_t axis = resource == SENSOR_VALUE ? 0 : (uint32_t)resource - SENSOR_X;
+        value->kind = THOUSANDTHS;
+        value->number = (uint32_t)instance->sensor->read(port->context, axis);
+        return;
+    }
+    if (instance->object == MODULE) {
+        module_value(agent, resource, value);
+        return;
+    }
+    switch (instance->object << 8 | resource) {
     case SERVER << 8 | 0: /* short server id */
         value->number = 1;
         break;
@@ -106,20 +238,28 @@ static void value_of(const struct tinymlaas_agent *agent, uint16_t object, uint1
     case DEVICE << 8 | 16:
         say(value, "U", 1);
         break;
+    case DEVICE << 8 | 11:
+        value->kind = NO_ERRORS;
+        break;
+    case FIRMWARE << 8 | 1: /* only the path of a URI is kept */
+        say(value, 0, 0);
+        break;
     case FIRMWARE << 8 | 3:
     case FIRMWARE << 8 | 5:
-        port->firmware_update(port->context, update, update + 1);
+        if (port->firmware_update != 0 && !agent->firmware_touched) {
+            port->firmware_update(port->context, update, update + 1);
+        }
+        update[0] = update[0] == FIRMWARE_APPLIED ? FIRMWARE_UPDATING : update[0];
         value->number = update[resource == 5];
         break;
-    case MODULE << 8 | 15:
-        package = module;
-        /* fall through */
+    case FIRMWARE << 8 | 9: /* pushed or pulled */
+        value->number = 2;
+        break;
     case SOFTWARE << 8 | 0:
         say(value, package != 0 ? package->name : 0, sizeof package->name);
         break;
     case SOFTWARE << 8 | 1: /* a string, by the object's definition */
-        value->text = value->digits;
-        value->bytes = package != 0 ? decimal(value->digits, package->version) : 0;
+        say(value, value->own.text, package != 0 ? decimal(value->own.text, package->version) : 0);
         break;
     case SOFTWARE << 8 | 7:
         value->number = agent->state;
@@ -128,140 +268,184 @@ static void value_of(const struct tinymlaas_agent *agent, uint16_t object, uint1
         value->number = agent->result;
         break;
     case SOFTWARE << 8 | 12:
-        value->number = module != 0 && agent->active == agent->receiving;
-        break;
-    case MODULE << 8 | 9: /* the module that runs: its version, and its content's digest */
-        value->number = module != 0 ? module->version : 0;
-        break;
-    case MODULE << 8 | 10:
-        value->text = module != 0 ? (const char *)module->content_digest : "";
-        value->bytes = module != 0 ? sizeof module->content_digest : 0;
-        break;
-    case MODULE << 8 | 11:
-        value->number = agent->floor;
-        break;
-    case MODULE << 8 | 12: /* how far a package has come */
-        value->number = agent->received;
-        break;
-    case MODULE << 8 | 14:
-        value->number = sizeof port->slots / sizeof *port->slots;
+        value->number = agent->active == agent->receiving;
         break;
     default:
-        field_of(port, object, resource, value);
+        field_of(port, instance->object, resource, value);
     }
 }
 
-static void put_text(struct coap_writer *writer, const struct value *value)
+static void pour(struct sink *sink, const void *data, uint32_t bytes)
+{
+    sink->digest = tinymlaas_digest(sink->digest, data, bytes);
+    for (uint32_t i = 0; i < bytes; i++, sink->bytes++) {
+        if (sink->bytes >= sink->begin && sink->bytes < sink->end) {
+            coap_put(sink->writer, (const uint8_t *)data + i, 1);
+        }
+    }
+}
+
+static void put_number(struct sink *sink, uint32_t number)
 {
     char text[10];
 
-    if (value->text != 0) {
-        coap_put(writer, value->text, value->bytes);
+    pour(sink, text, decimal(text, number));
+}
+
+static void put_plain(struct sink *sink, const struct value *value)
+{
+    if (value->kind == NUMBER) {
+        put_number(sink, value->number);
+    } else if (value->kind == THOUSANDTHS) {
+        uint32_t negative = value->number >> 31, size = negative ? 0 - value->number : value->number;
+        char fraction[10];
+        pour(sink, "-", negative);
+        put_number(sink, size / 1000);
+        (void)decimal(fraction, 1000 + size % 1000);
+        fraction[0] = '.';
+        pour(sink, fraction, 4);
     } else {
-        coap_put(writer, text, decimal(text, value->number));
+        pour(sink, value->at, value->bytes);
     }
 }
 
-/* Writes a resource as LwM2M's TLV (section 7.4.3 of its 1.1 core specification). */
-static void put_tlv(struct coap_writer *writer, uint16_t object, uint8_t resource, const struct value *value)
+/* Writes type, identifier and length of LwM2M's TLV (section 7.4.3 of its 1.1 core specification). */
+static void put_tlv_head(struct sink *sink, uint8_t type, uint16_t id, uint32_t bytes)
 {
-    uint8_t head[3] = {0xc0, resource, 0}, number[8] = {0};
-    const void *content = value->text;
-    uint32_t bytes = value->bytes;
+    uint8_t first = (uint8_t)(type | (id > 0xff ? 0x20 : 0) | (bytes < 8 ? bytes : bytes <= 0xff ? 8 : 16));
+    uint8_t rest[4] = {(uint8_t)(id >> 8), (uint8_t)id, (uint8_t)(bytes >> 8), (uint8_t)bytes};
 
-    if (object == DEVICE && resource == 11) { /* error codes: one instance, which says that there is none */
-        coap_put(writer, "\203\13\101\0\0", 5);
+    pour(sink, &first, 1);
+    pour(sink, rest, id > 0xff);
+    pour(sink, rest + 1, 1);
+    pour(sink, rest + 2, bytes > 0xff);
+    pour(sink, rest + 3, bytes >= 8);
+}
+
+static void put_tlv(struct sink *sink, uint16_t resource, const struct value *value)
+{
+    uint8_t number[8] = {0};
+    const void *content = value->at;
+    uint32_t bytes = value->bytes, word = value->number;
+
+    if (value->kind == NO_ERRORS) { /* a list of one error code, which says that there is none */
+        pour(sink, "\203\13\101\0\0", 5);
         return;
     }
-    if (content == 0) {
-        for (uint32_t i = 0; i < 4; i++) {
-            number[7 - i] = (uint8_t)(value->number >> 8 * i);
+    if (value->kind <= THOUSANDTHS) {
+        bytes = word < 0x80 ? 1 : word < 0x8000 ? 2 : word <= 0x7fffffff ? 4 : 8;
+        if (value->kind == THOUSANDTHS) {
+            float real = (float)(int32_t)word / 1000.0f;
+            memcpy(&word, &real, bytes = sizeof word);
         }
-        bytes = value->number < 0x80 ? 1 : value->number < 0x8000 ? 2 : value->number <= 0x7fffffff ? 4 : 8;
+        for (uint32_t i = 0; i < 4; i++) {
+            number[7 - i] = (uint8_t)(word >> 8 * i);
+        }
         content = number + 8 - bytes;
     }
-    head[0] = (uint8_t)(head[0] | (bytes < 8 ? bytes : 8)); /* the length, or that a byte with it follows */
-    head[2] = (uint8_t)bytes;
-    coap_put(writer, head, bytes < 8 ? 2 : 3);
-    coap_put(writer, content, bytes);
+    put_tlv_head(sink, 0xc0, resource, bytes);
+    pour(sink, content, bytes);
 }
 
-static const struct object *object_of(const struct tinymlaas_agent *agent, uint16_t id)
+/* Writes a link, after a comma unless it is the first. */
+static void put_link(struct sink *sink, const uint16_t *path, uint32_t segments)
 {
-    for (uint32_t i = 0; i < objects(agent); i++) {
-        if (OBJECTS[i].id == id) {
-            return OBJECTS + i;
+    pour(sink, ",", sink->bytes > 0);
+    pour(sink, "<", 1);
+    for (uint32_t i = 0; i < segments; i++) {
+        pour(sink, "/", 1);
+        put_number(sink, path[i]);
+    }
+    pour(sink, ">", 1);
+}
+
+/* Writes those resources of an instance that `mask` has. */
+static void put_resources(const struct tinymlaas_agent *agent, struct sink *sink, const struct instance *instance,
+                          uint32_t mask, uint16_t format)
+{
+    for (uint16_t resource = instance->first; mask != 0; mask >>= 1, resource++) {
+        uint16_t path[3] = {instance->object, instance->number, resource};
+        struct value value;
+        if ((mask & 1) != 0 && format == LINKS) {
+            put_link(sink, path, 3);
+        } else if ((mask & 1) != 0) {
+            value_of(agent, instance, resource, &value);
+            if (format == TLV) {
+                put_tlv(sink, resource, &value);
+            } else {
+                put_plain(sink, &value);
+            }
         }
     }
-    return 0;
 }
 
-static void put_path(struct coap_writer *writer, const uint16_t *path, uint32_t segments)
+/* Writes what a path holds; returns the code of the answer. `format` is the one asked for, and becomes the one used. */
+static uint8_t read_path(const struct tinymlaas_agent *agent, struct sink *sink, const uint16_t *path,
+                         uint8_t segments, uint16_t *format)
 {
-    char text[10];
+    struct instance instance;
+    uint16_t natural = TLV;
 
-    coap_put(writer, "<", 1);
-    for (uint32_t i = 0; i < segments; i++) {
-        coap_put(writer, "/", 1);
-        coap_put(writer, text, decimal(text, path[i]));
-    }
-    coap_put(writer, ">", 1);
-}
-
-/* Writes the content of a path with its format; returns the code of the answer. */
-static uint8_t read_path(const struct tinymlaas_agent *agent, struct coap_writer *writer, const uint16_t *path,
-                         uint8_t segments, uint16_t accept)
-{
-    const struct object *object = object_of(agent, path[0]);
-    bool one = segments == 3;
-    uint16_t format = accept != COAP_ABSENT ? accept : one ? TEXT : TLV;
-    uint16_t start;
-    struct value value;
-    const char *resource, *end;
-
-    if (object == 0 || segments == 0 || segments > 3 || (segments > 1 && path[1] != 0)) {
+    if (!find(agent->port, path, segments, &instance)) {
         return COAP_NOT_FOUND;
     }
-    resource = object->readable + 1;
-    end = resource + object->readable[0];
-    if (one) {
-        while (resource < end && (uint8_t)*resource != path[2]) {
-            resource++;
+    if (segments == 3 && *format != LINKS) {
+        struct value value;
+        if ((instance.readable & bit_of(&instance, path[2])) == 0) {
+            return COAP_NOT_ALLOWED;
         }
-        if (resource == end) {
-            return COAP_NOT_FOUND;
-        }
-        end = resource + 1;
+        value_of(agent, &instance, path[2], &value);
+        natural = value.kind == BYTES ? OPAQUE : value.kind == NO_ERRORS ? TLV : TEXT;
     }
-    if (format != LINKS && format != TLV && (format != TEXT || !one)) {
+    *format = *format == COAP_ABSENT ? natural : *format;
+    if (*format != LINKS && *format != TLV && *format != natural) {
         return COAP_NOT_ACCEPTABLE;
     }
-    coap_number_option(writer, COAP_CONTENT_FORMAT, format);
-    coap_payload(writer);
-    start = writer->used;
-    if (format == LINKS) {
-        put_path(writer, path, segments);
-    } else if (segments == 1) { /* an instance within its object, whose length is known in the end */
-        coap_put(writer, "\20\0\0\0", 4);
+    if (*format == LINKS && segments < 3) {
+        put_link(sink, path, segments);
     }
-    for (; resource < end; resource++) {
-        uint16_t whole[3] = {path[0], 0, (uint8_t)*resource};
-        value_of(agent, path[0], whole[2], &value);
-        if (format == TEXT) {
-            put_text(writer, &value);
-        } else if (format == TLV) {
-            put_tlv(writer, path[0], (uint8_t)*resource, &value);
-        } else if (!one) {
-            coap_put(writer, ",", 1);
-            put_path(writer, whole, 3);
+    for (uint32_t i = 0; instance_at(agent->port, i, &instance); i++) {
+        uint32_t mask = instance.readable | (*format == LINKS ? instance.others : 0);
+        if (instance.object != path[0] || (segments > 1 && instance.number != path[1])) {
+            continue;
         }
-    }
-    if (segments == 1 && format == TLV && !writer->overflow) {
-        uint16_t content = (uint16_t)(writer->used - start - 4);
-        writer->bytes[start + 2] = (uint8_t)(content >> 8);
-        writer->bytes[start + 3] = (uint8_t)content;
+        if (segments == 1 && *format == TLV) {
+            struct sink measure = {0};
+            put_resources(agent, &measure, &instance, mask, TLV);
+            put_tlv_head(sink, 0, instance.number, measure.bytes);
+        }
+        put_resources(agent, sink, &instance, segments == 3 ? bit_of(&instance, path[2]) : mask, *format);
     }
     return COAP_CONTENT;
+}
+
+/* Ends a message with the `bytes` that a path holds: all, or one block if that is asked for or they are too many
+ * (RFC 7959, 2.4). */
+static uint8_t put_content(const struct tinymlaas_agent *agent, struct coap_writer *writer, const uint16_t *path,
+                           uint8_t segments, uint16_t format, uint32_t bytes, struct coap_block block)
+{
+    enum { OPTIONS = 9 }; /* format, block and the payload's marker */
+    uint32_t room = (uint32_t)(writer->size - writer->used - OPTIONS);
+    struct sink sink = {writer, block.number * block.bytes, UINT32_MAX, 0, 0};
+
+    if (sink.begin > 0 && sink.begin >= bytes) {
+        return COAP_BAD_OPTION;
+    }
+    coap_number_option(writer, COAP_CONTENT_FORMAT, format);
+    if (block.bytes != 0 || bytes > room) {
+        block.bytes = block.bytes != 0 ? block.bytes : 1024;
+        while (block.bytes > room && block.bytes > 16) {
+            block.bytes /= 2;
+        }
+        sink.end = sink.begin + block.bytes;
+        block.number = sink.begin / block.bytes;
+        block.more = sink.end < bytes;
+        coap_block_option(writer, COAP_BLOCK2, &block);
+    }
+    if (bytes > 0) { /* a marker with nothing behind it is a format error (RFC 7252, 3) */
+        coap_payload(writer);
+    }
+    return read_path(agent, &sink, path, segments, &format);
 }
 
 /* Finds the bytes of a single value, written as text or as TLV. */
@@ -305,8 +489,10 @@ static bool write_lifetime(struct tinymlaas_agent *agent, const struct coap_mess
             return false;
         }
     }
-    agent->lifetime = number;
-    agent->changed = true;
+    if (number != 0) {
+        agent->lifetime = number;
+        agent->changed = true;
+    }
     return number != 0;
 }
 
@@ -338,18 +524,38 @@ static bool write_uri(struct tinymlaas_agent *agent, const struct coap_message *
     return agent->uri_bytes > 1;
 }
 
+static bool is_fetching_module(const struct tinymlaas_agent *agent)
+{
+    return agent->state == DOWNLOAD_STARTED && agent->source == FROM_URI;
+}
+
+static bool is_fetching_firmware(const struct tinymlaas_agent *agent)
+{
+    return agent->firmware_state == FIRMWARE_DOWNLOADING && agent->firmware_source == FROM_URI;
+}
+
+static bool is_fetching(const struct tinymlaas_agent *agent)
+{
+    return is_fetching_module(agent) || is_fetching_firmware(agent);
+}
+
+/* Whether a block that is not the last is as long as it says (RFC 7959, 2.2). */
+static bool is_full(const struct coap_message *message, const struct coap_block *block)
+{
+    return !block->more || message->payload_bytes == block->bytes;
+}
+
 static uint8_t push(struct tinymlaas_agent *agent, const struct coap_message *message)
 {
     uint32_t offset = message->block1.number * message->block1.bytes;
     bool fetching = agent->exchange.kind == FETCH, more = message->block1.more, taken;
     uint8_t source = message->content_format == DELTA ? FROM_DELTA : FROM_PUSH;
 
-    if (message->content_format != COAP_ABSENT && message->content_format != OPAQUE &&
-        message->content_format != DELTA) {
-        return COAP_WRONG_FORMAT;
-    }
-    if (offset == 0 && (fetching || !slots_open(agent, source))) {
-        return COAP_UNAVAILABLE;
+    if (offset == 0) {
+        if (fetching || !slots_open(agent, source)) {
+            return COAP_UNAVAILABLE;
+        }
+        agent->sent = 0;
     }
     if ((agent->state != DOWNLOAD_STARTED && agent->state != DELIVERED) || offset > agent->sent ||
         source != agent->source) {
@@ -368,18 +574,105 @@ static uint8_t push(struct tinymlaas_agent *agent, const struct coap_message *me
     return more ? COAP_CONTINUE : COAP_CHANGED;
 }
 
-static uint8_t put(struct tinymlaas_agent *agent, const struct coap_message *message)
+static void set_firmware(struct tinymlaas_agent *agent, uint8_t state, uint8_t result)
 {
-    if (message->payload_bytes == 0) { /* attributes of observations: values are sent as they change */
+    agent->firmware_touched = true;
+    agent->firmware_state = state;
+    agent->firmware_result = result;
+}
+
+static void open_firmware(struct tinymlaas_agent *agent, uint8_t source)
+{
+    set_firmware(agent, FIRMWARE_DOWNLOADING, 0);
+    agent->firmware_source = source;
+    agent->firmware_received = 0;
+}
+
+/* Hands a block to the firmware's updater; false if that has refused it. */
+static bool take_firmware(struct tinymlaas_agent *agent, const struct coap_message *message, bool more)
+{
+    const struct tinymlaas_port *port = agent->port;
+    uint8_t result =
+        port->firmware_write(port->context, agent->firmware_received, message->payload, message->payload_bytes, !more);
+
+    agent->firmware_received += message->payload_bytes;
+    set_firmware(agent, result != 0 ? FIRMWARE_IDLE : more ? FIRMWARE_DOWNLOADING : FIRMWARE_DOWNLOADED, result);
+    return result == 0;
+}
+
+static uint8_t push_firmware(struct tinymlaas_agent *agent, const struct coap_message *message)
+{
+    uint32_t offset = message->block1.number * message->block1.bytes;
+
+    if (offset == 0) {
+        open_firmware(agent, FROM_PUSH);
+    }
+    if (agent->firmware_state == FIRMWARE_IDLE || agent->firmware_source != FROM_PUSH ||
+        offset > agent->firmware_received) {
+        return COAP_INCOMPLETE;
+    }
+    if (offset == agent->firmware_received && agent->firmware_state == FIRMWARE_DOWNLOADING &&
+        !take_firmware(agent, message, message->block1.more)) {
+        return COAP_BAD_REQUEST; /* not 4.13, which would ask for smaller blocks; the result says why */
+    }
+    return message->block1.more ? COAP_CONTINUE : COAP_CHANGED;
+}
+
+static uint8_t put_firmware(struct tinymlaas_agent *agent, const struct coap_message *message)
+{
+    uint32_t bytes;
+    const uint8_t *at = written(message, &bytes);
+
+    if (agent->firmware_state >= FIRMWARE_UPDATING) {
+        return COAP_NOT_ALLOWED;
+    }
+    if (message->block1.number == 0 && (bytes == 0 || (bytes == 1 && at != 0 && *at == 0))) { /* cancels */
+        set_firmware(agent, FIRMWARE_IDLE, 0);
+        return COAP_CHANGED;
+    }
+    if (message->path[2] == 0) {
+        return message->content_format == COAP_ABSENT || message->content_format == OPAQUE
+                   ? push_firmware(agent, message)
+                   : COAP_WRONG_FORMAT;
+    }
+    if (agent->exchange.kind == FETCH || is_fetching_module(agent)) {
+        return COAP_UNAVAILABLE;
+    }
+    if (!write_uri(agent, message)) {
+        set_firmware(agent, FIRMWARE_IDLE, FIRMWARE_INVALID_URI);
+        return COAP_BAD_REQUEST;
+    }
+    agent->block_bytes = FETCHED_BYTES;
+    open_firmware(agent, FROM_URI);
+    return COAP_CHANGED;
+}
+
+APART static uint8_t put(struct tinymlaas_agent *agent, const struct coap_message *message)
+{
+    uint16_t format = message->content_format;
+
+    if (!is_full(message, &message->block1)) {
+        return COAP_BAD_REQUEST;
+    }
+    if (message->path[0] == FIRMWARE && message->path[2] < 2) {
+        return put_firmware(agent, message);
+    }
+    if (message->payload_bytes == 0 && message->block1.number == 0) { /* nothing to write */
         return COAP_CHANGED;
     }
     switch (message->path[0] << 8 | message->path[2]) {
     case SERVER << 8 | 1:
+        if (format != COAP_ABSENT && format != TEXT && format != TLV) {
+            return COAP_WRONG_FORMAT;
+        }
         return write_lifetime(agent, message) ? COAP_CHANGED : COAP_BAD_REQUEST;
     case SOFTWARE << 8 | 2:
+        if (format != COAP_ABSENT && format != OPAQUE && format != DELTA) {
+            return COAP_WRONG_FORMAT;
+        }
         return push(agent, message);
     case SOFTWARE << 8 | 3:
-        if (agent->exchange.kind == FETCH || agent->trial) {
+        if (agent->exchange.kind == FETCH || is_fetching_firmware(agent) || agent->trial) {
             return COAP_UNAVAILABLE;
         }
         if (!write_uri(agent, message)) {
@@ -393,9 +686,15 @@ static uint8_t put(struct tinymlaas_agent *agent, const struct coap_message *mes
     }
 }
 
+static uint8_t code_of(const struct tinymlaas_agent *agent, bool done)
+{
+    return done ? COAP_CHANGED : agent->fault == TINYMLAAS_FLASH_ERROR ? COAP_INTERNAL_ERROR : COAP_BAD_REQUEST;
+}
+
 static uint8_t execute(struct tinymlaas_agent *agent, const struct coap_message *message)
 {
-    uint8_t other = agent->active == 0 ? 1 : 0;
+    bool with_one = message->payload_bytes > 0 && message->payload[0] == '1';
+    uint8_t slot;
 
     switch (message->path[0] << 8 | message->path[2]) {
     case SERVER << 8 | 8: /* registration update trigger */
@@ -407,133 +706,134 @@ static uint8_t execute(struct tinymlaas_agent *agent, const struct coap_message 
         }
         agent->rebooting = true; /* the server hears of it first, or it would ask again after the reset */
         return COAP_CHANGED;
-    case SOFTWARE << 8 | 4: /* install */
-        if (agent->state != DELIVERED) {
+    case FIRMWARE << 8 | 2: /* update, at the next tick */
+        if (agent->firmware_state != FIRMWARE_DOWNLOADED) {
             return COAP_NOT_ALLOWED;
         }
-        agent->state = INSTALLED;
-        agent->result = SUCCESSFULLY_INSTALLED;
-        slots_record(agent);
+        set_firmware(agent, FIRMWARE_UPDATING, 0);
         return COAP_CHANGED;
+    case SOFTWARE << 8 | 4: /* install; with the argument 1 also a module with other inputs or outputs */
+        return agent->state != DELIVERED ? COAP_NOT_ALLOWED : code_of(agent, slots_install(agent, with_one));
     case SOFTWARE << 8 | 6: /* uninstall; with the argument 1 only to make room for an update */
         if (agent->trial) {
             return COAP_UNAVAILABLE;
         }
         slots_fail(agent, RESULT_INITIAL);
-        if (message->payload_bytes == 0 || message->payload[0] != '1') {
-            agent->active = SLOT_NONE;
-        }
-        slots_record(agent);
-        return COAP_CHANGED;
+        return code_of(agent, with_one || slots_stop(agent));
     case SOFTWARE << 8 | 10: /* activate */
         if (agent->state != INSTALLED) {
             return COAP_NOT_ALLOWED;
         }
-        if (!agent->trial && agent->active != agent->receiving) {
-            slots_try(agent, agent->receiving);
-        }
-        return COAP_CHANGED;
+        return code_of(agent, agent->trial || agent->active == agent->receiving || slots_try(agent, agent->receiving));
     case SOFTWARE << 8 | 11: /* deactivate */
-        if (agent->state != INSTALLED || agent->trial) {
-            return COAP_NOT_ALLOWED;
-        }
-        agent->active = SLOT_NONE;
-        slots_record(agent);
-        return COAP_CHANGED;
+        return agent->state != INSTALLED || agent->trial ? COAP_NOT_ALLOWED : code_of(agent, slots_stop(agent));
     case MODULE << 8 | 20: /* back to the former module, which is tested again */
         if (agent->trial) {
             return COAP_UNAVAILABLE;
         }
-        if (agent->former == 0 || slots_image(agent, other)->version != agent->former ||
-            !slots_is_sound(agent, other)) {
-            return COAP_NOT_ALLOWED;
+        slot = slots_former(agent);
+        return slot == SLOT_NONE ? COAP_NOT_ALLOWED : code_of(agent, slots_try(agent, slot));
+    case MODULE << 8 | 21: /* confirm, unless the firmware has rejected it just now */
+        if (agent->trial) {
+            return COAP_UNAVAILABLE;
         }
-        slots_try(agent, other);
+        agent->decision = agent->decision != 0 ? agent->decision : CONFIRMED;
+        slots_tick(agent);
         return COAP_CHANGED;
     default:
         return COAP_NOT_ALLOWED;
     }
 }
 
-/* Returns a digest of what a message says. */
-static uint32_t content_of(const struct coap_writer *writer)
+/* Returns the entry of a message's path, or makes one; null if all are in use. */
+static struct tinymlaas_observation *observation_of(struct tinymlaas_agent *agent, const struct coap_message *message)
 {
-    uint32_t sum = 2166136261u; /* FNV-1a */
+    struct tinymlaas_observation *free = 0;
 
-    for (uint32_t i = writer->payload; i < writer->used; i++) {
-        sum = (sum ^ writer->bytes[i]) * 16777619u;
-    }
-    return sum;
-}
-
-/* Begins or ends an observation; returns whether there is one now. */
-static bool observe(struct tinymlaas_agent *agent, const struct coap_message *message, uint32_t content)
-{
-    struct tinymlaas_observation *at = agent->observed, *end = at + TINYMLAAS_OBSERVATIONS, *free = 0;
-
-    for (; at < end; at++) {
+    for (struct tinymlaas_observation *at = agent->observed; at < agent->observed + TINYMLAAS_OBSERVATIONS; at++) {
         if (at->segments == message->segments && memcmp(at->path, message->path, sizeof at->path) == 0) {
-            free = at; /* asked for again */
-            break;
+            return at;
         }
-        if (at->segments == 0) {
+        if (!at->watched && (free == 0 || at->segments == 0)) {
             free = at;
         }
     }
-    if (message->observe != 0) {
-        if (at < end) {
-            at->segments = 0;
+    if (free != 0) {
+        memset(free, 0, sizeof *free);
+        memcpy(free->path, message->path, sizeof free->path);
+        free->segments = message->segments;
+    }
+    return free;
+}
+
+static uint8_t write_attributes(struct tinymlaas_agent *agent, const struct coap_message *message)
+{
+    struct tinymlaas_observation *observation = observation_of(agent, message);
+
+    for (uint32_t i = 0; observation != 0 && i < 2; i++) {
+        observation->periods[i] = message->periods[i] != 0 ? message->periods[i] - 1 : observation->periods[i];
+    }
+    return observation != 0 ? COAP_CHANGED : COAP_INTERNAL_ERROR;
+}
+
+static void put_observe(struct tinymlaas_agent *agent, struct coap_writer *writer)
+{
+    coap_number_option(writer, COAP_OBSERVE, ++agent->notified & 0xffffff); /* RFC 7641, 4.4 */
+}
+
+static uint8_t get(struct tinymlaas_agent *agent, struct coap_writer *writer, const struct coap_message *message)
+{
+    struct sink whole = {.digest = TINYMLAAS_DIGEST};
+    uint16_t format = message->accept;
+    uint8_t code = read_path(agent, &whole, message->path, message->segments, &format);
+    struct tinymlaas_observation *observation;
+
+    if (code != COAP_CONTENT) {
+        return code;
+    }
+    observation = message->observe == COAP_ABSENT ? 0 : observation_of(agent, message);
+    if (observation != 0) {
+        observation->watched = message->observe == 0;
+        memcpy(observation->token, message->token, message->token_bytes);
+        observation->token_bytes = message->token_bytes;
+        observation->accept = format;
+        observation->content = whole.digest;
+        observation->sent_at = observation->confirmed_at = agent->port->seconds(agent->port->context);
+        if (observation->watched) {
+            put_observe(agent, writer);
         }
-        return false;
     }
-    if (free == 0) {
-        return false;
-    }
-    memcpy(free->token, message->token, message->token_bytes);
-    free->token_bytes = message->token_bytes;
-    memcpy(free->path, message->path, sizeof free->path);
-    free->segments = message->segments;
-    free->accept = message->accept;
-    free->content = content;
-    return true;
+    return put_content(agent, writer, message->path, message->segments, format, whole.bytes, message->block2);
 }
 
 /* Answers a request of the server. */
-static void answer(struct tinymlaas_agent *agent, const struct coap_message *message)
+APART static void answer(struct tinymlaas_agent *agent, const struct coap_message *message)
 {
     struct coap_writer writer = {.bytes = agent->reply, .size = sizeof agent->reply};
-    uint8_t code, type = message->type == COAP_CONFIRMABLE ? COAP_ACKNOWLEDGEMENT : COAP_NON_CONFIRMABLE;
+    bool confirmable = message->type == COAP_CONFIRMABLE;
+    uint8_t code = COAP_NOT_ALLOWED, type = confirmable ? COAP_ACKNOWLEDGEMENT : COAP_NON_CONFIRMABLE;
+    uint16_t id = confirmable ? message->id : ++agent->id; /* only an acknowledgement echoes it (RFC 7252, 4.4) */
+    struct instance instance;
 
-    coap_begin(&writer, type, COAP_CONTENT, message->id, message->token, message->token_bytes);
+    coap_begin(&writer, type, COAP_CONTENT, id, message->token, message->token_bytes);
     if (!message->understood) {
         code = COAP_BAD_OPTION;
+    } else if (message->foreign || !find(agent->port, message->path, message->segments, &instance)) {
+        code = message->code > COAP_PUT + 1 ? COAP_NOT_ALLOWED : COAP_NOT_FOUND; /* unknown methods: RFC 7252, 5.8 */
     } else if (message->code == COAP_GET) {
-        if (message->observe != COAP_ABSENT) {
-            struct coap_writer first = writer; /* the option goes before what it depends on */
-            code = read_path(agent, &first, message->path, message->segments, message->accept);
-            if (code == COAP_CONTENT && observe(agent, message, content_of(&first))) {
-                coap_number_option(&writer, COAP_OBSERVE, ++agent->notified);
-            }
-        }
-        code = read_path(agent, &writer, message->path, message->segments, message->accept);
-    } else if (message->segments != 3 || message->path[1] != 0 || object_of(agent, message->path[0]) == 0) {
-        code = COAP_NOT_FOUND;
-    } else if (message->code == COAP_PUT) {
-        code = put(agent, message);
-    } else if (message->code == COAP_POST) {
-        code = execute(agent, message);
-    } else {
-        code = COAP_NOT_ALLOWED;
+        code = get(agent, &writer, message);
+    } else if (message->code == COAP_PUT && message->has_query && message->payload_bytes == 0) {
+        code = write_attributes(agent, message);
+    } else if (message->segments == 3 && instance.sensor == 0 && message->code <= COAP_PUT) {
+        code = message->code == COAP_PUT ? put(agent, message) : execute(agent, message);
     }
-    if (message->block1.bytes != 0) {
+    code = writer.overflow ? COAP_INTERNAL_ERROR : code;
+    if (code >= COAP_BAD_REQUEST) { /* with no Block1: on 4.13 that asks for smaller blocks (RFC 7959, 2.9.3) */
+        coap_begin(&writer, type, code, id, message->token, message->token_bytes);
+    } else if (message->block1.bytes != 0 && message->code != COAP_GET) {
         coap_block_option(&writer, COAP_BLOCK1, &message->block1);
     }
-    if (writer.overflow) {
-        coap_begin(&writer, type, COAP_TOO_LARGE, message->id, message->token, message->token_bytes);
-        code = COAP_TOO_LARGE;
-    }
     writer.bytes[1] = code;
-    agent->last_id = message->id;
     agent->reply_bytes = writer.used;
     agent->port->send(agent->port->context, writer.bytes, writer.used);
 }
@@ -542,13 +842,13 @@ static void answer(struct tinymlaas_agent *agent, const struct coap_message *mes
 static struct coap_writer begin(struct tinymlaas_agent *agent, uint8_t kind, uint8_t code)
 {
     struct tinymlaas_exchange *exchange = &agent->exchange;
-    struct coap_writer writer = {.bytes = exchange->datagram, .size = sizeof exchange->datagram};
+    struct coap_writer writer = {.bytes = agent->request, .size = sizeof agent->request};
     uint32_t token = agent->port->random(agent->port->context);
 
     memcpy(exchange->token, &token, sizeof exchange->token);
     exchange->kind = kind;
-    exchange->tries = 0;
-    coap_begin(&writer, COAP_CONFIRMABLE, code, ++agent->id, exchange->token, sizeof exchange->token);
+    exchange->id = ++agent->id;
+    coap_begin(&writer, COAP_CONFIRMABLE, code, exchange->id, exchange->token, sizeof exchange->token);
     return writer;
 }
 
@@ -557,8 +857,10 @@ static void send(struct tinymlaas_agent *agent, const struct coap_writer *writer
     struct tinymlaas_exchange *exchange = &agent->exchange;
 
     exchange->bytes = writer->used;
+    exchange->tries = 0;
+    exchange->acknowledged = false;
     exchange->since = agent->port->seconds(agent->port->context);
-    agent->port->send(agent->port->context, exchange->datagram, exchange->bytes);
+    agent->port->send(agent->port->context, agent->request, exchange->bytes);
 }
 
 static void put_segments(struct coap_writer *writer, const uint8_t *segments, uint32_t bytes)
@@ -568,15 +870,32 @@ static void put_segments(struct coap_writer *writer, const uint8_t *segments, ui
     }
 }
 
-static void put_query(struct coap_writer *writer, const char *name, const char *text, uint32_t bytes)
+static void put_query(struct coap_writer *writer, const char name[3], const char *text, uint32_t bytes)
 {
     char query[8 + LONGEST_TEXT];
-    uint32_t begin = (uint32_t)strlen(name);
 
-    bytes = bytes < sizeof query - begin ? bytes : sizeof query - begin;
-    memcpy(query, name, begin);
-    memcpy(query + begin, text, bytes);
-    coap_option(writer, COAP_URI_QUERY, query, begin + bytes);
+    bytes = bytes < sizeof query - 3 ? bytes : sizeof query - 3;
+    memcpy(query, name, 3);
+    memcpy(query + 3, text, bytes);
+    coap_option(writer, COAP_URI_QUERY, query, 3 + bytes);
+}
+
+/* Writes the links of a registration. Sensors for which the datagram has no room are left out. */
+static void put_objects(const struct tinymlaas_port *port, struct coap_writer *writer)
+{
+    struct sink sink = {writer, 0, UINT32_MAX, 0, 0};
+    struct instance instance;
+
+    coap_payload(writer);
+    pour(&sink, "</>;rt=\"oma.lwm2m\";ct=11542", 27);
+    for (uint32_t i = 0; instance_at(port, i, &instance) && !writer->overflow; i++) {
+        uint16_t path[2] = {instance.object, instance.number}, before = writer->used;
+        if (instance.object == MODULE) {
+            pour(&sink, ",</26241>;ver=1.1", 17);
+        }
+        put_link(&sink, path, 2);
+        writer->used = writer->overflow ? before : writer->used;
+    }
 }
 
 /* Registers, or says that we are still there. */
@@ -594,32 +913,29 @@ static void report(struct tinymlaas_agent *agent)
         coap_number_option(&writer, COAP_CONTENT_FORMAT, LINKS);
         put_query(&writer, "ep=", port->endpoint, (uint32_t)strlen(port->endpoint));
     }
-    put_query(&writer, "lt=", lifetime, decimal(lifetime, agent->lifetime));
+    if (!agent->registered || agent->lifetime != agent->told_lifetime) { /* an update has only what has changed */
+        put_query(&writer, "lt=", lifetime, decimal(lifetime, agent->lifetime));
+    }
+    agent->told_lifetime = agent->lifetime;
     if (!agent->registered) {
-        put_query(&writer, "lwm2m=1.1", "", 0);
-        put_query(&writer, "b=U", "", 0);
+        coap_option(&writer, COAP_URI_QUERY, "lwm2m=1.1", 9);
+        coap_option(&writer, COAP_URI_QUERY, "b=U", 3);
         if (port->sleeps) {
-            put_query(&writer, "Q", "", 0);
+            coap_option(&writer, COAP_URI_QUERY, "Q", 1);
         }
-        coap_payload(&writer);
-        coap_put(&writer, "</>;rt=\"oma.lwm2m\";ct=11542", 27);
-        for (uint32_t i = 0; i < objects(agent); i++) {
-            uint16_t path[2] = {OBJECTS[i].id, 0};
-            coap_put(&writer, ",", 1);
-            put_path(&writer, path, 2);
-        }
+        put_objects(port, &writer);
     }
     send(agent, &writer);
 }
 
-static bool is_fetching(const struct tinymlaas_agent *agent)
+static uint32_t fetched(const struct tinymlaas_agent *agent)
 {
-    return agent->state == DOWNLOAD_STARTED && agent->source == FROM_URI;
+    return is_fetching_module(agent) ? agent->received : agent->firmware_received;
 }
 
 static void fetch(struct tinymlaas_agent *agent)
 {
-    struct coap_block block = {agent->received / agent->block_bytes, agent->block_bytes, false};
+    struct coap_block block = {fetched(agent) / agent->block_bytes, agent->block_bytes, false};
     struct coap_writer writer = begin(agent, FETCH, COAP_GET);
 
     agent->changed = true; /* the server hears how it has ended */
@@ -628,22 +944,32 @@ static void fetch(struct tinymlaas_agent *agent)
     send(agent, &writer);
 }
 
+/* Ends the observation whose last notification had this id. */
+static void forget(struct tinymlaas_agent *agent, uint16_t id)
+{
+    for (struct tinymlaas_observation *at = agent->observed; at < agent->observed + TINYMLAAS_OBSERVATIONS; at++) {
+        at->watched = at->watched && at->id != id;
+    }
+}
+
 /* Says that the server did not answer, or refused. */
 static void give_up(struct tinymlaas_agent *agent)
 {
     uint8_t kind = agent->exchange.kind;
 
     agent->exchange.kind = IDLE;
-    if (kind == FETCH) {
-        if (is_fetching(agent)) {
-            slots_fail(agent, CONNECTION_LOST);
-        }
-        return;
+    if (kind == NOTIFY) {
+        forget(agent, agent->exchange.id);
+    } else if (kind != FETCH) {
+        agent->registered = false;
+        agent->registered_at = agent->port->seconds(agent->port->context);
+        agent->pause = agent->pause * 2 + 1 + agent->port->random(agent->port->context) % 4;
+        agent->pause = agent->pause < LONGEST_PAUSE ? agent->pause : LONGEST_PAUSE;
+    } else if (is_fetching_module(agent)) {
+        slots_fail(agent, CONNECTION_LOST);
+    } else if (is_fetching_firmware(agent)) {
+        set_firmware(agent, FIRMWARE_IDLE, FIRMWARE_CONNECTION_LOST);
     }
-    agent->registered = false;
-    agent->registered_at = agent->port->seconds(agent->port->context);
-    agent->pause = agent->pause * 2 + 1 + agent->port->random(agent->port->context) % 4;
-    agent->pause = agent->pause < LONGEST_PAUSE ? agent->pause : LONGEST_PAUSE;
 }
 
 static void keep_location(struct tinymlaas_agent *agent, const struct coap_message *message)
@@ -667,13 +993,15 @@ static void heard(struct tinymlaas_agent *agent, const struct coap_message *mess
 
     if (kind == FETCH) {
         const struct coap_block *block = &message->block2;
-        if (!is_fetching(agent) || message->code != COAP_CONTENT || block->number * block->bytes != agent->received) {
+        if (!is_fetching(agent) || message->code != COAP_CONTENT || block->number * block->bytes != fetched(agent) ||
+            !is_full(message, block)) {
             give_up(agent);
             return;
         }
         agent->exchange.kind = IDLE;
         agent->block_bytes = block->more ? block->bytes : FETCHED_BYTES; /* the server may prefer smaller ones */
-        (void)slots_take(agent, message->payload, message->payload_bytes, block->more);
+        (void)(is_fetching_module(agent) ? slots_take(agent, message->payload, message->payload_bytes, block->more)
+                                         : take_firmware(agent, message, block->more));
         return;
     }
     if (message->code != (kind == REGISTER ? COAP_CREATED : COAP_CHANGED)) {
@@ -701,103 +1029,174 @@ void tinymlaas_agent_start(struct tinymlaas_agent *agent, const struct tinymlaas
     slots_start(agent);
 }
 
+/* Sends an empty acknowledgement or reset for a datagram. */
+static void send_empty(const struct tinymlaas_port *port, uint8_t type, const uint8_t *datagram)
+{
+    uint8_t reply[4] = {(uint8_t)(0x40 | type << 4), COAP_EMPTY, datagram[2], datagram[3]};
+
+    port->send(port->context, reply, sizeof reply);
+}
+
+/* Takes an empty acknowledgement or a reset (RFC 7252, 4.2; RFC 7641, 3.6). */
+static void take_empty(struct tinymlaas_agent *agent, const struct coap_message *message)
+{
+    struct tinymlaas_exchange *exchange = &agent->exchange;
+    bool ours = exchange->kind != IDLE && message->id == exchange->id;
+
+    if (message->type == COAP_RESET && ours) {
+        give_up(agent);
+    } else if (message->type == COAP_RESET) {
+        forget(agent, message->id);
+    } else if (ours && exchange->kind == NOTIFY) {
+        exchange->kind = IDLE;
+    } else if (ours) { /* the answer is awaited for as long as the request would have been repeated */
+        exchange->acknowledged = true;
+    }
+}
+
+/* Does a request once, however often it comes (RFC 7252, 4.5). `name` tells it from others. */
+static void take_request(struct tinymlaas_agent *agent, const struct coap_message *message, uint32_t name)
+{
+    enum { KEPT = sizeof agent->done / sizeof *agent->done };
+
+    if (agent->reply_bytes != 0 && name == agent->last_request) {
+        if (message->type == COAP_CONFIRMABLE) {
+            agent->port->send(agent->port->context, agent->reply, agent->reply_bytes);
+        }
+        return;
+    }
+    if (message->code != COAP_GET) {
+        for (uint32_t i = 0; i < KEPT; i++) {
+            if (agent->done[i] == name) {
+                return; /* a late copy: the server has gone on to other requests */
+            }
+        }
+        memmove(agent->done + 1, agent->done, sizeof agent->done - sizeof name);
+        agent->done[0] = name;
+    }
+    agent->last_request = name;
+    answer(agent, message);
+}
+
 void tinymlaas_agent_receive(struct tinymlaas_agent *agent, const uint8_t *datagram, uint32_t bytes)
 {
     const struct tinymlaas_port *port = agent->port;
     struct tinymlaas_exchange *exchange = &agent->exchange;
     struct coap_message message;
-    bool ours;
+    bool confirmable = bytes >= 4 && datagram[0] >> 4 == 4, valid = coap_read(&message, datagram, bytes);
+    uint32_t name = !valid ? 0 : tinymlaas_digest(TINYMLAAS_DIGEST, datagram + 1, 3u + message.token_bytes);
+    uint32_t kind = message.code >> 5;
 
-    if (!coap_read(&message, datagram, bytes)) {
-        return;
-    }
-    ours = exchange->kind != IDLE && message.token_bytes == sizeof exchange->token &&
-           memcmp(message.token, exchange->token, sizeof exchange->token) == 0;
-    if (message.code >= 64) {
-        if (message.type == COAP_CONFIRMABLE) {
-            uint8_t reply[4] = {(uint8_t)(ours ? 0x60 : 0x70), 0, datagram[2], datagram[3]};
-            port->send(port->context, reply, sizeof reply);
+    if (valid && message.code == COAP_EMPTY && message.type >= COAP_ACKNOWLEDGEMENT) {
+        take_empty(agent, &message);
+    } else if (valid && kind == 0 && message.code != COAP_EMPTY &&
+               (confirmable || (message.type == COAP_NON_CONFIRMABLE && message.understood))) {
+        take_request(agent, &message, name);
+    } else {
+        bool ours = valid && message.understood && kind >= 2 && kind <= 5 && message.type != COAP_RESET &&
+                    exchange->kind != IDLE && exchange->kind != NOTIFY &&
+                    (message.type != COAP_ACKNOWLEDGEMENT || message.id == exchange->id) &&
+                    message.token_bytes == sizeof exchange->token &&
+                    memcmp(message.token, exchange->token, sizeof exchange->token) == 0;
+        agent->last_response = ours ? name : agent->last_response;
+        if (confirmable) { /* a ping, and whatever cannot be taken, is reset (RFC 7252, 4.2) */
+            send_empty(port, valid && name == agent->last_response ? COAP_ACKNOWLEDGEMENT : COAP_RESET, datagram);
         }
         if (ours) {
             heard(agent, &message);
         }
-    } else if (message.code == COAP_EMPTY) {
-        if (message.type == COAP_RESET) { /* the server does not know what it was notified of */
-            memset(agent->observed, 0, sizeof agent->observed);
-        }
-    } else if (message.type <= COAP_NON_CONFIRMABLE) {
-        if (agent->reply_bytes != 0 && message.id == agent->last_id &&
-            memcmp(message.token, agent->reply + 4, message.token_bytes) == 0) {
-            port->send(port->context, agent->reply, agent->reply_bytes);
-        } else {
-            answer(agent, &message);
-        }
     }
 }
 
-/* Sends what has changed of one of the paths that the server observes. */
-static void notify(struct tinymlaas_agent *agent)
+/* Sends what the server observes, if it has changed or is due. Once a day the server must confirm that it still
+ * listens (RFC 7641, 4.5). */
+static void notify(struct tinymlaas_agent *agent, uint32_t now)
 {
-    for (struct tinymlaas_observation *at = agent->observed; at < agent->observed + TINYMLAAS_OBSERVATIONS; at++) {
-        uint8_t datagram[TINYMLAAS_DATAGRAM_BYTES];
-        struct coap_writer writer = {.bytes = datagram, .size = sizeof datagram};
-        uint32_t content;
+    struct tinymlaas_exchange *exchange = &agent->exchange;
 
-        if (at->segments == 0) {
+    for (struct tinymlaas_observation *at = agent->observed; at < agent->observed + TINYMLAAS_OBSERVATIONS; at++) {
+        struct coap_writer writer = {.bytes = agent->request, .size = sizeof agent->request};
+        struct sink whole = {.digest = TINYMLAAS_DIGEST};
+        uint32_t silence = now - at->sent_at;
+        bool confirmable = now - at->confirmed_at >= DAY;
+
+        if (!at->watched || silence < at->periods[0] || exchange->kind != IDLE) {
             continue;
         }
-        coap_begin(&writer, COAP_NON_CONFIRMABLE, COAP_CONTENT, ++agent->id, at->token, at->token_bytes);
-        coap_number_option(&writer, COAP_OBSERVE, agent->notified + 1);
-        read_path(agent, &writer, at->path, at->segments, at->accept);
-        content = content_of(&writer);
-        if (content != at->content) {
-            at->content = content;
-            agent->notified++;
-            agent->port->send(agent->port->context, datagram, writer.used);
+        (void)read_path(agent, &whole, at->path, at->segments, &at->accept);
+        if (whole.digest == at->content && (at->periods[1] == 0 || silence < at->periods[1])) {
+            continue;
         }
+        at->content = whole.digest;
+        at->sent_at = now;
+        at->id = exchange->id = ++agent->id;
+        coap_begin(&writer, confirmable ? COAP_CONFIRMABLE : COAP_NON_CONFIRMABLE, COAP_CONTENT, at->id, at->token,
+                   at->token_bytes);
+        put_observe(agent, &writer);
+        (void)put_content(agent, &writer, at->path, at->segments, at->accept, whole.bytes, (struct coap_block){0});
+        if (confirmable) {
+            at->confirmed_at = now;
+            exchange->kind = NOTIFY;
+        }
+        send(agent, &writer);
+    }
+}
+
+static void apply_firmware(struct tinymlaas_agent *agent)
+{
+    const struct tinymlaas_port *port = agent->port;
+    uint8_t result = port->firmware_apply != 0 ? port->firmware_apply(port->context) : 0;
+
+    set_firmware(agent, result != 0 ? FIRMWARE_DOWNLOADED : FIRMWARE_APPLIED, result);
+    agent->rebooting = result == 0 && port->reboot != 0;
+    agent->changed = result != 0;
+}
+
+static void repeat(struct tinymlaas_agent *agent, uint32_t now)
+{
+    const struct tinymlaas_port *port = agent->port;
+    struct tinymlaas_exchange *exchange = &agent->exchange;
+
+    if (now - exchange->since < 2u << exchange->tries) {
+        return;
+    }
+    exchange->since = now;
+    if (++exchange->tries > MOST_TRIES) {
+        give_up(agent);
+        if (port->reconnect != 0) {
+            port->reconnect(port->context);
+        }
+    } else if (!exchange->acknowledged) {
+        port->send(port->context, agent->request, exchange->bytes);
     }
 }
 
 uint32_t tinymlaas_agent_tick(struct tinymlaas_agent *agent)
 {
     const struct tinymlaas_port *port = agent->port;
-    struct tinymlaas_exchange *exchange = &agent->exchange;
     uint32_t now = port->seconds(port->context);
 
+    if (agent->firmware_state == FIRMWARE_UPDATING) {
+        apply_firmware(agent);
+    }
     if (agent->rebooting) {
         port->reboot(port->context);
-    }
-    slots_tick(agent);
-    if (exchange->kind != IDLE) {
-        uint32_t patience = 2u << exchange->tries;
-        if (now - exchange->since < patience) {
-            return 1;
-        }
-        if (++exchange->tries > MOST_TRIES) {
-            give_up(agent);
-            if (port->reconnect != 0) {
-                port->reconnect(port->context);
-            }
-            return 1;
-        }
-        exchange->since = now;
-        port->send(port->context, exchange->datagram, exchange->bytes);
         return 1;
     }
-    if (!agent->registered) {
+    slots_tick(agent);
+    if (agent->exchange.kind != IDLE) {
+        repeat(agent, now);
+    } else if (!agent->registered) {
         if (now - agent->registered_at >= agent->pause) {
             report(agent);
         }
-        return 1;
-    }
-    if (is_fetching(agent)) {
+    } else if (is_fetching(agent)) {
         fetch(agent);
-        return 1;
-    }
-    if (agent->changed || now - agent->registered_at >= agent->lifetime - agent->lifetime / 4) {
+    } else if (agent->changed || now - agent->registered_at >= agent->lifetime - agent->lifetime / 4) {
         report(agent);
-        return 1;
+    } else {
+        notify(agent, now);
+        return slots_phase(agent) != 0 || agent->lifetime < 80 ? 1 : 10;
     }
-    notify(agent);
-    return agent->trial || agent->lifetime < 80 ? 1 : 10;
+    return 1;
 }

@@ -2,7 +2,8 @@
  *
  * It knows no operating system, no heap and no driver: what it needs are the functions of a port. One thread,
  * the agent's, hands it every datagram of the server (tinymlaas_agent_receive) and calls tinymlaas_agent_tick
- * a few times a second. Any other thread may infer; see below. docs/agent.md says how to begin. */
+ * a few times a second. Any other thread may infer; see below. docs/agent.md says how to begin.
+ * Firmware with a transport of its own uses updater.h in the place of the tinymlaas_agent_* functions. */
 #ifndef TINYMLAAS_AGENT_H
 #define TINYMLAAS_AGENT_H
 
@@ -20,12 +21,40 @@ extern "C" {
 #define TINYMLAAS_OBSERVATIONS 3
 #endif
 
+#ifndef TINYMLAAS_WRITE_BYTES
+#define TINYMLAAS_WRITE_BYTES 512 /* written at once: a power of two, at least 256 and port.write_bytes */
+#endif
+
+#define TINYMLAAS_UNTIL_CONFIRMED 0xffff /* as port.trial_inferences: only tinymlaas_confirm ends a trial */
+
+/* Why the last module was refused or given up. object.xml has the same numbers. */
+enum tinymlaas_fault {
+    TINYMLAAS_NO_FAULT,
+    TINYMLAAS_FAILED_SELFTEST,
+    TINYMLAAS_CRASHED,  /* three times on trial */
+    TINYMLAAS_ERRORS,   /* three inferences on trial returned one */
+    TINYMLAAS_REJECTED, /* by tinymlaas_reject */
+    TINYMLAAS_OTHER_INTERFACE,
+    TINYMLAAS_TOO_MUCH_STACK,
+    TINYMLAAS_FLASH_ERROR,
+    TINYMLAAS_DAMAGED, /* its slot no longer holds what was signed */
+    TINYMLAAS_RESETS   /* three on trial with no good inference before them, and no port.crashed to ask */
+};
+
+/* A sensor as an IPSO object: 3303 is a thermometer, 3313 an accelerometer. */
+struct tinymlaas_sensor {
+    uint16_t object;
+    const char *units; /* as SenML writes them: "Cel", "m/s2" */
+    /* Returns the value in thousandths of the unit. `axis` is 0, or 0 to 2 for objects 3313, 3314 and 3334. */
+    int32_t (*read)(void *context, uint32_t axis);
+};
+
 /* What the agent needs of its firmware. `context` is handed to all functions.
  *
  * Slots and journal are flash that can be read at its address. A slot holds an image; the journal is two pages,
  * one after the other, that can be erased one at a time. Writes come in multiples of `write_bytes`, at multiples
- * of that (a power of two up to 32), on bytes that were erased to 0xff. Where code is cached, `write` and `erase`
- * end with the cache in order. */
+ * of that (a power of two up to TINYMLAAS_WRITE_BYTES), from RAM at a multiple of 8, on bytes that were erased.
+ * Where code is cached, `write` and `erase` end with the cache in order. */
 struct tinymlaas_port {
     void *context;
     const uint8_t *slots[2];
@@ -66,16 +95,40 @@ struct tinymlaas_port {
     void (*reconnect)(void *context);
     /* State and result of a firmware update (object 5), where the firmware has an updater; or none. */
     void (*firmware_update)(void *context, uint8_t *state, uint8_t *result);
+
+    /* All that follows may be left out. */
+
+    uint32_t erase_bytes; /* of a page of the slots, erased when it is reached; 0: the whole slot at once */
+    /* For flash with ECC: whether these bytes can be read without a fault. */
+    bool (*readable)(void *context, const uint8_t *at, uint32_t bytes);
+    uint32_t check_seconds; /* how often the running module is verified again; 0: only at the start */
+
+    /* The inputs and outputs that the firmware is written for, as "int8[490]->int8[12]"; "*" for any. Without it a
+     * new module must have those of the running one, unless the server asks for a change. */
+    const char *interface;
+    uint32_t stack_bytes;      /* what the inferring thread has left for a module */
+    uint16_t trial_inferences; /* good ones that confirm a new module; 0: ten */
+    /* Whether a fault or the watchdog caused this start. With it, other resets are not held against a module. */
+    bool (*crashed)(void *context);
+    uint32_t (*microseconds)(void *context); /* times inferences; may wrap */
+
+    const struct tinymlaas_sensor *sensors;
+    uint8_t sensor_count;
+
+    /* The firmware's updater, for object 5. Both return 0, or an Update Result: 2 no room, 5 integrity, 6 wrong
+     * type, 8 failed. Bytes come in order, and offset 0 begins a new image; the updater checks its signature.
+     * `firmware_apply` asks the boot loader to take the image; the agent then calls `reboot`. */
+    uint8_t (*firmware_write)(void *context, uint32_t offset, const uint8_t *data, uint32_t bytes, bool last);
+    uint8_t (*firmware_apply)(void *context);
 };
 
 /* How an exchange with the server stands that the agent has begun. */
 struct tinymlaas_exchange {
     uint8_t kind, tries;
-    uint16_t id;
+    bool acknowledged; /* the answer will come in a message of its own */
+    uint16_t id, bytes;
     uint8_t token[4];
     uint32_t since;
-    uint16_t bytes;
-    uint8_t datagram[TINYMLAAS_DATAGRAM_BYTES];
 };
 
 /* How far the reading of a delta has come; see delta.c. */
@@ -89,8 +142,10 @@ struct tinymlaas_delta {
 /* A path whose changes the server wants to hear of; `content` is a digest of what it knows. */
 struct tinymlaas_observation {
     uint8_t token[8], token_bytes, segments;
-    uint16_t accept, path[4];
-    uint32_t content;
+    bool watched;
+    uint16_t accept, id, path[4];
+    uint32_t content, sent_at, confirmed_at;
+    uint32_t periods[2]; /* the attributes pmin and pmax, in seconds */
 };
 
 /* The agent's state; its fields are its own. The small ones come first, where short instructions reach them. */
@@ -99,31 +154,45 @@ struct tinymlaas_agent {
     uint8_t state, result;     /* as object 9 says */
     uint8_t receiving, source; /* the slot that a package goes to, and how it comes */
     uint8_t active;            /* a slot, or none */
-    uint8_t trial, tries;
-    volatile uint8_t verdict;
+    uint8_t trial, tries;      /* the self-test of the receiving slot is due */
+    uint8_t flags, fault;      /* see slots.h */
+    volatile uint8_t verdict, decision;
     volatile uint8_t holders[2];
-    bool registered, changed, rebooting;
+    bool changed, has_run, has_succeeded;
+    bool registered, rebooting;
     uint8_t location_bytes, uri_bytes;
-
-    uint16_t last_id, reply_bytes; /* a request that comes again is answered alike */
-    uint16_t id;                   /* of the message that was sent last */
-    uint16_t notified;
-    uint16_t block_bytes; /* of a package that is fetched */
-
-    uint32_t registered_at, pause, lifetime;
-    uint32_t received;
-    uint32_t sent;   /* bytes of the package by which that came: fewer than `received` if it is a delta */
-    uint32_t floor;  /* the newest version that was ever active */
-    uint32_t former; /* the one version that it may return to, or 0 */
-    uint32_t sequence;
-    const uint8_t *latest_record;
+    uint8_t firmware_state, firmware_result, firmware_source;
+    bool firmware_touched; /* since the start; until then the firmware says how its last update went */
 
     struct tinymlaas_exchange exchange;
+
+    uint16_t successes; /* of the module on trial */
+    uint16_t reply_bytes;
+    uint16_t id;          /* of the message that was sent last */
+    uint16_t block_bytes; /* of a package that is fetched */
+
+    uint32_t received;
+    uint32_t floor;  /* the newest version that was ever active */
+    uint32_t former; /* the one version that it may return to, or 0 */
+    uint32_t wanted; /* the version that should be running; it differs after damage */
+    uint32_t fault_version, sequence;
+    const uint8_t *latest_record;
+    uint32_t registered_at, pause, lifetime, told_lifetime, notified;
+    uint32_t sent; /* bytes of the package so far: fewer than `received` if it is a delta */
+    uint32_t firmware_received;
+    struct tinymlaas_counters counters;
+    uint32_t timed, timed_microseconds, checked_at;
+    uint32_t last_request, last_response; /* digests of id and token: what comes again is answered alike */
+    uint64_t unwritten[TINYMLAAS_WRITE_BYTES / 8];
+
+#ifndef TINYMLAAS_WITHOUT_LWM2M
     struct tinymlaas_delta delta;
     struct tinymlaas_observation observed[TINYMLAAS_OBSERVATIONS];
+    uint32_t done[8];     /* digests of earlier requests that changed something */
     uint8_t location[48]; /* where the server has registered us: length and text of each segment */
     uint8_t uri[96];      /* of a package that is fetched, likewise */
-    uint8_t reply[TINYMLAAS_DATAGRAM_BYTES];
+    uint8_t request[TINYMLAAS_DATAGRAM_BYTES], reply[TINYMLAAS_DATAGRAM_BYTES];
+#endif
 };
 
 /* Begins: finds the module that was active. */
@@ -164,10 +233,13 @@ static inline void *tinymlaas_input(struct tinymlaas_inference *inference, uint3
     return inference->arena + tinymlaas_tensors(inference->image)[index].offset;
 }
 
-static inline int32_t tinymlaas_run(struct tinymlaas_inference *inference)
-{
-    return tinymlaas_module_run(inference->image, inference->arena);
-}
+/* Runs the module, and counts the inference. Returns 0 if all is well. */
+int32_t tinymlaas_run(struct tinymlaas_inference *inference);
+
+/* End the trial of the module that `inference` used last, at the next tick: it stays, or the former one returns.
+ * Neither does anything to a module that is not on trial. */
+void tinymlaas_confirm(const struct tinymlaas_inference *inference);
+void tinymlaas_reject(const struct tinymlaas_inference *inference);
 
 static inline const void *tinymlaas_output(struct tinymlaas_inference *inference, uint32_t index)
 {

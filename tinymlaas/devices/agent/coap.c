@@ -61,11 +61,27 @@ static bool read_segment(struct coap_message *message, const uint8_t *value, uin
     return true;
 }
 
+static void read_query(struct coap_message *message, const uint8_t *value, uint32_t count)
+{
+    message->has_query = true;
+    if (count >= 4 && (memcmp(value, "pmin", 4) == 0 || memcmp(value, "pmax", 4) == 0)) {
+        uint32_t seconds = 0;
+        for (uint32_t at = 5; at < count; at++) {
+            seconds = seconds * 10 + (value[at] & 15);
+        }
+        message->periods[value[2] == 'a'] = seconds + 1;
+    }
+}
+
 static bool read_option(struct coap_message *message, uint32_t number, const uint8_t *value, uint32_t count)
 {
     switch (number) {
     case COAP_URI_PATH:
-        return read_segment(message, value, count);
+        message->foreign |= !read_segment(message, value, count);
+        return true;
+    case COAP_URI_QUERY:
+        read_query(message, value, count);
+        return true;
     case COAP_LOCATION_PATH:
         if (message->locations == COAP_MOST_SEGMENTS || count > 0xff) {
             return false;
@@ -87,7 +103,6 @@ static bool read_option(struct coap_message *message, uint32_t number, const uin
         return true;
     case 3: /* Uri-Host and Uri-Port: there is one server here */
     case 7:
-    case COAP_URI_QUERY:
         return true;
     default:
         return (number & 1) == 0; /* the others may be ignored */
@@ -114,6 +129,9 @@ bool coap_read(struct coap_message *message, const uint8_t *bytes, uint32_t coun
         return false;
     }
     at += message->token_bytes;
+    if (message->code == COAP_EMPTY && count != 4) { /* RFC 7252, 4.1 */
+        return false;
+    }
     while (at < end && *at != 0xff) {
         uint32_t delta = *at >> 4, length = *at & 15;
         at++;

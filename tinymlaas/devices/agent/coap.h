@@ -26,6 +26,7 @@ enum {
     COAP_INCOMPLETE = 136,
     COAP_TOO_LARGE = 141,
     COAP_WRONG_FORMAT = 143,
+    COAP_INTERNAL_ERROR = 160,
     COAP_UNAVAILABLE = 163
 };
 
@@ -56,15 +57,18 @@ struct coap_text {
 /* A message as read; `path` holds numbers, as all paths of LwM2M objects do. */
 struct coap_message {
     uint8_t type, code, token_bytes, segments;
+    bool understood; /* there is no option that is critical and unknown */
+    bool foreign;    /* its path is not one of numbers */
+    bool has_query;
+    uint8_t locations;
+    struct coap_block block1, block2;
     uint16_t id;
     uint16_t path[COAP_MOST_SEGMENTS];
     uint16_t content_format, accept, observe;
-    bool understood; /* there is no option that is critical and unknown */
-    const uint8_t *token, *payload;
     uint16_t payload_bytes;
+    const uint8_t *token, *payload;
+    uint32_t periods[2];                           /* one more than pmin and pmax in the query; 0: not there */
     struct coap_text location[COAP_MOST_SEGMENTS]; /* of which `locations` are there */
-    uint8_t locations;
-    struct coap_block block1, block2;
 };
 
 /* A message being written into `bytes`, of which `used` of `size` are. */

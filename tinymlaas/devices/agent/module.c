@@ -4,6 +4,8 @@
 
 typedef int32_t function(uint8_t *arena);
 
+static const uint8_t SIZES[] = {4, 1, 1, 2, 4, 8, 2, 1}; /* by enum tinymlaas_type */
+
 static int32_t call(const struct tinymlaas_image *image, uint32_t offset, uint8_t *arena)
 {
     return ((function *)((uintptr_t)image + offset))(arena);
@@ -22,7 +24,6 @@ int32_t tinymlaas_module_run(const struct tinymlaas_image *image, uint8_t *arena
 /* Fills a tensor with what the seed gives (`drawn` in workers/build/device_image.py). */
 static uint32_t draw(const struct tinymlaas_tensor *tensor, uint8_t *arena, uint32_t word)
 {
-    static const uint8_t SIZES[] = {4, 1, 1, 2, 4, 8, 2, 1};
     uint8_t *to = arena + tensor->offset, *end = to + tensor->bytes;
 
     for (; to < end; to += SIZES[tensor->type]) {
@@ -107,4 +108,139 @@ bool tinymlaas_module_selftest(const struct tinymlaas_image *image, uint8_t *are
         expected += tensor->bytes;
     }
     return true;
+}
+
+uint32_t tinymlaas_digest(uint32_t digest, const void *data, uint32_t bytes)
+{
+    for (const uint8_t *byte = data; bytes > 0; bytes--) {
+        digest = (digest ^ *byte++) * 16777619u;
+    }
+    return digest;
+}
+
+struct text {
+    char *at;
+    uint32_t size, used, digest;
+};
+
+static void append(struct text *text, const char *part)
+{
+    for (; *part != 0; part++, text->used++) {
+        text->digest = tinymlaas_digest(text->digest, part, 1);
+        if (text->used < text->size) {
+            text->at[text->used] = *part;
+        }
+    }
+}
+
+uint32_t tinymlaas_module_interface(const struct tinymlaas_image *image, char *text, uint32_t size, uint32_t *digest)
+{
+    static const char NAMES[][8] = {"float32", "int8", "uint8", "int16", "int32", "int64", "float16", "bool"};
+    const struct tinymlaas_tensor *tensor = tinymlaas_tensors(image);
+    struct text made = {text, size, 0, TINYMLAAS_DIGEST};
+
+    for (uint32_t i = 0; i < (uint32_t)image->inputs + image->outputs; i++, tensor++) {
+        char count[13], *at = count + sizeof count;
+        uint32_t elements = tensor->bytes / SIZES[tensor->type & 7];
+
+        *--at = 0;
+        *--at = ']';
+        do {
+            *--at = (char)('0' + elements % 10);
+        } while ((elements /= 10) != 0);
+        *--at = '[';
+        append(&made, i == image->inputs ? "->" : i > 0 ? "," : "");
+        append(&made, NAMES[tensor->type & 7]);
+        append(&made, at);
+    }
+    if (digest != 0) {
+        *digest = made.digest;
+    }
+    return made.used;
+}
+
+/* Returns an integer element, or the bits of a float; the low half of an int64. */
+static int32_t element(uint32_t type, const uint8_t *at)
+{
+    int32_t word;
+
+    switch (type) {
+    case TINYMLAAS_INT8:
+        return (int8_t)*at;
+    case TINYMLAAS_UINT8:
+    case TINYMLAAS_BOOL:
+        return *at;
+    case TINYMLAAS_INT16:
+    case TINYMLAAS_FLOAT16:
+        return (int16_t)(at[0] | at[1] << 8);
+    default:
+        memcpy(&word, at, sizeof word);
+        return word;
+    }
+}
+
+bool tinymlaas_module_saturated(const struct tinymlaas_image *image, const uint8_t *arena)
+{
+    const struct tinymlaas_tensor *tensor = tinymlaas_tensors(image), *end = tensor + image->inputs;
+
+    for (; tensor < end; tensor++) {
+        uint32_t type = tensor->type & 7, size = SIZES[type], clipped = 0;
+        int32_t most = type == TINYMLAAS_INT8 ? INT8_MAX : type == TINYMLAAS_UINT8 ? UINT8_MAX : INT16_MAX;
+        int32_t least = type == TINYMLAAS_UINT8 ? 0 : -most - 1;
+        int32_t exponent = type == TINYMLAAS_FLOAT32 ? 0x7f800000 : type == TINYMLAAS_FLOAT16 ? 0x7c00 : 0;
+
+        for (uint32_t at = 0; at < tensor->bytes && (exponent != 0 || type <= TINYMLAAS_INT16); at += size) {
+            int32_t value = element(type, arena + tensor->offset + at);
+            if (exponent == 0) {
+                clipped += (value == least || value == most) && value != tensor->zero_point;
+            } else if ((value & exponent) == exponent) {
+                return true;
+            }
+        }
+        if (clipped > tensor->bytes / size / 16) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Returns what an element of a tensor stands for. */
+static float real(const struct tinymlaas_tensor *tensor, const uint8_t *at)
+{
+    int32_t value = element(tensor->type, at);
+    uint32_t bits = (uint32_t)value;
+    float number;
+
+    if (tensor->type == TINYMLAAS_FLOAT16) { /* its exponent is 112 too small as that of a float */
+        bits = (bits & 0x80000000u) | (bits & 0x7fff) << 13;
+    } else if (tensor->type != TINYMLAAS_FLOAT32) {
+        return tensor->scale != 0.0f ? ((float)value - (float)tensor->zero_point) * tensor->scale : (float)value;
+    }
+    memcpy(&number, &bits, sizeof number);
+    return tensor->type == TINYMLAAS_FLOAT16 ? number * 0x1p112f : number;
+}
+
+uint32_t tinymlaas_module_class(const struct tinymlaas_image *image, const uint8_t *arena, uint32_t *eighths)
+{
+    const struct tinymlaas_tensor *tensor = tinymlaas_tensors(image) + image->inputs;
+    const uint8_t *at = arena + tensor->offset;
+    uint32_t size = SIZES[tensor->type & 7], count = tensor->bytes / size, best = 0;
+    float top = count > 0 ? real(tensor, at) : 0.0f;
+
+    for (uint32_t i = 1; i < count; i++) {
+        float score = real(tensor, at + i * size);
+        if (score > top) {
+            top = score;
+            best = i;
+        }
+    }
+    if (count == 1 && (tensor->type == TINYMLAAS_INT32 || tensor->type == TINYMLAAS_INT64)) {
+        best = (uint32_t)element(tensor->type, at);
+        top = 1.0f;
+    } else if (count == 1) {
+        best = top >= 0.5f;
+        top = best ? top : 1.0f - top;
+    }
+    *eighths = top >= 1.0f ? 7 : top > 0.0f ? (uint32_t)(int32_t)(top * 8.0f) : 0;
+    return best;
 }

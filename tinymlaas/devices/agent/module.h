@@ -58,6 +58,31 @@ int32_t tinymlaas_module_run(const struct tinymlaas_image *image, uint8_t *arena
 /* Runs the inputs that the image has been tested with, and tells whether the outputs are right. */
 bool tinymlaas_module_selftest(const struct tinymlaas_image *image, uint8_t *arena);
 
+/* Writes the inputs and outputs as "float32[64],int8[3]->float32[24]", as far as `size` bytes go and with no zero
+ * at the end; returns the whole length. `digest`, unless null, gets tinymlaas_digest of the whole text. */
+uint32_t tinymlaas_module_interface(const struct tinymlaas_image *image, char *text, uint32_t size, uint32_t *digest);
+
+/* Adds bytes to a digest that began as TINYMLAAS_DIGEST (FNV-1a). It tells things apart, and proves nothing. */
+#define TINYMLAAS_DIGEST 2166136261u
+uint32_t tinymlaas_digest(uint32_t digest, const void *data, uint32_t bytes);
+
+/* What a module has done on a device; sent as it lies in memory. A histogram is halved when one of its bins fills. */
+struct tinymlaas_counters {
+    uint32_t version, inferences, errors, saturated, mean_microseconds, most_microseconds;
+    uint8_t resets, crashes;
+    uint16_t unused;
+    uint16_t classes[16];   /* the largest element of the first output, modulo 16 */
+    uint16_t confidence[8]; /* its value from 0 to 1, in eighths */
+};
+
+/* Whether an input has a float that is not finite, or more than a sixteenth of its quantised values at a limit of
+ * their type that is not the zero point. */
+bool tinymlaas_module_saturated(const struct tinymlaas_image *image, const uint8_t *arena);
+
+/* Returns the class that the first output stands for, and its confidence in eighths. A single number is a label if
+ * it is a wide integer, and else the probability of class 1. */
+uint32_t tinymlaas_module_class(const struct tinymlaas_image *image, const uint8_t *arena, uint32_t *eighths);
+
 #ifdef __cplusplus
 }
 #endif

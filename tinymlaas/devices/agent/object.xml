@@ -5,9 +5,9 @@
     <Name>Inference Module Host</Name>
     <Description1>What a device offers to an inference module, and which one it runs.</Description1>
     <ObjectID>26241</ObjectID>
-    <ObjectURN>urn:oma:lwm2m:x:26241</ObjectURN>
+    <ObjectURN>urn:oma:lwm2m:x:26241:1.1</ObjectURN>
     <LWM2MVersion>1.1</LWM2MVersion>
-    <ObjectVersion>1.0</ObjectVersion>
+    <ObjectVersion>1.1</ObjectVersion>
     <MultipleInstances>Single</MultipleInstances>
     <Mandatory>Optional</Mandatory>
     <Resources>
@@ -171,6 +171,46 @@
         <Units></Units>
         <Description>Name of the module that runs; empty if there is none.</Description>
       </Item>
+      <Item ID="16">
+        <Name>Required Interface</Name>
+        <Operations>R</Operations>
+        <MultipleInstances>Single</MultipleInstances>
+        <Mandatory>Optional</Mandatory>
+        <Type>String</Type>
+        <RangeEnumeration></RangeEnumeration>
+        <Units></Units>
+        <Description>Inputs and outputs that the firmware is written for, as int8[490]-&gt;int8[12], cut at 120 characters; * for any. If it is empty, a new module must have those of the running one, unless Install (9/0/4) has the argument 1.</Description>
+      </Item>
+      <Item ID="17">
+        <Name>Active Interface</Name>
+        <Operations>R</Operations>
+        <MultipleInstances>Single</MultipleInstances>
+        <Mandatory>Optional</Mandatory>
+        <Type>String</Type>
+        <RangeEnumeration></RangeEnumeration>
+        <Units></Units>
+        <Description>Inputs and outputs of the module that runs, likewise; empty if there is none.</Description>
+      </Item>
+      <Item ID="18">
+        <Name>Stack</Name>
+        <Operations>R</Operations>
+        <MultipleInstances>Single</MultipleInstances>
+        <Mandatory>Optional</Mandatory>
+        <Type>Integer</Type>
+        <RangeEnumeration></RangeEnumeration>
+        <Units>B</Units>
+        <Description>Stack that the firmware has for a module; 0 if it does not say.</Description>
+      </Item>
+      <Item ID="19">
+        <Name>Trial</Name>
+        <Operations>R</Operations>
+        <MultipleInstances>Single</MultipleInstances>
+        <Mandatory>Optional</Mandatory>
+        <Type>Integer</Type>
+        <RangeEnumeration>0..2</RangeEnumeration>
+        <Units></Units>
+        <Description>0 the running module is confirmed, or there is none; 1 a new module waits for its self-test; 2 the running module is on trial.</Description>
+      </Item>
       <Item ID="20">
         <Name>Return</Name>
         <Operations>E</Operations>
@@ -180,6 +220,46 @@
         <RangeEnumeration></RangeEnumeration>
         <Units></Units>
         <Description>Tests the module that the active one replaced and, if it passes, goes back to it.</Description>
+      </Item>
+      <Item ID="21">
+        <Name>Confirm</Name>
+        <Operations>E</Operations>
+        <MultipleInstances>Single</MultipleInstances>
+        <Mandatory>Optional</Mandatory>
+        <Type></Type>
+        <RangeEnumeration></RangeEnumeration>
+        <Units></Units>
+        <Description>Ends the trial of the running module, which stays.</Description>
+      </Item>
+      <Item ID="22">
+        <Name>Fault</Name>
+        <Operations>R</Operations>
+        <MultipleInstances>Single</MultipleInstances>
+        <Mandatory>Optional</Mandatory>
+        <Type>Integer</Type>
+        <RangeEnumeration>0..9</RangeEnumeration>
+        <Units></Units>
+        <Description>Why the last module was refused or given up: 0 it was not, 1 self-test, 2 crashes on trial, 3 errors on trial, 4 rejected by the firmware, 5 other inputs or outputs, 6 too much stack, 7 flash cannot be written, 8 damaged slot (that version is accepted again), 9 resets on trial.</Description>
+      </Item>
+      <Item ID="23">
+        <Name>Fault Version</Name>
+        <Operations>R</Operations>
+        <MultipleInstances>Single</MultipleInstances>
+        <Mandatory>Optional</Mandatory>
+        <Type>Integer</Type>
+        <RangeEnumeration></RangeEnumeration>
+        <Units></Units>
+        <Description>Version of the module that Fault is about.</Description>
+      </Item>
+      <Item ID="24">
+        <Name>Counters</Name>
+        <Operations>R</Operations>
+        <MultipleInstances>Single</MultipleInstances>
+        <Mandatory>Optional</Mandatory>
+        <Type>Opaque</Type>
+        <RangeEnumeration></RangeEnumeration>
+        <Units></Units>
+        <Description>Little-endian, and may grow at its end. Six numbers of 32 bits: version, inferences, errors, inferences with saturated input, mean and longest time in microseconds. Resets and crashes since the module was activated, 8 bits each, and 16 unused bits. Histograms with bins of 16 bits, halved when one fills: 16 for the class modulo 16, and 8 for its confidence. All but resets and crashes begin at 0 with each start and each module.</Description>
       </Item>
     </Resources>
     <Description2></Description2>

@@ -1,19 +1,11 @@
 #include "slots.h"
 
-#include <stddef.h>
-#include <string.h>
+#include "journal.h"
 
-/* A record has as many bytes as the largest unit in which flash is written. */
-enum { RECORD_BYTES = 32, HEADER_BYTES = 240, MOST_TRIES = 2, UNIT_BYTES = 32 };
+enum { HEADER_BYTES = 240, MOST_TRIES = 2, MOST_STRIKES = 3, USUAL_INFERENCES = 10 };
 
-struct record {
-    uint32_t sequence, floor;
-    uint8_t active, receiving, state, result, trial, tries, unused[2];
-    uint32_t former, installed, reserved, check;
-};
-
-_Static_assert(sizeof(struct record) == RECORD_BYTES, "a record fills its place");
 _Static_assert(sizeof(struct tinymlaas_image) == HEADER_BYTES, "no compiler pads the header");
+_Static_assert(sizeof(struct tinymlaas_counters) == 76, "no compiler pads the counters");
 
 /* What is signed, before the header itself (`pae` in signing/dsse.py). */
 static const char SIGNED[] = "DSSEv1 31 application/vnd.tinymlaas.image 176 ";
@@ -32,67 +24,85 @@ static void unlock(const struct tinymlaas_agent *agent)
     }
 }
 
-static uint32_t check_of(const struct record *record)
+static uint8_t free_slot(const struct tinymlaas_agent *agent)
 {
-    const uint8_t *byte = (const uint8_t *)record;
-    uint32_t sum = 2166136261u; /* FNV-1a */
-
-    for (uint32_t i = 0; i < offsetof(struct record, check); i++) {
-        sum = (sum ^ byte[i]) * 16777619u;
-    }
-    return sum;
+    return agent->active == 0 ? 1 : 0;
 }
 
-static bool is_blank(const uint8_t *at)
+/* Writes down how things stand. */
+static bool save(struct tinymlaas_agent *agent)
 {
-    for (uint32_t i = 0; i < RECORD_BYTES; i++) {
-        if (at[i] != 0xff) {
-            return false;
-        }
-    }
-    return true;
-}
-
-void slots_record(struct tinymlaas_agent *agent)
-{
-    const struct tinymlaas_port *port = agent->port;
     struct record record = {
-        .sequence = ++agent->sequence,
         .floor = agent->floor,
-        .former = agent->former,
-        .installed = slots_image(agent, agent->receiving)->version,
         .active = agent->active,
-        .receiving = agent->receiving,
+        .marks = (uint8_t)(agent->receiving | agent->fault << 1 | agent->flags),
         .state = agent->state,
         .result = agent->result,
         .trial = agent->trial,
-        .tries = agent->tries,
+        .tries = agent->trial ? agent->tries : agent->counters.crashes,
+        .resets = agent->counters.resets,
+        .successes = (uint8_t)(agent->successes < UINT8_MAX ? agent->successes : UINT8_MAX),
+        .former = agent->former,
+        .subject = agent->state == INSTALLED ? slots_image(agent, agent->receiving)->version : agent->fault_version,
+        .wanted = agent->wanted,
     };
-    const uint8_t *at = agent->latest_record, *second = port->journal + port->page_bytes;
-    const uint8_t *page = at < second ? port->journal : second;
 
-    record.check = check_of(&record);
-    while (at < page + port->page_bytes && !is_blank(at)) {
-        at += RECORD_BYTES;
-    }
-    if (at >= page + port->page_bytes) { /* the other page has only older records */
-        at = page == second ? port->journal : second;
-        port->erase(port->context, at, port->page_bytes);
-    }
-    port->write(port->context, at, (const uint8_t *)&record, sizeof record);
-    agent->latest_record = at;
+    return journal_write(agent, &record);
 }
 
-/* Returns the result that an image deserves by its header alone, or 0. */
-static uint8_t judged(const struct tinymlaas_agent *agent, const struct tinymlaas_image *image)
+void slots_fail(struct tinymlaas_agent *agent, uint8_t result)
+{
+    agent->state = INITIAL;
+    agent->result = result;
+}
+
+/* Gives up the module `version`; returns false. */
+static bool blame(struct tinymlaas_agent *agent, uint8_t fault, uint32_t version)
+{
+    slots_fail(agent, fault == TINYMLAAS_OTHER_INTERFACE  ? UNSUPPORTED_TYPE
+                      : fault == TINYMLAAS_TOO_MUCH_STACK ? OUT_OF_MEMORY
+                                                          : INSTALLATION_FAILURE);
+    agent->fault = fault;
+    agent->fault_version = version;
+    agent->trial = 0;
+    agent->changed = true;
+    return false;
+}
+
+uint8_t slots_fault(const struct tinymlaas_agent *agent, uint32_t *version)
+{
+    bool lost = agent->wanted != agent->counters.version;
+
+    *version = agent->fault != 0 ? agent->fault_version : lost ? agent->wanted : 0;
+    return agent->fault != 0 ? agent->fault : lost ? TINYMLAAS_DAMAGED : TINYMLAAS_NO_FAULT;
+}
+
+/* Has inferences use another slot, or none. */
+static void use(struct tinymlaas_agent *agent, uint8_t slot, bool on_trial)
+{
+    lock(agent);
+    memset(&agent->counters, 0, sizeof agent->counters);
+    agent->counters.version = slot == SLOT_NONE ? 0 : slots_image(agent, slot)->version;
+    agent->timed = agent->timed_microseconds = 0;
+    agent->successes = 0;
+    agent->has_succeeded = false;
+    agent->decision = 0;
+    agent->active = slot;
+    agent->flags = on_trial && slot != SLOT_NONE ? ON_TRIAL | IDLE_ON_TRIAL : 0;
+    unlock(agent);
+    agent->changed = true;
+}
+
+/* Returns the result that an image in `slot` deserves by its header alone, or 0. */
+static uint8_t judged(const struct tinymlaas_agent *agent, const struct tinymlaas_image *image, uint8_t slot)
 {
     const struct tinymlaas_port *port = agent->port;
-    const uint8_t *head = image->magic;
+    const uint8_t *head = (const uint8_t *)image + sizeof image->signature;
     uint8_t digest[32];
 
     if (memcmp(head, "TMLI\1\0\360", 8) != 0 || strncmp(image->core, port->core, sizeof image->core) != 0 ||
         image->fpu > port->fpu || image->mve > port->mve || image->dsp > port->dsp ||
-        (image->address != UINT32_MAX && image->address != (uintptr_t)image)) {
+        (image->address != UINT32_MAX && image->address != (uintptr_t)port->slots[slot])) {
         return UNSUPPORTED_TYPE;
     }
     port->hash(port->context, SIGNED, sizeof SIGNED - 1, head, HEADER_BYTES - sizeof image->signature, digest);
@@ -112,63 +122,190 @@ static bool is_whole(const struct tinymlaas_agent *agent, const struct tinymlaas
 {
     uint8_t digest[32];
 
+    if (!is_readable(agent->port, image, image->bytes)) {
+        return false;
+    }
     agent->port->hash(agent->port->context, 0, 0, (const uint8_t *)image + HEADER_BYTES,
                       image->bytes - HEADER_BYTES, digest);
     return memcmp(digest, image->content_digest, sizeof digest) == 0;
 }
 
-bool slots_is_sound(const struct tinymlaas_agent *agent, uint8_t slot)
+static bool needs_more_stack(const struct tinymlaas_port *port, const struct tinymlaas_image *image)
 {
-    return slot < 2 && judged(agent, slots_image(agent, slot)) == 0 && is_whole(agent, slots_image(agent, slot));
+    return port->stack_bytes != 0 && image->stack_bytes > port->stack_bytes;
+}
+
+static uint32_t interface_of(const struct tinymlaas_image *image)
+{
+    uint32_t digest;
+
+    (void)tinymlaas_module_interface(image, 0, 0, &digest);
+    return digest;
+}
+
+static bool is_declared(const struct tinymlaas_port *port)
+{
+    return port->interface != 0 && port->interface[0] != 0;
+}
+
+/* Whether the firmware says that it is written for other inputs or outputs. */
+static bool is_undesired(const struct tinymlaas_port *port, const struct tinymlaas_image *image)
+{
+    uint32_t digest = TINYMLAAS_DIGEST;
+
+    if (!is_declared(port) || port->interface[0] == '*') {
+        return false;
+    }
+    for (const char *at = port->interface; *at != 0; at++) {
+        digest = tinymlaas_digest(digest, at, *at != ' ');
+    }
+    return digest != interface_of(image);
+}
+
+/* Returns the fault for which what a slot holds must not run, or 0. */
+static uint8_t examined(const struct tinymlaas_agent *agent, uint8_t slot)
+{
+    const struct tinymlaas_image *image = slots_image(agent, slot);
+
+    if (!is_readable(agent->port, image, HEADER_BYTES) || judged(agent, image, slot) != 0 || !is_whole(agent, image)) {
+        return TINYMLAAS_DAMAGED;
+    }
+    return needs_more_stack(agent->port, image) ? TINYMLAAS_TOO_MUCH_STACK
+           : is_undesired(agent->port, image)   ? TINYMLAAS_OTHER_INTERFACE
+                                                : TINYMLAAS_NO_FAULT;
+}
+
+static bool holds(const struct tinymlaas_agent *agent, uint8_t slot, uint32_t version)
+{
+    return version != 0 && examined(agent, slot) == 0 && slots_image(agent, slot)->version == version;
+}
+
+uint8_t slots_former(const struct tinymlaas_agent *agent)
+{
+    return holds(agent, free_slot(agent), agent->former) ? free_slot(agent) : SLOT_NONE;
+}
+
+/* Leaves the active module for the former one, or for none. A package that is on its way would go to the slot of
+ * what runs then, or be decoded from what is damaged, and is dropped. */
+static void fall_back(struct tinymlaas_agent *agent)
+{
+    use(agent, slots_former(agent), (agent->flags & FORMER_ON_TRIAL) != 0);
+    agent->former = 0;
+    agent->trial = 0;
+    slots_fail(agent, RESULT_INITIAL);
+}
+
+static void end_trial(struct tinymlaas_agent *agent, uint8_t decision)
+{
+    uint32_t version = agent->counters.version;
+
+    if (decision == CONFIRMED) {
+        agent->flags &= FORMER_ON_TRIAL;
+        agent->changed = true;
+    } else {
+        fall_back(agent);
+        agent->wanted = agent->counters.version;
+        (void)blame(agent, decision, version);
+    }
+    (void)save(agent); /* if this fails, the trial goes on after the next reset */
+}
+
+void slots_check(struct tinymlaas_agent *agent)
+{
+    uint8_t fault = agent->active == SLOT_NONE ? 0 : examined(agent, agent->active);
+
+    if (fault != 0) { /* not recorded yet: a firmware that is reverted may find the module fit again */
+        fall_back(agent);
+        agent->fault = fault == TINYMLAAS_DAMAGED ? 0 : fault;
+        agent->fault_version = agent->wanted;
+    }
+}
+
+/* With no record at all, a signed image in slot 0 can only be the factory's: the agent records before it writes one. */
+static void adopt_factory_image(struct tinymlaas_agent *agent)
+{
+    if (examined(agent, 0) == 0) {
+        use(agent, 0, false);
+        agent->floor = agent->wanted = agent->counters.version;
+        agent->state = INSTALLED;
+        agent->result = SUCCESSFULLY_INSTALLED;
+        (void)save(agent);
+    }
+}
+
+/* Counts the reset that the active module has just been through. */
+static void count_reset(struct tinymlaas_agent *agent, bool crashed)
+{
+    struct tinymlaas_counters *counters = &agent->counters;
+    bool on_trial = (agent->flags & ON_TRIAL) != 0, knows = agent->port->crashed != 0;
+    bool strike = (knows ? crashed : (agent->flags & IDLE_ON_TRIAL) != 0) && counters->crashes < UINT8_MAX;
+
+    if (!on_trial && !strike && counters->resets == UINT8_MAX) {
+        return; /* which bounds the wear of a device that resets whenever it wakes */
+    }
+    counters->resets = (uint8_t)(counters->resets + (counters->resets < UINT8_MAX));
+    counters->crashes = (uint8_t)(counters->crashes + strike);
+    agent->successes = strike ? 0 : agent->successes;
+    agent->flags |= on_trial ? IDLE_ON_TRIAL : 0;
+    /* Crashes that cannot be counted would never end. */
+    if ((on_trial && counters->crashes >= MOST_STRIKES) || (!save(agent) && on_trial && strike)) {
+        end_trial(agent, knows ? TINYMLAAS_CRASHED : TINYMLAAS_RESETS);
+    }
 }
 
 void slots_start(struct tinymlaas_agent *agent)
 {
     const struct tinymlaas_port *port = agent->port;
     struct record latest = {.active = SLOT_NONE};
+    bool crashed = port->crashed != 0 && port->crashed(port->context);
 
-    agent->latest_record = port->journal;
-    for (const uint8_t *at = port->journal; at < port->journal + 2 * port->page_bytes; at += RECORD_BYTES) {
-        struct record record;
-        memcpy(&record, at, sizeof record);
-        if (record.check == check_of(&record) && record.sequence > latest.sequence) {
-            latest = record;
-            agent->latest_record = at;
-        }
-    }
-    agent->sequence = latest.sequence;
+    journal_read(agent, &latest);
     agent->floor = latest.floor;
     agent->former = latest.former;
-    agent->active = slots_is_sound(agent, latest.active) ? latest.active : SLOT_NONE;
-    agent->receiving = latest.receiving & 1;
-    /* The journal does not know of a package that was begun since, and that may have been refused. */
-    if (latest.state == INSTALLED && slots_image(agent, agent->receiving)->version == latest.installed &&
-        slots_is_sound(agent, agent->receiving)) {
+    agent->active = latest.active < 2 ? latest.active : SLOT_NONE;
+    agent->receiving = latest.marks & 1;
+    agent->fault = latest.marks >> 1 & 15;
+    agent->fault_version = latest.subject;
+    agent->flags = latest.marks & (ON_TRIAL | FORMER_ON_TRIAL | IDLE_ON_TRIAL);
+    agent->wanted = latest.wanted != 0 || agent->active == SLOT_NONE ? latest.wanted : latest.floor;
+    agent->result = agent->fault != 0 ? latest.result : RESULT_INITIAL;
+    agent->checked_at = port->check_seconds != 0 ? port->seconds(port->context) : 0;
+    if (agent->sequence == 0) {
+        adopt_factory_image(agent);
+        return;
+    }
+    slots_check(agent);
+    if (agent->active != SLOT_NONE && agent->active != latest.active) {
+        return; /* the former module has taken over */
+    }
+    if (agent->active != SLOT_NONE) {
+        agent->counters.version = slots_image(agent, agent->active)->version;
+        agent->counters.resets = latest.resets;
+        agent->counters.crashes = latest.trial || latest.wanted == 0 ? 0 : latest.tries;
+        agent->successes = latest.successes;
+        agent->wanted = latest.wanted != 0 ? latest.wanted : agent->counters.version;
+    }
+    if (latest.state == INSTALLED &&
+        (agent->receiving == agent->active || holds(agent, agent->receiving, latest.subject))) {
         agent->state = INSTALLED;
         agent->result = latest.result;
-        if (latest.trial) { /* a test has ended with a reset, or never begun */
-            agent->trial = 1;
-            agent->tries = latest.tries;
-            if (agent->tries == MOST_TRIES) {
-                agent->verdict = FAILED;
-            } else {
-                agent->tries++;
-                slots_record(agent);
-            }
-        }
+        agent->trial = latest.trial;
     }
-}
-
-void slots_fail(struct tinymlaas_agent *agent, uint8_t result)
-{
-    agent->state = INITIAL;
-    agent->result = result;
+    if (agent->trial) { /* a test has ended with a reset, or never begun */
+        agent->tries = (uint8_t)(latest.tries + (crashed || port->crashed == 0));
+        if (agent->tries > MOST_TRIES) {
+            agent->verdict = FAILED;
+        } else if (agent->tries != latest.tries && !save(agent)) {
+            (void)blame(agent, TINYMLAAS_FLASH_ERROR, latest.subject);
+        }
+    } else if (agent->active != SLOT_NONE) {
+        count_reset(agent, crashed);
+    }
 }
 
 bool slots_open(struct tinymlaas_agent *agent, uint8_t source)
 {
-    const struct tinymlaas_port *port = agent->port;
-    uint8_t slot = agent->active == 0 ? 1 : 0;
+    uint8_t slot = free_slot(agent);
     bool held;
 
     lock(agent); /* a thread may have chosen the slot while it was active, and not hold it yet */
@@ -179,102 +316,203 @@ bool slots_open(struct tinymlaas_agent *agent, uint8_t source)
     }
     agent->receiving = slot;
     agent->source = source;
-    agent->received = agent->sent = 0;
+    agent->received = 0;
     agent->state = DOWNLOAD_STARTED;
     agent->result = DOWNLOADING;
-    if (!port->erase(port->context, port->slots[slot], port->slot_bytes)) {
-        slots_fail(agent, INSTALLATION_FAILURE);
-    }
     return true;
 }
 
-/* Writes whole units from `data`, and fills up the last one. */
-static bool write_down(const struct tinymlaas_agent *agent, const uint8_t *data, uint32_t bytes)
+/* Judges the header while it is still in RAM, so that a package that is refused costs no former module. */
+static bool admit(struct tinymlaas_agent *agent)
 {
-    const struct tinymlaas_port *port = agent->port;
-    const uint8_t *at = port->slots[agent->receiving] + agent->received;
-    uint32_t rest = bytes & (port->write_bytes - 1);
-    uint8_t last[UNIT_BYTES];
+    struct tinymlaas_image image;
+    uint8_t wrong;
 
-    if (bytes > rest && !port->write(port->context, at, data, bytes - rest)) {
+    memcpy(&image, agent->unwritten, sizeof image);
+    wrong = judged(agent, &image, agent->receiving);
+    agent->fault = 0;
+    if (wrong == 0 && image.version <= agent->floor &&
+        (image.version != agent->wanted || agent->wanted == agent->counters.version || image.version == 0)) {
+        wrong = OLDER_VERSION; /* but what was lost to damage may come again */
+    }
+    if (wrong != 0) {
+        slots_fail(agent, wrong);
+        (void)save(agent); /* what was installed before stays withdrawn after a reset */
         return false;
     }
-    if (rest == 0) {
-        return true;
+    agent->fault_version = image.version;
+    if (needs_more_stack(agent->port, &image)) {
+        return blame(agent, TINYMLAAS_TOO_MUCH_STACK, image.version);
     }
-    memset(last, 0xff, sizeof last);
-    memcpy(last, data + bytes - rest, rest);
-    return port->write(port->context, at + bytes - rest, last, port->write_bytes);
+    agent->former = 0;
+    return save(agent) || blame(agent, TINYMLAAS_FLASH_ERROR, image.version);
+}
+
+/* Writes the last `bytes` that were received, after erasing the pages that they are the first to reach. */
+static bool write_down(struct tinymlaas_agent *agent, uint32_t bytes)
+{
+    const struct tinymlaas_port *port = agent->port;
+    const uint8_t *slot = port->slots[agent->receiving];
+    uint32_t offset = agent->received - bytes, page = port->erase_bytes != 0 ? port->erase_bytes : port->slot_bytes;
+
+    for (uint32_t at = (offset + page - 1) / page * page; at < agent->received; at += page) {
+        if (!port->erase(port->context, slot + at, page)) {
+            return false;
+        }
+    }
+    return program(port, slot + offset, (uint8_t *)agent->unwritten, bytes);
 }
 
 bool slots_take(struct tinymlaas_agent *agent, const uint8_t *data, uint32_t bytes, bool more)
 {
-    uint32_t offset = agent->received;
     const struct tinymlaas_image *image = slots_image(agent, agent->receiving);
-    uint8_t wrong = 0;
+    uint32_t held = agent->received % TINYMLAAS_WRITE_BYTES;
 
-    if (more && (bytes & (agent->port->write_bytes - 1)) != 0) {
-        wrong = UNSUPPORTED_TYPE; /* blocks are smaller than what can be written */
-    } else if (bytes > agent->port->slot_bytes - offset) {
-        wrong = NOT_ENOUGH_STORAGE;
-    } else if (!write_down(agent, data, bytes)) {
-        wrong = INSTALLATION_FAILURE;
-    } else {
-        agent->received += bytes;
-        if (offset < HEADER_BYTES && agent->received >= HEADER_BYTES) {
-            wrong = judged(agent, image);
-            if (wrong == 0 && image->version <= agent->floor) {
-                wrong = OLDER_VERSION;
+    if (bytes > agent->port->slot_bytes - agent->received) {
+        slots_fail(agent, NOT_ENOUGH_STORAGE);
+        return false;
+    }
+    do {
+        if (bytes > 0) {
+            ((uint8_t *)agent->unwritten)[held++] = *data++;
+            bytes--;
+            if (++agent->received == HEADER_BYTES && !admit(agent)) {
+                return false;
             }
         }
-        if (wrong == 0 && !more) {
-            if (agent->received < HEADER_BYTES || agent->received != image->bytes || !is_whole(agent, image)) {
-                wrong = INTEGRITY_FAILURE;
-            } else {
-                agent->state = DELIVERED;
-                agent->result = SUCCESSFULLY_DOWNLOADED;
+        if (held == TINYMLAAS_WRITE_BYTES || (!more && bytes == 0 && held > 0 && agent->received >= HEADER_BYTES)) {
+            if (!write_down(agent, held)) {
+                return blame(agent, TINYMLAAS_FLASH_ERROR, agent->fault_version);
             }
+            held = 0;
         }
+    } while (bytes > 0);
+    if (more) {
+        return true;
     }
-    if (wrong != 0) {
-        slots_fail(agent, wrong);
+    if (agent->received < HEADER_BYTES || agent->received != image->bytes || !is_whole(agent, image)) {
+        slots_fail(agent, INTEGRITY_FAILURE);
+        return false;
     }
-    return wrong == 0;
+    agent->state = DELIVERED;
+    agent->result = SUCCESSFULLY_DOWNLOADED;
+    return true;
 }
 
-void slots_try(struct tinymlaas_agent *agent, uint8_t slot)
+bool slots_install(struct tinymlaas_agent *agent, bool changing)
+{
+    const struct tinymlaas_image *image = slots_image(agent, agent->receiving);
+
+    if (is_undesired(agent->port, image) ||
+        (!is_declared(agent->port) && !changing && agent->active != SLOT_NONE &&
+         interface_of(image) != interface_of(slots_image(agent, agent->active)))) {
+        return blame(agent, TINYMLAAS_OTHER_INTERFACE, image->version);
+    }
+    agent->state = INSTALLED;
+    agent->result = SUCCESSFULLY_INSTALLED;
+    return save(agent) || blame(agent, TINYMLAAS_FLASH_ERROR, image->version);
+}
+
+bool slots_try(struct tinymlaas_agent *agent, uint8_t slot)
 {
     agent->receiving = slot;
     agent->state = INSTALLED;
+    agent->fault = 0;
     agent->tries = 1;
-    agent->verdict = UNTESTED;
+    agent->verdict = TESTING; /* by nobody, until a crash in the test would be counted */
     agent->trial = 1;
-    slots_record(agent);
+    if (!save(agent)) {
+        return blame(agent, TINYMLAAS_FLASH_ERROR, slots_image(agent, slot)->version);
+    }
+    agent->verdict = UNTESTED;
+    return true;
+}
+
+bool slots_stop(struct tinymlaas_agent *agent)
+{
+    use(agent, SLOT_NONE, false);
+    agent->wanted = agent->former = agent->fault = 0;
+    return save(agent) || blame(agent, TINYMLAAS_FLASH_ERROR, 0);
+}
+
+/* Makes the module that has passed its test the active one: in the journal first, or a reset would undo it. */
+static void activate(struct tinymlaas_agent *agent)
+{
+    uint32_t version = slots_image(agent, agent->receiving)->version;
+    bool returning = version == agent->former, on_trial = !returning || (agent->flags & FORMER_ON_TRIAL) != 0;
+    uint8_t behind = !returning && (agent->flags & ON_TRIAL) != 0 ? FORMER_ON_TRIAL : 0;
+    struct record next = {
+        .floor = version > agent->floor ? version : agent->floor,
+        .active = agent->receiving,
+        .marks = (uint8_t)(agent->receiving | (on_trial ? ON_TRIAL | IDLE_ON_TRIAL : 0) | behind),
+        .state = INSTALLED,
+        .result = SUCCESSFULLY_INSTALLED,
+        .former = returning ? 0 : agent->counters.version,
+        .subject = version,
+        .wanted = version,
+    };
+
+    if (!journal_write(agent, &next)) {
+        (void)blame(agent, TINYMLAAS_FLASH_ERROR, version);
+        return;
+    }
+    use(agent, agent->receiving, on_trial);
+    agent->flags |= behind;
+    agent->floor = next.floor;
+    agent->former = next.former;
+    agent->wanted = version;
+    agent->result = SUCCESSFULLY_INSTALLED;
+    agent->trial = 0;
+}
+
+static void follow_trial(struct tinymlaas_agent *agent)
+{
+    uint16_t enough = agent->port->trial_inferences != 0 ? agent->port->trial_inferences : USUAL_INFERENCES;
+    uint8_t decision = agent->decision;
+
+    if (decision == 0 && agent->counters.errors >= MOST_STRIKES) {
+        decision = TINYMLAAS_ERRORS;
+    } else if (decision == 0 && enough != TINYMLAAS_UNTIL_CONFIRMED && agent->successes >= enough) {
+        decision = CONFIRMED;
+    }
+    if (decision != 0) {
+        end_trial(agent, decision);
+    } else if (agent->has_succeeded && (agent->flags & IDLE_ON_TRIAL) != 0) { /* one record for each start */
+        agent->flags &= ON_TRIAL | FORMER_ON_TRIAL;
+        (void)save(agent);
+    }
 }
 
 void slots_tick(struct tinymlaas_agent *agent)
 {
+    const struct tinymlaas_port *port = agent->port;
     uint8_t verdict = agent->verdict;
 
-    if (!agent->trial || (verdict != PASSED && verdict != FAILED)) {
-        return;
+    if (agent->trial) {
+        if (verdict == PASSED) {
+            activate(agent);
+        } else if (verdict == FAILED) {
+            (void)blame(agent, TINYMLAAS_FAILED_SELFTEST, slots_image(agent, agent->receiving)->version);
+            (void)save(agent);
+        }
+    } else if (port->check_seconds != 0 && port->seconds(port->context) - agent->checked_at >= port->check_seconds) {
+        agent->checked_at = port->seconds(port->context);
+        slots_check(agent);
+    } else if ((agent->flags & ON_TRIAL) != 0) {
+        follow_trial(agent);
     }
-    if (verdict == PASSED) {
-        uint32_t version = slots_image(agent, agent->receiving)->version;
-        bool replaces = agent->active != SLOT_NONE && version > agent->floor;
-        agent->former = replaces ? slots_image(agent, agent->active)->version : 0;
-        agent->active = agent->receiving;
-        agent->floor = version > agent->floor ? version : agent->floor;
-        agent->result = SUCCESSFULLY_INSTALLED;
-    } else {
-        slots_fail(agent, INSTALLATION_FAILURE);
-    }
-    agent->trial = 0;
-    agent->changed = true;
-    slots_record(agent);
 }
 
-/* Tests the module on trial in the arena of the thread that came for it. */
+void slots_counters(const struct tinymlaas_agent *agent, struct tinymlaas_counters *counters)
+{
+    lock(agent);
+    *counters = agent->counters;
+    unlock(agent);
+}
+
+/* What follows runs in the threads that infer. */
+
+/* Tests the new module in the arena of the thread that came for it. */
 static void test(struct tinymlaas_inference *inference)
 {
     struct tinymlaas_agent *agent = inference->agent;
@@ -286,19 +524,25 @@ static void test(struct tinymlaas_inference *inference)
     agent->verdict = passed ? PASSED : FAILED;
 }
 
+static void succeed(struct tinymlaas_agent *agent)
+{
+    agent->successes = (uint16_t)(agent->successes + (agent->successes < UINT16_MAX));
+    agent->has_succeeded = true;
+}
+
 bool tinymlaas_begin(struct tinymlaas_inference *inference)
 {
     struct tinymlaas_agent *agent = inference->agent;
-    bool on_trial;
+    bool due;
     uint8_t slot;
 
     lock(agent);
-    on_trial = agent->trial && agent->verdict == UNTESTED;
-    if (on_trial) {
+    due = agent->trial && agent->verdict == UNTESTED;
+    if (due) {
         agent->verdict = TESTING;
     }
     unlock(agent);
-    if (on_trial) { /* nobody changes its slot until there is a verdict */
+    if (due) { /* nobody changes its slot until there is a verdict */
         test(inference);
     }
     lock(agent);
@@ -313,6 +557,7 @@ bool tinymlaas_begin(struct tinymlaas_inference *inference)
     inference->slot = slot;
     inference->image = slots_image(agent, slot);
     if (inference->version != inference->image->version) {
+        inference->version = 0;
         if (inference->image->arena_bytes > inference->arena_bytes ||
             tinymlaas_module_setup(inference->image, inference->arena) != 0) {
             tinymlaas_end(inference);
@@ -323,10 +568,93 @@ bool tinymlaas_begin(struct tinymlaas_inference *inference)
     return true;
 }
 
+static void add_to(uint16_t *bins, uint32_t count, uint32_t bin)
+{
+    if (bins[bin] == UINT16_MAX) {
+        for (uint32_t i = 0; i < count; i++) {
+            bins[i] /= 2;
+        }
+    }
+    bins[bin]++;
+}
+
+static void add_time(struct tinymlaas_agent *agent, uint32_t took)
+{
+    struct tinymlaas_counters *counters = &agent->counters;
+
+    while (took > UINT32_MAX - agent->timed_microseconds || agent->timed == UINT32_MAX) {
+        agent->timed /= 2;
+        agent->timed_microseconds = agent->timed * counters->mean_microseconds;
+    }
+    agent->timed_microseconds += took;
+    counters->mean_microseconds = agent->timed_microseconds / ++agent->timed;
+    counters->most_microseconds = took > counters->most_microseconds ? took : counters->most_microseconds;
+}
+
+static uint32_t microseconds(const struct tinymlaas_port *port)
+{
+    return port->microseconds != 0 ? port->microseconds(port->context) : 0;
+}
+
+int32_t tinymlaas_run(struct tinymlaas_inference *inference)
+{
+    struct tinymlaas_agent *agent = inference->agent;
+    struct tinymlaas_counters *counters = &agent->counters;
+    bool saturated = tinymlaas_module_saturated(inference->image, inference->arena); /* the run overwrites inputs */
+    uint32_t began = microseconds(agent->port), eighths = 0;
+    int32_t status = tinymlaas_module_run(inference->image, inference->arena);
+    uint32_t took = microseconds(agent->port) - began;
+    uint32_t found = status == 0 ? tinymlaas_module_class(inference->image, inference->arena, &eighths) : 0;
+
+    lock(agent);
+    agent->has_run = true;
+    if (counters->version == inference->version) {
+        counters->inferences++;
+        counters->saturated += saturated;
+        if (status != 0) {
+            counters->errors++;
+        } else {
+            succeed(agent);
+            add_time(agent, took);
+            add_to(counters->classes, 16, found % 16);
+            add_to(counters->confidence, 8, eighths);
+        }
+    }
+    unlock(agent);
+    return status;
+}
+
 void tinymlaas_end(struct tinymlaas_inference *inference)
 {
-    lock(inference->agent);
-    inference->agent->holders[inference->slot]--;
-    unlock(inference->agent);
+    struct tinymlaas_agent *agent = inference->agent;
+
+    lock(agent);
+    agent->holders[inference->slot]--;
+    /* Firmware that knows nothing of trials may call the module itself, and would stay on trial for ever. */
+    if (!agent->has_run && agent->port->trial_inferences == 0 && agent->counters.version == inference->version) {
+        succeed(agent);
+    }
+    unlock(agent);
     inference->image = 0;
+}
+
+static void decide(const struct tinymlaas_inference *inference, uint8_t decision)
+{
+    struct tinymlaas_agent *agent = inference->agent;
+
+    lock(agent);
+    if (agent->counters.version == inference->version && agent->decision != TINYMLAAS_REJECTED) {
+        agent->decision = decision;
+    }
+    unlock(agent);
+}
+
+void tinymlaas_confirm(const struct tinymlaas_inference *inference)
+{
+    decide(inference, CONFIRMED);
+}
+
+void tinymlaas_reject(const struct tinymlaas_inference *inference)
+{
+    decide(inference, TINYMLAAS_REJECTED);
 }

@@ -26,20 +26,26 @@ enum {
 enum { FROM_PUSH, FROM_DELTA, FROM_URI };
 enum { UNTESTED, TESTING, PASSED, FAILED };
 
+/* The agent's flags, as the journal has them. IDLE: no inference has succeeded on trial since the last start. */
+enum { ON_TRIAL = 0x20, FORMER_ON_TRIAL = 0x40, IDLE_ON_TRIAL = 0x80 };
+/* A decision on the module on trial is this, or the fault for which it is given up. */
+enum { CONFIRMED = 0xff };
+
 static inline const struct tinymlaas_image *slots_image(const struct tinymlaas_agent *agent, uint8_t slot)
 {
     return (const struct tinymlaas_image *)(const void *)agent->port->slots[slot];
 }
 
+/* 0: the running module is confirmed, or there is none; 1: a self-test is due; 2: the running module is on trial. */
+static inline uint8_t slots_phase(const struct tinymlaas_agent *agent)
+{
+    return agent->trial ? 1 : (agent->flags & ON_TRIAL) != 0 ? 2 : 0;
+}
+
+/* Finds the module that was active. `agent` has its port, and zeros. */
 void slots_start(struct tinymlaas_agent *agent);
 
-/* Whether a slot holds a whole image, signed and for this device. */
-bool slots_is_sound(const struct tinymlaas_agent *agent, uint8_t slot);
-
-/* Writes down how things stand. What is cut short by a reset is as if it had not begun. */
-void slots_record(struct tinymlaas_agent *agent);
-
-/* Makes room for a new package, which only `source` may continue; false while its slot is in use. */
+/* Begins a new package, which only `source` may continue; false while its slot is in use. */
 bool slots_open(struct tinymlaas_agent *agent, uint8_t source);
 
 /* Takes the next `bytes` of the package; false if that has ended it (`result` says why). */
@@ -47,10 +53,28 @@ bool slots_take(struct tinymlaas_agent *agent, const uint8_t *data, uint32_t byt
 
 void slots_fail(struct tinymlaas_agent *agent, uint8_t result);
 
-/* Has the installed module tested, and used if it passes. */
-void slots_try(struct tinymlaas_agent *agent, uint8_t slot);
+/* These three return false if they could not do it; `result` and `fault` say why. */
 
-/* Acts on the verdict of a test. */
+/* Installs the delivered package. `changing`: its inputs and outputs may differ from the running module's. */
+bool slots_install(struct tinymlaas_agent *agent, bool changing);
+/* Has the module in a slot tested, and used if it passes. */
+bool slots_try(struct tinymlaas_agent *agent, uint8_t slot);
+/* Stops using the active module. */
+bool slots_stop(struct tinymlaas_agent *agent);
+
+/* Returns the slot of the module that the active one replaced, if that is still whole; else SLOT_NONE. */
+uint8_t slots_former(const struct tinymlaas_agent *agent);
+
+/* Returns an enum tinymlaas_fault, and the version that it is about. */
+uint8_t slots_fault(const struct tinymlaas_agent *agent, uint32_t *version);
+
+/* Copies the counters, which other threads write. */
+void slots_counters(const struct tinymlaas_agent *agent, struct tinymlaas_counters *counters);
+
+/* Verifies the running module again, and leaves it if it is damaged. */
+void slots_check(struct tinymlaas_agent *agent);
+
+/* Acts on the verdict of a test, and on how a trial goes. */
 void slots_tick(struct tinymlaas_agent *agent);
 
 #endif

@@ -1,0 +1,112 @@
+/* Flash as the slots use it, and the journal: two pages of records, of which the latest says how things stand.
+ * A part of slots.c, so that a firmware's list of sources stays the same from version to version. */
+#ifndef TINYMLAAS_JOURNAL_H
+#define TINYMLAAS_JOURNAL_H
+
+#include <stddef.h>
+#include <string.h>
+
+#include "agent.h"
+
+/* Agents of every version read each other's records, for a firmware may be reverted. Those without trials leave
+ * `resets`, `successes` and `wanted` 0, and read only the lowest bit of `marks`. */
+struct record {
+    uint32_t sequence, floor;
+    uint8_t active;
+    uint8_t marks; /* the receiving slot, twice the fault, and the flags */
+    uint8_t state, result, trial;
+    uint8_t tries; /* of a self-test that is due; else the active module's crashes */
+    uint8_t resets, successes;
+    uint32_t former;
+    uint32_t subject; /* the version that is installed; else the one that the fault is about */
+    uint32_t wanted, check;
+};
+
+_Static_assert(sizeof(struct record) == 32, "no compiler pads a record");
+_Static_assert(TINYMLAAS_WRITE_BYTES >= 256 && (TINYMLAAS_WRITE_BYTES & (TINYMLAAS_WRITE_BYTES - 1)) == 0,
+               "an image's header is judged before it is written");
+
+static bool is_readable(const struct tinymlaas_port *port, const void *at, uint32_t bytes)
+{
+    return port->readable == 0 || port->readable(port->context, at, bytes);
+}
+
+/* Writes `bytes` of a buffer that has room to fill up the last unit, and reads them back: worn flash may not tell. */
+static bool program(const struct tinymlaas_port *port, const uint8_t *at, uint8_t *buffer, uint32_t bytes)
+{
+    uint32_t whole = (bytes + port->write_bytes - 1) & ~(port->write_bytes - 1);
+
+    if (whole > TINYMLAAS_WRITE_BYTES) {
+        return false;
+    }
+    memset(buffer + bytes, 0xff, whole - bytes);
+    return port->write(port->context, at, buffer, whole) && is_readable(port, at, whole) &&
+           memcmp(at, buffer, bytes) == 0;
+}
+
+static uint32_t check_of(const struct record *record)
+{
+    return tinymlaas_digest(TINYMLAAS_DIGEST, record, offsetof(struct record, check));
+}
+
+static uint32_t place_bytes(const struct tinymlaas_port *port)
+{
+    return port->write_bytes > sizeof(struct record) ? port->write_bytes : (uint32_t)sizeof(struct record);
+}
+
+/* What cannot be read counts as used: it may be a write that was cut short. */
+static bool is_blank(const struct tinymlaas_port *port, const uint8_t *at)
+{
+    bool blank = is_readable(port, at, place_bytes(port));
+
+    for (uint32_t i = 0; blank && i < place_bytes(port); i++) {
+        blank = at[i] == 0xff;
+    }
+    return blank;
+}
+
+/* Puts the latest record into `latest`, which stays as it is if there is none. */
+static void journal_read(struct tinymlaas_agent *agent, struct record *latest)
+{
+    const struct tinymlaas_port *port = agent->port;
+
+    agent->latest_record = port->journal;
+    for (const uint8_t *at = port->journal; at < port->journal + 2 * port->page_bytes; at += place_bytes(port)) {
+        struct record record;
+        if (is_readable(port, at, sizeof record)) {
+            memcpy(&record, at, sizeof record);
+            if (record.check == check_of(&record) && record.sequence > agent->sequence) {
+                *latest = record;
+                agent->sequence = record.sequence;
+                agent->latest_record = at;
+            }
+        }
+    }
+}
+
+/* Appends a record, in the other page if this one is full or fails. The page of the latest record is never erased,
+ * so what is cut short by a reset is as if it had not begun. */
+static bool journal_write(struct tinymlaas_agent *agent, struct record *record)
+{
+    const struct tinymlaas_port *port = agent->port;
+    const uint8_t *at = agent->latest_record, *second = port->journal + port->page_bytes;
+    const uint8_t *page = at < second ? port->journal : second;
+    _Alignas(8) uint8_t buffer[TINYMLAAS_WRITE_BYTES];
+
+    record->sequence = ++agent->sequence;
+    record->check = check_of(record);
+    memcpy(buffer, record, sizeof *record);
+    while (at < page + port->page_bytes && !is_blank(port, at)) {
+        at += place_bytes(port);
+    }
+    if (at >= page + port->page_bytes || !program(port, at, buffer, sizeof *record)) {
+        at = page == second ? port->journal : second;
+        if (!port->erase(port->context, at, port->page_bytes) || !program(port, at, buffer, sizeof *record)) {
+            return false;
+        }
+    }
+    agent->latest_record = at;
+    return true;
+}
+
+#endif

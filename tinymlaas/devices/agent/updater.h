@@ -1,0 +1,62 @@
+/* Slots, verification, self-test and trial, for firmware that brings the bytes itself: by mcumgr, MQTT, hawkBit.
+ *
+ * Compile updater.c, slots.c, module.c and all that includes this header with -DTINYMLAAS_WITHOUT_LWM2M. Of the port
+ * it uses flash, hash, verify, lock and what says which modules fit. One thread calls these functions; inferences
+ * are as agent.h says. */
+#ifndef TINYMLAAS_UPDATER_H
+#define TINYMLAAS_UPDATER_H
+
+#include "agent.h"
+
+#ifdef __cplusplus
+extern "C" {
+#endif
+
+/* From 50 on, these are Update Results of LwM2M's object 9. */
+enum tinymlaas_result {
+    TINYMLAAS_OK,
+    TINYMLAAS_BUSY,        /* a module is tested or on trial, or an inference holds the free slot: try later */
+    TINYMLAAS_OUT_OF_TURN, /* no image is open, none is complete, or there is none to go back to */
+    TINYMLAAS_TOO_LARGE = 50,
+    TINYMLAAS_TOO_LITTLE_RAM,  /* for its arena or its stack */
+    TINYMLAAS_NOT_SIGNED = 53, /* by a trusted key, or changed since, or incomplete */
+    TINYMLAAS_UNSUITABLE,      /* no image, for another core, or with other inputs or outputs */
+    TINYMLAAS_NOT_NEWER = 57,
+    TINYMLAAS_NOT_WRITTEN
+};
+
+struct tinymlaas_status {
+    uint32_t version;  /* of the module that runs, or 0 */
+    uint32_t received; /* bytes of the open image: where a transfer goes on */
+    bool testing;      /* a new module waits for its self-test in tinymlaas_begin */
+    bool on_trial;
+    enum tinymlaas_fault fault;
+    uint32_t fault_version;
+    struct tinymlaas_counters counters;
+};
+
+/* Begins: finds the module that was active. */
+void tinymlaas_updater_start(struct tinymlaas_agent *agent, const struct tinymlaas_port *port);
+
+/* Acts on self-tests and trials; call it about once a second. Returns whether the status has news to report. */
+bool tinymlaas_updater_tick(struct tinymlaas_agent *agent);
+
+/* Takes the bytes at `offset` of an image, in order and in pieces of any size. Offset 0 begins a new image, and a
+ * piece that comes again is ignored. */
+enum tinymlaas_result tinymlaas_updater_write(struct tinymlaas_agent *agent, uint32_t offset, const uint8_t *data,
+                                              uint32_t bytes, bool last);
+
+/* Has the complete image tested, and put on trial. `changing`: its inputs and outputs may differ from the running
+ * module's, where the port declares none. */
+enum tinymlaas_result tinymlaas_updater_activate(struct tinymlaas_agent *agent, bool changing);
+
+/* Goes back to the module that the running one replaced, after testing it again. */
+enum tinymlaas_result tinymlaas_updater_return(struct tinymlaas_agent *agent);
+
+void tinymlaas_updater_status(const struct tinymlaas_agent *agent, struct tinymlaas_status *status);
+
+#ifdef __cplusplus
+}
+#endif
+
+#endif
