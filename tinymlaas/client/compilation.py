@@ -153,6 +153,8 @@ def compile_on(
         module = farm.module(status, farm.trust(), order)
         written = module_download.write(module, status, directory / module.filename, plan.output)
         path, remarks = written[0].module, written[1]
+    if status.log is not None:
+        remarks += (f"a build has failed; its log is {farm.url}/v1/jobs/{job.id}/log",)
     return plan.answer(status, path, (*farm.remarks, *remarks), order, job.id)
 
 

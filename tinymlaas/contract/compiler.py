@@ -246,7 +246,8 @@ class Compiled(Model):
     where the sources cannot be compiled here. `taps` are set for a tapped task, in the order in
     which they are computed. `layers` are listed by ``compile --profile``. `stateful` says that an
     inference leaves something in the arena for the next; `init` must then restore all of that each
-    time it is called, and the service adds ``<name>_reset``.
+    time it is called, and the service adds ``<name>_reset``. `static_data` admits writable data
+    outside the arena, which is refused otherwise.
     """
 
     interface: int = INTERFACE_VERSION
@@ -269,6 +270,7 @@ class Compiled(Model):
     layers: tuple[CompiledLayer, ...] = added(())
     accelerator: AcceleratorWork | None = added(None)
     stateful: bool = added(False)
+    static_data: bool = added(False)
 
 
 class Unsupported(Model):

@@ -26,7 +26,6 @@ from tinymlaas.broker.farm_publisher import FarmPublisher
 from tinymlaas.broker.publisher import Publisher
 from tinymlaas.broker.subscriptions import kills_of
 from tinymlaas.broker.topology import Names, of_worker
-from tinymlaas.contract.compiler import CompilerDescription
 from tinymlaas.contract.delivery import Delivery
 from tinymlaas.contract.errors import RetryableFailure, StoreError, TinymlaasError, UsageError
 from tinymlaas.contract.pool_messages import PREPARE_POOL, TaskEnd
@@ -57,6 +56,8 @@ from tinymlaas.system.startup import module_names
 from tinymlaas.web.status.application import Health, Pages
 from tinymlaas.workers.compilers import registry
 from tinymlaas.workers.compilers.built_in_table import BUILT_IN
+from tinymlaas.workers.compilers.external_compiler import CommandCompiler
+from tinymlaas.workers.compilers.interface import Compiler
 from tinymlaas.workers.tasks.observations import STAGES, Note, NoteKind
 from tinymlaas.workers.tasks.pool_worker import Identity, Limits, PoolWorker
 from tinymlaas.workers.tasks.task_process import Opener
@@ -145,7 +146,8 @@ class _Worker:
         )
         _log.info("serving metrics", url=f"{url}/metrics")
         _contain(environment.contained)
-        described = _description(pool, environment)
+        self._compiler = _compiler(pool, environment)
+        described = self._compiler.describe() if self._compiler else None
         self._signer = _own_signer(pool, environment)
         socket = self._signer.ensure() if self._signer else environment.own.signer
         farm = environment.farm
@@ -202,6 +204,9 @@ class _Worker:
             self._keep_signer()
             if self._turn - heartbeat_at >= _HELLO_SECONDS:
                 heartbeat_at = self._turn
+                # Else the scheduler would go on handing out the former compiler's modules.
+                if isinstance(self._compiler, CommandCompiler) and self._compiler.is_edited():
+                    self._worker.outdated = True
                 self._worker.hello()
             if self._idle and (reason := self._useless(self._worker)):
                 self._worker.leave()
@@ -337,8 +342,8 @@ def _contain(contained: sandbox.Settings) -> None:
     sandbox.check()
 
 
-def _description(pool: str, environment: Environment) -> CompilerDescription | None:
-    """Return the description of the pool's compiler; None for the pool that prepares models.
+def _compiler(pool: str, environment: Environment) -> Compiler | None:
+    """Return the pool's compiler, warmed up; None for the pool that prepares models.
 
     Raises:
         UsageError: there is no such compiler.
@@ -348,7 +353,7 @@ def _description(pool: str, environment: Environment) -> CompilerDescription | N
         return None
     compiler = registry.one(pool, environment.own.compilers)
     compiler.warm_up()
-    return compiler.describe()
+    return compiler
 
 
 def _own_signer(pool: str, environment: Environment) -> SignerProcess | None:

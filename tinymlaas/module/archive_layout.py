@@ -5,6 +5,7 @@ The archive's layout is the same for all compilers:
     manifest.json         what it is, with the digest of every other file
     include/<name>.h      the C interface
     src/...               sources, as far as the compiler gives any
+    sources.json          how they are built, unless they are plain C (`module.source_list`)
     lib/lib<name>.a       objects for the target
     lib/<abi>/…           the same for firmware of the other float ABI, where that matters
     verify/...            golden inputs and outputs (`module.golden_vectors`)
@@ -24,6 +25,7 @@ from tinymlaas.contract.manifest import ModuleManifest
 from tinymlaas.module.archive import write_archive
 from tinymlaas.module.notice import NOTICE_PATH
 from tinymlaas.module.sbom import SBOM_PATH
+from tinymlaas.module.source_list import SOURCE_LIST_PATH
 
 FOLDERS = ("include", "lib", "src", "verify")
 
@@ -52,7 +54,7 @@ def pack(manifest: ModuleManifest, members: Mapping[str, bytes]) -> bytes:
     """
     for path in sorted(members):
         in_folder = "/" in path and path.partition("/")[0] in FOLDERS
-        if not in_folder and path not in (SBOM_PATH, NOTICE_PATH):
+        if not in_folder and path not in (SBOM_PATH, NOTICE_PATH, SOURCE_LIST_PATH):
             raise Failure(f"cannot pack {path!a}: it lies in none of {', '.join(FOLDERS)}")
     for path in (header_path(manifest.name), library_path(manifest.name)):
         if path not in members:

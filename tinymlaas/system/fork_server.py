@@ -14,6 +14,7 @@ import tempfile
 import threading
 import types
 from collections.abc import Iterator
+from contextvars import ContextVar
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -27,6 +28,7 @@ _LOG_TAIL = 400
 
 _main_hidden = threading.Lock()
 _one_log: Path | None = None
+_thread_log: ContextVar[Path | None] = ContextVar("log", default=None)
 
 
 def preload(*modules: str) -> None:
@@ -43,9 +45,19 @@ def all_logs_to(log: Path) -> None:
     _one_log = log
 
 
+@contextlib.contextmanager
+def logs_to(log: Path) -> Iterator[None]:
+    """As `all_logs_to`, for a thread that runs one of several tasks."""
+    before = _thread_log.set(log)
+    try:
+        yield
+    finally:
+        _thread_log.reset(before)
+
+
 def log_of(log: Path) -> Path:
-    """Return the log for a tool's output: `log`, or the one of the whole process."""
-    return _one_log or log
+    """Return the log for a tool's output: `log`, or the one of the thread or the whole process."""
+    return _thread_log.get() or _one_log or log
 
 
 @contextlib.contextmanager

@@ -34,7 +34,7 @@ _HEADER = """\
  * must stay in place and untouched between calls, and in one pointer to it. Inputs and
  * outputs lie in the arena too; an inference may overwrite its inputs. These functions are
  * not reentrant; {name}_run is.
- */
+{static_data} */
 #ifndef {guard}
 #define {guard}
 
@@ -80,6 +80,12 @@ int32_t {name}_run(uint8_t *arena);
 #endif
 
 #endif /* {guard} */
+"""
+
+_STATIC_DATA = """\
+ *
+ * Except: its compiler says that it may also write static variables of its own. So do not run
+ * two instances at the same time.
 """
 
 _STATE = """
@@ -184,6 +190,7 @@ def header(name: str, compiled: Compiled) -> str:
         tensors=_tensors(f"{upper}_INPUT", compiled.inputs)
         + _tensors(f"{upper}_OUTPUT", compiled.outputs)
         + _overlaps(upper, compiled),
+        static_data=_STATIC_DATA * compiled.static_data,
         state=_STATE.format(name=name, upper=upper) * compiled.stateful,
         reset=_RESET.format(name=name) * compiled.stateful,
         input=_accessor(name, "input", "", compiled.inputs),

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import sys
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from pathlib import Path, PurePosixPath
 
 from tinymlaas.contract.device import Core
@@ -11,7 +12,7 @@ from tinymlaas.contract.errors import CompilerCrashed, ToolchainError
 from tinymlaas.sandbox import job_files
 from tinymlaas.sandbox.job_files import Files
 from tinymlaas.system import tools
-from tinymlaas.toolchain import cflags, elf_image, float_abi
+from tinymlaas.toolchain import cflags, elf_image, elf_symbols, float_abi, isolation
 from tinymlaas.toolchain.cross_compilers import Toolchain, archiver_for, without_plugins
 
 _JOBS = 2
@@ -23,7 +24,8 @@ class Recipe:
     """How to make a library: `units` are those of the `files` to compile with `flags`.
 
     `objects` were compiled before. `given` came from the compiler, so their machine is checked.
-    `two_abis` means that firmware for the core may pass floats in two ways.
+    `two_abis` means that firmware for the core may pass floats in two ways. `entries` are the
+    compiler's functions that the interface calls.
     """
 
     name: str
@@ -34,15 +36,23 @@ class Recipe:
     objects: Files
     given: Files
     two_abis: bool
+    entries: tuple[str, ...]
 
 
 @dataclass(frozen=True)
 class BuiltArchive:
-    """``lib<name>.a``; a `neutral` one works with firmware of every float ABI of the core."""
+    """``lib<name>.a``; a `neutral` one works with firmware of every float ABI of the core.
+
+    `renamed` has the new names of symbols that lacked the module's prefix; `only_kernels` says that
+    all are a kernel library's. `variables` are the bytes of writable static data, by name.
+    """
 
     library: bytes
     neutral: bool
     other: bytes = b""  # the library for the other float ABI, if it needed no compiling
+    renamed: dict[str, str] = field(default_factory=dict)
+    only_kernels: bool = True
+    variables: dict[str, int] = field(default_factory=dict)
 
 
 def make_library(recipe: Recipe) -> BuiltArchive:
@@ -62,6 +72,7 @@ def make_library(recipe: Recipe) -> BuiltArchive:
     job_files.write(here / "obj", recipe.objects | {o: recipe.given[p] for o, p in given.items()})
     for made, path in given.items():
         _check_machine(here / "obj" / made, path, toolchain)
+        _to_machine_code(here / "obj" / made, path, toolchain, recipe.flags)
 
     def compile_one(unit: str) -> None:
         compile_source(toolchain, recipe.flags, f"src/{unit}", f"obj/{object_of(unit)}", here)
@@ -69,11 +80,45 @@ def make_library(recipe: Recipe) -> BuiltArchive:
     (here / "obj").mkdir(exist_ok=True)
     with ThreadPoolExecutor(max_workers=_JOBS) as pool:
         list(pool.map(compile_one, recipe.units))
+    objects = {path.name: _read(path) for path in sorted((here / "obj").iterdir())}
+    # A WebAssembly module is no ELF, and needs none of this: it is a file with its own memory.
+    read = {name: each for name, each in objects.items() if each is not None}
+    renamed = isolation.new_names(read.values(), recipe.name)
+    for name, each in read.items() if renamed else ():
+        (here / "obj" / name).write_bytes(each.renamed(renamed))
+    own = (each for name, each in read.items() if name not in recipe.objects)
+    return replace(
+        _library(recipe, toolchain, here),
+        renamed=renamed,
+        only_kernels=not any(renamed.keys() & each.shared_names() for each in own),
+        variables=isolation.variables(list(read.values()), recipe.entries),
+    )
+
+
+def _read(path: Path) -> elf_symbols.ElfObject | None:
+    data = path.read_bytes()
+    return elf_symbols.ElfObject(data) if data.startswith(elf_symbols.MAGIC) else None
+
+
+def _to_machine_code(made: Path, path: str, toolchain: Toolchain, flags: tuple[str, ...]) -> None:
+    """Finish an object for link-time optimisation: its symbols are in gcc's own tables."""
+    if b".gnu.lto_" not in made.read_bytes():
+        return
+    if toolchain.compiler == "gcc":
+        partly = ("-r", "-nostdlib", "-flto", "-flinker-output=nolto-rel", "-o", "plain.o")
+        command = [toolchain.tool("gcc"), *flags, *partly, str(made)]
+        if tools.run(command, Path(), _TIMEOUT).returncode == 0:
+            Path("plain.o").replace(made)
+            return
+    raise CompilerCrashed(f"the symbols of object {path} cannot be read: compile it with -fno-lto")
+
+
+def _library(recipe: Recipe, toolchain: Toolchain, here: Path) -> BuiltArchive:
     library = here / f"lib{recipe.name}.a"
     _archive(toolchain, library, here)
     if not recipe.two_abis:
         return BuiltArchive(library.read_bytes(), neutral=True)
-    if given:  # objects that were not compiled here have other attributes
+    if recipe.given:  # objects that were not compiled here have other attributes
         return BuiltArchive(library.read_bytes(), neutral=False)
     if calls := float_abi.float_calls(library, recipe.name, toolchain, here):
         other = float_abi.for_softfp(library, recipe.name, calls, toolchain, recipe.flags)
@@ -121,6 +166,7 @@ def compile_source(
     command += [f"-isystem{toolchain.headers}"] if toolchain.headers else []
     done = tools.run(command, cwd, _TIMEOUT)
     if done.returncode != 0:
+        sys.stderr.write(done.stderr)  # all errors, for the log
         raise CompilerCrashed(f"{Path(gcc).name} rejects {source}: {first_error(done.stderr)}")
 
 

@@ -2,23 +2,26 @@
 
 from __future__ import annotations
 
+import codecs
 import re
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path, PurePosixPath
 
 from tinymlaas import sandbox
 from tinymlaas.contract.compiler import Compiled
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.errors import CompilerCrashed, ToolchainError
+from tinymlaas.module.source_list import SourceList, symbols_header
 from tinymlaas.sandbox import WorkKind
 from tinymlaas.sandbox.job_files import Files
-from tinymlaas.toolchain import c_interface, cflags, float_abi
+from tinymlaas.toolchain import c_interface, cflags, float_abi, isolation
 from tinymlaas.toolchain.cross_compilers import archiver_for, cannot_link
 from tinymlaas.toolchain.kernel_objects import KernelLibrary
-from tinymlaas.toolchain.library_job import Recipe, make_library, object_of
+from tinymlaas.toolchain.library_job import BuiltArchive, Recipe, make_library, object_of
 
 _HEADERS = {".h", ".hh", ".hpp", ".inc", ".def"}
+_TERMS = re.compile(r"(.+[._-])?(licen[cs]es?|copying|copyright|notices?|eula)([._-].+)?", re.I)
 _INCLUDED = re.compile(rb'^\s*#\s*include\s*"([^"\n]+)"', re.MULTILINE)
 
 
@@ -27,7 +30,8 @@ class Library:
     """A built module: ``lib<name>.a``, its header, and all files below ``src/`` by path.
 
     `cflags` are the flags of its sources, `toolchain` is the compiler's version line. A `neutral`
-    library works with firmware of every float ABI of the core.
+    library works with firmware of every float ABI of the core. `renamed` and `variables` are as in
+    `BuiltArchive`. `listed` is None if the sources are plain C, and all of the module.
     """
 
     library: bytes
@@ -37,6 +41,9 @@ class Library:
     toolchain: str
     neutral: bool = True
     other: bytes = b""  # the library for the other float ABI, if it needed no compiling
+    renamed: dict[str, str] = field(default_factory=dict)
+    variables: dict[str, int] = field(default_factory=dict)
+    listed: SourceList | None = None
 
 
 def build_library(
@@ -56,7 +63,8 @@ def build_library(
 
     Sources in folders belong to a kernel library, not to one model. Each is compiled alone, with
     the headers in folders, and its object is kept in `cache`. The names of all other sources get
-    the module's name in front, so that several modules can share a folder.
+    the module's name in front, so that several modules can share a folder. So do all external
+    symbols, so that they can share a firmware.
 
     Raises:
         CompilerCrashed: the output breaks the interface: missing files, forbidden flags, objects
@@ -84,6 +92,7 @@ def build_library(
         dict(zip(map(object_of, shared), kernels.objects(shared, target, cache), strict=True)),
         {path: _file(files, path) for path in compiled.objects},
         two_abis=float_abi.other(target) is not None,
+        entries=tuple(filter(None, (compiled.entry, compiled.init))),
     )
     made = sandbox.call(
         make_library,
@@ -91,19 +100,48 @@ def build_library(
         step=WorkKind.COMPILE,
         what="compiling the module's sources",
     )
+    paths = _new_paths(sources, compiled, name)
+    named = {paths.get(path, path): content for path, content in sources.items()}
+    listed = SourceList(
+        sources=tuple(paths.get(path, path) for path in (glue, *compiled.sources)),
+        include_dirs=compiled.include_dirs,
+        objects=compiled.objects,
+        extras=_extras(files, compiled),
+    )
+    plain = all("/" not in path and path.endswith((".c", ".h")) for path in named)
     return Library(
         made.library,
         header,
-        dict(sorted(_named(sources, compiled, name).items())),
+        dict(sorted(_with_new_symbols(named, listed, made, name).items())),
         flags,
         version,
         made.neutral,
         made.other,
+        made.renamed,
+        made.variables,
+        None if plain and not (listed.objects or listed.extras) else listed,
     )
 
 
-def _named(sources: Files, compiled: Compiled, name: str) -> Files:
-    """Return `sources` with ``<name>_`` in front of the names of the model's own.
+def _with_new_symbols(sources: Files, listed: SourceList, made: BuiltArchive, name: str) -> Files:
+    """Return `sources` with the header that renames symbols as in the library, if any were.
+
+    If only a kernel library's were, nothing includes it: firmware may have its own copy of that.
+    """
+    if not made.renamed:
+        return sources
+    header = symbols_header(name)
+    if header in sources:
+        raise CompilerCrashed(f"the compiler wrote {header}, a name the ABI needs")
+    changed = {header: isolation.header(name, made.renamed)}
+    for path in () if made.only_kernels else listed.sources:
+        line = f'#include "{"../" * path.count("/")}{header}"\n'
+        changed[path] = line.encode() + sources[path].removeprefix(codecs.BOM_UTF8)
+    return sources | changed
+
+
+def _new_paths(sources: Files, compiled: Compiled, name: str) -> dict[str, str]:
+    """Return the names, with ``<name>_`` in front, for the model's own `sources`.
 
     Files that others include keep their names.
     """
@@ -113,9 +151,7 @@ def _named(sources: Files, compiled: Compiled, name: str) -> Files:
         for source in compiled.sources
         if not ("/" in source or source.startswith(f"{name}_") or source.encode() in included)
     }
-    if set(new.values()) & set(sources):
-        return sources
-    return {new.get(path, path): content for path, content in sources.items()}
+    return {} if set(new.values()) & set(sources) else new
 
 
 def _below_src(files: Files) -> Files:
@@ -141,7 +177,18 @@ def _taken(files: Files, compiled: Compiled, glue: str) -> Files:
         if extra in taken or extra == glue:
             raise CompilerCrashed(f"compiled.json lists {extra} twice")
         taken[extra] = _file(files, extra)
-    return taken
+    return taken | {path: files[path] for path in _extras(files, compiled)}
+
+
+def _extras(files: Files, compiled: Compiled) -> tuple[str, ...]:
+    """Return the extras, and all licences and notices: these must stay with the code anyway."""
+    code = {*_HEADERS, *cflags.LANGUAGE, ".o"}
+    terms = (
+        path
+        for path in sorted(files)
+        if PurePosixPath(path).suffix not in code and any(map(_TERMS.fullmatch, path.split("/")))
+    )
+    return tuple(dict.fromkeys((*compiled.extras, *terms)))
 
 
 def _headers(files: Files, compiled: Compiled) -> Iterator[str]:

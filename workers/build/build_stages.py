@@ -40,6 +40,7 @@ from tinymlaas.module.golden_vectors import Golden, encode_golden
 from tinymlaas.module.materials import bill_of
 from tinymlaas.module.notice import NOTICE_PATH, notice
 from tinymlaas.module.sbom import SBOM_PATH
+from tinymlaas.module.source_list import SOURCE_LIST_PATH
 from tinymlaas.sandbox import WorkKind
 from tinymlaas.storage.port import ObjectStore
 from tinymlaas.targets.core_record import CoreFamily
@@ -65,6 +66,7 @@ from tinymlaas.workers.build.judging import (
 )
 from tinymlaas.workers.build.reference_outputs import Reference, reference_of, stored_reference
 from tinymlaas.workers.build.size_estimate import check_room, hint
+from tinymlaas.workers.build.static_data import check_static_data, static_data_remark
 from tinymlaas.workers.compilers.interface import Compiler, Output
 
 _NO_GPU = "not executed on a GPU: 'tinymlaas verify MODULE --gpu cuda' (or webgpu) does that"
@@ -148,6 +150,7 @@ class Stages:
                 self._reference(files)
         self._say("building the library")
         library = build_library(output.files, compiled, task.name, task.target, cache=self._cache)
+        check_static_data(library, compiled)
         if compiled.unlinked:
             return self._product(output, library, self._on_host(files, compiled, library))
         try:
@@ -223,7 +226,8 @@ class Stages:
         members[SBOM_PATH] = bill_of(
             manifest, self._task.summary.format, from_float=self._from_float
         )
-        return Product(manifest, pack(manifest, members), proof.remark, proof.work, proof.coverage)
+        remark = "; ".join(filter(None, (proof.remark, static_data_remark(library))))
+        return Product(manifest, pack(manifest, members), remark, proof.work, proof.coverage)
 
     def _other_library(self, output: Output, library: Library) -> dict[str, bytes]:
         """Return the library for firmware with the other float ABI, if the target has two.
@@ -271,6 +275,7 @@ class Stages:
         if family_of(self._task.target.core) is CoreFamily.MSP430:
             mspdebug.check_duration(self._task.summary)
         self._say("running in the simulator")
+        renamed = library.renamed
         return run_module(
             library,
             self._task.name,
@@ -278,7 +283,10 @@ class Stages:
             compiled,
             reference.samples,
             cache=self._cache,
-            layers=compiled.layers,
+            layers=tuple(
+                each.model_copy(update={"function": renamed.get(each.function, each.function)})
+                for each in compiled.layers
+            ),
             thorough=True,
         )
 
@@ -350,4 +358,6 @@ def _members(library: Library, name: str) -> dict[str, bytes]:
     members = {f"src/{path}": content for path, content in library.sources.items()}
     members[header_path(name)] = library.header
     members[library_path(name)] = library.library
+    if library.listed is not None:
+        members[SOURCE_LIST_PATH] = library.listed.model_dump_json().encode()
     return members

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import tomllib
-from functools import cached_property
 from pathlib import Path
 from typing import Annotated
 
@@ -12,11 +11,15 @@ from pydantic import Field, ValidationError
 from tinymlaas import sandbox
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.compiler import CompilerDescription, CompileTask, Estimate, Support
+from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import CompilerCrashed, UsageError
+from tinymlaas.contract.model import ModelFormat
 from tinymlaas.contract.text import decoded
+from tinymlaas.models.tflite.closed_shapes import closed
 from tinymlaas.sandbox import WorkKind
 from tinymlaas.sandbox.job_files import Files
 from tinymlaas.workers.compilers.external_job import Ended, run_program
+from tinymlaas.workers.compilers.folder_digest import folder_digest
 from tinymlaas.workers.compilers.interface import EXIT_UNSUPPORTED, Output, task_files
 from tinymlaas.workers.compilers.output_check import (
     parse,
@@ -30,11 +33,15 @@ _ASK_SECONDS = 30.0
 
 
 class CommandConfig(Model):
-    """``compiler.toml``. The command runs with the compiler's folder as its working directory."""
+    """``compiler.toml``. The command runs with the compiler's folder as its working directory.
+
+    `ignore` has patterns of files in the folder whose changes are no reason to compile again.
+    """
 
     name: Annotated[str, Field(pattern=r"^[a-z][a-z0-9-]*$", max_length=32)]
     version: Annotated[str, Field(min_length=1)]
     command: Annotated[tuple[str, ...], Field(min_length=1)]
+    ignore: tuple[str, ...] = ()
 
 
 class CommandCompiler:
@@ -50,6 +57,9 @@ class CommandCompiler:
         self._folder = folder
         self._config = config
         self._compile_seconds = compile_seconds
+        self._described: CompilerDescription | None = None
+        self._files = ""  # the folder's digest at that time, if it counts
+        self._closed: tuple[bytes, bytes | None] | None = None  # the last model, before and after
 
     @property
     def origin(self) -> str:
@@ -61,7 +71,31 @@ class CommandCompiler:
         """The name in its configuration."""
         return self._config.name
 
-    @cached_property
+    def describe(self) -> CompilerDescription:
+        """Return the answer of ``describe``, asked once. Its build ends with the files' digest."""
+        if self._described is None:
+            digest, found = self._digest(), self._description()
+            # Without the sandbox it may write into its folder: then its own word is better.
+            self._files = "" if found.build and sandbox.settings().unsafe else digest
+            build = "+".join(filter(None, (found.build, self._files[:16])))
+            self._described = found.model_copy(update={"build": build})
+        return self._described
+
+    def is_edited(self) -> bool:
+        """Return whether the folder has changed since the compiler was described."""
+        return bool(self._files) and self._files != self._digest()
+
+    def reload(self) -> None:
+        """Forget what was read and asked before an edit.
+
+        Raises:
+            UsageError: see `load`.
+        """
+        self._config, self._described = _config_in(self._folder), None
+
+    def _digest(self) -> str:
+        return folder_digest(self._folder, [each.strip("/") for each in self._config.ignore])
+
     def _description(self) -> CompilerDescription:
         what = f"{self.name}: describe"
         found = parse(CompilerDescription, self._ask("describe"), what)
@@ -72,13 +106,22 @@ class CommandCompiler:
             )
         return found
 
-    def describe(self) -> CompilerDescription:
-        """Return the answer of ``describe``, asked once."""
-        return self._description
+    def _task_files(self, task: CompileTask, model: bytes) -> Files:
+        """Return the task's files, with a model in which no dimension is called open."""
+        if task.format is not ModelFormat.TFLITE:
+            return task_files(task, model)
+        last = self._closed
+        if last is None or last[0] != model:
+            found = sandbox.call(closed, model, step=WorkKind.INSPECT, what="preparing the model")
+            last = self._closed = model, found
+        if (changed := last[1]) is None:
+            return task_files(task, model)
+        summary = task.summary.model_copy(update={"digest": sha256(changed)})
+        return task_files(task.model_copy(update={"summary": summary}), changed)
 
     def supports(self, task: CompileTask, model: bytes) -> Support:
         """Return the answer of ``supports TASK.json``."""
-        answer = self._ask("supports", task_files(task, model))
+        answer = self._ask("supports", self._task_files(task, model))
         found = parse(Support, answer, f"{self.name}: supports")
         return Support(reasons=shortened(found.reasons))
 
@@ -86,13 +129,13 @@ class CommandCompiler:
         """Return the answer of ``estimate TASK.json``, or None if the compiler has none."""
         if not self.describe().estimates:
             return None
-        answer = self._ask("estimate", task_files(task, model))
+        answer = self._ask("estimate", self._task_files(task, model))
         return parse(Estimate, answer, f"{self.name}: estimate")
 
     def compile(self, task: CompileTask, model: bytes) -> Output:
         """Run ``compile TASK.json OUT/`` and return its checked result."""
         seconds = self._compile_seconds
-        ended = self._run("compile", WorkKind.COMPILE, seconds, task_files(task, model))
+        ended = self._run("compile", WorkKind.COMPILE, seconds, self._task_files(task, model))
         if ended.status == EXIT_UNSUPPORTED:
             raise read_unsupported(ended.files, self.name)
         self._check(ended, "compile")
@@ -154,9 +197,13 @@ def load(folder: Path) -> CommandCompiler:
     Raises:
         UsageError: the file is missing or wrong; the message says what is wrong.
     """
+    return CommandCompiler(folder, _config_in(folder))
+
+
+def _config_in(folder: Path) -> CommandConfig:
     path = folder / CONFIG_FILE
     try:
-        config = CommandConfig.model_validate(tomllib.loads(decoded(path.read_bytes())))
+        return CommandConfig.model_validate(tomllib.loads(decoded(path.read_bytes())))
     except (OSError, UnicodeDecodeError) as error:
         raise UsageError(f"no compiler in {folder}: cannot read {CONFIG_FILE}: {error}") from None
     except tomllib.TOMLDecodeError as error:
@@ -165,4 +212,3 @@ def load(folder: Path) -> CommandCompiler:
         first = error.errors()[0]
         where = ".".join(str(part) for part in first["loc"])
         raise UsageError(f"{path}: {where}: {first['msg']}") from None
-    return CommandCompiler(folder, config)

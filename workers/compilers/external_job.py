@@ -46,6 +46,7 @@ def run_program(command: list[str], folder: str, verb: str, task: Files | None) 
     if verb == "compile":
         paths.append(str(OUT.resolve()))
     answer = Path("stdout")
+    answers = verb != "compile"  # else what it prints belongs in the log
     with answer.open("wb") as output:
         try:
             process = subprocess.Popen(
@@ -53,7 +54,7 @@ def run_program(command: list[str], folder: str, verb: str, task: Files | None) 
                 cwd=folder,
                 env=_environment(),
                 stdin=subprocess.DEVNULL,
-                stdout=output,
+                stdout=output if answers else sys.stderr.fileno(),
                 stderr=subprocess.PIPE,
                 start_new_session=True,
             )

@@ -15,6 +15,7 @@ from dataclasses import replace
 from tinymlaas.client.embedded.descriptions import describe
 from tinymlaas.client.embedded.display import Display
 from tinymlaas.client.embedded.local_store import LocalStore
+from tinymlaas.client.embedded.task_logs import logged
 from tinymlaas.client.embedded.workers import SOURCE, Workers
 from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.errors import Failure, StoreError, UsageError
@@ -47,6 +48,7 @@ from tinymlaas.storage.accuracies import known_accuracy, known_check
 from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.targets import catalog
 from tinymlaas.workers.build.candidate import Workbench
+from tinymlaas.workers.compilers.external_compiler import CommandCompiler
 from tinymlaas.workers.compilers.registry import discover
 from tinymlaas.workers.tasks.task_end import end_of
 
@@ -106,6 +108,7 @@ class Engine:
         self.files: dict[str, UserFile] = {}  # the user's files, by digest
         self._settings = settings
         self._receive = receive
+        self._remark = remark
         self._display = Display(progress)
         self._service = service_digest()
         self._sources = {role: MemorySource(role.value) for role in Role}
@@ -154,6 +157,10 @@ class Engine:
             UsageError: there is no such compiler, or it cannot be used.
         """
         wanted = self.registry.chosen(compiler)
+        for pool in self._known & wanted.keys():
+            if isinstance(each := wanted[pool], CommandCompiler) and each.is_edited():
+                each.reload()
+                self._known.remove(pool)
         for pool in (PREPARE_POOL, *wanted):
             if pool not in self._known:
                 self._known.add(pool)
@@ -243,7 +250,8 @@ class Engine:
         stage("starting")
         bench = replace(self._bench, progress=self._display.stages(task.action, stage))
         try:
-            return perform(task, task.pool, bench)
+            logs = self._settings.toolchain_cache.with_name("logs")
+            return logged(task, lambda: perform(task, task.pool, bench), logs, self._remark)
         except Exception as error:
             _log.exception("internal error in a worker")
             reason = (

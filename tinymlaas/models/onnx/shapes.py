@@ -64,7 +64,8 @@ def fix_onnx_shapes(data: bytes, shapes: Shapes) -> StaticModel:
     for value in model.graph.output:
         _settle(value, outputs[value.name], inferred, trust=inputs_were_static)
     changed = not inputs_were_static or model.graph.output != parse_onnx(data).graph.output
-    if not (changed or pads or spread or pooled):
+    named = not static_shapes(model.graph).keys() >= {each.name for each in model.graph.value_info}
+    if not (changed or named or pads or spread or pooled):
         return StaticModel(data, notes, right)
     del model.graph.value_info[:]  # may still have the names of dimensions that are fixed now
     return StaticModel(bytes(model.SerializeToString(deterministic=True)), notes, right)

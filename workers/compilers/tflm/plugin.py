@@ -152,6 +152,7 @@ def _compiled(task: CompileTask, module: Module, out: Path) -> Compiled:
         extras=("CMakeLists.txt",),
         include_dirs=includes,
         cflags=CFLAGS,
+        static_data=True,  # some versions keep their error reporter there
         weight_bytes=len(module.model),
         stateful=not STATEFUL_METHODS.isdisjoint(module.methods),
         unlinked=None

@@ -64,6 +64,7 @@ class Handmade:
             arena=ArenaPlan(size=80),
             sources=("m.c",),
             weight_bytes=256,
+            static_data="static" in self.before,  # so that only a run shows what it is for
         )
         return Output(compiled, {"m.c": _source(self.formula, self.before).encode()})
 

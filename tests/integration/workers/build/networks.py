@@ -46,7 +46,13 @@ def five_layers(seed: int = 3) -> bytes:
 
 
 def build_with(
-    compiler: Compiler, data: bytes, name: str, cache: Path, kernels: str, board: str = BOARD
+    compiler: Compiler,
+    data: bytes,
+    name: str,
+    cache: Path,
+    kernels: str,
+    board: str = BOARD,
+    prefix: str = "net",
 ) -> tuple[Outcome, MemoryStore, CandidateJob]:
     """Build the model `data`, of a file called `name`, with `compiler` alone, in a new store."""
     store = MemoryStore()
@@ -59,7 +65,7 @@ def build_with(
     job = job_for(
         Candidate(compiler.describe(), kernels),
         inspection,
-        name="net",
+        name=prefix,
         target=catalog.get(board).capability_class(),
         shapes={},
         service="test",

@@ -54,6 +54,7 @@ BUILD = (
 )
 # What a build imports, and why it changes neither a module nor its verdict.
 HARMLESS = (
+    "settings",  # where a cache is
     "storage.",  # keeps and returns bytes
     "signing.",  # signs what is finished
     "workers.tasks.task_end",  # reports it

@@ -1,0 +1,40 @@
+"""Keeps what the tools of a failed task have printed, as a farm's workers do in their store."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable
+from pathlib import Path
+
+from tinymlaas.contract.pool_messages import PoolTask, TaskEnd, TaskStatus
+from tinymlaas.system import files, fork_server, guardian
+
+_KEPT = 50
+
+
+def logged(
+    task: PoolTask, do: Callable[[], TaskEnd], folder: Path, remark: Callable[[str], None]
+) -> TaskEnd:
+    """Return `do()`. If that has failed, keep the log in `folder`, and `remark` where it is."""
+    with contextlib.ExitStack() as stack:
+        try:
+            log = stack.enter_context(guardian.scratch("task")) / "log"
+        except OSError:  # the task may not need the disk, and else says so itself
+            return do()
+        with fork_server.logs_to(log):
+            end = do()
+        if end.status is TaskStatus.FAILED:
+            with contextlib.suppress(OSError):
+                if (printed := log.read_bytes()).strip():
+                    kept = _keep(folder / f"{task.pool}-{task.action[:12]}.log", printed)
+                    remark(f"{task.pool} has failed; its log is {kept}")
+        return end
+
+
+def _keep(path: Path, printed: bytes) -> Path:
+    files.make_private_folder(path.parent)
+    files.replace(path, printed, path.parent)
+    with contextlib.suppress(OSError):  # another process removes them too
+        for old in sorted(path.parent.glob("*.log"), key=lambda log: log.stat().st_mtime)[:-_KEPT]:
+            old.unlink()
+    return path

@@ -1,0 +1,166 @@
+"""Reads and renames the symbols of a relocatable ELF object, for any machine.
+
+objcopy does that only for the machines that it was built for, and a vendor's core or an MSP430 has
+none here. The layouts are those of the System V gABI, chapter 4.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterator, Mapping
+from typing import NamedTuple
+
+from tinymlaas.toolchain.elf_image import DamagedObject
+
+MAGIC = b"\x7fELF"
+UNDEFINED, COMMON = 0, -1  # in place of a symbol's section
+_ABSOLUTE = -2
+_SYMTAB, _RELA, _REL, _GROUP, _SYMTAB_SHNDX = 2, 4, 9, 17, 18
+_STARTUP_TYPES = (14, 15, 16)  # the arrays of constructors and destructors
+_WRITE_ALLOC = 0x3
+_RESERVED, _SHN_COMMON, _XINDEX = 0xFF00, 0xFFF2, 0xFFFF
+_STT_OBJECT, _STT_TLS = 1, 6
+# Only a loader writes these: they hold addresses.
+_RELOCATED = (".data.rel.ro", ".got", ".eh_frame", ".gcc_except_table")
+
+
+class Section(NamedTuple):
+    """A section's header, in the order of the file; `name` is an offset."""
+
+    name: int
+    kind: int
+    flags: int
+    address: int
+    offset: int
+    size: int
+    link: int
+    info: int
+    alignment: int
+    entry_size: int
+
+
+class Symbol(NamedTuple):
+    """An entry of the symbol table. A weak symbol is `external` too."""
+
+    name: str
+    external: bool
+    variable: bool
+    section: int
+    size: int
+
+
+class ElfObject:
+    """The sections and symbols of an object."""
+
+    def __init__(self, data: bytes) -> None:
+        """Read `data`.
+
+        Raises:
+            DamagedObject: it is no ELF file, or its tables lie outside it.
+        """
+        self._data = data
+        self._wide, self._order = data[4:5] == b"\2", ">" if data[5:6] == b"\2" else "<"
+        self._header = struct.Struct(self._order + ("IIQQQQIIQQ" if self._wide else "10I"))
+        try:
+            self.sections, self._first, self._names = self._read_sections()
+            tables = (n for n, each in enumerate(self.sections) if each.kind == _SYMTAB)
+            self._table = next(tables, 0)
+            self.symbols = list(self._read_symbols())
+        except (struct.error, IndexError, ValueError):
+            raise DamagedObject("it is not a valid ELF file: its symbols cannot be read") from None
+        self._relocations = {s.info: s for s in self.sections if s.kind in (_REL, _RELA)}
+
+    def _read_sections(self) -> tuple[list[Section], int, bytes]:
+        layout = self._order + ("40xQ12xHH" if self._wide else "32xI12xHH")
+        first, count, names = struct.unpack_from(layout, self._data)
+        zero = Section(*self._header.unpack_from(self._data, first))  # has what 16 bits cannot hold
+        table = self._data[first : first + (count or zero.size) * self._header.size]
+        sections = [Section(*each) for each in self._header.iter_unpack(table)]
+        return sections, first, self._content(sections[zero.link if names == _XINDEX else names])
+
+    def _read_symbols(self) -> Iterator[Symbol]:
+        table = self.sections[self._table]
+        names = self._content(self.sections[table.link])
+        far = b"".join(self._content(s) for s in self.sections if s.kind == _SYMTAB_SHNDX)
+        layout = self._order + ("IBxH8xQ" if self._wide else "I4xIBxH")
+        entries = struct.iter_unpack(layout, self._content(table) if self._table else b"")
+        for number, (name, *rest) in enumerate(entries):
+            info, section, size = rest if self._wide else (*rest[1:], rest[0])
+            if section == _XINDEX:
+                (section,) = struct.unpack_from(f"{self._order}I", far, 4 * number)
+            elif section >= _RESERVED:
+                section = COMMON if section == _SHN_COMMON else _ABSOLUTE
+            if section >= len(self.sections):
+                raise IndexError(section)
+            variable = info & 0xF in (_STT_OBJECT, _STT_TLS)
+            yield Symbol(_text(names, name), info >> 4 != 0, variable, section, size)
+
+    def _content(self, section: Section) -> bytes:
+        return self._data[section.offset : section.offset + section.size]
+
+    def name_of(self, section: int) -> str:
+        """Return the name of the section with this number."""
+        return _text(self._names, self.sections[section].name)
+
+    def runs_at_start(self, section: int) -> bool:
+        """Return whether a section lists constructors or destructors, which nothing refers to."""
+        listed = self.sections[section].kind in _STARTUP_TYPES
+        return listed or self.name_of(section).startswith((".ctors", ".dtors"))
+
+    def holds_variables(self, section: int) -> bool:
+        """Return whether a section has bytes that the program may write."""
+        found = self.sections[section]
+        if found.flags & _WRITE_ALLOC != _WRITE_ALLOC or not found.size:
+            return False
+        return not (self.runs_at_start(section) or self.name_of(section).startswith(_RELOCATED))
+
+    def used_by(self, section: int) -> list[Symbol]:
+        """Return the symbols that a section refers to."""
+        found = self._relocations.get(section)
+        if found is None:
+            return []
+        word = "Q" if self._wide else "I"
+        layout = struct.Struct(self._order + word * (3 if found.kind == _RELA else 2))
+        table = self._content(found)
+        entries = layout.iter_unpack(table[: len(table) - len(table) % layout.size])
+        numbers = {entry[1] >> (32 if self._wide else 8) for entry in entries}
+        return [self.symbols[number] for number in sorted(numbers) if number < len(self.symbols)]
+
+    def _groups(self) -> set[int]:
+        """Return the symbols that name groups: of all with one name, a linker keeps the first."""
+        return {each.info for each in self.sections if each.kind == _GROUP}
+
+    def shared_names(self) -> set[str]:
+        """Return the names by which other objects can use or replace what this one defines."""
+        groups = self._groups()
+        return {
+            symbol.name
+            for number, symbol in enumerate(self.symbols)
+            if symbol.name and symbol.section != UNDEFINED and (symbol.external or number in groups)
+        }
+
+    def renamed(self, names: Mapping[str, str]) -> bytes:
+        """Return the object with new `names` for external symbols, defined or used, and groups."""
+        groups, table = self._groups(), self.sections[self._table]
+        changed = [
+            (number, names[symbol.name])
+            for number, symbol in enumerate(self.symbols)
+            if symbol.name in names and (symbol.external or number in groups)
+        ]
+        if not changed:
+            return self._data
+        # A longer string table goes to the file's end, so that nothing else has to move.
+        old = self.sections[table.link]
+        data, strings = bytearray(self._data), bytearray(self._content(old))
+        for number, name in changed:
+            at = table.offset + number * (24 if self._wide else 16)
+            struct.pack_into(f"{self._order}I", data, at, len(strings))
+            strings += name.encode(errors="surrogateescape") + b"\0"
+        new = old._replace(offset=len(data), size=len(strings))
+        self._header.pack_into(data, self._first + table.link * self._header.size, *new)
+        return bytes(data + strings)
+
+
+def _text(table: bytes, at: int) -> str:
+    end = table.find(b"\0", at)
+    return table[at : max(at, end)].decode(errors="surrogateescape")

@@ -1,0 +1,32 @@
+"""Refuses a module that writes outside its arena, unless its compiler has said that it does."""
+
+from __future__ import annotations
+
+from tinymlaas.contract.compiler import Compiled
+from tinymlaas.contract.errors import CompilerCrashed, one_line
+from tinymlaas.toolchain.static_library import Library
+
+_LISTED, _LONGEST_NAME = 3, 60
+
+
+def check_static_data(library: Library, compiled: Compiled) -> None:
+    """Raise CompilerCrashed for writable static data that `compiled` does not admit."""
+    if library.variables and not compiled.static_data:
+        raise CompilerCrashed(
+            f"{compiled.compiler}: {_found(library)}; this is a bug in the compiler, which must "
+            'make it const, put it in the arena, or set "static_data" in compiled.json'
+        )
+
+
+def static_data_remark(library: Library) -> str:
+    """Return what the user of a module with such data must know; empty if it has none."""
+    if not library.variables:
+        return ""
+    return f"{_found(library)}: run one instance at a time; it cannot be an image"
+
+
+def _found(library: Library) -> str:
+    names = [one_line(name[:_LONGEST_NAME]) for name in library.variables]
+    listed = ", ".join(names[:_LISTED]) + ", …" * (len(names) > _LISTED)
+    size = sum(library.variables.values())
+    return f"the module has {size:,} B of writable static data outside its arena ({listed})"

@@ -1,0 +1,78 @@
+"""Computes the digest of an external compiler's folder, so that an edited one is not mistaken."""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import os
+import stat
+from collections.abc import Iterator, Sequence
+from fnmatch import fnmatchcase
+from pathlib import Path
+
+from tinymlaas import settings
+from tinymlaas.system import files
+
+# What appears beside a compiler while its author works, and changes no module.
+_IGNORED = (".git", "__pycache__", ".*_cache", "*.log", "*.intoto.jsonl", "*~", ".*.swp")
+_REMEMBERED_BYTES = 8 << 20
+
+
+def folder_digest(folder: Path, ignored: Sequence[str] = ()) -> str:
+    """Return the SHA-256 of the names and contents of all files, wherever the folder lies.
+
+    `ignored` are patterns of names, or of paths below the folder. A large folder is read again only
+    if a file's size or time has changed.
+    """
+    cache = settings.cache_folder(os.environ)
+    ours = (cache, os.environ.get(settings.STORE_VARIABLE))
+    skipped = {os.path.realpath(each) for each in ours if each}
+    found = list(_files(str(folder), "", (*_IGNORED, *ignored), skipped))
+    if cache is None or sum(facts.st_size for _, facts in found) < _REMEMBERED_BYTES:
+        return _of_contents(folder, found)
+    stamps = [(path, each.st_size, each.st_mtime_ns, each.st_ctime_ns) for path, each in found]
+    stamp = hashlib.sha256(ascii(stamps).encode()).hexdigest()
+    note = cache / "compilers" / hashlib.sha256(os.fsencode(folder)).hexdigest()
+    with contextlib.suppress(OSError, ValueError):
+        known, digest = note.read_text().split()
+        if known == stamp:
+            return digest
+    digest = _of_contents(folder, found)
+    with contextlib.suppress(OSError):  # only a cache
+        note.parent.mkdir(parents=True, exist_ok=True)
+        files.replace(note, f"{stamp} {digest}".encode(), note.parent)
+    return digest
+
+
+def _files(
+    folder: str, below: str, ignored: Sequence[str], skipped: set[str]
+) -> Iterator[tuple[str, os.stat_result]]:
+    """Yield the regular files, also behind links, by their paths from the top on, sorted."""
+    if os.path.realpath(folder) in skipped:
+        return
+    try:
+        names = set(os.listdir(folder))
+    except OSError:  # then the compiler cannot read it either
+        return
+    for name in sorted(names):
+        path = below + name
+        module = f"{name}.intoto.jsonl" in names
+        if module or any(fnmatchcase(name, each) or fnmatchcase(path, each) for each in ignored):
+            continue
+        with contextlib.suppress(OSError):  # a link to nothing
+            facts = os.stat(inner := os.path.join(folder, name))
+            if stat.S_ISREG(facts.st_mode):
+                yield path, facts
+            elif stat.S_ISDIR(facts.st_mode) and not os.path.islink(inner):
+                yield from _files(inner, f"{path}/", ignored, skipped)
+            elif stat.S_ISDIR(facts.st_mode):  # its files are in the folder too, or not visible
+                yield f"{path} -> {os.readlink(inner)}", os.lstat(inner)
+
+
+def _of_contents(folder: Path, found: Sequence[tuple[str, os.stat_result]]) -> str:
+    digest = hashlib.sha256()
+    for path, _ in found:
+        digest.update(os.fsencode(path) + b"\0")
+        with contextlib.suppress(OSError), (folder / path).open("rb") as file:
+            digest.update(hashlib.file_digest(file, "sha256").digest())
+    return digest.hexdigest()
