@@ -1,6 +1,6 @@
 """Measures cycles, instructions, flash and RAM of the MLPerf Tiny models by core and kernels.
 
-    python benchmarks/kernels.py [--models kws_int8,ad_fp32] [--cores m4,m0+] [--compilers cmsis-nn]
+    python benchmarks/kernels.py [--models kws_int8,ad_fp32] [--cores m4,m0+] [--compilers native]
 
 Every row is a candidate of `tinymlaas compile`, from the same service and store, so a second run
 only reads. Instructions are exact counts of the simulator; cycles are modelled. Code and
@@ -33,6 +33,7 @@ from direct_cmsis import DIRECT, SIZES, SOURCE
 from tinymlaas.client import report_text, this_machine
 from tinymlaas.client.compilation import compile_here
 from tinymlaas.client.profiles import profile_of
+from tinymlaas.contract.compiler_names import alone
 from tinymlaas.contract.errors import TinymlaasError
 from tinymlaas.contract.options import Options
 from tinymlaas.contract.report import CandidateReport, CandidateStatus
@@ -105,15 +106,14 @@ class Row:
 
 def measure(file: Path, core: str, compiler: str, folder: Path) -> list[Row]:
     """Return a row for each kernel library and variant of `compiler`."""
-    if compiler == "tvm" and core in ("m4", "m33") and file.stem.endswith("fp32"):
-        return [r for v in ("", "fma=off") for r in _compiled(file, core, compiler, folder, v)]
-    if compiler != "cmsis-nn":
-        return _compiled(file, core, compiler, folder)
-    variants = ["", "flash"] if core == "m4" else [""]
-    variants += ["winograd"] * (file.stem == "ic_int8" and core in ("m4", "m4/1", "m7", "m33"))
-    unpruned = ["unpruned"] * (file.stem == "vww_int8")
-    asked = [("portable", v) for v in variants + unpruned] + [("arm", v) for v in ["", *unpruned]]
-    return [r for kind, v in asked for r in _compiled(file, core, f"cmsis-nn/{kind}", folder, v)]
+    unpruned = ["unpruned"] * (file.stem == "vww_int8" and compiler in ("native", "cmsis-nn"))
+    variants = ["", *unpruned]
+    if compiler == "native" and file.stem.endswith("fp32"):
+        variants += ["fma=off"] * (core in ("m4", "m33"))
+    elif compiler == "native":
+        variants += ["flash"] * (core == "m4")
+        variants += ["winograd"] * (file.stem == "ic_int8" and core in ("m4", "m4/1", "m7", "m33"))
+    return [r for v in variants for r in _compiled(file, core, alone(compiler), folder, v)]
 
 
 def _compiled(file: Path, core: str, compiler: str, folder: Path, variant: str = "") -> list[Row]:
@@ -167,7 +167,7 @@ def row_of(model: str, core: str, report: CandidateReport) -> Row:
 
 def judged(row: Row) -> Row:
     """Return `row` with the goals that it misses. Only portable int8 kernels have goals."""
-    if (row.compiler, row.kernels) != ("cmsis-nn", "portable") or row.model not in SIZES:
+    if (row.compiler, row.kernels) != ("native", "portable") or row.model not in SIZES:
         return row
     return replace(row, missed=tuple(_missed(row)))
 

@@ -40,7 +40,7 @@ def main() -> int:
     asked = parser.parse_args()
     print("| pool | model | processor s a job | jobs/h per core | largest memory MiB |")
     print("|---|---|---|---|---|")
-    for pool in asked.pool or ["cmsis-nn", "tflm", "tvm"]:
+    for pool in asked.pool or ["cmsis-nn", "native", "tflm", "tvm"]:
         for model in asked.model:
             print(_row(pool, model, asked.board), flush=True)
     return 0

@@ -23,7 +23,7 @@ from tinymlaas.scheduler.jobs import CandidateRow, Job, Phase, Plan, plan_of
 from tinymlaas.scheduler.measured_times import take_times, timing_need
 from tinymlaas.scheduler.pools import Action
 from tinymlaas.scheduler.race_history import core_of, promise, record_of
-from tinymlaas.scheduler.spares import called_up
+from tinymlaas.scheduler.spares import called_up, reserve_called_up
 from tinymlaas.scheduler.state import SharedState
 
 
@@ -68,8 +68,9 @@ class Builds:
         """Set a candidate's report. If it must first run on the user's samples, return that."""
         need = None
         if place.need is not None and plan.order.has_samples:
-            service = self._shared.pools.service(report.compiler)
-            need = judging_need(plan.order, candidate_of(place.need), report, service)
+            pool = place.need.pool
+            service = self._shared.pools.service(pool)
+            need = judging_need(plan.order, candidate_of(place.need), report, service, pool)
         if need is None:
             place.take(report)
             return []
@@ -156,7 +157,11 @@ class Builds:
 
     def _finish(self, job: Job) -> None:
         """End a job whose candidates are all built, after timing them if that can be done."""
-        need = timing_need(plan_of(job), self._shared.pools)
+        plan = plan_of(job)
+        if not self._may_end(job) and reserve_called_up(plan):
+            self._build(job, plan.open(), ())
+            return
+        need = timing_need(plan, self._shared.pools)
         if need is None or self._may_end(job):
             self._conclude(job)
         else:

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 
 from tinymlaas.contract.accelerators import COMPILER_OF, GPU
 from tinymlaas.contract.compiler import CompilerDescription, CompileTask, ConditionalVariant
+from tinymlaas.contract.compiler_names import NATIVE, RACES, STAND_INS, is_former, meant
 from tinymlaas.contract.device import CapabilityClass, DeviceProfile, MemoryKind
 from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.errors import ReasonCode, UsageError
@@ -339,8 +340,6 @@ def jobs_of(
     ]
 
 
-AUTO = "auto"
-
 Boards = Callable[[str], DeviceProfile]
 
 
@@ -408,17 +407,21 @@ def build_needs(
     described: Sequence[CompilerDescription],
     device: DeviceProfile,
     service_of: Callable[[str], str],
+    pool_of: Callable[[CandidateJob], str] = lambda job: job.compiler,
 ) -> list[WorkItem | CandidateReport]:
     """Return for each candidate the work of building it, or its rejection.
 
-    `service_of` returns the version of our software that the workers of a pool run.
+    `service_of` returns the version of our software that the workers of a compiler run.
 
     Raises:
         Rejection: the compiler, kernels or options are not valid.
     """
     chosen = chosen_compilers(order.compiler, described)
+    if order.first and means_native(order.compiler, described):  # a slower module may end first
+        ours = [each for each in chosen if each.name == NATIVE and device.core in each.all_cores]
+        chosen = ours or chosen
     absent: list[WorkItem | CandidateReport] = []
-    if order.compiler == AUTO:
+    if order.compiler in RACES:
         chosen = [each for each in chosen if _serves(each, device.accelerator)]
         if device.accelerator == GPU:  # a verified module for the core would beat one that is built
             chosen = [each for each in chosen if each.accelerators]
@@ -430,13 +433,13 @@ def build_needs(
         order.objective,
         order.options,
         order.shapes,
-        race=order.compiler == AUTO,
+        race=order.compiler in RACES,
     )
     compilers = {each.name: each for each in chosen}
     return absent + [
         step
         if isinstance(step, CandidateReport)
-        else _build(step, compilers[step.compiler], service_of(step.compiler))
+        else _build(step, compilers[step.compiler], pool_of(step), service_of(step.compiler))
         for step in jobs_of(inspection, chosen, making, service_of)
     ]
 
@@ -454,13 +457,13 @@ def _how_to_add(name: str) -> str:
     return f"not installed: it needs the extra '{name}', and on a farm the pool {name}"
 
 
-def _build(job: CandidateJob, compiler: CompilerDescription, service: str) -> WorkItem:
+def _build(job: CandidateJob, compiler: CompilerDescription, pool: str, service: str) -> WorkItem:
     task = BuildTask(job=job, version=compiler.version, build=compiler.build)
-    return WorkItem(job.action_digest, compiler.name, task, service)
+    return WorkItem(job.action_digest, pool, task, service)
 
 
 def judging_need(
-    order: CompileOrder, job: CandidateJob, report: CandidateReport, service: str
+    order: CompileOrder, job: CandidateJob, report: CandidateReport, service: str, pool: str = ""
 ) -> WorkItem | None:
     """Return the work of running a verified module on the order's samples, if there is any.
 
@@ -483,7 +486,7 @@ def judging_need(
     elif order.data is None:
         return None
     task = JudgeTask(module=module, samples=files[0], sequence=order.sequence, comparing=comparing)
-    return WorkItem(digest_of(facts), report.compiler, task, service)
+    return WorkItem(digest_of(facts), pool or report.compiler, task, service)
 
 
 def candidate_of(need: WorkItem) -> CandidateJob:
@@ -500,18 +503,38 @@ def unknown_pool(pool: str) -> CandidateReport:
     )
 
 
+def is_outdated(compiler: CompilerDescription) -> bool:
+    """Return whether the description is from workers that run our compiler under this name."""
+    return STAND_INS.get(compiler.name) in compiler.kernels
+
+
+def means_native(choice: str, described: Sequence[CompilerDescription]) -> bool:
+    """Return whether `choice` is a former name of our compiler, which is there under its own."""
+    name = choice.partition("/")[0]
+    as_before = any(each.name == name and is_outdated(each) for each in described)
+    return is_former(choice) and not as_before and any(each.name == NATIVE for each in described)
+
+
 def chosen_compilers(
     choice: str, described: Sequence[CompilerDescription]
 ) -> list[CompilerDescription]:
-    """Return the compilers that an order asks for: all, or the named one, perhaps with the named
+    """Return the compilers that an order asks for: all, or the named ones, perhaps with the named
     kernels.
 
     Raises:
         UsageError: there is no such compiler. The reason lists the known ones.
     """
+    if is_former(choice) and not means_native(choice, described):
+        return _named(choice, described)
+    there = {each.name for each in described}
+    asked = [each for each in meant(choice) if each.partition("/")[0] in there] or [choice]
+    return [compiler for each in asked for compiler in _named(each, described)]
+
+
+def _named(choice: str, described: Sequence[CompilerDescription]) -> list[CompilerDescription]:
     name, slash, kernels = choice.partition("/")
     ordered = sorted(described, key=lambda each: each.name)
-    chosen = [each for each in ordered if choice == AUTO or each.name == name]
+    chosen = [each for each in ordered if choice in RACES or each.name == name]
     if not chosen and name in COMPILER_OF.values():
         raise UsageError(f"compiler {name} is {_how_to_add(name)}")
     if not chosen:

@@ -21,6 +21,7 @@ from tinymlaas.contract.report import (
     ResultStatus,
     name_of,
 )
+from tinymlaas.scheduler.absent_racers import absence_note
 from tinymlaas.scheduler.actions import SOURCE, Actions
 from tinymlaas.scheduler.admission import Admission
 from tinymlaas.scheduler.effects import Ack, Effect, JobKey, SaveEnd
@@ -168,6 +169,7 @@ class JobFinisher:
         """End a job whose candidates are all finished."""
         assert job.plan is not None  # noqa: S101 - for the type checker: it has candidates
         state, result = conclusion(job.plan)
+        job.plan.notes += absence_note(job.plan)
         self.end(job, state, result.reasons, result)
 
     def end(

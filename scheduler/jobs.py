@@ -85,7 +85,7 @@ class CandidateRow:
     `summary` describes the model form that the candidate is built from. It is None for a row that
     is no candidate, such as a compiler whose pool has no worker. `quantisation` says how that form
     was made. `need` is None once there is a `report`. `built` is the report of a candidate whose
-    accuracy is still being measured. `spare` joins the race if this candidate makes no module.
+    accuracy is still being measured. `spare` takes its place if this candidate refuses the model.
     """
 
     summary: ModelSummary | None = None
@@ -114,6 +114,7 @@ class Plan:
     builds it, and `judging` finds candidates by the action that measures their accuracy. `wants`
     are the actions that the job waits for. `core` identifies the kind of processor core.
     `last_words` is the end of the logs of workers that died while they built a candidate.
+    `absent` says why compilers do not race; those of the `reserve` do if no other takes the model.
     """
 
     order: CompileOrder
@@ -131,6 +132,8 @@ class Plan:
     last_words: bytes | None = None
     core: str = ""
     progress: TaskStanding | None = None
+    absent: dict[str, str] = field(default_factory=dict)
+    reserve: list[CandidateRow] = field(default_factory=list)
 
     def take_forms(self) -> list[Form]:
         """Return the forms of the model to compile, the model as given first. They are dropped

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from functools import partial
 
 from tinymlaas.contract.compiler import CompilerDescription
+from tinymlaas.contract.compiler_names import RACES, former_note
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import Rejection
 from tinymlaas.contract.jobs import Inspection
@@ -22,13 +23,14 @@ from tinymlaas.contract.pool_messages import (
     TaskStatus,
 )
 from tinymlaas.contract.report import CandidateReport
+from tinymlaas.scheduler.absent_racers import leave_out
 from tinymlaas.scheduler.candidates import (
-    AUTO,
     Boards,
     WorkItem,
     build_needs,
     candidate_of,
     inspection_need,
+    means_native,
     quantisation_need,
     unknown_pool,
 )
@@ -46,7 +48,7 @@ from tinymlaas.scheduler.pools import Action
 from tinymlaas.scheduler.ports import OrderFacts
 from tinymlaas.scheduler.race_history import core_of
 from tinymlaas.scheduler.requests import same_order, tries_again
-from tinymlaas.scheduler.spares import without_spares
+from tinymlaas.scheduler.spares import reserve_called_up, without_spares
 from tinymlaas.scheduler.state import SharedState
 from tinymlaas.system.recent_values import RecentValues
 
@@ -232,7 +234,7 @@ class Planner:
         missing = pools.needed(compiler)
         if not missing:
             return False
-        if compiler != AUTO:
+        if compiler not in RACES:
             return True
         return pools.waited(self._shared.clock.seconds()) < self._pool_seconds
 
@@ -245,6 +247,8 @@ class Planner:
             state = JobState.FAILED if away else JobState.REJECTED
             shared.ending.end(job, state, error.reasons)
             return
+        leave_out(plan, shared.pools.described())
+        reserve_called_up(plan)
         plan.places = {each.need.action: each for each in plan.table if each.need is not None}
         if plan.places:
             shared.step(job, Phase.LOOKING_UP)
@@ -269,7 +273,12 @@ class Planner:
             raise Rejection(*(unknown_pool(name).reasons[0] for name in away))
         table = []
         device = plan.order.device or self._boards(plan.order.board or "")
-        for form in plan.take_forms():
+        forms, choice = plan.take_forms(), plan.order.compiler
+        if means_native(choice, described):
+            plan.notes += (former_note(choice),)
+            if choice.startswith("cmsis-nn"):  # it never made a float module where int8 was asked
+                forms = forms[-1:]
+        for form in forms:
             of = (form.inspection.summary, form.quantisation)
             for step in self._steps(mark, plan.order, device, form.inspection, described):
                 if isinstance(step, WorkItem):
@@ -299,7 +308,8 @@ class Planner:
             known, steps = listed
             if known[0] is inspection and known[1] is device and known[2] is described:
                 return steps
-        steps = build_needs(order, inspection, described, device, self._shared.pools.service)
+        pools = self._shared.pools
+        steps = build_needs(order, inspection, described, device, pools.service, pools.builder)
         uses = inspection.summary.operators
         size = _LISTED_BYTES * (len(steps) + len(uses)) + 50 * sum(len(u.indices) for u in uses)
         self._listed.put(key, ((inspection, device, described), steps), size)

@@ -14,6 +14,7 @@ from typing import Any
 
 from pydantic import ValidationError
 
+from tinymlaas.contract.compiler_names import pools_of
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import StoreError
 from tinymlaas.contract.history import RaceRecord
@@ -197,15 +198,16 @@ class FarmStore:
         """Return whether a module is stored with a signature that its user can verify."""
         if not self._fits(keys.module_archive(archive), MAX_ARCHIVE_BYTES):
             return False
-        places = self._signed(pool, archive)
+        places = self._signed((pool,), archive)
         if not places or any(self._store.head(place) is not None for place in places):
             return True
         self._rotations += 1  # copies of the module lack the signature that is made now
         return False
 
-    def _signed(self, pool: str, archive: str) -> list[keys.Key]:
-        """Return the places of signatures by the keys of `pool`. Empty if no key is known."""
-        signers = self._signers(pool) if self._signers is not None and pool else ()
+    def _signed(self, pools: Sequence[str], archive: str) -> list[keys.Key]:
+        """Return the places of signatures by the keys of `pools`. Empty if no key is known."""
+        known = self._signers
+        signers = {each for pool in pools for each in known(pool)} if known is not None else ()
         return [keys.module_envelope(archive, signer) for signer in sorted(signers)]
 
     def _read_bounded(self, key: keys.Key) -> bytes:
@@ -267,7 +269,7 @@ class FarmStore:
             self._give_log(tenant, record.data.log)
         result = record.data.result
         if result is not None and result.module is not None:
-            self._give(tenant, keys.Key(result.module).sha256 or "", _pool_of(result))
+            self._give(tenant, keys.Key(result.module).sha256 or "", _pools_of(result))
         if self._store.put_if_absent(keys.job_result(tenant, job_id), record.encoded()):
             return record
         key = keys.job_result(tenant, job_id)
@@ -288,7 +290,7 @@ class FarmStore:
         """See `SchedulerStore.forget`."""
         self._store.delete(keys.job_result(tenant, job_id))
 
-    def _give(self, tenant: str, digest: str, pool: str) -> None:
+    def _give(self, tenant: str, digest: str, pools: Sequence[str]) -> None:
         """Copy a module to its tenant's folder. The archive is copied last, so that its signatures
         are there once it is.
 
@@ -303,7 +305,7 @@ class FarmStore:
             return
         with contextlib.suppress(ObjectNotFound, ObjectDamaged):
             listed = islice(self._store.list(keys.envelopes(digest)), _ENVELOPES)
-            for envelope in self._signed(pool, digest) or [each.key for each in listed]:
+            for envelope in self._signed(pools, digest) or [each.key for each in listed]:
                 place = keys.given(tenant, envelope)
                 if self._store.head(place) is None and self._fits(envelope, MAX_ENVELOPE_BYTES):
                     self._store.put_if_absent(place, self._store.get(envelope))
@@ -327,9 +329,9 @@ class FarmStore:
             self._store.put(keys.tenant_log(tenant, digest), self._read_bounded(keys.blob(digest)))
 
 
-def _pool_of(result: CompileResult) -> str:
-    """Return the pool that has built the module of `result`. It has the name of the compiler."""
-    return "" if result.chosen is None else result.candidates[result.chosen].compiler
+def _pools_of(result: CompileResult) -> tuple[str, ...]:
+    """Return the pools of which one has built the module of `result`."""
+    return () if result.chosen is None else pools_of(result.candidates[result.chosen].compiler)
 
 
 def _worked_on(order: CompileOrder, *, inspected: bool) -> list[Payload]:

@@ -23,7 +23,7 @@ _HEAD = """\
 `make docs-node-tests` runs these tests and writes this page.
 
 They are all backend node tests of the ONNX package ({package}) whose inputs are static float32.
-Each goes through the whole pipeline on `host`: inspect, compile with `tvm`, link, run.
+Each goes through the whole pipeline on `host`: inspect, compile with `native`, link, run.
 The outputs are compared with onnxruntime on golden inputs, and with what the test expects.
 No test may give wrong numbers and none may crash.
 A model that is not supported is rejected with the reason given here.

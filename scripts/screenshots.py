@@ -45,7 +45,7 @@ PATIENCE = 240.0
 def main() -> int:
     """Take all pictures; return the process's status."""
     with guardian.scratch("pictures") as folder:
-        pools = ["cmsis-nn", "tflm", "tvm"]
+        pools = ["cmsis-nn", "native", "tflm", "tvm"]
         with (
             farm(folder / "farm", pools, TINYMLAAS_STATUS_TOKEN=TOKEN) as running,
             chromium(WIDTH, HEIGHT) as browser,

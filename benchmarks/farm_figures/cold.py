@@ -15,7 +15,7 @@ from tinymlaas.contract.messages import CompileOrder, Payload
 
 ROOT = Path(__file__).parents[2]
 MODEL = ROOT / "examples" / "digits" / "digits.onnx"
-COMPILER, BOARD = "tvm", "nucleo-l4r5zi"
+COMPILER, BOARD = "native", "nucleo-l4r5zi"
 _TIMES = 5
 _MOST_PERCENT = 10.0
 

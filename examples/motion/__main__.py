@@ -43,8 +43,8 @@ def main() -> None:
     training, replayed = recordings.load()
     make_model(training, folder)
     np.savez(folder / "test.npz", **replayed.windows())
-    tinymlaas("fit motion.onnx --compiler cmsis-nn/portable")
-    compiling = "compile motion.onnx --compiler cmsis-nn/portable --board"
+    tinymlaas("fit motion.onnx --compiler native")
+    compiling = "compile motion.onnx --compiler native --board"
     tinymlaas(f"{compiling} mps2-an386 --data test.npz --export zephyr")
     tinymlaas(f"{compiling} arduino-mega2560 --export arduino")
 

@@ -17,6 +17,7 @@ import typer
 
 from scripts.surface.listing import Part, plain
 from scripts.surface.tree import Tree
+from tinymlaas.contract.compiler_names import compilers_of, is_former
 
 _PROGRAMS = (
     *(f"tinymlaas.{name}" for name in ("scheduler", "workers", "devices", "signer")),
@@ -96,8 +97,15 @@ def names(tree: Tree) -> Part:
         found[f"compiler {about['name']}"] = {"accepts": sorted(about["kernels"])}
         for option, values in about["options"].items():
             found[f"compiler {about['name']} :: {option}"] = {"accepts": sorted(values)}
-    # These are listed only where their libraries are installed.
     released = tree.released.get("names", {})
+    # An order with a former name of our compiler has its options too, and its former kernels.
+    for name in (each["description"]["name"] for each in installed):
+        for other in compilers_of(name)[1:]:
+            options = {k: v for k, v in found.items() if k.startswith(f"compiler {other} :: ")}
+            found = {k.replace(other, name, 1): v for k, v in options.items()} | found
+        before = released.get(f"compiler {name}", {}).get("accepts", ())
+        found[f"compiler {name}"]["accepts"] += [k for k in before if is_former(f"{name}/{k}")]
+    # These are listed only where their libraries are installed.
     for name in (*listed["unavailable"], *listed.get("not_installed", ())):
         found |= {k: v for k, v in released.items() if k.split(" :: ")[0] == f"compiler {name}"}
     return found

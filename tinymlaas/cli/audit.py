@@ -77,7 +77,7 @@ def evidence(
 
 def affected(
     compiler: Annotated[
-        str, typer.Option(metavar="NAME", help="The compiler, such as tvm or cmsis-nn/arm.")
+        str, typer.Option(metavar="NAME", help="The compiler, such as native, tvm or cmsis-nn.")
     ],
     version: Annotated[
         str,
@@ -145,7 +145,8 @@ def recheck(
 
 def _named(module: Module) -> str:
     tenants = f", given to {', '.join(module.tenants)}" if module.tenants else ""
-    made = f"{module.compiler} {module.version} (build {module.build[:12]})"
+    makers = " with ".join(f"{each.name} {each.version}" for each in module.made_by)
+    made = f"{makers} ({'; '.join(filter(None, (f'build {module.build[:12]}', module.remark)))})"
     return f"{module.digest[:16]} {module.name} for {module.core}: {made}{tenants}"
 
 

@@ -20,7 +20,7 @@ def boards(incomplete: str) -> list[str]:
 
 def compilers(incomplete: str) -> list[str]:
     """Return ``auto`` and the compilers whose names begin so."""
-    names = ("auto", *BUILT_IN, *FOR_ACCELERATORS, *_plugins())
+    names = ("auto", "all", *BUILT_IN, *FOR_ACCELERATORS, *_plugins())
     return [name for name in names if name.startswith(incomplete)]
 
 

@@ -21,7 +21,7 @@ def _build() -> None:
     import tinymlaas.toolchain.library_job
     import tinymlaas.verify.reference.jobs
     import tinymlaas.verify.run
-    import tinymlaas.workers.compilers.cmsis_nn.compile_model
+    import tinymlaas.workers.compilers.native.compile_model
     import tinymlaas.workers.compilers.sandbox_jobs  # noqa: F401
 
 

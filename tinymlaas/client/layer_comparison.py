@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tinymlaas.client.module_rebuild import job_again
+from tinymlaas.client.module_rebuild import job_again, maker
 from tinymlaas.client.modules import CheckedModule
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.progress import Progress
@@ -37,7 +37,7 @@ def layers(checked: CheckedModule, model: Path | None, progress: Progress) -> Pr
     contain()
     settings = from_environment()
     registry = discover(settings.compilers)
-    compiler = registry.get(archive.manifest.compiler.name)
+    compiler = registry.get(maker(archive.manifest.compiler)[0])
     if not can_probe(compiler):
         able = sorted(name for name, each in registry.compilers.items() if can_probe(each))
         raise UsageError(
@@ -52,7 +52,7 @@ def layers(checked: CheckedModule, model: Path | None, progress: Progress) -> Pr
     progress.stage("module", "comparing layer by layer")
     before = archive.manifest.verification
     by_tflm = before is not None and before.reference.startswith(tflm_host.DISTRIBUTION)
-    exact = by_tflm and promises_exactness(compiler.describe(), job.task.summary)
+    exact = by_tflm and promises_exactness(compiler.describe(), job.task.summary, job.task.kernels)
     data = bench.store.get(keys.blob(job.static_digest))
     found = Probe(job, compiler, data, exact, cache).look(golden, ran.outputs)
     progress.end("module", "compared")

@@ -11,12 +11,12 @@ from tinymlaas.client.events import EventKey, Events, Inbox
 from tinymlaas.client.orders import Source, own_order
 from tinymlaas.client.written_modules import Output
 from tinymlaas.contract.accelerators import COMPILER_OF
+from tinymlaas.contract.compiler_names import RACES
 from tinymlaas.contract.errors import InvalidBoard, UnknownBoard, UsageError
 from tinymlaas.contract.messages import CompileOrder, CompileRequested, Event
 from tinymlaas.contract.names import module_name
 from tinymlaas.contract.options import Options
 from tinymlaas.contract.progress import Progress
-from tinymlaas.scheduler.candidates import AUTO
 from tinymlaas.scheduler.service import Role
 from tinymlaas.settings import LOCAL_TENANT, Settings
 from tinymlaas.signing.provenance import LOCAL_BUILDER
@@ -120,7 +120,7 @@ class LocalFarm:
             self.remarks.append(
                 f"{files[0].name} is compiled as int8: for a float module leave out --calibration"
             )
-        if order.compiler == AUTO:
+        if order.compiler in RACES:
             missing = sorted(self._engine.registry.unavailable.items())
             self.remarks += [f"compiler {name} was not tried: {why}" for name, why in missing]
             self._introduce_accelerator(order)

@@ -12,6 +12,7 @@ from tinymlaas.client.access import Farm
 from tinymlaas.client.delivery import check_directory, deliver
 from tinymlaas.client.errors import NoModule
 from tinymlaas.client.written_modules import Output
+from tinymlaas.contract.compiler_names import pools_of
 from tinymlaas.contract.errors import VerificationError
 from tinymlaas.contract.job_status import FetchedModule, JobStatus
 from tinymlaas.contract.messages import CompileOrder, JobState
@@ -46,8 +47,8 @@ def trust_in(pem: bytes, job: JobStatus) -> Trust:
         VerificationError: `pem` is no P-256 public key.
     """
     named = job.chosen is not None and job.chosen < len(job.candidates)
-    builders = [pool_builder(job.candidates[job.chosen or 0].compiler)] if named else []
-    return Trust((trusted_key(pem, *builders, LOCAL_BUILDER),))
+    pools = pools_of(job.candidates[job.chosen or 0].compiler) if named else ()
+    return Trust((trusted_key(pem, *map(pool_builder, pools), LOCAL_BUILDER),))
 
 
 def load(read: Read, job: JobStatus, trust: Trust, order: CompileOrder | None = None) -> Module:

@@ -7,9 +7,11 @@ from pathlib import Path
 
 from tinymlaas.client.model_files import read_model
 from tinymlaas.contract.base import Model
+from tinymlaas.contract.compiler_names import NATIVE, PORTABLE, STAND_INS
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import Failure, Rejection, UsageError
 from tinymlaas.contract.jobs import CandidateJob
+from tinymlaas.contract.manifest import CompilerUsed
 from tinymlaas.contract.progress import Progress, Silent
 from tinymlaas.contract.rebuild import Difference, RebuildReport
 from tinymlaas.contract.report import CandidateStatus
@@ -84,21 +86,27 @@ def job_again(
         UsageError: the model is missing or is another one, or the compiler is missing.
         Rejection: the model is refused today; says why.
     """
-    used = archive.manifest.compiler
-    described = bench.compilers.get(used.name).describe()
+    name, kernels = maker(archive.manifest.compiler)
+    described = bench.compilers.get(name).describe()
     data = _model(archive.manifest.model_digest, model, from_environment())
     service = service_digest()
     source = ModelSource(sha256(data), model.name if model else "model", lambda: data)
     stages = (service, bench.store, bench.progress)
     inspection = inspect_stored(source, asked.shapes, *stages, signature=asked.signature)
     return job_for(
-        Candidate(described, used.kernels, dict(asked.options)),
+        Candidate(described, kernels, dict(asked.options)),
         inspection,
         name=asked.name,
         target=asked.target,
         shapes=dict(asked.shapes),
         service=service,
     )
+
+
+def maker(used: CompilerUsed) -> tuple[str, str]:
+    """Return today's names of the compiler and the kernels that have made a module."""
+    kernels = used.kernels.partition(" ")[0]
+    return (NATIVE, PORTABLE) if STAND_INS.get(used.name) == kernels else (used.name, kernels)
 
 
 def _model(digest: str, path: Path | None, settings: Settings) -> bytes:

@@ -8,6 +8,7 @@ from pathlib import Path
 from tinymlaas.client.model_files import read_model
 from tinymlaas.contract.base import Model, added
 from tinymlaas.contract.compiler import CompilerDescription
+from tinymlaas.contract.compiler_names import AUTO, NATIVE, WITH_TVM
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import Rejection, TinymlaasError
@@ -15,6 +16,7 @@ from tinymlaas.contract.jobs import Inspection
 from tinymlaas.contract.names import module_name, symbol_prefix
 from tinymlaas.contract.options import Options
 from tinymlaas.contract.progress import Progress, Silent
+from tinymlaas.contract.report import Objective
 from tinymlaas.models.model_limits import DEFAULT_LIMITS
 from tinymlaas.module.source_digest import service_digest
 from tinymlaas.scheduler.candidates import (
@@ -139,9 +141,31 @@ class LocalMachine:
 
         described = [each.describe() for each in self._registry.chosen(options.compiler).values()]
         chosen = chosen_compilers(options.compiler, described)
-        listed = list_candidates(chosen, options=options["options"] or {}, race=True)
+        summary = inspection.summary
+        listed = list_candidates(
+            chosen,
+            options=options["options"] or {},
+            race=True,
+            # Those for large models only buy speed.
+            suits=lambda variant: not variant.least_macs and variant.suits(summary, target),
+        )
+
+        def turn(candidate: Candidate) -> int:
+            """As in a race, some are asked only if those before them refuse the model."""
+            about = candidate.compiler
+            rules = about.sits_out if options.compiler == AUTO else None
+            if any(rule.holds(summary, [*Objective]) for rule in rules or ()):
+                return 2
+            return int((about.name, candidate.kernels) == (NATIVE, WITH_TVM))
+
         pool = ThreadPoolExecutor(_THREADS, thread_name_prefix="estimate")
         try:
-            return list(pool.map(ask, listed))
+            first, spares, reserve = ([c for c in listed if turn(c) == n] for n in range(3))
+            found = list(pool.map(ask, first))
+            if all(each.reasons for each in found if each.candidate.compiler.name == NATIVE):
+                found += pool.map(ask, spares)
+            if all(each.reasons for each in found):
+                found += pool.map(ask, reserve)
+            return found
         finally:
             pool.shutdown(wait=False, cancel_futures=True)  # Ctrl-C waits for nothing

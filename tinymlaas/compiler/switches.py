@@ -47,6 +47,7 @@ class Switches:
     least_ram: bool = False
     winograd: bool = False
     fma: bool = True
+    integer_onnx: bool = True
     stepwise: bool = False
 
     @property
@@ -69,6 +70,7 @@ def parse(options: Mapping[str, str]) -> Switches:
         least_ram=objective == "ram",
         winograd=options.get("convolution") == "winograd",
         fma=options.get("fma") != "off",
+        integer_onnx=options.get("integer-onnx") != "off",
         stepwise="stepwise" in options,
     )
 

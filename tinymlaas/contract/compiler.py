@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Annotated, Literal
 
 from pydantic import Field, model_validator
@@ -61,6 +62,29 @@ class ConditionalVariant(Model):
         )
 
 
+class SitsOut(Model):
+    """A race that a compiler cannot win, and `why`, in a few words for the user.
+
+    It is one whose model has `least_macs` or more, one of `formats`, and mainly one of `dtypes`,
+    and in which only `objectives` count. An empty list is no condition.
+    """
+
+    why: Annotated[str, Field(min_length=1, max_length=200)]
+    formats: tuple[ModelFormat, ...] = ()
+    dtypes: tuple[DType, ...] = ()
+    objectives: tuple[Literal["latency", "flash", "ram"], ...] = ()
+    least_macs: int = 0
+
+    def holds(self, summary: ModelSummary, objectives: Sequence[str]) -> bool:
+        """Return whether a race of this model for `objectives` is such a one."""
+        return (
+            summary.macs >= self.least_macs
+            and (not self.formats or summary.format in self.formats)
+            and (not self.dtypes or summary.dtype in self.dtypes)
+            and (not self.objectives or all(each in self.objectives for each in objectives))
+        )
+
+
 class CompilerDescription(Model):
     """Answer of ``describe``. A compiler that names `accelerators` is for boards with one only.
 
@@ -72,7 +96,8 @@ class CompilerDescription(Model):
     `conditional_variants` that apply. `unavailable` maps kernel libraries to the reason why this
     installation cannot use them. `estimates` says that ``estimate`` is supported, `taps` that a
     `tapped` `CompileTask` is. Cores that older schedulers would refuse are moved from `cores` to
-    `added_cores`.
+    `added_cores`. Where one of `sits_out` holds, an automatic choice tries the compiler only if no
+    other takes the model.
     """
 
     interface: int = INTERFACE_VERSION
@@ -92,6 +117,7 @@ class CompilerDescription(Model):
     estimates: bool = False
     taps: bool = False
     added_cores: tuple[str, ...] | None = added(None)
+    sits_out: Annotated[tuple[SitsOut, ...], Field(max_length=16)] | None = added(None)
 
     @property
     def all_cores(self) -> tuple[str, ...]:
@@ -247,7 +273,9 @@ class Compiled(Model):
     which they are computed. `layers` are listed by ``compile --profile``. `stateful` says that an
     inference leaves something in the arena for the next; `init` must then restore all of that each
     time it is called, and the service adds ``<name>_reset``. `static_data` admits writable data
-    outside the arena, which is refused otherwise.
+    outside the arena, which is refused otherwise. `kernels_version` is set if the task's kernels
+    are a work of their own, such as another vendor's: the manifest and the bill of materials then
+    name them with this version.
     """
 
     interface: int = INTERFACE_VERSION
@@ -271,6 +299,7 @@ class Compiled(Model):
     accelerator: AcceleratorWork | None = added(None)
     stateful: bool = added(False)
     static_data: bool = added(False)
+    kernels_version: Annotated[str, Field(pattern=r"^[!-~]{0,100}$")] = added("")
 
 
 class Unsupported(Model):

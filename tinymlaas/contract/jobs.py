@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from tinymlaas.contract.base import Model, added
 from tinymlaas.contract.compiler import CompileTask
+from tinymlaas.contract.compiler_names import pools_of
 from tinymlaas.contract.digest import Sha256
 from tinymlaas.contract.model import ModelSummary
 from tinymlaas.contract.report import CandidateReport
@@ -45,11 +46,8 @@ class Outcome(Model):
     report: CandidateReport
     archive_digest: Sha256 | None = None
 
-    def answers(self, compiler: str, action_digest: str) -> bool:
-        """Return whether its report matches this compiler, this action and its own archive."""
+    def answers(self, pool: str, action_digest: str) -> bool:
+        """Return whether its report matches this pool, this action and its own archive."""
         report = self.report
-        return (report.compiler, report.action_digest, report.module_digest) == (
-            compiler,
-            action_digest,
-            self.archive_digest,
-        )
+        same = (report.action_digest, report.module_digest) == (action_digest, self.archive_digest)
+        return same and pool in pools_of(report.compiler)

@@ -151,7 +151,7 @@ class Options:
     name: str | None = _option(
         None, "Prefix of the module's symbols; default: the file's name.", "NAME", None
     )
-    compiler: str = _option("auto", "auto, NAME or NAME/KERNELS.", "NAME")
+    compiler: str = _option("auto", "auto, all, NAME or NAME/KERNELS.", "NAME")
     objective: Objective | str | Mapping[str, float] = _option(
         "latency",
         "What to minimise: latency, flash, ram, or latency=2,ram=1.",

@@ -228,13 +228,15 @@ class TaskProgressed(Event):
 class WorkerStanding(Model):
     """A live worker and the `action` that it runs, None if it is idle.
 
-    `leaving` marks its last heartbeat: it drains and takes no more tasks.
+    `leaving` marks its last heartbeat: it drains and takes no more tasks. `native` describes our
+    own compiler, if the worker can stand in for its pool.
     """
 
     pool: PoolName
     worker: WorkerName
     service: str
     description: CompilerDescription | None = None
+    native: CompilerDescription | None = added(None)
     action: Sha256 | None = None
     task_id: TaskId | None = None
     leaving: bool = False
@@ -244,7 +246,10 @@ class WorkerSeen(ExtendedEvent):
     """A worker's heartbeat."""
 
     TYPE: ClassVar[str] = "tinymlaas.pool.hello.v1"
-    NEWER: ClassVar[Fields] = {"description": {"conditional_variants": True, "added_cores": True}}
+    NEWER: ClassVar[Fields] = {
+        "description": {"conditional_variants": True, "added_cores": True, "sits_out": True},
+        "native": True,
+    }
     type: Literal["tinymlaas.pool.hello.v1"] = "tinymlaas.pool.hello.v1"
     data: WorkerStanding
 
@@ -269,3 +274,4 @@ class PoolDescription(Model):
     pool: PoolName
     service: str
     description: CompilerDescription | None = None
+    native: CompilerDescription | None = added(None)

@@ -55,7 +55,7 @@ def open_bench(place: WorkbenchConfig) -> Workbench:
         UsageError: the compiler was removed since.
     """
     name = place.compiler
-    found = {} if name is None else {name: registry.one(name, place.own.compilers)}
+    found = {} if name is None else registry.of_pool(name, place.own.compilers)
     return Workbench(
         registry.Registry(found, {}),
         reopen_s3(place.bucket, endpoint=place.endpoint),

@@ -1,9 +1,9 @@
-"""Finds the bytes of weights that every module of `tvm` must contain. A board without room for them
-need not be tried.
+"""Finds the bytes of weights that every module with TVM's layers must contain. A board without room
+for them need not be tried.
 
 These are the constants that a convolution or matrix product multiplies with values that depend on
 an input, if the outputs depend on the result. Compilers leave out whole tensors that nobody needs,
-but never parts of one (`cmsis-nn`, which leaves out channels, knows its constants before building).
+but never parts of one (`native`, which leaves out channels, knows its constants before building).
 Constants are not counted if nothing reads them, if they are folded with others, or if they repeat
 another one: two with the same bytes in any order (transposed, for example) count once.
 """

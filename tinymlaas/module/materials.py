@@ -32,6 +32,7 @@ def bill_of(manifest: ModuleManifest, model_format: str, *, from_float: bool = F
         *_ALWAYS,
         *_BY_FORMAT.get(model_format, ()),
         *_BY_COMPILER.get(manifest.compiler.name, ()),
+        *_BY_COMPILER.get(manifest.compiler.kernels.partition(" ")[0], ()),
     }
     origin = MARK if from_float else ""
     return bill_of_materials(manifest, service_sources(), installed(names), origin)

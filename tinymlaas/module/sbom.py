@@ -61,6 +61,7 @@ def _module(manifest: ModuleManifest) -> _Part:
         "action": manifest.action_digest,
         "core": manifest.target.core.value,
         "cflags": " ".join(manifest.compiler.cflags),
+        "kernels": manifest.compiler.kernels,
         **options,
     }
     return {
@@ -110,7 +111,8 @@ def _texts(compiler: CompilerUsed) -> list[_Part]:
         ("toolchain", "application", compiler.toolchain),
         ("kernels", "library", compiler.kernels),
     ):
-        if not text or text == GENERATED:
+        # Kernels without a version are the compiler's own, and no component.
+        if not text or (role == "kernels" and " " not in text):
             continue
         facts = _properties({"text": text})
         part: _Part = {"type": kind, "bom-ref": role, "name": text, "properties": facts}

@@ -13,6 +13,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from tinymlaas.contract.compiler_names import pools_of
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import VerificationError
 from tinymlaas.contract.manifest import ModuleManifest
@@ -187,7 +188,7 @@ def _check_agreement(archive: Archive, statement: Statement) -> None:
     ):
         raise VerificationError("the signed statement is about another model, name or target")
     pool = builder_name(statement.predicate.run_details.builder.id)
-    if pool not in {None, builder_name(LOCAL_BUILDER), manifest.compiler.name}:
+    if pool not in {None, builder_name(LOCAL_BUILDER), *pools_of(manifest.compiler.name)}:
         raise VerificationError(
             f"the module was built by the pool {pool}, but its manifest names the compiler "
             f"{manifest.compiler.name[:80]!a}, which belongs to another pool"

@@ -295,7 +295,7 @@ class Stages:
     ) -> Proof:
         """Return `proof` with the verdict on `ran`; fail if its numbers are wrong."""
         job = self._job
-        exact = promises_exactness(self._compiler.describe(), files.summary)
+        exact = promises_exactness(self._compiler.describe(), files.summary, job.task.kernels)
         judge = Judge(job, files, self._compiler, exact, self._cache, ran.machine, self._say)
         verdict: Verdict | None = judge.generated(reference, ran.outputs)
         if verdict is not None and is_its_own_reference(job.compiler, reference):
@@ -331,7 +331,7 @@ class Stages:
                 name=description.name,
                 version=description.version,
                 build=description.build,
-                kernels=self._task.kernels,
+                kernels=f"{self._task.kernels} {compiled.kernels_version}".strip(),
                 options=compiled.options,
                 toolchain=library.toolchain,
                 cflags=library.cflags,

@@ -29,7 +29,7 @@ from tinymlaas.toolchain.static_library import build_library
 from tinymlaas.verify.replay.archive_run import judge, may_keep_state
 from tinymlaas.verify.run import RunResult, run_module
 
-COMPILERS = ("cmsis-nn", "tvm")
+COMPILERS = ("cmsis-nn", "native", "tvm")
 """Whose modules a farm makes images of. TFLM's interpreter has tables of addresses."""
 
 _SOURCES = {".c", ".cc", ".cpp", ".S"}

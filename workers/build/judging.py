@@ -9,6 +9,7 @@ from pathlib import Path
 import numpy as np
 
 from tinymlaas.contract.compiler import CompilerDescription
+from tinymlaas.contract.compiler_names import NATIVE, WITH_TVM
 from tinymlaas.contract.coverage import Coverage
 from tinymlaas.contract.errors import Failure, Rejection, TinymlaasError
 from tinymlaas.contract.jobs import CandidateJob
@@ -273,8 +274,12 @@ class Judge:
         )
 
 
-def promises_exactness(compiler: CompilerDescription, summary: ModelSummary) -> bool:
+def promises_exactness(
+    compiler: CompilerDescription, summary: ModelSummary, kernels: str = ""
+) -> bool:
     """Return whether `compiler` promises the reference's bits for all operators of the model."""
+    if (compiler.name, kernels) == (NATIVE, WITH_TVM):  # TVM computes its layers in float
+        return False
     exact = {
         (support.dtype, operator)
         for support in compiler.operators

@@ -11,7 +11,7 @@ from tinymlaas.models.numerics import compare, tolerances, unrounded, within
 from tinymlaas.workers.build.layer_probe import CannotProbe, OtherNumbers, Outputs, Probe, can_probe
 from tinymlaas.workers.build.reference_outputs import Reference
 
-_IN_FLOAT = "--compiler tvm --option integer-onnx=off computes in float32, as the reference does"
+_IN_FLOAT = "--compiler native --option integer-onnx=off computes in float32, as the reference does"
 
 
 @dataclass(frozen=True)

@@ -112,7 +112,9 @@ class BuiltInCompiler:
         Raises:
             Failure: there is no sandbox.
         """
-        sandbox.prepare(preload=self._preload, readable=_folders(self._variables()))
+        rarely = hasattr(self._plugin(), "needs_preload")  # and they may not be installed
+        preload = () if rarely else self._preload
+        sandbox.prepare(preload=preload, readable=_folders(self._variables()))
 
     def _imports(self, task: CompileTask) -> tuple[str, ...]:
         """Return the modules that a job finds imported, and see to it that this is quick."""

@@ -16,10 +16,15 @@ class BuiltIn:
     extra: str  # the extra of tinymlaas that installs this library
     preload: tuple[str, ...] = ()  # modules that its jobs find already imported
     without: str = ""  # what else changes where that library is missing
+    may_use: str = ""  # a library without which it does less
 
 
 def _cmsis_nn() -> None:
     import tinymlaas.workers.compilers.cmsis_nn.plugin  # noqa: F401
+
+
+def _native() -> None:
+    import tinymlaas.workers.compilers.native.plugin  # noqa: F401
 
 
 def _tflm() -> None:
@@ -54,6 +59,9 @@ def _for_gpu() -> None:
 
 BUILT_IN = {
     "cmsis-nn": BuiltIn(module_names(_cmsis_nn)[0], "tflite", "models"),
+    "native": BuiltIn(
+        module_names(_native)[0], "tflite", "models", module_names(_for_tvm), may_use="tvm"
+    ),
     "tflm": BuiltIn(
         module_names(_tflm)[0],
         "tflite_micro",

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from tinymlaas.contract.compiler_names import NATIVE, RACES, STAND_INS, compilers_of
 from tinymlaas.contract.errors import CompilerCrashed, UsageError
 from tinymlaas.system import extras
 from tinymlaas.workers.compilers import external_compiler
@@ -38,14 +39,13 @@ class Registry:
         raise UsageError(f"no compiler is called '{name}'; there are: {known}")
 
     def chosen(self, choice: str) -> dict[str, Compiler]:
-        """Return all compilers by name for ``auto``, else the one that `choice` names.
+        """Return all compilers by name for a race, else those that `choice` names.
 
         Raises:
             UsageError: see `get`; or none can be used.
         """
-        if choice != "auto":
-            name = choice.partition("/")[0]
-            return {name: self.get(name)}
+        if choice not in RACES:
+            return {name: self.get(name) for name in compilers_of(choice)}
         if not self.compilers:
             raise UsageError(
                 f"no compiler can be used; install one with: {extras.command('laptop')}",
@@ -100,6 +100,15 @@ def names(folders: Iterable[Path] = ()) -> list[str]:
     """
     ours = [name for name, entry in BUILT_IN.items() if importlib.util.find_spec(entry.requires)]
     return sorted({*ours, *(external_compiler.load(folder.resolve()).name for folder in folders)})
+
+
+def of_pool(pool: str, folders: Sequence[Path] = ()) -> dict[str, Compiler]:
+    """Return the compilers that a pool runs: its own, and ours if it may stand in for that pool.
+
+    Raises:
+        UsageError: see `one`.
+    """
+    return {name: one(name, folders) for name in (pool, *[NATIVE] * (pool in STAND_INS))}
 
 
 def one(name: str, folders: Sequence[Path] = ()) -> Compiler:

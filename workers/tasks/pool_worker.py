@@ -20,6 +20,7 @@ from typing import Any, Protocol
 from pydantic import ValidationError
 
 from tinymlaas.contract.compiler import CompilerDescription
+from tinymlaas.contract.compiler_names import stands_in
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import RetryableFailure, StoreError, TinymlaasError
 from tinymlaas.contract.jobs import Outcome
@@ -88,13 +89,14 @@ class Outbox(Protocol):
 @dataclass(frozen=True)
 class Identity:
     """Identifies a worker: its pool, its name, the version of this service and that of the compiler
-    (None for the pool that prepares models).
+    (None for the pool that prepares models). `native` is our own compiler, if it can stand in.
     """
 
     pool: str
     worker: str
     service: str
     description: CompilerDescription | None = None
+    native: CompilerDescription | None = None
 
 
 @dataclass(frozen=True)
@@ -209,6 +211,7 @@ class PoolWorker:
             worker=self._who.worker,
             service=self._who.service,
             description=self._who.description,
+            native=self._who.native,
             action=task.action if task else None,
             task_id=task.task_id if task else None,
             leaving=self._leaving and (task is None or self._giving_up),
@@ -254,12 +257,14 @@ class PoolWorker:
         """Return the stored outcome of a build if its module is there, signed by our key."""
         if not isinstance(task.work, BuildTask):
             return None
+        compiler = task.work.job.compiler
+        pool = task.pool if stands_in(task.pool, compiler) else compiler
         try:
-            data = self._store.get(keys.action_outcome(task.work.job.compiler, task.action))
+            data = self._store.get(keys.action_outcome(pool, task.action))
             found = stored(data, Outcome)
         except (ObjectNotFound, ValidationError):
             return None
-        if not found.answers(task.work.job.compiler, task.action):
+        if not found.answers(pool, task.action):
             return None
         archive = found.archive_digest
         return found if archive is None or self._is_signed(archive) else None
@@ -275,11 +280,13 @@ class PoolWorker:
         """Return why this worker's version of the service or compiler does not match the task, if
         so.
         """
-        ours = self._who.description
         if task.service != self._who.service:
             return f"worker {self._who.worker} runs another version of tinymlaas"
         if not isinstance(task.work, BuildTask):
             return None
+        ours = self._who.description
+        if stands_in(task.pool, task.work.job.compiler):
+            ours = self._who.native
         wanted = (task.work.version, task.work.build)
         if ours is None or self.outdated or (ours.version, ours.build) != wanted:
             return f"worker {self._who.worker} has another version of {task.pool}"

@@ -25,14 +25,14 @@ from tinymlaas.models.summary import inspect
 from tinymlaas.sandbox import job_files
 from tinymlaas.toolchain.static_library import build_library
 from tinymlaas.verify.run import run_module
-from tinymlaas.workers.compilers.cmsis_nn import plugin as cmsis_nn
-from tinymlaas.workers.compilers.tvm import plugin as tvm
+from tinymlaas.workers.build.judging import promises_exactness
+from tinymlaas.workers.compilers.native import plugin as native
 
 RIGHT, REFUSED, NO_REFERENCE = "right", "refused", "no reference"
 WRONG, CRASHED, UNEXPLAINED = "wrong", "crashed", "refused without a cause"
 FAULTS = (WRONG, CRASHED, UNEXPLAINED)
 SUPPLIED = "with kernels of TVM"
-COMPILERS = {"cmsis-nn": cmsis_nn, "tvm": tvm}
+KERNELS = ("portable", "tvm")
 # The C for each of these has a plain form, which this machine can run.
 TARGETS = {**CORES, **{c.value: CapabilityClass(core=c) for c in (Core.AVR, Core.HOST)}}
 _SIMULATED = 0.02  # the share of cases that run on a Cortex-M4 or M55, with its own instructions
@@ -41,10 +41,9 @@ _GUARD = 256
 
 @dataclass(frozen=True)
 class Case:
-    """A graph, and how it is compiled. The first of `compilers` that takes it is used."""
+    """A graph, and how it is compiled. The first of `KERNELS` that takes it is used."""
 
     graph: Graph
-    compilers: tuple[str, ...] = ("tvm",)
     target: str = "m4"
     options: dict[str, str] = field(default_factory=dict)
     simulated: bool = False
@@ -52,12 +51,12 @@ class Case:
     def __str__(self) -> str:
         where = f"{self.target}{', simulated' * self.simulated}"
         opset = f"opset {self.graph.opset}, " if hasattr(self.graph, "opset") else ""
-        return f"{opset}{' or '.join(self.compilers)} for {where} {self.options}\n{self.graph}"
+        return f"{opset}for {where} {self.options}\n{self.graph}"
 
 
 @dataclass(frozen=True)
 class Verdict:
-    """How a case ended. `ways` says which compiler took it, and whose kernels the module has."""
+    """How a case ended. `ways` says whose kernels the module has."""
 
     kind: str
     why: str = ""
@@ -78,12 +77,10 @@ def drawn(seed: int) -> Case:
     graph = moves.grown(rng, quantised=bool(quantised), mixed=rng.random() < 0.65 - 0.3 * quantised)
     options = {"objective": pick("latency", "latency", "flash", "ram")}
     options |= pick(*[{}] * 6, {"convolution": "winograd"}, {"specialise": "off"}, {"fma": "off"})
-    # Both make the same module of what both take, but `tvm` lacks a few int8 operators.
-    compilers = pick(*[("cmsis-nn", "tvm")] * 4, ("tvm", "cmsis-nn")) if quantised else ("tvm",)
     if rng.random() < _SIMULATED:
-        return Case(graph, compilers, pick("m4", "m55"), options, simulated=True)
+        return Case(graph, pick("m4", "m55"), options, simulated=True)
     target = "host" if rng.random() < 0.03 else pick("m4", "m4", "m55", "m0+", "rv32", "m7", "avr")
-    return Case(graph, compilers, target, options)
+    return Case(graph, target, options)
 
 
 def verdict(case: Case) -> Verdict:
@@ -96,7 +93,7 @@ def verdict(case: Case) -> Verdict:
     with tempfile.TemporaryDirectory() as name:
         try:
             task, compiled = _compiled(case, folder := Path(name))
-            ways = (compiled.compiler, *_kernels(folder), *["simulated"] * case.simulated)
+            ways = (task.kernels, *_kernels(folder), *["simulated"] * case.simulated)
             got = (_simulated if case.simulated else _here)(task, compiled, folder, graph.samples())
         except Rejection as error:
             named = isinstance(error, UnsupportedModel) and all(
@@ -108,29 +105,29 @@ def verdict(case: Case) -> Verdict:
             where = f"{Path(place.filename).name}:{place.lineno}"
             return Verdict(CRASHED, f"{type(error).__name__} in {where}: {str(error)[:300]}")
     found = difference(graph, got)
-    if not found and compiled.compiler == "cmsis-nn" and isinstance(graph, TfliteGraph):
+    if not found and promises_exactness(native.describe(), task.summary, task.kernels):
         found = _unlike_tflm(graph, got)
     return Verdict(WRONG if found else RIGHT, found, ways)
 
 
 def _compiled(case: Case, folder: Path) -> tuple[CompileTask, Compiled]:
     found, refusal = inspect(case.graph.file(), "model"), None
-    for plugin in map(COMPILERS.get, case.compilers):
+    for kernels in KERNELS:
         task = CompileTask(
             name="net",
             model="model",
             format=found.format,
             summary=found.summary,
             target=TARGETS[case.target],
-            kernels=plugin.describe().kernels[0],
-            options=options_for(case, plugin.describe().options),
+            kernels=kernels,
+            options=options_for(case, native.describe().options),
         )
         try:
-            if reasons := plugin.supports(task).reasons:
+            if reasons := native.supports(task).reasons:
                 raise UnsupportedModel(*reasons)
-            return task, plugin.compile(task, found.model, folder)
+            return task, native.compile(task, found.model, folder)
         except UnsupportedModel as error:
-            refusal = error if plugin is tvm else refusal or error
+            refusal = error
     raise refusal
 
 
@@ -182,7 +179,7 @@ def _simulated(task: CompileTask, compiled: Compiled, folder: Path, samples):
 
 
 def _unlike_tflm(graph: TfliteGraph, got) -> str:
-    """`cmsis-nn` also promises the bits of TensorFlow Lite Micro, where that has the operators."""
+    """Integer kernels promise the bits of TensorFlow Lite Micro, where that has the operators."""
     try:
         oracle = Oracle(graph.file())
         wanted = [oracle.run(sample, len(graph.outputs)) for sample in graph.samples()]

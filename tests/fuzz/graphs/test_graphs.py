@@ -25,7 +25,7 @@ def test_random_graphs():
     assert not {number: each for number, each in found.items() if each.kind in FAULTS}
     right = [each for each in found.values() if each.kind == RIGHT]
     assert len(right) > 0.9 * _QUICK
-    assert {way for each in right for way in each.ways} >= {*cases.COMPILERS, cases.SUPPLIED}
+    assert {way for each in right for way in each.ways} >= {*cases.KERNELS, cases.SUPPLIED}
 
 
 def test_a_number_always_gives_the_same_case():

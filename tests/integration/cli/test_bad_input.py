@@ -106,7 +106,7 @@ def test_a_file_where_a_folder_should_be(
     model = write(tmp_path, "m.onnx", small_onnx().SerializeToString())
     blocked = str(write(tmp_path, "file", b""))
     ran = cli(
-        "compile", model, "--compiler", "tvm", "--board", "host", "--json", **{variable: blocked}
+        "compile", model, "--compiler", "native", "--board", "host", "--json", **{variable: blocked}
     )
     assert ran.status == status
     assert blocked in ran.json["reasons"][0]
@@ -133,7 +133,7 @@ def test_misfit_shows_sections_against_regions(cli: Cli, tmp_path: Path) -> None
         tmp_path, "m.onnx", small_onnx(shape=(205, 16), operator="Abs").SerializeToString()
     )
     tight = ("--option", "separate-io=off")  # else input and output alone are known to be too large
-    ran = cli("compile", model, "--board", BOARD, "--compiler", "tvm", *tight, "--json")
+    ran = cli("compile", model, "--board", BOARD, "--compiler", "native", *tight, "--json")
     assert ran.status == 2
     (candidate,) = ran.json["candidates"]
     assert candidate["status"] == "rejected"
@@ -149,6 +149,6 @@ def test_far_too_large_is_said_before_anything_is_compiled(cli: Cli, tmp_path: P
     model = write(tmp_path, "m.onnx", small_onnx(shape=(4000, 16)).SerializeToString())
     ran = cli("compile", model, "--board", BOARD, "--json")
     assert ran.status == 2
-    told = [c for c in ran.json["candidates"] if c["compiler"] == "tvm"]
+    told = [c for c in ran.json["candidates"] if c["compiler"] == "native"]
     assert all(c["level"] is None for c in told)
     assert ran.json["reasons"] == ["needs 313 kB RAM of 16 kB (estimated)"]

@@ -16,7 +16,7 @@ from tests.unit.project.project import PLUGIN
 from tinymlaas.contract.report import CompileResult
 from tinymlaas.targets import catalog
 
-TVM = ("--compiler", "tvm")  # where the choice is no matter: the race has tests of its own
+NATIVE = ("--compiler", "native")  # where the choice is no matter: the race has tests of its own
 
 
 @pytest.fixture
@@ -29,7 +29,7 @@ def first(tmp_path_factory: pytest.TempPathFactory, caches: Path) -> tuple[Path,
     """The home of a user who has compiled `model` once, and what that command said."""
     user = Cli(tmp_path_factory.mktemp("home"), caches)
     model = write(user.home, "Small-1.onnx", small_onnx().SerializeToString())
-    return user.home, user("compile", model, *TVM, "--board", "nucleo-l4r5zi", "--json")
+    return user.home, user("compile", model, *NATIVE, "--board", "nucleo-l4r5zi", "--json")
 
 
 @pytest.fixture
@@ -40,7 +40,7 @@ def cli(cli: Cli, first: tuple[Path, Ran]) -> Cli:
 
 
 def compile_for(cli: Cli, model: Path, board: str, out: Path, **environment: str) -> dict:
-    ran = cli("compile", model, *TVM, "--board", board, "-o", out, "--json", **environment)
+    ran = cli("compile", model, *NATIVE, "--board", board, "-o", out, "--json", **environment)
     assert ran.status == 0, ran.err
     jsonschema.validate(ran.json, CompileResult.model_json_schema())
     return dict(ran.json)
@@ -85,7 +85,7 @@ def test_msp430_is_linked_and_run(cli: Cli, model: Path, tmp_path: Path) -> None
     levels = (chosen["level"], chosen["size_level"])
     assert (chosen["status"], levels) == ("verified", ("simulated", "linked"))
     assert chosen["instructions"] > 0
-    ran = cli("compile", model, *TVM, "--board", "msp-exp430fr5994", "-o", tmp_path, "--profile")
+    ran = cli("compile", model, *NATIVE, "--board", "msp-exp430fr5994", "-o", tmp_path, "--profile")
     assert "no profile by layer: it needs a Cortex-M or RV32 board" in ran.err
 
 
@@ -125,7 +125,7 @@ def test_verify_and_rerun_from_the_archive_alone(cli: Cli, model: Path, tmp_path
 def test_the_development_key_is_announced_once_and_private(
     cli: Cli, model: Path, first: tuple[Path, Ran]
 ) -> None:
-    again = cli("compile", model, *TVM, "--board", "nucleo-l4r5zi")
+    again = cli("compile", model, *NATIVE, "--board", "nucleo-l4r5zi")
     assert "development signing key" in first[1].err
     assert "development signing key" not in again.err
     key = cli.home / ".config" / "tinymlaas" / "development.key"
@@ -187,10 +187,10 @@ def test_text_output_has_what_a_person_wants(cli: Cli, model: Path, tmp_path: Pa
 @pytest.mark.slow
 def test_what_was_settled_in_reading_the_model_is_said(cli: Cli, tmp_path: Path) -> None:
     model = write(tmp_path, "open.onnx", small_onnx(shape=("N", 16)).SerializeToString())
-    result = cli("compile", model, *TVM, "--board", "nucleo-l4r5zi", "-o", tmp_path, "--json")
+    result = cli("compile", model, *NATIVE, "--board", "nucleo-l4r5zi", "-o", tmp_path, "--json")
     (note,) = result.json["notes"]
     assert "'x' (N, 16) is dynamic: using 1" in note
-    asked = (["inspect", model], ["fit", model, *TVM])
+    asked = (["inspect", model], ["fit", model, *NATIVE])
     for ran in (result, *(cli(*arguments, "--json") for arguments in asked)):
         assert ran.status == 0
         assert ran.err.count(note) == 1
@@ -208,7 +208,7 @@ def test_inspect(cli: Cli, model: Path) -> None:
 def test_compilers_lists_ours_and_those_from_outside(cli: Cli) -> None:
     ran = cli("compilers", "--json", TINYMLAAS_COMPILERS=str(PLUGIN))
     names = [entry["description"]["name"] for entry in ran.json["compilers"]]
-    assert names == ["cmsis-nn", "elementwise", "tflm", "tvm"]
+    assert names == ["cmsis-nn", "elementwise", "native", "tflm", "tvm"]
     assert "elementwise" in cli("compilers", TINYMLAAS_COMPILERS=str(PLUGIN)).out
 
 
@@ -258,7 +258,7 @@ def test_two_models_have_two_modules(cli: Cli, tmp_path: Path) -> None:
     data = small_onnx().SerializeToString()
     one, other = write(tmp_path, "kws-v1.onnx", data), write(tmp_path, "kws.v1.onnx", data)
     out = tmp_path / "out"
-    asked = (*TVM, "--board", "host", "-o", out)
+    asked = (*NATIVE, "--board", "host", "-o", out)
     for _ in range(2):
         assert cli("compile", one, *asked).status == 0
     before = (out / "kws_v1-host.zip").read_bytes()

@@ -34,7 +34,7 @@ def test_the_exact_compiler_is_chosen(cli: Cli, tmp_path: Path) -> None:
     ran = cli("compile", MODELS / "ad_int8.tflite", "--board", BOARD, "-o", tmp_path, "--json")
     assert ran.status == 0, ran.err
     chosen = ran.json["candidates"][ran.json["chosen"]]
-    assert (chosen["compiler"], chosen["kernels"]) == ("cmsis-nn", "portable")
+    assert (chosen["compiler"], chosen["kernels"]) == ("native", "portable")
     assert (chosen["status"], chosen["bit_exact"]) == ("verified", True)
     assert estimates_hold(ran.json["candidates"]) == 3
     others = {c["compiler"]: c for c in ran.json["candidates"] if c["kernels"] != "arm"}
@@ -49,7 +49,7 @@ def test_the_exact_compiler_is_chosen(cli: Cli, tmp_path: Path) -> None:
 @pytest.mark.wide("kws")
 @pytest.mark.parametrize("name", GOALS)
 def test_modules_are_exact_and_meet_the_goals(cli: Cli, tmp_path: Path, name: str) -> None:
-    arguments = ("--board", BOARD, "--compiler", "cmsis-nn/portable", "-o", tmp_path, "--json")
+    arguments = ("--board", BOARD, "--compiler", "native", "-o", tmp_path, "--json")
     ran = cli("compile", MODELS / f"{name}_int8.tflite", *arguments)
     assert ran.status == 0, ran.err
     (report,) = ran.json["candidates"]
@@ -81,7 +81,7 @@ _CORES = {
 @pytest.mark.parametrize("name", GOALS)
 def test_goals_of_other_cores(cli: Cli, tmp_path: Path, board: str, name: str) -> None:
     model = MODELS / f"{name}_int8.tflite"
-    arguments = ("--board", board, "--compiler", "cmsis-nn/portable", "-o", tmp_path, "--json")
+    arguments = ("--board", board, "--compiler", "native", "-o", tmp_path, "--json")
     ran = cli("compile", model, *arguments)
     assert ran.status == 0, ran.err
     (candidate,) = ran.json["candidates"]
@@ -92,7 +92,7 @@ def test_goals_of_other_cores(cli: Cli, tmp_path: Path, board: str, name: str) -
 @pytest.mark.slow
 def test_a_pass_switched_off_changes_the_module_not_the_numbers(cli: Cli, tmp_path: Path) -> None:
     model = MODELS / "kws_int8.tflite"
-    arguments = ("compile", model, "--board", BOARD, "--compiler", "cmsis-nn/portable", "--json")
+    arguments = ("compile", model, "--board", BOARD, "--compiler", "native", "--json")
     on = cli(*arguments, "-o", tmp_path / "on")
     off = cli(*arguments, "--option", "specialise=off", "-o", tmp_path / "off")
     (one,), (other,) = on.json["candidates"], off.json["candidates"]
@@ -137,7 +137,7 @@ def test_arms_kernels_as_soon_as_arms_sources_are_there(
         (("--option", "speed=11"), "no compiler has an option speed"),
         (("--option", "in-place=perhaps"), "cmsis-nn: option in-place is on or off"),
         (("--option", "in-place"), "write NAME=VALUE"),
-        (("--compiler", "cmsis-nn/fast"), "there are: portable, arm"),
+        (("--compiler", "native/fast"), "there are: portable, tvm"),
     ],
 )
 def test_options_that_do_not_exist(
@@ -161,7 +161,7 @@ def test_a_compiler_that_does_not_read_the_format(cli: Cli, tmp_path: Path) -> N
 def test_quantised_on_the_way(cli: Cli, tmp_path: Path) -> None:
     ran = cli(
         *("compile", DIGITS / "digits.onnx", "--int8", "--board", BOARD, "-o", tmp_path, "--json"),
-        *("--calibration", DIGITS / "calibration_digits.npz", "--compiler", "cmsis-nn/portable"),
+        *("--calibration", DIGITS / "calibration_digits.npz", "--compiler", "native"),
     )
     assert ran.status == 0, ran.err
     (candidate,) = ran.json["candidates"]
@@ -180,7 +180,7 @@ def test_a_function_for_each_layer_costs_no_stack(
     cli: Cli, tmp_path: Path, board: str, stack: int, objective: str
 ) -> None:
     """The limits are the frames with all layers in one function."""
-    arguments = ("--board", board, "--compiler", "cmsis-nn/portable", "--objective", objective)
+    arguments = ("--board", board, "--compiler", "native", "--objective", objective)
     ran = cli("compile", MODELS / "ic_int8.tflite", *arguments, "-o", tmp_path, "--json")
     (report,) = ran.json["candidates"]
     assert report["bit_exact"]

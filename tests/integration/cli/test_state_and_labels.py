@@ -44,7 +44,7 @@ def test_state_is_said_and_is_reset_between_samples_but_not_in_a_sequence(cli, c
         "votes.npz",
     )
     order += ("--min-accuracy", "1")
-    built = cli(*order, "--compiler", "cmsis-nn/portable")
+    built = cli(*order, "--compiler", "native")
     assert built.status == 0, built.err
     assert "keeps state" in built.err
     path = cli.home / "tally-nucleo-l4r5zi.zip"
@@ -61,7 +61,7 @@ def test_state_is_said_and_is_reset_between_samples_but_not_in_a_sequence(cli, c
     joined = cli("run", path, "votes.npz", "--json", "--sequence").json
     assert [y for (y,) in joined["outputs"]] == VOTES.cumsum(0).tolist()
     assert (apart["accuracy"], joined["accuracy"]) == (1, 0.5)
-    refused = cli(*order, "--compiler", "cmsis-nn/portable", "--sequence")
+    refused = cli(*order, "--compiler", "native", "--sequence")
     assert refused.status == 2
     assert "50" in refused.out + refused.err
 
@@ -102,7 +102,7 @@ def test_the_models_own_classes_are_labels(cli, classes):
     x, labels = classifier(cli.home / "m.onnx", classes)
     labels[:2] = [next(each for each in classes if each != label) for label in labels[:2]]
     np.savez(cli.home / "x.npz", x=x, labels=labels)
-    order = ("compile", "m.onnx", *BOARD, "--compiler", "tvm", "--option", "objective=latency")
+    order = ("compile", "m.onnx", *BOARD, "--compiler", "native", "--option", "objective=latency")
     assert cli(*order, "--data", "x.npz", "--min-accuracy", "0.9").status == 0
     assert cli(*order, "--data", "x.npz", "--min-accuracy", "0.91").status == 2
     module = cli.home / "m-nucleo-l4r5zi.zip"

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tinymlaas.contract.compiler import CompileTask
+from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.models.numerics import compare
 from tinymlaas.models.reference import open_reference
 from tinymlaas.models.sample_inputs import golden_inputs
@@ -41,7 +42,11 @@ def measure(plugin, data: bytes, board: str, cache: Path, **options: str) -> Fig
         options=options,
     )
     with tempfile.TemporaryDirectory() as folder:
-        compiled = plugin.compile(task, found.model, Path(folder))
+        try:
+            compiled = plugin.compile(task, found.model, Path(folder))
+        except UnsupportedModel:  # as in a race, the last kernels are the spare
+            task = task.model_copy(update={"kernels": plugin.describe().kernels[-1]})
+            compiled = plugin.compile(task, found.model, Path(folder))
         library = build_library(job_files.read(Path(folder)), compiled, "net", target, cache=cache)
     sizes, inputs = link(library, "net", target, cache=cache), golden_inputs(found.summary, 2)
     ran = run_module(library, "net", target, compiled, inputs, cache=cache)

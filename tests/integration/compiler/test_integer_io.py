@@ -13,7 +13,7 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.models import quantising
 from tinymlaas.models.reference import open_reference
 from tinymlaas.models.summary import inspect
-from tinymlaas.workers.compilers.tvm.generate import generate
+from tinymlaas.workers.compilers.native.with_tvm import generate
 
 
 @pytest.mark.parametrize("form", FORMS)

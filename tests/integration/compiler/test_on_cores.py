@@ -12,8 +12,7 @@ from tests.unit.compiler.operators.test_dynamic_range import CASES
 from tests.unit.compiler.read.test_quantised_onnx import assert_every_layer_within_one_step
 from tests.unit.compiler.test_float_layers import ALL
 from tinymlaas.compiler.integer_io import with_integer_io
-from tinymlaas.workers.compilers.cmsis_nn import plugin as cmsis_nn
-from tinymlaas.workers.compilers.tvm import plugin as tvm
+from tinymlaas.workers.compilers.native import plugin as native
 
 M4 = "mps2-an386"
 # Million instructions and bytes of arena that TVM's own scheduled loops need.
@@ -38,19 +37,22 @@ def shared(name: str) -> bytes:
 @pytest.mark.parametrize("board", slow_but(M4, (M4, "mps3-an547", "rpi-pico")))
 @pytest.mark.parametrize("name", slow_but("residual", ALL))
 def test_float_layers(name, board, cache):
-    assert measure(tvm, ALL[name](), board, cache).error < 1e-5
+    assert measure(native, ALL[name](), board, cache).error < 1e-5
 
 
 @pytest.mark.parametrize("name", slow_but("conv", CASES))
 def test_dynamic_range_has_litert_s_bits(name, cache):
-    assert measure(tvm, CASES[name].data(), M4, cache).error == 0
+    assert measure(native, CASES[name].data(), M4, cache).error == 0
 
 
 @pytest.mark.slow
 @pytest.mark.shared
 @pytest.mark.parametrize("name", TVM_ALONE)
 def test_float_models_need_no_more_than_with_tvm_alone(name, cache):
-    found, (instructions, arena) = measure(tvm, shared(f"{name}_fp32"), M4, cache), TVM_ALONE[name]
+    found, (instructions, arena) = (
+        measure(native, shared(f"{name}_fp32"), M4, cache),
+        TVM_ALONE[name],
+    )
     assert found.error < 1e-5
     assert found.instructions <= instructions * 1e6
     assert found.arena <= arena
@@ -64,7 +66,7 @@ def test_an_onnx_twin_costs_what_the_tflite_model_does(name, cache, tmp_path):
     model, inputs = twin(data)
     assert_every_layer_within_one_step(model, tmp_path, inputs)
     models = (model, with_integer_io(model, "twin", {}).model, data)
-    floats, ours, theirs = (measure(cmsis_nn, each, M4, cache) for each in models)
+    floats, ours, theirs = (measure(native, each, M4, cache) for each in models)
     for figure in ("instructions", "flash", "ram"):
         most = 1.05 * getattr(theirs, figure)
         assert getattr(ours, figure) <= most, figure

@@ -23,7 +23,7 @@ from tinymlaas.models.sample_inputs import golden_inputs
 from tinymlaas.models.summary import inspect
 from tinymlaas.toolchain.cflags import machine_flags
 from tinymlaas.toolchain.cross_compilers import toolchain_for
-from tinymlaas.workers.compilers.tvm.generate import generate
+from tinymlaas.workers.compilers.native.with_tvm import generate
 
 CORES = {**TARGETS, "msp430": CapabilityClass(core=Core.MSP430, cpu="msp430f5529")}
 TRIPLES = {

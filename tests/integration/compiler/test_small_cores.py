@@ -24,9 +24,8 @@ from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.errors import DoesNotFit, UnsupportedModel
 from tinymlaas.contract.model import ModelFormat
 from tinymlaas.toolchain.firmware import CannotLink
-from tinymlaas.workers.compilers.cmsis_nn import plugin as cmsis_nn
-from tinymlaas.workers.compilers.tvm import plugin as tvm
-from tinymlaas.workers.compilers.tvm.generate import generate
+from tinymlaas.workers.compilers.native import plugin as native
+from tinymlaas.workers.compilers.native.with_tvm import generate
 
 MEGA, UNO = "arduino-mega2560", "arduino-uno"
 MSP = "msp-exp430fr5994"
@@ -35,7 +34,7 @@ AVR = CapabilityClass(core=Core.AVR, cpu="atmega1284p")
 
 
 def test_the_digits_run_in_the_ram_of_an_uno(cache):
-    found = measure(cmsis_nn, (DIGITS / "digits_int8.tflite").read_bytes(), UNO, cache)
+    found = measure(native, (DIGITS / "digits_int8.tflite").read_bytes(), UNO, cache)
     assert found.error == 0
     assert found.ram < found.arena + 250
 
@@ -46,7 +45,7 @@ def test_weights_may_lie_beyond_64_kb_and_exceed_an_array(cache):
     inputs = [model.input(T((1, 470), scale=0.1, zero=5)), weights, -1]
     options = FullyConnectedOptions(0, 0, False)
     model.outputs.append(model.op("FULLY_CONNECTED", inputs, T((1, 300), scale=0.1), options))
-    found = measure(cmsis_nn, model.to_bytes(), MEGA, cache)
+    found = measure(native, model.to_bytes(), MEGA, cache)
     assert found.error == 0
     assert found.flash > 141_000
     assert found.ram < 1_000
@@ -56,12 +55,12 @@ def test_int16_less_its_zero_point_may_exceed_an_int(cache):
     model = Model()
     source = model.input(T((1, 32), "int16", 0.01, -20_000))
     model.outputs.append(model.op("QUANTIZE", [source], T((1, 32), "int8", 5.0)))
-    assert measure(cmsis_nn, model.to_bytes(), MEGA, cache).error == 0
+    assert measure(native, model.to_bytes(), MEGA, cache).error == 0
 
 
 @pytest.mark.parametrize("name", slow_but("classifier", ALL))
 def test_float_weights_stay_in_flash(name, cache):
-    found = measure(tvm, ALL[name](), MEGA, cache)
+    found = measure(native, ALL[name](), MEGA, cache)
     assert found.error < 1e-5
     assert found.ram < found.arena + 400
 
@@ -80,7 +79,7 @@ def test_random_layers_equal_tflm_in_the_kernels_for_avr(case, tmp_path):
 @pytest.mark.slow
 @pytest.mark.shared
 def test_keyword_spotting_runs_on_an_atmega2560(cache):
-    found = measure(cmsis_nn, shared("kws_int8"), MEGA, cache)
+    found = measure(native, shared("kws_int8"), MEGA, cache)
     assert found.error == 0
     assert found.ram < 6_700  # one of its images has 8,000 bytes
 
@@ -117,9 +116,7 @@ def test_row_by_row_gives_the_same_bits_in_less_ram(seed, tmp_path):
 @pytest.mark.parametrize("board", [MEGA, MSP])
 def test_the_digits_equal_tflm_row_by_row(board, cache):
     data = (DIGITS / "digits_int8.tflite").read_bytes()
-    rows, whole = (
-        measure(cmsis_nn, data, board, cache, objective=each) for each in ("ram", "flash")
-    )
+    rows, whole = (measure(native, data, board, cache, objective=each) for each in ("ram", "flash"))
     assert rows.error == 0
     assert rows.ram < whole.ram
 
@@ -128,7 +125,7 @@ def test_constant_operands_take_ram_only_while_their_layer_runs(cache):
     n, x = Net(1, 150), "x"
     for operator in ("Add", "Mul", "Sub", "PRelu"):
         x = n(operator, x, n.weights(150))
-    found = measure(tvm, n.model(x), UNO, cache, **{"separate-io": "off"})
+    found = measure(native, n.model(x), UNO, cache, **{"separate-io": "off"})
     assert found.error < 1e-6
     assert found.ram < 2 * 600 + 100
 
@@ -144,11 +141,11 @@ def test_constant_operands_take_ram_only_while_their_layer_runs(cache):
 def test_what_16_bit_c_cannot_hold_is_refused(shape, reason, cache):
     n = Net(1, shape[1])
     with pytest.raises(UnsupportedModel, match=reason):
-        measure(tvm, n.model(n.dense("x", *shape)), MEGA, cache)
+        measure(native, n.model(n.dense("x", *shape)), MEGA, cache)
 
 
 def test_the_digits_equal_tflm_on_an_msp430(cache):
-    found = measure(cmsis_nn, (DIGITS / "digits_int8.tflite").read_bytes(), MSP, cache)
+    found = measure(native, (DIGITS / "digits_int8.tflite").read_bytes(), MSP, cache)
     assert found.error == 0
     assert found.instructions > 23_680  # its products
     assert found.arena < found.ram < found.arena + 250
@@ -157,14 +154,14 @@ def test_the_digits_equal_tflm_on_an_msp430(cache):
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ALL)
 def test_float_layers_on_an_msp430(name, cache):
-    assert measure(tvm, ALL[name](), MSP, cache).error < 1e-5
+    assert measure(native, ALL[name](), MSP, cache).error < 1e-5
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("board", [MEGA, MSP])
 @pytest.mark.parametrize("name", ["conv", "dense_asymmetric"])
 def test_dynamic_range(name, board, cache):
-    assert measure(tvm, CASES[name].data(), board, cache).error == 0
+    assert measure(native, CASES[name].data(), board, cache).error == 0
 
 
 @pytest.mark.parametrize(
@@ -177,7 +174,7 @@ def test_dynamic_range(name, board, cache):
 def test_a_module_beyond_16_bit_addresses_is_not_called_linked(board, error, reason, cache):
     n = Net(1, 110)
     with pytest.raises(error, match=reason):
-        measure(tvm, n.model(n.dense("x", 120, 110)), board, cache)
+        measure(native, n.model(n.dense("x", 120, 110)), board, cache)
 
 
 def assert_equal_tflm(cases, target, tmp_path):

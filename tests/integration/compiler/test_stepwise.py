@@ -24,8 +24,8 @@ from tinymlaas.storage import keys
 from tinymlaas.verify.replay.archive_run import judge
 from tinymlaas.verify.run import RunResult
 from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler
-from tinymlaas.workers.compilers.cmsis_nn import compile_model
-from tinymlaas.workers.compilers.tvm import plugin as tvm
+from tinymlaas.workers.compilers.native import compile_model
+from tinymlaas.workers.compilers.native import plugin as native
 
 
 def archive_of(model: bytes, cache, board="host", compiler=None):
@@ -123,7 +123,9 @@ def test_a_fault_that_the_probe_lacks_is_found(monkeypatch, cache):
 @pytest.mark.parametrize("name", NETWORKS)
 def test_right_modules_pass(name, form, cache):
     model = quantised(NETWORKS[name](), **FORMS[form])
-    found = archive_of(model, cache, compiler=BuiltInCompiler(tvm.__name__)).manifest.verification
+    found = archive_of(
+        model, cache, compiler=BuiltInCompiler(native.__name__)
+    ).manifest.verification
     assert found.reference.endswith(STEPWISE)
 
 
@@ -132,7 +134,7 @@ def test_a_rounding_that_the_module_does_not_show_is_not_called_proven(cache):
     n = Net(1, 2, 8, 8)
     x = stepped(n, n("AveragePool", stepped(n, "x"), kernel_shape=[2, 1]))
     model = n.model(n("DequantizeLinear", *n("DynamicQuantizeLinear", x, results=3)))
-    archive = archive_of(model, cache, compiler=BuiltInCompiler(tvm.__name__))
+    archive = archive_of(model, cache, compiler=BuiltInCompiler(native.__name__))
     assert archive.manifest.verification.reference.endswith(PARTLY_STEPWISE)
     assert not decode_golden(archive.members).proven
 

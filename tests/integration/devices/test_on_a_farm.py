@@ -32,7 +32,7 @@ def test_a_model_reaches_the_chosen_devices(
     model = tmp_path / "net.tflite"
     model.write_bytes(five_layers(3))
     with (
-        farm(tmp_path / "farm", ["cmsis-nn"], TINYMLAAS_API_TOKENS=f"default={TOKEN}") as running,
+        farm(tmp_path / "farm", ["native"], TINYMLAAS_API_TOKENS=f"default={TOKEN}") as running,
         connect(running.amqp_url, "t") as broker,
     ):
         port = running.device_server()

@@ -20,14 +20,14 @@ NUMBERS = {
 }
 # Each compiler with each of its variants, as docs/compile.md has them.
 VARIANTS: tuple[tuple[str, Mapping[str, str]], ...] = (
-    ("cmsis-nn/portable", {"objective": "latency"}),
-    ("cmsis-nn/portable", {"objective": "flash"}),
-    ("cmsis-nn/portable", {"objective": "latency", "specialise": "off"}),
-    ("cmsis-nn/portable", {"objective": "ram"}),
+    ("native", {"objective": "latency"}),
+    ("native", {"objective": "flash"}),
+    ("native", {"objective": "latency", "specialise": "off"}),
+    ("native", {"objective": "ram"}),
     ("cmsis-nn/arm", {"objective": "latency"}),
     ("tflm", {}),
-    ("tvm", {"objective": "latency"}),
-    ("tvm", {"objective": "flash"}),
+    ("tvm/alone", {"objective": "latency"}),
+    ("tvm/alone", {"objective": "flash"}),
 )
 
 

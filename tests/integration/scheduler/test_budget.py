@@ -77,7 +77,7 @@ def test_history_has_the_best_guess_tried_first(
     (info,) = store.list("races/")
     record = RaceRecord.model_validate_json(store.get(info.key))
     (form,) = record.forms
-    assert {entry.compiler for entry in form.entries} == {"elementwise", "tvm"}
+    assert {entry.compiler for entry in form.entries} == {"elementwise", "native", "tvm"}
     assert form.operators == {"Relu": 1}
     like = tmp_path / "like"
     like.mkdir()

@@ -41,7 +41,7 @@ def test_boards_by_estimate(cli: Cli) -> None:
 
 @pytest.mark.slow
 def test_the_next_command_asks_for_the_same(cli: Cli) -> None:
-    asked = ("--compiler", "tvm", "--shape", "x=1,1,8,8")
+    asked = ("--compiler", "native", "--shape", "x=1,1,8,8")
     shown = cli("fit", DIGITS / "digits.onnx", *asked)
     (line,) = [each for each in shown.out.splitlines() if each.startswith("next ")]
     assert line.endswith(" ".join(asked))

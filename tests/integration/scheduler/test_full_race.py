@@ -26,12 +26,12 @@ _SWITCHES = (
     *("constant-folding", "pad-fusion", "activation-fusion", "special-cases", "dead-channels"),
     *("reshape-removal", "in-place", "placement"),
 )
-LARGE = (*VARIANTS, ("cmsis-nn/portable", {"convolution": "winograd"}))
-UNFUSED = ("tvm", {"fma": "off"})
+LARGE = (*VARIANTS, ("native", {"convolution": "winograd"}))
+UNFUSED = ("native", {"fma": "off"})
 # With what `auto` does not try: each pass left out.
 EXHAUSTIVE = (
     *LARGE,
-    *(("cmsis-nn/portable", {"objective": "latency", name: "off"}) for name in _SWITCHES),
+    *(("native", {"objective": "latency", name: "off"}) for name in _SWITCHES),
 )
 
 
@@ -56,8 +56,8 @@ def raced(
         told = [c for index, c in enumerate(done.candidates) if index != done.chosen]
         assert not [why for c in told if (why := explained(c, chosen, objective))]
         _agree(done.candidates, ran)
-        spare = {"tvm"} if any(name == "cmsis-nn" for name, *_ in ran) else set()
-        assert {c.compiler for c in done.candidates} == {e.report.compiler for e in by_hand} - spare
+        out = {e.report.compiler for e in by_hand} - {c.compiler for c in done.candidates}
+        assert all(f"{name} (" in "".join(done.notes) for name in out)
 
 
 def _agree(candidates: tuple[CandidateReport, ...], ran: Mapping[Key, Measured]) -> None:

@@ -49,7 +49,7 @@ def test_all_three_objectives_choose_differently(tmp_path: Path, cache: Path) ->
         winners[objective] = done.candidates[done.chosen]
     fast, small, lean = (winners[objective] for objective in Objective)
     told = [(w.compiler, w.quantised, w.options.get("specialise")) for w in winners.values()]
-    assert told == [("cmsis-nn", True, "on"), ("tvm", False, None), ("cmsis-nn", True, "off")]
+    assert told == [("native", True, "on"), ("tvm", False, None), ("native", True, "off")]
     others = (small, lean)
     assert all(fast.cycles * 1.02 < other.cycles for other in others)
     assert all(small.flash_bytes * 1.02 < other.flash_bytes for other in (fast, lean))

@@ -40,7 +40,7 @@ def test_wrong_numbers_never_win_however_fast_and_small(
             assert not by_name[name].pareto
         assert by_name["elementwise"].status is CandidateStatus.VERIFIED
         chosen = done.candidates[done.chosen]
-        assert chosen.compiler in ("elementwise", "tvm")
+        assert chosen.compiler in ("elementwise", "native", "tvm")
         assert chosen.bit_exact
     alone = racing.compile(relu(tmp_path), BOARD, Options(compiler="cheat"), tmp_path).result
     assert (alone.status, alone.chosen, alone.module) == (ResultStatus.FAILED, None, None)
@@ -51,16 +51,16 @@ def test_every_candidate_is_in_the_table_and_every_loser_told_why(
 ) -> None:
     done = shared_service().compile(relu(tmp_path), BOARD, Options(), tmp_path).result
     found = [(c.compiler, c.kernels, c.options.get("objective")) for c in done.candidates]
-    assert [name for name in found if name[0] != "tvm"] == [
-        ("cmsis-nn", "portable", "latency"),
-        ("cmsis-nn", "arm", "latency"),
+    assert found == [
+        ("native", "portable", "latency"),
+        ("native", "portable", "flash"),
         ("tflm", "reference", None),
+        ("tvm", "alone", "latency"),
     ]
-    assert [name[2] for name in found if name[0] == "tvm"] == ["latency", "flash"]
     for index, report in enumerate(done.candidates):
         told = report.reasons if report.status is CandidateStatus.REJECTED else (report.lost,)
         assert (index == done.chosen) or all(told), report
-    assert done.candidates[0].reasons == ("does not read float onnx models",)
+    assert done.candidates[2].reasons == ("does not read onnx models",)
 
 
 def test_what_was_not_run_is_not_called_simulated(
@@ -120,7 +120,8 @@ def test_float_and_int8_race_and_labelled_data_judge(
     found = ran.json["candidates"]
     verified = [c for c in found if c["status"] == "verified"]
     assert {(c["compiler"], c["quantised"]) for c in verified} == {
-        ("cmsis-nn", True),
+        ("native", True),
+        ("native", False),
         ("tvm", False),
     }
     assert all(c["accuracy"] > 0.95 for c in verified)
@@ -136,7 +137,7 @@ def test_float_and_int8_race_and_labelled_data_judge(
     assert cost[ran.json["chosen"]] <= min(cost.values()) + 3 * math.log(1.02)
     strict = cli(*arguments, *calibration, *fixed, "--max-error", "0.001", **stored)
     chosen = strict.json["candidates"][strict.json["chosen"]]
-    assert (chosen["compiler"], chosen["quantised"]) == ("tvm", False)
+    assert (chosen["compiler"], chosen["quantised"]) in {("native", False), ("tvm", False)}
     assert any("up to 0.001 is allowed" in c["lost"] for c in strict.json["candidates"])
     limits = ("--max-error", "0.001", "--max-ram", "1k")
     nothing = cli(*arguments, *calibration, *fixed, *limits, **stored)
@@ -147,7 +148,9 @@ def test_float_and_int8_race_and_labelled_data_judge(
 def test_a_model_as_it_was_given_names_no_quantisation(
     tmp_path: Path, shared_service: Callable[..., Laptop]
 ) -> None:
-    done = shared_service().compile(relu(tmp_path), BOARD, Options(compiler="tvm"), tmp_path).result
+    done = (
+        shared_service().compile(relu(tmp_path), BOARD, Options(compiler="native"), tmp_path).result
+    )
     assert done.quantisation is None
     assert not any(c.quantised for c in done.candidates)
 
@@ -174,7 +177,7 @@ def test_a_picture_that_cannot_be_written_costs_no_report(
     """Nobody, not even root, may write a file there, though the folder looks as if one could."""
     arguments = ("compile", relu(tmp_path), "--board", BOARD, "-o", tmp_path, "--json")
     stored = {"TINYMLAAS_STORE": str(common / "store")}
-    ran = cli(*arguments, "--compiler", "tvm", "--plot", "/proc/race.png", **stored)
+    ran = cli(*arguments, "--compiler", "native", "--plot", "/proc/race.png", **stored)
     assert ran.status == 1
     assert ran.json["status"] == "done"
     assert Path(ran.json["module"]).is_file()

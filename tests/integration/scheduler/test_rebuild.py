@@ -10,7 +10,7 @@ from tests.integration.scheduler.services import dense, planted, relu
 from tinymlaas.client.module_rebuild import differences
 from tinymlaas.module.archive import read_archive, write_archive
 
-TVM = ("--compiler", "tvm")  # the choice is no matter here
+NATIVE = ("--compiler", "native")  # the choice is no matter here
 
 
 def compiled(cli: Cli, model: Path, out: Path, *arguments: str, **more: str) -> Path:
@@ -22,7 +22,7 @@ def compiled(cli: Cli, model: Path, out: Path, *arguments: str, **more: str) -> 
 def test_identical_though_nothing_but_the_model_is_taken_from_the_store(
     cli: Cli, tmp_path: Path
 ) -> None:
-    module = compiled(cli, dense(tmp_path), tmp_path / "out", *TVM, "--objective", "flash")
+    module = compiled(cli, dense(tmp_path), tmp_path / "out", *NATIVE, "--objective", "flash")
     shutil.rmtree(cli.home / "store" / "actions")
     shutil.rmtree(cli.home / "store" / "modules")
     ran = cli("rebuild", module, "--json")
@@ -62,7 +62,7 @@ def test_another_compiler_and_its_bytes_are_told(cli: Cli, tmp_path: Path) -> No
 
 
 def test_what_differs_in_an_archive_is_named(cli: Cli, tmp_path: Path) -> None:
-    archive = read_archive(compiled(cli, dense(tmp_path), tmp_path, *TVM).read_bytes())
+    archive = read_archive(compiled(cli, dense(tmp_path), tmp_path, *NATIVE).read_bytes())
     assert differences(archive, archive) == []
     path, *_ = archive.members
     members = {k: v for k, v in archive.members.items() if k != path} | {"new": b"1"}

@@ -31,7 +31,7 @@ def test_the_manuals_record_is_compiled_for_linked_verified_and_exported(tmp_pat
     (tmp_path / "new.toml").write_text(profile)
 
     model = ROOT / "examples/digits/digits_int8.tflite"
-    asked = ("--board", "new.toml", "--compiler", "cmsis-nn/portable", "--json")
+    asked = ("--board", "new.toml", "--compiler", "native", "--json")
     result = json.loads(commits.tinymlaas(tree, tmp_path, "compile", model, *asked))
     chosen = result["candidates"][result["chosen"]]
     assert (chosen["status"], chosen["machine"]) == ("verified", "mps2-an505")

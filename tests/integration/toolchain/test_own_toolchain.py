@@ -43,7 +43,7 @@ def test_the_chosen_toolchain_builds_and_one_on_the_path_does_not(tmp_path: Path
 
     def built(**variables: str) -> tuple[str, bytes, tuple[bytes, bytes]]:
         model = ROOT / "examples" / "digits" / "digits_int8.tflite"
-        asked = ("--board", "rpi-pico", "--compiler", "cmsis-nn/portable", "--first", "--json")
+        asked = ("--board", "rpi-pico", "--compiler", "native", "--first", "--json")
         result = cli("compile", model, *asked, **variables).json
         with zipfile.ZipFile(cli.home / result["module"]) as module:
             (library,) = (name for name in module.namelist() if name.endswith(".a"))

@@ -44,7 +44,7 @@ def dense(scale: float) -> bytes:
 
 
 def models(folder: Path, kind: str) -> list[Path]:
-    if kind == "cmsis-nn":
+    if kind == "native":
         return [write(folder, f"{n}.tflite", dense(s)) for n, s in (("one", 0.02), ("two", 0.01))]
     found = (("one", "Tanh"), ("two", "Sigmoid"))
     return [
@@ -63,8 +63,8 @@ def module_of(cli: Cli, model: Path, compiler: str, **environment: str) -> list[
     return [f"-L../{model.stem}/lib", f"-l{model.stem}"]
 
 
-@pytest.mark.wide("cmsis-nn")
-@pytest.mark.parametrize("compiler", ["cmsis-nn", "tvm"])
+@pytest.mark.wide("native")
+@pytest.mark.parametrize("compiler", ["native", "tvm/alone"])
 def test_two_models_go_into_one_firmware(cli: Cli, tmp_path: Path, compiler: str) -> None:
     everything = tmp_path / "all"
     everything.mkdir()

@@ -72,6 +72,6 @@ def test_a_command_goes_on_with_one_note(tmp_path: Path) -> None:
         timeout=60,
     )
     assert done.returncode == 0, done.stderr
-    assert "cmsis-nn" in done.stdout
+    assert "native" in done.stdout
     (note,) = done.stderr.splitlines()
     assert "are not cached" in note

@@ -21,7 +21,7 @@ from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.model import ModelFormat
 from tinymlaas.models.reference import open_reference
 from tinymlaas.models.summary import inspect
-from tinymlaas.workers.compilers.tvm.generate import generate
+from tinymlaas.workers.compilers.native.with_tvm import generate
 
 ALL = {**NETWORKS, "recurrent": recurrent}
 # The C for a core without an FPU is plain, so this machine can run it.

@@ -22,8 +22,8 @@ from tinymlaas.compiler.memory.planner import plan
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.errors import Failure
 from tinymlaas.contract.model import ModelFormat
-from tinymlaas.workers.compilers.cmsis_nn.compile_model import build as build_tflite
-from tinymlaas.workers.compilers.tvm.generate import generate
+from tinymlaas.workers.compilers.native.compile_model import build as build_tflite
+from tinymlaas.workers.compilers.native.with_tvm import generate
 
 BUG = "this is a bug in tinymlaas, not in the model: "
 

@@ -57,7 +57,7 @@ def test_a_toolchain_is_named_without_its_package() -> None:
     assert parts["toolchain"]["version"] == "12.2.1 20221205"
     assert parts["toolchain"]["purl"] == "pkg:generic/arm-none-eabi-gcc@12.2.1%2020221205"
     assert parts["toolchain"]["properties"] == [{"name": "tinymlaas:text", "value": text}]
-    assert (parts["kernels"]["name"], "version" in parts["kernels"]) == ("arm", False)
+    assert "kernels" not in parts  # without a version they are the compiler's own
 
 
 def test_the_same_build_gives_the_same_bytes() -> None:

@@ -1,4 +1,4 @@
-"""Finds the modules in a store that some versions of a compiler have made."""
+"""Finds the modules in a store that some versions of a compiler have made, or have code in."""
 
 from __future__ import annotations
 
@@ -10,9 +10,11 @@ from concurrent.futures import ThreadPoolExecutor
 from packaging.specifiers import InvalidSpecifier, SpecifierSet
 from packaging.version import InvalidVersion, Version
 
-from tinymlaas.contract.base import Model
+from tinymlaas.contract.base import Model, added
+from tinymlaas.contract.compiler_names import PORTABLE, WITH_TVM
 from tinymlaas.contract.errors import UsageError, VerificationError
 from tinymlaas.module.archive import read_archive
+from tinymlaas.module.makers import Maker, makers
 from tinymlaas.storage.keys import Key
 from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound, ObjectStore
 
@@ -20,7 +22,11 @@ _READERS = 8
 
 
 class Module(Model):
-    """A module: `digest` is the SHA-256 of its file; `tenants` are those whose jobs got it."""
+    """A module: `digest` is the SHA-256 of its file; `tenants` are those whose jobs got it.
+
+    `compiler`, `kernels` and `version` are as its manifest has them. `made_by` are who really made
+    it and whose code is in it; `remark` says what an older manifest gets wrong.
+    """
 
     digest: str
     key: str
@@ -32,6 +38,8 @@ class Module(Model):
     version: str
     build: str
     tenants: tuple[str, ...]
+    made_by: tuple[Maker, ...] = added(())
+    remark: str = added("")
 
 
 class Affected(Model):
@@ -108,13 +116,24 @@ def search(store: ObjectStore, where: str, compiler: str, version: str, build: s
         modules=tuple(
             module
             for module in known
-            if compiler.lower() in ("", module.compiler, f"{module.compiler}/{module.kernels}")
-            and within(module.version)
-            and module.build.startswith(build.lower())
+            if _is_of(module, compiler.lower(), within) and module.build.startswith(build.lower())
         ),
-        compilers=tuple(sorted({f"{module.compiler} {module.version}" for module in known})),
+        compilers=tuple(
+            sorted({f"{by.name} {by.version}" for each in known for by in each.made_by})
+        ),
         unreadable=tuple(digest for digest, module in read.items() if module is None),
     )
+
+
+def _is_of(module: Module, compiler: str, within: Callable[[str], bool]) -> bool:
+    """Return whether `compiler` made the module, has code in it, or is named by its record."""
+    if compiler in ("", module.compiler, f"{module.compiler}/{module.kernels}"):
+        own = (each.version for each in module.made_by if each.name == module.compiler)
+        return within(next(own, module.version))
+    first, *_ = module.made_by
+    if compiler == f"{first.name}/{WITH_TVM if module.made_by[1:] else PORTABLE}" and module.remark:
+        return within(first.version)
+    return any(each.name == compiler and within(each.version) for each in module.made_by)
 
 
 def _module(store: ObjectStore, copies: list[Key]) -> Module | None:
@@ -124,6 +143,7 @@ def _module(store: ObjectStore, copies: list[Key]) -> Module | None:
         except (ObjectNotFound, ObjectDamaged, VerificationError):
             continue
         manifest, used = archive.manifest, archive.manifest.compiler
+        made_by, remark = makers(archive)
         return Module(
             digest=archive.digest,
             key=key.path,
@@ -135,5 +155,7 @@ def _module(store: ObjectStore, copies: list[Key]) -> Module | None:
             version=used.version,
             build=used.build,
             tenants=tuple(k.path.split("/")[1] for k in copies if k.path.startswith("tenants/")),
+            made_by=made_by,
+            remark=remark,
         )
     return None

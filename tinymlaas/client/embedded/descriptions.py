@@ -35,7 +35,8 @@ def describe(
     if name not in BUILT_IN or _names_trees(os.environ):
         return compiler.describe()
     key = keys.pool_description(name)
-    version = digest_of([service, _installed(BUILT_IN[name].requires)])
+    libraries = filter(None, (BUILT_IN[name].requires, BUILT_IN[name].may_use))
+    version = digest_of([service, *map(_installed, libraries)])
     with contextlib.suppress(StoreError, ValidationError):
         known = stored(store.get(key), PoolDescription)
         if known.service == version and known.description is not None:

@@ -70,7 +70,7 @@ def files_of(archive: Archive, system: System, release: Release) -> dict[str, by
     if not sources and not (system.takes_library and linked):
         raise UsageError(
             f"this module of {manifest.compiler.name} has no standalone C sources: "
-            f"{'export it as cmake, or ' * linked}compile with --compiler cmsis-nn/portable or tvm"
+            f"{'export it as cmake, or ' * linked}compile with --compiler native"
         )
     libraries = _below(archive, "lib/") if system.takes_library else {}
     flags = manifest.compiler.cflags

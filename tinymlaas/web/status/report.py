@@ -13,6 +13,7 @@ from markupsafe import Markup
 
 from tinymlaas import __version__
 from tinymlaas.client.profiles import profile_of
+from tinymlaas.contract.compiler_names import pools_of
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import UnknownBoard
 from tinymlaas.contract.messages import CompileOrder
@@ -53,9 +54,10 @@ def page(
         envelopes = islice(store.list(keys.envelopes(digest)), dsse.MAX_ENVELOPES)
         facts["signers"] = [info.key.path.rpartition("/")[2].split(".")[0] for info in envelopes]
         if order.data is not None:
-            whose = pool or chosen.compiler
-            asked = (digest, order.data.digest, store, service_digest(), whose)
-            found = known_accuracy(*asked, sequence=order.sequence)
+            asked = (digest, order.data.digest, store, service_digest())
+            whose = (pool,) if pool else pools_of(chosen.compiler)
+            known = (known_accuracy(*asked, each, sequence=order.sequence) for each in whose)
+            found = next(filter(None, known), None)
             facts["matrix"] = found and _matrix(found)
     sheets = (FOLDER / "static" / name for name in ("style.css", "report.css"))
     return _TEMPLATES.page(

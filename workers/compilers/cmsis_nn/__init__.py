@@ -1,1 +1,1 @@
-"""The compiler ``cmsis-nn``: the shared program with its own kernels, or with Arm's."""
+"""The compiler ``cmsis-nn``: calls of Arm's kernels."""

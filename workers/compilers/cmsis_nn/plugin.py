@@ -11,23 +11,19 @@ from tinymlaas.contract.compiler import (
     Compiled,
     CompilerDescription,
     CompileTask,
-    ConditionalVariant,
-    Estimate,
     OperatorSupport,
     Support,
 )
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.model import ModelFormat
-from tinymlaas.contract.tensors import DType
-from tinymlaas.targets.cores import RECORDS
 from tinymlaas.toolchain.cross_compilers import cannot_link
 from tinymlaas.workers.compilers.cmsis_nn.arm_source_tree import ROOT_VARIABLE, ArmTree, configured
 
 NAME = "cmsis-nn"
 VERSION = "7.0"
 BUILD = "1"
-PORTABLE, ARM = "portable", "arm"
+ARM = "arm"
 TREE_VARIABLE = ROOT_VARIABLE
 _NO_TREE = f"kernels {ARM} are not installed: set {ROOT_VARIABLE} to a CMSIS-NN tree"
 
@@ -36,19 +32,8 @@ def _version(tree: ArmTree | None) -> str:
     return f"{VERSION}+tree.{tree.digest[:12]}" if tree else VERSION
 
 
-_WINOGRAD = ConditionalVariant(
-    options={"objective": "latency", "convolution": "winograd"},
-    cores=tuple(each.name for each in RECORDS if True in each.dsp and not each.mve),
-    extensions=("dsp",),
-    operators=("CONV_2D", "Conv", "QLinearConv"),
-    dtypes=(DType.INT8, DType.UINT8),
-    least_macs=1_000_000,
-)
-
-
 def imports() -> None:
     """Name the modules that only jobs need."""
-    import tinymlaas.compiler.estimate
     import tinymlaas.compiler.warm
     import tinymlaas.workers.compilers.cmsis_nn.compile_model  # noqa: F401
 
@@ -69,12 +54,10 @@ def describe() -> CompilerDescription:
             OperatorSupport(format=ModelFormat.ONNX, dtype=dtype, operators=names)
             for dtype, names in INTEGER_OPERATORS.items()
         ),
-        kernels=(PORTABLE, ARM),
+        kernels=(ARM,),
         unavailable={ARM: _NO_TREE} if configured() is None else {},
         options=OPTIONS,
         variants=VARIANTS,
-        conditional_variants=(_WINOGRAD,),
-        estimates=True,
         taps=True,
     )
 
@@ -95,31 +78,11 @@ def supports(task: CompileTask) -> Support:
 
 
 def _kernel_reasons(kernels: str) -> tuple[str, ...]:
-    if kernels == PORTABLE:
-        return ()
     if kernels != ARM:
-        return (f"there is no kernel library {kernels}: choose {PORTABLE} or {ARM}",)
+        return (f"there is no kernel library {kernels}: choose {ARM}",)
     if configured() is None:
         return (_NO_TREE,)
     return ()
-
-
-def estimate_model(task: CompileTask, model: bytes) -> Estimate | None:
-    """Return the flash and RAM that the module of `task` will need.
-
-    This runs all passes, since weights and arena depend on them, but not gcc. The size of Arm's
-    kernels is not known before they are compiled: the answer is None.
-
-    Raises:
-        UnsupportedModel: the model cannot be compiled; see `compile_model.build`.
-    """
-    from tinymlaas.compiler.estimate import sizes
-    from tinymlaas.workers.compilers.cmsis_nn.compile_model import build
-
-    if task.kernels != PORTABLE:
-        return None
-    built = build(model, f"{task.name}_run", task.target, parse(task.options), fmt=task.format)
-    return sizes(built, task.target)
 
 
 def compile(task: CompileTask, model: bytes, out: Path) -> Compiled:
@@ -134,7 +97,7 @@ def compile(task: CompileTask, model: bytes, out: Path) -> Compiled:
     if reasons := _kernel_reasons(task.kernels):
         raise UnsupportedModel(*reasons)
     entry = f"{task.name}_run"
-    tree = configured() if task.kernels == ARM else None
+    tree = configured()
     switches = parse(options_of(task))
     built = build(model, entry, task.target, switches, tree, fmt=task.format, tapped=task.tapped)
     answer = built.compiled(task, NAME, _version(configured()))

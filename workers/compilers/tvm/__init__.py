@@ -1,7 +1,7 @@
-"""The compiler ``tvm``: the shared program, with Apache TVM for the operators that it lacks.
+"""The compiler ``tvm``: Apache TVM, for whole models or for the parts that ``native`` lacks.
 
-`generate` cuts these out (`model_parts`). Each part passes `onnx.operators` (simpler ONNX) →
-`onnx_to_relax` or `tflite_to_relax` (TVM's graph) → `relax_fusion` (legalise, fold, fuse) →
-`schedule` (faster loops) → `loop_lowering` (flat buffers) → `c_function` → `supplied_steps`.
-These modules import TVM, so they are loaded only for a model that needs them.
+A model or part (`model_parts`) passes `onnx.operators` (simpler ONNX) → `onnx_to_relax` or
+`tflite_to_relax` (TVM's graph) → `relax_fusion` (legalise, fold, fuse) → `schedule` (faster loops)
+→ `loop_lowering` (flat buffers) → `c_function` → `supplied_steps`.
+These modules import TVM, so they are loaded only by a job that compiles with it.
 """

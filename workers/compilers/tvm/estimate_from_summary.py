@@ -66,7 +66,7 @@ def sizes(task: CompileTask) -> Estimate:
     core = record_of(task.target.core)
     soft = _THUMB2 if core.family is CoreFamily.AVR else _BY_THUMB.get(core.thumb, _SOFT)
     table = _HARD if hard else soft
-    code = table[task.options.get("objective", "latency")]
+    code = table[parse(task.options).objective]
     summary = task.summary
     convolutions = _count(summary, lambda name: "conv" in name.lower())
     dense = _count(summary, _DENSE.__contains__)

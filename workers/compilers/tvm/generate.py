@@ -1,37 +1,19 @@
-"""Compiles a model to the shared program's own layers, and has TVM supply those that it lacks."""
+"""Compiles a whole model with TVM: its functions become the layers of a module."""
 
 from __future__ import annotations
 
 import contextlib
 import sys
-from collections.abc import Mapping, Sequence
-from dataclasses import replace
-from itertools import groupby
-from typing import TYPE_CHECKING
+from collections.abc import Mapping
 
 from tinymlaas.compiler.build import Built, assemble
-from tinymlaas.compiler.layers import ForeignLayer, MoveLayer, ReshapeLayer
-from tinymlaas.compiler.layers.float32 import (
-    ActivationF32Layer,
-    BinaryF32Layer,
-    QuantizeRowsLayer,
-    ReduceF32Layer,
-)
-from tinymlaas.compiler.layers.steps import Program, Step, Value
-from tinymlaas.compiler.passes.table import optimise
-from tinymlaas.compiler.switches import Switches, parse
+from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.device import CapabilityClass
-from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.model import ModelFormat
-from tinymlaas.contract.tensors import DType
 from tinymlaas.workers.compilers.tvm.model_parts import OnnxParts, TfliteParts
+from tinymlaas.workers.compilers.tvm.supplied_steps import Supplier
 
-if TYPE_CHECKING:
-    from tinymlaas.workers.compilers.tvm.supplied_steps import Supplier
-
-_Parts = OnnxParts | TfliteParts
-# Beside a foreign layer these are left to TVM too, which fuses them with it.
-_Light = ActivationF32Layer | BinaryF32Layer | MoveLayer | ReduceF32Layer | ReshapeLayer
+_Options = Mapping[str, str] | None
 
 
 def generate(
@@ -39,33 +21,14 @@ def generate(
     fmt: ModelFormat,
     target: CapabilityClass,
     name: str = "model",
-    options: Mapping[str, str] | None = None,
-    *,
-    tapped: bool = False,
+    options: _Options = None,
 ) -> Built:
     """Return the module of the model in `data`. External symbols begin with `name`.
-
-    With the option ``integer-onnx`` off, ONNX's quantised operators are computed in float32.
 
     Raises:
         UnsupportedModel: it cannot be compiled; the reason names the operators.
     """
-    parts, switches = _parts(data, fmt, options or {}), parse(options or {})
-    own = _own_layers(parts, switches)
-    program = own.with_outputs_apart() if own else None
-    if program is None or any(map(_foreign, program.steps)):
-        from tinymlaas.workers.compilers.tvm.supplied_steps import Supplier
-
-        tvm = Supplier(target, switches)
-        with contextlib.redirect_stdout(sys.stderr):  # TVM's importers print
-            program = _completed(program, parts, tvm) if program else parts.compiled(data, tvm)
-    return assemble(program, f"{name}_run", target, switches, tapped=tapped)
-
-
-def without_tvm(data: bytes, fmt: ModelFormat, options: Mapping[str, str]) -> Program | None:
-    """Return the program of a model that needs nothing of TVM; None for other models."""
-    own = _own_layers(_parts(data, fmt, options), parse(options))
-    return own if own and not any(map(_foreign, own.steps)) else None
+    return _whole(data, fmt, target, name, options)[0]
 
 
 def generate_object(
@@ -73,101 +36,21 @@ def generate_object(
     fmt: ModelFormat,
     target: CapabilityClass,
     name: str = "model",
-    options: Mapping[str, str] | None = None,
+    options: _Options = None,
 ) -> tuple[Built, bytes]:
-    """Return a module that is wholly TVM's and its ELF object, for a core without a C compiler."""
+    """Return the module and its ELF object, for a core without a C compiler."""
     from tinymlaas.workers.compilers.tvm.elf_object import emit_object
-    from tinymlaas.workers.compilers.tvm.supplied_steps import Supplier
 
-    supplier = Supplier(target, parse(options or {}))
-    with contextlib.redirect_stdout(sys.stderr):
-        program = _parts(data, fmt, {}).compiled(data, supplier)
-    built = assemble(program, f"{name}_run", target, parse(options or {}))
+    built, supplier = _whole(data, fmt, target, name, options)
     return built, emit_object(built.module, supplier.kernels)
 
 
-def _parts(data: bytes, fmt: ModelFormat, options: Mapping[str, str]) -> _Parts:
-    how = {"integers": options.get("integer-onnx") != "off", "stepwise": parse(options).stepwise}
-    return OnnxParts(data, **how) if fmt is ModelFormat.ONNX else TfliteParts(data)
-
-
-def _foreign(step: Step) -> bool:
-    return isinstance(step.layer, ForeignLayer)
-
-
-def _own_layers(parts: _Parts, switches: Switches) -> Program | None:
-    """Return the optimised program with its foreign layers, or None if TVM should take it all."""
-    try:
-        program = optimise(parts.lowered({}), switches)
-        runs = [list(run) for _, run in groupby(program.steps, lambda s: _light(program, s))]
-        if len(runs) == 1 and any(map(_foreign, runs[0])):
-            return None
-        if between := {index: "fused by TVM" for run in runs for index in _between(run)}:
-            program = optimise(parts.lowered(between), switches)
-    except UnsupportedModel:
-        return None
-    # TVM would compute such a layer at compile time. Here its result, often weights, takes RAM.
-    constant = any(_foreign(step) and not step.inputs for step in program.steps)
-    only_ours = any(isinstance(step.layer, QuantizeRowsLayer) for step in program.steps)
-    return None if constant and not only_ours else program
-
-
-def _light(program: Program, step: Step) -> bool:
-    quantised = program.values[step.outputs[0]].dtype in (DType.INT8, DType.INT16)
-    return _foreign(step) or (isinstance(step.layer, _Light) and not quantised)
-
-
-def _between(run: Sequence[Step]) -> list[int]:
-    """Return the indices of the operators between the first and the last foreign one."""
-    places = [place for place, step in enumerate(run) if _foreign(step)] or [0]
-    return [int(step.origin.rpartition(" ")[2]) for step in run[places[0] : places[-1]]]
-
-
-def _completed(program: Program, parts: _Parts, supplier: Supplier) -> Program:
-    """Return `program` with TVM's steps in place of each run of foreign layers."""
-    values, steps, done = dict(program.values), list[Step](), 0
-    for foreign, group in groupby(program.steps, _foreign):
-        run = list(group)
-        done += len(run)
-        if not foreign:
-            steps += run
-            continue
-        later = {*program.outputs, *(n for step in program.steps[done:] for n in step.inputs)}
-        reads: dict[int | str, int] = {}
-        writes: dict[int | str, int] = {}
-        for step in run:
-            assert isinstance(step.layer, ForeignLayer)  # noqa: S101 - for the type checker
-            reads.update(zip(step.layer.reads, step.inputs, strict=True))
-            writes.update(zip(step.layer.writes, step.outputs, strict=True))
-        # By number: behind an operator that changes nothing, one value has a second name.
-        made = set(writes.values())
-        inputs = {key: number for key, number in reads.items() if number not in made}
-        outputs = {key: number for key, number in writes.items() if number in later}
-        part = parts.compiled(parts.part(list(inputs), list(outputs)), supplier)
-        steps += _spliced(part, [*inputs.values(), *outputs.values()], values, run[0].origin)
-    return replace(program, values=values, steps=tuple(steps))
-
-
-def _spliced(
-    part: Program, boundary: list[int], values: dict[int, Value], origin: str
-) -> list[Step]:
-    """Return the steps of `part`, whose inputs and outputs are `boundary`; add its other values."""
-    own = (*part.inputs, *part.outputs)
-    sizes = [
-        [(v[n].dtype, v[n].nbytes) for n in ns]
-        for v, ns in ((part.values, own), (values, boundary))
-    ]
-    if sizes[0] != sizes[1]:
-        raise UnsupportedModel(f"{origin}: TVM changes the types or sizes of its tensors")
-    numbers, first = dict(zip(own, boundary, strict=True)), max(values) + 1
-    for number, value in part.values.items():
-        values.setdefault(numbers.setdefault(number, first + number), value)
-    return [
-        Step(
-            s.layer,
-            tuple(numbers[n] for n in s.inputs),
-            tuple(numbers[n] for n in s.outputs),
-            origin,
-        )
-        for s in part.steps
-    ]
+def _whole(
+    data: bytes, fmt: ModelFormat, target: CapabilityClass, name: str, options: _Options
+) -> tuple[Built, Supplier]:
+    switches = parse(options or {})
+    supplier = Supplier(target, switches)
+    parts = OnnxParts(data) if fmt is ModelFormat.ONNX else TfliteParts(data)
+    with contextlib.redirect_stdout(sys.stderr):  # TVM's importers print
+        program = parts.compiled(data, supplier)
+    return assemble(program, f"{name}_run", target, switches), supplier

@@ -1,4 +1,4 @@
-"""Reads a model for the shared program, and compiles any part of it with TVM."""
+"""Reads a model for our own compiler, and compiles any part of it with TVM."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tinymlaas.workers.compilers.tvm.c_expression import NoCodeError
 if TYPE_CHECKING:
     from tinymlaas.workers.compilers.tvm.supplied_steps import Supplier
 
-_ONLY_C = "its kernel is in C, and no C compiler for this core is installed"
+_ONLY_C = "only the compiler native has a kernel for it, which needs a C compiler for this core"
 _MOST_TRIES = 200
 _Attempt = Callable[[Collection[str], Sequence[str]], Program]  # of a part's inputs and outputs
 

@@ -1,4 +1,4 @@
-"""Turns TVM's output for a model, or for a part of one, into steps of the shared program."""
+"""Turns TVM's output for a model, or for a part of one, into steps of a program."""
 
 from __future__ import annotations
 

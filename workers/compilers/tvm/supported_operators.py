@@ -120,12 +120,17 @@ def supported() -> tuple[OperatorSupport, ...]:
     )
 
 
+def refused_tensors(task: CompileTask) -> Iterable[str]:
+    """Yield a reason for each input and output whose element type has no C type."""
+    for tensor in (*task.summary.inputs, *task.summary.outputs):
+        if tensor.dtype not in _COMPUTED:
+            yield f"tensor {tensor.name}: element type {tensor.dtype} is not supported"
+
+
 def refusals(task: CompileTask) -> Iterable[str]:
     """Yield a reason for each operator and tensor of the task's model that cannot be compiled."""
     summary = task.summary
-    for tensor in (*summary.inputs, *summary.outputs):
-        if tensor.dtype not in _COMPUTED:
-            yield f"tensor {tensor.name}: element type {tensor.dtype} is not supported"
+    yield from refused_tensors(task)
     for use in summary.operators:
         if use.name in operators(summary.format, use.dtype):
             continue

@@ -18,7 +18,7 @@ CONFIG = """
 [[model]]
 file = "m.onnx"
 boards = ["nucleo-l4r5zi"]
-compiler = "tvm"
+compiler = "native"
 options = { objective = "flash" }
 """
 

@@ -18,7 +18,7 @@ from tinymlaas.system import guardian
 
 TOKEN = "the-token-of-tenant-acme"
 INT8 = DIGITS / "digits_int8.tflite"
-FLAGS = ("--board", BOARD, "--compiler", "cmsis-nn")
+FLAGS = ("--board", BOARD, "--compiler", "native")
 
 
 @pytest.fixture(scope="package")
@@ -29,7 +29,7 @@ def running(caches: Path) -> Iterator[RunningFarm]:
             "TINYMLAAS_KEYRING": str(folder / "keys" / "keyring.json"),
             "XDG_CACHE_HOME": str(caches),
         }
-        with farm(folder, ["cmsis-nn"], **variables) as started:
+        with farm(folder, ["native"], **variables) as started:
             yield started
 
 

@@ -87,7 +87,7 @@ def home(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Path:
 
 
 def test_from_python(url: str, home: Path, given: Path) -> None:
-    asked = {"compiler": "cmsis-nn", "name": "digits_int8"}
+    asked = {"compiler": "native", "name": "digits_int8"}
     made = tinymlaas.compile(INT8.read_bytes(), BOARD, home, farm=url, token=TOKEN, **asked)
     assert made.path.read_bytes() == (given / MODULE).read_bytes()
     with HttpClient(url, TOKEN) as farm:
@@ -101,7 +101,7 @@ def test_from_python(url: str, home: Path, given: Path) -> None:
 def test_a_job_outlasts_its_connection_but_not_ctrl_c(
     user: Cli, url: str, running: RunningFarm, home: Path
 ) -> None:
-    worker, farm = running.workers["cmsis-nn"][0], HttpClient(url, TOKEN)
+    worker, farm = running.workers["native"][0], HttpClient(url, TOKEN)
     proxy = Proxy(url)
     near = f"127.0.0.1:{proxy.port}"
     command = [sys.executable, "-m", "tinymlaas", "compile", INT8, *FLAGS, "--farm", near]
@@ -131,4 +131,4 @@ def test_the_doctor_asks_the_farm(user: Cli, url: str, running: RunningFarm) -> 
     assert user("doctor", "--json", TINYMLAAS_API_URL=url).json["farm"] is True
     refused = user("doctor", "--json", TINYMLAAS_API_URL=url, TINYMLAAS_API_TOKEN="x" * 20)
     assert (refused.json["farm"], "does not accept your" in refused.out) == (False, True)
-    assert "pools: cmsis-nn" in user("doctor", **running.environment).out
+    assert "pools: native" in user("doctor", **running.environment).out

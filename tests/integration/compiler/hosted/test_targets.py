@@ -25,7 +25,7 @@ from tinymlaas.contract.report import CompileResult
 from tinymlaas.targets.profile_files import PROFILES
 
 MODEL = DIGITS / "digits_int8.tflite"
-SOME = ("--compiler", "cmsis-nn/portable", "--board", "raspberry-pi-4, WASM,host,wasm")
+SOME = ("--compiler", "native", "--board", "raspberry-pi-4, WASM,host,wasm")
 ALL = "x86-64,raspberry-pi-4,beaglebone-black,visionfive-2,banana-pi-f3,wasm"
 counted = pytest.mark.skipif(
     "-plugin" not in subprocess.getoutput("qemu-aarch64 --help"),
@@ -197,7 +197,7 @@ def test_ssh_says_in_one_line_why_not(user, results, board, target, place, said)
 @pytest.mark.parametrize("kind", ["int8", "fp32"])
 @pytest.mark.parametrize("name", ["kws", "ic", "vww", "ad"])
 def test_mlperf_tiny_on_every_core(cli, name, kind):
-    asked = ("--compiler", "cmsis-nn/portable" if kind == "int8" else "tvm", "--board", ALL)
+    asked = ("--compiler", "native", "--board", ALL)
     ran = cli("compile", MLPERF / f"{name}_{kind}.tflite", *asked, "--json")
     assert ran.status == 0, [result["reasons"] for result in ran.json["boards"].values()]
     for report in map(chosen, ran.json["boards"].values()):

@@ -14,7 +14,7 @@ from tinymlaas.models.summary import summarise
 from tinymlaas.sandbox import job_files
 from tinymlaas.toolchain.static_library import build_library
 from tinymlaas.verify.run import RunResult, run_module
-from tinymlaas.workers.compilers.cmsis_nn import plugin
+from tinymlaas.workers.compilers.native import plugin
 
 NAME = "net"
 CORES = {

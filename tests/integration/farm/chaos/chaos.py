@@ -38,7 +38,7 @@ from tinymlaas.contract.messages import CompileOrder, CompileRequested, JobState
 from tinymlaas.system import guardian
 
 TENANTS = ("red", "green", "blue", "grey")
-REAL = "tvm"
+REAL = "native"
 _MILLISECONDS = [str(n) for n in range(50, 501, 50)]
 _FINAL = [state.value for state in JobState if state.final]
 _POLL_SECONDS = 0.25

@@ -117,6 +117,7 @@ def digits(**changes: object) -> CompileOrder:
 
 @pytest.mark.slow
 def test_float_and_int8_race_in_one_job_and_labelled_samples_judge(tmp_path: Path) -> None:
+    """On a farm without the pool native, for which the other two stand in."""
     with farm(tmp_path / "farm", ["cmsis-nn", "tvm"]) as running:
         desk = Desk(running)
         try:
@@ -134,13 +135,14 @@ def test_float_and_int8_race_in_one_job_and_labelled_samples_judge(tmp_path: Pat
     assert refused.state is JobState.REJECTED
     assert refused.reasons[0].startswith("data: cannot be read as .npz")
     assert {(each.compiler, each.quantised) for each in verified} == {
-        ("cmsis-nn", True),
+        ("native", True),
+        ("native", False),
         ("tvm", False),
     }
-    assert {each.compiler for each in found if not each.quantised} == {"cmsis-nn", "tvm"}
+    assert {each.compiler for each in found if not each.quantised} == {"native", "tvm"}
     assert all(0 < (each.quantisation_error or 0) < 0.1 for each in found if each.quantised)
     assert all(each.quantisation_error is None for each in found if not each.quantised)
     assert end.result.quantisation is not None
     assert end.result.quantisation.model == "digits.onnx"
     chosen = found[end.result.chosen or 0]
-    assert (chosen.compiler, chosen.quantised) == ("cmsis-nn", True)
+    assert (chosen.compiler, chosen.quantised) == ("native", True)

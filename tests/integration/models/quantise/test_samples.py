@@ -28,7 +28,7 @@ def test_run_data_calibration_and_quantize_agree(cli, tmp_path):
     assert quantised.json["float_accuracy"] >= right > 0.95
     raced = cli(
         *("compile", MODEL, "--int8", "--calibration", saved, "--data", table, "--json"),
-        *("--board", "nucleo-l4r5zi", "--compiler", "cmsis-nn/portable", "--first"),
+        *("--board", "nucleo-l4r5zi", "--compiler", "native", "--first"),
     )
     assert raced.status == 0, raced.err
     assert raced.json["quantisation"]["quantised_accuracy"] == right

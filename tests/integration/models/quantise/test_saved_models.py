@@ -161,7 +161,7 @@ def test_a_farm_takes_them_as_float_models(folder: Path, cli: Cli, caches: Path)
         "TINYMLAAS_KEYRING": str(cli.home / "farm" / "keys" / "keyring.json"),
         "XDG_CACHE_HOME": str(caches),
     }
-    with farm(cli.home / "farm", ["tvm"], **variables) as running:
+    with farm(cli.home / "farm", ["native"], **variables) as running:
         by_http = ("--farm", running.schedulers[0].url)
         for model in (folder / "m.keras", folder / "exported"):
             ran = cli("compile", model, *asked, *by_http, "--json")

@@ -14,9 +14,9 @@ from tests.unit.project.project import ROOT
 
 KWS = mlperf.FOLDER / "kws_int8.tflite"
 MODELS = {
-    "digits": (ROOT / "examples/digits/digits_int8.tflite", "cmsis-nn/portable"),
-    "real": (ROOT / "examples/digits/digits.onnx", "tvm"),
-    "kws": (KWS, "cmsis-nn/portable"),
+    "digits": (ROOT / "examples/digits/digits_int8.tflite", "native"),
+    "real": (ROOT / "examples/digits/digits.onnx", "native"),
+    "kws": (KWS, "native"),
 }
 M4, C3, AVR = "nucleo-l4r5zi", "esp32-c3-devkitm-1", "arduino-mega2560"
 Modules = Callable[..., Path]

@@ -129,28 +129,27 @@ class Recipe:
 
     make: Callable[[], bytes]
     suffix: str
-    compiler: str
     options: tuple[str, ...] = ()
     objective: str = "latency"
 
     def arguments(self, board: str) -> list[str]:
         """Return the options of `tinymlaas compile`; they leave it one candidate."""
         pinned = (f"objective={self.objective}", *self.options)
-        if self.compiler == "cmsis-nn" and "specialise=off" not in pinned:
+        if "specialise=off" not in pinned:
             pinned += ("specialise=on",)
         options = (f"--option={option}" for option in pinned)
-        return ["--board", board, "--compiler", self.compiler, *options, "--first", "--json"]
+        return ["--board", board, "--compiler", "native", *options, "--first", "--json"]
 
 
 RECIPES = {
-    "mixed": Recipe(int8, "tflite", "cmsis-nn", ("convolution=winograd",)),
-    "generic": Recipe(int8, "tflite", "cmsis-nn", ("specialise=off",)),
-    "wide": Recipe(int16, "tflite", "cmsis-nn"),
-    "real": Recipe(real, "onnx", "tvm"),
-    "hybrid": Recipe(hybrid, "tflite", "tvm"),
-    "small": Recipe(qdq, "onnx", "cmsis-nn", objective="flash"),
-    "digits": Recipe(digits, "tflite", "cmsis-nn"),
-    "tiny": Recipe(tiny, "onnx", "tvm", objective="flash"),
+    "mixed": Recipe(int8, "tflite", ("convolution=winograd",)),
+    "generic": Recipe(int8, "tflite", ("specialise=off",)),
+    "wide": Recipe(int16, "tflite"),
+    "real": Recipe(real, "onnx"),
+    "hybrid": Recipe(hybrid, "tflite"),
+    "small": Recipe(qdq, "onnx", objective="flash"),
+    "digits": Recipe(digits, "tflite"),
+    "tiny": Recipe(tiny, "onnx", objective="flash"),
 }
 _USUAL = ("mixed", "real", "hybrid")
 _ALL = (*_USUAL, "wide", "small")

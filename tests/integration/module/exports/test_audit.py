@@ -88,9 +88,9 @@ def test_affected_modules_are_found_by_version(user: Cli, modules: Modules) -> N
     digest = sha256(modules("digits").read_bytes())
     found = user("affected", "--compiler", "CMSIS-NN/portable", "--json").json["modules"]
     (version,) = (each["version"] for each in found if each["digest"] == digest)
-    ran = user("affected", "--compiler", "cmsis-nn", "--version", f"<{version}")
+    ran = user("affected", "--compiler", "native", "--version", f"<{version}")
     assert ran.out.startswith("affected: 0 of ")
-    assert f"cmsis-nn {version}" in ran.err
+    assert f"native {version}" in ran.err
 
 
 def test_tenants_copies_count_and_damage_is_told(modules: Modules) -> None:
@@ -98,11 +98,11 @@ def test_tenants_copies_count_and_damage_is_told(modules: Modules) -> None:
     for tenant in ("acme", "lab"):
         store.put(keys.given(tenant, keys.module_archive(sha256(data))), data)
     store.put(keys.module_archive(sha256(b"x")), b"x")
-    found = affected.search(store, "", "cmsis-nn", "", "")
+    found = affected.search(store, "", "native", "", "")
     assert [each.tenants for each in found.modules] == [("acme", "lab")]
     assert (found.searched, found.unreadable) == (2, (sha256(b"x"),))
     assert not affected.search(store, "", "tvm", "", "").modules
-    assert not affected.search(store, "", "cmsis-nn", "", "other").modules
+    assert not affected.search(store, "", "native", "", "other").modules
 
 
 @pytest.mark.parametrize(

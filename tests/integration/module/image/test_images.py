@@ -27,7 +27,7 @@ from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler
 
 
 def module(board: str, cache: Path, model: bytes | None = None) -> Archive:
-    compiler = BuiltInCompiler("tinymlaas.workers.compilers.cmsis_nn.plugin")
+    compiler = BuiltInCompiler("tinymlaas.workers.compilers.native.plugin")
     model = model or five_layers(3)
     outcome, store, _ = build_with(compiler, model, "net.tflite", cache, "portable", board)
     assert outcome.archive_digest is not None, outcome.report.reasons

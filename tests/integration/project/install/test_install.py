@@ -34,7 +34,7 @@ def compile_and_run(installed: Installed, *asked: object) -> dict:
 
 
 def float_and_int8(installed: Installed) -> None:
-    plain = compile_and_run(installed, "--compiler", "tvm")
+    plain = compile_and_run(installed, "--compiler", "native")
     integer = compile_and_run(
         installed, "--int8", "--calibration", DIGITS / "calibration_digits.npz"
     )

@@ -21,7 +21,7 @@ from tinymlaas.storage.s3 import S3Store
 from tinymlaas.system import guardian
 
 FORMER = ("broker", "scheduler", "storage", "workers")
-POOL = "cmsis-nn"
+POOL = "native"
 
 # Prints where each package was found; that `workers` of PyPI is written for Python 2 is its own.
 WHERE = """
@@ -42,7 +42,7 @@ import broker, scheduler, storage, workers
 from tinymlaas import Client
 model, out = sys.argv[1:]
 with Client() as client:
-    client.submit(model, "nucleo-l4r5zi", job_id="digits", compiler="cmsis-nn")
+    client.submit(model, "nucleo-l4r5zi", job_id="digits", compiler="native")
     status = client.result("digits", 300)
     module = client.fetch("digits", out).module
 whose = {each.WHOSE for each in (broker, scheduler, storage, workers)}
@@ -100,7 +100,7 @@ def test_installed_packages_of_these_names_stay_what_they_are(installed: Install
 
 def test_a_model_is_compiled_beside_them(installed: Installed, folder: Path) -> None:
     model = ROOT / "examples" / "digits" / "digits.onnx"
-    words = ("compile", str(model), "--board", "nucleo-l4r5zi", "--first", "--compiler", "tvm")
+    words = ("compile", str(model), "--board", "nucleo-l4r5zi", "--first", "--compiler", "native")
     assert "verified" in installed.run(installed.tinymlaas, *words, cwd=folder)
 
 

@@ -30,7 +30,7 @@ PATIENCE = 60.0
 
 
 def module(board: str, cache: Path, seed: int = 3) -> Archive:
-    compiler = BuiltInCompiler("tinymlaas.workers.compilers.cmsis_nn.plugin")
+    compiler = BuiltInCompiler("tinymlaas.workers.compilers.native.plugin")
     data = five_layers(seed)
     outcome, store, _ = build_with(compiler, data, "net.tflite", cache, "portable", board)
     assert outcome.archive_digest is not None, outcome.report.reasons

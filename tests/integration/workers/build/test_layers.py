@@ -20,17 +20,17 @@ from tinymlaas.module.archive import read_archive
 from tinymlaas.sandbox import job_files
 from tinymlaas.storage import keys
 from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler
-from tinymlaas.workers.compilers.cmsis_nn import compile_model, plugin
 from tinymlaas.workers.compilers.interface import Output
+from tinymlaas.workers.compilers.native import compile_model, plugin
 
 Planting = Callable[[str], None]
 
 
 class InThisProcess(BuiltInCompiler):
-    """cmsis-nn, compiling here, where a test can change it; it promises bits only if `exact`."""
+    """native, compiling here, where a test can change it; it promises bits only if `exact`."""
 
     def __init__(self, *, exact: bool = True) -> None:
-        super().__init__("tinymlaas.workers.compilers.cmsis_nn.plugin")
+        super().__init__("tinymlaas.workers.compilers.native.plugin")
         self.exact = exact
 
     def describe(self) -> CompilerDescription:
@@ -153,7 +153,7 @@ def test_all_layers_are_compared_when_somebody_asks(tmp_path: Path, caches: Path
     cli = Cli(tmp_path, caches)
     model = tmp_path / "net.tflite"
     model.write_bytes(five_layers())
-    arguments = ("--board", BOARD, "--compiler", "cmsis-nn", "--json", "-o", tmp_path)
+    arguments = ("--board", BOARD, "--compiler", "native", "--json", "-o", tmp_path)
     done = cli("compile", model, *arguments)
     assert done.status == 0, done.err
     module = Path(done.json["module"])

@@ -9,7 +9,7 @@ from tinymlaas.compiler.kernels.common.code import Body, KernelCode
 from tinymlaas.compiler.memory.kernel_choice import Chooser
 from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.device import CapabilityClass, Core, MemoryKind, MemoryRegion
-from tinymlaas.workers.compilers.cmsis_nn.compile_model import build
+from tinymlaas.workers.compilers.native.compile_model import build
 
 
 def built(side, ram=1 << 20, depth=16, **options):

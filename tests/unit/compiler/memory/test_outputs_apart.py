@@ -12,7 +12,7 @@ from tests.unit.compiler.operators.running import HOST, UNOPTIMISED, Module, Ora
 from tests.unit.compiler.operators.schema import Model, T
 from tinymlaas.compiler.build import Built
 from tinymlaas.contract.model import ModelFormat
-from tinymlaas.workers.compilers.tvm.generate import generate
+from tinymlaas.workers.compilers.native.with_tvm import generate
 
 RNG = np.random.default_rng(0)
 TIGHT = {"separate-io": "off"}

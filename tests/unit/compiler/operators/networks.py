@@ -15,7 +15,7 @@ from tests.unit.compiler.operators.running import (
     compiled,
 )
 from tests.unit.compiler.operators.schema import Model, T
-from tinymlaas.workers.compilers.cmsis_nn.compile_model import Built
+from tinymlaas.workers.compilers.native.compile_model import Built
 
 KIND = ("int8", 0.05, -7)
 RUNS = 6

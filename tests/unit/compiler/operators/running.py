@@ -12,7 +12,7 @@ import pytest
 from tests.support import libraries
 from tinymlaas.compiler.switches import OPTIONS, parse
 from tinymlaas.contract.device import CapabilityClass, Core
-from tinymlaas.workers.compilers.cmsis_nn.compile_model import Built, build
+from tinymlaas.workers.compilers.native.compile_model import Built, build
 
 ALL_OFF = {name: "off" for name, allowed in OPTIONS.items() if allowed == ("on", "off")}
 HOST = CapabilityClass(core=Core.HOST)

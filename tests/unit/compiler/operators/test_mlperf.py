@@ -10,7 +10,7 @@ import pytest
 from benchmarks import mlperf
 from tests.unit.compiler.operators.running import ALL_OFF, HOST, Oracle, assert_equal, compiled
 from tinymlaas.compiler.switches import OPTIONS, parse
-from tinymlaas.workers.compilers.cmsis_nn.compile_model import build
+from tinymlaas.workers.compilers.native.compile_model import build
 
 FOLDER = mlperf.FOLDER
 MODELS = ("ad", "kws", "ic", "vww")

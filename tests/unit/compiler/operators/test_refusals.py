@@ -32,7 +32,7 @@ from tinymlaas.compiler.read.tflite import read_model
 from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.workers.compilers.cmsis_nn.compile_model import build
+from tinymlaas.workers.compilers.native.compile_model import build
 
 _WIDE_HALF = ResizeBilinearOptions(False, False)
 

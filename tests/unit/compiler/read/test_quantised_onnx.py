@@ -36,8 +36,8 @@ from tinymlaas.contract.model import ModelFormat
 from tinymlaas.models.reference import open_reference
 from tinymlaas.models.summary import summarise
 from tinymlaas.models.tflite.schema import options_of
-from tinymlaas.workers.compilers.cmsis_nn.compile_model import build
-from tinymlaas.workers.compilers.tvm.generate import generate
+from tinymlaas.workers.compilers.native.compile_model import build
+from tinymlaas.workers.compilers.native.with_tvm import generate
 
 ONNX = ModelFormat.ONNX
 FORMS = {

@@ -153,7 +153,7 @@ def test_the_http_client_orders_what_the_python_client_would() -> None:
     flags = {
         "device": catalog.get("rpi-pico").model_copy(update={"name": "mine"}),
         "name": "Net_1",
-        "compiler": "cmsis-nn/portable",
+        "compiler": "native",
         "objective": "ram",
         "race": Race(weights={"ram": 2, "flash": 1}, limits=Limits(ram_bytes=9, accuracy=0.5)),
         "first": True,

@@ -14,7 +14,7 @@ from tinymlaas.workers.compilers.interface import Compiler
 from tinymlaas.workers.compilers.registry import discover
 
 
-@pytest.fixture(params=["tvm", "elementwise"])
+@pytest.fixture(params=["native", "tvm", "elementwise"])
 def compiler(request: pytest.FixtureRequest) -> Compiler:
     return discover([PLUGIN]).get(request.param)
 

@@ -9,7 +9,7 @@ from benchmarks import mlperf
 from tests.integration.workers.compilers.tvm import harness
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.model import ModelFormat
-from tinymlaas.workers.compilers.tvm.generate import generate
+from tinymlaas.workers.compilers.native.with_tvm import generate
 
 FOLDER = mlperf.FOLDER
 HOST = CapabilityClass(core=Core.HOST)

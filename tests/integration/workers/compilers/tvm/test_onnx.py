@@ -11,7 +11,7 @@ from tests.integration.workers.compilers.tvm.onnx_models import build, reference
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.model import ModelFormat
-from tinymlaas.workers.compilers.tvm.generate import generate
+from tinymlaas.workers.compilers.native.with_tvm import generate
 
 HOST = CapabilityClass(core=Core.HOST)
 RNG = np.random.default_rng(0)

@@ -16,8 +16,9 @@ from tests.integration.workers.compilers.tvm.onnx_models import build, reference
 from tinymlaas.contract.device import CapabilityClass, Core, FloatAbi, Fpu
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.model import ModelFormat
+from tinymlaas.workers.compilers.native.with_tvm import generate
 from tinymlaas.workers.compilers.tvm import elf_object
-from tinymlaas.workers.compilers.tvm.generate import generate, generate_object
+from tinymlaas.workers.compilers.tvm.generate import generate_object
 
 RNG = np.random.default_rng(0)
 ARM = ["arm-none-eabi-gcc", "-mthumb"]

@@ -15,7 +15,7 @@ from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.model import ModelFormat
 from tinymlaas.contract.tensors import DType
 from tinymlaas.models.summary import summarise
-from tinymlaas.workers.compilers.tvm.generate import generate
+from tinymlaas.workers.compilers.native.with_tvm import generate
 from tinymlaas.workers.compilers.tvm.supported_operators import TFLITE, TFLITE_QUANTISED, operators
 
 HOST = CapabilityClass(core=Core.HOST)

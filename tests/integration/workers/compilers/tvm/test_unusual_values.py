@@ -14,7 +14,7 @@ from tinymlaas.compiler.layers import SuppliedLayer
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.model import ModelFormat
-from tinymlaas.workers.compilers.tvm.generate import generate
+from tinymlaas.workers.compilers.native.with_tvm import generate
 
 HOST = CapabilityClass(core=Core.HOST)
 RNG = np.random.default_rng(0)

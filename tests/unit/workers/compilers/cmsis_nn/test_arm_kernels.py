@@ -19,7 +19,7 @@ from tests.unit.compiler.operators.random_cases import merged
 from tests.unit.compiler.operators.running import HOST, Oracle
 from tests.unit.compiler.operators.schema import Model, T
 from tests.unit.compiler.passes.test_passes import conv, depthwise
-from tests.unit.workers.compilers.cmsis_nn.test_plugin import task_of
+from tests.unit.workers.compilers.native.test_plugin import task_of
 from tinymlaas.compiler.kernels.common.library import paths
 from tinymlaas.compiler.kernels.dense.generic import dense_s8
 from tinymlaas.compiler.layers import DenseLayer, Requantisation

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from tests.unit.workers.compilers.cmsis_nn.test_plugin import small, task_of
+from tests.unit.workers.compilers.native.test_plugin import small, task_of
 from tinymlaas.contract.compiler import CompileTask
 from tinymlaas.contract.model import OperatorUse
 from tinymlaas.contract.tensors import DType

@@ -1,4 +1,4 @@
-"""The functions of the ``cmsis-nn`` plugin: its description, refusals and outputs."""
+"""The functions of the ``native`` plugin: its description, refusals and outputs."""
 
 from __future__ import annotations
 
@@ -12,13 +12,16 @@ from tests.unit.compiler.operators.options import AddOptions, Pool2DOptions
 from tests.unit.compiler.operators.running import HOST
 from tests.unit.compiler.operators.schema import Model, T
 from tinymlaas.compiler.read.tflite import read_model
+from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.compiler import Compiled, CompileTask, Unsupported
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel
 from tinymlaas.contract.model import ModelFormat
 from tinymlaas.contract.tensors import DType
 from tinymlaas.models.summary import summarise
-from tinymlaas.workers.compilers.cmsis_nn import plugin
+from tinymlaas.workers.compilers.cmsis_nn import plugin as cmsis_nn
+from tinymlaas.workers.compilers.native import plugin
+from tinymlaas.workers.compilers.native.compile_model import build
 from tinymlaas.workers.compilers.registry import discover
 from tinymlaas.workers.compilers.sandbox_jobs import compile_folder
 
@@ -53,17 +56,17 @@ def small() -> Model:
 
 def test_describe_names_operators_cores_and_kernels() -> None:
     described = plugin.describe()
-    int8 = next(s for s in described.operators if s.dtype is DType.INT8)
+    int8 = next(s for s in described.operators if s.dtype is DType.INT8 and s.exact)
     assert {"CONV_2D", "SOFTMAX", "ADD"} <= set(int8.operators)
     assert Core.CORTEX_M0PLUS in described.cores
-    assert described.kernels == ("portable", "arm")
+    assert described.kernels == ("portable", "tvm")
     assert described.options["dead-channels"] == ("on", "off")
 
 
 def test_is_found_and_compiles_in_a_process_of_its_own(tmp_path: Path) -> None:
     data = small().to_bytes()
     folder = task_of(data, tmp_path / "in").parent
-    compiler = discover().get("cmsis-nn")
+    compiler = discover().get("native")
     task = CompileTask.model_validate_json((folder / "task.json").read_bytes())
     assert compiler.supports(task, data).ok
     compiled = compiler.compile(task, data).compiled
@@ -101,17 +104,19 @@ def test_every_refused_operator_is_named_with_its_index(tmp_path: Path) -> None:
     options = Pool2DOptions(1, 1, 1, 2, 2, 0)
     three = model.op("AVERAGE_POOL_2D", (two,), T((1, 4, 4, 2), *KIND), options)
     model.outputs.append(model.op("TANH", (three,), T((1, 4, 4, 2), *KIND)))
-    (tmp_path / "out").mkdir()
-    answer = compile_folder(
-        plugin, task_of(model.to_bytes(), tmp_path / "in").parent, tmp_path / "out"
-    )
-    assert isinstance(answer, Unsupported)
-    assert answer.reasons == (
+    with pytest.raises(UnsupportedModel) as refused:
+        build(model.to_bytes(), "net_run", HOST, Switches())
+    assert refused.value.reasons == (
         "operator 0 (FLOOR): not supported",
         "operator 1 (ADD): fused activation TANH is not supported",
         "operator 2 (AVERAGE_POOL_2D): the output has 4 rows or columns, but its window gives 3",
         "operator 3 (TANH): its output zero point must be 0, not 3",
     )
+    (tmp_path / "out").mkdir()
+    answer = compile_folder(
+        plugin, task_of(model.to_bytes(), tmp_path / "in").parent, tmp_path / "out"
+    )
+    assert isinstance(answer, Unsupported)
     written = json.loads((tmp_path / "out" / "unsupported.json").read_text())
     assert written["reasons"] == list(answer.reasons)
     assert not (tmp_path / "out" / "compiled.json").exists()
@@ -131,7 +136,7 @@ def test_supports_answers_from_the_summary_alone(tmp_path: Path) -> None:
 def test_supports_tells_operators_in_the_models_order(tmp_path: Path) -> None:
     model = Model()
     last = model.input(T((1, 4), *KIND))
-    for name in ("SIN", "FLOOR", "ABS", "FLOOR"):
+    for name in ("SIN", "FLOOR", "COS", "FLOOR"):
         last = model.op(name, (last,), T((1, 4), *KIND))
     model.outputs.append(last)
     path = task_of(model.to_bytes(), tmp_path)
@@ -142,19 +147,8 @@ def test_supports_tells_operators_in_the_models_order(tmp_path: Path) -> None:
         assert [reason.split(", ")[0] for reason in reasons] == [
             "operator 0 (SIN",
             "operators 1",
-            "operator 2 (ABS",
+            "operator 2 (COS",
         ]
-
-
-def test_float_models_are_refused_by_operator_and_type(tmp_path: Path) -> None:
-    model = Model()
-    source = model.input(T((1, 4), "float32"))
-    model.outputs.append(
-        model.op("ADD", (source, source), T((1, 4), "float32"), AddOptions(0, False))
-    )
-    path = task_of(model.to_bytes(), tmp_path / "in")
-    task = CompileTask.model_validate_json(path.read_bytes())
-    assert plugin.supports(task).reasons == ("operator 0 (ADD, float32) is not supported",)
 
 
 def test_models_of_int16_activations_are_refused_by_operator(tmp_path: Path) -> None:
@@ -170,10 +164,9 @@ def test_models_of_int16_activations_are_refused_by_operator(tmp_path: Path) -> 
     path = task_of(model.to_bytes(), tmp_path / "in")
     task = CompileTask.model_validate_json(path.read_bytes())
     assert plugin.supports(task).reasons == ("operator 0 (HARD_SWISH, int16) is not supported",)
-    (tmp_path / "out").mkdir()
-    answer = compile_folder(plugin, path.parent, tmp_path / "out")
-    assert isinstance(answer, Unsupported)
-    assert answer.reasons == (
+    with pytest.raises(UnsupportedModel) as refused:
+        build(model.to_bytes(), "net_run", HOST, Switches())
+    assert refused.value.reasons == (
         "operator 0 (HARD_SWISH): tensor 't0' is int16, not int8",
         "operator 1 (ADD): int16 tensor 't2' has zero point 5, not 0",
     )
@@ -186,9 +179,9 @@ def test_arm_kernels_without_their_sources_are_refused(
     path = task_of(small().to_bytes(), tmp_path / "in", kernels="arm")
     task = CompileTask.model_validate_json(path.read_bytes())
     reason = "kernels arm are not installed: set TINYMLAAS_CMSIS_NN_ROOT to a CMSIS-NN tree"
-    assert plugin.supports(task).reasons == (reason,)
+    assert cmsis_nn.supports(task).reasons == (reason,)
     (tmp_path / "out").mkdir()
-    answer = compile_folder(plugin, path.parent, tmp_path / "out")
+    answer = compile_folder(cmsis_nn, path.parent, tmp_path / "out")
     assert isinstance(answer, Unsupported)
     assert answer.reasons == (reason,)
 

@@ -1,0 +1,71 @@
+"""Decides who stays out of a race, and says so in one line."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from tinymlaas.contract.compiler import CompilerDescription
+from tinymlaas.contract.compiler_names import ALL, AUTO, NATIVE, RACES
+from tinymlaas.contract.report import candidate_name
+from tinymlaas.scheduler.candidates import candidate_of
+from tinymlaas.scheduler.jobs import CandidateRow, Plan
+
+
+def leave_out(plan: Plan, described: Sequence[CompilerDescription]) -> None:
+    """Take from the table the kernels that are not installed, and compilers that cannot win.
+
+    The rules read only the order, the model's summary and the descriptions, so the same request
+    always has the same racers.
+    """
+    if plan.order.compiler not in RACES:
+        return
+    compilers, table = {each.name: each for each in described}, plan.table
+    plan.table = []
+    for row in table:
+        if row.need is None:
+            absence = _not_installed(row, compilers)
+        elif absence := _sits_out(row, compilers, plan):
+            plan.reserve.append(row)
+        if absence is None:
+            plan.table.append(row)
+        else:
+            plan.absent.setdefault(*absence)
+    if not plan.table and not plan.reserve:  # only they can say why there is no module
+        plan.table, plan.absent = table, {}
+
+
+def _not_installed(
+    row: CandidateRow, compilers: dict[str, CompilerDescription]
+) -> tuple[str, str] | None:
+    report = row.report
+    about = compilers.get(report.compiler) if report else None
+    if report is None or about is None or about.name == NATIVE:
+        return None
+    why = about.unavailable.get(report.kernels)
+    return None if why is None else (_name(about, report.kernels), why)
+
+
+def _sits_out(
+    row: CandidateRow, compilers: dict[str, CompilerDescription], plan: Plan
+) -> tuple[str, str] | None:
+    if row.need is None or plan.order.compiler != AUTO:
+        return None
+    job, order = candidate_of(row.need), plan.order
+    about, objectives = compilers[job.compiler], [*order.race.of(order.objective)]
+    rule = next((r for r in about.sits_out or () if r.holds(job.task.summary, objectives)), None)
+    return None if rule is None else (about.name, rule.why)
+
+
+def _name(about: CompilerDescription, kernels: str) -> str:
+    return candidate_name(about.name, kernels if len(about.kernels) > 1 else "", {})
+
+
+def absence_note(plan: Plan) -> tuple[str, ...]:
+    """Return the line that names the compilers that did not race, if there are any."""
+    raced = {report.compiler for report in plan.reports() if report.action_digest}
+    absent = [f"{name} ({why})" for name, why in sorted(plan.absent.items()) if name not in raced]
+    if not absent:
+        return ()
+    waiting = {candidate_of(row.need).compiler for row in plan.reserve if row.need} - raced
+    more = f"; --compiler {ALL} tries all that are installed" if waiting else ""
+    return (f"did not race: {', '.join(absent)}{more}",)

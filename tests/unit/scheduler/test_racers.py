@@ -1,0 +1,137 @@
+"""Who races: spares, compilers that sit out, former names of ours, and pools that stand in."""
+
+import json
+
+import pytest
+
+from tests.unit.scheduler.facts import compiler
+from tests.unit.scheduler.world import World, request
+from tinymlaas.contract.compiler import SitsOut
+from tinymlaas.contract.jobs import Outcome
+from tinymlaas.contract.report import CandidateReport
+from tinymlaas.workers.compilers.cmsis_nn import plugin as cmsis_nn
+from tinymlaas.workers.compilers.native import plugin as native
+from tinymlaas.workers.compilers.tvm import plugin as tvm
+
+REAL = {"cmsis-nn": cmsis_nn, "native": native, "tvm": tvm}
+
+
+def described(name: str, **changes):
+    """The real compilers' kernels and options, with the operators of the simulated model."""
+    real = REAL[name].describe()
+    facts = {"kernels": real.kernels, "options": real.options, "variants": ({},)}
+    return compiler(name).model_copy(update=facts | changes)
+
+
+def farm(changes: dict[str, dict] | None = None, pools=("native", "tvm"), **more) -> World:
+    def of(name: str):
+        return described(name, **(changes or {}).get(name, {}))
+
+    return World(pools=dict.fromkeys(pools, 1), described=of, **more)
+
+
+def raced(world: World, job: str = "j", **order) -> list[str]:
+    world.submit(request("t", job, **order))
+    world.beats(2000)
+    world.run()
+    return [f"{c.compiler}/{c.kernels}" for c in world.records["t", job].data.result.candidates]
+
+
+def notes(world: World, job: str = "j") -> list[str]:
+    return json.loads(world.records["t", job].notes or "[]")
+
+
+def refuse_all(world: World, **facts) -> None:
+    refusal = CandidateReport(compiler="native", kernels="portable", status="rejected", **facts)
+    world.outcomes = dict.fromkeys(world.outcomes, Outcome(report=refusal))
+
+
+@pytest.mark.parametrize(
+    ("facts", "then"), [({}, "native/tvm"), ({"flash_bytes": 1 << 30}, "native/portable")]
+)
+def test_tvms_layers_follow_a_refusal_unless_that_is_by_size(facts, then):
+    world = farm(pools=("native",))
+    assert raced(world) == ["native/portable"]
+    refuse_all(world, **facts)
+    assert raced(world, "second") == raced(world, "third") == [then]
+    assert world.records["t", "third"].data.result.candidates[0].cached
+
+
+def test_a_refusal_says_if_tvm_is_missing():
+    world = farm({"native": {"unavailable": {"tvm": "no TVM"}}}, pools=("native",))
+    assert raced(world) == ["native/portable"]
+    refuse_all(world)
+    raced(world, "second")
+    assert world.records["t", "second"].data.result.reasons == ("no TVM",)
+
+
+@pytest.mark.parametrize(
+    ("rule", "order", "races"),
+    [
+        ({}, {}, False),
+        ({}, {"compiler": "all"}, True),
+        ({}, {"compiler": "tvm/alone"}, True),
+        ({"least_macs": 1 << 50}, {}, True),
+        ({"dtypes": ["float32"], "formats": ["onnx"]}, {}, False),
+        ({"dtypes": ["int8"]}, {}, True),
+        ({"formats": ["tflite"]}, {}, True),
+        ({"objectives": ["latency"]}, {}, False),
+        ({"objectives": ["latency"]}, {"objective": "flash"}, True),
+    ],
+)
+def test_a_compiler_sits_out_by_its_rules(rule, order, races):
+    world = farm({"tvm": {"sits_out": (SitsOut(why="too slow", **rule),)}})
+    assert ("tvm/alone" in raced(world, **order)) == races
+    assert any(task.pool == "tvm" for _, _, task in world.started) == races
+    line = "did not race: tvm (too slow); --compiler all tries all that are installed"
+    assert notes(world) == [line] * (not races)
+
+
+@pytest.mark.parametrize("ours", [{"operators": ()}, {"cores": ()}, {}])
+def test_a_rule_never_leaves_a_model_without_a_module(ours):
+    world = farm(
+        {"tvm": {"sits_out": (SitsOut(why="too slow"),)}, "native": ours},
+        deadly=lambda task: task.pool == "native",
+    )
+    assert raced(world)[-1] == "tvm/alone"
+    assert world.records["t", "j"].data.state == "done"
+    assert not [note for note in notes(world) if note.startswith("did not race")]
+
+
+def test_one_line_names_all_that_did_not_race():
+    changes = {
+        "tvm": {"sits_out": (SitsOut(why="too slow"),)},
+        "cmsis-nn": {"unavailable": {"arm": "no tree"}},
+    }
+    world = farm(changes, pools=REAL)
+    assert raced(world) == ["native/portable"]
+    (line,) = notes(world)
+    assert line.startswith("did not race: cmsis-nn (no tree), tvm (too slow); ")
+
+
+@pytest.mark.parametrize(
+    ("order", "racers"),
+    [
+        ({"compiler": "tvm"}, ["native/portable", "tvm/alone"]),
+        ({"compiler": "tvm/generated"}, ["native/portable", "tvm/alone"]),
+        ({"compiler": "tvm", "options": {"integer-onnx": "off"}}, ["native/portable", "tvm/alone"]),
+        ({"compiler": "tvm", "first": True}, ["native/portable"]),
+        ({"compiler": "cmsis-nn"}, ["cmsis-nn/arm", "native/portable"]),
+        ({"compiler": "cmsis-nn/portable", "options": {"in-place": "off"}}, ["native/portable"]),
+    ],
+)
+def test_a_former_name_of_our_compiler_still_gets_its_module(order, racers):
+    world = farm(pools=REAL)
+    assert raced(world, **order) == racers
+    assert "now called native" in notes(world)[0]
+
+
+@pytest.mark.parametrize("choice", ["auto", "tvm", "tvm/generated", "cmsis-nn/portable"])
+def test_workers_from_before_native_go_on_compiling(choice):
+    old = {"tvm": {"kernels": ("generated",)}, "cmsis-nn": {"kernels": ("portable",)}}
+    world = farm(old, pools=old)
+    assert all(
+        name.startswith(("tvm/gen", "cmsis-nn/por")) for name in raced(world, compiler=choice)
+    )
+    assert world.records["t", "j"].data.state == "done"
+    assert not notes(world)

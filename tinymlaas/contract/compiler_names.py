@@ -1,0 +1,67 @@
+"""Names the compilers that an order asks for, and the pools that may build their modules."""
+
+from __future__ import annotations
+
+AUTO, ALL = "auto", "all"
+RACES = (AUTO, ALL)
+"""Choices that name no compiler. `AUTO` leaves out those that say they cannot win."""
+
+NATIVE = "native"
+PORTABLE, WITH_TVM = "portable", "tvm"
+"""Our compiler's kernels: only our own, or with TVM's layers for the operators that we lack."""
+
+STAND_INS = {"tvm": "generated", "cmsis-nn": PORTABLE}
+"""The pools that ran our compiler under their own name, and what they called its kernels.
+
+They run it on a farm that has no pool `NATIVE`.
+"""
+
+# Orders that used to get a module of our compiler still can, so that none gets a worse one.
+_FORMER = {
+    "tvm": ("tvm", NATIVE),
+    "tvm/generated": ("tvm", NATIVE),
+    "cmsis-nn": ("cmsis-nn", f"{NATIVE}/{PORTABLE}"),
+    "cmsis-nn/portable": (f"{NATIVE}/{PORTABLE}",),
+}
+_ALONE = {"tvm": "tvm/alone", "cmsis-nn": "cmsis-nn/arm"}
+
+
+def meant(choice: str) -> tuple[str, ...]:
+    """Return each ``NAME`` or ``NAME/KERNELS`` that `choice` asks for."""
+    if choice == f"{NATIVE}/{WITH_TVM}":  # TVM's name is only for modules that need its layers
+        return (NATIVE,)
+    return _FORMER.get(choice, (choice,))
+
+
+def compilers_of(choice: str) -> tuple[str, ...]:
+    """Return the names of the compilers that `choice` asks for."""
+    return tuple(each.partition("/")[0] for each in meant(choice))
+
+
+def alone(compiler: str) -> str:
+    """Return the choice that asks for `compiler` and for no other."""
+    return _ALONE.get(compiler, compiler)
+
+
+def is_former(choice: str) -> bool:
+    """Return whether `choice` used to mean our own compiler."""
+    return choice in _FORMER
+
+
+def former_note(choice: str) -> str:
+    """Return what the user of a former name of our compiler should know."""
+    name = choice.partition("/")[0]
+    return (
+        f"--compiler {choice} used to mean tinymlaas's own compiler, now called {NATIVE}, which "
+        f"was tried; ask for {NATIVE}, or for {alone(name)} to get only {name}"
+    )
+
+
+def pools_of(compiler: str) -> tuple[str, ...]:
+    """Return the pools that may build and sign a module of `compiler`, its own first."""
+    return (compiler, *STAND_INS) if compiler == NATIVE else (compiler,)
+
+
+def stands_in(pool: str, compiler: str) -> bool:
+    """Return whether `pool` builds for `compiler` in place of that compiler's own pool."""
+    return pool in pools_of(compiler)[1:]

@@ -1,0 +1,55 @@
+"""Tells who made a module and whose code is in it, also where an older record says otherwise."""
+
+from __future__ import annotations
+
+import json
+import re
+
+from tinymlaas.contract.base import Model
+from tinymlaas.contract.compiler_names import NATIVE, STAND_INS
+from tinymlaas.module.archive import Archive
+from tinymlaas.module.sbom import SBOM_PATH
+
+UNKNOWN = "unknown"
+_ANY_TREE = re.compile(r"7\.0\+tree\.\w+")  # what every tree of CMSIS-NN used to be called
+_TVM_LAYER = re.compile(rb"void k\d+_\w*\(")
+
+
+class Maker(Model):
+    """A compiler or a kernel library. Its `version` is ``unknown`` if it was not recorded."""
+
+    name: str
+    version: str
+
+
+def makers(archive: Archive) -> tuple[tuple[Maker, ...], str]:
+    """Return the compiler and the others whose code is in a module, and what its record gets wrong.
+
+    The latter is empty for a true record.
+    """
+    used = archive.manifest.compiler
+    kernels, _, version = used.kernels.partition(" ")
+    recorded = f"recorded as {used.name} {used.version}"
+    if STAND_INS.get(used.name) == kernels:
+        ours = Maker(name=NATIVE, version=_in_bill(archive, "tinymlaas"))
+        source = archive.members.get("src/model.c")  # TVM's object files came without one
+        if used.name == "tvm" and (source is None or _TVM_LAYER.search(source)):
+            return (ours, Maker(name="tvm", version=used.version)), recorded
+        return (ours,), f"{recorded}, but none of its code is in it"
+    if used.name == "cmsis-nn" and _ANY_TREE.fullmatch(used.version):
+        return (Maker(name=used.name, version=UNKNOWN),), f"{recorded}, as every release was"
+    found = [Maker(name=used.name, version=used.version)]
+    if version:
+        found.append(Maker(name=kernels, version=version))
+    if used.name == "gpu":
+        found.append(Maker(name="tvm", version=_in_bill(archive, "apache-tvm")))
+    return tuple(found), ""
+
+
+def _in_bill(archive: Archive, package: str) -> str:
+    """Return the version of a Python package that took part in the build."""
+    try:
+        parts = json.loads(archive.members[SBOM_PATH])["components"]
+        return str({part["bom-ref"]: part.get("version") for part in parts}[f"pypi:{package}"])
+    except (KeyError, TypeError, ValueError, RecursionError):  # the first modules have no bill
+        return UNKNOWN

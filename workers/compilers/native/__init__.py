@@ -1,0 +1,1 @@
+"""The compiler ``native``: our own, `tinymlaas.compiler`, behind the plugin interface."""

@@ -1,0 +1,166 @@
+"""The compiler plugin interface for ``native``: describe, supports, compile."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import cache
+from importlib.util import find_spec
+from pathlib import Path
+
+from tinymlaas import __version__
+from tinymlaas.compiler.lower.table import BEYOND_TFLM, OPERATORS
+from tinymlaas.compiler.read.onnx.table import INTEGER_OPERATORS
+from tinymlaas.compiler.switches import OPTIONS, options_of, parse
+from tinymlaas.contract.compiler import (
+    Compiled,
+    CompilerDescription,
+    CompileTask,
+    ConditionalVariant,
+    Estimate,
+    OperatorSupport,
+    Support,
+)
+from tinymlaas.contract.compiler_names import NATIVE, PORTABLE, WITH_TVM
+from tinymlaas.contract.device import Core
+from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.tensors import DType
+from tinymlaas.targets.cores import RECORDS
+from tinymlaas.toolchain.cross_compilers import cannot_link
+from tinymlaas.workers.compilers.tvm import estimate_from_summary, release, supported_operators
+
+NAME = NATIVE
+_NO_TVM = "TVM could supply the operators that we lack, but it is not installed (the extra 'tvm')"
+_INTEGERS = (DType.INT8, DType.UINT8, DType.INT16)
+
+# Layers share generic kernels, while a specialised kernel serves one layer. So generic kernels are
+# slower, but smaller where there are many layers. Only specialised ones have an objective.
+_GENERIC = ConditionalVariant(
+    options={"objective": "latency", "specialise": "off"},
+    cores=tuple(each.name for each in RECORDS),
+    operators=(*OPERATORS[DType.INT8], *INTEGER_OPERATORS[DType.INT8]),
+    dtypes=_INTEGERS,
+)
+_WINOGRAD = ConditionalVariant(
+    options={"objective": "latency", "convolution": "winograd"},
+    cores=tuple(each.name for each in RECORDS if True in each.dsp and not each.mve),
+    extensions=("dsp",),
+    operators=("CONV_2D", "Conv", "QLinearConv"),
+    dtypes=(DType.INT8, DType.UINT8),
+    least_macs=1_000_000,
+)
+_UNFUSED = ConditionalVariant(
+    options={"objective": "latency", "fma": "off"},
+    cores=tuple(each.name for each in RECORDS if each.slow_fma),
+    extensions=("fpu",),
+    operators=("CONV_2D", "FULLY_CONNECTED", "Conv", "Gemm", "MatMul"),
+    dtypes=(DType.FLOAT32,),
+    least_macs=200_000,
+)
+
+
+def imports() -> None:
+    """Name the modules that only jobs need."""
+    import tinymlaas.compiler.estimate
+    import tinymlaas.compiler.warm
+    import tinymlaas.workers.compilers.native.compile_model  # noqa: F401
+
+
+def describe() -> CompilerDescription:
+    """Describe this compiler. Its operators include those that need TVM's layers."""
+    return CompilerDescription(
+        name=NAME,
+        version=__version__,
+        cores=tuple(core for core in Core if not cannot_link(core)),
+        operators=_supported(),
+        kernels=(PORTABLE, WITH_TVM),
+        unavailable={} if find_spec("tvm") else {WITH_TVM: _NO_TVM},
+        options={**OPTIONS, "fma": ("on", "off"), "integer-onnx": ("on", "off")},
+        variants=({"objective": "latency"}, {"objective": "flash"}),
+        conditional_variants=(_GENERIC, _WINOGRAD, _UNFUSED),
+        estimates=True,
+        taps=True,
+    )
+
+
+@cache
+def _supported() -> tuple[OperatorSupport, ...]:
+    return tuple(
+        each for fmt in ModelFormat for dtype in DType for each in _of(fmt, dtype) if each.operators
+    )
+
+
+def _of(fmt: ModelFormat, dtype: DType) -> Iterator[OperatorSupport]:
+    """Yield the operators that are tested against TFLM to the bit, then the others."""
+    own = {*(INTEGER_OPERATORS if fmt is ModelFormat.ONNX else OPERATORS).get(dtype, ())}
+    exact = own.difference(BEYOND_TFLM) if fmt is ModelFormat.TFLITE else set()
+    others = (own | supported_operators.operators(fmt, dtype)) - exact
+    yield OperatorSupport(format=fmt, dtype=dtype, operators=tuple(sorted(exact)), exact=True)
+    yield OperatorSupport(format=fmt, dtype=dtype, operators=tuple(sorted(others)))
+
+
+def supports(task: CompileTask) -> Support:
+    """Return why `task` cannot be compiled, as far as its summary shows."""
+    known = {
+        (each.dtype, name)
+        for each in _supported()
+        if each.format is task.format
+        for name in each.operators
+    }
+    unknown = [use for use in task.summary.operators if (use.dtype, use.name) not in known]
+    unknown.sort(key=lambda use: use.indices[0])
+    reasons = [*supported_operators.refused_tensors(task), *(use.unsupported for use in unknown)]
+    if task.kernels not in (PORTABLE, WITH_TVM):
+        reasons.append(
+            f"there is no kernel library {task.kernels}: choose {PORTABLE} or {WITH_TVM}"
+        )
+    elif task.kernels == WITH_TVM and not find_spec("tvm"):
+        reasons.append(_NO_TVM)
+    return Support(reasons=tuple(reasons))
+
+
+def needs_preload(task: CompileTask) -> bool:
+    """Return whether compiling `task` will start TVM."""
+    return task.kernels == WITH_TVM
+
+
+def estimate_model(task: CompileTask, model: bytes) -> Estimate:
+    """Return the flash and RAM that the module of `task` will need, without gcc and TVM.
+
+    This runs all passes, since weights and arena depend on them.
+
+    Raises:
+        UnsupportedModel: the model cannot be compiled; see `compile_model.build`.
+    """
+    from tinymlaas.compiler.estimate import sizes
+    from tinymlaas.workers.compilers.native.compile_model import build
+
+    if task.kernels == WITH_TVM:
+        return estimate_from_summary.sizes(task)
+    built = build(model, f"{task.name}_run", task.target, parse(task.options), fmt=task.format)
+    return sizes(built, task.target)
+
+
+def compile(task: CompileTask, model: bytes, out: Path) -> Compiled:
+    """Compile `task` into the folder `out`.
+
+    Raises:
+        UnsupportedModel: the model cannot be compiled.
+    """
+    if reasons := supports(task).reasons:
+        raise UnsupportedModel(*reasons)
+    options, version = options_of(task), ""
+    if task.kernels == WITH_TVM:
+        from tinymlaas.workers.compilers.native.with_tvm import generate
+
+        built = generate(model, task.format, task.target, task.name, options, tapped=task.tapped)
+        version = release.installed()
+    else:
+        from tinymlaas.workers.compilers.native.compile_model import build
+
+        asked = (model, f"{task.name}_run", task.target, parse(options))
+        built = build(*asked, fmt=task.format, tapped=task.tapped)
+    flags = (*["-Os"] * built.small_code, *built.cflags)
+    answer = built.compiled(task, NAME, __version__)
+    built.write(out)
+    return answer.model_copy(update={"cflags": flags, "kernels_version": version})
