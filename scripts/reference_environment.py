@@ -26,6 +26,11 @@ VARIABLES = (
         "clients, farm",
         "RabbitMQ: `amqp://user:secret@host:port/%2F` or `amqps://…`",
     ),
+    Variable(
+        "TINYMLAAS_API_ACCESS",
+        "scheduler",
+        "a TOML file of [tokens with scopes, and OIDC providers](../http.md#tokens)",
+    ),
     Variable("TINYMLAAS_API_TOKEN", "clients", "the tenant's token, from `farm up --private`"),
     Variable(
         "TINYMLAAS_API_TOKENS",

@@ -1,4 +1,4 @@
-"""The commands `tinymlaas farm up`, `tinymlaas farm declare` and `tinymlaas farm roles`."""
+"""The commands of `tinymlaas farm`: up, declare, roles and token."""
 
 from __future__ import annotations
 
@@ -120,3 +120,34 @@ def show_roles(
     names, pools = declare.named(pool or ())
     found = roles(pools, up.parse_tenants(tenant or ()), names)
     typer.echo(json.dumps(shown(found, bucket), indent=2))
+
+
+@app.command("token")
+def token(
+    name: Annotated[str, typer.Argument(metavar="NAME", help="What the access log calls it.")],
+    file: Annotated[
+        Path,
+        typer.Option(
+            metavar="FILE.toml",
+            envvar="TINYMLAAS_API_ACCESS",
+            help="The schedulers' access file; it is made if it is missing.",
+        ),
+    ],
+    scope: Annotated[
+        list[str],
+        typer.Option("--scope", metavar="AREA:VERB", help="Such as jobs:write; repeatable."),
+    ],
+    tenant: Annotated[str, typer.Option(metavar="NAME", help="Whose it is.")] = "default",
+    expires: Annotated[
+        str, typer.Option(metavar="WHEN", help="A duration, a time with its zone, or never.")
+    ] = "90d",
+) -> None:
+    """Make a token of the HTTP API, and print it once; the file gets only its digest."""
+    from tinymlaas.client.delivery import write_file
+    from tinymlaas.contract.quantities import parsed
+    from tinymlaas.web.api.access_file import expiry, with_new_token
+
+    scopes = [each for text in scope for each in text.replace(",", " ").split()]
+    made, text = with_new_token(file, tenant, name, scopes, parsed(expiry, expires, "--expires"))
+    write_file(file, text.encode())
+    typer.echo(made)

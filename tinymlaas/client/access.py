@@ -283,7 +283,7 @@ class Access:
 
     def details(self, key: EventKey, seconds: float) -> JobDetails | JobEnded | None:
         """Return how a job has ended, or what the scheduler knows of it; raises as `status`."""
-        if (end := self.end(key)) is not None:
+        if (end := self._last_end(key)) is not None:
             return end
         found = self._standing(key, seconds, details=True)
         if isinstance(found, JobEnded):

@@ -49,6 +49,19 @@ def export(archive: Archive, system: System, directory: Path, release: Release) 
     return Export(system=system.name, path=str(path), install=install)
 
 
+def as_file(archive: Archive, system: System, release: Release) -> tuple[str, bytes]:
+    """Return the name and content of a package as one file: a folder is zipped.
+
+    Raises:
+        UsageError: the system cannot build the module.
+    """
+    files, names = files_of(archive, system, release), names_of(archive, system, release)
+    name = system.result.format(**names)
+    if system.zipped_below is None:
+        return f"{name}.zip", _zipped(files, f"{name}/")
+    return name, _zipped(files, system.zipped_below.format(**names))
+
+
 def _zipped(files: Mapping[str, bytes], below: str) -> bytes:
     sink = io.BytesIO()
     folders = {folder for path in files for folder in Path(below + path).parents[:-1]}

@@ -195,6 +195,15 @@ class HttpClient:
             return None
         return self._requests.parsed(answer, CompileOrder)
 
+    def log(self, job_id: str) -> str | None:
+        """See `Client.log`."""
+        try:
+            data = self._requests.call("GET", _path(job_id, "/log"), errors=_OF_A_FILE)
+        except ObjectNotFound:
+            self.status(job_id)  # raises if it is the job that is missing
+            return None
+        return data.decode(errors="replace")
+
     def report(self, job_id: str) -> bytes:
         """Return a finished job's report, a page of HTML."""
         return self._requests.call("GET", _path(job_id, "/report"), errors=_OF_A_JOB)

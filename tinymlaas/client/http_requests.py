@@ -19,7 +19,7 @@ from urllib.parse import urlsplit
 from pydantic import ValidationError
 
 from tinymlaas import __version__
-from tinymlaas.client.errors import FarmUnavailable
+from tinymlaas.client.errors import FarmBusy, FarmUnavailable
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.errors import Failure, Rejection, TinymlaasError, UsageError
 from tinymlaas.contract.wire import stored
@@ -64,11 +64,21 @@ def form(fields: Mapping[str, str], files: Iterable[tuple[str, str, bytes]]) -> 
     return Body(f"multipart/form-data; boundary={boundary}", tuple(pieces))
 
 
+class _Busy(FarmBusy, FarmUnavailable):
+    """The answer 429, for which released programs catch `FarmUnavailable`."""
+
+
 class _NoRedirect(urllib.request.HTTPRedirectHandler):
     """urllib would send the token to wherever it is redirected."""
 
     def redirect_request(self, *arguments: Any, **more: Any) -> None:
         return None
+
+
+def opener_for(host: str) -> urllib.request.OpenerDirector:
+    """Return what sends requests to `host`: it follows no redirect."""
+    proxies = urllib.request.ProxyHandler({} if is_loopback(host) else None)
+    return urllib.request.build_opener(proxies, _NoRedirect)
 
 
 class Requests:
@@ -94,8 +104,7 @@ class Requests:
             "Accept": "*/*",  # earlier versions send none, and get errors as they know them
             "User-Agent": f"tinymlaas/{__version__}",
         }
-        proxies = urllib.request.ProxyHandler({} if is_loopback(host) else None)
-        self._opener = urllib.request.build_opener(proxies, _NoRedirect)
+        self._opener = opener_for(host)
         self.has_answered = False
 
     def parsed(self, data: bytes, kind: type[M]) -> M:
@@ -141,11 +150,12 @@ class Requests:
                             f"the answer of the farm at {self.url} was interrupted"
                         )
                     return data
-            except FarmUnavailable:
-                # A mistyped address is told at once.
-                if not (repeatable and self.has_answered) or time.monotonic() > until:
+            except FarmUnavailable as error:
+                pause = error.retry_after if isinstance(error, _Busy) else 0
+                # A mistyped address is told at once, and so is a limit that lasts for long.
+                if not (repeatable and self.has_answered) or time.monotonic() + pause > until:
                     raise
-                time.sleep(_AGAIN_SECONDS)
+                time.sleep(max(pause, _AGAIN_SECONDS))
 
     def events(self, path: str, errors: Errors) -> Iterator[tuple[str, bytes]]:
         """Yield name and data of server-sent events (HTML Standard, 9.2.6); a comment has neither.
@@ -200,9 +210,13 @@ class Requests:
                 said += f" and points to {place[:200]}"
             return self._no_farm(said)
         if status == HTTPStatus.UNAUTHORIZED:
-            return UsageError(f"the farm at {self.url} does not accept your {API_TOKEN_VARIABLE}")
+            refused = f"the farm at {self.url} does not accept your {API_TOKEN_VARIABLE}"
+            return UsageError(f"{refused}: {'; '.join(reasons)}")
         if status in _AWAY:
-            return FarmUnavailable(*(f"the farm at {self.url}: {each}" for each in reasons))
+            told = [f"the farm at {self.url}: {each}" for each in reasons]
+            later = error.headers.get("Retry-After", "")
+            busy = status == HTTPStatus.TOO_MANY_REQUESTS and re.fullmatch("[0-9]{1,9}", later)
+            return _Busy(*told, retry_after=int(later)) if busy else FarmUnavailable(*told)
         if status >= HTTPStatus.INTERNAL_SERVER_ERROR:
             return Failure(*(f"the farm at {self.url}: {each}" for each in reasons))
         kinds: dict[int, type[TinymlaasError]] = {HTTPStatus.BAD_REQUEST: UsageError}

@@ -123,7 +123,7 @@ class _Scheduler:
         self._records: Records | None = None
         access = environment.status
         api = Api(environment.api, self._metrics.page_answered, environment.own.keyring)
-        if access or environment.api.tenants:  # the scheduling thread waits no longer for HTTP
+        if access or environment.api.any:  # the scheduling thread waits no longer for HTTP
             sys.setswitchinterval(_SWITCH_SECONDS)
         site = Site(Guard(access), own_name, lambda: self._records) if access else None
         pages = Pages(

@@ -1,8 +1,9 @@
-"""Compares a module's outputs with the reference's, and defines the tolerances."""
+"""Compares a module's outputs with the reference's."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 
 import numpy as np
 
@@ -10,19 +11,18 @@ from tinymlaas.contract.errors import Failure
 from tinymlaas.contract.manifest import Numerics
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models.arrays import Array
+from tinymlaas.models.tolerance import FLOAT16_TOLERANCE as FLOAT16_TOLERANCE  # noqa: PLC0414
+from tinymlaas.models.tolerance import FLOAT32_TOLERANCE as FLOAT32_TOLERANCE  # noqa: PLC0414
+from tinymlaas.models.tolerance import QUANTIZED_STEPS as QUANTIZED_STEPS  # noqa: PLC0414
+from tinymlaas.models.tolerance import QUANTIZED_TOLERANCE as QUANTIZED_TOLERANCE  # noqa: PLC0414
+from tinymlaas.models.tolerance import range_between, tolerance
+from tinymlaas.models.tolerance import unrounded as unrounded  # noqa: PLC0414
 
 Outputs = Sequence[Array]
 """The outputs of one sample, in the model's order."""
 
-FLOAT32_TOLERANCE = 1e-4
-FLOAT16_TOLERANCE = 2e-3
-"""Four times half-precision's unit roundoff of 2**-11, for a result and a few steps before it."""
-QUANTIZED_STEPS = 2
-QUANTIZED_TOLERANCE = 0.15
-"""How far a quantised output may differ, in steps and as a share of its range; see `tolerances`."""
 WORST = float(np.finfo(np.float32).max)
 """Stands for "not comparable" (NaN against a number). It is finite, as JSON has no infinity."""
-_COUNTS = (DType.INT32, DType.INT64, DType.BOOL)
 
 
 def compare(
@@ -100,18 +100,9 @@ def tolerances(
     themselves. A module that shows its layers is judged by those instead: see `reference.stepwise`.
     """
     return [
-        max(
-            _tolerance(spec, [sample[index] for sample in reference]),
-            QUANTIZED_TOLERANCE if stepped and spec.dtype not in _COUNTS else 0.0,
-        )
+        tolerance(spec, partial(value_range, [each[index] for each in reference]), stepped=stepped)
         for index, spec in enumerate(outputs)
     ]
-
-
-def unrounded(outputs: Sequence[TensorSpec]) -> list[float]:
-    """Return how far each output may differ if no value on its way has rounded to another step."""
-    floats = {DType.FLOAT32: FLOAT32_TOLERANCE, DType.FLOAT16: FLOAT16_TOLERANCE}
-    return [floats.get(spec.dtype, 0.0) for spec in outputs]
 
 
 def is_discrete(spec: TensorSpec) -> bool:
@@ -125,14 +116,7 @@ def value_range(values: Outputs) -> float:
     finite = flat[np.isfinite(flat)]
     if finite.size == 0:
         return 1.0
-    spread = float(finite.max() - finite.min())
-    return spread or float(np.abs(finite).max()) or 1.0
-
-
-def _tolerance(spec: TensorSpec, values: Outputs) -> float:
-    if spec.quantization is None or spec.dtype in (DType.FLOAT32, DType.FLOAT16):
-        return unrounded([spec])[0]
-    return max(QUANTIZED_STEPS / value_range(values), QUANTIZED_TOLERANCE)
+    return range_between(float(finite.min()), float(finite.max()))
 
 
 def _same_form(reference: Sequence[Outputs], got: Sequence[Outputs], outputs: int) -> None:

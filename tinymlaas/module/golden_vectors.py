@@ -9,22 +9,22 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from math import prod
-from typing import Annotated, Any
+from typing import Any
 
 import numpy as np
-from pydantic import Field, ValidationError
 
-from tinymlaas.contract import strict_json
-from tinymlaas.contract.base import Model
 from tinymlaas.contract.digest import canonical_json
 from tinymlaas.contract.errors import Failure, VerificationError
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models.arrays import Array
-
-GOLDEN_INDEX = "verify/golden.json"
-_PROVEN = "verify/proven_{}.bin"  # not in the index, which older readers take strictly
-_FORMAT = 1
+from tinymlaas.module.golden_files import (
+    GOLDEN_INDEX,
+    PROVEN_FILE,
+    GoldenIndex,
+    RawTensor,
+    VectorFile,
+    golden_files,
+)
 
 
 @dataclass(frozen=True)
@@ -49,24 +49,6 @@ class Golden:
         return Golden(inputs, outputs)
 
 
-class _Vector(Model):
-    """The file of one tensor; `shape` is that of one sample."""
-
-    name: str
-    dtype: DType
-    shape: tuple[Annotated[int, Field(ge=0)], ...]
-    file: str
-
-
-class _Index(Model):
-    """``verify/golden.json``."""
-
-    format: Annotated[int, Field(ge=_FORMAT, le=_FORMAT)] = _FORMAT
-    samples: Annotated[int, Field(ge=0)]
-    inputs: tuple[_Vector, ...]
-    outputs: tuple[_Vector, ...]
-
-
 def encode_golden(
     golden: Golden, inputs: Sequence[TensorSpec], outputs: Sequence[TensorSpec]
 ) -> dict[str, bytes]:
@@ -76,7 +58,7 @@ def encode_golden(
         Failure: the number, type or shape of the tensors does not match the specs.
     """
     members: dict[str, bytes] = {}
-    vectors: dict[str, tuple[_Vector, ...]] = {}
+    vectors: dict[str, tuple[VectorFile, ...]] = {}
     sides = (("input", golden.inputs, inputs), ("output", golden.outputs, outputs))
     for side, arrays, specs in sides:
         if len(arrays) != len(specs):
@@ -85,11 +67,11 @@ def encode_golden(
         for i, (array, spec) in enumerate(zip(arrays, specs, strict=True)):
             file = f"verify/{side}_{i}.bin"
             members[file] = _raw(array, spec, golden.samples)
-            made.append(_Vector(name=spec.name, dtype=spec.dtype, shape=spec.shape, file=file))
+            made.append(VectorFile(name=spec.name, dtype=spec.dtype, shape=spec.shape, file=file))
         vectors[side] = tuple(made)
     for i, array in enumerate(golden.proven):
-        members[_PROVEN.format(i)] = _raw(array, outputs[i], golden.samples)
-    index = _Index(samples=golden.samples, inputs=vectors["input"], outputs=vectors["output"])
+        members[PROVEN_FILE.format(i)] = _raw(array, outputs[i], golden.samples)
+    index = GoldenIndex(samples=golden.samples, inputs=vectors["input"], outputs=vectors["output"])
     members[GOLDEN_INDEX] = canonical_json(index.model_dump(mode="json")) + b"\n"
     return members
 
@@ -100,21 +82,9 @@ def decode_golden(members: Mapping[str, bytes]) -> Golden:
     Raises:
         VerificationError: the index is missing or malformed, or a file has the wrong size.
     """
-    data = members.get(GOLDEN_INDEX)
-    if data is None:
-        raise VerificationError(f"the archive has no {GOLDEN_INDEX}: it cannot be run again")
-    try:
-        index = _Index.model_validate(strict_json.loads(data, GOLDEN_INDEX))
-    except ValidationError as error:
-        reason = error.errors(include_url=False, include_input=False)[0]["msg"]
-        raise VerificationError(f"{GOLDEN_INDEX} is malformed: {reason}") from None
-    outputs = index.outputs if _PROVEN.format(0) in members else ()
-    proven = (each.model_copy(update={"file": _PROVEN.format(i)}) for i, each in enumerate(outputs))
-    return Golden(
-        tuple(_array(members, vector, index.samples) for vector in index.inputs),
-        tuple(_array(members, vector, index.samples) for vector in index.outputs),
-        tuple(_array(members, vector, index.samples) for vector in proven),
-    )
+    files = golden_files(members)
+    sides = (files.inputs, files.outputs, files.proven)
+    return Golden(*(tuple(_array(each, files.samples) for each in side) for side in sides))
 
 
 def samples_of(tensors: Sequence[Array], count: int) -> list[list[Array]]:
@@ -141,17 +111,9 @@ def _raw(array: Array, spec: TensorSpec, samples: int) -> bytes:
     return array.astype(_stored(spec.dtype), order="C").tobytes()
 
 
-def _array(members: Mapping[str, bytes], vector: _Vector, samples: int) -> Array:
-    raw = members.get(vector.file)
-    if raw is None:
-        raise VerificationError(f"the archive lacks the golden file {vector.file[:100]!a}")
-    size = samples * prod(vector.shape) * vector.dtype.itemsize
-    if len(raw) != size:
-        raise VerificationError(
-            f"golden file {vector.file[:100]!a} has {len(raw)} bytes, not {size}"
-        )
+def _array(vector: RawTensor, samples: int) -> Array:
     try:
-        array: Array = np.ndarray((samples, *vector.shape), _stored(vector.dtype), raw)
+        array: Array = np.ndarray((samples, *vector.shape), _stored(vector.dtype), vector.data)
     except ValueError as error:  # more dimensions or elements than numpy allows
         raise VerificationError(f"{GOLDEN_INDEX} is malformed: {error}") from None
     return array.astype(vector.dtype.value)  # a writable copy in native byte order

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import base64
+import io
 import json
+import zipfile
 from pathlib import Path
 from typing import Any
 
@@ -12,7 +14,14 @@ import pytest
 from tests.integration.web.conftest import API_TOKENS, TOKEN, Place
 from tests.support.http_api import Http
 from tests.support.stub_compiler import FAST, model
-from tinymlaas import Client
+from tinymlaas import Client, HttpClient
+from tinymlaas.client.exporting import export
+from tinymlaas.contract.digest import sha256
+from tinymlaas.contract.messages import JobEnd, JobEnded, JobState
+from tinymlaas.module.archive import read_archive
+from tinymlaas.module.exports.package import Release
+from tinymlaas.module.exports.systems import systems_named
+from tinymlaas.storage import keys
 
 
 @pytest.fixture
@@ -45,6 +54,40 @@ def test_a_job_is_sent_followed_and_fetched(http: Http, client: Client, tmp_path
         answer = http("GET", f"{where}/{part}", 200)
         assert answer.content == Path(path).read_bytes()
         assert f'"{Path(path).name}"' in answer.headers["Content-Disposition"]
+
+
+def test_an_export_is_the_command_lines(http: Http, client: Client, tmp_path: Path) -> None:
+    job = http("POST", "/v1/jobs?wait=100", 200, **form(board="host")).json()["job_id"]
+    archive = read_archive(Path(client.fetch(job, tmp_path).module).read_bytes())
+    folder = Path(export(archive, *systems_named(["cmake"]), tmp_path, Release("2.0.1")).path)
+    answer = http("GET", f"/v1/jobs/{job}/exports/CMake?version=2.0.1", 200)
+    assert f'"{folder.name}.zip"' in answer.headers["Content-Disposition"]
+    with zipfile.ZipFile(io.BytesIO(answer.content)) as packed:
+        files = {name: packed.read(name) for name in packed.namelist() if name[-1] != "/"}
+    written = (path for path in folder.rglob("*") if path.is_file() and path.name != "SHA256SUMS")
+    assert files == {path.relative_to(tmp_path).as_posix(): path.read_bytes() for path in written}
+    assert "choose from" in http.reason("GET", f"/v1/jobs/{job}/exports/make", 400)
+    assert "does not build" in http.reason("GET", f"/v1/jobs/{job}/exports/cmsis-pack", 409)
+    (candidate,) = http("GET", f"/v1/jobs/{job}/candidates", 200).json()["candidates"]
+    assert candidate["status"] == "verified"
+    assert "no log" in http.reason("GET", f"/v1/jobs/{job}/log", 404)
+    (compiler,) = http("GET", "/v1/compilers", 200).json()["compilers"]
+    assert (compiler["description"]["name"], compiler["workers"]) == ("stub", 1)
+
+
+def test_a_log_is_its_tenants(http: Http, place: Place) -> None:
+    log, store = "Größe\n".encode(), place.running.store
+    end = JobEnd(tenant="acme", job_id="broken", state=JobState.FAILED, log=sha256(log))
+    store.put(keys.tenant_log("acme", sha256(log)), log)
+    store.put_if_absent(
+        keys.job_result("acme", "broken"), JobEnded(id="1", source="test", data=end).encoded()
+    )
+    assert (
+        http("GET", "/v1/jobs/broken/log", 200).text
+        == HttpClient(http.url, API_TOKENS["acme"]).log("broken")
+        == "Größe\n"
+    )
+    Http(place.standby, API_TOKENS["lab"])("GET", "/v1/jobs/broken/log", 404)
 
 
 def test_an_id_belongs_to_its_first_order(http: Http) -> None:

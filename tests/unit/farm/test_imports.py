@@ -26,6 +26,7 @@ def test_starting_a_scheduler_loads_no_compiler() -> None:
     pools, modules = done.stdout.splitlines()
     assert "prepare" in pools.split()
     assert "tinymlaas.scheduler.core" in modules.split()
+    assert "tinymlaas.module.exports.package" in modules.split(), "its image has no NumPy"
     assert not HEAVY & set(modules.split())
     assert not {
         name for name in modules.split() if name.startswith("tinymlaas.workers.compilers.tvm")

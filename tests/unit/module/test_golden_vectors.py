@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 
 from tinymlaas.contract.errors import Failure, VerificationError
 from tinymlaas.contract.tensors import DType, TensorSpec
+from tinymlaas.module.golden_files import golden_files
 from tinymlaas.module.golden_vectors import (
     GOLDEN_INDEX,
     Golden,
@@ -128,3 +129,12 @@ def test_fuzz_index(samples: object, shape: list[int], dtype: str, data: bytes) 
     except VerificationError:
         return
     assert golden.inputs[0].nbytes == len(data)
+
+
+@pytest.mark.parametrize("dtype", list(DType))
+def test_files_are_read_without_numpy_as_with_it(dtype: DType) -> None:
+    array = (np.arange(12).reshape(3, 4) * 9.25).astype(dtype.value)
+    spec = TensorSpec(name="x", dtype=dtype, shape=(4,))
+    (raw,) = golden_files(encode_golden(Golden((array,), ()), [spec], [])).inputs
+    assert list(raw.values()) == array.astype(float).ravel().tolist()
+    assert raw.first(2) == array[:2].tobytes()

@@ -3,14 +3,21 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from functools import partial
+from math import isfinite
 
 from tinymlaas.contract.device import MemoryKind
 from tinymlaas.contract.manifest import ModuleManifest
 from tinymlaas.contract.tensors import TensorSpec
-from tinymlaas.models import numerics
-from tinymlaas.models.arrays import Array
+from tinymlaas.models.tolerance import (
+    FLOATS,
+    QUANTIZED_TOLERANCE,
+    range_between,
+    tolerance,
+    unrounded,
+)
 from tinymlaas.module.archive import Archive
-from tinymlaas.module.golden_vectors import decode_golden, samples_of
+from tinymlaas.module.golden_files import RawTensor, golden_files
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of
 
@@ -43,24 +50,27 @@ def example_of(archive: Archive) -> Example:
     Raises:
         VerificationError: the archive has no golden samples.
     """
-    manifest, golden = archive.manifest, decode_golden(archive.members)
+    manifest, golden = archive.manifest, golden_files(archive.members)
     count = min(golden.samples, _room(manifest))
     specs = [tensor.spec for tensor in manifest.outputs]
     proven = manifest.verification.numerics if manifest.verification else None
     exact = proven is not None and proven.bit_exact
-    stepped = proven is not None and proven.tolerance >= numerics.QUANTIZED_TOLERANCE
-    shares = numerics.tolerances(specs, samples_of(golden.outputs, golden.samples), stepped=stepped)
+    stepped = proven is not None and proven.tolerance >= QUANTIZED_TOLERANCE
+    shares = [
+        tolerance(spec, partial(_range, raw), stepped=stepped)
+        for spec, raw in zip(specs, golden.outputs, strict=True)
+    ]
     if golden.proven:
-        shares = numerics.unrounded(specs)
+        shares = unrounded(specs)
     elif proven is not None and stepped:  # the steps of its layers may have added up to more
         shares = [share and max(share, proven.tolerance) for share in shares]
     outputs = []
-    for spec, array, share in zip(specs, golden.proven or golden.outputs, shares, strict=True):
+    for spec, raw, share in zip(specs, golden.proven or golden.outputs, shares, strict=True):
         # Another compiler may round floats otherwise, but not integers.
-        bound = 0.0 if exact and array.dtype.kind != "f" else share * numerics.value_range([array])
-        outputs.append(Tensor(spec, _rows(array[:count]), bound))
+        bound = 0.0 if exact and raw.dtype not in FLOATS else share * _range(raw)
+        outputs.append(Tensor(spec, _rows(raw.first(count)), bound))
     pairs = zip(manifest.inputs, golden.inputs, strict=True)
-    inputs = tuple(Tensor(tensor.spec, _rows(array[:count])) for tensor, array in pairs)
+    inputs = tuple(Tensor(tensor.spec, _rows(raw.first(count))) for tensor, raw in pairs)
     return Example(count, inputs, tuple(outputs))
 
 
@@ -72,6 +82,11 @@ def _room(manifest: ModuleManifest) -> int:
     return max(1, room // max(1, sample))
 
 
-def _rows(array: Array) -> tuple[str, ...]:
-    data = array.astype(array.dtype.newbyteorder("<")).tobytes() or b"\0"
+def _range(raw: RawTensor) -> float:
+    least = min(filter(isfinite, raw.values()), default=0.0)
+    return range_between(least, max(filter(isfinite, raw.values()), default=0.0))
+
+
+def _rows(data: bytes) -> tuple[str, ...]:
+    data = data or b"\0"
     return tuple(",".join(map(str, data[at : at + _ROW])) for at in range(0, len(data), _ROW))

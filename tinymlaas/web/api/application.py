@@ -19,21 +19,32 @@ from starlette.types import Message, Receive, Scope, Send
 
 from tinymlaas.client import Client
 from tinymlaas.contract.errors import TinymlaasError
-from tinymlaas.web.api import catalog_routes, fleet_routes, job_routes
+from tinymlaas.web.api import catalog_routes, export_routes, fleet_routes, job_routes
+from tinymlaas.web.api.access_log import Visit
 from tinymlaas.web.api.bodies import Bodies
 from tinymlaas.web.api.document import document
-from tinymlaas.web.api.errors import JSON, HttpError, error_answer
+from tinymlaas.web.api.errors import JSON, HttpError, as_http_error, error_answer
+from tinymlaas.web.api.grant import BadToken, Grant
+from tinymlaas.web.api.oidc import Providers
 from tinymlaas.web.api.routing import CONTEXT, Context, Route, Services, answer
-from tinymlaas.web.api.tokens import TOKENS_VARIABLE, Tokens
+from tinymlaas.web.api.tokens import TOKENS_VARIABLE, Tokens, bearer
 from tinymlaas.web.status.asgi import RequestLimiter
 from tinymlaas.web.status.http import Busy, HttpResponse
 from tinymlaas.web.status.records import Records
 
-ROUTERS = (job_routes.router, catalog_routes.router, fleet_routes.devices, fleet_routes.rollouts)
+ROUTERS = (
+    job_routes.router,
+    export_routes.router,
+    catalog_routes.router,
+    fleet_routes.devices,
+    fleet_routes.rollouts,
+)
 OPERATIONS = tuple(each for router in ROUTERS for each in router.routes if isinstance(each, Route))
 DOCUMENT = "/v1/openapi.json"
 REQUESTS, REQUESTS_OF_A_TENANT = 256, 128  # at a time; one that waits or follows holds a thread
 _ALWAYS = [(b"cache-control", b"no-store"), (b"x-accel-buffering", b"no")]  # nginx holds events
+_CHALLENGE, _BEARER = "WWW-Authenticate", 'Bearer realm="tinymlaas"'
+_OIDC_THREADS = 8  # of their own: a slow provider keeps no other token waiting
 _EXPECTED = (TinymlaasError, Busy, RequestValidationError, HTTPException, ClientDisconnect)
 _log = logging.getLogger(__name__)
 
@@ -47,9 +58,14 @@ class Api:
         """Answer 503 until `open` is called; `answered` gets the status of each answer.
 
         `keyring` is the file that names the farm's keys.
+
+        Raises:
+            UsageError: the access file cannot be read, or has mistakes.
         """
         self._keyring = keyring
         self._tokens = tokens
+        tokens.load()
+        self._providers, self._strangers = Providers(), RequestLimiter(_OIDC_THREADS)
         self._answered = answered
         self._services: Services | None = None
         self._limiter = RequestLimiter(REQUESTS)
@@ -69,25 +85,42 @@ class Api:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer one request."""
-        headers, status = Headers(scope=scope), 0
+        headers, visit = Headers(scope=scope), Visit(scope)
 
         async def sent(message: Message) -> None:
-            nonlocal status
             if message["type"] == "http.response.start":
-                status = message["status"]
-                self._answered(int(status))
+                visit.status = int(message["status"])
+                self._answered(visit.status)
                 message["headers"] = [*message["headers"], *_ALWAYS]
             await send(message)
 
         try:
-            await self._answer(scope, headers, receive, sent)
+            await self._answer(visit, headers, receive, sent)
         except Exception as error:
             if not isinstance(error, _EXPECTED):
                 _log.exception("a request failed: %s %a", scope["method"], scope["path"][:200])
-            if not status:  # else the server ends the connection, if the answer is not whole
+            if not visit.status:  # else the server ends the connection, if the answer is not whole
+                visit.refusal = as_http_error(error).reasons[0]
                 await self._limiter.send(error_answer(error, headers), scope, receive, sent)
+        finally:
+            visit.log()
 
-    async def _answer(self, scope: Scope, headers: Headers, receive: Receive, send: Send) -> None:
+    async def _grant(self, headers: Headers) -> Grant:
+        token = bearer(headers.get("authorization", ""))
+        if not token:
+            reason = "a tenant's token is needed: Authorization: Bearer TOKEN"
+            raise HttpError(HTTPStatus.UNAUTHORIZED, reason, headers={_CHALLENGE: _BEARER})
+        try:
+            found, rules = self._tokens.grant(token), self._tokens.oidc
+            if found is None and not rules:
+                raise BadToken("the token is not known")
+            return found or await self._strangers.call(lambda: self._providers.grant(token, rules))
+        except BadToken as error:
+            invalid = {_CHALLENGE: f'{_BEARER}, error="invalid_token"'}  # RFC 6750, 3.1
+            raise HttpError(HTTPStatus.UNAUTHORIZED, *error.reasons, headers=invalid) from None
+
+    async def _answer(self, visit: Visit, headers: Headers, receive: Receive, send: Send) -> None:
+        scope = visit.scope
         path = scope["path"]
         if not self._tokens.any:
             reason = f"the HTTP API is off: set {TOKENS_VARIABLE} for the scheduler"
@@ -96,13 +129,7 @@ class Api:
             found = HttpResponse(HTTPStatus.OK, JSON, await self._limiter.call(_document))
             await self._limiter.send(found, scope, receive, send)
             return
-        grant = self._tokens.grant(headers.get("authorization", ""))
-        if grant is None:
-            raise HttpError(
-                HTTPStatus.UNAUTHORIZED,
-                "a tenant's token is needed: Authorization: Bearer TOKEN",
-                headers={"WWW-Authenticate": 'Bearer realm="tinymlaas"'},
-            )
+        grant = visit.grant = await self._grant(headers)
         if grant.tenant not in self._shares:
             self._shares[grant.tenant] = RequestLimiter(REQUESTS_OF_A_TENANT)
             # FastAPI runs routes, and Starlette writes uploads, in the loop's 40 default threads.

@@ -16,6 +16,7 @@ from tinymlaas.targets import catalog
 from tinymlaas.targets.catalog import BoardList
 from tinymlaas.targets.profile_files import is_profile
 from tinymlaas.web.api.errors import HttpError
+from tinymlaas.web.api.grant import Grant
 from tinymlaas.web.api.routing import Call, answer, as_json, media, routes
 from tinymlaas.web.status.http import HttpResponse
 
@@ -75,6 +76,12 @@ def list_exports() -> Response:
     """List the build systems that a job's module can be exported for."""
     found = (ExportFormat(system=each.name, cores=tuple(sorted(each.cores))) for each in SYSTEMS)
     return as_json(ExportFormats(exports=tuple(found)))
+
+
+@router.get("/v1/token", response_model=Grant)
+def get_token(call: Call) -> Response:
+    """Show whose your token is, what it may do, and until when."""
+    return as_json(call.grant)
 
 
 @router.get("/v1/keyring", **media(LINES))

@@ -12,7 +12,13 @@ from starlette.requests import ClientDisconnect
 
 from tinymlaas.client.errors import UnknownDevice, UnknownJob, UnknownRollout
 from tinymlaas.contract.base import Model
-from tinymlaas.contract.errors import Rejection, TinymlaasError, UsageError, VerificationError
+from tinymlaas.contract.errors import (
+    FarmBusy,
+    Rejection,
+    TinymlaasError,
+    UsageError,
+    VerificationError,
+)
 from tinymlaas.contract.wire import listed_faults
 from tinymlaas.web.status.http import Busy, HttpResponse
 
@@ -82,8 +88,8 @@ def as_http_error(error: Exception) -> HttpError:
 
 
 def _of_ours(error: TinymlaasError) -> HttpError:
-    if (seconds := getattr(error, "retry_after", None)) is not None:
-        later = {"Retry-After": str(seconds)}
+    if isinstance(error, FarmBusy):
+        later = {"Retry-After": str(error.retry_after)}
         return HttpError(HTTPStatus.TOO_MANY_REQUESTS, *error.reasons, headers=later)
     ours = HTTPStatus.SERVICE_UNAVAILABLE if error.retryable else HTTPStatus.BAD_GATEWAY
     status = next((status for kind, status in _STATUSES if isinstance(error, kind)), ours)

@@ -46,7 +46,7 @@ from tinymlaas.web.status.http import TEXT, HttpResponse
 from tinymlaas.web.status.records import Download
 
 _AGAIN_SECONDS = 1.0
-_ZIP, _BYTES = "application/zip", "application/octet-stream"
+ZIP, _BYTES = "application/zip", "application/octet-stream"
 router = routes("jobs")
 # The client checks an id, and says how to write one.
 Id = Annotated[str, Path(json_schema_extra={"pattern": f"^{JOB_ID}$"})]
@@ -94,6 +94,7 @@ def submit_job(call: Call, order: NewJob, query: Annotated[_Waiting, Query()]) -
 
     The answer is 202 once the job cannot be lost any more, or 200 if it ends within `wait`.
     The same order sent again with the same `job_id` is the same job; another order is 409.
+    After 429 there is no job, and the id is free.
     """
     trace = call.headers.get("traceparent", "")
     job = call.client.submit(
@@ -108,8 +109,7 @@ def submit_job(call: Call, order: NewJob, query: Annotated[_Waiting, Query()]) -
     if query.wait:
         with contextlib.suppress(NotFinished):
             return as_json(job.result(query.wait), Location=location)
-    if order.job_id is not None:
-        call.client.check(job.id)
+    call.client.check(job.id)
     accepted = JobStatus(job_id=job.id, tenant=call.client.tenant, status=JobState.QUEUED)
     return as_json(accepted, HTTPStatus.ACCEPTED, Location=location)
 
@@ -185,10 +185,10 @@ def get_log(call: Call, id: Id) -> Response:
     return answer(HttpResponse(HTTPStatus.OK, TEXT, log.encode()))
 
 
-@router.get("/v1/jobs/{id}/module", **media(_ZIP))
+@router.get("/v1/jobs/{id}/module", **media(ZIP))
 def get_module(call: Call, id: Id) -> Response:
     """Download a job's module."""
-    return _download(call, id, call.records.module, _ZIP)
+    return _download(call, id, call.records.module, ZIP)
 
 
 @router.get("/v1/jobs/{id}/provenance", **media(LINES))

@@ -20,9 +20,10 @@ from starlette.types import Receive, Scope, Send
 from tinymlaas.client import Client
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.errors import RetryableFailure, TinymlaasError, UsageError
+from tinymlaas.web.api.access_file import AREAS
 from tinymlaas.web.api.bodies import Bodies, gathered
 from tinymlaas.web.api.errors import JSON, ApiError, HttpError, as_http_error, error_body
-from tinymlaas.web.api.tokens import Grant
+from tinymlaas.web.api.grant import Grant
 from tinymlaas.web.status.asgi import RequestLimiter
 from tinymlaas.web.status.http import HttpResponse
 from tinymlaas.web.status.records import Records
@@ -173,6 +174,7 @@ def routes(area: str | None) -> APIRouter:
 
     Without an area, any token will do.
     """
+    assert area is None or area in AREAS  # noqa: S101 - else no token has its scopes
     return APIRouter(route_class=Route, tags=[area] if area else [], responses=_ERRORS)
 
 

@@ -1,61 +1,107 @@
-"""Reads the API's tokens from the environment, and finds the tenant of a request."""
+"""Finds what a request's bearer token allows, by the environment and the access file."""
 
 from __future__ import annotations
 
+import logging
 import re
+import time
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from pathlib import Path
 
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.patterns import TENANT
 from tinymlaas.settings import API_TOKEN_VARIABLE, API_URL_VARIABLE
+from tinymlaas.web.api.access_file import SCOPES, AccessFile, OidcRule, read_access
+from tinymlaas.web.api.grant import BadToken, Grant
 
 TOKENS_VARIABLE = "TINYMLAAS_API_TOKENS"
+ACCESS_VARIABLE = "TINYMLAAS_API_ACCESS"
 # What `farm up` writes for a tenant's own scripts.
 URL_VARIABLE, TOKEN_VARIABLE = API_URL_VARIABLE, API_TOKEN_VARIABLE
+LOOK_SECONDS = 1.0  # whether the access file has changed
 _PAIR = re.compile(rf"({TENANT})=([!-~]{{16,256}})")
+_log = logging.getLogger(__name__)
 
 
-@dataclass(frozen=True)
-class Grant:
-    """What a token may do as its `tenant`: all, unless it has `scopes`."""
-
-    tenant: str
-    scopes: frozenset[str] | None = None
-
-    def allows(self, scope: str) -> bool:
-        """Return whether it has `scope`; who may write may read."""
-        return self.scopes is None or bool({scope, scope.replace(":read", ":write")} & self.scopes)
-
-
-@dataclass(frozen=True)
 class Tokens:
-    """Tenants by the SHA-256 of their tokens, so that a look-up's time tells nothing of a token."""
+    """Grants by the SHA-256 of their tokens, so that a look-up's time tells nothing of a token.
 
-    tenants: Mapping[str, str] = field(default_factory=dict, repr=False)
+    For one thread.
+    """
+
+    def __init__(self, fixed: Mapping[str, Grant] | None = None, file: Path | None = None) -> None:
+        """Know the `fixed` grants; those of the access `file` are read by `load`."""
+        self._fixed = dict(fixed or {})
+        self._file = file
+        self._grants = self._fixed
+        self._seen: object = None
+        self._looked = float("-inf")
+        self.oidc: tuple[OidcRule, ...] = ()
 
     @property
     def any(self) -> bool:
         """Whether the API is on."""
-        return bool(self.tenants)
+        return bool(self._fixed) or self._file is not None
 
-    def grant(self, authorization: str) -> Grant | None:
-        """Return what the token in this Authorization header may do."""
-        scheme, _, token = authorization.partition(" ")
-        if scheme.lower() != "bearer":
-            return None
-        tenant = self.tenants.get(sha256(token.strip().encode()))
-        return None if tenant is None else Grant(tenant)
+    def load(self) -> None:
+        """Read the access file; its entry for a token replaces the environment's.
+
+        Raises:
+            UsageError: it cannot be read or has mistakes.
+        """
+        self._seen = self._state()
+        found = AccessFile() if self._file is None else read_access(self._file)
+        listed = {t.sha256: Grant(**t.model_dump(exclude={"sha256"})) for t in found.tokens}
+        self._grants, self.oidc = self._fixed | listed, found.oidc
+
+    def grant(self, token: str) -> Grant | None:
+        """Return what `token` allows, None if it is none of ours.
+
+        Raises:
+            BadToken: it has expired.
+        """
+        self._follow_file()
+        found = self._grants.get(sha256(token.encode()))
+        if found is not None and found.expires is not None and found.expires <= datetime.now(UTC):
+            when = f"{found.expires.astimezone(UTC):%Y-%m-%d %H:%M} UTC"
+            raise BadToken(f"the token {found.name} of tenant {found.tenant} expired at {when}")
+        return found
+
+    def _state(self) -> object:
+        try:
+            found = self._file.stat() if self._file else None
+        except OSError:
+            return "unreadable"
+        return found and (found.st_ino, found.st_ctime_ns, found.st_size)
+
+    def _follow_file(self) -> None:
+        if self._file is None or time.monotonic() - self._looked < LOOK_SECONDS:
+            return
+        self._looked = time.monotonic()
+        if self._state() != self._seen:
+            try:
+                self.load()
+            except UsageError as error:  # one slip must not lock every tenant out
+                _log.error("the access file's change is ignored", extra={"reason": str(error)})
+            else:
+                _log.info("the access file was read again")
+
+
+def bearer(authorization: str) -> str:
+    """Return the token in an Authorization header; empty if it has none."""
+    scheme, _, token = authorization.partition(" ")
+    return token.strip() if scheme.lower() == "bearer" else ""
 
 
 def from_environment(environment: Mapping[str, str]) -> Tokens:
-    """Return the tokens; without any the API is off.
+    """Return the tokens; without any the API is off. Those of the variable have all scopes.
 
     Raises:
         UsageError: an entry is malformed, or two tenants share a token. No token is quoted.
     """
-    tenants: dict[str, str] = {}
+    grants: dict[str, Grant] = {}
     entries = environment.get(TOKENS_VARIABLE, "").replace(",", " ").split()
     for number, entry in enumerate(entries, 1):
         found = _PAIR.fullmatch(entry)
@@ -64,7 +110,9 @@ def from_environment(environment: Mapping[str, str]) -> Tokens:
                 f"{TOKENS_VARIABLE}: entry {number} must be TENANT=TOKEN, with a token of 16 to "
                 "256 ASCII characters without spaces and commas"
             )
-        first = tenants.setdefault(sha256(found[2].encode()), found[1])
+        grant = Grant(tenant=found[1], name=f"entry-{number}", scopes=SCOPES)
+        first = grants.setdefault(sha256(found[2].encode()), grant).tenant
         if first != found[1]:
             raise UsageError(f"{TOKENS_VARIABLE}: {first} and {found[1]} have the same token")
-    return Tokens(tenants)
+    file = environment.get(ACCESS_VARIABLE, "").strip()
+    return Tokens(grants, Path(file) if file else None)

@@ -99,7 +99,8 @@ class Records:
             Busy: too much is being read.
             StoreError: the store cannot be read.
         """
-        if (known := self.known(tenant, job_id)) is not None:
+        known = self.known(tenant, job_id)
+        if known is not None and not known.data.state.repeatable:  # else it may have run again
             return known
         try:
             with self._place():
@@ -160,6 +161,16 @@ class Records:
             raise
         sent = ChunkStream(_proven(pieces, digest), self._sending.release)
         return Download(f"{_filename(end)}.zip", length, sent)
+
+    def read(self, key: keys.Key, most: int) -> bytes | None:
+        """Return an object, or None if it has more than `most` bytes.
+
+        Raises:
+            Busy, StoreError: see `end`; ObjectNotFound if there is none.
+        """
+        with self._place():
+            found = self._store.head(key)
+            return None if found is not None and found.size > most else self._store.get(key)
 
     def provenance(self, end: JobEnd) -> Download | None:
         """Return the module's provenance with all its signatures, None if there is none.

@@ -16,7 +16,7 @@ from openapi_spec_validator import OpenAPIV31SpecValidator
 from tests.support.http_api import SECONDS, Http
 from tests.unit.farm.test_web import get, spoken
 from tinymlaas import Client, HttpClient
-from tinymlaas.client.errors import NoScheduler, NotFinished
+from tinymlaas.client.errors import FarmBusy, NoScheduler, NotFinished
 from tinymlaas.client.orders import order_of
 from tinymlaas.client.uploads import Upload
 from tinymlaas.contract.errors import StoreError, UsageError
@@ -35,8 +35,9 @@ ACME, LAB = "acme-0123456789abcdef==", "lab-0123456789abcdef"
 MODEL = {"model": ("m.onnx", b"x")}
 
 
-def served(client: Any, given: str = f"acme={ACME},\n lab={LAB}\n") -> str:
-    api = Api(tokens.from_environment({tokens.TOKENS_VARIABLE: given}), lambda status: None)
+def served(client: Any, given: str = f"acme={ACME},\n lab={LAB}\n", access: object = "") -> str:
+    variables = {tokens.TOKENS_VARIABLE: given, tokens.ACCESS_VARIABLE: str(access)}
+    api = Api(tokens.from_environment(variables), lambda status: None)
     if client is not None:
         api.open(lambda tenant: client, Mock())
     well = Health(True, "well")
@@ -198,6 +199,37 @@ def test_a_stream_outlasts_silence_and_a_takeover_but_tells_of_a_fault() -> None
     for wanted in (["event: status", ":", ":", "event: end"], ["event: status", "event: error"]):
         lines = http("GET", "/v1/jobs/a/events", 200).text.splitlines()
         assert [line for line in lines if line and not line.startswith("data")] == wanted
+
+
+@pytest.mark.parametrize(
+    ("error", "status", "code"),
+    [(NoScheduler("x"), 503, "unavailable"), (StoreError("x"), 502, "service-failed")],
+)
+def test_an_error_is_no_failed_job(error: Exception, status: int, code: str) -> None:
+    http = Http(served(Mock(status=Mock(side_effect=error))), ACME)
+    body = {"error": code, "status": "error", "reasons": ["x"], "retryable": status == 503}
+    assert http("GET", "/v1/jobs/a", status).json() == body
+    earlier = {"User-Agent": "tinymlaas/0.2.0", "Accept": None}  # reads a job's states only
+    assert http.session.get(f"{http.url}/v1/jobs/a", headers=earlier).json()["status"] == "failed"
+
+
+def test_a_full_farm_says_when_to_come_back() -> None:
+    busy = Mock(side_effect=FarmBusy("full", retry_after=3600))
+    url = served(Mock(check=busy, tenant="acme"))
+    answer = Http(url, ACME)("POST", "/v1/jobs", 429, files=MODEL)
+    assert (answer.headers["Retry-After"], answer.json()["error"]) == ("3600", "busy")
+    with pytest.raises(FarmBusy, match="full") as raised:
+        HttpClient(url, ACME).submit(b"model", "host")
+    assert (raised.value.retry_after, busy.call_count) == (3600, 2)
+
+
+def test_a_fault_of_ours_is_answered_and_head_gets_no_body() -> None:
+    http = Http(served(Mock(status=Mock(side_effect=KeyError("secret")))), ACME)
+    assert http.reason("GET", "/v1/jobs/a", 500) == "see the scheduler's log"
+    answer = http.session.head(f"{http.url}/v1/boards/RPI-PICO")
+    assert (answer.status_code, answer.content) == (200, b"")
+    assert "given twice" in http.reason("GET", "/v1/jobs/a?wait=1&wait=2", 400)
+    assert "rpi-pico" in http.reason("GET", "/v1/boards/rpi-piko", 404)
 
 
 def test_a_busy_tenant_leaves_room_for_others(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,0 +1,114 @@
+"""Reads the files of an archive's golden vectors, without NumPy: a scheduler has none."""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from math import prod
+from typing import Annotated
+
+from pydantic import Field, ValidationError
+
+from tinymlaas.contract import strict_json
+from tinymlaas.contract.base import Model
+from tinymlaas.contract.errors import VerificationError
+from tinymlaas.contract.tensors import DType
+
+GOLDEN_INDEX = "verify/golden.json"
+PROVEN_FILE = "verify/proven_{}.bin"  # not in the index, which older readers take strictly
+_FORMAT = 1
+_STRUCT_CODES = {
+    DType.FLOAT32: "f",
+    DType.FLOAT16: "e",
+    DType.INT8: "b",
+    DType.UINT8: "B",
+    DType.INT16: "h",
+    DType.INT32: "i",
+    DType.INT64: "q",
+    DType.BOOL: "?",
+}
+
+
+class VectorFile(Model):
+    """The file of one tensor; `shape` is that of one sample."""
+
+    name: str
+    dtype: DType
+    shape: tuple[Annotated[int, Field(ge=0)], ...]
+    file: str
+
+
+class GoldenIndex(Model):
+    """``verify/golden.json``."""
+
+    format: Annotated[int, Field(ge=_FORMAT, le=_FORMAT)] = _FORMAT
+    samples: Annotated[int, Field(ge=0)]
+    inputs: tuple[VectorFile, ...]
+    outputs: tuple[VectorFile, ...]
+
+
+@dataclass(frozen=True)
+class RawTensor:
+    """All samples of a tensor as they are stored; `shape` is that of one sample."""
+
+    dtype: DType
+    shape: tuple[int, ...]
+    data: bytes
+
+    def first(self, samples: int) -> bytes:
+        """Return the bytes of the first `samples`."""
+        return self.data[: samples * prod(self.shape) * self.dtype.itemsize]
+
+    def values(self) -> Iterator[float]:
+        """Yield the elements."""
+        code = f"<{_STRUCT_CODES[self.dtype]}"
+        return (float(value) for (value,) in struct.iter_unpack(code, self.data))
+
+
+@dataclass(frozen=True)
+class GoldenFiles:
+    """The tensors of `golden_vectors.Golden` as they are stored."""
+
+    samples: int
+    inputs: tuple[RawTensor, ...]
+    outputs: tuple[RawTensor, ...]
+    proven: tuple[RawTensor, ...]
+
+
+def golden_files(members: Mapping[str, bytes]) -> GoldenFiles:
+    """Return the golden vectors in an archive's `members`.
+
+    Raises:
+        VerificationError: the index is missing or malformed, or a file has the wrong size.
+    """
+    data = members.get(GOLDEN_INDEX)
+    if data is None:
+        raise VerificationError(f"the archive has no {GOLDEN_INDEX}: it cannot be run again")
+    try:
+        index = GoldenIndex.model_validate(strict_json.loads(data, GOLDEN_INDEX))
+    except ValidationError as error:
+        reason = error.errors(include_url=False, include_input=False)[0]["msg"]
+        raise VerificationError(f"{GOLDEN_INDEX} is malformed: {reason}") from None
+    outputs = index.outputs if PROVEN_FILE.format(0) in members else ()
+    proven = (
+        each.model_copy(update={"file": PROVEN_FILE.format(i)}) for i, each in enumerate(outputs)
+    )
+    return GoldenFiles(
+        index.samples,
+        tuple(_tensor(members, vector, index.samples) for vector in index.inputs),
+        tuple(_tensor(members, vector, index.samples) for vector in index.outputs),
+        tuple(_tensor(members, vector, index.samples) for vector in proven),
+    )
+
+
+def _tensor(members: Mapping[str, bytes], vector: VectorFile, samples: int) -> RawTensor:
+    raw = members.get(vector.file)
+    if raw is None:
+        raise VerificationError(f"the archive lacks the golden file {vector.file[:100]!a}")
+    size = samples * prod(vector.shape) * vector.dtype.itemsize
+    if len(raw) != size:
+        raise VerificationError(
+            f"golden file {vector.file[:100]!a} has {len(raw)} bytes, not {size}"
+        )
+    return RawTensor(vector.dtype, vector.shape, raw)

@@ -1,0 +1,191 @@
+"""Reads who may use the HTTP API from a TOML file, which holds no secret.
+
+[[tokens]]
+tenant = "acme"
+name = "ci"                # in the access log
+sha256 = "9f86…"           # of the token
+scopes = ["jobs:write"]
+expires = 2027-01-31T00:00:00Z
+
+[[oidc]]
+issuer = "https://token.actions.githubusercontent.com"
+audience = "tinymlaas"
+tenant = "acme"            # or tenant_claim = "tenant"
+claims = { repository = "acme/*" }
+scopes = ["jobs:write"]
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import secrets
+import tomllib
+from collections.abc import Sequence
+from datetime import UTC, date, datetime, time
+from pathlib import Path
+from typing import Annotated, Self
+from urllib.parse import urlsplit
+
+from pydantic import (
+    AfterValidator,
+    AwareDatetime,
+    BeforeValidator,
+    Field,
+    ValidationError,
+    model_validator,
+)
+
+from tinymlaas.contract.base import Model
+from tinymlaas.contract.digest import Sha256, sha256
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.messages import TenantName
+from tinymlaas.contract.quantities import age, deadline
+from tinymlaas.contract.text import decoded
+from tinymlaas.contract.wire import faults
+from tinymlaas.system.host import is_loopback
+
+AREAS = ("jobs", "devices", "rollouts", "webhooks")
+SCOPES = tuple(f"{area}:{verb}" for area in AREAS for verb in ("read", "write"))
+
+
+def _scope(text: str) -> str:
+    if text.strip().lower() not in SCOPES:
+        raise ValueError(f"a scope is one of {', '.join(AREAS)}, followed by :read or :write")
+    return text.strip().lower()
+
+
+def trusted_url(url: str) -> str:
+    """Return `url` if keys may be taken from it; raises ValueError."""
+    parts = urlsplit(url)
+    host = parts.hostname or ""
+    if not (host and (parts.scheme == "https" or (parts.scheme == "http" and is_loopback(host)))):
+        raise ValueError("must begin with https://, unless it is on this machine")
+    return url
+
+
+def _moment(value: object) -> object:
+    """Take a day as its beginning in UTC."""
+    is_day = isinstance(value, date) and not isinstance(value, datetime)
+    return datetime.combine(value, time(), UTC) if is_day else value  # type: ignore[arg-type]
+
+
+_Scopes = Annotated[tuple[Annotated[str, AfterValidator(_scope)], ...], Field(min_length=1)]
+_Url = Annotated[str, AfterValidator(trusted_url)]
+_Lower = BeforeValidator(lambda text: text.lower() if isinstance(text, str) else text)
+
+
+class TokenEntry(Model):
+    """One token, by its digest."""
+
+    tenant: TenantName
+    name: Annotated[str, Field(pattern=r"^[A-Za-z0-9][A-Za-z0-9_.@-]{0,63}$")]
+    sha256: Annotated[Sha256, _Lower]
+    scopes: _Scopes
+    expires: Annotated[AwareDatetime | None, BeforeValidator(_moment)] = None
+
+
+class OidcRule(Model):
+    """Whose tokens of an OpenID Connect provider count, and as which tenant.
+
+    Each of `claims` is a pattern, in which ``*`` is any text. `jwks_uri` is for a provider without
+    a discovery document.
+    """
+
+    issuer: _Url
+    audience: Annotated[str, Field(min_length=1)]
+    scopes: _Scopes
+    tenant: TenantName | None = None
+    tenant_claim: str | None = None
+    claims: dict[str, str | bool | int] = {}
+    jwks_uri: _Url | None = None
+
+    @model_validator(mode="after")
+    def _names_somebody(self) -> Self:
+        if (self.tenant is None) == (self.tenant_claim is None):
+            raise ValueError("give either tenant or tenant_claim")
+        if self.tenant is not None and not self.claims:
+            raise ValueError(
+                "give claims, or everybody who has an account at the issuer is this tenant; if "
+                'that is meant, write claims = { sub = "*" }'
+            )
+        return self
+
+
+class AccessFile(Model):
+    """The whole file."""
+
+    tokens: tuple[TokenEntry, ...] = ()
+    oidc: tuple[OidcRule, ...] = ()
+
+    @model_validator(mode="after")
+    def _distinct(self) -> Self:
+        first: dict[str, TokenEntry] = {}
+        for each in self.tokens:
+            if (other := first.setdefault(each.sha256, each)) is not each:
+                raise ValueError(f"the tokens {other.name} and {each.name} are the same")
+        return self
+
+
+def read_access(path: Path) -> AccessFile:
+    """Return what the file says.
+
+    Raises:
+        UsageError: it cannot be read or has mistakes.
+    """
+    return _parsed(_text(path), path)
+
+
+def _text(path: Path) -> str:
+    try:
+        return decoded(path.read_bytes())
+    except (OSError, UnicodeDecodeError) as error:
+        why = getattr(error, "strerror", None) or error
+        raise UsageError(f"cannot read the access file {path}: {why}") from None
+
+
+def _parsed(text: str, path: Path) -> AccessFile:
+    try:
+        return AccessFile.model_validate(tomllib.loads(text))
+    except tomllib.TOMLDecodeError as error:
+        raise UsageError(f"the access file {path} is not valid TOML: {error}") from None
+    except ValidationError as error:
+        raise UsageError(f"the access file {path}: {faults(error)}") from None
+
+
+def expiry(text: str) -> datetime | None:
+    """Read ``90d``, a day, a time with its zone, or ``never``; raises ValueError."""
+    if text.strip().lower() == "never":
+        return None
+    if not re.match(r"\s*\d{4}-", text):
+        return datetime.now(UTC) + age(text)
+    found = deadline(text if ":" in text else f"{text.strip()}T00:00Z")
+    if not isinstance(found, datetime) or found <= datetime.now(UTC):
+        raise ValueError("that is in the past")
+    return found
+
+
+def with_new_token(
+    path: Path, tenant: str, name: str, scopes: Sequence[str], expires: datetime | None
+) -> tuple[str, str]:
+    """Return a new token, and the text of the file at `path` with its entry added.
+
+    Raises:
+        UsageError: an argument or the file is malformed, or the tenant has a token of this name.
+    """
+    token = f"tml_{secrets.token_hex(24)}"  # the prefix is for scanners of leaked secrets
+    given = {"tenant": tenant, "name": name, "sha256": sha256(token.encode()), "scopes": scopes}
+    try:
+        entry = TokenEntry.model_validate(given)
+    except ValidationError as error:
+        raise UsageError(faults(error)) from None
+    before = _text(path) if path.exists() else ""
+    if any((each.tenant, each.name) == (tenant, name) for each in _parsed(before, path).tokens):
+        raise UsageError(f"{path} has a token {name} of tenant {tenant}: choose another name")
+    fields = entry.model_dump(exclude_none=True)
+    lines = ["[[tokens]]", *(f"{key} = {json.dumps(value)}" for key, value in fields.items())]
+    if expires is not None:
+        lines.append(f"expires = {expires.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}")
+    text = "\n".join([*([before.rstrip(), ""] if before.strip() else []), *lines, ""])
+    _parsed(text, path)
+    return token, text

@@ -1,0 +1,182 @@
+"""Checks bearer tokens of OpenID Connect providers with PyJWT.
+
+Keys come only from the issuers that the operator names, never from an address in a token.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import logging
+import re
+import threading
+import time
+import urllib.request
+from collections.abc import Callable, Mapping, Sequence
+from datetime import UTC, datetime
+from fnmatch import fnmatchcase
+from http.client import HTTPException
+from typing import Any
+from urllib.parse import urlsplit
+
+import jwt
+
+from tinymlaas.client.http_requests import opener_for
+from tinymlaas.contract.errors import RetryableFailure
+from tinymlaas.contract.patterns import TENANT
+from tinymlaas.web.api.access_file import SCOPES, OidcRule, trusted_url
+from tinymlaas.web.api.grant import BadToken, Grant
+
+# No HMAC, for which a public key would be the secret (RFC 8725, 2.1).
+_KEY_TYPES = {"RS": "RSA", "PS": "RSA", "ES": "EC", "Ed": "OKP"}
+_ALGORITHMS = [*(f"{k}{bits}" for k in ("RS", "PS", "ES") for bits in (256, 384, 512)), "EdDSA"]
+_CLOCK_SKEW_SECONDS = 30
+_FRESH_SECONDS = 300.0
+_ASK_SECONDS = 10.0  # between two requests to a provider, whatever tokens arrive
+_STALE_SECONDS = 86_400.0  # for which keys outlast a provider that is away
+_TIMEOUT_SECONDS = 5.0
+_MOST_BYTES = 1 << 20
+_LATEST = datetime(9999, 1, 1, tzinfo=UTC).timestamp()
+_log = logging.getLogger(__name__)
+
+
+class Providers:
+    """Checks tokens, and remembers the providers' keys. Safe to share between threads."""
+
+    def __init__(self, now: Callable[[], float] = time.monotonic) -> None:
+        """Know no key yet."""
+        self._now = now
+        self._keys: dict[tuple[str, str | None], _Keys] = {}
+
+    def grant(self, token: str, rules: Sequence[OidcRule]) -> Grant:
+        """Return what the first of `rules` that fits the token allows.
+
+        Raises:
+            BadToken: none fits, or the token is not its issuer's.
+            RetryableFailure: the issuer's keys cannot be had.
+        """
+        try:
+            unverified = jwt.decode_complete(token, options={"verify_signature": False})
+        except jwt.PyJWTError:
+            raise BadToken("the token is not known") from None
+        issuer, why = unverified["payload"].get("iss"), "its issuer is not trusted"
+        for rule in (each for each in rules if each.issuer == issuer):
+            try:
+                claims = self._verified(token, unverified["header"], rule)
+            except (jwt.PyJWTError, OverflowError, TypeError) as error:  # of a time like 1e999
+                why = str(error).lower()
+                continue
+            if (found := _grant(claims, rule)) is not None:
+                return found
+            why = "its claims fit no tenant"
+        raise BadToken(f"the OIDC token is refused: {why}")
+
+    def _verified(self, token: str, header: Mapping[str, Any], rule: OidcRule) -> dict[str, Any]:
+        algorithm = header.get("alg")
+        if not isinstance(algorithm, str) or algorithm not in _ALGORITHMS:
+            raise jwt.InvalidAlgorithmError("it is not signed by RSA, ECDSA or EdDSA")
+        keys = self._keys.setdefault((rule.issuer, rule.jwks_uri), _Keys(rule, self._now))
+        for key in keys.named(header.get("kid")):
+            if key.get("kty") == _KEY_TYPES[algorithm[:2]] and key.get("alg") in (None, algorithm):
+                with contextlib.suppress(jwt.InvalidSignatureError, jwt.InvalidKeyError):
+                    return jwt.decode(
+                        token,
+                        jwt.PyJWK(key, algorithm),
+                        algorithms=[algorithm],
+                        audience=rule.audience,
+                        issuer=rule.issuer,
+                        leeway=_CLOCK_SKEW_SECONDS,
+                        options={"require": ["exp", "sub"]},
+                    )
+        raise jwt.InvalidSignatureError("no key of its issuer has signed it")
+
+
+def _grant(claims: Mapping[str, Any], rule: OidcRule) -> Grant | None:
+    tenant = rule.tenant or claims.get(rule.tenant_claim or "")
+    if not isinstance(tenant, str) or not re.fullmatch(TENANT, tenant):
+        return None
+    if not all(_fits(claims.get(name), pattern) for name, pattern in rule.claims.items()):
+        return None
+    expires = datetime.fromtimestamp(min(int(claims["exp"]), _LATEST), UTC)
+    name = claims["sub"][:200].encode(errors="replace").decode()
+    most = Grant(tenant=tenant, name=name, scopes=rule.scopes, expires=expires)
+    # RFC 9068 has `scope`, Microsoft and Okta `scp`. One that names none of ours has the rule's.
+    asked = claims.get("scope") or claims.get("scp") or ""
+    words = asked if isinstance(asked, list) else str(asked).split()
+    if not (ours := tuple(each for each in SCOPES if each in words)):
+        return most
+    own = most.model_copy(update={"scopes": ours})
+    both = tuple(each for each in SCOPES if own.allows(each) and most.allows(each))
+    return most.model_copy(update={"scopes": both})
+
+
+def _fits(value: object, pattern: str | int) -> bool:
+    """Return whether a claim fits; of a list, such as groups, one member must."""
+    if isinstance(value, list):
+        return any(_fits(each, pattern) for each in value)
+    if isinstance(value, str) and isinstance(pattern, str):
+        return fnmatchcase(value, re.sub(r"([?[])", r"[\1]", pattern))
+    return type(value) is type(pattern) and value == pattern
+
+
+class _Keys:
+    """One provider's signing keys (RFC 7517), fetched again when they are old or lack a key."""
+
+    def __init__(self, rule: OidcRule, now: Callable[[], float]) -> None:
+        self._rule, self._now = rule, now
+        self._fetching = threading.Lock()
+        self._keys: list[dict[str, Any]] = []
+        self._asked = self._fetched = float("-inf")
+
+    def named(self, name: object) -> list[dict[str, Any]]:
+        """Return the keys with this id, or all without one.
+
+        Raises:
+            RetryableFailure: none is known, and the provider is away.
+        """
+        known = self._known(name)
+        due = not known or self._now() - self._fetched > _FRESH_SECONDS
+        if due and self._fetching.acquire(blocking=not known):
+            try:
+                self._refresh()
+            finally:
+                self._fetching.release()
+            known = self._known(name)
+        if not known and self._asked > self._fetched:
+            raise RetryableFailure(
+                f"the keys of {self._rule.issuer} cannot be fetched: see the scheduler's log"
+            )
+        return known
+
+    def _known(self, name: object) -> list[dict[str, Any]]:
+        if self._now() - self._fetched > _STALE_SECONDS:
+            return []
+        return [key for key in self._keys if name is None or key.get("kid") == name]
+
+    def _refresh(self) -> None:
+        if self._now() - self._asked < _ASK_SECONDS:
+            return
+        try:
+            listed = _fetched(self._rule.jwks_uri or _discovered(self._rule.issuer))["keys"]
+            self._keys = [key for key in listed if key.get("use", "sig") == "sig"]
+        except (OSError, HTTPException, ValueError, KeyError, TypeError, AttributeError) as error:
+            about = {"issuer": self._rule.issuer, "reason": f"{type(error).__name__}: {error}"}
+            _log.warning("an OIDC provider's keys cannot be fetched", extra=about)
+            self._asked = self._now()
+        else:
+            self._asked = self._fetched = self._now()
+
+
+def _discovered(issuer: str) -> str:
+    """Return where the keys are: OpenID Connect Discovery 1.0, 4.1 and 4.3."""
+    found = _fetched(f"{issuer.removesuffix('/')}/.well-known/openid-configuration")
+    if found["issuer"] != issuer:
+        raise ValueError(f"its discovery document is of the issuer {found['issuer']}")
+    return trusted_url(found["jwks_uri"])
+
+
+def _fetched(url: str) -> Any:
+    # Some providers' firewalls refuse urllib's own User-Agent.
+    request = urllib.request.Request(url, headers={"User-Agent": "tinymlaas"})  # noqa: S310 - see `trusted_url`
+    with opener_for(urlsplit(url).hostname or "").open(request, timeout=_TIMEOUT_SECONDS) as answer:
+        return json.loads(answer.read(_MOST_BYTES))
