@@ -9,14 +9,16 @@ from pathlib import Path
 
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 
-from tinymlaas.contract.accelerators import GPU
+from tinymlaas.contract.accelerators import ETHOS_U, GPU
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.manifest import Level
+from tinymlaas.contract.manifest import Level, ModuleManifest
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.exports.example import example_of
-from tinymlaas.module.exports.systems import System
+from tinymlaas.module.exports.sources import below, c_files, extras_of
+from tinymlaas.module.exports.systems import SYSTEMS, System
 from tinymlaas.module.notice import NOTICE_PATH, notice
 from tinymlaas.module.sbom import SBOM_PATH
+from tinymlaas.module.source_list import symbols_header
 from tinymlaas.targets.cores import record_of
 
 _TEMPLATES = Path(__file__).parent / "templates"
@@ -31,7 +33,6 @@ _OPTIMISATION = re.compile(
 # Results may depend on these; the others are for speed.
 _NEEDED = ("-fno-strict-aliasing", "-fwrapv", "-ffp-contract=off")
 _DEFINITION = re.compile(r"-D(\w+)(?:=([\w.+-]*))?", re.ASCII)
-_INCLUDE = re.compile(rb'^([ \t]*#[ \t]*include[ \t]*")([^"\n]+)"', re.MULTILINE)
 
 
 @dataclass(frozen=True)
@@ -65,17 +66,14 @@ def files_of(archive: Archive, system: System, release: Release) -> dict[str, by
     if manifest.target.accelerator == GPU:  # its library is only the stand-in for the CPU
         raise UsageError("a GPU module is not exported: unpack it, and compile a file of src/gpu/")
     system.check(manifest.target.core)
-    sources = _sources(archive)
-    linked = manifest.footprint.level is not Level.ESTIMATED
-    if not sources and not (system.takes_library and linked):
-        raise UsageError(
-            f"this module of {manifest.compiler.name} has no standalone C sources: "
-            f"{'export it as cmake, or ' * linked}compile with --compiler native"
-        )
-    libraries = _below(archive, "lib/") if system.takes_library else {}
+    sources, extras = c_files(archive), extras_of(archive)
+    if not sources:
+        _check_library(manifest, system)
+    libraries = below(archive, "lib/") if system.takes_library or not sources else {}
     flags = manifest.compiler.cflags
     level = next((flag[1:] for flag in reversed(flags) if re.fullmatch("-O[0-3s]", flag)), "O2")
     needed = [flag for flag in _NEEDED if flag in flags]
+    symbols = symbols_header(manifest.name)
     facts = {
         **names,
         "NAME": manifest.name.upper(),
@@ -87,6 +85,10 @@ def files_of(archive: Archive, system: System, release: Release) -> dict[str, by
         "example": example_of(archive),
         "units": [f"{system.sources}/{file}" for file in sources if file.endswith(".c")],
         "private": [f"{system.sources}/{file}" for file in sources if not file.endswith(".c")],
+        "extras": [f"extras/{path}" for path in extras],
+        "symbols": next((file for file in sources if file.endswith(symbols)), None),
+        "form": "plain C" if sources else "a compiled library",
+        "ethos_u": manifest.target.accelerator in ETHOS_U,
         "other_abi": next((path.partition("/")[0] for path in libraries if "/" in path), None),
         "level": level,
         "options": " ".join((f"-{level}", *needed)),
@@ -102,40 +104,28 @@ def files_of(archive: Archive, system: System, release: Release) -> dict[str, by
     files["README.md"] = rendered("README.md")
     files["LICENSE.txt"] = rendered("LICENSE") + (_TEMPLATES / "Apache-2.0").read_bytes()
     files[NOTICE_PATH] = archive.members.get(NOTICE_PATH) or notice()  # older modules have none
-    headers = _below(archive, "include/") | {f"{manifest.name}_golden.h": rendered("golden.h")}
+    headers = below(archive, "include/") | {f"{manifest.name}_golden.h": rendered("golden.h")}
     files |= {f"{system.headers}/{file}": content for file, content in headers.items()}
     files |= {f"lib/{path}": content for path, content in libraries.items()}
+    files |= {f"extras/{path}": content for path, content in extras.items()}
+    preamble = rendered("preamble.c")
     for file, content in sources.items():
-        preamble = rendered("preamble.c") if file.endswith(".c") else b""
-        files[f"{system.sources}/{file}"] = preamble + content
+        files[f"{system.sources}/{file}"] = preamble * file.endswith(".c") + content
     if SBOM_PATH in archive.members:
         files[SBOM_PATH] = archive.members[SBOM_PATH]
     return dict(sorted(files.items()))
 
 
-def _below(archive: Archive, folder: str) -> dict[str, bytes]:
-    members = archive.members.items()
-    return {path.removeprefix(folder): data for path, data in members if path.startswith(folder)}
-
-
-def _sources(archive: Archive) -> dict[str, bytes]:
-    """Return the module's C files, each with its name in front: several modules share folders.
-
-    Return none if the module is more than that: objects, C++, or a kernel library's tree.
-    """
-    given, prefix = _below(archive, "src/"), f"{archive.manifest.name}_"
-    plain = all("/" not in file and file.endswith((".c", ".h")) for file in given)
-    if not plain or len(given) < 2:  # one is the interface
-        return {}
-    new = {file: file if file.startswith(prefix) else prefix + file for file in given}
-    if len(set(new.values())) < len(given):
-        new = {file: prefix + file for file in given}
-
-    def renamed(found: re.Match[bytes]) -> bytes:
-        file = new.get(found[2].decode(errors="replace"))
-        return found[0] if file is None else b'%b%b"' % (found[1], file.encode())
-
-    return {new[file]: _INCLUDE.sub(renamed, content) for file, content in given.items()}
+def _check_library(manifest: ModuleManifest, system: System) -> None:
+    """Raise a UsageError unless `system` can link the library of a module that is not plain C."""
+    linked = manifest.footprint.level is not Level.ESTIMATED
+    able = [each.name for each in SYSTEMS if linked and manifest.target.core in each.links]
+    if system.name not in able:
+        other = f"export it as {', '.join(sorted(able))}, or " * bool(able)
+        raise UsageError(
+            f"this module of {manifest.compiler.name} is more than C sources, which is all that "
+            f"the export for {system.name} can take: {other}compile with --compiler native"
+        )
 
 
 @functools.cache

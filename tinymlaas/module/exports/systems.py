@@ -11,6 +11,7 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import cores_of
 
+_ALL = frozenset(Core)
 _CORTEX_M = frozenset(cores_of(CoreFamily.CORTEX_M))
 _RISC_V = frozenset(cores_of(CoreFamily.RV32))
 
@@ -21,6 +22,8 @@ class System:
 
     `files` are templates by their path in the package. `result` is the folder that is written or,
     with `zipped_below`, the ZIP file. `board` is one of those whose `cores` the system builds for.
+    For the cores in `links` it can take a module's library in place of sources; with
+    `takes_library` it gets both.
     """
 
     name: str
@@ -30,8 +33,9 @@ class System:
     sources: str = "src"
     result: str = "{package}-{system}"
     zipped_below: str | None = None
-    cores: frozenset[Core] = frozenset(Core)
+    cores: frozenset[Core] = _ALL
     board: str = "nucleo-l4r5zi"
+    links: frozenset[Core] = frozenset()
     takes_library: bool = False
 
     def check(self, core: Core) -> None:
@@ -71,6 +75,7 @@ SYSTEMS = (
         },
         "west build -b BOARD {path}/samples/golden",
         cores=_CORTEX_M | _RISC_V | {Core.HOST},
+        links=_CORTEX_M | _RISC_V,
     ),
     # Open-CMSIS-Pack's "Pack Description Format", PACK.xsd
     System(
@@ -80,6 +85,7 @@ SYSTEMS = (
         result="tinymlaas.{package}.{version}.pack",
         zipped_below="",
         cores=_CORTEX_M,
+        links=_CORTEX_M,
     ),
     # ESP-IDF's "Build System", and its component manager's "idf_component.yml Manifest File"
     System(
@@ -93,6 +99,7 @@ SYSTEMS = (
         },
         "move it into your project's components/, or: idf.py -C {path}/examples/golden build",
         cores=_RISC_V | {Core.HOST},
+        links=_RISC_V,
         board="esp32-c3-devkitm-1, also for an ESP32 or ESP32-S3",
     ),
     # PlatformIO's "library.json"
@@ -104,11 +111,13 @@ SYSTEMS = (
             "examples/plain/main.c": "main.c",
         },
         "move it into your project's lib/",
+        links=_ALL,
     ),
     System(
         "cmake",
         {"CMakeLists.txt": "cmake/library.cmake", "example/main.c": "main.c"},
         "add_subdirectory() it, and link tinymlaas::{name}",
+        links=_ALL,
         takes_library=True,
     ),
     # A project of STM32CubeMX compiles Core/Src and includes from Core/Inc.

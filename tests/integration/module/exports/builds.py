@@ -64,3 +64,11 @@ def cmake_xtensa(project: Path) -> str:
     flags, link = f"-isystem {library}/include", f"-L{library}/lib {_XTENSA_MAP}"
     program = cmake(project, "xtensa-lx106-elf-gcc", flags, link) / "app"
     return run("qemu-system-xtensa", "-M", "sim", "-cpu", "lx106", *_QUIET, "-kernel", program)
+
+
+def cmake_riscv(project: Path) -> str:
+    flags = "-march=rv32imc -mabi=ilp32 --specs=picolibc.specs"
+    memory = "__flash=0x80000000", "__flash_size=1M", "__ram=0x80100000", "__ram_size=1M"
+    link = " ".join(("--oslib=semihost", *(f"-Wl,--defsym={each}" for each in memory)))
+    program = cmake(project, "riscv64-unknown-elf-gcc", flags, link) / "app"
+    return run("qemu-system-riscv32", "-M", "virt", "-bios", "none", *_QUIET, "-kernel", program)

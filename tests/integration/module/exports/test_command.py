@@ -82,9 +82,9 @@ def test_a_new_export_replaces_the_old_and_nothing_else(modules: Modules, tmp_pa
 def test_a_module_with_a_library_tree_is_only_linked(modules: Modules) -> None:
     archive = read_archive(modules("digits").read_bytes())
     tree = replace(archive, members={**archive.members, "src/kernels/conv.cc": b""})
-    zephyr, cmake = systems_named(["zephyr", "cmake"])
+    arduino, cmake = systems_named(["arduino", "cmake"])
     with pytest.raises(UsageError, match="export it as cmake"):
-        files_of(tree, zephyr, Release())
+        files_of(tree, arduino, Release())
     files = files_of(tree, cmake, Release())
     assert "lib/libdigits.a" in files
     assert b"src/" not in files["CMakeLists.txt"]

@@ -15,7 +15,9 @@ import yaml
 from tests.integration.module.exports import builds
 from tests.integration.module.exports.conftest import C3, Modules
 from tests.integration.module.exports.test_systems import assert_golden, both, each_model, exported
+from tests.integration.workers.compilers.plugins.vendor import module, vendor
 from tests.unit.project.project import ROOT
+from tinymlaas.module.archive import write_archive
 
 pytestmark = pytest.mark.slow
 Tool = Callable[..., str]
@@ -63,6 +65,21 @@ def test_platformio_builds_it(name: str, tool: Tool, modules: Modules, tmp_path:
     (tmp_path / "platformio.ini").write_text("[env:m4]\nplatform = m4\n")
     assert f"{name} @ 1.0.0" in tool("pio", "run", "-d", tmp_path)
     assert_golden(builds.on_m4(tmp_path / ".pio/build/m4/program"), modules(name))
+
+
+def test_platformio_links_a_vendors_object(tool: Tool, caches: Path, tmp_path: Path) -> None:
+    board = "nucleo-f103rb"  # the platform above has no FPU
+    gcc = "arm-none-eabi-gcc -mthumb -mcpu=cortex-m3"
+    listed = {"sources": ["model.c"], "objects": ["weights.o"]}
+    scale = vendor(tmp_path / "scale", shell=f"{gcc} -c weights.c", **listed)
+    archive = module(scale, caches, board=board)
+    (tmp_path / "twice.zip").write_bytes(write_archive(archive.manifest, archive.members))
+    library = exported(tmp_path / "twice.zip", "platformio", tmp_path / "lib")
+    shutil.copytree(library / "examples/plain", tmp_path / "src")
+    shutil.copy(builds.STAND_INS / "cortex_m.c", tmp_path / "src")
+    (tmp_path / "platformio.ini").write_text("[env:m4]\nplatform = m4\n")
+    tool("pio", "run", "-d", tmp_path)
+    assert "twice: 5 of 5" in builds.on_m4(tmp_path / ".pio/build/m4/program")
 
 
 def test_west_fetches_two_modules_for_one_application(

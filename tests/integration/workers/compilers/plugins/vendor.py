@@ -62,7 +62,7 @@ def vendor(
     **compiled: object,
 ) -> Path:
     """Write the compiler `scale`: it writes `files`, runs `shell` there, and says `compiled`."""
-    cores = ["host", "cortex-m4", "avr", "msp430", "rv32imc"]
+    cores = ["host", "cortex-m3", "cortex-m4", "avr", "msp430", "rv32imc"]
     operators = [{"format": "onnx", "dtype": "float32", "operators": ["Mul"]}]
     sources = [path for path in files if path.endswith((".c", ".cc"))]
     recipe = {
