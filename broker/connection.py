@@ -17,6 +17,19 @@ _BLOCKED_SECONDS = 30.0
 # In such a URL, the part before the sign would be read as the host (RFC 3986, 3.2). A slash after a
 # host or a port starts the virtual host, which may contain an @.
 _CUT_OFF = re.compile(r"[a-z]+://[^@/?#]*([?#]|:(?![0-9]*/)[^@/?#]*/)[^@]*@")
+# Only before a scheme, as a password may contain these signs.
+_BETWEEN = re.compile(r"[\s,;]+(?=[A-Za-z]+://)")
+_HOSTS = re.compile(r"[a-z]+://([^/]*@)?[^/@]*[\s,;][^/@]*(/|$)")
+
+
+def urls(text: str) -> list[str]:
+    """Return the URLs of a cluster's nodes, which commas, semicolons or spaces separate."""
+    return _BETWEEN.split(text.strip().rstrip(",;"))
+
+
+def nodes(text: str, name: str) -> list[Any]:
+    """Return `parameters` for each of the `urls` in `text`."""
+    return [parameters(url, name) for url in urls(text)]
 
 
 def parameters(url: str, name: str) -> Any:
@@ -31,6 +44,10 @@ def parameters(url: str, name: str) -> Any:
         raise BrokerError(
             "TINYMLAAS_AMQP_URL: write a #, ? or / in the user's name or password as "
             "%23, %3F or %2F"
+        )
+    if _HOSTS.match(url):
+        raise BrokerError(
+            "TINYMLAAS_AMQP_URL: write a whole URL for each host, like amqp://…@one,amqp://…@two"
         )
     try:
         if not url.startswith(("amqp://", "amqps://")):
@@ -72,7 +89,7 @@ def connection_class() -> Any:
 
 
 def connect(url: str, name: str) -> Any:
-    """Return a `pika.BlockingConnection`, for one thread.
+    """Return a `pika.BlockingConnection` to the first node that answers, for one thread.
 
     Raises:
         BrokerUnavailable: the broker does not answer.
@@ -81,7 +98,7 @@ def connect(url: str, name: str) -> Any:
     import pika
 
     with errors("connect"):
-        return pika.BlockingConnection(parameters(url, name), _impl_class=connection_class())
+        return pika.BlockingConnection(nodes(url, name), _impl_class=connection_class())
 
 
 def pauses(first: float = 0.1, longest: float = 5.0) -> Iterator[float]:

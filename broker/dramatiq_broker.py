@@ -16,7 +16,7 @@ from dramatiq.brokers.rabbitmq import RabbitmqBroker, _RabbitmqConsumer
 from dramatiq.middleware import Middleware, Retries, ShutdownNotifications
 from dramatiq.worker import Worker
 
-from tinymlaas.broker.connection import parameters
+from tinymlaas.broker.connection import nodes
 from tinymlaas.broker.errors import BrokerError
 from tinymlaas.broker.topology import REQUEST_DELIVERIES, Names, dead_arguments, task_arguments
 
@@ -62,7 +62,7 @@ class QuorumBroker(RabbitmqBroker):  # type: ignore[misc]
             confirm_delivery=True,
             middleware=[retries, ShutdownNotifications(), *(middleware or [])],
         )
-        self.parameters = parameters(url, name)
+        self.parameters = nodes(url, name)
         self.turned_at: dict[str, float] = {}
         self._limited = limited
 

@@ -49,6 +49,10 @@ class FarmPublisher:
         message = Message(self._names.kills, pool, body, lasting=False)
         self._publisher.publish(message, lambda _: None)  # a pool may have no worker
 
+    def probe(self) -> None:
+        """Publish a message for nobody: RabbitMQ tells only publishers of an alarm."""
+        self._publisher.publish(Message(self._names.kills, "", b"", lasting=False))
+
     def publish(self, routing_key: str, body: bytes, confirmed: Confirmed | None = None) -> None:
         """Publish an event. It is no error if nobody listens."""
         message = Message(self._names.results, routing_key, body, lasting=confirmed is not None)

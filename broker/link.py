@@ -11,11 +11,12 @@ import logging
 import threading
 import time
 from abc import ABC, abstractmethod
+from collections import deque
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
-from tinymlaas.broker.connection import connection_class, parameters, pauses
+from tinymlaas.broker.connection import connection_class, nodes, pauses
 
 _READY_SECONDS = 15.0
 _CLOSE_SECONDS = 10.0
@@ -24,6 +25,19 @@ _LOG_AGAIN_SECONDS = 30.0
 _log = logging.getLogger(__name__)
 
 SetupStep = Callable[[Any, Callable[..., None]], None]  # (channel, next step)
+
+
+class Alarm(NamedTuple):
+    """Why RabbitMQ reads nothing from a connection, and since when (`time.monotonic`).
+
+    It tells only connections that publish: https://www.rabbitmq.com/docs/connection-blocked.
+    """
+
+    reason: str
+    since: float
+
+    def __str__(self) -> str:
+        return f"RabbitMQ, which takes no messages during an alarm ({self.reason})"
 
 
 class Link(ABC):
@@ -35,7 +49,10 @@ class Link(ABC):
         Raises:
             BrokerError: the URL is malformed.
         """
-        self._parameters = parameters(url, name)
+        self._nodes = deque(nodes(url, name))  # the first is in use
+        for node in self._nodes:  # a new connection would be blocked too, and not know it
+            node.blocked_connection_timeout = None
+        self.alarm: Alarm | None = None
         self._name = name
         self._thread = threading.Thread(target=self._run, name=f"broker-{name}", daemon=True)
         self._ending = threading.Event()
@@ -71,7 +88,7 @@ class Link(ABC):
         """Disconnect, after all that was sent before."""
         self._ending.set()
         self.call(self._close_connection)
-        if self._thread.is_alive():
+        if self._thread.is_alive() and self.alarm is None:  # else RabbitMQ would not read it
             self._thread.join(_CLOSE_SECONDS)
 
     def call(self, work: Callable[[], None]) -> bool:
@@ -122,12 +139,14 @@ class Link(ABC):
                 self._forget()
             if was_ready:
                 wait = pauses()
+            else:
+                self._nodes.rotate(-1)
             self._ending.wait(next(wait))
 
     def _once(self) -> bool:
         """Connect and serve until the connection is gone; return whether it became ready."""
         connection = connection_class()(
-            self._parameters,
+            self._nodes[0],
             on_open_callback=self._on_open,
             on_open_error_callback=self._on_gone,
             on_close_callback=self._on_gone,
@@ -152,14 +171,24 @@ class Link(ABC):
     def _forget(self) -> None:
         with self._guard:
             self._ready.clear()
-            self._open = False
+            self._open, self.alarm = False, None
             self._connection = self._channel = None
             self._calls = []  # lost with the connection
 
     def _on_open(self, connection: Any) -> None:
         self._open = True
         self._times_open += 1
+        connection.add_on_connection_blocked_callback(self._on_blocked)
+        connection.add_on_connection_unblocked_callback(self._on_unblocked)
         connection.channel(on_open_callback=self._on_channel)
+
+    def _on_blocked(self, connection: Any, frame: Any) -> None:
+        self.alarm = Alarm(str(frame.method.reason), time.monotonic())
+        _log.warning("%s: waiting for %s", self._name, self.alarm)
+
+    def _on_unblocked(self, connection: Any, frame: Any) -> None:
+        self.alarm = None
+        _log.info("%s: RabbitMQ's alarm is over", self._name)
 
     def _on_channel(self, channel: Any) -> None:
         self._channel = channel

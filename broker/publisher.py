@@ -12,6 +12,7 @@ from typing import Any
 
 from tinymlaas.broker.errors import (
     ACCESS_REFUSED,
+    BrokerBlocked,
     BrokerError,
     BrokerUnavailable,
     NotAllowed,
@@ -70,10 +71,10 @@ class Publisher(Link):
         The error is NotRouted if no queue takes the message, or BrokerUnavailable if the queue is
         full, too many messages wait already, or the publisher is closed before the broker answers.
         Any thread may call `confirmed`, and it must not block. Without `confirmed`, the message may
-        be lost, and always is without a connection.
+        be lost, and always is without a connection or during an alarm.
         """
         if confirmed is None:
-            if self.is_ready:
+            if self.is_ready and self.alarm is None:
                 self.call(lambda: self._send(message, mandatory=False))
             return
         with self._state:
@@ -96,6 +97,7 @@ class Publisher(Link):
             NotRouted: no queue takes it.
             NotAllowed: the user lacks the right to publish it.
             BrokerUnavailable: it is not confirmed within `seconds`, but may still arrive.
+            BrokerBlocked: the same, because of an alarm.
         """
         done = threading.Event()
         problem: list[Exception | None] = []
@@ -115,9 +117,19 @@ class Publisher(Link):
                 )
             if time.monotonic() >= begun + seconds:
                 self._answer(message.id, None)
+                self.check_alarm(0.0)
                 raise BrokerUnavailable(f"RabbitMQ did not confirm a message within {seconds:g} s")
         if problem[0] is not None:
             raise problem[0]
+
+    def check_alarm(self, seconds: float) -> None:
+        """Raise `BrokerBlocked` if an alarm has blocked this publisher for `seconds`."""
+        alarm = self.alarm
+        if alarm is not None and time.monotonic() - alarm.since >= seconds:
+            raise BrokerBlocked(
+                f"RabbitMQ takes no messages during an alarm ({alarm.reason}): try again later, "
+                "with the same job id"
+            )
 
     def close(self) -> None:
         """Disconnect; messages that are not confirmed get an error."""
@@ -136,6 +148,13 @@ class Publisher(Link):
 
     def _got_ready(self) -> None:
         self._ready.set()  # first, so that a message published now is sent as well
+        self._send_all()
+
+    def _on_unblocked(self, connection: Any, frame: Any) -> None:
+        super()._on_unblocked(connection, frame)
+        self._send_all()
+
+    def _send_all(self) -> None:
         with self._state:
             waiting = [message for message, _ in self._waiting.values()]
         for message in waiting:
@@ -157,7 +176,9 @@ class Publisher(Link):
         self._tag = 0
 
     def _send_waiting(self, message: Message) -> None:
-        if message.id in self._waiting and message.id not in self._on_the_way:
+        """Send it, but not during an alarm: pika would keep it, even if its caller gives up."""
+        unsent = message.id in self._waiting and message.id not in self._on_the_way
+        if unsent and self.alarm is None:
             self._send(message, mandatory=True)
 
     def _send(self, message: Message, *, mandatory: bool) -> None:

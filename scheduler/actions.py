@@ -80,6 +80,7 @@ _UNSEEN_SENDINGS = 10  # then the task fails: perhaps no worker can read it
 _UNWANTED_SECONDS = 30.0  # an unwanted task may go on if jobs are still to be planned
 _FIRST_RETRY_SECONDS = 0.5
 _MAX_RETRY_SECONDS = 30.0
+_MAX_OUTAGE_SECONDS = 10.0  # between two tries while a service is away
 _MISDELIVERIES = 20  # and one for each worker; about as many seconds
 
 
@@ -298,6 +299,8 @@ class Actions:
             self._suspects.add(action, now)
         elif misdelivered:
             self._pass_on(action, end.worker, now)
+        elif status is TaskStatus.RETRY and end.waits_for and self._policy.patient:
+            self._wait_out(action, end.waits_for, now)
         elif again or status is TaskStatus.KILLED:
             self._again(action, status, now)
         else:
@@ -341,24 +344,45 @@ class Actions:
         if status is TaskStatus.KILLED:  # a new job needs it, which came while it was being killed
             self._requeue(action)
             return
-        wait = min(_FIRST_RETRY_SECONDS * 2 ** (action.tries - 1), _MAX_RETRY_SECONDS)
-        action.retry_at = now + wait
+        action.retry_at = now + _pause(action.tries - 1, _MAX_RETRY_SECONDS)
         self._retries[action.need.action] = action
 
-    def tick(self, now: float) -> list[TaskEnd]:
+    def _wait_out(self, action: Action, service: str, now: float) -> None:
+        """Try an action again soon, without counting the try: `service` was away."""
+        action.sent, action.killed, action.waits_for = None, False, service
+        action.retry_at = now + _pause(action.outages, _MAX_OUTAGE_SECONDS)
+        action.tries -= 1
+        action.outages += 1
+        self._retries[action.need.action] = action
+
+    def awaited(self, digest: str) -> str | None:
+        """Return the service whose outage holds up an action, if there is one."""
+        action = self._actions.get(digest)
+        return action and (action.waits_for or self.pool(action.need.pool).workers.awaited(digest))
+
+    def any_waits(self) -> bool:
+        """Return whether an outage may hold up any action."""
+        retried = any(action.waits_for for action in self._retries.values())
+        return retried or any(pool.workers.any_waits() for pool in self.pools.values())
+
+    def tick(self, now: float, *, cut_off: bool = False) -> list[TaskEnd]:
         """Repeat failed tasks that are due, drop silent workers, and send lost tasks again.
 
-        Return the ends of tasks that kill their workers, and of tasks that no worker begins.
+        Return the ends of tasks that kill their workers, and of tasks that no worker begins. While
+        we are `cut_off` from the broker no task can begin, so none counts as lost.
         """
         lost = []
         for action in [a for a in self._retries.values() if (a.retry_at or 0.0) <= now]:
             del self._retries[action.need.action]
-            action.retry_at = None
+            action.retry_at = action.waits_for = None
             self._requeue(action)
         for pool in self.pools.values():
             for name, action_of in pool.workers.forget_silent(now):
                 self._suspects.died(name, action_of, now)
-            if pool.workers.idle():
+            if cut_off:
+                for digest in pool.out & self._actions.keys():
+                    self._actions[digest].seen = now
+            elif pool.workers.idle():
                 lost += [self._resend_unseen(pool, digest, now) for digest in [*pool.out]]
         judged = []
         for action in self._suspects.due(self.pools.values()):
@@ -489,6 +513,11 @@ class Actions:
     def waiting_before(self, job: Job, pool: Pool) -> int:
         """Return how many jobs of the same tenant are before `job` in the queue of `pool`."""
         return _index(pool.queue.waiting(job.tenant), job.key)
+
+
+def _pause(tries: int, longest: float) -> float:
+    """Return a pause that doubles with each try. There may be thousands, too many for a float."""
+    return min(_FIRST_RETRY_SECONDS * 2.0 ** min(tries, 16), longest)
 
 
 def _index(keys: Iterator[JobKey], key: JobKey) -> int:

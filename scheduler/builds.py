@@ -107,6 +107,12 @@ class Builds:
             job.until = self._shared.clock.seconds() + (plan_of(job).order.budget or 0.0)
             self._times.add(job.until, job.key)
 
+    def postpone(self, job: Job, seconds: float) -> None:
+        """Give back `seconds` of the job's time budget, in which it could not go on."""
+        if job.until is not None:
+            job.until += seconds
+            self._times.add(job.until, job.key)
+
     def _look(self, job: Job) -> None:
         found = map(self._shared.actions.get, plan_of(job).wants)
         if any(action is not None and action.begun for action in found):

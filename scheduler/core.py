@@ -63,11 +63,12 @@ from tinymlaas.scheduler.job_end import (
     end_event,
     refused_event,
 )
-from tinymlaas.scheduler.job_status import StatusMessages, UnfinishedJobs
+from tinymlaas.scheduler.job_status import StatusMessages, UnfinishedJobs, too_late
 from tinymlaas.scheduler.jobs import CurrentJobs, Job, Phase, plan_of
+from tinymlaas.scheduler.outages import Outages
 from tinymlaas.scheduler.planner import Planner
 from tinymlaas.scheduler.pools import KnownPools
-from tinymlaas.scheduler.ports import Clock, OrderFacts
+from tinymlaas.scheduler.ports import Away, Clock, OrderFacts
 from tinymlaas.scheduler.requests import read_request, refusal, same_order, tries_again
 from tinymlaas.scheduler.state import SharedState
 from tinymlaas.scheduler.telemetry import Meter, NullMeter, NullTrail, Trail, kind_of
@@ -113,6 +114,7 @@ class Core:
         self._current = CurrentJobs()
         self._active_since = 0.0
         self.finished_jobs = FinishedJobs()
+        self.away = Away()  # set before each `tick`
         self._begin()
 
     def _begin(self) -> None:
@@ -148,6 +150,7 @@ class Core:
             self._current,
         )
         self._builds = Builds(shared)
+        self._outages = Outages(shared, self._builds)
         self._planner = Planner(
             shared, self._boards, self._policy.pool_seconds, self._refuse_reused_id
         )
@@ -412,13 +415,14 @@ class Core:
     def tick(self) -> None:
         """Check deadlines, retries and silent workers. Called about every second."""
         now = self._clock.seconds()
+        self._outages.tick(self.away)
         for deadline, key in self._deadlines.due(now):
             job = self._jobs.get(key)
             if job is not None and job.deadline == deadline and job.step is not Phase.ENDING:
-                reason = f"its deadline passed while it was {job.state}"
+                reason = too_late(job, self.actions, self.known)
                 with self._current.working_on(key):
                     self._ending.end(job, JobState.FAILED, (reason,))
-        for end in self.actions.tick(now):
+        for end in self.actions.tick(now, cut_off=self.away.broker is not None):
             self.task_ended(end)
         self._builds.tick()
         self._planner.park()

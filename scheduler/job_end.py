@@ -27,6 +27,7 @@ from tinymlaas.scheduler.admission import Admission
 from tinymlaas.scheduler.effects import Ack, Effect, JobKey, SaveEnd
 from tinymlaas.scheduler.fair_queue import PlanningQueue
 from tinymlaas.scheduler.jobs import Job, Phase, Plan, read_order
+from tinymlaas.scheduler.missed_candidates import missed_candidates
 from tinymlaas.scheduler.pools import Action
 from tinymlaas.scheduler.ports import Clock
 from tinymlaas.scheduler.race_rules import conclude
@@ -74,6 +75,7 @@ def end_event(
     notes = job.plan.notes if job.plan else ()
     chosen = result.candidates[result.chosen] if result and result.chosen is not None else None
     notes += chosen.coverage.notes if chosen and chosen.coverage else ()
+    notes += tuple(missed_candidates(job.plan, result)) if job.plan and result else ()
     end = JobEnd(
         tenant=job.tenant,
         job_id=job.job_id,

@@ -33,7 +33,9 @@ def standing_of(
     position: int | None = None
     waits: list[str] = []
     estimate: float | None = None
-    if job.step is Phase.KEEPING:
+    if job.held_up is not None:
+        waits.append(job.held_up)
+    elif job.step is Phase.KEEPING:
         waits.append("the store, which is saving its files")
     elif job.step is Phase.ENDING:
         waits.append("the store, which is saving its result")
@@ -41,8 +43,7 @@ def standing_of(
         position = next((i for i, key in enumerate(queue.waiting(job.tenant)) if key == job.key), 0)
         waits.append(f"its turn; {_ahead(position)}")
     elif plan is not None and job.step is Phase.HELD:
-        needed = known.needed(plan.order.compiler)
-        waits += [f"pool {name}, which has never had a worker" for name in needed]
+        waits += _missing(plan, known)
     elif plan is not None and plan.wants:
         names = {a.need.pool for digest in plan.wants if (a := actions.get(digest))}
         pools = [actions.pool(name) for name in sorted(names)]
@@ -61,6 +62,29 @@ def standing_of(
         estimate_seconds=estimate,
         **progress,
     )
+
+
+def _missing(plan: Plan, known: KnownPools) -> list[str]:
+    needed = known.needed(plan.order.compiler)
+    return [f"pool {name}, which has never had a worker" for name in needed]
+
+
+def too_late(job: Job, actions: Actions, known: KnownPools) -> str:
+    """Return the reason for a job whose deadline has passed: what it did or waited for then."""
+    plan, waits = job.plan, list[str]()
+    wanted = [a for digest in (plan.wants if plan else ()) if (a := actions.get(digest))]
+    if job.held_up is not None:
+        waits = [job.held_up]
+    elif job.step is Phase.WAITING:
+        waits = ["its turn"]
+    elif plan is not None and job.step is Phase.HELD:
+        waits = _missing(plan, known)
+    elif not any(action.sent is not None and action.begun for action in wanted):
+        for name in sorted({action.need.pool for action in wanted}):
+            alive = actions.pool(name).workers.count()
+            waits.append(f"a worker of pool {name}" + ", which has none" * (not alive))
+    doing = f"waited for {' and for '.join(waits)}" if waits else f"was {job.state}"
+    return f"its deadline passed while it {doing}"
 
 
 def details_of(job: Job, actions: Actions, now: float) -> JobDetails:
@@ -92,6 +116,8 @@ def _candidates(plan: Plan, actions: Actions) -> Iterator[CandidateStanding]:
 def short_wait(job: Job, actions: Actions) -> str:
     """Return in a few words what `job` waits for. Takes no time that depends on queues."""
     plan = job.plan
+    if job.held_up is not None:
+        return job.held_up
     if job.step in {Phase.KEEPING, Phase.ENDING, Phase.LOOKING, Phase.LOOKING_UP}:
         return "the store"
     if job.step is Phase.WAITING or plan is None:
@@ -111,7 +137,8 @@ def progress_of(job: Job) -> dict[str, Any]:
     if job.step is Phase.BUILDING:
         found["candidates_done"] = sum(each.report is not None for each in plan.places.values())
         found["candidates_total"] = len(plan.places)
-    if (progress := plan.progress) is not None and progress.action in plan.wants:
+    progress = None if job.held_up else plan.progress  # clients show it in place of `waits_for`
+    if progress is not None and progress.action in plan.wants:
         found |= {"pool": progress.pool, "candidate": _candidate(plan, progress.action)}
         found |= {"stage": progress.stage, "percent": progress.percent, "line": progress.line}
     return found
@@ -186,7 +213,11 @@ class StatusMessages:
     def changed(self, job: Job) -> None:
         """Publish the state and progress of `job`."""
         standing = JobStanding(
-            tenant=job.tenant, job_id=job.job_id, state=job.state, **progress_of(job)
+            tenant=job.tenant,
+            job_id=job.job_id,
+            state=job.state,
+            waits_for=(job.held_up,) if job.held_up else (),
+            **progress_of(job),
         )
         self._tell(standing, job, None)
 

@@ -170,7 +170,7 @@ class Job:
     until the first build begins. `since` is the time at which the present stage began. `plan` is
     None while the job waits for its turn. `end` is the record that is being stored as the job's
     end, and `saved` says that it is. `sendings` name its requests, and `redelivered` says that the
-    broker had delivered the first of them before.
+    broker had delivered the first of them before. `held_up` is a service that is away for it.
     """
 
     tenant: str
@@ -194,6 +194,7 @@ class Job:
     saved: bool = False
     sendings: tuple[str, ...] = ()
     redelivered: bool = False
+    held_up: str | None = None
 
     @property
     def key(self) -> JobKey:

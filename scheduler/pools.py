@@ -33,7 +33,8 @@ class LiveWorker:
     """One worker: its last heartbeat's time, and the task that it has reported since `since`.
 
     `service` is its version of tinymlaas, and `compilers` its compilers' versions and builds.
-    `kill_sent` is True once the worker was told to give up its task.
+    `kill_sent` is True once the worker was told to give up its task. `waits_for` is a service that
+    is away for it.
     """
 
     seen: float
@@ -42,6 +43,7 @@ class LiveWorker:
     since: float
     service: str
     compilers: tuple[tuple[str, str], ...]
+    waits_for: str | None = None
     kill_sent: bool = False
 
     def can_do(self, need: WorkItem) -> bool:
@@ -70,7 +72,7 @@ class LiveWorkers:
         described = filter(None, (standing.description, standing.native))
         compilers = tuple((each.version, each.build) for each in described)
         self._workers[standing.worker] = LiveWorker(
-            now, standing.action, task, since, standing.service, compilers
+            now, standing.action, task, since, standing.service, compilers, standing.waits_for
         )
 
     def forget_silent(self, now: float) -> list[tuple[str, str | None]]:
@@ -103,6 +105,17 @@ class LiveWorkers:
     def task_of(self, action: str) -> str | None:
         """Return the id of the task by which a worker is doing `action`, or None."""
         return next((w.task for w in self._workers.values() if w.action == action), None)
+
+    def awaited(self, action: str | None = None) -> str | None:
+        """Return the service that the worker of `action` waits for, or else all workers do."""
+        everybody = self._workers.values()
+        at_it = [w for w in everybody if action and w.action == action]
+        words = [worker.waits_for for worker in at_it or everybody]
+        return words[0] if words and all(words) else None
+
+    def any_waits(self) -> bool:
+        """Return whether a service is away for any worker."""
+        return any(worker.waits_for for worker in self._workers.values())
 
     def busy(self) -> list[LiveWorker]:
         """Return the workers that have a task."""
@@ -144,6 +157,10 @@ class KnownPools:
         if self._since is None:
             self._since = now
         return now - self._since
+
+    def wait_anew(self) -> None:
+        """Count the wait for missing pools from the start again."""
+        self._since = None
 
     def missing(self) -> list[str]:
         """Return the expected pools that are not known yet."""
@@ -234,7 +251,8 @@ class Action:
     is the time since which the action is suspected of killing its workers. The broker delivers the
     task `patience` times before a worker returns it untried. `idle_since` is the time since which
     no worker has been working on the action. `misdelivered` counts the tasks that reached a worker
-    of another version since its jobs last made progress.
+    of another version since its jobs last made progress. `waits_for` is the service for whose lack
+    the action waits to be retried, and `outages` counts the tries that ended so.
     """
 
     need: WorkItem
@@ -254,6 +272,8 @@ class Action:
     unseen: int = 0
     misdelivered: int = 0
     idle_since: float | None = None
+    waits_for: str | None = None
+    outages: int = 0
 
     @property
     def suspect(self) -> bool:

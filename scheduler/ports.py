@@ -85,6 +85,14 @@ class OrderFacts:
     inspection: Inspection | None = None
 
 
+@dataclass(frozen=True, slots=True)
+class Away:
+    """The services that are away for the scheduler itself, in words that follow "waits for"."""
+
+    store: str | None = None
+    broker: str | None = None
+
+
 class CacheMiss(Exception):
     """The answer is not in memory: the store has to be asked."""
 

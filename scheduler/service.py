@@ -32,6 +32,7 @@ from tinymlaas.scheduler import effects as do
 from tinymlaas.scheduler.core import Core
 from tinymlaas.scheduler.inbox import Budget, Intake
 from tinymlaas.scheduler.ports import (
+    Away,
     Clock,
     Confirmed,
     EventPublisher,
@@ -68,7 +69,7 @@ class Ports:
 
     `roles` maps the names of queues to their roles. Messages are trusted by their queue, so no
     client can pass for a worker. `memory` is a store that answers only from memory: see
-    `CacheMiss`.
+    `CacheMiss`. `away` tells which services are away.
     """
 
     source: Source
@@ -78,6 +79,7 @@ class Ports:
     store: SchedulerStore
     clock: Clock
     memory: SchedulerStore | None = None
+    away: Callable[[], Away] = Away
 
 
 class Service:
@@ -145,6 +147,7 @@ class Service:
     def _run_once(self) -> None:
         now = self.last_turn = self._ports.clock.seconds()
         if now >= self._tick_at:
+            self._core.away = self._ports.away()
             self._core.tick()
             self._tick_at = now + _TICK_SECONDS
         while self._later and self._later[0][0] <= now:
@@ -483,7 +486,7 @@ class Service:
         self._store_threads.submit(contextvars.copy_context().run, tried)
 
     def _retry(self, tries: int, what: Callable[[], None]) -> None:
-        wait = min(_FIRST_RETRY_SECONDS * 2**tries, _MAX_RETRY_SECONDS)
+        wait = min(_FIRST_RETRY_SECONDS * 2 ** min(tries, 16), _MAX_RETRY_SECONDS)
         at = self._ports.clock.seconds() + wait
         here: Callable[[], None] = partial(contextvars.copy_context().run, what)
         heapq.heappush(self._later, (at, next(self._order), here))

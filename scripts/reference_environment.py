@@ -24,7 +24,7 @@ VARIABLES = (
     Variable(
         "TINYMLAAS_AMQP_URL",
         "clients, farm",
-        "RabbitMQ: `amqp://user:secret@host:port/%2F` or `amqps://…`",
+        "RabbitMQ: `amqp://user:secret@host:port/%2F` or `amqps://…`; several with commas",
     ),
     Variable(
         "TINYMLAAS_API_ACCESS",

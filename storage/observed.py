@@ -9,6 +9,7 @@ from types import TracebackType
 
 from tinymlaas.storage.keys import Key
 from tinymlaas.storage.port import (
+    CredentialsUnavailable,
     ObjectDamaged,
     ObjectInfo,
     ObjectNotFound,
@@ -16,34 +17,43 @@ from tinymlaas.storage.port import (
     StoreUnavailable,
 )
 
-# (operation, fault or None, seconds); a fault is "unavailable", "damaged" or "refused".
+# (operation, fault or None, seconds); a fault is "unavailable", "credentials", "damaged" or
+# "refused".
 Observe = Callable[[str, str | None, float], None]
 
 
 @dataclass(frozen=True)
 class ObservedStore:
-    """An `ObjectStore` that passes each request to `inner` and reports it to `observe`."""
+    """An `ObjectStore` that passes each request to `inner` and reports it to `observe`.
+
+    `begin` is called before each request but `list`, whose duration is up to its caller.
+    """
 
     inner: ObjectStore
     observe: Observe
+    begin: Callable[[], None] = lambda: None
 
     def put(self, key: Key, data: bytes) -> None:
         """See `ObjectStore.put`."""
+        self.begin()
         with _Request(self.observe, "put"):
             self.inner.put(key, data)
 
     def put_if_absent(self, key: Key, data: bytes) -> bool:
         """See `ObjectStore.put_if_absent`."""
+        self.begin()
         with _Request(self.observe, "put_if_absent"):
             return self.inner.put_if_absent(key, data)
 
     def get(self, key: Key) -> bytes:
         """See `ObjectStore.get`."""
+        self.begin()
         with _Request(self.observe, "get"):
             return self.inner.get(key)
 
     def head(self, key: Key) -> ObjectInfo | None:
         """See `ObjectStore.head`."""
+        self.begin()
         with _Request(self.observe, "head"):
             return self.inner.head(key)
 
@@ -54,6 +64,7 @@ class ObservedStore:
 
     def delete(self, key: Key) -> bool:
         """See `ObjectStore.delete`."""
+        self.begin()
         with _Request(self.observe, "delete"):
             return self.inner.delete(key)
 
@@ -74,13 +85,13 @@ class _Request:
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        self._observe(self._operation, _fault(error), time.monotonic() - self._began)
+        self._observe(self._operation, fault_of(error), time.monotonic() - self._began)
 
 
-def _fault(error: BaseException | None) -> str | None:
+def fault_of(error: BaseException | None) -> str | None:
     """Return the kind of failure that `error` is; a missing object is not a failure."""
     if error is None or isinstance(error, ObjectNotFound) or not isinstance(error, Exception):
         return None
     if isinstance(error, StoreUnavailable):
-        return "unavailable"
+        return "credentials" if isinstance(error, CredentialsUnavailable) else "unavailable"
     return "damaged" if isinstance(error, ObjectDamaged) else "refused"

@@ -26,6 +26,10 @@ class StoreUnavailable(StoreError):
     retryable = True
 
 
+class CredentialsUnavailable(StoreUnavailable):
+    """The service that gives out temporary credentials for the store is unreachable or busy."""
+
+
 @dataclass(frozen=True)
 class ObjectInfo:
     """The result of `head` and `list`: the key and the size in bytes."""

@@ -12,7 +12,7 @@ import contextlib
 import logging
 import secrets
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, BinaryIO
@@ -30,6 +30,7 @@ from tinymlaas.storage.s3_client import (
     may_be_missing,
     status_of,
 )
+from tinymlaas.storage.s3_credentials import Lent
 from tinymlaas.storage.s3_direct import DirectS3, direct_for
 from tinymlaas.storage.s3_options import location
 from tinymlaas.storage.s3_probe import check_conditional_writes
@@ -66,20 +67,24 @@ def open_s3(
     driver = Driver(endpoint, region)
     client = driver.client()
     store = S3Store(client, bucket, direct=direct_for(driver, bucket))
+    store.lend = driver.lend
     _open_bucket(client, store.bucket, create=create)
     check_conditional_writes(client, store.bucket, store.prefix)
     return store
 
 
-def reopen_s3(bucket: str, *, endpoint: str | None = None, region: str | None = None) -> S3Store:
+def reopen_s3(
+    bucket: str, *, endpoint: str | None = None, region: str | None = None, lent: Lent | None = None
+) -> S3Store:
     """Return a store that `open_s3` has checked before, without sending any request.
 
     This takes under 10 ms, which suits a process for one task: boto3's client is made on first use.
+    `lent` is what `lend` of the other store has returned.
 
     Raises:
         StoreError: boto3 is missing.
     """
-    driver = Driver(endpoint, region)
+    driver = Driver(endpoint, region, lent)
     return S3Store(LazyClient(driver), bucket, direct=direct_for(driver, bucket))
 
 
@@ -102,6 +107,7 @@ class S3Store:
         where = location(bucket)
         self.bucket, self.prefix = where.bucket, where.prefix
         self._part_bytes = part_bytes
+        self.lend: Callable[[], Lent | None] = lambda: None  # see `Driver.lend`
         self._direct = direct
         self._warned_of_hiding = False
 

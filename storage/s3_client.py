@@ -9,13 +9,15 @@ import contextlib
 import os
 import re
 import threading
+import traceback
 from collections.abc import Iterator
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
 from tinymlaas.contract.errors import StoreError
 from tinymlaas.storage import s3_options
-from tinymlaas.storage.port import StoreUnavailable
+from tinymlaas.storage.port import CredentialsUnavailable, StoreUnavailable
+from tinymlaas.storage.s3_credentials import Lent
 from tinymlaas.system import extras
 
 if TYPE_CHECKING:
@@ -28,14 +30,18 @@ _READ_SECONDS = 60.0
 _CONNECTIONS = 32
 # Besides every 5xx: https://docs.aws.amazon.com/AmazonS3/latest/API/ErrorResponses.html
 _PASSING = {"SlowDown", "RequestTimeout", "ConditionalRequestConflict", "OperationAborted"}
+# Of the token service, with status 400: its API reference, "Common Errors" and the errors of
+# AssumeRoleWithWebIdentity. An expired identity token is replaced by whoever has mounted it.
+_PASSING |= {"Throttling", "ThrottlingException", "RequestLimitExceeded"}
+_PASSING |= {"IDPCommunicationError", "ExpiredTokenException"}
 _PASSING_STATUS = {408, 425, 429}
 
 
 class Driver:
     """boto3 for one server. Its client, which takes 100 ms to make, is made when it is needed."""
 
-    def __init__(self, endpoint: str | None, region: str | None) -> None:
-        """Remember the server's address.
+    def __init__(self, endpoint: str | None, region: str | None, lent: Lent | None = None) -> None:
+        """Remember the server's address, and use the credentials that were `lent` if there are any.
 
         If `endpoint` is None, use AWS_ENDPOINT_URL or AWS's other standard settings, else AWS
         itself.
@@ -54,6 +60,8 @@ class Driver:
         self._made: Any = None
         try:
             core = Session()
+            if lent is not None:
+                core.get_component("credential_provider").providers.insert(0, lent)
             self._session = boto3.Session(botocore_session=core)
             self.endpoint = endpoint or _configured_endpoint(core)
             self.region = str(region or self._session.region_name or DEFAULT_REGION)
@@ -69,14 +77,26 @@ class Driver:
         """Return boto3's credentials (AWS_ACCESS_KEY_ID etc.) or None; temporary ones are renewed.
 
         Raises:
+            CredentialsUnavailable: the service that gives them out is away.
             StoreError: the credentials are malformed.
         """
-        from botocore.exceptions import BotoCoreError
+        from botocore.exceptions import BotoCoreError, CredentialRetrievalError
 
         try:
             return self._session.get_credentials()
+        except CredentialRetrievalError as error:
+            raise _no_credentials(error) from error
         except BotoCoreError as error:
             raise _misconfigured(error) from error
+
+    def lend(self) -> Lent | None:
+        """Return the present credentials for another process; None unless they are temporary.
+
+        Raises:
+            StoreError: they cannot be renewed.
+        """
+        with errors("use", "anything"):
+            return Lent.of(self.credentials())
 
     def client(self) -> Any:
         """Return the client, which threads may share.
@@ -93,6 +113,7 @@ class Driver:
         from botocore.config import Config
         from botocore.exceptions import BotoCoreError
 
+        self.credentials()  # so that a service that is away does not look like a wrong endpoint
         config = Config(
             signature_version="s3v4",
             retries={"total_max_attempts": _ATTEMPTS, "mode": "standard"},
@@ -146,6 +167,10 @@ def _misconfigured(error: Exception) -> StoreError:
     return StoreError(f"the AWS configuration cannot be used: {error}; see AWS_* variables")
 
 
+def _no_credentials(why: object) -> StoreError:
+    return CredentialsUnavailable(f"cannot get credentials for the S3 store: {why}")
+
+
 class LazyClient:
     """A proxy for the boto3 client of a `Driver`, which creates the client on first use."""
 
@@ -170,6 +195,7 @@ def errors(verb: str, what: str) -> Iterator[None]:
         BotoCoreError,
         ClientError,
         ConnectionError,
+        CredentialRetrievalError,
         HTTPClientError,
         IncompleteReadError,
         ResponseStreamingError,
@@ -177,13 +203,29 @@ def errors(verb: str, what: str) -> Iterator[None]:
 
     try:
         yield
+    except CredentialRetrievalError as error:  # a container's agent, or a machine's metadata
+        raise _no_credentials(error) from error
     except ClientError as error:
+        if _passes(error) and _is_of_credentials(error):
+            raise _no_credentials(_error_text(error)) from error
         kind = StoreUnavailable if _passes(error) else StoreError
         raise kind(f"cannot {verb} {what} in the S3 store: {_error_text(error)}") from error
     except (ConnectionError, HTTPClientError, IncompleteReadError, ResponseStreamingError) as error:
+        if _is_of_credentials(error):
+            raise _no_credentials(error) from error
         raise StoreUnavailable(f"cannot {verb} {what} in the S3 store: {error}") from error
+    except RuntimeError as error:  # botocore's word for renewed credentials that are expired too
+        if not _is_of_credentials(error):
+            raise
+        raise _no_credentials(error) from error
     except BotoCoreError as error:
         raise StoreError(f"cannot {verb} {what} in the S3 store: {error}") from error
+
+
+def _is_of_credentials(error: Exception) -> bool:
+    """Return whether botocore raised `error` while it fetched credentials. No type says so."""
+    frames = traceback.walk_tb(error.__traceback__)
+    return any(frame.f_globals.get("__name__") == "botocore.credentials" for frame, _ in frames)
 
 
 def status_of(error: ClientError) -> int:

@@ -134,11 +134,11 @@ class DirectS3:
         """
         from botocore.auth import S3SigV4Auth
         from botocore.awsrequest import AWSRequest
-        from botocore.exceptions import BotoCoreError
+        from botocore.exceptions import BotoCoreError, ClientError
 
         try:
             credentials = self._credentials.get_frozen_credentials()
-        except (BotoCoreError, RuntimeError) as error:
+        except (BotoCoreError, ClientError, RuntimeError) as error:
             raise OSError(str(error)) from error
         request = AWSRequest(method, self._origin + path, extra, body)
         S3SigV4Auth(credentials, "s3", self._region).add_auth(request)

@@ -44,7 +44,9 @@ def steps(result: CompileResult, model: Path, options: Options, board: str) -> I
     quantised = options.calibration is not None
     found = {report.cause for report in result.candidates}
     # Before there are candidates, all that can fail is the sandbox and the libraries that read.
-    if result.status is ResultStatus.FAILED and (ReasonCode.NOT_INSTALLED in found or not found):
+    # But a job past its deadline reports no candidates either.
+    early = not found and options.deadline is None
+    if result.status is ResultStatus.FAILED and (ReasonCode.NOT_INSTALLED in found or early):
         yield DOCTOR
     if result.status is not ResultStatus.REJECTED:
         return

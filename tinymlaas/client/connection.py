@@ -7,7 +7,13 @@ import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
 
-from tinymlaas.broker.errors import BrokerError, BrokerUnavailable, NotAllowed
+from tinymlaas.broker.errors import (
+    BrokerBlocked,
+    BrokerError,
+    BrokerUnavailable,
+    NotAllowed,
+    NotRouted,
+)
 from tinymlaas.broker.inspection import inspecting
 from tinymlaas.broker.link import Link
 from tinymlaas.broker.listener import Listener
@@ -73,6 +79,7 @@ class BrokerConnection(Events):
         Raises:
             BrokerError: the broker does not let us in, has no such exchange or no such queue.
             BrokerUnavailable: it does not answer in time; the request may arrive all the same.
+            BrokerBlocked: the same, because of an alarm; at once if that has lasted long.
             UsageError: we were closed.
         """
         verb = _VERBS.get(event.type, STATUS_KEY)
@@ -83,9 +90,17 @@ class BrokerConnection(Events):
         message = Message(self.names.requests, key, body, reply_to=reply)
         deadline = time.monotonic() + self._patience
         while True:
+            self._publisher.check_alarm(self._patience)
             try:
                 self._publisher.publish_and_wait(message, min(_CONFIRM_SECONDS, self._patience))
                 return
+            except (
+                BrokerBlocked,
+                NotRouted,
+            ) as error:  # a scheduler declares a deleted queue again
+                if time.monotonic() >= deadline:
+                    raise
+                time.sleep(_SLICE_SECONDS * isinstance(error, NotRouted))
             except BrokerUnavailable:  # a repetition has the same id, and does no harm
                 self._diagnose()
                 if time.monotonic() >= deadline:

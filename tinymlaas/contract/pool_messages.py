@@ -22,6 +22,8 @@ PoolName = Annotated[str, Field(pattern=rf"^{POOL}$")]
 WorkerName = Annotated[str, Field(pattern=r"^[A-Za-z0-9][A-Za-z0-9_.@-]{0,99}$")]
 TaskId = Annotated[str, Field(pattern=r"^[0-9a-f]{32}$")]
 
+Awaited = Annotated[str, Field(max_length=2000)]
+
 PREPARE_POOL = "prepare"  # inspects and quantises models; the other pools are named as compilers
 
 MAX_LINKS = 32  # to the traces of the jobs that share one task
@@ -166,7 +168,8 @@ class TaskEnd(Model):
 
     `refused` means that a task other than a build rejected its input; with `unsupported`, the model
     is valid but cannot be brought into the requested form. `cached` means that the store had the
-    outcome. `log` is the blob with the tools' output.
+    outcome. `log` is the blob with the tools' output. `waits_for` names the service that was away,
+    if that is why the task is to be retried.
     """
 
     task_id: TaskId
@@ -186,6 +189,7 @@ class TaskEnd(Model):
     accuracy: Annotated[float, Field(ge=0, le=1)] | None = None
     times: Times | None = added(None)
     check: SampleCheck | None = added(None)
+    waits_for: Awaited | None = added(None)
 
 
 class TaskEnded(ExtendedEvent):
@@ -195,6 +199,7 @@ class TaskEnded(ExtendedEvent):
     NEWER: ClassVar[Fields] = {
         "outcome": {"report": {"work": True, "coverage": True, "reason_code": True}},
         "check": True,
+        "waits_for": True,
     }
     type: Literal["tinymlaas.pool.outcome.v1"] = "tinymlaas.pool.outcome.v1"
     data: TaskEnd
@@ -229,7 +234,8 @@ class WorkerStanding(Model):
     """A live worker and the `action` that it runs, None if it is idle.
 
     `leaving` marks its last heartbeat: it drains and takes no more tasks. `native` describes our
-    own compiler, if the worker can stand in for its pool.
+    own compiler, if the worker can stand in for its pool. `waits_for` names a service that is away
+    for it.
     """
 
     pool: PoolName
@@ -240,6 +246,7 @@ class WorkerStanding(Model):
     action: Sha256 | None = None
     task_id: TaskId | None = None
     leaving: bool = False
+    waits_for: Awaited | None = added(None)
 
 
 class WorkerSeen(ExtendedEvent):
@@ -249,6 +256,7 @@ class WorkerSeen(ExtendedEvent):
     NEWER: ClassVar[Fields] = {
         "description": {"conditional_variants": True, "added_cores": True, "sits_out": True},
         "native": True,
+        "waits_for": True,
     }
     type: Literal["tinymlaas.pool.hello.v1"] = "tinymlaas.pool.hello.v1"
     data: WorkerStanding

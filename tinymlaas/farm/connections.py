@@ -22,6 +22,8 @@ from tinymlaas.storage.s3 import S3Store, open_s3
 
 _SAY_AGAIN_SECONDS = 30.0
 _DECLARE_AGAIN_SECONDS = 15.0
+_SOON_SECONDS = 2.0
+_CHECK_SECONDS = 60.0
 _log = get_logger(__name__)
 
 T = TypeVar("T")
@@ -70,6 +72,16 @@ def declare_all(url: str, wanted: Topology) -> None:
             connection.close()
 
 
+def is_declared(url: str, wanted: Topology) -> bool:
+    """Return whether the broker says that it has all exchanges and queues of `wanted`."""
+    try:
+        with contextlib.closing(connect(url, "check")) as connection:
+            find(connection, wanted)
+    except Exception:  # pika's too, from closing a lost connection
+        return False
+    return True
+
+
 def awaited(ask: Callable[[], T], stop: Stop) -> T:
     """Return what `ask` returns; call it again after each failure that may pass.
 
@@ -102,14 +114,21 @@ class Ready(Protocol):
 
 
 class TopologyDeclarer:
-    """Declares the topology again after each new connection, as the broker may have lost it.
+    """Declares the topology again whenever the broker may have lost a part of it.
 
-    A broker that is killed right after a declaration may restart without that queue. Nobody could
-    publish or consume until it is declared again.
+    A broker that is killed right after a declaration may restart without that queue, and people
+    delete queues. Nobody could publish or consume until it is declared again.
     """
 
-    def __init__(self, url: str, wanted: Topology, publisher: Link, needed: Ready) -> None:
-        """Watch the connection of `publisher`, and whether `needed` receives messages."""
+    def __init__(
+        self, url: str, wanted: Topology, publisher: Link, needed: Ready, *, checks: bool = False
+    ) -> None:
+        """Watch the connection of `publisher`, and whether `needed` receives messages.
+
+        With `checks` it also looks every minute: nobody would miss a queue of dead letters in time.
+        """
+        self._checks = checks
+        self._returned = False
         self._url = url
         self._wanted = wanted
         self._publisher = publisher
@@ -118,18 +137,31 @@ class TopologyDeclarer:
         self._at = time.monotonic()
         self._busy = threading.Lock()
 
+    def returned(self) -> None:
+        """Note that a message has found no queue. Any thread may call it."""
+        self._returned = True
+
     def look(self) -> None:
         """Declare if necessary, on another thread; call it every few seconds."""
         epoch, ready = self._publisher.epoch, self._publisher.is_ready
-        late = time.monotonic() - self._at > _DECLARE_AGAIN_SECONDS
-        again = epoch != self._epoch or (late and not self._needed.is_ready)
-        if ready and again and self._busy.acquire(blocking=False):
-            self._epoch, self._at = epoch, time.monotonic()
-            threading.Thread(target=self._declare, name="declare", daemon=True).start()
+        seconds = time.monotonic() - self._at
+        again = (
+            epoch != self._epoch
+            or (self._returned and seconds > _SOON_SECONDS)
+            or (seconds > _DECLARE_AGAIN_SECONDS and not self._needed.is_ready)
+        )
+        due = again or (self._checks and seconds > _CHECK_SECONDS)
+        # A declaration publishes the lock's message, so it would hang during an alarm.
+        if ready and due and self._publisher.alarm is None and self._busy.acquire(blocking=False):
+            self._epoch, self._at, self._returned = epoch, time.monotonic(), False
+            threading.Thread(
+                target=self._declare, args=[again], name="declare", daemon=True
+            ).start()
 
-    def _declare(self) -> None:
+    def _declare(self, anyway: bool) -> None:
         try:
-            declare_all(self._url, self._wanted)
+            if anyway or not is_declared(self._url, self._wanted):
+                declare_all(self._url, self._wanted)
         except TinymlaasError as error:
             _log.warning("queues not declared", reasons=error.reasons)
             self._epoch = 0  # try again

@@ -2,45 +2,46 @@
 
 from __future__ import annotations
 
-import threading
+import queue
+import time
+from collections.abc import Callable
 
 from tinymlaas.broker.errors import BrokerUnavailable
 from tinymlaas.broker.farm_publisher import FarmPublisher
 
-# A broker restarts in at most a minute. After this time the task goes back into its queue.
-_TELL_SECONDS = 300.0
+_TELL_SECONDS = 300.0  # for a worker that is to stop; then the task goes back into its queue
+_LOOK_SECONDS = 1.0
 
 
 class BrokerOutbox:
     """Implements `workers.tasks.pool_worker.Outbox`; threads may share it."""
 
-    def __init__(self, publisher: FarmPublisher, seconds: float = _TELL_SECONDS) -> None:
-        """Wait up to `seconds` for the broker to take a result."""
+    def __init__(self, publisher: FarmPublisher, stopping: Callable[[], bool]) -> None:
+        """Wait for the broker to take a result, without a limit unless the worker is `stopping`."""
         self._publisher = publisher
-        self._seconds = seconds
+        self._stopping = stopping
 
     def tell(self, body: bytes) -> None:
-        """See `Outbox.tell`.
+        """See `Outbox.tell`. It is sent again while the scheduler's queue is missing or full.
 
         Raises:
             BrokerUnavailable: the broker did not confirm in time; it may have the message all the
                 same.
-            NotRouted: the scheduler's queue does not exist.
         """
-        done = threading.Event()
-        problem: list[Exception | None] = []
-
-        def confirmed(error: Exception | None) -> None:
-            problem.append(error)
-            done.set()
-
-        self._publisher.outcome(body, confirmed)
-        if not done.wait(self._seconds):
-            raise BrokerUnavailable(
-                f"RabbitMQ did not confirm a task's result within {self._seconds:g} s"
-            )
-        if problem[0] is not None:
-            raise problem[0]
+        answers: queue.SimpleQueue[Exception | None] = queue.SimpleQueue()
+        self._publisher.outcome(body, answers.put)
+        until = time.monotonic() + _TELL_SECONDS
+        while not self._stopping() or time.monotonic() < until:
+            try:
+                if answers.get(timeout=_LOOK_SECONDS) is None:
+                    return
+            except queue.Empty:
+                continue
+            time.sleep(_LOOK_SECONDS)
+            self._publisher.outcome(body, answers.put)
+        raise BrokerUnavailable(
+            f"RabbitMQ did not confirm a task's result within {_TELL_SECONDS:g} s"
+        )
 
     def mention(self, body: bytes) -> None:
         """See `Outbox.mention`."""

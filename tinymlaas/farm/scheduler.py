@@ -7,6 +7,7 @@ import os
 import socket
 import sys
 import threading
+import time
 from collections.abc import Sequence
 from dataclasses import replace
 
@@ -31,10 +32,11 @@ from tinymlaas.observability.logs import SCHEDULER_SERVICE, configure, get_logge
 from tinymlaas.observability.metrics import SchedulerMetrics
 from tinymlaas.scheduler.core import Core
 from tinymlaas.scheduler.in_memory import SystemClock
+from tinymlaas.scheduler.ports import Away
 from tinymlaas.scheduler.service import Ports, Role, Service
 from tinymlaas.scheduler.store import FarmStore
 from tinymlaas.signing.trust import signers_of
-from tinymlaas.storage.observed import ObservedStore
+from tinymlaas.storage.outage import StoreWatch
 from tinymlaas.targets import catalog
 from tinymlaas.web.api.application import Api
 from tinymlaas.web.status.access import OFF, Guard
@@ -45,6 +47,7 @@ from tinymlaas.web.status.status_client import BrokerLink
 from tinymlaas.workers.compilers import registry
 
 _LOOK_SECONDS = 0.5
+_PROBE_SECONDS = 5.0
 _STALE_SECONDS = 30.0
 _SWITCH_SECONDS = 0.0002
 _PATIENCE_SECONDS = 10.0  # of the HTTP API with RabbitMQ
@@ -142,11 +145,11 @@ class _Scheduler:
         services = open_services(environment.farm, wanted, stop)
         amqp = environment.farm.amqp_url
         self._publisher = Publisher(amqp, "scheduler")
-        on_published = self._metrics.published
+        on_published = self._published
         self._source = SchedulerSource(
             amqp, self._publisher, services.names, pools=pools, observe=on_published
         )
-        sender = FarmPublisher(self._publisher, services.names, observe=on_published)
+        sender = self._sender = FarmPublisher(self._publisher, services.names, observe=on_published)
         for name, link in {"publisher": self._publisher, **self._source.links}.items():
             self._metrics.link(name, link)
         clock = SystemClock()
@@ -155,7 +158,9 @@ class _Scheduler:
         self._trail = JobTrail(self._tracing, names.compile_requests, names.results)
         core = _MeteredCore(policy, clock, catalog.get, pools, version, self._metrics, self._trail)
         core.metrics = self._metrics
-        store = ObservedStore(services.store, self._metrics.stored)
+        self._watch = StoreWatch()
+        self._metrics.outages(lambda: self._publisher.alarm, self._watch.awaited)
+        store = self._watch.around(services.store, self._metrics.stored)
         records = FarmStore(store, signers=signers_of(environment.own))
         ports = Ports(
             self._source,
@@ -165,6 +170,7 @@ class _Scheduler:
             records,
             clock,
             records.remembered(),
+            self._away,
         )
         self._clock = clock
         self._service = Service(core, ports, version, name=own_name)
@@ -176,7 +182,9 @@ class _Scheduler:
             site.asks(self._line.asking)
         self._farm = RemoteFarm(environment.farm, _PATIENCE_SECONDS)
         api.open(self._client_of, Records(services.store, _DOWNLOADS))
-        self._redeclaring = TopologyDeclarer(amqp, services.wanted, self._publisher, self._source)
+        self._redeclaring = TopologyDeclarer(
+            amqp, services.wanted, self._publisher, self._source, checks=True
+        )
 
     def run(self) -> None:
         """Schedule until told to stop; unfinished jobs stay in the broker."""
@@ -186,9 +194,12 @@ class _Scheduler:
         loop = threading.Thread(target=self._service.run, name="scheduler", daemon=True)
         loop.start()
         self._open = True
-        state = ""
+        state, probe_at = "", 0.0
         while not self._stop.wait(_LOOK_SECONDS) and loop.is_alive():
             self._redeclaring.look()
+            if time.monotonic() >= probe_at:
+                probe_at = time.monotonic() + _PROBE_SECONDS
+                self._sender.probe()
             self._metrics.active(self._source.is_ready)
             now = self._ready().message
             if now != state:
@@ -207,6 +218,17 @@ class _Scheduler:
         if broke:
             raise RetryableFailure("the scheduler's main loop failed; see the log")
         _log.info("stopped; unfinished requests stay in the broker for the next scheduler")
+
+    def _published(self, to: str, outcome: str) -> None:
+        self._metrics.published(to, outcome)
+        if outcome == "returned" and to in {"task", "dead_letter"}:  # clients may be gone
+            self._redeclaring.returned()
+
+    def _away(self) -> Away:
+        alarm = self._publisher.alarm
+        connected = self._publisher.is_ready and self._source.is_ready
+        broker = None if connected else "RabbitMQ, which does not answer"
+        return Away(self._watch.awaited(), broker if alarm is None else str(alarm))
 
     def _client_of(self, tenant: str) -> Client:
         return Client.on(self._farm.of_tenant(tenant))
@@ -229,6 +251,10 @@ class _Scheduler:
             return Health(False, "waiting for RabbitMQ and the store")
         if not self._publisher.is_ready:
             return Health(False, "no connection to RabbitMQ")
+        if (alarm := self._publisher.alarm) is not None:
+            return Health(False, f"waiting for {alarm}")
         if not self._source.is_ready:
             return Health(True, "standby: takes over when no other scheduler is active")
-        return Health(True, "active")
+        # Ready all the same: it takes jobs, and tells their clients why they wait.
+        awaited = self._watch.awaited()
+        return Health(True, f"active; waiting for {awaited}" if awaited else "active")

@@ -19,6 +19,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from tinymlaas import settings
+from tinymlaas.broker.connection import urls
 from tinymlaas.broker.topology import Names
 from tinymlaas.contract.errors import Failure, UsageError
 from tinymlaas.contract.pool_messages import PREPARE_POOL
@@ -400,7 +401,9 @@ def _address(name: str, environment: Mapping[str, str]) -> str:
     if name == "S3":
         bucket = environment[settings.BUCKET_VARIABLE]
         return f"{environment[settings.ENDPOINT_VARIABLE]}, bucket {bucket}"
-    return re.sub(r"//.*@", "//", environment[settings.AMQP_VARIABLE])
+    return ", ".join(
+        re.sub(r"//.*@", "//", url) for url in urls(environment[settings.AMQP_VARIABLE])
+    )
 
 
 @contextlib.contextmanager

@@ -18,6 +18,7 @@ from tinymlaas.signing.provenance import LOCAL_BUILDER, pool_builder
 from tinymlaas.signing.remote_signer import RemoteSigner
 from tinymlaas.storage.keys import LOCAL_POOL
 from tinymlaas.storage.s3 import reopen_s3
+from tinymlaas.storage.s3_credentials import Lent
 from tinymlaas.workers.build.candidate import Workbench
 from tinymlaas.workers.compilers import registry
 
@@ -33,6 +34,7 @@ class WorkbenchConfig:
     endpoint: str | None
     own: Settings
     signer: Path | None
+    credentials: Lent | None = None
 
 
 class NoSigner:
@@ -58,7 +60,7 @@ def open_bench(place: WorkbenchConfig) -> Workbench:
     found = {} if name is None else registry.of_pool(name, place.own.compilers)
     return Workbench(
         registry.Registry(found, {}),
-        reopen_s3(place.bucket, endpoint=place.endpoint),
+        reopen_s3(place.bucket, endpoint=place.endpoint, lent=place.credentials),
         NoSigner() if place.signer is None else RemoteSigner(place.signer),
         place.own.toolchain_cache,
         Silent(),

@@ -52,6 +52,7 @@ from tinymlaas.signing.remote_signer import RemoteSigner
 from tinymlaas.signing.signer_process import SignerProcess
 from tinymlaas.storage import keys
 from tinymlaas.storage.observed import ObservedStore
+from tinymlaas.storage.s3_credentials import Lent
 from tinymlaas.system import fork_server
 from tinymlaas.system.startup import module_names
 from tinymlaas.web.status.application import Health, Pages
@@ -165,10 +166,11 @@ class _Worker:
         self._trail = TaskTrail(self._tracing, names.pool(pool), names.workers)
         self._worker = PoolWorker(
             Identity(pool, name, version, described, native),
-            _opener(pool, environment, socket),
+            lambda: _opener(pool, environment, socket, services.store.lend()),
             self._store,
             BrokerOutbox(
-                FarmPublisher(self._publisher, services.names, pool, self._metrics.published)
+                FarmPublisher(self._publisher, services.names, pool, self._metrics.published),
+                lambda: stop.asked,
             ),
             Limits(heartbeat_seconds=_HELLO_SECONDS),
             # Asked each time, since a restarted signer may have another key.
@@ -182,6 +184,7 @@ class _Worker:
         self._kills = Consumer(farm.amqp_url, f"{name} kills", [kills_of(pool, services.names)])
         self._metrics.link("publisher", self._publisher)
         self._metrics.link("kills", self._kills)
+        self._metrics.outages(lambda: self._publisher.alarm, self._worker.awaited)
         self._broker = QuorumBroker(farm.amqp_url, name, limited=True)
         queue = services.names.pool(pool)
         make_actor(self._broker, queue, self._work)
@@ -329,7 +332,11 @@ class _Worker:
             return Health(False, "draining")
         if not (self._publisher.is_ready and self._kills.is_ready):
             return Health(False, "no connection to RabbitMQ")
-        return Health(True, "idle" if self._idle else "busy")
+        if (alarm := self._publisher.alarm) is not None:
+            return Health(False, f"waiting for {alarm}")
+        awaited = self._worker.awaited()
+        waiting = f"; waiting for {awaited}" if awaited else ""
+        return Health(True, ("idle" if self._idle else "busy") + waiting)
 
 
 def _contain(contained: sandbox.Settings) -> None:
@@ -369,8 +376,8 @@ def _task_imports() -> None:
     import tinymlaas.farm.task_imports  # noqa: F401
 
 
-def _opener(pool: str, environment: Environment, signer: Path | None) -> Opener:
+def _opener(pool: str, environment: Environment, signer: Path | None, lent: Lent | None) -> Opener:
     compiler = None if pool == PREPARE_POOL else pool
     farm = environment.farm
-    place = WorkbenchConfig(compiler, farm.bucket, farm.endpoint, environment.own, signer)
+    place = WorkbenchConfig(compiler, farm.bucket, farm.endpoint, environment.own, signer, lent)
     return Opener(open_bench, place)

@@ -22,12 +22,13 @@ from tinymlaas.contract.timing import Times
 from tinymlaas.models.user_files.excerpts import UserFile
 from tinymlaas.storage import keys
 from tinymlaas.storage.observed import ObservedStore
+from tinymlaas.storage.outage import AWAY
 from tinymlaas.workers.build.candidate import OtherCompiler, Workbench, build, module_of
 from tinymlaas.workers.build.model_inspection import ModelSource, inspect_stored
-from tinymlaas.workers.tasks.task_end import end_of
+from tinymlaas.workers.tasks.task_end import end_of, retry_after
 
 # Faults of the store itself, after which another try may succeed. A damaged object is none.
-_STORE_AWAY = {"unavailable", "refused"}
+_STORE_AWAY = {*AWAY, "refused"}
 
 
 def perform(task: PoolTask, worker: str, bench: Workbench) -> TaskEnd:
@@ -43,12 +44,13 @@ def perform(task: PoolTask, worker: str, bench: Workbench) -> TaskEnd:
     except OtherCompiler as error:
         facts = {"status": TaskStatus.STALE, "reasons": error.reasons}
     except TinymlaasError as error:
-        status = TaskStatus.RETRY if error.retryable else TaskStatus.FAILED
-        facts = {"status": status, "reasons": error.reasons}
+        failed = {"status": TaskStatus.FAILED, "reasons": error.reasons}
+        facts = retry_after(error) if error.retryable else {**failed}
     except OSError as error:  # for example a full disk
         facts = {"status": TaskStatus.FAILED, "reasons": (error.strerror or str(error),)}
     if facts.get("status") is TaskStatus.FAILED and store_faults & _STORE_AWAY:
         facts["status"] = TaskStatus.RETRY
+        facts["waits_for"] = next((AWAY[each] for each in AWAY if each in store_faults), None)
     return end_of(task, worker, **facts)
 
 

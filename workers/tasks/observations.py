@@ -38,6 +38,7 @@ class NoteKind(StrEnum):
     """The kind of a `Note`."""
 
     STAGE = "stage"
+    ASKING = "asking"  # a request to the store begins
     STORE = "store"
     SIGNATURE = "signature"
     STOP = "stop"
@@ -71,7 +72,7 @@ def noted(bench: Workbench, note: Notes) -> Workbench:
     sandbox.on_stop(lambda step, reason: note(Note(NoteKind.STOP, step.value, reason)))
     return replace(
         bench,
-        store=ObservedStore(bench.store, stored),
+        store=ObservedStore(bench.store, stored, lambda: note(Note(NoteKind.ASKING, ""))),
         signer=_NotedSigner(bench.signer, note),
     )
 

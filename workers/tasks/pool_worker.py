@@ -41,12 +41,14 @@ from tinymlaas.contract.pool_messages import (
 )
 from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, parse, stored
 from tinymlaas.storage import keys
+from tinymlaas.storage.observed import fault_of
+from tinymlaas.storage.outage import StoreWatch
 from tinymlaas.storage.port import ObjectNotFound, ObjectStore
 from tinymlaas.system import fork_server
 from tinymlaas.system.recent_values import RecentValues
 from tinymlaas.system.startup import module_names
-from tinymlaas.workers.tasks.observations import Note
-from tinymlaas.workers.tasks.task_end import checked, end_of
+from tinymlaas.workers.tasks.observations import Note, NoteKind
+from tinymlaas.workers.tasks.task_end import checked, end_of, retry_after
 from tinymlaas.workers.tasks.task_process import Opener, Watch, run_task
 from tinymlaas.workers.tasks.task_trace import TaskTrace, Tracer, untraced
 
@@ -54,6 +56,7 @@ DELIVERIES = 2  # attempts per task; a suspect task has one
 _KILLS_REMEMBERED = 1000
 _ENDS_BYTES = 32 << 20  # an end may have up to 8 MiB
 _LINE = 400
+_TASK = "the task's process"
 _TAIL_SECONDS = 1.0  # between two reads of a running task's log
 # The fork server imports these once, which saves each task 0.7 s.
 
@@ -112,7 +115,7 @@ class PoolWorker:
     def __init__(
         self,
         identity: Identity,
-        opener: Opener,
+        opener: Opener | Callable[[], Opener],
         store: ObjectStore,
         outbox: Outbox,
         limits: Limits = Limits(),
@@ -120,7 +123,8 @@ class PoolWorker:
         note: Callable[[Note], None] = lambda note: None,
         trace: Tracer = untraced,
     ) -> None:
-        """Look for finished builds in `store`. Tasks open a store of their own with `opener`.
+        """Look for finished builds in `store`. Tasks open a store of their own with `opener`, or
+        with what that returns for each of them.
 
         `signer` returns the fingerprint of this worker's signing key. A module signed by another
         key only is treated as unfinished: its task just signs it again. `note` gets the
@@ -129,7 +133,8 @@ class PoolWorker:
         fork_server.preload(*module_names(_preloaded))
         self._who = identity
         self._opener = opener
-        self._store = store
+        self._watch = StoreWatch()
+        self._store = self._watch.around(store, lambda *_: None)
         self._outbox = outbox
         self._limits = limits
         self._signer = signer
@@ -215,9 +220,14 @@ class PoolWorker:
             action=task.action if task else None,
             task_id=task.task_id if task else None,
             leaving=self._leaving and (task is None or self._giving_up),
+            waits_for=self.awaited(),
         )
         name = f"{self._who.worker}-{self._beat_at:.3f}"
         self._mention(WorkerSeen(id=name, source=self._source(), data=standing))
+
+    def awaited(self) -> str | None:
+        """Return in words that the store is away for this worker or its task; None if it is not."""
+        return self._watch.awaited()
 
     def leave(self) -> None:
         """Report that this worker takes no more tasks; a running task continues."""
@@ -238,7 +248,7 @@ class PoolWorker:
         try:
             outcome = self._stored(task)
         except (StoreError, RetryableFailure) as error:
-            return self._end(task, TaskStatus.RETRY, *error.reasons)
+            return end_of(task, self._who.worker, **retry_after(error))
         if outcome is not None:
             return self._end(task, TaskStatus.DONE, outcome=outcome, cached=True)
         if deliveries > (1 if task.suspect else DELIVERIES):
@@ -319,14 +329,28 @@ class PoolWorker:
                 self.hello()
 
         on_stage("starting", None)
-        watch = Watch(on_stage, lambda: self._wanted(task), beat, _TAIL_SECONDS, self._note)
+        watch = Watch(on_stage, lambda: self._wanted(task), beat, _TAIL_SECONDS, self._noted)
         try:
-            end, log = run_task(task, self._who.worker, self._opener, watch)
+            opener = self._opener if isinstance(self._opener, Opener) else self._opener()
+            end, log = run_task(task, self._who.worker, opener, watch)
+        except StoreError as error:  # no credentials
+            self._watch.ended(_TASK, fault_of(error))
+            return end_of(task, self._who.worker, **retry_after(error))
         except (OSError, TinymlaasError) as error:  # no space for its folder, or no new process
             return self._not_begun(task, error)
+        finally:
+            self._watch.drop(_TASK)
         end = checked(end, task, self._who.worker, self._store)
         self.outdated |= end.status is TaskStatus.STALE
         return end.model_copy(update={"log": self._kept(log)})
+
+    def _noted(self, note: Note) -> None:
+        if note.what is NoteKind.ASKING:
+            self._watch.began(_TASK)
+            return
+        if note.what is NoteKind.STORE:
+            self._watch.ended(_TASK, note.detail or None)
+        self._note(note)
 
     def _not_begun(self, task: PoolTask, error: OSError | TinymlaasError) -> TaskEnd:
         """Return the end of a task that could not start here, and is to be tried again."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from tinymlaas.contract.errors import StoreError
+from tinymlaas.contract.errors import StoreError, TinymlaasError
 from tinymlaas.contract.pool_messages import (
     BuildTask,
     InspectTask,
@@ -16,6 +16,8 @@ from tinymlaas.contract.pool_messages import (
     TimeTask,
 )
 from tinymlaas.storage import keys
+from tinymlaas.storage.observed import fault_of
+from tinymlaas.storage.outage import AWAY
 from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound, ObjectStore
 
 # The field of `TaskEnd` that holds the result of each kind of task.
@@ -39,6 +41,18 @@ def end_of(task: PoolTask, worker: str, **facts: Any) -> TaskEnd:
     )
 
 
+def retry_after(error: TinymlaasError) -> dict[str, Any]:
+    """Return the facts of a task that is to be tried again because of `error`.
+
+    If a service is away, the scheduler does so until that is back; otherwise only a few times.
+    """
+    awaited = None
+    if error.retryable:
+        other = f"a service that its worker needs ({error.reasons[0][:200]})"
+        awaited = AWAY.get(fault_of(error) or "", other)
+    return {"status": TaskStatus.RETRY, "reasons": error.reasons, "waits_for": awaited}
+
+
 def checked(end: TaskEnd, task: PoolTask, worker: str, store: ObjectStore) -> TaskEnd:
     """Return `end` if it belongs to `task`, else a failure that says what is wrong with it.
 
@@ -47,8 +61,7 @@ def checked(end: TaskEnd, task: PoolTask, worker: str, store: ObjectStore) -> Ta
     try:
         wrong = _wrong(end, task, worker, store)
     except StoreError as error:  # the store is away: the result may be right
-        facts = {"status": TaskStatus.RETRY, "reasons": error.reasons, "outcome": None}
-        return end.model_copy(update=facts)
+        return end.model_copy(update={**retry_after(error), "outcome": None})
     if wrong is None:
         return end
     reasons = (f"the task's process returned {wrong}",)

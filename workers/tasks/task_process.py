@@ -137,11 +137,11 @@ def _await(
     def spent() -> float:
         return time.monotonic() - began
 
-    follow = _Follower(log, watch)
+    follow, waiting = _Follower(log, watch), _StoreTime()
     while True:
         if not watch.wanted():
             return ended(TaskStatus.KILLED)
-        if spent() > task.seconds:
+        if spent() - waiting.seconds() > task.seconds:
             reason = f"the task took longer than {task.seconds:g} s and was stopped"
             return ended(TaskStatus.FAILED, reason)
         watch.beat()
@@ -154,12 +154,29 @@ def _await(
             process.join(2.0)
             return ended(TaskStatus.FAILED, _cause(process.exitcode, log))
         if isinstance(message, Note):
+            waiting.note(message)
             watch.note(message)
             continue
         if isinstance(message, TaskEnd):
             follow.over()
             return message.model_copy(update={"seconds": spent()})
         follow.stage(message)
+
+
+class _StoreTime:
+    """How long a task has waited for the store, which does not count against its time limit."""
+
+    def __init__(self) -> None:
+        self._before = 0.0
+        self._since: float | None = None
+
+    def note(self, note: Note) -> None:
+        if note.what in (NoteKind.ASKING, NoteKind.STORE):
+            self._before = self.seconds()
+            self._since = time.monotonic() if note.what is NoteKind.ASKING else None
+
+    def seconds(self) -> float:
+        return self._before + (0.0 if self._since is None else time.monotonic() - self._since)
 
 
 class _Follower:

@@ -58,8 +58,9 @@ type payload struct {
 }
 
 type ended struct {
-	Type string `json:"type"`
-	Data struct {
+	Type  string `json:"type"`
+	Notes string `json:"notes"` // a JSON array, which names a failed candidate, for example
+	Data  struct {
 		State   string   `json:"state"`
 		Reasons []string `json:"reasons"`
 		Result  struct {
@@ -182,6 +183,11 @@ func run(model, board, out string, trusted []string) (int, error) {
 	end, err := askUntilAnswered(id, body)
 	if err != nil {
 		return 1, err
+	}
+	var notes []string
+	_ = json.Unmarshal([]byte(end.Notes), &notes) // there may be none
+	for _, note := range notes {
+		fmt.Fprintln(os.Stderr, "note:", note)
 	}
 	switch end.Data.State {
 	case "done":

@@ -52,7 +52,9 @@ async function ask(request) {
       channel.consume(queue, (message) => {
         const event = JSON.parse(message.content);
         // On a queue that is this job's alone.
-        if (event.type === 'tinymlaas.job.result.v1') resolve(event.data);
+        if (event.type !== 'tinymlaas.job.result.v1') return;
+        for (const note of JSON.parse(event.notes ?? '[]')) console.error(`note: ${note}`);
+        resolve(event.data);
       }, { noAck: true }).catch(reject);
     });
     answer.catch(() => {}); // it may fail before it is awaited below

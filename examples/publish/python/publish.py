@@ -78,6 +78,8 @@ def ask(job, body):
         for _, _, answer in channel.consume(reply, auto_ack=True):
             event = json.loads(answer)
             if event["type"] == "tinymlaas.job.result.v1":  # on a queue that is this job's alone
+                for note in json.loads(event.get("notes") or "[]"):  # such as a failed candidate
+                    print("note:", note, file=sys.stderr)
                 return event["data"]
 
 

@@ -89,7 +89,7 @@ def test_heartbeats_go_on_while_a_message_is_worked_on(amqp_url: str, names: Nam
     """The broker would end a connection that is silent for two intervals, here of one second."""
     done = threading.Event()
     consumer = Consumer(amqp_url, "test", [Subscription(names.pool("p"), 1)])
-    consumer._parameters.heartbeat = 1
+    consumer._nodes[0].heartbeat = 1
 
     def work(_: object) -> None:
         time.sleep(4)

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 import pytest
 
 from tinymlaas.broker import connection
-from tinymlaas.broker.connection import connect, parameters
+from tinymlaas.broker.connection import connect, nodes, parameters
 from tinymlaas.broker.errors import BrokerError, BrokerUnavailable
 
 
@@ -56,3 +56,18 @@ def test_an_at_sign_after_the_host_is_the_virtual_hosts(url: str, host: str, vir
     found = parameters(url, "test")
 
     assert (found.host, found.virtual_host) == (host, virtual)
+
+
+@pytest.mark.parametrize("between", [",", ";", " ", ", ", "\n"])
+def test_a_list_names_the_nodes_of_a_cluster(between: str) -> None:
+    found = nodes(f" amqp://u:a,b;c@one/%2F{between}amqps://u:d@two:5671/farm{between}", "test")
+    assert [(each.host, each.credentials.password, each.virtual_host) for each in found] == [
+        ("one", "a,b;c", "/"),
+        ("two", "d", "farm"),
+    ]
+
+
+@pytest.mark.parametrize("url", ["amqp://u:p@one,two/%2F", "amqp://one:5672,two:5672"])
+def test_several_hosts_in_one_url_are_refused(url: str) -> None:
+    with pytest.raises(BrokerError, match="a whole URL for each host"):
+        nodes(url, "test")

@@ -86,6 +86,7 @@ class Worker:
     deliveries: int = 0
     life: int = 0
     service: str = SERVICE
+    waits_for: str | None = None
 
 
 @dataclass
@@ -288,6 +289,7 @@ class World:
                 action=task.action if task else None,
                 task_id=task.task_id if task else None,
                 leaving=leaving,
+                waits_for=worker.waits_for,
             )
         )
 

@@ -24,7 +24,7 @@ from tinymlaas.observability.metrics import table
 from tinymlaas.observability.metrics.table import Metric
 
 OPERATIONS = ("put", "put_if_absent", "get", "head", "list", "delete")
-STORE_FAULTS = ("unavailable", "refused", "damaged")
+STORE_FAULTS = ("unavailable", "credentials", "refused", "damaged")
 PUBLISH_OUTCOMES = ("taken", "returned", "refused")
 
 
@@ -102,6 +102,21 @@ class Page:
             registry=self.registry,
             buckets=metric.buckets,
         )
+
+
+class FarmPage(Page):
+    """Metrics of a process whose work waits while the broker or the store is away."""
+
+    def __init__(self, version: str, process: str, publishes: Iterable[str]) -> None:
+        """See `Page`."""
+        super().__init__(version, process, publishes)
+        self._blocked = self.gauge(table.BROKER_BLOCKED)
+        self._store_away = self.gauge(table.STORE_AWAY)
+
+    def outages(self, blocked: Callable[[], object], store_away: Callable[[], object]) -> None:
+        """Export whether these functions return anything."""
+        self._blocked.set_function(lambda: bool(blocked()))
+        self._store_away.set_function(lambda: bool(store_away()))
 
 
 class _Unopened:

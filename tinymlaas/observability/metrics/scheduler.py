@@ -10,7 +10,7 @@ from tinymlaas.contract.messages import JobState
 from tinymlaas.contract.pool_messages import PREPARE_POOL, TaskEnd, TaskStatus
 from tinymlaas.contract.report import CandidateStatus
 from tinymlaas.observability.metrics import table
-from tinymlaas.observability.metrics.page import Page
+from tinymlaas.observability.metrics.page import FarmPage
 from tinymlaas.observability.metrics.worker import outcome_of
 
 PUBLISHES = ("task", "result", "reply", "dead_letter")
@@ -26,7 +26,7 @@ _WORKED = (
 ClassOf = Callable[[str], str]
 
 
-class SchedulerMetrics(Page):
+class SchedulerMetrics(FarmPage):
     """Metrics of a scheduler. It implements the core's `scheduler.telemetry.Meter`."""
 
     def __init__(self, version: str, class_of: ClassOf) -> None:

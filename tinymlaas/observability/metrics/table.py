@@ -99,6 +99,16 @@ BROKER_CONNECTED = _gauge(
 BROKER_CONNECTIONS = _counter(
     "tinymlaas_broker_connections", "Times a connection to RabbitMQ was opened.", ALL, "link"
 )
+BROKER_BLOCKED = _gauge(
+    "tinymlaas_broker_blocked",
+    "1 while RabbitMQ takes no messages from the process, because of a memory or disk alarm.",
+    (*SCHEDULER, *WORKER),
+)
+STORE_AWAY = _gauge(
+    "tinymlaas_store_away",
+    "1 while the process's requests to the object store fail or hang.",
+    (*SCHEDULER, *WORKER),
+)
 BROKER_PUBLISHES = _counter(
     "tinymlaas_broker_publishes",
     "Messages published, by RabbitMQ's answer: taken, returned for lack of a queue, or refused.",

@@ -11,13 +11,13 @@ from prometheus_client.registry import Collector
 
 from tinymlaas.contract.pool_messages import TaskEnd, TaskStatus
 from tinymlaas.observability.metrics import table
-from tinymlaas.observability.metrics.page import Page
+from tinymlaas.observability.metrics.page import FarmPage
 
 PUBLISHES = ("outcome",)
 OTHER = "other"
 
 
-class WorkerMetrics(Page):
+class WorkerMetrics(FarmPage):
     """Metrics of a worker, labelled with its pool."""
 
     def __init__(self, version: str, pool: str) -> None:

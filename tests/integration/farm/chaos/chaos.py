@@ -66,7 +66,7 @@ SMALL = Size(jobs=24, real=2, seconds=15, scheduler_kills=1, store_seconds=2, wo
 
 
 @dataclass
-class _Ends:
+class Ends:
     """Requests that the broker has taken, and all final events there were."""
 
     publisher: Publisher
@@ -96,7 +96,7 @@ class _Ends:
 
 
 @contextmanager
-def _client(url: str, names: Names) -> Iterator[_Ends]:
+def listening(url: str, names: Names) -> Iterator[Ends]:
     """Yield a client whose queue of events outlives restarts of the broker."""
     queue = f"{names.prefix}chaos"
     with connect(url, "chaos") as connection:
@@ -106,7 +106,7 @@ def _client(url: str, names: Names) -> Iterator[_Ends]:
             channel.queue_bind(queue, names.results, f"*.*.{state}")
     publisher = Publisher(url, "chaos")
     consumer = Consumer(url, "chaos", [Subscription(queue, 100)])
-    ends = _Ends(publisher)
+    ends = Ends(publisher)
 
     def taken(delivery: Delivery) -> None:
         ends.heard(delivery)
@@ -230,7 +230,7 @@ def _rage(
     size: Size, draw: random.Random, started: RunningFarm, stub: Stub, outcome: Outcome
 ) -> None:
     began = time.monotonic()
-    with _client(started.amqp_url, started.names) as ends:
+    with listening(started.amqp_url, started.names) as ends:
         mischief = _Mischief(size, draw, started)
         threads = mischief.plan()
         for thread in threads:
@@ -244,12 +244,12 @@ def _rage(
         mischief.end()
         for thread in threads:
             thread.join()
-        _await_ends(ends, wanted)
+        await_ends(ends, wanted)
         outcome.seconds = time.monotonic() - began
         outcome.killed.update(mischief.done)
         outcome.problems += mischief.failures + ends.refused
         outcome.accepted = len(ends.accepted)
-        _settle(started)
+        settle(started)
         checks.check_ends(outcome, ends.accepted, ends.bodies)
         checks.check_records(outcome, ends.bodies, started.store)
         checks.check_compiles(outcome, stub.journal(), ends.bodies, started.store)
@@ -257,7 +257,7 @@ def _rage(
         checks.check_queues(outcome, started.amqp_url, started.names, pools)
 
 
-def _await_ends(ends: _Ends, wanted: set[str]) -> None:
+def await_ends(ends: Ends, wanted: set[str]) -> None:
     """Wait for as long as jobs keep ending: a slow machine loses none."""
     left = len(wanted - ends.ended)
     while left and _until(lambda before=left: len(wanted - ends.ended) < before, _CALM_SECONDS):
@@ -285,7 +285,7 @@ def jobs(size: Size, draw: random.Random, stub: Stub) -> list[tuple[str, Compile
     return made
 
 
-def _settle(started: RunningFarm) -> None:
+def settle(started: RunningFarm) -> None:
     """End the workers first, so that their last words are heard; then the schedulers."""
     with connect(started.amqp_url, "chaos") as connection:
         channel = connection.channel()

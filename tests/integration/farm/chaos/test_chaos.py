@@ -7,6 +7,7 @@ import secrets
 
 import pytest
 
+from tests.integration.farm.chaos import outages
 from tests.integration.farm.chaos.chaos import FULL, SMALL, run
 
 # One that failed can be had again by this variable.
@@ -21,3 +22,12 @@ def test_killed_at_random_every_job_ends_once() -> None:
 @pytest.mark.slow
 def test_three_hundred_jobs_end_once() -> None:
     assert run(FULL, SEED).problems == []
+
+
+def test_outages_change_no_result() -> None:
+    assert outages.run(outages.SHORT, SEED).problems == []
+
+
+@pytest.mark.slow
+def test_outages_of_two_minutes_change_no_result_of_two_hundred_jobs() -> None:
+    assert outages.run(outages.LONG, SEED).problems == []

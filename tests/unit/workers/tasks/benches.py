@@ -14,6 +14,7 @@ from tinymlaas.contract.errors import RetryableFailure, StoreError, UnsupportedM
 from tinymlaas.contract.progress import Silent
 from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.storage.directory import DirectoryStore
+from tinymlaas.storage.port import StoreUnavailable
 from tinymlaas.workers.build.candidate import Workbench
 
 
@@ -70,8 +71,17 @@ class Away(DirectoryStore):
         return super().get(key)
 
 
+class Frozen(DirectoryStore):
+    """A store that does not answer when a model is read."""
+
+    def get(self, key):
+        if key.path.startswith("blobs/"):
+            raise StoreUnavailable("read timeout")
+        return super().get(key)
+
+
 def open_bench(where: str) -> Workbench:
-    store = (Away if where.endswith("away") else DirectoryStore)(Path(where))
+    store = {"away": Away, "frozen": Frozen}.get(Path(where).name, DirectoryStore)(Path(where))
     return Workbench(
         Behaviours(Path(where)), store, LocalSigner.generate(), Path(where) / "cache", Silent()
     )

@@ -44,7 +44,9 @@ from tinymlaas.scheduler.candidates import Candidate, job_for
 from tinymlaas.storage import keys
 from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.workers.tasks import task_process
+from tinymlaas.workers.tasks.observations import Note, NoteKind
 from tinymlaas.workers.tasks.pool_worker import Identity, Limits, PoolWorker
+from tinymlaas.workers.tasks.task_end import end_of
 from tinymlaas.workers.tasks.task_process import Opener, Watch
 
 
@@ -159,6 +161,32 @@ def test_an_end_that_no_message_can_carry_is_a_failure(bench: Bench) -> None:
 def test_a_store_that_is_away_is_worth_another_try(tmp_path: Path) -> None:
     end = Bench(tmp_path / "away").do("storeless")
     assert (end.status, end.reasons) == (TaskStatus.RETRY, ("the store is away",))
+
+
+def test_a_store_that_does_not_answer_is_named_and_one_that_refuses_is_no_outage(
+    tmp_path: Path,
+) -> None:
+    bench = Bench(tmp_path / "frozen")
+    end = bench.do("storeless")
+    assert (end.status, end.waits_for) == (TaskStatus.RETRY, "the store, which does not answer")
+    assert Bench(tmp_path / "away").do("storeless").waits_for is None
+
+
+def test_waiting_for_the_store_does_not_count_against_the_time_limit(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    receiver, sender = Pipe(duplex=False)
+    task, now = build_task("refuses"), [0.0]
+    monkeypatch.setattr(task_process, "time", SimpleNamespace(monotonic=lambda: now[0]))
+    for each in (Note(NoteKind.ASKING, ""), Note(NoteKind.STORE, "get"), end_of(task, "cc-0")):
+        sender.send(each)
+
+    def note(seen: Note) -> None:
+        now[0] += 3600.0 * (seen.what is NoteKind.ASKING)
+
+    watch = Watch(lambda what, tail: None, lambda: True, lambda: None, note=note)
+    end = task_process._await(task, "cc-0", receiver, None, tmp_path / "log", watch)
+    assert (end.status, end.seconds) == (TaskStatus.DONE, 3600.0)
 
 
 def test_time_is_limited_and_nothing_stays(

@@ -1,0 +1,45 @@
+"""Says so if a job has a module, but a candidate that it should have had did not take part.
+
+The table of candidates has the same facts, but a client that reads only the state would not know
+that a better module may exist.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from tinymlaas.contract.accelerators import COMPILER_OF
+from tinymlaas.contract.report import CandidateReport, CandidateStatus, CompileResult, name_of
+from tinymlaas.scheduler.jobs import Plan
+
+_REASON = 300  # characters; the candidate's report has all of it
+
+
+def missed_candidates(plan: Plan, result: CompileResult) -> Iterator[str]:
+    """Yield a note on the board's idle accelerator, and one on each cause of failed candidates."""
+    if result.chosen is None:
+        return
+    accelerator = next((row.board.accelerator for row in plan.table if row.board), "")
+    own = COMPILER_OF.get(accelerator)
+    unusable = [each for each in result.candidates if each.compiler == own and _absent(each)]
+    if unusable and result.candidates[result.chosen].compiler != own:
+        why = _why(unusable[-1])
+        yield f"the module runs on the CPU, not on the board's {accelerator}; {own}: {why}"
+    failed: dict[str, list[str]] = {}
+    for each in result.candidates:
+        for_another = each.compiler != own and each.compiler in COMPILER_OF.values()
+        told = each in unusable and result.candidates[result.chosen].compiler != own
+        if each.status is CandidateStatus.FAILED and not for_another and not told:
+            failed.setdefault(_why(each), []).append(name_of(each))
+    for why, names in failed.items():
+        yield f"the module was chosen without {' and '.join(names)}, which failed: {why}"
+
+
+def _absent(report: CandidateReport) -> bool:
+    """Return whether the fault is the farm's or the machine's, and not the model's."""
+    return report.status is CandidateStatus.FAILED or not report.kernels
+
+
+def _why(report: CandidateReport) -> str:
+    reason = next(iter(report.reasons), "no reason was given")
+    return reason if len(reason) <= _REASON else f"{reason[:_REASON]}…"

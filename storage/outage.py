@@ -1,0 +1,59 @@
+"""Tells from a process's own requests whether the store is away, in words for a waiting job."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable, Hashable
+
+from tinymlaas.storage.observed import Observe, ObservedStore
+from tinymlaas.storage.port import ObjectStore
+
+# Tenants read these. The errors themselves name endpoints and other tenants' keys.
+AWAY = {
+    "unavailable": "the store, which does not answer",
+    "credentials": "the token service for the store, which does not answer",
+}
+_WORDS = AWAY | {"refused": "the store, which refuses the farm's requests"}
+_SLOW_SECONDS = 10.0  # a frozen server takes connections, so a request fails only after minutes
+_REMEMBERED_SECONDS = 30.0  # longer than the pause between two tries
+
+
+class StoreWatch:
+    """Follows requests to the store. Threads may share it."""
+
+    def __init__(self, now: Callable[[], float] = time.monotonic) -> None:
+        """Start with a store that answers."""
+        self._now = now
+        self._open: dict[Hashable, float] = {}  # who has been waiting since when
+        self._last: tuple[str | None, float] = None, 0.0  # the latest request's fault, and its end
+
+    def around(self, store: ObjectStore, observe: Observe) -> ObservedStore:
+        """Return `store` with its requests followed here, and reported to `observe`."""
+
+        def ended(operation: str, fault: str | None, seconds: float) -> None:
+            self.ended(threading.get_ident(), fault)
+            observe(operation, fault, seconds)
+
+        return ObservedStore(store, ended, lambda: self.began(threading.get_ident()))
+
+    def began(self, who: Hashable) -> None:
+        """Record that `who` has sent a request."""
+        self._open[who] = self._now()
+
+    def ended(self, who: Hashable, fault: str | None) -> None:
+        """Record how the request of `who` has ended; see `observed.Observe`."""
+        self.drop(who)
+        self._last = fault, self._now()
+
+    def drop(self, who: Hashable) -> None:
+        """Forget the request of `who`, who waits no longer."""
+        self._open.pop(who, None)
+
+    def awaited(self) -> str | None:
+        """Return what requests wait for, None if the store answers."""
+        now, (fault, at), begun = self._now(), self._last, list(self._open.values())
+        if fault in _WORDS and (begun or now - at < _REMEMBERED_SECONDS):
+            return _WORDS[fault]
+        hangs = begun and now - max(min(begun), at) > _SLOW_SECONDS
+        return AWAY["unavailable"] if hangs else None

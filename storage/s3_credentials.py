@@ -1,0 +1,53 @@
+"""Lends a process's temporary credentials to its children, so that each need not fetch its own."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Any
+
+
+@dataclass(frozen=True, repr=False)
+class Lent:
+    """Temporary credentials, as a provider for botocore. `expiry` is in ISO 8601."""
+
+    access_key: str
+    secret_key: str
+    token: str | None
+    expiry: str
+
+    METHOD = CANONICAL_NAME = "lent"
+
+    @staticmethod
+    def of(credentials: Any) -> Lent | None:
+        """Return botocore's `credentials`, renewed if that is due; None if they do not expire.
+
+        Raises:
+            Exception: botocore's, if they cannot be renewed.
+        """
+        if not hasattr(credentials, "refresh_needed"):
+            return None
+        # botocore has no public name for it. Read before the keys, it is never too late for them.
+        credentials.get_frozen_credentials()
+        expiry = getattr(credentials, "_expiry_time", None)
+        keys = credentials.get_frozen_credentials()
+        return expiry and Lent(keys.access_key, keys.secret_key, keys.token, expiry.isoformat())
+
+    def load(self) -> Any:
+        """Return them as botocore's. Near their expiry they are renewed in the usual way."""
+        from botocore.credentials import RefreshableCredentials
+
+        return RefreshableCredentials.create_from_metadata(self._metadata(), _own, self.METHOD)
+
+    def _metadata(self) -> dict[str, str | None]:
+        keys = {"access_key": self.access_key, "secret_key": self.secret_key}
+        return {**keys, "token": self.token, "expiry_time": self.expiry}
+
+
+def _own() -> dict[str, str | None]:
+    from botocore.exceptions import CredentialRetrievalError
+    from botocore.session import Session
+
+    found = Lent.of(Session().get_credentials())
+    if found is None:
+        raise CredentialRetrievalError(provider=Lent.METHOD, error_msg="there are no new ones")
+    return found._metadata()

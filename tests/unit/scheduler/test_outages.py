@@ -1,0 +1,173 @@
+"""An outage delays a job and does nothing else; a job says what it waits for, and what it lacks."""
+
+from __future__ import annotations
+
+from datetime import timedelta
+
+import pytest
+
+from tests.unit.scheduler import world as worlds
+from tests.unit.scheduler.facts import compiler
+from tests.unit.scheduler.farm import Farm
+from tests.unit.scheduler.world import SERVICE, START, World, board, ended, request
+from tinymlaas.contract.messages import JobChanged, JobName, JobStanding, JobState
+from tinymlaas.contract.pool_messages import TaskStatus
+from tinymlaas.contract.report import CandidateStatus
+from tinymlaas.scheduler.admission import Policy
+from tinymlaas.scheduler.core import Core
+from tinymlaas.scheduler.in_memory import SystemClock
+from tinymlaas.scheduler.ports import Away
+from tinymlaas.scheduler.service import Service
+
+STORE, BROKER = "the store, which does not answer", "RabbitMQ, which does not answer"
+
+
+def wait(world: World, seconds: int, step: int = 1) -> None:
+    for _ in range(0, seconds, step):
+        world.now += step
+        world.beat()
+        world.settle()
+
+
+def standing(world: World) -> JobStanding:
+    world.core.status(JobName(tenant="a", job_id="1", reply="reply.me"))
+    world.settle()
+    return world.replies[-1][1].data
+
+
+def slow(world: World) -> World:
+    """Return `world` with builds that end only when the test says so."""
+    world.seconds_of = lambda task: 1e9
+    return world
+
+
+def build_all(world: World) -> None:
+    for worker in world.workers:
+        if worker.task is not None:
+            world.end(worker, TaskStatus.DONE, outcome=worlds.built(worker.task))
+
+
+def test_a_task_waits_for_hours_and_its_job_says_why() -> None:
+    world = slow(World(policy=Policy(retries=0)))
+    world.submit(request("a", "1"))
+    world.settle()
+    for _ in range(1100):  # two to this power is too large for a float
+        world.end(world.workers[0], TaskStatus.RETRY, reasons=("refused",), waits_for=STORE)
+        world.core.tick()
+        assert (standing(world).waits_for, standing(world).stage) == ((STORE,), None)
+        wait(world, 10, 10)
+    build_all(world)
+    end, candidates = ended(world)
+    assert (end.state, candidates[0].status) == (JobState.DONE, CandidateStatus.VERIFIED)
+
+
+def test_the_scheduler_asks_the_store_for_hours() -> None:
+    service = Service(Core(Policy(), SystemClock(), board, [], SERVICE), Farm().ports(), SERVICE)
+    service._retry(5000, lambda: None)
+    assert len(service._later) == 1
+
+
+def test_a_laptop_does_not_wait() -> None:
+    world = slow(World(policy=Policy(retries=0, patient=False)))
+    world.submit(request("a", "1"))
+    world.settle()
+    world.end(world.workers[0], TaskStatus.RETRY, reasons=("no signer",), waits_for="the signer")
+    assert ended(world)[0].reasons == ("no signer",)
+
+
+def test_watchers_are_told_when_an_outage_begins_and_ends() -> None:
+    world = slow(World())
+    world.submit(request("a", "1"))
+    world.settle()
+    world.replies.clear()
+    for awaited in (STORE, None):
+        world.workers[0].waits_for = awaited
+        wait(world, 3)
+    told = [event.data for _, event in world.replies if isinstance(event, JobChanged)]
+    assert [(each.waits_for, each.stage) for each in told] == [((STORE,), None), ((), "compiling")]
+
+
+@pytest.mark.parametrize("service", [STORE, BROKER])
+def test_a_budget_stands_still(service: str) -> None:
+    world = slow(World())
+    world.submit(request("a", "1", budget=10))
+    wait(world, 5)
+    world.workers[0].waits_for = STORE if service == STORE else None
+    world.core.away = Away(broker=BROKER if service == BROKER else None)
+    wait(world, 600)
+    assert standing(world).waits_for == (service,)
+    world.workers[0].waits_for, world.core.away = None, Away()
+    wait(world, 3)
+    assert not world.events
+    wait(world, 5)
+    assert world.events[0].data.reasons == ("not finished within the budget of 10 s",)
+
+
+def test_a_task_that_cannot_be_sent_is_not_lost() -> None:
+    world = World()
+    world.dispatch = lambda: None  # type: ignore[method-assign]
+    world.submit(request("a", "1"))
+    world.core.away = Away(broker=BROKER)
+    wait(world, 3600, 5)
+    assert (len(world.queues["cc"]), world.events) == (1, [])
+
+
+def test_a_missing_pool_is_not_given_up_during_an_outage() -> None:
+    world = World(pools={"cc": 1, "dd": 0})
+    world.submit(request("a", "1"))
+    world.core.away = Away(store=STORE)
+    wait(world, 100)
+    assert not world.started
+
+
+@pytest.mark.parametrize(
+    ("cause", "waited"),
+    [
+        ("store", STORE),
+        ("no workers", "a worker of pool cc, which has none"),
+        ("busy", "a worker of pool cc"),
+    ],
+)
+def test_a_deadline_names_what_the_job_waited_for(cause: str, waited: str) -> None:
+    world = slow(World())
+    if cause == "busy":
+        world.submit(request("a", "0", name="before"))
+    elif cause == "store":
+        world.workers[0].waits_for = STORE
+    else:
+        del world.workers[0]
+    world.submit(request("a", "1", deadline=START + timedelta(seconds=30)))
+    wait(world, 31)
+    assert world.events[0].data.reasons == (f"its deadline passed while it waited for {waited}",)
+
+
+def test_a_failed_candidate_is_noted() -> None:
+    world = slow(World(pools={"cc": 1, "dd": 1}))
+    world.submit(request("a", "1"))
+    world.settle()
+    world.end(world.workers[1], TaskStatus.FAILED, reasons=("it crashed",))
+    build_all(world)
+    assert ended(world)[0].state is JobState.DONE
+    (note,) = world.events[0].remarks
+    assert note == "the module was chosen without dd, which failed: it crashed"
+
+
+@pytest.mark.parametrize(
+    ("accelerator", "pools", "said"),
+    [
+        ("", {"dd": 0}, "without dd, which failed: pool dd has never had a worker"),
+        ("", {"ethos-u": 0}, None),
+        ("ethos-u55-128", {}, "not on the board's ethos-u55-128; ethos-u: not installed"),
+        ("ethos-u55-128", {"ethos-u": 0}, "ethos-u: pool ethos-u has never had a worker"),
+    ],
+)
+def test_a_missing_pool_is_noted_if_the_job_should_have_had_it(
+    accelerator: str, pools: dict[str, int], said: str | None, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    device = board("board").model_copy(update={"accelerator": accelerator})
+    monkeypatch.setattr(worlds, "board", lambda _: device)
+    world = World(pools={"cc": 1} | pools, described=compiler)
+    world.submit(request("a", "1"))
+    world.beats(60)
+    assert ended(world)[0].state is JobState.DONE
+    assert [said in note for note in world.events[0].remarks] == [True] * (said is not None)
