@@ -20,7 +20,16 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).parents[1]))  # what tests and benchmarks share
 
-from benchmarks.farm_figures import cold, crowd, memory, must_hold, over_http, overhead, watchers
+from benchmarks.farm_figures import (
+    cold,
+    crowd,
+    history,
+    memory,
+    must_hold,
+    over_http,
+    overhead,
+    watchers,
+)
 from benchmarks.farm_figures.figure import Figure, table
 from tests.integration.farm.jobs.desk import Desk
 from tests.support.farm import RunningFarm, farm
@@ -69,6 +78,12 @@ def _http() -> list[Figure]:
         return over_http.over_http(running)
 
 
+def _history() -> list[Figure]:
+    tokens = " ".join(f"{tenant}={history.token(tenant)}" for tenant in history.JOBS)
+    with _farm(1, api=tokens) as (running, _):
+        return history.history(running)
+
+
 def _cold() -> list[Figure]:
     with _farm(1, cold.COMPILER) as (running, _):
         return cold.cold(running)
@@ -93,6 +108,7 @@ def _measures(seed: int) -> dict[str, Callable[[], list[Figure]]]:
     return {
         "overhead": _overhead,
         "http": _http,
+        "history": _history,
         "cold": _cold,
         "fair": lambda: _at_a_desk(must_hold.fair),
         "merge": lambda: _at_a_desk(must_hold.merge),

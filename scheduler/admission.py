@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
+from datetime import datetime
+from math import ceil
 
 from tinymlaas.contract.errors import FarmBusy, Rejection
+from tinymlaas.contract.usage import Amounts, MonthlyLimits, month_of, next_month
 
 
 class NotAdmitted(Rejection):
@@ -23,6 +26,8 @@ class Policy:
     How many jobs may wait: `waiting` for each tenant and `total` in all. `total` must be less than
     the broker delivers without acknowledgement, or the excess could not be refused. An order may
     have `order_bytes`, and all together `total_bytes`.
+
+    How much a tenant may use in a month: what `monthly_of` says of it, or else `monthly`.
 
     How many jobs are planned: the store is asked for up to `planning` jobs at a time. A tenant has
     up to `lookahead` planned jobs of one priority, and all tenants together have up to `planned`,
@@ -56,17 +61,51 @@ class Policy:
     replans: int = 10
     pool_seconds: float = 30.0
     settle_seconds: float = 1.0
+    monthly: MonthlyLimits = field(default_factory=MonthlyLimits)
+    monthly_of: Mapping[str, MonthlyLimits] = field(default_factory=dict)
 
     def weight(self, tenant: str) -> float:
         """Return the tenant's share, which is 1 by default."""
         return self.weights.get(tenant, 1.0)
 
+    def limits(self, tenant: str) -> MonthlyLimits:
+        """Return how much the tenant may use in a month."""
+        return self.monthly_of.get(tenant, self.monthly)
+
+
+@dataclass(frozen=True)
+class Quota:
+    """Holds tenants to their `limits`; `used` returns a tenant's usage in a month."""
+
+    limits: Callable[[str], MonthlyLimits]
+    used: Callable[[str, str], Amounts]
+    now: Callable[[], datetime]
+
+    def check(self, tenant: str, unfinished: int) -> None:
+        """Raise FarmBusy if the tenant, with its `unfinished` jobs, may begin no more."""
+        limits = {name: most for name, most in self.limits(tenant) if most is not None}
+        if not limits:
+            return
+        now = self.now()
+        used, renewed = self.used(tenant, month_of(now)), next_month(now)
+        for name, most in limits.items():
+            if getattr(used, name) >= most:
+                raise FarmBusy(
+                    f"tenant {tenant} has used this month's limit of {name.replace('_', ' ')}, "
+                    f"{most:,.10g}: try again on {renewed:%Y-%m-%d} (UTC), or ask the farm's "
+                    "operator for more",
+                    retry_after=ceil((renewed - now).total_seconds()),
+                )
+        if "jobs" in limits and used.jobs + unfinished >= limits["jobs"]:
+            raise FarmBusy(f"the unfinished jobs of tenant {tenant} use up this month's limit")
+
 
 class Admission:
     """Counts unfinished jobs, and refuses a job that exceeds a limit."""
 
-    def __init__(self, policy: Policy) -> None:
+    def __init__(self, policy: Policy, quota: Quota | None = None) -> None:
         """Start with no job."""
+        self._quota = quota
         self._policy = policy
         self._jobs: Counter[str] = Counter()
         self._total = 0
@@ -98,6 +137,8 @@ class Admission:
 
     def _check_room(self, tenant: str, order: bytes) -> None:
         policy, own = self._policy, self._jobs[tenant]
+        if self._quota is not None:
+            self._quota.check(tenant, own)
         later = "try again later, with the same id if you like"
         if own >= policy.waiting:
             jobs = f"{own:,} unfinished job{'s' * (own > 1)}"

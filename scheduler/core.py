@@ -38,7 +38,7 @@ from tinymlaas.contract.pool_messages import (
 )
 from tinymlaas.contract.wire import MalformedMessage
 from tinymlaas.scheduler.actions import Actions
-from tinymlaas.scheduler.admission import Admission, NotAdmitted, Policy
+from tinymlaas.scheduler.admission import Admission, NotAdmitted, Policy, Quota
 from tinymlaas.scheduler.builds import Builds
 from tinymlaas.scheduler.candidates import Boards
 from tinymlaas.scheduler.deadlines import Deadlines
@@ -96,9 +96,11 @@ class Core:
         service: str = "unknown",
         meter: Meter | None = None,
         trail: Trail | None = None,
+        quota: Quota | None = None,
     ) -> None:
         """Start with no job. `pools` are the expected pools, and `service` is our own version."""
         self._policy = policy
+        self._quota = quota
         self._clock = clock
         self._boards = boards
         self._pools = tuple(pools)
@@ -120,7 +122,7 @@ class Core:
     def _begin(self) -> None:
         """Start with no job and no task."""
         self._jobs: dict[JobKey, Job] = {}
-        self._admission = Admission(self._policy)
+        self._admission = Admission(self._policy, self._quota)
         self._deadlines = Deadlines(self._jobs)
         self._turns = PlanningQueue(self._policy)
         self.unfinished = UnfinishedJobs(self._jobs, self._turns, self._clock)
@@ -338,6 +340,8 @@ class Core:
                 )
             elif job is not None and job.end is not None and job.end.time == record.time:
                 job.saved = True
+            elif job is not None and job.end is not None:  # it had ended before
+                self.finished_jobs.ending(key, record, self._clock.utc())
         return own
 
     def finished(self, key: JobKey, state: JobState, received: float | None = None) -> None:
@@ -381,10 +385,12 @@ class Core:
             self._events["retried" if again else "unwanted"] += 1
             return
         self._events[end.status] += 1
+        share = min(max(0.0, end.seconds), self._policy.build_seconds) / max(1, len(action.waiters))
         for key in self._current.each(list(action.waiters)):
             job = self._jobs[key]
             plan = plan_of(job)
             plan.wants.discard(end.action)
+            job.build_seconds += share
             self._trail.ended(job, action.need, end, traceparent)
             if end.status is TaskStatus.QUARANTINED:
                 plan.last_words = last_words(action.died.values()) or plan.last_words

@@ -7,6 +7,7 @@ import json
 from collections.abc import Iterator
 from itertools import islice
 
+from tinymlaas.contract.job_filter import JobFilter
 from tinymlaas.contract.messages import JobState
 from tinymlaas.contract.queue_messages import (
     FarmView,
@@ -16,6 +17,7 @@ from tinymlaas.contract.queue_messages import (
     QueueAsked,
     TenantQueue,
 )
+from tinymlaas.contract.wire import parse
 from tinymlaas.scheduler.actions import SOURCE
 from tinymlaas.scheduler.core import Core
 from tinymlaas.scheduler.job_status import progress_of, short_wait
@@ -23,7 +25,13 @@ from tinymlaas.scheduler.jobs import Job, Phase
 from tinymlaas.scheduler.pools import Pool
 
 
-def overview(core: Core, of: str | None = None, most: int = 0, name: str = "") -> FarmView:
+def overview(
+    core: Core,
+    of: str | None = None,
+    most: int = 0,
+    name: str = "",
+    wanted: JobFilter | None = None,
+) -> FarmView:
     """Return the farm's status. `of` limits it to one tenant, and `name` is this scheduler's name.
 
     Up to `most` unfinished and as many finished jobs are listed one by one. Takes O(planned jobs),
@@ -37,8 +45,8 @@ def overview(core: Core, of: str | None = None, most: int = 0, name: str = "") -
         tenants=tuple(TenantQueue(tenant=each, jobs=jobs[each]) for each in sorted(jobs)),
         pools=tuple(_pools(core)),
         scheduler=name,
-        jobs=tuple(_line(core, job) for job in _first(core, of, most)),
-        ended=tuple(core.finished_jobs.lines(most, of)),
+        jobs=tuple(_line(core, job) for job in _first(core, of, most, wanted)),
+        ended=tuple(core.finished_jobs.lines(most, of, wanted)),
     )
 
 
@@ -63,13 +71,26 @@ def _oldest(core: Core, pool: Pool) -> float | None:
     return None if received is None else max(0.0, core.unfinished.seconds() - received)
 
 
-def _first(core: Core, of: str | None, most: int) -> list[Job]:
+def _first(core: Core, of: str | None, most: int, wanted: JobFilter | None) -> list[Job]:
     """Return up to `most` jobs: first those being built, then planned jobs, then those that
     wait.
     """
     planned = (job for job in core.unfinished.at_work() if of in {None, job.tenant})
-    found = heapq.nsmallest(most, planned, key=_rank)
-    return [*found, *islice(core.unfinished.waiting(of), most - len(found))]
+    found = heapq.nsmallest(most, _fitting(planned, wanted), key=_rank)
+    return [*found, *islice(_fitting(core.unfinished.waiting(of), wanted), most - len(found))]
+
+
+def _fitting(jobs: Iterator[Job], wanted: JobFilter | None) -> Iterator[Job]:
+    """Return the jobs that are `wanted`. Of thousands that wait, few orders are parsed."""
+    if wanted is None:
+        return jobs
+    if not wanted.takes_unfinished:
+        return iter(())
+    texts = [*wanted.labels.values(), *([wanted.board.lower()] if wanted.board else ())]
+    marks = [json.dumps(text, ensure_ascii=False).encode(errors="replace") for text in texts]
+    states = wanted.states or tuple(JobState)
+    likely = (j for j in jobs if j.state in states and all(map(j.order.__contains__, marks)))
+    return (job for job in likely if wanted.fits(job.state, *_asked(job)[1:]))
 
 
 def _rank(job: Job) -> tuple[bool, bool, float]:
@@ -78,7 +99,7 @@ def _rank(job: Job) -> tuple[bool, bool, float]:
 
 
 def _line(core: Core, job: Job) -> JobLine:
-    name, board = _asked(job)
+    name, board, labels = _asked(job)
     progress = progress_of(job)
     progress_fields = ("candidate", "stage", "percent", "candidates_done", "candidates_total")
     return JobLine(
@@ -87,25 +108,29 @@ def _line(core: Core, job: Job) -> JobLine:
         state=job.state,
         name=name,
         board=board,
+        labels=labels,
         seconds=max(0.0, core.unfinished.seconds() - job.received),
         waits_for=short_wait(job, core.actions),
         **{each: progress[each] for each in progress_fields if each in progress},
     )
 
 
-def _asked(job: Job) -> tuple[str, str | None]:
-    """Return the module's name and the board."""
+def _asked(job: Job) -> tuple[str, str | None, dict[str, str]]:
+    """Return the module's name, the board and the labels."""
     if job.plan is not None:
         order = job.plan.order
-        return order.name, order.board or (order.device.name if order.device else None)
+        board = order.board or (order.device.name if order.device else None)
+        return order.name, board, order.labels or {}
     asked = json.loads(job.order or b"{}")  # written by us, without default values
-    return asked.get("name", "model"), asked.get("board") or asked.get("device", {}).get("name")
+    board = asked.get("board") or asked.get("device", {}).get("name")
+    return asked.get("name", "model"), board, asked.get("labels") or {}
 
 
 def answer(
     core: Core, asked: QueueAsked, tenant: str | None = None, name: str = ""
 ) -> tuple[str, bytes]:
     """Return the reply queue and the answer to `asked`. A tenant sees only its own jobs."""
-    found = overview(core, tenant or asked.data.tenant, asked.data.jobs, name)
+    wanted = parse(asked.jobfilter.encode(), JobFilter, known=False) if asked.jobfilter else None
+    found = overview(core, tenant or asked.data.tenant, asked.data.jobs, name, wanted)
     event = QueueAnswered(id=asked.id, source=SOURCE, traceparent=asked.traceparent, data=found)
     return asked.data.reply, event.encoded()

@@ -7,19 +7,19 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from datetime import datetime
 from functools import partial
-from typing import NamedTuple
+from itertools import islice
 
 from tinymlaas.contract.digest import digest_of, sha256
 from tinymlaas.contract.errors import FarmBusy
+from tinymlaas.contract.job_filter import JobFilter
 from tinymlaas.contract.messages import JobEnd, JobEnded, JobState
 from tinymlaas.contract.pool_messages import BuildTask, TaskEnd, TaskStatus
-from tinymlaas.contract.queue_messages import MOST_LISTED, EndLine
+from tinymlaas.contract.queue_messages import MOST_LISTED, EndLine, end_line
 from tinymlaas.contract.report import (
     CandidateReport,
     CandidateStatus,
     CompileResult,
     ResultStatus,
-    name_of,
 )
 from tinymlaas.scheduler.absent_racers import absence_note
 from tinymlaas.scheduler.actions import SOURCE, Actions
@@ -63,6 +63,7 @@ def end_event(
     result: CompileResult | None,
     time: datetime,
     last_words: bytes | None = None,
+    seconds: float = 0.0,
 ) -> JobEnded:
     """Return the final event of `job`. Its id depends only on the job, so a repetition is
     recognised.
@@ -95,6 +96,8 @@ def end_event(
         data=end,
         notes=json.dumps(notes) if notes else None,
         sendings=" ".join(job.sendings) if state.repeatable else None,
+        milliseconds=round(1000 * seconds) or None,
+        buildmilliseconds=round(1000 * job.build_seconds) or None,
     )
 
 
@@ -183,7 +186,8 @@ class JobFinisher:
     ) -> None:
         """End a job with `state`, unless the store already has its record."""
         log = job.plan.last_words if job.plan and state is JobState.QUARANTINED else None
-        self.finish(job, end_event(job, state, reasons, result, self._clock.utc(), log), log)
+        now, took = self._clock.utc(), max(0.0, self._clock.seconds() - job.received)
+        self.finish(job, end_event(job, state, reasons, result, now, log, took), log)
 
     def finish(self, job: Job, event: JobEnded, log: bytes | None = None) -> None:
         """Have `event` stored and published as the end of `job`."""
@@ -196,7 +200,7 @@ class JobFinisher:
         self._turns.saving(job.key)
         job.step, job.end = Phase.ENDING, event
         self._trail.ending(job, event)
-        self._finished_jobs.ending(job.key, event.data)
+        self._finished_jobs.ending(job.key, event, self._clock.utc())
         outdated = partial(tries_again, job)
         self._effects.append(SaveEnd(job.key, event, job.replies, log, outdated, job.received))
 
@@ -232,35 +236,20 @@ class JobFinisher:
         seconds = self._clock.seconds() - job.received
         self.staged(job, "publishing")
         self._meter.ended(job.tenant, state, seconds)
-        self._finished_jobs.ended(key, state, self._clock.utc(), seconds)
+        self._finished_jobs.ended(key)
         for token in job.tokens:
             self._effects.append(Ack(token))
 
 
-_REASON = 200  # characters of a reason
-
-
-class _RecordSummary(NamedTuple):
-    """The parts of a record that are listed. A whole record takes a hundred times as much
-    memory.
-    """
-
-    name: str
-    board: str | None
-    candidate: str | None
-    reason: str
-
-
 class FinishedJobs:
-    """The jobs that finished last, for status pages. A job is listed once its record is
-    published.
+    """The jobs that finished last, for lists. A job is listed once its record is published.
+
+    Only its line is kept: a whole record takes a hundred times as much memory.
     """
 
     def __init__(self) -> None:
-        self._ending: dict[JobKey, _RecordSummary] = {}
-        self._ended: dict[
-            JobKey, tuple[JobState, datetime, float, _RecordSummary]
-        ] = {}  # the oldest first
+        self._ending: dict[JobKey, EndLine] = {}
+        self._ended: dict[JobKey, EndLine] = {}  # the oldest first
 
     def forget_unfinished(self) -> None:
         """Drop jobs whose record is not published yet, as their requests will be delivered
@@ -268,36 +257,25 @@ class FinishedJobs:
         """
         self._ending.clear()
 
-    def ending(self, key: JobKey, end: JobEnd) -> None:
+    def ending(self, key: JobKey, record: JobEnded, now: datetime) -> None:
         """Remember how a job is about to end."""
-        result = end.result
-        chosen = result.candidates[result.chosen] if result and result.chosen is not None else None
-        reasons = end.reasons or (result.reasons if result else ())
-        self._ending[key] = _RecordSummary(
-            end.order.name if end.order else "",
-            end.board,
-            name_of(chosen) if chosen else None,
-            reasons[0][:_REASON] if reasons else "",
-        )
+        self._ending[key] = end_line(record, now)
 
-    def ended(self, key: JobKey, state: JobState, time: datetime, seconds: float) -> None:
-        """List a job as finished at `time`, after `seconds`. A repetition is ignored."""
-        short = self._ending.pop(key, None)
-        if short is not None and key in self._ended and self._ended[key][0].repeatable:
+    def ended(self, key: JobKey) -> None:
+        """List a job as finished. A repetition is ignored."""
+        line = self._ending.pop(key, None)
+        if line is not None and key in self._ended and self._ended[key].state.repeatable:
             del self._ended[key]  # it was tried again
-        if short is not None and key not in self._ended:
-            self._ended[key] = state, time, seconds, short
+        if line is not None and key not in self._ended:
+            self._ended[key] = line
             if len(self._ended) > MOST_LISTED:
                 del self._ended[next(iter(self._ended))]
 
-    def lines(self, most: int, of: str | None = None) -> Iterator[EndLine]:
+    def lines(
+        self, most: int, of: str | None = None, wanted: JobFilter | None = None
+    ) -> Iterator[EndLine]:
         """Yield up to `most` finished jobs, the latest first. `of` selects one tenant."""
-        for (tenant, job_id), (state, time, seconds, short) in reversed(self._ended.items()):
-            if most <= 0:
-                return
-            if of in {None, tenant}:
-                most -= 1
-                facts = short._asdict()
-                yield EndLine(
-                    tenant=tenant, job_id=job_id, state=state, time=time, seconds=seconds, **facts
-                )
+        own = (line for line in reversed(self._ended.values()) if of in {None, line.tenant})
+        if wanted is not None:
+            own = (line for line in own if wanted.fits(line.state, line.board, line.labels))
+        return islice(own, most)

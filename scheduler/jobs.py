@@ -195,6 +195,7 @@ class Job:
     sendings: tuple[str, ...] = ()
     redelivered: bool = False
     held_up: str | None = None
+    build_seconds: float = 0.0  # its share of the time of workers
 
     @property
     def key(self) -> JobKey:

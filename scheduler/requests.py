@@ -77,7 +77,7 @@ def read_request(delivery: Delivery, clock: Clock) -> tuple[Job, tuple[bytes, ..
         raise MalformedMessage(_elsewhere("compile", message.data.tenant))
     order = message.data.by_reference()
     encoded = order.asked("reply")
-    whole = order.deadline is None and order.device is None  # else the mark leaves something out
+    whole = not (order.deadline or order.device or order.labels is not None)  # the mark omits these
     mark = sha256(encoded)[:32] if whole else order.mark()
     now, deadline = clock.seconds(), None
     reply = order.reply or reply_queue(delivery.reply_to)

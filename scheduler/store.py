@@ -58,15 +58,19 @@ class FarmStore:
         store: ObjectStore,
         now: Callable[[], float] = time.monotonic,
         signers: Callable[[str], Collection[str]] | None = None,
+        recorded: Callable[[JobEnded], None] = lambda _: None,
     ) -> None:
         """Use `store`, which must be thread-safe.
 
         `signers` returns the fingerprints of a pool's present keys. A stored module counts as
         finished only if one of them has signed it: otherwise a worker signs it again. Without
-        `signers`, or if a pool has no known key, any module counts.
+        `signers`, or if a pool has no known key, any module counts. `recorded` is called once for
+        each record that is written.
         """
         self._store = store
         self._signers = signers
+        self._recorded = recorded
+        self._unanswered: set[keys.Key] = set()  # records that a failed call may have written
         names = partial(RecentValues[str, int], _NAME_BYTES, _REMEMBERED_SECONDS, now)
         self._files, self._shared, self._given = names(), names(), names()
         self._rotations = 1
@@ -270,9 +274,10 @@ class FarmStore:
         result = record.data.result
         if result is not None and result.module is not None:
             self._give(tenant, keys.Key(result.module).sha256 or "", _pools_of(result))
-        if self._store.put_if_absent(keys.job_result(tenant, job_id), record.encoded()):
-            return record
         key = keys.job_result(tenant, job_id)
+        if self._write_record(key, record):
+            self._recorded(record)
+            return record
         try:
             return self._record(tenant, job_id)
         except ObjectNotFound:
@@ -285,6 +290,14 @@ class FarmStore:
             self._store.delete(key)
             reason = f"the record of job {job_id} is damaged and will be replaced"
             raise StoreError(reason) from error
+
+    def _write_record(self, key: keys.Key, record: JobEnded) -> bool:
+        """Return whether this call has written the record, or the failed one before it."""
+        data, again = record.encoded(), key in self._unanswered
+        self._unanswered.add(key)
+        ours = self._store.put_if_absent(key, data) or (again and self._store.get(key) == data)
+        self._unanswered.discard(key)
+        return ours
 
     def forget(self, tenant: str, job_id: str) -> None:
         """See `SchedulerStore.forget`."""

@@ -61,6 +61,7 @@ from tinymlaas.contract.report import (
     VerifyReport,
 )
 from tinymlaas.contract.store_report import StoreReport
+from tinymlaas.contract.usage import Usage
 
 FOLDER = Path(__file__).parents[1] / "tinymlaas" / "contract" / "schemas"
 SCHEMAS: dict[str, type[Model]] = {
@@ -103,6 +104,7 @@ SCHEMAS: dict[str, type[Model]] = {
     "outcome": Outcome,
     "quantisation-report": QuantisationReport,
     "job-list": JobList,
+    "usage": Usage,
     "queue-report": QueueReport,
     "rebuild-report": RebuildReport,
     "rollout-list": RolloutList,

@@ -14,6 +14,8 @@
     tenants/<tenant>/blobs/<sha256>                 what a tenant has uploaded
     tenants/<tenant>/modules/<archive sha256>/…     its jobs' modules: archive, provenance as above
     tenants/<tenant>/logs/<sha256>                  the logs that records of its jobs name
+    tenants/<tenant>/history/<index>/<segment>.jsonl  its ended jobs in order of time
+    tenants/<tenant>/usage/<version>.json           what it has used
     jobs/<tenant>/<job id>/result.json              the record of how a job ended
     fleets/<tenant>/inbox/enrolment/<n>.json        keys and labels of its devices
     fleets/<tenant>/inbox/rollouts/<rollout>.<n>.json  a rollout's order (0), then its commands
@@ -36,14 +38,21 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from tinymlaas.contract.digest import digest_of, sha256
 from tinymlaas.contract.errors import StoreError
 from tinymlaas.contract.patterns import JOB_ID, POOL, TENANT
 
-FLEETS = "fleets/"
+FLEETS, JOBS = "fleets/", "jobs/"
 _DIGEST = "[0-9a-f]{64}"
 _NUMBER = "[0-9]{10}"
+# Times and versions are counted down from these, so that the latest key is listed first.
+_LAST_MICROSECOND, _LAST_VERSION = 10**18 - 1, 10**12 - 1
+_SEGMENT = (
+    rf"tenants/{TENANT}/history/[a-z0-9-]{{1,40}}/(\d{{18}})-(\d+)-(\d+)-[0-9a-f]{{12}}\.jsonl"
+)
+_LEDGER = rf"tenants/{TENANT}/usage/(\d{{12}})\.json"
 _LAYOUT = tuple(
     re.compile(pattern)
     for pattern in (
@@ -61,6 +70,8 @@ _LAYOUT = tuple(
         rf"tenants/{TENANT}/modules/{_DIGEST}/provenance/{_DIGEST}\.intoto\.jsonl",
         rf"jobs/{TENANT}/{JOB_ID}/result\.json",
         rf"pools/{POOL}/description\.json",
+        _SEGMENT,
+        _LEDGER,
         rf"(tenants/{TENANT}/)?modules/{_DIGEST}/images/(?P<sha256>{_DIGEST})\.tmi",
         rf"{FLEETS}{TENANT}/(inbox/enrolment|devices|status/{_NUMBER})/{_NUMBER}\.json",
         rf"{FLEETS}{TENANT}/inbox/rollouts/{_NUMBER}\.{_NUMBER}\.json",
@@ -93,6 +104,11 @@ class Key:
     def sha256(self) -> str | None:
         """The digest the content must have, or None where the key is not content-addressed."""
         return _match(self.path).groupdict().get("sha256")
+
+
+def is_key(path: str) -> bool:
+    """Return whether `path` is of the layout."""
+    return any(pattern.fullmatch(path) for pattern in _LAYOUT)
 
 
 def checked_digest(digest: str) -> str:
@@ -224,6 +240,58 @@ def tenant_log(tenant: str, digest: str) -> Key:
 def job_result(tenant: str, job_id: str) -> Key:
     """Key of the record of how a tenant's job ended."""
     return Key(f"jobs/{tenant}/{job_id}/result.json")
+
+
+def job_of(record: Key) -> tuple[str, str]:
+    """Return tenant and job id of a key that `job_result` has made."""
+    _, tenant, job_id, _ = record.path.split("/")
+    return tenant, job_id
+
+
+class Segment(NamedTuple):
+    """Part of a history: `lines` jobs that ended in the `span` up to `latest`, in microseconds."""
+
+    latest: int
+    span: int
+    lines: int
+
+
+def history(tenant: str, index: str) -> str:
+    """Return the prefix of the segments of one index of a tenant's history."""
+    return f"tenants/{tenant}/history/{index}/"
+
+
+def history_at(prefix: str, latest: int) -> str:
+    """Return the path after which the segments up to the time `latest` are listed."""
+    return f"{prefix}{_LAST_MICROSECOND - latest:018}"
+
+
+def history_segment(tenant: str, index: str, segment: Segment, digest: str) -> Key:
+    """Key of a segment whose content has this digest."""
+    time = history_at(history(tenant, index), segment.latest)
+    return Key(f"{time}-{segment.span}-{segment.lines}-{digest[:12]}.jsonl")
+
+
+def segment_of(key: Key) -> Segment | None:
+    """Return what the key of a segment says; None for any other key."""
+    found = re.fullmatch(_SEGMENT, key.path)
+    return found and Segment(_LAST_MICROSECOND - int(found[1]), int(found[2]), int(found[3]))
+
+
+def ledgers(tenant: str) -> str:
+    """Return the prefix of the versions of a tenant's usage."""
+    return f"tenants/{tenant}/usage/"
+
+
+def ledger(tenant: str, number: int) -> Key:
+    """Key of one version of a tenant's usage."""
+    return Key(f"{ledgers(tenant)}{_LAST_VERSION - number:012}.json")
+
+
+def ledger_number(key: Key) -> int:
+    """Return the version that `key` is of; 0 if it is no tenant's usage."""
+    found = re.fullmatch(_LEDGER, key.path)
+    return _LAST_VERSION - int(found[1]) if found else 0
 
 
 def pool_description(pool: str) -> Key:

@@ -56,6 +56,10 @@ class MemoryStore:
         found.sort(key=lambda info: info.key)
         return iter([info for info in found if info.key.path.startswith(prefix)])
 
+    def list_after(self, prefix: str, after: str) -> Iterator[ObjectInfo]:
+        """See `PagedStore.list_after`."""
+        return (info for info in self.list(prefix) if info.key.path > after)
+
     def written(self, key: Key) -> datetime | None:
         """See `AgedStore.written`."""
         with self._lock:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Protocol
+from typing import Protocol, runtime_checkable
 
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import StoreError
@@ -96,6 +96,15 @@ class AgedStore(ObjectStore, Protocol):
 
     def aged(self, prefix: str = "") -> Iterator[tuple[ObjectInfo, datetime]]:
         """Yield the objects that `list` yields, each with the time it was last written."""
+        ...
+
+
+@runtime_checkable
+class PagedStore(AgedStore, Protocol):
+    """A store whose listing may begin anywhere, and costs only as much as is taken of it."""
+
+    def list_after(self, prefix: str, after: str) -> Iterator[ObjectInfo]:
+        """Yield the objects that `list` yields, as far as their paths sort after `after`."""
         ...
 
 

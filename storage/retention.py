@@ -4,7 +4,8 @@ An object is kept if it is recent, or if a kept object contains its digest: an o
 module, a provenance to its model, a manifest to its compiler's inputs. Any 64 hexadecimal digits
 count as a reference, in any document, so later additions to the layout are safe too. All objects
 stored under a referenced digest are kept, so a module keeps its provenance. Fleets are kept
-regardless of age, because a device may come online again after years.
+regardless of age, because a device may come online again after years. So is a tenant's usage.
+A part of the history is as old as its jobs, whenever it was written.
 """
 
 from __future__ import annotations
@@ -13,11 +14,12 @@ import base64
 import json
 import re
 from collections import defaultdict
+from collections.abc import Iterable
 from dataclasses import dataclass
-from datetime import datetime, timedelta
+from datetime import UTC, datetime, timedelta
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.storage.keys import FLEETS, Key
+from tinymlaas.storage.keys import FLEETS, Key, ledger_number, segment_of
 from tinymlaas.storage.port import AgedStore, ObjectNotFound
 
 SHORTEST = timedelta(hours=1)  # longer than any job uses an object that it has found
@@ -53,14 +55,24 @@ def sweep(
     ages: dict[Key, datetime] = {}
     sizes: dict[Key, int] = {}
     for info, written in store.aged():
-        ages[info.key], sizes[info.key] = written, info.size
-    needed = _needed(store, ages, limit)
+        ages[info.key], sizes[info.key] = _age(info.key, written), info.size
+    needed = _needed(store, ages, limit) | _latest_ledgers(ages)
     removed = _referrers_first(ages.keys() - needed)
     if not dry_run:
         removed = _remove_all(store, removed, limit)
     gone = set(removed)
     kept = [size for key, size in sizes.items() if key not in gone]
     return SweepResult(tuple(removed), sum(sizes[key] for key in removed), len(kept), sum(kept))
+
+
+def _age(key: Key, written: datetime) -> datetime:
+    segment = segment_of(key)
+    return written if segment is None else datetime.fromtimestamp(segment.latest / 1e6, UTC)
+
+
+def _latest_ledgers(keys: Iterable[Key]) -> set[Key]:
+    versions = sorted(filter(ledger_number, keys), key=ledger_number)
+    return set({key.path.rpartition("/")[0]: key for key in versions}.values())
 
 
 def _needed(store: AgedStore, ages: dict[Key, datetime], limit: datetime) -> set[Key]:
@@ -89,6 +101,8 @@ def _named(store: AgedStore, key: Key, *, signed: bool) -> set[bytes]:
     the same references and is far smaller.
     """
     digests = {_subject(key)}
+    if segment_of(key) is not None:
+        return digests
     if key.sha256 is not None and (signed or not key.path.startswith(_MODULES)):
         return digests
     try:
@@ -134,4 +148,4 @@ def _remove_all(store: AgedStore, keys: list[Key], limit: datetime) -> list[Key]
 def _remove(store: AgedStore, key: Key, limit: datetime) -> bool:
     """Remove it unless it was written again since it was listed."""
     written = store.written(key)
-    return written is not None and written < limit and store.delete(key)
+    return written is not None and _age(key, written) < limit and store.delete(key)

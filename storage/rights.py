@@ -41,7 +41,8 @@ def scheduler() -> Rights:
     """
     places = ("blobs/*", "jobs/*", "pools/*", "races/*", "tenants/*", "fleets/*", _PROBE)
     written_anew = ("jobs/*", "pools/*", "races/*", "fleets/*", _PROBE)
-    return Rights(("*",), places, ("modules/*", "races/*", "fleets/*"), written_anew, own=("*",))
+    listed = ("modules/*", "races/*", "fleets/*", "jobs/*", "tenants/*")
+    return Rights(("*",), places, listed, (*written_anew, "tenants/*/usage/*"), own=("*",))
 
 
 def worker(pool: str) -> Rights:
@@ -67,7 +68,8 @@ def tenant(name: str) -> Rights:
     """
     fleet = f"fleets/{name}/*"
     own = (f"tenants/{name}/*", f"jobs/{name}/*", fleet)
-    return Rights(own, (f"tenants/{name}/blobs/*", fleet), (fleet,), (fleet,), own=own)
+    listed = (fleet, f"tenants/{name}/history/*", f"tenants/{name}/usage/*")
+    return Rights(own, (f"tenants/{name}/blobs/*", fleet), listed, (fleet,), own=own)
 
 
 def aws_policy(rights: Rights, bucket: str) -> dict[str, Any]:

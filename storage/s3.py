@@ -44,6 +44,7 @@ _PIECE_BYTES = 64 << 10
 _CONFLICT_TRIES = 8
 _CONFLICT_SECONDS = 0.05
 _READ_TRIES = 3
+_FIRST_PAGE, _LARGEST_PAGE = 16, 1000
 _WRITER = "writer"
 _HIDDEN = (
     "S3 answered HTTP 403 for %s, which is treated as missing. If the object exists, this "
@@ -186,6 +187,21 @@ class S3Store:
     def list(self, prefix: str = "") -> Iterator[ObjectInfo]:
         """See `ObjectStore.list`. Foreign objects are skipped."""
         return (info for info, _ in self._list(checked_prefix(prefix)))
+
+    def list_after(self, prefix: str, after: str) -> Iterator[ObjectInfo]:
+        """See `PagedStore.list_after`. Its pages grow, as most callers take few objects."""
+        asked = {"Bucket": self.bucket, "Prefix": self.prefix + checked_prefix(prefix)}
+        place, most = {"StartAfter": self.prefix + after} if after else {}, _FIRST_PAGE
+        while True:
+            with errors("list", prefix):
+                page = self.client.list_objects_v2(**asked, **place, MaxKeys=most)
+            for found in page.get("Contents", ()):
+                if key := _key_or_none(found["Key"].removeprefix(self.prefix)):
+                    yield ObjectInfo(key, int(found["Size"]))
+            if not page.get("IsTruncated"):
+                return
+            place = {"ContinuationToken": page["NextContinuationToken"]}
+            most = min(4 * most, _LARGEST_PAGE)
 
     def aged(self, prefix: str = "") -> Iterator[tuple[ObjectInfo, datetime]]:
         """See `AgedStore.aged`."""

@@ -1,11 +1,12 @@
 """The commands for jobs on a farm: submit, jobs, status, watch, cancel, fetch, replay,
-queue.
+log, usage, queue.
 """
 
 from __future__ import annotations
 
 import os
 import re
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -234,20 +235,72 @@ def jobs(
     most: Annotated[
         int, typer.Option("--most", min=1, max=200, help="How many unfinished and finished jobs.")
     ] = 20,
+    state: Annotated[
+        list[str] | None,
+        typer.Option("--state", metavar="STATE", help="Only jobs in this state; repeatable."),
+    ] = None,
+    board: Annotated[str | None, typer.Option(metavar="NAME", help="Only for this board.")] = None,
+    label: Annotated[
+        list[str] | None,
+        typer.Option("--label", metavar="NAME=VALUE", help="Only with this label; repeatable."),
+    ] = None,
+    since: Annotated[
+        str | None, typer.Option(metavar="WHEN", help="Ended since 2026-01-31, or 12h ago.")
+    ] = None,
+    until: Annotated[str | None, typer.Option(metavar="WHEN", help="Ended before then.")] = None,
+    cursor: Annotated[
+        str | None, typer.Option(metavar="NEXT", help="Go on where the last list ended.")
+    ] = None,
     tenant: TenantOption = None,
     farm: FarmOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """List your unfinished and recently finished jobs."""
+    """List your unfinished and finished jobs."""
     from tinymlaas.cli.render import jobs as render_jobs
 
     output = Output(as_json)
     with _client(tenant, farm) as client:
-        found = client.jobs(most)
+        page = partial(
+            client.jobs, state=state or (), board=board, labels=label, since=since, until=until
+        )
+        found = page(most, cursor=cursor)
+        while found.next is not None and len(found.ended) < most:  # the search was cut short
+            more = page(most - len(found.ended), cursor=found.next)
+            whole = {"jobs": found.jobs, "ended": found.ended + more.ended}
+            found = more.model_copy(update=whole)
+    output.notices(found.notes)
+    if as_json:
+        output.json(found)
+        return
+    output.show(render_jobs.jobs(found))
+    if found.next is not None:
+        output.notices((f"for earlier jobs add --cursor {found.next}",))
+
+
+def log(job: JobArgument, tenant: TenantOption = None, farm: FarmOption = None) -> None:
+    """Print the log of a job's failed or running build."""
+    with _client(tenant, farm) as client:
+        found = client.log(job)
+    if found is None:
+        raise Rejection(f"job {job} has no log: one is kept only if a build has failed")
+    output = Output()
+    for line in found.splitlines():
+        output.line("".join(c if c.isprintable() else ascii(c)[1:-1] for c in line.expandtabs()))
+
+
+def usage(
+    tenant: TenantOption = None, farm: FarmOption = None, as_json: JsonOption = False
+) -> None:
+    """Show your jobs, build time and bytes in each month, and their limits."""
+    from tinymlaas.cli.render import jobs as render_jobs
+
+    output = Output(as_json)
+    with _client(tenant, farm) as client:
+        found = client.usage()
     if as_json:
         output.json(found)
     else:
-        output.show(render_jobs.jobs(found))
+        output.show(render_jobs.usage(found))
 
 
 def queue(everybody: AllOption = False, as_json: JsonOption = False) -> None:

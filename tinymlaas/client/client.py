@@ -5,13 +5,13 @@ from __future__ import annotations
 import contextlib
 import time
 import uuid
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Protocol, Unpack
 
-from tinymlaas.client import job_replay, module_download
+from tinymlaas.client import job_lists, job_replay, module_download
 from tinymlaas.client.access import SOURCE, Access, Farm
 from tinymlaas.client.errors import NoScheduler, NotFinished, Refused
 from tinymlaas.client.events import EventKey, is_refusal
@@ -21,6 +21,7 @@ from tinymlaas.client.orders import Source, deadline_seconds, takes_options
 from tinymlaas.client.trace_context import current_traceparent, sound
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.job_filter import JobFilter, When, job_filter
 from tinymlaas.contract.job_status import FetchedModule, JobStatus
 from tinymlaas.contract.messages import (
     CancelRequested,
@@ -43,6 +44,7 @@ from tinymlaas.contract.queue_messages import (
     QueueReport,
 )
 from tinymlaas.contract.report import name_of
+from tinymlaas.contract.usage import Usage
 from tinymlaas.settings import FarmSettings, Settings, checked_tenant, farm_from_environment
 from tinymlaas.settings import from_environment as own_settings
 from tinymlaas.signing.trust import MAX_KEY_BYTES
@@ -404,17 +406,41 @@ class Client:
         )
         return sent[0]
 
-    def jobs(self, most: int = 50, timeout: float = _ANSWER_SECONDS) -> JobList:
-        """Return the tenant's unfinished jobs, and those that ended last since the scheduler has
-        run, up to `most` of either. `status` knows older ones by their ids.
+    def jobs(
+        self,
+        most: int = 50,
+        timeout: float = _ANSWER_SECONDS,
+        *,
+        state: Iterable[str] | str = (),
+        board: str | None = None,
+        labels: Mapping[str, str] | Sequence[str] | str | None = None,
+        since: When | None = None,
+        until: When | None = None,
+        cursor: str | None = None,
+    ) -> JobList:
+        """Return the tenant's unfinished jobs and those that have ended, up to `most` of either.
+
+        Only those are listed that are in a `state`, for `board`, have all `labels`, and ended from
+        `since` to before `until`: a time with its zone, a day, or an age such as ``"12h"``.
+        For earlier jobs, call it again with the answer's `next` as `cursor`.
 
         Raises:
+            UsageError: an argument is malformed.
             NoScheduler: none answers within `timeout` seconds.
         """
-        found = self._view(timeout, jobs=max(0, min(most, MOST_LISTED)))
-        if found is None:
-            raise self._access.no_scheduler("jobs cannot be listed without one")
-        return JobList(tenant=self.tenant, jobs=found.jobs, ended=found.ended)
+        wanted = job_filter(datetime.now(UTC), state, board, labels, since, until)
+
+        def view(count: int) -> FarmView:
+            found = self._view(timeout, jobs=count, wanted=wanted)
+            if found is None:
+                raise self._access.no_scheduler("jobs cannot be listed without one")
+            return found
+
+        return job_lists.list_jobs(self._farm, view, wanted, cursor, max(0, min(most, MOST_LISTED)))
+
+    def usage(self) -> Usage:
+        """Return what the tenant has used in each month, and its limits; it lags by a second."""
+        return job_lists.usage(self._farm)
 
     def queue(self, timeout: float = _ANSWER_SECONDS, *, everybody: bool = False) -> QueueReport:
         """Return what waits of the tenant's jobs, how busy the pools are, and how many messages
@@ -431,11 +457,19 @@ class Client:
             dead=dead,
         )
 
-    def _view(self, timeout: float, *, jobs: int = 0, everybody: bool = False) -> FarmView | None:
+    def _view(
+        self,
+        timeout: float,
+        *,
+        jobs: int = 0,
+        everybody: bool = False,
+        wanted: JobFilter | None = None,
+    ) -> FarmView | None:
         """Ask the scheduler which jobs wait; return None if it does not answer."""
         connection = self._access.connection
         asked = QueueQuestion(reply=connection.reply, jobs=jobs)
-        question = QueueAsked(id=uuid.uuid4().hex, source=SOURCE, data=asked)
+        only = wanted.model_dump_json() if wanted and wanted != JobFilter() else None
+        question = QueueAsked(id=uuid.uuid4().hex, source=SOURCE, data=asked, jobfilter=only)
         with connection.following(("", question.id), events=False) as inbox:
             connection.send(question, None if everybody else self.tenant)
             received = inbox.get(timeout)

@@ -7,11 +7,13 @@ import functools
 import json
 import os
 import uuid
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from datetime import UTC, datetime
 from http import HTTPStatus
 from math import ceil
 from pathlib import Path
 from typing import TYPE_CHECKING, Unpack
+from urllib.parse import urlencode
 
 from tinymlaas.client import module_download
 from tinymlaas.client.access import checked_job_id
@@ -26,10 +28,12 @@ from tinymlaas.client.trace_context import current_traceparent, sound
 from tinymlaas.client.written_modules import output_on_farm
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import UsageError, VerificationError
+from tinymlaas.contract.job_filter import When, job_filter
 from tinymlaas.contract.job_status import FetchedModule, JobStatus
 from tinymlaas.contract.messages import CompileOrder
 from tinymlaas.contract.options import Options, by_name
 from tinymlaas.contract.queue_messages import MOST_LISTED, JobList
+from tinymlaas.contract.usage import Usage
 from tinymlaas.module.stored_zip import MAX_ARCHIVE_BYTES
 from tinymlaas.settings import (
     API_TOKEN_VARIABLE,
@@ -99,7 +103,12 @@ class HttpClient:
     @property
     def tenant(self) -> str:
         """Whose the token is."""
-        self._tenant = self._tenant or self.jobs(1).tenant
+        if self._tenant is None:
+            try:
+                answer = self._requests.call("GET", "/v1/token", errors=_OF_A_FILE)
+            except ObjectNotFound:  # an earlier farm
+                answer = self._requests.call("GET", "/v1/jobs?limit=1")
+            self._tenant = self._requests.parsed(answer, JobList).tenant  # both have this field
         return self._tenant
 
     @property
@@ -182,10 +191,34 @@ class HttpClient:
         answer = self._requests.call("DELETE", _path(job_id), errors=_OF_A_JOB)
         return self._requests.parsed(answer, JobStatus)
 
-    def jobs(self, most: int = 50) -> JobList:
+    def jobs(
+        self,
+        most: int = 50,
+        *,
+        state: Iterable[str] | str = (),
+        board: str | None = None,
+        labels: Mapping[str, str] | Sequence[str] | str | None = None,
+        since: When | None = None,
+        until: When | None = None,
+        cursor: str | None = None,
+    ) -> JobList:
         """See `Client.jobs`."""
-        answer = self._requests.call("GET", f"/v1/jobs?limit={max(1, min(most, MOST_LISTED))}")
-        return self._requests.parsed(answer, JobList)
+        wanted = job_filter(datetime.now(UTC), state, board, labels, since, until)
+        fields = {
+            "limit": max(1, min(most, MOST_LISTED)),
+            "state": wanted.states,
+            "board": wanted.board,
+            "label": [f"{name}={value}" for name, value in wanted.labels.items()],
+            "since": wanted.since and wanted.since.isoformat(),
+            "until": wanted.until and wanted.until.isoformat(),
+            "cursor": cursor,
+        }
+        query = urlencode({name: value for name, value in fields.items() if value}, doseq=True)
+        return self._requests.parsed(self._requests.call("GET", f"/v1/jobs?{query}"), JobList)
+
+    def usage(self) -> Usage:
+        """See `Client.usage`."""
+        return self._requests.parsed(self._requests.call("GET", "/v1/usage"), Usage)
 
     def order(self, job_id: str) -> CompileOrder | None:
         """See `Client.order`."""

@@ -37,3 +37,5 @@ class Keywords(TypedDict, total=False):
     max_instructions: int | str | None
     max_error: float | str | None
     min_accuracy: float | str | None
+    labels: Mapping[str, str] | Sequence[str] | str | None
+    label: Mapping[str, str] | Sequence[str] | str | None

@@ -31,7 +31,15 @@ from tinymlaas.contract.base import WHOLE, Model, added
 from tinymlaas.contract.compiler import CIdentifier
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.digest import Sha256, sha256
-from tinymlaas.contract.patterns import BOARD, JOB_ID, POOL, TENANT
+from tinymlaas.contract.patterns import (
+    BOARD,
+    JOB_ID,
+    LABEL,
+    LONGEST_LABEL,
+    MOST_LABELS,
+    POOL,
+    TENANT,
+)
 from tinymlaas.contract.quantisation import Activations
 from tinymlaas.contract.race import Race
 from tinymlaas.contract.report import CandidateStatus, CompileResult, Objective
@@ -56,6 +64,9 @@ ReplyQueue = Annotated[
 FileName = Annotated[str, Field(pattern=r"^[A-Za-z0-9_][A-Za-z0-9_.-]{0,79}$")]
 OptionName = Annotated[str, Field(pattern=r"^[a-z][a-z0-9_-]{0,31}$")]
 OptionValue = Annotated[str, Field(pattern=r"^[A-Za-z0-9_+-][A-Za-z0-9_.+-]{0,63}$")]
+LabelName = Annotated[str, Field(pattern=rf"^{LABEL}$")]
+LabelValue = Annotated[str, Field(min_length=1, max_length=LONGEST_LABEL)]
+Labels = Annotated[dict[LabelName, LabelValue], Field(max_length=MOST_LABELS)]
 Budget = Annotated[float, Field(gt=0, le=366 * 86_400, allow_inf_nan=False)]  # seconds
 TensorName = Annotated[str, Field(min_length=1, max_length=200)]
 Dimension = Annotated[int, Field(ge=1, le=2**31 - 1), WHOLE]
@@ -183,7 +194,7 @@ class ExtendedEvent(Event):
         return self.model_copy(update={"data": data, "additions": None})
 
 
-_NEWER_IN_ORDER: Fields = {"device": {"timing": True}}
+_NEWER_IN_ORDER: Fields = {"device": {"timing": True}, "labels": True}
 _NEWER_IN_REPORT = dict.fromkeys(
     ("cycles", "milliseconds", "microjoules", "cycle_level", "coverage", "reason_code"), True
 )
@@ -268,6 +279,7 @@ class CompileOrder(Model):
     - `signature` selects a signature of a TFLite model. Older schedulers refuse it.
     - `sequence` says that the samples of `data` continue each other, so that a module with state is
       not reset between them. Older schedulers refuse it.
+    - `labels` are the user's own, to find the job by; they do not change the work.
     """
 
     tenant: TenantName
@@ -289,6 +301,7 @@ class CompileOrder(Model):
     reply: ReplyQueue | None = None
     signature: TensorName | None = added(None)
     sequence: bool = added(False)
+    labels: Labels | None = added(None)
 
     @model_validator(mode="after")
     def _sound(self) -> CompileOrder:
@@ -336,12 +349,12 @@ class CompileOrder(Model):
         """Return a digest of the order, as 32 digits. Orders for the same work have the same
         digest.
 
-        The reply queue, the deadline, and how files are sent make no difference. Nor does the
-        device's `timing`, which an older scheduler never sees.
+        The reply queue, the deadline, and how files are sent make no difference. Nor do `labels`
+        and the device's `timing`, which an older scheduler never sees.
         """
         device = self.device and self.device.model_copy(update={"timing": None})
         order = self.by_reference().model_copy(update={"device": device})
-        return sha256(order.asked("reply", "deadline"))[:32]
+        return sha256(order.asked("reply", "deadline", "labels"))[:32]
 
     def asked(self, *but: str) -> bytes:
         """Return the order as JSON, without default values and without the fields `but`."""
@@ -484,7 +497,8 @@ class JobEnded(ExtendedEvent):
     refusal of a request. Then `subject` is the id in that request, even if it is not a valid job
     id. `additions` is JSON in the shape of `data`, with the fields that older readers would refuse
     there: each candidate's `cycles`, `milliseconds`, `microjoules`, `cycle_level`, `coverage` and
-    `reason_code`, and the device's `timing`.
+    `reason_code`, and the order's `labels` and its device's `timing`. The job took `milliseconds`
+    since its request was read, and workers spent `buildmilliseconds` on it.
 
     With `retryafter` the farm is busy: the state is `failed`, but no job was made and nothing is
     stored. Send the same request again after that many seconds. A job that is `failed` or
@@ -503,6 +517,8 @@ class JobEnded(ExtendedEvent):
     subject: Annotated[str, Field(max_length=200)] | None = added(None)
     retryafter: Annotated[int, Field(ge=0)] | None = added(None)
     sendings: str | None = added(None)
+    milliseconds: Annotated[int, Field(ge=0)] | None = added(None)
+    buildmilliseconds: Annotated[int, Field(ge=0)] | None = added(None)
 
     @property
     def remarks(self) -> tuple[str, ...]:

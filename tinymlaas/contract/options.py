@@ -8,6 +8,7 @@ it to the scheduler. Then run `make docs-reference`. Nothing slow is imported he
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, fields, replace
 from datetime import datetime, timedelta
@@ -17,6 +18,7 @@ from typing import TYPE_CHECKING, Any
 from tinymlaas.contract import quantities
 from tinymlaas.contract.activations import Activations
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.patterns import LABEL, LONGEST_LABEL, MOST_LABELS
 from tinymlaas.contract.quantities import count, parsed, positive_seconds, share, switch
 
 if TYPE_CHECKING:
@@ -91,6 +93,21 @@ def _compiler_options(value: object) -> dict[str, str]:
     if not all(found) or not all(isinstance(v, str | int) and v != "" for v in found.values()):
         raise ValueError("write NAME=VALUE as in dead-channels=off")
     return {k: ("off", "on")[v] if isinstance(v, bool) else str(v) for k, v in found.items()}
+
+
+def read_labels(value: object) -> dict[str, str]:
+    """Read a job's labels; their names are taken in either case."""
+    given = _pairs(value, str.partition)
+    found = _pairs(
+        [(str(name).strip().lower(), each) for name, each in given.items()], str.partition
+    )
+    for name, each in found.items():
+        found[name] = text = str(each).strip() if isinstance(each, str | int | float) else ""
+        if not re.fullmatch(LABEL, name) or not text or not text.isprintable():
+            raise ValueError("write NAME=VALUE as in branch=main, with a name of a-z, 0-9 and _./-")
+    if len(found) > MOST_LABELS or any(len(each) > LONGEST_LABEL for each in found.values()):
+        raise ValueError(f"a job has up to {MOST_LABELS} labels of {LONGEST_LABEL} characters")
+    return found
 
 
 def _objective(value: object) -> Objective | dict[Objective, float]:
@@ -232,6 +249,14 @@ class Options:
         read=_accuracy,
         limit="accuracy",
         needs="data",
+    )
+    labels: Mapping[str, str] | Sequence[str] | str | None = _option(
+        None,
+        "A label to find the job by on a farm; repeatable.",
+        PAIRS[1],
+        JOB,
+        lambda value: read_labels(value) or None,
+        alias="label",
     )
 
     def keys(self) -> Iterator[str]:

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+from datetime import datetime
 from typing import Annotated, ClassVar, Literal
 
 from pydantic import AwareDatetime, ConfigDict, Field
 
-from tinymlaas.contract.base import Model
+from tinymlaas.contract.base import Model, added
 from tinymlaas.contract.compiler import CompilerDescription
-from tinymlaas.contract.messages import Event, JobId, JobState, ReplyQueue, TenantName
+from tinymlaas.contract.messages import Event, JobEnded, JobId, JobState, ReplyQueue, TenantName
 from tinymlaas.contract.pool_messages import PoolName
+from tinymlaas.contract.report import name_of
 
 MOST_LISTED = 200  # jobs in one answer, and as many that have ended
+_REASON = 200  # characters of a reason
 Count = Annotated[int, Field(ge=0)]
 
 
@@ -24,11 +27,16 @@ class QueueQuestion(Model):
 
 
 class QueueAsked(Event):
-    """A client's question about the queue. The answer comes on its reply queue."""
+    """A client's question about the queue. The answer comes on its reply queue.
+
+    `jobfilter` is JSON with any of `states`, `board` and `labels`: only such jobs are listed. Older
+    schedulers ignore it.
+    """
 
     TYPE: ClassVar[str] = "tinymlaas.queue.query.v1"
     type: Literal["tinymlaas.queue.query.v1"] = "tinymlaas.queue.query.v1"
     data: QueueQuestion
+    jobfilter: str | None = added(None)
 
 
 class TenantQueue(Model):
@@ -75,10 +83,14 @@ class JobLine(Model):
     percent: int | None = None
     candidates_done: int | None = None
     candidates_total: int | None = None
+    labels: dict[str, str] = added({})
 
 
 class EndLine(Model):
-    """A job that has ended at `time`, `seconds` after its request came; `candidate` was chosen."""
+    """A job that has ended at `time`, `seconds` after its request came; `candidate` was chosen.
+
+    `seconds` is 0 in the records of earlier versions.
+    """
 
     tenant: TenantName
     job_id: JobId
@@ -89,6 +101,26 @@ class EndLine(Model):
     seconds: float
     candidate: str | None = None
     reason: str = ""
+    labels: dict[str, str] = added({})
+
+
+def end_line(record: JobEnded, otherwise: datetime) -> EndLine:
+    """Return the line of a job's record; it has the time `otherwise` if the record has none."""
+    end, result = record.data, record.data.result
+    chosen = result.candidates[result.chosen] if result and result.chosen is not None else None
+    reasons = end.reasons or (result.reasons if result else ())
+    return EndLine(
+        tenant=end.tenant,
+        job_id=end.job_id,
+        state=end.state,
+        name=end.order.name if end.order else "",
+        board=end.board,
+        time=record.time or otherwise,
+        seconds=(record.milliseconds or 0) / 1000,
+        candidate=name_of(chosen) if chosen else None,
+        reason=reasons[0][:_REASON] if reasons else "",
+        labels=(end.order and end.order.labels) or {},
+    )
 
 
 class FarmView(QueueOverview):
@@ -114,12 +146,17 @@ class QueueAnswered(Event):
 
 class JobList(Model):
     """What ``jobs --json`` prints: a tenant's unfinished jobs, those being worked on first, and
-    those that ended last, the latest first.
+    those that have ended, the latest first.
+
+    As long as there is a `next`, it is the cursor of a page with earlier ones, even if this page is
+    short. `notes` say if jobs are missing.
     """
 
     tenant: TenantName
     jobs: tuple[JobLine, ...] = ()
     ended: tuple[EndLine, ...] = ()
+    next: str | None = added(None)
+    notes: tuple[str, ...] = added(())
 
 
 class FarmCompiler(Model):

@@ -6,6 +6,11 @@
     retries = 5                # of a task whose store or broker was away
     tenants = ["acme", "lab"]  # only these are served; without it everybody is
 
+    [monthly]                  # for each tenant; a class may have its own
+    jobs = 10000
+    build_seconds = "20h"
+    bytes = "10GiB"
+
     [classes.gold]
     weight = 3                 # gets three times what others get while both wait
     tenants = ["acme"]
@@ -27,6 +32,7 @@ from tinymlaas.contract.base import SECONDS, SIZE, Model
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.messages import TenantName
 from tinymlaas.contract.text import decoded
+from tinymlaas.contract.usage import MonthlyLimits
 from tinymlaas.scheduler.admission import Policy
 
 STANDARD = "standard"
@@ -37,6 +43,7 @@ _CLASSES = 16  # each is the value of a metric's label
 class _Class(Model):
     weight: Annotated[float, Field(gt=0, le=1000)] = 1.0
     tenants: tuple[TenantName, ...] = ()
+    monthly: MonthlyLimits | None = None
 
 
 class _File(Model):
@@ -48,6 +55,7 @@ class _File(Model):
     worker_seconds: Annotated[float, Field(ge=10, le=3600), SECONDS] = Policy.worker_seconds
     retries: Annotated[int, Field(ge=0, le=100)] = Policy.retries
     tenants: tuple[TenantName, ...] | None = None
+    monthly: MonthlyLimits = MonthlyLimits()
     classes: Annotated[
         dict[Annotated[str, Field(pattern=r"^[a-z][a-z0-9-]{0,31}$")], _Class],
         Field(max_length=_CLASSES),
@@ -104,6 +112,13 @@ def _policy(found: _File) -> Policy:
         build_seconds=found.build_seconds,
         worker_seconds=found.worker_seconds,
         retries=found.retries,
+        monthly=found.monthly,
+        monthly_of={
+            tenant: each.monthly
+            for each in found.classes.values()
+            for tenant in each.tenants
+            if each.monthly is not None
+        },
     )
 
 

@@ -21,6 +21,7 @@ from tinymlaas.contract.errors import RetryableFailure
 from tinymlaas.contract.pool_messages import PREPARE_POOL
 from tinymlaas.farm.connections import Interrupted, TopologyDeclarer, open_services
 from tinymlaas.farm.environment import Environment, from_environment
+from tinymlaas.farm.history_writer import HistoryWriter
 from tinymlaas.farm.http_server import serve
 from tinymlaas.farm.init_process import leave_the_first_process
 from tinymlaas.farm.job_trail import JobTrail
@@ -30,6 +31,7 @@ from tinymlaas.farm.spans import open_tracing
 from tinymlaas.module.source_digest import service_digest
 from tinymlaas.observability.logs import SCHEDULER_SERVICE, configure, get_logger
 from tinymlaas.observability.metrics import SchedulerMetrics
+from tinymlaas.scheduler.admission import Quota
 from tinymlaas.scheduler.core import Core
 from tinymlaas.scheduler.in_memory import SystemClock
 from tinymlaas.scheduler.ports import Away
@@ -103,6 +105,12 @@ class _MeteredCore(Core):
     """A core that updates the metrics each second, on the thread that may read its state."""
 
     metrics: SchedulerMetrics
+    history: HistoryWriter
+
+    def activated(self) -> None:
+        """See `Core.activated`."""
+        super().activated()
+        self.history.activated()
 
     def tick(self) -> None:
         """See `Core.tick`."""
@@ -152,16 +160,20 @@ class _Scheduler:
         sender = self._sender = FarmPublisher(self._publisher, services.names, observe=on_published)
         for name, link in {"publisher": self._publisher, **self._source.links}.items():
             self._metrics.link(name, link)
-        clock = SystemClock()
+        clock = self._clock = SystemClock()
         self._tracing = open_tracing(environment.traces, SCHEDULER_SERVICE, {})
         names = services.names
         self._trail = JobTrail(self._tracing, names.compile_requests, names.results)
-        core = _MeteredCore(policy, clock, catalog.get, pools, version, self._metrics, self._trail)
-        core.metrics = self._metrics
+        self._history = HistoryWriter(services.store, policy.limits, lambda: self._source.is_ready)
+        quota = Quota(policy.limits, self._history.used, clock.utc)
+        core = _MeteredCore(
+            policy, clock, catalog.get, pools, version, self._metrics, self._trail, quota
+        )
+        core.metrics, core.history = self._metrics, self._history
         self._watch = StoreWatch()
         self._metrics.outages(lambda: self._publisher.alarm, self._watch.awaited)
         store = self._watch.around(services.store, self._metrics.stored)
-        records = FarmStore(store, signers=signers_of(environment.own))
+        records = FarmStore(store, signers=signers_of(environment.own), recorded=self._history.add)
         ports = Ports(
             self._source,
             roles(services.names),
@@ -172,7 +184,6 @@ class _Scheduler:
             records.remembered(),
             self._away,
         )
-        self._clock = clock
         self._service = Service(core, ports, version, name=own_name)
         self._line: BrokerLink | None = None
         if site is not None:
@@ -181,7 +192,7 @@ class _Scheduler:
             self._records = Records(services.store)
             site.asks(self._line.asking)
         self._farm = RemoteFarm(environment.farm, _PATIENCE_SECONDS)
-        api.open(self._client_of, Records(services.store, _DOWNLOADS))
+        api.open(self._client_of, Records(services.store, _DOWNLOADS), self._history)
         self._redeclaring = TopologyDeclarer(
             amqp, services.wanted, self._publisher, self._source, checks=True
         )
@@ -193,6 +204,7 @@ class _Scheduler:
         # A daemon thread, so that it never outlives the main thread.
         loop = threading.Thread(target=self._service.run, name="scheduler", daemon=True)
         loop.start()
+        threading.Thread(target=self._history.run, name="history", daemon=True).start()
         self._open = True
         state, probe_at = "", 0.0
         while not self._stop.wait(_LOOK_SECONDS) and loop.is_alive():
@@ -206,6 +218,7 @@ class _Scheduler:
                 _log.info("state changed", state=now)
                 state = now
         broke = not self._stop.asked
+        self._history.close()
         self._service.stop()
         loop.join()
         if self._line is not None:

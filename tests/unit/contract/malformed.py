@@ -121,11 +121,11 @@ def _may_be(place: tuple[str, ...], wrong: Any) -> bool:
     key = place[-1]
     if wrong is None:
         left_out = {"calibration", "device", "deadline", "reply", "reference", "budget", "data"}
-        return key in {*left_out, "signature"}
+        return key in {*left_out, "signature", "labels"}
     if wrong is True:
         return key in {"first", "sequence"}
     if wrong == {}:
-        return key in {"race", "shapes", "options"}
+        return key in {"race", "shapes", "options", "labels"}
     if wrong == 5:
         return key in {"priority", "budget"}
     if wrong == 1.5:

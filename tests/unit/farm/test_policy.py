@@ -50,6 +50,15 @@ def test_the_example_in_the_docstring(tmp_path: Path) -> None:
     assert (classes.of("acme"), classes.of("lab")) == ("gold", STANDARD)
 
 
+def test_a_class_has_monthly_limits_of_its_own(tmp_path: Path) -> None:
+    (tmp_path / "p.toml").write_text(
+        '[monthly]\nbytes = "1k"\n[classes.gold]\ntenants = ["a"]\nmonthly.build_seconds = "2h"'
+    )
+    policy, _ = read_policy(tmp_path / "p.toml")
+    assert [*dict(policy.limits("a")).values()] == [None, 7200, None]
+    assert [*dict(policy.limits("b")).values()] == [None, None, 1024]
+
+
 def test_the_example_of_the_manual_shows_the_defaults(tmp_path: Path) -> None:
     (example,) = re.findall(r"```toml\n(.*?)```", (ROOT / "docs/farm.md").read_text(), re.DOTALL)
     found, _ = read_policy(written(tmp_path, example))

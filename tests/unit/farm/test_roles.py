@@ -83,6 +83,8 @@ def one_of_each(tenant: str, pool: str) -> dict[str, keys.Key]:
         "given": keys.given(tenant, module),
         "given envelope": keys.given(tenant, envelope),
         "record": keys.job_result(tenant, "job"),
+        "history": keys.history_segment(tenant, "all", keys.Segment(1, 0, 1), DIGEST),
+        "usage": keys.ledger(tenant, 1),
         "pool": keys.pool_description(pool),
         "image": keys.module_image(DIGEST, DIGEST),
         "devices": keys.Key(f"fleets/{tenant}/devices/0000000001.json"),

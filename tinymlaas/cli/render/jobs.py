@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from datetime import date
 
 from rich import box
 from rich.console import Group, RenderableType
@@ -10,11 +11,13 @@ from rich.table import Table
 from rich.text import Text
 
 from tinymlaas.client import report_text
+from tinymlaas.contract.errors import one_line
 from tinymlaas.contract.job_status import FetchedModule, JobStatus
 from tinymlaas.contract.messages import JobState
 from tinymlaas.contract.queue_messages import JobLine, JobList, QueueReport
 from tinymlaas.contract.report import CompileResult, ResultStatus
 from tinymlaas.contract.store_report import StoreReport
+from tinymlaas.contract.usage import Usage
 
 _UNFINISHED = (JobState.QUEUED, JobState.PLANNING, JobState.COMPILING)
 
@@ -103,17 +106,33 @@ def fetched(found: FetchedModule) -> Iterator[str]:
 def jobs(found: JobList) -> RenderableType:
     """Return a line for each job, the unfinished ones first."""
     if not (found.jobs or found.ended):
-        return Text(f"tenant {found.tenant} has no job that the scheduler knows of")
+        return Text(f"tenant {found.tenant} has no job to list")
     table = Table("job", "module", "board", "state", "since", box=box.SIMPLE_HEAD, pad_edge=False)
     table.add_column("", overflow="fold")
     for each in found.jobs:
-        more = each.waits_for or _part(each)
+        more = _labelled(each.waits_for or _part(each), each.labels)
         since = f"{each.seconds:,.0f} s"
         table.add_row(each.job_id, each.name, each.board or "", str(each.state), since, Text(more))
     for end in found.ended:
-        at = f"{end.time.astimezone():%H:%M:%S}"
-        more = end.candidate or end.reason
+        local = end.time.astimezone()
+        at = f"{local:%H:%M:%S}" if local.date() == date.today() else f"{local:%Y-%m-%d %H:%M}"
+        more = _labelled(end.candidate or end.reason, end.labels)
         table.add_row(end.job_id, end.name, end.board or "", str(end.state), at, Text(more))
+    return table
+
+
+def _labelled(text: str, labels: dict[str, str]) -> str:
+    return one_line(" ".join([text, *(f"{name}={value}" for name, value in labels.items())]))
+
+
+def usage(found: Usage) -> RenderableType:
+    """Return a line for each month, and one for the limits if there are any."""
+    table = Table(found.tenant, box=box.SIMPLE_HEAD, pad_edge=False)
+    for heading in ("jobs", "build seconds", "bytes"):
+        table.add_column(heading, justify="right")
+    limits = [("limit", found.limits)] if found.limits.model_dump(exclude_none=True) else []
+    for name, row in (*limits, *found.months.items()):
+        table.add_row(name, *("–" if value is None else f"{value:,.0f}" for _, value in row))
     return table
 
 

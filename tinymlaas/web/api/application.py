@@ -26,7 +26,7 @@ from tinymlaas.web.api.document import document
 from tinymlaas.web.api.errors import JSON, HttpError, as_http_error, error_answer
 from tinymlaas.web.api.grant import BadToken, Grant
 from tinymlaas.web.api.oidc import Providers
-from tinymlaas.web.api.routing import CONTEXT, Context, Route, Services, answer
+from tinymlaas.web.api.routing import CONTEXT, Context, History, Route, Services, answer
 from tinymlaas.web.api.tokens import TOKENS_VARIABLE, Tokens, bearer
 from tinymlaas.web.status.asgi import RequestLimiter
 from tinymlaas.web.status.http import Busy, HttpResponse
@@ -79,9 +79,9 @@ class Api:
             telemetry={"tracing": False, "metrics": False, "logs": False},
         )
 
-    def open(self, client_of: Callable[[str], Client], records: Records) -> None:
+    def open(self, client_of: Callable[[str], Client], records: Records, history: History) -> None:
         """Serve each request by a new client of its tenant, and files from `records`."""
-        self._services = Services(client_of, records)
+        self._services = Services(client_of, records, history)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer one request."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import threading
 import time
 from collections.abc import Callable, Iterator
 from http import HTTPStatus
@@ -28,6 +29,8 @@ from tinymlaas.contract.messages import (
 from tinymlaas.contract.options_model import with_options
 from tinymlaas.contract.patterns import JOB_ID
 from tinymlaas.contract.queue_messages import MOST_LISTED, JobList
+from tinymlaas.contract.usage import Usage
+from tinymlaas.storage.job_history import CURSOR
 from tinymlaas.web.api.bodies import File
 from tinymlaas.web.api.catalog_routes import LINES, named_board
 from tinymlaas.web.api.errors import HttpError
@@ -42,11 +45,14 @@ from tinymlaas.web.api.routing import (
     routes,
     stream,
 )
-from tinymlaas.web.status.http import TEXT, HttpResponse
+from tinymlaas.web.status.http import TEXT, Busy, HttpResponse
 from tinymlaas.web.status.records import Download
 
 _AGAIN_SECONDS = 1.0
 ZIP, _BYTES = "application/zip", "application/octet-stream"
+_WHEN = "an RFC 3339 time, a day of UTC, or an age such as 12h."
+_SETTLE_SECONDS, _LISTING_SECONDS = 3.0, 20.0
+_listing = threading.Semaphore(8)  # pages that are put together at a time, to bound their memory
 router = routes("jobs")
 # The client checks an id, and says how to write one.
 Id = Annotated[str, Path(json_schema_extra={"pattern": f"^{JOB_ID}$"})]
@@ -80,6 +86,14 @@ class _Listing(Model):
             description="How many unfinished and how many finished jobs to list.",
         ),
     ] = 50
+    state: Annotated[tuple[str, ...], Field(description="Only jobs in one of these states.")] = ()
+    board: Annotated[str, Field(max_length=64, description="Only jobs for this board.")] = ""
+    label: Annotated[tuple[str, ...], Field(description="Only jobs with each NAME=VALUE.")] = ()
+    since: Annotated[str, Field(description=f"Only jobs that ended then or later: {_WHEN}")] = ""
+    until: Annotated[str, Field(description=f"Only jobs that ended before: {_WHEN}")] = ""
+    cursor: Annotated[
+        str, Field(pattern=f"^({CURSOR})?$", description="The `next` of the page before.")
+    ] = ""
 
 
 class Candidates(Model):
@@ -123,8 +137,25 @@ def _board(text: str) -> str:
 
 @router.get("/v1/jobs", response_model=JobList)
 def list_jobs(call: Call, query: Annotated[_Listing, Query()]) -> Response:
-    """List your unfinished jobs, and those that ended last."""
-    return as_json(call.client.jobs(query.limit))
+    """List your unfinished jobs, and a page of those that have ended, the latest first."""
+    call.farm.history.settle(_SETTLE_SECONDS, waiting=False)
+    conditions = query.model_dump(exclude={"limit", "label"}, exclude_defaults=True)
+    if query.label:
+        conditions["labels"] = query.label
+    if not _listing.acquire(timeout=_LISTING_SECONDS):
+        raise Busy
+    try:
+        return as_json(call.client.jobs(query.limit, **conditions))
+    finally:
+        _listing.release()
+
+
+@router.get("/v1/usage", response_model=Usage)
+def get_usage(call: Call) -> Response:
+    """Show what your tenant has used in each month, and its limits."""
+    call.farm.history.settle(_SETTLE_SECONDS)
+    limits = call.farm.history.limits(call.grant.tenant)
+    return as_json(call.client.usage().model_copy(update={"limits": limits}))
 
 
 @router.get("/v1/jobs/{id}", response_model=JobStatus)

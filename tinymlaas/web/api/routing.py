@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from http import HTTPStatus
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated, Any, Protocol
 
 from fastapi import APIRouter, Depends, Request, Response
 from fastapi.routing import APIRoute
@@ -20,6 +20,7 @@ from starlette.types import Receive, Scope, Send
 from tinymlaas.client import Client
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.errors import RetryableFailure, TinymlaasError, UsageError
+from tinymlaas.contract.usage import MonthlyLimits
 from tinymlaas.web.api.access_file import AREAS
 from tinymlaas.web.api.bodies import Bodies, gathered
 from tinymlaas.web.api.errors import JSON, ApiError, HttpError, as_http_error, error_body
@@ -46,12 +47,22 @@ _ERRORS: dict[int | str, dict[str, Any]] = {
 }
 
 
+class History(Protocol):
+    """What writes the history and the usage: see `farm.history_writer.HistoryWriter`."""
+
+    limits: Callable[[str], MonthlyLimits]
+
+    def settle(self, seconds: float, *, waiting: bool = True) -> None:
+        """Wait up to `seconds` until the store is up to date."""
+
+
 @dataclass(frozen=True)
 class Services:
     """What routes work with: a new client for a tenant, and the files of the store."""
 
     client_of: Callable[[str], Client]
     records: Records
+    history: History
 
 
 @dataclass(frozen=True)

@@ -39,7 +39,7 @@ def served(client: Any, given: str = f"acme={ACME},\n lab={LAB}\n", access: obje
     variables = {tokens.TOKENS_VARIABLE: given, tokens.ACCESS_VARIABLE: str(access)}
     api = Api(tokens.from_environment(variables), lambda status: None)
     if client is not None:
-        api.open(lambda tenant: client, Mock())
+        api.open(lambda tenant: client, Mock(), Mock())
     well = Health(True, "well")
     return serve(Pages(lambda _: ("", b""), lambda: well, lambda: well, api=api), "127.0.0.1", 0)
 
@@ -174,6 +174,7 @@ def test_the_http_client_orders_what_the_python_client_would() -> None:
         "max_instructions": 2**60 - 1,
         "max_error": "1%",
         "min_accuracy": 0.25,
+        "labels": {"Branch": "größe=1"},
     }
     assert {"board", *flags} == set(vars(Options()))
     seen = []

@@ -1,0 +1,242 @@
+"""Keeps a tenant's ended jobs in order of time: a page costs the same however many there are.
+
+The lines of jobs that ended together are one *segment*, whose key sorts the latest first. Each line
+is in several *indexes*: that of all jobs, and one for its state, its board and each of its labels.
+Segments may overlap in time and repeat a line; a reader merges them.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import re
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+from functools import partial
+from heapq import merge
+from itertools import chain
+from typing import NamedTuple
+
+from pydantic import ValidationError
+
+from tinymlaas.contract.digest import sha256
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.job_filter import JobFilter
+from tinymlaas.contract.patterns import JOB_ID
+from tinymlaas.contract.queue_messages import EndLine
+from tinymlaas.contract.wire import stored
+from tinymlaas.storage import keys
+from tinymlaas.storage.port import ObjectNotFound, ObjectStore, PagedStore
+
+CURSOR = rf"[0-9]{{1,16}}\.({JOB_ID}|~)"
+_ALL = "all"
+_SEGMENT_LINES = 100
+_SEGMENT_MICROSECONDS = 60_000_000  # so a listing that begins this much later misses no line
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+_AFTER_ALL_IDS = "~"
+_AT_ONCE = 8  # segments read at a time: a quiet farm has one for each job
+# A page ends early after this many lines or segments, where several conditions rarely meet.
+_MOST_LINES, _MOST_SEGMENTS = 2000, 400
+
+
+class Position(NamedTuple):
+    """Where a job stands in the history; pages go from the greatest down."""
+
+    microseconds: int
+    job_id: str
+
+    @staticmethod
+    def of(line: EndLine) -> Position:
+        """Return the position of `line`."""
+        return Position(_microseconds(line.time), line.job_id)
+
+    @staticmethod
+    def read(cursor: str) -> Position:
+        """Return the position that a page's `next` names.
+
+        Raises:
+            UsageError: it is anything else.
+        """
+        if not re.fullmatch(CURSOR, cursor):
+            raise UsageError("cursor: give the value of `next` from the page before")
+        time, _, job_id = cursor.partition(".")
+        return Position(int(time), job_id)
+
+    @property
+    def cursor(self) -> str:
+        """The text that `read` takes."""
+        return f"{self.microseconds}.{self.job_id}"
+
+    @property
+    def time(self) -> datetime:
+        """When the job ended."""
+        return _EPOCH + timedelta(microseconds=self.microseconds)
+
+
+@dataclass(frozen=True)
+class Page:
+    """Jobs, the latest first. Unless `next` is None, those before it may have more."""
+
+    lines: tuple[EndLine, ...]
+    next: Position | None
+
+
+def write(store: ObjectStore, tenant: str, lines: Iterable[EndLine]) -> None:
+    """Add `lines` to the history; repeating it changes nothing.
+
+    The index of all jobs comes last, so a line that is there is in all others.
+    """
+    indexes: dict[str, list[tuple[int, bytes]]] = defaultdict(list)
+    for line in sorted(lines, key=Position.of, reverse=True):
+        entry = _microseconds(line.time), line.model_dump_json().encode() + b"\n"
+        labels = (_label_index(*pair) for pair in line.labels.items())
+        for name in (_ALL, line.state.value, _board_index(line.board), *labels):
+            indexes[name].append(entry)
+    for name in sorted(indexes, key=_ALL.__eq__):
+        for part in _parts(indexes[name]):
+            data = b"".join(text for _, text in part)
+            facts = keys.Segment(part[0][0], part[0][0] - part[-1][0], len(part))
+            store.put_if_absent(keys.history_segment(tenant, name, facts, sha256(data)), data)
+
+
+def _parts(entries: list[tuple[int, bytes]]) -> Iterator[list[tuple[int, bytes]]]:
+    part: list[tuple[int, bytes]] = []
+    for entry in entries:
+        if part and (len(part) == _SEGMENT_LINES or part[0][0] - entry[0] > _SEGMENT_MICROSECONDS):
+            yield part
+            part = []
+        part.append(entry)
+    yield part
+
+
+def lines_since(store: PagedStore, tenant: str, since: datetime | None) -> Iterator[EndLine]:
+    """Yield at least the jobs that ended since then, in no exact order."""
+    for _, key in _segments(store, tenant, _ALL, None, since):
+        yield from _lines(store, key)
+
+
+def page(
+    store: PagedStore | None,
+    tenant: str,
+    wanted: JobFilter,
+    before: Position | None,
+    most: int,
+    recent: Iterable[EndLine] = (),
+) -> Page:
+    """Return up to `most` jobs before a position, from the store and the `recent` ones.
+
+    Raises:
+        StoreError: the store cannot be read.
+    """
+    if wanted.until is not None:
+        until = Position(_microseconds(wanted.until), "")
+        before = min(until, before or until)
+    found = _Found(wanted, before, most)
+    found.add(recent)
+    if store is None:
+        return found.page()
+    latest = None if before is None else before.microseconds
+    listed = (_segments(store, tenant, name, latest, wanted.since) for name in _indexes(wanted))
+    waiting: list[keys.Key] = []
+    lines = segments = waiting_lines = 0
+    unread = None
+    with ThreadPoolExecutor(_AT_ONCE, "history") as pool:
+
+        def read_waiting() -> None:
+            found.add(chain.from_iterable(pool.map(partial(_lines, store), waiting)))
+            waiting.clear()
+
+        # Every segment that is still to come is no later than the present one.
+        for facts, key in merge(*listed, reverse=True):
+            if found.is_full_after(facts.latest):
+                break
+            spent = lines >= _MOST_LINES or segments >= _MOST_SEGMENTS
+            if spent and (latest is None or facts.latest < latest):
+                unread = Position(facts.latest, _AFTER_ALL_IDS)
+                break
+            waiting.append(key)
+            lines, segments = lines + facts.lines, segments + 1
+            waiting_lines += facts.lines
+            if len(waiting) == _AT_ONCE or waiting_lines > most:
+                read_waiting()
+                waiting_lines = 0
+        read_waiting()
+    return found.page(unread)
+
+
+class _Found:
+    """The latest lines that fit: one more than a page has, to know whether another follows."""
+
+    def __init__(self, wanted: JobFilter, before: Position | None, most: int) -> None:
+        self._wanted, self._before, self._most = wanted, before, most
+        self._lines: list[tuple[Position, EndLine]] = []
+
+    def add(self, lines: Iterable[EndLine]) -> None:
+        wanted, known = self._wanted, dict(self._lines)
+        for line in lines:
+            if wanted.fits(line.state, line.board, line.labels) and wanted.spans(line.time):
+                position = Position.of(line)
+                if self._before is None or position < self._before:
+                    known[position] = line
+        self._lines = [
+            (each, known[each]) for each in sorted(known, reverse=True)[: self._most + 1]
+        ]
+
+    def is_full_after(self, microseconds: int) -> bool:
+        return len(self._lines) > self._most and self._lines[-1][0].microseconds > microseconds
+
+    def page(self, unread: Position | None = None) -> Page:
+        """Return the page; nothing has been read before the position `unread`."""
+        sure = [pair for pair in self._lines if unread is None or pair[0] > unread]
+        following = sure[self._most - 1][0] if len(sure) > self._most else unread
+        return Page(tuple(line for _, line in sure[: self._most]), following)
+
+
+def _indexes(wanted: JobFilter) -> list[str]:
+    """Return the indexes that have all wanted jobs, and likely the fewest others."""
+    states = [state.value for state in wanted.states if state.final]
+    if wanted.states and not states:
+        return []
+    if wanted.labels:
+        return [_label_index(*max(wanted.labels.items(), key=lambda pair: len(pair[1])))]
+    if wanted.board is not None and (not states or "done" in states):
+        return [_board_index(wanted.board)]
+    return states or [_ALL]
+
+
+def _label_index(name: str, value: str) -> str:
+    return f"label-{sha256(f'{name}={value}'.encode())[:24]}"
+
+
+def _board_index(board: str | None) -> str:
+    return f"board-{sha256((board or '').lower().encode(errors='replace'))[:24]}"
+
+
+def _segments(
+    store: PagedStore, tenant: str, index: str, latest: int | None, since: datetime | None
+) -> Iterator[tuple[keys.Segment, keys.Key]]:
+    """Yield the segments that may have lines from `since` to `latest`, the latest first."""
+    prefix = keys.history(tenant, index)
+    after = "" if latest is None else keys.history_at(prefix, latest + _SEGMENT_MICROSECONDS)
+    for info in store.list_after(prefix, after):
+        facts = keys.segment_of(info.key)
+        if facts is None or (since is not None and facts.latest < _microseconds(since)):
+            return
+        if latest is None or facts.latest - facts.span <= latest:
+            yield facts, info.key
+
+
+def _lines(store: ObjectStore, key: keys.Key) -> list[EndLine]:
+    """Return a segment's lines, without those that are damaged or have just expired."""
+    found = []
+    with contextlib.suppress(ObjectNotFound):
+        for text in store.get(key).splitlines():
+            with contextlib.suppress(ValidationError):
+                found.append(stored(text, EndLine))
+    return found
+
+
+def _microseconds(time: datetime) -> int:
+    return max(0, (time - _EPOCH) // timedelta(microseconds=1))

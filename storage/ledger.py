@@ -1,0 +1,62 @@
+"""Keeps a tenant's usage, and up to when its history is whole, in numbered versions."""
+
+from __future__ import annotations
+
+import contextlib
+
+from pydantic import AwareDatetime, ValidationError
+
+from tinymlaas.contract.base import Model
+from tinymlaas.contract.errors import StoreError
+from tinymlaas.contract.usage import Amounts, MonthlyLimits
+from tinymlaas.contract.wire import stored
+from tinymlaas.storage import keys
+from tinymlaas.storage.port import ObjectNotFound, PagedStore, StoreUnavailable
+
+_TRIES = 5
+
+
+class Ledger(Model):
+    """Version `number`. All records written before `whole_until` are in the history and counted.
+
+    `batch` names the jobs that were counted last, so that a repeated write counts them once.
+    """
+
+    number: int = 0
+    months: dict[str, Amounts] = {}
+    limits: MonthlyLimits = MonthlyLimits()
+    whole_until: AwareDatetime | None = None
+    batch: str = ""
+
+
+def read_ledger(store: PagedStore, tenant: str) -> Ledger:
+    """Return the latest version; one numbered 0 if there is none.
+
+    Raises:
+        StoreError: the store cannot be read.
+    """
+    for _ in range(_TRIES):
+        latest = next(store.list_after(keys.ledgers(tenant), ""), None)
+        if latest is None:
+            return Ledger()
+        try:
+            return stored(store.get(latest.key), Ledger)
+        except ObjectNotFound:  # a newer one has just replaced it
+            continue
+        except ValidationError:
+            return Ledger(number=keys.ledger_number(latest.key))
+    raise StoreUnavailable(f"the usage of tenant {tenant} is changing: try again")
+
+
+def write_ledger(store: PagedStore, tenant: str, ledger: Ledger) -> bool:
+    """Store a new version and remove the one before; False if that version exists already.
+
+    Raises:
+        StoreError: the store cannot be written.
+    """
+    data = ledger.model_dump_json().encode()
+    if not store.put_if_absent(keys.ledger(tenant, ledger.number), data):
+        return False
+    with contextlib.suppress(StoreError):  # retention removes what is left
+        store.delete(keys.ledger(tenant, ledger.number - 1))
+    return True

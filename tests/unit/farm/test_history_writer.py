@@ -1,0 +1,134 @@
+"""Every record is in the history and in the usage once, whatever happens to schedulers."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+import pytest
+
+from tinymlaas.contract.errors import FarmBusy, StoreError
+from tinymlaas.contract.job_filter import JobFilter
+from tinymlaas.contract.messages import CompileOrder, JobEnd, JobEnded, Payload
+from tinymlaas.contract.usage import Amounts, MonthlyLimits
+from tinymlaas.farm.history_writer import HistoryWriter
+from tinymlaas.scheduler.admission import Admission, Policy, Quota
+from tinymlaas.scheduler.store import FarmStore
+from tinymlaas.storage import job_history, keys, retention
+from tinymlaas.storage.ledger import read_ledger
+from tinymlaas.storage.memory import MemoryStore
+from tinymlaas.storage.port import StoreUnavailable
+
+MODEL = Payload.of(b"model", "acme")
+
+
+class Flaky(MemoryStore):
+    """Loses the answer to one write, or the write itself."""
+
+    def __init__(self, fails: int = -1) -> None:
+        super().__init__()
+        self.put(keys.tenant_blob("acme", MODEL.digest), b"model")
+        self.moments, self.fails = itertools.count(), fails
+
+    def put_if_absent(self, key: keys.Key, data: bytes) -> bool:
+        self.moment()
+        written = super().put_if_absent(key, data)
+        self.moment()
+        return written
+
+    def moment(self) -> None:
+        if next(self.moments) == self.fails:
+            raise StoreUnavailable("away")
+
+
+def record(job_id: str, state: str = "done", days: int = 0) -> JobEnded:
+    order = CompileOrder(tenant="acme", model=MODEL, board="host").by_reference()
+    end = JobEnd(tenant="acme", job_id=job_id, state=state, order=order)
+    time = datetime.now(UTC) - timedelta(days=days)
+    return JobEnded(id=job_id, source="test", time=time, data=end, buildmilliseconds=1500)
+
+
+def settled(writer: HistoryWriter) -> HistoryWriter:
+    for _ in range(12):
+        with contextlib.suppress(StoreError):
+            writer.step()
+    return writer
+
+
+def listed(store: MemoryStore) -> list[str]:
+    lines = job_history.page(store, "acme", JobFilter(), None, 50).lines
+    return [f"{each.job_id} {each.state}" for each in lines]
+
+
+def counted(store: MemoryStore) -> Amounts:
+    return sum(read_ledger(store, "acme").months.values(), Amounts())
+
+
+@pytest.mark.parametrize("fails", range(26))
+def test_a_job_counts_once_whichever_request_fails(fails: int) -> None:
+    store = Flaky()
+    FarmStore(store).save(record("earlier", days=40))
+    store.moments, store.fails = itertools.count(), fails
+    writer = HistoryWriter(store)
+    records, ended = FarmStore(store, recorded=writer.add), [record("a"), record("b")]
+    for each in ended:
+        for _ in range(3):  # tried again, and delivered again
+            with contextlib.suppress(StoreError):
+                records.save(each)
+        settled(writer)
+    settled(HistoryWriter(store))
+    assert listed(store) == ["b done", "a done", "earlier done"]
+    assert counted(store) == Amounts(jobs=3, build_seconds=4.5, bytes=15)
+
+
+def test_the_next_scheduler_adds_what_a_killed_or_replaced_one_has_left() -> None:
+    store, active = Flaky(), [True]
+    first = settled(HistoryWriter(store, active=lambda: active[0]))
+    records = FarmStore(store, recorded=first.add)
+    records.save(record("a", "failed"))
+    settled(first)
+    records.forget("acme", "a")
+    records.save(record("a"))
+    records.save(record("b"))
+    store.put_if_absent(keys.job_result("acme", "damaged"), b"{")
+    active[0] = False
+    settled(HistoryWriter(store))
+    settled(first)
+    active[0] = True
+    settled(first)
+    assert listed(store) == ["b done", "a done", "a failed"]
+    assert counted(store).jobs == 3
+
+
+def test_retention_takes_old_lines_and_leaves_the_usage() -> None:
+    store = Flaky()
+    for each in (record("old", days=40), record("new")):
+        FarmStore(store).save(each)
+    settled(HistoryWriter(store))
+    retention.sweep(store, timedelta(days=30), datetime.now(UTC))
+    assert listed(store) == ["new done"]
+    retention.sweep(store, timedelta(days=30), datetime.now(UTC) + timedelta(days=31))
+    assert (listed(store), counted(store).jobs) == ([], 2)
+
+
+@pytest.mark.parametrize("limits", [{"jobs": 2}, {"build_seconds": "3s"}, {"bytes": 10}])
+def test_a_monthly_limit_turns_jobs_away_until_the_next_month(limits: dict[str, Any]) -> None:
+    store, now = Flaky(), [datetime(2025, 12, 31, 23, tzinfo=UTC)]
+    policy = Policy(monthly_of={"acme": MonthlyLimits(**limits)})
+
+    def admit(tenant: str, again: bool = False) -> None:
+        quota = Quota(policy.limits, settled(HistoryWriter(store)).used, lambda: now[0])
+        Admission(policy, quota).admit(tenant, b"{}", again=again)
+
+    for job_id in "ab":
+        admit("acme")
+        FarmStore(store).save(record(job_id).model_copy(update={"time": now[0]}))
+    with pytest.raises(FarmBusy, match="try again on 2026-01-01") as raised:
+        admit("acme")
+    assert raised.value.retry_after == 3600
+    admit("lab")
+    admit("acme", again=True)
+    now[0] += timedelta(hours=1)
+    admit("acme")

@@ -1,0 +1,102 @@
+"""Defines which jobs are listed, and reads that as users write it."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+from datetime import UTC, datetime, timedelta
+
+from pydantic import AwareDatetime, ValidationError
+
+from tinymlaas.contract.base import Model
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.messages import JobState, Labels
+from tinymlaas.contract.options import read_labels
+from tinymlaas.contract.quantities import age, parsed
+from tinymlaas.contract.wire import faults
+
+When = datetime | timedelta | str
+"""A time with its zone, a day of UTC, or how long ago: ``2026-01-31``, ``12h``."""
+_YEARS = range(1970, 3000)
+
+
+class JobFilter(Model):
+    """Jobs in one of `states`, for `board`, with all `labels`, that ended from `since` to before
+    `until`. What is not given leaves no job out.
+    """
+
+    states: tuple[JobState, ...] = ()
+    board: str | None = None
+    labels: Labels = {}
+    since: AwareDatetime | None = None
+    until: AwareDatetime | None = None
+
+    def fits(self, state: JobState, board: str | None, labels: Mapping[str, str]) -> bool:
+        """Return whether such a job is listed, whatever its time."""
+        return (
+            (not self.states or state in self.states)
+            and (self.board is None or self.board.lower() == (board or "").lower())
+            and self.labels.items() <= labels.items()
+        )
+
+    def spans(self, time: datetime) -> bool:
+        """Return whether a job that ended at `time` is listed."""
+        return (self.since or time) <= time and (self.until is None or time < self.until)
+
+    @property
+    def takes_unfinished(self) -> bool:
+        """Whether an unfinished job may be listed."""
+        return self.until is None and not (self.states and all(s.final for s in self.states))
+
+
+def job_filter(
+    now: datetime,
+    state: Iterable[str] | str = (),
+    board: str | None = None,
+    labels: object = None,
+    since: When | None = None,
+    until: When | None = None,
+) -> JobFilter:
+    """Return the filter that a user means.
+
+    Raises:
+        UsageError: an argument is malformed.
+    """
+    try:
+        return JobFilter(
+            states=parsed(_states, state, "state"),
+            board=(board or "").strip() or None,
+            labels=parsed(read_labels, labels or {}, "label"),
+            since=parsed(lambda value: _time(value, now), since, "since") if since else None,
+            until=parsed(lambda value: _time(value, now), until, "until") if until else None,
+        )
+    except ValidationError as error:
+        raise UsageError(faults(error)) from None
+
+
+def _states(given: Iterable[str] | str) -> tuple[JobState, ...]:
+    words = (given if isinstance(given, str) else ",".join(given)).lower().replace(",", " ").split()
+    if not set(words) <= set(JobState):
+        raise ValueError(f"write {', '.join(JobState)}")
+    return tuple(map(JobState, dict.fromkeys(words)))
+
+
+def _time(value: When, now: datetime) -> datetime:
+    if isinstance(value, str):
+        value = _written_time(value.strip())
+    found = now - value if isinstance(value, timedelta) else value
+    if found.tzinfo is None:
+        raise ValueError("say the time zone, as in 2026-01-31T12:00:00Z")
+    year = min(max(found.year, _YEARS[0]), _YEARS[-1])  # no job ends outside these
+    return found.astimezone(UTC) if year == found.year else datetime(year, 1, 1, tzinfo=UTC)
+
+
+def _written_time(text: str) -> datetime | timedelta:
+    if not re.match(r"\d{4}-", text):
+        return age(text)
+    # In a query a "+" that was not escaped arrives as a space.
+    text = re.sub(r"(:\d\d(?:\.\d+)?) (\d\d:?\d\d)$", r"\1+\2", text.upper())
+    try:
+        return datetime.fromisoformat(text if ":" in text else f"{text}T00:00Z")
+    except ValueError:
+        raise ValueError("write 2026-01-31, 2026-01-31T12:00:00Z, or an age as in 12h") from None

@@ -1,0 +1,311 @@
+"""Adds ended jobs to their tenants' history and usage, on a thread of the active scheduler.
+
+It writes once a second, so a job costs no request of its own. The records stay the truth: whatever
+a killed or earlier scheduler has left out is read from them when this one becomes active.
+"""
+
+from __future__ import annotations
+
+import logging
+import secrets
+import threading
+import time
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass, field
+from datetime import UTC, datetime, timedelta
+from itertools import groupby, islice
+from typing import NamedTuple
+
+from pydantic import ValidationError
+
+from tinymlaas.contract.errors import StoreError
+from tinymlaas.contract.job_filter import JobFilter
+from tinymlaas.contract.messages import JobEnded
+from tinymlaas.contract.queue_messages import EndLine, end_line
+from tinymlaas.contract.usage import Amounts, MonthlyLimits, month_of
+from tinymlaas.contract.wire import stored
+from tinymlaas.storage import job_history, keys
+from tinymlaas.storage.ledger import Ledger, read_ledger, write_ledger
+from tinymlaas.storage.port import ObjectNotFound, PagedStore
+from tinymlaas.system.recent_values import RecentValues
+
+_PAUSE_SECONDS = 1.0
+_AFTER_A_FAULT_SECONDS = 5.0
+_EARLY = 150  # jobs after which it writes at once: a scheduler remembers 200 for its lists
+_MOST_WAITING = 20_000  # beyond that they are read from their records later
+_SKEW = timedelta(minutes=15)  # S3 refuses a client whose clock is further from its own
+_SORTED, _READ = 20_000, 200  # records that are put in order of time, and read, at a time
+_log = logging.getLogger(__name__)
+
+
+class _Entry(NamedTuple):
+    """What is kept of a record; `files` are the paths of its model, samples and module."""
+
+    line: EndLine
+    build_seconds: float
+    files: tuple[str, ...]
+
+
+@dataclass
+class _Batch:
+    """Jobs of one tenant that are written together, again and again until that has worked."""
+
+    tenant: str
+    entries: list[_Entry]
+    whole_until: datetime | None = None
+    name: str = field(default_factory=lambda: secrets.token_hex(8))
+
+
+class HistoryWriter:
+    """Any thread may call its methods, but only one `run` or `step`."""
+
+    def __init__(
+        self,
+        store: PagedStore,
+        limits: Callable[[str], MonthlyLimits] = lambda _: MonthlyLimits(),
+        active: Callable[[], bool] = lambda: True,
+    ) -> None:
+        """Write nothing yet, and nothing while the scheduler is not `active`."""
+        self.limits = limits
+        self._store, self._active = store, active
+        self._changed = threading.Condition()
+        self._waiting: dict[str, list[_Entry]] = defaultdict(list)
+        self._batches: list[_Batch] = []
+        self._added = self._written = 0
+        self._ledgers: dict[str, Ledger] = {}
+        self._sizes = RecentValues[str, int](1 << 20)
+        self._due = True  # the records are to be compared with the history
+        self._comparing: Iterator[_Batch] | None = None
+        self._taken: set[tuple[str, str, datetime]] = set()  # by either way, during that
+        self._urgent = self._closed = False
+        self._fault = ""
+
+    def activated(self) -> None:
+        """Look for what another scheduler has left out."""
+        with self._changed:
+            self._due = self._urgent = True
+            self._changed.notify_all()
+
+    def add(self, record: JobEnded) -> None:
+        """Take a record that was just stored."""
+        entry = _entry(record, datetime.now(UTC))
+        with self._changed:
+            if self._added - self._written >= _MOST_WAITING:
+                self._due = True
+            elif not self._is_comparing or self._take(entry.line):
+                self._waiting[entry.line.tenant].append(entry)
+                self._added += 1
+            if self._added - self._written == _EARLY:
+                self._urgent = True
+                self._changed.notify_all()
+
+    def used(self, tenant: str, month: str) -> Amounts:
+        """Return a tenant's usage as far as it is known here, without asking the store.
+
+        The bytes of jobs that are not written yet are missing.
+        """
+        with self._changed:
+            ledger = self._ledgers.get(tenant)
+            entries = [*self._waiting.get(tenant, ())]
+            entries += (
+                e for batch in self._batches if batch.tenant == tenant for e in batch.entries
+            )
+        own = Amounts(jobs=len(entries), build_seconds=sum(each.build_seconds for each in entries))
+        return own + ledger.months[month] if ledger and month in ledger.months else own
+
+    def settle(self, seconds: float, *, waiting: bool = True) -> None:
+        """Wait up to `seconds` until the store has what was left out, and the `waiting` jobs."""
+        with self._changed:
+            added = self._added if waiting else 0
+
+            def settled() -> bool:
+                whole = self._written >= added and not self._is_comparing
+                return whole or bool(self._fault) or not self._active()
+
+            if not settled():
+                self._urgent = True
+                self._changed.notify_all()
+                self._changed.wait_for(settled, seconds)
+
+    def close(self) -> None:
+        """Write what waits, and then no more: the next scheduler finds the rest by its records."""
+        if not self._is_comparing:
+            self.settle(_PAUSE_SECONDS)
+        self._closed = True
+
+    def run(self) -> None:
+        """Write until `close`."""
+        while not self._closed:
+            try:
+                more = self.step()
+            except Exception as error:
+                self._failed(error)
+                continue
+            with self._changed:
+                self._fault = ""
+                self._changed.notify_all()
+                if not more:  # a scheduler is activated a moment before it counts as active
+                    pause = _PAUSE_SECONDS / 10 if self._due else _PAUSE_SECONDS
+                    self._changed.wait_for(lambda: self._urgent, pause)
+                self._urgent = False
+
+    def _failed(self, error: Exception) -> None:
+        if str(error) != self._fault:
+            ours = not isinstance(error, StoreError)
+            _log.warning("the history is not written", extra={"reason": str(error)}, exc_info=ours)
+        with self._changed:
+            self._fault = str(error) or type(error).__name__
+            self._changed.notify_all()
+        time.sleep(_AFTER_A_FAULT_SECONDS)
+
+    def step(self) -> bool:
+        """Write what waits, and some of what was left out; return whether more of that is to do.
+
+        Raises:
+            StoreError: it is to be called again.
+        """
+        with self._changed:
+            if not self._active():  # the active one finds these jobs, and would count them again
+                self._waiting.clear()
+                self._batches.clear()
+                self._written, self._due, self._comparing = self._added, True, None
+                return False
+            if self._due:
+                self._due, self._comparing = False, self._left_out()
+                self._ledgers.clear()
+            added, whole = self._added, None if self._comparing else datetime.now(UTC)
+            self._batches += (_Batch(*pair, whole) for pair in self._waiting.items())
+            self._waiting.clear()
+        self._write_batches()
+        self._written = added
+        if self._comparing is None:
+            self._taken.clear()
+            return False
+        try:
+            batch = next(self._comparing, None)
+        except Exception:
+            self._due = True
+            raise
+        if batch is None:
+            self._comparing = None
+            return False
+        self._batches.append(batch)
+        self._write_batches()
+        return True
+
+    @property
+    def _is_comparing(self) -> bool:
+        return self._due or self._comparing is not None
+
+    def _take(self, line: EndLine) -> bool:
+        """Return True for the first of `add` and the comparison that comes upon a job."""
+        name = line.tenant, line.job_id, line.time
+        with self._changed:
+            first = name not in self._taken
+            self._taken.add(name)
+        return first
+
+    def _write_batches(self) -> None:
+        while self._batches:
+            batch = self._batches[0]
+            counted = self._amounts(batch.entries)
+            job_history.write(self._store, batch.tenant, (each.line for each in batch.entries))
+            ledger = self._ledgers.get(batch.tenant) or read_ledger(self._store, batch.tenant)
+            while ledger.batch != batch.name:
+                months = {m: ledger.months.get(m, Amounts()) + more for m, more in counted.items()}
+                ledger = Ledger(
+                    number=ledger.number + 1,
+                    months=dict(sorted((ledger.months | months).items(), reverse=True)),
+                    limits=self.limits(batch.tenant),
+                    whole_until=batch.whole_until or ledger.whole_until,
+                    batch=batch.name,
+                )
+                if not write_ledger(self._store, batch.tenant, ledger):
+                    ledger = read_ledger(self._store, batch.tenant)
+            with self._changed:
+                self._ledgers[batch.tenant] = ledger
+                del self._batches[0]
+
+    def _amounts(self, entries: Iterable[_Entry]) -> dict[str, Amounts]:
+        found: dict[str, Amounts] = defaultdict(Amounts)
+        for line, seconds, files in entries:
+            size = sum(map(self._size, files))
+            found[month_of(line.time)] += Amounts(jobs=1, build_seconds=seconds, bytes=size)
+        return found
+
+    def _size(self, path: str) -> int:
+        size = self._sizes.get(path)
+        if size is None and (found := self._store.head(keys.Key(path))) is not None:
+            self._sizes.put(path, size := found.size)
+        return size or 0
+
+    def _left_out(self) -> Iterator[_Batch]:
+        """Yield the jobs whose records are not in the history; this lists all records once."""
+        began = datetime.now(UTC)
+        records = ((keys.job_of(info.key), at) for info, at in self._store.aged(keys.JOBS))
+        for tenant, own in groupby(records, key=lambda pair: pair[0][0]):
+            ledger = self._ledgers[tenant] = read_ledger(self._store, tenant)
+            since = ledger.whole_until and ledger.whole_until - _SKEW
+            # For a job that can run again, the time of its latest end.
+            known: dict[str, datetime | None] = {}
+            for line in job_history.lines_since(self._store, tenant, since and since - _SKEW):
+                before = known.get(line.job_id, line.time)
+                known[line.job_id] = (
+                    before and max(before, line.time) if line.state.repeatable else None
+                )
+            doubtful = (
+                (at, job_id)
+                for (_, job_id), at in own
+                if (since is None or at >= since) and known.get(job_id, began) is not None
+            )
+            while chunk := sorted(islice(doubtful, _SORTED), reverse=True):
+                for start in range(0, len(chunk), _READ):
+                    read = (self._read(tenant, *each) for each in chunk[start : start + _READ])
+                    new = [e for e in read if e and self._is_new(e.line, known, since, began)]
+                    yield _Batch(tenant, new)
+            yield _Batch(tenant, [], began)
+        for tenant in [name for name, each in self._ledgers.items() if each.whole_until is None]:
+            yield _Batch(tenant, [], began)  # its first job has ended meanwhile
+
+    def _read(self, tenant: str, written: datetime, job_id: str) -> _Entry | None:
+        try:
+            found = _entry(
+                stored(self._store.get(keys.job_result(tenant, job_id)), JobEnded), written
+            )
+        except (ObjectNotFound, ValidationError):
+            return None
+        return found if (found.line.tenant, found.line.job_id) == (tenant, job_id) else None
+
+    def _is_new(
+        self,
+        line: EndLine,
+        known: dict[str, datetime | None],
+        since: datetime | None,
+        began: datetime,
+    ) -> bool:
+        if known.get(line.job_id) == line.time:
+            return False
+        if since is not None and line.time < since - _SKEW and self._is_listed(line):
+            return False  # stored long after its end: the store was away, or the bucket was copied
+        with self._changed:
+            if line.time < began - _SKEW:
+                return (line.tenant, line.job_id, line.time) not in self._taken
+            return self._take(line)
+
+    def _is_listed(self, line: EndLine) -> bool:
+        position = job_history.Position.of(line)
+        just_after = position._replace(job_id=f"{line.job_id}-")
+        found = job_history.page(
+            self._store, line.tenant, JobFilter(since=line.time), just_after, 1
+        )
+        return [job_history.Position.of(each) for each in found.lines] == [position]
+
+
+def _entry(record: JobEnded, written: datetime) -> _Entry:
+    end = record.data
+    digests = [each.digest for each in end.order.payloads()] if end.order else []
+    files = [f"tenants/{end.tenant}/blobs/{digest}" for digest in digests]
+    if end.result is not None and keys.is_key(end.result.module or ""):
+        files.append(end.result.module or "")
+    return _Entry(end_line(record, written), (record.buildmilliseconds or 0) / 1000, tuple(files))
