@@ -98,6 +98,7 @@ def compile(
     else:
         result = done.result
         output.notices(done.remarks)
+        output.notices(_over_the_air(result))
         if profile and result.module:
             result = result.model_copy(update={"profile": _profile(output, result.module, board)})
         hints = cli_next.steps(result, model, options, board)
@@ -140,6 +141,21 @@ def _compare(
             output.line(f"module      {module}")
     ends = {result.status for result in results.values()}
     return 1 if ResultStatus.FAILED in ends else 2 * (ResultStatus.REJECTED in ends)
+
+
+def _over_the_air(result: CompileResult) -> list[str]:
+    """Say now if the module cannot be an image, and not when it is rolled out."""
+    from tinymlaas.module import image
+
+    if not result.module or result.chosen is None:
+        return []
+    if result.candidates[result.chosen].compiler in image.COMPILERS:
+        return []
+    from tinymlaas.client.images import obstacle
+    from tinymlaas.module.archive import read_archive
+
+    reason = obstacle(read_archive(Path(result.module).read_bytes()))
+    return [f"this module cannot be installed over the air: {reason}"] if reason else []
 
 
 def _profile(output: Output, module: str, board: str) -> ModuleProfile | None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import time
 from dataclasses import replace
 from pathlib import Path
@@ -9,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from tinymlaas.client.delivery import check_directory
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.errors import Failure, Rejection, UsageError
 from tinymlaas.contract.image_report import ImageReport
 from tinymlaas.module import image
 from tinymlaas.module.archive import Archive
@@ -20,6 +21,8 @@ from tinymlaas.signing import image_signature
 from tinymlaas.signing.ready import notice
 from tinymlaas.signing.signer_process import UserSigner
 from tinymlaas.system import files
+from tinymlaas.system.host import is_linux
+from tinymlaas.targets.cores import record_of
 
 if TYPE_CHECKING:
     from tinymlaas.client.modules import CheckedModule
@@ -35,6 +38,28 @@ def make(archive: Archive, address: int | None = None) -> UnsignedImage:
     from tinymlaas.workers.build.device_image import make_image
 
     return make_image(archive, from_environment().toolchain_cache, address)
+
+
+def obstacle(archive: Archive) -> str | None:
+    """Return why a module cannot be an image, though the agent runs on its core; else None.
+
+    The module of a compiler that is not known either way is linked to find out, if tools allow.
+    """
+    target, compiler = archive.manifest.target, archive.manifest.compiler.name
+    if compiler in image.COMPILERS or target.core.hosted or record_of(target.core).small:
+        return None
+    if known := image.known_obstacle(target, compiler):
+        return known
+    with contextlib.suppress(Failure, ImportError):  # a farm's client may have no toolchain
+        if is_linux():
+            contain()
+            from tinymlaas.workers.build.device_image import link_image
+
+            try:
+                link_image(archive)
+            except Rejection as refusal:
+                return str(refusal)
+    return None
 
 
 def own_key() -> tuple[PublicKey, tuple[str, ...]]:

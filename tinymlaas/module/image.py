@@ -16,6 +16,9 @@ from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import VerificationError
 from tinymlaas.contract.tensors import DType
 
+COMPILERS = ("cmsis-nn", "native", "tvm")
+"""Whose modules a farm makes images of. TFLM's interpreter has tables of addresses."""
+
 ANYWHERE = 0xFFFFFFFF
 ALIGNMENT = 16
 SIGNATURE_BYTES = 64
@@ -66,6 +69,15 @@ class Image:
     model_digest: str
     content: bytes
     signature: bytes = b""
+
+
+def known_obstacle(target: CapabilityClass, compiler: str) -> str | None:
+    """Return why no module of `compiler` for `target` can be an image; None if some can."""
+    if target.accelerator:
+        return f"an image cannot call the driver of the {target.accelerator}; link the module"
+    if compiler == "tflm":
+        return "TFLM's interpreter is bound to its address; use --compiler native"
+    return None
 
 
 def tensor_table(tensors: Sequence[ArenaTensor]) -> bytes:

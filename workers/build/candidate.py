@@ -182,9 +182,9 @@ def _stored_image(data: bytes, bench: Workbench) -> str | None:
     """
     from tinymlaas.module import image
     from tinymlaas.module.archive import read_archive
-    from tinymlaas.workers.build.device_image import COMPILERS, make_image
+    from tinymlaas.workers.build.device_image import make_image
 
-    if bench.pool not in COMPILERS:
+    if bench.pool not in image.COMPILERS:
         return None
     archive = read_archive(data)
     try:

@@ -24,13 +24,10 @@ from tinymlaas.sandbox import WorkKind
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of
 from tinymlaas.toolchain.cross_compilers import cannot_link
-from tinymlaas.toolchain.image.linking import Recipe, link
+from tinymlaas.toolchain.image.linking import Linked, Recipe, link
 from tinymlaas.toolchain.static_library import build_library
 from tinymlaas.verify.replay.archive_run import judge, may_keep_state
 from tinymlaas.verify.run import RunResult, run_module
-
-COMPILERS = ("cmsis-nn", "native", "tvm")
-"""Whose modules a farm makes images of. TFLM's interpreter has tables of addresses."""
 
 _SOURCES = {".c", ".cc", ".cpp", ".S"}
 _HEADERS = {".h", ".hh", ".hpp", ".inc", ".def"}
@@ -63,17 +60,11 @@ def make_image(archive: Archive, cache: Path, address: int | None = None) -> Uns
     hosted = target.core.hosted and target.core is not Core.HOST
     if hosted or family_of(target.core) is CoreFamily.MSP430:
         reason = f"there is no layout for {target.core}"
-    if target.accelerator:
-        reason = f"an image cannot call the driver of the {target.accelerator}; link the module"
+    reason = image.known_obstacle(target, manifest.compiler.name) or reason
     if reason is not None:
         raise Rejection(f"no image can be made: {reason}")
     _check_address(target, address, image.HEADER_BYTES)
-    linked = sandbox.call(
-        link,
-        _recipe(archive, address),
-        step=WorkKind.COMPILE,
-        what="linking the image",
-    )
+    linked = link_image(archive, address)
     tensors = image.tensor_table((*manifest.inputs, *manifest.outputs))
     setup, run = (image.HEADER_BYTES + entry for entry in linked.entries)
     bare = Image(
@@ -111,6 +102,12 @@ def make_image(archive: Archive, cache: Path, address: int | None = None) -> Uns
     expected = [array.astype(array.dtype.newbyteorder("<")).tobytes() for array in ran.outputs[0]]
     selftest = image.selftest_table(seed, 0.0 if exact else _FLOAT_TOLERANCE, expected)
     return UnsignedImage(replace(bare, content=bare.content + selftest), ran)
+
+
+def link_image(archive: Archive, address: int | None = None) -> Linked:
+    """Link the module of `archive` as an image's content. Raises as `make_image` does."""
+    recipe = _recipe(archive, address)
+    return sandbox.call(link, recipe, step=WorkKind.COMPILE, what="linking the image")
 
 
 def _check_address(target: CapabilityClass, address: int | None, size: int) -> None:

@@ -23,6 +23,11 @@ _FOLDER = Path(__file__).parent
 # Functions of our own in the place of a C library's, and how they are compiled.
 _OWN = ("-fno-builtin", "-fno-tree-loop-distribute-patterns")
 _OWN_SOURCES = {CoreFamily.LINUX: ("math.c", "memory.c"), CoreFamily.AVR: ()}
+_EXACT = (
+    *("-O2", "-fno-fast-math", "-fno-math-errno", "-ffp-contract=off"),
+    *("-ffunction-sections", "-fdata-sections"),
+)
+_NOT_MATH = ("_", "mem", "str")
 _TIMEOUT = 300.0
 # Where an image is linked to see whether its bytes depend on that: they differ in many bits.
 _BASES = (0x0001_0000, 0x0ABC_D570)
@@ -78,6 +83,10 @@ def link(recipe: Recipe) -> Linked:
         (here / own).write_bytes((_FOLDER / own).read_bytes())
         objects.append(f"obj/{own}.o")
         compile_source(toolchain, (*flags, *_OWN), own, objects[-1], here)
+    for own in _further_sources(recipe.core, objects):
+        (here / own).write_bytes((_FOLDER / own).read_bytes())
+        objects.append(f"obj/{own}.o")
+        compile_source(toolchain, (*flags, *_OWN, *_EXACT), own, objects[-1], here)
     if family_of(recipe.core) is CoreFamily.LINUX:
         _align_code(toolchain.tool("objcopy"), objects)
     bases = _BASES if recipe.address is None else (recipe.address,)
@@ -85,6 +94,21 @@ def link(recipe: Recipe) -> Linked:
     if made[0] != made[-1]:
         raise NoImage(_bound(made, Path(f"{bases[0]:x}.elf")))
     return made[0]
+
+
+def _further_sources(core: Core, objects: Sequence[str]) -> list[str]:
+    """Return what else stands in for libm and libgcc. Few modules need the long file."""
+    if family_of(core) is CoreFamily.AVR:
+        return []
+    called, defined = set[str](), set[str]()
+    for path in objects:
+        with Path(path).open("rb") as stream:
+            table = ELFFile(stream).get_section_by_name(".symtab")
+            for symbol in table.iter_symbols() if table else ():
+                (called if symbol["st_shndx"] == "SHN_UNDEF" else defined).add(symbol.name)
+    more = any(name and not name.startswith(_NOT_MATH) for name in called - defined)
+    armv6 = record_of(core).thumb == 1
+    return ["more_math.c"] * more + ["soft_float.c"] * armv6
 
 
 def _align_code(objcopy: str, objects: Sequence[str]) -> None:
