@@ -9,9 +9,12 @@ import zipfile
 from scripts.surface.listing import Part
 from scripts.surface.tree import Tree
 
-_AGENT = ("agent.h", "module.h", "p256.h", "sha256.h")
+_AGENT = ("agent.h", "module.h", "p256.h", "sha256.h", "updater.h", "firmware_crypto.h")
 # Firmware fills or reads these; the fields of other structures are the agent's own.
-_SHARED = ("tinymlaas_port", "tinymlaas_inference", "tinymlaas_image", "tinymlaas_tensor")
+_SHARED = (
+    *("tinymlaas_port", "tinymlaas_inference", "tinymlaas_image", "tinymlaas_tensor"),
+    *("tinymlaas_sensor", "tinymlaas_counters", "tinymlaas_status"),
+)
 _SYSTEMS = "arduino,zephyr,cmsis-pack,platformio,cmake,stm32cubeide"
 _FUNCTION = re.compile(r"^(?:static inline )?([a-z][\w *]*?)\b(\w+)\(([^)]*)\)", re.M)
 

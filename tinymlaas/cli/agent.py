@@ -13,7 +13,7 @@ from tinymlaas.cli.output import Output
 def agent(
     folder: Annotated[Path, typer.Argument(metavar="DIR", help="A new folder for the sources.")],
     board: Annotated[
-        str | None, typer.Option(metavar="NAME", help="Fill in this board's core.")
+        str | None, typer.Option(metavar="NAME", help="Fill in this board's core and flash.")
     ] = None,
     key: Annotated[
         list[Path] | None,
@@ -26,7 +26,7 @@ def agent(
 ) -> None:
     """Write the C sources that let firmware install modules over the air."""
     from tinymlaas.client.images import own_key
-    from tinymlaas.devices.export import export
+    from tinymlaas.devices.export import export, remarks_on
     from tinymlaas.signing.keys import load_public_key
     from tinymlaas.signing.trust import MAX_KEY_BYTES
     from tinymlaas.system.inputs import read_input
@@ -39,4 +39,5 @@ def agent(
         trusted = [own]
     for path in export(folder, board, trusted):
         output.line(f"{folder / path}")
+    output.notices(remarks_on(board))
     output.line(f"fill in {folder / 'port.c'} for your board")

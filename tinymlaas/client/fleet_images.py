@@ -83,7 +83,8 @@ class ImageMaker:
     def _job(self, model: Source, facts: DeviceFacts, arguments: Mapping[str, Any]) -> _Job:
         # Each class must get the same types of inputs and outputs: the race may not choose them.
         quantised = arguments["calibration"] is not None
-        return self._submit(model, device=profile_of(facts), quantised_only=quantised, **arguments)
+        device = profile_of(facts).model_copy(update={"flash": None})  # older farms refuse it
+        return self._submit(model, device=device, quantised_only=quantised, **arguments)
 
     def _fitting(
         self, model: Source, facts: DeviceFacts, arguments: Mapping[str, Any], job: _Job

@@ -90,6 +90,15 @@ def _https(url: str) -> str:
     return url
 
 
+def _power_of_two(number: int) -> int:
+    if number & number - 1:
+        raise ValueError("must be a power of two")
+    return number
+
+
+_PowerOfTwo = Annotated[int, Field(gt=0, le=1 << 24), AfterValidator(_power_of_two)]
+
+
 class Timing(Model):
     """How fast a board's flash is at its clock, and the power that the board draws.
 
@@ -107,6 +116,18 @@ class Timing(Model):
     correction: Annotated[float, Field(ge=0.01, le=100)] = 1.0
     milliwatts: Annotated[float, Field(gt=0, le=1_000_000)] | None = None
     milliwatts_source: Annotated[str, Field(max_length=300)] = ""
+
+
+class FlashGeometry(Model):
+    """How a board's first flash region is erased and written.
+
+    `pages` are the bytes that are erased at once, from its origin on; the last repeats to its end.
+    `write_bytes` are written at once. With `ecc`, reading what is not wholly written may fault.
+    """
+
+    pages: Annotated[tuple[_PowerOfTwo, ...], Field(min_length=1, max_length=32)]
+    write_bytes: _PowerOfTwo
+    ecc: bool = False
 
 
 class DeviceProfile(Model):
@@ -137,6 +158,7 @@ class DeviceProfile(Model):
     timing: Timing | None = added(None)
     accelerator: _Accelerator = added("")
     accelerator_clock_hz: Annotated[int, Field(gt=0, le=_FASTEST_HZ)] | None = added(None)
+    flash: FlashGeometry | None = added(None)
 
     def capability_class(self) -> CapabilityClass:
         """Return what a compiler may see of this board."""

@@ -194,7 +194,7 @@ class ExtendedEvent(Event):
         return self.model_copy(update={"data": data, "additions": None})
 
 
-_NEWER_IN_ORDER: Fields = {"device": {"timing": True}, "labels": True}
+_NEWER_IN_ORDER: Fields = {"device": {"timing": True, "flash": True}, "labels": True}
 _NEWER_IN_REPORT = dict.fromkeys(
     ("cycles", "milliseconds", "microjoules", "cycle_level", "coverage", "reason_code"), True
 )
@@ -350,9 +350,9 @@ class CompileOrder(Model):
         digest.
 
         The reply queue, the deadline, and how files are sent make no difference. Nor do `labels`
-        and the device's `timing`, which an older scheduler never sees.
+        and the device's `timing` and `flash`, which an older scheduler never sees.
         """
-        device = self.device and self.device.model_copy(update={"timing": None})
+        device = self.device and self.device.model_copy(update={"timing": None, "flash": None})
         order = self.by_reference().model_copy(update={"device": device})
         return sha256(order.asked("reply", "deadline", "labels"))[:32]
 

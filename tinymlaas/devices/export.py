@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import asdict
 from pathlib import Path
 from string import Template
 
 from tinymlaas.contract.device import FloatAbi, Fpu, Mve
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.devices import flash_layout
 from tinymlaas.devices.simulation import AGENT, digits_of
 from tinymlaas.module.archive_layout import write_new
 from tinymlaas.signing.keys import PublicKey
@@ -34,9 +36,33 @@ def export(folder: Path, board: str | None, trusted: Sequence[PublicKey]) -> lis
     files["CMakeLists.txt"] = (AGENT / "port" / "CMakeLists.txt").read_bytes()
     files["keys.h"] = _trusted(trusted).encode()
     port = Template((AGENT / "port" / "port.c.in").read_text(encoding="utf-8"))
-    files["port.c"] = port.substitute(_facts(board) if board else _NO_BOARD).encode()
+    facts = _facts(board) if board else _NO_BOARD
+    files["port.c"] = port.substitute(facts, **_flash(board)).encode()
     write_new(files, folder)
     return sorted(files)
+
+
+def remarks_on(board: str | None) -> list[str]:
+    """Return what the one who fills in the port should know of the board's flash."""
+    if not board:
+        return []
+    device = catalog.get(board)
+    if device.flash is None:
+        return [f"the profile of {device.name} has no [flash] table: set the sizes in port.c"]
+    layout = flash_layout.of(device)
+    lines = [
+        f"slots of {layout.slot_bytes:,} bytes at {layout.slots:#x} and the journal at "
+        f"{layout.journal:#x}, written by {layout.write_bytes} bytes: keep other code out"
+    ]
+    return lines + ["this flash has ECC: fill in `readable` too"] * device.flash.ecc
+
+
+def _flash(board: str | None) -> dict[str, object]:
+    device = catalog.get(board) if board else None
+    geometry = device and device.flash
+    layout = flash_layout.of(device) if device and geometry else flash_layout.EXAMPLE
+    numbers = {name: f"{number:#x}u" for name, number in asdict(layout).items()}
+    return {**numbers, "ecc": int(bool(geometry and geometry.ecc))}
 
 
 def _facts(board: str) -> dict[str, object]:

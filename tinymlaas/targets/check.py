@@ -15,7 +15,17 @@ from typing import Any, TypeVar
 from pydantic import ValidationError
 from pydantic_core import ErrorDetails
 
-from tinymlaas.contract.device import Core, DeviceProfile, FloatAbi, Fpu, MemoryRegion, Mve, Timing
+from tinymlaas.contract.base import Model
+from tinymlaas.contract.device import (
+    Core,
+    DeviceProfile,
+    FlashGeometry,
+    FloatAbi,
+    Fpu,
+    MemoryRegion,
+    Mve,
+    Timing,
+)
 from tinymlaas.contract.errors import InvalidBoard, UnknownBoard, one_line
 from tinymlaas.contract.quantities import size
 from tinymlaas.contract.text import decoded
@@ -170,10 +180,13 @@ def _validate(data: dict[str, Any]) -> tuple[DeviceProfile | None, list[_Problem
         return None, list(_problems(error))
 
 
+_TABLES: dict[KeyPath, type[Model]] = {("timing",): Timing, ("flash",): FlashGeometry}
+
+
 def _problems(error: ValidationError) -> Iterator[_Problem]:
     for detail in error.errors():
         path = tuple(detail["loc"])
-        table = Timing if path[:1] == ("timing",) else MemoryRegion
+        table = _TABLES.get(path[:1], MemoryRegion)
         fields = table.model_fields if len(path) > 1 else DeviceProfile.model_fields
         yield path, _message(detail, list(fields))
 

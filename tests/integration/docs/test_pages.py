@@ -132,6 +132,13 @@ def test_a_fleet_is_updated_as_the_page_says() -> None:
         assert said.splitlines()[-1] == "9"
 
 
+@pytest.mark.slow
+def test_modules_come_over_a_transport_of_ones_own() -> None:
+    page = page_of("examples/own_transport/README.md")
+    with guardian.scratch("test-pages") as folder:
+        assert run(page, newcomer(folder), environment_of(folder), SECONDS) == []
+
+
 def test_the_agent_goes_into_a_firmware_as_the_page_says() -> None:
     page = page_of("docs/agent.md")
     with guardian.scratch("test-pages") as folder:

@@ -2,11 +2,19 @@
  *
  *     d  a datagram from the server             t  so many seconds pass, then a tick
  *     i  one inference, of zeros                c  power is cut within the flash operation after so many
- *     h  a long inference begins, or ends
+ *     h  a long inference begins, or ends       I  one inference, of the bytes given
+ *     w  the flash operation after so many fails, once     W  it is not done, and says that it is
+ *     j  the journal is worn out, or not        k  the firmware confirms the module (1) or rejects it (0)
+ *     O  one inference, after bytes were put at a place in the arena
+ *     e  the most bytes erased at once          x  the firmware's updater answers with this result
+ *
+ * Variables of the environment, BENCH_*, give the port its optional parts. With BENCH_ECC what is erased or half
+ * written cannot be read, as on an LPC55; the sanitizer sees to that.
  *
  * What it sends comes on stdout as  s  with the datagram, and after each message  r  with a number. Flash is a
  * file, so that the next process finds it. */
 #include <fcntl.h>
+#include <sanitizer/asan_interface.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -14,14 +22,17 @@
 #include <unistd.h>
 
 #include "agent.h"
-#include "p256.h"
-#include "sha256.h"
+#include "firmware_crypto.h"
 
-enum { SLOT = 1 << 16, PAGE = 256, FLASH = 2 * SLOT + 2 * PAGE, UNIT = 8, CUT = 42 };
+enum { SLOT = 1 << 16, CUT = 42 };
+
+#define FLASH (2 * SLOT + 2 * page)
 
 static uint8_t *flash, key[64];
 static uint32_t clock_seconds, chance = 1;
-static long operations = -1;
+static uint32_t page, unit, worn, most_erased, firmware_result;
+static uint8_t *written; /* with ECC: for each unit, whether it can be read */
+static long operations = -1, failing = -1, lying = -1;
 static struct tinymlaas_agent agent;
 static struct tinymlaas_inference held;
 
@@ -59,10 +70,37 @@ static void end_operation(void)
     }
 }
 
+static void mark(const uint8_t *at, uint32_t bytes, bool can_be_read)
+{
+    if (written != 0) {
+        memset(written + (at - flash) / unit, can_be_read, bytes / unit);
+        (can_be_read ? __asan_unpoison_memory_region : __asan_poison_memory_region)(at, bytes);
+    }
+}
+
+static bool readable(void *context, const uint8_t *at, uint32_t bytes)
+{
+    (void)context;
+    return __asan_region_is_poisoned((void *)at, bytes) == 0;
+}
+
+static bool fails(const uint8_t *at)
+{
+    return failing-- == 0 || (worn && at >= flash + 2 * SLOT);
+}
+
 static bool erase(void *context, const uint8_t *at, uint32_t bytes)
 {
     (void)context;
+    if (fails(at)) {
+        return false;
+    }
+    if (at < flash + 2 * SLOT) {
+        most_erased = bytes > most_erased ? bytes : most_erased;
+    }
+    mark(at, bytes, true);
     memset(flash + (at - flash), 0xff, done_of(at, bytes));
+    mark(at, bytes, false);
     end_operation();
     return true;
 }
@@ -70,15 +108,23 @@ static bool erase(void *context, const uint8_t *at, uint32_t bytes)
 static bool write_flash(void *context, const uint8_t *at, const uint8_t *data, uint32_t bytes)
 {
     (void)context;
-    if ((at - flash) % UNIT != 0 || bytes % UNIT != 0) {
+    if ((at - flash) % unit != 0 || bytes % unit != 0 || (uintptr_t)data % 8 != 0) {
         fail("an unaligned write");
     }
+    if (fails(at)) {
+        return false;
+    }
+    if (lying-- == 0) {
+        return true;
+    }
+    mark(at, bytes, true);
     for (uint32_t i = 0, done = done_of(at, bytes); i < done; i++) {
         if (at[i] != 0xff) {
             fail("a write on what was not erased");
         }
         flash[at - flash + i] = data[i];
     }
+    mark(at, bytes, operations != 0);
     end_operation();
     return true;
 }
@@ -102,24 +148,13 @@ static uint32_t number(void *context)
     return chance >> 8;
 }
 
-static void hash(void *context, const void *first, uint32_t first_bytes, const void *second, uint32_t second_bytes,
-                 uint8_t digest[32])
-{
-    struct tinymlaas_sha256 state;
-    (void)context;
-    tinymlaas_sha256_begin(&state);
-    tinymlaas_sha256_add(&state, first, first_bytes);
-    tinymlaas_sha256_add(&state, second, second_bytes);
-    tinymlaas_sha256_end(&state, digest);
-}
-
 static bool verify(void *context, const uint8_t digest[32], const uint8_t signature[64])
 {
     (void)context;
-    return tinymlaas_p256_verify(key, digest, signature);
+    return tinymlaas_verify(key, digest, signature);
 }
 
-static uint32_t infer(struct tinymlaas_inference *inference)
+static uint32_t infer(struct tinymlaas_inference *inference, const uint8_t *input, uint32_t bytes)
 {
     uint32_t version = 0;
 
@@ -127,6 +162,7 @@ static uint32_t infer(struct tinymlaas_inference *inference)
         return 0;
     }
     memset(tinymlaas_input(inference, 0), 0, tinymlaas_tensors(inference->image)->bytes);
+    memcpy(tinymlaas_input(inference, 0), input, bytes);
     if (tinymlaas_run(inference) == 0) {
         version = inference->image->version;
     }
@@ -134,12 +170,87 @@ static uint32_t infer(struct tinymlaas_inference *inference)
     return version;
 }
 
+static uint32_t setting(const char *name, uint32_t otherwise)
+{
+    return getenv(name) != 0 ? (uint32_t)atoi(getenv(name)) : otherwise;
+}
+
+static bool crashed(void *context)
+{
+    (void)context;
+    return setting("BENCH_CRASHED", 0);
+}
+
+static uint32_t microseconds(void *context)
+{
+    static uint32_t now = 0xffffff00u, readings;
+
+    (void)context;
+    return now += 50 * ++readings; /* inferences take 100, 200, 300 ... */
+}
+
+static int32_t sense(void *context, uint32_t axis)
+{
+    (void)context;
+    return -12045 + 12050 * (int32_t)axis;
+}
+
+static uint8_t firmware_write(void *context, uint32_t offset, const uint8_t *data, uint32_t bytes, bool last)
+{
+    uint32_t head[2] = {offset, last};
+
+    (void)context;
+    say('o', head, sizeof head);
+    say('f', bytes > 0 ? data : key, bytes);
+    return (uint8_t)firmware_result;
+}
+
+static uint8_t firmware_apply(void *context)
+{
+    (void)context;
+    say('a', key, 0);
+    return (uint8_t)firmware_result;
+}
+
+static void reboot(void *context)
+{
+    (void)context;
+    say('b', key, 0);
+}
+
+static void configure(struct tinymlaas_port *port)
+{
+    static struct tinymlaas_sensor sensors[40] = {{3303, "Cel", sense}, {3313, "m/s2", sense}};
+
+    for (int i = 2; i < 40; i++) {
+        sensors[i] = sensors[0];
+    }
+    port->page_bytes = page = setting("BENCH_PAGE_BYTES", 256);
+    port->write_bytes = unit = setting("BENCH_WRITE_BYTES", 8);
+    port->erase_bytes = setting("BENCH_ERASE_BYTES", 0);
+    port->readable = setting("BENCH_ECC", 0) ? readable : 0;
+    port->check_seconds = setting("BENCH_CHECK_SECONDS", 0);
+    port->interface = getenv("BENCH_INTERFACE");
+    port->peripherals = port->system = getenv("BENCH_TEXT");
+    port->stack_bytes = setting("BENCH_STACK_BYTES", 0);
+    port->trial_inferences = (uint16_t)setting("BENCH_TRIAL_INFERENCES", 0);
+    port->crashed = getenv("BENCH_CRASHED") != 0 ? crashed : 0;
+    port->microseconds = microseconds;
+    port->sensors = sensors;
+    port->sensor_count = (uint8_t)setting("BENCH_SENSORS", 0);
+    if (setting("BENCH_UPDATER", 0)) {
+        port->firmware_write = firmware_write;
+        port->firmware_apply = firmware_apply;
+        port->reboot = reboot;
+    }
+}
+
 int main(int count, char **arguments)
 {
     static _Alignas(16) uint8_t arena[1 << 16], content[1 << 17];
     static struct tinymlaas_port port = {
-        .slot_bytes = SLOT, .page_bytes = PAGE, .write_bytes = UNIT, .erase = erase, .write = write_flash,
-        .send = send_datagram, .seconds = seconds, .random = number, .hash = hash, .verify = verify,
+        .slot_bytes = SLOT, .erase = erase, .write = write_flash,
+        .send = send_datagram, .seconds = seconds, .random = number, .hash = tinymlaas_hash, .verify = verify,
         .endpoint = "bench", .lifetime = 300, .maker = "tests", .model = "bench", .serial = "1", .firmware = "0.1",
         .board = "host", .core = "host", .system = "", .peripherals = "", .arena_bytes = sizeof arena, .fpu = 2,
     };
@@ -154,9 +265,16 @@ int main(int count, char **arguments)
         char digits[3] = {arguments[2][2 * i], arguments[2][2 * i + 1]};
         key[i] = (uint8_t)strtoul(digits, 0, 16);
     }
-    flash = mmap(0, FLASH, PROT_READ | PROT_WRITE | PROT_EXEC, MAP_SHARED, file, 0);
+    configure(&port);
+    flash = mmap(0, FLASH + FLASH / unit, PROT_READ | PROT_WRITE | PROT_EXEC, MAP_SHARED, file, 0);
     if (flash == MAP_FAILED) {
         return 3;
+    }
+    if (port.readable != 0) {
+        written = flash + FLASH;
+        for (uint32_t at = 0; at < FLASH; at += unit) {
+            mark(flash + at, unit, written[at / unit] == 1);
+        }
     }
     port.slots[0] = flash;
     port.slots[1] = flash + SLOT;
@@ -174,8 +292,22 @@ int main(int count, char **arguments)
         } else if (kind == 't') {
             clock_seconds += argument;
             answer = tinymlaas_agent_tick(&agent);
-        } else if (kind == 'i') {
-            answer = infer(&inference);
+        } else if (kind == 'i' || kind == 'I') {
+            answer = infer(&inference, content, kind == 'I' ? bytes : 0);
+        } else if (kind == 'w' || kind == 'W') {
+            answer = (kind == 'w' ? failing : lying) >= 0; /* the last one has not happened */
+            *(kind == 'w' ? &failing : &lying) = (int32_t)argument;
+        } else if (kind == 'O') {
+            memcpy(arena + argument, content + 4, bytes - 4);
+            answer = infer(&inference, content, 0);
+        } else if (kind == 'j') {
+            worn = argument;
+        } else if (kind == 'k') {
+            (argument ? tinymlaas_confirm : tinymlaas_reject)(&inference);
+        } else if (kind == 'e') {
+            answer = most_erased;
+        } else if (kind == 'x') {
+            firmware_result = argument;
         } else if (kind == 'h' && held.image == 0) {
             held = inference;
             answer = tinymlaas_begin(&held);

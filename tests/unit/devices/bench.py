@@ -12,32 +12,30 @@ from aiocoap import Code, Message, Type
 from aiocoap.optiontypes import BlockOption
 
 from tinymlaas.devices.simulation import AGENT, digits_of
-from tinymlaas.signing.keys import PublicKey
+from tinymlaas.signing.keys import LocalSigner, PublicKey
 
 FLASH_BYTES = 2 * 65536 + 2 * 256
+SIGNER = LocalSigner.generate()
 CUT = 42  # what the process ends with when power is cut
 SANITIZERS = ("-fsanitize=address,undefined", "-fno-sanitize-recover=all")
 
 
-def compile_bench(folder: Path) -> Path:
-    """Compile agent and bench with sanitizers; return the program."""
+def compile_bench(folder: Path, *flags: str, port: Path | None = None, agent: Path = AGENT) -> Path:
+    """Compile an agent and the bench, or another `port`, with sanitizers; return the program."""
     program = folder / "bench"
-    sources = [str(Path(__file__).with_name("bench.c")), *map(str, sorted(AGENT.glob("*.c")))]
-    subprocess.run(
-        [
-            "gcc",
-            "-std=gnu11",
-            "-O1",
-            "-g",
-            "-Wall",
-            *SANITIZERS,
-            f"-I{AGENT}",
-            *sources,
-            "-o",
-            program,
-        ],
-        check=True,
-    )
+    sources = [port or Path(__file__).with_name("bench.c"), *sorted(agent.glob("*.c"))]
+    command = [
+        "gcc",
+        "-std=gnu11",
+        "-O1",
+        "-g",
+        "-Wall",
+        "-Werror",
+        *SANITIZERS,
+        f"-I{agent}",
+        *sources,
+    ]
+    subprocess.run([*command, *flags, "-o", program], check=True)
     return program
 
 
@@ -47,24 +45,32 @@ class PowerCut(Exception):
 
 @dataclass
 class Device:
-    """A device, and the server's side of its line."""
+    """A device, and the server's side of its line.
+
+    `port` has the bench's settings, without their prefix; `calls` what the firmware was asked.
+    """
 
     program: Path
     flash: Path
     key: PublicKey
+    port: dict[str, object] = field(default_factory=dict)
+    calls: list[tuple[bytes, bytes]] = field(default_factory=list)
     sent: list[bytes] = field(default_factory=list)
     number: int = 0
 
     def __post_init__(self) -> None:
         if not self.flash.exists():
-            self.flash.write_bytes(b"\xff" * FLASH_BYTES)
+            self.flash.write_bytes(b"\xff" * (2 * FLASH_BYTES if self.port else FLASH_BYTES))
         self.start()
 
     def start(self) -> None:
         """Switch it on, or off and on again."""
         self.stop()
         command = [str(self.program), str(self.flash), digits_of(self.key)]
-        self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        settings = {f"BENCH_{name.upper()}": str(value) for name, value in self.port.items()}
+        settings["ASAN_OPTIONS"] = "detect_leaks=0"  # the agent has no heap
+        pipe = subprocess.PIPE
+        self.process = subprocess.Popen(command, stdin=pipe, stdout=pipe, env=settings)
         self.sent.clear()
 
     def stop(self) -> None:
@@ -89,7 +95,13 @@ class Device:
             data = self.process.stdout.read(struct.unpack("<I", head[1:])[0])
             if head[:1] == b"r":
                 return int.from_bytes(data, "little")
-            self.sent.append(data)
+            if head[:1] == b"s":
+                self.sent.append(data)
+            else:
+                self.calls.append((head[:1], data))
+
+    def set(self, kind: bytes, number: int) -> int:
+        return self.tell(kind, struct.pack("<i", number))
 
     def after(self, seconds: int) -> int:
         return self.tell(b"t", struct.pack("<I", seconds))
@@ -139,14 +151,14 @@ class Device:
         assert answer.code == Code.CONTENT, (path, answer.code)
         return answer.payload.decode()
 
-    def push(self, image: bytes, size: int = 5, kind: int = 42) -> Code:
+    def push(self, image: bytes, size: int = 5, kind: int = 42, path: str = "9/0/2") -> Code:
         """Send a package in blocks of 16 << `size` bytes; return the last answer's code."""
         step = 16 << size
         for start in range(0, len(image), step):
             more = start + step < len(image)
             block = BlockOption.BlockwiseTuple(start // step, more, size)
             part = image[start : start + step]
-            answer = self.ask(Code.PUT, "9/0/2", part, block1=block, content_format=kind)
+            answer = self.ask(Code.PUT, path, part, block1=block, content_format=kind)
             if answer.code != Code.CONTINUE:
                 break
         return answer.code
@@ -162,3 +174,20 @@ class Device:
         self.infer()
         self.after(1)
         return self.infer()
+
+    def run(self, inferences: int = 10) -> int:
+        """Infer so often, which by default ends a trial; return the version that runs then."""
+        for _ in range(inferences):
+            self.infer()
+        self.after(1)
+        return int(self.read("26241/0/9"))
+
+    def adopt(self, image: bytes) -> None:
+        """Install a module, and see it through its trial."""
+        self.install(image)
+        self.settle()
+        self.run()
+
+    def standing(self) -> tuple[int, ...]:
+        """Return the running version, Trial, Fault and Fault Version."""
+        return tuple(int(self.read(f"26241/0/{number}")) for number in (9, 19, 22, 23))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import random
 import shutil
-from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 
@@ -15,30 +14,11 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.unit.devices import images
-from tests.unit.devices.bench import FLASH_BYTES, Device, PowerCut, compile_bench
+from tests.unit.devices.bench import FLASH_BYTES, SIGNER, Device, PowerCut
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.devices import delta
 from tinymlaas.module.image import Image
 from tinymlaas.signing.keys import LocalSigner
-
-SIGNER = LocalSigner.generate()
-
-
-@pytest.fixture(scope="module")
-def program(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    return compile_bench(tmp_path_factory.mktemp("bench"))
-
-
-@pytest.fixture(scope="module")
-def net(tmp_path_factory: pytest.TempPathFactory) -> Image:
-    return images.make(tmp_path_factory.mktemp("net") / "a")
-
-
-@pytest.fixture
-def device(program: Path, tmp_path: Path) -> Iterator[Device]:
-    made = Device(program, tmp_path / "flash", SIGNER.public_key)
-    yield made
-    made.stop()
 
 
 def test_it_registers_and_says_what_it_is(device: Device) -> None:
@@ -50,7 +30,7 @@ def test_it_registers_and_says_what_it_is(device: Device) -> None:
     assert whole.opt.content_format == 11542
     assert whole.payload.startswith(b"\xc5\x00tests\xc5\x01bench")
     links = device.ask(Code.GET, "9", accept=40).payload.decode()
-    assert links.startswith("</9>,</9/0/0>,</9/0/1>")
+    assert links.startswith("</9>,</9/0/0>,</9/0/1>,</9/0/2>")
     for path, code in [("3/0/99", "4.04"), ("77/0/1", "4.04"), ("3/1/0", "4.04"), ("3/0", "4.06")]:
         answer = device.ask(Code.GET, path, accept=110 if code == "4.06" else None)
         assert answer.code.dotted == code, path
@@ -304,7 +284,6 @@ def test_a_refused_address_fetches_nothing(device: Device, net: Image) -> None:
 
 
 def test_no_return_to_an_old_image_that_was_refused(device: Device, net: Image) -> None:
-    """Sent in one datagram, all of it is in the slot when its header is judged."""
     for version in (5, 6):
         device.install(images.signed(net, SIGNER, version))
         device.settle()

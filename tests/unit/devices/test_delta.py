@@ -9,17 +9,12 @@ import pytest
 from aiocoap import Code
 
 from tests.unit.devices import images
-from tests.unit.devices.bench import Device, compile_bench
+from tests.unit.devices.bench import Device
 from tinymlaas.devices import delta
 from tinymlaas.signing.keys import LocalSigner
 
 SIGNER = LocalSigner.generate()
 DELTA = 65042
-
-
-@pytest.fixture(scope="module")
-def program(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    return compile_bench(tmp_path_factory.mktemp("bench"))
 
 
 def test_a_third_of_all_weights_off_by_one_is_small() -> None:

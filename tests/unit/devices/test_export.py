@@ -2,15 +2,24 @@
 
 from __future__ import annotations
 
+import ctypes
+import itertools
 import subprocess
 import xml.etree.ElementTree as ET
 from pathlib import Path
 
 import pytest
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.asymmetric.utils import decode_dss_signature
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
+from tinymlaas.contract.device import DeviceProfile, FlashGeometry
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.devices.export import export
+from tinymlaas.devices import flash_layout
+from tinymlaas.devices.export import export, remarks_on
 from tinymlaas.signing.keys import LocalSigner
+from tinymlaas.targets import catalog
 
 M4 = ("-mthumb", "-mcpu=cortex-m4", "-mfpu=fpv4-sp-d16", "-mfloat-abi=hard")
 WARNINGS = ("-Wall", "-Wextra", "-Wconversion", "-Werror", "-pedantic")
@@ -57,3 +66,80 @@ def test_the_object_is_described(folder: Path) -> None:
 def test_no_agent_for_a_small_core(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match="needs a 32-bit core"):
         export(tmp_path / "agent", "arduino-uno", ())
+
+
+@pytest.mark.parametrize(
+    "board", [b for b in catalog.all_boards() if b.flash], ids=lambda b: b.name
+)
+def test_slots_and_journal_are_whole_pages_of_the_board(board: DeviceProfile) -> None:
+    region, layout = board.memory[0], flash_layout.of(board)
+    assert board.flash is not None
+    sizes = itertools.chain(board.flash.pages, itertools.repeat(board.flash.pages[-1]))
+    starts = itertools.accumulate(sizes, initial=region.origin)
+    edges = set(itertools.takewhile((region.origin + region.length).__ge__, starts))
+    slots = range(layout.slots, layout.slots + 2 * layout.slot_bytes + 1, layout.erase_bytes)
+    journal = range(layout.journal, layout.journal + 2 * layout.page_bytes + 1, layout.page_bytes)
+    assert {*slots, *journal} <= edges
+    assert region.origin < journal[0] < journal[-1] <= slots[0]
+
+
+def test_the_port_has_the_boards_flash(tmp_path: Path) -> None:
+    export(tmp_path / "agent", "lpc55s69-evk", ())
+    port = (tmp_path / "agent" / "port.c").read_text()
+    assert "WRITE_BYTES 0x200u" in port
+    assert "HAS_ECC 1" in port
+    assert "has no [flash] table" in remarks_on("teensy41")[0]
+
+
+@pytest.mark.parametrize(
+    ("pages", "written", "said"), [((1 << 19,), 8, "too few pages"), ((4096,), 1024, "at most 512")]
+)
+def test_flash_that_the_agent_cannot_use(pages: tuple[int], written: int, said: str) -> None:
+    geometry = FlashGeometry(pages=pages, write_bytes=written)
+    with pytest.raises(UsageError, match=said):
+        flash_layout.of(catalog.get("nucleo-l4r5zi").model_copy(update={"flash": geometry}))
+
+
+_CRYPTO_CHECK = """
+#include "firmware_crypto.h"
+bool check(const uint8_t *key, const uint8_t *signature, const char *text, uint32_t cut) {
+    uint8_t digest[32];
+    tinymlaas_hash(0, cut ? text : 0, cut, text + cut, (uint32_t)strlen(text) - cut, digest);
+    return tinymlaas_verify(key, digest, signature);
+}
+"""
+
+
+@pytest.mark.parametrize("library", ["PSA", "MBEDTLS"])
+def test_the_firmwares_own_cryptography_is_used(folder: Path, library: str) -> None:
+    (folder / "check.c").write_text(_CRYPTO_CHECK)
+    command = ["gcc", "-shared", "-fPIC", "-Wall", "-Werror", f"-DTINYMLAAS_{library}", "check.c"]
+    command += ["-Wl,--no-undefined", "-lmbedcrypto", "-o", "check.so"]
+    subprocess.run(command, cwd=folder, check=True)
+    check = ctypes.CDLL(str(folder / "check.so")).check
+    check.restype = ctypes.c_bool
+    own = ec.generate_private_key(ec.SECP256R1())
+    key = own.public_key().public_bytes(Encoding.X962, PublicFormat.UncompressedPoint)[1:]
+    numbers = decode_dss_signature(own.sign(b"a module", ec.ECDSA(hashes.SHA256())))
+    signature = b"".join(number.to_bytes(32) for number in numbers)
+    assert check(key, signature, b"a module", 0)
+    assert check(key, signature, b"a module", 3)
+    assert not check(key, signature, b"a modulf", 3)
+    assert not check(key, bytes(64), b"a module", 3)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("without", ["ON", "OFF"])
+def test_cmake_finds_the_firmwares_mbed_tls(folder: Path, without: str) -> None:
+    (folder.parent / "CMakeLists.txt").write_text(
+        "cmake_minimum_required(VERSION 3.16)\nproject(firmware C)\n"
+        "add_library(mbedcrypto INTERFACE)\nadd_subdirectory(agent)\n"
+    )
+    for words in (("-Bbuild", f"-DTINYMLAAS_WITHOUT_LWM2M={without}"), ("--build", "build")):
+        subprocess.run(["cmake", *words], cwd=folder.parent, check=True)
+    library = folder.parent / "build" / "agent" / "libtinymlaas_agent.a"
+    symbols = subprocess.check_output(["nm", library], text=True)
+    assert "U mbedtls_ecdsa_verify" in symbols
+    assert ("coap_read" in symbols, "T tinymlaas_updater_write" in symbols) == (
+        (without == "OFF", without == "ON")
+    )

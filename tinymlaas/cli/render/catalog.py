@@ -60,6 +60,9 @@ def board(profile: DeviceProfile) -> Table:
     for region in profile.memory:
         place = f"{region.origin:#010x} … {region.origin + region.length - 1:#010x}"
         table.add_row(f"{region.kind} {region.name}", f"{place}, {region.length / 1024:g} KiB")
+    if (flash := profile.flash) is not None:
+        erased = f"erased by {flash.pages[-1]:,} B, written by {flash.write_bytes} B"
+        table.add_row("flash pages", erased + ", with ECC" * flash.ecc)
     table.add_row("peripherals", ", ".join(profile.peripherals) or "–")
     table.add_row("RTOSes", ", ".join(profile.rtoses) or "–")
     table.add_row("simulator", profile.simulator or "none: modules are linked, not run")

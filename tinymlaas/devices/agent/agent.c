@@ -58,7 +58,8 @@ struct sink {
 enum { STRING, BYTE, WORD };
 #define FIELD(object, resource, kind, name) {(object) & 0xff, resource, kind, offsetof(struct tinymlaas_port, name)}
 static const struct field {
-    uint8_t object, resource, kind, offset;
+    uint8_t object, resource;
+    uint16_t kind : 2, offset : 14;
 } FIELDS[] = {
     FIELD(DEVICE, 0, STRING, maker),       FIELD(DEVICE, 1, STRING, model),    FIELD(DEVICE, 2, STRING, serial),
     FIELD(DEVICE, 3, STRING, firmware),    FIELD(MODULE, 0, STRING, board),    FIELD(MODULE, 1, STRING, core),

@@ -183,7 +183,11 @@ struct tinymlaas_agent {
     struct tinymlaas_counters counters;
     uint32_t timed, timed_microseconds, checked_at;
     uint32_t last_request, last_response; /* digests of id and token: what comes again is answered alike */
-    uint64_t unwritten[TINYMLAAS_WRITE_BYTES / 8];
+    union {
+        uint64_t aligned;
+        uint8_t bytes[TINYMLAAS_WRITE_BYTES];
+        struct tinymlaas_image header;
+    } unwritten; /* the end of what was received */
 
 #ifndef TINYMLAAS_WITHOUT_LWM2M
     struct tinymlaas_delta delta;

@@ -325,14 +325,12 @@ bool slots_open(struct tinymlaas_agent *agent, uint8_t source)
 /* Judges the header while it is still in RAM, so that a package that is refused costs no former module. */
 static bool admit(struct tinymlaas_agent *agent)
 {
-    struct tinymlaas_image image;
-    uint8_t wrong;
+    const struct tinymlaas_image *image = &agent->unwritten.header;
+    uint8_t wrong = judged(agent, image, agent->receiving);
 
-    memcpy(&image, agent->unwritten, sizeof image);
-    wrong = judged(agent, &image, agent->receiving);
     agent->fault = 0;
-    if (wrong == 0 && image.version <= agent->floor &&
-        (image.version != agent->wanted || agent->wanted == agent->counters.version || image.version == 0)) {
+    if (wrong == 0 && image->version <= agent->floor &&
+        (image->version != agent->wanted || agent->wanted == agent->counters.version || image->version == 0)) {
         wrong = OLDER_VERSION; /* but what was lost to damage may come again */
     }
     if (wrong != 0) {
@@ -340,12 +338,12 @@ static bool admit(struct tinymlaas_agent *agent)
         (void)save(agent); /* what was installed before stays withdrawn after a reset */
         return false;
     }
-    agent->fault_version = image.version;
-    if (needs_more_stack(agent->port, &image)) {
-        return blame(agent, TINYMLAAS_TOO_MUCH_STACK, image.version);
+    agent->fault_version = image->version;
+    if (needs_more_stack(agent->port, image)) {
+        return blame(agent, TINYMLAAS_TOO_MUCH_STACK, image->version);
     }
     agent->former = 0;
-    return save(agent) || blame(agent, TINYMLAAS_FLASH_ERROR, image.version);
+    return save(agent) || blame(agent, TINYMLAAS_FLASH_ERROR, image->version);
 }
 
 /* Writes the last `bytes` that were received, after erasing the pages that they are the first to reach. */
@@ -360,7 +358,7 @@ static bool write_down(struct tinymlaas_agent *agent, uint32_t bytes)
             return false;
         }
     }
-    return program(port, slot + offset, (uint8_t *)agent->unwritten, bytes);
+    return program(port, slot + offset, agent->unwritten.bytes, bytes);
 }
 
 bool slots_take(struct tinymlaas_agent *agent, const uint8_t *data, uint32_t bytes, bool more)
@@ -374,7 +372,7 @@ bool slots_take(struct tinymlaas_agent *agent, const uint8_t *data, uint32_t byt
     }
     do {
         if (bytes > 0) {
-            ((uint8_t *)agent->unwritten)[held++] = *data++;
+            agent->unwritten.bytes[held++] = *data++;
             bytes--;
             if (++agent->received == HEADER_BYTES && !admit(agent)) {
                 return false;

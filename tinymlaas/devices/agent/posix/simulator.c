@@ -25,7 +25,7 @@
 #include <unistd.h>
 
 #include "agent.h"
-#include "p256.h"
+#include "firmware_crypto.h"
 #include "sha256.h"
 
 enum { SLOT_BYTES = 1 << 19, PAGE_BYTES = 4096, FLASH_BYTES = 2 * (SLOT_BYTES + PAGE_BYTES), ARENA_BYTES = 1 << 18 };
@@ -134,22 +134,10 @@ static uint32_t number(void *context)
     return chance();
 }
 
-static void hash(void *context, const void *first, uint32_t first_bytes, const void *second, uint32_t second_bytes,
-                 uint8_t digest[32])
-{
-    struct tinymlaas_sha256 state;
-
-    (void)context;
-    tinymlaas_sha256_begin(&state);
-    tinymlaas_sha256_add(&state, first, first_bytes);
-    tinymlaas_sha256_add(&state, second, second_bytes);
-    tinymlaas_sha256_end(&state, digest);
-}
-
 static bool verify(void *context, const uint8_t digest[32], const uint8_t signature[64])
 {
     (void)context;
-    return tinymlaas_p256_verify(key, digest, signature);
+    return tinymlaas_verify(key, digest, signature);
 }
 
 static bool crashed(void *context)
@@ -180,7 +168,7 @@ static uint32_t number_at(const uint8_t *at, uint32_t bytes)
     return value;
 }
 
-/* An updater that keeps of an image only its name: the version in MCUboot's header (docs/design.md of MCUboot, "Image
+/* An updater that keeps of an image only its name: the version in MCUboot's header (its design document, "Image
  * format"), or the beginning of its digest. */
 static uint8_t firmware_write(void *context, uint32_t offset, const uint8_t *data, uint32_t bytes, bool last)
 {
@@ -354,7 +342,7 @@ static void begin(struct device *device, const char *folder, uint32_t name, uint
         .send = send_datagram,
         .seconds = seconds,
         .random = number,
-        .hash = hash,
+        .hash = tinymlaas_hash,
         .verify = verify,
         .endpoint = device->name,
         .lifetime = lifetime,

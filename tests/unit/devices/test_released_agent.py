@@ -1,0 +1,85 @@
+"""Devices in the field have the first released agent, ports written for it, and its flash."""
+
+from __future__ import annotations
+
+import subprocess
+from pathlib import Path
+
+import pytest
+from aiocoap import Code
+
+from tests.support.optional import optional
+from tests.unit.devices import images
+from tests.unit.devices.bench import SIGNER, Device, compile_bench
+from tests.unit.project.project import ROOT
+from tinymlaas.devices import delta
+from tinymlaas.devices.export import export
+from tinymlaas.module.image import Image
+
+RELEASE = "6a0176d7"
+
+
+@pytest.fixture(scope="module")
+def released(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A folder with that release's agent and, in `port`, what its users began with."""
+    listed = ["git", "ls-tree", "-r", "--name-only", RELEASE]
+    paths = subprocess.run(listed, cwd=ROOT, capture_output=True, text=True, check=False).stdout
+    if not paths:
+        pytest.skip(optional("this checkout has no history"))
+    folder = tmp_path_factory.mktemp("released")
+    (folder / "port").mkdir()
+    for path in map(Path, paths.splitlines()):
+        if path.parent.name == "agent" or path.name in ("bench.c", "port.c", "simulator.c"):
+            data = subprocess.check_output(["git", "show", f"{RELEASE}:{path}"], cwd=ROOT)
+            (folder / ("" if path.parent.name == "agent" else "port") / path.name).write_bytes(data)
+    return folder
+
+
+@pytest.fixture(scope="module")
+def programs(released: Path) -> tuple[Path, Path]:
+    """The port of that release's tests, with its agent and with today's."""
+    port, plain = released / "port" / "bench.c", ("-O0", "-fno-sanitize=all")
+    old = compile_bench(released, *plain, port=port, agent=released)
+    return old, compile_bench(released / "port", *plain, port=port)
+
+
+def test_its_ports_build_with_their_own_list_of_sources(released: Path, tmp_path: Path) -> None:
+    export(tmp_path / "agent", None, [SIGNER.public_key])
+    (tmp_path / "agent" / "port.c").write_bytes((released / "port" / "port.c").read_bytes())
+    sources = [path.name for path in released.glob("*.c")]
+    command = ["gcc", "-Wall", "-Wextra", "-Werror", "-I.", *sources, "port.c"]
+    subprocess.run(
+        [*command, released / "port" / "simulator.c"], cwd=tmp_path / "agent", check=True
+    )
+
+
+@pytest.mark.parametrize("order", ["0011", "0101", "1010", "1111"])
+def test_either_agent_goes_on_from_the_others_flash(
+    programs: tuple[Path, Path], net: Image, tmp_path: Path, order: str
+) -> None:
+    """The firmware is updated or reverted between modules, and in the middle of installing one."""
+    files = [images.signed(net, SIGNER, version) for version in range(5)]
+    device = Device(programs[int(order[0])], tmp_path / "flash", SIGNER.public_key)
+    for version, which in enumerate(order, 1):
+        if version % 2:
+            device.install(files[version])
+        else:
+            package = delta.encode(files[version - 1], files[version], version - 1)
+            device.install(package, delta.CONTENT_FORMAT)
+        if version != 3:
+            device.settle()
+            device.run()
+        device.program = programs[int(order[version % 4])]
+        device.start()
+        assert (device.settle(), device.run(), device.read("9/0/7")) == (version, version, "4")
+        assert device.read("26241/0/11") == str(version), which
+    if order[0] == "1":
+        assert device.standing() == (4, 0, 0, 0)
+    assert device.ask(Code.POST, "26241/0/20").code == Code.CHANGED
+    assert device.settle() == 3
+    for program in programs:
+        device.program = program
+        device.start()
+        assert (device.infer(), device.push(files[4])) == (3, Code.BAD_REQUEST)
+    assert device.standing() == (3, 0, 0, 0)
+    device.stop()

@@ -1,0 +1,60 @@
+"""Places the agent's two slots and its journal in a board's flash."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from itertools import accumulate
+
+from tinymlaas.contract.device import DeviceProfile, MemoryKind
+from tinymlaas.contract.errors import UsageError
+
+_MOST_WRITTEN = 512  # TINYMLAAS_WRITE_BYTES in agent.h
+_LEAST_JOURNAL_PAGE = 1024  # smaller pages are joined, or few records would wear them out
+
+
+@dataclass(frozen=True)
+class Layout:
+    """The second slot follows the first, and the journal's second page its first."""
+
+    slots: int
+    slot_bytes: int
+    erase_bytes: int
+    journal: int
+    page_bytes: int
+    write_bytes: int
+
+
+EXAMPLE = Layout(0x0808_0000, 0x2_0000, 0x1000, 0x080C_0000, 0x1000, 8)
+
+
+def of(device: DeviceProfile) -> Layout:
+    """Return a layout whose slots are the upper half of the flash, or one page each.
+
+    The journal lies below them or, where the first pages are smaller, in the last two equal ones.
+
+    Raises:
+        UsageError: the flash cannot hold them, or is written in too large units.
+    """
+    region = next((each for each in device.memory if each.kind is MemoryKind.FLASH), None)
+    if device.flash is None or region is None:
+        raise UsageError(f"the profile of {device.name} describes no flash")
+    (*small, page), written = device.flash.pages, device.flash.write_bytes
+    if written > min(_MOST_WRITTEN, *device.flash.pages):
+        raise UsageError(
+            f"{device.name} writes {written:,} bytes at once, but the agent at most "
+            f"{_MOST_WRITTEN} and at most a page"
+        )
+    starts = list(accumulate(small, initial=0))
+    end = region.length - (region.length - starts[-1]) % page
+    slot = max(region.length // 4 // page, 1) * page
+    slots = end - 2 * slot
+    journal_page = max(page, _LEAST_JOURNAL_PAGE)
+    journal, lowest = slots - 2 * journal_page, max(starts[-1], page)
+    for index in range(1, len(small) - 1):  # the first page has the firmware's vectors
+        if small[index] == small[index + 1]:
+            journal, journal_page, lowest = starts[index], small[index], 0
+    if journal < lowest or slots < starts[-1]:
+        raise UsageError(
+            f"the flash of {device.name} has too few pages for a firmware, two slots and a journal"
+        )
+    return Layout(region.origin + slots, slot, page, region.origin + journal, journal_page, written)
