@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from tinymlaas.contract.accelerators import COMPILER_OF, GPU
+from tinymlaas.contract.accelerators import COMPILER_OF
 from tinymlaas.contract.compiler import CompilerDescription, CompileTask, ConditionalVariant
 from tinymlaas.contract.compiler_names import NATIVE, RACES, STAND_INS, is_former, meant
-from tinymlaas.contract.device import CapabilityClass, DeviceProfile, MemoryKind
+from tinymlaas.contract.device import CapabilityClass, Core, DeviceProfile, MemoryKind
 from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.errors import ReasonCode, UsageError
 from tinymlaas.contract.jobs import CandidateJob, Inspection
@@ -173,9 +173,12 @@ def rejection(
     lacking = candidate.compiler.unavailable.get(candidate.kernels)
     if lacking is not None:
         reasons.append(lacking)
-    if target.core not in (cores := candidate.compiler.all_cores):
+    if not candidate.compiler.has_core(target):
+        cores = (*candidate.compiler.custom_cores, *candidate.compiler.all_cores)
         known = ", ".join(cores[:_LISTED_CORES]) + (", …" if len(cores) > _LISTED_CORES else "")
-        reasons.append(f"no code generator for {target.core} (it has {known})")
+        reasons.append(
+            f"no code generator for {target.custom_core or target.core} (it has {known})"
+        )
     reasons += _only_as_int8(candidate.compiler, summary)
     reasons += unsupported_operators(candidate.compiler, summary)
     flash = target.capacity(MemoryKind.FLASH)
@@ -258,7 +261,9 @@ def job_for(
     """
     compiler = candidate.compiler
     if target.accelerator and not compiler.accelerators:  # its module needs no driver
-        target = target.model_copy(update={"accelerator": ""})
+        target = target.model_copy(
+            update={"accelerator": "", "chip": target.chip if target.custom_core else None}
+        )
     action = {
         "model": inspection.source_digest,
         "shapes": {key: list(value) for key, value in shapes.items()},
@@ -423,8 +428,12 @@ def build_needs(
     absent: list[WorkItem | CandidateReport] = []
     if order.compiler in RACES:
         chosen = [each for each in chosen if _serves(each, device.accelerator)]
-        if device.accelerator == GPU:  # a verified module for the core would beat one that is built
+        if device.accelerator and device.core is Core.HOST:  # the host only drives it, as a GPU
             chosen = [each for each in chosen if each.accelerators]
+        if custom := device.capability_class().custom_core:
+            chosen = [each for each in chosen if custom in each.custom_cores]
+            if not chosen:
+                raise UsageError(_no_vendor("core", custom))
         if device.accelerator and not any(each.accelerators for each in chosen):
             absent.append(_without_compiler(device.accelerator))
     making = BuildSettings(
@@ -447,9 +456,18 @@ def build_needs(
 def _without_compiler(accelerator: str) -> CandidateReport:
     name = COMPILER_OF.get(accelerator)
     if name is None:
-        raise UsageError(f"no accelerator is called '{accelerator}'")
+        name, reason = "accelerator", _no_vendor("accelerator", accelerator)
+    else:
+        reason = _how_to_add(name)
     return CandidateReport(
-        compiler=name, kernels="", status=CandidateStatus.REJECTED, reasons=(_how_to_add(name),)
+        compiler=name, kernels="", status=CandidateStatus.REJECTED, reasons=(reason,)
+    )
+
+
+def _no_vendor(kind: str, chip: str) -> str:
+    return (
+        f"no compiler here knows the {kind} '{chip}': name the folder of its vendor's compiler in "
+        "TINYMLAAS_COMPILERS, or on a farm start that pool"
     )
 
 

@@ -157,7 +157,13 @@ def _name(place: CandidateRow) -> str:
     assert place.need is not None  # noqa: S101 - for the type checker: the caller has asked
     job = candidate_of(place.need)
     quantised = place.quantisation is not None
-    return candidate_name(job.compiler, job.task.kernels, job.task.options, quantised=quantised)
+    return candidate_name(
+        job.compiler,
+        job.task.kernels,
+        job.task.options,
+        quantised=quantised,
+        whole=bool(job.task.target.vendor_chip),
+    )
 
 
 def _ahead(count: int) -> str:

@@ -112,6 +112,7 @@ class _Measures:
 
     cycles: bool
     measured: bool = False
+    clocks: bool = False  # some have a clock of their own, so that cycles do not compare
 
     @classmethod
     def of(cls, reports: Iterable[CandidateReport]) -> _Measures:
@@ -119,10 +120,11 @@ class _Measures:
         reports = list(reports)
         measured = any(report.cycle_level is Level.MEASURED for report in reports)
         counted = [r.cycles for r in reports if (r.cycles, r.instructions) != (None, None)]
-        return cls(bool(counted) and None not in counted, measured)
+        clocks = any(report.chip and report.chip.clock_hz for report in reports)
+        return cls(bool(counted) and None not in counted, measured, clocks)
 
     def number(self, report: CandidateReport, objective: Objective) -> int | None:
-        if self.measured and objective is Objective.LATENCY:
+        if (self.measured or self.clocks) and objective is Objective.LATENCY:
             return None if report.milliseconds is None else round(1e6 * report.milliseconds)
         by_cycles = self.cycles and objective is Objective.LATENCY
         return report.cycles if by_cycles else number_of(report, objective)
@@ -130,6 +132,8 @@ class _Measures:
     def name(self, objective: Objective) -> str:
         if self.measured and objective is Objective.LATENCY:
             return "measured nanoseconds"
+        if self.clocks and objective is Objective.LATENCY:
+            return "nanoseconds"
         if objective is Objective.LATENCY:
             return "cycles" if self.cycles else "instructions"
         return f"bytes of {_MEMORIES[objective]}"

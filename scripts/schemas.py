@@ -11,6 +11,7 @@ from tinymlaas.client.audit.evidence import Evidence
 from tinymlaas.client.exporting import Exports
 from tinymlaas.client.gate.verdict import CheckReport
 from tinymlaas.contract.base import Model
+from tinymlaas.contract.chips import Ran, RunTask
 from tinymlaas.contract.compiler import (
     Compiled,
     CompilerDescription,
@@ -106,11 +107,13 @@ SCHEMAS: dict[str, type[Model]] = {
     "job-list": JobList,
     "usage": Usage,
     "queue-report": QueueReport,
+    "ran": Ran,
     "rebuild-report": RebuildReport,
     "rollout-list": RolloutList,
     "rollout-order": RolloutOrder,
     "rollout-status": RolloutStatus,
     "run-report": RunReport,
+    "run-task": RunTask,
     "store-report": StoreReport,
     "submitted": Submitted,
     "support": Support,

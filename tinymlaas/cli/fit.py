@@ -116,8 +116,8 @@ def estimated(machine: LocalMachine, model: Path, options: Options) -> list[Boar
     known: dict[str, list[CandidateEstimate]] = {}
     found = []
     for profile in catalog.all_boards():
-        if not profile.memory or profile.accelerator:  # nothing is estimated for these
-            continue
+        if not profile.memory or profile.accelerator or profile.capability_class().custom_core:
+            continue  # nothing is estimated for these
         core = _core(profile)
         if core not in known:
             known[core] = machine.estimates(model, options, profile.capability_class())

@@ -205,6 +205,13 @@ def write_bundles(checked: CheckedModule, path: Path, output: Path | None) -> li
     return written
 
 
+def installed_compiler(name: str) -> object:
+    """Return the compiler called `name`; see `archive_run.Runners`."""
+    from tinymlaas.workers.compilers import registry
+
+    return registry.one(name, from_environment().compilers)
+
+
 def rerun(checked: CheckedModule) -> Verification:
     """Run the golden inputs of a verified module again and compare with its golden outputs.
 
@@ -213,7 +220,9 @@ def rerun(checked: CheckedModule) -> Verification:
         ToolchainError: a toolchain or simulator is missing or failed.
     """
     contain()
-    return archive_run.replay_golden(checked.archive, from_environment().toolchain_cache)
+    return archive_run.replay_golden(
+        checked.archive, from_environment().toolchain_cache, installed_compiler
+    )
 
 
 def replay_on_board(checked: CheckedModule, place: str, patience: float) -> Verification:
@@ -303,9 +312,13 @@ def run_samples(
     ends = archive_run.ends_of(archive, quantised=quantised)
     loaded = read_samples(UserFile.at(Path(data), "data", MAX_SAMPLES_BYTES), ends, limit)
     cache = from_environment().toolchain_cache
-    ran = archive_run.run_archive(archive, loaded.samples, cache, sequence=sequence)
+    ran = archive_run.run_archive(
+        archive, loaded.samples, cache, sequence=sequence, runners=installed_compiler
+    )
     judged = (loaded.judged(ran.outputs), loaded.labels, ends.outputs[loaded.output])
     remarks = [*loaded.remarks, doubt(*judged)]
+    if archive.manifest.chip is not None and archive.manifest.chip.run_by:
+        remarks.append(f"the module was {ran.simulator}")
     if not sequence and len(loaded.samples) > 1 and archive_run.may_keep_state(archive):
         keeps = "keeps" if archive.manifest.stateful else "may keep"
         remarks.append(

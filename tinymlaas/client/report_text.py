@@ -97,6 +97,8 @@ def _levels(reports: Sequence[CandidateReport]) -> list[str]:
     timed = [r for r in reports if r.cycle_level]
     unit = "cycles" if any(r.cycles for r in timed) else "time"
     known += [f"{unit} {_known(timed, 'cycle_level')}"] if timed else []
+    if vendors := sorted({r.chip.run_by for r in reports if r.chip and r.chip.run_by}):
+        known.append(f"{' and '.join(vendors)} ran and timed its own modules")
     return [f"how known: {'; '.join(known)}"] if known else []
 
 
@@ -118,6 +120,7 @@ def explanations(result: CompileResult) -> list[str]:
             lines.append(f"{name}: {_chosen(report)}")
         elif report.lost:
             lines.append(f"{name}: not chosen: {report.lost}")
+        lines += (f"{name}: {each}" for each in resources(report))
         if report.reasons:
             status = report.status if report.applicable else report.label
             lines.append(f"{name}: {status}: {_in_short(report.reasons)}")
@@ -159,7 +162,24 @@ def _chosen(report: CandidateReport) -> str:
         return f"{how}; its model was run by the interpreter on the host"
     if report.status is CandidateStatus.BUILT:
         return f"{how}; not run, so its outputs are not verified"
-    return f"{how}; outputs checked on {report.machine}"
+    return f"{how}; outputs checked on {place(report)}"
+
+
+def place(report: CandidateReport) -> str:
+    """Return where a candidate ran, and who ran it if that was not tinymlaas."""
+    by = report.chip.run_by if report.chip else ""
+    return f"{report.machine} by the compiler {by}" if by else report.machine or ""
+
+
+def resources(report: CandidateReport) -> Iterator[str]:
+    """Yield what a candidate takes of a vendor's chip, if its compiler says so."""
+    if report.chip is not None and report.chip.resources:
+        parts = (
+            " of ".join(f"{n:,}" for n in (each.used, each.available) if n is not None)
+            + f" {each.name}"
+            for each in report.chip.resources
+        )
+        yield f"{', '.join(parts)}; as {report.compiler} says"
 
 
 def unused_accelerator(result: CompileResult) -> Iterator[str]:

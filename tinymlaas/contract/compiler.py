@@ -15,6 +15,7 @@ from tinymlaas.contract.tensors import DType, TensorSpec
 INTERFACE_VERSION = 1
 
 CIdentifier = Annotated[str, Field(pattern=r"^[a-z_][a-z0-9_]*$", max_length=48)]
+_Symbol = Annotated[str, Field(pattern=r"^[A-Za-z_][A-Za-z0-9_]*$", max_length=200)]
 _PART = r"[A-Za-z0-9_+-][A-Za-z0-9_.+-]*"  # no leading dot, hence neither "." nor ".."
 RelativePath = Annotated[str, Field(pattern=rf"^{_PART}(/{_PART})*$", max_length=200)]
 FIRST_CORES = (
@@ -97,7 +98,8 @@ class CompilerDescription(Model):
     installation cannot use them. `estimates` says that ``estimate`` is supported, `taps` that a
     `tapped` `CompileTask` is. Cores that older schedulers would refuse are moved from `cores` to
     `added_cores`. Where one of `sits_out` holds, an automatic choice tries the compiler only if no
-    other takes the model.
+    other takes the model. `custom_cores` are cores that tinymlaas does not know. `runs` says that
+    ``run`` is supported: it is called for boards with an accelerator or a custom core.
     """
 
     interface: int = INTERFACE_VERSION
@@ -118,6 +120,17 @@ class CompilerDescription(Model):
     taps: bool = False
     added_cores: tuple[str, ...] | None = added(None)
     sits_out: Annotated[tuple[SitsOut, ...], Field(max_length=16)] | None = added(None)
+    custom_cores: tuple[str, ...] = added(())
+    runs: bool = added(False)
+
+    def has_core(self, target: CapabilityClass) -> bool:
+        """Return whether it compiles for the core of `target`."""
+        custom = target.custom_core
+        return custom in self.custom_cores if custom else target.core in self.all_cores
+
+    def runs_on(self, target: CapabilityClass) -> bool:
+        """Return whether its own ``run``, and not tinymlaas, runs a module for `target`."""
+        return self.runs and bool(target.accelerator or target.custom_core)
 
     @property
     def all_cores(self) -> tuple[str, ...]:
@@ -259,6 +272,14 @@ class AcceleratorWork(Model):
     ram_bytes: Annotated[int, Field(ge=0, le=1 << 60)]
 
 
+class Resource(Model):
+    """Something that a chip has besides flash and RAM, such as LUTs or an NPU's own memory."""
+
+    name: Annotated[str, Field(pattern=r"^[!-~][ -~]*$", max_length=40)]
+    used: Annotated[int, Field(ge=0, le=1 << 60)]
+    available: Annotated[int, Field(ge=0, le=1 << 60)] | None = None
+
+
 class Compiled(Model):
     """``compiled.json``: what ``compile`` has written into its output folder.
 
@@ -273,7 +294,9 @@ class Compiled(Model):
     which they are computed. `layers` are listed by ``compile --profile``. `stateful` says that an
     inference leaves something in the arena for the next; `init` must then restore all of that each
     time it is called, and the service adds ``<name>_reset``. `static_data` admits writable data
-    outside the arena, which is refused otherwise. `kernels_version` is set if the task's kernels
+    outside the arena, which is refused otherwise. `driver_symbols` are functions that the
+    firmware gets from the chip's driver. A module that uses more `resources` than are available is
+    rejected. `kernels_version` is set if the task's kernels
     are a work of their own, such as another vendor's: the manifest and the bill of materials then
     name them with this version.
     """
@@ -299,6 +322,8 @@ class Compiled(Model):
     accelerator: AcceleratorWork | None = added(None)
     stateful: bool = added(False)
     static_data: bool = added(False)
+    driver_symbols: Annotated[tuple[_Symbol, ...], Field(max_length=256)] = added(())
+    resources: Annotated[tuple[Resource, ...], Field(max_length=16)] = added(())
     kernels_version: Annotated[str, Field(pattern=r"^[!-~]{0,100}$")] = added("")
 
 

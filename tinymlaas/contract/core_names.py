@@ -24,6 +24,7 @@ class Core(StrEnum):
     RV64GCV = "rv64gcv"
     X86_64 = "x86-64"
     WASM32 = "wasm32"
+    CUSTOM = "custom"
 
     @property
     def hosted(self) -> bool:

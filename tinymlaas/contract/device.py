@@ -7,6 +7,7 @@ from typing import Annotated, Literal
 
 from pydantic import AfterValidator, Field
 
+from tinymlaas.contract.accelerators import COMPILER_OF
 from tinymlaas.contract.base import Model, added
 from tinymlaas.contract.core_names import Core as Core  # noqa: PLC0414 - programs import it here
 
@@ -49,6 +50,13 @@ _Accelerator = Annotated[
     str,
     Field(pattern=r"^[a-z0-9-]*$", max_length=32, description="The NPU or GPU beside the core."),
 ]
+_Parameters = Annotated[
+    dict[
+        Annotated[str, Field(pattern=r"^[a-z][a-z0-9_-]*$", max_length=64)],
+        bool | int | Annotated[str, Field(max_length=200)],
+    ],
+    Field(max_length=64, description="What a vendor's compiler needs to know of its chip."),
+]
 
 
 class MemoryRegion(Model):
@@ -65,7 +73,8 @@ class CapabilityClass(Model):
 
     Boards with equal capability classes share one compile: the class, not the board's name, goes
     into the action digest. `cpu` is the gcc -mmcu name where the core alone does not say enough
-    (AVR, MSP430). An empty `memory` means memory is not limited (Linux, WebAssembly).
+    (AVR, MSP430), and the name of a custom core.
+    An empty `memory` means memory is not limited (Linux, WebAssembly).
     """
 
     core: Core
@@ -76,6 +85,20 @@ class CapabilityClass(Model):
     float_abi: FloatAbi = FloatAbi.SOFT
     memory: tuple[MemoryRegion, ...] = ()
     accelerator: _Accelerator = added("")
+    chip: _Parameters | None = added(None)
+
+    def __hash__(self) -> int:
+        return hash((self.core, self.cpu, self.memory, self.accelerator))  # `chip` has no hash
+
+    @property
+    def custom_core(self) -> str:
+        """The name of a core that only a vendor's compiler knows; empty for ours."""
+        return self.cpu if self.core is Core.CUSTOM else ""
+
+    @property
+    def vendor_chip(self) -> str:
+        """The name of an accelerator, or else a core, that only a vendor's compiler knows."""
+        return ("" if self.accelerator in COMPILER_OF else self.accelerator) or self.custom_core
 
     def capacity(self, kind: MemoryKind) -> int | None:
         """Return the bytes of all regions of `kind`, or None if memory is not limited."""
@@ -159,6 +182,10 @@ class DeviceProfile(Model):
     accelerator: _Accelerator = added("")
     accelerator_clock_hz: Annotated[int, Field(gt=0, le=_FASTEST_HZ)] | None = added(None)
     flash: FlashGeometry | None = added(None)
+    chip: _Parameters | None = added(None)
+
+    def __hash__(self) -> int:
+        return hash(self.name)
 
     def capability_class(self) -> CapabilityClass:
         """Return what a compiler may see of this board."""
@@ -171,4 +198,5 @@ class DeviceProfile(Model):
             float_abi=self.float_abi,
             memory=self.memory,
             accelerator=self.accelerator,
+            chip=self.chip or None,
         )

@@ -8,6 +8,7 @@ from typing import Annotated
 from pydantic import Field
 
 from tinymlaas.contract.base import Model, added
+from tinymlaas.contract.chips import Chip
 from tinymlaas.contract.compiler import ArenaPlan, ArenaTensor, CIdentifier
 from tinymlaas.contract.device import CapabilityClass
 
@@ -185,3 +186,4 @@ class ModuleManifest(Model):
     verification: Verification | None
     files: tuple[FileDigest, ...]
     stateful: bool = added(False)
+    chip: Chip | None = added(None)

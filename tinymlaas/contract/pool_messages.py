@@ -197,7 +197,7 @@ class TaskEnded(ExtendedEvent):
 
     TYPE: ClassVar[str] = "tinymlaas.pool.outcome.v1"
     NEWER: ClassVar[Fields] = {
-        "outcome": {"report": {"work": True, "coverage": True, "reason_code": True}},
+        "outcome": {"report": {"work": True, "coverage": True, "reason_code": True, "chip": True}},
         "check": True,
         "waits_for": True,
     }

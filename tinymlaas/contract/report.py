@@ -10,6 +10,7 @@ from typing import Annotated, Any
 from pydantic import BeforeValidator, ConfigDict, Field
 
 from tinymlaas.contract.base import Model, added
+from tinymlaas.contract.chips import Chip
 from tinymlaas.contract.coverage import Coverage, SampleCheck
 from tinymlaas.contract.errors import ReasonCode
 from tinymlaas.contract.manifest import LayerNumerics, Level, RegionUse, SectionUse, Verification
@@ -86,6 +87,7 @@ class CandidateReport(Model):
     versions.
 
     `coverage` says on how many inputs the errors were measured, and whether that check is weak.
+    `chip` is set for a vendor's accelerator or core, and says who has run the module.
 
     `cycles`, `milliseconds` and `microjoules` are for one inference on the job's board, obtained as
     `cycle_level` says, and left out if unknown. A worker does not know the board: it reports
@@ -125,6 +127,7 @@ class CandidateReport(Model):
     bit_exact: bool | None = None
     coverage: Coverage | None = added(None)
     machine: str | None = None
+    chip: Chip | None = added(None)
     level: Level | None = None
     size_level: Level | None = None
     sections: tuple[SectionUse, ...] = ()
@@ -207,15 +210,23 @@ def total_error(report: CandidateReport) -> float | None:
 
 
 def candidate_name(
-    compiler: str, kernels: str, options: Mapping[str, str], *, quantised: bool = False
+    compiler: str,
+    kernels: str,
+    options: Mapping[str, str],
+    *,
+    quantised: bool = False,
+    whole: bool = False,
 ) -> str:
-    """Return compiler, kernels if it has several, and what sets a candidate apart in a race."""
+    """Return compiler, kernels if it has several, and what sets a candidate apart in a race.
+
+    A vendor's variants for its chip may differ in any option, so their names are `whole`.
+    """
     name = compiler if kernels in ("", "generated") else f"{compiler}/{kernels}"
     for option, value in options.items():
         if option == "objective" or value == "winograd":
             name += f" {value}"
-        elif value == "off":
-            name += f" {option}=off"
+        elif value == "off" or whole:
+            name += f" {option}={value}"
     return f"{name} int8" if quantised else name
 
 
@@ -223,7 +234,13 @@ def name_of(report: CandidateReport) -> str:
     """Return a candidate's name; one rejected without a build stands for all its variants."""
     by_facts = report.status is CandidateStatus.REJECTED and report.action_digest is None
     options = {} if by_facts else report.options
-    return candidate_name(report.compiler, report.kernels, options, quantised=report.quantised)
+    return candidate_name(
+        report.compiler,
+        report.kernels,
+        options,
+        quantised=report.quantised,
+        whole=bool(report.chip),
+    )
 
 
 class ResultStatus(StrEnum):

@@ -67,6 +67,8 @@ def _flash(board: str | None) -> dict[str, object]:
 
 def _facts(board: str) -> dict[str, object]:
     device = catalog.get(board)
+    if device.capability_class().custom_core:
+        raise UsageError(f"there are no images for {device.name}, which has a custom core")
     if record_of(device.core).small:
         raise UsageError(f"the agent needs a 32-bit core, and {device.name} has {device.core}")
     return {

@@ -59,7 +59,7 @@ def _module(manifest: ModuleManifest) -> _Part:
     options = {f"option:{name}": value for name, value in manifest.compiler.options.items()}
     facts = {
         "action": manifest.action_digest,
-        "core": manifest.target.core.value,
+        "core": manifest.target.custom_core or manifest.target.core.value,
         "cflags": " ".join(manifest.compiler.cflags),
         "kernels": manifest.compiler.kernels,
         **options,

@@ -34,6 +34,7 @@ from tinymlaas.targets.toml_lines import KeyPath, line_index, line_of
 
 _Enum = TypeVar("_Enum", bound=StrEnum)
 _Problem = tuple[KeyPath, str]
+_CHIP = "must have a lower-case name, and be true, false, an integer or a short text"
 _LONGEST_FILE = 1 << 16
 _LONGEST_VALUE = 60
 _SYNTAX_LINE = re.compile(r"\(at line (\d+), column \d+\)|\(at end of document\)")
@@ -186,6 +187,10 @@ _TABLES: dict[KeyPath, type[Model]] = {("timing",): Timing, ("flash",): FlashGeo
 def _problems(error: ValidationError) -> Iterator[_Problem]:
     for detail in error.errors():
         path = tuple(detail["loc"])
+        if path[:1] == ("chip",) and len(path) > 2:  # pydantic has an error for each allowed type
+            if path[2] in ("bool", "[key]"):
+                yield path[:2], _CHIP
+            continue
         table = _TABLES.get(path[:1], MemoryRegion)
         fields = table.model_fields if len(path) > 1 else DeviceProfile.model_fields
         yield path, _message(detail, list(fields))
@@ -244,5 +249,6 @@ def _facts(data: dict[str, Any], wrong: set[KeyPath]) -> rules.ProfileValues:
         simulator=None if ("simulator",) in wrong else data.get("simulator"),
         regions=regions,
         accelerator=text("accelerator", ""),
+        chip_given="chip" in data,
         complete=("memory",) not in wrong and not spoilt,
     )

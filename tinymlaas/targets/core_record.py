@@ -21,6 +21,7 @@ class CoreFamily(Enum):
     MSP430 = auto()
     LINUX = auto()
     WASM = auto()
+    CUSTOM = auto()  # none of these: a vendor's compiler builds and runs all
 
 
 @dataclass(frozen=True)
@@ -29,8 +30,9 @@ class CrossTools:
 
     `prefix` is the start of all its tools' names, `packages` are their Debian packages. `probe` is
     a file of the C library that it must find, `specs` are the flags that choose this library.
-    `elf_machine` is the machine in the ELF header of its objects. `compiler` is the tool whose
-    version is the toolchain's. `runtime` is a folder of our firmware in place of a C library.
+    `elf_machine` is the machine in the ELF header of its objects, none for any. `compiler` is the
+    tool whose version is the toolchain's. `runtime` is a folder of our firmware in place of a C
+    library.
     """
 
     prefix: str

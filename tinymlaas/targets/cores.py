@@ -223,10 +223,19 @@ _HOST = CoreRecord(
     tiles=_NATIVE.tiles,
     simulators=("host",),
 )
+_CUSTOM = CoreRecord(
+    "custom",
+    CoreFamily.CUSTOM,
+    CrossTools("", "binutils", "", (), compiler="ar"),
+    fpus={Fpu.SINGLE: "", Fpu.DOUBLE: ""},
+    dsp=(False, True),
+    flash_space=1 << 64,
+    ram_space=1 << 64,
+)
 
 RECORDS = (
     *(_M0, _M0PLUS, _M3, _M4, _M7, _M33, _M55, _RV32IMAC, _RV32IMC, _AVR, _MSP430),
-    *(_HOST, _AARCH64, _ARMV7, _RV64GC, _RV64GCV, _X86_64, _WASM32),
+    *(_HOST, _AARCH64, _ARMV7, _RV64GC, _RV64GCV, _X86_64, _WASM32, _CUSTOM),
 )
 _BY_NAME = {record.name: record for record in RECORDS}
 
@@ -239,6 +248,11 @@ def record_of(core: Core) -> CoreRecord:
 def family_of(core: Core) -> CoreFamily:
     """Return the family of `core`."""
     return _BY_NAME[core].family
+
+
+def own_cores() -> tuple[Core, ...]:
+    """Return the cores that tinymlaas knows: all but the one that stands for a vendor's."""
+    return tuple(core for core in Core if family_of(core) is not CoreFamily.CUSTOM)
 
 
 def cores_of(*families: CoreFamily) -> tuple[Core, ...]:

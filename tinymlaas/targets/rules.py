@@ -7,6 +7,7 @@ mistake it finds; a value that is malformed is None here and has been reported a
 from __future__ import annotations
 
 import difflib
+import re
 from collections.abc import Iterator
 from dataclasses import dataclass
 
@@ -18,6 +19,7 @@ from tinymlaas.targets.toml_lines import KeyPath
 
 Found = Iterator[tuple[KeyPath, str]]
 
+_TWO_ABIS = (CoreFamily.CORTEX_M, CoreFamily.CUSTOM)
 _MACHINES = sorted({name for record in RECORDS for name in record.machine_names})
 
 
@@ -40,6 +42,7 @@ class ProfileValues:
     regions: tuple[tuple[int, MemoryRegion], ...]
     complete: bool
     accelerator: str | None = None
+    chip_given: bool = False
 
 
 def broken(facts: ProfileValues) -> Found:
@@ -59,7 +62,11 @@ def broken(facts: ProfileValues) -> Found:
 
 def _accelerator(facts: ProfileValues) -> Found:
     name = facts.accelerator
-    if name and name not in COMPILER_OF:
+    custom = facts.core is None or family_of(facts.core) is CoreFamily.CUSTOM
+    if facts.chip_given and name == "" and not custom:
+        yield ("chip",), "is for the compiler of an accelerator or a custom core; there is none"
+    # Any other name is a vendor's.
+    if name and name not in COMPILER_OF and name.startswith("ethos"):
         yield ("accelerator",), f'there is no "{name}"; known: {", ".join(COMPILER_OF)}'
     elif name in ETHOS_U and facts.core not in (None, *cores_of(CoreFamily.CORTEX_M)):
         yield ("accelerator",), f"Arm's driver for an Ethos-U needs a Cortex-M, not {facts.core}"
@@ -86,7 +93,7 @@ def _extensions(facts: ProfileValues, core: Core) -> Found:
 def _float_abi(facts: ProfileValues) -> Found:
     if facts.float_abi in (None, FloatAbi.SOFT):
         return
-    if facts.core and not facts.core.hosted and family_of(facts.core) is not CoreFamily.CORTEX_M:
+    if facts.core and not facts.core.hosted and family_of(facts.core) not in _TWO_ABIS:
         yield ("float_abi",), f"code for {facts.core} is built with the soft ABI only"
     elif facts.fpu is Fpu.NONE and facts.mve in (None, Mve.NONE):
         yield ("float_abi",), f"the {facts.float_abi} ABI needs an FPU, and fpu is none"
@@ -94,6 +101,10 @@ def _float_abi(facts: ProfileValues) -> Found:
 
 def _cpu(facts: ProfileValues, core: Core) -> Found:
     if facts.cpu is None:
+        return
+    if family_of(core) is CoreFamily.CUSTOM:
+        if not re.fullmatch("[a-z0-9][a-z0-9-]{0,31}", facts.cpu):
+            yield ("cpu",), 'a custom core needs the name that its compiler knows: cpu = "acme-dsp"'
         return
     if record_of(core).small and not facts.cpu:
         yield ("cpu",), f"a board with an {core} core must name gcc's -mmcu name, as in {_EXAMPLE}"
@@ -140,8 +151,12 @@ def _overlaps(facts: ProfileValues) -> Found:
 
 
 def _overlap(one: MemoryRegion, other: MemoryRegion, core: Core | None) -> bool:
-    if core and family_of(core) is CoreFamily.AVR and one.kind is not other.kind:
-        return False  # program and data have address spaces of their own
+    if (
+        core
+        and family_of(core) in (CoreFamily.AVR, CoreFamily.CUSTOM)
+        and one.kind is not other.kind
+    ):
+        return False  # program and data may have address spaces of their own
     return one.origin < other.origin + other.length and other.origin < one.origin + one.length
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 
+from tinymlaas.contract.chips import Chip
 from tinymlaas.contract.device import DeviceProfile, Timing
 from tinymlaas.contract.manifest import Level
 from tinymlaas.contract.report import CandidateReport
@@ -16,6 +17,8 @@ def timed(report: CandidateReport, board: DeviceProfile) -> CandidateReport:
     """Return a worker's `report` with cycles, time and energy on `board` in place of its work."""
     if report.cycle_level is Level.MEASURED and report.milliseconds is not None:
         return with_time(report, board, report.milliseconds, Level.MEASURED)
+    if report.chip is not None and report.chip.run_by:
+        return _on_chip(report, report.chip, board)
     if report.work is None:
         return _by_instructions(report, board)
     count = cycles(report.work, board)
@@ -28,6 +31,17 @@ def timed(report: CandidateReport, board: DeviceProfile) -> CandidateReport:
             "microjoules": microjoules(count, board),
         }
     )
+
+
+def _on_chip(report: CandidateReport, chip: Chip, board: DeviceProfile) -> CandidateReport:
+    """Take the cycles that a vendor's simulator has counted, at its clock or else the board's."""
+    if chip.cycles is None or chip.cycle_level is None:
+        return report
+    level, clock = Level(chip.cycle_level), chip.clock_hz or board.clock_hz
+    report = report.model_copy(update={"cycles": chip.cycles, "cycle_level": level})
+    if clock is None:
+        return report
+    return with_time(report, board, round(1e3 * chip.cycles / clock, 6), level)
 
 
 def _by_instructions(report: CandidateReport, board: DeviceProfile) -> CandidateReport:

@@ -38,12 +38,18 @@ _MSP430_VECTORS = 0xFF80  # interrupt vectors and signatures end the first 64 Ki
 
 
 def link(
-    module: ModuleFiles, name: str, target: CapabilityClass, *, cache: Path | None = None
+    module: ModuleFiles,
+    name: str,
+    target: CapabilityClass,
+    *,
+    cache: Path | None = None,
+    driver_symbols: tuple[str, ...] = (),
 ) -> Footprint:
     """Link ``lib<name>.a`` with a minimal firmware for the memory map of `target`.
 
     In the footprint `stack_bytes` is None, and `ram_bytes` is without the stack, until a run has
-    measured it (`with_stack`). `cache` keeps firmware objects between calls.
+    measured it (`with_stack`). `cache` keeps firmware objects between calls. The functions
+    `driver_symbols` take no room: the firmware has them from elsewhere.
 
     Raises:
         ModuleDoesNotFit: with the sizes, from a link without limits.
@@ -57,7 +63,7 @@ def link(
     parts = firmware_parts(sources, target, cache=cache)
     fitted = sandbox.call(
         fit,
-        Linkable(name, target, module.library, module.header, parts),
+        Linkable(name, target, module.library, module.header, parts, driver_symbols),
         step=WorkKind.LINK,
         what="linking for the board",
     )

@@ -10,7 +10,7 @@ from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.errors import ToolchainError, ToolNotInstalled
 from tinymlaas.system import tool_paths, tools
 from tinymlaas.targets.core_record import CoreFamily, CrossTools
-from tinymlaas.targets.cores import family_of, record_of
+from tinymlaas.targets.cores import family_of, own_cores, record_of
 from tinymlaas.toolchain import cflags
 
 _FOR_MSP430 = "apt-get install clang lld mspdebug"
@@ -68,8 +68,8 @@ def without_plugins(objects: Path) -> tuple[str, ...]:
 def cores_by_toolchain() -> dict[Toolchain, list[Core]]:
     """Return all toolchains, installed or not, each with its cores."""
     found: dict[Toolchain, list[Core]] = {}
-    for core, toolchain in _TOOLCHAINS.items():
-        found.setdefault(toolchain, []).append(core)
+    for core in own_cores():
+        found.setdefault(_TOOLCHAINS[core], []).append(core)
     return found
 
 
@@ -95,6 +95,8 @@ def cannot_link(core: Core, *, objects: bool = False) -> str | None:
 
     `objects` that a compiler has made for MSP430 may need any memory model and run-time library.
     """
+    if family_of(core) is CoreFamily.CUSTOM:
+        return "only its vendor's tools compile and link for a custom core"
     if family_of(core) is not CoreFamily.MSP430:
         return None
     if not all(map(tool_paths.find, ("clang", "ld.lld", "mspdebug"))):
@@ -110,6 +112,8 @@ def toolchain_for(core: Core) -> Toolchain:
     Raises:
         ToolchainError: that for MSP430 is not installed.
     """
+    if family_of(core) is CoreFamily.CUSTOM:
+        raise ToolchainError(str(cannot_link(core)))
     if cannot_link(core):
         raise ToolNotInstalled(f"modules for {core.value} cannot be linked", remedy=_FOR_MSP430)
     return _TOOLCHAINS[core]

@@ -85,7 +85,7 @@ class ModuleFiles(Protocol):
 @dataclass(frozen=True)
 class Linkable:
     """The content of an image: the module `name` for `target`, built here or from an archive, and
-    the objects of the firmware around it, by name.
+    the objects of the firmware around it, by name. A driver will define `driver_symbols`.
     """
 
     name: str
@@ -93,6 +93,7 @@ class Linkable:
     library: bytes
     header: bytes
     parts: Files
+    driver_symbols: tuple[str, ...] = ()
 
 
 def startup_sources(core: Core) -> tuple[Path, ...]:
@@ -210,6 +211,7 @@ def link_image(
         ToolchainError: the linker failed in another way.
     """
     target = module.target
+    extra = (*extra, *(f"-Wl,--defsym={symbol}=main" for symbol in module.driver_symbols))
     if family_of(target.core) is CoreFamily.MSP430:
         return _link_with_lld(module, around, folder, script or "", extra)
     toolchain = toolchain_for(target.core)

@@ -182,7 +182,10 @@ def _check_machine(made: Path, path: str, toolchain: Toolchain) -> None:
         machine = elf_image.machine_of_object(made)
     except elf_image.DamagedObject as error:
         raise CompilerCrashed(f"object {path}: {error}") from None
-    if machine not in toolchain.elf_machine:
+    if not toolchain.elf_machine:  # a custom core
+        if machine is None:
+            raise CompilerCrashed(f"object {path} is not ELF")
+    elif machine not in toolchain.elf_machine:
         raise CompilerCrashed(
             f"object {path} is for {machine or 'no machine'}, not ELF for "
             f"{toolchain.elf_machine[0]}"

@@ -79,6 +79,8 @@ def build_library(
     header = c_interface.header(name, compiled).encode()
     sources[glue] = c_interface.source(name, compiled).encode()
     units = _units(compiled, glue, target)
+    if target.custom_core:  # ours are gcc's
+        flags = cflags.check_extra(compiled.cflags)
     here = (*flags, "-Iinclude", *(f"-Isrc/{folder}" for folder in compiled.include_dirs))
     in_folders = {path: content for path, content in sources.items() if "/" in path}
     kernels = KernelLibrary(in_folders, compiled.include_dirs, compiled.cflags)
@@ -212,7 +214,7 @@ def _units(compiled: Compiled, glue: str, target: CapabilityClass) -> list[str]:
     reason = cannot_link(target.core, objects=bool(compiled.objects))
     if reason is not None:
         if compiled.sources:
-            raise ToolchainError(f"the compiler wrote sources, but {reason}")
+            raise ToolchainError(f"the compiler wrote sources in place of objects, but {reason}")
         return []
     units = [glue] if compiled.unlinked else [glue, *compiled.sources]
     if len(set(map(object_of, units))) != len(units):

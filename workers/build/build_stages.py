@@ -14,6 +14,7 @@ from weakref import WeakValueDictionary
 
 from tinymlaas import sandbox
 from tinymlaas.contract.accelerators import GPU
+from tinymlaas.contract.chips import Ran
 from tinymlaas.contract.compiler import Compiled, Estimate
 from tinymlaas.contract.coverage import COVERAGE_PATH, Coverage
 from tinymlaas.contract.errors import (
@@ -51,6 +52,7 @@ from tinymlaas.toolchain.cross_compilers import cannot_link, check_installed
 from tinymlaas.toolchain.firmware import CannotLink
 from tinymlaas.toolchain.footprint import with_stack
 from tinymlaas.toolchain.static_library import Library, build_library
+from tinymlaas.verify.chip_run import Runner, run_on_chip
 from tinymlaas.verify.machines import CannotSimulate
 from tinymlaas.verify.reference import budget
 from tinymlaas.verify.reference.runners import ModelFiles
@@ -67,6 +69,7 @@ from tinymlaas.workers.build.judging import (
 from tinymlaas.workers.build.reference_outputs import Reference, reference_of, stored_reference
 from tinymlaas.workers.build.size_estimate import check_room, hint
 from tinymlaas.workers.build.static_data import check_static_data, static_data_remark
+from tinymlaas.workers.build.vendor_chip import check_resources, chip_of, reported_footprint
 from tinymlaas.workers.compilers.interface import Compiler, Output
 
 _NO_GPU = "not executed on a GPU: 'tinymlaas verify MODULE --gpu cuda' (or webgpu) does that"
@@ -84,6 +87,7 @@ class Proof:
     remark: str = ""
     work: ModuleWork | None = None
     coverage: Coverage | None = None
+    by_vendor: Ran | None = None
 
 
 @dataclass(frozen=True)
@@ -153,15 +157,41 @@ class Stages:
         check_static_data(library, compiled)
         if compiled.unlinked:
             return self._product(output, library, self._on_host(files, compiled, library))
+        if self._compiler.describe().runs_on(task.target):
+            footprint = None if unlinkable else self._link(compiled, library)
+            return self._product(
+                output, library, self._on_chip(files, compiled, library, footprint)
+            )
         try:
             if unlinkable:
                 raise CannotLink(unlinkable)
-            self._say("linking for the board")
-            footprint = link(library, task.name, task.target, cache=self._cache)
+            footprint = self._link(compiled, library)
         except CannotLink as error:
             footprint = object_footprint(library, compiled, task.target)
             return self._product(output, library, Proof(footprint, remark=str(error)))
         return self._product(output, library, self._prove(files, compiled, library, footprint))
+
+    def _link(self, compiled: Compiled, library: Library) -> Footprint:
+        self._say("linking for the board")
+        task, driver = self._task, compiled.driver_symbols
+        return link(library, task.name, task.target, cache=self._cache, driver_symbols=driver)
+
+    def _on_chip(
+        self, files: ModelFiles, compiled: Compiled, library: Library, footprint: Footprint | None
+    ) -> Proof:
+        """Have the compiler run the module; its numbers are judged here, like any others."""
+        task, runner, reference = self._task, self._compiler, self._reference(files)
+        if not isinstance(runner, Runner):
+            raise CompilerCrashed(f"{compiled.compiler} says that it runs modules, but cannot")
+        self._say("running in the compiler's simulator")
+        given = (task.name, task.target, compiled.options, compiled, reference.samples)
+        result, ran = run_on_chip(runner, _members(library, task.name), *given)
+        footprint = footprint or reported_footprint(library, compiled, task.target, ran)
+        proof = Proof(footprint, golden=reference.golden, by_vendor=ran)
+        proof = self._judged(proof, files, reference, result)
+        if ran.stack_bytes is None:
+            return proof
+        return replace(proof, footprint=with_stack(footprint, ran.stack_bytes, task.target))
 
     def _on_host(self, files: ModelFiles, compiled: Compiled, library: Library) -> Proof:
         """Verify a module that stays source code by running its interpreter on the host."""
@@ -194,6 +224,8 @@ class Stages:
         """Run the module if a simulator can, and check its numbers and its stack."""
         reference, target = self._reference(files), self._task.target
         try:
+            if compiled.driver_symbols:
+                raise CannotSimulate("it calls a driver, and its compiler does not answer 'run'")
             ran = self._run(compiled, library, reference)
         except CannotSimulate as error:
             if compiled.accelerator is not None:
@@ -246,7 +278,12 @@ class Stages:
         return {library_path(task.name, target.float_abi): made.library}
 
     def _say(self, what: str) -> None:
-        name = candidate_name(self._job.compiler, self._task.kernels, self._task.options)
+        name = candidate_name(
+            self._job.compiler,
+            self._task.kernels,
+            self._task.options,
+            whole=bool(self._task.target.vendor_chip),
+        )
         self._progress.stage(name, what)
 
     def _compile(self, data: bytes) -> Output:
@@ -259,6 +296,7 @@ class Stages:
             check_room(self.estimate, task.target)
         output = self._compiler.compile(task, data)
         _check_boundary(output.compiled, self._job)
+        check_resources(output.compiled)
         return output
 
     def _reference(self, files: ModelFiles) -> Reference:
@@ -340,6 +378,7 @@ class Stages:
             verification=proof.verification,
             files=(),
             stateful=compiled.stateful,
+            chip=chip_of(self._task, compiled, proof.by_vendor),
         )
 
 

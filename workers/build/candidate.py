@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from tinymlaas import sandbox
+from tinymlaas.contract.chips import Chip
 from tinymlaas.contract.compiler import Estimate
 from tinymlaas.contract.compiler_names import stands_in
 from tinymlaas.contract.digest import sha256
@@ -227,6 +228,7 @@ def _plain(job: CandidateJob, status: CandidateStatus, reasons: tuple[str, ...])
         reasons=reasons,
         action_digest=job.action_digest,
         sandbox=sandbox.kind(),
+        chip=Chip(name=chip) if (chip := job.task.target.vendor_chip) else None,
     )
 
 
@@ -258,6 +260,7 @@ def _report(job: CandidateJob, product: Product, digest: str) -> CandidateReport
     unproven = found is None or on_host
     status = CandidateStatus.BUILT if unproven else CandidateStatus.VERIFIED
     numbers = {**_numbers(product.manifest.footprint), "module_digest": digest}
+    numbers["chip"] = product.manifest.chip
     if found is not None:
         numbers |= {
             "instructions": found.instructions,

@@ -60,7 +60,8 @@ class ProbeResult:
 
 def can_probe(compiler: Compiler) -> bool:
     """Return whether `compiler` can keep the tensors between layers."""
-    return compiler.describe().taps
+    described = compiler.describe()
+    return described.taps and not described.runs  # its run shows only the outputs
 
 
 @dataclass(frozen=True)

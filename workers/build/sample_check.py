@@ -80,7 +80,14 @@ def _check(
         )
     say("running in the simulator")
     cache = bench.toolchain_cache
-    ran = run_archive(archive, reference.samples, cache, sequence=False, thorough=True)
+    ran = run_archive(
+        archive,
+        reference.samples,
+        cache,
+        sequence=False,
+        thorough=True,
+        runners=bench.compilers.get,
+    )
     exact = promises_exactness(compiler.describe(), model.summary, job.task.kernels)
     judge = Judge(job, model, compiler, exact, cache, ran.machine, say)
     golden = decode_golden(archive.members)

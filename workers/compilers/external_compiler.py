@@ -10,6 +10,7 @@ from pydantic import Field, ValidationError
 
 from tinymlaas import sandbox
 from tinymlaas.contract.base import Model
+from tinymlaas.contract.chips import Ran, RunTask
 from tinymlaas.contract.compiler import CompilerDescription, CompileTask, Estimate, Support
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import CompilerCrashed, UsageError
@@ -20,10 +21,11 @@ from tinymlaas.sandbox import WorkKind
 from tinymlaas.sandbox.job_files import Files
 from tinymlaas.workers.compilers.external_job import Ended, run_program
 from tinymlaas.workers.compilers.folder_digest import folder_digest
-from tinymlaas.workers.compilers.interface import EXIT_UNSUPPORTED, Output, task_files
+from tinymlaas.workers.compilers.interface import EXIT_UNSUPPORTED, RUN_FILE, Output, task_files
 from tinymlaas.workers.compilers.output_check import (
     parse,
     read_compiled,
+    read_ran,
     read_unsupported,
     shortened,
 )
@@ -145,6 +147,15 @@ class CommandCompiler:
         if task.summary.stateful and compiled.init not in (None, f"{task.name}_reset"):
             return Output(compiled.model_copy(update={"stateful": True}), output.files)
         return output
+
+    def run(self, task: RunTask, files: Files) -> tuple[Ran, bytes]:
+        """Run ``run RUN.json OUT/``; see `verify.chip_run.Runner`."""
+        given = files | {RUN_FILE: task.model_dump_json().encode()}
+        ended = self._run("run", WorkKind.SIMULATE, None, given)
+        if ended.status == EXIT_UNSUPPORTED:
+            raise read_unsupported(ended.files, self.name)
+        self._check(ended, "run")
+        return read_ran(ended.files, self.name)
 
     def warm_up(self) -> None:
         """Start the process that jobs are forked from.

@@ -14,7 +14,7 @@ from tinymlaas.contract.errors import CompilerCrashed
 from tinymlaas.sandbox import job_files
 from tinymlaas.sandbox.job_files import Files
 from tinymlaas.system import guardian
-from tinymlaas.workers.compilers.interface import MAX_JSON_BYTES, TASK_FILE
+from tinymlaas.workers.compilers.interface import MAX_JSON_BYTES, RUN_FILE, TASK_FILE
 
 TASK, OUT = Path("task"), Path("out")
 MAX_OUTPUT_BYTES = 512 << 20
@@ -42,11 +42,11 @@ def run_program(command: list[str], folder: str, verb: str, task: Files | None) 
     paths = []
     if task is not None:
         write_task(task)
-        paths.append(str((TASK / TASK_FILE).resolve()))
-    if verb == "compile":
+        paths.append(str((TASK / (RUN_FILE if verb == "run" else TASK_FILE)).resolve()))
+    answers = verb not in ("compile", "run")  # else what it prints belongs in the log
+    if not answers:
         paths.append(str(OUT.resolve()))
     answer = Path("stdout")
-    answers = verb != "compile"  # else what it prints belongs in the log
     with answer.open("wb") as output:
         try:
             process = subprocess.Popen(
@@ -70,7 +70,7 @@ def run_program(command: list[str], folder: str, verb: str, task: Files | None) 
     complaint = tail.last_line()
     with answer.open("rb") as file:
         output_bytes = file.read(MAX_JSON_BYTES + 1)
-    return Ended(status, output_bytes, complaint, read_out() if verb == "compile" else {})
+    return Ended(status, output_bytes, complaint, {} if answers else read_out())
 
 
 class _Tail:

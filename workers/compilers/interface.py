@@ -19,6 +19,7 @@ if TYPE_CHECKING:  # see `external_job`
 TASK_FILE = "task.json"
 COMPILED_FILE = "compiled.json"
 UNSUPPORTED_FILE = "unsupported.json"
+RUN_FILE, RAN_FILE, OUTPUTS_FILE = "run.json", "ran.json", "outputs.bin"
 EXIT_UNSUPPORTED = 3
 MAX_JSON_BYTES = 8 << 20
 
@@ -32,7 +33,7 @@ class Output:
 
 
 class Compiler(Protocol):
-    """A compiler behind the plugin interface (docs/compilers.md).
+    """A compiler behind the plugin interface (docs/add-a-compiler.md).
 
     `model` holds the bytes of the static model that the task names. Only a job in the sandbox
     parses them.

@@ -8,6 +8,7 @@ from typing import TypeVar
 from pydantic import TypeAdapter, ValidationError
 
 from tinymlaas.contract.base import Model
+from tinymlaas.contract.chips import Ran
 from tinymlaas.contract.compiler import (
     ArenaTensor,
     Compiled,
@@ -20,6 +21,8 @@ from tinymlaas.sandbox.job_files import Files
 from tinymlaas.workers.compilers.interface import (
     COMPILED_FILE,
     MAX_JSON_BYTES,
+    OUTPUTS_FILE,
+    RAN_FILE,
     UNSUPPORTED_FILE,
     Output,
 )
@@ -51,6 +54,13 @@ def read_unsupported(files: Files, name: str) -> UnsupportedModel:
     what = f"{name}: {UNSUPPORTED_FILE}"
     found = parse(Unsupported, _file(files, UNSUPPORTED_FILE, what), what)
     return UnsupportedModel(*shortened(found.reasons))
+
+
+def read_ran(files: Files, name: str) -> tuple[Ran, bytes]:
+    """Return ``ran.json`` and ``outputs.bin`` of `files`."""
+    what = f"{name}: {RAN_FILE}"
+    ran = parse(Ran, _file(files, RAN_FILE, what), what)
+    return ran, _file(files, OUTPUTS_FILE, f"{name}: {OUTPUTS_FILE}")
 
 
 def shortened(reasons: Sequence[str]) -> tuple[str, ...]:

@@ -132,6 +132,7 @@ def _accuracy(work: JudgeTask, service: str, bench: Workbench) -> float:
         service,
         bench.pool,
         work.sequence,
+        bench.compilers.get,
     )
     return found.accuracy
 

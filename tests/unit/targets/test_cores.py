@@ -27,8 +27,8 @@ def test_the_contract_has_the_names_of_the_records() -> None:
 
 
 def test_no_other_source_names_a_core_or_decides_by_its_spelling() -> None:
-    """Prose may name a core. `Core.HOST` is no processor, but this machine."""
-    cores = [core for core in Core if core is not Core.HOST]
+    """Prose may name a core. `Core.HOST` and `Core.CUSTOM` are no particular processors."""
+    cores = [core for core in Core if core not in (Core.HOST, Core.CUSTOM)]
     named = re.compile(
         rf"\bCore\.({'|'.join(core.name for core in cores)})\b"
         rf"|[\"'](cortex[-\w]*|rv(32|64)\w*|{'|'.join(cores)})[\"']"

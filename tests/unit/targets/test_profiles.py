@@ -10,7 +10,7 @@ from tinymlaas.contract.device import Core, DeviceProfile, MemoryKind
 from tinymlaas.contract.errors import InvalidBoard, UnknownBoard
 from tinymlaas.targets import catalog
 from tinymlaas.targets.check import check_file
-from tinymlaas.targets.cores import record_of
+from tinymlaas.targets.cores import own_cores, record_of
 from tinymlaas.verify import machines
 from tinymlaas.verify.simulators import mspdebug
 
@@ -35,7 +35,11 @@ def test_nothing_else_lies_among_the_profiles() -> None:
 
 def test_there_are_real_boards_for_every_core() -> None:
     assert len(REAL) >= 22
-    assert {board.core for board in REAL} == set(Core) - {Core.HOST, Core.X86_64, Core.WASM32}
+    assert {board.core for board in REAL} == set(own_cores()) - {
+        Core.HOST,
+        Core.X86_64,
+        Core.WASM32,
+    }
     assert {"nucleo-l4r5zi", "microbit"} <= {board.name for board in REAL}
     assert SIMULATED | {"host"} <= set(catalog.names())
 
@@ -64,7 +68,7 @@ def test_the_simulator_is_the_one_a_module_would_run_on(board: DeviceProfile) ->
     assert board.simulator == expected
 
 
-@pytest.mark.parametrize("core", list(Core))
+@pytest.mark.parametrize("core", own_cores())
 def test_the_machines_known_here_are_those_modules_run_on(core: Core) -> None:
     boards = [board for board in ALL if board.core is core]
     run_on = {

@@ -3,7 +3,9 @@ import pytest
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.verify.machines import machines_for
 
-CORES = [core for core in Core if core not in (Core.AVR, Core.MSP430) and not core.hosted]
+CORES = [
+    core for core in Core if core not in (Core.AVR, Core.MSP430, Core.CUSTOM) and not core.hosted
+]
 CLOCKS = {m.name: m.clock for core in CORES for m in machines_for(CapabilityClass(core=core))}
 
 

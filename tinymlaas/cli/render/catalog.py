@@ -12,6 +12,7 @@ from rich.text import Text
 from tinymlaas.cli.terminal import facts_table
 from tinymlaas.contract.compiler import CompilerDescription
 from tinymlaas.contract.device import DeviceProfile, MemoryKind
+from tinymlaas.contract.errors import one_line
 
 
 def boards(profiles: Iterable[DeviceProfile]) -> Table:
@@ -52,6 +53,8 @@ def board(profile: DeviceProfile) -> Table:
         table.add_row(
             "accelerator", profile.accelerator + (f", {hertz / 1e6:g} MHz" if hertz else "")
         )
+    for key, value in (profile.chip or {}).items():
+        table.add_row(f"chip {key}", Text(one_line(str(value))))
     if (timing := profile.timing) is not None:
         table.add_row("wait states", f"{timing.wait_states} for {timing.line_bytes} bytes of flash")
         if timing.milliwatts is not None:
@@ -80,8 +83,8 @@ def compilers(
         facts.add_row(description.name, f"{description.version}, {origin}")
         facts.add_row("  kernels", ", ".join(description.kernels))
         facts.add_row("  cores", ", ".join(description.all_cores))
-        if description.accelerators:
-            facts.add_row("  for", ", ".join(description.accelerators))
+        if chips := (*description.accelerators, *description.custom_cores):
+            facts.add_row("  for", ", ".join(chips))
         for format in dict.fromkeys(support.format for support in description.operators):
             counts = (
                 f"{len(support.operators)} {support.dtype}"

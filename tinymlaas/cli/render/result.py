@@ -27,12 +27,17 @@ def brief(result: CompileResult, board: DeviceProfile | None) -> Iterator[tuple[
 def _facts(
     result: CompileResult, chosen: CandidateReport, board: DeviceProfile | None
 ) -> Iterator[tuple[str, str]]:
-    where = f"; run on {chosen.machine}" if chosen.machine else ""
+    where = f"; run on {report_text.place(chosen)}" if chosen.machine else ""
     yield "chosen", f"{name_of(chosen)}: {_proven(chosen)}{where}"
+    if chosen.status is CandidateStatus.VERIFIED:
+        yield from (("note", remark) for remark in chosen.reasons)
     if chosen.coverage is not None:
         yield "checked", report_text.checked(chosen.coverage)
     yield "why", chosen.won or "the only candidate that can be used"
     yield from (("NPU", why) for why in report_text.unused_accelerator(result))
+    if board and (idle := board.capability_class().vendor_chip) and chosen.chip is None:
+        yield "NPU", f"{idle} is not used; --details says why"
+    yield from (("chip", used) for used in report_text.resources(chosen))
     level = "" if chosen.size_level is None else f", {chosen.size_level}"
     rooms = {region.region: region for region in chosen.regions}
     for label, used in (("flash", chosen.flash_bytes), ("RAM", chosen.ram_bytes)):
@@ -43,12 +48,15 @@ def _facts(
     if chosen.instructions is not None:
         yield "work", f"{chosen.instructions:,} instructions per inference, {chosen.level}"
     if chosen.milliseconds is not None:
-        clock = f" at {board.clock_hz / 1e6:g} MHz" if board and board.clock_hz else ""
+        hertz = (chosen.chip and chosen.chip.clock_hz) or (board and board.clock_hz)
+        clock = f" at {hertz / 1e6:g} MHz" if hertz else ""
         if chosen.cycle_level is Level.MEASURED:
             clock = " on the machine that compiled"
         took = report_text.three_digits(chosen.milliseconds)
         cycles = "" if chosen.cycles is None else f": {chosen.cycles:,} cycles"
         yield "time", f"{took} ms{clock}{cycles}, {chosen.cycle_level}"
+    elif chosen.cycles is not None:  # no clock is known
+        yield "time", f"{chosen.cycles:,} cycles, {chosen.cycle_level}"
     if chosen.microjoules is not None:
         power = board.timing.milliwatts if board and board.timing else None
         at = f" at {power:g} mW" if power else ""

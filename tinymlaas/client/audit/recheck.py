@@ -8,6 +8,7 @@ from enum import StrEnum
 from pathlib import Path
 
 from tinymlaas.client.audit.affected import Module
+from tinymlaas.client.modules import installed_compiler
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.compiler import CompileTask
 from tinymlaas.contract.digest import sha256
@@ -104,7 +105,7 @@ def _check(
         return _check_source(archive, job, files, cache)
     reference = stored_reference(job, keys.LOCAL_POOL, scratch, lambda: reference_of(files))
     reference = reference.first(budget.GOLDEN_SAMPLES + budget.further(summary, manifest.target))
-    ran = run_archive(archive, reference.samples, cache, thorough=True)
+    ran = run_archive(archive, reference.samples, cache, thorough=True, runners=installed_compiler)
     exact = before is not None and before.numerics.tolerance == 0
     judge = Judge(job, files, None, exact, cache, ran.machine, lambda _: None)
     coverage = judge.again(reference, ran.outputs, before.numerics.tolerance if before else 0.0)

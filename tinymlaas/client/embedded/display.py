@@ -46,7 +46,11 @@ class Display(NullTrail):
         """Note the name of a candidate that has not ended, and return it."""
         task, place = candidate_of(need).task, plan_of(job).places[need.action]
         name = self._names[need.action] = candidate_name(
-            need.pool, task.kernels, task.options, quantised=place.quantisation is not None
+            need.pool,
+            task.kernels,
+            task.options,
+            quantised=place.quantisation is not None,
+            whole=bool(task.target.vendor_chip),
         )
         self._open.add(name)
         return name

@@ -9,9 +9,9 @@ from dataclasses import dataclass
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.targets.core_record import CoreFamily
-from tinymlaas.targets.cores import cores_of
+from tinymlaas.targets.cores import cores_of, own_cores
 
-_ALL = frozenset(Core)
+_ALL = frozenset(own_cores())
 _CORTEX_M = frozenset(cores_of(CoreFamily.CORTEX_M))
 _RISC_V = frozenset(cores_of(CoreFamily.RV32))
 
@@ -40,6 +40,11 @@ class System:
 
     def check(self, core: Core) -> None:
         """Raise a UsageError unless the system builds modules for `core`."""
+        if core not in _ALL:
+            raise UsageError(
+                "a module for a custom core is not exported: unpack it, and build "
+                "src/NAME_module.c and lib/ with its vendor's tools"
+            )
         if core not in self.cores:
             raise UsageError(
                 f"{self.name} does not build a module for {core}: compile the model for a board "

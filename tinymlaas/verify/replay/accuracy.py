@@ -12,7 +12,7 @@ from tinymlaas.module.archive import read_archive
 from tinymlaas.storage import keys
 from tinymlaas.storage.accuracies import Accuracy, accuracy_key, known_accuracy
 from tinymlaas.storage.port import ObjectStore
-from tinymlaas.verify.replay.archive_run import ends_of, run_archive
+from tinymlaas.verify.replay.archive_run import Runners, ends_of, run_archive
 
 
 def accuracy_of(
@@ -23,6 +23,7 @@ def accuracy_of(
     service: str,
     pool: str,
     sequence: bool = False,
+    runners: Runners | None = None,
 ) -> Accuracy:
     """Return the stored accuracy of `module` (a digest), or run the module on labelled samples.
 
@@ -39,7 +40,7 @@ def accuracy_of(
     archive = read_archive(store.get(keys.module_archive(module)))
     ends = ends_of(archive)
     loaded = labelled_samples(data, ends)
-    ran = run_archive(archive, loaded.samples, cache, sequence=sequence)
+    ran = run_archive(archive, loaded.samples, cache, sequence=sequence, runners=runners)
     judged = (loaded.judged(ran.outputs), loaded.labels, ends.outputs[loaded.output])
     found = Accuracy(
         module=module,

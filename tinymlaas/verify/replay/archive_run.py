@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -33,11 +34,14 @@ from tinymlaas.verify import harness_streams
 from tinymlaas.verify.board.harness_export import counts_instructions
 from tinymlaas.verify.board.links import opened
 from tinymlaas.verify.board.session import run_on_board
-from tinymlaas.verify.run import RunResult, run_module
+from tinymlaas.verify.chip_run import Runner, run_on_chip
+from tinymlaas.verify.run import CannotSimulate, RunResult, run_module
 from tinymlaas.verify.run_job import Job
 from tinymlaas.verify.simulators import host
 
 _TIMEOUT = 300.0
+Runners = Callable[[str], object]
+"""Returns the compiler of a name, or raises a UsageError."""
 
 
 def ends_of(archive: Archive, *, quantised: bool | None = None) -> ModelTensors:
@@ -55,8 +59,11 @@ def run_archive(
     *,
     sequence: bool = True,
     thorough: bool = False,
+    runners: Runners | None = None,
 ) -> RunResult:
     """Link the archive's library with the harness and run it on `samples`; see `run_module`.
+
+    A module that a vendor's compiler has run is run by that again, which `runners` finds.
 
     Raises:
         CannotSimulate: no simulator here runs the module's core.
@@ -65,6 +72,10 @@ def run_archive(
         VerificationError: the archive has no library.
     """
     manifest = archive.manifest.model_copy(update={"stateful": may_keep_state(archive)})
+    if manifest.chip is not None and manifest.chip.run_by:
+        given = (manifest.name, manifest.target, manifest.compiler.options, archive.manifest)
+        runner = _runner(manifest.compiler.name, manifest.chip.name, runners)
+        return run_on_chip(runner, archive.members, *given, samples, sequence=sequence)[0]
     module = _Members(_member(archive, library_path), _member(archive, header_path))
     return run_module(
         module,
@@ -78,13 +89,23 @@ def run_archive(
     )
 
 
+def _runner(compiler: str, chip: str, runners: Runners | None) -> Runner:
+    with contextlib.suppress(UsageError):
+        if runners is not None and isinstance(found := runners(compiler), Runner):
+            return found
+    raise CannotSimulate(
+        f"only the compiler {compiler} runs a module for {chip}: name its folder in "
+        "TINYMLAAS_COMPILERS"
+    )
+
+
 def may_keep_state(archive: Archive) -> bool:
     """Return whether a module keeps state; older manifests do not say, but the sources show it.
 
     The answer is certain for the built-in compilers. Another one's init may have other work too.
     """
     manifest = archive.manifest
-    if manifest.stateful or manifest.target.accelerator == GPU:
+    if manifest.stateful or manifest.target.accelerator == GPU or manifest.chip:
         return manifest.stateful
     if manifest.compiler.name == "tflm":
         source = archive.members.get(f"src/{manifest.name}_model.cc", b"")
@@ -107,7 +128,7 @@ def _member(archive: Archive, place: Callable[[str], str]) -> bytes:
     return archive.members[path]
 
 
-def replay_golden(archive: Archive, cache: Path) -> Verification:
+def replay_golden(archive: Archive, cache: Path, runners: Runners | None = None) -> Verification:
     """Run the golden inputs again; return the new verification.
 
     Raises:
@@ -122,7 +143,7 @@ def replay_golden(archive: Archive, cache: Path) -> Verification:
             "there is nothing to repeat"
         )
     golden = decode_golden(archive.members)
-    ran = run_archive(archive, samples_of(golden.inputs, golden.samples), cache)
+    ran = run_archive(archive, samples_of(golden.inputs, golden.samples), cache, runners=runners)
     return judge(archive, golden, ran)
 
 
@@ -164,6 +185,8 @@ def replay_over_ssh(archive: Archive, place: str, patience: float, cache: Path) 
     from tinymlaas.verify.board.ssh import run_over_ssh
 
     core, before = archive.manifest.target.core, archive.manifest.verification
+    if (chip := archive.manifest.chip) is not None and chip.run_by:
+        raise UsageError(f"--ssh cannot reach the {chip.name} that this module needs: use --rerun")
     if family_of(core) is not CoreFamily.LINUX:
         other = "--rerun" if core.hosted else "--serial"
         raise UsageError(f"--ssh is for Linux boards, and this module is for {core}: use {other}")

@@ -13,9 +13,9 @@ from tinymlaas.contract.compiler import (
     SitsOut,
     Support,
 )
-from tinymlaas.contract.device import Core
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.tensors import DType
+from tinymlaas.targets.cores import own_cores
 from tinymlaas.toolchain.cross_compilers import cannot_link
 from tinymlaas.workers.compilers.tvm import estimate_from_summary, release
 from tinymlaas.workers.compilers.tvm.supported_operators import refusals, supported
@@ -45,7 +45,7 @@ def describe() -> CompilerDescription:
     return CompilerDescription(
         name=NAME,
         version=release.installed(),
-        cores=tuple(Core),
+        cores=own_cores(),
         operators=supported(),
         kernels=(KERNELS,),
         options={

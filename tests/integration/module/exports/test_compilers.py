@@ -127,4 +127,6 @@ def test_the_models_reach_the_special_kernels(board: str, sources: Sources) -> N
 
 
 def test_every_core_is_in_a_family() -> None:
-    assert {catalog.get(board).core for board in FAMILIES} == set(Core) - _LIKE_ANOTHER
+    assert {catalog.get(board).core for board in FAMILIES} == set(Core) - {
+        Core.CUSTOM
+    } - _LIKE_ANOTHER

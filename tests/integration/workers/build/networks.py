@@ -53,6 +53,7 @@ def build_with(
     kernels: str,
     board: str = BOARD,
     prefix: str = "net",
+    options: dict[str, str] | None = None,
 ) -> tuple[Outcome, MemoryStore, CandidateJob]:
     """Build the model `data`, of a file called `name`, with `compiler` alone, in a new store."""
     store = MemoryStore()
@@ -63,7 +64,7 @@ def build_with(
         source_digest=sha256(data), static_digest=sha256(found.model), summary=found.summary
     )
     job = job_for(
-        Candidate(compiler.describe(), kernels),
+        Candidate(compiler.describe(), kernels, options or {}),
         inspection,
         name=prefix,
         target=catalog.get(board).capability_class(),

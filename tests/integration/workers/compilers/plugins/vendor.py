@@ -38,17 +38,20 @@ if sys.argv[1] == "supports":
 path, out = map(pathlib.Path, sys.argv[2:])
 task = json.loads(path.read_text())
 if sys.argv[1] == "run":
-    sys.exit(exec(recipe["run"]))
+    exec(recipe["run"])
+    sys.exit()
 model = (path.parent / task["model"]).read_bytes()
 factors = struct.unpack_from("<4f", model, model.index(b"J\\x10") + 2)  # TensorProto.raw_data
 for name, text in recipe["files"].items():
     (out / name).parent.mkdir(parents=True, exist_ok=True)
+    text = text.replace("@LANES@", task["options"].get("lanes", ""))
     text = text.replace("@W@", ", ".join(f"{each.hex()}f" for each in factors))
     (out / name).write_text(text.replace("@NAME@", task["name"]))
 subprocess.run(recipe["shell"], shell=True, cwd=out, check=True)
 ends = {side: [{"spec": task["summary"][side][0], "offset": at}]
         for side, at in (("inputs", 0), ("outputs", 16))}
 compiled = {"compiler": "scale", "version": "1", "entry": "run", "arena": {"size": 32}}
+compiled["options"] = task["options"]
 (out / "compiled.json").write_text(json.dumps(compiled | ends | recipe["compiled"]))
 """
 
@@ -86,11 +89,16 @@ def times(factor: float) -> bytes:
 
 
 def built(
-    folder: Path, cache: Path, factor: float = 2, name: str = "twice", board: str = M4
+    folder: Path,
+    cache: Path,
+    factor: float = 2,
+    name: str = "twice",
+    board: str = M4,
+    **more: object,
 ) -> tuple[Outcome, Archive | None]:
     """Build `times(factor)` with the compiler in `folder`."""
     given = (load(folder), times(factor), "model", cache, "generated", board)
-    outcome, store, _ = build_with(*given, prefix=name)
+    outcome, store, _ = build_with(*given, prefix=name, **more)
     digest = outcome.archive_digest
     return outcome, read_archive(store.get(keys.module_archive(digest))) if digest else None
 

@@ -64,7 +64,7 @@ def write_task(folder, model=RELU, operator="Relu", outputs=(2, 3), **changes):
 def test_describe():
     described = plugin.describe()
     assert described.name == "tvm"
-    assert set(described.all_cores) == set(Core)
+    assert set(described.all_cores) == set(Core) - {Core.CUSTOM}
     assert described.options["objective"][0] == "latency"
 
 

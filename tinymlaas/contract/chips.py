@@ -1,0 +1,85 @@
+"""Defines how a vendor's compiler runs a module on a chip that only it knows, and the result."""
+
+from __future__ import annotations
+
+from typing import Annotated, Literal
+
+from pydantic import Field, field_validator
+
+from tinymlaas.contract.base import Model
+from tinymlaas.contract.compiler import (
+    INTERFACE_VERSION,
+    ArenaPlan,
+    ArenaTensor,
+    CIdentifier,
+    RelativePath,
+    Resource,
+)
+from tinymlaas.contract.device import CapabilityClass
+
+_Count = Annotated[int, Field(ge=0, le=1 << 60)]
+_Hertz = Annotated[int, Field(gt=0, le=10**12)]
+CycleLevel = Literal["simulated", "modelled", "estimated"]
+
+
+class RunTask(Model):
+    """``run.json``: run a module on samples. Paths are relative to the folder of this file.
+
+    `module` is a folder with ``include/``, ``src/`` and ``lib/`` as in the module's archive.
+    `samples_file` has the `inputs` of all `samples`, one after the other: little-endian, without
+    padding. Call ``<name>_init`` once and then, for each sample, ``<name>_reset`` if `reset` is
+    set, and ``<name>_invoke``. Write the `outputs` in the same way to ``outputs.bin``.
+    """
+
+    interface: int = INTERFACE_VERSION
+    name: CIdentifier
+    target: CapabilityClass
+    options: dict[str, str]
+    module: RelativePath = "module"
+    inputs: tuple[ArenaTensor, ...]
+    outputs: tuple[ArenaTensor, ...]
+    arena: ArenaPlan
+    samples: int
+    samples_file: RelativePath = "inputs.bin"
+    reset: bool = False
+
+
+class Ran(Model):
+    """``ran.json``: where ``run`` has run the module, and what it has seen there.
+
+    `machine` is the simulated chip, `simulator` the program with its version. `cycles` are those of
+    one whole inference, known as `cycle_level` says, at `clock_hz` or else at the board's clock.
+    `flash_bytes` and `ram_bytes` (with the arena, without the stack) are those of the firmware as
+    linked; they count only for a custom core, for which tinymlaas cannot link.
+    """
+
+    machine: Annotated[str, Field(pattern=r"^[a-z0-9][a-z0-9_.+-]*$", max_length=48)]
+    simulator: Annotated[str, Field(pattern=r"^[!-~][ -~]*$", max_length=80)]
+    cycles: Annotated[int, Field(gt=0, le=1 << 60)] | None = None
+    cycle_level: CycleLevel = "simulated"
+    clock_hz: _Hertz | None = None
+    stack_bytes: _Count | None = None
+    flash_bytes: _Count | None = None
+    ram_bytes: _Count | None = None
+
+    @field_validator("machine")
+    @classmethod
+    def _not_ours(cls, name: str) -> str:
+        if name in ("host", "node"):  # tinymlaas would time the module there itself
+            raise ValueError("name the chip that was simulated")
+        return name
+
+
+class Chip(Model):
+    """The vendor's accelerator or core that a module is for; all figures are its compiler's word.
+
+    `run_by` is the compiler, with its version, whose own ``run`` has given the outputs that were
+    verified, and the `cycles`. It is empty if tinymlaas has run the module, or nobody has.
+    """
+
+    name: str
+    run_by: str = ""
+    cycles: _Count | None = None
+    cycle_level: CycleLevel | None = None
+    clock_hz: _Hertz | None = None
+    resources: tuple[Resource, ...] = ()

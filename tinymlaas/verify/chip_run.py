@@ -1,0 +1,85 @@
+"""Has a vendor's compiler run a module on its own chip. It sees neither model nor right outputs."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Protocol, runtime_checkable
+
+from tinymlaas.contract.chips import Ran, RunTask
+from tinymlaas.contract.device import CapabilityClass
+from tinymlaas.contract.errors import CompilerCrashed
+from tinymlaas.contract.manifest import Level
+from tinymlaas.sandbox.job_files import Files
+from tinymlaas.verify import harness_streams
+from tinymlaas.verify.harness_streams import Sample
+from tinymlaas.verify.run import Boundary
+from tinymlaas.verify.run_job import RunResult
+
+_SHOWN = ("include/", "lib/", "src/")
+
+
+@runtime_checkable
+class Runner(Protocol):
+    """A compiler that answers ``run``."""
+
+    @property
+    def name(self) -> str:
+        """The compiler's name."""
+
+    def run(self, task: RunTask, files: Files) -> tuple[Ran, bytes]:
+        """Return ``ran.json`` and ``outputs.bin``; `files` are those that `task` names.
+
+        Raises:
+            UnsupportedModel: it cannot run this module.
+            CompilerCrashed: it crashed, hung, or broke the interface.
+        """
+
+
+def run_on_chip(
+    runner: Runner,
+    members: Mapping[str, bytes],
+    name: str,
+    target: CapabilityClass,
+    options: dict[str, str],
+    boundary: Boundary,
+    samples: Sequence[Sample],
+    *,
+    sequence: bool = True,
+) -> tuple[RunResult, Ran]:
+    """Run the module with these `members` of its archive on `samples`; see `run_module`.
+
+    Raises:
+        CompilerCrashed: the outputs have the wrong size, or see `Runner.run`.
+    """
+    task = RunTask(
+        name=name,
+        target=target,
+        options=options,
+        inputs=boundary.inputs,
+        outputs=boundary.outputs,
+        arena=boundary.arena,
+        samples=len(samples),
+        reset=boundary.stateful and not sequence,
+    )
+    inputs, outputs = ([each.spec for each in side] for side in (task.inputs, task.outputs))
+    files = {f"{task.module}/{p}": data for p, data in members.items() if p.startswith(_SHOWN)}
+    raw = (data for sample in samples for data in harness_streams.raw(sample, inputs))
+    ran, stream = runner.run(task, files | {task.samples_file: b"".join(raw)})
+    size = sum(spec.nbytes for spec in outputs)
+    if len(stream) != size * len(samples):
+        raise CompilerCrashed(
+            f"{runner.name}: run wrote {len(stream):,} bytes of outputs, but {len(samples):,} "
+            f"samples have {size * len(samples):,}"
+        )
+    result = RunResult(
+        outputs=tuple(
+            harness_streams.arrays(stream, number * size, outputs) for number in range(len(samples))
+        ),
+        instructions=None,
+        instructions_by_sample=(),
+        stack_bytes=ran.stack_bytes,
+        machine=ran.machine,
+        simulator=f"run by the compiler {runner.name} in {ran.simulator}",
+        level=Level.SIMULATED,
+    )
+    return result, ran

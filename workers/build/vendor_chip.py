@@ -1,0 +1,73 @@
+"""Works out what is known of a module for a vendor's chip: its resources, and its size."""
+
+from __future__ import annotations
+
+from tinymlaas.contract.chips import Chip, Ran
+from tinymlaas.contract.compiler import Compiled, CompileTask
+from tinymlaas.contract.device import CapabilityClass
+from tinymlaas.contract.errors import CompilerCrashed, DoesNotFit
+from tinymlaas.contract.manifest import Footprint
+from tinymlaas.toolchain.board_fit import object_footprint
+from tinymlaas.toolchain.board_fit_job import first_placement
+from tinymlaas.toolchain.elf_image import ModuleShare, Section
+from tinymlaas.toolchain.footprint import (
+    ARENA,
+    Linked,
+    ModuleDoesNotFit,
+    footprint_of,
+    reasons_against,
+)
+from tinymlaas.toolchain.static_library import Library
+
+
+def check_resources(compiled: Compiled) -> None:
+    """Raise DoesNotFit if the module needs more of anything than its chip has."""
+    lacking = [
+        f"needs {each.used:,} {each.name} of {each.available:,}"
+        for each in compiled.resources
+        if each.available is not None and each.used > each.available
+    ]
+    if lacking:
+        raise DoesNotFit(*lacking)
+
+
+def chip_of(task: CompileTask, compiled: Compiled, ran: Ran | None) -> Chip | None:
+    """Return the record for manifest and report; None if the chip is one that tinymlaas runs."""
+    if ran is None:
+        name = task.target.vendor_chip
+        return Chip(name=name, resources=compiled.resources) if name else None
+    return Chip(
+        name=task.target.vendor_chip or task.target.accelerator,
+        run_by=f"{compiled.compiler} {compiled.version}",
+        cycles=ran.cycles,
+        cycle_level=None if ran.cycles is None else ran.cycle_level,
+        clock_hz=ran.clock_hz,
+        resources=compiled.resources,
+    )
+
+
+def reported_footprint(
+    library: Library, compiled: Compiled, target: CapabilityClass, ran: Ran
+) -> Footprint:
+    """Return the sizes of the firmware that the compiler has linked, or else of its objects.
+
+    Raises:
+        ModuleDoesNotFit: the board has less.
+        CompilerCrashed: the sizes are impossible.
+    """
+    if ran.flash_bytes is None or ran.ram_bytes is None:
+        return object_footprint(library, compiled, target)
+    arena = compiled.arena.size
+    if ran.ram_bytes < arena:
+        raise CompilerCrashed(f"{compiled.compiler}: run says less RAM than the arena alone has")
+    sections = (
+        Section(".text", 0, 0, ran.flash_bytes, writable=False, stored=True, executable=True),
+        Section(".bss", 0, 0, ran.ram_bytes - arena, writable=True, stored=False, executable=False),
+        Section(ARENA, 0, 0, arena, writable=True, stored=False, executable=False),
+    )
+    weights = min(max(compiled.weight_bytes, 0), ran.flash_bytes)
+    linked = Linked(sections, arena, ModuleShare(ran.flash_bytes - weights, weights))
+    footprint = footprint_of(linked, first_placement(target), target)
+    if reasons := reasons_against(footprint, target):
+        raise ModuleDoesNotFit(footprint, *reasons)
+    return footprint
