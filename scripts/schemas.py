@@ -20,6 +20,7 @@ from tinymlaas.contract.compiler import (
     Support,
     Unsupported,
 )
+from tinymlaas.contract.compiler_check import CompilerCheck
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.fit import FitReport
 from tinymlaas.contract.fleet import (
@@ -71,6 +72,7 @@ SCHEMAS: dict[str, type[Model]] = {
     "check-report": CheckReport,
     "compile-result": CompileResult,
     "compiled": Compiled,
+    "compiler-check": CompilerCheck,
     "compiler-description": CompilerDescription,
     "device-list": DeviceList,
     "device-profile": DeviceProfile,

@@ -1,13 +1,23 @@
-"""The command `tinymlaas compilers`."""
+"""The commands `tinymlaas compilers` and `compilers check`."""
 
 from __future__ import annotations
+
+from pathlib import Path
+from typing import Annotated
+
+import typer
 
 from tinymlaas.cli.arguments import JsonOption
 from tinymlaas.cli.output import Output
 
+app = typer.Typer(add_completion=False)
 
-def compilers(as_json: JsonOption = False) -> None:
+
+@app.callback(invoke_without_command=True)
+def compilers(context: typer.Context, as_json: JsonOption = False) -> None:
     """List the compilers and what each can do."""
+    if context.invoked_subcommand is not None:
+        return
     from tinymlaas.cli.render import catalog as render_catalog
     from tinymlaas.client import this_machine
 
@@ -18,3 +28,42 @@ def compilers(as_json: JsonOption = False) -> None:
     else:
         rows = [(c.description, c.origin) for c in (*found.compilers, *found.for_accelerators)]
         output.show(render_catalog.compilers(rows, found.unavailable | found.not_installed))
+
+
+@app.command("check")
+def compilers_check(
+    compiler: Annotated[
+        str, typer.Argument(metavar="FOLDER", help="A compiler's folder, or a built-in one's name.")
+    ],
+    board: Annotated[
+        list[str] | None,
+        typer.Option(metavar="NAME", help="Test on these boards. Default: two that suit it."),
+    ] = None,
+    model: Annotated[
+        list[Path] | None,
+        typer.Option(metavar="FILE", readable=False, help="Test with your models, not small ones."),
+    ] = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Test a compiler against the plugin interface."""
+    from tinymlaas.cli.errors import silence_logs
+    from tinymlaas.cli.options import parse_boards
+    from tinymlaas.client.conformance.checks import check
+    from tinymlaas.contract.compiler_check import Mark
+
+    output = Output(as_json)
+    silence_logs()
+    boards = [name for text in board or () for name in parse_boards(text)]
+    with output.progress() as progress:
+        found = check(compiler, boards, model or (), progress)
+    failed = sum(test.mark is Mark.FAILED for test in found.tests)
+    if as_json:
+        output.json(found)
+    else:
+        for test in found.tests:
+            output.line(f"{test.mark:8} {test.name}")
+            for line in (*test.reasons, *(f"| {each}" for each in test.log)):
+                output.line(f"         {line}")
+        output.line(f"{failed} of {len(found.tests)} tests failed" if failed else f"ok: {compiler}")
+    if failed:
+        raise typer.Exit(1)

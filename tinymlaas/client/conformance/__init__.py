@@ -1,0 +1,1 @@
+"""Tests a compiler against the plugin interface: `tinymlaas compilers check`."""

@@ -1,0 +1,257 @@
+"""Runs the tests of the plugin interface, with the stages of a real build and no stored result."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from tinymlaas.client.conformance.models import MODELS
+from tinymlaas.contract.compiler import ESTIMATE_ERROR, INTERFACE_VERSION, CompilerDescription
+from tinymlaas.contract.compiler_check import CompilerCheck, CompilerTest, Mark
+from tinymlaas.contract.device import CapabilityClass, Core, DeviceProfile
+from tinymlaas.contract.digest import sha256
+from tinymlaas.contract.errors import (
+    Failure,
+    ReasonCode,
+    Rejection,
+    TinymlaasError,
+    UsageError,
+    one_line,
+)
+from tinymlaas.contract.jobs import CandidateJob, Inspection
+from tinymlaas.contract.progress import Progress, Silent
+from tinymlaas.contract.report import CandidateReport, CandidateStatus, candidate_name
+from tinymlaas.models.model_limits import DEFAULT_LIMITS
+from tinymlaas.module.archive import Archive, read_archive
+from tinymlaas.module.source_list import symbols_header
+from tinymlaas.scheduler.candidates import Candidate, job_for, list_candidates, rejection
+from tinymlaas.settings import from_environment
+from tinymlaas.settings.sandbox import contain
+from tinymlaas.signing.keys import LocalSigner
+from tinymlaas.storage import keys
+from tinymlaas.storage.memory import MemoryStore
+from tinymlaas.system import fork_server, guardian
+from tinymlaas.system.inputs import read_input
+from tinymlaas.targets import catalog
+from tinymlaas.targets.check import load_file
+from tinymlaas.workers.build.candidate import Workbench, build
+from tinymlaas.workers.build.model_inspection import ModelSource, inspect_stored
+from tinymlaas.workers.compilers import external_compiler, registry
+from tinymlaas.workers.compilers.interface import Compiler
+
+_USUAL_BOARD = "nucleo-l4r5zi"
+_LOG_LINES, _LISTED = 40, 5
+_RENAMED = re.compile(rb"^#define (\w+)", re.MULTILINE)
+Result = tuple[Mark, tuple[str, ...]]
+
+
+def check(
+    named: str, boards: Sequence[str], models: Sequence[Path], progress: Progress
+) -> CompilerCheck:
+    """Test the compiler in the folder `named`, or the installed one of that name.
+
+    `boards` and `models` replace those that are chosen by its description.
+
+    Raises:
+        Rejection: there is no such compiler, board or model.
+    """
+    contain()
+    folder, settings = Path(named), from_environment()
+    outside = (folder / external_compiler.CONFIG_FILE).is_file()
+    if outside or (not re.fullmatch("[a-z][a-z0-9-]*", named)):
+        compiler: Compiler = external_compiler.load(folder.resolve())
+    else:
+        compiler = registry.one(named, settings.compilers)
+    given = [catalog.get(board) for board in boards]
+    own = [(path.name, read_input(path, "model", DEFAULT_LIMITS.file_bytes)) for path in models]
+    with guardian.scratch("check") as scratch:
+        tests = _Tests(compiler, settings.toolchain_cache, scratch / "log", progress)
+        if tests.add("describe", tests.describe):
+            tests.run(given or _boards_for(compiler, tests.described), own)
+    return CompilerCheck(compiler=named, tests=tuple(tests.done))
+
+
+def _boards_for(compiler: Compiler, described: CompilerDescription) -> list[DeviceProfile]:
+    """Return the profiles in the compiler's folder; or else a microcontroller, and the host."""
+
+    def served(board: DeviceProfile) -> bool:
+        wanted = described.accelerators or ("",)
+        return board.accelerator in wanted and described.has_core(board.capability_class())
+
+    own = []
+    for path in sorted(Path(compiler.origin).glob("*.toml")):
+        with contextlib.suppress(Rejection):  # not every TOML file is a profile
+            own.append(load_file(path))
+    known = sorted(catalog.all_boards(), key=lambda b: (b.name != _USUAL_BOARD, not b.simulator))
+    small = [board for board in known if served(board) and board.core is not Core.HOST]
+    hosts = [board for board in known if served(board) and board.core is Core.HOST]
+    found = [*filter(served, own)] or [*small[:1], *hosts[:1]]
+    if not found:
+        raise UsageError(f"no board here suits {described.name}: give a profile with --board")
+    return found
+
+
+@dataclass(frozen=True)
+class _Case:
+    """One build: of the `model` in the file called `file`, as the module `name`."""
+
+    file: str
+    model: bytes
+    candidate: Candidate
+    board: DeviceProfile
+    name: str = "first"
+
+
+class _Tests:
+    """Runs tests, and collects their results in `done`."""
+
+    def __init__(self, compiler: Compiler, cache: Path, log: Path, progress: Progress) -> None:
+        self._compiler, self._log, self._progress = compiler, log, progress
+        self._store, self._cache = MemoryStore(), cache
+        self._last: tuple[_Case, CandidateJob, CandidateReport, Archive] | None = None
+        self.done: list[CompilerTest] = []
+
+    @property
+    def described(self) -> CompilerDescription:
+        return self._compiler.describe()
+
+    def add(self, name: str, test: Callable[[], Result]) -> bool:
+        """Run `test`; return whether it has passed, perhaps with a note."""
+        self._progress.stage("check", name)
+        self._log.write_bytes(b"")
+        try:
+            with fork_server.logs_to(self._log):
+                mark, reasons = test()
+        except TinymlaasError as error:
+            mark, reasons = Mark.FAILED, error.reasons
+        lines = self._log.read_text(errors="replace").splitlines() if mark is Mark.FAILED else []
+        if len(lines) > _LOG_LINES:  # the cause is often the first thing that it says
+            lines[_LOG_LINES // 2 : -_LOG_LINES // 2] = ["…"]
+        log = tuple(one_line(line[:400]) for line in lines)
+        self.done.append(CompilerTest(name=name, mark=mark, reasons=reasons, log=log))
+        return mark in (Mark.PASSED, Mark.NOTE)
+
+    def run(self, boards: Sequence[DeviceProfile], own: Sequence[tuple[str, bytes]]) -> None:
+        """Build each model for the first board; vary the first build that gave a module."""
+        described = self.described
+        usable = [k for k in described.kernels if k not in described.unavailable]
+        if not usable:
+            why = "; ".join(dict.fromkeys(described.unavailable.values()))
+            raise UsageError(f"compiler {described.name} cannot be used: {why}")
+        only = described.model_copy(update={"kernels": tuple(usable)})
+        usual, *others = list_candidates([only], race=True)
+        first = None
+        for file, model in own or [(file, make(0)) for file, make in MODELS.items()]:
+            case = _Case(file, model, usual, boards[0])
+            if own or rejection(usual, self._inspected(case).summary, _target(case)) is None:
+                built = self._add_build(f"{file} on {case.board.name}", case)
+                first = first or (self._last if built else None)
+        if first is None:
+            if all(test.mark is not Mark.FAILED for test in self.done):
+                reason = "it has compiled none of the models: give one that it takes with --model"
+                self.add("a module", lambda: (Mark.FAILED, (reason,)))
+            return
+        case, job, report, archive = first
+        self.add("the same task gives the same bytes", lambda: self._again(case, archive))
+        self.add("symbols have the module's prefix", lambda: _symbols(archive))
+        self.add("supports refuses an unknown operator", lambda: self._refusal(job))
+        if described.estimates:
+            self.add("estimate", lambda: self._estimate(job, report))
+        twin = case.model if own else MODELS[case.file](1)
+        what = "another name" if twin == case.model else "another name and other weights"
+        self._add_build(what, replace(case, model=twin, name="second_2"))
+        for other in others:
+            differing = dict(other.options.items() - usual.options.items())
+            name = candidate_name(described.name, other.kernels, differing, whole=True)
+            self._add_build(f"variant {name}", replace(case, candidate=other))
+        for board in boards[1:]:
+            self._add_build(f"{case.file} on {board.name}", replace(case, board=board))
+
+    def describe(self) -> Result:
+        found = self.described
+        wrong = [
+            *[f"interface is not {INTERFACE_VERSION}"] * (found.interface != INTERFACE_VERSION),
+            *["it names no core"] * (not found.all_cores and not found.custom_cores),
+            *["it names no operator"] * (not any(each.operators for each in found.operators)),
+            *["it names no kernels"] * (not found.kernels),
+            *(f"option {name} has no value" for name, all in found.options.items() if not all),
+        ]
+        return Mark.FAILED if wrong else Mark.PASSED, tuple(wrong)
+
+    def _inspected(self, case: _Case) -> Inspection:
+        source = ModelSource(sha256(case.model), case.file, lambda: case.model)
+        return inspect_stored(source, {}, "check", self._store, Silent())
+
+    def _add_build(self, name: str, case: _Case) -> bool:
+        return self.add(name, lambda: self._build(case))
+
+    def _build(self, case: _Case) -> Result:
+        inspection, target, compiler = self._inspected(case), _target(case), self.described.name
+        if (refused := rejection(case.candidate, inspection.summary, target)) is not None:
+            return Mark.SKIPPED, refused.reasons
+        job = job_for(
+            case.candidate, inspection, name=case.name, target=target, shapes={}, service="check"
+        )
+        self._store.delete(keys.action_outcome(compiler, job.action_digest))
+        compilers = registry.Registry({compiler: self._compiler}, {})
+        bench = Workbench(compilers, self._store, LocalSigner.generate(), self._cache, Silent())
+        outcome = build(job, bench)
+        report = outcome.report
+        if outcome.archive_digest is None:
+            declined = report.status is CandidateStatus.REJECTED
+            lacking = report.reason_code is ReasonCode.NOT_INSTALLED
+            return Mark.SKIPPED if declined or lacking else Mark.FAILED, report.reasons
+        archive = read_archive(self._store.get(keys.module_archive(outcome.archive_digest)))
+        self._last = case, job, report, archive
+        return Mark.NOTE if report.reasons else Mark.PASSED, report.reasons
+
+    def _again(self, case: _Case, archive: Archive) -> Result:
+        mark, reasons = self._build(case)
+        if mark not in (Mark.PASSED, Mark.NOTE) or self._last is None:
+            return Mark.FAILED, reasons
+        again = self._last[-1]
+        if again.digest == archive.digest:
+            return Mark.PASSED, ()
+        changed = sorted({path for path, _ in archive.members.items() ^ again.members.items()})
+        return Mark.FAILED, (f"these differ: {', '.join(changed[:_LISTED]) or 'manifest.json'}",)
+
+    def _refusal(self, job: CandidateJob) -> Result:
+        summary = job.task.summary
+        odd = tuple(use.model_copy(update={"name": "Unheard"}) for use in summary.operators)
+        changed = summary.model_copy(update={"operators": odd})
+        task = job.task.model_copy(update={"summary": changed})
+        if self._compiler.supports(task, self._store.get(keys.blob(job.static_digest))).ok:
+            return Mark.NOTE, ("it does not; only its description keeps such a model away",)
+        return Mark.PASSED, ()
+
+    def _estimate(self, job: CandidateJob, report: CandidateReport) -> Result:
+        model = self._store.get(keys.blob(job.static_digest))
+        found = self._compiler.estimate(job.task, model)
+        if found is None or report.flash_bytes is None or report.ram_bytes is None:
+            return Mark.SKIPPED, ("there is nothing to compare",)
+        notes = []
+        for what, said, least, real in (
+            ("flash", found.flash_bytes, found.flash_at_least, report.flash_bytes),
+            ("RAM", found.ram_bytes, found.ram_at_least, report.ram_bytes),
+        ):
+            if least > real:  # a module that fits would be rejected
+                raise Failure(f"it promises at least {least:,} B of {what}; it takes {real:,} B")
+            if abs(said - real) > ESTIMATE_ERROR * real:
+                notes.append(f"{what}: {said:,} B estimated, {real:,} B taken")
+        return Mark.NOTE if notes else Mark.PASSED, tuple(notes)
+
+
+def _target(case: _Case) -> CapabilityClass:
+    return case.board.capability_class()
+
+
+def _symbols(archive: Archive) -> Result:
+    header = archive.members.get(f"src/{symbols_header(archive.manifest.name)}")
+    if header is None:
+        return Mark.PASSED, ()
+    names = [each.decode() for each in _RENAMED.findall(header)]
+    listed = ", ".join(names[:_LISTED]) + ", …" * (len(names) > _LISTED)
+    return Mark.NOTE, (f"tinymlaas has to add it to {listed or 'those of C++'}",)

@@ -1,0 +1,102 @@
+"""Makes the small models that a compiler is tested on. A `seed` gives other weights."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from typing import Any
+
+import numpy as np
+
+from tinymlaas.models.tflite.editing import constant, pack
+
+Shape = tuple[int, ...]
+_STEP = 1 / 128
+
+
+def _onnx(
+    operator: str, inputs: Sequence[Shape], weights: Sequence[Shape], output: Shape, seed: int
+) -> bytes:
+    from onnx import TensorProto, helper, numpy_helper
+
+    random = np.random.default_rng(seed)
+    given = [
+        helper.make_tensor_value_info(f"x{number}", TensorProto.FLOAT, shape)
+        for number, shape in enumerate(inputs)
+    ]
+    constants = [
+        numpy_helper.from_array(random.normal(size=shape).astype("f4"), f"w{number}")
+        for number, shape in enumerate(weights)
+    ]
+    node = helper.make_node(operator, [each.name for each in (*given, *constants)], ["y"])
+    result = helper.make_tensor_value_info("y", TensorProto.FLOAT, output)
+    graph = helper.make_graph([node], operator, given, [result], constants)
+    model = helper.make_model(graph, opset_imports=[helper.make_opsetid("", 17)], ir_version=8)
+    return bytes(model.SerializeToString())
+
+
+def _made(kind: Any, **fields: object) -> Any:
+    made = kind()
+    vars(made).update(fields)
+    return made
+
+
+def _tflite(operator: str, shapes: tuple[Shape, Shape, Shape], real: bool, seed: int) -> bytes:
+    """Return one layer with a bias, whose batch is open as in Keras' models."""
+    from ai_edge_litert import schema_py_generated as schema
+
+    random, (given, weights, result) = np.random.default_rng(seed), shapes
+    tree = _made(schema.ModelT, version=3, buffers=[schema.BufferT()])
+
+    def tensor(name: str, shape: Shape, kind: str, scale: float, *, fixed: bool = False) -> Any:
+        made = _made(schema.TensorT, name=name, shape=list(shape))
+        made.type = getattr(schema.TensorType, "FLOAT32" if real else kind.upper())
+        if not real:
+            zero = 0 if fixed else -3
+            parameters = schema.QuantizationParametersT
+            made.quantization = _made(parameters, scale=[scale], zeroPoint=[zero])
+        if fixed:
+            values = random.integers(-127, 128, shape)
+            stored = (values * scale).astype("f4") if real else values.astype(kind)
+            made.buffer = constant(tree, stored.tobytes())
+        else:
+            made.shapeSignature = [-1, *shape[1:]]
+        return made
+
+    tensors = [
+        tensor("x", given, "int8", _STEP),
+        tensor("w", weights, "int8", _STEP, fixed=True),
+        tensor("b", result[-1:], "int32", _STEP**2, fixed=True),
+        tensor("y", result, "int8", 4 * _STEP),
+    ]
+    window = {"strideW": 1, "strideH": 1}
+    name, options = {
+        "FULLY_CONNECTED": ("FullyConnectedOptions", {}),
+        "CONV_2D": ("Conv2DOptions", window),
+        "DEPTHWISE_CONV_2D": ("DepthwiseConv2DOptions", window | {"depthMultiplier": 1}),
+    }[operator]
+    layer = _made(schema.OperatorT, inputs=[0, 1, 2], outputs=[3])
+    layer.builtinOptionsType = getattr(schema.BuiltinOptions, name)
+    layer.builtinOptions = _made(getattr(schema, f"{name}T"), **options)
+    code = getattr(schema.BuiltinOperator, operator)
+    tree.operatorCodes = [_made(schema.OperatorCodeT, builtinCode=code, deprecatedBuiltinCode=code)]
+    graph = _made(schema.SubGraphT, tensors=tensors, inputs=[0], outputs=[3], operators=[layer])
+    tree.subgraphs = [graph]
+    return pack(tree)
+
+
+_DENSE = ((1, 16), (8, 16), (1, 8))
+_ROW, _IMAGE = (1, 4), (1, 6, 6, 4)
+MODELS: Mapping[str, Callable[[int], bytes]] = {  # those with weights first
+    "dense-int8.tflite": partial(_tflite, "FULLY_CONNECTED", _DENSE, False),
+    "conv-int8.tflite": partial(_tflite, "CONV_2D", (_IMAGE, (4, 3, 3, 4), _IMAGE), False),
+    "depthwise-int8.tflite": partial(
+        _tflite, "DEPTHWISE_CONV_2D", (_IMAGE, (1, 3, 3, 4), _IMAGE), False
+    ),
+    "dense-float.tflite": partial(_tflite, "FULLY_CONNECTED", _DENSE, True),
+    "gemm.onnx": partial(_onnx, "Gemm", [(1, 16)], [(16, 8), (8,)], (1, 8)),
+    "conv.onnx": partial(_onnx, "Conv", [(1, 2, 6, 6)], [(4, 2, 3, 3)], (1, 4, 4, 4)),
+    "mul.onnx": partial(_onnx, "Mul", [_ROW], [_ROW], _ROW),
+    "add.onnx": partial(_onnx, "Add", [(2, 3, 4)] * 2, [], (2, 3, 4)),
+    "relu.onnx": partial(_onnx, "Relu", [(1, 7)], [], (1, 7)),
+}
