@@ -59,8 +59,7 @@ VARIABLES = (
     Variable(
         "TINYMLAAS_COMPILERS",
         "command line, farm",
-        "folders with [compilers](../compilers.md#add-a-compiler) of your own, separated as in "
-        "`PATH`",
+        "folders with [compilers](../add-a-compiler.md) of your own, separated as in `PATH`",
     ),
     Variable("TINYMLAAS_DEBUG", "command line", "if set, an internal error prints its traceback"),
     Variable(

@@ -114,7 +114,7 @@ def test_models_are_checked_as_the_page_says() -> None:
 
 @pytest.mark.slow
 def test_a_compiler_is_added_as_the_page_says() -> None:
-    page = page_of("docs/compilers.md")
+    page = page_of("docs/add-a-compiler.md")
     (told,) = blocks(page, "toml")
     given = (ROOT / "examples" / "plugin" / "compiler.toml").read_text()
     assert told in given, "the page shows the example's own compiler.toml"

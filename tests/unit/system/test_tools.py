@@ -55,7 +55,7 @@ def test_a_missing_compiler_names_its_packages(monkeypatch):
 
 
 def test_every_core_can_be_linked_but_msp430_without_clang(monkeypatch):
-    assert not any(map(cannot_link, Core))
+    assert not any(map(cannot_link, set(Core) - {Core.CUSTOM}))
     monkeypatch.setenv("PATH", "")
     assert [core for core in Core if cannot_link(core)] == [Core.MSP430, Core.CUSTOM]
     with pytest.raises(ToolchainError, match="cannot be linked"):

@@ -55,7 +55,7 @@ def _facts(
         took = report_text.three_digits(chosen.milliseconds)
         cycles = "" if chosen.cycles is None else f": {chosen.cycles:,} cycles"
         yield "time", f"{took} ms{clock}{cycles}, {chosen.cycle_level}"
-    elif chosen.cycles is not None:  # no clock is known
+    elif chosen.chip and chosen.cycles is not None:  # no clock is known
         yield "time", f"{chosen.cycles:,} cycles, {chosen.cycle_level}"
     if chosen.microjoules is not None:
         power = board.timing.milliwatts if board and board.timing else None

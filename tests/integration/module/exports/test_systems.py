@@ -54,7 +54,10 @@ def assert_golden(said: str, module: Path) -> None:
 
 def both(first: str, second: str, show: str, entry: str) -> str:
     """Return a program that runs two modules."""
-    names = (first, second)
+    return program_for([first, second], show, entry)
+
+
+def program_for(names: list[str], show: str, entry: str) -> str:
     arena = "static _Alignas({1}_ARENA_ALIGN) uint8_t {0}_arena[{1}_ARENA_BYTES];"
     return "\n".join(
         [

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shutil
 import subprocess
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -102,6 +103,13 @@ def test_a_model_is_compiled_beside_them(installed: Installed, folder: Path) -> 
     model = ROOT / "examples" / "digits" / "digits.onnx"
     words = ("compile", str(model), "--board", "nucleo-l4r5zi", "--first", "--compiler", "native")
     assert "verified" in installed.run(installed.tinymlaas, *words, cwd=folder)
+
+
+@pytest.mark.slow
+def test_a_vendor_checks_a_compiler_with_the_wheel(installed: Installed, folder: Path) -> None:
+    shutil.copytree(ROOT / "examples" / "plugin", folder / "plugin")
+    words = ("compilers", "check", "plugin", "--board", "host")
+    assert "ok: plugin" in installed.run(installed.tinymlaas, *words, cwd=folder)
 
 
 @pytest.mark.parametrize("name", ["scheduler", "workers", "signer"])

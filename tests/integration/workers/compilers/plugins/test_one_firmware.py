@@ -1,0 +1,77 @@
+"""Modules of any two compilers link into one firmware, and both compute their golden outputs.
+
+All are put into the same firmware, two of each compiler, since those have the most in common.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.integration.module.exports import builds
+from tests.integration.module.exports.test_systems import program_for
+from tests.integration.workers.build.networks import BOARD, build_with
+from tests.integration.workers.compilers.plugins.vendor import vendor
+from tests.unit.project.project import PLUGIN
+from tinymlaas.client.conformance.models import MODELS
+from tinymlaas.models.summary import inspect
+from tinymlaas.module.archive import Archive, read_archive
+from tinymlaas.module.archive_layout import write_new
+from tinymlaas.module.exports.package import Release, files_of
+from tinymlaas.module.exports.systems import systems_named
+from tinymlaas.scheduler.candidates import Candidate, list_candidates, rejection
+from tinymlaas.storage import keys
+from tinymlaas.targets import catalog
+from tinymlaas.workers.compilers.interface import Compiler
+from tinymlaas.workers.compilers.registry import discover
+
+
+def two_modules(compiler: Compiler, candidate: Candidate, cache: Path) -> Iterator[Archive]:
+    """Yield modules with other weights of the first model that `candidate` builds and runs."""
+    target = catalog.get(BOARD).capability_class()
+    name = re.sub(r"\W", "_", f"{candidate.compiler.name}_{candidate.kernels}")
+    for make in MODELS.values():
+        if rejection(candidate, inspect(make(0), "model").summary, target):
+            continue
+        for seed in (0, 1):
+            given = (compiler, make(seed), "model", cache, candidate.kernels)
+            outcome, store, _ = build_with(
+                *given, prefix=f"{name}{seed}", options=candidate.options
+            )
+            assert outcome.report.status != "failed", outcome.report.reasons
+            if outcome.report.status != "verified":
+                break
+            yield read_archive(store.get(keys.module_archive(outcome.archive_digest)))
+        else:
+            return
+
+
+@pytest.mark.slow
+def test_modules_of_all_compilers_share_a_firmware(tmp_path: Path, caches: Path) -> None:
+    compilers = discover([PLUGIN, vendor(tmp_path / "scale")]).compilers
+    modules = [
+        archive
+        for candidate in list_candidates([each.describe() for each in compilers.values()])
+        for archive in two_modules(compilers[candidate.compiler.name], candidate, caches)
+    ]
+    makers = {archive.manifest.compiler.name for archive in modules}
+    print(*sorted(archive.manifest.name for archive in modules))
+    assert makers >= set(compilers) - {"cmsis-nn", "tflm"}  # these need a vendor's tree
+    names = [archive.manifest.name for archive in modules]
+    for name, archive in zip(names, modules, strict=True):
+        write_new(files_of(archive, *systems_named(["cmake"]), Release()), tmp_path / name)
+    libraries = [f"{name}/lib/lib{name}.a" for name in names]
+    for name, library in zip(names, libraries, strict=True):
+        listed = builds.run("arm-none-eabi-nm", "-gP", "--defined-only", library, cwd=tmp_path)
+        defined = re.findall(r"^(\S+) \w ", listed, re.MULTILINE)
+        assert defined
+        assert [each for each in defined if not each.startswith(f"{name}_")] == []
+    (tmp_path / "main.c").write_text(
+        program_for(names, "fputs(text, stdout)", "int main(void) { %s }")
+    )
+    flags = " ".join((f"{builds.M4}hard", *(f"-I{n}/include" for n in names)))
+    said = builds.gcc_m4(tmp_path, flags, "main.c", *libraries)
+    assert re.findall(r"(\w+): 5 of 5 golden samples are right", said) == names, said
