@@ -196,7 +196,7 @@ class Consumer(Link):
                 properties.reply_to,
                 _text(method.routing_key),
                 _correlation(properties.correlation_id),
-                max(counted if isinstance(counted, int) else 0, int(method.redelivered)),
+                max(counted if isinstance(counted, int) else 0, 1) if method.redelivered else 0,
             )
         )
 

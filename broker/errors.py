@@ -70,6 +70,10 @@ def errors(what: str) -> Iterator[None]:
         raise BrokerError(
             f"cannot {what}: RabbitMQ refuses the login; check TINYMLAAS_AMQP_URL"
         ) from error
+    except exceptions.ConnectionBlockedTimeout as error:
+        raise BrokerBlocked(
+            f"cannot {what}: RabbitMQ takes no messages during a memory or disk alarm"
+        ) from error
     except exceptions.ChannelClosedByBroker as error:
         if error.reply_code == ACCESS_REFUSED:
             raise NotAllowed(f"cannot {what}: {error.reply_text}") from error

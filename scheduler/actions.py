@@ -358,7 +358,9 @@ class Actions:
     def awaited(self, digest: str) -> str | None:
         """Return the service whose outage holds up an action, if there is one."""
         action = self._actions.get(digest)
-        return action and (action.waits_for or self.pool(action.need.pool).workers.awaited(digest))
+        if action is None:
+            return None
+        return action.waits_for or self.pool(action.need.pool).workers.awaited(digest)
 
     def any_waits(self) -> bool:
         """Return whether an outage may hold up any action."""

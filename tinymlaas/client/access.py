@@ -311,6 +311,7 @@ class Access:
             Refused: its request, sent by this client, was not taken.
             NoScheduler: none has answered within `seconds`.
         """
+        busy: tuple[str, ...] = ()
         for pause in (*_DOUBTS, 0.0):
             end, unread = None, False
             try:
@@ -332,10 +333,11 @@ class Access:
             if unread and (end := self.end(key)) is not None:
                 return self.ended(end)
             self._check_busy(key)
+            busy = found.reasons
             time.sleep(pause)
         if (end := self.end(key)) is not None:
             return self.ended(end)
-        raise self.unknown(key, found.reasons)
+        raise self.unknown(key, busy)
 
     def _standing(
         self, key: EventKey, seconds: float, *, details: bool = False

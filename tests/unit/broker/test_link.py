@@ -125,3 +125,13 @@ def test_what_comes_after_a_long_answer_has_its_own_time() -> None:
     assert closed == [0]
     later.pop()()
     assert closed == [1]
+
+
+@pytest.mark.parametrize(("redelivered", "earlier"), [(False, 0), (True, 3)])
+def test_a_sender_cannot_make_its_message_look_redelivered(redelivered: bool, earlier: int) -> None:
+    """A redelivered request passes the limits, as it may have been accepted before."""
+    consumer = Consumer("amqp://localhost", "test", [Subscription("q", 1)])
+    method = SimpleNamespace(delivery_tag=1, routing_key="k", redelivered=redelivered)
+    sent = SimpleNamespace(headers={"x-delivery-count": 3}, reply_to=None, correlation_id=None)
+    consumer._on_message("q", None, method, sent, b"")
+    assert consumer._inbox.get().earlier == earlier
