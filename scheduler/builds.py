@@ -10,6 +10,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Mapping, Sequence
 
+from tinymlaas.contract.compiler_names import NATIVE
 from tinymlaas.contract.history import RaceRecord
 from tinymlaas.contract.jobs import Outcome
 from tinymlaas.contract.messages import JobState
@@ -212,8 +213,11 @@ def _judged(plan: Plan, work: JudgeTask, end: TaskEnd) -> None:
 
 
 def _ordered(needs: list[WorkItem], plan: Plan, races: Sequence[RaceRecord]) -> list[WorkItem]:
-    """Return `needs`. If the job may end early, the most promising come first."""
+    """Return `needs`. If the job may end early, the most promising come first.
+
+    Else the vendors' do, which take longest: ours are built meanwhile.
+    """
     if not plan.early_end.any:
-        return needs
+        return sorted(needs, key=lambda need: candidate_of(need).compiler == NATIVE)
     weights = plan.order.race.of(plan.order.objective)
     return [needs[i] for i in promise([candidate_of(need) for need in needs], races, weights)]

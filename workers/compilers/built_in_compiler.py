@@ -16,6 +16,7 @@ from tinymlaas.workers.compilers.interface import UNSUPPORTED_FILE, Output, task
 from tinymlaas.workers.compilers.output_check import read_compiled, read_unsupported
 
 _PROGRAM = "tinymlaas.compiler"
+_IMPORTED: set[tuple[str, ...]] = set()  # the heavy modules that jobs of this process have needed
 
 
 class _Plugin(Protocol):
@@ -90,16 +91,21 @@ class BuiltInCompiler:
 
         description = self.describe()
         variables = self._variables()
-        heavy = getattr(self._plugin(), "needs_preload", None)
+        needs = getattr(self._plugin(), "needs_preload", None)
+        heavy = self._preload if needs is None or needs(task) else ()
+        # A process of their own pays off from the second job on; the first imports them itself.
+        again = heavy in _IMPORTED or sandbox.settings().folder is not None
+        _IMPORTED.add(heavy)
         files = sandbox.call(
             compile_built_in,
             self._module,
             task_files(task, model),
             variables,
+            heavy,
             step=WorkKind.COMPILE,
             what=f"{description.name} compile",
             readable=_folders(variables),
-            preload=self._preload if heavy is None or heavy(task) else (),
+            preload=heavy if again else (),
             imports=self._imports(task),
         )
         if UNSUPPORTED_FILE in files:

@@ -4,19 +4,25 @@ from __future__ import annotations
 
 import importlib
 import os
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
 from tinymlaas.contract.compiler import Compiled, CompileTask, Estimate, Unsupported
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.sandbox.job_files import Files
+from tinymlaas.system import startup
 from tinymlaas.workers.compilers.external_job import OUT, TASK, read_out, write_task
 from tinymlaas.workers.compilers.interface import COMPILED_FILE, TASK_FILE, UNSUPPORTED_FILE
 
 
-def compile_built_in(module: str, task: Files, variables: Mapping[str, str]) -> Files:
-    """Compile `task` with the plugin `module`; return the files that it wrote."""
+def compile_built_in(
+    module: str, task: Files, variables: Mapping[str, str], heavy: Sequence[str] = ()
+) -> Files:
+    """Compile `task` with the plugin `module`, which needs `heavy`; return the files it wrote."""
+    with startup.importing():
+        for name in heavy:
+            importlib.import_module(name)
     write_task(task)
     compile_folder(_plugin(module, variables), TASK, OUT)
     return read_out()
