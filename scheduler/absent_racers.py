@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-
 from tinymlaas.contract.compiler import CompilerDescription
 from tinymlaas.contract.compiler_names import ALL, AUTO, NATIVE, RACES
 from tinymlaas.contract.report import candidate_name
 from tinymlaas.scheduler.candidates import candidate_of
 from tinymlaas.scheduler.jobs import CandidateRow, Plan
+from tinymlaas.scheduler.pools import KnownPools
+
+_NOT_INSTALLED = "not installed: see 'tinymlaas doctor'"
 
 
-def leave_out(plan: Plan, described: Sequence[CompilerDescription]) -> None:
+def leave_out(plan: Plan, pools: KnownPools) -> None:
     """Take from the table the kernels that are not installed, and compilers that cannot win.
 
     The rules read only the order, the model's summary and the descriptions, so the same request
@@ -19,7 +20,7 @@ def leave_out(plan: Plan, described: Sequence[CompilerDescription]) -> None:
     """
     if plan.order.compiler not in RACES:
         return
-    compilers, table = {each.name: each for each in described}, plan.table
+    compilers, table = {each.name: each for each in pools.described()}, plan.table
     plan.table = []
     for row in table:
         if row.need is None:
@@ -32,6 +33,8 @@ def leave_out(plan: Plan, described: Sequence[CompilerDescription]) -> None:
             plan.absent.setdefault(*absence)
     if not plan.table and not plan.reserve:  # only they can say why there is no module
         plan.table, plan.absent = table, {}
+    if pools.not_installed:
+        plan.absent[", ".join(pools.not_installed)] = _NOT_INSTALLED
 
 
 def _not_installed(

@@ -247,7 +247,7 @@ class Planner:
             state = JobState.FAILED if away else JobState.REJECTED
             shared.ending.end(job, state, error.reasons)
             return
-        leave_out(plan, shared.pools.described())
+        leave_out(plan, shared.pools)
         reserve_called_up(plan)
         plan.places = {each.need.action: each for each in plan.table if each.need is not None}
         if plan.places:

@@ -151,6 +151,7 @@ class KnownPools:
         self._descriptions: dict[str, PoolDescription] = {}
         self._described: tuple[CompilerDescription, ...] | None = None
         self._since: float | None = None
+        self.not_installed: Sequence[str] = ()  # compilers that a laptop could have
 
     def waited(self, now: float) -> float:
         """Return for how many seconds jobs have waited for missing pools."""

@@ -26,6 +26,7 @@ from tinymlaas.signing.verify import TrustedKey
 from tinymlaas.storage import keys
 from tinymlaas.storage.port import ObjectNotFound
 from tinymlaas.targets import catalog
+from tinymlaas.workers.compilers.built_in_table import BUILT_IN
 
 
 class LocalConnection(Events):
@@ -121,8 +122,12 @@ class LocalFarm:
                 f"{files[0].name} is compiled as int8: for a float module leave out --calibration"
             )
         if order.compiler in RACES:
-            missing = sorted(self._engine.registry.unavailable.items())
-            self.remarks += [f"compiler {name} was not tried: {why}" for name, why in missing]
+            self.remarks += [
+                f"compiler {name} was not tried: {why}"
+                for name, why in sorted(self._engine.registry.unavailable.items())
+                # The result's one line is enough, unless more than a racer is lacking.
+                if name not in BUILT_IN or BUILT_IN[name].without
+            ]
             self._introduce_accelerator(order)
         self.remarks += notice(self._engine.signer.made)
         return order

@@ -8,7 +8,10 @@ from tests.unit.scheduler.facts import compiler
 from tests.unit.scheduler.world import World, request
 from tinymlaas.contract.compiler import SitsOut
 from tinymlaas.contract.jobs import Outcome
+from tinymlaas.contract.pool_messages import WorkerSeen, WorkerStanding
 from tinymlaas.contract.report import CandidateReport
+from tinymlaas.contract.wire import parse
+from tinymlaas.scheduler.pools import KnownPools
 from tinymlaas.workers.compilers.cmsis_nn import plugin as cmsis_nn
 from tinymlaas.workers.compilers.native import plugin as native
 from tinymlaas.workers.compilers.tvm import plugin as tvm
@@ -135,3 +138,38 @@ def test_workers_from_before_native_go_on_compiling(choice):
     )
     assert world.records["t", "j"].data.state == "done"
     assert not notes(world)
+
+
+def heartbeat(pools: KnownPools, pool: str, *, stands_in: bool = True) -> None:
+    standing = WorkerStanding(
+        pool=pool,
+        worker=pool,
+        service="s",
+        description=described(pool),
+        native=described("native") if stands_in else None,
+    )
+    sent = WorkerSeen(id="1", source="test", data=standing).encoded()
+    assert "native" not in json.loads(sent)["data"], "older schedulers would refuse it"
+    pools.on_heartbeat(parse(sent, WorkerSeen).data)
+
+
+@pytest.mark.parametrize("expected", [("cmsis-nn", "tvm"), ("cmsis-nn", "native", "tvm")])
+def test_former_pools_stand_in_until_native_has_a_worker(expected):
+    pools = KnownPools(expected, "s")
+    assert pools.needed("native")
+    assert pools.needed("cmsis-nn/portable")
+    heartbeat(pools, "cmsis-nn")
+    assert (pools.host("native"), pools.needed("native")) == ("cmsis-nn", [])
+    assert pools.needed("auto") == pools.needed("tvm") == ["tvm"]
+    heartbeat(pools, "tvm")
+    assert pools.host("native") == "tvm"
+    heartbeat(pools, "native", stands_in=False)
+    assert pools.host("native") == "native"
+    assert sorted(each.name for each in pools.described()) == sorted(REAL)
+
+
+def test_compilers_that_are_not_installed_are_in_the_line():
+    world = farm(pools=("native",))
+    world.core.known.not_installed = ("tvm",)
+    raced(world)
+    assert notes(world) == ["did not race: tvm (not installed: see 'tinymlaas doctor')"]

@@ -48,6 +48,7 @@ from tinymlaas.storage.accuracies import known_accuracy, known_check
 from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.targets import catalog
 from tinymlaas.workers.build.candidate import Workbench
+from tinymlaas.workers.compilers.built_in_table import BUILT_IN
 from tinymlaas.workers.compilers.external_compiler import CommandCompiler
 from tinymlaas.workers.compilers.registry import discover
 from tinymlaas.workers.tasks.task_end import end_of
@@ -123,6 +124,7 @@ class Engine:
         pools = (*self.registry.compilers, PREPARE_POOL)
         core = _Core(_POLICY, clock, catalog.get, pools, self._service, trail=self._display)
         core.workers = self._workers
+        core.known.not_installed = sorted(self.registry.unavailable.keys() & BUILT_IN.keys())
         ports = Ports(
             JoinedSources(*self._sources.values()),
             {role.value: role for role in Role},

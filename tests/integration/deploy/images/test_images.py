@@ -137,16 +137,16 @@ def test_every_board_keeps_its_c_library(images):
     "board", [M55, "rpi-pico", "esp32-c3-devkitm-1", "arduino-mega2560", "msp-exp430fr5994", "host"]
 )
 def test_every_toolchain_and_simulator_works(client, tmp_path, board):
-    check_job(client, tmp_path, INT8, board, "cmsis-nn")
+    check_job(client, tmp_path, INT8, board, "native")
 
 
 def test_tvm_compiles_a_float_model(client, tmp_path):
-    check_job(client, tmp_path, FLOAT, M55, "tvm")
+    check_job(client, tmp_path, FLOAT, M55, "tvm/alone")
 
 
 def test_a_model_is_quantised(client, tmp_path):
     more = {"calibration": DIGITS / "calibration_digits.npz", "quantised_only": True}
-    check_job(client, tmp_path, FLOAT, "nucleo-l4r5zi", "cmsis-nn", **more)
+    check_job(client, tmp_path, FLOAT, "nucleo-l4r5zi", "native", **more)
 
 
 def test_the_scheduler_serves_a_job_and_its_pages(farm, client, tmp_path):
@@ -155,7 +155,7 @@ def test_the_scheduler_serves_a_job_and_its_pages(farm, client, tmp_path):
         return output("curl", "-fsS", "--noproxy", "*", "--oauth2-bearer", token, url, *more)
 
     token = farm.cluster.data("Secret", "tenant-acme")["api-token"]
-    fields = ("job_id=web", "board=nucleo-l4r5zi", "compiler=cmsis-nn", f"model=@{INT8}")
+    fields = ("job_id=web", "board=nucleo-l4r5zi", "compiler=native", f"model=@{INT8}")
     curl(token, "/v1/jobs", *(f"-F{each}" for each in fields), f"-Fdata=@{DIGITS}/test_digits.npz")
     assert client.result("web", 900).status is JobState.DONE
     assert curl(token, "/v1/jobs/web/module", "-o", tmp_path / "zip", "-w%{http_code}") == "200"

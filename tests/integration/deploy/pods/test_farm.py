@@ -36,7 +36,7 @@ def client(farm: Farm, tmp_path: Path) -> Iterator[Client]:
 
 def submit(client: Client, name: str) -> Job:
     """Order a module of that name, which is another action for each name."""
-    return client.submit(DIGITS, "nucleo-l4r5zi", name=name, compiler="tvm")
+    return client.submit(DIGITS, "nucleo-l4r5zi", name=name, compiler="tvm/alone")
 
 
 def test_a_job_comes_out_verified_and_signed(farm: Farm, client: Client, tmp_path: Path) -> None:

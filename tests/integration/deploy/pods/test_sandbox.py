@@ -88,7 +88,7 @@ def test_every_step_runs_inside(board: str, simulator: str, tmp_path: Path) -> N
     assert status == 0, said[-4000:]
     report = json.loads(said[said.index("{") :])
     candidates = {(each["compiler"], each["status"]) for each in report["candidates"]}
-    assert ("cmsis-nn", "verified") in candidates
+    assert ("native", "verified") in candidates
     assert ("tvm", "verified") in candidates
     assert report["quantisation"] is not None
     chosen = report["candidates"][report["chosen"]]

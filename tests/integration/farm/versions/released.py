@@ -1,4 +1,4 @@
-"""The first released version, from the repository's history."""
+"""Released versions, from the repository's history."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ _FOLDERS = ("broker", "deploy", "scheduler", "storage", "tinymlaas", "workers")
 
 
 @contextlib.contextmanager
-def released() -> Iterator[Path]:
-    """Return a folder with its packages and manifests."""
-    asked = ["git", "archive", "--format=tar", RELEASED, *_FOLDERS]
+def released(commit: str = RELEASED) -> Iterator[Path]:
+    """Return a folder with the packages and manifests of `commit`, by default the first."""
+    asked = ["git", "archive", "--format=tar", commit, *_FOLDERS]
     found = subprocess.run(asked, cwd=ROOT, capture_output=True, check=False)
     if found.returncode:
         pytest.skip(optional(f"no history here: {found.stderr.decode().strip()[:200]}"))

@@ -86,7 +86,7 @@ def test_a_pools_key_signs_no_evidence() -> None:
 
 def test_affected_modules_are_found_by_version(user: Cli, modules: Modules) -> None:
     digest = sha256(modules("digits").read_bytes())
-    found = user("affected", "--compiler", "CMSIS-NN/portable", "--json").json["modules"]
+    found = user("affected", "--compiler", "Native/portable", "--json").json["modules"]
     (version,) = (each["version"] for each in found if each["digest"] == digest)
     ran = user("affected", "--compiler", "native", "--version", f"<{version}")
     assert ran.out.startswith("affected: 0 of ")

@@ -204,7 +204,8 @@ _IN_C = {
 
 
 def _case(model: Callable[..., bytes], samples: np.ndarray, *faults: str) -> Case:
-    return Case(model, samples, lambda fault: Misled("native", model(fault)), faults, "portable")
+    kernels = "tvm" if model in (classifier, forest, embedding) else "portable"
+    return Case(model, samples, lambda fault: Misled("native", model(fault)), faults, kernels)
 
 
 _FEATURES = MEAN + SPREAD * normal(6, 400, 4)

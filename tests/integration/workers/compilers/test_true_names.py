@@ -1,0 +1,107 @@
+"""A vendor's name is on a module only if the vendor's code made it or is in it."""
+
+from __future__ import annotations
+
+import json
+import zipfile
+from base64 import b64decode
+from importlib import metadata
+from pathlib import Path
+
+import pytest
+
+from tests.integration.cli.runner import Cli, Ran
+from tests.unit.compiler.onnx_networks import Net
+from tests.unit.project.project import DIGITS
+from tinymlaas import __version__
+from tinymlaas.workers.compilers.built_in_table import BUILT_IN, FOR_ACCELERATORS
+
+BOARD = "nucleo-l4r5zi"
+FLOAT, INT8 = DIGITS / "digits.onnx", DIGITS / "digits_int8.tflite"
+TABLE = BUILT_IN | FOR_ACCELERATORS
+_BOARDS = {"ethos-u": "corstone-300-u55-128", "gpu": "gpu"}
+_NEED_A_TREE = ("cmsis-nn",)
+
+
+def without(package: str, folder: Path) -> dict[str, str]:
+    """Return the variables under which `package` seems installed, but cannot be imported."""
+    top = folder / "broken" / package.partition(".")[0]
+    top.mkdir(parents=True)
+    (top / "__init__.py").write_text("raise ImportError('it is not really here')\n")
+    return {"PYTHONPATH": str(top.parent)}
+
+
+def made_by(ran: Ran) -> set[str]:
+    """Return compilers and kernels of the candidates that have a module."""
+    found = ran.json.get("candidates", ())
+    return {c[name] for c in found for name in ("compiler", "kernels") if c["module_digest"]}
+
+
+def records(ran: Ran) -> tuple[dict, dict[str, str], str]:
+    """Return a module's compiler by its manifest, the parts in its bill, and its provenance."""
+    assert ran.status == 0, ran.err
+    with zipfile.ZipFile(ran.json["module"]) as module:
+        used = json.loads(module.read("manifest.json"))["compiler"]
+        parts = json.loads(module.read("sbom.cdx.json"))["components"]
+    envelope = json.loads(Path(f"{ran.json['module']}.intoto.jsonl").read_text())
+    bill = {part["name"]: part.get("version") for part in parts}
+    return used, bill, b64decode(envelope["payload"]).decode()
+
+
+def sine(folder: Path) -> Path:
+    """A model with a layer of ours, and an operator for which we have no kernel."""
+    n = Net(1, 4)
+    (folder / "sine.onnx").write_bytes(n.model(n("Sin", n.dense("x", 4, 4))))
+    return folder / "sine.onnx"
+
+
+@pytest.mark.wide("tvm", "cmsis-nn")
+@pytest.mark.parametrize("name", sorted(TABLE.keys() - {"native"}))
+def test_without_the_vendors_code_no_module_has_its_name(name: str, cli: Cli, tmp_path: Path):
+    hidden = {} if name in _NEED_A_TREE else without(TABLE[name].requires, tmp_path)
+    model = FLOAT if name in ("tvm", "emx") else INT8
+    asked = ("--board", _BOARDS.get(name, BOARD), "--compiler", name, "--json")
+    ran = cli("compile", model, *asked, **hidden)
+    assert name not in made_by(ran)
+    if name not in ("tvm", "cmsis-nn"):
+        assert ran.status != 0 or "native" in made_by(ran)
+        return
+    used, bill, provenance = records(ran)  # these were our compiler's names
+    assert (used["name"], used["version"], bill["native"]) == ("native", __version__, __version__)
+    assert not {"tvm", "apache-tvm", "cmsis-nn"} & bill.keys()
+    assert "tvm" not in provenance
+    assert "cmsis" not in provenance
+    assert any("now called native" in note for note in ran.json["notes"])
+
+
+def test_tvm_and_native_both_race_for_the_digits(cli: Cli) -> None:
+    ran = cli("compile", FLOAT, "--board", BOARD, "--json")
+    verified = {c["compiler"] for c in ran.json["candidates"] if c["status"] == "verified"}
+    assert verified >= {"native", "tvm"}
+    (line,) = (note for note in ran.json["notes"] if note.startswith("did not race: "))
+    assert "cmsis-nn" in line
+    used, bill, _ = records(
+        cli("compile", FLOAT, "--board", BOARD, "--compiler", "tvm/alone", "--json")
+    )
+    assert used["name"] == "tvm"
+    assert used["version"] == bill["tvm"] == metadata.version("apache-tvm")
+
+
+def test_a_module_of_ours_with_layers_of_tvms_names_both(cli: Cli, tmp_path: Path) -> None:
+    asked = ("compile", sine(tmp_path), "--board", BOARD, "--compiler", "native", "--json")
+    ran, version = cli(*asked), metadata.version("apache-tvm")
+    used, bill, provenance = records(ran)
+    assert [(c["compiler"], c["kernels"]) for c in ran.json["candidates"]] == [("native", "tvm")]
+    assert (used["name"], used["kernels"]) == ("native", f"tvm {version}")
+    assert (bill["native"], bill["tvm"]) == (__version__, version)
+    assert f"tvm {version}" in provenance
+    found = cli("affected", "--compiler", "tvm", "--version", version).out
+    assert f"native {__version__} with tvm {version} " in found
+    assert "affected: 0 of 1" in cli("affected", "--compiler", "tvm", "--version", "<0.20").out
+
+
+@pytest.mark.slow
+def test_such_a_module_needs_tvm_and_is_rebuilt(cli: Cli, tmp_path: Path) -> None:
+    asked = ("compile", sine(tmp_path), "--board", BOARD, "--compiler", "native", "--json")
+    assert not made_by(cli(*asked, **without("tvm", tmp_path)))
+    assert cli("rebuild", cli(*asked).json["module"], "--json").json["identical"]

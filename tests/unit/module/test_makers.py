@@ -1,0 +1,66 @@
+"""`affected` finds a module by who really made it, whatever an older record says."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.unit.module import modules
+from tinymlaas.client.audit.affected import search
+from tinymlaas.contract.digest import sha256
+from tinymlaas.module.archive_layout import pack
+from tinymlaas.storage import keys
+from tinymlaas.storage.memory import MemoryStore
+
+OURS, TVMS = b"static void net_run_l0(void) {}", b"static void k0_sin(float *a) {}"
+RECORDS = {
+    "old_ours": ("cmsis-nn", "7.0", "portable", OURS),
+    "old_float": ("tvm", "0.27.0.post1", "generated", OURS),
+    "old_mixed": ("tvm", "0.27.0.post1", "generated", TVMS),
+    "old_arm": ("cmsis-nn", "7.0+tree.0123456789ab", "arm", OURS),
+    "ours": ("native", "0.2.0", "portable", OURS),
+    "mixed": ("native", "0.2.0", "tvm 0.28.0", TVMS),
+    "arm": ("cmsis-nn", "7.0.0+tree.0123456789ab", "arm", OURS),
+    "both": ("tflm", "git.90b983c2b3f1", "cmsis-nn 6.0.0+tree.0123456789ab", OURS),
+}
+
+
+@pytest.fixture(scope="module")
+def store() -> MemoryStore:
+    made = MemoryStore()
+    for name, (compiler, version, kernels, source) in RECORDS.items():
+        facts = {"name": compiler, "version": version, "kernels": kernels}
+        used = modules.manifest().compiler.model_copy(update=facts)
+        members = {f"include/{name}.h": b"", f"lib/lib{name}.a": b"", "src/model.c": source}
+        data = pack(modules.manifest(name=name, compiler=used), members)
+        made.put(keys.module_archive(sha256(data)), data)
+    return made
+
+
+@pytest.mark.parametrize(
+    ("compiler", "version", "found"),
+    [
+        ("native", "", "mixed old_float old_mixed old_ours ours"),
+        ("native", "<0.2", "old_float old_mixed old_ours"),
+        ("native/portable", "", "old_float old_ours ours"),
+        ("native/tvm", "", "mixed old_mixed"),
+        ("tvm", "0.28", "mixed"),
+        ("tvm", "0.27", "old_float old_mixed"),
+        ("cmsis-nn", "<7", "both old_arm"),
+        ("cmsis-nn/portable", "7.0", "old_ours"),
+        ("cmsis-nn/arm", "", "arm old_arm"),
+    ],
+)
+def test_who_is_affected(store: MemoryStore, compiler: str, version: str, found: str) -> None:
+    assert [each.name for each in search(store, "", compiler, version, "").modules] == found.split()
+
+
+def test_it_says_what_an_older_record_gets_wrong(store: MemoryStore) -> None:
+    said = {
+        each.name: ([f"{by.name} {by.version}" for by in each.made_by], each.remark)
+        for each in search(store, "", "", "", "").modules
+    }
+    none = "recorded as tvm 0.27.0.post1, but none of its code is in it"
+    assert said["old_float"] == (["native unknown"], none)
+    assert said["old_mixed"][0] == ["native unknown", "tvm 0.27.0.post1"]
+    assert said["old_arm"][0] == ["cmsis-nn unknown"]
+    assert said["mixed"] == (["native 0.2.0", "tvm 0.28.0"], "")
