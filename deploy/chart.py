@@ -63,6 +63,7 @@ def write(folder: Path, images: Mapping[str, tuple[str, str]]) -> None:
     farm = {
         "objects": unhashed(render.objects(render.K8S / "base" / "namespaced")),
         "components": [{"name": name, **_component(_folder_of(name))} for name in names],
+        "devices": _component(_folder_of("devices"))["objects"],
         "images": pinned,
         "clusterKinds": sorted(OF_THE_CLUSTER),
     }

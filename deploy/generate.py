@@ -3,7 +3,8 @@
 The component prometheus-operator contains the rules of ``deploy/prometheus/rules/``, because
 kustomize cannot copy a file into an object's field. The component rabbitmq-operator contains the
 roles of ``deploy/roles.json``, and that of KEDA, as objects of RabbitMQ's operator. Two
-more contain the seccomp profile of ``deploy/node/``, and the list of Secrets.
+more contain the seccomp profile of ``deploy/node/``, and the list of Secrets. The component keda
+has an autoscaler for each pool.
 """
 
 from __future__ import annotations
@@ -18,8 +19,10 @@ from typing import Any
 import yaml
 
 from deploy import rabbitmq
-from deploy.secrets import OPERATOR, SCALER, keys_made
-from tinymlaas.farm.roles import tenant_role
+from deploy.secrets import OPERATOR, POOLS, SCALER, keys_made
+from tinymlaas.broker.topology import Names
+from tinymlaas.contract.pool_messages import PREPARE_POOL
+from tinymlaas.farm.roles import tenant_role, worker_role
 
 _HERE = Path(__file__).parent
 _COMPONENTS = _HERE / "k8s" / "components"
@@ -49,6 +52,7 @@ def files() -> dict[Path, Callable[[], str]]:
         _COMPONENTS / "rabbitmq-operator" / "users.yaml": users,
         _COMPONENTS / "security-profiles-operator" / "profile.yaml": seccomp_profile,
         _COMPONENTS / "external-secrets" / "secrets.yaml": external_secrets,
+        _COMPONENTS / "keda" / "scaled.yaml": scaled,
     }
 
 
@@ -116,6 +120,53 @@ def external_secrets() -> str:
         if kind == "Secret"
     ]
     return _written(made, "deploy/secrets.py")
+
+
+def scaled() -> str:
+    """Return KEDA's ScaledObject for each pool."""
+    return _written([*map(_scaled, POOLS)], "deploy/generate.py")
+
+
+def _scaled(pool: str) -> dict[str, Any]:
+    # A pool's queue never has more tasks than the pool has workers. It keeps a fifth of them
+    # spare, and the busy ones alive while no scheduler answers.
+    queue = {
+        "protocol": "http",
+        "mode": "QueueLength",
+        "value": "0.8",
+        "queueName": Names().pool(pool),
+        "excludeUnacknowledged": "false",
+    }
+    # All other tasks wait in the scheduler. A new pod takes as long as several tasks.
+    backlog = {
+        "url": "http://scheduler.tinymlaas.svc:9100/backlog",
+        "valueLocation": f"pools.{pool}",
+        "targetValue": "4",
+    }
+    # The autoscaler chooses blindly whom it ends; a busy worker then drains.
+    down = {
+        "stabilizationWindowSeconds": 300,
+        "policies": [{"type": "Percent", "value": 50, "periodSeconds": 60}],
+    }
+    return {
+        "apiVersion": "keda.sh/v1alpha1",
+        "kind": "ScaledObject",
+        "metadata": {"name": worker_role(pool)},
+        "spec": {
+            "scaleTargetRef": {"name": worker_role(pool)},
+            "pollingInterval": 10,
+            "cooldownPeriod": 600,
+            # Jobs are planned for a compiler only once one of its workers has described it.
+            **({} if pool == PREPARE_POOL else {"initialCooldownPeriod": 1800}),
+            "minReplicaCount": 0,
+            "maxReplicaCount": 20,
+            "advanced": {"horizontalPodAutoscalerConfig": {"behavior": {"scaleDown": down}}},
+            "triggers": [
+                {"type": "rabbitmq", "authenticationRef": {"name": "rabbitmq"}, "metadata": queue},
+                {"type": "metrics-api", "metadata": backlog},
+            ],
+        },
+    }
 
 
 def _written(made: list[dict[str, Any]], source: str) -> str:

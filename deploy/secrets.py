@@ -34,7 +34,7 @@ from tinymlaas.signing.provenance import pool_builder
 from tinymlaas.storage import rights as in_bucket
 from tinymlaas.system import files
 
-POOLS = ("tvm", "tflm", "cmsis-nn", PREPARE_POOL)
+POOLS = ("native", "tvm", "tflm", "cmsis-nn", PREPARE_POOL)
 OPERATOR, SCALER = "operator", "scaler"
 STATUS, API_TOKENS = "status-page", "api-tokens"
 _STATE, _OUT, _TENANTS, _KEYS = "passwords.json", "secrets.yaml", "tenants.yaml", "keys"
@@ -42,7 +42,7 @@ _OPTIONS, _STORE = "options.json", "store"
 _NOTHING = on_broker.Rights()
 _NAMES = {
     "namespace": "[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?",
-    "bucket": "[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]",
+    "bucket": "[a-z0-9][a-z0-9.-]{1,61}[a-z0-9](/.*)?",
 }
 # Neither `kubectl apply` nor RabbitMQ's definitions remove these.
 _REMOVE = """\
@@ -92,7 +92,10 @@ def main(arguments: Sequence[str] | None = None) -> int:
     )
     kept = parser.add_argument_group("kept for the next run")
     kept.add_argument(
-        "--pool", action="append", metavar="NAME", help="default: all that tinymlaas has"
+        "--add-pool", action="append", default=[], metavar="NAME", help="besides the present ones"
+    )
+    kept.add_argument(
+        "--pool", action="append", metavar="NAME", help=f"default: {', '.join(POOLS)}"
     )
     for name in ("namespace", "prefix", "bucket"):
         kept.add_argument(f"--{name}", metavar="NAME", help=f"{getattr(SecretsSpec, name)!r}")
@@ -102,6 +105,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
     asked = parser.parse_args(arguments)
     try:
         options = {**_loaded(asked.out / _OPTIONS), **_given(asked)}
+        if asked.add_pool:
+            options["pool"] = [*dict.fromkeys([*options.get("pool", POOLS), *asked.add_pool])]
         wanted = _wanted(asked, options)
         print(write(wanted, asked.out))
         _save(asked.out / _OPTIONS, options)
@@ -198,9 +203,11 @@ def _tenants(wanted: SecretsSpec) -> list[dict[str, Any]]:
     return [*map(rabbitmq.user, rights), *rabbitmq.permissions(on_broker.permissions(rights))]
 
 
-def keys_made(pools: Iterable[str] = POOLS) -> dict[tuple[str, str], set[str]]:
+def keys_made(
+    pools: Iterable[str] = POOLS, tenants: Iterable[str] = ()
+) -> dict[tuple[str, str], set[str]]:
     """Return the objects that this module creates, by kind and name, with their keys."""
-    wanted = SecretsSpec(tuple(pools), ())
+    wanted = SecretsSpec(tuple(pools), tuple(tenants))
     made = _objects(wanted, _State(None), None)
     found = {(each["kind"], each["metadata"]["name"]): set(each["stringData"]) for each in made}
     return found | {("ConfigMap", "keyring"): {"keyring.json"}}

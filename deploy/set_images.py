@@ -24,6 +24,7 @@ UNSET = "sha256:" + 64 * "0"
 OVERLAYS = Path(__file__).parent / "k8s" / "overlays"
 _NO_POD = "private-farm"  # built with the others, but no part of a cluster
 _OURS = "tinymlaas/"
+_SMALLEST = f"{_OURS}scheduler"
 _DIGEST = re.compile(r"sha256:[0-9a-f]{64}")
 _HEAD = """\
 # Written by `python -m deploy.set_images`; a digest of zeros stands for one that is not known yet.
@@ -45,7 +46,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         if not found:
             raise UsageError("give --metadata FILE or --image NAME=REPOSITORY@sha256:…")
         if asked.overlay == "nodes":  # it runs only the smallest image of a build
-            found = {n: found[n] for n in found if not n.startswith(f"{_OURS}worker-")}
+            found = {n: found[n] for n in found if n == _SMALLEST or not n.startswith(_OURS)}
         write(path, found)
     except TinymlaasError as error:
         for reason in error.reasons:

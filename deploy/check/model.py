@@ -41,8 +41,8 @@ class Finding:
 
 @dataclass(frozen=True)
 class Pod:
-    """A pod as its owner makes it. `owner` is the owner's kind and name, `replicas` None where an
-    autoscaler says how many.
+    """A pod as its owner makes it. `owner` is the owner's kind and name, `replicas` None where
+    the manifests leave the number to kubectl or an autoscaler.
     """
 
     owner: str

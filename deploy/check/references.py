@@ -12,8 +12,8 @@ from deploy.secrets import POOLS, keys_made
 from tinymlaas.broker.topology import Names, topology
 from tinymlaas.contract.pool_messages import PREPARE_POOL
 from tinymlaas.farm.environment import POOLS_VARIABLE
-from tinymlaas.farm.roles import SCHEDULER, worker_role
-from tinymlaas.settings import PREFIX_VARIABLE
+from tinymlaas.farm.roles import SCHEDULER, tenant_role, worker_role
+from tinymlaas.settings import PREFIX_VARIABLE, TENANT_VARIABLE
 
 # Created by hand for a cluster (docs/kubernetes.md), besides what `deploy.secrets` creates.
 BY_HAND = {("Secret", "registry"), ("Secret", "status-page-tls"), ("Secret", "farm-tls")}
@@ -25,6 +25,7 @@ OF_THE_CLUSTER = {
     "SecurityContextConstraints",
 }
 _AMQPS = 5671
+_TENANT = "tinymlaas.dev/tenant"
 _KEY = "signing-key-"
 _EVICTION = "unhealthyPodEvictionPolicy"
 _PRIORITIES = {"system-cluster-critical", "system-node-critical"}
@@ -85,8 +86,11 @@ def _made(overlay: Overlay) -> Mapping[tuple[str, str], set[str]]:
     """Return what `deploy.secrets` creates for the pools of this overlay."""
 
     def made() -> dict[tuple[str, str], set[str]]:
-        labelled = (pod.labels.get("tinymlaas.dev/pool") for pod in overlay.pods)
-        return keys_made({*POOLS, *filter(None, labelled)})
+        pools, tenants = (
+            {pod.labels[label] for pod in overlay.pods if label in pod.labels}
+            for label in ("tinymlaas.dev/pool", _TENANT)
+        )
+        return keys_made({*POOLS, *pools}, tenants)
 
     return overlay.once("made", made)
 
@@ -169,8 +173,9 @@ def _placing(overlay: Overlay, pod: Pod) -> Iterator[Finding]:
         for each in overlay.of("PodDisruptionBudget")
         if selects((each.get("spec") or {}).get("selector"), pod.labels)
     ]
-    scaled = pod.kind == "Deployment" and (pod.replicas is None or pod.replicas > 1)
-    if scaled and not budgets:
+    several = (pod.replicas or 1) > 1 or overlay.get("ScaledObject", pod.name)
+    # Of a tenant's device servers only one is ever ready, so a budget would block its node.
+    if pod.kind == "Deployment" and several and not budgets and _TENANT not in pod.labels:
         yield overlay.finding(pod, "(whole)", "no PodDisruptionBudget matches its pods")
     for each in budgets:
         if pod.kind == "Deployment" and each["spec"].get(_EVICTION) != "AlwaysAllow":
@@ -182,10 +187,12 @@ def _roles(overlay: Overlay, pod: Pod) -> Iterator[Finding]:
     """Check that a process has the credentials of its own role only."""
     for path, container in pod.main():
         program = module(container)
-        if program not in {"scheduler", "workers"}:
+        if program not in {"scheduler", "workers", "devices"}:
             continue
         pool = option(container, "--pool") or "?"
-        role = SCHEDULER if program == "scheduler" else worker_role(pool)
+        tenant = environment_of(overlay, container).plain.get(TENANT_VARIABLE, "default")
+        role = {"scheduler": SCHEDULER, "workers": worker_role(pool)}.get(program)
+        role = role or tenant_role(tenant)
         for variable, (name, _) in environment_of(overlay, container).secret.items():
             if name != role and not (role == SCHEDULER and variable in TOKENS):
                 why = f"{variable} belongs to the role {name}, not to {role}"
@@ -350,6 +357,9 @@ def _trigger(
     overlay: Overlay, thing: Object, trigger: Mapping[str, Any], queues: set[str]
 ) -> Iterator[Finding]:
     metadata = trigger.get("metadata") or {}
+    if trigger.get("type") == "metrics-api":
+        yield from _backlog(overlay, thing, metadata)
+        return
     name = (trigger.get("authenticationRef") or {}).get("name", "?")
     if overlay.get("TriggerAuthentication", name) is None:
         why = f"there is no TriggerAuthentication {name}"
@@ -370,6 +380,18 @@ def _trigger(
     if not 0 < _number(metadata.get("value")) < 1:
         why = "must be between 0 and 1: a queue is never longer than the number of workers"
         yield overlay.finding(thing, "spec.triggers.metadata.value", why)
+
+
+def _backlog(overlay: Overlay, thing: Object, metadata: Mapping[str, str]) -> Iterator[Finding]:
+    """Check that KEDA asks this farm's schedulers about the pool that it scales."""
+    target = (thing["spec"].get("scaleTargetRef") or {}).get("name", "?")
+    wanted = {
+        "url": f"http://{SCHEDULER}.{thing['metadata'].get('namespace')}.svc:9100/backlog",
+        "valueLocation": f"pools.{target.removeprefix(worker_role(''))}",
+    }
+    for key, value in wanted.items():
+        if metadata.get(key) != value:
+            yield overlay.finding(thing, f"spec.triggers.metadata.{key}", f"must be {value}")
 
 
 def _number(text: Any) -> float:

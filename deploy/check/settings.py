@@ -175,7 +175,7 @@ def _arguments(
     if program in {"workers", "signer"} and pool != labelled:
         why = f"--pool {pool} in a pod labelled tinymlaas.dev/pool={labelled}: they must be equal"
         yield overlay.finding(pod, f"{path}.args", why)
-    if program in {"scheduler", "workers"}:
+    if program in {"scheduler", "workers", "devices"}:
         ports = {p.get("name"): str(p.get("containerPort")) for p in container.get("ports") or ()}
         given = option(container, "--http-port")
         if given is None or given != ports.get("http"):

@@ -27,7 +27,7 @@ definitions:
       serviceAccountAnnotations: *texts
   pool: &pool
     <<: *closed
-    properties: {<<: *fields, minReplicas: *count, maxReplicas: *count}
+    properties: &scaled {<<: *fields, minReplicas: *count, maxReplicas: *count}
   server: &server
     <<: *closed
     properties: {resources: *resources, storage: *text, storageClassName: *text}
@@ -46,13 +46,42 @@ properties:
     patternProperties: {"^([^T]|T[^I])": {type: [string, number, boolean]}}
   buildSeconds: {type: integer, minimum: 1}
   policy: *text
+  apiAccess: *text
   keyring: *text
   companyCa: *text
   scheduler: *workload
   workers: *pool
   pools:
     <<: *closed
-    properties: {tvm: *pool, tflm: *pool, cmsis-nn: *pool, prepare: *pool}
+    patternProperties:
+      "^[a-z]([a-z0-9-]{0,30}[a-z0-9])?$":
+        <<: *closed
+        properties: {<<: *scaled, enabled: {type: boolean}, image: *text}
+  devices:
+    <<: *closed
+    patternProperties:
+      "^[a-z0-9]([a-z0-9-]{0,30}[a-z0-9])?$":
+        <<: *closed
+        properties:
+          <<: *fields
+          enabled: {type: boolean}
+          service:
+            <<: *closed
+            properties:
+              type: {enum: [LoadBalancer, NodePort]}
+              port: *port
+              annotations: *texts
+              loadBalancerClass: *text
+              loadBalancerSourceRanges: *cidrs
+  storeGc:
+    <<: *closed
+    required: [schedule, olderThan]
+    properties:
+      schedule: {type: string, minLength: 1}
+      olderThan: {type: string, pattern: "^[1-9][0-9]*[hdw]$"}
+      resources: *resources
+      nodeSelector: {type: object}
+      tolerations: {type: array}
   rabbitmq: *server
   seaweedfs: *server
   host: {type: string, pattern: "^[a-z0-9.-]*$"}
@@ -73,9 +102,10 @@ properties:
         <<: *closed
         required: [cidrs, port]
         properties: {cidrs: {<<: *cidrs, minItems: 1}, port: *port}
-      s3:
+      s3: &ranges
         <<: *closed
         properties: {cidrs: *cidrs, port: *port}
+      outbound: *ranges
   roleArnPrefix: {type: string, pattern: "^(arn:.*)?$"}
   externalSecrets:
     <<: *closed

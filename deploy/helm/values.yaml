@@ -17,6 +17,8 @@ components:
   apparmor: false
   node-apparmor: false
   http-api: true
+  outbound: false
+  store-gc: false
   ingress: false
   gateway: false
   rabbitmq-tls: false
@@ -34,7 +36,7 @@ components:
   openshift: false
 
 # Other images than the release's, such as scheduler: registry.example.com/scheduler@sha256:…
-# There are scheduler, worker-tvm, worker-tflm, worker-cmsis-nn, worker-prepare, rabbitmq and seaweedfs.
+# docs/images.md lists ours; the others are rabbitmq and seaweedfs.
 images: {}
 # A mirror, which has each image as REGISTRY/NAME with the same digest.
 registry: ""
@@ -47,6 +49,8 @@ settings: {}
 buildSeconds: 1500
 # The rest of the scheduler's policy.toml: docs/farm.md.
 policy: ""
+# The HTTP API's scoped tokens and OIDC issuers, as TOML: docs/http.md.
+apiAccess: ""
 # The content of keyring.json, if the ConfigMap `keyring` is not applied with the Secrets.
 keyring: ""
 # For company-ca: all certificates to trust, as PEM.
@@ -57,7 +61,16 @@ companyCa: ""
 scheduler: {}
 # With keda, workers take minReplicas and maxReplicas in place of replicas.
 workers: {}
-pools: {}  # one pool's own: {tvm: {replicas: 4}}
+# One pool's own values. native, tvm, tflm, cmsis-nn and prepare run unless they have `enabled: false`.
+# Naming another pool adds it; any but ethos-u, gpu, iree and emx needs its `image`.
+pools: {}  # {tvm: {replicas: 4}, ethos-u: {}, mine: {image: registry.example.com/mine@sha256:…}}
+# A device server for each tenant named here. It takes the values of `scheduler`, and `service` with
+# type, port, annotations, loadBalancerClass and loadBalancerSourceRanges.
+devices: {}  # {acme: {service: {annotations: {example.com/static-ip: devices}}}}
+# For store-gc. It also takes resources, nodeSelector and tolerations.
+storeGc:
+  schedule: "17 3 * * *"
+  olderThan: 30d
 # These take resources, storage and storageClassName. Kubernetes does not change the last two later.
 rabbitmq: {}
 seaweedfs: {}
@@ -78,6 +91,7 @@ network:
   clients: [10.0.0.0/8]
   rabbitmq: {cidrs: [10.0.0.0/8], port: 5671}  # for external-rabbitmq
   s3: {cidrs: [], port: 443}  # for external-s3, with its STS; empty: public addresses, port 443
+  outbound: {cidrs: [], port: 443}  # for outbound; empty: public addresses, port 443
 
 # For irsa and workload-identity: a role is this and the name of its ServiceAccount.
 roleArnPrefix: ""  # arn:aws:iam::111122223333:role/tinymlaas-

@@ -25,7 +25,7 @@ ENV PATH=/opt/tinymlaas/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/s
     PYTHONSAFEPATH=1 \
     PYTHONUNBUFFERED=1
 
-# One layer for the three compilers: a node pulls it once.
+# One layer for all compilers and all boards: a node pulls it once.
 FROM system AS toolchains
 COPY prune/debian.sh prune/toolchains.sh /tmp/
 RUN apt-get update \
@@ -33,26 +33,31 @@ RUN apt-get update \
         avr-libc \
         binutils \
         binutils-avr \
+        clang \
         g++ \
         gcc \
+        gcc-aarch64-linux-gnu \
+        gcc-arm-linux-gnueabihf \
         gcc-arm-none-eabi \
         gcc-avr \
+        gcc-riscv64-linux-gnu \
         gcc-riscv64-unknown-elf \
         libc6-dev \
+        libc6-dev-arm64-cross \
+        libc6-dev-armhf-cross \
+        libc6-dev-riscv64-cross \
         libnewlib-arm-none-eabi \
         libstdc++-arm-none-eabi-newlib \
+        lld \
+        mspdebug \
+        nodejs \
         picolibc-riscv64-unknown-elf \
         qemu-system-arm \
         qemu-system-misc \
+        qemu-user \
         simavr \
+        wasi-libc \
     && sh /tmp/toolchains.sh \
-    && sh /tmp/debian.sh
-
-# TFLM has no port to MSP430.
-FROM toolchains AS with-msp430
-COPY prune/debian.sh /tmp/
-RUN apt-get update \
-    && apt-get install --yes --no-install-recommends clang lld mspdebug \
     && sh /tmp/debian.sh
 
 FROM debian AS packages
@@ -91,18 +96,30 @@ COPY --from=packages /opt/tinymlaas /opt/tinymlaas
 COPY --from=ours /ours/opt /opt
 ENTRYPOINT ["python", "-m", "tinymlaas.scheduler"]
 
+FROM system AS devices
+COPY --from=packages /opt/tinymlaas /opt/tinymlaas
+COPY --from=ours /ours/opt /opt
+EXPOSE 5684/udp
+ENTRYPOINT ["python", "-m", "tinymlaas.devices"]
+
 # It inspects and quantises models, and builds nothing.
 FROM system AS worker-prepare
 COPY --from=packages /opt/tinymlaas /opt/tinymlaas
 COPY --from=ours /ours/opt /opt
 ENTRYPOINT ["python", "-m", "tinymlaas.workers", "--pool", "prepare"]
 
-FROM with-msp430 AS worker-tvm
+# The pools native and gpu use it too.
+FROM toolchains AS worker-tvm
 COPY --from=packages /opt/tinymlaas /opt/tinymlaas
 COPY --from=ours /ours/opt /opt
 ENTRYPOINT ["python", "-m", "tinymlaas.workers", "--pool", "tvm"]
 
-FROM with-msp430 AS worker-cmsis-nn
+FROM toolchains AS worker-ethos-u
+COPY --from=packages /opt/tinymlaas /opt/tinymlaas
+COPY --from=ours /ours/opt /opt
+ENTRYPOINT ["python", "-m", "tinymlaas.workers", "--pool", "ethos-u"]
+
+FROM toolchains AS worker-cmsis-nn
 COPY --from=packages /opt/tinymlaas /opt/tinymlaas
 COPY --from=cmsis-nn-sources /opt/cmsis-nn /opt/cmsis-nn
 COPY --from=ours /ours/opt /opt
@@ -119,7 +136,7 @@ RUN python -B -m tinymlaas.workers.compilers.tflm.prebuild ${TFLM_PREBUILD}
 ENTRYPOINT ["python", "-m", "tinymlaas.workers", "--pool", "tflm"]
 
 # A whole farm with its own RabbitMQ and S3 server, for one machine. Its state is in the volume /farm.
-FROM with-msp430 AS private-farm
+FROM toolchains AS private-farm
 COPY prune/debian.sh /tmp/
 RUN apt-get update \
     && apt-get install --yes --no-install-recommends rabbitmq-server \

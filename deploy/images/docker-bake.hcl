@@ -60,7 +60,10 @@ group "default" {
 target "farm" {
   name = image
   matrix = {
-    image = ["scheduler", "worker-tvm", "worker-tflm", "worker-cmsis-nn", "worker-prepare", "private-farm"]
+    image = [
+      "scheduler", "devices", "private-farm",
+      "worker-prepare", "worker-tvm", "worker-tflm", "worker-cmsis-nn", "worker-ethos-u",
+    ]
   }
   context = "deploy/images"
   contexts = merge(

@@ -20,7 +20,7 @@ scrape_configs:
       - targets: ["scheduler-1:9100", "scheduler-2:9100"]
   - job_name: tinymlaas-worker
     static_configs:
-      - targets: ["tvm-1:9100", "cmsis-nn-1:9100", "tflm-1:9100", "prepare-1:9100"]
+      - targets: ["native-1:9100", "tvm-1:9100", "cmsis-nn-1:9100", "tflm-1:9100", "prepare-1:9100"]
   - job_name: tinymlaas-devices
     static_configs:
       - targets: ["devices-1:9100"]

@@ -16,6 +16,7 @@ from tinymlaas.contract.pool_messages import PREPARE_POOL
 from tinymlaas.storage import rights as in_bucket
 
 SCHEDULER = "scheduler"
+STORE_GC = "store-gc"
 
 
 @dataclass(frozen=True)
@@ -51,12 +52,15 @@ def roles(pools: Iterable[str], tenants: Iterable[str], names: Names) -> dict[st
 
 def shown(wanted: Mapping[str, Role], bucket: str) -> dict[str, Any]:
     """Return what `tinymlaas farm roles` prints, without any passwords: RabbitMQ's definitions, and
-    for each role an AWS policy and a SeaweedFS identity.
+    for each role an AWS policy and a SeaweedFS identity. A policy for ``store gc`` is among them.
     """
     in_buckets = {name: role.bucket for name, role in wanted.items()}
     return {
         "rabbitmq": on_broker.permissions({name: role.broker for name, role in wanted.items()}),
-        "aws": {name: in_bucket.aws_policy(each, bucket) for name, each in in_buckets.items()},
+        "aws": {
+            name: in_bucket.aws_policy(each, bucket)
+            for name, each in {**in_buckets, STORE_GC: in_bucket.operator()}.items()
+        },
         "seaweedfs": {
             "identities": [
                 {"name": name, "actions": in_bucket.seaweedfs_actions(each, bucket)}

@@ -3,5 +3,6 @@ components: {prometheus-operator: true}
 registry: registry.example.com/tinymlaas
 imagePullSecrets: [{name: registry}]
 pools:
+  native: {replicas: 2}
   tvm: {replicas: 2}
   cmsis-nn: {replicas: 2}

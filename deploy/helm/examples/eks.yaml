@@ -1,5 +1,8 @@
 # EKS with IPv6: Pod Identity, External Secrets, a Gateway, and AMQP for clients outside.
+devices: {acme: {}}
 components:
+  store-gc: true
+  outbound: true
   rabbitmq: false
   rabbitmq-operator: true
   rabbitmq-tls: true

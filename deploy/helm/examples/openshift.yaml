@@ -1,5 +1,7 @@
 # OpenShift, with a role for each pod in place of S3 keys.
+devices: {acme: {}}
 components:
+  store-gc: true
   rabbitmq: false
   rabbitmq-operator: true
   seaweedfs: false

@@ -25,7 +25,10 @@
   {{- if and $on.seaweedfs (ne "tinymlaas" (toString (dig "TINYMLAAS_S3_BUCKET" "tinymlaas" .settings))) }}
     {{- fail "settings: seaweedfs has only the bucket tinymlaas; another one needs the component external-s3" }}
   {{- end }}
-  {{- if and .network.s3.port (ne 443 (int .network.s3.port)) (not .network.s3.cidrs) }}{{ fail "network.s3: another port needs cidrs" }}{{ end }}
+  {{- range $name, $to := pick .network "s3" "outbound" }}
+    {{- if and $to.port (ne 443 (int $to.port)) (not $to.cidrs) }}{{ fail (printf "network.%s: another port needs cidrs" $name) }}{{ end }}
+  {{- end }}
+  {{- if not (dig "prepare" "enabled" true .pools) }}{{ fail "pools: every farm needs prepare" }}{{ end }}
   {{- range append (values .pools) .workers }}
     {{- if and $on.keda (hasKey . "replicas") }}{{ fail "with keda, workers take minReplicas and maxReplicas, not replicas" }}{{ end }}
     {{- if and (not $on.keda) (pick . "minReplicas" "maxReplicas") }}{{ fail "minReplicas and maxReplicas need the component keda" }}{{ end }}

@@ -13,7 +13,21 @@ patches:
     patch: {metadata: {labels: {{ toJson $v.labels }}}}
   - target: {kind: Deployment|StatefulSet|DaemonSet}
     patch: {spec: {template: {metadata: {labels: {{ toJson $v.labels }}}}}}
+{{- if get $v.components "store-gc" }}
+  - target: {kind: CronJob}
+    patch:
+      spec:
+        schedule: {{ toJson $v.storeGc.schedule }}
+        jobTemplate:
+          spec:
+            template:
+              metadata: {labels: {{ toJson $v.labels }}}
+              {{- $gc := merge (dict "name" "store-gc" "args" (list "store" "gc" "--older-than" $v.storeGc.olderThan)) (pick $v.storeGc "resources") }}
+              spec: {{ set (pick $v.storeGc "nodeSelector" "tolerations") "containers" (list $gc) | toJson }}
+{{- end }}
 {{- with $v.imagePullSecrets }}
+  - target: {kind: CronJob}
+    patch: {spec: {jobTemplate: {spec: {template: {spec: {imagePullSecrets: {{ toJson . }}}}}}}}
   - target: {kind: Deployment|StatefulSet|DaemonSet}
     patch: {spec: {template: {spec: {imagePullSecrets: {{ toJson . }}}}}}
   - target: {kind: RabbitmqCluster}
@@ -29,6 +43,20 @@ patches:
 {{- end }}
   - target: {kind: ConfigMap, name: policy}
     patch: {data: {policy.toml: {{ printf "build_seconds = %d\n%s" (int $v.buildSeconds) $v.policy | toJson }}}}
+  - target: {kind: Deployment, name: scheduler}
+    patch: {spec: {template: {spec: {containers: [{name: scheduler, env: [{name: TINYMLAAS_POOLS, value: {{ join "," .pools | toJson }}}]}]}}}}
+{{- with $v.apiAccess }}
+  - target: {kind: ConfigMap, name: policy}
+    patch: {data: {access.toml: {{ toJson . }}}}
+  - target: {kind: Deployment, name: scheduler}
+    patch: {spec: {template: {spec: {containers: [{name: scheduler, env: [{name: TINYMLAAS_API_ACCESS, value: /etc/tinymlaas/policy/access.toml}]}]}}}}
+{{- end }}
+  - target: {kind: RoleBinding, name: sandbox}
+    patch:
+      subjects:
+      {{- range .pools }}
+        - {kind: ServiceAccount, name: worker-{{ . }}}
+      {{- end }}
   - target: {kind: Deployment, name: worker-.*}
     patch:
       spec:
@@ -40,7 +68,7 @@ patches:
 
 {{- range .objects }}
 {{- $name := .metadata.name }}
-{{- if and (eq .kind "Deployment") $v.components.irsa }}
+{{- if and (eq .kind "ServiceAccount") (regexMatch "^(scheduler|store-gc|worker-.*|tenant-.*)$" $name) $v.components.irsa }}
   - target: {kind: ServiceAccount, name: {{ $name }}}
     patch: {metadata: {annotations: {eks.amazonaws.com/role-arn: {{ print $v.roleArnPrefix $name | toJson }}}}}
 {{- else if eq .kind "ExternalSecret" }}
@@ -49,6 +77,9 @@ patches:
       spec:
         secretStoreRef: {{ toJson $v.externalSecrets.store }}
         dataFrom: [{extract: {key: {{ print $v.externalSecrets.keyPrefix $name | toJson }}}}]
+{{- else if eq .kind "ScaledObject" }}
+  - target: {kind: ScaledObject, name: {{ $name }}}
+    patch: {spec: {triggers: {{ toJson .spec.triggers | replace "//scheduler.tinymlaas." (printf "//scheduler.%s." $.namespace) | replace `"queueName":"` (print `"queueName":"` (dig "TINYMLAAS_QUEUE_PREFIX" "" $v.settings)) }}}}
 {{- else if eq .kind "Ingress" }}
   - target: {kind: Ingress}
     patch:
@@ -74,6 +105,29 @@ patches:
 {{- include "tinymlaas.workload" (list "scheduler" "scheduler" $v.scheduler) }}
 {{- include "tinymlaas.workload" (list "worker-.*" "worker" $v.workers) }}
 {{- range $pool, $own := $v.pools }}{{ include "tinymlaas.workload" (list (print "worker-" $pool) "worker" $own) }}{{ end }}
+{{- range $pool, $own := $v.pools }}
+{{- with $own.image }}
+  - target: {kind: Deployment, name: worker-{{ $pool }}}
+    patch:
+      spec:
+        template:
+          spec:
+            containers: [{name: worker, image: {{ toJson . }}}]
+            {{- if ne $pool "prepare" }}
+            initContainers: [{name: key, image: {{ toJson . }}}, {name: signer, image: {{ toJson . }}}]
+            {{- end }}
+{{- end }}
+{{- end }}
+{{- range $tenant, $own := $v.devices }}
+{{- include "tinymlaas.workload" (list (print "devices-" $tenant) "devices" $own) }}
+{{- $service := $own.service | default dict }}
+  - target: {kind: ServiceAccount, name: tenant-{{ $tenant }}}
+    patch: {metadata: {annotations: {{ $own.serviceAccountAnnotations | default dict | toJson }}}}
+  - target: {kind: Service, name: devices-{{ $tenant }}}
+    patch:
+      metadata: {annotations: {{ $service.annotations | default dict | toJson }}}
+      spec: {{ set (omit $service "port" "annotations") "ports" (list (set (pick $service "port") "name" "coaps")) | toJson }}
+{{- end }}
 {{- if eq 1 (int $v.scheduler.replicas) }}
   # Otherwise its node could never be drained.
   - target: {kind: PodDisruptionBudget, name: scheduler}
@@ -90,7 +144,7 @@ patches:
           - from: [{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: {{ toJson . }}}}}]
             ports: [{port: http, protocol: TCP}]
 {{- end }}
-  - target: {kind: Service, name: .*-tls}
+  - target: {kind: Service, name: (rabbitmq|seaweedfs)-tls}
     patch: {spec: {loadBalancerSourceRanges: {{ toJson $v.network.clients }}}}
 {{- include "tinymlaas.ranges" (list "rabbitmq-tls" "ingress" $v.network.clients 5671) }}
 {{- include "tinymlaas.ranges" (list "seaweedfs-tls" "ingress" $v.network.clients 8443) }}
@@ -98,6 +152,7 @@ patches:
 {{- include "tinymlaas.ranges" (list "to-rabbitmq" "egress" $v.network.rabbitmq.cidrs $v.network.rabbitmq.port) }}
 {{- end }}
 {{- with $v.network.s3.cidrs }}{{ include "tinymlaas.ranges" (list "to-s3" "egress" . $v.network.s3.port) }}{{ end }}
+{{- with dig "outbound" "cidrs" list $v.network }}{{ include "tinymlaas.ranges" (list "outbound" "egress" . $v.network.outbound.port) }}{{ end }}
 
   - target: {name: tinymlaas-(seccomp|apparmor)}
     patch: {metadata: {namespace: {{ toJson $v.nodes.namespace }}}}

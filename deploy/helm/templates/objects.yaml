@@ -12,12 +12,14 @@
 {{- if get .Values.components "external-rabbitmq" }}
   {{- range $objects }}{{ if eq .metadata.name "rabbitmq-from-keda" }}{{ $objects = without $objects . }}{{ end }}{{ end }}
 {{- end }}
+{{- $copies := include "tinymlaas.copies" (dict "Values" .Values "farm" $farm "objects" $objects) | mustFromJson }}
+{{- $objects = $copies.objects }}
 {{- range $name, $_ := .Values.settings }}
   {{- if contains (printf `"name":%q` $name) (toJson $farm.objects) }}
     {{- fail (printf "settings: each pod has its own %s; set it in env of scheduler, workers or pools" $name) }}
   {{- end }}
 {{- end }}
-{{- $own := include "tinymlaas.values" (dict "Values" .Values "objects" $objects) | fromYaml }}
+{{- $own := include "tinymlaas.values" (dict "Values" .Values "objects" $objects "pools" $copies.pools "namespace" .Release.Namespace) | fromYaml }}
 {{- with $own.Error }}{{ fail . }}{{ end }}
 {{- $objects = concat $objects ($own.objects | default list) }}
 {{- range $objects }}
@@ -36,14 +38,15 @@
 
 {{- range $objects }}
   {{- $spec := .spec | default dict }}
-  {{- $pod := dig "template" "spec" dict $spec }}
+  {{- $template := dig "template" dict (dig "jobTemplate" "spec" $spec $spec) }}
+  {{- $pod := $template.spec | default dict }}
   {{- range concat (list $spec) ($pod.initContainers | default list) ($pod.containers | default list) }}
     {{- if hasKey $images (.image | default "") }}{{ $_ := set . "image" (get $images .image) }}{{ end }}
   {{- end }}
   {{- /* ConfigMaps keep their names, so Helm deletes none that a pod needs. This restarts their pods. */}}
   {{- range $objects }}
     {{- if and (eq .kind "ConfigMap") (regexMatch (printf `"configMap(Ref)?":\{[^}]*"name":"%s"` .metadata.name) (toJson $pod)) }}
-      {{- $_ := merge $spec.template.metadata (dict "annotations" (dict (print "checksum/" .metadata.name) (toJson .data | sha256sum))) }}
+      {{- $_ := merge $template.metadata (dict "annotations" (dict (print "checksum/" .metadata.name) (toJson .data | sha256sum))) }}
     {{- end }}
   {{- end }}
 ---

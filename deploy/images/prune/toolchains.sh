@@ -16,5 +16,6 @@ for libraries in /usr/lib/picolibc/riscv64-unknown-elf/lib /usr/lib/gcc/riscv64-
   find "$libraries" -type f -name '*.a' -exec riscv64-unknown-elf-strip --strip-debug -D {} +
 done
 
-find /usr/bin -name 'qemu-system-*' ! -name qemu-system-arm ! -name qemu-system-riscv32 -delete
-find /usr/bin /usr/lib/gcc \( -name '*lto-dump*' -o -name lto1 -o -name 'lib*san.a' \) -delete
+find /usr/bin -name 'qemu-*' ! -name qemu-system-arm ! -name qemu-system-riscv32 \
+  ! -name qemu-aarch64 ! -name qemu-arm ! -name qemu-riscv64 ! -name qemu-x86_64 -delete
+find /usr/bin /usr/lib/gcc /usr/lib/gcc-cross \( -name '*lto-dump*' -o -name lto1 -o -name 'lib*san.a' \) -delete

@@ -15,13 +15,13 @@ from tinymlaas.broker.topology import Names, topology
 from tinymlaas.farm.roles import Role, roles, shown
 from tinymlaas.storage import keys
 
-POOLS = ("cmsis-nn", "tflm", "tvm", "prepare")
+POOLS = ("cmsis-nn", "native", "tflm", "tvm", "prepare")
 FOUND = roles(POOLS, ["acme"], Names())
 DIGEST = "0123456789abcdef" * 4
 
 
 def test_what_is_published_is_what_the_code_says() -> None:
-    """`tinymlaas farm roles --pool cmsis-nn --pool tflm --pool tvm --tenant acme` writes it."""
+    """`tinymlaas farm roles --tenant acme`, with a `--pool` for each of POOLS, writes it."""
     text = (ROOT / "deploy" / "roles.json").read_text()
     assert json.loads(text) == shown(FOUND, "tinymlaas")
 

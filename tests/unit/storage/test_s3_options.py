@@ -15,7 +15,7 @@ from tests.support.aws import BUCKET, Aws, serving
 from tinymlaas.broker.topology import Names
 from tinymlaas.contract.errors import StoreError, UsageError
 from tinymlaas.farm.roles import roles, shown
-from tinymlaas.storage import keys, rights
+from tinymlaas.storage import keys
 from tinymlaas.storage.s3 import open_s3
 from tinymlaas.storage.s3_client import Driver
 from tinymlaas.storage.s3_options import Location, encryption, location
@@ -70,7 +70,6 @@ def test_a_farm_stays_in_its_prefix_and_encrypts_all_that_it_writes(
 ) -> None:
     place = f"{BUCKET}/teams/tiny ml"
     policies = shown(roles(["tvm"], [], Names()), place)["aws"]
-    policies["operator"] = rights.aws_policy(rights.operator(), place)
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", "worker-tvm")
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "secret")
     with serving(Aws(policies)) as aws:
@@ -92,4 +91,4 @@ def test_a_farm_stays_in_its_prefix_and_encrypts_all_that_it_writes(
     for user in policies:
         for action in ("s3:GetObject", "s3:PutObject", "s3:DeleteObject", "s3:ListBucket"):
             assert not aws.allows(user, action, "teams/other/blobs/x")
-    assert aws.allows("operator", "s3:ListBucket", "teams/tiny ml/")
+    assert aws.allows("store-gc", "s3:ListBucket", "teams/tiny ml/")

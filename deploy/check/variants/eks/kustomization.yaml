@@ -5,6 +5,9 @@ namespace: tinymlaas
 resources:
   - ../../../k8s/base/namespaced
 components:
+  - ../../../k8s/components/store-gc
+  - ../../../k8s/components/devices
+  - ../../../k8s/components/outbound
   - ../../../k8s/components/rabbitmq-operator
   - ../../../k8s/components/rabbitmq-tls
   - ../../../k8s/components/external-s3

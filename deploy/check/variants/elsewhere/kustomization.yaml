@@ -22,6 +22,9 @@ patches:
   - target: {kind: ServiceAccount, name: scheduler}
     patch: |-
       - {op: add, path: /metadata/annotations, value: {eks.amazonaws.com/role-arn: "arn:aws:iam::111122223333:role/scheduler"}}
+  - target: {kind: ServiceAccount, name: worker-native}
+    patch: |-
+      - {op: add, path: /metadata/annotations, value: {eks.amazonaws.com/role-arn: "arn:aws:iam::111122223333:role/worker-native"}}
   - target: {kind: ServiceAccount, name: worker-tvm}
     patch: |-
       - {op: add, path: /metadata/annotations, value: {eks.amazonaws.com/role-arn: "arn:aws:iam::111122223333:role/worker-tvm"}}
@@ -48,7 +51,7 @@ patches:
             containers:
               - name: scheduler
                 env:
-                  - {name: TINYMLAAS_POOLS, value: "tvm,tflm,cmsis-nn,prepare,elementwise"}
+                  - {name: TINYMLAAS_POOLS, value: "native,tvm,tflm,cmsis-nn,prepare,elementwise"}
   # KEDA asks a RabbitMQ that is not here, so nobody here has to let it in.
   - target: {kind: NetworkPolicy, name: rabbitmq-from-keda}
     patch: |-

@@ -5,6 +5,8 @@ namespace: tinymlaas
 resources:
   - ../../../k8s/base
 components:
+  - ../../../k8s/components/store-gc
+  - ../../../k8s/components/devices
   - ../../../k8s/components/rabbitmq-operator
   - ../../../k8s/components/external-s3
   - ../../../k8s/components/http-api

@@ -10,6 +10,7 @@ labels:
 resources:
   - network.yaml
   - ../scheduler
+  - ../pools/native
   - ../pools/tvm
   - ../pools/tflm
   - ../pools/cmsis-nn

@@ -37,7 +37,7 @@ metadata:
 spec:
   podSelector:
     matchExpressions:
-      - {key: app.kubernetes.io/component, operator: In, values: [scheduler, worker]}
+      - {key: app.kubernetes.io/component, operator: In, values: [scheduler, worker, devices]}
   policyTypes: [Ingress]
   ingress:
     - from:

@@ -44,7 +44,7 @@ spec:
           envFrom:
             - configMapRef: {name: farm}
           env:
-            - {name: TINYMLAAS_POOLS, value: "tvm,tflm,cmsis-nn,prepare"}
+            - {name: TINYMLAAS_POOLS, value: "native,tvm,tflm,cmsis-nn,prepare"}
             - {name: TINYMLAAS_POLICY, value: /etc/tinymlaas/policy/policy.toml}
             - {name: TINYMLAAS_KEYRING, value: /etc/tinymlaas/keyring/keyring.json}
             - name: TINYMLAAS_AMQP_URL

@@ -12,3 +12,14 @@ patches:
         template:
           spec:
             nodeSelector: {kubernetes.io/arch: arm64}
+  - target: {kind: CronJob, labelSelector: app.kubernetes.io/component=store-gc}
+    patch: |-
+      apiVersion: batch/v1
+      kind: CronJob
+      metadata: {name: any}
+      spec:
+        jobTemplate:
+          spec:
+            template:
+              spec:
+                nodeSelector: {kubernetes.io/arch: arm64}

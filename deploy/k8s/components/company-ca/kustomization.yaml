@@ -26,6 +26,46 @@ patches:
             volumes:
               - name: ca
                 configMap: {name: company-ca}
+  - target: {kind: Deployment, labelSelector: app.kubernetes.io/component=devices}
+    patch: |-
+      apiVersion: apps/v1
+      kind: Deployment
+      metadata: {name: any}
+      spec:
+        template:
+          spec:
+            containers:
+              - name: devices
+                env:
+                  - {name: SSL_CERT_FILE, value: /etc/tinymlaas/ca/ca.crt}
+                  - {name: AWS_CA_BUNDLE, value: /etc/tinymlaas/ca/ca.crt}
+                  - {name: OTEL_EXPORTER_OTLP_CERTIFICATE, value: /etc/tinymlaas/ca/ca.crt}
+                volumeMounts:
+                  - {name: ca, mountPath: /etc/tinymlaas/ca, readOnly: true}
+            volumes:
+              - name: ca
+                configMap: {name: company-ca}
+  - target: {kind: CronJob, labelSelector: app.kubernetes.io/component=store-gc}
+    patch: |-
+      apiVersion: batch/v1
+      kind: CronJob
+      metadata: {name: any}
+      spec:
+        jobTemplate:
+          spec:
+            template:
+              spec:
+                containers:
+                  - name: store-gc
+                    env:
+                      - {name: SSL_CERT_FILE, value: /etc/tinymlaas/ca/ca.crt}
+                      - {name: AWS_CA_BUNDLE, value: /etc/tinymlaas/ca/ca.crt}
+                      - {name: OTEL_EXPORTER_OTLP_CERTIFICATE, value: /etc/tinymlaas/ca/ca.crt}
+                    volumeMounts:
+                      - {name: ca, mountPath: /etc/tinymlaas/ca, readOnly: true}
+                volumes:
+                  - name: ca
+                    configMap: {name: company-ca}
   - target: {kind: Deployment, labelSelector: app.kubernetes.io/component=worker}
     patch: |-
       apiVersion: apps/v1

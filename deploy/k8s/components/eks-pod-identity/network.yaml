@@ -6,7 +6,7 @@ metadata:
 spec:
   podSelector:
     matchExpressions:
-      - {key: app.kubernetes.io/component, operator: In, values: [scheduler, worker]}
+      - {key: app.kubernetes.io/component, operator: In, values: [scheduler, worker, devices, store-gc]}
   policyTypes: [Egress]
   egress:
     - to:

@@ -5,7 +5,7 @@ metadata:
 spec:
   podSelector:
     matchExpressions:
-      - {key: app.kubernetes.io/component, operator: In, values: [scheduler, worker]}
+      - {key: app.kubernetes.io/component, operator: In, values: [scheduler, worker, devices]}
   policyTypes: [Egress]
   egress:
     - to:

@@ -32,6 +32,21 @@ spec:
 apiVersion: external-secrets.io/v1
 kind: ExternalSecret
 metadata:
+  name: worker-native
+  labels:
+    rabbitmq.com/topology-operator: 'true'
+spec:
+  refreshInterval: 1h
+  secretStoreRef:
+    kind: SecretStore
+    name: tinymlaas
+  dataFrom:
+  - extract:
+      key: tinymlaas/worker-native
+---
+apiVersion: external-secrets.io/v1
+kind: ExternalSecret
+metadata:
   name: worker-tvm
   labels:
     rabbitmq.com/topology-operator: 'true'
@@ -155,6 +170,19 @@ spec:
   dataFrom:
   - extract:
       key: tinymlaas/api-tokens
+---
+apiVersion: external-secrets.io/v1
+kind: ExternalSecret
+metadata:
+  name: signing-key-native
+spec:
+  refreshInterval: 1h
+  secretStoreRef:
+    kind: SecretStore
+    name: tinymlaas
+  dataFrom:
+  - extract:
+      key: tinymlaas/signing-key-native
 ---
 apiVersion: external-secrets.io/v1
 kind: ExternalSecret

@@ -8,6 +8,18 @@ configMapGenerator:
     literals:
       - "TINYMLAAS_HTTP_HOST=::"
 patches:
+  - target: {kind: Deployment, labelSelector: app.kubernetes.io/component=devices}
+    patch: |-
+      apiVersion: apps/v1
+      kind: Deployment
+      metadata: {name: any}
+      spec:
+        template:
+          spec:
+            containers:
+              - name: devices
+                env:
+                  - {name: TINYMLAAS_DEVICES_HOST, value: "::"}
   # Erlang looks for its own node by IPv4.
   - target: {kind: StatefulSet, name: rabbitmq}
     patch: |-
@@ -34,7 +46,7 @@ patches:
             [{rabbitmq_management, [{tcp_config, [{ip, "::"}, {port, 15672}]}]},
              {rabbitmq_prometheus, [{tcp_config, [{ip, "::"}, {port, 15692}]}]}].
   # Global IPv6 addresses as well. If your cluster has such, add its range as `except`.
-  - target: {kind: NetworkPolicy, name: to-s3}
+  - target: {kind: NetworkPolicy, name: to-s3|outbound}
     patch: |-
       apiVersion: networking.k8s.io/v1
       kind: NetworkPolicy

@@ -21,3 +21,18 @@ spec:
             matchLabels: {kubernetes.io/metadata.name: keda}
       ports:
         - {port: 15672, protocol: TCP}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: scheduler-from-keda
+spec:
+  podSelector:
+    matchLabels: {app.kubernetes.io/component: scheduler}
+  policyTypes: [Ingress]
+  ingress:
+    - from:
+        - namespaceSelector:
+            matchLabels: {kubernetes.io/metadata.name: keda}
+      ports:
+        - {port: http, protocol: TCP}

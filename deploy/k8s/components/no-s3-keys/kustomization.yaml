@@ -21,6 +21,34 @@ patches:
                 env:
                   - {name: AWS_ACCESS_KEY_ID, $patch: delete}
                   - {name: AWS_SECRET_ACCESS_KEY, $patch: delete}
+  - target: {kind: Deployment, labelSelector: app.kubernetes.io/component=devices}
+    patch: |-
+      apiVersion: apps/v1
+      kind: Deployment
+      metadata: {name: any}
+      spec:
+        template:
+          spec:
+            containers:
+              - name: devices
+                env:
+                  - {name: AWS_ACCESS_KEY_ID, $patch: delete}
+                  - {name: AWS_SECRET_ACCESS_KEY, $patch: delete}
+  - target: {kind: CronJob, labelSelector: app.kubernetes.io/component=store-gc}
+    patch: |-
+      apiVersion: batch/v1
+      kind: CronJob
+      metadata: {name: any}
+      spec:
+        jobTemplate:
+          spec:
+            template:
+              spec:
+                containers:
+                  - name: store-gc
+                    env:
+                      - {name: AWS_ACCESS_KEY_ID, $patch: delete}
+                      - {name: AWS_SECRET_ACCESS_KEY, $patch: delete}
   - target: {kind: Deployment, labelSelector: app.kubernetes.io/component=worker}
     patch: |-
       apiVersion: apps/v1

@@ -42,6 +42,7 @@ metadata:
   name: sandbox
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: sandbox}
 subjects:
+  - {kind: ServiceAccount, name: worker-native}
   - {kind: ServiceAccount, name: worker-tvm}
   - {kind: ServiceAccount, name: worker-tflm}
   - {kind: ServiceAccount, name: worker-cmsis-nn}

@@ -6,6 +6,20 @@ resources:
   - network.yaml
   - constraints.yaml
 patches:
+  - target: {kind: CronJob}
+    patch: |-
+      apiVersion: batch/v1
+      kind: CronJob
+      metadata:
+        name: any
+        annotations:
+          checkov.io/skip40: CKV_K8S_40=OpenShift gives the pod a high user id.
+      spec:
+        jobTemplate:
+          spec:
+            template:
+              spec:
+                securityContext: {runAsUser: null, runAsGroup: null, fsGroup: null}
   - target: {kind: Deployment|StatefulSet}
     patch: |-
       apiVersion: apps/v1

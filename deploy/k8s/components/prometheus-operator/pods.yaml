@@ -4,13 +4,17 @@ metadata:
   name: scheduler
 spec:
   selector:
-    matchLabels: {app.kubernetes.io/component: scheduler}
+    matchExpressions:
+      - {key: app.kubernetes.io/component, operator: In, values: [scheduler, devices]}
   podMetricsEndpoints:
     - port: http
       path: /metrics
       interval: 15s
       relabelings:
-        - {action: replace, targetLabel: job, replacement: tinymlaas-scheduler}
+        - action: replace
+          sourceLabels: [__meta_kubernetes_pod_label_app_kubernetes_io_component]
+          targetLabel: job
+          replacement: tinymlaas-$1
         - {sourceLabels: [__meta_kubernetes_pod_name], targetLabel: instance}
 ---
 apiVersion: monitoring.coreos.com/v1

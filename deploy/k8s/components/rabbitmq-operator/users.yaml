@@ -46,6 +46,16 @@ spec:
 apiVersion: rabbitmq.com/v1beta1
 kind: User
 metadata:
+  name: worker-native
+spec:
+  importCredentialsSecret:
+    name: worker-native
+  rabbitmqClusterReference:
+    name: rabbitmq
+---
+apiVersion: rabbitmq.com/v1beta1
+kind: User
+metadata:
   name: worker-tflm
 spec:
   importCredentialsSecret:
@@ -136,6 +146,21 @@ spec:
 apiVersion: rabbitmq.com/v1beta1
 kind: Permission
 metadata:
+  name: worker-native
+spec:
+  vhost: /
+  userReference:
+    name: worker-native
+  permissions:
+    configure: ^amq\.gen-.*$
+    write: ^(amq\.gen-.*|tinymlaas\.pools)$
+    read: ^(amq\.gen-.*|pool\.native(\.DQ)?|tinymlaas\.kills)$
+  rabbitmqClusterReference:
+    name: rabbitmq
+---
+apiVersion: rabbitmq.com/v1beta1
+kind: Permission
+metadata:
   name: worker-tflm
 spec:
   vhost: /
@@ -189,6 +214,21 @@ spec:
   permissions:
     exchange: tinymlaas.pools
     write: ^(outcome|seen)\.cmsis\-nn$
+    read: ^$
+  rabbitmqClusterReference:
+    name: rabbitmq
+---
+apiVersion: rabbitmq.com/v1beta1
+kind: TopicPermission
+metadata:
+  name: worker-native-tinymlaas-pools
+spec:
+  vhost: /
+  userReference:
+    name: worker-native
+  permissions:
+    exchange: tinymlaas.pools
+    write: ^(outcome|seen)\.native$
     read: ^$
   rabbitmqClusterReference:
     name: rabbitmq

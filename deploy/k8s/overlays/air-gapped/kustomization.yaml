@@ -12,6 +12,7 @@ components:
   - ../../components/prometheus-operator
   - images
 replicas:
+  - {name: worker-native, count: 2}
   - {name: worker-tvm, count: 2}
   - {name: worker-cmsis-nn, count: 2}
 patches:

@@ -43,5 +43,9 @@ images:
   - {name: tinymlaas/worker-tflm, newTag: dev}
   - {name: tinymlaas/worker-cmsis-nn, newTag: dev}
   - {name: tinymlaas/worker-prepare, newTag: dev}
+  - {name: tinymlaas/worker-ethos-u, newTag: dev}
+  - {name: tinymlaas/worker-iree, newTag: dev}
+  - {name: tinymlaas/worker-emx, newTag: dev}
+  - {name: tinymlaas/devices, newTag: dev}
   - {name: rabbitmq, newTag: 3.13-management}
   - {name: seaweedfs, newName: chrislusf/seaweedfs, newTag: "4.48"}

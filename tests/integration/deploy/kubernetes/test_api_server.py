@@ -93,3 +93,10 @@ def test_helm_installs_upgrades_and_rolls_back(tmp_path, chart):
         assert replicas() == 3
         ask("helm", "rollback", "farm")
         assert replicas() == 1
+        ask("kubectl", "scale", "deployment/worker-tvm", "--replicas", "5")
+        more = "pools.gpu.replicas=2,devices.acme.enabled=true,components.store-gc=true"
+        ask("helm", "upgrade", "farm", chart, f"--set={more}")
+        assert replicas() == 5
+        ask("kubectl", "scale", "deployment/worker-tvm", "--replicas", "4")
+        ask("helm", "rollback", "farm")
+        assert replicas() == 4

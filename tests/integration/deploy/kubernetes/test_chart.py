@@ -1,5 +1,6 @@
 """Helm renders the same farm as kustomize, and each value does what values.yaml says."""
 
+import re
 import tomllib
 
 import pytest
@@ -120,6 +121,69 @@ def test_values_arrive(chart):
     assert "revisionHistoryLimit" not in find(made, SCHEDULER)["spec"]
 
 
+def test_pools_are_added_and_removed(chart):
+    own = f"registry.example.org/tflm-plus@sha256:{64 * 'a'}"
+    values = f"""
+    components: {{rabbitmq: false, rabbitmq-operator: true, keda: true, openshift: true,
+                 external-secrets: true}}
+    pools:
+      tflm: {{enabled: false}}
+      ethos-u: {{}}
+      gpu: {{maxReplicas: 2}}
+      tflm-plus: {{image: "{own}", env: [{{name: TINYMLAAS_COMPILERS, value: /opt/plus}}]}}
+    """
+    made = rendered(chart, values, "farm")
+    assert [each.line() for each in check(made)] == []
+    pools = variable(find(made, SCHEDULER), "TINYMLAAS_POOLS")["value"].split(",")
+    assert pools == ["native", "tvm", "cmsis-nn", "prepare", "ethos-u", "gpu", "tflm-plus"]
+    assert not re.search(r"tflm(?!-plus)", str(made.objects))
+    for pool, image in (("ethos-u", "worker-ethos-u@"), ("gpu", "worker-tvm@"), ("tflm-plus", own)):
+        (found,) = (each for each in made.pods if each.name == f"worker-{pool}")
+        assert [image in each["image"] for _, each in found.containers()] == [True] * 3
+        assert find(made, f"ExternalSecret/signing-key-{pool}")
+    assert find(made, "ScaledObject/worker-gpu")["spec"]["maxReplicaCount"] == 2
+    subjects = find(made, "RoleBinding/sandbox")["subjects"]
+    assert [each["name"] for each in subjects] == [f"worker-{pool}" for pool in pools]
+
+
+def test_device_servers_and_the_sweep_get_what_other_pods_get(chart):
+    values = """
+    components: {seaweedfs: false, external-s3: true, irsa: true, company-ca: true, store-gc: true,
+                 outbound: true, prometheus-operator: true}
+    roleArnPrefix: "arn:aws:iam::1:role/x-"
+    companyCa: pem
+    apiAccess: "# tokens"
+    registry: mirror.example.org
+    imagePullSecrets: [{name: registry}]
+    labels: {team: ml}
+    network: {outbound: {cidrs: [10.2.0.0/16], port: 8443}}
+    storeGc: {olderThan: 2w, schedule: "@weekly"}
+    devices:
+      "7": {}
+      lab-tls: {replicas: 2, service: {port: 15684, loadBalancerSourceRanges: [10.0.0.0/8]}}
+    """
+    made = rendered(chart, values)
+    assert [each.line() for each in check(made)] == []
+    assert all(i.startswith("mirror.example.org/") for _, _, i in images.named(made))
+    assert "AWS_ACCESS_KEY_ID" not in str(made.objects)
+    pods = {each.name: each for each in made.pods}
+    for name in ("devices-7", "devices-lab-tls", "store-gc"):
+        spec = pods[name].spec
+        account = find(made, f"ServiceAccount/{spec['serviceAccountName']}")["metadata"]
+        assert account["annotations"]["eks.amazonaws.com/role-arn"].endswith(account["name"])
+        assert "AWS_CA_BUNDLE" in str(spec)
+        assert (spec["imagePullSecrets"], pods[name].labels["team"]) == (
+            [{"name": "registry"}],
+            "ml",
+        )
+    assert pods["store-gc"].spec["containers"][0]["args"] == ["store", "gc", "--older-than", "2w"]
+    service = find(made, "Service/devices-lab-tls")["spec"]
+    assert [(each["port"], each["protocol"]) for each in service["ports"]] == [(15684, "UDP")]
+    assert service["loadBalancerSourceRanges"] == ["10.0.0.0/8"]
+    assert "10.2.0.0/16" in str(find(made, "NetworkPolicy/outbound"))
+    assert find(made, "ConfigMap/policy")["data"]["access.toml"] == "# tokens"
+
+
 def test_a_setting_restarts_only_the_pods_that_read_it(chart):
     before, after = rendered(chart, ""), rendered(chart, "policy: '# changed'")
     assert find(before, WORKER) == find(after, WORKER)
@@ -147,6 +211,10 @@ def test_volumes_have_their_size_and_class(chart):
         ("policy: build_seconds = 9000", "by the value buildSeconds"),
         ("network: {clients: []}", "clients"),
         ("pools: {tvm: {maxReplicas: 3}}", "need the component keda"),
+        ("pools: {tmv: {replicas: 3}}", "no image is known for tmv"),
+        ("pools: {Mine: {image: mine}}", "Mine"),
+        ("pools: {prepare: {enabled: false}}", "every farm needs prepare"),
+        ("storeGc: {olderThan: 30}", "olderThan"),
         ("patches: [{target: {name: nobody}, patch: {}}]", "no object matches"),
     ],
 )

@@ -12,7 +12,7 @@ metadata:
   annotations:
     checkov.io/skip35: CKV_K8S_35=Jobs run in a sandbox with an environment of their own, without these variables.
 spec:
-  replicas: 1
+  # No `replicas`: Kubernetes starts one, and an upgrade leaves alone what kubectl or KEDA has set.
   revisionHistoryLimit: 3
   strategy:
     rollingUpdate: {maxSurge: 25%, maxUnavailable: 0}

@@ -17,6 +17,18 @@ images:
 - name: tinymlaas/worker-prepare
   newName: registry.example.com/tinymlaas/worker-prepare
   digest: sha256:0000000000000000000000000000000000000000000000000000000000000000
+- name: tinymlaas/worker-ethos-u
+  newName: registry.example.com/tinymlaas/worker-ethos-u
+  digest: sha256:0000000000000000000000000000000000000000000000000000000000000000
+- name: tinymlaas/worker-iree
+  newName: registry.example.com/tinymlaas/worker-iree
+  digest: sha256:0000000000000000000000000000000000000000000000000000000000000000
+- name: tinymlaas/worker-emx
+  newName: registry.example.com/tinymlaas/worker-emx
+  digest: sha256:0000000000000000000000000000000000000000000000000000000000000000
+- name: tinymlaas/devices
+  newName: registry.example.com/tinymlaas/devices
+  digest: sha256:0000000000000000000000000000000000000000000000000000000000000000
 - name: rabbitmq
   newName: registry.example.com/mirror/rabbitmq
   digest: sha256:0000000000000000000000000000000000000000000000000000000000000000
