@@ -93,6 +93,7 @@ nav:
   - add-an-operator.md
   - client.md
   - http.md
+  - webhooks.md
   - farm.md
   - Kubernetes:
       - Install and operate: kubernetes.md

@@ -200,6 +200,9 @@ class JobFinisher:
         self._turns.saving(job.key)
         job.step, job.end = Phase.ENDING, event
         self._trail.ending(job, event)
+        for each in event.data.result.candidates if event.data.result else ():
+            if each.status is CandidateStatus.FAILED:
+                self._meter.candidate_failed(each.compiler)
         self._finished_jobs.ending(job.key, event, self._clock.utc())
         outdated = partial(tries_again, job)
         self._effects.append(SaveEnd(job.key, event, job.replies, log, outdated, job.received))

@@ -47,6 +47,10 @@ class Meter(Protocol):
         """Record the end of a task, even if no job waits for it; `kind` is that of its work."""
         return None
 
+    def candidate_failed(self, compiler: str) -> None:
+        """Count a candidate that has failed for a job that ends, with or without a task's end."""
+        return None
+
     def ended(self, tenant: str, state: JobState, seconds: float) -> None:
         """Record the end of a job, once stored and published, and how long the job took."""
         return None

@@ -239,6 +239,12 @@ VARIABLES = (
         "`1` runs parsers and compilers without the sandbox, as `--unsafe-no-sandbox` does",
         "`0`",
     ),
+    Variable(
+        "TINYMLAAS_WEBHOOK_HOSTS",
+        "scheduler",
+        "[hosts that webhooks may be sent to](../webhooks.md#allow-hosts), separated by commas",
+        "none: webhooks are off",
+    ),
 )
 HEAD = """\
 # Environment variables

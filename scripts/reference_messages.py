@@ -95,6 +95,8 @@ def _channel(
 ) -> list[str]:
     parts = []
     for message, reference in channel["messages"].items():
+        if name == "answers" and message in api["channels"]["results"]["messages"]:
+            continue
         described = api["components"]["messages"][reference["$ref"].rpartition("/")[2]]
         file = described["payload"]["$ref"]
         schema = json.loads((ROOT / file).read_text())

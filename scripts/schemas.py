@@ -39,6 +39,7 @@ from tinymlaas.contract.manifest import ModuleManifest
 from tinymlaas.contract.messages import (
     CancelRequested,
     CompileRequested,
+    Event,
     JobChanged,
     JobEnded,
     StatusAsked,
@@ -64,6 +65,7 @@ from tinymlaas.contract.report import (
 )
 from tinymlaas.contract.store_report import StoreReport
 from tinymlaas.contract.usage import Usage
+from tinymlaas.contract.webhooks import WebhookEvent
 
 FOLDER = Path(__file__).parents[1] / "tinymlaas" / "contract" / "schemas"
 SCHEMAS: dict[str, type[Model]] = {
@@ -122,6 +124,7 @@ SCHEMAS: dict[str, type[Model]] = {
     "task": CompileTask,
     "unsupported": Unsupported,
     "verify-report": VerifyReport,
+    "webhook": WebhookEvent,
 }
 
 
@@ -131,6 +134,10 @@ def render(model: type[Model]) -> str:
         "$schema": "https://json-schema.org/draft/2020-12/schema",
         **model.model_json_schema(),
     }
+    # OpenAPI's keyword, not JSON Schema's: AsyncAPI has one of that name with another type.
+    for each in schema.get("$defs", {}).values() if issubclass(model, Event) else ():
+        for field in each.get("properties", {}).values():
+            field.pop("discriminator", None)
     return json.dumps(schema, indent=2, sort_keys=True) + "\n"
 
 

@@ -22,6 +22,8 @@
     fleets/<tenant>/images/<sha256>.tmi             the signed images of its rollouts
     fleets/<tenant>/devices/<n>.json                its devices, by the device server
     fleets/<tenant>/status/<rollout>/<n>.json       a rollout's status, by the device server
+    fleets/<tenant>/announced/<rollout>.<state>     empty: this end of a rollout was published
+    webhooks/<tenant>/<id>/webhook.json             a webhook and its secret; also failure.json
 
 A worker writes results that are not content-addressed under its own pool's name. They cannot be
 checked, so no other pool may write them. Without a farm, all candidates share one pool.
@@ -44,7 +46,7 @@ from tinymlaas.contract.digest import digest_of, sha256
 from tinymlaas.contract.errors import StoreError
 from tinymlaas.contract.patterns import JOB_ID, POOL, TENANT
 
-FLEETS, JOBS = "fleets/", "jobs/"
+FLEETS, JOBS, WEBHOOKS = "fleets/", "jobs/", "webhooks/"
 _DIGEST = "[0-9a-f]{64}"
 _NUMBER = "[0-9]{10}"
 # Times and versions are counted down from these, so that the latest key is listed first.
@@ -75,6 +77,8 @@ _LAYOUT = tuple(
         rf"(tenants/{TENANT}/)?modules/{_DIGEST}/images/(?P<sha256>{_DIGEST})\.tmi",
         rf"{FLEETS}{TENANT}/(inbox/enrolment|devices|status/{_NUMBER})/{_NUMBER}\.json",
         rf"{FLEETS}{TENANT}/inbox/rollouts/{_NUMBER}\.{_NUMBER}\.json",
+        rf"{FLEETS}{TENANT}/announced/{_NUMBER}\.[a-z]{{1,16}}",
+        rf"{WEBHOOKS}{TENANT}/[0-9a-f]{{16}}/(webhook|failure)\.json",
         rf"{FLEETS}{TENANT}/images/(?P<sha256>{_DIGEST})\.tmi",
     )
 )

@@ -4,7 +4,7 @@ An object is kept if it is recent, or if a kept object contains its digest: an o
 module, a provenance to its model, a manifest to its compiler's inputs. Any 64 hexadecimal digits
 count as a reference, in any document, so later additions to the layout are safe too. All objects
 stored under a referenced digest are kept, so a module keeps its provenance. Fleets are kept
-regardless of age, because a device may come online again after years. So is a tenant's usage.
+regardless of age, because a device may come online again after years. So are usage and webhooks.
 A part of the history is as old as its jobs, whenever it was written.
 """
 
@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.storage.keys import FLEETS, Key, ledger_number, segment_of
+from tinymlaas.storage.keys import FLEETS, WEBHOOKS, Key, ledger_number, segment_of
 from tinymlaas.storage.port import AgedStore, ObjectNotFound
 
 SHORTEST = timedelta(hours=1)  # longer than any job uses an object that it has found
@@ -82,7 +82,7 @@ def _needed(store: AgedStore, ages: dict[Key, datetime], limit: datetime) -> set
         under[_subject(key)].add(key)
     under.pop(b"", None)  # keys without a digest are unrelated to each other
     needed = {key for key, written in ages.items() if written >= limit}
-    fleets = {key for key in ages if key.path.startswith(FLEETS)}
+    fleets = {key for key in ages if key.path.startswith((FLEETS, WEBHOOKS))}
     todo = list(needed - fleets)
     while todo:
         key = todo.pop()

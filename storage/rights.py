@@ -37,12 +37,13 @@ def operator() -> Rights:
 
 def scheduler() -> Rights:
     """Return the rights to read everything, and to write uploads, modules for tenants, records and
-    facts about pools, and the devices and rollouts that arrive over HTTP.
+    facts about pools, and the devices, rollouts and webhooks that arrive over HTTP.
     """
     places = ("blobs/*", "jobs/*", "pools/*", "races/*", "tenants/*", "fleets/*", _PROBE)
     written_anew = ("jobs/*", "pools/*", "races/*", "fleets/*", _PROBE)
     listed = ("modules/*", "races/*", "fleets/*", "jobs/*", "tenants/*")
-    return Rights(("*",), places, listed, (*written_anew, "tenants/*/usage/*"), own=("*",))
+    deleted, hooks = (*written_anew, "tenants/*/usage/*"), ("webhooks/*",)
+    return Rights(("*",), places + hooks, listed + hooks, deleted + hooks, own=("*",))
 
 
 def worker(pool: str) -> Rights:

@@ -85,8 +85,14 @@ _RED = Row(
         Panel(
             "farm.errors",
             "Errors",
-            "Failures per second in each stage. A refusal with a reason is not a failure.",
-            (Query("stage:tinymlaas_stage_errors:rate5m", "{{stage}}"),),
+            "Failures per second in each stage, candidates that jobs went without, tasks sent"
+            " again, and failed requests to the store. A refusal with a reason is not a failure.",
+            (
+                Query("stage:tinymlaas_stage_errors:rate5m", "{{stage}}"),
+                rate("tinymlaas_candidates_failed_total", "", "compiler", "lost: {{compiler}}"),
+                rate("tinymlaas_retries_total", "", "pool", "retried: {{pool}}"),
+                rate("tinymlaas_store_errors_total", "", "error", "store: {{error}}"),
+            ),
             unit="ops",
             warn=0.1,
         ),
@@ -137,10 +143,11 @@ _JOBS = Row(
         Panel(
             "farm.refused",
             "Requests",
-            "Accepted as jobs, or refused as malformed.",
+            "Accepted as jobs, refused as malformed, or told to try later.",
             (
                 rate("tinymlaas_jobs_accepted_total", "", "tenant_class", "{{tenant_class}}"),
                 Query("sum(rate(tinymlaas_requests_refused_total[$__rate_interval]))", "refused"),
+                rate("tinymlaas_requests_busy_total", "", "tenant_class", "busy: {{tenant_class}}"),
             ),
             unit="ops",
         ),
@@ -192,10 +199,11 @@ _PROCESSES = Row(
         Panel(
             "farm.memory",
             "Memory",
-            "Memory of the processes, without the jobs in their sandboxes.",
+            "Memory of each process; a worker's includes its tasks and sandboxes.",
             (
                 Query(
-                    "process_resident_memory_bytes and on (job, instance) tinymlaas_build_info",
+                    "tinymlaas_worker_memory_bytes or on (job, instance)"
+                    " (process_resident_memory_bytes and on (job, instance) tinymlaas_build_info)",
                     "{{instance}}",
                 ),
             ),
@@ -204,11 +212,12 @@ _PROCESSES = Row(
         Panel(
             "farm.cpu",
             "Processor",
-            "Processor time per second.",
+            "Processor time per second; a worker's includes its tasks and sandboxes.",
             (
                 Query(
-                    "rate(process_cpu_seconds_total[$__rate_interval])"
-                    " and on (job, instance) tinymlaas_build_info",
+                    "rate(tinymlaas_worker_cpu_seconds_total[$__rate_interval])"
+                    " or on (job, instance) (rate(process_cpu_seconds_total[$__rate_interval])"
+                    " and on (job, instance) tinymlaas_build_info)",
                     "{{instance}}",
                 ),
             ),

@@ -139,6 +139,18 @@ _TROUBLE = Row(
             ),
             warn=5,
         ),
+        Panel(
+            "pool.lost",
+            "Candidates that jobs went without",
+            "Within an hour, whatever the cause. Such a job may have ended with a worse module.",
+            (
+                Query(
+                    f"sum(increase(tinymlaas_candidates_failed_total{_OF_COMPILER}[1h]))", "failed"
+                ),
+            ),
+            warn=0.5,
+            width=24,
+        ),
     ),
 )
 BOARD = Dashboard(

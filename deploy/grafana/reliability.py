@@ -132,11 +132,35 @@ _SERVICES = Row(
             unit="s",
             width=12,
         ),
+        Panel(
+            "slo.outages",
+            "Processes that wait for a service",
+            "Blocked by an alarm of RabbitMQ, or waiting for the store or its credentials.",
+            (
+                Query("sum(tinymlaas_broker_blocked)", "alarm of RabbitMQ"),
+                Query("sum(tinymlaas_store_away)", "store away"),
+            ),
+            bad=0.5,
+            width=24,
+        ),
+    ),
+)
+_WEBHOOKS = Row(
+    "Webhooks",
+    (
+        Panel(
+            "slo.webhooks",
+            "Requests to tenants' servers",
+            "A failed one is retried for three days, then abandoned. The log says why it failed.",
+            (rate("tinymlaas_webhook_attempts_total", "", "outcome"),),
+            unit="reqps",
+            width=24,
+        ),
     ),
 )
 BOARD = Dashboard(
     "tinymlaas-reliability",
     "tinymlaas: reliability",
     "Objectives, error budgets, alerts, and the services that the farm needs.",
-    (_PROMISES, _PROCESSES, _SERVICES),
+    (_PROMISES, _PROCESSES, _SERVICES, _WEBHOOKS),
 )

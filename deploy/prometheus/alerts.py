@@ -67,6 +67,8 @@ class Alert:
 
 
 _POOL = "pool={{ $labels.pool }}"
+# An alarm of RabbitMQ stops heartbeats and tasks too, and more workers would not help.
+_NO_ALARM = "\nunless on () max(tinymlaas_broker_blocked) == 1"
 _CLASS = "tenant_class={{ $labels.tenant_class }}"
 
 
@@ -140,7 +142,7 @@ QUEUES = (
     Alert(
         "TinymlaasPoolWithoutWorkers",
         "sum by (pool) (pool_state:tinymlaas_pool_tasks:active) > 0\nand\n"
-        "sum by (pool) (pool_state:tinymlaas_pool_workers:active) == 0",
+        "sum by (pool) (pool_state:tinymlaas_pool_workers:active) == 0" + _NO_ALARM,
         "10m",
         CRITICAL,
         "Pool {{ $labels.pool }} has tasks but no worker",
@@ -173,7 +175,7 @@ QUEUES = (
     Alert(
         "TinymlaasOldestTaskWaits",
         "pool:tinymlaas_oldest_task_seconds:active > 1800\nand on (pool)\n"
-        "sum by (pool) (pool_state:tinymlaas_pool_workers:active) > 0",
+        "sum by (pool) (pool_state:tinymlaas_pool_workers:active) > 0" + _NO_ALARM,
         "5m",
         WARNING,
         "A task of pool {{ $labels.pool }} has waited for half an hour",
@@ -284,6 +286,24 @@ SERVICES = (
         "{{ $labels.instance }} has no connection to RabbitMQ",
         "It cannot work, and keeps trying. After its start it may be waiting for the store.",
         "slo.broker",
+    ),
+    Alert(
+        "TinymlaasBrokerAlarm",
+        "max(tinymlaas_broker_blocked) == 1",
+        "1m",
+        CRITICAL,
+        "RabbitMQ is short of memory or disk, and takes no messages",
+        "Requests are refused, and jobs wait until the alarm ends.",
+        "slo.outages",
+    ),
+    Alert(
+        "TinymlaasStoreAway",
+        "max(tinymlaas_store_away) == 1",
+        "5m",
+        CRITICAL,
+        "The farm waits for the object store",
+        "It, or the service that gives its credentials, does not answer; jobs wait for it.",
+        "slo.outages",
     ),
     Alert(
         "TinymlaasBrokerFlaps",

@@ -89,6 +89,7 @@ _STOPS = 'tinymlaas_sandbox_stops_total{pool="tvm", step="compile", reason="%s"}
 _REFUSED = 'tinymlaas_broker_publishes_total{to="outcome", outcome="%s"}'
 _BROKER = 'tinymlaas_broker_connected{instance="a:9100", link="%s"}'
 _OPENED = 'tinymlaas_broker_connections_total{instance="a:9100", link="publisher"}'
+_BLOCKED, _AWAY = (f"tinymlaas_{each}{{{_AT}}}" for each in ("broker_blocked", "store_away"))
 _LOOP = 'tinymlaas_loop_age_seconds{instance="a:9100"}'
 _SLOW = 'tinymlaas_store_seconds_bucket{operation="put", le="%s"}'
 _OTHER = 'tinymlaas_scheduler_active{job="tinymlaas-scheduler", instance="b:9100"}'
@@ -104,6 +105,11 @@ CASES: tuple[Case, ...] = (
     Case("TinymlaasTwoActiveSchedulers", {_ACTIVE: "1x5", _OTHER: "0x3 1 0x9"}, 5),
     Case("TinymlaasLoopStuck", {_LOOP: "0+60x5"}, 5, [{"instance": "a:9100"}]),
     Case("TinymlaasLoopStuck", {_LOOP: "29x5"}, 5),
+    Case("TinymlaasBrokerAlarm", {_BLOCKED: "0 1x20"}, 5, [{}]),
+    Case("TinymlaasBrokerAlarm", {_BLOCKED: "0x4 1 0x9"}, 5),
+    Case("TinymlaasPoolWithoutWorkers", _pool("1x20", "0x20") | {_BLOCKED: "1x20"}, 20),
+    Case("TinymlaasStoreAway", {_AWAY: "0 1x20"}, 10, [{}]),
+    Case("TinymlaasStoreAway", {_AWAY: "0x6 1x20"}, 10),
     Case("TinymlaasPoolWithoutWorkers", _pool("1x20", "0x20", "running"), 20, [_TVM]),
     Case("TinymlaasPoolWithoutWorkers", _pool("1x20", "0x9 1x11"), 20),
     # A pool scaled to zero; the previously active scheduler still exports its last values.

@@ -28,6 +28,7 @@ from tinymlaas.farm.farm_process import FarmMember
 from tinymlaas.farm.services.ports import free_ports
 from tinymlaas.signing.own_keyring import adopt
 from tinymlaas.storage.s3 import S3Store, open_s3
+from tinymlaas.webhooks.queues import with_webhooks
 
 READY_SECONDS = 90.0
 STOP_SECONDS = 60.0
@@ -211,7 +212,9 @@ def _queues(environment: Mapping[str, str], names: Names, pools: Sequence[str]) 
         yield
     finally:
         with connect(environment["TINYMLAAS_AMQP_URL"], "test") as connection:
-            remove(connection, topology(pools, names))
+            farm = topology(pools, names)
+            hooked = "TINYMLAAS_WEBHOOK_HOSTS" in environment
+            remove(connection, with_webhooks(farm, names) if hooked else farm)
 
 
 def stop(processes: Sequence[FarmProcess]) -> None:

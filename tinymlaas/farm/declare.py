@@ -11,6 +11,8 @@ from tinymlaas.contract.base import Model
 from tinymlaas.contract.pool_messages import PREPARE_POOL
 from tinymlaas.farm.connections import declare_all
 from tinymlaas.farm.environment import POOLS_VARIABLE, parse_pools
+from tinymlaas.webhooks import hosts
+from tinymlaas.webhooks.queues import with_webhooks
 from tinymlaas.workers.compilers import registry
 
 
@@ -67,7 +69,8 @@ def wanted(pools: Sequence[str]) -> Topology:
         UsageError: a pool's name or the prefix is malformed.
     """
     names, found = named(pools)
-    return topology(found, names)
+    farm = topology(found, names)
+    return with_webhooks(farm, names) if hosts.from_environment(os.environ).origins else farm
 
 
 def make(topology: Topology) -> None:

@@ -19,6 +19,7 @@ from tinymlaas.contract.fleet import RolloutChanged, RolloutSummary
 from tinymlaas.devices.service import Addresses, Service, Superseded
 from tinymlaas.farm.environment import pages_and_log
 from tinymlaas.farm.http_server import serve
+from tinymlaas.farm.rollout_ends import EndAnnouncer
 from tinymlaas.farm.signals import Stop, guarded
 from tinymlaas.module.source_digest import service_digest
 from tinymlaas.observability.logs import DEVICES_SERVICE, configure, get_logger
@@ -27,6 +28,7 @@ from tinymlaas.settings import COAP_PORT, FarmSettings
 from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.storage.fleet_store import FleetStore
 from tinymlaas.storage.observed import ObservedStore
+from tinymlaas.storage.port import ObjectStore
 from tinymlaas.system.host import is_loopback
 from tinymlaas.web.status.application import Health, Pages
 
@@ -73,8 +75,10 @@ def _run(addresses: Addresses, http_port: int | None) -> None:
     configure(style, {"service": DEVICES_SERVICE, "process": "devices"})
     logging.getLogger("coap").setLevel(logging.ERROR)  # it logs each lost datagram
     stop, metrics = Stop(), DeviceMetrics(service_digest())
-    with _events(farm, metrics) as announce:
-        process = _Process(_fleet_store(farm, metrics), metrics, announce)
+    store = ObservedStore(_store(farm), metrics.stored)
+    fleet = FleetStore(store, farm.tenant if farm else settings.LOCAL_TENANT)
+    with _events(farm, metrics, store, fleet) as announce:
+        process = _Process(fleet, metrics, announce)
         metrics.loop(process.loop_age)
         pages = Pages(metrics.page, process.alive, process.ready)
         url = serve(pages, host, port if http_port is None else http_port)
@@ -83,24 +87,25 @@ def _run(addresses: Addresses, http_port: int | None) -> None:
     _log.info("stopped; rollouts continue when a server is started again")
 
 
-def _fleet_store(farm: FarmSettings | None, metrics: DeviceMetrics) -> FleetStore:
+def _store(farm: FarmSettings | None) -> ObjectStore:
     if farm is None:
-        folder = DirectoryStore(settings.from_environment().store)
-        return FleetStore(ObservedStore(folder, metrics.stored), settings.LOCAL_TENANT)
+        return DirectoryStore(settings.from_environment().store)
     from tinymlaas.storage.s3 import reopen_s3
 
-    bucket = reopen_s3(farm.bucket, endpoint=farm.endpoint)
-    return FleetStore(ObservedStore(bucket, metrics.stored), farm.tenant)
+    return reopen_s3(farm.bucket, endpoint=farm.endpoint)
 
 
 @contextlib.contextmanager
-def _events(farm: FarmSettings | None, metrics: DeviceMetrics) -> Iterator[Announce]:
+def _events(
+    farm: FarmSettings | None, metrics: DeviceMetrics, store: ObjectStore, fleet: FleetStore
+) -> Iterator[Announce]:
     """Yield the function that publishes a rollout's changes. Rollouts never wait for the broker."""
     if farm is None:
         yield lambda _: None
         return
     publisher = Publisher(farm.amqp_url, "devices")
     metrics.link("publisher", publisher)
+    ends = EndAnnouncer(store, publisher, Names(farm.prefix).fleets, farm.tenant)
 
     def announce(summary: RolloutSummary) -> None:
         event = RolloutChanged(
@@ -108,11 +113,14 @@ def _events(farm: FarmSettings | None, metrics: DeviceMetrics) -> Iterator[Annou
         )
         key = f"{farm.tenant}.{summary.rollout_id}.{summary.state}"
         publisher.publish(Message(Names(farm.prefix).fleets, key, event.encoded()))
+        ends.tell(summary)
 
     publisher.open()
+    ends.open(fleet)
     try:
         yield announce
     finally:
+        ends.close()
         publisher.close()
 
 

@@ -22,6 +22,7 @@ from tinymlaas.settings import FarmSettings, Settings
 from tinymlaas.settings import sandbox as sandbox_settings
 from tinymlaas.web.api import tokens
 from tinymlaas.web.status import access as status
+from tinymlaas.webhooks import hosts
 
 POOLS_VARIABLE = "TINYMLAAS_POOLS"
 POLICY_VARIABLE = "TINYMLAAS_POLICY"
@@ -59,6 +60,7 @@ class Environment:
     traces: bool = False
     status: status.Access | None = None
     api: tokens.Tokens = field(default_factory=tokens.Tokens)
+    webhooks: hosts.AllowedHosts = field(default_factory=hosts.AllowedHosts)
 
 
 def from_environment(environment: Mapping[str, str] = os.environ) -> Environment:
@@ -98,6 +100,7 @@ def from_environment(environment: Mapping[str, str] = os.environ) -> Environment
         read(lambda: traces_wanted(environment)) or False,
         read(lambda: status.from_environment(environment)),
         read(lambda: tokens.from_environment(environment)) or tokens.Tokens(),
+        read(lambda: hosts.from_environment(environment)) or hosts.AllowedHosts(),
     )
     if wrong or farm is None or own is None:
         raise UsageError(*wrong)

@@ -14,12 +14,12 @@ from dataclasses import replace
 from tinymlaas.broker.farm_publisher import FarmPublisher
 from tinymlaas.broker.publisher import Publisher
 from tinymlaas.broker.scheduler_source import SchedulerSource
-from tinymlaas.broker.topology import Names, topology
+from tinymlaas.broker.topology import Names, Topology, topology
 from tinymlaas.client import Client
 from tinymlaas.client.remote import RemoteFarm
 from tinymlaas.contract.errors import RetryableFailure
 from tinymlaas.contract.pool_messages import PREPARE_POOL
-from tinymlaas.farm.connections import Interrupted, TopologyDeclarer, open_services
+from tinymlaas.farm.connections import Interrupted, Services, TopologyDeclarer, open_services
 from tinymlaas.farm.environment import Environment, from_environment
 from tinymlaas.farm.history_writer import HistoryWriter
 from tinymlaas.farm.http_server import serve
@@ -39,13 +39,18 @@ from tinymlaas.scheduler.service import Ports, Role, Service
 from tinymlaas.scheduler.store import FarmStore
 from tinymlaas.signing.trust import signers_of
 from tinymlaas.storage.outage import StoreWatch
+from tinymlaas.storage.port import ObjectStore
 from tinymlaas.targets import catalog
 from tinymlaas.web.api.application import Api
 from tinymlaas.web.status.access import OFF, Guard
 from tinymlaas.web.status.application import Health, Pages
+from tinymlaas.web.status.backlog import backlog
 from tinymlaas.web.status.records import Records
 from tinymlaas.web.status.site import Site
 from tinymlaas.web.status.status_client import BrokerLink
+from tinymlaas.webhooks.dispatcher import Dispatcher
+from tinymlaas.webhooks.queues import with_webhooks
+from tinymlaas.webhooks.registry import Registry
 from tinymlaas.workers.compilers import registry
 
 _LOOK_SECONDS = 0.5
@@ -95,6 +100,12 @@ def main(arguments: Sequence[str] | None = None) -> int:
     return guarded(run)
 
 
+def _topology(environment: Environment, pools: Sequence[str]) -> Topology:
+    names = Names(environment.farm.prefix)
+    farm = topology(pools, names)
+    return with_webhooks(farm, names) if environment.webhooks.origins else farm
+
+
 def _own_name(contained: bool) -> str:
     """Return this process's name for people; in a pod the host's name is the pod's."""
     host = socket.gethostname()
@@ -132,6 +143,7 @@ class _Scheduler:
         self._open = False
         self._service: Service | None = None
         self._records: Records | None = None
+        self._line: BrokerLink | None = None
         access = environment.status
         api = Api(environment.api, self._metrics.page_answered, environment.own.keyring)
         if access or environment.api.any:  # the scheduling thread waits no longer for HTTP
@@ -145,12 +157,12 @@ class _Scheduler:
             OFF,
             self._metrics.page_answered,
             api,
+            lambda: backlog(self._line and self._line.asking),
         )
         url = serve(pages, environment.http_host, environment.http_port)
         _log.info("serving metrics", url=f"{url}/metrics", pools=pools)
         _log.info(f"status page at {url}/" if site else OFF)
-        wanted = topology(pools, Names(environment.farm.prefix))
-        services = open_services(environment.farm, wanted, stop)
+        services = open_services(environment.farm, _topology(environment, pools), stop)
         amqp = environment.farm.amqp_url
         self._publisher = Publisher(amqp, "scheduler")
         on_published = self._published
@@ -185,22 +197,33 @@ class _Scheduler:
             self._away,
         )
         self._service = Service(core, ports, version, name=own_name)
-        self._line: BrokerLink | None = None
+        self._line = BrokerLink(
+            amqp, names, self._publisher.publish, lambda: self._publisher.is_ready
+        )
         if site is not None:
-            publisher = self._publisher
-            self._line = BrokerLink(amqp, names, publisher.publish, lambda: publisher.is_ready)
             self._records = Records(services.store)
             site.asks(self._line.asking)
         self._farm = RemoteFarm(environment.farm, _PATIENCE_SECONDS)
-        api.open(self._client_of, Records(services.store, _DOWNLOADS), self._history)
+        self._webhooks = self._open_api(api, environment, services, store)
         self._redeclaring = TopologyDeclarer(
             amqp, services.wanted, self._publisher, self._source, checks=True
         )
+
+    def _open_api(
+        self, api: Api, environment: Environment, services: Services, store: ObjectStore
+    ) -> Dispatcher | None:
+        """Let the API serve; return what sends the webhooks that it registers, if they are on."""
+        amqp = environment.farm.amqp_url
+        hooks = Registry(store, environment.webhooks) if environment.webhooks.origins else None
+        api.open(self._client_of, Records(services.store, _DOWNLOADS), self._history, hooks)
+        return hooks and Dispatcher(amqp, services.names, hooks, self._metrics.webhook_tried)
 
     def run(self) -> None:
         """Schedule until told to stop; unfinished jobs stay in the broker."""
         assert self._service is not None  # noqa: S101 - made by __init__
         self._publisher.open()
+        if self._webhooks is not None:
+            self._webhooks.open()
         # A daemon thread, so that it never outlives the main thread.
         loop = threading.Thread(target=self._service.run, name="scheduler", daemon=True)
         loop.start()
@@ -226,6 +249,8 @@ class _Scheduler:
         self._farm.connection.close()
         self._source.close()
         self._publisher.close()
+        if self._webhooks is not None:
+            self._webhooks.close()
         self._trail.forgotten()  # another scheduler takes the unfinished jobs
         self._tracing.close()
         if broke:

@@ -91,6 +91,71 @@ tests:
   - eval_time: 5m
     alertname: TinymlaasLoopStuck
     exp_alerts: []
+- name: TinymlaasBrokerAlarm fires
+  interval: 1m
+  input_series:
+  - series: tinymlaas_broker_blocked{job="tinymlaas-scheduler", instance="a:9100"}
+    values: 0 1x20
+  alert_rule_test:
+  - eval_time: 5m
+    alertname: TinymlaasBrokerAlarm
+    exp_alerts:
+    - exp_labels:
+        severity: critical
+      exp_annotations:
+        summary: RabbitMQ is short of memory or disk, and takes no messages
+        description: Requests are refused, and jobs wait until the alarm ends.
+        runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasbrokeralarm
+        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=14
+- name: TinymlaasBrokerAlarm is silent
+  interval: 1m
+  input_series:
+  - series: tinymlaas_broker_blocked{job="tinymlaas-scheduler", instance="a:9100"}
+    values: 0x4 1 0x9
+  alert_rule_test:
+  - eval_time: 5m
+    alertname: TinymlaasBrokerAlarm
+    exp_alerts: []
+- name: TinymlaasPoolWithoutWorkers is silent
+  interval: 1m
+  input_series:
+  - series: tinymlaas_scheduler_active{job="tinymlaas-scheduler", instance="a:9100"}
+    values: 1x400
+  - series: tinymlaas_pool_tasks{job="tinymlaas-scheduler", instance="a:9100", pool="tvm", state="waiting"}
+    values: 1x20
+  - series: tinymlaas_pool_workers{job="tinymlaas-scheduler", instance="a:9100", pool="tvm", state="idle"}
+    values: '0x20'
+  - series: tinymlaas_broker_blocked{job="tinymlaas-scheduler", instance="a:9100"}
+    values: 1x20
+  alert_rule_test:
+  - eval_time: 20m
+    alertname: TinymlaasPoolWithoutWorkers
+    exp_alerts: []
+- name: TinymlaasStoreAway fires
+  interval: 1m
+  input_series:
+  - series: tinymlaas_store_away{job="tinymlaas-scheduler", instance="a:9100"}
+    values: 0 1x20
+  alert_rule_test:
+  - eval_time: 10m
+    alertname: TinymlaasStoreAway
+    exp_alerts:
+    - exp_labels:
+        severity: critical
+      exp_annotations:
+        summary: The farm waits for the object store
+        description: It, or the service that gives its credentials, does not answer; jobs wait for it.
+        runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasstoreaway
+        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=14
+- name: TinymlaasStoreAway is silent
+  interval: 1m
+  input_series:
+  - series: tinymlaas_store_away{job="tinymlaas-scheduler", instance="a:9100"}
+    values: 0x6 1x20
+  alert_rule_test:
+  - eval_time: 10m
+    alertname: TinymlaasStoreAway
+    exp_alerts: []
 - name: TinymlaasPoolWithoutWorkers fires
   interval: 1m
   input_series:

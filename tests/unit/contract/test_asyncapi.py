@@ -21,6 +21,7 @@ from tinymlaas.broker.topology import (
     Names,
     sent_by,
 )
+from tinymlaas.contract import wire
 from tinymlaas.contract.messages import Event, JobState
 from tinymlaas.contract.pool_messages import TaskStatus
 
@@ -43,9 +44,16 @@ def test_every_event_is_described_with_its_type_and_schema() -> None:
 
 def test_every_message_has_a_channel_and_every_channel_an_operation() -> None:
     used = [ref["$ref"] for c in API["channels"].values() for ref in c["messages"].values()]
-    assert sorted(used) == sorted(f"#/components/messages/{name}" for name in MESSAGES)
+    assert sorted(set(used)) == sorted(f"#/components/messages/{name}" for name in MESSAGES)
     channels = [each["channel"]["$ref"] for each in API["operations"].values()]
     assert sorted(channels) == sorted(f"#/channels/{name}" for name in API["channels"])
+
+
+@pytest.mark.parametrize("name", MESSAGES)
+def test_every_message_has_an_example_that_the_farm_takes(name: str) -> None:
+    (example,) = MESSAGES[name]["examples"]
+    jsonschema.validate(example["payload"], payload(name))
+    wire.parse(json.dumps(example["payload"]).encode(), EVENTS[f"event-{name}"])
 
 
 def test_addresses_are_the_topologys() -> None:

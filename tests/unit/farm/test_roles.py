@@ -89,6 +89,8 @@ def one_of_each(tenant: str, pool: str) -> dict[str, keys.Key]:
         "image": keys.module_image(DIGEST, DIGEST),
         "devices": keys.Key(f"fleets/{tenant}/devices/0000000001.json"),
         "rollout": keys.Key(f"fleets/{tenant}/inbox/rollouts/0000000001.0000000000.json"),
+        "announced": keys.Key(f"fleets/{tenant}/announced/0000000001.done"),
+        "webhook": keys.Key(f"webhooks/{tenant}/{DIGEST[:16]}/webhook.json"),
         "signed image": keys.Key(f"fleets/{tenant}/images/{DIGEST}.tmi"),
     }
 
@@ -141,6 +143,13 @@ def test_names_that_begin_alike_are_others() -> None:
     assert not by_policy(worker, "s3:PutObject", keys.action_outcome("tvm-2", DIGEST).path)
     assert not by_policy(worker, "s3:PutObject", keys.accuracy("tvm-2", DIGEST).path)
     assert not may(worker.broker.read, Names().pool("tvm-2"))
+
+
+def test_only_schedulers_read_the_secrets_of_webhooks() -> None:
+    path = one_of_each("acme", "tvm")["webhook"].path
+    assert [n for n, role in FOUND.items() if by_policy(role, "s3:GetObject", path)] == [
+        "scheduler"
+    ]
 
 
 def test_secrets_are_salted_hashes() -> None:

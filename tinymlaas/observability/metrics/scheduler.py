@@ -55,6 +55,10 @@ class SchedulerMetrics(FarmPage):
         self._tasks = self.gauge(table.POOL_TASKS)
         self._oldest_task = self.gauge(table.OLDEST_TASK_SECONDS)
         self._workers = self.gauge(table.POOL_WORKERS)
+        self._failed = self.counter(table.CANDIDATES_FAILED)
+        self._webhooks = self.counter(table.WEBHOOK_ATTEMPTS)
+        for outcome in ("delivered", "retried", "abandoned"):
+            self._webhooks.labels(outcome)
         self._pages = self.counter(table.PAGE_REQUESTS)
 
     def expect(self, pools: Iterable[str], classes: Iterable[str]) -> None:
@@ -63,6 +67,7 @@ class SchedulerMetrics(FarmPage):
             self._retries.labels(pool)
             self._quarantines.labels(pool)
             if pool != PREPARE_POOL:
+                self._failed.labels(pool)
                 for outcome in _COMPILED:
                     self._compile.labels(pool, outcome)
                 for outcome in _DONE:
@@ -159,6 +164,14 @@ class SchedulerMetrics(FarmPage):
             self._tasks.labels(name, "waiting").set(pool.waiting)
             self._tasks.labels(name, "running").set(pool.running)
             self._oldest_task.labels(name).set(pool.oldest)
+
+    def candidate_failed(self, compiler: str) -> None:
+        """See `scheduler.telemetry.Meter`."""
+        self._failed.labels(compiler).inc()
+
+    def webhook_tried(self, outcome: str) -> None:
+        """Count a request to a webhook."""
+        self._webhooks.labels(outcome).inc()
 
     def page_answered(self, status: int) -> None:
         """Count a request to the status page, answered with the HTTP status `status`."""

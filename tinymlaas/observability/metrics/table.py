@@ -238,6 +238,28 @@ PAGE_REQUESTS = _counter(
     "code",
 )
 
+CANDIDATES_FAILED = _counter(
+    "tinymlaas_candidates_failed",
+    "Candidates that had failed when their job ended, whatever the cause and the job's state.",
+    SCHEDULER,
+    "compiler",
+)
+WEBHOOK_ATTEMPTS = _counter(
+    "tinymlaas_webhook_attempts",
+    "Requests to tenants' webhooks: delivered, or failed and then retried or abandoned.",
+    SCHEDULER,
+    "outcome",
+)
+
+WORKER_CPU_SECONDS = _counter(
+    "tinymlaas_worker_cpu_seconds",
+    "Processor time of the worker with all its children: tasks, sandboxes, compilers.",
+    WORKER,
+    "pool",
+)
+WORKER_MEMORY_BYTES = _gauge(
+    "tinymlaas_worker_memory_bytes", "Memory of the worker with all its children.", WORKER, "pool"
+)
 WORKER_BUSY = _gauge("tinymlaas_worker_busy", "1 while the worker runs a task.", WORKER, "pool")
 WORKER_BUSY_SECONDS = _counter(
     "tinymlaas_worker_busy_seconds", "Time the worker spent on tasks.", WORKER, "pool"

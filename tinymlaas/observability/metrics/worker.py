@@ -3,18 +3,23 @@
 from __future__ import annotations
 
 import contextlib
+import os
+import threading
 import time
 from collections.abc import Iterable, Iterator
 
-from prometheus_client.core import CounterMetricFamily
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
+from prometheus_client.core import Metric as Family
 from prometheus_client.registry import Collector
 
 from tinymlaas.contract.pool_messages import TaskEnd, TaskStatus
 from tinymlaas.observability.metrics import table
 from tinymlaas.observability.metrics.page import FarmPage
+from tinymlaas.system import process_tree
 
 PUBLISHES = ("outcome",)
 OTHER = "other"
+_SAMPLE_SECONDS = 0.25
 
 
 class WorkerMetrics(FarmPage):
@@ -26,6 +31,8 @@ class WorkerMetrics(FarmPage):
         self._pool = pool
         self._busy = _Busy(pool)
         self.registry.register(self._busy)
+        self._tree = _Tree(pool)
+        self.registry.register(self._tree)
         self._now = self.gauge(table.WORKER_BUSY).labels(pool)
         self._tasks = self.counter(table.WORKER_TASKS)
         self._stages = self.histogram(table.TASK_STAGE_SECONDS)
@@ -57,7 +64,8 @@ class WorkerMetrics(FarmPage):
         self._now.set(1)
         self._busy.begin()
         try:
-            yield
+            with self._tree.sampled():
+                yield
         finally:
             self._busy.end()
             self._now.set(0)
@@ -112,6 +120,49 @@ class _Busy(Collector):
         family = CounterMetricFamily(metric.name, metric.about, labels=metric.labels)
         family.add_metric([self._pool], self.seconds())
         yield family
+
+
+class _Tree(Collector):
+    """Exports what the worker uses with its descendants, which do nearly all of a task's work.
+
+    The kernel forgets the time of a process that is killed with its parent, as a task's sandbox
+    is. So the sum is read often during a task, and only its growth is counted.
+    """
+
+    def __init__(self, pool: str) -> None:
+        self._pool = pool
+        self._guard = threading.Lock()
+        self._seconds = self._last = 0.0
+
+    @contextlib.contextmanager
+    def sampled(self) -> Iterator[None]:
+        ended = threading.Event()
+
+        def keep_sampling() -> None:
+            while not ended.wait(_SAMPLE_SECONDS):
+                self._sample()
+
+        self._sample()
+        threading.Thread(target=keep_sampling, name="processor-time", daemon=True).start()
+        try:
+            yield
+        finally:
+            ended.set()
+
+    def _sample(self) -> float:
+        with self._guard:
+            if (now := process_tree.processor_seconds(os.getpid())) is not None:
+                self._seconds += max(0.0, now - self._last)
+                self._last = now
+            return self._seconds
+
+    def collect(self) -> Iterator[Family]:
+        spent, held = table.WORKER_CPU_SECONDS, table.WORKER_MEMORY_BYTES
+        seconds = CounterMetricFamily(spent.name, spent.about, labels=spent.labels)
+        seconds.add_metric([self._pool], self._sample())
+        memory = GaugeMetricFamily(held.name, held.about, labels=held.labels)
+        memory.add_metric([self._pool], process_tree.memory_bytes(os.getpid()))
+        yield from (seconds, memory)
 
 
 def outcome_of(end: TaskEnd) -> str:

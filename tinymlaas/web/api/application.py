@@ -19,7 +19,13 @@ from starlette.types import Message, Receive, Scope, Send
 
 from tinymlaas.client import Client
 from tinymlaas.contract.errors import TinymlaasError
-from tinymlaas.web.api import catalog_routes, export_routes, fleet_routes, job_routes
+from tinymlaas.web.api import (
+    catalog_routes,
+    export_routes,
+    fleet_routes,
+    job_routes,
+    webhook_routes,
+)
 from tinymlaas.web.api.access_log import Visit
 from tinymlaas.web.api.bodies import Bodies
 from tinymlaas.web.api.document import document
@@ -31,6 +37,7 @@ from tinymlaas.web.api.tokens import TOKENS_VARIABLE, Tokens, bearer
 from tinymlaas.web.status.asgi import RequestLimiter
 from tinymlaas.web.status.http import Busy, HttpResponse
 from tinymlaas.web.status.records import Records
+from tinymlaas.webhooks.registry import Registry
 
 ROUTERS = (
     job_routes.router,
@@ -38,6 +45,7 @@ ROUTERS = (
     catalog_routes.router,
     fleet_routes.devices,
     fleet_routes.rollouts,
+    webhook_routes.router,
 )
 OPERATIONS = tuple(each for router in ROUTERS for each in router.routes if isinstance(each, Route))
 DOCUMENT = "/v1/openapi.json"
@@ -79,9 +87,15 @@ class Api:
             telemetry={"tracing": False, "metrics": False, "logs": False},
         )
 
-    def open(self, client_of: Callable[[str], Client], records: Records, history: History) -> None:
+    def open(
+        self,
+        client_of: Callable[[str], Client],
+        records: Records,
+        history: History,
+        webhooks: Registry | None = None,
+    ) -> None:
         """Serve each request by a new client of its tenant, and files from `records`."""
-        self._services = Services(client_of, records, history)
+        self._services = Services(client_of, records, history, webhooks)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer one request."""

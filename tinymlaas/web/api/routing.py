@@ -28,6 +28,7 @@ from tinymlaas.web.api.grant import Grant
 from tinymlaas.web.status.asgi import RequestLimiter
 from tinymlaas.web.status.http import HttpResponse
 from tinymlaas.web.status.records import Records
+from tinymlaas.webhooks.registry import Registry
 
 EVENTS = "text/event-stream"
 QUIET_SECONDS = 15.0  # after which a stream sends a comment, so that proxies keep it open
@@ -63,6 +64,7 @@ class Services:
     client_of: Callable[[str], Client]
     records: Records
     history: History
+    webhooks: Registry | None = None
 
 
 @dataclass(frozen=True)

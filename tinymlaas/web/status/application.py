@@ -41,7 +41,7 @@ class Pages:
     `metrics` takes the request's Accept header and returns content type and body. `alive` is bad
     only if a restart would help, so not when RabbitMQ or the store is down. Without a `site`, the
     answer to other paths is `otherwise`. `answered` gets the HTTP status of the site's answers.
-    `api` serves everything below ``/v1/``.
+    `api` serves everything below ``/v1/``, and `backlog` is a scheduler's ``/backlog``.
     """
 
     metrics: Callable[[str], tuple[str, bytes]]
@@ -51,6 +51,7 @@ class Pages:
     otherwise: str = "only /metrics, /healthz and /readyz are served"
     answered: Callable[[int], None] = lambda status: None
     api: ASGIApp | None = None
+    backlog: Callable[[], HttpResponse] | None = None
 
 
 class Application:
@@ -61,6 +62,7 @@ class Application:
         self._pages = pages
         probes = RequestLimiter(_PROBES)
         self._own = {"/metrics": RequestLimiter(_SCRAPES), "/healthz": probes, "/readyz": probes}
+        self._own["/backlog"] = RequestLimiter(_PROBES)  # asked for each pool, and may wait
         self._site, self._forms = RequestLimiter(_PAGES), RequestLimiter(_FORMS)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
@@ -119,6 +121,8 @@ class Application:
             return text_answer(
                 HTTPStatus.OK if found.good else HTTPStatus.SERVICE_UNAVAILABLE, found.message
             )
+        if reads and request.path == "/backlog" and pages.backlog is not None:
+            return pages.backlog()
         if pages.site is not None:
             return pages.site(request)
         if reads:

@@ -43,7 +43,9 @@ spec:
 
         and
 
-        sum by (pool) (pool_state:tinymlaas_pool_workers:active) == 0'
+        sum by (pool) (pool_state:tinymlaas_pool_workers:active) == 0
+
+        unless on () max(tinymlaas_broker_blocked) == 1'
       for: 10m
       labels:
         severity: critical
@@ -85,7 +87,9 @@ spec:
 
         and on (pool)
 
-        sum by (pool) (pool_state:tinymlaas_pool_workers:active) > 0'
+        sum by (pool) (pool_state:tinymlaas_pool_workers:active) > 0
+
+        unless on () max(tinymlaas_broker_blocked) == 1'
       for: 5m
       labels:
         severity: warning
@@ -210,6 +214,26 @@ spec:
         description: It cannot work, and keeps trying. After its start it may be waiting for the store.
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasbrokeraway
         dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=7
+    - alert: TinymlaasBrokerAlarm
+      expr: max(tinymlaas_broker_blocked) == 1
+      for: 1m
+      labels:
+        severity: critical
+      annotations:
+        summary: RabbitMQ is short of memory or disk, and takes no messages
+        description: Requests are refused, and jobs wait until the alarm ends.
+        runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasbrokeralarm
+        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=14
+    - alert: TinymlaasStoreAway
+      expr: max(tinymlaas_store_away) == 1
+      for: 5m
+      labels:
+        severity: critical
+      annotations:
+        summary: The farm waits for the object store
+        description: It, or the service that gives its credentials, does not answer; jobs wait for it.
+        runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasstoreaway
+        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=14
     - alert: TinymlaasBrokerFlaps
       expr: increase(tinymlaas_broker_connections_total{link!="control"}[15m]) > 5
       for: 0m

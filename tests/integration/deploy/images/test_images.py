@@ -42,10 +42,12 @@ M55 = "mps3-an547"
 TFLM, CMSIS_NN = (os.environ.get(f"TINYMLAAS_TEST_{name}") for name in ("TFLM", "CMSIS_NN"))
 MOST_MB = {
     "scheduler": 187,
-    "worker-cmsis-nn": 1650,
-    "worker-tflm": 2400,
-    "worker-tvm": 1850,
-    "private-farm": 3100,
+    "devices": 270,
+    "worker-cmsis-nn": 1900,
+    "worker-ethos-u": 1900,
+    "worker-tflm": 3000,
+    "worker-tvm": 2200,
+    "private-farm": 3450,
     "worker-prepare": 1350,
 }
 
@@ -134,7 +136,11 @@ def test_every_board_keeps_its_c_library(images):
 
 
 @pytest.mark.parametrize(
-    "board", [M55, "rpi-pico", "esp32-c3-devkitm-1", "arduino-mega2560", "msp-exp430fr5994", "host"]
+    "board",
+    [
+        *(M55, "rpi-pico", "esp32-c3-devkitm-1", "arduino-mega2560", "msp-exp430fr5994", "host"),
+        *("raspberry-pi-4", "beaglebone-black", "banana-pi-f3", "wasm"),
+    ],
 )
 def test_every_toolchain_and_simulator_works(client, tmp_path, board):
     check_job(client, tmp_path, INT8, board, "native")

@@ -36,7 +36,7 @@ def client(farm: Farm, tmp_path: Path) -> Iterator[Client]:
 
 def submit(client: Client, name: str) -> Job:
     """Order a module of that name, which is another action for each name."""
-    return client.submit(DIGITS, "nucleo-l4r5zi", name=name, compiler="tvm/alone")
+    return client.submit(DIGITS, "nucleo-l4r5zi", name=name, compiler="native")
 
 
 def test_a_job_comes_out_verified_and_signed(farm: Farm, client: Client, tmp_path: Path) -> None:
@@ -46,8 +46,8 @@ def test_a_job_comes_out_verified_and_signed(farm: Farm, client: Client, tmp_pat
     fetched = job.fetch(tmp_path / "out")
     checked = modules.verify(Path(fetched.module), demands=SignaturePolicy(require_sandbox=True))
     assert checked.archive.manifest.verification is not None
-    assert checked.archive.manifest.compiler.name == "tvm"
-    secret = farm.cluster.data("Secret", "signing-key-tvm")["builder-tvm.key"]
+    assert checked.archive.manifest.compiler.name == "native"
+    secret = farm.cluster.data("Secret", "signing-key-native")["builder-native.key"]
     for each in farm.pods.values():
         for running in each.containers.values():
             assert secret.splitlines()[1] not in running.said()
@@ -101,7 +101,7 @@ def test_nothing_is_written_but_in_volumes(farm: Farm) -> None:
 
 def test_only_the_flows_of_the_policies_are_there(farm: Farm) -> None:
     """That a job goes through shows that they are enough; here that they are no more."""
-    worker, scheduler = farm.pods["worker-tvm"], farm.pods["scheduler"]
+    worker, scheduler = farm.pods["worker-native"], farm.pods["scheduler"]
     assert reaches(worker, farm.pods["rabbitmq"], 5672)
     assert reaches(worker, farm.pods["seaweedfs"], 8333)
     assert not reaches(worker, scheduler, 9100)
@@ -115,7 +115,7 @@ def reaches(source: RunningPod, target: RunningPod, port: int) -> bool:
 
 @pytest.mark.slow
 def test_a_worker_that_is_told_to_end_ends_its_task_first(farm: Farm, client: Client) -> None:
-    farm.one_more("worker-tvm")
+    farm.one_more("worker-native")
     busy, job = started(farm, client)
     began = time.monotonic()
     statuses = busy.terminate()
@@ -129,7 +129,7 @@ def test_a_worker_that_is_told_to_end_ends_its_task_first(farm: Farm, client: Cl
 
 def started(farm: Farm, client: Client) -> tuple[RunningPod, Job]:
     """Submit a job; return the worker that is at it, and the job."""
-    workers = [each for each in farm.pods.values() if each.pod.name == "worker-tvm"]
+    workers = [each for each in farm.pods.values() if each.pod.name == "worker-native"]
     for number in range(5):
         job = submit(client, f"drained_{number}")
         deadline = time.monotonic() + 60

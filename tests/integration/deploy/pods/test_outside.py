@@ -21,7 +21,7 @@ pytestmark = [
 ]
 
 MODEL = ROOT / "examples" / "digits" / "digits_int8.tflite"
-PODS = frozenset({"rabbitmq", "seaweedfs", "scheduler", "worker-prepare", "worker-cmsis-nn"})
+PODS = frozenset({"rabbitmq", "seaweedfs", "scheduler", "worker-prepare", "worker-native"})
 
 
 def certificate(folder, addresses):
@@ -49,7 +49,7 @@ def test_a_job_goes_through(tmp_path):
             url = plain[f"TINYMLAAS_{name}"].replace("://", "s://")
             secure[f"TINYMLAAS_{name}"] = re.sub(r"]:\d+", f"]:{port['port']}", url)
         with farm.client(tmp_path, **secure) as client:
-            job = client.submit(MODEL, "nucleo-l4r5zi", compiler="cmsis-nn", job_id="outside")
+            job = client.submit(MODEL, "nucleo-l4r5zi", compiler="native", job_id="outside")
             done = job.result(300)
             assert done.status is JobState.DONE, done.reasons
             job.fetch(tmp_path / "out")

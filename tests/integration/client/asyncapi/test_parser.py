@@ -1,0 +1,48 @@
+"""AsyncAPI's own parser takes asyncapi.yaml without an error or a warning."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from tests.unit.project.project import ROOT
+
+pytestmark = pytest.mark.slow
+
+VERSION = "3.6.6"
+INSTALLED = ROOT / ".cache" / f"asyncapi-parser-{VERSION}"
+
+
+def parsed(path: Path) -> dict:
+    if not shutil.which("npm"):
+        pytest.skip("no npm: scripts/cluster-tools.sh")
+    if not (INSTALLED / "node_modules" / ".package-lock.json").exists():
+        options = ("--prefix", INSTALLED, "--ignore-scripts", "--no-audit", "--no-fund")
+        subprocess.run(["npm", "install", *options, f"@asyncapi/parser@{VERSION}"], check=True)
+    environment = {**os.environ, "NODE_PATH": str(INSTALLED / "node_modules")}
+    command = ["node", Path(__file__).with_name("parse.cjs"), path]
+    return json.loads(subprocess.check_output(command, env=environment, timeout=600))
+
+
+def test_it_passes_with_servers_and_replies() -> None:
+    assert parsed(ROOT / "asyncapi.yaml") == {
+        "findings": [],
+        "servers": ["broker", "broker-tls"],
+        "replies": {
+            "takeRequest": ["job-state", "job-ended"],
+            "takeQuestion": ["job-state", "queue-state"],
+        },
+    }
+
+
+def test_the_parser_would_notice(tmp_path: Path) -> None:
+    text = (
+        (ROOT / "asyncapi.yaml").read_text().replace("$ref: tinymlaas", f"$ref: {ROOT}/tinymlaas")
+    )
+    (tmp_path / "asyncapi.yaml").write_text(text.replace("job: {description:", "job: {about:"))
+    assert "about" in str(parsed(tmp_path / "asyncapi.yaml")["findings"])

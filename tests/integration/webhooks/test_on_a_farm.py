@@ -1,0 +1,174 @@
+"""Webhooks of a real farm, verified by the library of Standard Webhooks."""
+
+from __future__ import annotations
+
+import json
+import threading
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+import jsonschema
+import pytest
+from standardwebhooks import Webhook
+
+from scripts.schemas import FOLDER
+from tests.support.farm import RunningFarm, farm
+from tests.support.http_api import Http
+from tests.support.receiver import Call, Receiver, receiving
+from tests.support.stub_compiler import FAST, install, model
+from tests.support.waiting import until
+from tinymlaas.contract.digest import sha256
+from tinymlaas.contract.fleet import RolloutImage, RolloutOrder, RolloutState, RolloutStatus
+from tinymlaas.storage.fleet_store import FleetStore
+from tinymlaas.system import guardian
+
+pytestmark = pytest.mark.slow
+
+TOKENS = {"acme": "the-token-of-tenant-acme", "lab": "the-token-of-tenant-lab"}
+SCHEMA = json.loads((FOLDER / "webhook.schema.json").read_text())
+
+
+@dataclass
+class Place:
+    running: RunningFarm
+    server: Receiver
+
+    def http(self, tenant: str = "acme") -> Http:
+        return Http(self.running.schedulers[-1].url, TOKENS[tenant])
+
+    def add(self, path: str, tenant: str = "acme", **more: object) -> dict:
+        order = {"url": self.server.url + path, **more}
+        return self.http(tenant)("POST", "/v1/webhooks", 201, json=order).json()
+
+    def job(self, job_id: str, tenant: str = "acme") -> dict:
+        data = {"board": FAST, "compiler": "stub", "job_id": job_id}
+        files = {"model": ("net.onnx", model())}
+        return self.http(tenant)("POST", "/v1/jobs?wait=100", 200, files=files, data=data).json()
+
+    def listed(self) -> list[dict]:
+        return self.http()("GET", "/v1/webhooks", 200).json()["webhooks"]
+
+
+@pytest.fixture(scope="module")
+def whole() -> Iterator[Place]:
+    with (
+        guardian.scratch("test-webhooks") as folder,
+        receiving() as server,
+        farm(
+            folder / "farm",
+            ["stub"],
+            compilers=[install(folder / "stub").folder],
+            TINYMLAAS_API_TOKENS=",".join(map("=".join, TOKENS.items())),
+            TINYMLAAS_WEBHOOK_HOSTS=server.url,
+        ) as running,
+    ):
+        yield Place(running, server)
+
+
+@pytest.fixture
+def place(whole: Place) -> Iterator[Place]:
+    yield whole
+    whole.server.answer = lambda _: (204, {})
+    for tenant in TOKENS:
+        for each in whole.http(tenant)("GET", "/v1/webhooks", 200).json()["webhooks"]:
+            whole.http(tenant)("DELETE", f"/v1/webhooks/{each['id']}", 200)
+
+
+def verified(webhook: dict, call: Call) -> dict:
+    event = Webhook(webhook["secret"]).verify(call.body, call.headers)
+    jsonschema.validate(event, SCHEMA)
+    return event
+
+
+def test_a_jobs_end_reaches_its_tenants_webhook_alone(place: Place) -> None:
+    place.add("/of-lab", "lab")
+    place.add("/rollouts", events=["rollout.ended"])
+    ours = place.add("/jobs")
+    place.job("first")
+    until(lambda: place.server.at("/jobs"))
+    event = verified(ours, place.server.at("/jobs")[0])
+    assert (event["type"], event["tenant"]) == ("job.ended", "acme")
+    assert (event["data"]["job_id"], event["data"]["state"]) == ("first", "done")
+    assert event["data"]["module"] == sha256(
+        place.http()("GET", "/v1/jobs/first/module", 200).content
+    )
+    assert [each.path for each in place.server.calls] == ["/jobs"]
+    assert "whsec_" not in str(place.listed())
+    place.http("lab")("DELETE", f"/v1/webhooks/{ours['id']}", 404)
+    refused = place.http().reason("POST", "/v1/webhooks", 400, json={"url": "https://other.test/"})
+    assert "TINYMLAAS_WEBHOOK_HOSTS" in refused
+
+
+def test_it_is_retried_though_the_scheduler_is_killed(place: Place) -> None:
+    """The first attempt is cut off by a kill, and another kill comes during the pause."""
+    killed = threading.Event()
+
+    def answer(_: Call) -> tuple[int, dict[str, str]]:
+        killed.wait(120)
+        return 200 if len(place.server.at("/flaky")) > 2 else 503, {}
+
+    def restart() -> None:
+        place.running.schedulers[-1].kill()
+        killed.set()
+        place.running.scheduler().await_page("/readyz", "active")
+
+    place.server.answer = answer
+    ours = place.add("/flaky")
+    place.job("second")
+    until(lambda: place.server.at("/flaky"))
+    restart()
+    until(lambda: "is retried" in place.running.schedulers[-1].log.read_text())
+    restart()
+    until(lambda: len(place.server.at("/flaky")) > 2 and not place.listed()[0]["problem"])
+    calls = place.server.at("/flaky")
+    assert {verified(ours, each)["data"]["job_id"] for each in calls} == {"second"}
+    assert len({each.headers["webhook-id"] for each in calls}) == 1
+
+
+def test_a_server_that_is_gone_is_not_called_again(place: Place) -> None:
+    place.server.answer = lambda call: (410 if call.path == "/gone" else 204, {})
+    place.add("/gone")
+    place.add("/stays")
+    place.job("third")
+    until(lambda: place.listed()[0]["disabled"])
+    assert place.listed()[0]["problem"] == "it answered HTTP 410"
+    place.job("fourth")
+    until(lambda: len(place.server.at("/stays")) == 2)
+    assert len(place.server.at("/gone")) == 1
+
+
+def test_a_server_that_hangs_delays_no_other_tenant(place: Place) -> None:
+    released = threading.Event()
+    place.server.answer = lambda call: (released.wait(120 * (call.path == "/hangs")), (204, {}))[1]
+    for _ in range(10):
+        place.add("/hangs")
+    place.add("/quick", "lab")
+    place.job("fifth")
+    until(lambda: len(place.server.at("/hangs")) >= 4)
+    place.job("sixth", "lab")
+    until(lambda: place.server.at("/quick"))
+    assert len(place.server.at("/hangs")) < 10
+    released.set()
+    until(lambda: len({each.headers["webhook-id"] for each in place.server.at("/hangs")}) == 10)
+
+
+def test_a_rollouts_end_that_a_killed_server_left_untold_is_told_once(place: Place) -> None:
+    ours = place.add("/fleet")
+    fleet = FleetStore(place.running.store, "acme")
+    needs = {"core": "cortex-m4", "fpu": "none", "mve": "none", "dsp": True}
+    image = RolloutImage(**needs, bytes=1, arena_bytes=1, digest="0" * 64)
+    for number in (1, 2):
+        names = {"rollout_id": f"net-{number}", "model": "net", "version": number}
+        fleet.place_order(RolloutOrder(**names, images=(image,)))
+        fleet.write_status(RolloutStatus(**names, state=RolloutState.STOPPED))
+        place.running.device_server(TINYMLAAS_TENANT="acme")
+        until(lambda n=number: len([*place.running.store.list("fleets/acme/announced/")]) == n)
+        until(lambda n=number: len(place.server.at("/fleet")) >= n)
+        place.running.device_servers[-1].kill()
+    events = [verified(ours, each) for each in place.server.at("/fleet")]
+    assert [
+        (each["type"], each["data"]["rollout_id"], each["data"]["state"]) for each in events
+    ] == [
+        ("rollout.ended", "net-1", "stopped"),
+        ("rollout.ended", "net-2", "stopped"),
+    ]

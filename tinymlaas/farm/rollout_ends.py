@@ -1,0 +1,91 @@
+"""Publishes each end of a rollout at least once, though its device server be killed.
+
+A rollout's status is stored before it is announced. A marker in the store says that RabbitMQ has
+confirmed the announcement; a server that starts announces the ends that have none.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import queue
+import threading
+from collections.abc import Callable
+from datetime import UTC, datetime
+from functools import partial
+
+from tinymlaas.broker.errors import NotRouted
+from tinymlaas.broker.publisher import Message, Publisher
+from tinymlaas.contract.errors import TinymlaasError
+from tinymlaas.contract.fleet import RolloutChanged, RolloutSummary
+from tinymlaas.contract.webhooks import ROLLOUT_END
+from tinymlaas.observability.logs import get_logger
+from tinymlaas.storage.fleet_store import FleetStore, Unreadable, number_of
+from tinymlaas.storage.keys import FLEETS, Key
+from tinymlaas.storage.port import ObjectStore
+from tinymlaas.webhooks.queues import ROLLOUT_ENDS
+
+_SECONDS = 5.0
+_log = get_logger(__name__)
+
+
+class EndAnnouncer:
+    """Announces on a thread of its own, so that rollouts never wait for the broker."""
+
+    def __init__(
+        self, store: ObjectStore, publisher: Publisher, exchange: str, tenant: str
+    ) -> None:
+        """Publish to `exchange` as `tenant`; the caller opens and closes `publisher`."""
+        self._store, self._publisher = store, publisher
+        self._exchange, self._tenant = exchange, tenant
+        self._steps: queue.SimpleQueue[Callable[[], None]] = queue.SimpleQueue()
+        self._seen: set[Key] = set()
+        self._closed = threading.Event()
+
+    def open(self, fleet: FleetStore) -> None:
+        """Begin with the ends of `fleet`, which an earlier server may have left untold."""
+
+        def catch_up() -> None:
+            for number in fleet.inbox().rollouts:
+                with contextlib.suppress(Unreadable):
+                    if (status := fleet.status(number)) is not None:
+                        self.tell(status.summary())
+
+        self._steps.put(catch_up)
+        threading.Thread(target=self._run, name="rollout-ends", daemon=True).start()
+
+    def close(self) -> None:
+        """Stop; the next server announces what is left."""
+        self._closed.set()
+        self._steps.put(lambda: None)
+
+    def tell(self, summary: RolloutSummary) -> None:
+        """Announce that the rollout has ended in its state, unless it has not or that is known."""
+        if summary.state in ROLLOUT_ENDS and (marker := self._marker(summary)) not in self._seen:
+            self._seen.add(marker)
+            self._steps.put(partial(self._announce, summary, datetime.now(UTC)))
+
+    def _marker(self, summary: RolloutSummary) -> Key:
+        name = f"{number_of(summary.rollout_id):010}.{summary.state}"
+        return Key(f"{FLEETS}{self._tenant}/announced/{name}")
+
+    def _announce(self, summary: RolloutSummary, time: datetime) -> None:
+        if self._store.head(self._marker(summary)) is not None:
+            return
+        name = f"{ROLLOUT_END}{summary.rollout_id}-{summary.state}"
+        event = RolloutChanged(id=name, source="tinymlaas/devices", time=time, data=summary)
+        key = f"{self._tenant}.{summary.rollout_id}.{summary.state}"
+        answers: queue.SimpleQueue[Exception | None] = queue.SimpleQueue()
+        self._publisher.publish(Message(self._exchange, key, event.encoded()), answers.put)
+        if (error := answers.get()) is not None and not isinstance(error, NotRouted):
+            raise error
+        self._store.put_if_absent(self._marker(summary), b"")
+
+    def _run(self) -> None:
+        while not self._closed.is_set():
+            step = self._steps.get()
+            try:
+                step()
+            except TinymlaasError as error:
+                _log.warning("a rollout's end is not announced yet", reasons=error.reasons)
+                self._steps.put(step)
+                self._closed.wait(_SECONDS)

@@ -1,0 +1,47 @@
+"""Reads from ``/proc`` what a process and all its descendants use."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from pathlib import Path
+
+_TRIES = 5
+
+
+def members(root: int) -> list[int]:
+    """Return `root` and its descendants."""
+    found = [root]
+    for pid in found:
+        with contextlib.suppress(OSError):  # it has ended
+            for thread in Path(f"/proc/{pid}/task").iterdir():
+                with contextlib.suppress(OSError):
+                    found += map(int, (thread / "children").read_bytes().split())
+    return found
+
+
+def processor_seconds(root: int) -> float | None:
+    """Return the seconds of the tree, with those of members that have ended and were waited for.
+
+    None if members keep ending while they are read: one would then be counted twice, or not at all.
+    """
+    for _ in range(_TRIES):
+        with contextlib.suppress(OSError, ValueError):
+            texts = [Path(f"/proc/{pid}/stat").read_bytes() for pid in members(root)]
+            # utime, stime, cutime and cstime are fields 14 to 17, and the name may have spaces.
+            ticks = (each for text in texts for each in text.rpartition(b")")[2].split()[11:15])
+            return sum(map(int, ticks)) / os.sysconf("SC_CLK_TCK")
+    return None
+
+
+def memory_bytes(root: int) -> int:
+    """Return the tree's resident memory; a page that members share counts once."""
+    return sum(map(_memory, members(root)))
+
+
+def _memory(pid: int) -> int:
+    # The first is closed to us if the process has made itself undumpable, as a signer does.
+    for name, field in (("smaps_rollup", b"\nPss:"), ("status", b"\nVmRSS:")):
+        with contextlib.suppress(OSError, IndexError):
+            return 1024 * int(Path(f"/proc/{pid}/{name}").read_bytes().split(field)[1].split()[0])
+    return 0

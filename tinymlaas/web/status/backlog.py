@@ -1,0 +1,28 @@
+"""Answers ``/backlog``: the tasks that wait or run in each pool, for an autoscaler.
+
+A Service leads to any scheduler, and a standby's own metrics are empty. So the active one is asked.
+"""
+
+from __future__ import annotations
+
+import json
+from http import HTTPStatus
+
+from tinymlaas.contract.messages import JobState
+from tinymlaas.contract.queue_messages import QueueAnswered
+from tinymlaas.web.status.http import HttpResponse, text_answer
+from tinymlaas.web.status.status_client import StatusClient
+
+
+def backlog(asking: StatusClient | None) -> HttpResponse:
+    """Return ``{"pools": {"tvm": 97}}``, or 503: on a zero, the autoscaler would end workers."""
+    found = asking.overview() if asking else None
+    if found is None or found.stale or not isinstance(found.event, QueueAnswered):
+        return text_answer(HTTPStatus.SERVICE_UNAVAILABLE, "no scheduler is answering")
+    farm = found.event.data
+    jobs = sum(sum(each.jobs.values()) for each in farm.tenants)
+    planned = jobs - sum(each.jobs.get(JobState.QUEUED, 0) for each in farm.tenants)
+    # Only a tenant's first jobs are planned and have tasks. The others are taken to be like them.
+    scale = jobs / planned if planned else 1
+    pools = {each.pool: round((each.waiting + each.sent) * scale) for each in farm.pools}
+    return HttpResponse(HTTPStatus.OK, "application/json", json.dumps({"pools": pools}).encode())

@@ -1,0 +1,193 @@
+"""Sends webhooks at least once. Every scheduler runs this, a standby too.
+
+A message is acknowledged only when the receiver has taken it, or RabbitMQ has confirmed the message
+that follows from it. So a process may be killed at any moment.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import queue
+import threading
+import time
+from collections import Counter
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+
+from pydantic import ValidationError
+
+from tinymlaas.broker.consumer import Consumer, Subscription
+from tinymlaas.broker.errors import BrokerError
+from tinymlaas.broker.publisher import Message, Publisher
+from tinymlaas.broker.topology import Names
+from tinymlaas.contract import wire
+from tinymlaas.contract.base import Model
+from tinymlaas.contract.delivery import Delivery
+from tinymlaas.contract.digest import digest_of
+from tinymlaas.contract.errors import StoreError
+from tinymlaas.contract.messages import TenantName
+from tinymlaas.contract.webhooks import NewWebhook
+from tinymlaas.observability.logs import get_logger
+from tinymlaas.webhooks import queues
+from tinymlaas.webhooks.events import event_of
+from tinymlaas.webhooks.registry import Registry
+from tinymlaas.webhooks.sending import post, signed
+
+# Each tenant has its own threads and a share of the prefetch, so a slow server delays nobody else.
+_AT_ONCE, _HELD, _PREFETCH = 4, 128, 8192
+_EVENTS_PREFETCH = 64
+_CROWDED_SECONDS = 60
+_FRESH_SECONDS = 1.0  # for so long after its deletion a webhook may still be called
+_CONFIRM_SECONDS, _AWAY_SECONDS = 30.0, 5.0
+_log = get_logger(__name__)
+
+
+class _Attempt(Model):
+    tenant: TenantName
+    webhook: str
+    id: str
+    body: str
+    failures: int = 0
+
+
+class Dispatcher:
+    """Consumes the queues of `queues`, on threads of its own."""
+
+    def __init__(
+        self, url: str, names: Names, registry: Registry, count: Callable[[str], None]
+    ) -> None:
+        """`count` gets how each attempt ended: ``delivered``, ``retried`` or ``abandoned``."""
+        self._names, self._registry, self._count = names, registry, count
+        wanted = {queues.events(names): _EVENTS_PREFETCH, queues.due(names): _PREFETCH}
+        self.consumer = Consumer(url, "webhooks", [Subscription(*each) for each in wanted.items()])
+        self._publisher = Publisher(url, "webhooks")
+        self._inbox: queue.SimpleQueue[tuple[Delivery, float]] = queue.SimpleQueue()
+        self._closed = threading.Event()
+        self._guard = threading.Lock()
+        self._senders: dict[str, ThreadPoolExecutor] = {}
+        self._held: Counter[str] = Counter()
+        self._known: dict[str, tuple[float, list[NewWebhook]]] = {}
+
+    def open(self) -> None:
+        """Connect, and send until `close`."""
+        self._publisher.open()
+        threading.Thread(target=self._run, name="webhooks", daemon=True).start()
+        self.consumer.start(lambda delivery: self._inbox.put((delivery, time.monotonic())))
+
+    def close(self) -> None:
+        """Finish the attempts that are under way; all others stay in the broker."""
+        with self._guard:
+            self._closed.set()
+        self.consumer.stop()
+        for each in self._senders.values():
+            each.shutdown(cancel_futures=True)
+        self.consumer.close()
+        self._publisher.close()
+
+    def _run(self) -> None:
+        while not self._closed.is_set():
+            delivery, received = self._inbox.get()
+            is_due = delivery.token.source == queues.due(self._names)
+            step = self._hand_over if is_due else self._fan_out
+            self._persist(delivery, partial(step, delivery, received))
+
+    def _persist(self, delivery: Delivery, step: Callable[[], None]) -> None:
+        """Repeat `step` while a service is away, unless the broker has taken `delivery` back."""
+        logged = False
+        while not self._closed.is_set() and delivery.token.epoch == self.consumer.epoch:
+            try:
+                return step()
+            except (StoreError, BrokerError) as error:
+                if not logged:
+                    _log.warning("webhooks wait for a service", reasons=error.reasons)
+                logged = True
+                self._closed.wait(_AWAY_SECONDS)
+            except (wire.MalformedMessage, ValidationError) as error:
+                _log.warning("no webhook for a malformed message", reason=str(error)[:300])
+                return self.consumer.reject(delivery.token)
+            except Exception:
+                _log.exception("a webhook could not be processed")
+                return self.consumer.reject(delivery.token)
+        return None
+
+    def _fan_out(self, delivery: Delivery, received: float) -> None:
+        tenant = (delivery.routing_key or "").partition(".")[0]  # which the broker has checked
+        webhooks = self._webhooks(tenant, received)
+        if webhooks and (found := event_of(tenant, delivery.body)):
+            end_id, event = found
+            for each in (each for each in webhooks if event.type in each.events):
+                message_id = f"msg_{digest_of([each.id, end_id])[:32]}"
+                body = event.model_dump_json()
+                attempt = _Attempt(tenant=tenant, webhook=each.id, id=message_id, body=body)
+                self._publish(queues.due(self._names), attempt)
+        self.consumer.ack(delivery.token)
+
+    def _hand_over(self, delivery: Delivery, received: float) -> None:
+        attempt = wire.stored(delivery.body, _Attempt)
+        tenant = attempt.tenant
+
+        def send() -> None:
+            self._persist(delivery, partial(self._send, delivery, attempt, received))
+            with self._guard:
+                self._held[tenant] -= 1
+
+        with self._guard:
+            if self._closed.is_set():
+                return
+            if self._held[tenant] < _HELD:
+                self._held[tenant] += 1
+                if tenant not in self._senders:
+                    self._senders[tenant] = ThreadPoolExecutor(_AT_ONCE, f"webhooks-{tenant}")
+                self._senders[tenant].submit(send)
+                return
+        self._postpone(delivery, attempt, _CROWDED_SECONDS)
+
+    def _postpone(self, delivery: Delivery, attempt: _Attempt, seconds: float) -> None:
+        self._publish(queues.paused(self._names, seconds), attempt)
+        self.consumer.ack(delivery.token)
+
+    def _send(self, delivery: Delivery, attempt: _Attempt, received: float) -> None:
+        known = self._webhooks(attempt.tenant, max(received, time.monotonic() - _FRESH_SECONDS))
+        webhook = next((each for each in known if each.id == attempt.webhook), None)
+        if webhook is None:  # deleted or disabled meanwhile
+            return self.consumer.ack(delivery.token)
+        body = attempt.body.encode()
+        headers = signed(webhook.secret, attempt.id, body)
+        answer = post(self._registry.allowed, webhook.url, headers, body)
+        with contextlib.suppress(StoreError):
+            self._registry.note(attempt.tenant, webhook, answer)
+        if not answer.problem:
+            self._count("delivered")
+            return self.consumer.ack(delivery.token)
+        outcome = (
+            "abandoned" if answer.gone or attempt.failures >= len(queues.PAUSES) else "retried"
+        )
+        # Not the URL, which often has a secret in it.
+        facts = {"tenant": attempt.tenant, "webhook": webhook.id, "reason": answer.problem}
+        _log.warning(f"a webhook failed and is {outcome}", **facts)
+        self._count(outcome)
+        if outcome == "retried":
+            pause = max(queues.PAUSES[attempt.failures], answer.retry_after)
+            again = attempt.model_copy(update={"failures": attempt.failures + 1})
+            # By itself, so that the server is not called again while the broker is away.
+            return self._persist(delivery, partial(self._postpone, delivery, again, pause))
+        return self.consumer.ack(delivery.token)
+
+    def _webhooks(self, tenant: str, since: float) -> list[NewWebhook]:
+        """Return the tenant's enabled webhooks as they were at some time after `since`.
+
+        So one look into the store serves all events that were waiting, and none misses a webhook
+        that was registered before it happened.
+        """
+        at, found = self._known.get(tenant, (since, []))
+        if at <= since:
+            at = time.monotonic()
+            found = [each for each in self._registry.of(tenant) if not each.disabled]
+            self._known[tenant] = at, found
+        return found
+
+    def _publish(self, to: str, attempt: _Attempt) -> None:
+        body = attempt.model_dump_json().encode()
+        message = Message("", to, body, content_type="application/json")
+        self._publisher.publish_and_wait(message, _CONFIRM_SECONDS)

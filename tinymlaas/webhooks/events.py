@@ -1,0 +1,53 @@
+"""Turns the end of a job or rollout, as the broker has it, into the body of a webhook."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import UTC, datetime
+
+from tinymlaas.contract.fleet import RolloutChanged
+from tinymlaas.contract.messages import JobEnded
+from tinymlaas.contract.report import name_of
+from tinymlaas.contract.webhooks import ROLLOUT_END, EndedJob, WebhookEvent, WebhookType
+from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, loads, parse
+
+_LINES, _CHARACTERS = 8, 400  # of reasons and notes; a body should stay under 20 kB
+_MOST_OF_A_TENANT = 1 << 18  # device servers are the tenants' own
+
+
+def event_of(tenant: str, body: bytes) -> tuple[str, WebhookEvent] | None:
+    """Return the id of an end and what to send of it; None for a message that tells no end.
+
+    Raises:
+        MalformedMessage: it is no event of a job or rollout.
+    """
+    value = loads(body, MAX_TRUSTED_BYTES)
+    if isinstance(value, dict) and value.get("type") == RolloutChanged.TYPE:
+        changed = parse(body, RolloutChanged, _MOST_OF_A_TENANT, known=False)
+        if not changed.id.startswith(ROLLOUT_END):  # only its counts have changed
+            return None
+        kind, when = WebhookType.ROLLOUT_ENDED, changed.time or datetime.now(UTC)
+        return changed.id, WebhookEvent(type=kind, timestamp=when, tenant=tenant, data=changed.data)
+    ended = parse(body, JobEnded, MAX_TRUSTED_BYTES, known=False)
+    if ended.time is None or ended.retryafter is not None:  # a request that became no job
+        return None
+    kind = WebhookType.JOB_ENDED
+    return ended.id, WebhookEvent(type=kind, timestamp=ended.time, tenant=tenant, data=_job(ended))
+
+
+def _job(ended: JobEnded) -> EndedJob:
+    end, result = ended.data, ended.data.result
+    chosen = result.candidates[result.chosen] if result and result.chosen is not None else None
+    return EndedJob(
+        job_id=end.job_id,
+        state=end.state,
+        board=end.board,
+        candidate=name_of(chosen) if chosen else None,
+        module=chosen.module_digest if chosen else None,
+        reasons=_short(end.reasons),
+        notes=_short(ended.remarks),
+    )
+
+
+def _short(lines: Sequence[str]) -> tuple[str, ...]:
+    return tuple(each[:_CHARACTERS] for each in lines[:_LINES])

@@ -1,0 +1,63 @@
+"""Defines the queues in which webhooks wait, and the times between attempts.
+
+    ends of jobs and rollouts -> scheduler.webhooks -> one attempt for each of the tenant's webhooks
+    -> scheduler.webhooks.due -> after a failure scheduler.webhooks.<seconds>s -> back to .due
+
+RabbitMQ expires only the first message of a queue, so each pause has a queue of its own.
+"""
+
+from __future__ import annotations
+
+from tinymlaas.broker.topology import Binding, Names, Queue, Topology, task_arguments
+from tinymlaas.contract.fleet import RolloutState
+from tinymlaas.contract.messages import JobState
+
+PAUSES = (5, 5, 60, 60, 600, 600, *[3600] * 5, *[21_600] * 11)  # seconds; three days in all
+ROLLOUT_ENDS = (RolloutState.DONE, RolloutState.STOPPED, RolloutState.BACK)
+_DELIVERIES = 1000  # each restart of a scheduler is one
+_ATTEMPTS = 1_000_000
+
+
+def events(names: Names) -> str:
+    """Return the queue of the ends of jobs and rollouts."""
+    return f"{names.prefix}scheduler.webhooks"
+
+
+def due(names: Names) -> str:
+    """Return the queue of the attempts to make now."""
+    return f"{events(names)}.due"
+
+
+def paused(names: Names, seconds: float) -> str:
+    """Return the queue with the shortest pause of at least `seconds`, or else with the longest."""
+    return f"{events(names)}.{next((each for each in PAUSES if each >= seconds), PAUSES[-1])}s"
+
+
+def with_webhooks(farm: Topology, names: Names) -> Topology:
+    """Return the topology `farm` with the queues of webhooks."""
+    # A full queue that refused ends would keep jobs from ending, as once webhooks are switched off.
+    of_events: dict[str, str | int | bool] = {
+        "x-queue-type": "quorum",
+        "x-delivery-limit": _DELIVERIES,
+        "x-max-length-bytes": 1 << 30,
+        "x-overflow": "drop-head",
+    }
+    many = {"x-max-length": _ATTEMPTS}
+    waiting = task_arguments(due(names), _DELIVERIES) | many
+    queues = (
+        Queue(events(names), "ends of jobs and rollouts, for webhooks", of_events),
+        Queue(
+            due(names), "webhooks to send", task_arguments(names.dead_letters, _DELIVERIES) | many
+        ),
+        *(
+            Queue(
+                paused(names, each), "webhooks to retry", waiting | {"x-message-ttl": each * 1000}
+            )
+            for each in sorted(set(PAUSES))
+        ),
+    )
+    bindings = (
+        *(Binding(names.results, events(names), f"*.*.{each}") for each in JobState if each.final),
+        *(Binding(names.fleets, events(names), f"*.*.{each}") for each in ROLLOUT_ENDS),
+    )
+    return Topology(farm.exchanges, farm.queues + queues, farm.bindings + bindings)

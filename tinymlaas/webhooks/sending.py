@@ -1,0 +1,132 @@
+"""Makes one attempt: signs a body as Standard Webhooks says, and posts it.
+
+It uses `http.client`, which follows no redirect and no proxy, on a socket to a checked address.
+"""
+
+from __future__ import annotations
+
+import base64
+import contextlib
+import functools
+import hmac
+import http.client
+import ipaddress
+import socket
+import ssl
+import threading
+import time
+from dataclasses import dataclass
+from email.utils import parsedate_to_datetime
+from http import HTTPStatus
+
+from tinymlaas import __version__
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.webhooks.hosts import HOSTS_VARIABLE, AllowedHosts, Target
+
+SECRET_PREFIX = "whsec_"  # noqa: S105 - no secret
+SECONDS = 15.0
+_CONNECT_SECONDS = 5.0
+_ADDRESSES = 3
+
+
+@dataclass(frozen=True)
+class Answer:
+    """How an attempt ended: without a `problem` it was delivered.
+
+    The server may have asked for no more requests (`gone`), or for none within `retry_after` s.
+    """
+
+    problem: str = ""
+    gone: bool = False
+    retry_after: float = 0.0
+
+
+def signed(secret: str, message_id: str, body: bytes) -> dict[str, str]:
+    """Return the headers of an attempt that is made now."""
+    now = str(int(time.time()))
+    key = base64.b64decode(secret.removeprefix(SECRET_PREFIX))
+    mac = hmac.digest(key, f"{message_id}.{now}.".encode() + body, "sha256")
+    return {
+        "Content-Type": "application/json",
+        "User-Agent": f"tinymlaas/{__version__}",
+        "webhook-id": message_id,
+        "webhook-timestamp": now,
+        "webhook-signature": f"v1,{base64.b64encode(mac).decode()}",
+    }
+
+
+def post(
+    allowed: AllowedHosts, url: str, headers: dict[str, str], body: bytes, seconds: float = SECONDS
+) -> Answer:
+    """Post `body`, and wait up to `seconds` for the head of the answer; its body is not read."""
+    try:
+        target = allowed.target(url)  # the list may have changed since it was registered
+        with _connected(allowed, target) as plain:
+            return _exchange(plain, target, headers, body, seconds)
+    except UsageError as error:
+        return Answer(str(error))
+    except ssl.SSLCertVerificationError as error:
+        return Answer(f"its certificate is not trusted: {error.verify_message}")
+    except http.client.HTTPException:  # the message would quote what the server has sent
+        return Answer(f"it gave no HTTP answer within {seconds:g} s")
+    except OSError as error:
+        return Answer(f"it cannot be reached: {error.strerror or error}")
+
+
+def _connected(allowed: AllowedHosts, target: Target) -> socket.socket:
+    found = socket.getaddrinfo(target.host, target.port, type=socket.SOCK_STREAM)
+    addresses = [str(each[4][0]) for each in found]
+    if not all(allowed.reaches(target, ipaddress.ip_address(each)) for each in addresses):
+        raise UsageError(f"{target.host} has an address that {HOSTS_VARIABLE} does not allow")
+    *others, last = addresses[:_ADDRESSES]
+    for address in others:
+        with contextlib.suppress(OSError):
+            return socket.create_connection((address, target.port), _CONNECT_SECONDS)
+    return socket.create_connection((last, target.port), _CONNECT_SECONDS)
+
+
+def _exchange(
+    plain: socket.socket, target: Target, headers: dict[str, str], body: bytes, seconds: float
+) -> Answer:
+    def cut() -> None:
+        with contextlib.suppress(OSError):
+            plain.shutdown(socket.SHUT_RDWR)
+
+    # A socket's timeout begins anew with each byte that a server lets drip.
+    timer = threading.Timer(seconds, cut)
+    timer.daemon = True
+    timer.start()
+    plain.settimeout(None)
+    connection = http.client.HTTPConnection(target.host, target.port)
+    connection.default_port = 443 if target.secure else 80
+    try:
+        connection.sock = plain.dup()
+        if target.secure:
+            connection.sock = _tls().wrap_socket(connection.sock, server_hostname=target.host)
+        connection.request("POST", target.path, body, headers)
+        with connection.getresponse() as answer:
+            return _judged(answer.status, answer.headers.get("Retry-After", ""))
+    finally:
+        timer.cancel()
+        connection.close()
+
+
+def _judged(status: int, retry_after: str) -> Answer:
+    if status // 100 == 2:
+        return Answer()
+    hint = "; redirects are not followed, so register the final URL" if status // 100 == 3 else ""
+    return Answer(f"it answered HTTP {status}{hint}", status == HTTPStatus.GONE, _wait(retry_after))
+
+
+def _wait(text: str) -> float:
+    """Return the seconds that a Retry-After asks for (RFC 9110, 10.2.3); 0 if it is malformed."""
+    with contextlib.suppress(ValueError, OverflowError):
+        if text.strip().isdecimal():
+            return float(text)
+        return parsedate_to_datetime(text).timestamp() - time.time()
+    return 0.0
+
+
+@functools.cache
+def _tls() -> ssl.SSLContext:
+    return ssl.create_default_context()
