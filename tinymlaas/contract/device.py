@@ -166,7 +166,9 @@ class DeviceProfile(Model):
     title: str
     vendor: str
     mcu: str
-    datasheet: Annotated[str, AfterValidator(_https)]
+    datasheet: Annotated[
+        str, AfterValidator(_https), Field(json_schema_extra={"pattern": "^https://"})
+    ]
     core: Core
     cpu: str = ""
     fpu: Fpu = Fpu.NONE

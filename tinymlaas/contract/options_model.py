@@ -45,5 +45,5 @@ def with_options(file: Any) -> type[OptionsModel]:
 
 
 def _field(option: Option, kind: Any) -> tuple[Any, Any]:
-    read = BeforeValidator(lambda value: None if value is None else option.read(value))
+    read = BeforeValidator(lambda value: option.default if value is None else option.read(value))
     return Annotated[kind, read], Field(option.default, description=option.help)

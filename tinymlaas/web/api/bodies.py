@@ -21,6 +21,8 @@ from starlette.requests import Request
 from tinymlaas.client.uploads import uploaded
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.errors import RetryableFailure, UsageError
+from tinymlaas.contract.options import OPTIONS, PAIRS
+from tinymlaas.contract.options_model import OptionsModel
 from tinymlaas.models.user_files.excerpts import UserFile
 from tinymlaas.web.api.errors import JSON, HttpError
 from tinymlaas.web.status.http import Busy
@@ -31,6 +33,8 @@ MOST_JSON_BYTES = 8 << 20  # parsed, it may take many times that
 _MOST_FIELD_BYTES = 64 << 10
 _MOST_FIELDS = 40
 _LONGEST_NAME = 255
+_BASE64 = r"^\s*(([A-Za-z0-9+/]\s*){4})*(([A-Za-z0-9+/]\s*){2}(=|[A-Za-z0-9+/])\s*=\s*)?$"
+_REPEATABLE = {n for name, o in OPTIONS.items() if o.written in PAIRS for n in (name, o.alias)}
 _SILENT_SECONDS = 20.0
 _UPLOAD_SECONDS = 900.0
 
@@ -52,7 +56,7 @@ class File(Model):
     content: Annotated[
         bytes,
         BeforeValidator(_decoded),
-        WithJsonSchema({"type": "string", "contentEncoding": "base64"}),
+        WithJsonSchema({"type": "string", "contentEncoding": "base64", "pattern": _BASE64}),
     ]
     _spooled: BinaryIO | None = PrivateAttr(None)
 
@@ -90,6 +94,11 @@ def gathered(kind: type[Model], pairs: Iterable[tuple[str, Any]]) -> dict[str, A
         field = kind.model_fields.get(name)
         if field is not None and get_origin(field.annotation) is tuple:
             found.setdefault(name, []).append(value)
+        elif name in found and name in _REPEATABLE and issubclass(kind, OptionsModel):
+            found[name] = [
+                *(found[name] if isinstance(found[name], list) else [found[name]]),
+                value,
+            ]
         elif name in found:
             raise UsageError(f"{name[:80]} is given twice")
         else:

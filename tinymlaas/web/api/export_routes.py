@@ -41,7 +41,7 @@ class _Release(Model):
 def get_export(
     call: Call,
     id: Id,
-    system: Annotated[str, Path(examples=[each.name for each in SYSTEMS])],
+    system: Annotated[str, Path(json_schema_extra={"enum": [each.name for each in SYSTEMS]})],
     query: Annotated[_Release, Query()],
 ) -> Response:
     """Download a job's module as a library for a build system, as `tinymlaas export` writes it.

@@ -10,7 +10,7 @@ from http import HTTPStatus
 from typing import Annotated
 
 from fastapi import Path, Query, Response
-from pydantic import Field
+from pydantic import ConfigDict, Field
 
 from tinymlaas.client import Client
 from tinymlaas.client.errors import NoModule, NotFinished, Refused
@@ -34,6 +34,7 @@ from tinymlaas.storage.job_history import CURSOR
 from tinymlaas.web.api.bodies import File
 from tinymlaas.web.api.catalog_routes import LINES, named_board
 from tinymlaas.web.api.errors import HttpError
+from tinymlaas.web.api.order_schema import LABEL_PAIR, WHEN, any_case, describe_order
 from tinymlaas.web.api.routing import (
     EVENTS,
     QUIET_SECONDS,
@@ -54,7 +55,10 @@ _WHEN = "an RFC 3339 time, a day of UTC, or an age such as 12h."
 _SETTLE_SECONDS, _LISTING_SECONDS = 3.0, 20.0
 _listing = threading.Semaphore(8)  # pages that are put together at a time, to bound their memory
 router = routes("jobs")
-# The client checks an id, and says how to write one.
+# These patterns are for the document: the client checks a value, and says how to write one.
+_State = Annotated[str, Field(json_schema_extra={"pattern": f"^({any_case(JobState)},?)*$"})]
+_Label = Annotated[str, Field(json_schema_extra={"pattern": LABEL_PAIR})]
+_When = Annotated[str, Field(json_schema_extra={"pattern": WHEN})]
 Id = Annotated[str, Path(json_schema_extra={"pattern": f"^{JOB_ID}$"})]
 
 
@@ -64,6 +68,8 @@ class NewJob(with_options(File)):  # type: ignore[misc]
     Give `board`, a name, or `device`, a whole profile. Values may be written as on the command
     line: ``64k``, ``30m``, ``95%``.
     """
+
+    model_config = ConfigDict(json_schema_extra=describe_order)
 
     model: File
     board: Annotated[str, Field(max_length=64)] | None = None
@@ -86,11 +92,13 @@ class _Listing(Model):
             description="How many unfinished and how many finished jobs to list.",
         ),
     ] = 50
-    state: Annotated[tuple[str, ...], Field(description="Only jobs in one of these states.")] = ()
+    state: Annotated[
+        tuple[_State, ...], Field(description="Only jobs in one of these states.")
+    ] = ()
     board: Annotated[str, Field(max_length=64, description="Only jobs for this board.")] = ""
-    label: Annotated[tuple[str, ...], Field(description="Only jobs with each NAME=VALUE.")] = ()
-    since: Annotated[str, Field(description=f"Only jobs that ended then or later: {_WHEN}")] = ""
-    until: Annotated[str, Field(description=f"Only jobs that ended before: {_WHEN}")] = ""
+    label: Annotated[tuple[_Label, ...], Field(description="Only jobs with each NAME=VALUE.")] = ()
+    since: Annotated[_When, Field(description=f"Only jobs that ended then or later: {_WHEN}")] = ""
+    until: Annotated[_When, Field(description=f"Only jobs that ended before: {_WHEN}")] = ""
     cursor: Annotated[
         str, Field(pattern=f"^({CURSOR})?$", description="The `next` of the page before.")
     ] = ""

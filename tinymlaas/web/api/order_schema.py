@@ -1,0 +1,162 @@
+"""Says in JSON Schema what the options of a job accept; their Python types say only "a text".
+
+A test holds each against the server. The size of a number that is written as a text, such as
+``"9000G"``, is checked by the server alone.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from typing import Any
+
+from tinymlaas.contract.activations import Activations
+from tinymlaas.contract.messages import CompileOrder
+from tinymlaas.contract.options import OPTIONS
+from tinymlaas.contract.patterns import LABEL, LONGEST_LABEL, MOST_LABELS
+from tinymlaas.contract.report import Objective
+
+Schema = dict[str, Any]
+
+_NUMBER = r"(\d[\d_]*\.?\d*|\.\d+)([eE][-+]?\d+)?"
+_POSITIVE = rf"(?=[0.]*[1-9]){_NUMBER}"
+_UNITS = "(ms|s|m|min|h|d|w|S|H|D|W)"
+_DAY = r"\d{4}-\d\d-\d\d"
+_TIME = rf"{_DAY}[Tt ]\d\d:\d\d(:\d\d(\.\d+)?)?([Zz]|[-+]\d\d:?\d\d)"
+_DIMENSIONS = r" *[1-9]\d* *(, *[1-9]\d* *){0,7}"
+
+
+def any_case(words: Iterable[str]) -> str:
+    """Return a pattern for each of `words` in either case; JSON Schema's have no flags."""
+    return re.sub("[a-z]", lambda c: f"[{c[0]}{c[0].upper()}]", f"({'|'.join(words)})")
+
+
+_LABEL_NAME = LABEL.replace("a-z", "A-Za-z")
+_LABEL_VALUE = rf"[^\x00-\x20\x7f][^\x00-\x1f\x7f]{{0,{LONGEST_LABEL - 1}}}"
+LABEL_PAIR = f"^{_LABEL_NAME}={_LABEL_VALUE}$"
+WHEN = f"^({_DAY}|{_TIME}|{_NUMBER} ?{_UNITS}|0)?$"
+
+
+def _text(pattern: str) -> Schema:
+    return {"type": "string", "pattern": f"^({pattern})$"}
+
+
+def _number(kind: str, most: float | None = None, *, positive: bool = False) -> Schema:
+    least = {"exclusiveMinimum" if positive else "minimum": 0}
+    return {"type": kind, **least, **({} if most is None else {"maximum": most})}
+
+
+def _pairs(name: str, value: str, values: list[Schema], most: int) -> list[Schema]:
+    """Return the three ways to write names with values: an object, a list, or one pair."""
+    pair = _text(f"{name}={value}")
+    whole = {
+        "type": "object",
+        "propertyNames": _text(name),
+        "additionalProperties": {"anyOf": [*values, _text(value)]},
+        "maxProperties": most,
+    }
+    return [whole, {"type": "array", "items": pair, "uniqueItems": True}, pair]
+
+
+def _accepted() -> dict[str, list[Schema]]:
+    """Return the alternatives of each option, besides null."""
+    order = CompileOrder.model_json_schema()["properties"]
+    objective = any_case(Objective)
+    weight = f"{objective} *= *{_POSITIVE}"
+    weights = {
+        "type": "object",
+        "propertyNames": {"enum": list(Objective)},
+        "additionalProperties": {
+            "anyOf": [_number("number", 1000, positive=True), _text(_POSITIVE)]
+        },
+        "minProperties": 1,
+    }
+    switch = [
+        {"type": "boolean"},
+        {"type": "integer", "enum": [0, 1]},
+        _text(any_case(["1|on|true|t|yes|y|0|off|false|f|no|n"]) + "?"),
+    ]
+    size = [
+        _number("integer", 1 << 40),
+        _number("number", 1 << 40),
+        _text(f"{_NUMBER} *{any_case(['k|m|g'])}?[iI]?[bB]?"),
+    ]
+    percent = r"\d+([.,]\d+)? *%"
+    dimension = {"type": "integer", "minimum": 1, "maximum": 2**31 - 1}
+    shape = {"type": "array", "items": dimension, "maxItems": 8}
+    word = "[A-Za-z0-9_+-][A-Za-z0-9_.+-]{0,63}"
+    return {
+        "name": [_text(r"(?=.*[^\x00-/:-@\[-`{-~]).{1,40}|_{0,40}")],
+        "compiler": [{"type": "string", "pattern": order["compiler"]["pattern"]}],
+        "objective": [
+            {"type": "string", "enum": list(Objective)},
+            _text(f"{objective}|{weight}( *, *{weight}){{0,2}}"),
+            weights,
+        ],
+        "first": switch,
+        "budget": [
+            _number("number", 366 * 86_400, positive=True),
+            _text(f"{_POSITIVE} *{_UNITS}?"),
+        ],
+        "shapes": _pairs(".{1,200}", _DIMENSIONS, [shape], 64),
+        "options": _pairs(
+            "[a-z][a-z0-9_-]{0,31}", word, [{"type": "boolean"}, {"type": "integer"}], 32
+        ),
+        "activations": [{"type": "string", "enum": list(Activations)}],
+        "quantised_only": switch,
+        "priority": [_number("integer", 9), _text("[0-9]")],
+        "deadline": [
+            {"type": "number", "exclusiveMinimum": 0, "exclusiveMaximum": 36_500 * 86_400},
+            _text(f"{_TIME}|{_POSITIVE} *{_UNITS}?|"),
+        ],
+        "signature": [_text(".{1,200}")],
+        "sequence": switch,
+        "max_flash": size,
+        "max_ram": size,
+        "max_instructions": [_number("integer", 1 << 60), _text(r"\d[\d_]*([eE]\d+)?")],
+        "max_error": [_number("number"), _text(f"{_NUMBER}|{percent}")],
+        "min_accuracy": [
+            _number("number", 1),
+            _text(r"0|0?\.\d+|1(\.0*)?|(\d\d?([.,]\d+)?|100) *%"),
+        ],
+        "labels": _pairs(
+            _LABEL_NAME, _LABEL_VALUE, [{"type": "number"}, {"type": "boolean"}], MOST_LABELS
+        ),
+    }
+
+
+def describe_order(schema: Schema) -> None:
+    """Complete the schema of a model that has the options of a job, `board` and `device`."""
+    fields = schema["properties"]
+    for name, alternatives in _accepted().items():
+        about = {
+            key: fields[name][key] for key in ("description", "default") if key in fields[name]
+        }
+        fields[name] = {"anyOf": [*alternatives, {"type": "null"}], **about}
+    # The names of flags are taken too. As patterns they stay out of generated clients.
+    others = {name: {name.replace("_", "-"), o.alias} - {name, None} for name, o in OPTIONS.items()}
+    schema["patternProperties"] = {
+        f"^({'|'.join(sorted(map(str, names)))})$": fields[name]
+        for name, names in others.items()
+        if names
+    }
+    schema |= {
+        "if": _has("board"),
+        "then": {"not": _has("device")},
+        "else": _has("device"),
+        "dependentSchemas": {
+            name: {"if": {"properties": {name: _SET}}, "then": _has(option.needs)}
+            for name, option in OPTIONS.items()
+            if option.needs
+        },
+    }
+    for name, option in OPTIONS.items():
+        if option.needs and option.default is None:  # a number: 0 is given, too
+            schema["dependentSchemas"][name]["if"] = _has(name)
+
+
+_SET = {"anyOf": [{"enum": [True, 1]}, _text(any_case(["1|on|true|t|yes|y"]))]}
+
+
+def _has(name: str) -> Schema:
+    return {"required": [name], "properties": {name: {"not": {"type": "null"}}}}
