@@ -11,6 +11,7 @@ from tinymlaas import __version__
 from tinymlaas.web.api.bodies import FORM, file_fields
 from tinymlaas.web.api.routing import Route
 
+_CONDITIONS = ("if", "then", "else", "dependentSchemas")
 _BINARY = {"type": "string", "format": "binary", "contentMediaType": "application/octet-stream"}
 
 
@@ -39,4 +40,6 @@ def _as_form(schema: dict[str, Any], files: frozenset[str]) -> dict[str, Any]:
         for name, field in schema["properties"].items()
         if name in files
     }
-    return schema | {"title": f"{schema['title']}Form", "properties": schema["properties"] | parts}
+    # Tools cannot hold binary parts against conditions; those of the JSON hold for a form too.
+    plain = {key: value for key, value in schema.items() if key not in _CONDITIONS}
+    return plain | {"title": f"{schema['title']}Form", "properties": schema["properties"] | parts}

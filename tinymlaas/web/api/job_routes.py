@@ -72,7 +72,7 @@ class NewJob(with_options(File)):  # type: ignore[misc]
     model_config = ConfigDict(json_schema_extra=describe_order)
 
     model: File
-    board: Annotated[str, Field(max_length=64)] | None = None
+    board: Annotated[str, Field(max_length=64, description="One of GET /v1/boards.")] | None = None
     device: DeviceProfile | None = None
     job_id: JobId | None = None
 

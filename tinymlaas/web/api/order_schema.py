@@ -86,7 +86,7 @@ def _accepted() -> dict[str, list[Schema]]:
     shape = {"type": "array", "items": dimension, "maxItems": 8}
     word = "[A-Za-z0-9_+-][A-Za-z0-9_.+-]{0,63}"
     return {
-        "name": [_text(r"(?=.*[^\x00-/:-@\[-`{-~]).{1,40}|_{0,40}")],
+        "name": [_text(r"(?=.*[^\x00-/:-@\[-`{-~]).{1,40}|[a-z_][a-z0-9_]{0,47}|")],
         "compiler": [{"type": "string", "pattern": order["compiler"]["pattern"]}],
         "objective": [
             {"type": "string", "enum": list(Objective)},
