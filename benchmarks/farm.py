@@ -1,6 +1,6 @@
 """Measures a farm with its own RabbitMQ and S3 server, and compares the figures with their targets.
 
-    python benchmarks/farm.py [--only NAME]... [--json] [--seed N]
+    python benchmarks/farm.py [--only NAME]... [--against COMMIT] [--json] [--seed N]
 
 Every time is shown with a reference from the same run, since it depends on the machine's speed. The
 exit status is 1 if a target is missed. A full run takes about ten minutes on two cores.
@@ -31,6 +31,8 @@ from benchmarks.farm_figures import (
     watchers,
 )
 from benchmarks.farm_figures.figure import Figure, table
+from benchmarks.farm_figures.side_by_side import side_by_side
+from scripts import commits
 from tests.integration.farm.jobs.desk import Desk
 from tests.support.farm import RunningFarm, farm
 from tests.support.stub_compiler import Stub, install
@@ -41,7 +43,7 @@ _POLICY = "waiting = 20000\n"
 
 @contextlib.contextmanager
 def _farm(
-    workers: int, *pools: str, token: str = "", api: str = ""
+    workers: int, *pools: str, token: str = "", api: str = "", **more: str
 ) -> Iterator[tuple[RunningFarm, Stub]]:
     with guardian.scratch("farm") as folder:
         stub = install(folder / "stub")
@@ -52,9 +54,9 @@ def _farm(
             compilers=[stub.folder],
             workers=workers,
             TINYMLAAS_POLICY=str(folder / "policy.toml"),
-            TINYMLAAS_LOG_LEVEL="WARNING",
             TINYMLAAS_STATUS_TOKEN=token,
             TINYMLAAS_API_TOKENS=api,
+            **{"TINYMLAAS_LOG_LEVEL": "WARNING"} | more,  # type: ignore[arg-type]
         ) as running:
             yield running, stub
 
@@ -82,6 +84,16 @@ def _history() -> list[Figure]:
     tokens = " ".join(f"{tenant}={history.token(tenant)}" for tenant in history.JOBS)
     with _farm(1, api=tokens) as (running, _):
         return history.history(running)
+
+
+def _against(commit: str) -> list[Figure]:
+    same = {"api": f"default={over_http.TOKEN}", "TINYMLAAS_LOG_LEVEL": "INFO"}
+    with (
+        commits.tree_of(commit) as tree,
+        _farm(1, **same) as ours,
+        _farm(1, **same, PYTHONPATH=str(tree)) as theirs,
+    ):
+        return side_by_side([ours, theirs], commit)
 
 
 def _cold() -> list[Figure]:
@@ -134,11 +146,12 @@ def main() -> int:
         metavar="NAME",
         help="of these: " + ", ".join(known),
     )
+    parser.add_argument("--against", metavar="COMMIT", help="only compare cached jobs with it")
     parser.add_argument("--json", action="store_true", help="print JSON")
     parser.add_argument("--seed", type=int, default=seed, help="of chaos")
     asked = parser.parse_args()
-    figures: list[Figure] = []
-    for name in asked.only or known:
+    figures = _against(asked.against) if asked.against else []
+    for name in asked.only or (() if asked.against else known):
         print(f"measuring {name} …", file=sys.stderr, flush=True)
         with contextlib.redirect_stdout(sys.stderr):
             figures += _measures(asked.seed)[name]()

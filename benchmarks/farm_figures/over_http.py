@@ -7,6 +7,7 @@ import json
 import os
 import statistics
 import time
+from collections.abc import Callable
 from http.client import HTTPConnection
 from unittest.mock import patch
 
@@ -19,8 +20,8 @@ TOKEN = "a-token-for-this-benchmark"
 _WARM, _JOBS = 30, 400
 
 
-def over_http(farm: RunningFarm) -> list[Figure]:
-    """Return the ratio of the medians, from sending a job to having its result."""
+def sender(farm: RunningFarm) -> Callable[[], str]:
+    """Return what sends the same order by HTTP, and returns how its job has ended."""
     content = model()
     connection = HTTPConnection(farm.schedulers[0].url.removeprefix("http://"))
     headers = {"Authorization": f"Bearer {TOKEN}", "Content-Type": "application/json"}
@@ -30,6 +31,13 @@ def over_http(farm: RunningFarm) -> list[Figure]:
         order = json.dumps({"model": file, "board": FAST, "compiler": "stub"})
         connection.request("POST", "/v1/jobs?wait=60", order, headers)
         return str(json.load(connection.getresponse())["status"])
+
+    return http
+
+
+def over_http(farm: RunningFarm) -> list[Figure]:
+    """Return the ratio of the medians, from sending a job to having its result."""
+    content, http = model(), sender(farm)
 
     def amqp() -> str:
         return client.submit(content, FAST, compiler="stub").result(60).status

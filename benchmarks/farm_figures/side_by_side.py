@@ -1,0 +1,49 @@
+"""Compares cached jobs on two farms of different commits, which take turns."""
+
+from __future__ import annotations
+
+import statistics
+import time
+from collections.abc import Sequence
+
+from benchmarks.farm_figures import over_http
+from benchmarks.farm_figures.figure import Figure
+from benchmarks.farm_figures.load import cpu_seconds
+from benchmarks.farm_figures.overhead import hits
+from tests.support.farm import RunningFarm
+from tests.support.stub_compiler import Stub
+
+_ROUNDS, _JOBS, _BY_HTTP = 3, 600, 100
+_SHOWN = {
+    "jobs_per_second": "cached jobs a second",
+    "p50_ms": "p50",
+    "cpu_ms_scheduler": "scheduler's processor ms a job",
+    "http_p50_ms": "p50 over HTTP",
+    "http_cpu_ms": "scheduler's processor ms a job over HTTP",
+}
+
+
+def side_by_side(farms: Sequence[tuple[RunningFarm, Stub]], commit: str) -> list[Figure]:
+    """Return the ratios of this tree's medians to those of `commit`, whose farm comes second."""
+    rounds = [[hits(*each, _JOBS) | _by_http(each[0]) for each in farms] for _ in range(_ROUNDS)]
+    figures = []
+    for name, what in _SHOWN.items():
+        ours, theirs = (statistics.median(each[side][name] for each in rounds) for side in (0, 1))
+        beside = f"{ours:.2f}, {theirs:.2f}"
+        figures.append(
+            Figure("against", f"{what}, over {commit}'s", ours / theirs, "x", beside=beside)
+        )
+    return figures
+
+
+def _by_http(farm: RunningFarm) -> dict[str, float]:
+    send, times = over_http.sender(farm), []
+    send()
+    before = cpu_seconds(farm.schedulers[0].pid)
+    for _ in range(_BY_HTTP):
+        began = time.perf_counter()
+        if (status := send()) != "done":
+            raise AssertionError(f"a job ended {status}")
+        times.append(1000 * (time.perf_counter() - began))
+    spent = cpu_seconds(farm.schedulers[0].pid) - before
+    return {"http_p50_ms": statistics.median(times), "http_cpu_ms": 1000 * spent / _BY_HTTP}
