@@ -45,9 +45,13 @@ PATIENCE = 240.0
 def main() -> int:
     """Take all pictures; return the process's status."""
     with guardian.scratch("pictures") as folder:
-        pools = ["cmsis-nn", "native", "tflm", "tvm"]
+        pools = ["cmsis-nn", "native", "tflm", "tvm", "iree", "emx"]
+        tokens: dict[str, Any] = {
+            "TINYMLAAS_STATUS_TOKEN": TOKEN,
+            "TINYMLAAS_API_TOKENS": f"acme={TOKEN[::-1]}",
+        }
         with (
-            farm(folder / "farm", pools, TINYMLAAS_STATUS_TOKEN=TOKEN) as running,
+            farm(folder / "farm", pools, **tokens) as running,
             chromium(WIDTH, HEIGHT) as browser,
         ):
             for name, value in running.environment.items():
@@ -62,7 +66,7 @@ def main() -> int:
 
 
 def take(browser: Any, url: str) -> None:
-    """Have jobs run, and take a picture of the overview and of a job that has ended."""
+    """Have jobs run, and take a picture of the overview, of an ended job, and of compiling."""
     with Client(tenant="acme") as acme, Client(tenant="lab") as lab:
         done = acme.submit(**DIGITS_JOB, board=BOARDS[0])
         done.result(PATIENCE)
@@ -78,6 +82,16 @@ def take(browser: Any, url: str) -> None:
         picture(browser, "overview")
         browser.get(f"{url}/jobs/acme/{done.id}")
         picture(browser, "job-done")
+    browser.get(f"{url}/app/")
+    until(lambda: browser.find_element("id", "token").is_displayed())
+    browser.find_element("id", "token").send_keys(TOKEN[::-1], "\n")
+    until(lambda: browser.find_elements("css selector", "#compiler [value=all] + option"))
+    browser.find_element("id", "model").send_keys(str(DIGITS / "digits.onnx"))
+    browser.find_element("id", "board").send_keys(BOARDS[0])
+    browser.execute_script("document.getElementById('compiler').value = 'all'")
+    browser.find_element("id", "send").click()
+    until(lambda: browser.find_element("id", "export").is_displayed())
+    picture(browser, "compile")
     if said := console(browser):
         raise SystemExit("\n".join(said))
 

@@ -42,6 +42,7 @@ from tinymlaas.storage.outage import StoreWatch
 from tinymlaas.storage.port import ObjectStore
 from tinymlaas.targets import catalog
 from tinymlaas.web.api.application import Api
+from tinymlaas.web.app import files
 from tinymlaas.web.status.access import OFF, Guard
 from tinymlaas.web.status.application import Health, Pages
 from tinymlaas.web.status.backlog import backlog
@@ -158,6 +159,7 @@ class _Scheduler:
             self._metrics.page_answered,
             api,
             lambda: backlog(self._line and self._line.asking),
+            app=files.answer,
         )
         url = serve(pages, environment.http_host, environment.http_port)
         _log.info("serving metrics", url=f"{url}/metrics", pools=pools)

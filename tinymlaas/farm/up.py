@@ -298,6 +298,9 @@ class _Farm:
             token = self.wanted.state.absolute() / TOKEN_FILE
             where = f"   (its token is in {token})" if self.opened else ""
             self.say(f"status page at {self.scheduler.url}/{where}")
+        for tenant in self.wanted.tenants[:1] if self.private else ():
+            token = self.wanted.state.absolute() / f"{tenant}.api-token"
+            self.say(f"compile in a browser at {self.scheduler.url}/app/   (token: {token})")
         host = self.environment.get(settings.DEVICES_HOST_VARIABLE) or "127.0.0.1"
         for tenant, port in self._device_ports.items():
             self.say(f"devices of {tenant} register at {host}, port {port + 1} (DTLS)")

@@ -42,6 +42,7 @@ class Pages:
     only if a restart would help, so not when RabbitMQ or the store is down. Without a `site`, the
     answer to other paths is `otherwise`. `answered` gets the HTTP status of the site's answers.
     `api` serves everything below ``/v1/``, and `backlog` is a scheduler's ``/backlog``.
+    `app` serves the requests that it has an answer to.
     """
 
     metrics: Callable[[str], tuple[str, bytes]]
@@ -52,6 +53,7 @@ class Pages:
     answered: Callable[[int], None] = lambda status: None
     api: ASGIApp | None = None
     backlog: Callable[[], HttpResponse] | None = None
+    app: Callable[[Request], HttpResponse | None] = lambda request: None
 
 
 class Application:
@@ -123,6 +125,8 @@ class Application:
             )
         if reads and request.path == "/backlog" and pages.backlog is not None:
             return pages.backlog()
+        if (answer := pages.app(request)) is not None:
+            return answer
         if pages.site is not None:
             return pages.site(request)
         if reads:

@@ -16,6 +16,7 @@ spec:
         - path: {type: PathPrefix, value: /tenants}
         - path: {type: PathPrefix, value: /fleets}
         - path: {type: PathPrefix, value: /static}
+        - path: {type: PathPrefix, value: /app}
       backendRefs: [{name: scheduler, port: 9100}]
     - matches:
         - path: {type: PathPrefix, value: /v1}

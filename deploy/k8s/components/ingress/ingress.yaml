@@ -23,6 +23,7 @@ spec:
           - {path: /tenants, pathType: Prefix, backend: *page}
           - {path: /fleets, pathType: Prefix, backend: *page}
           - {path: /static, pathType: Prefix, backend: *page}
+          - {path: /app, pathType: Prefix, backend: *page}
           - {path: /v1, pathType: Prefix, backend: *page}
 ---
 apiVersion: networking.k8s.io/v1

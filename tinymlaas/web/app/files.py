@@ -1,0 +1,38 @@
+"""Serves the page's files below ``/app/``. They hold nothing of a tenant, so they need no token."""
+
+from __future__ import annotations
+
+from http import HTTPStatus
+from pathlib import Path
+
+from tinymlaas.web.status.http import HTML, SECURE, HttpResponse, Request, elsewhere, text_answer
+
+PATH = "/app/"
+_HERE = Path(__file__).parent
+_SHARED = _HERE.with_name("status") / "static"
+_CSS, _SCRIPT = "text/css; charset=utf-8", "text/javascript; charset=utf-8"
+_FILES = {
+    "": (_HERE / "index.html", HTML),
+    "icon.svg": (_SHARED / "icon.svg", "image/svg+xml"),
+    "style.css": (_SHARED / "style.css", _CSS),
+    "app.css": (_HERE / "app.css", _CSS),
+    **{name: (_HERE / name, _SCRIPT) for name in ("api.js", "app.js", "job.js")},
+}
+# A report is shown in a frame, which inherits this policy, and its style is inline.
+_POLICY = (
+    "default-src 'none'; style-src 'self' 'unsafe-inline'; script-src 'self'; img-src 'self'; "
+    "connect-src 'self'; form-action 'none'; base-uri 'none'; frame-ancestors 'none'"
+)
+
+
+def answer(request: Request) -> HttpResponse | None:
+    """Return the answer to `request`; None if it is for another page."""
+    if request.method not in ("GET", "HEAD") or not f"{request.path}/".startswith(PATH):
+        return None
+    if f"{request.path}/" == PATH:
+        return elsewhere(PATH)
+    if (found := _FILES.get(request.path.removeprefix(PATH))) is None:
+        return text_answer(HTTPStatus.NOT_FOUND, f"there is no such file: the page is {PATH}")
+    path, kind = found
+    headers = SECURE | {"Content-Security-Policy": _POLICY}
+    return HttpResponse(HTTPStatus.OK, kind, path.read_bytes(), headers)
