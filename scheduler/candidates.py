@@ -160,7 +160,9 @@ def rejection(
         return candidate.rejected(
             f"the board has no accelerator for {candidate.compiler.name}: see 'tinymlaas boards'"
         )
-    if not _reads(candidate.compiler, summary.format):
+    # Source code is only run by an interpreter that reads the user's own file.
+    converted = candidate.compiler.needs_converted(summary) and candidate.kernels != "source"
+    if not converted and not _reads(candidate.compiler, summary.format):
         reason = f"does not read {summary.format} models"
         if candidate.compiler.accelerators:  # the hint is needed even if another compiler wins
             reason += " (--calibration makes an int8 TFLite model of a float one)"
@@ -179,8 +181,9 @@ def rejection(
         reasons.append(
             f"no code generator for {target.custom_core or target.core} (it has {known})"
         )
-    reasons += _only_as_int8(candidate.compiler, summary)
-    reasons += unsupported_operators(candidate.compiler, summary)
+    if not converted:  # else only the worker sees its operators
+        reasons += _only_as_int8(candidate.compiler, summary)
+        reasons += unsupported_operators(candidate.compiler, summary)
     flash = target.capacity(MemoryKind.FLASH)
     if (
         flash is not None

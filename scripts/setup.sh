@@ -14,7 +14,7 @@ readonly WANTED=${1:-all}
 case $WANTED in
   laptop) EXTRAS=laptop ;;
   motion) EXTRAS=models ;;
-  all) EXTRAS=laptop,ethos-u,gpu,quantize,farm,devices,plot,examples,docs,deploy,dev ;;
+  all) EXTRAS=laptop,iree,emx,ethos-u,gpu,quantize,farm,devices,plot,examples,docs,deploy,dev ;;
   *) echo "setup.sh: unknown argument $WANTED (laptop, motion, all)" >&2 && exit 2 ;;
 esac
 
@@ -119,6 +119,8 @@ install_python_packages() {
     "${pip[@]}" hatchling editables &&
       { install_with_uv "${pip[@]}" || install_project "${pip[@]}"; }
   } >&2 || die "pip could not install the packages; see its message above"
+  # tosa-converter-for-tflite installs its own tests as `tests`, which would hide ours.
+  rm -rf $VENV/lib/python*/site-packages/tests
   # The sandbox can write no bytecode, and would compile our sources at each start.
   $VENV/bin/python -m compileall -q tinymlaas storage workers >&2 || true
 }

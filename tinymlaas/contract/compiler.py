@@ -23,6 +23,7 @@ FIRST_CORES = (
     *("cortex-m55", "rv32imac", "rv32imc", "avr", "msp430", "host"),
 )
 """The cores that every release knows. It never grows: others are sent separately."""
+_QUANTISED = (DType.INT8, DType.UINT8, DType.INT16)
 
 
 class OperatorSupport(Model):
@@ -136,6 +137,20 @@ class CompilerDescription(Model):
     def all_cores(self) -> tuple[str, ...]:
         """The names of all cores that it compiles for."""
         return (*map(str, self.cores), *(self.added_cores or ()))
+
+    def needs_converted(self, summary: ModelSummary) -> bool:
+        """Return whether it is offered the model in the other format, the only one it reads.
+
+        Only float models without state can be converted.
+        """
+        read = {(each.format, each.dtype) for each in self.operators}
+        return (
+            (summary.format.other, DType.FLOAT32) in read
+            and all(format is not summary.format for format, _ in read)
+            and summary.dtype is DType.FLOAT32
+            and not summary.stateful
+            and not any(use.dtype in _QUANTISED for use in summary.operators)
+        )
 
     @model_validator(mode="after")
     def _added_apart(self) -> CompilerDescription:

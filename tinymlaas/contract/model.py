@@ -17,6 +17,11 @@ class ModelFormat(StrEnum):
     ONNX = "onnx"
     TFLITE = "tflite"
 
+    @property
+    def other(self) -> ModelFormat:
+        """The format that a float model of this one can be converted to."""
+        return ModelFormat.TFLITE if self is ModelFormat.ONNX else ModelFormat.ONNX
+
 
 _LISTED = 8
 STATEFUL_OPERATORS = frozenset(

@@ -18,15 +18,24 @@ _BY_FORMAT = {
 _BY_COMPILER = {
     "tflm": ("tflite-micro",),
     "tvm": ("apache-tvm",),
+    "emx": ("emx-onnx-cgen",),
+    "iree": ("iree-base-compiler",),
     "ethos-u": ("ethos-u-vela",),
     "gpu": ("apache-tvm",),
 }
 
 
-def bill_of(manifest: ModuleManifest, model_format: str, *, from_float: bool = False) -> bytes:
+def bill_of(
+    manifest: ModuleManifest,
+    model_format: str,
+    *,
+    from_float: bool = False,
+    converted: bool = False,
+) -> bytes:
     """Return the bill of materials of a module that was built here from a `model_format` model.
 
-    `from_float` means that the model was quantised here, see `models.float_origin`.
+    `from_float` means that the model was quantised here, see `models.float_origin`, and
+    `converted` that the compiler got it in the other format.
     """
     names = {
         *_ALWAYS,
@@ -34,6 +43,10 @@ def bill_of(manifest: ModuleManifest, model_format: str, *, from_float: bool = F
         *_BY_COMPILER.get(manifest.compiler.name, ()),
         *_BY_COMPILER.get(manifest.compiler.kernels.partition(" ")[0], ()),
     }
+    if converted:
+        names.update(*_BY_FORMAT.values())
+    if (manifest.compiler.name, model_format) == ("iree", "tflite"):
+        names.add("tosa-converter-for-tflite")
     origin = MARK if from_float else ""
     return bill_of_materials(manifest, service_sources(), installed(names), origin)
 

@@ -27,6 +27,8 @@ _EXTRA = re.compile(r"""\s*(?:and\s+)?\(?extra\s*==\s*['"]([\w-]+)['"]\)?""")
 MODULES = {
     "models": ("onnx", "onnxruntime", "ai_edge_litert", "tflite", "tflite_micro"),
     "tvm": ("tvm",),
+    "iree": ("iree", "tosa_converter_for_tflite"),
+    "emx": ("emx_onnx_cgen",),
     "gpu": ("wgpu",),
     "ethos-u": ("ethosu",),
     "quantize": ("tensorflow", "keras", "tf_keras", "h5py"),

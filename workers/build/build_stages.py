@@ -66,6 +66,7 @@ from tinymlaas.workers.build.judging import (
     is_its_own_reference,
     promises_exactness,
 )
+from tinymlaas.workers.build.other_format import in_other_format, with_own_names
 from tinymlaas.workers.build.reference_outputs import Reference, reference_of, stored_reference
 from tinymlaas.workers.build.size_estimate import check_room, hint
 from tinymlaas.workers.build.static_data import check_static_data, static_data_remark
@@ -122,7 +123,7 @@ class Stages:
         self._progress = progress
         self._pool = pool
         self.estimate: Estimate | None = None
-        self._from_float = False
+        self._from_float = self._converted = False
         self._classes: tuple[str, ...] = ()
         # On a laptop, candidates are built in threads. One of them runs the reference for all.
         own = threading.Lock()
@@ -256,9 +257,11 @@ class Stages:
             members[COVERAGE_PATH] = proof.coverage.model_dump_json().encode()
         members[NOTICE_PATH] = notice()
         members[SBOM_PATH] = bill_of(
-            manifest, self._task.summary.format, from_float=self._from_float
+            manifest, self._task.format, from_float=self._from_float, converted=self._converted
         )
-        remark = "; ".join(filter(None, (proof.remark, static_data_remark(library))))
+        converted = f"compiled from the model converted to {self._task.format.other}"
+        remarks = (proof.remark, static_data_remark(library), converted * self._converted)
+        remark = "; ".join(filter(None, remarks))
         return Product(manifest, pack(manifest, members), remark, proof.work, proof.coverage)
 
     def _other_library(self, output: Output, library: Library) -> dict[str, bytes]:
@@ -288,6 +291,10 @@ class Stages:
 
     def _compile(self, data: bytes) -> Output:
         task = self._task
+        if self._compiler.describe().needs_converted(task.summary):
+            self._say(f"converting the model to {task.format.other}")
+            task, data = in_other_format(task, data)
+            self._converted = True
         support = self._compiler.supports(task, data)
         if not support.ok:
             raise UnsupportedModel(*support.reasons)
@@ -295,6 +302,10 @@ class Stages:
         if self.estimate is not None:
             check_room(self.estimate, task.target)
         output = self._compiler.compile(task, data)
+        if self._converted:
+            if output.compiled.unlinked:
+                raise UnsupportedModel(f"does not read {self._task.format} models")
+            output = Output(with_own_names(output.compiled, self._task.summary), output.files)
         _check_boundary(output.compiled, self._job)
         check_resources(output.compiled)
         return output

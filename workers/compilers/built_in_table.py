@@ -17,10 +17,19 @@ class BuiltIn:
     preload: tuple[str, ...] = ()  # modules that its jobs find already imported
     without: str = ""  # what else changes where that library is missing
     may_use: str = ""  # a library without which it does less
+    package: str = ""  # the vendor's, if `module` is a program that uses only the plugin interface
 
 
 def _cmsis_nn() -> None:
     import tinymlaas.workers.compilers.cmsis_nn.plugin  # noqa: F401
+
+
+def _emx() -> None:
+    import tinymlaas.workers.compilers.emx  # noqa: F401
+
+
+def _iree() -> None:
+    import tinymlaas.workers.compilers.iree  # noqa: F401
 
 
 def _native() -> None:
@@ -59,6 +68,14 @@ def _for_gpu() -> None:
 
 BUILT_IN = {
     "cmsis-nn": BuiltIn(module_names(_cmsis_nn)[0], "tflite", "models"),
+    "emx": BuiltIn(module_names(_emx)[0], "emx_onnx_cgen", "emx", package="emx-onnx-cgen"),
+    "iree": BuiltIn(
+        module_names(_iree)[0],
+        "iree",
+        "iree",
+        may_use="tosa_converter_for_tflite",
+        package="iree-base-compiler",
+    ),
     "native": BuiltIn(
         module_names(_native)[0], "tflite", "models", module_names(_for_tvm), may_use="tvm"
     ),

@@ -5,6 +5,7 @@ from __future__ import annotations
 import importlib.util
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
+from importlib import metadata
 from pathlib import Path
 
 from tinymlaas.contract.compiler_names import NATIVE, RACES, STAND_INS, compilers_of
@@ -14,6 +15,7 @@ from tinymlaas.workers.compilers import external_compiler
 from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler
 from tinymlaas.workers.compilers.built_in_table import BUILT_IN, FOR_ACCELERATORS, BuiltIn
 from tinymlaas.workers.compilers.interface import Compiler
+from tinymlaas.workers.compilers.shipped_program import ShippedProgram
 
 
 @dataclass(frozen=True)
@@ -61,9 +63,14 @@ def discover(folders: Iterable[Path] = ()) -> Registry:
         UsageError: a folder holds no valid ``compiler.toml``, or two compilers have the same name.
     """
     compilers, unavailable = _installed(BUILT_IN)
+    replaceable = {name for name, entry in BUILT_IN.items() if entry.package}
     for folder in folders:
         found = external_compiler.load(folder.resolve())
-        if found.name in {*compilers, *unavailable, *BUILT_IN}:
+        if found.name in replaceable:  # users had plugins of these names before we did
+            replaceable.remove(found.name)
+            compilers.pop(found.name, None)
+            unavailable.pop(found.name, None)
+        elif found.name in {*compilers, *unavailable}:
             raise UsageError(f"{folder}: a compiler called '{found.name}' already exists")
         try:
             found.describe()
@@ -83,13 +90,22 @@ def _installed(table: dict[str, BuiltIn]) -> tuple[dict[str, Compiler], dict[str
     compilers: dict[str, Compiler] = {}
     unavailable: dict[str, str] = {}
     for name, entry in table.items():
-        if importlib.util.find_spec(entry.requires) is None:
+        if not _is_installed(entry):
             unavailable[name] = extras.lacking(entry.requires, entry.extra)
             if entry.without and extras.without_wheel(entry.requires):
                 unavailable[name] += f"; {entry.without}"
+        elif entry.package:
+            compilers[name] = ShippedProgram(name, entry.module, entry.package)
         else:
             compilers[name] = BuiltInCompiler(entry.module, entry.preload)
     return compilers, unavailable
+
+
+def _is_installed(entry: BuiltIn) -> bool:
+    """Look for the distribution too: IREE's runtime alone also has a package ``iree``."""
+    if importlib.util.find_spec(entry.requires) is None:
+        return False
+    return not entry.package or any(metadata.distributions(name=entry.package))
 
 
 def names(folders: Iterable[Path] = ()) -> list[str]:
@@ -98,7 +114,7 @@ def names(folders: Iterable[Path] = ()) -> list[str]:
     Raises:
         UsageError: a folder holds no valid ``compiler.toml``.
     """
-    ours = [name for name, entry in BUILT_IN.items() if importlib.util.find_spec(entry.requires)]
+    ours = [name for name, entry in BUILT_IN.items() if _is_installed(entry)]
     return sorted({*ours, *(external_compiler.load(folder.resolve()).name for folder in folders)})
 
 
@@ -117,12 +133,12 @@ def one(name: str, folders: Sequence[Path] = ()) -> Compiler:
     Raises:
         UsageError: there is none, or a folder holds no valid ``compiler.toml``.
     """
-    if name in BUILT_IN:
-        return discover().get(name)
-    for folder in folders:
+    for folder in folders if name not in BUILT_IN or BUILT_IN[name].package else ():
         found = external_compiler.load(folder.resolve())
         if found.name == name:
             return found
+    if name in BUILT_IN:
+        return discover().get(name)
     if name in FOR_ACCELERATORS:
         return for_accelerators().get(name)
     known = ", ".join(names(folders)) or "none"

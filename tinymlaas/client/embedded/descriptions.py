@@ -32,7 +32,7 @@ def describe(
     Raises:
         CompilerCrashed: the compiler failed to describe itself.
     """
-    if name not in BUILT_IN or _names_trees(os.environ):
+    if name not in BUILT_IN or compiler.origin != "built in" or _names_trees(os.environ):
         return compiler.describe()
     key = keys.pool_description(name)
     libraries = filter(None, (BUILT_IN[name].requires, BUILT_IN[name].may_use))
@@ -57,6 +57,5 @@ def _names_trees(variables: Iterable[str]) -> bool:
 def _installed(library: str) -> list[str | int]:
     """Return a library's path and installation time: a description may include its version."""
     spec = importlib.util.find_spec(library)
-    if spec is None or spec.origin is None:
-        return [library]
-    return [spec.origin, os.stat(spec.origin).st_mtime_ns]
+    path = spec and (spec.origin or next(iter(spec.submodule_search_locations or ()), None))
+    return [path, os.stat(path).st_mtime_ns] if path else [library]

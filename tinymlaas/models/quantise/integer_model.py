@@ -41,7 +41,7 @@ def integer_model(model: FloatModel, samples: Samples, activations: Activations)
     if not graph.operators:
         raise UnsupportedModel("the model has nothing to quantise: its outputs are its inputs")
     _refuse_floats(graph, activations)
-    _own_outputs(graph)
+    own_outputs(graph)
     _narrow_classes(graph)
     ranges = float_run.ranges(graph, samples)
     _refuse_negative_roots(graph, ranges)
@@ -56,14 +56,14 @@ def integer_model(model: FloatModel, samples: Samples, activations: Activations)
 
 def simplified(graph: Graph, activations: Activations) -> Graph:
     """Return the float graph in few operators, and in those that have integer kernels."""
-    graph = substitutes.substituted(_with_constants(graph), substitutes.BEFORE_FUSION)
+    graph = substitutes.substituted(with_constants(graph), substitutes.BEFORE_FUSION)
     graph = substitutes.substituted(fused(graph), substitutes.AFTER_FUSION)
     if activations is Activations.INT16X8:
         graph = substitutes.substituted(graph, substitutes.FOR_INT16)
     return graph
 
 
-def _with_constants(graph: Graph) -> Graph:
+def with_constants(graph: Graph) -> Graph:
     """Compute what depends on constants alone, such as weights that are stored as float16."""
     known: dict[Tensor, None] = {}
     for operator in graph.operators:
@@ -108,7 +108,7 @@ def _refuse_negative_roots(graph: Graph, ranges: float_run.Ranges) -> None:
             )
 
 
-def _own_outputs(graph: Graph) -> None:
+def own_outputs(graph: Graph) -> None:
     """Copy outputs that are inputs, constants or other outputs: each has a name of its own."""
     for place, x in enumerate(graph.outputs):
         if x.data is not None or x in (*graph.inputs, *graph.outputs[:place]):

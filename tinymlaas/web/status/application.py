@@ -125,10 +125,8 @@ class Application:
             )
         if reads and request.path == "/backlog" and pages.backlog is not None:
             return pages.backlog()
-        if (answer := pages.app(request)) is not None:
+        if answer := pages.app(request) or (pages.site and pages.site(request)):
             return answer
-        if pages.site is not None:
-            return pages.site(request)
         if reads:
             return text_answer(HTTPStatus.NOT_FOUND, pages.otherwise)
         return text_answer(

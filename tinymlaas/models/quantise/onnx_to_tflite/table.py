@@ -117,13 +117,14 @@ TRANSLATORS: dict[str, Translator] = {
 }
 
 
-def translate(data: bytes) -> Graph:
-    """Return the graph of a checked ONNX model with static shapes.
+def translate(data: bytes, *, quantising: bool = True) -> Graph:
+    """Return the graph of a checked ONNX model with static shapes; `quantising` is what for.
 
     Raises:
         UnsupportedModel: names each operator that cannot be translated, with its place.
     """
     walk = Walk(data, REWRITES)
+    done, form = ("quantised", "integer form") if quantising else ("converted", "form in TFLite")
     values, reasons = Values(walk), dict[str, str]()
     needed = set(walk.outputs)
     for node in reversed(walk.nodes):
@@ -137,14 +138,14 @@ def translate(data: bytes) -> Graph:
         origin = values.graph.origin = f"operator {number}, {operator_name(source)}{called}"
         try:
             if operator_name(node) not in TRANSLATORS:
-                raise Refusal(f"{operator_name(node)} has no integer form")
+                raise Refusal(f"{operator_name(node)} has no {form}")
             if not reasons:
                 TRANSLATORS[operator_name(node)](values, node)
         except Refusal as refusal:
-            reasons.setdefault(node.op_type, f"{origin}, cannot be quantised: {refusal}")
+            reasons.setdefault(node.op_type, f"{origin}, cannot be {done}: {refusal}")
         except (LookupError, TypeError, ValueError) as error:  # of attributes that ONNX lets pass
             why = f"its attributes or inputs are not supported ({first_line(error)[:100]})"
-            reasons.setdefault(node.op_type, f"{origin}, cannot be quantised: {why}")
+            reasons.setdefault(node.op_type, f"{origin}, cannot be {done}: {why}")
     if reasons:
         raise UnsupportedModel(*reasons.values())
     return values.graph.part([values.get(name) for name in walk.outputs])

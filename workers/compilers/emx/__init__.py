@@ -1,0 +1,1 @@
+"""emmtrix's emx-onnx-cgen, as a program behind the plugin interface."""

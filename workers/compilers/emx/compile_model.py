@@ -1,0 +1,162 @@
+"""Compiles an ONNX model with emx-onnx-cgen, and gives its C an arena in place of a heap."""
+
+from __future__ import annotations
+
+from importlib.metadata import distribution
+from math import prod
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import onnx
+
+from tinymlaas.contract.compiler import ArenaPlan, Compiled, CompileTask
+from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.workers.compilers.plugin_program import Arena
+
+PACKAGE = "emx-onnx-cgen"
+_ALIGNMENT = 16
+_ON_THE_STACK = 1024  # bytes; emx's default, above which a tensor is allocated
+# Graphs within graphs, chance, and shapes that depend on the data.
+_LEFT_OUT = frozenset(
+    [
+        "Bernoulli",
+        "Compress",
+        "If",
+        "Loop",
+        "NonZero",
+        "RandomUniform",
+        "RandomUniformLike",
+        "Scan",
+        "Unique",
+    ]
+)
+_SOURCE = """\
+/* Runs the code of emx-onnx-cgen in an arena. */
+#include <stdint.h>
+#include <stdlib.h>
+
+struct heap {{
+    size_t used;
+    int32_t exhausted;
+}};
+
+/* emx allocates all tensors as an inference begins. The arena begins with the first input. */
+static inline void *take(const void *first_input, size_t size)
+{{
+    uint8_t *arena = (uint8_t *)(uintptr_t)first_input;
+    struct heap *heap = (struct heap *)(void *)(arena + {state});
+    const size_t offset = heap->used;
+    heap->used += (size + {alignment} - 1) / {alignment} * {alignment};
+    heap->exhausted = heap->used > {size};
+    return heap->exhausted ? NULL : arena + {start} + offset;
+}}
+#define malloc(size) take(t0, size)
+#define free(pointer) ((void)(pointer))
+
+#include "{name}.h"
+
+int32_t {name}_run(uint8_t *arena);
+int32_t {name}_run(uint8_t *arena)
+{{
+    struct heap *heap = (struct heap *)(void *)(arena + {state});
+    *heap = (struct heap){{0, 0}};
+    {name}({arguments});
+    return heap->exhausted;
+}}
+"""
+
+
+def _load() -> None:
+    """Let emx be imported: it names two types of ONNX 1.20 (onnx.proto) but admits older ones."""
+    for name, number in (("UINT2", 25), ("INT2", 26)):
+        if not hasattr(onnx.TensorProto, name):
+            setattr(onnx.TensorProto, name, number)
+
+
+def operators() -> list[str]:
+    """Return the operators of ONNX's own domain that emx lowers."""
+    _load()
+    from emx_onnx_cgen.lowering import load_lowering_registry
+    from emx_onnx_cgen.lowering.registry import get_lowering_registry
+
+    load_lowering_registry()
+    lowered = {*get_lowering_registry(), "Constant"} - _LEFT_OUT
+    return sorted(name for name in lowered if onnx.defs.has(name))
+
+
+def compile_model(task: CompileTask, model: Path, out: Path) -> Compiled:
+    """Write the module's files into `out`.
+
+    Raises:
+        UnsupportedModel: emx refuses the model.
+    """
+    _load()
+    from emx_onnx_cgen.compiler import Compiler, CompilerOptions
+    from emx_onnx_cgen.errors import CompilerError
+
+    if not task.summary.inputs:
+        raise UnsupportedModel("it has no input")
+    name, package = f"{task.name}_emx", distribution(PACKAGE)
+    proto = _without_text(onnx.load_model_from_string(model.read_bytes()), task)
+    options = CompilerOptions(
+        model_name=name,
+        large_weight_threshold=0,  # else they go into a file
+        large_temp_threshold_bytes=_ON_THE_STACK,
+        restrict_arrays=False,  # `take` reaches the whole arena through an input
+    )
+    try:
+        tensors = Compiler(options).shape_inference_report(proto)["tensors"]
+        (out / f"{name}.h").write_text(Compiler(options).compile(proto))
+    except CompilerError as error:
+        raise UnsupportedModel(f"emx cannot compile it: {error}") from None
+    arena = Arena(_ALIGNMENT)
+    inputs, outputs = arena.place(task.summary.inputs), arena.place(task.summary.outputs)
+    state, start = arena.take(_ALIGNMENT), arena.size
+    for size in (_bytes(t["inferred"]) for t in tensors.values() if t["kind"] == "internal"):
+        arena.take(size if size > _ON_THE_STACK else 0)
+    arguments = ", ".join(f"(void *)(arena + {each.offset})" for each in (*inputs, *outputs))
+    places = {"state": state, "start": start, "size": arena.size - start, "alignment": _ALIGNMENT}
+    (out / "model.c").write_text(_SOURCE.format(name=name, arguments=arguments, **places))
+    (out / "LICENSE.emx").write_text(package.read_text("licenses/LICENSE") or "")
+    return Compiled(
+        compiler="emx",
+        version=package.version,
+        entry=f"{name}_run",
+        inputs=inputs,
+        outputs=outputs,
+        arena=ArenaPlan(size=arena.size, alignment=_ALIGNMENT),
+        sources=("model.c",),
+        weight_bytes=task.summary.weight_bytes,
+        options=task.options,
+    )
+
+
+def _bytes(inferred: dict[str, Any] | None) -> int:
+    if inferred is None:  # computed while compiling
+        return 0
+    if not all(isinstance(size, int) for size in inferred["dims"]):
+        raise UnsupportedModel("emx cannot find the shape of one of its tensors")
+    dtype = {"float": "float32"}.get(inferred["dtype"], inferred["dtype"])
+    return int(prod(inferred["dims"]) * np.dtype(dtype).itemsize)
+
+
+def _without_text(given: onnx.ModelProto, task: CompileTask) -> onnx.ModelProto:
+    """Return the model with numbered tensors, the inputs first, and without the user's words.
+
+    emx copies names and descriptions into identifiers and comments.
+    """
+    numbers = {spec.name: f"t{number}" for number, spec in enumerate(task.summary.inputs)}
+
+    def numbered(name: str) -> str:
+        return name and numbers.setdefault(name, f"t{len(numbers)}")
+
+    graph = given.graph
+    for value in (*graph.input, *graph.output, *graph.initializer, *graph.value_info):
+        value.name, value.doc_string = numbered(value.name), ""
+    for node in graph.node:
+        node.name = node.doc_string = ""
+        node.input[:], node.output[:] = map(numbered, node.input), map(numbered, node.output)
+    graph.name, graph.doc_string = "model", ""
+    standard = [each for each in given.opset_import if each.domain in ("", "ai.onnx")]
+    return onnx.helper.make_model(graph, opset_imports=standard, ir_version=given.ir_version)

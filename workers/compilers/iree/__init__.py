@@ -1,0 +1,1 @@
+"""IREE, as a program behind the plugin interface."""

@@ -1,0 +1,101 @@
+"""Compiles a model with IREE to an object of kernels, and C that calls them."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+import tempfile
+from collections.abc import Sequence
+from pathlib import Path
+
+from iree.compiler import ir
+from iree.compiler.tools.binaries import find_tool
+
+from tinymlaas.contract.compiler import ArenaPlan, ArenaTensor, Compiled, CompileTask
+from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.contract.model import ModelFormat
+from tinymlaas.workers.compilers.iree import importers
+from tinymlaas.workers.compilers.iree.host_program import ALIGNMENT, HostProgram, packed_weights
+from tinymlaas.workers.compilers.iree.llvm_targets import llvm_target
+from tinymlaas.workers.compilers.plugin_program import Arena
+
+_OBJECT, _SOURCE = "kernels.o", "model.c"
+_FLAGS = (
+    "--iree-hal-target-device=local",
+    "--iree-hal-local-target-device-backends=llvm-cpu",
+    "--iree-execution-model=inline-dynamic",
+    "--iree-stream-partitioning-favor=min-peak-memory",
+    "--iree-torch-emit-async-entry-points=false",
+    "--iree-llvmcpu-link-embedded=false",
+    "--iree-llvmcpu-link-static",
+    f"--iree-llvmcpu-static-library-output-path={_OBJECT}",
+    "--iree-llvmcpu-debug-symbols=false",
+    "--iree-llvmcpu-disable-distribution",
+    "--mlir-disable-threading",
+)
+# Only IREE's runtime reads its tables of kernels, and nothing unwinds.
+_UNUSED_SECTIONS = (".text.*_library_query", ".data.rel.ro*", ".ARM.ex*", ".eh_frame")
+_NOTICE = """\
+kernels.o was made by IREE {version} (https://iree.dev). It holds parts of IREE's built-in
+libraries (Apache-2.0 WITH LLVM-exception) and of musl's mathematics (MIT).
+"""
+
+
+def compile_model(task: CompileTask, model: Path, out: Path, version: str) -> Compiled:
+    """Write the module's files into `out`.
+
+    Raises:
+        UnsupportedModel: IREE refuses the model, or its program needs IREE's runtime.
+    """
+    target, entry = llvm_target(task.target), f"{task.name}_iree"
+    flags = (*_FLAGS, *(f"--iree-llvmcpu-target-{n}={v}" for n, v in target.flags.items()))
+    arena = Arena(ALIGNMENT)
+    inputs = arena.place(task.summary.inputs)
+    with tempfile.TemporaryDirectory() as folder:
+        work = Path(folder)
+        read = importers.from_onnx if task.format is ModelFormat.ONNX else importers.from_tflite
+        read(model, work / "input")
+        stream = _phase(work, "input", "stream", flags)
+        hal = _phase(work, "stream", "hal", (*flags, "--compile-from=stream"))
+        with ir.Context():
+            weights = packed_weights(ir.Module.parse(stream))
+            program = HostProgram(ir.Module.parse(hal), entry, arena, inputs)
+        if program.kernels:
+            _export(target.objcopy, work / _OBJECT, out / _OBJECT, program)
+    (out / _SOURCE).write_text(program.source(weights))
+    (out / "NOTICE.iree").write_text(_NOTICE.format(version=version))
+    outputs = zip(task.summary.outputs, program.output_offsets, strict=True)
+    return Compiled(
+        compiler="iree",
+        version=version,
+        entry=entry,
+        inputs=inputs,
+        outputs=tuple(ArenaTensor(spec=spec, offset=offset) for spec, offset in outputs),
+        arena=ArenaPlan(size=arena.size, alignment=ALIGNMENT),
+        sources=(_SOURCE,),
+        objects=(_OBJECT,) if program.kernels else (),
+        weight_bytes=len(weights),
+        options=task.options,
+    )
+
+
+def _phase(work: Path, source: str, phase: str, flags: Sequence[str]) -> str:
+    """Compile the file `source` up to `phase`; return the MLIR, which is also in that file."""
+    command = [find_tool("iree-compile"), source, f"--compile-to={phase}", "-o", phase, *flags]
+    ran = subprocess.run(command, cwd=work, capture_output=True, check=False)
+    log = ran.stderr.decode(errors="replace")
+    if ran.returncode:
+        sys.stderr.write(log)
+        errors = [line.partition("error: ")[2] for line in log.splitlines() if "error: " in line]
+        if ran.returncode > 0 and errors:
+            raise UnsupportedModel(f"IREE cannot compile it: {errors[0]}")
+        sys.exit(f"iree-compile ended with status {ran.returncode}")
+    return (work / phase).read_text()
+
+
+def _export(objcopy: str, made: Path, kept: Path, program: HostProgram) -> None:
+    """Copy the object with its kernels as external symbols."""
+    command = [objcopy, "--strip-debug", *(f"--remove-section={n}" for n in _UNUSED_SECTIONS)]
+    command += [f"--redefine-sym={a}={b}" for a, b in (program.kernels | program.supplied).items()]
+    command += [f"--globalize-symbol={symbol}" for symbol in program.kernels.values()]
+    subprocess.run([*command, str(made), str(kept)], check=True)

@@ -1,0 +1,222 @@
+"""Writes IREE's host program as C.
+
+IREE's runtime is in no package and needs a heap. For static shapes the program that it would
+interpret is a straight line of fills, copies and kernel calls; anything else in it is refused.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Any
+
+import numpy as np
+from iree.compiler import ir
+
+from tinymlaas.contract.compiler import ArenaTensor
+from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.workers.compilers.plugin_program import Arena
+
+ALIGNMENT = 64  # IREE's kernels rely on it for every buffer
+_WEIGHTS = "weights"
+_WITHOUT_EFFECT = (
+    *("arith.constant", "hal_inline.buffer_view.assert", "hal_loader.executable.lookup.function"),
+    "util.optimization_barrier",
+)
+# The layouts are those of runtime/src/iree/hal/local/executable_library.h, version 0.
+_HEAD = """\
+/* Calls the kernels that IREE has compiled into kernels.o. */
+#include <stddef.h>
+#include <stdint.h>
+#include <string.h>
+
+struct dispatch {
+    uint32_t size_x, size_y;
+    uint16_t size_z, constant_count;
+    uint32_t count_x, count_y;
+    uint16_t count_z;
+    uint8_t concurrency, binding_count;
+    const uint32_t *constants;
+    void *const *bindings;
+    const size_t *lengths;
+};
+struct workgroup {
+    uint32_t x, y;
+    uint16_t z, reserved;
+    uint32_t processor;
+    void *memory;
+    uint32_t memory_size;
+};
+typedef int kernel(const void *environment, const struct dispatch *, const struct workgroup *);
+
+static inline int call(kernel *function, uint32_t x, uint32_t y, uint16_t z,
+                       const uint32_t *constants, void *const *bindings)
+{
+    const struct dispatch dispatch = {1, 1, 1, 0, x, y, z, 1, 0, constants, bindings, NULL};
+    struct workgroup group = {0};
+    for (group.z = 0; group.z < z; group.z++)
+        for (group.y = 0; group.y < y; group.y++)
+            for (group.x = 0; group.x < x; group.x++)
+                if (function(NULL, &dispatch, &group)) return 1;
+    return 0;
+}
+
+static inline void fill(uint8_t *to, size_t length, uint64_t pattern, size_t width)
+{
+    for (size_t at = 0; at < length; at += width) memcpy(to + at, &pattern, width);
+}
+"""
+# Of C23: LLVM calls them on cores that have no such instruction, and C libraries lack them.
+_EXTREME = """
+float {symbol}(float a, float b);
+float {symbol}(float a, float b)
+{{
+    return a != a || a {beyond} b ? a : b;
+}}"""
+_EXTREMES = {"fmaximumf": ">", "fminimumf": "<"}
+
+
+class HostProgram:
+    """The public function of IREE's `hal` phase, with its buffers placed in one arena.
+
+    `kernels` maps the name of each kernel that it calls to the symbol which the C uses, and
+    `supplied` that of each function which the kernels may call.
+    """
+
+    def __init__(self, hal: Any, entry: str, arena: Arena, inputs: Sequence[ArenaTensor]) -> None:
+        self.kernels: dict[str, str] = {}
+        self.supplied = {name: f"{entry}_{name}" for name in _EXTREMES}
+        self.output_offsets: list[int] = []
+        self._entry, self._arena = entry, arena
+        self._lines: list[str] = []
+        self._reads_weights = False
+        (main,) = (op for op in _named(hal, "util.func") if "iree.abi.stub" in op.attributes)
+        first, *others = main.regions[0].blocks
+        if others:
+            raise UnsupportedModel("IREE's host program branches, which needs its runtime")
+        # A value of MLIR → its offset in the arena, or None for the weights.
+        self._places: dict[Any, int | None] = dict(
+            zip(first.arguments, (each.offset for each in inputs), strict=True)
+        )
+        steps: dict[str, Callable[[Any], None]] = {
+            "hal_inline.buffer.allocate": self._allocate,
+            "hal_inline.buffer.storage": self._alias,
+            "hal_inline.buffer_view.buffer": self._alias,
+            "hal_inline.buffer_view.create": self._view,
+            "hal_loader.executable.dispatch": self._dispatch,
+            "util.buffer.copy": self._copy,
+            "util.buffer.fill": self._fill,
+            "util.global.load": self._global,
+            "util.return": self._return,
+        }
+        for op in (each.operation for each in first.operations):
+            if op.name in steps:
+                steps[op.name](op)
+            elif op.name not in _WITHOUT_EFFECT:
+                raise UnsupportedModel(f"{op.name} in IREE's host program needs its runtime")
+
+    def source(self, weights: bytes) -> str:
+        """Return the C file."""
+        parts = [_HEAD, *(f"kernel {symbol};" for symbol in self.kernels.values())]
+        for name, symbol in self.supplied.items():
+            parts.append(_EXTREME.format(symbol=symbol, beyond=_EXTREMES[name]))
+        if self._reads_weights:
+            rows = (",".join(map(str, weights[at : at + 24])) for at in range(0, len(weights), 24))
+            array = f"static _Alignas({ALIGNMENT}) const uint8_t {_WEIGHTS}[]"
+            parts.append(f"\n{array} = {{\n" + ",\n".join(rows) + "\n};")
+        body = "".join(f"    {line}\n" for line in (*self._lines, "return 0;"))
+        signature = f"int32_t {self._entry}(uint8_t *arena)"
+        return "\n".join((*parts, f"\n{signature};\n{signature}\n{{\n{body}}}\n"))
+
+    def _allocate(self, op: Any) -> None:
+        offset = self._arena.take(_number(op.operands[1]))
+        self._places |= dict.fromkeys(op.results, offset)
+
+    def _alias(self, op: Any) -> None:
+        self._places[op.result] = self._places[op.operands[0]]
+
+    def _global(self, op: Any) -> None:
+        self._places[op.result] = None
+
+    def _view(self, op: Any) -> None:
+        place = self._places[op.operands[0]]
+        self._places[op.result] = None if place is None else place + _number(op.operands[1])
+
+    def _return(self, op: Any) -> None:
+        for value in op.operands:
+            if (place := self._places[value]) is None:
+                raise UnsupportedModel("one of its outputs is a constant")
+            self.output_offsets.append(place)
+
+    def _address(self, buffer: Any, offset: Any) -> str:
+        if (place := self._places[buffer]) is not None:
+            return f"arena + {place + _number(offset)}"
+        self._reads_weights = True
+        return f"(void *)(uintptr_t)({_WEIGHTS} + {_number(offset)})"
+
+    def _fill(self, op: Any) -> None:
+        pattern, target, _, offset, length = op.operands
+        to, width = self._address(target, offset), max(1, pattern.type.width // 8)
+        bits = _bits(pattern)
+        if width == 1 or bits == 0:
+            self._lines.append(f"memset({to}, {bits}, {_number(length)});")
+        else:
+            self._lines.append(f"fill({to}, {_number(length)}, {bits}u, {width});")
+
+    def _copy(self, op: Any) -> None:
+        source, _, start, target, _, offset, length = op.operands
+        places = f"{self._address(target, offset)}, {self._address(source, start)}"
+        self._lines.append(f"memmove({places}, {_number(length)});")
+
+    def _dispatch(self, op: Any) -> None:
+        operands = iter(op.operands)
+        _, function, x, y, z, constants, buffers, offsets, _ = (
+            [next(operands) for _ in range(size)] for size in op.attributes["operandSegmentSizes"]
+        )
+        name = function[0].owner.attributes["entry_point"].value[-1]
+        symbol = self.kernels.setdefault(name, f"{self._entry}_{len(self.kernels)}")
+        groups = ", ".join(str(_number(each[0])) for each in (x, y, z))
+        numbers = ", ".join(f"{_bits(each)}u" for each in constants)
+        pushed = f"(const uint32_t[]){{{numbers}}}" if constants else "NULL"
+        bound = ", ".join(map(self._address, buffers, offsets))
+        self._lines.append(
+            f"if (call({symbol}, {groups}, {pushed}, (void *const[]){{{bound}}})) return 1;"
+        )
+
+
+def packed_weights(stream: Any) -> bytes:
+    """Return the constants as the `stream` phase has packed them.
+
+    Without the runtime's allocator the later phases lose them, and report no error.
+    """
+    found = []
+    for initializer in _named(stream, "util.initializer"):
+        for op in (op.operation for block in initializer.regions[0].blocks for op in block):
+            if op.name == "stream.cmd.execute":
+                raise UnsupportedModel("IREE would compute constants on the device")
+            if op.name == "util.buffer.constant":
+                found.append(op.attributes["value"])
+    if len(found) > 1:
+        raise UnsupportedModel("IREE keeps its weights in several buffers")
+    # Python sees the parts of a `#util.composite` only in its text, one on each line.
+    lines = str(found[0]).splitlines()[1:-1] if found else []
+    parts = (ir.DenseElementsAttr(ir.Attribute.parse(line.strip(" ,"))) for line in lines)
+    return b"".join(np.ascontiguousarray(part).tobytes() for part in parts)
+
+
+def _named(module: Any, name: str) -> list[Any]:
+    return [op.operation for op in module.body if op.operation.name == name]
+
+
+def _number(value: Any) -> Any:
+    owner = value.owner
+    if isinstance(owner, ir.Block) or owner.operation.name != "arith.constant":
+        raise UnsupportedModel("IREE's host program computes sizes, which needs its runtime")
+    return owner.attributes["value"].value
+
+
+def _bits(value: Any) -> int:
+    """Return a constant's bits as an unsigned number."""
+    number, width = _number(value), max(8, int(value.type.width))
+    if isinstance(number, float):
+        return int.from_bytes(np.array(number, f"<f{width // 8}").tobytes(), "little")
+    return int(number) % (1 << width)

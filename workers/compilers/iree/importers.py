@@ -1,0 +1,45 @@
+"""Turns a model into MLIR that IREE reads."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from tinymlaas.contract.errors import UnsupportedModel
+
+_LEAST_OPSET = 17  # IREE's manual advises it: the importer lacks older forms of many operators
+
+
+def from_onnx(model: Path, mlir: Path) -> None:
+    """Import with IREE's copy of torch-mlir's importer."""
+    import onnx
+    from iree.compiler.extras import onnx_importer
+    from iree.compiler.ir import Context
+    from iree.compiler.passmanager import PassManager
+
+    proto = onnx.load_model_from_string(model.read_bytes())
+    proto.graph.name = "main"  # it becomes part of symbols
+    try:
+        if any(each.version < _LEAST_OPSET for each in proto.opset_import if not each.domain):
+            proto = onnx.version_converter.convert_version(proto, _LEAST_OPSET)
+        info = onnx_importer.ModelInfo(onnx.shape_inference.infer_shapes(proto, data_prop=True))
+        with Context() as context:
+            module = info.create_module(context=context).operation
+            onnx_importer.NodeImporter.define_function(info.main_graph, module).import_all()
+            # Weights as plain attributes: Python cannot read a resource back.
+            PassManager.parse("builtin.module(iree-util-import-resources)").run(module)
+            with mlir.open("wb") as file:
+                module.write_bytecode(file)
+    except (onnx_importer.OnnxImportError, RuntimeError) as error:
+        raise UnsupportedModel(f"IREE cannot import it: {error}") from None
+
+
+def from_tflite(model: Path, mlir: Path) -> None:
+    """Convert to TOSA with Arm's converter; as bytecode, since IREE does not parse its text."""
+    import tosa_converter_for_tflite as tosa
+
+    try:
+        tosa.tflite_flatbuffer_to_tosa_mlir(
+            str(model), str(mlir), tosa.TosaConverterOutputFormat.Bytecode
+        )
+    except RuntimeError as error:
+        raise UnsupportedModel(f"it cannot be converted to TOSA: {error}") from None

@@ -1,0 +1,78 @@
+"""Answers the plugin interface's calls, for the compilers that we ship as programs of their own.
+
+They know nothing of tinymlaas but its contract, as a vendor's program would.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Sequence
+from pathlib import Path
+
+from tinymlaas.contract.compiler import (
+    ArenaTensor,
+    Compiled,
+    CompilerDescription,
+    CompileTask,
+    Support,
+    Unsupported,
+)
+from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.contract.tensors import TensorSpec
+
+_EXIT_UNSUPPORTED = 3
+
+
+def serve(
+    describe: Callable[[], CompilerDescription],
+    compile_model: Callable[[CompileTask, Path, Path], Compiled],
+) -> None:
+    """Answer the call in ``sys.argv``. `compile_model` gets the model's file and ``OUT/``."""
+    verb, *paths = sys.argv[1:]
+    description = describe()
+    if verb == "describe":
+        print(description.model_dump_json())
+        return
+    task = CompileTask.model_validate_json(Path(paths[0]).read_bytes())
+    reasons = _reasons_against(task, description)
+    if verb == "supports":
+        print(Support(reasons=reasons).model_dump_json())
+        return
+    out = Path(paths[1])
+    try:
+        if reasons:
+            raise UnsupportedModel(*reasons)
+        compiled = compile_model(task, Path(paths[0]).parent / task.model, out)
+    except UnsupportedModel as error:
+        (out / "unsupported.json").write_text(Unsupported(reasons=error.reasons).model_dump_json())
+        sys.exit(_EXIT_UNSUPPORTED)
+    (out / "compiled.json").write_text(compiled.model_dump_json())
+
+
+def _reasons_against(task: CompileTask, description: CompilerDescription) -> tuple[str, ...]:
+    if task.target.core not in description.all_cores:
+        return (f"no code generator for {task.target.core}",)
+    read = [each for each in description.operators if each.format is task.format]
+    if not read:
+        return (f"does not read {task.format} models",)
+    known = {(each.dtype, name) for each in read for name in each.operators}
+    uses = task.summary.operators
+    return tuple(use.unsupported for use in uses if (use.dtype, use.name) not in known)
+
+
+class Arena:
+    """Hands out places one after the other; none is used twice."""
+
+    def __init__(self, alignment: int) -> None:
+        self.alignment = alignment
+        self.size = 0
+
+    def take(self, size: int) -> int:
+        """Return the offset of `size` new bytes."""
+        offset = self.size
+        self.size += -(-size // self.alignment) * self.alignment
+        return offset
+
+    def place(self, specs: Sequence[TensorSpec]) -> tuple[ArenaTensor, ...]:
+        """Return new places for tensors."""
+        return tuple(ArenaTensor(spec=spec, offset=self.take(spec.nbytes)) for spec in specs)
