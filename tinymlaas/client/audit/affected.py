@@ -11,7 +11,7 @@ from packaging.specifiers import InvalidSpecifier, SpecifierSet
 from packaging.version import InvalidVersion, Version
 
 from tinymlaas.contract.base import Model, added
-from tinymlaas.contract.compiler_names import PORTABLE, WITH_TVM
+from tinymlaas.contract.compiler_names import NATIVE, PORTABLE, WITH_TVM
 from tinymlaas.contract.errors import UsageError, VerificationError
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.makers import Maker, makers
@@ -131,7 +131,8 @@ def _is_of(module: Module, compiler: str, within: Callable[[str], bool]) -> bool
         own = (each.version for each in module.made_by if each.name == module.compiler)
         return within(next(own, module.version))
     first, *_ = module.made_by
-    if compiler == f"{first.name}/{WITH_TVM if module.made_by[1:] else PORTABLE}" and module.remark:
+    today = f"{NATIVE}/{WITH_TVM if module.made_by[1:] else PORTABLE}"  # of an older record
+    if first.name == NATIVE and compiler == today:
         return within(first.version)
     return any(each.name == compiler and within(each.version) for each in module.made_by)
 

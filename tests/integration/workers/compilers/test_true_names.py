@@ -28,6 +28,9 @@ def without(package: str, folder: Path) -> dict[str, str]:
     top = folder / "broken" / package.partition(".")[0]
     top.mkdir(parents=True)
     (top / "__init__.py").write_text("raise ImportError('it is not really here')\n")
+    (about := top.parent / "broken-1.dist-info").mkdir()  # the sandbox shows what pip has installed
+    (about / "METADATA").write_text("Name: broken\nVersion: 1\n")
+    (about / "RECORD").write_text(f"{top.name}/__init__.py,,\n")
     return {"PYTHONPATH": str(top.parent)}
 
 
@@ -37,13 +40,13 @@ def made_by(ran: Ran) -> set[str]:
     return {c[name] for c in found for name in ("compiler", "kernels") if c["module_digest"]}
 
 
-def records(ran: Ran) -> tuple[dict, dict[str, str], str]:
+def records(cli: Cli, ran: Ran) -> tuple[dict, dict[str, str], str]:
     """Return a module's compiler by its manifest, the parts in its bill, and its provenance."""
     assert ran.status == 0, ran.err
-    with zipfile.ZipFile(ran.json["module"]) as module:
+    with zipfile.ZipFile(cli.home / ran.json["module"]) as module:
         used = json.loads(module.read("manifest.json"))["compiler"]
         parts = json.loads(module.read("sbom.cdx.json"))["components"]
-    envelope = json.loads(Path(f"{ran.json['module']}.intoto.jsonl").read_text())
+    envelope = json.loads((cli.home / f"{ran.json['module']}.intoto.jsonl").read_text())
     bill = {part["name"]: part.get("version") for part in parts}
     return used, bill, b64decode(envelope["payload"]).decode()
 
@@ -66,7 +69,7 @@ def test_without_the_vendors_code_no_module_has_its_name(name: str, cli: Cli, tm
     if name not in ("tvm", "cmsis-nn"):
         assert ran.status != 0 or "native" in made_by(ran)
         return
-    used, bill, provenance = records(ran)  # these were our compiler's names
+    used, bill, provenance = records(cli, ran)  # these were our compiler's names
     assert (used["name"], used["version"], bill["native"]) == ("native", __version__, __version__)
     assert not {"tvm", "apache-tvm", "cmsis-nn"} & bill.keys()
     assert "tvm" not in provenance
@@ -81,7 +84,7 @@ def test_tvm_and_native_both_race_for_the_digits(cli: Cli) -> None:
     (line,) = (note for note in ran.json["notes"] if note.startswith("did not race: "))
     assert "cmsis-nn" in line
     used, bill, _ = records(
-        cli("compile", FLOAT, "--board", BOARD, "--compiler", "tvm/alone", "--json")
+        cli, cli("compile", FLOAT, "--board", BOARD, "--compiler", "tvm/alone", "--json")
     )
     assert used["name"] == "tvm"
     assert used["version"] == bill["tvm"] == metadata.version("apache-tvm")
@@ -90,7 +93,7 @@ def test_tvm_and_native_both_race_for_the_digits(cli: Cli) -> None:
 def test_a_module_of_ours_with_layers_of_tvms_names_both(cli: Cli, tmp_path: Path) -> None:
     asked = ("compile", sine(tmp_path), "--board", BOARD, "--compiler", "native", "--json")
     ran, version = cli(*asked), metadata.version("apache-tvm")
-    used, bill, provenance = records(ran)
+    used, bill, provenance = records(cli, ran)
     assert [(c["compiler"], c["kernels"]) for c in ran.json["candidates"]] == [("native", "tvm")]
     assert (used["name"], used["kernels"]) == ("native", f"tvm {version}")
     assert (bill["native"], bill["tvm"]) == (__version__, version)
