@@ -86,6 +86,7 @@ nav:
   - figures.md
   - linux.md
   - compilers.md
+  - vendor-trees.md
   - add-a-compiler.md
   - ethos-u.md
   - gpu.md

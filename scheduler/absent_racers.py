@@ -3,9 +3,17 @@
 from __future__ import annotations
 
 from tinymlaas.contract.compiler import CompilerDescription
-from tinymlaas.contract.compiler_names import ALL, AUTO, NATIVE, RACES
+from tinymlaas.contract.compiler_names import (
+    ALL,
+    AUTO,
+    NATIVE,
+    RACES,
+    TFLM,
+    TFLM_REFERENCE,
+    TFLM_SOURCE,
+)
 from tinymlaas.contract.report import candidate_name
-from tinymlaas.scheduler.candidates import candidate_of
+from tinymlaas.scheduler.candidates import candidate_of, means_native
 from tinymlaas.scheduler.jobs import CandidateRow, Plan
 from tinymlaas.scheduler.pools import KnownPools
 
@@ -18,9 +26,13 @@ def leave_out(plan: Plan, pools: KnownPools) -> None:
     The rules read only the order, the model's summary and the descriptions, so the same request
     always has the same racers.
     """
+    described = pools.described()
+    compilers = {each.name: each for each in described}
+    if plan.order.compiler in RACES or means_native(plan.order.compiler, described):
+        _hold_back_source(plan, compilers)
     if plan.order.compiler not in RACES:
         return
-    compilers, table = {each.name: each for each in pools.described()}, plan.table
+    table = plan.table
     plan.table = []
     for row in table:
         if row.need is None:
@@ -35,6 +47,19 @@ def leave_out(plan: Plan, pools: KnownPools) -> None:
         plan.table, plan.absent = table, {}
     if pools.not_installed:
         plan.absent[", ".join(pools.not_installed)] = _NOT_INSTALLED
+
+
+def _hold_back_source(plan: Plan, compilers: dict[str, CompilerDescription]) -> None:
+    """Keep TFLM without its tree for a model that nothing else compiles: it cannot be measured."""
+    about = compilers.get(TFLM)
+    if about is None or TFLM_SOURCE not in about.kernels:
+        return
+    rows = [r for r in plan.table if r.need is not None and candidate_of(r.need).compiler == TFLM]
+    if rows:
+        plan.table = [row for row in plan.table if not any(row is held for held in rows)]
+        plan.reserve += rows
+        if plan.order.compiler in RACES:
+            plan.absent[TFLM] = about.unavailable[TFLM_REFERENCE]
 
 
 def _not_installed(
@@ -70,5 +95,6 @@ def absence_note(plan: Plan) -> tuple[str, ...]:
     if not absent:
         return ()
     waiting = {candidate_of(row.need).compiler for row in plan.reserve if row.need} - raced
+    waiting -= {TFLM}
     more = f"; --compiler {ALL} tries all that are installed" if waiting else ""
     return (f"did not race: {', '.join(absent)}{more}",)

@@ -11,7 +11,16 @@ from dataclasses import dataclass, field
 
 from tinymlaas.contract.accelerators import COMPILER_OF
 from tinymlaas.contract.compiler import CompilerDescription, CompileTask, ConditionalVariant
-from tinymlaas.contract.compiler_names import NATIVE, RACES, STAND_INS, is_former, meant
+from tinymlaas.contract.compiler_names import (
+    NATIVE,
+    RACES,
+    STAND_INS,
+    TFLM,
+    TFLM_REFERENCE,
+    TFLM_SOURCE,
+    is_former,
+    meant,
+)
 from tinymlaas.contract.device import CapabilityClass, Core, DeviceProfile, MemoryKind
 from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.errors import ReasonCode, UsageError
@@ -161,7 +170,7 @@ def rejection(
             f"the board has no accelerator for {candidate.compiler.name}: see 'tinymlaas boards'"
         )
     # Source code is only run by an interpreter that reads the user's own file.
-    converted = candidate.compiler.needs_converted(summary) and candidate.kernels != "source"
+    converted = candidate.compiler.needs_converted(summary) and candidate.kernels != TFLM_SOURCE
     if not converted and not _reads(candidate.compiler, summary.format):
         reason = f"does not read {summary.format} models"
         if candidate.compiler.accelerators:  # the hint is needed even if another compiler wins
@@ -533,6 +542,8 @@ def means_native(choice: str, described: Sequence[CompilerDescription]) -> bool:
     """Return whether `choice` is a former name of our compiler, which is there under its own."""
     name = choice.partition("/")[0]
     as_before = any(each.name == name and is_outdated(each) for each in described)
+    if name == TFLM:
+        as_before = not any(each.name == TFLM and TFLM_SOURCE in each.kernels for each in described)
     return is_former(choice) and not as_before and any(each.name == NATIVE for each in described)
 
 
@@ -563,7 +574,16 @@ def _named(choice: str, described: Sequence[CompilerDescription]) -> list[Compil
         raise UsageError(f"no compiler is called '{name}'; there are: {known}")
     if not slash:
         return chosen
+    if (
+        name == TFLM
+        and kernels not in chosen[0].kernels
+        and kernels in (TFLM_SOURCE, TFLM_REFERENCE)
+    ):
+        # With a tree a module has that source code too. Without one it has nothing else.
+        kernels = TFLM_REFERENCE if kernels == TFLM_SOURCE else TFLM_SOURCE
     if kernels not in chosen[0].kernels:
+        if lack := chosen[0].unavailable.get(kernels):
+            raise UsageError(f"{choice}: {lack}")
         known = ", ".join(chosen[0].kernels)
         raise UsageError(f"{name} has no kernels called '{kernels}'; there are: {known}")
     return [chosen[0].model_copy(update={"kernels": (kernels,)})]

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from tinymlaas.contract.compiler import CompilerDescription
-from tinymlaas.contract.compiler_names import NATIVE, PORTABLE, RACES, STAND_INS, compilers_of
+from tinymlaas.contract.compiler_names import NATIVE, PORTABLE, RACES, STAND_INS, TFLM, compilers_of
 from tinymlaas.contract.jobs import CandidateJob
 from tinymlaas.contract.pool_messages import (
     PREPARE_POOL,
@@ -18,7 +18,7 @@ from tinymlaas.contract.pool_messages import (
 )
 from tinymlaas.contract.tensors import DType
 from tinymlaas.scheduler.admission import Policy
-from tinymlaas.scheduler.candidates import WorkItem, is_outdated
+from tinymlaas.scheduler.candidates import WorkItem, is_outdated, means_native
 from tinymlaas.scheduler.effects import JobKey
 from tinymlaas.scheduler.fair_queue import FairQueue
 from tinymlaas.scheduler.jobs import Job
@@ -181,6 +181,8 @@ class KnownPools:
         if compiler in RACES or not missing:
             return missing
         names = {*compilers_of(compiler)}
+        if TFLM in names and not means_native(compiler, self.described()):
+            names = {TFLM}
         if NATIVE in names and NATIVE not in (*self._descriptions, *self._expected):
             names.add(compiler.partition("/")[0])
             names.update(() if any(map(self._runs_native, STAND_INS)) else STAND_INS)

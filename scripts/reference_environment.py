@@ -54,7 +54,7 @@ VARIABLES = (
     Variable(
         "TINYMLAAS_CMSIS_NN_ROOT",
         "command line, workers",
-        "Arm's CMSIS-NN sources, for the kernels `cmsis-nn/arm`",
+        "[Arm's CMSIS-NN sources](../vendor-trees.md), or an SDK that has them",
     ),
     Variable(
         "TINYMLAAS_COMPILERS",
@@ -223,8 +223,7 @@ VARIABLES = (
     Variable(
         "TINYMLAAS_TFLM_ROOT",
         "command line, workers",
-        "a TensorFlow Lite Micro source tree with its third-party headers, to link and simulate "
-        "`tflm` modules",
+        "[TensorFlow Lite Micro's sources](../vendor-trees.md), or an SDK that has them",
     ),
     Variable(
         "TINYMLAAS_TOOLCHAIN",

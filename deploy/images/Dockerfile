@@ -88,7 +88,7 @@ RUN --mount=type=bind,from=cmsis-nn,target=/tree sh /tmp/sources.sh /tree /opt/c
 
 FROM debian AS tflm-sources
 COPY prune/sources.sh /tmp/
-RUN --mount=type=bind,from=tflm,target=/tree sh /tmp/sources.sh /tree /opt/tflm tensorflow signal third_party
+RUN --mount=type=bind,from=tflm,target=/tree sh /tmp/sources.sh /tree /opt/tflm tensorflow signal third_party third_party_static
 
 # It parses no model and runs no compiler.
 FROM system AS scheduler

@@ -26,8 +26,11 @@ def compilers(context: typer.Context, as_json: JsonOption = False) -> None:
     if as_json:
         output.json(found)
     else:
-        rows = [(c.description, c.origin) for c in (*found.compilers, *found.for_accelerators)]
-        output.show(render_catalog.compilers(rows, found.unavailable | found.not_installed))
+        entries = (*found.compilers, *found.for_accelerators)
+        missing = found.unavailable | found.not_installed
+        sources = {c.description.name: c.sources for c in entries}
+        rows = [(c.description, c.origin) for c in entries]
+        output.show(render_catalog.compilers(rows, missing, sources))
 
 
 @app.command("check")

@@ -14,7 +14,7 @@ from typing import Literal
 from tinymlaas import settings
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.device import Core
-from tinymlaas.contract.errors import Failure, NotInstalled, TinymlaasError
+from tinymlaas.contract.errors import Failure, NotInstalled, TinymlaasError, ToolchainError
 from tinymlaas.settings.sandbox import UNSAFE_VARIABLE, contain
 from tinymlaas.system import extras
 from tinymlaas.system import host as host_system
@@ -173,10 +173,15 @@ def _simulators() -> Iterator[Finding]:
 
 def _compilers() -> Iterator[Finding]:
     from tinymlaas.workers.compilers.interface import Compiler
-    from tinymlaas.workers.compilers.registry import discover, for_accelerators
+    from tinymlaas.workers.compilers.registry import discover, for_accelerators, trees_of
 
     def version(compiler: Compiler) -> str:
-        return compiler.describe().version
+        about, trees = compiler.describe(), trees_of(compiler)
+        if trees and trees[0].root is None:
+            raise ToolchainError(str(trees[0]))
+        if trees and set(about.kernels) <= set(about.unavailable):
+            raise ToolchainError(about.unavailable[about.kernels[0]])
+        return "; ".join((about.version, *map(str, trees)))
 
     for registry in (discover(settings.from_environment().compilers), for_accelerators()):
         for name, compiler in registry.compilers.items():

@@ -32,16 +32,17 @@ from tinymlaas.settings.sandbox import contain
 from tinymlaas.storage import keys
 from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.workers.build.model_inspection import ModelSource, inspect_stored
-from tinymlaas.workers.compilers.registry import Registry, discover, for_accelerators
+from tinymlaas.workers.compilers.registry import Registry, discover, for_accelerators, trees_of
 
 _THREADS = 2
 
 
 class CompilerEntry(Model):
-    """One compiler and where it was found."""
+    """One compiler and where it was found. `sources` tell of its vendor's source trees."""
 
     description: CompilerDescription
     origin: str
+    sources: tuple[str, ...] = added(())
 
 
 class CompilerList(Model):
@@ -73,7 +74,12 @@ def compilers() -> CompilerList:
 
 def _entries(registry: Registry) -> tuple[CompilerEntry, ...]:
     found = sorted(registry.compilers.items())
-    return tuple(CompilerEntry(description=c.describe(), origin=c.origin) for _, c in found)
+    return tuple(
+        CompilerEntry(
+            description=each.describe(), origin=each.origin, sources=tuple(map(str, trees_of(each)))
+        )
+        for _, each in found
+    )
 
 
 class LocalMachine:

@@ -304,6 +304,7 @@ class Compiled(Model):
     ``<name>_init``. `sources` (C11 or C++17) and `objects` (ELF for the target) are paths in the
     output folder, `include_dirs` are folders there. `weight_bytes` counts read-only data as
     emitted. `cflags` are further compiler flags the sources need, from the service's allow-list.
+    `notes` are lines for the user about this module, such as layers that other kernels compute.
     `extras` are further files that belong beside the sources (a CMake file). `unlinked` is set
     where the sources cannot be compiled here. `taps` are set for a tapped task, in the order in
     which they are computed. `layers` are listed by ``compile --profile``. `stateful` says that an
@@ -336,6 +337,7 @@ class Compiled(Model):
     layers: tuple[CompiledLayer, ...] = added(())
     accelerator: AcceleratorWork | None = added(None)
     stateful: bool = added(False)
+    notes: Annotated[tuple[str, ...], Field(max_length=32)] = added(())
     static_data: bool = added(False)
     driver_symbols: Annotated[tuple[_Symbol, ...], Field(max_length=256)] = added(())
     resources: Annotated[tuple[Resource, ...], Field(max_length=16)] = added(())

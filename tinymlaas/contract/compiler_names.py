@@ -10,6 +10,10 @@ NATIVE = "native"
 PORTABLE, WITH_TVM = "portable", "tvm"
 """Our compiler's kernels: only our own, or with TVM's layers for the operators that we lack."""
 
+TFLM = "tflm"
+TFLM_ARM, TFLM_REFERENCE, TFLM_SOURCE = "cmsis-nn", "reference", "source"
+"""TFLM's kernels. Without a source tree it has only the last: a module that stays source code."""
+
 STAND_INS = {"tvm": "generated", "cmsis-nn": PORTABLE}
 """The pools that ran our compiler under their own name, and what they called its kernels.
 
@@ -22,6 +26,9 @@ _FORMER = {
     "tvm/generated": ("tvm", NATIVE),
     "cmsis-nn": ("cmsis-nn", f"{NATIVE}/{PORTABLE}"),
     "cmsis-nn/portable": (f"{NATIVE}/{PORTABLE}",),
+    # These only while TFLM has no source tree.
+    TFLM: (TFLM, NATIVE),
+    f"{TFLM}/{TFLM_REFERENCE}": (TFLM, NATIVE),
 }
 _ALONE = {"tvm": "tvm/alone", "cmsis-nn": "cmsis-nn/arm"}
 
@@ -51,6 +58,11 @@ def is_former(choice: str) -> bool:
 def former_note(choice: str) -> str:
     """Return what the user of a former name of our compiler should know."""
     name = choice.partition("/")[0]
+    if name == TFLM:
+        return (
+            f"{TFLM} has no source tree ('tinymlaas doctor' says how to name one), so {NATIVE} was "
+            f"tried; --compiler {TFLM}/{TFLM_SOURCE} makes source code for your own build of TFLM"
+        )
     return (
         f"--compiler {choice} used to mean tinymlaas's own compiler, now called {NATIVE}, which "
         f"was tried; ask for {NATIVE}, or for {alone(name)} to get only {name}"

@@ -21,6 +21,7 @@ from tinymlaas.contract.errors import (
     CompilerCrashed,
     Rejection,
     UnsupportedModel,
+    one_line,
 )
 from tinymlaas.contract.jobs import CandidateJob
 from tinymlaas.contract.manifest import (
@@ -73,6 +74,7 @@ from tinymlaas.workers.build.static_data import check_static_data, static_data_r
 from tinymlaas.workers.build.vendor_chip import check_resources, chip_of, reported_footprint
 from tinymlaas.workers.compilers.interface import Compiler, Output
 
+_LONGEST_NOTE = 4000
 _NO_GPU = "not executed on a GPU: 'tinymlaas verify MODULE --gpu cuda' (or webgpu) does that"
 _ONLY_ITSELF = "its outputs are not verified: only its own interpreter runs this model"
 _REFERENCE_LOCKS: WeakValueDictionary[tuple[str, str], threading.Lock] = WeakValueDictionary()
@@ -259,8 +261,9 @@ class Stages:
         members[SBOM_PATH] = bill_of(
             manifest, self._task.format, from_float=self._from_float, converted=self._converted
         )
+        notes = (one_line(note[:_LONGEST_NOTE]) for note in output.compiled.notes)
         converted = f"compiled from the model converted to {self._task.format.other}"
-        remarks = (proof.remark, static_data_remark(library), converted * self._converted)
+        remarks = (proof.remark, *notes, static_data_remark(library), converted * self._converted)
         remark = "; ".join(filter(None, remarks))
         return Product(manifest, pack(manifest, members), remark, proof.work, proof.coverage)
 
@@ -347,7 +350,7 @@ class Stages:
         exact = promises_exactness(self._compiler.describe(), files.summary, job.task.kernels)
         judge = Judge(job, files, self._compiler, exact, self._cache, ran.machine, self._say)
         verdict: Verdict | None = judge.generated(reference, ran.outputs)
-        if verdict is not None and is_its_own_reference(job.compiler, reference):
+        if verdict is not None and is_its_own_reference(job, reference):
             verdict = by_second_reference(verdict, reference, ran.outputs)
         if verdict is None:
             return replace(proof, remark="; ".join(filter(None, (proof.remark, _ONLY_ITSELF))))

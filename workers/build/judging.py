@@ -9,7 +9,7 @@ from pathlib import Path
 import numpy as np
 
 from tinymlaas.contract.compiler import CompilerDescription
-from tinymlaas.contract.compiler_names import NATIVE, WITH_TVM
+from tinymlaas.contract.compiler_names import NATIVE, TFLM, TFLM_ARM, WITH_TVM
 from tinymlaas.contract.coverage import Coverage
 from tinymlaas.contract.errors import Failure, Rejection, TinymlaasError
 from tinymlaas.contract.jobs import CandidateJob
@@ -289,9 +289,10 @@ def promises_exactness(
     return all((use.dtype, use.name) in exact for use in summary.operators)
 
 
-def is_its_own_reference(compiler: str, reference: Reference) -> bool:
+def is_its_own_reference(job: CandidateJob, reference: Reference) -> bool:
     """Return whether the reference's kernels are those in the module."""
-    return compiler == "tflm" and reference.name.startswith(tflm_host.DISTRIBUTION)
+    same = job.compiler == TFLM and job.task.kernels != TFLM_ARM
+    return same and reference.name.startswith(tflm_host.DISTRIBUTION)
 
 
 def by_second_reference(verdict: Verdict, reference: Reference, outputs: Outputs) -> Verdict | None:

@@ -95,7 +95,7 @@ def _check(
         found = judge.given(reference, ran.outputs, golden)
     except Rejection as error:  # no fault of the samples, so only this candidate is lost
         raise Failure(*error.reasons) from error
-    if is_its_own_reference(job.compiler, reference):
+    if is_its_own_reference(job, reference):
         remarks.append("on your samples the module was compared with TFLM, whose kernels it uses")
     pairs = zip(golden.outputs, reference.vectors.outputs, strict=True)
     return SampleCheck(

@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 import importlib
-import os
 from pathlib import Path
 from typing import Protocol, cast
 
 from tinymlaas import sandbox
 from tinymlaas.contract.compiler import CompilerDescription, CompileTask, Estimate, Support
+from tinymlaas.contract.digest import digest_of
 from tinymlaas.module.source_digest import source_digest
 from tinymlaas.sandbox import WorkKind
 from tinymlaas.system.startup import module_names
 from tinymlaas.workers.compilers.interface import UNSUPPORTED_FILE, Output, task_files
 from tinymlaas.workers.compilers.output_check import read_compiled, read_unsupported
+from tinymlaas.workers.compilers.source_trees.search import TreeUse
 
 _PROGRAM = "tinymlaas.compiler"
 _IMPORTED: set[tuple[str, ...]] = set()  # the heavy modules that jobs of this process have needed
@@ -32,8 +33,7 @@ class BuiltInCompiler:
     With `needs_preload(task)` it says which tasks need its heavy modules.
     `imports()` names lighter ones (see `module_names`) that all its jobs find imported.
 
-    `TREE_VARIABLE` of the module is an environment variable that may name a tree of kernel sources.
-    Sandbox jobs can read that tree.
+    `trees()` says which of a vendor's source trees it uses. Sandbox jobs can read these.
     """
 
     def __init__(self, module: str, preload: tuple[str, ...] = ()) -> None:
@@ -53,10 +53,21 @@ class BuiltInCompiler:
         return cast(_Plugin, importlib.import_module(self._module))
 
     def describe(self) -> CompilerDescription:
-        """Return the compiler's description; its build is the digest of its sources."""
+        """Return the compiler's description; its build is a digest of our sources and its own."""
         package = self._module.rpartition(".")[0]
         described = self._plugin().describe()
-        return described.model_copy(update={"build": source_digest(package, _PROGRAM)[:16]})
+        build = source_digest(package, _PROGRAM)
+        if self.trees():
+            build = digest_of([build, described.build])
+        return described.model_copy(update={"build": build[:16]})
+
+    def trees(self) -> tuple[TreeUse, ...]:
+        """Return the vendor's source trees that the compiler looks for.
+
+        Raises:
+            ToolchainError: a variable names a folder without such a tree.
+        """
+        return cast("tuple[TreeUse, ...]", getattr(self._plugin(), "trees", tuple)())
 
     def supports(self, task: CompileTask, model: bytes) -> Support:
         """Return whether the compiler takes `task`."""
@@ -80,7 +91,7 @@ class BuiltInCompiler:
             variables,
             step=WorkKind.ESTIMATE,
             what=f"{self._module.split('.')[-2]} estimate",
-            readable=_folders(variables),
+            readable=self._folders(),
             imports=self._imports(task),
         )
         return found
@@ -104,7 +115,7 @@ class BuiltInCompiler:
             heavy,
             step=WorkKind.COMPILE,
             what=f"{description.name} compile",
-            readable=_folders(variables),
+            readable=self._folders(),
             preload=heavy if again else (),
             imports=self._imports(task),
         )
@@ -120,7 +131,7 @@ class BuiltInCompiler:
         """
         rarely = hasattr(self._plugin(), "needs_preload")  # and they may not be installed
         preload = () if rarely else self._preload
-        sandbox.prepare(preload=preload, readable=_folders(self._variables()))
+        sandbox.prepare(preload=preload, readable=self._folders())
 
     def _imports(self, task: CompileTask) -> tuple[str, ...]:
         """Return the modules that a job finds imported, and see to it that this is quick."""
@@ -133,10 +144,9 @@ class BuiltInCompiler:
 
     def _variables(self) -> dict[str, str]:
         """Return the environment variables that a job needs: where the kernel sources are."""
-        name = getattr(self._plugin(), "TREE_VARIABLE", "")
-        named = os.environ.get(name)
-        return {name: str(Path(named).resolve())} if named else {}
+        return {use.variable: str(use.root) for use in self.trees() if use.root}
 
-
-def _folders(variables: dict[str, str]) -> tuple[Path, ...]:
-    return tuple(map(Path, variables.values()))
+    def _folders(self) -> tuple[Path, ...]:
+        """Return the trees, and nothing else of an SDK around them."""
+        found = (path for use in self.trees() if use.root for path in (use.root, *use.more))
+        return tuple(dict.fromkeys(found))

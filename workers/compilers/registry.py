@@ -16,6 +16,7 @@ from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler
 from tinymlaas.workers.compilers.built_in_table import BUILT_IN, FOR_ACCELERATORS, BuiltIn
 from tinymlaas.workers.compilers.interface import Compiler
 from tinymlaas.workers.compilers.shipped_program import ShippedProgram
+from tinymlaas.workers.compilers.source_trees.search import TreeUse
 
 
 @dataclass(frozen=True)
@@ -79,6 +80,15 @@ def discover(folders: Iterable[Path] = ()) -> Registry:
         else:
             compilers[found.name] = found
     return Registry(compilers, unavailable)
+
+
+def trees_of(compiler: Compiler) -> tuple[TreeUse, ...]:
+    """Return the vendor's source trees that `compiler` looks for, the one that it needs first.
+
+    Raises:
+        ToolchainError: a variable names a folder without such a tree.
+    """
+    return compiler.trees() if isinstance(compiler, BuiltInCompiler) else ()
 
 
 def for_accelerators() -> Registry:

@@ -37,13 +37,17 @@ def test_the_exact_compiler_is_chosen(cli: Cli, tmp_path: Path) -> None:
     assert (chosen["compiler"], chosen["kernels"]) == ("native", "portable")
     assert (chosen["status"], chosen["bit_exact"]) == ("verified", True)
     assert estimates_hold(ran.json["candidates"]) == 3
-    others = {c["compiler"]: c for c in ran.json["candidates"] if c["kernels"] != "arm"}
-    assert (others["tflm"]["status"], others["tflm"]["level"]) == ("built", "host")
+    assert "tflm (no source tree: set TINYMLAAS_TFLM_ROOT)" in " ".join(ran.json["notes"])
+    source = ("--compiler", "tflm/source", "-o", tmp_path / "source", "--json")
+    (tflm,) = cli("compile", MODELS / "ad_int8.tflite", "--board", BOARD, *source).json[
+        "candidates"
+    ]
+    assert (tflm["status"], tflm["level"]) == ("built", "host")
     # Its errors are against LiteRT, which rounds this model otherwise, and not against itself.
-    (reference,) = others["tflm"]["coverage"]["references"]
+    (reference,) = tflm["coverage"]["references"]
     assert reference.startswith("LiteRT")
-    assert 0 < others["tflm"]["max_abs_error"] <= 8
-    assert not others["tflm"]["bit_exact"]
+    assert 0 < tflm["max_abs_error"] <= 8
+    assert not tflm["bit_exact"]
 
 
 @pytest.mark.wide("kws")
@@ -150,7 +154,7 @@ def test_options_that_do_not_exist(
 
 def test_a_compiler_that_does_not_read_the_format(cli: Cli, tmp_path: Path) -> None:
     model = write(tmp_path, "m.onnx", small_onnx().SerializeToString())
-    ran = cli("compile", model, "--board", BOARD, "--compiler", "tflm", "--json")
+    ran = cli("compile", model, "--board", BOARD, "--compiler", "tflm/source", "--json")
     assert ran.status == 2
     assert ran.json["reasons"] == ["does not read onnx models"]
     assert [each["reason_code"] for each in ran.json["candidates"]] == ["needs-int8"]

@@ -25,7 +25,6 @@ VARIANTS: tuple[tuple[str, Mapping[str, str]], ...] = (
     ("native", {"objective": "latency", "specialise": "off"}),
     ("native", {"objective": "ram"}),
     ("cmsis-nn/arm", {"objective": "latency"}),
-    ("tflm", {}),
     ("tvm/alone", {"objective": "latency"}),
     ("tvm/alone", {"objective": "flash"}),
 )

@@ -54,7 +54,7 @@ def test_every_candidate_is_in_the_table_and_every_loser_told_why(
     assert found == [
         ("native", "portable", "latency"),
         ("native", "portable", "flash"),
-        ("tflm", "reference", None),
+        ("tflm", "source", None),
         ("tvm", "alone", "latency"),
     ]
     for index, report in enumerate(done.candidates):

@@ -105,6 +105,10 @@ def test_a_tree_is_copied_without_its_history(tmp_path):
     subprocess.run([*copy, "Include", "Source"], check=True)
     assert {str(path.relative_to(out)) for path in out.rglob("*") if path.is_file()} == kept
     assert subprocess.run([*copy, "tensorflow"], check=False).returncode == 1
+    (tmp_path / "tree/.git/HEAD").write_text("ref: refs/heads/main\n")
+    (tmp_path / "tree/.git/packed-refs").write_text(f"{'a' * 40} refs/heads/main\n")
+    subprocess.run([*copy, "Include"], check=True)
+    assert (out / ".git/HEAD").read_text() == f"{'a' * 40}\n"
 
 
 def test_the_documented_command_lets_the_build_read_what_lies_beside_the_repository():

@@ -129,6 +129,33 @@ def test_a_former_name_of_our_compiler_still_gets_its_module(order, racers):
     assert "now called native" in notes(world)[0]
 
 
+def with_tflm(*kernels: str) -> World:
+    lacking = {name: "no tree" for name in ("cmsis-nn", "reference") if name not in kernels}
+    facts = {"kernels": kernels, "unavailable": lacking, "variants": ({},), "options": {}}
+    tflm = compiler("tflm").model_copy(update=facts)
+    pools = {"native": 1, "tflm": 1}
+    return World(pools=pools, described=lambda name: tflm if name == "tflm" else described(name))
+
+
+@pytest.mark.parametrize(
+    ("choice", "without", "with_tree", "note"),
+    [
+        ("auto", "native/portable", "native/portable tflm/reference", "tflm (no tree)"),
+        ("all", "native/portable", "native/portable tflm/reference", "tflm (no tree)"),
+        ("tflm", "native/portable", "tflm/reference", "tflm has no source tree"),
+        ("tflm/reference", "native/portable", "tflm/reference", "tflm has no source tree"),
+        ("tflm/source", "tflm/source", "tflm/reference", ""),
+    ],
+)
+def test_tflm_without_its_tree_is_built_only_when_its_source_is_asked_for(
+    choice, without, with_tree, note
+):
+    world = with_tflm("source")
+    assert set(raced(world, compiler=choice)) == {without}
+    assert note in " ".join(notes(world))
+    assert set(raced(with_tflm("reference"), compiler=choice)) == set(with_tree.split())
+
+
 @pytest.mark.parametrize("choice", ["auto", "tvm", "tvm/generated", "cmsis-nn/portable"])
 def test_workers_from_before_native_go_on_compiling(choice):
     old = {"tvm": {"kernels": ("generated",)}, "cmsis-nn": {"kernels": ("portable",)}}

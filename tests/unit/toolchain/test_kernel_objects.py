@@ -33,7 +33,7 @@ def test_what_other_operators_need_is_not_counted():
 
 def test_prebuilt_objects_are_those_that_a_job_would_compile(tmp_path, monkeypatch, capsys):
     root, out = fake_tree.make(tmp_path / "tree"), tmp_path / "out"
-    sources, folders = source_tree.copy_in(root, out, ["AddReshape"])
+    sources, folders = source_tree.TflmTree(root, root).copy_in(out, ["AddReshape"])
     files = {str(p.relative_to(out)): p.read_bytes() for p in out.rglob("*") if p.is_file()}
     library = KernelLibrary(files, folders, plugin.CFLAGS)
     compiled = library.objects(sources, M4, None)

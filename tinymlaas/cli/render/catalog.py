@@ -74,13 +74,17 @@ def board(profile: DeviceProfile) -> Table:
 
 
 def compilers(
-    found: Iterable[tuple[CompilerDescription, str]], missing: dict[str, str]
+    found: Iterable[tuple[CompilerDescription, str]],
+    missing: dict[str, str],
+    sources: dict[str, tuple[str, ...]] | None = None,
 ) -> RenderableType:
     """Return what each compiler can do, and why one cannot be used."""
     parts: list[RenderableType] = []
     for description, origin in found:
         facts = facts_table("")
         facts.add_row(description.name, f"{description.version}, {origin}")
+        for line in (sources or {}).get(description.name, ()):
+            facts.add_row("  sources", Text(line))
         facts.add_row("  kernels", ", ".join(description.kernels))
         facts.add_row("  cores", ", ".join(description.all_cores))
         if chips := (*description.accelerators, *description.custom_cores):

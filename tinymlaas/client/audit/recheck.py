@@ -109,7 +109,7 @@ def _check(
     exact = before is not None and before.numerics.tolerance == 0
     judge = Judge(job, files, None, exact, cache, ran.machine, lambda _: None)
     coverage = judge.again(reference, ran.outputs, before.numerics.tolerance if before else 0.0)
-    if is_its_own_reference(job.compiler, reference) and reference.facts.second is None:
+    if is_its_own_reference(job, reference) and reference.facts.second is None:
         return Finding.UNCHECKED, ("only its own interpreter runs its model",)
     return Finding.RIGHT, (*coverage.notes, *[_OVERLAP] * _overlaps(manifest))
 

@@ -12,19 +12,25 @@ from tinymlaas.compiler.layers.evaluation import evaluate
 from tinymlaas.compiler.layers.steps import Program, Step, Value
 from tinymlaas.compiler.lower import float32
 from tinymlaas.compiler.lower.context import Context
-from tinymlaas.compiler.lower.table import LOWERINGS
+from tinymlaas.compiler.lower.table import LOWERINGS, Lowering
 from tinymlaas.compiler.lower.variables import Variables
 from tinymlaas.compiler.read.tensor_checks import MALFORMED, Refusal
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.tensors import DType
 
 
-def lower(model: Model, *, fold: bool = True, foreign: Mapping[int, str] | None = None) -> Program:
+def lower(
+    model: Model,
+    *,
+    fold: bool = True,
+    foreign: Mapping[int, str] | None = None,
+    more: Mapping[str, Lowering] | None = None,
+) -> Program:
     """Return the program of `model`'s first subgraph.
 
     With `fold`, operators on constants are computed now. So weights may come from such an operator.
     With `foreign`, an operator that cannot be lowered becomes a `ForeignLayer`, and so do those
-    whose index it gives a reason for.
+    whose index it gives a reason for. `more` lowers operators for which the caller has kernels.
 
     Raises:
         UnsupportedModel: one reason for each operator that cannot be lowered.
@@ -36,7 +42,7 @@ def lower(model: Model, *, fold: bool = True, foreign: Mapping[int, str] | None 
     graph = replace(model.main, tensors=tensors)
     for operator in graph.operators:
         context = Context(model, graph, operator, variables)
-        reason = (foreign or {}).get(operator.index) or _lower_one(context)
+        reason = (foreign or {}).get(operator.index) or _lower_one(context, more or {})
         if reason is None:
             steps += _folded(context.steps, tensors) if fold else context.steps
         elif foreign is None or not operator.outputs:
@@ -52,10 +58,10 @@ def lower(model: Model, *, fold: bool = True, foreign: Mapping[int, str] | None 
     return Program(values, tuple(steps), graph.inputs, graph.outputs)
 
 
-def _lower_one(context: Context) -> str | None:
+def _lower_one(context: Context, more: Mapping[str, Lowering]) -> str | None:
     """Make the steps of one operator. Return a reason if that is impossible, else None."""
     name = context.operator.name
-    lowering = _ready_made if name == LAYER else LOWERINGS.get(name)
+    lowering = _ready_made if name == LAYER else LOWERINGS.get(name) or more.get(name)
     try:
         if name in float32.LOWERINGS and _real(context):
             lowering = float32.LOWERINGS[name]

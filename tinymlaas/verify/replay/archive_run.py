@@ -69,8 +69,9 @@ def run_archive(
         CannotSimulate: no simulator here runs the module's core.
         RunFailed: the module crashed or did not end.
         ToolchainError: a toolchain or simulator is missing or failed.
-        VerificationError: the archive has no library.
+        VerificationError: the archive has no library, or one without TFLM's interpreter.
     """
+    _refuse_source(archive)
     manifest = archive.manifest.model_copy(update={"stateful": may_keep_state(archive)})
     if manifest.chip is not None and manifest.chip.run_by:
         given = (manifest.name, manifest.target, manifest.compiler.options, archive.manifest)
@@ -97,6 +98,17 @@ def _runner(compiler: str, chip: str, runners: Runners | None) -> Runner:
         f"only the compiler {compiler} runs a module for {chip}: name its folder in "
         "TINYMLAAS_COMPILERS"
     )
+
+
+def _refuse_source(archive: Archive) -> None:
+    if archive.manifest.compiler.name == "tflm" and not any(
+        path.startswith("src/tflm/") for path in archive.members
+    ):
+        raise VerificationError(
+            "this module cannot be run: it is source code without TFLM's interpreter, and was "
+            "never run itself. Compile the model with --compiler native, or with "
+            "TINYMLAAS_TFLM_ROOT set to a TFLM source tree"
+        )
 
 
 def may_keep_state(archive: Archive) -> bool:
@@ -134,6 +146,7 @@ def replay_golden(archive: Archive, cache: Path, runners: Runners | None = None)
     Raises:
         VerificationError: the module was never run, or its outputs are beyond the tolerance.
     """
+    _refuse_source(archive)
     before = archive.manifest.verification
     if before is None:
         raise VerificationError("the module was built but never run: there is nothing to repeat")

@@ -1,17 +1,20 @@
-"""Compiles an integer model: reads, lowers, optimises, and takes our kernels or Arm's."""
+"""Compiles an integer model: reads, lowers, optimises, and calls Arm's kernels."""
 
 from __future__ import annotations
 
-from tinymlaas.compiler.build import Built, assemble, generic_kernels
+from tinymlaas.compiler.build import Built, assemble
+from tinymlaas.compiler.kernels.product.float32 import Machine
 from tinymlaas.compiler.lower.lowering import lower
 from tinymlaas.compiler.passes.table import optimise
 from tinymlaas.compiler.read.onnx.reading import OnnxModel
 from tinymlaas.compiler.read.tflite import read_model
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.device import CapabilityClass
+from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.model import ModelFormat
 from tinymlaas.workers.compilers.cmsis_nn import arm_kernels
-from tinymlaas.workers.compilers.cmsis_nn.arm_source_tree import ArmTree
+from tinymlaas.workers.compilers.cmsis_nn.calls import batch_matmul
+from tinymlaas.workers.compilers.source_trees.arm_tree import ArmTree
 
 
 def build(
@@ -19,24 +22,31 @@ def build(
     entry: str,
     target: CapabilityClass,
     switches: Switches,
-    tree: ArmTree | None = None,
+    tree: ArmTree,
     *,
     fmt: ModelFormat = ModelFormat.TFLITE,
     tapped: bool = False,
-) -> Built:
-    """Compile the file `data` with the portable kernels, or with those of `tree`.
+) -> tuple[Built, tuple[str, ...]]:
+    """Compile the file `data`; return the module, and lines on the layers that are not Arm's.
 
     A `tapped` module also keeps copies of the tensors between its layers, at the arena's end.
 
     Raises:
         InvalidModel: the file is damaged.
-        UnsupportedModel: operators or options that are not supported, one reason each.
+        UnsupportedModel: operators or options that are not supported, one reason each; or the
+            module would have none of Arm's code.
     """
     onnx = fmt is ModelFormat.ONNX
     model = OnnxModel(data).read(stepwise=switches.stepwise) if onnx else read_model(data)
-    program = optimise(lower(model, fold=switches.on("constant-folding")), switches)
-    codes = None
-    if tree is not None:
-        generic = generic_kernels(program, entry, target, switches)
-        codes = arm_kernels.from_tree([step.layer for step in program.steps], generic, target, tree)
-    return assemble(program, entry, target, switches, codes, tapped=tapped)
+    more = {batch_matmul.OPERATOR: batch_matmul.lower_matmul}
+    program = optimise(lower(model, fold=switches.on("constant-folding"), more=more), switches)
+    machine = Machine.of(target, switches.objective)
+    kernels = arm_kernels.from_tree([s.layer for s in program.steps], entry, target, machine, tree)
+    built = assemble(program, entry, target, switches, kernels.codes, tapped=tapped)
+    live, ours = built.module.live(), kernels.ours
+    notes = arm_kernels.notes(
+        (s.origin, ours[c.function]) for _, s, c in live if c.function in ours
+    )
+    if not any(code.external for _, _, code in live):
+        raise UnsupportedModel("CMSIS-NN would compute none of its layers: use --compiler native")
+    return built, notes

@@ -17,19 +17,20 @@ from tinymlaas.contract.compiler import (
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.tensors import DType
 from tinymlaas.toolchain.cross_compilers import cannot_link
-from tinymlaas.workers.compilers.cmsis_nn.arm_source_tree import ROOT_VARIABLE, ArmTree, configured
+from tinymlaas.workers.compilers.source_trees import arm_tree
+from tinymlaas.workers.compilers.source_trees.arm_tree import ROOT_VARIABLE, ArmTree, configured
+from tinymlaas.workers.compilers.source_trees.search import TreeUse
 
 NAME = "cmsis-nn"
-VERSION = "7.0"
-BUILD = "1"
 ARM = "arm"
-TREE_VARIABLE = ROOT_VARIABLE
-_NO_TREE = f"kernels {ARM} are not installed: set {ROOT_VARIABLE} to a CMSIS-NN tree"
+_NO_TREE = f"no source tree: set {ROOT_VARIABLE}"
 
 
-def _version(tree: ArmTree | None) -> str:
-    return f"{VERSION}+tree.{tree.digest[:12]}" if tree else VERSION
+def trees() -> tuple[TreeUse, ...]:
+    """Return the source trees that this compiler looks for."""
+    return (arm_tree.use_of(configured()),)
 
 
 def imports() -> None:
@@ -39,15 +40,16 @@ def imports() -> None:
 
 
 def describe() -> CompilerDescription:
-    """Describe this compiler. If Arm's sources are installed, their digest is in the version."""
+    """Describe this compiler, whose version and operators are those of the tree."""
+    tree = configured()
+    lack = tree.unusable if tree else _NO_TREE
     return CompilerDescription(
         name=NAME,
-        version=_version(configured()),
-        build=BUILD,
+        version=tree.version if tree else "none",
         cores=tuple(core for core in Core if not cannot_link(core)),
         operators=tuple(
             OperatorSupport(format=ModelFormat.TFLITE, dtype=dtype, operators=part, exact=exact)
-            for dtype, names in OPERATORS.items()
+            for dtype, names in _operators(tree).items()
             for exact, part in _by_exactness(names)
         )
         + tuple(
@@ -55,7 +57,7 @@ def describe() -> CompilerDescription:
             for dtype, names in INTEGER_OPERATORS.items()
         ),
         kernels=(ARM,),
-        unavailable={ARM: _NO_TREE} if configured() is None else {},
+        unavailable={ARM: lack} if lack else {},
         options=OPTIONS,
         variants=VARIANTS,
         taps=True,
@@ -68,21 +70,27 @@ def _by_exactness(names: tuple[str, ...]) -> tuple[tuple[bool, tuple[str, ...]],
     return (True, shared), (False, tuple(name for name in names if name in BEYOND_TFLM))
 
 
+def _operators(tree: ArmTree | None) -> dict[DType, tuple[str, ...]]:
+    """Return the TFLite operators by type. We have no kernel that could stand in for a matmul."""
+    found = dict(OPERATORS)
+    for dtype in (DType.INT8, DType.INT16):
+        if tree is None or tree.declares(f"arm_batch_matmul_s{8 * dtype.itemsize}"):
+            found[dtype] = tuple(sorted((*found[dtype], "BATCH_MATMUL")))
+    return found
+
+
 def supports(task: CompileTask) -> Support:
     """Return why `task` cannot be compiled, as far as its summary shows."""
-    known = INTEGER_OPERATORS if task.format is ModelFormat.ONNX else OPERATORS
+    tree = configured()
+    known = INTEGER_OPERATORS if task.format is ModelFormat.ONNX else _operators(tree)
     unknown = [u for u in task.summary.operators if u.name not in known.get(u.dtype, ())]
     unknown.sort(key=lambda use: use.indices[0])
     reasons = [use.unsupported for use in unknown]
-    return Support(reasons=(*reasons, *_kernel_reasons(task.kernels)))
-
-
-def _kernel_reasons(kernels: str) -> tuple[str, ...]:
-    if kernels != ARM:
-        return (f"there is no kernel library {kernels}: choose {ARM}",)
-    if configured() is None:
-        return (_NO_TREE,)
-    return ()
+    if task.kernels != ARM:
+        reasons.append(f"there is no kernel library {task.kernels}: choose {ARM}")
+    elif lack := tree.unusable if tree else _NO_TREE:
+        reasons.append(lack)
+    return Support(reasons=tuple(reasons))
 
 
 def compile(task: CompileTask, model: bytes, out: Path) -> Compiled:
@@ -91,20 +99,22 @@ def compile(task: CompileTask, model: bytes, out: Path) -> Compiled:
     Raises:
         UnsupportedModel: the model cannot be compiled; see `compile_model.build`.
     """
-    from tinymlaas.workers.compilers.cmsis_nn.arm_kernels import copy_tree
     from tinymlaas.workers.compilers.cmsis_nn.compile_model import build
 
-    if reasons := _kernel_reasons(task.kernels):
+    tree, reasons = configured(), supports(task).reasons
+    if tree is None or reasons:
         raise UnsupportedModel(*reasons)
-    entry = f"{task.name}_run"
-    tree = configured()
-    switches = parse(options_of(task))
-    built = build(model, entry, task.target, switches, tree, fmt=task.format, tapped=task.tapped)
-    answer = built.compiled(task, NAME, _version(configured()))
+    entry, switches = f"{task.name}_run", parse(options_of(task))
+    built, notes = build(
+        model, entry, task.target, switches, tree, fmt=task.format, tapped=task.tapped
+    )
+    answer = built.compiled(task, NAME, tree.version)
     built.write(out)
-    called = sorted({name for code in built.module.codes for name in code.external})
-    copied = copy_tree(tree, called, out) if tree else ()
-    folders = ("cmsis_nn/Include",) if copied else ()
+    copied = tree.copy({name for _, _, code in built.module.live() for name in code.external}, out)
     return answer.model_copy(
-        update={"sources": (*answer.sources, *copied), "include_dirs": folders}
+        update={
+            "sources": (*answer.sources, *copied),
+            "include_dirs": (f"{arm_tree.FOLDER}/Include",),
+            "notes": notes,
+        }
     )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 
 from tinymlaas.contract.compiler import (
@@ -14,6 +15,7 @@ from tinymlaas.contract.compiler import (
     Support,
     Unlinked,
 )
+from tinymlaas.contract.compiler_names import TFLM_ARM, TFLM_REFERENCE, TFLM_SOURCE
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.model import ModelFormat
@@ -27,11 +29,14 @@ from tinymlaas.models.tflite.tflm_operators import (
 )
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import cores_of
+from tinymlaas.workers.compilers.source_trees import arm_tree
+from tinymlaas.workers.compilers.source_trees.arm_tree import ArmTree
+from tinymlaas.workers.compilers.source_trees.search import TreeUse
 from tinymlaas.workers.compilers.tflm import source_tree
 from tinymlaas.workers.compilers.tflm.cpp_source import Module, cmake, source
+from tinymlaas.workers.compilers.tflm.source_tree import TflmTree
 
 NAME = "tflm"
-TREE_VARIABLE = source_tree.VARIABLE
 _ALIGNMENT = 16
 # A MicroInterpreter takes less than 300 bytes on a 32-bit core, a resolver 48 for each operator.
 # Both take twice as much on a host. The module asserts these limits when it is compiled.
@@ -45,20 +50,36 @@ CFLAGS = (
     "-DTF_LITE_MCU_DEBUG_LOG",  # a failed check halts the core: abort() would need system calls
     "-DNDEBUG",
 )
-_NO_TREE = f"a module for the host needs a TFLM source tree: name one in {source_tree.VARIABLE}"
+# What TFLM's Makefile adds for OPTIMIZED_KERNEL_DIR=cmsis_nn.
+ARM_CFLAGS = (*CFLAGS, "-DCMSIS_NN", "-DKERNELS_OPTIMIZED_FOR_SPEED")
+_NO_TREE = f"no source tree: set {source_tree.VARIABLE}"
+_NO_ARM = f"no CMSIS-NN for it: set {arm_tree.ROOT_VARIABLE}"
+_HOSTED = f"a module for the host needs a TFLM source tree: name one in {source_tree.VARIABLE}"
 _UNLINKED = (
-    f"not compiled or linked: a TFLM source tree is needed ({source_tree.VARIABLE} names none); "
-    "numbers and arena are those of the TFLM interpreter on the host"
+    "source code for your own build of TFLM, with none of TFLM's code in it: not compiled or "
+    f"linked ({source_tree.VARIABLE} names no tree); numbers and arena are those of the TFLM "
+    "interpreter on the host"
 )
 
 
+def trees() -> tuple[TreeUse, ...]:
+    """Return the source trees that this compiler looks for."""
+    tree = source_tree.configured()
+    return (source_tree.use_of(tree), *([arm_tree.use_of(tree.arm())] if tree else ()))
+
+
 def describe() -> CompilerDescription:
-    """Describe this compiler. If TFLM's sources are installed, their digest is in the version."""
-    root = source_tree.configured()
-    suffix = f"+tree.{source_tree.digest(root)[:12]}" if root else ""
+    """Describe this compiler. Its version is the tree's; without one, that of its planner."""
+    tree, planner = source_tree.configured(), tflm_host.name().rpartition(" ")[2]
+    arm = tree.arm() if tree else None
+    unavailable = dict.fromkeys((TFLM_ARM, TFLM_REFERENCE), _NO_TREE)
+    if tree is not None:
+        lack = arm.unusable if arm else _NO_ARM
+        unavailable = {TFLM_ARM: lack} if lack else {}
     return CompilerDescription(
         name=NAME,
-        version=tflm_host.name().rpartition(" ")[2] + suffix,
+        version=tree.version if tree else planner,
+        build=f"{planner} {arm.version if arm else ''}",
         cores=_CORES,
         operators=tuple(
             OperatorSupport(
@@ -69,7 +90,8 @@ def describe() -> CompilerDescription:
             )
             for dtype, operators in OPERATORS.items()
         ),
-        kernels=("reference",),
+        kernels=(TFLM_ARM, TFLM_REFERENCE) if tree else (TFLM_SOURCE,),
+        unavailable=unavailable,
     )
 
 
@@ -80,10 +102,27 @@ def supports(task: CompileTask) -> Support:
     if task.target.core not in _CORES:
         return Support(reasons=(f"TensorFlow Lite Micro has no port to {task.target.core.value}",))
     unknown = [use for use in task.summary.operators if use.name not in METHODS]
-    if not unknown and task.target.core.hosted and source_tree.configured() is None:
-        return Support(reasons=(_NO_TREE,))
     unknown.sort(key=lambda use: use.indices[0])
-    return Support(reasons=tuple(use.unsupported for use in unknown))
+    reasons = tuple(use.unsupported for use in unknown)
+    return Support(reasons=reasons or tuple(filter(None, [_lack(task)])))
+
+
+def _lack(task: CompileTask) -> str | None:
+    """Return why the task's kernels cannot serve."""
+    tree = source_tree.configured()
+    if tree is None:
+        if task.kernels != TFLM_SOURCE:
+            return _NO_TREE
+        return _HOSTED if task.target.core.hosted else None
+    if task.kernels != TFLM_ARM:
+        return None
+    arm = tree.arm()
+    if arm is None or arm.unusable:
+        return arm.unusable if arm else _NO_ARM
+    integer = (u for u in task.summary.operators if u.dtype in (DType.INT8, DType.INT16))
+    if not tree.optimised(METHODS[use.name] for use in integer):
+        return "CMSIS-NN would compute none of its operators: TFLM uses it for int8 and int16 only"
+    return None
 
 
 def compile(task: CompileTask, model: bytes, out: Path) -> Compiled:
@@ -92,10 +131,19 @@ def compile(task: CompileTask, model: bytes, out: Path) -> Compiled:
     Raises:
         UnsupportedModel: TFLM lacks an operator.
     """
+    if lack := _lack(task):
+        raise UnsupportedModel(lack)
+    tree = source_tree.configured()
+    arm = tree.arm() if tree and task.kernels == TFLM_ARM else None
     module = _module(task, model)
+    if arm is not None:
+        from tinymlaas.workers.compilers.tflm.arm_arena import more_bytes
+
+        more = more_bytes(model, task.target, arm)
+        module = replace(module, tensor_arena=module.tensor_arena + more)
     (out / "model.cc").write_text(source(module))
     (out / "CMakeLists.txt").write_text(cmake(task.name))
-    return _compiled(task, module, out)
+    return _compiled(task, module, out, tree, arm)
 
 
 def _module(task: CompileTask, data: bytes) -> Module:
@@ -137,9 +185,10 @@ def _methods(data: bytes) -> list[str]:
     return sorted({METHODS[name] for name, _, _ in used})
 
 
-def _compiled(task: CompileTask, module: Module, out: Path) -> Compiled:
-    root = source_tree.configured()
-    sources, includes = source_tree.copy_in(root, out, module.methods) if root else ((), ())
+def _compiled(
+    task: CompileTask, module: Module, out: Path, tree: TflmTree | None, arm: ArmTree | None
+) -> Compiled:
+    sources, includes = tree.copy_in(out, module.methods, arm) if tree else ((), ())
     return Compiled(
         compiler=NAME,
         version=describe().version,
@@ -151,12 +200,13 @@ def _compiled(task: CompileTask, module: Module, out: Path) -> Compiled:
         sources=("model.cc", *sources),
         extras=("CMakeLists.txt",),
         include_dirs=includes,
-        cflags=CFLAGS,
+        cflags=ARM_CFLAGS if arm else CFLAGS,
+        kernels_version=arm.version if arm else "",
         static_data=True,  # some versions keep their error reporter there
         weight_bytes=len(module.model),
         stateful=not STATEFUL_METHODS.isdisjoint(module.methods),
         unlinked=None
-        if root
+        if tree
         else Unlinked(reason=_UNLINKED, interpreter="tflite-micro", arena=module.tensor_arena),
     )
 

@@ -10,10 +10,12 @@ import argparse
 import os
 import sys
 import tempfile
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
+from itertools import product
 from pathlib import Path
 
+from tinymlaas.contract.compiler_names import TFLM_ARM, TFLM_REFERENCE
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.errors import CompilerCrashed, TinymlaasError, UsageError
 from tinymlaas.models.tflite.tflm_operators import METHODS
@@ -26,7 +28,7 @@ from tinymlaas.toolchain.cross_compilers import toolchain_for
 from tinymlaas.toolchain.kernel_objects import Compilation, KernelLibrary
 from tinymlaas.toolchain.library_job import compile_source
 from tinymlaas.workers.compilers.tflm import source_tree
-from tinymlaas.workers.compilers.tflm.plugin import CFLAGS
+from tinymlaas.workers.compilers.tflm.plugin import ARM_CFLAGS, CFLAGS
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -37,9 +39,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
     asked = parser.parse_args(arguments)
     try:
         wanted = targets(asked.board)
-        library, sources = _library(asked.operator or list(METHODS))
+        builds = _libraries(asked.operator or list(METHODS))
         with ThreadPoolExecutor(len(os.sched_getaffinity(0))) as pool:
-            for target in wanted:
+            for target, (kernels, library, sources) in product(wanted, builds):
                 todo = (library.compilation(each, target) for each in sources)
                 errors = list(filter(None, pool.map(_compile, todo)))
                 made = len(sources) - len(errors)
@@ -51,7 +53,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
                 for each in errors:
                     print(f"warning: {each}", file=sys.stderr)
                 flags = " ".join(cflags.machine_flags(target))
-                print(f"{flags}: compiled {made} of {len(sources)} files", flush=True)
+                print(f"{flags}, {kernels}: compiled {made} of {len(sources)} files", flush=True)
     except TinymlaasError as error:
         print(f"error: {error}", file=sys.stderr)
         return 2 if isinstance(error, UsageError) else 1
@@ -72,17 +74,22 @@ def targets(boards: Sequence[str]) -> list[CapabilityClass]:
     return list({cflags.machine_flags(each): each for each in both}.values())
 
 
-def _library(operators: Iterable[str]) -> tuple[KernelLibrary, tuple[str, ...]]:
-    root = source_tree.configured()
-    if root is None:
-        raise UsageError(f"set {source_tree.VARIABLE} to a TFLM source tree")
+def _libraries(operators: Sequence[str]) -> list[tuple[str, KernelLibrary, tuple[str, ...]]]:
+    """Return name, files and sources of each kernel library that the tree can be built with."""
+    tree = source_tree.configured()
+    if tree is None:
+        raise UsageError(source_tree.HOW)
     if unknown := sorted(set(operators) - set(METHODS)):
         raise UsageError(f"--operator: TFLM has no {unknown[0]}; write names such as CONV_2D")
-    with tempfile.TemporaryDirectory() as folder:
-        out = Path(folder)
-        sources, includes = source_tree.copy_in(root, out, {METHODS[name] for name in operators})
-        files = {str(p.relative_to(out)): p.read_bytes() for p in out.rglob("*") if p.is_file()}
-    return KernelLibrary(files, includes, CFLAGS), sources
+    found, arm = [], tree.arm()
+    for used in (None, *([arm] if arm and not arm.unusable else ())):
+        with tempfile.TemporaryDirectory() as folder:
+            out = Path(folder)
+            sources, includes = tree.copy_in(out, {METHODS[name] for name in operators}, used)
+            files = {str(p.relative_to(out)): p.read_bytes() for p in out.rglob("*") if p.is_file()}
+        library = KernelLibrary(files, includes, ARM_CFLAGS if used else CFLAGS)
+        found.append((TFLM_ARM if used else TFLM_REFERENCE, library, sources))
+    return found
 
 
 def _compile(wanted: Compilation) -> str | None:

@@ -1,4 +1,4 @@
-"""Finds the files that a module needs in the TFLM source tree ``TINYMLAAS_TFLM_ROOT``."""
+"""A source tree of TFLM: where it is, its version, and the files of it that a module needs."""
 
 from __future__ import annotations
 
@@ -6,17 +6,30 @@ import os
 import re
 import shutil
 from collections.abc import Iterable, Mapping
-from functools import cache
+from dataclasses import dataclass
+from functools import cache, cached_property
 from pathlib import Path
 
 from tinymlaas.contract.errors import ToolchainError
 from tinymlaas.module.source_digest import files_digest
+from tinymlaas.workers.compilers.source_trees import arm_tree, git_head, search
+from tinymlaas.workers.compilers.source_trees.arm_tree import ArmTree
 
 VARIABLE = "TINYMLAAS_TFLM_ROOT"
 FOLDER = "tflm"
+HOW = (
+    f"set {VARIABLE} to a checkout of github.com/tensorflow/tflite-micro with its third-party "
+    "downloads, or to a Zephyr workspace or a CMSIS pack folder that has it"
+)
+_PLACES = (
+    *(f"{up}{top}modules/lib/tflite-micro" for up in ("", "../") for top in ("optional/", "")),
+    "tensorflow/tensorflow-lite-micro/*",  # CMSIS_PACK_ROOT
+    "tensorflow-lite-micro/*",
+    "*",
+)
+_PACK = "tensorflow.tensorflow-lite-micro.pdsc"
 
-# Folders of sources below the root, and of third-party headers in a tree that
-# `create_tflm_tree.py` made (or in a checkout after `make third_party_downloads`).
+# Folders of sources below the root.
 _SOURCES = (
     "tensorflow/lite/micro",
     "tensorflow/lite/micro/kernels",
@@ -38,9 +51,14 @@ _SOURCES = (
     "signal/src/kiss_fft_wrappers",
     "signal/micro/kernels",
 )
-_THIRD_PARTY = ("flatbuffers/include", "gemmlowp", "ruy", "kissfft")
-_THIRD_PARTY_ROOTS = ("third_party", "tensorflow/lite/micro/tools/make/downloads")
-_NOT_OURS = ("_test.cc", "_test_common.cc", "_benchmark.cc", "test_helpers.cc", "test_helper.cc")
+_KERNELS = "tensorflow/lite/micro/kernels"
+_ARM_KERNELS = f"{_KERNELS}/cmsis_nn"  # each takes the place of the file of its name above
+_THIRD_PARTY = {"flatbuffers": "include", "gemmlowp": "", "ruy": "", "kissfft": ""}
+_DOWNLOADS = "tensorflow/lite/micro/tools/make/downloads"
+# Where they are after create_tflm_tree.py, after `make third_party_downloads`, and in Zephyr.
+_THIRD_PARTY_ROOTS = ("third_party", _DOWNLOADS, "third_party_static")
+_SUFFIXES = (".cc", ".cpp")  # the CMSIS pack renames the sources
+_NOT_OURS = ("_test", "_test_common", "_benchmark", "test_helpers", "test_helper")
 _HEADERS = (".h", ".hpp", ".inc", ".c")  # some of the signal library's files include a .c
 _RESOLVER = "tensorflow/lite/micro/micro_mutable_op_resolver.h"
 # These declare the registration of every operator, so their includes do not show what is needed.
@@ -59,118 +77,215 @@ _DEFINED = re.compile(r"\b(Register_\w+)\s*\([^)]*\)\s*\{")
 _PROOF = "tensorflow/lite/micro/micro_interpreter.h"
 
 
-def configured(environment: Mapping[str, str] = os.environ) -> Path | None:
-    """Return the tree's root, or None if the variable is not set.
+@dataclass(frozen=True)
+class TflmTree:
+    """A folder of TFLM's sources. `named` is the folder that the user named, perhaps an SDK."""
+
+    root: Path
+    named: Path
+
+    @cached_property
+    def release(self) -> str:
+        """A pack's version, or the commit of a checkout: TFLM itself makes no releases."""
+        commit = git_head.commit(self.root)
+        found = search.pack_release(self.root, _PACK) or (commit and f"git.{commit[:12]}")
+        return found or search.UNKNOWN
+
+    @property
+    def version(self) -> str:
+        """The release and the digest."""
+        return search.version_of(self.release, digest(self))
+
+    @cached_property
+    def third_party(self) -> dict[Path, str]:
+        """The folders of other projects' headers, and where each lies in a module.
+
+        A checkout has empty ones too, for Bazel. A pack has them in packs of their own.
+        """
+        found = {}
+        for name, inner in _THIRD_PARTY.items():
+            for base in _THIRD_PARTY_ROOTS:
+                found[self.root / base / name / inner] = f"{base}/{name}/{inner}".rstrip("/")
+            if (self.root / _PACK).is_file():
+                pack = self.root.parent.parent / name / self.root.name / "src" / inner
+                found[pack] = f"third_party/{name}/{inner}".rstrip("/")
+        return {path: at for path, at in found.items() if next(path.rglob("*.h"), None)}
+
+    def arm(self, environment: Mapping[str, str] = os.environ) -> ArmTree | None:
+        """Return the CMSIS-NN to build with: the tree's own, its SDK's, or the one that is named.
+
+        The first two come first because TFLM's kernels are written for one release of it.
+        """
+        if not (self.root / _ARM_KERNELS).is_dir():
+            return None
+        own = arm_tree.within(self.root, arm_tree.IN_TFLM)
+        return (
+            own or arm_tree.within(self.named, arm_tree.IN_SDKS) or arm_tree.configured(environment)
+        )
+
+    def optimised(self, methods: Iterable[str]) -> list[Path]:
+        """Return the files in which Arm's kernels serve some of the resolver's `methods`."""
+        return self._defining(methods, _sources(self.root, (_ARM_KERNELS,)))
+
+    def copy_in(
+        self, out: Path, methods: Iterable[str], arm: ArmTree | None = None
+    ) -> tuple[tuple[str, ...], tuple[str, ...]]:
+        """Copy the files that a module needs for these resolver `methods` to `out`.
+
+        With `arm` the kernels are those of TFLM's ``OPTIMIZED_KERNEL_DIR=cmsis_nn``. Return the
+        sources and the include folders there.
+        """
+        needed = self._needed(methods, optimised=arm is not None)
+        starts = [*(self.root / name for name in _MODULE), *needed]
+        tops = [self.root, *(p.parent if p.name == "include" else p for p in self.third_party)]
+        files = self._included(starts)
+        licences = [path for top in tops for path in search.licences(top) if _used(top, files)]
+        for path in (*files, *licences):
+            if place := self._place(path):
+                (out / place).parent.mkdir(parents=True, exist_ok=True)
+                shutil.copyfile(path, out / place)
+        folders = dict.fromkeys(f"{FOLDER}/{at}" for at in self.third_party.values())
+        includes = (FOLDER, *(name for name in folders if (out / name).is_dir()))
+        sources = tuple(f"{FOLDER}/{path.relative_to(self.root)}" for path in needed)
+        if arm is None:
+            return sources, includes
+        called = arm.used_in("\n".join(map(_text, needed)))
+        more = arm_tree.FOLDER, f"{arm_tree.FOLDER}/Include"
+        return (*sources, *arm.copy(called, out)), (*includes, *more)
+
+    def _place(self, path: Path) -> str | None:
+        """Return where a file of the tree, or of a pack beside it, lies in a module."""
+        if path.is_relative_to(self.root):
+            return f"{FOLDER}/{path.relative_to(self.root)}"
+        for folder, at in self.third_party.items():
+            if path.is_relative_to(folder):
+                return f"{FOLDER}/{at}/{path.relative_to(folder)}"
+        return None
+
+    def _defining(self, methods: Iterable[str], files: Iterable[Path]) -> list[Path]:
+        """Return those of `files` that define what `methods` register."""
+        resolver = _text(self.root / _RESOLVER)
+        registered = {name for method in methods for name in _registrations(resolver, method)}
+        return [path for path in files if registered.intersection(_DEFINED.findall(_text(path)))]
+
+    def _needed(self, methods: Iterable[str], *, optimised: bool) -> list[Path]:
+        """Return the sources of the interpreter and of the operators that `methods` register.
+
+        TFLM defines the declarations of ``x.h`` in ``x.cc`` and ``x_common.cc`` beside it. So
+        includes lead from the interpreter's headers, and from the files that define registrations,
+        to the rest.
+        """
+        root = self.root
+        arms = _sources(root, (_ARM_KERNELS,)) if optimised else []
+        instead = {root / _KERNELS / path.name: path for path in arms}
+        kernels = self._defining(methods, (*_sources(root, _SOURCES), *arms))
+        todo = [*(root / name for name in _MODULE if name not in _LISTS), *kernels]
+        seen: set[Path] = set()
+        while todo:
+            path = todo.pop()
+            path = instead.get(path, path)
+            if path in seen or not path.is_file() or _is_test(path):
+                continue
+            seen.add(path)
+            if path.relative_to(root).as_posix() in _LISTS:
+                continue
+            todo += [root / name for name in _INCLUDED.findall(_text(path))]
+            if path.suffix == ".h":
+                stems = (path.stem, f"{path.stem}_common")
+                todo += [path.with_name(stem + end) for stem in stems for end in _SUFFIXES]
+        return sorted(path for path in seen if path.suffix in _SUFFIXES)
+
+    def _included(self, starts: Iterable[Path]) -> set[Path]:
+        """Return `starts` and all files of the tree that they include."""
+        folders, todo = [self.root, *self.third_party], list(starts)
+        seen: set[Path] = set()
+        while todo:
+            path = todo.pop()
+            if path in seen:
+                continue
+            seen.add(path)
+            for name in _INCLUDED.findall(_text(path)):
+                places = (folder / name for folder in (path.parent, *folders))
+                if found := next((place for place in places if place.is_file()), None):
+                    todo.append(Path(os.path.normpath(found)))
+        return seen
+
+
+def configured(environment: Mapping[str, str] = os.environ) -> TflmTree | None:
+    """Return the tree that ``TINYMLAAS_TFLM_ROOT`` leads to, or None if it is not set.
 
     Raises:
-        ToolchainError: the variable names a folder that is no TFLM tree.
+        ToolchainError: it names a folder without a complete one.
     """
     named = environment.get(VARIABLE)
     if not named:
         return None
-    root = Path(named)
-    if not (root / _PROOF).is_file():
-        raise ToolchainError(f"{VARIABLE}={named} is not a TFLM source tree: {_PROOF} is missing")
-    if not _third_party(root):
+    folder = search.named_folder(named)
+    root = search.find(folder, _PLACES, _PROOF, lambda each: TflmTree(each, folder).release)
+    if root is None:
+        raise ToolchainError(
+            f"{VARIABLE}={named} is not a TFLM source tree ({_PROOF} is missing), and none is "
+            "where a Zephyr workspace ('west config manifest.project-filter -- +tflite-micro', "
+            "then 'west update') or a CMSIS pack folder has it"
+        )
+    tree = TflmTree(root, folder)
+    if not tree.third_party:
         raise ToolchainError(
             f"{VARIABLE}={named} has no third-party headers (flatbuffers, gemmlowp, ruy): "
             "make the tree with create_tflm_tree.py, or run its third_party_downloads"
         )
-    return root
+    return tree
+
+
+def use_of(tree: TflmTree | None) -> search.TreeUse:
+    """Return what jobs and users are told of `tree`."""
+    title = "TFLM sources"
+    if tree is None:
+        return search.TreeUse(title, VARIABLE, HOW)
+    beside = (*tree.third_party, *git_head.folders(tree.root))
+    more = tuple(path for path in beside if not path.is_relative_to(tree.root))
+    return search.TreeUse(title, VARIABLE, HOW, tree.root, tree.release, more)
 
 
 @cache
-def digest(root: Path) -> str:
+def digest(tree: TflmTree) -> str:
     """Return the SHA-256 of all files that can become part of a module."""
-    return files_digest(root, _files(root))
+    root = tree.root
+    own = (root / "tensorflow/lite", root / "tensorflow/compiler", root / "signal")
+    headers = {path for folder in (*own, *tree.third_party) for path in _headers(folder, root)}
+    files = sorted({*headers, *_sources(root, (*_SOURCES, _ARM_KERNELS))})
+    top = root if all(path.is_relative_to(root) for path in files) else root.parent.parent
+    return files_digest(top, files)
 
 
-def copy_in(
-    root: Path, out: Path, methods: Iterable[str]
-) -> tuple[tuple[str, ...], tuple[str, ...]]:
-    """Copy the files that a module needs for these resolver `methods` to ``out/tflm``.
-
-    Return the sources and the include folders there.
-    """
-    sources = _needed(root, methods)
-    for path in {*sources, *_included(root, [root / name for name in _MODULE], sources)}:
-        target = out / FOLDER / path.relative_to(root)
-        target.parent.mkdir(parents=True, exist_ok=True)
-        shutil.copyfile(path, target)
-    folders = [f"{FOLDER}/{path.relative_to(root)}" for path in _third_party(root)]
-    includes = (FOLDER, *(name for name in folders if (out / name).is_dir()))
-    return tuple(f"{FOLDER}/{path.relative_to(root)}" for path in sources), includes
+def _headers(folder: Path, root: Path) -> Iterable[Path]:
+    for here, folders, names in os.walk(folder):
+        if Path(here) == root / _DOWNLOADS:  # they may include whole toolchains
+            folders.clear()
+        paths = (Path(here, name) for name in names if name.endswith(_HEADERS))
+        yield from (path for path in paths if path.is_file())
 
 
-def _needed(root: Path, methods: Iterable[str]) -> list[Path]:
-    """Return the sources of the interpreter and of the operators that `methods` register.
-
-    TFLM defines the declarations of ``x.h`` in ``x.cc`` and ``x_common.cc`` beside it. So includes
-    lead from the interpreter's headers, and from the files that define registrations, to the rest.
-    """
-    registered = {name for method in methods for name in _registrations(root, method)}
-    kernels = [
-        path
-        for path in _sources(root)
-        if registered.intersection(_DEFINED.findall(path.read_text(errors="replace")))
-    ]
-    todo = [*(root / name for name in _MODULE if name not in _LISTS), *kernels]
-    seen: set[Path] = set()
-    while todo:
-        path = todo.pop()
-        if path in seen or not path.is_file() or path.name.endswith(_NOT_OURS):
-            continue
-        seen.add(path)
-        if path.relative_to(root).as_posix() in _LISTS:
-            continue
-        todo += [root / name for name in _INCLUDED.findall(path.read_text(errors="replace"))]
-        if path.suffix == ".h":
-            todo += [path.with_suffix(".cc"), path.with_name(f"{path.stem}_common.cc")]
-    return sorted(path for path in seen if path.suffix == ".cc")
-
-
-def _registrations(root: Path, method: str) -> list[str]:
-    """Return the functions that the resolver's `method` registers an operator with."""
-    text = (root / _RESOLVER).read_text(errors="replace")
-    _, found, after = text.partition(f"TfLiteStatus {method}(")
+def _registrations(resolver: str, method: str) -> list[str]:
+    """Return the functions that the `resolver`'s `method` registers an operator with."""
+    _, found, after = resolver.partition(f"TfLiteStatus {method}(")
     return _REGISTER.findall(after.partition("TfLiteStatus Add")[0]) if found else []
 
 
-def _included(root: Path, *starts: Iterable[Path]) -> set[Path]:
-    """Return the files of `starts` and all files of the tree that they include."""
-    folders = [root, *_third_party(root)]
-    todo = [path for start in starts for path in start]
-    seen: set[Path] = set()
-    while todo:
-        path = todo.pop()
-        if path in seen:
-            continue
-        seen.add(path)
-        for name in _INCLUDED.findall(path.read_text(errors="replace")):
-            places = (folder / name for folder in (path.parent, *folders))
-            found = next((place for place in places if place.is_file()), None)
-            if found is not None:
-                todo.append(found.resolve())
-    return seen
+def _sources(root: Path, folders: Iterable[str]) -> list[Path]:
+    found = [
+        path for each in folders for end in _SUFFIXES for path in (root / each).glob(f"*{end}")
+    ]
+    return sorted(path for path in found if not _is_test(path) and path.is_file())
 
 
-def _third_party(root: Path) -> list[Path]:
-    """Return the third-party folders with headers. A checkout has empty ones too, for Bazel."""
-    candidates = [root / base / name for base in _THIRD_PARTY_ROOTS for name in _THIRD_PARTY]
-    return [path for path in candidates if next(path.rglob("*.h"), None) is not None]
+def _is_test(path: Path) -> bool:
+    return path.suffix in _SUFFIXES and path.stem.endswith(_NOT_OURS)
 
 
-def _sources(root: Path) -> list[Path]:
-    found = [path for folder in _SOURCES for path in (root / folder).glob("*.cc")]
-    return sorted(p for p in found if not p.name.endswith(_NOT_OURS) and p.is_file())
+def _used(folder: Path, files: Iterable[Path]) -> bool:
+    return any(path.is_relative_to(folder) for path in files)
 
 
-def _files(root: Path) -> list[Path]:
-    folders = (root / "tensorflow/lite", root / "tensorflow/compiler", root / "signal")
-    headers = {
-        path
-        for folder in (*folders, *_third_party(root))
-        for path in folder.rglob("*")
-        if path.suffix in _HEADERS and path.is_file()
-    }
-    return sorted({*headers, *_sources(root)})
+def _text(path: Path) -> str:
+    return path.read_text(errors="replace")

@@ -1,39 +1,147 @@
-"""Random layers on Arm's own kernels, if TINYMLAAS_TEST_CMSIS_NN names a CMSIS-NN tree."""
+"""Random layers on Arm's own kernels, if TINYMLAAS_TEST_CMSIS_NN names CMSIS-NN trees.
+
+Several, such as a few releases, are separated as in PATH.
+"""
 
 import os
+import re
+from dataclasses import replace
+from functools import cache
+from pathlib import Path
 
 import numpy as np
 import pytest
+from hypothesis import strategies as st
 
-from tests.integration.compiler.operators.simulate import CORES, NAME, compile_for
+from tests.integration.compiler.operators.simulate import CORES, NAME
 from tests.support.optional import optional
+from tests.unit.compiler.operators import test_int16 as wide
 from tests.unit.compiler.operators import test_pools_and_sums as sums
+from tests.unit.compiler.operators import test_single_input_operators as single
+from tests.unit.compiler.operators import test_state as state
 from tests.unit.compiler.operators import test_weighted_operators as weighted
-from tests.unit.compiler.operators.random_cases import draw, merged, values
-from tests.unit.compiler.operators.running import Oracle, assert_equal
+from tests.unit.compiler.operators.options import BatchMatMulOptions
+from tests.unit.compiler.operators.random_cases import describe, draw, merged, values
+from tests.unit.compiler.operators.running import Oracle
+from tests.unit.compiler.operators.schema import Model, T
 from tests.unit.workers.compilers.cmsis_nn.test_arm_kernels import PADDINGS, padded
+from tinymlaas.contract.compiler import CompileTask
+from tinymlaas.contract.model import ModelFormat
+from tinymlaas.models.summary import summarise
 from tinymlaas.sandbox import job_files
 from tinymlaas.toolchain.static_library import build_library
 from tinymlaas.verify.run import run_module
 from tinymlaas.workers.compilers.cmsis_nn import plugin
-from tinymlaas.workers.compilers.cmsis_nn.arm_source_tree import ROOT_VARIABLE
+from tinymlaas.workers.compilers.source_trees.arm_tree import ROOT_VARIABLE, configured
 
-TREE = os.environ.get("TINYMLAAS_TEST_CMSIS_NN")
-CASES = (*weighted.CASES, sums.average_pool, sums.max_pool, sums.softmax, sums.add)
+TREES = [*filter(None, os.environ.get("TINYMLAAS_TEST_CMSIS_NN", "").split(os.pathsep))]
+_DRAWN, _APART, _RUNS = 60, 5, 4  # cases that are drawn in a row are alike
+
+
+def matmul(draw: st.DrawFn, model: Model) -> None:
+    rng = np.random.default_rng(draw(st.integers(0, 1 << 30)))
+    kind, (rows, depth, columns) = rng.choice(["int8", "int16"]), rng.integers(1, 20, 3).tolist()
+    batch, turned = rng.integers(1, 4, rng.integers(4)).tolist(), (rng.random(2) < 0.5).tolist()
+
+    def tensor(shape, scale):
+        return T(tuple(shape), kind, scale, int(rng.integers(-20, 20)) * (kind == "int8"))
+
+    sides = [(rows, depth), (depth, columns)]
+    batches = [[n if rng.random() < 0.7 else 1 for n in batch] for _ in sides]
+    left, right = (
+        tensor((*outer, *(side[::-1] if turn else side)), rng.uniform(0.01, 0.1))
+        for outer, side, turn in zip(batches, sides, turned, strict=True)
+    )
+    scale = left.scale * right.scale * depth**0.5 * np.iinfo(kind).max
+    result = tensor((*np.broadcast_shapes(*batches), rows, columns), scale)
+    if rng.random() < 0.3:
+        right = replace(right, data=values(rng, right))
+    inputs = model.input(left), model.input(right) if right.data is None else model.add(right)
+    model.outputs.append(model.op("BATCH_MATMUL", inputs, result, BatchMatMulOptions(*turned)))
+
+
+def deep_transpose_conv(draw: st.DrawFn, model: Model) -> None:
+    """Beyond 16 channels Arm has another algorithm."""
+    single.transpose_conv(draw, model, more_depth=16)
+
+
+# Each case, the start of the name of Arm's function that computes it, and its first release.
+CASES = [
+    (weighted.conv, "arm_convolve_wrapper_s8", 4),
+    (weighted.depthwise, "arm_depthwise_conv_wrapper_s8", 4),
+    (weighted.dense, "arm_fully_connected_s8", 4),
+    (single.transpose_conv, "arm_transpose_conv_", 5),
+    (deep_transpose_conv, "arm_transpose_conv_", 5),
+    (single.transpose, "arm_transpose_s8", 7),
+    (single.pad, "arm_pad_s8", 7),
+    (single.padv2, "arm_pad_s8", 7),
+    (single.concatenation, "arm_concatenation_s8", 4),
+    (single.pack, "arm_concatenation_s8", 4),
+    *((case, "", 4) for case in (single.strided_slice, single.split, single.relu, single.relu6)),
+    (sums.average_pool, "arm_avgpool_s8", 4),
+    (sums.max_pool, "arm_max_pool_s8", 4),
+    (sums.softmax, "arm_softmax_s8", 4),
+    (sums.add, "arm_elementwise_add_s8", 4),
+    (sums.mul, "arm_elementwise_mul_s8", 4),
+    (sums.minimum, "arm_minimum_s8", 7),
+    (sums.maximum, "arm_maximum_s8", 7),
+    (state.svdf, "arm_svdf_s8", 4),
+    (state.lstm, "arm_nn_vec_mat_mul_result_acc_s8_s16", 6),
+    (wide.conv, "arm_convolve_wrapper_s16", 4),
+    (wide.depthwise, "arm_depthwise_conv_wrapper_s16", 4),
+    (wide.dense, "arm_fully_connected_s16", 4),
+    (wide.add, "arm_elementwise_add_s16", 4),
+    (wide.mul, "arm_elementwise_mul_s16", 4),
+    (wide.pool, "arm_avgpool_s16", 4),
+    (wide.softmax, "arm_softmax_s16", 4),
+    (wide.lstm, "arm_nn_vec_mat_mul_result_acc_s16", 6),
+    *((case, "", 4) for case in (wide.relu, wide.logistic, wide.tanh)),
+    (matmul, "arm_batch_matmul_s", 7),
+]
+
+
+@cache
+def drawn(case) -> list[Model]:
+    return draw(case, _DRAWN)[_APART - 1 :: _APART]
+
+
+def in_groups(part: Model) -> bool:
+    first = part.operators[0]
+    return first.name == "CONV_2D" and len({part.tensors[n].shape[3] for n in first.inputs[:2]}) > 1
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(not TREE, reason=optional("TINYMLAAS_TEST_CMSIS_NN names no tree"))
+@pytest.mark.skipif(not TREES, reason=optional("TINYMLAAS_TEST_CMSIS_NN names no tree"))
 @pytest.mark.parametrize("core", ["m3", "m4", "m55"])
-def test_arms_kernels_equal_tflm(core, tmp_path, monkeypatch):
-    monkeypatch.setenv(ROOT_VARIABLE, TREE)
-    drawn = [model for case in CASES for model in draw(case, 10)]
-    model, rng = merged(drawn + [padded(*case) for _, case in PADDINGS]), np.random.default_rng(0)
-    data, inputs = model.to_bytes(), [values(rng, model.tensors[n]) for n in model.inputs]
-    (task, _), out = compile_for(data, CORES[core], tmp_path, {}), tmp_path / "arm"
-    out.mkdir()
-    compiled = plugin.compile(task.model_copy(update={"kernels": "arm"}), data, out)
-    library = build_library(job_files.read(out), compiled, NAME, task.target)
-    ran = run_module(library, NAME, task.target, compiled, [inputs])
-    assert any(path.endswith("/arm_convolve_s8.c") for path in compiled.sources)
-    assert_equal(ran.outputs[0], Oracle(data).run(inputs, len(model.outputs)))
+@pytest.mark.parametrize("tree", TREES or [""], ids=lambda tree: Path(tree).name)
+def test_arms_kernels_equal_tflm(tree, core, tmp_path, monkeypatch):
+    monkeypatch.setenv(ROOT_VARIABLE, tree)
+    release = int(configured().release.partition(".")[0])
+    cases = [each for each in CASES if each[0] is not matmul or release >= 7]
+    parts = [model for case, _, _ in cases for model in drawn(case)]
+    parts = [part for part in parts if release >= 6 or not in_groups(part)]
+    parts += [padded(*case) for _, case in PADDINGS]
+    model, rng = merged(parts), np.random.default_rng(0)
+    data, summary = model.to_bytes(), summarise(model.to_bytes(), ModelFormat.TFLITE)
+    task = CompileTask(
+        name=NAME,
+        model="model.tflite",
+        format=ModelFormat.TFLITE,
+        summary=summary,
+        target=CORES[core],
+        kernels="arm",
+    )
+    compiled = plugin.compile(task, data, tmp_path)
+    print(*compiled.notes, sep="\n")
+    files = job_files.read(tmp_path)
+    text = files["model.c"].decode()
+    assert [name for _, name, first in cases if first <= release and name not in text] == []
+    assert release < 6 or re.search(r"arm_(nn_lstm_step|lstm_unidirectional)_s8\(", text)
+    samples = [[values(rng, model.tensors[n]) for n in model.inputs] for _ in range(_RUNS)]
+    library = build_library(files, compiled, NAME, task.target)
+    ran, oracle = run_module(library, NAME, task.target, compiled, samples), Oracle(data)
+    told, wrong = [describe(part) for part in parts for _ in part.outputs], set()
+    for sample, outputs in zip(samples, ran.outputs, strict=True):
+        pairs = zip(told, outputs, oracle.run(sample, len(told)), strict=True)
+        wrong |= {what for what, got, want in pairs if not np.array_equal(got.flat, want.flat)}
+    assert not wrong, "\n".join(sorted(wrong))

@@ -20,7 +20,7 @@ def test_quantize_writes_a_model_that_compiles(cli):
     assert (cli.home / "digits_int8.tflite").read_bytes() == (
         cli.home / "small.tflite"
     ).read_bytes()
-    arguments = ("--board", "nucleo-l4r5zi", "--compiler", "tflm", "--json")
+    arguments = ("--board", "nucleo-l4r5zi", "--compiler", "tflm/source", "--json")
     direct = cli("compile", MODEL, "--int8", "--calibration", SAMPLES, *arguments)
     assert direct.status == 0, direct.err
     (report,) = direct.json["candidates"]

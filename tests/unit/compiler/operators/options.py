@@ -25,6 +25,7 @@ FullyConnectedOptions = _table(
     "asymmetric_quantize_inputs",
 )
 Pool2DOptions = _table("Pool2DOptions", *_WINDOW, "filter_width", "filter_height", _FUSED)
+BatchMatMulOptions = _table("BatchMatMulOptions", "adj_x", "adj_y")
 SoftmaxOptions = _table("SoftmaxOptions", "beta")
 AddOptions = _table("AddOptions", _FUSED, "pot_scale_int16")
 SubOptions = _table("SubOptions", _FUSED, "pot_scale_int16")

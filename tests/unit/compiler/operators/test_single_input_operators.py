@@ -300,12 +300,13 @@ def resize_bilinear(draw: st.DrawFn, model: Model) -> None:
     _resize(draw, model, "RESIZE_BILINEAR", ResizeBilinearOptions)
 
 
-def transpose_conv(draw: st.DrawFn, model: Model) -> None:
+def transpose_conv(draw: st.DrawFn, model: Model, more_depth: int = 0) -> None:
     rng = np.random.default_rng(draw(seeds))
     window = draw(st.integers(1, 4)), draw(st.integers(1, 4))
     stride = draw(st.integers(1, 3)), draw(st.integers(1, 3))
     size = draw(st.integers(1, 5)), draw(st.integers(1, 5))
     depth, channels, padding = draw(st.integers(1, 6)), draw(st.integers(1, 6)), draw(paddings)
+    depth += more_depth
     shape = [
         n * s if padding == 0 else (n - 1) * s + w
         for n, s, w in zip(size, stride, window, strict=True)

@@ -36,7 +36,7 @@ class CmsisCall:
 
 
 def weighted_call(
-    layer: layers.Convolution | layers.DenseLayer,
+    layer: layers.Convolution | layers.DenseLayer | layers.TransposeConvLayer,
     prefix: str,
     call: str,
     params: str,
@@ -63,7 +63,7 @@ def weighted_call(
 
 
 def params_struct(
-    kind: str, ranged: layers.Requantisation | layers.PoolLayer, *fields: object
+    kind: str, ranged: layers.Requantisation | layers.ScalingS16 | layers.PoolLayer, *fields: object
 ) -> str:
     """Return the declaration of ``params``: the `fields`, then the activation's bounds."""
     clamp = braces(ranged.activation_min, ranged.activation_max)

@@ -24,7 +24,7 @@ def test_each_board_reaches_its_own_pool() -> None:
         cli.environment |= up.env
         (folder / "net.tflite").write_bytes(network(mixed=True).to_bytes())
         for board, winner, racing in (
-            ("corstone-300-u55-128", "ethos-u", {"ethos-u", "tflm"}),
+            ("corstone-300-u55-128", "ethos-u", {"ethos-u"}),
             ("gpu", "gpu", {"gpu"}),
             ("mps3-an547", "tflm", {"tflm"}),
         ):

@@ -30,8 +30,8 @@ def model():
     return made.to_bytes()
 
 
-def compiled(cli, path, **environment):
-    arguments = ("compile", path, "--board", "nucleo-l4r5zi", "--compiler", "tflm", "--json")
+def compiled(cli, path, compiler="tflm/source", **environment):
+    arguments = ("compile", path, "--board", "nucleo-l4r5zi", "--compiler", compiler, "--json")
     ran = cli(*arguments, **environment)
     return ran, ran.json
 
@@ -49,7 +49,7 @@ def test_the_planner_finds_the_smallest_arena_that_works():
 
 def test_without_a_tree_the_host_is_a_rejection(cli, tmp_path):
     (tmp_path / "tiny.tflite").write_bytes(model())
-    ran = cli("compile", tmp_path / "tiny.tflite", "--board", "host", "--compiler", "tflm")
+    ran = cli("compile", tmp_path / "tiny.tflite", "--board", "host", "--compiler", "tflm/source")
     assert ran.status == 2
     assert source_tree.VARIABLE in ran.err
 
@@ -77,6 +77,41 @@ def test_without_a_tree_the_module_is_source_judged_on_the_host(cli, tmp_path):
     again = cli("verify", result["module"], "--rerun", "--key", key)
     assert again.status == 2
     assert "never run" in again.err
+    np.save(tmp_path / "x.npy", np.zeros((1, *SHAPE), np.int8))
+    tried = cli("run", result["module"], tmp_path / "x.npy", "--key", key)
+    assert tried.status == 2
+    assert "source code without TFLM's interpreter" in tried.err
+
+
+def test_without_a_tree_an_order_for_tflm_gets_our_module_under_our_name(cli, tmp_path):
+    path = tmp_path / "tiny.tflite"
+    path.write_bytes(model())
+    ran, result = compiled(cli, path, "tflm")
+    assert ran.status == 0, ran.err
+    assert [(c["compiler"], c["status"]) for c in result["candidates"]] == [("native", "verified")]
+    assert "tflm has no source tree" in result["notes"][0]
+    with zipfile.ZipFile(cli.home / result["module"]) as archive:
+        assert json.loads(archive.read("manifest.json"))["compiler"]["name"] == "native"
+    refused, _ = compiled(cli, path, "tflm/cmsis-nn")
+    assert refused.status == 2
+    assert f"no source tree: set {source_tree.VARIABLE}" in refused.err + refused.out
+
+
+def test_doctor_and_compilers_say_how_to_name_a_tree_and_which_one_is_named(cli, tmp_path):
+    def findings(**variables):
+        return {
+            each["name"]: each for each in cli("doctor", "--json", **variables).json["findings"]
+        }
+
+    found, listed = findings(), " ".join(cli("compilers").out.split())
+    for name, variable in (("tflm", source_tree.VARIABLE), ("cmsis-nn", "TINYMLAAS_CMSIS_NN_ROOT")):
+        assert not found[name]["ok"]
+        assert f"set {variable} to a checkout" in found[name]["detail"]
+        assert f"set {variable} to a checkout" in listed
+    root = fake_tree.make(tmp_path / "zephyrproject/optional/modules/lib/tflite-micro")
+    tflm = findings(**{source_tree.VARIABLE: str(tmp_path / "zephyrproject")})["tflm"]
+    assert tflm["ok"]
+    assert f"TFLM sources of unknown version in {root}" in tflm["detail"]
 
 
 @pytest.mark.wide(every=2)
@@ -86,9 +121,10 @@ def test_with_a_tree_the_module_is_linked_and_simulated(cli, tmp_path, namespace
     path = tmp_path / "tiny.tflite"
     path.write_bytes(model())
     root = fake_tree.make(tmp_path / "tree", namespace)
-    ran, result = compiled(cli, path, **{source_tree.VARIABLE: str(root)})
+    ran, result = compiled(cli, path, "tflm", **{source_tree.VARIABLE: str(root)})
     assert ran.status == 0, ran.err
-    (report,) = result["candidates"]
+    arms, report = result["candidates"]
+    assert (arms["kernels"], arms["status"]) == ("cmsis-nn", "rejected")
     assert (report["status"], report["level"]) == ("verified", "simulated")
     assert report["bit_exact"] is True
     assert report["flash_bytes"] > len(model())
@@ -164,7 +200,8 @@ def test_a_folder_that_is_no_tree_is_named(tmp_path):
 
 def test_a_changed_tree_is_another_compiler(tmp_path):
     root = fake_tree.make(tmp_path / "tree")
-    before = source_tree.digest(root)
+    tree = source_tree.TflmTree(root, root)
+    before = tree.version
     source_tree.digest.cache_clear()
     (root / "tensorflow/lite/micro/micro_interpreter.cc").write_text("// changed\n")
-    assert source_tree.digest(root) != before
+    assert tree.version != before

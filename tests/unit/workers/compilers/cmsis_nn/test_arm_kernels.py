@@ -21,20 +21,20 @@ from tests.unit.compiler.operators.schema import Model, T
 from tests.unit.compiler.passes.test_passes import conv, depthwise
 from tests.unit.workers.compilers.native.test_plugin import task_of
 from tinymlaas.compiler.kernels.common.library import paths
-from tinymlaas.compiler.kernels.dense.generic import dense_s8
+from tinymlaas.compiler.kernels.product.float32 import Machine
 from tinymlaas.compiler.layers import DenseLayer, Requantisation
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.compiler import Compiled, CompileTask
 from tinymlaas.contract.device import CapabilityClass, Core, Mve
-from tinymlaas.contract.errors import ToolchainError, UsageError
+from tinymlaas.contract.errors import ToolchainError, UnsupportedModel, UsageError
 from tinymlaas.sandbox import job_files
 from tinymlaas.toolchain.static_library import build_library
 from tinymlaas.workers.compilers.cmsis_nn import plugin
 from tinymlaas.workers.compilers.cmsis_nn.arm_kernels import from_tree
-from tinymlaas.workers.compilers.cmsis_nn.arm_source_tree import ROOT_VARIABLE, ArmTree
 from tinymlaas.workers.compilers.cmsis_nn.compile_model import build
 from tinymlaas.workers.compilers.registry import discover
 from tinymlaas.workers.compilers.sandbox_jobs import compile_folder
+from tinymlaas.workers.compilers.source_trees.arm_tree import ROOT_VARIABLE, ArmTree
 
 KIND = ("int8", 0.05, -7)
 _FUNCTIONS = {
@@ -196,7 +196,7 @@ def test_module_calls_the_trees_kernels(
 def test_scratch_is_what_the_tree_says_for_the_core(
     core: CapabilityClass, factor: int, tree: Path
 ) -> None:
-    built = build(network().to_bytes(), "net_run", core, Switches(), ArmTree(tree))
+    built, _ = build(network().to_bytes(), "net_run", core, Switches(), ArmTree(tree))
     assert f"ctx = {{scratch, {27 * factor}}}" in built.source  # conv: 3 × 3 × 3
     assert f"ctx = {{scratch, {36 * factor}}}" in built.source  # depthwise: 3 × 3 × 4
     assert ("_sums, 20}" in built.source) == (factor == 4)
@@ -210,7 +210,7 @@ def test_sums_of_weights_are_constants_as_the_release_takes_them(tree: Path, mor
     quant = Requantisation(-7, 0, np.int32([1 << 30]), np.int32([-1]))
     layer = DenseLayer(1, np.int8([[1, 2], [3, -4]]), np.int32([100, 200]), quant)
     m55 = CapabilityClass(core=Core.CORTEX_M55, dsp=True, mve=Mve.INTEGER)
-    (code,) = from_tree([layer], [dense_s8(layer, "l0").code()], m55, ArmTree(tree))
+    (code,) = from_tree([layer], "net", m55, Machine.of(m55, "latency"), ArmTree(tree)).codes
     assert (code.constants[-1].data.tolist(), code.scratch_bytes) == (sums, 0)
 
 
@@ -225,7 +225,7 @@ def padded(operator, size, window, pads, stride=1) -> Model:
     return model
 
 
-# Whether Arm's kernel is called on an M55. test_arm_tree.py runs these on a real tree.
+# Whether Arm's wrapper is called on an M55. test_arm_tree.py runs these on a real tree.
 PADDINGS = [
     (True, (conv, (6, 6), (3, 3), (1, 1, 1, 1), 2)),
     (True, (conv, (1, 9), (1, 4), (0, 0, 1, 2))),
@@ -240,11 +240,46 @@ PADDINGS = [
 ]
 
 
-def test_a_padding_that_arms_kernels_get_wrong_goes_to_ours(tree: Path) -> None:
+def test_a_padding_that_arms_wrappers_get_wrong_goes_to_its_general_kernels(tree: Path) -> None:
+    (tree / "Source" / "general.c").write_text(
+        "void arm_convolve_s8(void) {}\nvoid arm_depthwise_conv_s8(void) {}\n"
+        "int arm_convolve_s8_get_buffer_size(const void *in, const void *filter) { return 4; }\n"
+    )
     m55 = CapabilityClass(core=Core.CORTEX_M55, dsp=True, mve=Mve.INTEGER)
     data = merged([padded(*case) for _, case in PADDINGS]).to_bytes()
-    live = build(data, "net_run", m55, Switches(), ArmTree(tree)).module.live()
-    assert [bool(code.external) for _, _, code in live] == [arms for arms, _ in PADDINGS]
+    live = build(data, "net_run", m55, Switches(), ArmTree(tree))[0].module.live()
+    assert ["wrapper" in code.external[0] for _, _, code in live] == [it for it, _ in PADDINGS]
+
+
+def test_layers_that_are_not_arms_are_named(
+    tree: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    assert compile_with(tree, tmp_path, monkeypatch).notes == ()
+    model = network()
+    tanh = model.op("TANH", (model.inputs[0],), T((1, 6, 6, 3), "int8", 1 / 128, 0))
+    model.outputs.append(model.op("MAXIMUM", (tanh, tanh), model.tensors[tanh]))
+    _, notes = build(model.to_bytes(), "net_run", HOST, Switches(), ArmTree(tree))
+    assert notes == (
+        "tinymlaas's own kernels compute TANH 6 (CMSIS-NN has no such kernel)",
+        "tinymlaas's own kernels compute MAXIMUM 7 (CMSIS-NN unknown has no arm_maximum_s8)",
+    )
+
+
+def test_no_module_has_the_name_without_arms_code(
+    tree: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    model = Model()
+    source = model.input(T((1, 4), *KIND))
+    model.outputs.append(model.op("TANH", (source,), T((1, 4), "int8", 1 / 128, 0)))
+    with pytest.raises(UnsupportedModel, match="would compute none of its layers"):
+        build(model.to_bytes(), "net_run", HOST, Switches(), ArmTree(tree))
+    monkeypatch.delenv(ROOT_VARIABLE, raising=False)
+    path = task_of(network().to_bytes(), tmp_path / "in", kernels="arm")
+    (tmp_path / "out").mkdir()
+    assert compile_folder(plugin, path.parent, tmp_path / "out").reasons == (
+        f"no source tree: set {ROOT_VARIABLE}",
+    )
+    assert [*job_files.read(tmp_path / "out")] == ["unsupported.json"]
 
 
 def test_same_tree_same_bytes(tree: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -308,4 +343,4 @@ def test_the_tree_is_in_the_version(tree: Path, monkeypatch: pytest.MonkeyPatch)
     header.write_text(header.read_text() + "// changed\n")
     versions.append(plugin.describe().version)
     assert len(set(versions)) == 3
-    assert all(version.startswith("7.0") for version in versions)
+    assert [version.partition("+")[0] for version in versions] == ["none", "unknown", "unknown"]

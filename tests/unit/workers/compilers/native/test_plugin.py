@@ -178,7 +178,7 @@ def test_arm_kernels_without_their_sources_are_refused(
     monkeypatch.delenv("TINYMLAAS_CMSIS_NN_ROOT", raising=False)
     path = task_of(small().to_bytes(), tmp_path / "in", kernels="arm")
     task = CompileTask.model_validate_json(path.read_bytes())
-    reason = "kernels arm are not installed: set TINYMLAAS_CMSIS_NN_ROOT to a CMSIS-NN tree"
+    reason = "no source tree: set TINYMLAAS_CMSIS_NN_ROOT"
     assert cmsis_nn.supports(task).reasons == (reason,)
     (tmp_path / "out").mkdir()
     answer = compile_folder(cmsis_nn, path.parent, tmp_path / "out")

@@ -1,0 +1,1 @@
+"""Writes layers as calls of Arm's kernels, in the form that the tree's release takes."""

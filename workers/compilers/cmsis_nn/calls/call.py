@@ -1,0 +1,114 @@
+"""A layer as calls of Arm's kernels, before the sizes of their buffers are known."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+
+from tinymlaas.compiler.kernels.common.cmsis_call import CmsisCall
+from tinymlaas.compiler.kernels.common.code import Constant, KernelCode, Snippet, body_of, braces
+from tinymlaas.compiler.strides import Shape, index
+from tinymlaas.contract.device import CapabilityClass, Mve
+from tinymlaas.models.arrays import Array
+from tinymlaas.workers.compilers.source_trees.arm_buffers import suffix_for
+from tinymlaas.workers.compilers.source_trees.arm_tree import ArmTree
+
+IN_S16, OUT_S16 = "(const int16_t *)in", "(int16_t *)out"
+_ALIGNMENT = 16
+
+
+class NoKernel(Exception):
+    """Arm has no kernel that computes a layer rightly; the message says why."""
+
+    def __init__(self, why: str = "CMSIS-NN has no such kernel") -> None:
+        """Keep `why` for the user."""
+        super().__init__(why)
+
+
+@dataclass(frozen=True)
+class Site:
+    """Where a call is made: in the layer's `function`, whose name its constants begin with."""
+
+    function: str
+    tree: ArmTree
+    target: CapabilityClass
+
+    @property
+    def vectors(self) -> bool:
+        """True if Arm's kernels use Helium."""
+        return self.target.mve is not Mve.NONE
+
+    def size_of(self, kernel: str, arguments: str = "&params, &input, &filter, &output") -> str:
+        """Return the call of the function that says how large the buffer of `kernel` is."""
+        return f"{kernel}_get_buffer_size{suffix_for(self.target)}({arguments})"
+
+    def require(self, kernel: str) -> str:
+        """Return `kernel`.
+
+        Raises:
+            NoKernel: the tree lacks it.
+        """
+        if not self.tree.has(kernel):
+            raise NoKernel(f"CMSIS-NN {self.tree.release} has no {kernel}")
+        return kernel
+
+
+@dataclass(frozen=True, eq=False)
+class Call:
+    """The `statements` of a layer, after `structs` that consist of numbers alone.
+
+    `buffers` maps the name of each ``cmsis_nn_context`` to its bytes, as a C expression over the
+    structs. If there are `sums`, the first buffer is these constants and not scratch.
+    """
+
+    statements: Sequence[str]
+    structs: Sequence[str] = ()
+    buffers: Mapping[str, str] = field(default_factory=dict)
+    arrays: Mapping[str, Array] = field(default_factory=dict)
+    sums: Array | None = None
+    inputs: int = 1
+    outputs: int = 1
+    in_place: bool = False
+    includes: tuple[str, ...] = ()
+    snippets: tuple[Snippet, ...] = ()
+
+    @staticmethod
+    def of(call: CmsisCall, size: str, sums: Array | None = None) -> Call:
+        """Return a `call` that our own library has too, with a buffer of `size`."""
+        structs = call.params, *call.dims
+        return Call((*call.quant, call.call), structs, {"ctx": size}, call.arrays, sums)
+
+    def code(self, site: Site, sizes: Sequence[int]) -> KernelCode:
+        """Return the layer's C, with buffers of `sizes`."""
+        arrays, contexts, end = dict(self.arrays), list[str](), 0
+        for name, size in zip(self.buffers, sizes, strict=True):
+            if size and self.sums is not None and not contexts:
+                arrays["sums"], place = self.sums, f"(void *){site.function}_sums"
+            else:
+                start = -(-end // _ALIGNMENT) * _ALIGNMENT if size else 0
+                place, end = f"scratch + {start}" if start else "scratch", max(end, start + size)
+            contexts.append(f"const cmsis_nn_context {name} = {braces(place, size)};")
+        body = body_of([*contexts, *self.structs, *self.statements], self.inputs, self.outputs)
+        text = "".join([body.statements, *(each.text for each in self.snippets)])
+        return KernelCode(
+            site.function,
+            body,
+            tuple(Constant(f"{site.function}_{key}", data) for key, data in arrays.items()),
+            scratch_bytes=end,
+            includes=('"arm_nnfunctions.h"', *self.includes),
+            snippets=self.snippets,
+            in_place=self.in_place,
+            external=tuple(sorted(site.tree.used_in(text))),
+        )
+
+
+def looped(counts: Shape, statement: str) -> list[str]:
+    """Return `statement` in nested loops over `counts`, whose variables are ``i0 …``."""
+    heads = [f"for (int32_t i{d} = 0; i{d} < {n}; i{d}++)" for d, n in enumerate(counts)]
+    return ["  " * depth + line for depth, line in enumerate([*heads, statement])]
+
+
+def at(pointer: str, strides: Shape, offset: int = 0) -> str:
+    """Return `pointer` in a turn of `looped`."""
+    place = index(strides, offset)
+    return pointer if place == "0" else f"{pointer} + {place}"

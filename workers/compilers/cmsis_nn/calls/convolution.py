@@ -1,0 +1,134 @@
+"""Convolutions and dense layers of int8: plain, depthwise and transposed."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from tinymlaas.compiler import layers
+from tinymlaas.compiler.kernels.common.cmsis_call import (
+    params_struct,
+    tile_of,
+    weighted_call,
+    window_call,
+)
+from tinymlaas.compiler.kernels.convolution.generic import conv_s8
+from tinymlaas.compiler.kernels.dense.generic import dense_s8
+from tinymlaas.compiler.kernels.depthwise.generic import depthwise_s8
+from tinymlaas.models.arrays import Array
+from tinymlaas.workers.compilers.cmsis_nn.calls.call import Call, NoKernel, Site
+from tinymlaas.workers.compilers.source_trees.arm_buffers import for_any_core
+
+_MOST_SCATTERED = 16  # input channels: REVERSE_TCOL_EFFICIENT_THRESHOLD
+
+
+def conv(layer: layers.ConvLayer, site: Site) -> Call:
+    """Return a call of Arm's wrapper, or of its general kernel where the wrapper would err."""
+    grouped = layer.weights.shape[3] != layer.input_shape[3]
+    if not grouped and _takes_padding(layer, site):
+        call = conv_s8(layer, site.function)
+        return Call.of(call, site.size_of(call.kernel))
+    kernel = site.require("arm_convolve_s8")
+    if grouped and not site.tree.mentions(kernel, "groups"):
+        raise NoKernel(f"CMSIS-NN {site.tree.release} has no convolution in groups")
+    call = window_call(layer, site.function, kernel, "conv")
+    if site.tree.takes(kernel, "upscale_dims"):
+        call = replace(call, call=_statement(kernel, site, after_bias="0, "))
+    return Call.of(call, for_any_core(f"{kernel}_get_buffer_size(&input, &filter)"))
+
+
+def depthwise(layer: layers.DepthwiseLayer, site: Site) -> Call:
+    """Return a call of Arm's wrapper, or of its general kernel where the wrapper would err."""
+    if _takes_padding(layer, site):
+        call = depthwise_s8(layer, site.function)
+        return Call.of(call, site.size_of(call.kernel))
+    kernel, times = "arm_depthwise_conv_s8", layer.output_shape[3] // layer.input_shape[3]
+    return Call.of(window_call(layer, site.function, site.require(kernel), "dw_conv", times), "0")
+
+
+def _takes_padding(layer: layers.Convolution, site: Site) -> bool:
+    """Return whether Arm's wrappers are right for a padding, which may be ONNX's or a fused PAD's.
+
+    They choose shortcuts that rely on TFLite's: at most half a window on each side. With vectors,
+    arm_convolve_1_x_n_s8.c (99f736a) is only sure for a row without padding that is read to its
+    end, or for SAME with a stride of 1.
+    """
+    reach = [(layer.weights.shape[1 + axis] - 1) * layer.dilation[axis] + 1 for axis in (0, 1)]
+    if any(pad > reach[side % 2] // 2 for side, pad in enumerate(layer.padding)):
+        return False
+    total = (layer.output_shape[2] - 1) * layer.stride[1] + reach[1] - layer.input_shape[2]
+    row = isinstance(layer, layers.ConvLayer) and layer.input_shape[1] == reach[0] == 1 < reach[1]
+    usual = total == 0 or (layer.stride[1] == 1 and total == reach[1] - 1)
+    return not row or not site.vectors or (usual and layer.padding[1] == total // 2)
+
+
+def dense(layer: layers.DenseLayer, site: Site) -> Call:
+    """Return a dense layer. Before release 7 only a convolution has a scale for each channel."""
+    call = dense_s8(layer, site.function)
+    if not site.tree.has(call.kernel):
+        channels, depth = layer.weights.shape
+        shapes = (1, layer.batch, 1, depth), (1, layer.batch, 1, channels)
+        weights = layer.weights[:, None, None]
+        return conv(layers.ConvLayer(*shapes, weights, layer.bias, layer.quant), site)
+    sums = row_sums(layer.weights, layer.quant.input_zero_point, layer.bias, site)
+    return Call.of(call, site.size_of("arm_fully_connected_s8", "&filter"), sums)
+
+
+def row_sums(weights: Array, zero_point: int, bias: Array | int, site: Site) -> Array:
+    """Return the sum of each row of `weights`, which Helium's kernels take.
+
+    It is plain before release 7, and since then times the input's offset and with the bias.
+    """
+    rows: Array = weights.sum(axis=1, dtype="int32")
+    return bias - zero_point * rows if site.tree.takes("arm_vector_sum_s8", "rhs_offset") else rows
+
+
+def transpose_conv(layer: layers.TransposeConvLayer, site: Site) -> Call:
+    """Return a transposed convolution, which Arm wrote anew for release 7."""
+    kernel, quant = site.require("arm_transpose_conv_s8"), layer.quant
+    axes = zip(layer.input_shape[1:3], layer.weights.shape[1:3], layer.stride, strict=True)
+    whole = [(size - 1) * stride + window for size, window, stride in axes]
+    cut = [whole[axis] - layer.output_shape[1 + axis] - layer.padding[axis] for axis in (0, 1)]
+    if site.tree.has("arm_transpose_conv_wrapper_s8"):
+        kernel, buffers = "arm_transpose_conv_wrapper_s8", _rolling_buffers(layer, cut, site)
+    else:
+        size = f"{kernel}_get_buffer_size(&input, &filter, &output)"
+        buffers = {"ctx": size, "ctx2": "4 * output.h * output.w * output.c"}
+    offsets = -quant.input_zero_point, quant.output_zero_point
+    steps = map(tile_of, (layer.stride, layer.padding, tuple(cut), (1, 1)))
+    params = params_struct("transpose_conv", quant, *offsets, *steps)
+    shapes = layer.input_shape, layer.weights.shape, layer.output_shape
+    call = weighted_call(layer, site.function, kernel, params, shapes)
+    call = replace(call, call=_statement(kernel, site, contexts="&ctx, &ctx2"))
+    return replace(Call.of(call, ""), buffers=buffers)
+
+
+def _rolling_buffers(
+    layer: layers.TransposeConvLayer, cut: list[int], site: Site
+) -> dict[str, str]:
+    """Return the buffers of release 7; `cut` rows and columns are left off the output's end.
+
+    With many channels it turns the filter round and convolves. Else it adds up rows in a ring.
+    """
+    name = "arm_transpose_conv_s8"
+    if layer.input_shape[3] > _MOST_SCATTERED and max(layer.stride) <= 2:
+        return {
+            "ctx": for_any_core(f"{name}_get_buffer_size(&params, &input, &filter, &output)"),
+            "ctx2": f"{name}_get_reverse_conv_buffer_size(&params, &input, &filter)",
+        }
+    (height, width), (down, across) = layer.weights.shape[1:3], layer.stride
+    if cut[0] > height - down or cut[0] < min(0, height - down) or cut[1] < min(0, width - across):
+        raise NoKernel(f"{name} writes another number of rows or columns than this output has")
+    if layer.padding[0] % down and not site.tree.mentions(name, "rows_to_flush"):
+        raise NoKernel(
+            f"{name} of {site.tree.release} is wrong for this padding; Arm has mended it"
+        )
+    # As the kernel uses it. Its size function (99f736a) takes the vertical stride for both.
+    columns = (layer.input_shape[2] - 1) * across + max(width, across)
+    return {"ctx": f"4 * {columns * max(height, down)} * output.c", "ctx2": "0"}
+
+
+def _statement(kernel: str, site: Site, contexts: str = "&ctx", after_bias: str = "") -> str:
+    return (
+        f"{kernel}({contexts}, &params, &quant, &input, in, &filter, {site.function}_w, &bias, "
+        f"{site.function}_b, {after_bias}&output, out);"
+    )

@@ -1,0 +1,98 @@
+"""Sums, products, minima and maxima of two tensors, and activations."""
+
+from __future__ import annotations
+
+import numpy as np
+
+from tinymlaas.compiler import layers
+from tinymlaas.compiler.kernels.common.cmsis_call import dims_structs
+from tinymlaas.compiler.layers.lookup_tables import EVERY_INT8
+from tinymlaas.compiler.strides import contiguous, merge
+from tinymlaas.contract.tensors import DType
+from tinymlaas.workers.compilers.cmsis_nn.calls.call import (
+    IN_S16,
+    OUT_S16,
+    Call,
+    NoKernel,
+    Site,
+    at,
+    looped,
+)
+
+_ONE = (1 << 30, 1)  # multiplier and shift
+_MOST_RECTIFIED = 65_535
+
+
+def add(layer: layers.AddLayer, site: Site) -> Call:
+    """Return the sum of two int8 tensors of one shape."""
+    fields = {name: value for name, value in vars(layer).items() if name != "size"}
+    return binary(layers.ElementwiseLayer("add", (layer.size,), ((1,), (1,)), **fields), site)
+
+
+def binary(layer: layers.ElementwiseLayer, site: Site) -> Call:
+    """Return a call for each run of elements that both inputs have side by side."""
+    wide = layer.dtypes[0] is DType.INT16
+    counts, strides = merge(layer.shape, *layer.strides, contiguous(layer.shape))
+    run, steps = (counts[-1], [each[-1] for each in strides]) if counts else (1, [1, 1, 1])
+    pointers = (IN_S16, f"{IN_S16}2", OUT_S16) if wide else ("in", "in2", "out")
+    one, other, out = (at(p, each[:-1]) for p, each in zip(pointers, strides, strict=True))
+    structs = []
+    if layer.kind in ("minimum", "maximum") and not wide and max(steps[:2]) == 1:
+        first, second, result = ((1, 1, 1, run if step else 1) for step in steps)
+        structs = dims_structs(first=first, second=second, output=result)
+        kernel = site.require(f"arm_{layer.kind}_s8")
+        arguments = f"0, {one}, &first, {other}, &second, {out}, &output"
+    elif layer.kind in ("add", "mul"):
+        kernel = site.require(f"arm_elementwise_{layer.kind}_s{16 if wide else 8}")
+        if steps != [1, 1, 1]:
+            raise NoKernel(f"{kernel} does not broadcast along the last axis")
+        arguments = f"{one}, {other}, {_scaling(layer, out)}, {run}"
+    else:
+        raise NoKernel
+    return Call(looped(counts[:-1], f"{kernel}({arguments});"), structs, inputs=2, in_place=True)
+
+
+def _scaling(layer: layers.ElementwiseLayer, out: str) -> str:
+    """Return the arguments of a sum or a product between its inputs and its size."""
+    *factors, last = map("{}, {}".format, layer.multipliers, layer.shifts)
+    inputs = [str(-zero) for zero in layer.input_zero_points]
+    if layer.kind == "add":
+        inputs = [*map("{}, {}".format, inputs, factors), str(layer.left_shift)]
+    bounds = f"{layer.activation_min}, {layer.activation_max}"
+    return f"{', '.join(inputs)}, {out}, {layer.output_zero_point}, {last}, {bounds}"
+
+
+def table(layer: layers.LutLayer, site: Site) -> Call:
+    """Return a function of int8, if it is one of Arm's two, which know no scale or zero point."""
+    for kernel, most in (("arm_relu_q7", 127), ("arm_relu6_s8", 6)):
+        if np.array_equal(layer.table, np.clip(EVERY_INT8, 0, most)):
+            return _rectified(site.require(kernel), "out", layer.size, layer.size)
+    raise NoKernel
+
+
+def slope(layer: layers.SlopeS16Layer, site: Site) -> Call:
+    """Return a RELU of int16 that keeps its scale."""
+    if (layer.positive, layer.low, layer.high) != (_ONE, 0, 32767):
+        raise NoKernel
+    return _rectified(site.require("arm_relu_q15"), OUT_S16, layer.size, 2 * layer.size)
+
+
+def _rectified(kernel: str, out: str, size: int, nbytes: int) -> Call:
+    calls = [
+        f"{kernel}({at(out, (), start)}, {min(size - start, _MOST_RECTIFIED)});"
+        for start in range(0, size, _MOST_RECTIFIED)
+    ]
+    return Call([f"if (in != out) memmove(out, in, {nbytes}u);", *calls], in_place=True)
+
+
+def sigmoid(layer: layers.SigmoidS16Layer, site: Site) -> Call:
+    """Return LOGISTIC or TANH of int16."""
+    kernel = site.require("arm_nn_activation_s16")
+    power, rest = divmod(layer.multiplier, 3)
+    if rest or power.bit_count() != 1:
+        raise NoKernel(f"{kernel} needs an input scale that is a power of 2")
+    if site.tree.takes(kernel, "uint16_t"):
+        raise NoKernel(f"{kernel} of {site.tree.release} does not round as TFLite does")
+    shift = power.bit_length() - 1 - layer.shift
+    kind = "ARM_TANH" if layer.kind == "tanh" else "ARM_SIGMOID"
+    return Call([f"{kernel}({IN_S16}, {OUT_S16}, {layer.size}, {shift}, {kind});"], in_place=True)

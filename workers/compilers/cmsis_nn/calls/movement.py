@@ -1,0 +1,93 @@
+"""Copies, pads, transposes and concatenations of bytes."""
+
+from __future__ import annotations
+
+from math import prod
+
+import numpy as np
+
+from tinymlaas.compiler import layers
+from tinymlaas.compiler.kernels.common.cmsis_call import dims_structs
+from tinymlaas.compiler.kernels.common.code import braces
+from tinymlaas.compiler.strides import Shape, contiguous, merge, permuted
+from tinymlaas.workers.compilers.cmsis_nn.calls.call import Call, NoKernel, Site
+
+_RANK = 4
+_MOST = 65_535  # sizes of a concatenation have 16 bits
+_MOST_GATHERED = _MOST // 7  # so have the offsets of the eight lanes of a transpose
+
+
+def reshape(layer: layers.ReshapeLayer, site: Site) -> Call:
+    """Return the copy of a tensor that cannot stay where it is."""
+    return Call([f"{site.require('arm_reshape_s8')}(in, out, {layer.nbytes}u);"])
+
+
+def move(layer: layers.MoveLayer, site: Site) -> Call:
+    """Return a pad, a concatenation or a transpose. Arm has no slice, and only moves bytes."""
+    if layer.itemsize != 1 or any(region.source_offset for region in layer.regions):
+        raise NoKernel
+    whole = all(merge(r.counts, r.source_strides)[1][0] in ((), (1,)) for r in layer.regions)
+    if whole and layer.fill is None:
+        calls = [_joined(region, site) for region in layer.regions]
+        return Call(calls, inputs=len(calls))
+    if len(layer.regions) > 1 or (layer.fill is not None and not whole):
+        raise NoKernel
+    return _transpose(layer.regions[0], site) if layer.fill is None else _pad(layer, site)
+
+
+def _joined(region: layers.Region, site: Site) -> str:
+    counts, (strides,) = merge(region.counts, region.target_strides)
+    if not strides or strides[-1] != 1:
+        counts, strides = (*counts, 1), (*strides, 1)
+    if len(counts) > 2:
+        raise NoKernel
+    rows, run = (1, *counts)[-2:]
+    width = strides[0] if rows > 1 else run
+    if max(rows, width) > _MOST:
+        raise NoKernel(f"Arm's concatenation takes rows of at most {_MOST:,} elements")
+    source = f"in{region.source + 1}" if region.source else "in"
+    kernel = site.require("arm_concatenation_s8_x")
+    return f"{kernel}({source}, {run}, {rows}, 1, 1, out, {width}, {region.target_offset});"
+
+
+def _pad(layer: layers.MoveLayer, site: Site) -> Call:
+    kernel, (region,) = site.require("arm_pad_s8"), layer.regions
+    strides = region.target_strides
+    outer = tuple(a // b for a, b in zip((layer.size, *strides), strides, strict=False))
+    if len(outer) > _RANK or contiguous(outer) != strides or prod(outer) != layer.size:
+        raise NoKernel(f"{kernel} takes at most {_RANK} dimensions")
+    before = tuple(map(int, np.unravel_index(region.target_offset, outer)))
+    after = tuple(o - b - n for o, b, n in zip(outer, before, region.counts, strict=True))
+    structs = dims_structs(
+        input=_in_front(region.counts, 1), before=_in_front(before, 0), after=_in_front(after, 0)
+    )
+    fill = int(np.uint8(layer.fill or 0).view(np.int8))
+    return Call([f"{kernel}(in, out, {fill}, &input, &before, &after);"], structs)
+
+
+def _in_front(numbers: Shape, filler: int) -> Shape:
+    return (filler,) * (_RANK - len(numbers)) + numbers
+
+
+def _transpose(region: layers.Region, site: Site) -> Call:
+    counts, (strides, written) = merge(region.counts, region.source_strides, region.target_strides)
+    stored = tuple(sorted(range(len(counts)), key=lambda axis: -strides[axis]))
+    shape, order = permuted(counts, stored), tuple(map(stored.index, range(len(counts))))
+    if contiguous(shape) != permuted(strides, stored) or contiguous(counts) != written:
+        raise NoKernel
+    kernel, spare = site.require("arm_transpose_s8"), _RANK - len(counts)
+    if spare < 0:
+        raise NoKernel(f"{kernel} takes at most {_RANK} dimensions")
+    # Its quick loops are for a matrix, and on Helium for the last two of four axes.
+    quick = max(counts) <= _MOST_GATHERED
+    rank = 2 if quick and len(counts) == 2 else _RANK
+    if quick and rank == _RANK:
+        shape, order = _in_front(shape, 1), (*range(spare), *(axis + spare for axis in order))
+    else:
+        shape, order = shape + (1,) * spare, (*order, *range(len(counts), _RANK))
+    structs = [
+        f"static const uint32_t order[] = {braces(*order)};",
+        f"static const cmsis_nn_transpose_params params = {braces(rank, 'order')};",
+        *dims_structs(input=shape, output=permuted(shape, order)),
+    ]
+    return Call([f"{kernel}(in, out, &input, &output, &params);"], structs)

@@ -1,0 +1,56 @@
+"""Pools and softmax, of int8 and int16."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from math import prod
+
+from tinymlaas.compiler import layers
+from tinymlaas.compiler.kernels.common.code import braces
+from tinymlaas.compiler.kernels.pooling.generic import pool_s8
+from tinymlaas.compiler.layers.lookup_tables_s16 import exponential, reciprocal
+from tinymlaas.workers.compilers.cmsis_nn.calls.call import (
+    IN_S16,
+    OUT_S16,
+    Call,
+    NoKernel,
+    Site,
+    at,
+    looped,
+)
+
+
+def pool(layer: layers.PoolLayer | layers.PoolS16Layer, site: Site) -> Call:
+    """Return a pool, image by image: older releases take no batch."""
+    if isinstance(layer, layers.PoolS16Layer):
+        layer, bits, source, target = layer.pool, 16, IN_S16, OUT_S16
+    else:
+        bits, source, target = 8, "in", "out"
+    kernel = site.require(f"arm_{'avgpool' if layer.kind == 'average' else 'max_pool'}_s{bits}")
+    (batch, *image), result = layer.input_shape, layer.output_shape[1:]
+    one = replace(layer, input_shape=(1, *layer.input_shape[1:]), output_shape=(1, *result))
+    loops = (batch,) * (batch > 1)
+    if loops:
+        source, target = at(source, (prod(image),)), at(target, (prod(result),))
+    statement = f"{kernel}(&ctx, &params, &input, {source}, &filter, &output, {target});"
+    size = site.size_of(kernel, "output.w, output.c") if layer.kind == "average" else "0"
+    return replace(Call.of(pool_s8(one, site.function), size), statements=looped(loops, statement))
+
+
+def softmax(layer: layers.SoftmaxLayer, site: Site) -> Call:
+    """Return a softmax of int8."""
+    numbers = f"{layer.rows}, {layer.size}, {layer.multiplier}, {layer.shift}, {layer.diff_min}"
+    return Call([f"{site.require('arm_softmax_s8')}(in, {numbers}, out);"], in_place=True)
+
+
+def softmax_s16(layer: layers.SoftmaxS16Layer, site: Site) -> Call:
+    """Return a softmax of int16, with TFLite's tables."""
+    if layer.size == 1:
+        raise NoKernel("arm_softmax_s16 overflows for rows of one element")
+    numbers = f"{layer.rows}, {layer.size}, {layer.multiplier}, {layer.shift}"
+    tables = braces(f"{site.function}_e", f"{site.function}_r")
+    statements = [
+        f"const cmsis_nn_softmax_lut_s16 tables = {tables};",
+        f"{site.require('arm_softmax_s16')}({IN_S16}, {numbers}, &tables, {OUT_S16});",
+    ]
+    return Call(statements, arrays={"e": exponential(), "r": reciprocal()}, in_place=True)

@@ -1,0 +1,180 @@
+"""SVDF and LSTM."""
+
+from __future__ import annotations
+
+import numpy as np
+
+from tinymlaas.compiler import layers
+from tinymlaas.compiler.kernels.common.cmsis_call import dims_structs
+from tinymlaas.compiler.kernels.common.code import Snippet, braces
+from tinymlaas.contract.tensors import DType
+from tinymlaas.models.arrays import Array
+from tinymlaas.workers.compilers.cmsis_nn.calls.call import Call, NoKernel, Site
+from tinymlaas.workers.compilers.cmsis_nn.calls.convolution import row_sums
+from tinymlaas.workers.compilers.cmsis_nn.calls.convolution_s16 import unreduced
+
+_GATES = ("input", "forget", "cell", "output")
+_SHORT_SUM = 512  # MAX_COL_COUNT: so many products of int16 are added to a bias in 32 bits
+_STEP = """\
+/* A step of an LSTM from Arm's kernels that saturates as TensorFlow Lite Micro does. */
+static void nn_lstm_gate_s{bits}(const int{bits}_t *input, const int{bits}_t *hidden,
+    const cmsis_nn_lstm_params *p, const cmsis_nn_lstm_gate *g, int16_t *gate, int16_t *spare) {{
+  const int32_t count = p->batch_size * p->hidden_size;
+  memset(gate, 0, (size_t)count * sizeof *gate);
+  memset(spare, 0, (size_t)count * sizeof *spare);
+  {product}(input, g->input_weights, g->input_effective_bias, gate,
+      g->input_multiplier, g->input_shift, p->input_size, p->hidden_size, p->batch_size, 1);
+  {product}(hidden, g->hidden_weights, g->hidden_effective_bias, spare,
+      g->hidden_multiplier, g->hidden_shift, p->hidden_size, p->hidden_size, p->batch_size, 1);
+  arm_elementwise_add_s16(gate, spare, 0, 1 << 30, 1, 0, 1 << 30, 1, 0, gate, 0, 1 << 30, 1,
+      INT16_MIN, INT16_MAX, count);
+  arm_nn_activation_s16(gate, gate, count, 0, g->activation_type);
+}}
+
+static void nn_lstm_step_s{bits}(const int{bits}_t *input, const int{bits}_t *hidden,
+    int{bits}_t *next, const cmsis_nn_lstm_params *p, cmsis_nn_lstm_context *b, int16_t *spare) {{
+  const int32_t count = p->batch_size * p->hidden_size, clip = p->cell_clip;
+  int16_t *const one = b->temp1, *const two = b->temp2, *const cell = b->cell_state;
+  nn_lstm_gate_s{bits}(input, hidden, p, &p->forget_gate, one, spare);
+  arm_elementwise_mul_s16(one, cell, 0, 0, cell, 0, p->forget_to_cell_multiplier,
+      p->forget_to_cell_shift, INT16_MIN, INT16_MAX, count);
+  nn_lstm_gate_s{bits}(input, hidden, p, &p->input_gate, one, spare);
+  nn_lstm_gate_s{bits}(input, hidden, p, &p->cell_gate, two, spare);
+  arm_elementwise_mul_acc_s16(one, two, 0, 0, cell, 0, p->input_to_cell_multiplier,
+      p->input_to_cell_shift, clip > 0 ? -clip : INT16_MIN, clip > 0 ? clip : INT16_MAX, count);
+  nn_lstm_gate_s{bits}(input, hidden, p, &p->output_gate, one, spare);
+  arm_nn_activation_s16(cell, two, count, p->cell_scale_power + 12, ARM_TANH);
+  {output}(one, two, next, p->output_offset, p->output_multiplier,
+      p->output_shift, p->hidden_size, p->batch_size, 1);
+}}
+"""
+
+
+def svdf(layer: layers.SvdfLayer, site: Site) -> Call:
+    """Return an SVDF with a state of int8 or int16."""
+    bits, prefix, (filters, depth) = 8 * layer.times.itemsize, site.function, layer.features.shape
+    kernel = site.require("arm_svdf_s8" if bits == 8 else "arm_svdf_state_s16_s8")
+    source, state, target = layer.zero_points
+    if state:
+        raise NoKernel(f"{kernel} needs a state with the zero point 0")
+    units, memory, limit = len(layer.bias), layer.times.shape[1], 1 << bits - 1
+    buffers = {"ctx2": str(4 * layer.batch * filters), "ctx3": str(4 * layer.batch * units)}
+    sums = None
+    if site.tree.takes(kernel, "ctx"):
+        buffers = {"ctx": str(4 * filters * site.vectors), **buffers}
+        sums = row_sums(layer.features, source, 0, site)
+    params = braces(layer.rank, source, target, braces(-limit, limit - 1), braces(-128, 127))
+    structs = [
+        f"static const cmsis_nn_svdf_params params = {params};",
+        f"static const cmsis_nn_per_tensor_quant_params first = {braces(*layer.feature_factor)};",
+        f"static const cmsis_nn_per_tensor_quant_params second = {braces(*layer.time_factor)};",
+        *dims_structs(
+            input=(layer.batch, depth, 1, 1),
+            state=(layer.batch, filters * memory, 1, 1),
+            features=(filters, depth, 1, 1),
+            times=(filters, memory, 1, 1),
+            bias=(units, 1, 1, 1),
+            output=(layer.batch, units, 1, 1),
+        ),
+    ]
+    statement = (
+        f"{kernel}(&{', &'.join(buffers)}, &params, &first, &second, &input, in, &state, "
+        f"(int{bits}_t *)out2, &features, {prefix}_f, &times, {prefix}_t, &bias, {prefix}_b, "
+        "&output, out);"
+    )
+    arrays: dict[str, Array] = {"f": layer.features, "t": layer.times, "b": layer.bias}
+    return Call([statement], structs, buffers, arrays, sums, outputs=2)
+
+
+def lstm(layer: layers.LstmLayer, site: Site) -> Call:
+    """Return an LSTM whose state lasts from run to run.
+
+    Arm's whole layer can only do that after release 7.0; before, its steps are called one by one.
+    Where these could saturate otherwise than TFLM's, a step is put together from Arm's kernels.
+    """
+    bits, (size, depth) = 8 * layer.dtype.itemsize, layer.gates[0].input_weights.shape
+    whole, step = site.require(f"arm_lstm_unidirectional_s{bits}"), f"arm_nn_lstm_step_s{bits}"
+    if layer.dtype is DType.INT16 and not all(map(_sums_fit, layer.gates)):
+        raise NoKernel(f"the 32-bit sums of {whole} could overflow")
+    kind, cells, exact = f"int{bits}_t", layer.batch * size, _saturates_alike(layer)
+    parts = dict.fromkeys(("one", "two", "three")[: 3 - exact], str(2 * cells))
+    statements = [
+        *_lstm_params(layer, site.function),
+        "cmsis_nn_lstm_context buffers = {.temp1 = one.buf, .temp2 = two.buf, .cell_state = out3};",
+    ]
+    snippets: tuple[Snippet, ...] = ()
+    if exact and site.tree.mentions(whole, "buffers->hidden_state"):
+        statements += [
+            "buffers.hidden_state = out2;",
+            f"{whole}((const {kind} *)in, ({kind} *)out, &params, &buffers);",
+        ]
+    else:
+        if not exact:
+            step, snippets = f"nn_lstm_step_s{bits}", (_saturating_step(bits),)
+        statements += [
+            f"const {kind} *hidden = (const {kind} *)out2;",
+            f"for (int32_t t = 0; t < {layer.steps}; t++) {{",
+            f"  {kind} *const next = ({kind} *)out + t * {cells};",
+            f"  {step}((const {kind} *)in + t * {layer.batch * depth}, hidden, next, &params, "
+            f"&buffers, {'1' if exact else '(int16_t *)three.buf'});",
+            "  hidden = next;",
+            "}",
+            f"memcpy(out2, hidden, {cells * layer.dtype.itemsize}u);",
+        ]
+    arrays: dict[str, Array] = {}
+    for number, gate in enumerate(layer.gates):
+        arrays |= {f"w{number}": gate.input_weights, f"r{number}": gate.recurrent_weights}
+        arrays |= {f"b{number}": gate.bias, f"s{number}": gate.recurrent_bias}
+    includes = ('"arm_nnsupportfunctions.h"',)
+    return Call(statements, (), parts, arrays, outputs=3, includes=includes, snippets=snippets)
+
+
+def _lstm_params(layer: layers.LstmLayer, prefix: str) -> list[str]:
+    size, depth = layer.gates[0].input_weights.shape
+    factors = *layer.forget_factor, *layer.update_factor
+    numbers = (1, layer.batch, layer.steps, depth, size, 0, *factors, layer.clip, layer.cell_power)
+    ending = *layer.output_factor, layer.output_zero_point
+    lines = [f"static const cmsis_nn_lstm_params params = {braces(*numbers, *ending)[:-1]},"]
+    for name in ("forget", "input", "cell", "output"):
+        number = _GATES.index(name)
+        gate = layer.gates[number]
+        own, recurrent = (_factor(layer, f) for f in (gate.input_factor, gate.recurrent_factor))
+        w, r, b, s = (f"{prefix}_{array}{number}" for array in "wrbs")
+        activation = "ARM_TANH" if name == "cell" else "ARM_SIGMOID"
+        lines.append(f"  {braces(*own, w, b, *recurrent, r, s, 0, activation)},")
+    return [*lines, "};"]
+
+
+def _factor(layer: layers.LstmLayer, factor: layers.Factor) -> layers.Factor:
+    return unreduced(*factor) if layer.dtype is DType.INT16 else factor
+
+
+def _reach(weights: Array, bits: int) -> Array:
+    """Return for each row of `weights` the most that it makes of any input of `bits`."""
+    reach: Array = np.abs(weights.astype(np.int64)).sum(axis=1) << bits - 1
+    return reach
+
+
+def _sums_fit(gate: layers.LstmGate) -> bool:
+    halves = (gate.input_weights, gate.bias), (gate.recurrent_weights, gate.recurrent_bias)
+    return all((_reach(w[:, :_SHORT_SUM], 16) + abs(b) < 1 << 31).all() for w, b in halves)
+
+
+def _saturates_alike(layer: layers.LstmLayer) -> bool:
+    """Return whether Arm's step gives TFLM's result for every input.
+
+    It cannot leave the cell without a clip, and does not saturate a gate's recurrent sum before it
+    adds the input's.
+    """
+    for gate in layer.gates:
+        multiplier, shift = _factor(layer, gate.recurrent_factor)
+        most = _reach(gate.recurrent_weights, 8 * layer.dtype.itemsize) + abs(gate.recurrent_bias)
+        if float(most.max()) * multiplier * 2.0 ** (shift - 31) > 32766:
+            return False
+    return layer.clip > 0
+
+
+def _saturating_step(bits: int) -> Snippet:
+    product = f"arm_nn_vec_mat_mul_result_acc{'_s8' * (bits == 8)}_s16"
+    output = f"arm_elementwise_mul_s16_{'s8' if bits == 8 else 'batch_offset'}"
+    return Snippet(f"nn_lstm_step_s{bits}", _STEP.format(bits=bits, product=product, output=output))

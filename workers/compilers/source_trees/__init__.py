@@ -1,0 +1,1 @@
+"""Vendors' sources, which users supply: where they are, and which release they are."""

@@ -1,0 +1,72 @@
+"""Asks CMSIS-NN's own size functions, compiled and run on this machine, how large buffers are."""
+
+from __future__ import annotations
+
+import subprocess
+import tempfile
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from tinymlaas.contract.device import CapabilityClass, Mve
+from tinymlaas.contract.errors import ToolchainError
+from tinymlaas.workers.compilers.source_trees.arm_tree import ArmTree
+
+_TIMEOUT = 120.0
+
+
+@dataclass(frozen=True)
+class Buffer:
+    """A buffer's `size` in bytes as a C expression, and the `structs` that this uses."""
+
+    size: str
+    structs: Sequence[str] = ()
+
+
+def suffix_for(target: CapabilityClass) -> str:
+    """Return the end of the names of the size functions for `target`."""
+    return "_mve" if target.mve is not Mve.NONE else "_dsp" if target.dsp else ""
+
+
+def for_any_core(size: str) -> str:
+    """Return `size` of ``arm_convolve_s8`` on this machine, rounded up to what vectors need.
+
+    That is four rows of the window's taps, with each row a multiple of 16 and not of 4.
+    """
+    return f"({size} + 63) / 64 * 64"
+
+
+def sizes(buffers: Sequence[Buffer], tree: ArmTree) -> list[int]:
+    """Return the bytes of each of `buffers`.
+
+    Raises:
+        ToolchainError: the tree's size functions do not compile or run here.
+    """
+    if not buffers:
+        return []
+    blocks = "".join(
+        f'{{{"".join(each.structs)}printf("%ld\\n", (long)({each.size}));}}\n' for each in buffers
+    )
+    # The header of 4.1 lacks stdint.h.
+    head = '#include <stdint.h>\n#include <stdio.h>\n#include "arm_nnfunctions.h"\n'
+    with tempfile.TemporaryDirectory(prefix="tinymlaas-sizes-") as folder:
+        source, program = Path(folder, "sizes.c"), Path(folder, "sizes")
+        source.write_text(f"{head}int main(void) {{\n{blocks}return 0;\n}}\n")
+        paths = [str(tree.root / path) for path in tree.sources(tree.used_in(blocks))]
+        flags = ["-w", "-ffunction-sections", "-Wl,--gc-sections", f"-I{tree.root / 'Include'}"]
+        _run(["gcc", *flags, str(source), *paths, "-o", str(program)])
+        return [int(line) for line in _run([str(program)]).split()]
+
+
+def _run(command: list[str]) -> str:
+    try:
+        done = subprocess.run(
+            command, capture_output=True, text=True, timeout=_TIMEOUT, check=False
+        )
+    except (OSError, subprocess.TimeoutExpired) as error:
+        raise ToolchainError(f"asking CMSIS-NN for its buffer sizes failed: {error}") from None
+    if done.returncode:
+        lines = done.stderr.strip().splitlines() or ["it printed nothing"]
+        why = next((line for line in lines if "error" in line or "undefined" in line), lines[0])
+        raise ToolchainError(f"asking CMSIS-NN for its buffer sizes failed: {why}")
+    return done.stdout

@@ -1,0 +1,193 @@
+"""Arm's CMSIS-NN sources: their release, what they offer, and the files that a module needs."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from functools import cached_property
+from pathlib import Path
+
+from tinymlaas.contract.errors import ToolchainError, UsageError
+from tinymlaas.module.source_digest import files_digest
+from tinymlaas.workers.compilers.source_trees import search
+
+_COMMENT = re.compile(r"/\*.*?\*/|//[^\n]*", re.DOTALL)
+_FUNCTION = re.compile(
+    r"^(?!.*\bstatic\b)[\w *]+?\b(\w+)\s*\((?:[^;{}()]|\([^()]*\))*\)\s*\{", re.MULTILINE
+)
+_TABLE = re.compile(r"^(?!.*\bstatic\b)const [\w ]+?\b(\w+)\s*\[[^\]]*\]\s*=", re.MULTILINE)
+_WORD = re.compile(r"\b[A-Za-z_]\w+\b")
+
+_REVISION = re.compile(r"\$Revision:\s*V\.?\s*(\d+)\.(\d+)\.(\d+)")
+
+ROOT_VARIABLE = "TINYMLAAS_CMSIS_NN_ROOT"
+FOLDER = "cmsis_nn"
+HOW = (
+    f"set {ROOT_VARIABLE} to a checkout of github.com/ARM-software/CMSIS-NN, or to a Zephyr "
+    "workspace or a CMSIS pack folder that has it"
+)
+_PROOF = "Include/arm_nnfunctions.h"
+IN_TFLM = ("tensorflow/lite/micro/tools/make/downloads/cmsis_nn", "third_party/cmsis_nn")
+IN_SDKS = (
+    "modules/lib/cmsis-nn",  # a Zephyr workspace
+    "../modules/lib/cmsis-nn",  # its ZEPHYR_BASE
+    "ARM/CMSIS-NN/*",  # CMSIS_PACK_ROOT
+)
+_ELSEWHERE = ("CMSIS-NN/*", "*", "CMSIS/NN", "Drivers/CMSIS/NN")
+# The sources do not state their release. These are the revisions that arm_nnfunctions.h and
+# arm_nnsupportfunctions.h state at each tag of Arm's repository; both only ever rise.
+_RELEASES = {
+    "4.0.0": ((11, 2, 0), (14, 0, 0)),
+    "4.1.0": ((11, 3, 0), (16, 0, 0)),
+    "5.0.0": ((12, 4, 0), (17, 6, 0)),
+    "6.0.0": ((16, 0, 0), (22, 0, 0)),
+    "7.0.0": ((18, 0, 0), (22, 7, 0)),
+}
+_OLDEST = "4.1.0"  # the first that tells a host how much scratch each kind of core needs
+
+
+@dataclass(frozen=True)
+class ArmTree:
+    """A folder of CMSIS-NN sources, with ``Include/`` and ``Source/``."""
+
+    root: Path
+
+    @cached_property
+    def release(self) -> str:
+        """Such as ``6.0.0``, ``7.0.0+later`` for a commit after that release, or ``unknown``."""
+        if stated := search.pack_release(self.root, "ARM.CMSIS-NN.pdsc"):
+            return stated
+        reached = [name for name, then in _RELEASES.items() if self._revisions >= then]
+        if not reached:
+            return search.UNKNOWN
+        return reached[-1] + "+later" * (self._revisions != _RELEASES[reached[-1]])
+
+    @property
+    def version(self) -> str:
+        """The release and the digest."""
+        return search.version_of(self.release, self.digest)
+
+    @property
+    def unusable(self) -> str | None:
+        """Why no module can be made with it."""
+        if self._revisions and self._revisions < _RELEASES[_OLDEST]:
+            return f"the CMSIS-NN in {self.root} is older than {_OLDEST}: name a newer one"
+        return None
+
+    @cached_property
+    def _revisions(self) -> tuple[tuple[int, ...], ...]:
+        paths = (self.root / _PROOF, self.root / "Include" / "arm_nnsupportfunctions.h")
+        found = [_REVISION.search(p.read_text(errors="replace")) for p in paths if p.is_file()]
+        return tuple(tuple(map(int, each.groups())) for each in found if each)
+
+    @cached_property
+    def digest(self) -> str:
+        """The SHA-256 of all files that can become part of a module."""
+        paths = (*self.root.glob("Include/**/*.h"), *self.root.glob("Source/**/*.[ch]"))
+        return files_digest(self.root, sorted(paths))
+
+    def has(self, function: str) -> bool:
+        """Return whether the tree defines `function`."""
+        return function in self._defined
+
+    def declares(self, function: str) -> bool:
+        """Return whether the public header has `function`, which is quicker to tell than `has`."""
+        return self.takes(function, r"\w+")
+
+    def takes(self, function: str, word: str) -> bool:
+        """Return whether `word` is among the parameters of `function`, which vary by release."""
+        return re.search(rf"\b{function}\s*\([^)]*\b{word}\b", self._interface) is not None
+
+    def mentions(self, function: str, word: str) -> bool:
+        """Return whether the file of `function` has `word`, the sign of a feature or a fix."""
+        return self.has(function) and word in self._texts[self._defined[function]]
+
+    def used_in(self, text: str) -> set[str]:
+        """Return the tree's functions that the C or C++ `text` names."""
+        return set(_WORD.findall(_COMMENT.sub(" ", text))) & self._defined.keys()
+
+    @cached_property
+    def _interface(self) -> str:
+        return _COMMENT.sub(" ", (self.root / _PROOF).read_text(errors="replace"))
+
+    @cached_property
+    def _texts(self) -> dict[str, str]:
+        paths = sorted((self.root / "Source").rglob("*.c"))
+        return {
+            path.relative_to(self.root).as_posix(): _COMMENT.sub(
+                " ", path.read_text(errors="replace")
+            )
+            for path in paths
+        }
+
+    @cached_property
+    def _defined(self) -> dict[str, str]:
+        """Return the file that defines each name."""
+        found: dict[str, str] = {}
+        for path, text in self._texts.items():
+            for name in (*_FUNCTION.findall(text), *_TABLE.findall(text)):
+                found.setdefault(name, path)
+        return found
+
+    def sources(self, functions: Iterable[str]) -> tuple[str, ...]:
+        """Return the files that define `functions` and all that they use, sorted.
+
+        Raises:
+            UsageError: the tree does not define one of `functions`.
+        """
+        functions = sorted(functions)
+        missing = [name for name in functions if name not in self._defined]
+        if missing:
+            raise UsageError(f"the CMSIS-NN tree {self.root} does not define {', '.join(missing)}")
+        wanted = [self._defined[name] for name in functions]
+        done: set[str] = set()
+        while wanted:
+            path = wanted.pop()
+            if path in done:
+                continue
+            done.add(path)
+            words = set(_WORD.findall(self._texts[path]))
+            wanted += [self._defined[word] for word in words & self._defined.keys()]
+        return tuple(sorted(done))
+
+    def copy(self, functions: Iterable[str], out: Path) -> tuple[str, ...]:
+        """Copy the sources of `functions`, all headers and the licence; return the sources."""
+        sources = self.sources(functions)
+        others = (*self.root.glob("Include/**/*.h"), *search.licences(self.root))
+        for path in (*(self.root / name for name in sources), *others):
+            target = out / FOLDER / path.relative_to(self.root)
+            target.parent.mkdir(parents=True, exist_ok=True)
+            target.write_bytes(path.read_bytes())
+        return tuple(f"{FOLDER}/{path}" for path in sources)
+
+
+def within(folder: Path, places: Iterable[str]) -> ArmTree | None:
+    """Return the tree that is `folder`, or at one of `places` below it."""
+    root = search.find(folder, places, _PROOF, lambda each: ArmTree(each).release)
+    return ArmTree(root) if root else None
+
+
+def configured(environment: Mapping[str, str] = os.environ) -> ArmTree | None:
+    """Return the tree that ``TINYMLAAS_CMSIS_NN_ROOT`` leads to, or None if it is not set.
+
+    Raises:
+        ToolchainError: it names a folder without one.
+    """
+    named = environment.get(ROOT_VARIABLE)
+    if not named:
+        return None
+    tree = within(search.named_folder(named), (*IN_SDKS, *IN_TFLM, *_ELSEWHERE))
+    if tree is None:
+        raise ToolchainError(
+            f"{ROOT_VARIABLE}={named} is not a CMSIS-NN tree ({_PROOF} is missing), and none is "
+            "where a Zephyr workspace ('west update cmsis-nn') or a CMSIS pack folder has it"
+        )
+    return tree
+
+
+def use_of(tree: ArmTree | None) -> search.TreeUse:
+    """Return what jobs and users are told of `tree`."""
+    found = (tree.root, tree.release) if tree else (None, "")
+    return search.TreeUse("CMSIS-NN sources", ROOT_VARIABLE, HOW, *found)

@@ -1,0 +1,87 @@
+"""Finds a source tree in the folder that a user names: the tree itself, or an SDK with one."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from pathlib import Path
+
+UNKNOWN = "unknown"
+_COMMENT = re.compile(r"<!--.*?-->", re.DOTALL)
+_RELEASE = re.compile(r"""<release\b[^>]*?\bversion\s*=\s*["'](\d[0-9A-Za-z.-]{0,40})""")
+
+
+@dataclass(frozen=True)
+class TreeUse:
+    """What a compiler finds by an environment `variable`: `root` is None if it names nothing.
+
+    A job must be able to read `root` and `more`. `how` tells users what to name.
+    """
+
+    title: str
+    variable: str
+    how: str
+    root: Path | None = None
+    release: str = ""
+    more: tuple[Path, ...] = ()
+
+    def __str__(self) -> str:
+        """Return the line that users are shown."""
+        if self.root is None:
+            return f"no {self.title}: {self.how}"
+        release = "of unknown version" if self.release == UNKNOWN else self.release
+        return f"{self.title} {release} in {self.root}"
+
+
+def named_folder(text: str) -> Path:
+    """Return the folder that a variable's `text` names. Only shells expand ``~``."""
+    return Path(text).expanduser().resolve()
+
+
+def find(
+    folder: Path, places: Iterable[str], proof: str, release: Callable[[Path], str]
+) -> Path | None:
+    """Return the first of `places` (patterns below `folder`) that has the file `proof`.
+
+    Of several that match one pattern, such as the versions of a pack, it is the newest `release`.
+    """
+    for place in ("", *places):
+        matches = sorted(folder.glob(place)) if place else [folder]
+        if trees := [each for each in matches if _has(each, proof)]:
+            return max(trees, key=lambda tree: _order(release(tree))).resolve()
+    return None
+
+
+def _has(folder: Path, name: str) -> bool:
+    try:
+        return (folder / name).is_file()
+    except OSError:  # a neighbour of the tree that the user may not enter
+        return False
+
+
+def _order(release: str) -> tuple[list[int], bool, bool]:
+    numbers, rest = re.split(r"(?![\d.])", release, maxsplit=1)
+    return [int(n) for n in numbers.split(".") if n], not rest.startswith("-"), bool(rest)
+
+
+def pack_release(root: Path, description: str) -> str | None:
+    """Return the version in a CMSIS pack's `description`, which lists the newest release first.
+
+    In a git checkout it is 0.0.0, which means nothing: it is filled in when a pack is made.
+    """
+    if not (root / description).is_file():
+        return None
+    found = _RELEASE.search(_COMMENT.sub("", (root / description).read_text(errors="replace")))
+    return found[1] if found and found[1] != "0.0.0" else None
+
+
+def version_of(release: str, digest: str) -> str:
+    """Return a tree's version: its `release`, and the `digest` that tells patched copies apart."""
+    return f"{release}{'.' if '+' in release else '+'}tree.{digest[:12]}"
+
+
+def licences(root: Path) -> list[Path]:
+    """Return the licence files at the top of a tree."""
+    names = ("LICENSE*", "COPYING*", "NOTICE*")
+    return sorted(path for name in names for path in root.glob(name) if path.is_file())
