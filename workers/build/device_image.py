@@ -24,7 +24,7 @@ from tinymlaas.sandbox import WorkKind
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of
 from tinymlaas.toolchain.cross_compilers import cannot_link
-from tinymlaas.toolchain.image.linking import Linked, Recipe, link
+from tinymlaas.toolchain.image.linking import Linked, NoImage, Recipe, link
 from tinymlaas.toolchain.static_library import build_library
 from tinymlaas.verify.replay.archive_run import judge, may_keep_state
 from tinymlaas.verify.run import RunResult, run_module
@@ -135,6 +135,8 @@ def _recipe(archive: Archive, address: int | None) -> Recipe:
         for path, content in archive.members.items()
         if path.startswith(("src/", "include/"))
     }
+    if any(path.endswith(".o") for path in files):
+        raise NoImage(f"{manifest.compiler.name} gives an object, and an image is made of sources")
     units = tuple(path for path in files if Path(path).suffix in _SOURCES)
     folders = {str(Path(path).parent) for path in files if Path(path).suffix in _HEADERS}
     flags = (*manifest.compiler.cflags, *(f"-I{folder}" for folder in sorted(folders | {"src"})))
