@@ -227,6 +227,7 @@ static void configure(struct tinymlaas_port *port)
     }
     port->page_bytes = page = setting("BENCH_PAGE_BYTES", 256);
     port->write_bytes = unit = setting("BENCH_WRITE_BYTES", 8);
+    worn = setting("BENCH_WORN", 0);
     port->erase_bytes = setting("BENCH_ERASE_BYTES", 0);
     port->readable = setting("BENCH_ECC", 0) ? readable : 0;
     port->check_seconds = setting("BENCH_CHECK_SECONDS", 0);

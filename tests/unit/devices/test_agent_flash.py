@@ -103,8 +103,9 @@ def test_a_journal_that_wears_out_fails_the_update(device: Device, net: Image, s
         device.set(b"j", index >= step)
         each()
     assert (device.read("9/0/9"), device.standing()) == ("58", (1, 0, 7, 2))
+    device.port["worn"] = 1
     device.start()
-    assert device.infer() == 1
+    assert (device.infer(), device.settle()) == (1, 1)
 
 
 @pytest.mark.parametrize("place", [10, 90, 1000])  # signature, version, content

@@ -140,6 +140,29 @@ def test_the_server_takes_it_back_on_trial(device: Device, net: Image) -> None:
     assert (device.settle(), device.standing()) == (1, (1, 0, 0, 0))
 
 
+@pytest.mark.parametrize("port", [{"crashed": 1}, {}])
+def test_a_module_that_crashes_before_every_tick_is_replaced(
+    device_with: Maker, net: Image, tmp_path: Path, port: dict[str, int]
+) -> None:
+    device = device_with(**port)
+    device.adopt(images.signed(net, SIGNER, 1))
+    device.install(images.signed(images.make(tmp_path / "mended"), SIGNER, 2))
+    crash(device)
+    assert device.tell(b"I", CRASHES) == 2
+    assert (device.run(), device.standing()[2]) == (2, 0)
+
+
+def test_a_replacement_that_fails_its_test_does_not_stop_the_count(
+    device_with: Maker, net: Image
+) -> None:
+    device = on_trial(device_with(crashed=1), net)
+    wrong = net.content[:-1] + bytes([net.content[-1] ^ 1])
+    device.install(images.signed(net, SIGNER, 3, content=wrong))
+    for _ in range(5):
+        crash(device)
+    assert device.standing() == (0, 0, 2, 2)
+
+
 def with_tensor(net: Image, index: int, *row: float) -> Image:
     at = net.tensors - HEADER_BYTES + 20 * index
     content = net.content[:at] + struct.pack("<IIIfi", *row) + net.content[at + 20 :]

@@ -293,8 +293,9 @@ void slots_start(struct tinymlaas_agent *agent)
     }
     if (agent->trial) { /* a test has ended with a reset, or never begun */
         agent->tries = (uint8_t)(latest.tries + (crashed || port->crashed == 0));
-        if (agent->tries > MOST_TRIES) {
+        if (agent->tries > MOST_TRIES) { /* at once: the active module may crash before any tick */
             agent->verdict = FAILED;
+            slots_tick(agent);
         } else if (agent->tries != latest.tries && !save(agent)) {
             (void)blame(agent, TINYMLAAS_FLASH_ERROR, latest.subject);
         }
@@ -544,7 +545,8 @@ bool tinymlaas_begin(struct tinymlaas_inference *inference)
         test(inference);
     }
     lock(agent);
-    slot = agent->active;
+    /* If the last start did not live to activate the new module, the active one may be what crashes. */
+    slot = agent->trial && agent->verdict == PASSED && agent->tries > 1 ? agent->receiving : agent->active;
     if (slot != SLOT_NONE) {
         agent->holders[slot]++;
     }
