@@ -26,6 +26,7 @@ from tinymlaas.contract.fit import FitReport
 from tinymlaas.contract.fleet import (
     DeviceList,
     Enrolment,
+    ImportedKeys,
     RolloutChanged,
     RolloutList,
     RolloutOrder,
@@ -79,6 +80,7 @@ SCHEMAS: dict[str, type[Model]] = {
     "device-list": DeviceList,
     "device-profile": DeviceProfile,
     "enrolment": Enrolment,
+    "imported-keys": ImportedKeys,
     "error-report": ErrorReport,
     "estimate": Estimate,
     "event-cancel": CancelRequested,

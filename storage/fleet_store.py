@@ -1,42 +1,36 @@
 """Stores a tenant's devices and rollouts. Clients and the device server share only this.
 
-Objects are immutable, so a document that changes is a series of numbered objects, and the highest
-number is current. Everything that clients write for the server is under one prefix, so one list
-request finds it.
+Everything that clients write for the server is announced under one prefix, so one list request
+finds it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import contextlib
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
-from typing import TypeVar
 
-from pydantic import ValidationError
-
-from tinymlaas.contract import wire
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.errors import StoreError
 from tinymlaas.contract.fleet import (
     Command,
     DeviceList,
+    DeviceProgress,
+    DeviceStatus,
+    Enrolled,
     Enrolment,
     RolloutCommand,
     RolloutOrder,
     RolloutStatus,
 )
 from tinymlaas.storage.keys import FLEETS, Key
+from tinymlaas.storage.paged_document import TRIES, Format, PagedDocument, Unreadable, parsed
 from tinymlaas.storage.port import ObjectInfo, ObjectNotFound, ObjectStore, StoreUnavailable
 
-_MOST_BYTES = 128 << 20  # the list of `MOST_DEVICES` devices has about half of that
-_TRIES = 50
-_ENROLMENT, _ROLLOUTS, _DEVICES = "inbox/enrolment/", "inbox/rollouts/", "devices/"
+_ENROLMENT, _ROLLOUTS = "inbox/enrolment/", "inbox/rollouts/"
 
-M = TypeVar("M", bound=Model)
-
-
-class Unreadable(StoreError):
-    """A document is damaged, or in a newer format."""
+# The tags by which devices are counted; the last two are followed by a name.
+ENROLLED, ONLINE, LABEL, RUNS = "enrolled", "online", "label ", "runs "
 
 
 @dataclass(frozen=True)
@@ -45,6 +39,58 @@ class Inbox:
 
     enrolment: int
     rollouts: dict[int, int]
+
+
+class Entry(Model):
+    """What the owner has set for a device, if anything, and when it was last `removed`."""
+
+    enrolled: Enrolled | None = None
+    removed: float = 0.0
+
+
+def _entries(enrolment: Enrolment) -> tuple[Enrolment, dict[str, Entry]]:
+    devices, removed = enrolment.devices, enrolment.removed
+    return Enrolment(), {
+        name: Entry(enrolled=devices.get(name), removed=removed.get(name, 0.0))
+        for name in {**devices, **removed}
+    }
+
+
+def _enrolment(_: Enrolment, entries: dict[str, Entry]) -> Enrolment:
+    return Enrolment(
+        devices={name: each.enrolled for name, each in entries.items() if each.enrolled},
+        removed={name: each.removed for name, each in entries.items() if each.removed},
+    )
+
+
+def _entry_tags(entry: Entry) -> list[str]:
+    return [ENROLLED, *(LABEL + name for name in entry.enrolled.labels)] if entry.enrolled else []
+
+
+def _device_tags(device: DeviceStatus) -> Iterator[str]:
+    if device.online:
+        yield ONLINE
+    if device.facts.module:
+        yield f"{RUNS}{device.facts.version} {device.facts.module}"
+
+
+_OF_ENROLMENT = Format(Enrolment, Entry, _entries, _enrolment, _entry_tags)
+_OF_DEVICES: Format[DeviceList, DeviceStatus] = Format(
+    DeviceList,
+    DeviceStatus,
+    lambda whole: (
+        whole.model_copy(update={"devices": ()}),
+        {each.facts.name: each for each in whole.devices},
+    ),
+    lambda head, rows: head.model_copy(update={"devices": tuple(rows.values())}),
+    _device_tags,
+)
+_OF_STATUS: Format[RolloutStatus, DeviceProgress] = Format(
+    RolloutStatus,
+    DeviceProgress,
+    lambda whole: (whole.model_copy(update={"progress": {}}), whole.progress),
+    lambda head, rows: head.model_copy(update={"progress": rows}),
+)
 
 
 def number_of(rollout_id: str) -> int:
@@ -58,12 +104,19 @@ def tenants(store: ObjectStore) -> list[str]:
 
 
 class FleetStore:
-    """One tenant's fleet. All methods raise StoreError if the store fails."""
+    """One tenant's fleet. All methods raise StoreError if the store fails.
+
+    Clients write `enrolled`, and the device server writes `listed`; both have a row for a device.
+    """
 
     def __init__(self, store: ObjectStore, tenant: str) -> None:
         """Read nothing yet."""
         self._store = store
-        self._root = f"{FLEETS}{tenant}/"
+        self._root = root = f"{FLEETS}{tenant}/"
+        self.enrolled = PagedDocument(
+            store, root + _ENROLMENT, f"{root}pages/enrolment/", _OF_ENROLMENT
+        )
+        self.listed = PagedDocument(store, f"{root}devices/", f"{root}pages/devices/", _OF_DEVICES)
 
     def inbox(self) -> Inbox:
         """Return what clients have written."""
@@ -78,44 +131,52 @@ class FleetStore:
 
     def enrolment(self) -> Enrolment:
         """Return the keys and labels of all devices."""
-        return self._newest(_ENROLMENT, Enrolment)[1] or Enrolment()
+        return _enrolment(Enrolment(), dict(self.enrolled.rows(self.enrolled.current())))
 
-    def enrol(self, change: Callable[[Enrolment], Enrolment]) -> Enrolment:
-        """Apply `change` until it has no more effect, so that concurrent writers lose no update."""
-        for _ in range(_TRIES):
-            number, found = self._newest(_ENROLMENT, Enrolment)
-            changed = change(found or Enrolment())
-            if changed == (found or Enrolment()):
-                return changed
-            self._supersede(_ENROLMENT, number, changed)
-        raise self._contended(_ENROLMENT)
+    def tidy_enrolment(self, before: float) -> None:
+        """Forget devices removed `before` a time, and page what earlier versions wrote."""
+
+        def is_old(entry: Entry) -> bool:
+            return entry.enrolled is None and entry.removed < before
+
+        self.enrolled.change(
+            [name for name, entry in self.enrolled.rows(self.enrolled.current()) if is_old(entry)],
+            lambda found, _: {name: None for name, entry in found.items() if is_old(entry)},
+        )
 
     def devices(self) -> DeviceList:
-        """Return the list that a server wrote last; an empty one if none ever did."""
-        return self._newest(_DEVICES, DeviceList)[1] or DeviceList()
+        """Return all devices that a server has written; none if no server ever did."""
+        version = self.listed.current()
+        head = version.head if version else DeviceList()
+        return _OF_DEVICES.join(head, dict(self.listed.rows(version)))
 
-    def devices_version(self) -> int:
-        """Return the version of the list of devices."""
-        return self._version(_DEVICES)
+    def server(self) -> DeviceList:
+        """Return which server wrote the list of devices, and when, without the devices."""
+        version = self.listed.current()
+        return version.head if version else DeviceList()
 
-    def write_devices(self, devices: DeviceList) -> int:
-        """Replace the list of devices; return its version."""
-        return self._write(_DEVICES, devices)
+    def write_devices(self, devices: DeviceList, gone: Iterable[str] = ()) -> int:
+        """Store these devices and remove those `gone`; return the version of the list."""
+        head, rows = _OF_DEVICES.split(devices)
+        return self.listed.write(head, {**dict.fromkeys(gone), **rows})
 
     def put_image(self, data: bytes) -> str:
-        """Store a signed image; return its digest."""
+        """Store a signed image or a firmware; return its digest."""
         digest = sha256(data)
-        self._store.put(Key(f"{self._root}images/{digest}.tmi"), data)
+        self._store.put(self._image(digest), data)
         return digest
 
     def image(self, digest: str) -> bytes:
-        """Return a signed image."""
-        return self._store.get(Key(f"{self._root}images/{digest}.tmi"))
+        """Return a signed image or a firmware."""
+        return self._store.get(self._image(digest))
 
     def next_number(self) -> int:
-        """Return a number that no rollout has had, not even one whose order was deleted."""
-        seen = (int(info.key.path.split("/")[-2]) for info in self._versions("status/"))
-        return max([0, *seen, *self.inbox().rollouts]) + 1
+        """Return a number that no rollout has had, not even one that was deleted."""
+        # In this order, a rollout that is being deleted is found in at least one place.
+        ordered = self.inbox().rollouts
+        seen = (int(i.key.path.split("/")[-2]) for i in self._store.list(f"{self._root}status/"))
+        deleted = (_numbers(info)[0] for info in self._store.list(f"{self._root}deleted/"))
+        return max([0, *ordered, *seen, *deleted]) + 1
 
     def place_order(self, order: RolloutOrder) -> bool:
         """Store an order; False if another has taken its number."""
@@ -123,83 +184,65 @@ class FleetStore:
 
     def order(self, rollout: int) -> RolloutOrder:
         """Return the order with this number. Raises ObjectNotFound."""
-        return self._read(self._entry(rollout, 0), RolloutOrder)
+        key = self._entry(rollout, 0)
+        return parsed(key, self._store.get(key), RolloutOrder)
 
     def add_command(self, rollout: int, command: Command) -> int:
         """Store a rollout's next command; return its number."""
-        for _ in range(_TRIES):
-            number = self.inbox().rollouts[rollout] + 1
+        for _ in range(TRIES):
+            number = self.inbox().rollouts.get(rollout, 0) + 1
             if self._put(self._entry(rollout, number), RolloutCommand(command=command)):
                 return number
-        raise self._contended(_ROLLOUTS)
+        raise StoreUnavailable(f"too many concurrent writes to {self._root}{_ROLLOUTS}: try again")
 
     def command(self, rollout: int, number: int) -> Command:
         """Return one of a rollout's commands."""
-        return self._read(self._entry(rollout, number), RolloutCommand).command
+        key = self._entry(rollout, number)
+        return parsed(key, self._store.get(key), RolloutCommand).command
+
+    def progress(self, rollout: int) -> PagedDocument[RolloutStatus, DeviceProgress]:
+        """Return a rollout's status; it has no version until a server has seen its order."""
+        folders = (f"{self._root}{part}status/{rollout:010}/" for part in ("", "pages/"))
+        return PagedDocument(self._store, next(folders), next(folders), _OF_STATUS)
 
     def status(self, rollout: int) -> RolloutStatus | None:
-        """Return a rollout's status; None until a server has seen its order."""
-        return self._newest(f"status/{rollout:010}/", RolloutStatus)[1]
+        """Return a rollout's status with all devices; None until a server has seen its order."""
+        document = self.progress(rollout)
+        version = document.current()
+        return _OF_STATUS.join(version.head, dict(document.rows(version))) if version else None
 
-    def write_status(self, status: RolloutStatus) -> None:
-        """Replace a rollout's status."""
-        self._write(f"status/{number_of(status.rollout_id):010}/", status)
+    def write_status(self, status: RolloutStatus, gone: Iterable[str] = ()) -> None:
+        """Store a rollout's state and these of its devices, and remove those `gone`."""
+        head, rows = _OF_STATUS.split(status)
+        self.progress(number_of(status.rollout_id)).write(head, {**dict.fromkeys(gone), **rows})
+
+    def delete_rollout(self, order: RolloutOrder) -> None:
+        """Remove a rollout, and those of its images that no other rollout has."""
+        number, spare = number_of(order.rollout_id), order.digests
+        self._store.put_if_absent(Key(f"{self._root}deleted/{number:010}.json"), b"{}")
+        for info in list(self._store.list(f"{self._root}deleted/"))[:-1]:
+            self._store.delete(info.key)
+        # The status goes after the order, which a server would otherwise carry out anew.
+        for info in reversed(list(self._store.list(f"{self._root}{_ROLLOUTS}{number:010}."))):
+            self._store.delete(info.key)
+        self.progress(number).delete()
+        for info in list(self._store.list(f"{self._root}announced/{number:010}.")):
+            self._store.delete(info.key)
+        with contextlib.suppress(Unreadable):  # that order may have any of the images
+            for other in self.inbox().rollouts:
+                with contextlib.suppress(ObjectNotFound):
+                    spare -= self.order(other).digests
+            for digest in spare:
+                self._store.delete(self._image(digest))
+
+    def _image(self, digest: str) -> Key:
+        return Key(f"{self._root}images/{digest}.tmi")
 
     def _entry(self, rollout: int, number: int) -> Key:
         return Key(f"{self._root}{_ROLLOUTS}{rollout:010}.{number:010}.json")
 
-    def _versions(self, folder: str) -> list[ObjectInfo]:
-        return list(self._store.list(self._root + folder))
-
-    def _version(self, folder: str) -> int:
-        return max((_numbers(info)[0] for info in self._versions(folder)), default=0)
-
-    def _newest(self, folder: str, kind: type[M]) -> tuple[int, M | None]:
-        for _ in range(_TRIES):
-            found = self._versions(folder)
-            if not found:
-                return 0, None
-            try:
-                return _numbers(found[-1])[0], self._read(found[-1].key, kind)
-            except ObjectNotFound:  # newer ones have replaced it
-                continue
-        raise self._contended(folder)
-
-    def _read(self, key: Key, kind: type[M]) -> M:
-        info = self._store.head(key)
-        if info is not None and info.size > _MOST_BYTES:
-            raise Unreadable(f"{key.path} has {info.size:,} bytes; the limit is {_MOST_BYTES:,}")
-        try:
-            return wire.stored(self._store.get(key), kind)
-        except ValidationError as error:
-            raise Unreadable(
-                f"{key.path} cannot be read ({wire.faults(error)}): upgrade tinymlaas if a newer "
-                "version wrote it, else delete it"
-            ) from None
-
     def _put(self, key: Key, document: Model) -> bool:
         return self._store.put_if_absent(key, document.model_dump_json().encode())
-
-    def _write(self, folder: str, document: Model) -> int:
-        for _ in range(_TRIES):
-            number = self._version(folder)
-            if self._supersede(folder, number, document):
-                return number + 1
-        raise self._contended(folder)
-
-    def _supersede(self, folder: str, number: int, document: Model) -> bool:
-        """Write the version after `number`, and keep version `number`.
-
-        A listing is not a snapshot: one that misses the new version must still find the old one.
-        """
-        if not self._put(Key(f"{self._root}{folder}{number + 1:010}.json"), document):
-            return False
-        for info in self._versions(folder)[:-2]:
-            self._store.delete(info.key)
-        return True
-
-    def _contended(self, folder: str) -> StoreUnavailable:
-        return StoreUnavailable(f"too many concurrent writes to {self._root}{folder}: try again")
 
 
 def _numbers(info: ObjectInfo) -> list[int]:

@@ -24,6 +24,8 @@
     fleets/<tenant>/status/<rollout>/<n>.json       a rollout's status, by the device server
     fleets/<tenant>/announced/<rollout>.<state>     empty: this end of a rollout was published
     webhooks/<tenant>/<id>/webhook.json             a webhook and its secret; also failure.json
+    fleets/<tenant>/pages/<document>/<n>.<id>.jsonl  rows of these three, where they are many
+    fleets/<tenant>/deleted/<rollout>.json          the last rollout that was deleted
 
 A worker writes results that are not content-addressed under its own pool's name. They cannot be
 checked, so no other pool may write them. Without a farm, all candidates share one pool.
@@ -55,6 +57,7 @@ _SEGMENT = (
     rf"tenants/{TENANT}/history/[a-z0-9-]{{1,40}}/(\d{{18}})-(\d+)-(\d+)-[0-9a-f]{{12}}\.jsonl"
 )
 _LEDGER = rf"tenants/{TENANT}/usage/(\d{{12}})\.json"
+_PAGE = rf"{_NUMBER}\.[0-9a-f]{{12}}"
 _LAYOUT = tuple(
     re.compile(pattern)
     for pattern in (
@@ -75,7 +78,8 @@ _LAYOUT = tuple(
         _SEGMENT,
         _LEDGER,
         rf"(tenants/{TENANT}/)?modules/{_DIGEST}/images/(?P<sha256>{_DIGEST})\.tmi",
-        rf"{FLEETS}{TENANT}/(inbox/enrolment|devices|status/{_NUMBER})/{_NUMBER}\.json",
+        rf"{FLEETS}{TENANT}/(inbox/enrolment|devices|deleted|status/{_NUMBER})/{_NUMBER}\.json",
+        rf"{FLEETS}{TENANT}/pages/(enrolment|devices|status/{_NUMBER})/{_PAGE}\.jsonl",
         rf"{FLEETS}{TENANT}/inbox/rollouts/{_NUMBER}\.{_NUMBER}\.json",
         rf"{FLEETS}{TENANT}/announced/{_NUMBER}\.[a-z]{{1,16}}",
         rf"{WEBHOOKS}{TENANT}/[0-9a-f]{{16}}/(webhook|failure)\.json",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
@@ -11,8 +12,11 @@ import typer
 from tinymlaas.cli.arguments import JsonOption
 from tinymlaas.cli.fleet_options import ToOption, opened, pairs, share
 from tinymlaas.cli.output import Output
+from tinymlaas.cli.rollout_view import show_field
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.field import FieldReport
 from tinymlaas.system.host import need_linux
+from tinymlaas.system.inputs import read_input
 
 if TYPE_CHECKING:
     from tinymlaas.contract.fleet import DeviceStatus
@@ -29,6 +33,8 @@ LabelOption = Annotated[
     ),
 ]
 
+_TABLE_BYTES = 64 << 20
+
 
 @app.callback()
 def devices() -> None:
@@ -36,11 +42,22 @@ def devices() -> None:
 
 
 @app.command("list")
-def list_devices(to: ToOption = None, as_json: JsonOption = False) -> None:
+def list_devices(
+    to: ToOption = None,
+    limit: Annotated[
+        int | None, typer.Option(min=1, metavar="N", help="List one page of up to N devices.")
+    ] = None,
+    after: Annotated[
+        str | None, typer.Option(metavar="NAME", help="Begin after this device.")
+    ] = None,
+    as_json: JsonOption = False,
+) -> None:
     """List the devices, and the module that each runs."""
     output = Output(as_json)
     with opened(output) as fleet:
-        found = fleet.devices(pairs(to, "--to"))
+        found = fleet.devices(pairs(to, "--to"), after=after, limit=limit)
+        while found.next and not found.devices:
+            found = fleet.devices(pairs(to, "--to"), after=found.next, limit=limit)
     if as_json:
         output.json(found)
     elif found.devices:
@@ -48,8 +65,10 @@ def list_devices(to: ToOption = None, as_json: JsonOption = False) -> None:
             (d.facts.name, _state(d), d.facts.board or d.facts.model, _runs(d), _labels(d))
             for d in found.devices
         )
+        if found.next:
+            output.notices([f"there may be more: add --after {shlex.quote(found.next)}"])
     else:
-        output.line("no device matches" if to else "no device has registered")
+        output.line("no device matches" if to or after else "no device has registered")
 
 
 @app.command("show")
@@ -63,6 +82,9 @@ def show(name: Annotated[str, typer.Argument(metavar="NAME")], as_json: JsonOpti
         return
     reported = device.facts.model_dump(mode="json", exclude_defaults=not device.facts.core)
     lines = {fact: str(value) for fact, value in reported.items() if value is not None}
+    if fault := lines.pop("module_fault", None):
+        lines["gave up"] = f"version {lines.pop('fault_version', 0)}: {fault}"
+    lines["interface"] = lines.pop("module_interface", "")
     lines |= {"labels": _labels(device), "state": _state(device)}
     if device.seen:
         lines["seen"] = f"{datetime.fromtimestamp(device.seen, UTC):%Y-%m-%d %H:%M:%S} UTC"
@@ -70,6 +92,8 @@ def show(name: Annotated[str, typer.Argument(metavar="NAME")], as_json: JsonOpti
         way = ("DTLS" if found.secure else "plain CoAP") + ", queue mode" * found.queue_mode
         lines["address"] = f"{found.address[0]} port {found.address[1]}, {way}"
     output.facts((label, text) for label, text in lines.items() if text)
+    if device.counters is not None:
+        show_field(output, [FieldReport(**dict(device.counters), devices=1)])
 
 
 @app.command("add")
@@ -92,6 +116,53 @@ def add(
         output.columns((name, each.key or known) for name, each in added.devices.items())
 
 
+@app.command("import")
+def import_keys(
+    file: Annotated[
+        Path, typer.Argument(metavar="CSV", readable=False, help="A name and a key on each line.")
+    ],
+    label: LabelOption = None,
+    name_column: Annotated[
+        str | None, typer.Option(metavar="COLUMN", help="Its title or number, if it is not found.")
+    ] = None,
+    key_column: Annotated[
+        str | None, typer.Option(metavar="COLUMN", help="Its title or number, if it is not found.")
+    ] = None,
+    label_column: Annotated[
+        list[str] | None, typer.Option(metavar="COLUMN", help="Keep it as a label; repeatable.")
+    ] = None,
+    key_format: Annotated[
+        str | None, typer.Option(metavar="hex|base64|text", help="How the keys are written.")
+    ] = None,
+    replace: Annotated[
+        bool, typer.Option("--replace", help="Replace the keys of devices that have another.")
+    ] = False,
+    as_json: JsonOption = False,
+) -> None:
+    """Take the pre-shared keys of many devices from a factory's table."""
+    from tinymlaas.client import key_table
+
+    if key_format is not None and key_format.lower() not in tuple(key_table.KeyFormat):
+        raise UsageError(f"--key-format takes hex, base64 or text, not {key_format[:40]!a}")
+    found, understood = key_table.read(
+        read_input(file, "table", _TABLE_BYTES),
+        key_table.Columns(name_column, key_column, label_column or ()),
+        key_table.KeyFormat(key_format.lower()) if key_format else None,
+    )
+    if more := _given(label):
+        found = {
+            n: each.model_copy(update={"labels": each.labels | more}) for n, each in found.items()
+        }
+    output = Output(as_json)
+    output.notices([understood])
+    with opened(output) as fleet:
+        imported = fleet.import_keys(found, replace=replace)
+    if as_json:
+        output.json(imported)
+    else:
+        output.line("keys: " + ", ".join(f"{count:,} {how}" for how, count in imported if count))
+
+
 @app.command("label")
 def label_devices(
     name: Annotated[str, typer.Argument(metavar="NAME", help="A device, or a pattern: 'pump-*'.")],
@@ -100,11 +171,14 @@ def label_devices(
     ],
 ) -> None:
     """Set labels, such as site=oslo, for rollouts to choose devices by."""
+    from tinymlaas.client.errors import UnknownDevice
+
     output = Output()
     with opened(output) as fleet:
-        known = {device.facts.name: device for device in fleet.devices().devices}
-        matching = [each for each, device in known.items() if device.meets([f"name={name}"])]
-        names = [name] if name in known else matching
+        try:
+            names = [fleet.device(name).facts.name]
+        except UnknownDevice:
+            names = [each.facts.name for each in fleet.devices([f"name={name}"]).devices]
         if not names:
             raise UsageError(f"there is no device {name[:120]!a}: see 'tinymlaas devices list'")
         fleet.label(names, _given(labels))

@@ -9,18 +9,21 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from tinymlaas.cli import rollout_view as view
 from tinymlaas.cli.arguments import JsonOption
 from tinymlaas.cli.fleet_options import ToOption, opened, pairs, share
 from tinymlaas.cli.options import job_options
 from tinymlaas.cli.output import Output
 from tinymlaas.contract.errors import Rejection, UsageError
+from tinymlaas.contract.field import Signal
 from tinymlaas.contract.options import Options, flag
 from tinymlaas.contract.patterns import GROUP
-from tinymlaas.contract.quantities import parsed, positive_seconds
+from tinymlaas.contract.quantities import parsed, positive_seconds, seconds
 from tinymlaas.system.inputs import read_input
 
 if TYPE_CHECKING:
-    from tinymlaas.contract.fleet import RolloutStatus, RolloutSummary
+    from tinymlaas.client.fleet import Fleet
+    from tinymlaas.client.http_fleet import HttpFleet
 
 app = typer.Typer(
     help="Roll a module out to many devices.", no_args_is_help=True, add_completion=False
@@ -29,7 +32,6 @@ app = typer.Typer(
 RolloutId = Annotated[str, typer.Argument(metavar="ROLLOUT", help="The id that 'start' printed.")]
 _IMAGE_BYTES = 64 << 20
 _THEN = "20%,100%"
-_NAMED = 3  # devices for each reason
 
 
 @app.callback()
@@ -41,22 +43,62 @@ def rollout() -> None:
 @job_options("compiler", "objective", "calibration")
 def start(
     files: Annotated[
-        list[Path],
+        list[Path] | None,
         typer.Argument(
             metavar="MODEL", readable=False, help="An ONNX or TFLite file, or images (.tmi)."
         ),
-    ],
+    ] = None,
+    firmware: Annotated[
+        Path | None,
+        typer.Option(
+            metavar="FILE", readable=False, help="Send a firmware (MCUboot's, or opaque) instead."
+        ),
+    ] = None,
+    firmware_version: Annotated[
+        str | None,
+        typer.Option(metavar="TEXT", help="What devices report once they run the firmware."),
+    ] = None,
     to: ToOption = None,
     canary: Annotated[str, typer.Option(metavar="5", help="The first devices: 5, or 1%.")] = "1",
     then: Annotated[
         str, typer.Option(metavar="20%,100%", help="The total after each further group.")
     ] = _THEN,
     stop_at: Annotated[
-        str, typer.Option(metavar="2%", help="Roll back if more than this share fails.")
+        str, typer.Option(metavar="2%", help="Give up if it fails on more than this share.")
     ] = "2%",
+    min_failed: Annotated[
+        int, typer.Option(min=1, metavar="N", help="Give up only once it has failed on so many.")
+    ] = 1,
+    on_failure: Annotated[
+        str, typer.Option(metavar="back|pause", help="Then roll back, or wait for your decision.")
+    ] = "back",
+    soak: Annotated[
+        str, typer.Option(metavar="1h", help="Watch each group for this long before going on.")
+    ] = "0s",
+    approve: Annotated[
+        bool,
+        typer.Option("--approve", help="Wait for 'rollout approve' before each further group."),
+    ] = False,
+    worse: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="'time=20% …'",
+            help="By how much it may be worse than the former version, or 'off': errors, crashes, "
+            "resets, time, saturated, confidence, classes.",
+        ),
+    ] = None,
+    done_at: Annotated[
+        str, typer.Option(metavar="80%", help="The share that must have it for a success.")
+    ] = "80%",
+    change_interface: Annotated[
+        bool,
+        typer.Option("--change-interface", help="Allow other inputs and outputs than so far."),
+    ] = False,
     timeout: Annotated[
         str,
-        typer.Option(metavar="15m", help="Fail an update that makes no progress for this long."),
+        typer.Option(
+            metavar="15m", help="Postpone an update that makes no progress for this long."
+        ),
     ] = "15m",
     at_once: Annotated[
         int, typer.Option(min=1, max=2000, metavar="N", help="Devices updated at a time.")
@@ -66,8 +108,14 @@ def start(
     as_json: JsonOption = False,
 ) -> None:
     """Compile a model for each class of devices, sign it, and bring it to them."""
-    from tinymlaas.contract.fleet import RolloutPlan
+    from tinymlaas.contract.fleet import OnFailure, RolloutPlan
 
+    if bool(files) == bool(firmware):
+        raise UsageError("give a model, images (.tmi), or --firmware FILE")
+    if firmware_version is not None and not firmware:
+        raise UsageError("--firmware-version needs --firmware")
+    if on_failure.lower() not in tuple(OnFailure):
+        raise UsageError(f"--on-failure takes back or pause, not {on_failure[:40]!a}")
     options = options.checked(flag)
     plan = RolloutPlan(
         to=pairs(to, "--to"),
@@ -75,12 +123,24 @@ def start(
         stop_at=share(stop_at, "--stop-at"),
         timeout=parsed(positive_seconds, timeout, "--timeout"),
         at_once=at_once,
+        soak=parsed(seconds, soak, "--soak"),
+        approve=approve,
+        on_failure=OnFailure(on_failure.lower()),
+        min_failed=min_failed,
+        done_at=share(done_at, "--done-at"),
+        worse=_limits(worse),
+        change_interface=change_interface,
     )
     output = Output(as_json)
+    files = files or []
+    ready_made = all(path.suffix.lower() == ".tmi" for path in files)
+    if ready_made and options != Options():
+        raise UsageError("--compiler, --objective and --calibration need a model")
     with opened(output) as fleet:
-        if all(path.suffix.lower() == ".tmi" for path in files):
-            if options != Options():
-                raise UsageError("--compiler, --objective and --calibration need a model")
+        if firmware:
+            data = read_input(firmware, "firmware", _IMAGE_BYTES)
+            order = fleet.start_firmware(data, plan, name=firmware.name, version=firmware_version)
+        elif ready_made:
             images = [read_input(path, "image", _IMAGE_BYTES) for path in files]
             order = fleet.start_images(images, plan)
         elif len(files) > 1 or files[0].suffix.lower() == ".zip":
@@ -103,40 +163,47 @@ def start(
 
 @app.command("status")
 def status(rollout_id: RolloutId, as_json: JsonOption = False) -> None:
-    """Show a rollout's state, and why devices have failed."""
+    """Show a rollout's state, why devices have failed, and what they have counted."""
     output = Output(as_json)
     with opened(output) as fleet:
-        _show(output, fleet.status(rollout_id))
+        view.show(output, fleet.status(rollout_id, limit=_limit(as_json)))
 
 
 @app.command("watch")
 def watch(rollout_id: RolloutId) -> None:
-    """Follow a rollout to its end; fail unless it is done."""
-    output = Output()
+    """Follow a rollout to its end; fail unless it is done, and enough devices have it."""
+    output, last = Output(), None
     with opened(output) as fleet:
-        found = fleet.status(rollout_id)
+        found = fleet.status(rollout_id, limit=0)
         output.notices(fleet.remarks)  # now: without a server the wait has no end
         fleet.remarks.clear()
-        for found in fleet.watch(rollout_id):
-            output.line(f"{found.state:<12}{_counts(found)}")
-    _show_reasons(output, found)
-    if found.state != "done":
-        raise Rejection(f"rollout {found.rollout_id} is {found.state}")
+        for found in fleet.watch(rollout_id, limit=0):
+            if last != (last := view.state_lines(found)):
+                for line in last:
+                    output.line(line)
+    view.show_details(output, found)
+    if (problem := view.shortfall(found)) is not None:
+        raise Rejection(f"rollout {found.rollout_id} {problem}")
 
 
 @app.command("list")
 def list_rollouts(
     most: Annotated[int, typer.Option(min=1, metavar="N", help="How many to list.")] = 50,
+    after: Annotated[
+        str | None, typer.Option(metavar="ROLLOUT", help="List only older ones than this.")
+    ] = None,
     as_json: JsonOption = False,
 ) -> None:
     """List rollouts, the newest first."""
     output = Output(as_json)
     with opened(output) as fleet:
-        found = fleet.rollouts(most)
+        found = fleet.rollouts(most, after=after)
     if as_json:
         output.json(found)
     elif found.rollouts:
-        output.columns((each.rollout_id, each.state, _counts(each)) for each in found.rollouts)
+        output.columns((each.rollout_id, each.state, view.counts(each)) for each in found.rollouts)
+        if len(found.rollouts) == most:
+            output.notices([f"there may be more: add --after {found.rollouts[-1].rollout_id}"])
     else:
         output.line("there are no rollouts")
 
@@ -149,8 +216,17 @@ def pause(rollout_id: RolloutId, as_json: JsonOption = False) -> None:
 
 @app.command("resume")
 def resume(rollout_id: RolloutId, as_json: JsonOption = False) -> None:
-    """Continue a rollout that was paused or stopped."""
+    """Continue a rollout, accepting what has halted it, and try its excluded devices again."""
     _steer(rollout_id, "resume", as_json)
+
+
+@app.command("approve")
+def approve_group(rollout_id: RolloutId, as_json: JsonOption = False) -> None:
+    """Let the next group of a rollout start, which was started with --approve."""
+    output = Output(as_json)
+    with opened(output) as fleet:
+        _check_approval(fleet, rollout_id)
+        view.show(output, fleet.steer(rollout_id, "resume", limit=_limit(as_json)))
 
 
 @app.command("stop")
@@ -165,31 +241,47 @@ def back(rollout_id: RolloutId, as_json: JsonOption = False) -> None:
     _steer(rollout_id, "back", as_json)
 
 
+@app.command("delete")
+def delete(
+    rollout_ids: Annotated[list[str], typer.Argument(metavar="ROLLOUT…", help="Their ids.")],
+) -> None:
+    """Delete rollouts that have ended: devices keep their module, but no other gets it."""
+    output = Output()
+    with opened(output) as fleet:
+        for rollout_id in dict.fromkeys(rollout_ids):
+            output.line(f"deleted {fleet.delete(rollout_id).rollout_id}")
+
+
 def _steer(rollout_id: str, command: str, as_json: bool) -> None:
     output = Output(as_json)
     with opened(output) as fleet:
-        _show(output, fleet.steer(rollout_id, command))
+        view.show(output, fleet.steer(rollout_id, command, limit=_limit(as_json)))
 
 
-def _show(output: Output, found: RolloutStatus) -> None:
-    if output.as_json:
-        output.json(found)
-        return
-    output.line(f"{found.state:<12}{_counts(found)}")
-    _show_reasons(output, found)
+def _limit(as_json: bool) -> int | None:
+    return None if as_json else 0
 
 
-def _show_reasons(output: Output, found: RolloutStatus) -> None:
-    if found.going_back:
-        output.line(f"rolled back {found.going_back}")
-    for reason, count in found.reasons.items():
-        names = sorted(name for name, each in found.progress.items() if each.reason == reason)
-        more = f" and {count - _NAMED:,} more" if count > _NAMED else ""
-        output.line(f"{', '.join(names[:_NAMED])}{more}: {reason}")
+def _check_approval(fleet: Fleet | HttpFleet, rollout_id: str) -> None:
+    found = fleet.status(rollout_id, limit=0)
+    if found.detail is None or found.detail.hold != "approval":
+        raise UsageError(
+            f"{found.rollout_id} is not waiting for approval: see 'tinymlaas rollout status "
+            f"{found.rollout_id}'"
+        )
 
 
-def _counts(found: RolloutSummary) -> str:
-    return ", ".join(f"{count:,} {step}" for step, count in found.devices if count) or "no device"
+def _limits(texts: list[str] | None) -> dict[Signal, float | None]:
+    limits: dict[Signal, float | None] = {}
+    for pair in pairs(texts, "--worse"):
+        name, _, value = pair.lower().partition("=")
+        if name not in tuple(Signal):
+            raise UsageError(f"--worse takes {', '.join(Signal)}, not {name[:40]!a}")
+        if name == Signal.TIME and re.fullmatch(r"[0-9]{3,6}\s*%", value):  # several times as slow
+            limits[Signal.TIME] = int(value[:-1]) / 100
+        else:
+            limits[Signal(name)] = None if value == "off" else share(value, f"--worse {name}")
+    return limits
 
 
 def _groups(canary: str, then: str) -> tuple[str, ...]:

@@ -17,7 +17,9 @@ from tinymlaas.contract.fleet import (
     Command,
     DeviceList,
     DeviceStatus,
+    Enrolled,
     Enrolment,
+    ImportedKeys,
     RolloutList,
     RolloutOrder,
     RolloutPlan,
@@ -32,7 +34,9 @@ from tinymlaas.contract.options import Samples
 
 _OF_A_DEVICE: Errors = {HTTPStatus.NOT_FOUND: UnknownDevice}
 _OF_A_ROLLOUT: Errors = {HTTPStatus.NOT_FOUND: UnknownRollout}
-_MOST_LISTED = 200
+_MOST_LISTED, _LARGEST_PAGE = 200, 1000
+_WHOLE_BYTES = 512 << 20  # of a list of all devices
+_KEYS_AT_ONCE_BYTES = 7 << 20  # the API takes 8 MiB
 
 
 class HttpFleet:
@@ -42,10 +46,14 @@ class HttpFleet:
         """Send nothing yet; `remarks` gets lines that the user should read."""
         self._requests, self._maker, self.remarks = requests, maker, remarks
 
-    def devices(self, to: Sequence[str] = ()) -> DeviceList:
+    def devices(
+        self, to: Sequence[str] = (), *, after: str | None = None, limit: int | None = None
+    ) -> DeviceList:
         """See `Fleet.devices`."""
-        answer = self._requests.call("GET", f"/v1/devices?{urlencode({'to': to}, doseq=True)}")
-        return self._requests.parsed(answer, DeviceList)
+        path = "/v1/devices" + _query(to=to or None, after=after, limit=_page(limit))
+        return self._requests.parsed(
+            self._requests.call("GET", path, limit=_WHOLE_BYTES), DeviceList
+        )
 
     def device(self, name: str) -> DeviceStatus:
         """See `Fleet.device`."""
@@ -55,9 +63,23 @@ class HttpFleet:
     def add(
         self, names: Sequence[str], labels: Mapping[str, str] | None = None, key: str | None = None
     ) -> Enrolment:
-        """See `Fleet.add`."""
+        """See `Fleet.add`; a key that a device had already is returned empty."""
         body = _json(names=names, labels=dict(labels or {}), key=key)
         return self._requests.parsed(self._requests.call("POST", "/v1/devices", body), Enrolment)
+
+    def import_keys(
+        self, devices: Mapping[str, Enrolled], *, replace: bool = False
+    ) -> ImportedKeys:
+        """See `Fleet.import_keys`; more than 7 MiB are sent in parts, each of them all or none."""
+        body = _json(devices={n: each.model_dump() for n, each in devices.items()}, replace=replace)
+        if len(devices) == 1 or sum(map(len, body.pieces)) <= _KEYS_AT_ONCE_BYTES:
+            answer = self._requests.call("PATCH", "/v1/devices", body)
+            return self._requests.parsed(answer, ImportedKeys)
+        items, half = list(devices.items()), len(devices) // 2
+        parts = [
+            self.import_keys(dict(each), replace=replace) for each in (items[:half], items[half:])
+        ]
+        return ImportedKeys(**{name: count + getattr(parts[1], name) for name, count in parts[0]})
 
     def label(self, names: Sequence[str], labels: Mapping[str, str]) -> None:
         """See `Fleet.label`."""
@@ -84,7 +106,8 @@ class HttpFleet:
         """See `Fleet.start`."""
         plan = plan or RolloutPlan()
         arguments = {"compiler": compiler, "objective": objective, "calibration": calibration}
-        made = self._maker.make(model, chosen_devices(self.devices(plan.to), plan), arguments, say)
+        chosen = chosen_devices(self.devices(plan.to).devices, plan)
+        made = self._maker.make(model, chosen, arguments, say)
         later = (each.version + 1 for each in self.rollouts(_MOST_LISTED).rollouts)
         version = max([int(time.time()), *(each for each in later if each < 1 << 32)])
         return self.start_images([self._maker.signed(each, version) for each in made], plan)
@@ -92,37 +115,78 @@ class HttpFleet:
     def start_images(self, files: Sequence[bytes], plan: RolloutPlan | None = None) -> RolloutOrder:
         """See `Fleet.start_images`."""
         fields = {"plan": (plan or RolloutPlan()).model_dump_json()}
-        body = form(fields, (("images", "image.tmi", data) for data in files))
-        answer = self._requests.call("POST", "/v1/rollouts", body, repeatable=False)
-        started = self._requests.parsed(answer, RolloutStatus).rollout_id
-        answer = self._requests.call("GET", _rollout(started, "/order"), errors=_OF_A_ROLLOUT)
+        return self._start(form(fields, (("images", "image.tmi", data) for data in files)))
+
+    def start_firmware(
+        self,
+        file: bytes,
+        plan: RolloutPlan | None = None,
+        *,
+        name: str = "firmware",
+        version: str | None = None,
+    ) -> RolloutOrder:
+        """See `Fleet.start_firmware`."""
+        fields = {"plan": (plan or RolloutPlan()).model_dump_json()}
+        fields |= {} if version is None else {"firmware_version": version}
+        return self._start(form(fields, [("firmware", name, file)]))
+
+    def status(
+        self, rollout_id: str, *, after: str | None = None, limit: int | None = None
+    ) -> RolloutStatus:
+        """See `Fleet.status`."""
+        return self._status("GET", _rollout(rollout_id, _query(after=after, limit=_page(limit))))
+
+    def order(self, rollout_id: str) -> RolloutOrder:
+        """See `Fleet.order`."""
+        answer = self._requests.call("GET", _rollout(rollout_id, "/order"), errors=_OF_A_ROLLOUT)
         return self._requests.parsed(answer, RolloutOrder)
 
-    def status(self, rollout_id: str) -> RolloutStatus:
-        """See `Fleet.status`."""
-        answer = self._requests.call("GET", _rollout(rollout_id), errors=_OF_A_ROLLOUT)
-        return self._requests.parsed(answer, RolloutStatus)
-
-    def watch(self, rollout_id: str, timeout: float | None = None) -> Iterator[RolloutStatus]:
+    def watch(
+        self, rollout_id: str, timeout: float | None = None, *, limit: int | None = None
+    ) -> Iterator[RolloutStatus]:
         """See `Fleet.watch`."""
         path, last = _rollout(rollout_id, "/events"), None
         unfinished = f"rollout {rollout_id} has not ended yet"
         for _ in follow(self._requests, path, _OF_A_ROLLOUT, timeout, unfinished):
-            status = self.status(rollout_id)  # an event has only the summary
+            status = self.status(rollout_id, limit=limit)  # an event has only the summary
             if status.summary() != last:
                 last = status.summary()
                 yield status
 
-    def rollouts(self, most: int = 50) -> RolloutList:
+    def rollouts(self, most: int = 50, *, after: str | None = None) -> RolloutList:
         """See `Fleet.rollouts`."""
-        answer = self._requests.call("GET", f"/v1/rollouts?limit={min(most, _MOST_LISTED)}")
-        return self._requests.parsed(answer, RolloutList)
+        path = "/v1/rollouts" + _query(limit=min(most, _MOST_LISTED), after=after)
+        return self._requests.parsed(self._requests.call("GET", path), RolloutList)
 
-    def steer(self, rollout_id: str, command: Command | str) -> RolloutStatus:
+    def steer(
+        self, rollout_id: str, command: Command | str, *, limit: int | None = None
+    ) -> RolloutStatus:
         """See `Fleet.steer`."""
-        path, body = _rollout(rollout_id, "/commands"), _json(command=str(command))
-        answer = self._requests.call("POST", path, body, errors=_OF_A_ROLLOUT)
+        path = _rollout(rollout_id, "/commands" + _query(limit=_page(limit)))
+        return self._status("POST", path, _json(command=str(command)))
+
+    def delete(self, rollout_id: str) -> RolloutOrder:
+        """See `Fleet.delete`."""
+        answer = self._requests.call("DELETE", _rollout(rollout_id, "/order"), errors=_OF_A_ROLLOUT)
+        return self._requests.parsed(answer, RolloutOrder)
+
+    def _start(self, body: Body) -> RolloutOrder:
+        path = "/v1/rollouts"
+        answer = self._requests.call("POST", path, body, repeatable=False, limit=_WHOLE_BYTES)
+        return self.order(self._requests.parsed(answer, RolloutStatus).rollout_id)
+
+    def _status(self, method: str, path: str, body: Body | None = None) -> RolloutStatus:
+        answer = self._requests.call(method, path, body, errors=_OF_A_ROLLOUT, limit=_WHOLE_BYTES)
         return self._requests.parsed(answer, RolloutStatus)
+
+
+def _page(limit: int | None) -> int | None:
+    return limit and min(limit, _LARGEST_PAGE)
+
+
+def _query(**values: object) -> str:
+    given = {name: value for name, value in values.items() if value is not None}
+    return f"?{urlencode(given, doseq=True, errors='replace')}" if given else ""
 
 
 def _device(name: str) -> str:

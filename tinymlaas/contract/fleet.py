@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from enum import StrEnum
 from fnmatch import fnmatchcase
-from typing import Annotated, ClassVar, Literal
+from typing import Annotated, ClassVar, Literal, Self
 
-from pydantic import Field
+from pydantic import Field, model_validator
 
+from tinymlaas.contract.additions import Fields
 from tinymlaas.contract.base import Model, added
 from tinymlaas.contract.device import FloatAbi, Fpu, Mve
-from tinymlaas.contract.messages import Event
+from tinymlaas.contract.field import Counters, FieldReport, Signal
+from tinymlaas.contract.messages import ExtendedEvent
 from tinymlaas.contract.patterns import GROUP, ROLLOUT
 
 MOST_DEVICES = 100_000
@@ -20,6 +23,33 @@ HEARTBEAT_SECONDS = 30.0
 KEPT_SECONDS = 90 * 86_400
 """A device that is offline for this long is forgotten, unless it has a key or labels."""
 ABSENT_SECONDS = 3 * HEARTBEAT_SECONDS
+FIRMWARE_OBJECT = 5
+_LONGEST_TEXT = 120  # that a device reports
+
+
+class Fault(StrEnum):
+    """Why a device has given up a module, in the order of the agent's numbers."""
+
+    NONE = "none"
+    SELF_TEST = "self-test"
+    CRASHED = "crashed"
+    ERRORS = "errors"
+    REJECTED = "rejected"
+    INTERFACE = "interface"
+    STACK = "stack"
+    FLASH = "flash"
+    DAMAGED = "damaged"
+    RESETS = "resets"
+
+
+MODULE_FAULTS = {
+    Fault.SELF_TEST: "the module failed its self-test",
+    Fault.CRASHED: "the module crashed on trial",
+    Fault.ERRORS: "the module returned errors on trial",
+    Fault.REJECTED: "the firmware rejected the module on trial",
+    Fault.RESETS: "the device kept resetting while the module was on trial",
+}
+"""The faults that count against a module, with their reasons."""
 
 
 class DeviceFacts(Model):
@@ -27,6 +57,8 @@ class DeviceFacts(Model):
 
     `arena_bytes` and `slot_bytes` are its RAM and flash for a module. `module` and `version` say
     what it runs. `newest` is the highest version that it has ever run: it accepts only higher ones.
+    `built_for` and `module_interface` are the inputs and outputs that its firmware expects and that
+    its module has. It gave up the module with `fault_version` for `module_fault`.
     """
 
     name: str
@@ -49,6 +81,26 @@ class DeviceFacts(Model):
     module: str = ""
     version: int = 0
     newest: int = 0
+    built_for: str = added("")
+    module_interface: str = added("")
+    stack_bytes: int = added(0)
+    on_trial: bool = added(False)
+    module_fault: Fault = added(Fault.NONE)
+    fault_version: int = added(0)
+
+    @property
+    def hardware(self) -> str:
+        """Its maker, model and board, which decide what firmware it can run."""
+        return " ".join(filter(None, (self.maker, self.model, self.board)))
+
+    def fault_with(self, version: int) -> Fault:
+        """Return why it has given up the module with this version, if it has."""
+        return self.module_fault if self.fault_version == version else Fault.NONE
+
+    def accepts(self, version: int) -> bool:
+        """Return whether the version is new to it, or is one that it lost to a damaged slot."""
+        lost = self.fault_with(version) is Fault.DAMAGED and self.version < version
+        return lost or self.newest < version
 
 
 class Registration(Model):
@@ -70,6 +122,7 @@ class DeviceStatus(Model):
     online: bool = False
     seen: float = 0.0
     registration: Registration | None = None
+    counters: Counters | None = added(None)
 
     def meets(self, conditions: Iterable[str]) -> bool:
         """Return whether it meets all conditions ``NAME=PATTERN,…`` on facts or labels.
@@ -90,11 +143,15 @@ class DeviceStatus(Model):
 
 
 class DeviceList(Model):
-    """All devices, as `server` knew them at the time `written`. `server` is empty once it stops."""
+    """Devices, as `server` knew them at the time `written`. `server` is empty once it stops.
+
+    In a page that is not the last, `next` is the name after which the next page begins.
+    """
 
     written: float = 0.0
     server: str = ""
     devices: tuple[DeviceStatus, ...] = ()
+    next: str | None = added(None)
 
 
 class Enrolled(Model):
@@ -111,6 +168,14 @@ class Enrolment(Model):
     removed: dict[str, float] = added({})
 
 
+class ImportedKeys(Model):
+    """How many devices got their first key, got another one, or had theirs already."""
+
+    added: int = 0
+    replaced: int = 0
+    unchanged: int = 0
+
+
 class RolloutImage(Model):
     """The image for one class of devices; `digest` is that of its signed file."""
 
@@ -121,6 +186,8 @@ class RolloutImage(Model):
     bytes: int
     arena_bytes: int
     digest: Annotated[str, Field(pattern=r"^[0-9a-f]{64}$")]
+    interface: str = added("")
+    stack_bytes: int = added(0)
 
     @property
     def extensions(self) -> tuple[int, int, int]:
@@ -132,13 +199,64 @@ def _extensions(of: RolloutImage | DeviceFacts) -> tuple[int, int, int]:
     return tuple(Mve).index(of.mve), tuple(Fpu).index(of.fpu), int(of.dsp)
 
 
+class RolloutFirmware(Model):
+    """A firmware's file. Devices that run it report `version`, if that is known.
+
+    `hardware` and `replaces` are the kinds and the firmwares of the devices at the rollout's start.
+    """
+
+    digest: Annotated[str, Field(pattern=r"^[0-9a-f]{64}$")]
+    bytes: int
+    version: str = ""
+    hardware: tuple[str, ...] = ()
+    replaces: tuple[str, ...] = ()
+
+    def is_run_by(self, facts: DeviceFacts) -> bool:
+        """Return whether a device reports this version, as ``1.2.0``, ``v1.2`` or ``1.2.0+0``."""
+        numbers = _numbers(self.version)
+        alike = numbers is not None and numbers == _numbers(facts.firmware)
+        return alike or (bool(self.version) and facts.firmware == self.version)
+
+    def obstacle(self, device: DeviceStatus) -> str:
+        """Return why a device must not get the firmware; empty if it may."""
+        facts, registration = device.facts, device.registration
+        if registration is not None and FIRMWARE_OBJECT not in registration.objects:
+            return "it cannot update its firmware: it has no LwM2M object 5"
+        if facts.hardware not in self.hardware:
+            return f"the rollout was not started for its hardware ({facts.hardware})"
+        its, ours = _numbers(facts.firmware), _numbers(self.version)
+        if facts.firmware not in self.replaces and (its is None or ours is None or its > ours):
+            return f"its firmware {facts.firmware} may be newer: start a new rollout to replace it"
+        return ""
+
+
+def _numbers(version: str) -> list[int] | None:
+    if not re.fullmatch(r"[vV]?[0-9]{1,10}(\.[0-9]{1,10})*(\+[0-9]{1,10})?", version):
+        return None
+    release, _, build = version.lstrip("vV").partition("+")
+    parts = release.split(".")
+    return [*map(int, parts), *[0] * (4 - len(parts)), int(build or 0)]
+
+
+class OnFailure(StrEnum):
+    """What a rollout does when its module has failed on too many devices."""
+
+    BACK = "back"
+    PAUSE = "pause"
+
+
 class RolloutPlan(Model):
     """Which devices a rollout is for, and how it proceeds.
 
     `to` are conditions (`DeviceStatus.meets`). Each of `groups` is the total number of devices
-    updated by the end of that group, as ``5`` or ``20%``. The rollout is rolled back when more than
-    the share `stop_at` of the started devices have failed. A device fails if it is silent for
-    `timeout` seconds during its update. At most `at_once` devices are updated at a time.
+    updated by the end of that group, as ``5`` or ``20%``. Each group is then watched for `soak`
+    seconds and, with `approve`, waits for the command ``resume``. At most `at_once` devices are
+    updated at a time. An update that makes no progress for `timeout` seconds is postponed.
+
+    `on_failure` applies when the module has failed on more than the share `stop_at` of the started
+    devices, and on at least `min_failed`. `worse` replaces limits of a comparison with the former
+    version; null turns one off. The rollout can be done once the share `done_at` runs the module.
+    `change_interface` allows other inputs and outputs than those of a device's present module.
     """
 
     to: tuple[str, ...] = ()
@@ -148,15 +266,54 @@ class RolloutPlan(Model):
     stop_at: Annotated[float, Field(ge=0, le=1)] = 0.02
     timeout: Annotated[float, Field(gt=0, allow_inf_nan=False)] = 900.0
     at_once: Annotated[int, Field(ge=1, le=2000)] = 250
+    soak: Annotated[float, Field(ge=0, allow_inf_nan=False)] = added(0.0)
+    approve: bool = added(False)
+    on_failure: OnFailure = added(OnFailure.BACK)
+    min_failed: Annotated[int, Field(ge=1)] = added(1)
+    done_at: Annotated[float, Field(ge=0, le=1)] = added(0.8)
+    worse: dict[Signal, Annotated[float, Field(ge=0, allow_inf_nan=False)] | None] = added({})
+    change_interface: bool = added(False)
 
 
 class RolloutOrder(RolloutPlan):
-    """A plan with its images, which all have the same `version`."""
+    """A plan with its images, which all have the same `version`, or else with a `firmware`.
+
+    `devices` is the number of devices that it was for at its start.
+    """
 
     rollout_id: Annotated[str, Field(pattern=rf"^{ROLLOUT}$")]
     model: str
     version: int
-    images: Annotated[tuple[RolloutImage, ...], Field(min_length=1)]
+    images: tuple[RolloutImage, ...]
+    firmware: RolloutFirmware | None = added(None)
+    devices: int = added(0)
+
+    @model_validator(mode="after")
+    def _has_one_content(self) -> Self:
+        if bool(self.images) == bool(self.firmware):
+            raise ValueError("an order has either images or a firmware")
+        return self
+
+    @property
+    def digests(self) -> set[str]:
+        """The digests of its files."""
+        return {self.firmware.digest} if self.firmware else {each.digest for each in self.images}
+
+    def is_run_by(self, facts: DeviceFacts) -> bool:
+        """Return whether a device reports its module or firmware."""
+        return self.firmware.is_run_by(facts) if self.firmware else facts.version == self.version
+
+    def is_for(self, device: DeviceStatus) -> bool:
+        """Return whether a device is chosen and lacks it, whether or not it can take it."""
+        facts = device.facts
+        if self.firmware:
+            known = bool(device.online or facts.hardware or facts.firmware)
+            return known and not self.firmware.is_run_by(facts) and device.meets(self.to)
+        return bool(facts.core) and facts.accepts(self.version) and device.meets(self.to)
+
+    def obstacle_for(self, device: DeviceStatus) -> str:
+        """Return why a device cannot take its module or firmware; empty if it can."""
+        return self.firmware.obstacle(device) if self.firmware else self.obstacle(device.facts)
 
     def image_for(self, facts: DeviceFacts) -> RolloutImage | None:
         """Return the image that makes the most of a device's core, or None if it can run none."""
@@ -171,7 +328,7 @@ class RolloutOrder(RolloutPlan):
 
     def obstacle(self, facts: DeviceFacts) -> str:
         """Return why a device cannot take the module; empty if it can."""
-        if facts.newest >= self.version:
+        if not facts.accepts(self.version):
             return (
                 f"it has already run version {facts.newest}, and refuses lower ones: start a new "
                 "rollout"
@@ -183,7 +340,22 @@ class RolloutOrder(RolloutPlan):
             return f"the image has {image.bytes:,} bytes, but its slots hold {facts.slot_bytes:,}"
         if image.arena_bytes > facts.arena_bytes:
             return f"the arena needs {image.arena_bytes:,} bytes, but it has {facts.arena_bytes:,}"
-        return ""
+        if 0 < facts.stack_bytes < image.stack_bytes:
+            return f"the stack needs {image.stack_bytes:,} bytes, but it has {facts.stack_bytes:,}"
+        return self._other_interface(image.interface[:_LONGEST_TEXT], facts)
+
+    def _other_interface(self, interface: str, facts: DeviceFacts) -> str:
+        if not interface or facts.built_for in ("*", interface):
+            return ""
+        has = f"the module's inputs and outputs are {interface}"
+        if facts.built_for:
+            return f"{has}, but its firmware was built for {facts.built_for}: update that first"
+        if self.change_interface or facts.module_interface in ("", interface):
+            return ""
+        return (
+            f"{has}, but it runs one with {facts.module_interface}: give --change-interface if its "
+            "firmware can use both"
+        )
 
 
 class Command(StrEnum):
@@ -226,7 +398,9 @@ class DeviceProgress(Model):
     """A device's step, since when, and the `reason` why it failed or cannot go on.
 
     `former` is the version that it ran when its turn came; None until then. `answered` is set once
-    its update has really begun.
+    its update has really begun, and `activated` once the device may be running what it was sent.
+    A failed device is `excluded` if the trouble is its own; it is tried again later. `tries` counts
+    the updates that came to nothing. `before` and `after` are its counters for the two versions.
     """
 
     step: Step = Step.WAITING
@@ -234,16 +408,71 @@ class DeviceProgress(Model):
     reason: str = ""
     former: int | None = None
     answered: bool = False
+    activated: bool = added(False)
+    on_trial: bool = added(False)
+    excluded: bool = added(False)
+    tries: int = added(0)
+    former_firmware: str = added("")
+    before: Counters | None = added(None)
+    after: Counters | None = added(None)
 
 
 class DeviceCounts(Model):
-    """Devices by their step. Those that are rolling back count as `updating`."""
+    """Devices by their step. Those on trial or rolling back count as `updating`."""
 
     waiting: int = 0
     updating: int = 0
     done: int = 0
     failed: int = 0
     back: int = 0
+
+
+class Hold(StrEnum):
+    """What a rollout waits for. One that has `HALTED` itself needs its owner's decision."""
+
+    SOAK = "soak"
+    APPROVAL = "approval"
+    DEVICES = "devices"
+    HALTED = "halted"
+
+
+class RolloutDetail(Model):
+    """More about a rollout; its counts overlap with those by step.
+
+    `running` devices last reported its version. `unreachable` ones are offline, and wait for it or
+    for their rollback. `damaged` counts the slots that had to be written again. `why` explains a
+    `hold`, which is `overdue` once devices have been waited for longer than the plan's timeout. It
+    is `incomplete` while less than the plan's `done_at` of all its devices have it.
+    """
+
+    running: int = 0
+    unreachable: int = 0
+    on_trial: int = 0
+    excluded: int = 0
+    damaged: int = 0
+    hold: Hold | None = None
+    why: str = ""
+    overdue: bool = False
+    incomplete: bool = False
+    firmware: bool = False
+
+
+class Gates(Model):
+    """How far a rollout has been let through.
+
+    The first `cleared` groups have passed their watch. The present hold began at `held`. Failures
+    before the time `accepted`, and the signals `waived`, were accepted by the command ``resume``;
+    `tripped` is the signal that it would waive now. Once `finished`, it never rolls back by itself.
+    """
+
+    cleared: int = 0
+    held: float = 0.0
+    soak_ends: float = 0.0
+    approved: bool = False
+    accepted: float = -1.0
+    tripped: Signal | None = None
+    waived: tuple[Signal, ...] = ()
+    finished: bool = False
 
 
 class RolloutSummary(Model):
@@ -259,13 +488,35 @@ class RolloutSummary(Model):
     going_back: str = ""
     devices: DeviceCounts = DeviceCounts()
     reasons: dict[str, int] = {}
+    detail: RolloutDetail | None = added(None)
+
+    @property
+    def has_ended(self) -> bool:
+        """Whether nothing more happens without a command, or a device that comes back."""
+        detail = self.detail or RolloutDetail()
+        if self.devices.updating:
+            return False
+        if self.state is RolloutState.STOPPED and self.going_back:
+            return bool(detail.hold)  # it still waits for sleeping devices, unless one has failed
+        if self.state in (RolloutState.RUNNING, RolloutState.PAUSED):
+            return detail.overdue or detail.hold is Hold.HALTED
+        return True
 
 
 class RolloutStatus(RolloutSummary):
-    """The state of a rollout and of each device. `commands` counts the commands carried out."""
+    """The state of a rollout and of each device. `commands` counts the commands carried out.
+
+    `field` has the counters of its devices by version, the newest first. `examples` names a few
+    devices for each reason. In a page that is not the last, `next` is the name after which the
+    next page of `progress` begins.
+    """
 
     commands: int = 0
     progress: dict[str, DeviceProgress] = {}
+    field: tuple[FieldReport, ...] = added(())
+    examples: dict[str, tuple[str, ...]] = added({})
+    gates: Gates | None = added(None)
+    next: str | None = added(None)
 
     def summary(self) -> RolloutSummary:
         """Return it without the state of each device."""
@@ -278,9 +529,10 @@ class RolloutList(Model):
     rollouts: tuple[RolloutSummary, ...] = ()
 
 
-class RolloutChanged(Event):
+class RolloutChanged(ExtendedEvent):
     """A rollout's state or its counts have changed. It may be lost; the store has the state."""
 
     TYPE: ClassVar[str] = "tinymlaas.rollout.state.v1"
+    NEWER: ClassVar[Fields] = {"detail": True}
     type: Literal["tinymlaas.rollout.state.v1"] = "tinymlaas.rollout.state.v1"
     data: RolloutSummary

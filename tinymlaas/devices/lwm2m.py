@@ -76,9 +76,16 @@ class Server:
             if not request.observation.cancelled:
                 request.observation.cancel()
 
-    async def execute(self, device: Device, path: str) -> None:
+    async def execute(self, device: Device, path: str, argument: bytes = b"") -> None:
         """Execute a resource."""
-        await self._ask(device, Message(code=Code.POST), path)
+        message = Message(
+            code=Code.POST, payload=argument, content_format=TEXT if argument else None
+        )
+        await self._ask(device, message, path)
+
+    async def clear(self, device: Device, path: str, kind: int) -> None:
+        """Write an empty value to a resource."""
+        await self._ask(device, Message(code=Code.PUT, content_format=kind), path)
 
     async def write(
         self, device: Device, path: str, data: bytes, kind: int, progress: Callable[[], None]

@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 from dataclasses import dataclass
 
-from tinymlaas.contract.fleet import RolloutImage
 from tinymlaas.devices import delta
 from tinymlaas.devices.lwm2m import OPAQUE
 from tinymlaas.storage.fleet_store import FleetStore
@@ -19,7 +18,7 @@ _KEPT_BYTES = 64 << 20
 
 @dataclass(frozen=True)
 class Package:
-    """Bytes for object 9, and their CoAP content format."""
+    """Bytes for object 9 or 5, and their CoAP content format."""
 
     data: bytes
     content_format: int = OPAQUE
@@ -39,9 +38,9 @@ class Packages:
         self._making = asyncio.Lock()
         self._made: RecentValues[tuple[str, str], Package] = RecentValues(_KEPT_BYTES)
 
-    async def get(self, image: RolloutImage, base: RolloutImage | None, version: int) -> Package:
-        """Return `image` for a device that runs `base` as `version`. Raises StoreError."""
-        key = (image.digest, base.digest if base else "")
+    async def get(self, digest: str, base: str = "", version: int = 0) -> Package:
+        """Return the file `digest` for a device with `base` as `version`. Raises StoreError."""
+        key = (digest, base)
         async with self._making:
             found = self._made.get(key)
             if found is None:

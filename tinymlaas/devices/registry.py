@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 
 from aiocoap import error
 
+from tinymlaas.contract.field import Counters
 from tinymlaas.contract.fleet import (
     KEPT_SECONDS,
     MOST_DEVICES,
@@ -19,6 +20,7 @@ from tinymlaas.contract.fleet import (
     DeviceStatus,
     Enrolled,
     Enrolment,
+    Fault,
     Registration,
 )
 from tinymlaas.contract.patterns import DEVICE
@@ -36,7 +38,8 @@ class Device:
     """A device and its address. It is `silent` from an unanswered request until it is heard.
 
     It is `known` once its facts have been read since it registered. `missed` counts the updates
-    that did not begin because it did not answer in time.
+    that did not begin because it did not answer in time. Its module was last asked for at the time
+    `asked`, and is `stale` if the device has reported since.
     """
 
     facts: DeviceFacts
@@ -46,6 +49,9 @@ class Device:
     silent: bool = False
     known: bool = False
     missed: int = 0
+    asked: float = 0.0
+    stale: bool = False
+    counters: Counters | None = None
     reported: asyncio.Event = field(default_factory=asyncio.Event)
 
     @property
@@ -74,14 +80,25 @@ class Device:
 class Registry:
     """All devices by name. `changed` collects the names of those whose status has changed.
 
-    Refusals are raised as aiocoap's errors, which become the answer.
+    `heard` collects those that were seen again. `interfaces` are the inputs and outputs of modules
+    by their versions, for devices that do not report them. Refusals are raised as aiocoap's errors,
+    which become the answer.
     """
 
-    def __init__(self, reported: Callable[[Device], None]) -> None:
-        """Call `reported` with each device that registers or updates its registration."""
+    def __init__(
+        self,
+        reported: Callable[[Device], None],
+        faulted: Callable[[DeviceFacts], None] = lambda _: None,
+    ) -> None:
+        """Call `reported` with each device that registers or updates its registration.
+
+        `faulted` gets the facts of a device that has given up a module.
+        """
         self.devices: dict[str, Device] = {}
         self.changed: set[str] = set()
-        self._reported = reported
+        self.heard: set[str] = set()
+        self.interfaces: dict[int, str] = {}
+        self._reported, self._faulted = reported, faulted
         self._locations: dict[str, Device] = {}
         self._enrolled: Mapping[str, Enrolled] = {}
         self._removed: Mapping[str, float] = {}
@@ -95,6 +112,7 @@ class Registry:
             online=device.online,
             seen=device.seen,
             registration=device.registration,
+            counters=device.counters,
         )
 
     def restore(self, listed: Iterable[DeviceStatus], plain: Port | None) -> None:
@@ -105,6 +123,7 @@ class Registry:
             if name in self.devices or status.seen < self._removed.get(name, 0):
                 continue
             device = self.devices[name] = Device(status.facts, found, seen=status.seen)
+            device.counters = status.counters
             if found is not None:
                 self._locations[found.location] = device
                 if plain and not found.secure and not self._enrolled.get(name, _NOBODY).key:
@@ -183,6 +202,7 @@ class Registry:
         if device.silent:
             self.changed.add(device.facts.name)
         device.seen, device.silent = time.time(), False
+        self.heard.add(device.facts.name)
 
     def unanswered(self, device: Device) -> None:
         """Mark a device as offline until it is next heard from."""
@@ -192,7 +212,16 @@ class Registry:
     def learn(self, device: Device, facts: Mapping[str, object]) -> None:
         """Note facts that were read from a device."""
         if any(getattr(device.facts, name) != value for name, value in facts.items()):
-            device.facts = device.facts.model_copy(update=facts)
+            before, device.facts = device.facts, device.facts.model_copy(update=facts)
+            self.changed.add(device.facts.name)
+            fault = device.facts.module_fault
+            if fault not in (Fault.NONE, before.fault_with(device.facts.fault_version)):
+                self._faulted(device.facts)
+
+    def count(self, device: Device, counters: Counters | None) -> None:
+        """Note counters that were read from a device."""
+        if counters != device.counters:
+            device.counters = counters
             self.changed.add(device.facts.name)
 
     def _may_be(self, name: str, peer: Peer) -> bool:
@@ -209,6 +238,7 @@ class Registry:
             self.changed.add(device.facts.name)
         device.registration, device.peer = registration, peer
         self.answered(device)
+        device.stale = True
         device.reported.set()
         device.reported.clear()
         self._reported(device)

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import heapq
 import socket
 import time
 from collections.abc import Callable, Coroutine
@@ -17,30 +18,40 @@ from tinymlaas.contract.errors import Failure, StoreError
 from tinymlaas.contract.fleet import (
     ABSENT_SECONDS,
     HEARTBEAT_SECONDS,
+    KEPT_SECONDS,
+    DeviceFacts,
     DeviceList,
+    DeviceProgress,
+    RolloutDetail,
     RolloutOrder,
+    RolloutState,
     RolloutStatus,
     RolloutSummary,
     Step,
 )
-from tinymlaas.devices import facts
+from tinymlaas.devices import facts, field
 from tinymlaas.devices.dtls import SecurePort
+from tinymlaas.devices.firmware_update import FirmwareUpdate
 from tinymlaas.devices.lwm2m import Server
 from tinymlaas.devices.packages import Package, Packages
 from tinymlaas.devices.registry import Device, Registry
 from tinymlaas.devices.rollout import Rollout, advance_all
+from tinymlaas.devices.rollout_shelf import Shelf
 from tinymlaas.devices.transport import Port
-from tinymlaas.devices.update import Failed, Update
+from tinymlaas.devices.update import DeviceTrouble, Failed, Update
 from tinymlaas.observability.logs import get_logger
 from tinymlaas.observability.metrics import DeviceMetrics
-from tinymlaas.storage.fleet_store import FleetStore, Unreadable
+from tinymlaas.storage.fleet_store import FleetStore, number_of
 from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound
 
 _TURN_SECONDS = 0.25
 _INBOX_SECONDS = 1.0
 _RETRY_SECONDS = 3.0
-# The documents grow with the fleet, so for a large fleet they are written less often.
-_STATUS_DEVICES_A_SECOND, _LISTED_DEVICES_A_SECOND = 5000, 500
+# Changes are spread over more pages in a large fleet, so there they are collected for longer.
+_STATUS_DEVICES_A_SECOND, _LISTED_DEVICES_A_SECOND, _SEEN_DEVICES_A_SECOND = 5000, 500, 100
+_FIELD_SECONDS, _FIELD_VERSIONS = 2.0, 5
+_POLL_SECONDS, _LONGEST_POLL_SECONDS, _POLLS_A_SOAK = 30.0, 300.0, 4
+_POLLS_AT_ONCE = 100
 _log = get_logger(__name__)
 
 
@@ -56,8 +67,8 @@ class Superseded(Failure):
     """Another server has taken over the fleet."""
 
 
-class _Withdrawn(Exception):
-    """The rollout is being rolled back, so a transfer ends before its module is activated."""
+class _Postponed(Exception):
+    """An update ends before its module is activated, though nothing has failed."""
 
 
 class Service:
@@ -71,7 +82,7 @@ class Service:
         self, store: FleetStore, metrics: DeviceMetrics, announce: Callable[[RolloutSummary], None]
     ) -> None:
         """Do no I/O yet; see `run`."""
-        self.registry = Registry(self._reported)
+        self.registry = Registry(self._reported, self._faulted)
         self.server = Server(self.registry)
         self.problem = "starting"
         self.active_elsewhere = ""
@@ -80,15 +91,16 @@ class Service:
         self._id = ""
         self._secure = SecurePort(metrics.traffic, metrics.handshake)
         self._packages = Packages(store)
-        self._rollouts: dict[int, Rollout] = {}
-        self._announced: dict[str, RolloutSummary] = {}
-        self._unreadable: set[int] = set()
+        self._shelf = Shelf(store, self.registry, metrics.updated)
+        self._stale: set[str] = set()  # have reported while they were being read or updated
+        self._unlisted: set[str] = set()
+        self._unserved: set[str] = set()  # a dormant rollout may have something for them
         self._readers: dict[str, asyncio.Task[None]] = {}
         self._observers: dict[str, asyncio.Task[None]] = {}
         self._updates: dict[str, asyncio.Task[None]] = {}
         self._enrolment = self._list_version = 0
-        self._inbox_read = self._list_written = float("-inf")
-        self._list_changed = False
+        self._inbox_read = self._field_counted = float("-inf")
+        self._list_written = self._changes_listed = self._seen_listed = float("-inf")
 
     async def run(self, addresses: Addresses) -> None:
         """Serve until cancelled.
@@ -120,6 +132,7 @@ class Service:
         finally:
             self._metrics.devices(0, 0)
             self._metrics.rollouts(())
+            self._metrics.field(())
             for tasks in (self._readers, self._observers, self._updates):
                 for task in tasks.values():
                     task.cancel()
@@ -129,8 +142,10 @@ class Service:
     async def _start(self, addresses: Addresses) -> None:
         # Only one process can bind this port, so a restarted server may take over at once.
         self._id = "{} ({} port {})".format(socket.gethostname(), *addresses.secure)
-        before = await self._stand_by()
-        await self._read_inbox()  # the keys, before anybody can register
+        await self._stand_by()
+        before = await asyncio.to_thread(self._store.devices)
+        await asyncio.to_thread(self._store.tidy_enrolment, time.time() - KEPT_SECONDS)
+        await self._read_enrolment((await asyncio.to_thread(self._store.inbox)).enrolment)
         await self._secure.open(self.server.context, *addresses.secure)
         urls, plain = [f"coaps://{self._secure.hostinfo}"], None
         if addresses.plain is not None:
@@ -138,17 +153,19 @@ class Service:
             await plain.open(self.server.context, *addresses.plain)
             urls.append(f"coap://{plain.hostinfo}")
         self.registry.restore(before.devices, plain)
-        await self._write_list()
+        self._unlisted |= self.registry.changed
+        await self._read_inbox()
+        await self._write_list(self._unlisted)
         _log.info("devices can register", urls=urls)
 
-    async def _stand_by(self) -> DeviceList:
-        """Return the list of devices once no other server keeps it up to date."""
+    async def _stand_by(self) -> None:
+        """Return once no other server keeps the list of devices up to date."""
         while True:
             self.last_turn = time.monotonic()
-            found = await asyncio.to_thread(self._store.devices)
+            found = await asyncio.to_thread(self._store.server)
             if found.server in ("", self._id) or time.time() - found.written > ABSENT_SECONDS:
                 self.active_elsewhere = ""
-                return found
+                return
             if found.server != self.active_elsewhere:
                 _log.warning("standby: another server has this fleet", server=found.server)
             self.active_elsewhere = found.server
@@ -160,21 +177,27 @@ class Service:
             with contextlib.suppress(StoreError, Superseded):
                 await asyncio.to_thread(self._check_alone)
                 self._id = ""
-                await self._write_list()
+                self._unlisted |= self.registry.changed
+                await self._write_list(self._unlisted, self.registry.heard)
 
     async def _turn(self) -> None:
         if time.monotonic() - self._inbox_read >= _INBOX_SECONDS:
             await self._read_inbox()
             self.registry.expire(time.time())
-            online = sum(device.online for device in self.registry.devices.values())
-            self._metrics.devices(online, len(self.registry.devices) - online)
-        now, rollouts = time.time(), list(self._rollouts.values())
+            self._count_devices()
         while self.registry.changed:
-            status, self._list_changed = self.registry.status(self.registry.changed.pop()), True
-            for rollout in rollouts:
-                rollout.see(status, now)
+            self._show(self.registry.changed.pop())
+        unserved, self._unserved = self._unserved, set()
+        try:
+            await self._shelf.wake_for(map(self.registry.status, unserved))
+        except StoreError:
+            self._unserved |= unserved
+            raise
+        while self.registry.changed:
+            self._show(self.registry.changed.pop())
+        rollouts = list(self._shelf.loaded.values())
         forward = [rollout for rollout in rollouts if not rollout.going_back]
-        advance_all(rollouts, now, lambda name: self.registry.devices[name].awake)
+        advance_all(rollouts, time.time(), lambda name: self.registry.devices[name].awake)
         self._metrics.rollouts_failed(sum(bool(rollout.going_back) for rollout in forward))
         wanted = {name for rollout in rollouts for name in rollout.under_way}
         for name in self._updates.keys() - wanted:
@@ -183,87 +206,135 @@ class Service:
         for rollout in rollouts:
             for name in rollout.under_way - self._updates.keys():
                 _spawn(self._updates, name, self._update(rollout, name))
+        self._poll(rollouts)
+
+    def _show(self, name: str) -> None:
+        """Tell the rollouts what a device is now."""
+        status, now = self.registry.status(name), time.time()
+        self.registry.changed.discard(name)
+        self._unlisted.add(name)
+        self._unserved.add(name)
+        for rollout in self._shelf.loaded.values():
+            rollout.see(status, now)
+
+    def _count_devices(self) -> None:
+        devices = self.registry.devices.values()
+        online = sum(device.online for device in devices)
+        self._metrics.devices(online, len(devices) - online)
+        pause = max(_FIELD_SECONDS, len(devices) / _SEEN_DEVICES_A_SECOND)
+        if time.monotonic() - self._field_counted > pause:
+            counters = (device.counters for device in devices if device.counters)
+            self._metrics.field(field.by_version(counters, _FIELD_VERSIONS))
+            self._field_counted = time.monotonic()
+
+    def _poll(self, rollouts: list[Rollout]) -> None:
+        """Read the devices whose report came at a bad time, and those that are being watched."""
+        devices, now = self.registry.devices, time.monotonic()
+        due = self._stale = {
+            name for name in self._stale if name in devices and devices[name].stale
+        }
+        for rollout in rollouts:
+            pause = min(rollout.order.soak / _POLLS_A_SOAK or _POLL_SECONDS, _LONGEST_POLL_SECONDS)
+            watched = rollout.watched & devices.keys()
+            due = due | {name for name in watched if now - devices[name].asked > pause}
+        free = (devices[name] for name in due - self._updates.keys() - self._readers.keys())
+        awake = (device for device in free if device.awake)
+        for device in heapq.nsmallest(_POLLS_AT_ONCE, awake, key=lambda device: device.asked):
+            _spawn(self._readers, device.facts.name, self._read(device))
 
     async def _read_inbox(self) -> None:
         inbox = await asyncio.to_thread(self._store.inbox)
-        if inbox.enrolment != self._enrolment:
+        await self._read_enrolment(inbox.enrolment)
+        await self._shelf.follow(inbox.rollouts)
+        self._count_rollouts()
+        self._inbox_read = time.monotonic()
+
+    async def _read_enrolment(self, version: int) -> None:
+        if version != self._enrolment:
             enrolment = await asyncio.to_thread(self._store.enrolment)
             enrolled = enrolment.devices
             keys = {name: bytes.fromhex(each.key) for name, each in enrolled.items() if each.key}
             self._secure.set_keys(keys)
             self.registry.enrol(enrolment)
-            self._enrolment = inbox.enrolment
-        self._unreadable &= inbox.rollouts.keys()
-        for number in inbox.rollouts.keys() - self._unreadable:
-            try:
-                rollout = self._rollouts.get(number) or await self._load(number)
-                while rollout.commands < inbox.rollouts[number]:
-                    read = asyncio.to_thread(self._store.command, number, rollout.commands + 1)
-                    rollout.obey(await read, time.time())
-            except (Unreadable, ObjectNotFound) as error:
-                _log.error("skipping a rollout that cannot be read", reasons=error.reasons)
-                self._unreadable.add(number)
-                self._rollouts.pop(number, None)
-        self._inbox_read = time.monotonic()
-
-    async def _load(self, number: int) -> Rollout:
-        order = await asyncio.to_thread(self._store.order, number)
-        before = await asyncio.to_thread(self._store.status, number)
-        rollout = self._rollouts[number] = Rollout(order, before, self._metrics.updated)
-        if before is not None:
-            self._announced[order.rollout_id] = before.summary()
-            self._metrics.rollouts(self._announced.values())
-        for name in self.registry.devices:
-            rollout.see(self.registry.status(name), time.time())
-        return rollout
+            self._enrolment = version
 
     async def _save(self, changed: list[Rollout]) -> None:
-        age = time.monotonic() - self._list_written
-        # A client that sees a rollout's end must also see the updated list of devices.
-        urgent = any(not rollout.under_way for rollout in changed)
-        pause = 0 if urgent else len(self.registry.devices) / _LISTED_DEVICES_A_SECOND
-        listing = age > HEARTBEAT_SECONDS or (self._list_changed and age > pause)
-        statuses = [rollout.status() for rollout in changed]
-        for rollout in changed:
-            rollout.changed = False
+        now, devices = time.monotonic(), len(self.registry.devices)
+        # A client that sees a rollout's end must also see the updated list of devices, and a new
+        # server must not take a device's old entry for a return to its former firmware.
+        urgent = any(rollout.order.firmware or not rollout.busy for rollout in changed)
+        due = []
+        pause = 0 if urgent else devices / _LISTED_DEVICES_A_SECOND
+        if self._unlisted and now - self._changes_listed >= pause:
+            due.append(self._unlisted)
+        if now - self._seen_listed > max(HEARTBEAT_SECONDS, devices / _SEEN_DEVICES_A_SECOND):
+            due.append(self.registry.heard)
+            self._seen_listed = now
+        listing = bool(due) or now - self._list_written > HEARTBEAT_SECONDS
+        changes = [rollout.take_changes() for rollout in changed]
+        statuses = [each.status(names) for each, names in zip(changed, changes, strict=True)]
         try:
             if listing or changed:
                 await asyncio.to_thread(self._check_alone)
             if listing:
-                await self._write_list()
-            for status in statuses:
-                await asyncio.to_thread(self._store.write_status, status)
+                await self._write_list(*due)
+            for status, names in zip(statuses, changes, strict=True):
+                await asyncio.to_thread(self._store.write_status, status, names)
                 self._tell(status)
         except StoreError:
-            for rollout in changed:
-                rollout.changed = True
+            for rollout, names in zip(changed, changes, strict=True):
+                rollout.put_back(names)
             raise
 
     def _check_alone(self) -> None:
-        unexpected = self._store.devices_version() != self._list_version
-        if unexpected and self._store.devices().server != self._id:
+        unexpected = self._store.listed.number() != self._list_version
+        if unexpected and self._store.server().server != self._id:
             raise Superseded("another device server has taken over")
 
-    async def _write_list(self) -> None:
-        devices = tuple(map(self.registry.status, self.registry.devices))
+    async def _write_list(self, *due: set[str]) -> None:
+        """Store that this server is alive, and the devices in the sets `due`, which it empties."""
+        names = set[str]().union(*due)
+        for each in due:
+            each.clear()
+        devices = tuple(map(self.registry.status, names & self.registry.devices.keys()))
         listed = DeviceList(written=time.time(), server=self._id, devices=devices)
-        self._list_version = await asyncio.to_thread(self._store.write_devices, listed)
-        self._list_written, self._list_changed = time.monotonic(), False
+        try:
+            self._list_version = await asyncio.to_thread(self._store.write_devices, listed, names)
+        except BaseException:
+            self._unlisted |= names
+            raise
+        self._list_written = time.monotonic()
+        if names:
+            self._changes_listed = self._list_written
 
     def _tell(self, status: RolloutStatus) -> None:
-        summary, before = status.summary(), self._announced.get(status.rollout_id)
-        if summary == before:
-            return
+        number, summary = number_of(status.rollout_id), status.summary()
+        before, self._shelf.summaries[number] = self._shelf.summaries.get(number), summary
+        self._count_rollouts()
         if before is None or before.state is not summary.state:
             _log.info("rollout changed", rollout=summary.rollout_id, state=summary.state.value)
-        self._announced[status.rollout_id] = summary
-        self._metrics.rollouts(self._announced.values())
-        self._announce(summary)
+            if summary.state not in (RolloutState.RUNNING, RolloutState.DONE):
+                self._unserved.update(self.registry.devices)  # it gives them up to older ones
+        if before is None or _news(before) != _news(summary):
+            self._announce(summary)
+
+    def _count_rollouts(self) -> None:
+        summaries = self._shelf.summaries
+        self._metrics.rollouts(
+            [summaries[number] for number in sorted(summaries)], len(self._shelf.loaded)
+        )
+
+    def _faulted(self, found: DeviceFacts) -> None:
+        fault, version = found.module_fault.value, found.fault_version
+        _log.warning("a device gave up a module", device=found.name, fault=fault, version=version)
+        self._metrics.faulted(found.module_fault)
 
     def _reported(self, device: Device) -> None:
         name = device.facts.name
         if not device.known or (name not in self._updates and name not in self._readers):
             _spawn(self._readers, name, self._read(device))
+        else:
+            self._stale.add(name)
 
     async def _read(self, device: Device) -> None:
         if await facts.refresh(self.server, device) and device.facts.battery is not None:
@@ -276,44 +347,71 @@ class Service:
         if device.peer is None and device.registration is not None:
             # Its session ended with the previous server; it notices that at its next contact.
             rollout.heard(name, time.time() + device.registration.lifetime)
-
-        def heard() -> None:
-            if rollout.going_back and progress.step is Step.UPDATING:
-                raise _Withdrawn
-            rollout.heard(name, time.time())
-
-        update = Update(self.server, device, rollout.order.version, heard)
         try:
-            if progress.answered:  # it had answered the previous server
-                await update.refresh()
-            elif not await update.reach():
-                return rollout.postpone(name, time.time())
-            if progress.step is Step.RETURNING:
-                await update.take_back(progress.former or 0)
-            else:
-                await update.install(
-                    lambda base: self._package(rollout.order, device, base),
-                    lambda sent: self._metrics.delivered(len(sent.data), delta=sent.is_delta),
-                )
-        except _Withdrawn:
+            await self._work(rollout, device, progress)
+            fault = None
+        except _Postponed:
             return rollout.postpone(name, time.time())
         except (Failed, ObjectNotFound, ObjectDamaged) as error:
+            fault = error
             _log.warning(
                 "device failed", rollout=rollout.order.rollout_id, device=name, reason=str(error)
             )
-            return rollout.ended(name, time.time(), str(error))
         except StoreError:
             await asyncio.sleep(_RETRY_SECONDS)
             return rollout.postpone(name, time.time())
-        return rollout.ended(name, time.time())
+        self._show(name)
+        own = isinstance(fault, DeviceTrouble | StoreError)
+        return rollout.ended(name, time.time(), str(fault or ""), own=own)
+
+    async def _work(self, rollout: Rollout, device: Device, progress: DeviceProgress) -> None:
+        order, name = rollout.order, device.facts.name
+
+        def heard(activated: bool = False) -> None:
+            withdrawn = rollout.going_back and progress.step is Step.UPDATING
+            if withdrawn or name not in rollout.progress:
+                raise _Postponed
+            rollout.heard(name, time.time(), activated=activated)
+
+        def sent(package: Package) -> None:
+            self._metrics.delivered(len(package.data), delta=package.is_delta)
+
+        kind = FirmwareUpdate if order.firmware else Update
+        update = kind(
+            self.server, device, order.version, heard, lambda: heard(True), order.change_interface
+        )
+        if progress.answered:  # it had answered the previous server
+            await update.refresh()
+        elif not await update.reach():
+            raise _Postponed
+        self._show(name)  # with the last counters of its former module
+        if progress.step is Step.RETURNING:
+            return await update.take_back(progress.former or 0)
+        if order.is_run_by(device.facts):
+            return None
+        if not progress.activated and order.obstacle_for(self.registry.status(name)):
+            raise _Postponed
+        if isinstance(update, FirmwareUpdate):
+            package = await self._packages.get(min(order.digests))
+            former = progress.former_firmware
+            return await update.replace(package, former, sent, activated=progress.activated)
+        return await update.install(
+            lambda base: self._package(order, device, base), sent, activated=progress.activated
+        )
 
     async def _package(self, order: RolloutOrder, device: Device, base: int) -> Package:
         image = order.image_for(device.facts)
         if image is None:
-            raise Failed(order.obstacle(device.facts))
-        former = (each.order for each in self._rollouts.values() if each.order.version == base)
+            raise DeviceTrouble(order.obstacle(device.facts))
+        former = (each for each in self._shelf.orders.values() if each.version == base)
         runs = next(filter(None, (each.image_for(device.facts) for each in former)), None)
-        return await self._packages.get(image, runs, base)
+        return await self._packages.get(image.digest, runs.digest if runs else "", base)
+
+
+def _news(summary: RolloutSummary) -> object:
+    """Return what is worth an event: not every device that goes offline."""
+    detail = summary.detail or RolloutDetail()
+    return summary.model_copy(update={"detail": None}), detail.hold, detail.overdue
 
 
 def _spawn(

@@ -7,21 +7,23 @@ transfer. Nothing here gives up on a silent device: the rollout times it out and
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+import contextlib
+from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass
 
 from aiocoap import Code
 
+from tinymlaas.contract.fleet import MODULE_FAULTS, Fault
 from tinymlaas.devices import facts
 from tinymlaas.devices.lwm2m import NoAnswer, Refused, Server
 from tinymlaas.devices.packages import Package
 from tinymlaas.devices.registry import Device
-from tinymlaas.devices.resources import number
+from tinymlaas.devices.resources import Value, number
 
 _PACKAGE, _INSTALL, _UNINSTALL, _ACTIVATE = "9/0/2", "9/0/4", "9/0/6", "9/0/10"
 _RETURN = f"{facts.MODULE}/0/20"
 _STATE, _RESULT, _INSTALLED = 7, 9, 4
-_FAULTS = {  # by Update Result
+_TROUBLES = {  # by Update Result
     50: "it has no room for the image",
     51: "it has too little RAM for the module's arena",
     53: "the image is damaged, or not signed by a key that it trusts",
@@ -30,7 +32,13 @@ _FAULTS = {  # by Update Result
     58: "it cannot write its flash",
 }
 _SELF_TEST_FAILED = 58  # the same result, after activation
-_MOST_TRANSFERS = 5
+_PASSING = (53, 58)  # a bit may have flipped on the way, and a write may fail once
+_MISFITS = {
+    Fault.INTERFACE: "the module has other inputs or outputs than its firmware expects",
+    Fault.STACK: "the module needs more stack than it has",
+}
+_CHANGE_INTERFACE = b"1"  # the argument of Install
+_MOST_TRANSFERS, MOST_REFUSALS = 5, 3
 _FIRST_ANSWER_SECONDS = 10.0
 _LOOK_SECONDS = 2.0  # doubles while a device tests a module; it reports as soon as it knows
 _LONGEST_LOOK_SECONDS = 60.0
@@ -40,20 +48,29 @@ class Failed(Exception):
     """The update has failed; the text is the reason."""
 
 
+class DeviceTrouble(Failed):
+    """The update has failed for a reason that says nothing against the module."""
+
+
 @dataclass
 class Update:
-    """Work on one device for the module with `version`; `progress` is called when it advances."""
+    """Work on one device for the module with `version`.
+
+    `progress` is called when it advances, and `activating` before the device is told to run it.
+    """
 
     server: Server
     device: Device
     version: int
     progress: Callable[[], None]
+    activating: Callable[[], None]
+    change_interface: bool = False
 
     async def reach(self) -> bool:
         """Return whether the device answers soon. It gets twice as long after each miss."""
         try:
             async with asyncio.timeout(_FIRST_ANSWER_SECONDS * 2 ** min(self.device.missed, 4)):
-                await facts.read(self.server, self.device, facts.MODULE)
+                await self._probe()
         except (NoAnswer, TimeoutError):
             self.device.missed += 1
             self.server.registry.unanswered(self.device)
@@ -65,27 +82,36 @@ class Update:
         """Read what the device runs, however long that takes."""
         while True:
             try:
-                return await facts.read(self.server, self.device, facts.MODULE)
+                return await self._probe()
             except NoAnswer:
                 await self.server.back_off(self.device)
 
     async def install(
-        self, package_for: Callable[[int], Awaitable[Package]], sent: Callable[[Package], None]
+        self,
+        package_for: Callable[[int], Awaitable[Package]],
+        sent: Callable[[Package], None],
+        *,
+        activated: bool = False,
     ) -> None:
-        """Return when the device runs the module. Raises Failed.
+        """Return when the device runs the module, perhaps on trial. Raises Failed.
 
         `package_for` returns the package for a device's current version (for 0, the whole image).
+        If the module was `activated` before, the device is first asked what has become of that.
         """
-        base, transfers, problem = self.device.facts.version, 0, ""
+        if activated and not self._runs():
+            await self._await_self_test()
+        if self.device.facts.on_trial and not self._runs():
+            await self._end_other_trial()
+        base, transfers, refusals, problem = self.device.facts.version, 0, 0, ""
         while not self._runs():
+            self._check_faults()
             if transfers == _MOST_TRANSFERS:
-                raise Failed(f"the update was interrupted {transfers} times: {problem}")
+                raise DeviceTrouble(f"the update was interrupted {transfers} times: {problem}")
             package = await package_for(base)
             try:
                 await self._deliver(package, sent)
-                if await self._verdict(self._runs) == _SELF_TEST_FAILED:
-                    raise Failed("the module failed its self-test")
-                transfers, problem = transfers + 1, "it lost the image"
+                problem = await self._await_self_test()
+                transfers += 1
                 continue
             except NoAnswer:
                 await self.server.back_off(self.device)
@@ -93,12 +119,17 @@ class Update:
                 if refusal.code == Code.SERVICE_UNAVAILABLE:  # a test or an inference has the slot
                     await self.device.report(_LOOK_SECONDS)
                 else:
-                    transfers, problem = transfers + 1, str(refusal)
-                    fault = _FAULTS.get((await self._software())[1])
-                    if fault and not package.is_delta:
-                        raise Failed(fault) from None
-                    base = 0 if fault else base  # it may run other bytes than the delta assumes
+                    result = (await self._software())[1]
+                    transfers, problem = transfers + 1, _TROUBLES.get(result, str(refusal))
+                    if result in _TROUBLES and not package.is_delta:
+                        refusals += 1 if result in _PASSING else MOST_REFUSALS
+                    if result in _TROUBLES:  # it may run other bytes than the delta assumes
+                        base = 0
             await self.refresh()
+            if refusals >= MOST_REFUSALS:
+                self._check_faults()
+                misfit = _MISFITS.get(self.device.facts.fault_with(self.version))
+                raise DeviceTrouble(misfit or problem)
 
     async def take_back(self, former: int) -> None:
         """Return when the device runs its `former` module, or none as before. Raises Failed."""
@@ -119,6 +150,31 @@ class Update:
                     ) from None
             await self.refresh()
 
+    async def _probe(self) -> None:
+        await facts.read(self.server, self.device, facts.MODULE)
+
+    def _check_faults(self) -> None:
+        if reason := MODULE_FAULTS.get(self.device.facts.fault_with(self.version)):
+            raise Failed(reason)
+
+    async def _await_self_test(self) -> str:
+        """Return what has kept the device from running the module, if it does not."""
+        result = await self._verdict(self._runs)
+        if result == _SELF_TEST_FAILED:
+            await self.refresh()
+            self._check_faults()
+            # Agents that name no fault give this result for a failed self-test alone.
+            if self.device.facts.module_fault is Fault.NONE:
+                raise Failed(MODULE_FAULTS[Fault.SELF_TEST])
+        return _TROUBLES.get(result or 0, "it lost the image")
+
+    async def _end_other_trial(self) -> None:
+        """Return to the last confirmed module, which the new one would otherwise overwrite."""
+        with contextlib.suppress(NoAnswer, Refused):
+            unconfirmed = self.device.facts.version
+            await self.server.execute(self.device, _RETURN)
+            await self._verdict(lambda: self.device.facts.version != unconfirmed)
+
     def _runs(self) -> bool:
         return self.device.facts.version == self.version
 
@@ -126,7 +182,8 @@ class Update:
         server, device = self.server, self.device
         await server.write(device, _PACKAGE, package.data, package.content_format, self.progress)
         sent(package)
-        await server.execute(device, _INSTALL)
+        await server.execute(device, _INSTALL, _CHANGE_INTERFACE * self.change_interface)
+        self.activating()
         await server.execute(device, _ACTIVATE)
 
     async def _verdict(self, reached: Callable[[], bool]) -> int | None:
@@ -143,9 +200,12 @@ class Update:
             seconds = min(2 * seconds, _LONGEST_LOOK_SECONDS)
 
     async def _software(self) -> tuple[int, int]:
+        found = await self._read("9/0", (_STATE, _RESULT))
+        return number(found.get(_STATE)), number(found.get(_RESULT))
+
+    async def _read(self, path: str, wanted: Iterable[int]) -> dict[int, Value]:
         while True:
             try:
-                found = await self.server.read(self.device, "9/0", (_STATE, _RESULT))
-                return number(found.get(_STATE)), number(found.get(_RESULT))
+                return await self.server.read(self.device, path, wanted)
             except NoAnswer:
                 await self.server.back_off(self.device)

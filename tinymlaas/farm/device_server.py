@@ -151,6 +151,6 @@ class _Process:
     def ready(self) -> Health:
         service = self._service
         if service is not None and service.active_elsewhere:
-            return Health(True, f"standby: {service.active_elsewhere} serves this fleet")
+            return Health(False, f"standby: {service.active_elsewhere} serves this fleet")
         problem = "starting" if service is None else service.problem
         return Health(not problem, problem or "active")

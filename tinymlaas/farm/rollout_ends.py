@@ -19,8 +19,9 @@ from tinymlaas.contract.errors import TinymlaasError
 from tinymlaas.contract.fleet import RolloutChanged, RolloutSummary
 from tinymlaas.contract.webhooks import ROLLOUT_END
 from tinymlaas.observability.logs import get_logger
-from tinymlaas.storage.fleet_store import FleetStore, Unreadable, number_of
+from tinymlaas.storage.fleet_store import FleetStore, number_of
 from tinymlaas.storage.keys import FLEETS, Key
+from tinymlaas.storage.paged_document import Unreadable
 from tinymlaas.storage.port import ObjectStore
 from tinymlaas.webhooks.queues import ROLLOUT_ENDS
 
@@ -47,8 +48,8 @@ class EndAnnouncer:
         def catch_up() -> None:
             for number in fleet.inbox().rollouts:
                 with contextlib.suppress(Unreadable):
-                    if (status := fleet.status(number)) is not None:
-                        self.tell(status.summary())
+                    if (status := fleet.progress(number).current()) is not None:
+                        self.tell(status.head.summary())
 
         self._steps.put(catch_up)
         threading.Thread(target=self._run, name="rollout-ends", daemon=True).start()

@@ -8,13 +8,14 @@ import subprocess
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from typing import Any
 
 from tests.support.farm import FarmProcess
 from tinymlaas.client.fleet import Fleet
 from tinymlaas.contract.fleet import DeviceStatus, RolloutPlan, RolloutStatus
 from tinymlaas.devices.simulation import Devices
 from tinymlaas.farm.services.ports import free_ports
-from tinymlaas.signing.keys import LocalSigner
+from tinymlaas.signing.keys import LocalSigner, PublicKey
 from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.storage.fleet_store import FleetStore
 
@@ -57,23 +58,31 @@ class Site:
 
     @contextlib.contextmanager
     def devices(
-        self, program: Path, count: int, first: int = 1, loss: float = 0.0, port: int = 0
-    ) -> Iterator[None]:
+        self,
+        program: Path,
+        count: int,
+        first: int = 1,
+        loss: float = 0.0,
+        port: int = 0,
+        key: PublicKey | None = None,
+        lifetime: int = 900,
+        **how: Any,
+    ) -> Iterator[subprocess.Popen[bytes]]:
         """Run devices, once they are online. They keep their flash for the next time."""
         (self.folder / "flash").mkdir(exist_ok=True)
         wanted, began = (
-            Devices(("127.0.0.1", port or self.port), count, first, loss, 900),
+            Devices(("127.0.0.1", port or self.port), count, first, loss, lifetime, **how),
             time.time(),
         )
-        command = wanted.command(program, self.folder / "flash", self.signer.public_key)
-        process = subprocess.Popen(command, stdout=subprocess.DEVNULL)
+        command = wanted.command(program, self.folder / "flash", key or self.signer.public_key)
+        process = subprocess.Popen(command, 0, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL)
         try:
             self.until(lambda: self.online(began) >= set(wanted.names))
-            yield
+            yield process
             assert process.poll() is None, "the simulator has ended"
         finally:
             process.kill()
-            process.wait()
+            process.communicate()
 
     def online(self, since: float = 0.0) -> set[str]:
         return {d.facts.name for d in self.store.devices().devices if d.online and d.seen > since}

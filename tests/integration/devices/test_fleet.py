@@ -82,9 +82,11 @@ def test_over_dtls_and_silence_in_the_middle(site: Site, simulator: Path, net: I
         assert site.end(site.start(images.signed(net, site.signer), to=["site=oslo"])).devices.done
         last_block = 1
         longer = net.content + random.Random(1).randbytes(5000)
-        ended = site.end(site.start(images.signed(net, site.signer, 2, content=longer), timeout=2))
-        assert ended.reasons == {"its update made no progress for 2 s": 1}
-        assert (ended.state, site.versions()) == ("back", {1})
+        rollout = site.start(images.signed(net, site.signer, 2, content=longer), timeout=2)
+        ended = site.end(rollout)
+        assert (ended.state, ended.devices.failed, site.versions()) == ("running", 0, {1})
+        last_block = 1000
+        site.until(lambda: site.fleet.status(rollout).state == "done")
 
 
 def test_a_restart_does_not_forget_a_silent_canary(site: Site, simulator: Path, net: Image) -> None:
@@ -104,7 +106,7 @@ def test_a_second_server_stands_by_until_the_first_has_stopped(site: Site) -> No
     second = site.process("second", site.port + 2)
     second.start()
     try:
-        second.await_page("/readyz", "standby")
+        second.await_page("/readyz", "standby", status=503)
         site.server.terminate()
         assert site.server.await_end(60) == 0
         second.await_page("/readyz", "active")

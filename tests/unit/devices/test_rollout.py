@@ -7,11 +7,15 @@ from collections.abc import Callable
 
 import pytest
 
+from tinymlaas.contract.field import Counters
 from tinymlaas.contract.fleet import (
     Command,
     DeviceCounts,
     DeviceFacts,
     DeviceStatus,
+    Fault,
+    Registration,
+    RolloutFirmware,
     RolloutImage,
     RolloutOrder,
     RolloutStatus,
@@ -23,13 +27,19 @@ IMAGE = RolloutImage(
     core="cortex-m4", fpu="none", mve="none", dsp=False, bytes=900, arena_bytes=90, digest="0" * 64
 )
 USUAL = {"core": "cortex-m4", "slot_bytes": 1000, "arena_bytes": 100, "version": 1, "newest": 1}
+OWN, DEAD = "it cannot write its flash", "dead"
 
 
 class World:
-    """Devices whose update takes 10 s and ends with `fault(name)`; None is silence."""
+    """Devices whose update takes 10 s and ends with `fault(name)`; None is silence.
+
+    `OWN` is trouble of the device, and `DEAD` is silence after the activation.
+    """
 
     def __init__(self, count: int = 100) -> None:
         self.now = 0
+        self.trial = False
+        self.counted: Callable[[int], dict] | None = None  # by version
         self.fault: Callable[[str], str | None] = lambda _: ""
         self.devices: dict[str, DeviceStatus] = {}
         self.rollouts: list[Rollout] = []
@@ -46,7 +56,9 @@ class World:
 
     def change(self, name: str, online: bool = True, **facts: object) -> None:
         changed = self.devices[name].facts.model_copy(update=facts)
-        self.devices[name] = DeviceStatus(facts=changed, online=online)
+        version = changed.version
+        counters = self.counted and Counters(version=version, **self.counted(version))
+        self.devices[name] = DeviceStatus(facts=changed, online=online, counters=counters)
         for rollout in self.rollouts:
             rollout.see(self.devices[name], self.now)
 
@@ -91,10 +103,14 @@ class World:
         elif progress.step is Step.RETURNING:
             self.change(name, version=progress.former)
             rollout.ended(name, self.now)
-        elif (fault := self.fault(name)) is not None:
+        elif (fault := self.fault(name)) == DEAD:
+            if not progress.activated:
+                rollout.heard(name, self.now, activated=True)
+        elif fault is not None:
+            self.change(name)
             if not fault:
-                self.change(name, version=version, newest=version)
-            rollout.ended(name, self.now, fault)
+                self.change(name, version=version, newest=version, on_trial=self.trial)
+            rollout.ended(name, self.now, fault, own=fault == OWN)
         elif not progress.answered:
             rollout.heard(name, self.now)
 
@@ -127,16 +143,13 @@ def test_a_good_module_reaches_group_after_group(plan: dict, started: list[int])
     assert (rollout.state, rollout.counts().done) == ("done", sum(started))
 
 
-@pytest.mark.parametrize(
-    ("fault", "reason"), [("no", "no"), (None, "its update made no progress for 60 s")]
-)
-def test_a_bad_or_silent_one_stops_at_the_canary(fault: str | None, reason: str) -> None:
+def test_a_bad_one_stops_at_the_canary() -> None:
     world = World()
-    world.fault, rollout = lambda _: fault, world.start()
+    world.fault, rollout = lambda _: "no", world.start()
     assert world.run() == [5]
     status = rollout.status()
     assert (status.state, status.devices) == ("back", DeviceCounts(failed=5, waiting=95))
-    assert (status.going_back, status.reasons) == ("5 of 5 devices failed", {reason: 5})
+    assert (status.going_back, status.reasons) == ("5 of 5 devices failed", {"no": 5})
 
 
 @pytest.mark.parametrize(
@@ -220,6 +233,8 @@ def test_a_device_that_got_the_module_unheard_is_taken_back_when_it_returns() ->
     world = World(1)
     world.fault, rollout = lambda _: None, world.start()
     world.run()
+    rollout.obey(Command.BACK, world.now)
+    world.run()
     world.change("d0", version=2, newest=2)
     world.run()
     assert (rollout.state, rollout.counts().back, world.versions()) == ("back", 1, {1})
@@ -263,7 +278,7 @@ def test_the_servers_absence_is_no_silence_of_devices() -> None:
 @pytest.mark.parametrize("seed", range(30))
 def test_it_ends_well_whatever_happens(seed: int) -> None:
     chance, world = random.Random(seed), World(40)
-    bad = {name: chance.choice(["no", None]) for name in chance.sample([*world.devices], seed % 3)}
+    bad = dict.fromkeys(chance.sample([*world.devices], seed % 3), ("no", OWN)[seed % 2])
     world.fault = lambda name: bad.get(name, "")
     world.start()
     for _ in range(15):
@@ -275,7 +290,14 @@ def test_it_ends_well_whatever_happens(seed: int) -> None:
     for name in world.devices:
         world.change(name)
     world.run(400)
-    assert (world.rollouts[0].state, world.versions()) == (("back", {1}) if bad else ("done", {2}))
+    status = world.rollouts[0].status()
+    having = {name for name, device in world.devices.items() if device.facts.version == 2}
+    if "no" not in bad.values():
+        assert (status.state, having) == ("done", world.devices.keys() - bad)
+    elif status.gates.finished:  # they came too late to turn it back
+        assert (status.state, status.devices.back) == ("stopped", 0)
+    else:
+        assert (status.state, having) == ("back", set())
 
 
 def test_it_takes_back_only_from_devices_that_it_has_started() -> None:
@@ -295,3 +317,213 @@ def test_a_device_that_has_passed_a_module_by_says_so() -> None:
     world.change("d1", version=1, newest=3)
     assert (world.run(), rollout.counts()) == ([], DeviceCounts(done=1, waiting=1))
     assert "it has already run version 3" in rollout.progress["d1"].reason
+
+
+def held(rollout: Rollout) -> tuple[str, str | None]:
+    return rollout.state, rollout.status().detail.hold
+
+
+def test_silence_before_the_activation_only_postpones() -> None:
+    world, silent = World(), set(groups()[0])
+    world.fault, rollout = lambda name: None if name in silent else "", world.start()
+    world.run(1000)
+    assert (rollout.counts().done, rollout.counts().failed, rollout.going_back) == (95, 0, "")
+    silent.clear()
+    world.run(1000)
+    assert (rollout.state, world.versions()) == ("done", {2})
+
+
+def test_a_module_that_silences_its_devices_stays_at_the_canary() -> None:
+    world = World()
+    world.fault = lambda _: DEAD
+    world.start()
+    world.run(30)
+    for name in groups()[0]:
+        world.devices[name] = world.devices[name].model_copy(update={"online": False})
+    world.restart()
+    (rollout,) = world.rollouts
+    assert (world.run(5000), held(rollout)) == ([], ("running", "devices"))
+    status = rollout.status()
+    assert (status.detail.why, status.has_ended) == ("5 of 5 devices have not confirmed it", True)
+    for name in groups()[0]:  # it was only the network
+        world.change(name, version=2, newest=2)
+    world.fault = lambda _: ""
+    assert (world.run(), rollout.state) == ([15, 80], "done")
+
+
+def test_a_device_with_trouble_of_its_own_is_excluded_and_tried_again() -> None:
+    world, troubled = World(), set(groups()[0][:4])
+    world.fault, rollout = lambda name: OWN * (name in troubled), world.start()
+    assert world.run(100) == [5, 4, 15, 76]
+    status = rollout.status()
+    assert (status.state, status.detail.excluded, status.reasons) == ("done", 4, {OWN: 4})
+    troubled.clear()
+    world.restart()
+    assert (world.run(300), world.versions()) == ([4], {2})
+
+
+@pytest.mark.parametrize(("count", "state", "tried"), [(100, "stopped", 5), (3, "back", 3)])
+def test_an_image_that_all_refuse_does_not_go_round(count: int, state: str, tried: int) -> None:
+    world = World(count)
+    world.fault, rollout = lambda _: OWN, world.start(groups=("1", "100%"))
+    assert (sum(world.run(1000)), rollout.state, rollout.status().has_ended) == (tried, state, True)
+
+
+@pytest.mark.parametrize(("fault", "state"), [(OWN, "done"), ("no", "stopped")])
+def test_nothing_is_taken_back_after_done(fault: str, state: str) -> None:
+    world = World(10)
+    world.start()
+    world.run()
+    world.restart()
+    world.fault = lambda _: fault
+    world.join(3)
+    world.run(100)
+    assert (world.rollouts[0].state, world.rollouts[0].counts().done) == (state, 10)
+
+
+def test_it_can_pause_instead_and_go_on() -> None:
+    world, bad = World(), groups()[1][0]
+    world.fault, rollout = lambda name: "no" * (name == bad), world.start(on_failure="pause")
+    assert (world.run(), held(rollout)) == ([5, 15], ("paused", "halted"))
+    assert rollout.status().has_ended
+    rollout.obey(Command.RESUME, world.now)
+    world.run()
+    assert (rollout.state, rollout.counts()) == ("done", DeviceCounts(done=99, failed=1))
+
+
+def test_below_the_minimum_count_a_failed_canary_is_replaced() -> None:
+    world = World()
+    world.fault, rollout = lambda _: "no", world.start(groups=("1", "100%"), min_failed=3)
+    assert (world.run(), rollout.state) == ([1, 1, 1], "back")
+
+
+def test_it_is_not_done_while_most_cannot_be_reached() -> None:
+    world = World(12)
+    rollout = world.start(groups=("1", "100%"))
+    world.run(10)
+    for name in world.devices.keys() - rollout.under_way:
+        world.change(name, online=False)
+    world.run(50)
+    status = rollout.status()
+    assert (status.state, status.has_ended) == ("running", False)
+    assert (status.detail.running, status.detail.unreachable) == (1, 11)
+    world.run(50)
+    assert rollout.status().has_ended
+    assert rollout.status().detail.why == "11 of 12 devices cannot be reached"
+
+
+def test_a_group_ends_only_with_its_trials() -> None:
+    world = World()
+    world.trial, rollout = True, world.start()
+    assert (world.run(50), rollout.status().detail.on_trial) == ([5], 5)
+    assert (world.run(500), held(rollout)) == ([], ("running", "devices"))
+    for name in groups()[0]:
+        world.change(name, on_trial=False)
+    assert world.run(30) == [15]
+    crashed = {"module_fault": Fault.CRASHED, "fault_version": 2}
+    world.change(groups()[1][0], version=1, on_trial=False, **crashed)
+    world.run()
+    assert (rollout.state, world.versions()) == ("back", {1})
+    assert rollout.status().reasons == {"the module crashed on trial": 1}
+
+
+def test_groups_wait_for_their_soak_and_for_approval() -> None:
+    world = World()
+    world.start(soak=100, approve=True)
+    for started in (5, 15):
+        assert (world.run(100), held(world.rollouts[0])) == ([started], ("running", "soak"))
+        world.restart()
+        assert (world.run(1000), held(world.rollouts[0])) == ([], ("paused", "approval"))
+        world.rollouts[0].obey(Command.RESUME, world.now)
+    assert (world.run(100), held(world.rollouts[0])) == ([80], ("running", "soak"))
+    assert (world.run(30), held(world.rollouts[0])) == ([], ("done", None))
+
+
+def test_a_damaged_slot_gets_the_same_version_again() -> None:
+    world = World(3)
+    rollout = world.start()
+    world.run()
+    world.change("d1", version=1, module_fault=Fault.DAMAGED, fault_version=2)
+    assert "slot was damaged" in rollout.progress["d1"].reason
+    assert (world.run(), world.versions(), rollout.status().detail.damaged) == ([1], {2}, 1)
+
+
+USUAL_COUNTS = {"inferences": 1000, "mean_us": 5000, "classes": (9, 9, 9), "confidence": (1, 0, 9)}
+
+
+@pytest.mark.parametrize(
+    ("change", "plan", "state", "why"),
+    [
+        ({"errors": 2, "mean_us": 9000, "classes": (20, 9, 1), "resets": 2}, {}, "done", ""),
+        ({"errors": 20}, {}, "back", "2.0% of inferences fail, and 0.0% did"),
+        ({"crashes": 1, "resets": 1}, {}, "back", "5 of 5 devices crash"),
+        ({"resets": 4}, {}, "stopped", "5 of 5 devices reset more often"),
+        ({"mean_us": 11000}, {}, "stopped", "takes 11.0 ms, and took 5.0"),
+        ({"mean_us": 11000}, {"worse": {"time": None}}, "done", ""),
+        ({"mean_us": 6500}, {"worse": {"time": 0.2}}, "stopped", "takes 6.5 ms"),
+        ({"saturated": 400}, {}, "stopped", "40% of inputs are saturated, and 0% were"),
+        ({"confidence": (9, 0, 1)}, {}, "stopped", "confidence is 23%, and was 77%"),
+        ({"classes": (0, 99, 1)}, {}, "stopped", "one class gets 99%"),
+        ({"classes": (0, 99, 1)}, {"change_interface": True}, "done", ""),
+        ({"classes": (0, 9, 0), "inferences": 0}, {}, "done", ""),
+    ],
+)
+def test_a_group_that_is_worse_stops_it(change: dict, plan: dict, state: str, why: str) -> None:
+    world = World()
+    world.counted = lambda version: USUAL_COUNTS | (change if version == 2 else {})
+    rollout = world.start(**plan)
+    started, status = world.run(), rollout.status()
+    assert (status.state, started[0], len(started) == 3) == (state, 5, state == "done")
+    assert why in status.going_back + status.detail.why
+    new, old = status.field
+    assert (new.version, old.version, old.inferences) == (2, 1, 1000 * old.devices)
+    if state == "stopped":
+        rollout.obey(Command.RESUME, world.now)
+        assert (world.run(), rollout.state) == ([15, 80], "done")
+
+
+@pytest.mark.parametrize(
+    ("facts", "change", "obstacle"),
+    [
+        ({"module_interface": "int8[4]->int8[1]"}, False, ""),
+        ({"module_interface": "int8[9]->int8[1]"}, False, "give --change-interface"),
+        ({"module_interface": "int8[9]->int8[1]"}, True, ""),
+        ({"module_interface": "int8[9]->int8[1]", "built_for": "*"}, False, ""),
+        ({"built_for": "int8[9]->int8[1]"}, True, "firmware was built for int8[9]->int8[1]"),
+        ({"stack_bytes": 100}, False, "the stack needs 200 bytes, but it has 100"),
+    ],
+)
+def test_inputs_outputs_and_stack_are_compared(facts: dict, change: bool, obstacle: str) -> None:
+    world = World(0)
+    world.join(1, **facts)
+    image = IMAGE.model_copy(update={"interface": "int8[4]->int8[1]", "stack_bytes": 200})
+    rollout = world.start(images=(image,), change_interface=change)
+    assert (world.run(), obstacle in rollout.progress["d0"].reason) == ([1] * (not obstacle), True)
+
+
+@pytest.mark.parametrize(
+    ("firmware", "more", "lacks", "obstacle"),
+    [
+        ("old", {}, True, ""),
+        ("v1.2", {}, False, ""),
+        ("1.2.0+0", {}, False, ""),
+        ("1.1.9", {}, True, ""),
+        ("1.10.0", {}, True, "may be newer"),
+        ("other", {}, True, "may be newer"),
+        ("old", {"model": "valve"}, True, "not started for its hardware (valve)"),
+        ("old", {"objects": (3, 9)}, True, "no LwM2M object 5"),
+    ],
+)
+def test_who_gets_a_firmware(firmware: str, more: dict, lacks: bool, obstacle: str) -> None:
+    file = RolloutFirmware(
+        digest="0" * 64, bytes=1, version="1.2.0", hardware=("pump",), replaces=("old",)
+    )
+    order = RolloutOrder(rollout_id="f-1", model="f", version=0, images=(), firmware=file)
+    device = DeviceStatus(
+        facts=DeviceFacts(name="d", firmware=firmware, model=more.get("model", "pump")),
+        registration=Registration(
+            location="", address=("", 0), lifetime=1, objects=more.get("objects", (5,))
+        ),
+    )
+    found = order.obstacle_for(device)
+    assert (order.is_for(device), bool(found), obstacle in found) == (lacks, bool(obstacle), True)

@@ -2,11 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Iterable, Iterator, Sequence
 
 from prometheus_client import Counter
+from prometheus_client.core import GaugeMetricFamily
+from prometheus_client.registry import Collector
 
-from tinymlaas.contract.fleet import DeviceCounts, RolloutState, RolloutSummary, Step
+from tinymlaas.contract.field import FieldReport
+from tinymlaas.contract.fleet import (
+    DeviceCounts,
+    Fault,
+    Hold,
+    RolloutDetail,
+    RolloutState,
+    RolloutSummary,
+    Step,
+)
 from tinymlaas.observability.metrics import table
 from tinymlaas.observability.metrics.page import Page
 
@@ -21,6 +32,12 @@ class DeviceMetrics(Page):
         self._devices = self.gauge(table.DEVICES)
         self._rollouts = self.gauge(table.ROLLOUTS)
         self._steps = self.gauge(table.ROLLOUT_DEVICES)
+        self._conditions = self.gauge(table.ROLLOUT_CONDITIONS)
+        self._in_memory = self.gauge(table.ROLLOUTS_IN_MEMORY)
+        self._held = self.gauge(table.ROLLOUTS_HELD)
+        self._faults = self._by(table.DEVICE_FAULTS, *(f for f in Fault if f is not Fault.NONE))
+        self._field = _Field()
+        self.registry.register(self._field)
         self._failed = self.counter(table.ROLLOUTS_FAILED)
         self._updates = self._by(table.DEVICE_UPDATES, "done", "failed", "back")
         self._traffic = self._by(table.DEVICE_TRAFFIC_BYTES, "sent", "received")
@@ -38,13 +55,26 @@ class DeviceMetrics(Page):
         self._devices.labels("online").set(online)
         self._devices.labels("away").set(away)
 
-    def rollouts(self, rollouts: Collection[RolloutSummary]) -> None:
-        """Set the numbers of rollouts, and those of devices in the newest."""
+    def rollouts(self, rollouts: Sequence[RolloutSummary], in_memory: int = 0) -> None:
+        """Set the numbers of rollouts, and those of devices in the last."""
+        self._in_memory.set(in_memory)
         for state in RolloutState:
             self._rollouts.labels(state.value).set(sum(each.state is state for each in rollouts))
-        newest = max(rollouts, key=lambda each: each.version, default=None)
-        for step, count in newest.devices if newest else DeviceCounts():
+        details = [each.detail or RolloutDetail() for each in rollouts] or [RolloutDetail()]
+        for hold in Hold:
+            self._held.labels(hold.value).set(sum(each.hold is hold for each in details))
+        for step, count in rollouts[-1].devices if rollouts else DeviceCounts():
             self._steps.labels(step).set(count)
+        for condition in ("running", "unreachable", "on_trial", "excluded"):
+            self._conditions.labels(condition).set(getattr(details[-1], condition))
+
+    def field(self, reports: Sequence[FieldReport]) -> None:
+        """Set what the devices have counted, for each version."""
+        self._field.reports = reports
+
+    def faulted(self, fault: Fault) -> None:
+        """Count a module that a device has given up."""
+        self._faults[fault].inc()
 
     def rollouts_failed(self, count: int) -> None:
         """Count rollouts that have begun to go back by themselves."""
@@ -65,3 +95,35 @@ class DeviceMetrics(Page):
     def handshake(self, succeeded: bool) -> None:
         """Count a DTLS handshake."""
         self._handshakes["done" if succeeded else "failed"].inc()
+
+
+class _Field(Collector):
+    """Shows the present versions only, so that the number of series does not grow."""
+
+    reports: Sequence[FieldReport] = ()
+
+    def collect(self) -> Iterator[GaugeMetricFamily]:
+        series: dict[table.Metric, list[tuple[list[str], float]]] = {}
+        for report in self.reports:
+            for metric, labels, value in _series(report):
+                series.setdefault(metric, []).append(([str(report.version), *labels], value))
+        for metric in table.METRICS:
+            if metric.name.startswith("tinymlaas_field_"):
+                family = GaugeMetricFamily(metric.name, metric.about, labels=metric.labels)
+                for names, value in series.get(metric, ()):
+                    family.add_metric(names, value)
+                yield family
+
+
+def _series(report: FieldReport) -> Iterator[tuple[table.Metric, Iterable[str], float]]:
+    yield table.FIELD_DEVICES, (), report.devices
+    yield table.FIELD_INFERENCES, (), report.inferences
+    yield table.FIELD_ERRORS, (), report.errors
+    yield table.FIELD_SATURATED, (), report.saturated
+    yield table.FIELD_RESETS, (), report.resets
+    yield table.FIELD_CRASHES, (), report.crashes
+    yield table.FIELD_SECONDS, (), report.mean_us / 1e6
+    for at, share in enumerate(report.class_shares):
+        yield table.FIELD_CLASSES, [str(at)], share
+    for at, share in enumerate(report.confidence_shares, 1):
+        yield table.FIELD_CONFIDENCE, [str(at / len(report.confidence))], share

@@ -288,6 +288,36 @@ ROLLOUTS = _gauge("tinymlaas_rollouts", "Rollouts by their state.", DEVICE_SERVE
 ROLLOUT_DEVICES = _gauge(
     "tinymlaas_rollout_devices", "Devices of the newest rollout.", DEVICE_SERVER, "step"
 )
+ROLLOUT_CONDITIONS = _gauge(
+    "tinymlaas_rollout_devices_by_condition",
+    "Devices of the newest rollout that run it, cannot be reached, are on trial or were excluded.",
+    DEVICE_SERVER,
+    "condition",
+)
+ROLLOUTS_IN_MEMORY = _gauge(
+    "tinymlaas_rollouts_in_memory", "Rollouts whose devices are held in memory.", DEVICE_SERVER
+)
+ROLLOUTS_HELD = _gauge(
+    "tinymlaas_rollouts_held", "Rollouts by what they wait for.", DEVICE_SERVER, "reason"
+)
+DEVICE_FAULTS = _counter(
+    "tinymlaas_device_faults", "Modules that devices have given up.", DEVICE_SERVER, "fault"
+)
+
+
+def _field(name: str, about: str, *labels: str) -> Metric:
+    return _gauge(f"tinymlaas_field_{name}", about, DEVICE_SERVER, "version", *labels)
+
+
+FIELD_DEVICES = _field("devices", "Devices that report counters, for the 5 newest versions.")
+FIELD_INFERENCES = _field("inferences", "Their inferences, each device's since its last reset.")
+FIELD_ERRORS = _field("errors", "Those of the inferences that returned an error.")
+FIELD_SATURATED = _field("saturated_inputs", "Those with an input that was clipped or not finite.")
+FIELD_RESETS = _field("resets", "Resets of the devices since they activated the version.")
+FIELD_CRASHES = _field("crashes", "Those of the resets that happened during an inference.")
+FIELD_SECONDS = _field("inference_seconds", "Mean time of an inference; 0 without a clock.")
+FIELD_CLASSES = _field("class_ratio", "Share of inferences by their class, modulo 16.", "class")
+FIELD_CONFIDENCE = _field("confidence_ratio", "Share of inferences by their best score.", "up_to")
 ROLLOUTS_FAILED = _counter(
     "tinymlaas_rollouts_failed",
     "Rollouts that were rolled back after too many failures.",

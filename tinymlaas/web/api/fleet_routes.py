@@ -2,21 +2,27 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import json
+from collections.abc import Iterable, Iterator
 from http import HTTPStatus
 from typing import Annotated
 
 from fastapi import Query, Response
-from pydantic import Field
+from pydantic import ConfigDict, Field
 
 from tinymlaas.client.errors import NotFinished
 from tinymlaas.client.fleet import Fleet
+from tinymlaas.client.fleet_devices import LONGEST_VALUE
 from tinymlaas.contract.base import Model
+from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.fleet import (
+    MOST_DEVICES,
     Command,
     DeviceList,
     DeviceStatus,
+    Enrolled,
     Enrolment,
+    ImportedKeys,
     RolloutCommand,
     RolloutList,
     RolloutOrder,
@@ -24,26 +30,44 @@ from tinymlaas.contract.fleet import (
     RolloutStatus,
     RolloutSummary,
 )
+from tinymlaas.contract.patterns import DEVICE, ROLLOUT
 from tinymlaas.web.api.bodies import File
+from tinymlaas.web.api.errors import JSON
 from tinymlaas.web.api.routing import (
     EVENTS,
     QUIET_SECONDS,
     Call,
+    answer,
     as_json,
     event,
     media,
     routes,
     stream,
 )
+from tinymlaas.web.status.http import HttpResponse
 
 devices, rollouts = routes("devices"), routes("rollouts")
 _DEVICE, _ROLLOUT = "/v1/devices/{name:path}", "/v1/rollouts/{id}"  # a name may have slashes
+_PIECE_BYTES = 32 << 10
+_LARGEST_PAGE = 1000
+
+_Name = Annotated[str, Field(pattern=rf"^{DEVICE}$")]
+_After = Annotated[_Name | None, Field(description="The `next` of the page before.")]
 
 
 class NewRollout(Model):
-    """Images of one version, one for each class of devices, signed by `tinymlaas image`."""
+    """Images of one version, one for each class of devices, signed by `tinymlaas image`.
 
-    images: Annotated[tuple[File, ...], Field(min_length=1, max_length=32)]
+    Or else a `firmware` for LwM2M's object 5; devices with `firmware_version` are left alone.
+    """
+
+    model_config = ConfigDict(
+        json_schema_extra={"anyOf": [{"required": ["images"]}, {"required": ["firmware"]}]}
+    )
+
+    images: Annotated[tuple[File, ...], Field(min_length=1, max_length=32)] = ()
+    firmware: File | None = None
+    firmware_version: Annotated[str, Field(max_length=LONGEST_VALUE)] | None = None
     plan: RolloutPlan = RolloutPlan()
 
 
@@ -56,22 +80,52 @@ class Labels(Model):
 class NewDevices(Labels):
     """Devices to give keys for DTLS. `key`, in hexadecimal, replaces that of a single one."""
 
-    names: Annotated[tuple[str, ...], Field(min_length=1)]
+    names: Annotated[tuple[_Name, ...], Field(min_length=1)]
     key: str | None = None
 
 
-class _Conditions(Model):
+class NewKeys(Model):
+    """Keys and labels by the names of their devices. With `replace`, other keys are replaced."""
+
+    devices: Annotated[dict[str, Enrolled], Field(min_length=1, max_length=MOST_DEVICES)]
+    replace: bool = False
+
+
+class _Page(Model):
+    limit: Annotated[
+        int | None,
+        Field(ge=0, le=_LARGEST_PAGE, description="Devices in a page; without it, all are sent."),
+    ] = None
+    after: _After = None
+
+
+class _Conditions(_Page):
+    limit: Annotated[
+        int | None,
+        Field(ge=1, le=_LARGEST_PAGE, description="Devices in a page; without it, all are sent."),
+    ] = None
     to: Annotated[tuple[str, ...], Field(description="Conditions such as board=nucleo-*.")] = ()
 
 
 class _Listing(Model):
     limit: Annotated[int, Field(ge=1, le=200)] = 50
+    after: Annotated[
+        Annotated[str, Field(pattern=rf"^{ROLLOUT}$")] | None,
+        Field(description="The last id of the page before."),
+    ] = None
 
 
 @devices.get("/v1/devices", response_model=DeviceList)
 def list_devices(call: Call, query: Annotated[_Conditions, Query()]) -> Response:
-    """List your devices that meet all conditions."""
-    return as_json(call.client.fleet.devices(query.to))
+    """List your devices that meet all conditions.
+
+    A page may be short, or empty, and still have a `next`.
+    """
+    fleet = call.client.fleet
+    if query.limit is not None:
+        return as_json(fleet.devices(query.to, after=query.after, limit=query.limit))
+    head, found = fleet.each_device(query.to, after=query.after)
+    return _streamed(head, "devices", "[]", (each.model_dump_json() for each in found))
 
 
 @devices.post("/v1/devices", response_model=Enrolment)
@@ -80,7 +134,13 @@ def add_devices(call: Call, body: NewDevices) -> Response:
 
     A key is shown once, in the answer that makes it: that of a device which had one is empty.
     """
-    return as_json(call.client.fleet.add(body.names, body.labels, body.key))
+    return as_json(call.client.fleet.add(body.names, body.labels, body.key, new_keys_only=True))
+
+
+@devices.patch("/v1/devices", response_model=ImportedKeys)
+def import_keys(call: Call, body: NewKeys) -> Response:
+    """Give devices the keys that they got at the factory: all of them, or none."""
+    return as_json(call.client.fleet.import_keys(body.devices, replace=body.replace))
 
 
 @devices.get(_DEVICE, response_model=DeviceStatus)
@@ -106,23 +166,29 @@ def remove_device(call: Call, name: str) -> Response:
 
 @rollouts.post("/v1/rollouts", response_model=RolloutStatus, status_code=202)
 def start_rollout(call: Call, body: NewRollout) -> Response:
-    """Roll out signed images."""
-    fleet = call.client.fleet
-    order = fleet.start_images([each.opened().read() for each in body.images], body.plan)
+    """Roll out signed images, or a firmware."""
+    fleet, file, version = call.client.fleet, body.firmware, body.firmware_version
+    if bool(body.images) == (file is not None):
+        raise UsageError("images: give either them or a firmware")
+    if file is None:
+        order = fleet.start_images([each.opened().read() for each in body.images], body.plan)
+    else:
+        name = file.filename.replace("\\", "/").rpartition("/")[2] or "firmware"
+        order = fleet.start_firmware(file.opened().read(), body.plan, name=name, version=version)
     location = f"/v1/rollouts/{order.rollout_id}"
-    return as_json(fleet.status(order.rollout_id), HTTPStatus.ACCEPTED, Location=location)
+    return _status(call, order.rollout_id, _Page(), HTTPStatus.ACCEPTED, Location=location)
 
 
 @rollouts.get("/v1/rollouts", response_model=RolloutList)
 def list_rollouts(call: Call, query: Annotated[_Listing, Query()]) -> Response:
     """List your rollouts, the newest first."""
-    return as_json(call.client.fleet.rollouts(query.limit))
+    return as_json(call.client.fleet.rollouts(query.limit, after=query.after))
 
 
 @rollouts.get(_ROLLOUT, response_model=RolloutStatus)
-def get_rollout(call: Call, id: str) -> Response:
+def get_rollout(call: Call, id: str, page: Annotated[_Page, Query()]) -> Response:
     """Show how a rollout and each of its devices stand."""
-    return as_json(call.client.fleet.status(id))
+    return _status(call, id, page)
 
 
 @rollouts.get(f"{_ROLLOUT}/order", response_model=RolloutOrder)
@@ -131,33 +197,84 @@ def get_rollout_order(call: Call, id: str) -> Response:
     return as_json(call.client.fleet.order(id))
 
 
+@rollouts.delete(f"{_ROLLOUT}/order", response_model=RolloutOrder)
+def delete_rollout(call: Call, id: str) -> Response:
+    """Delete a rollout that has ended, with its files; devices keep what they run."""
+    return as_json(call.client.fleet.delete(id))
+
+
 @rollouts.post(f"{_ROLLOUT}/commands", response_model=RolloutStatus)
-def steer_rollout(call: Call, id: str, body: RolloutCommand) -> Response:
+def steer_rollout(
+    call: Call, id: str, body: RolloutCommand, page: Annotated[_Page, Query()]
+) -> Response:
     """Have a rollout pause, resume, stop or go back.
 
     If no device server answers within ten seconds, the command stays stored for it.
     """
-    return as_json(call.client.fleet.steer(id, body.command))
+    call.client.fleet.steer(id, body.command, limit=0)
+    return _status(call, id, page)
 
 
 @rollouts.delete(_ROLLOUT, response_model=RolloutStatus)
-def stop_rollout(call: Call, id: str) -> Response:
+def stop_rollout(call: Call, id: str, page: Annotated[_Page, Query()]) -> Response:
     """Stop a rollout; devices keep what they run."""
-    return as_json(call.client.fleet.steer(id, Command.STOP))
+    call.client.fleet.steer(id, Command.STOP, limit=0)
+    return _status(call, id, page)
 
 
 @rollouts.get(f"{_ROLLOUT}/events", **media(EVENTS))
 def follow_rollout(call: Call, id: str) -> Response:
     """Follow a rollout as server-sent events: those of a job, with a RolloutSummary as data."""
     fleet = call.client.fleet
-    return stream(call, _events(fleet, fleet.status(id).summary()))
+    return stream(call, _events(fleet, fleet.status(id, limit=0).summary()))
+
+
+def _status(
+    call: Call, rollout_id: str, page: _Page, status: HTTPStatus = HTTPStatus.OK, **headers: str
+) -> Response:
+    fleet = call.client.fleet
+    if page.limit is not None:
+        return as_json(fleet.status(rollout_id, after=page.after, limit=page.limit))
+    head, found = fleet.each_progress(rollout_id, after=page.after)
+    members = (f"{json.dumps(name)}:{each.model_dump_json()}" for name, each in found)
+    return _streamed(head, "progress", "{}", members, status, **headers)
+
+
+def _streamed(
+    head: Model,
+    field: str,
+    brackets: str,
+    members: Iterable[str],
+    status: HTTPStatus = HTTPStatus.OK,
+    **headers: str,
+) -> Response:
+    """Return `head` with the `members` of its `field`, which are never in memory together."""
+
+    def pieces() -> Iterator[bytes]:
+        piece = f'{head.model_dump_json(exclude={field})[:-1]},"{field}":{brackets[0]}'
+        for at, member in enumerate(members):
+            piece += f",{member}" if at else member
+            if len(piece) > _PIECE_BYTES:
+                yield piece.encode()
+                piece = ""
+        yield f"{piece}{brackets[1]}}}\n".encode()
+
+    # An answer that fits one piece is sent whole, and a failing store then gives a clear error.
+    rest = pieces()
+    first = next(rest)
+
+    def whole() -> Iterator[bytes]:
+        yield first
+        yield from rest
+
+    return answer(HttpResponse(status, JSON, first if first.endswith(b"\n") else whole(), headers))
 
 
 def _events(fleet: Fleet, last: RolloutSummary) -> Iterator[bytes]:
     yield event("status", last)
     while True:
         try:
-            for status in fleet.watch(last.rollout_id, QUIET_SECONDS):
+            for status in fleet.watch(last.rollout_id, QUIET_SECONDS, limit=0):
                 if status.summary() != last:
                     last = status.summary()
                     yield event("status", last)

@@ -10,6 +10,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from tinymlaas.client.fleet import Fleet
+from tinymlaas.client.fleet_devices import Census
 from tinymlaas.contract.digest import sha256
 from tinymlaas.storage import fleet_store
 from tinymlaas.storage.port import ObjectStore
@@ -18,8 +19,9 @@ from tinymlaas.web.status.http import Busy
 from tinymlaas.web.status.status_client import Snapshot
 
 _ROLLOUTS, _DEVICES, _MODULES = 10, 100, 10  # that are shown
+_LOOKED_AT = 2000  # devices, to find those that are offline
 _FRESH_SECONDS = 1.5
-_REST = 10  # a view is cached for this many times its reading time: a large fleet takes seconds
+_REST = 10  # a view is cached for this many times its reading time
 _WAIT_SECONDS = 5.0
 _KEPT_BYTES = 4 << 20
 
@@ -62,14 +64,19 @@ class Fleets:
 
 
 def _view(fleet: Fleet) -> Facts:
-    devices, rollouts = fleet.devices().devices, fleet.rollouts(_ROLLOUTS).rollouts
+    page, rollouts = fleet.devices(limit=_LOOKED_AT), fleet.rollouts(_ROLLOUTS).rollouts
+    devices = page.devices
     running = Counter((d.facts.module, d.facts.version) for d in devices if d.facts.module)
-    offline_first = sorted(devices, key=lambda device: device.online)[:_DEVICES]
+    census = Census(len(devices), sum(device.online for device in devices), running)
+    census = census if page.next is None else fleet.census()
+    newest = next((each for each in rollouts if each.version), None)
     return {
-        "total": len(devices),
-        "online": sum(device.online for device in devices),
-        "running": running.most_common(_MODULES),
+        "total": census.total,
+        "online": census.online,
+        "running": Counter(census.running).most_common(_MODULES),
         "rollouts": rollouts,
-        "devices": offline_first,
+        "newest": newest,
+        "field": fleet.status(newest.rollout_id, limit=0).field if newest else (),
+        "devices": sorted(devices, key=lambda device: device.online)[:_DEVICES],
         "remarks": fleet.remarks if devices or rollouts else [],
     }

@@ -1,0 +1,385 @@
+"""Stores a document with many named rows, so that a row is read or changed without the others.
+
+Objects are immutable, so the document is a series of numbered objects, and the highest is current.
+A small document is that object itself, as all versions read it. A large one is an index of pages
+instead, each a run of rows in the order of their names; a change writes only its own pages anew.
+"""
+
+from __future__ import annotations
+
+import bisect
+import io
+import json
+import re
+import secrets
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from typing import Any, Generic, Literal, TypeVar
+
+from pydantic import ValidationError
+
+from tinymlaas.contract import wire
+from tinymlaas.contract.base import Model
+from tinymlaas.contract.errors import StoreError
+from tinymlaas.storage.keys import Key
+from tinymlaas.storage.port import ObjectNotFound, ObjectStore, StoreUnavailable
+
+TRIES = 50
+INLINE_ROWS = 250
+_PAGE_BYTES = 64 << 10
+_MOST_BYTES = 128 << 20  # 100,000 devices in one object, as earlier versions wrote them
+_SWEEP_EVERY = 64  # versions
+_AT_ONCE = 8  # requests
+_DIGITS = re.compile("[0-9]+")
+
+M = TypeVar("M", bound=Model)
+R = TypeVar("R", bound=Model)
+T = TypeVar("T")
+
+
+class Unreadable(StoreError):
+    """A document is damaged, or in a newer format."""
+
+
+class _Replaced(Unreadable):
+    """A page is missing, as it is once a newer version has replaced it."""
+
+
+class _Index(Model):
+    """`pages` are each an id, a blank and the first name. `head` is the document without rows."""
+
+    # Every document has `devices` of another type. So earlier versions refuse an index, which they
+    # would otherwise take for an empty document, and overwrite.
+    devices: Literal["paged"] = "paged"
+    head: dict[str, Any]
+    count: int
+    tags: dict[str, int]
+    pages: list[str]
+
+
+_INDEX = b'{"devices":"paged"'
+
+
+@dataclass(frozen=True)
+class Format(Generic[M, R]):
+    """How a document comes apart into its head and its rows. Rows are counted by their `tags`."""
+
+    document: type[M]
+    row: type[R]
+    split: Callable[[M], tuple[M, dict[str, R]]]
+    join: Callable[[M, dict[str, R]], M]
+    tags: Callable[[R], Iterable[str]] = lambda _: ()
+
+
+@dataclass(frozen=True)
+class Version(Generic[M, R]):
+    """One version of a document. It has either `pages`, or its rows `inline`."""
+
+    number: int
+    head: M
+    count: int
+    tags: Mapping[str, int]
+    pages: list[str]
+    inline: dict[str, R]
+
+
+def place(name: str) -> tuple[str, str]:
+    """Return the key by which names are sorted: sim-2 comes before sim-10."""
+    return _DIGITS.sub(lambda digits: digits[0].zfill(20), name), name
+
+
+def parsed(key: Key, data: bytes, kind: type[M]) -> M:
+    """Return stored data as a `kind`. Raises Unreadable."""
+    try:
+        return wire.stored(data, kind)
+    except ValidationError as error:
+        raise Unreadable(
+            f"{key.path} cannot be read ({wire.faults(error)}): upgrade tinymlaas if a newer "
+            "version wrote it, else delete it"
+        ) from None
+
+
+class PagedDocument(Generic[M, R]):
+    """The document whose versions are in `folder`, and whose pages are in `page_folder`."""
+
+    def __init__(
+        self, store: ObjectStore, folder: str, page_folder: str, form: Format[M, R]
+    ) -> None:
+        """Read nothing yet. All methods raise StoreError if the store fails."""
+        self._store, self._folder, self._page_folder, self._form = store, folder, page_folder, form
+
+    def number(self) -> int:
+        """Return the number of the current version; 0 if there is none."""
+        return max((_number(info.key) for info in self._store.list(self._folder)), default=0)
+
+    def current(self) -> Version[M, R] | None:
+        """Return the current version, without reading its pages."""
+        for _ in range(TRIES):
+            found = list(self._store.list(self._folder))
+            if not found:
+                return None
+            key, size = found[-1].key, found[-1].size
+            if size > _MOST_BYTES:
+                raise Unreadable(f"{key.path} has {size:,} bytes; the limit is {_MOST_BYTES:,}")
+            try:
+                return self._version(key, self._store.get(key))
+            except ObjectNotFound:  # newer ones have replaced it
+                continue
+        raise self._contended()
+
+    def get(self, version: Version[M, R] | None, names: Iterable[str]) -> dict[str, R]:
+        """Return the rows that exist of `names`, from `version` or a later one."""
+        wanted = list(names)
+        while version is not None:
+            try:
+                return self._get(version, wanted)
+            except _Replaced as error:
+                version = self._after(version, error)
+        return {}
+
+    def rows(
+        self, version: Version[M, R] | None, after: str | None = None
+    ) -> Iterator[tuple[str, R]]:
+        """Yield the rows after the name `after`, in order, from `version` or later ones."""
+        while version is not None:
+            try:
+                for name, row in self._rows(version, after):
+                    after = name
+                    yield name, row
+                return
+            except _Replaced as error:
+                version = self._after(version, error)
+
+    def write(self, head: M, rows: Mapping[str, R | None]) -> int:
+        """Set the head and these rows, of which None removes one; return the version's number."""
+        for _ in range(TRIES):
+            version = self.current()
+            if self._supersede(version, head, rows):
+                return version.number + 1 if version else 1
+        raise self._contended()
+
+    def change(
+        self,
+        names: Iterable[str],
+        change: Callable[[dict[str, R], Mapping[str, int]], Mapping[str, R | None]],
+    ) -> dict[str, R]:
+        """Apply `change` to the rows `names` and the counts of tags; return the rows afterwards.
+
+        It is applied until it has no more effect, so that concurrent writers lose no update.
+        """
+        wanted = list(names)
+        for _ in range(TRIES):
+            version = self.current()
+            old = self.get(version, wanted)
+            new = change(old, version.tags if version else {})
+            differing = {name: row for name, row in new.items() if row != old.get(name)}
+            if not differing and not (version and len(version.inline) > INLINE_ROWS):
+                return old
+            self._supersede(version, version.head if version else self._form.document(), differing)
+        raise self._contended()
+
+    def delete(self) -> None:
+        """Remove all versions and pages."""
+        for folder in (self._folder, self._page_folder):
+            _each(self._store.delete, [info.key for info in self._store.list(folder)])
+
+    def _version(self, key: Key, data: bytes) -> Version[M, R]:
+        form = self._form
+        if data.startswith(_INDEX):
+            index = parsed(key, data, _Index)
+            head = parsed(key, json.dumps(index.head).encode(), form.document)
+            return Version(_number(key), head, index.count, index.tags, index.pages, {})
+        head, rows = form.split(parsed(key, data, form.document))
+        tags = Counter(tag for row in rows.values() for tag in form.tags(row))
+        return Version(_number(key), head, len(rows), tags, [], rows)
+
+    def _after(self, version: Version[M, R], error: _Replaced) -> Version[M, R] | None:
+        newer = self.current()
+        if newer is not None and newer.number == version.number:
+            raise error
+        return newer
+
+    def _get(self, version: Version[M, R], names: list[str]) -> dict[str, R]:
+        if not version.pages:
+            return {name: version.inline[name] for name in names if name in version.inline}
+        found = {}
+        for at, wanted in _by_page(version.pages, names).items():
+            key, data = self._page(version.pages[at])
+            lines = _lines(data)
+            for name in wanted:
+                if line := lines.get(_quoted(name)):
+                    found[name] = parsed(key, line, self._form.row)
+        return found
+
+    def _rows(self, version: Version[M, R], after: str | None) -> Iterator[tuple[str, R]]:
+        begin = None if after is None else place(after)
+        for name in sorted(version.inline, key=place):
+            if begin is None or place(name) > begin:
+                yield name, version.inline[name]
+        for page in version.pages[0 if after is None else _page_of(version.pages, after) :]:
+            key, data = self._page(page)
+            for line in io.BytesIO(data):
+                quoted, _, row = line.partition(b"\t")
+                name = _name(key, quoted)
+                if begin is None or place(name) > begin:
+                    begin = None
+                    yield name, parsed(key, row, self._form.row)
+
+    def _page(self, page: str) -> tuple[Key, bytes]:
+        key = self._page_key(page)
+        try:
+            return key, self._store.get(key)
+        except ObjectNotFound:
+            raise _Replaced(f"{key.path} is missing: restore it from a backup") from None
+
+    def _page_key(self, page: str) -> Key:
+        return Key(f"{self._page_folder}{page.partition(' ')[0]}.jsonl")
+
+    def _supersede(self, old: Version[M, R] | None, head: M, rows: Mapping[str, R | None]) -> bool:
+        """Write the version after `old`; False if another writer was faster."""
+        old = old or Version(0, head, 0, {}, [], {})
+        document: Model
+        pages: list[str] = []
+        if not old.pages:
+            kept = {name: row for name, row in {**old.inline, **rows}.items() if row is not None}
+            old, rows = Version(old.number, head, 0, {}, [], {}), kept
+        if not old.pages and len(kept) <= INLINE_ROWS:
+            document = self._form.join(head, kept)
+        else:
+            try:
+                document = index = self._index(old, head, rows)
+            except _Replaced as error:
+                self._after(old, error)
+                return False
+            pages = index.pages
+        key = Key(f"{self._folder}{old.number + 1:010}.json")
+        written = self._store.put_if_absent(key, document.model_dump_json().encode())
+        if written:
+            # A listing is not a snapshot: one that misses the new version must find the old one.
+            for info in list(self._store.list(self._folder))[:-2]:
+                self._store.delete(info.key)
+        spare = [self._page_key(page) for page in {*old.pages} ^ {*pages}]
+        if old.number % _SWEEP_EVERY == 0 and pages:  # those of writers that were killed
+            spare = [info.key for info in self._store.list(self._page_folder)]
+        self._drop(spare)
+        return written
+
+    def _index(self, old: Version[M, R], head: M, rows: Mapping[str, R | None]) -> _Index:
+        """Write the pages that `rows` change; return the index that has them."""
+
+        def rewrite(item: tuple[int, list[str]]) -> tuple[list[str], Counter[str | None]]:
+            page = old.pages[item[0]] if old.pages else None
+            return self._rewrite(page, {name: rows[name] for name in item[1]}, old.number + 1)
+
+        changes = _by_page(old.pages, rows)
+        pages, counts = [[page] for page in old.pages] or [[]], Counter[str | None](old.tags)
+        for at, (made, more) in zip(changes, _each(rewrite, list(changes.items())), strict=True):
+            pages[at] = made
+            counts.update(more)
+        return _Index(
+            head=head.model_dump(mode="json"),
+            count=old.count + counts[None],
+            tags={tag: count for tag, count in counts.items() if tag is not None and count},
+            pages=[page for made in pages for page in made],
+        )
+
+    def _rewrite(
+        self, page: str | None, rows: Mapping[str, R | None], number: int
+    ) -> tuple[list[str], Counter[str | None]]:
+        """Return the pages that replace `page`, and the change of each tag's count and of all."""
+        key, before = self._page(page) if page else (Key(f"{self._folder}{number:010}.json"), b"")
+        lines, counts, grown = _lines(before), Counter[str | None](), False
+        for name, row in rows.items():
+            quoted = _quoted(name)
+            if quoted in lines:
+                counts.subtract(
+                    [None, *self._form.tags(parsed(key, lines[quoted], self._form.row))]
+                )
+            if row is None:
+                lines.pop(quoted, None)
+                continue
+            grown |= quoted not in lines
+            lines[quoted] = row.model_dump_json(exclude_defaults=True).encode()
+            counts.update([None, *self._form.tags(row)])
+        order = sorted(lines, key=lambda each: place(_name(key, each))) if grown else lines
+        whole = [b"%b\t%b\n" % (quoted, lines[quoted]) for quoted in order]
+        if page and b"".join(whole) == before:
+            return [page], counts
+        made = []
+        for data in _divided(whole):
+            first = _name(key, data[: data.index(b"\t")])
+            made.append(f"{number:010}.{secrets.token_hex(6)} {first}")
+            self._store.put_if_absent(self._page_key(made[-1]), data)
+        return made, counts
+
+    def _drop(self, pages: list[Key]) -> None:
+        """Delete those of `pages` that neither the current version nor a later one can have."""
+        if pages and (version := self.current()) is not None:
+            used = {page.partition(" ")[0] for page in version.pages}
+            past = (key for key in pages if _number(key) <= version.number)
+            spare = [key for key in past if _file(key).removesuffix(".jsonl") not in used]
+            _each(self._store.delete, spare)
+
+    def _contended(self) -> StoreUnavailable:
+        return StoreUnavailable(f"too many concurrent writes to {self._folder}: try again")
+
+
+def _each(work: Callable[[Any], T], items: list[Any]) -> list[T]:
+    if len(items) < _AT_ONCE:
+        return list(map(work, items))
+    with ThreadPoolExecutor(_AT_ONCE) as pool:
+        return list(pool.map(work, items))
+
+
+def _divided(lines: list[bytes]) -> Iterator[bytes]:
+    """Yield `lines` as pages of about equal size."""
+    total = sum(map(len, lines))
+    begin = size = 0
+    for at, line in enumerate(lines, 1):
+        size += len(line)
+        if size >= total / -(-total // _PAGE_BYTES) or at == len(lines):
+            yield b"".join(lines[begin:at])
+            begin, size = at, 0
+
+
+def _page_of(pages: list[str], name: str) -> int:
+    at = bisect.bisect_right(pages, place(name), key=lambda page: place(page.partition(" ")[2]))
+    return max(at - 1, 0)
+
+
+def _by_page(pages: list[str], names: Iterable[str]) -> dict[int, list[str]]:
+    found: dict[int, list[str]] = defaultdict(list)
+    at, end = 0, None
+    for key in sorted(map(place, names)):
+        if at < len(pages) and (end is None or key >= end):
+            at = _page_of(pages, key[1]) + 1
+            end = place(pages[at].partition(" ")[2]) if at < len(pages) else None
+        found[max(at - 1, 0)].append(key[1])
+    return found
+
+
+def _lines(page: bytes) -> dict[bytes, bytes]:
+    """Return a page's rows by their quoted names. JSON has neither a tab nor a line break."""
+    cells = page.replace(b"\t", b"\n").split(b"\n")
+    return dict(zip(cells[::2], cells[1::2], strict=False))
+
+
+def _quoted(name: str) -> bytes:
+    return json.dumps(name).encode()
+
+
+def _name(key: Key, quoted: bytes) -> str:
+    try:
+        return str(json.loads(quoted))
+    except ValueError:
+        raise Unreadable(f"{key.path} is damaged: restore it from a backup") from None
+
+
+def _file(key: Key) -> str:
+    return key.path.rpartition("/")[2]
+
+
+def _number(key: Key) -> int:
+    return int(_file(key).partition(".")[0])

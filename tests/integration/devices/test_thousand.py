@@ -1,0 +1,66 @@
+"""1,000 simulated devices in a bad world: loss, changing ports, sleep, other keys, flipped bits."""
+
+from __future__ import annotations
+
+import contextlib
+from pathlib import Path
+
+import pytest
+
+from tests.integration.devices.fleets import Site
+from tests.unit.devices import images
+from tinymlaas.contract.fleet import DeviceCounts, RolloutStatus
+from tinymlaas.signing.keys import LocalSigner
+
+PLAN = {"groups": ("5", "20%", "100%"), "timeout": 60}
+USUAL, MOVING, SLEEPING, STRANGERS, FLIPPED = 830, 100, 50, 20, 10
+ABLE = USUAL + MOVING + SLEEPING
+
+
+@pytest.mark.slow
+def test_a_good_module_reaches_all_and_stays_and_a_bad_one_never_leaves_the_canary(
+    site: Site, simulator: Path, tmp_path: Path
+) -> None:
+    site.patience = 1200
+    good = images.make(tmp_path / "good")
+    bad = images.make(tmp_path / "bad", statement="if (!arena[0] && !arena[1]) __builtin_trap();")
+
+    def status(rollout: str) -> RolloutStatus:
+        found = site.fleet.status(rollout, limit=0)
+        assert rollout != first or not found.going_back
+        return found
+
+    def having(version: int) -> int:
+        return sum(each.facts.version == version for each in site.store.devices().devices)
+
+    with contextlib.ExitStack() as stack:
+
+        def devices(count: int, first: int, **how: object) -> object:
+            return stack.enter_context(site.devices(simulator, count, first, 0.05, **how))
+
+        usual = devices(USUAL, 1, restart=True, commands=True)
+        devices(MOVING, 1001, restart=True, rebind_every=45, lifetime=40)
+        devices(SLEEPING, 2001, restart=True, sleeps=True, lifetime=40)
+        devices(STRANGERS, 3001, key=LocalSigner.generate().public_key)
+
+        first = site.start(images.signed(good, site.signer, 1), **PLAN)
+        for done in (100, 400):
+            site.until(lambda done=done: status(first).devices.done >= done)
+            site.restart()
+        expected = DeviceCounts(done=ABLE, failed=STRANGERS)
+        site.until(lambda: status(first).devices == expected)
+        for number in range(1, FLIPPED + 1):
+            usual.stdin.write(f"sim-{number} flip\nsim-{number} reset\n".encode())
+        site.until(lambda: status(first).detail.damaged >= FLIPPED)
+        site.until(lambda: (status(first).state, status(first).devices) == ("done", expected))
+        assert status(first).detail.excluded == STRANGERS
+
+        second = site.start(images.signed(bad, site.signer, 2), **PLAN)
+        site.until(lambda: status(second).state == "back")
+        ended = site.fleet.status(second)
+        assert "the module crashed on trial" in ended.reasons
+        assert ended.devices.failed - ended.detail.excluded + ended.devices.back <= 5
+        site.until(lambda: having(1) == ABLE)
+        ran = [each for each in site.store.devices().devices if each.facts.newest == 2]
+        assert 1 <= len(ran) <= 5
+        assert status(first).devices.done == ABLE

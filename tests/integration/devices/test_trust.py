@@ -1,0 +1,170 @@
+"""What keeps a bad module from spreading and a good one in place, with the agent's own C code."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from tests.integration.devices.fleets import Site
+from tests.unit.devices import images
+from tests.unit.devices.test_firmware_file import mcuboot_image
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.fleet import DeviceCounts, RolloutPlan
+from tinymlaas.module.image import HEADER_BYTES, Image
+from tinymlaas.signing.keys import LocalSigner
+
+GROUPS = ("1", "100%")
+Command = Callable[..., tuple[int, str]]
+
+
+@pytest.fixture(scope="module")
+def net(tmp_path_factory: pytest.TempPathFactory) -> Image:
+    return images.make(tmp_path_factory.mktemp("net") / "net")
+
+
+@pytest.fixture
+def cli(site: Site) -> Command:
+    def run(*words: object) -> tuple[int, str]:
+        own = {"HOME": str(site.folder), "TINYMLAAS_STORE": str(site.folder / "store")}
+        command = [Path(sys.executable).with_name("tinymlaas"), *map(str, words)]
+        environment = {"PATH": os.environ["PATH"], **own}
+        done = subprocess.run(command, capture_output=True, text=True, env=environment, check=False)
+        return done.returncode, " ".join((done.stdout + done.stderr).split())
+
+    return run
+
+
+def with_longer_input(net: Image) -> Image:
+    at = net.tensors - HEADER_BYTES + 4  # the input's size; the module reads only its first 4
+    return replace(net, content=net.content[:at] + b"\x08" + net.content[at + 1 :])
+
+
+def test_a_module_that_fails_only_on_real_inputs_stays_at_the_canary(
+    site: Site, simulator: Path, net: Image, tmp_path: Path
+) -> None:
+    failing = images.make(tmp_path / "net", statement="if (!arena[0] && !arena[1]) return 1;")
+    with site.devices(simulator, 4, crash_on=2):
+        assert site.end(site.start(images.signed(net, site.signer), groups=("100%",))).devices.done
+        for made, version, reason in [(net, 2, "crashed"), (failing, 3, "returned errors")]:
+            ended = site.end(site.start(images.signed(made, site.signer, version), groups=GROUPS))
+            assert (ended.state, ended.devices) == ("back", DeviceCounts(failed=1, waiting=3))
+            assert (ended.reasons, site.versions()) == ({f"the module {reason} on trial": 1}, {1})
+        assert site.metric('tinymlaas_device_faults_total{fault="crashed"}') == 1
+
+
+def test_a_stranger_and_a_damaged_slot_take_nothing_from_the_others(
+    site: Site, simulator: Path, net: Image
+) -> None:
+    with site.devices(simulator, 4, commands=True, sensors=(3303, 3313)) as devices:
+        chosen = {"groups": ("100%",), "to": ["peripherals=accelerometer"]}
+        rollout = site.start(images.signed(net, site.signer), **chosen)
+        assert site.end(rollout).devices == DeviceCounts(done=4)
+        other = LocalSigner.generate().public_key
+        with site.devices(simulator, 1, first=9, key=other, sensors=(3313,)):
+            site.until(lambda: site.fleet.status(rollout).detail.excluded)
+        devices.stdin.write(b"sim-2 flip\nsim-2 reset\n")
+        site.until(lambda: site.fleet.status(rollout).detail.damaged)
+        ended = site.end(rollout)
+        assert (ended.state, ended.devices) == ("done", DeviceCounts(done=4, failed=1))
+        assert "not signed by a key that it trusts" in ended.progress["sim-9"].reason
+        assert site.fleet.device("sim-2").facts.version == 1
+
+
+@pytest.mark.slow
+def test_the_operator_approves_sees_counters_and_deletes(
+    site: Site, simulator: Path, net: Image, cli: Command
+) -> None:
+    file = site.folder / "net.tmi"
+    with site.devices(simulator, 3, noise=True):
+        site.end(site.start(images.signed(net, site.signer), groups=("100%",)))
+        file.write_bytes(images.signed(with_longer_input(net), site.signer, 2))
+        status, said = cli("rollout", "start", file)
+        assert status
+        assert "uint8[8]->uint8[1], but it runs one with uint8[4]->uint8[1]" in said
+
+        plan = ("--then", "100%", "--soak", "4s", "--approve", "--change-interface")
+        assert cli("rollout", "start", file, *plan)[0] == 0
+        site.until(lambda: site.fleet.status("net-2").state == "paused")
+        said = cli("rollout", "status", "net-2")[1]
+        assert "paused 2 waiting, 1 done" in said
+        assert "tinymlaas rollout approve net-2" in said
+        new, old = site.fleet.status("net-2").field
+        assert (new.version, old.version, new.errors) == (2, 1, 0)
+        assert min(new.inferences, old.inferences) >= 10
+        assert f"2 1 {new.inferences // 10}" in said.partition("longest resets")[2]
+        assert "stop it first" in cli("rollout", "delete", "net-2")[1]
+        assert cli("rollout", "approve", "net-2")[0] == 0
+        status, said = cli("rollout", "watch", "net-2")
+        assert (status, "3 of 3 run it" in said) == (0, True)
+        site.until(lambda: site.metric('tinymlaas_field_devices{version="2"}') == 3)
+        assert site.metric("tinymlaas_field_class_ratio") == pytest.approx(1)
+
+        assert cli("rollout", "delete", "net-1", "net-2") == (0, "deleted net-1 deleted net-2")
+        site.until(lambda: not site.metric("tinymlaas_rollouts{"))
+        assert not [
+            *site.folder.glob("store/*/*/images/*"),
+            *site.folder.glob("store/*/*/status/*"),
+        ]
+        assert site.start(images.signed(with_longer_input(net), site.signer, 3)) == "net-3"
+
+
+@pytest.mark.slow
+def test_watch_fails_when_most_cannot_be_reached(
+    site: Site, simulator: Path, net: Image, cli: Command
+) -> None:
+    with site.devices(simulator, 3, first=5):
+        pass
+    with site.devices(simulator, 1):
+        rollout = site.start(images.signed(net, site.signer), groups=("100%",), timeout=12)
+        status, said = cli("rollout", "watch", rollout)
+    assert status
+    assert "1 of 4 run it, 3 cannot be reached" in said
+
+
+@pytest.mark.slow
+def test_an_old_rollout_leaves_memory_and_still_serves_a_late_device(
+    site: Site, simulator: Path, net: Image
+) -> None:
+    with site.devices(simulator, 1):
+        first = site.start(images.signed(net, site.signer))
+        site.end(first)
+        for version in (2, 3, 4):
+            site.end(site.start(images.signed(net, site.signer, version), to=["name=sim-1"]))
+        site.until(lambda: site.metric("tinymlaas_rollouts_in_memory") == 3)
+        site.restart()
+        assert site.metric("tinymlaas_rollouts_in_memory") == 3
+        with site.devices(simulator, 1, first=2):
+            site.until(lambda: site.fleet.status(first).devices.done == 2)
+            assert (site.versions(), site.metric("tinymlaas_rollouts_in_memory")) == ({1, 4}, 4)
+
+
+def test_a_firmware_reaches_all_and_a_bad_one_only_the_canary(site: Site, simulator: Path) -> None:
+    def start(file: bytes, *to: str) -> str:
+        plan = RolloutPlan(groups=GROUPS, to=to)
+        return site.fleet.start_firmware(file, plan, name="App v2.bin").rollout_id
+
+    def firmwares() -> list[str]:
+        return [device.facts.firmware for device in site.fleet.devices().devices]
+
+    with site.devices(simulator, 3):
+        ended = site.end(start(mcuboot_image(1, 2, 3)))
+        assert (ended.rollout_id, ended.state, ended.detail.running) == ("app-v2-1", "done", 3)
+        assert firmwares() == ["1.2.3"] * 3
+        with pytest.raises(UsageError, match=r"runs firmware 1\.2\.3 already"):
+            start(mcuboot_image(1, 2, 3))
+        with pytest.raises(UsageError, match="cannot be rolled back"):
+            site.fleet.steer("app-v2-1", "back")
+        assert site.end(start(bytes(range(256)) * 9, "name=sim-3")).devices == DeviceCounts(done=1)
+        assert firmwares()[2] not in ("1", "1.2.3")
+
+        site.fleet.steer("app-v2-1", "stop")
+        with site.devices(simulator, 3, first=11, bad_firmware=True):
+            ended = site.end(start(mcuboot_image(2, 0, 0), "firmware=1"))
+            assert (ended.state, ended.devices) == ("stopped", DeviceCounts(failed=1, waiting=2))
+            assert "the firmware failed to start" in next(iter(ended.reasons))

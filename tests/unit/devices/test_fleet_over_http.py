@@ -1,0 +1,87 @@
+"""Pages, streams, keys, firmware and deletion, through the HTTP API and its client."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+import pytest
+
+from tests.support.http_api import Http
+from tests.unit.devices.test_firmware_file import mcuboot_image
+from tests.unit.web.api.test_requests import ACME, served
+from tinymlaas import HttpClient, RolloutPlan
+from tinymlaas.client import UnknownRollout
+from tinymlaas.client.fleet import Fleet
+from tinymlaas.contract.errors import Rejection
+from tinymlaas.contract.fleet import (
+    DeviceFacts,
+    DeviceList,
+    DeviceProgress,
+    DeviceStatus,
+    Enrolled,
+    ImportedKeys,
+    RolloutStatus,
+)
+from tinymlaas.storage.fleet_store import FleetStore
+from tinymlaas.storage.memory import MemoryStore
+
+NAMES = [f'"d/{number}' for number in range(700)]
+
+
+@pytest.fixture
+def store() -> FleetStore:
+    made = FleetStore(MemoryStore(), "acme")
+    facts = (DeviceFacts(name=n, model=("pump", "Füller")[i % 2]) for i, n in enumerate(NAMES))
+    made.write_devices(DeviceList(devices=[DeviceStatus(facts=each, seen=1) for each in facts]))
+    return made
+
+
+@pytest.fixture
+def url(store: FleetStore) -> str:
+    return served(SimpleNamespace(fleet=Fleet(store)))
+
+
+def test_a_whole_list_is_streamed_and_equals_its_pages(store: FleetStore, url: str) -> None:
+    answer, fleet = Http(url, ACME)("GET", "/v1/devices", 200), HttpClient(url, ACME).fleet
+    assert answer.headers["Transfer-Encoding"] == "chunked"
+    assert answer.json() == store.devices().model_dump(mode="json")
+    pages = [fleet.devices(["model=füller"], limit=100)]
+    while pages[-1].next:
+        pages.append(fleet.devices(["model=füller"], limit=100, after=pages[-1].next))
+    assert [each.facts.name for page in pages for each in page.devices] == NAMES[1::2]
+
+
+def test_keys_are_imported_and_not_shown_again(store: FleetStore, url: str) -> None:
+    fleet = HttpClient(url, ACME).fleet
+    keys = {name: Enrolled(key=f"{number:032x}") for number, name in enumerate(NAMES)}
+    assert fleet.import_keys(keys) == ImportedKeys(added=700)
+    assert store.enrolment().devices == keys
+    assert fleet.add(NAMES[:1]).devices[NAMES[0]].key == ""
+
+
+def test_a_firmware_is_started_read_in_pages_and_deleted(store: FleetStore, url: str) -> None:
+    fleet, file = HttpClient(url, ACME).fleet, mcuboot_image(1, 2, 3)
+    with pytest.raises(Rejection, match=r"of 2 kinds \(Füller; pump\)"):
+        fleet.start_firmware(file)
+    assert "either them or a firmware" in Http(url, ACME).reason(
+        "POST", "/v1/rollouts", 400, json={}
+    )
+    first, second = (
+        fleet.start_firmware(file, RolloutPlan(to=("model=pump",)), name="app.bin", version=version)
+        for version in (None, "v7")
+    )
+    assert (first.model, second.firmware.version, second.devices) == ("app.bin 1.2.3", "v7", 350)
+    assert [each.rollout_id for each in fleet.rollouts(after="app-2").rollouts] == ["app-1"]
+
+    progress = dict.fromkeys(NAMES, DeviceProgress(reason="x" * 50))
+    status = RolloutStatus(rollout_id="app-2", model="", version=0, state="done", progress=progress)
+    store.write_status(status)
+    assert fleet.status("app-2") == status
+    page = fleet.status("app-2", after=NAMES[4], limit=2)
+    assert (list(page.progress), page.next) == (NAMES[5:7], NAMES[6])
+
+    assert fleet.delete("app-2") == second
+    assert store.image(first.firmware.digest) == file
+    with pytest.raises(UnknownRollout):
+        fleet.status("app-2")
+    assert store.next_number() == 3

@@ -1,0 +1,144 @@
+"""Fleets that are stored in pages: what a request reads, and what earlier versions see."""
+
+from __future__ import annotations
+
+import json
+import random
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+from pydantic import ValidationError
+
+from tinymlaas.client.fleet import Fleet
+from tinymlaas.contract import wire
+from tinymlaas.contract.errors import StoreError, UsageError
+from tinymlaas.contract.fleet import DeviceFacts, DeviceList, DeviceStatus, Enrolment
+from tinymlaas.storage import paged_document
+from tinymlaas.storage.directory import DirectoryStore
+from tinymlaas.storage.fleet_store import FleetStore
+from tinymlaas.storage.keys import Key
+from tinymlaas.storage.memory import MemoryStore
+
+FIRST = Key("fleets/acme/inbox/enrolment/0000000001.json")
+
+
+class Counting(MemoryStore):
+    moved = 0
+
+    def get(self, key: Key) -> bytes:
+        self.moved += len(data := super().get(key))
+        return data
+
+    def put_if_absent(self, key: Key, data: bytes) -> bool:
+        self.moved += len(data)
+        return super().put_if_absent(key, data)
+
+
+@pytest.fixture
+def small_pages(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(paged_document, "_PAGE_BYTES", 300)
+    monkeypatch.setattr(paged_document, "INLINE_ROWS", 4)
+
+
+def listed(names: list[str]) -> DeviceList:
+    return DeviceList(devices=[DeviceStatus(facts=DeviceFacts(name=n), seen=1) for n in names])
+
+
+def test_a_request_moves_a_page_and_not_the_fleet() -> None:
+    store, names = Counting(), [f"d{n}" for n in range(20_000)]
+    FleetStore(store, "acme").write_devices(listed(names))
+    fleet = Fleet(FleetStore(store, "acme"))
+    fleet.add(names, {"site": "oslo"})
+    assert sum(info.size for info in store.list()) > 2_500_000
+    for request in (
+        lambda: fleet.device("d12345").labels == {"site": "oslo"},
+        lambda: fleet.devices(after="d9999", limit=2).next == "d10001",
+        lambda: fleet.devices(["site=none"], limit=5).next == "d1999",
+        lambda: fleet.label(["d7"], {"site": "bergen"}) is None,
+        lambda: fleet.remove(["d8"]) is None,
+        lambda: fleet.census().total == 20_000,
+    ):
+        store.moved = 0
+        assert request()
+        assert store.moved < 500_000
+
+
+@pytest.mark.usefixtures("small_pages")
+@pytest.mark.parametrize("seed", range(3))
+def test_it_behaves_like_a_dictionary(seed: int) -> None:
+    chance, store, expected = random.Random(seed), MemoryStore(), {}
+    fleet = Fleet(FleetStore(store, "acme"))
+    pool = [f"{a}{n}" for a in ("d", "d0", 'x"\\', "") for n in range(0, 200, 7)]
+    for step in range(70):
+        if expected and chance.random() < 0.3:
+            fleet.remove(names := chance.sample(sorted(expected), min(len(expected), 9)))
+            expected = {name: each for name, each in expected.items() if name not in names}
+        else:
+            fleet.label(names := chance.sample(pool, chance.choice([1, 20])), {"at": str(step)})
+            expected |= dict.fromkeys(names, str(step))
+        found, page = [], fleet.devices(limit=11)
+        while page.next:
+            found, page = [*found, *page.devices], fleet.devices(after=page.next, limit=11)
+        assert [*found, *page.devices] == list(fleet.devices().devices)
+        assert {d.facts.name: d.labels["at"] for d in (*found, *page.devices)} == expected
+        assert fleet.census().total == len(expected)
+    pages = FleetStore(store, "acme").enrolled.current().pages
+    assert len(list(store.list("fleets/acme/pages/"))) == len(pages) > 5
+
+
+@pytest.mark.usefixtures("small_pages")
+def test_concurrent_writers_and_readers_lose_nothing(tmp_path: Path) -> None:
+    fleet = Fleet(FleetStore(DirectoryStore(tmp_path), "acme"))
+    first = fleet.add([f"d{n}" for n in range(0, 60, 2)]).devices
+
+    def work(number: int) -> Enrolment:
+        assert first.keys() <= {each.facts.name for each in fleet.devices().devices}
+        return fleet.add([f"d{number}"])
+
+    with ThreadPoolExecutor(5) as pool:
+        added = {n: each for a in pool.map(work, range(1, 60, 2)) for n, each in a.devices.items()}
+    assert FleetStore(DirectoryStore(tmp_path), "acme").enrolment().devices == first | added
+
+
+@pytest.mark.usefixtures("small_pages")
+def test_a_long_list_goes_on_when_its_pages_are_replaced() -> None:
+    fleet, names = Fleet(FleetStore(MemoryStore(), "acme")), [f"d{n}" for n in range(50)]
+    fleet.add(names)
+    found = []
+    for device in fleet.each_device()[1]:
+        found.append(device.facts.name)
+        fleet.label(names, {"at": device.facts.name})
+    assert found == names
+
+
+@pytest.mark.usefixtures("small_pages")
+def test_a_missing_page_is_an_error_and_no_empty_fleet() -> None:
+    store = MemoryStore()
+    fleet = Fleet(FleetStore(store, "acme"))
+    fleet.add(names := [f"d{n}" for n in range(50)])
+    store.delete(next(store.list("fleets/acme/pages/")).key)
+    for request in (fleet.devices, lambda: fleet.add(names)):
+        with pytest.raises(StoreError, match="is missing"):
+            request()
+
+
+@pytest.mark.parametrize("count", [250, 900])
+def test_what_an_earlier_version_stored_opens_and_is_never_misread(count: int) -> None:
+    devices = {f"d{n}": {"key": f"{n:032x}", "labels": {"site": "oslo"}} for n in range(count)}
+    objects = MemoryStore()
+    objects.put_if_absent(FIRST, json.dumps({"devices": devices, "removed": {"d1": 5.0}}).encode())
+    store = FleetStore(objects, "acme")
+    before = store.enrolment()
+    assert Fleet(store).device("d77").labels == {"site": "oslo"}
+    store.tidy_enrolment(10.0)
+    assert (store.enrolment(), len(before.devices)) == (before, count)
+    Fleet(store).label(["d1"], {"site": ""})
+    *_, newest = objects.list("fleets/acme/inbox/")
+    if count <= 250:
+        assert len(wire.stored(objects.get(newest.key), Enrolment).devices) == count
+    else:
+        with pytest.raises(ValidationError):
+            wire.stored(objects.get(newest.key), Enrolment)
+    with pytest.raises(UsageError, match="not a condition"):
+        Fleet(store).devices(["sight=oslo"])

@@ -1,0 +1,226 @@
+"""Reads the table of device names and keys that a factory sends. No message repeats a key."""
+
+from __future__ import annotations
+
+import base64
+import csv
+import io
+import re
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from enum import StrEnum
+
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.fleet import MOST_DEVICES, Enrolled
+from tinymlaas.contract.patterns import DEVICE
+from tinymlaas.contract.text import decoded
+
+_SEPARATORS = "\t;,| "
+_KEY_BYTES = range(16, 65)
+# Titles of columns, without case and punctuation; an earlier group is preferred.
+_NAMES = (
+    "(lwm2m)?(ep|endpoint|endpointname|endpointclientname|clientname)",
+    "(device)?name|device|deviceid|(psk)?identity|pskid",
+    "(device)?serial(number|no|nr)?|sn|imei|deveui|eui|uid|uuid|id",
+)
+_KEYS = ("(dtls|lwm2m|device)?(psk|presharedkey|secret)?(key|psk|secret)(hex|base64|b64)?",)
+_SPOILT = re.compile(r"[0-9]([.,][0-9]+)?E\+[0-9]+")
+
+Row = tuple[int, list[str]]
+
+
+class KeyFormat(StrEnum):
+    """How keys are written."""
+
+    HEX = "hex"
+    BASE64 = "base64"
+    TEXT = "text"
+
+
+@dataclass(frozen=True)
+class Columns:
+    """Columns by title or number; by default they are found. `labels` become labels of devices."""
+
+    name: str | None = None
+    key: str | None = None
+    labels: Sequence[str] = ()
+
+
+def _hex(text: str) -> bytes:
+    return bytes.fromhex(re.sub(r"0[xX]|[\s:,-]", "", text))
+
+
+def _base64(text: str) -> bytes:
+    return base64.b64decode(text + "=" * (-len(text) % 4), altchars=b"-_", validate=True)
+
+
+_READERS: dict[KeyFormat, Callable[[str], bytes]] = {
+    KeyFormat.HEX: _hex,
+    KeyFormat.BASE64: _base64,
+    KeyFormat.TEXT: str.encode,
+}
+
+
+def read(
+    data: bytes, columns: Columns | None = None, key_format: KeyFormat | None = None
+) -> tuple[dict[str, Enrolled], str]:
+    """Return the devices in a CSV or TSV file, and a line that says how it was understood.
+
+    Raises:
+        UsageError: it is no such table, or it is not clear which columns are meant.
+    """
+    columns, rows = columns or Columns(), _rows(data)
+    first = rows[0][1]
+    has_titles = _are_titles(first, key_format)
+    titles = rows.pop(0)[1] if has_titles else [str(at) for at in range(1, len(first) + 1)]
+    if not rows:
+        raise UsageError("the table has no device below its first line")
+    keys_first = _is_key(rows[0][1][0], key_format) and not _is_key(rows[0][1][-1], key_format)
+    key = _column(titles, columns.key, _KEYS, "key", fallback=int(not keys_first))
+    name = _column(titles, columns.name, _NAMES, "name", fallback=1 - key)
+    labels = {_label(titles[at]): at for at in (_find(titles, each) for each in columns.labels)}
+    if key in (name, *labels.values()):
+        raise UsageError("the column of keys cannot also be a name or a label, which are shown")
+    for number, cells in rows:
+        if any(cells[len(titles) :]):
+            raise UsageError(f"line {number} has more cells than the first line")
+        cells.extend([""] * (len(titles) - len(cells)))
+    key_format = key_format or _format(titles[key], [cells[key] for _, cells in rows])
+    found: dict[str, Enrolled] = {}
+    for number, cells in rows:
+        device = _name(number, cells[name])
+        if not (secret := _key(cells[key], key_format)):
+            raise UsageError(
+                f"line {number}: {device} has no key of 16 to 64 bytes in {key_format}; for keys "
+                "that are written otherwise, give --key-format"
+            )
+        entry = Enrolled(
+            key=secret.hex(), labels={label: cells[at] for label, at in labels.items()}
+        )
+        if found.setdefault(device, entry).key != entry.key:
+            raise UsageError(f"line {number}: {device} is there twice, with different keys")
+    return found, f"names from column {titles[name]!a}, {key_format} keys from {titles[key]!a}"
+
+
+def _rows(data: bytes) -> list[Row]:
+    if data.startswith((b"PK\x03\x04", b"\xd0\xcf\x11\xe0")):
+        raise UsageError("this is a workbook or an archive: save the table as CSV")
+    try:
+        text = decoded(data)
+    except UnicodeDecodeError:
+        text = data.decode("cp1252", "replace")  # as Excel saves it; names and keys are ASCII
+    if "\0" in text:
+        raise UsageError("this is no text: save the table as CSV")
+    try:
+        # The separator is the one that gives the first lines the most cells, and equally many.
+        separator = max(_SEPARATORS, key=lambda each: _width(text[: 1 << 14], each))
+        rows = []
+        for row in _split(text, separator):
+            rows.append(row)
+            if len(rows) > MOST_DEVICES + 1:
+                raise UsageError(f"a tenant has at most {MOST_DEVICES:,} devices")
+    except csv.Error as error:
+        raise UsageError(f"this is no CSV: {error}") from None
+    if not rows or len(rows[0][1]) < 2:
+        raise UsageError("the table needs a column of names and a column of keys")
+    return rows
+
+
+def _width(text: str, separator: str) -> tuple[bool, bool, int]:
+    widths = [len(cells) for (_, cells), _ in zip(_split(text, separator), range(5), strict=False)]
+    least = min(widths, default=0)
+    return least > 1 and separator != " ", least > 1 and len(set(widths)) == 1, least
+
+
+def _split(text: str, separator: str) -> Iterator[Row]:
+    reader = csv.reader(io.StringIO(text, newline=""), delimiter=separator, skipinitialspace=True)
+    for row in reader:
+        # Spreadsheets keep leading zeros as ="007".
+        cells = [re.sub(r'^="(.*)"$', r"\1", cell.strip()) for cell in row]
+        if any(cells) and not re.match(r"#( |$)|sep=.?$", cells[0], re.IGNORECASE):
+            yield reader.line_num, cells
+        elif cells[:1] == ["#"] and reader.line_num == 1 and separator != " " and any(cells[1:]):
+            yield reader.line_num, cells  # the title of a column of row numbers
+
+
+def _are_titles(cells: list[str], key_format: KeyFormat | None) -> bool:
+    # A line with a misspelt key must not pass for titles: its device would be left out.
+    if any(re.fullmatch(_KEYS[0], _plain(cell)) for cell in cells):
+        return True
+    return not any(_is_key(cell, key_format) or re.search("[0-9]{3}", cell) for cell in cells)
+
+
+def _is_key(cell: str, key_format: KeyFormat | None) -> bool:
+    if key_format is KeyFormat.TEXT:  # any long word is one
+        return bool(_key(cell, key_format)) and " " not in cell
+    return any(_key(cell, each) for each in ([key_format] if key_format else _guessable(cell)))
+
+
+def _plain(title: str) -> str:
+    return re.sub("[^a-z0-9]", "", title.lower())
+
+
+def _label(title: str) -> str:
+    return re.sub("[^a-z0-9_.-]+", "-", title.lower()).strip("-")
+
+
+def _column(
+    titles: list[str], given: str | None, patterns: Sequence[str], what: str, fallback: int
+) -> int:
+    if given is not None:
+        return _find(titles, given)
+    for pattern in patterns:
+        found = [at for at, title in enumerate(titles) if re.fullmatch(pattern, _plain(title))]
+        if len(found) == 1:
+            return found[0]
+        if found:
+            break
+    else:
+        if len(titles) == 2:
+            return fallback
+    raise UsageError(f"say with --{what}-column which has the {what}s: {_listed(titles)}")
+
+
+def _find(titles: list[str], given: str) -> int:
+    plain = [_plain(title) for title in titles]
+    if _plain(given) in plain:
+        return plain.index(_plain(given))
+    if re.fullmatch("[0-9]{1,4}", given) and 0 < int(given) <= len(titles):
+        return int(given) - 1
+    raise UsageError(f"there is no column {given[:40]!a}, only {_listed(titles)}")
+
+
+def _listed(titles: list[str]) -> str:
+    # A long title may be a key, in a table whose first line was not understood.
+    shown = (ascii(title) if len(title) < 22 else str(at) for at, title in enumerate(titles, 1))
+    return ", ".join(list(shown)[:20])
+
+
+def _guessable(cell: str) -> list[KeyFormat]:
+    """Any word is base64, so it is taken for that only by its padding or its signs."""
+    return [KeyFormat.HEX, *[KeyFormat.BASE64] * bool(re.search("=$|[+/]", cell))]
+
+
+def _format(title: str, keys: list[str]) -> KeyFormat:
+    marked = all(_key(each, KeyFormat.BASE64) for each in keys) and any(
+        KeyFormat.BASE64 in _guessable(each) for each in keys
+    )
+    return KeyFormat.BASE64 if marked or _plain(title).endswith("64") else KeyFormat.HEX
+
+
+def _key(cell: str, key_format: KeyFormat) -> bytes:
+    try:
+        key = _READERS[key_format](cell)
+    except ValueError:
+        return b""
+    return key if len(key) in _KEY_BYTES else b""
+
+
+def _name(number: int, cell: str) -> str:
+    if _SPOILT.fullmatch(cell):
+        raise UsageError(
+            f"line {number}: a spreadsheet has rounded the name to {cell}; use the factory's file"
+        )
+    if not re.fullmatch(DEVICE, cell):
+        raise UsageError(f"line {number}: a name has 1 to 120 ASCII characters, without blanks")
+    return cell

@@ -1,0 +1,119 @@
+"""Updates one device's firmware, using LwM2M's object 5 (LwM2M 1.1 core, E.6).
+
+As with a module, each attempt starts from what the device reports, and the rollout times it out.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from aiocoap import Code
+
+from tinymlaas.devices import facts
+from tinymlaas.devices.lwm2m import OPAQUE, TEXT, NoAnswer, Refused
+from tinymlaas.devices.packages import Package
+from tinymlaas.devices.resources import number
+from tinymlaas.devices.update import MOST_REFUSALS, DeviceTrouble, Failed, Update
+
+_OBJECT, _PACKAGE, _URI, _UPDATE = "5/0", "5/0/0", "5/0/1", "5/0/2"
+_STATE, _RESULT = 3, 5
+_IDLE, _DOWNLOADING, _DOWNLOADED, _UPDATING = range(4)
+_INITIAL, _SUCCEEDED, _UPDATE_FAILED, _DEFERRED = 0, 1, 8, 11
+_TROUBLES = {  # by Update Result
+    2: "it has no room for the firmware",
+    3: "it ran out of RAM during the download",
+    4: "it lost the connection during the download",
+    5: "the firmware is damaged, or not signed by a key that it trusts",
+    6: "it does not take this kind of firmware",
+    7: "it does not take the firmware's URI",
+    9: "it does not take the firmware's protocol",
+    10: "it has cancelled the update",
+}
+_FIRST_LOOK_SECONDS, _LONGEST_LOOK_SECONDS = 1.0, 60.0
+
+
+@dataclass
+class FirmwareUpdate(Update):
+    """Work on one device for a firmware."""
+
+    async def replace(
+        self, package: Package, former: str, sent: Callable[[Package], None], *, activated: bool
+    ) -> None:
+        """Return when the device runs the firmware instead of the `former` one. Raises Failed.
+
+        If it was `activated` before, the device is first asked what has become of that.
+        """
+        problem = ""
+        for _ in range(MOST_REFUSALS + activated):
+            try:
+                if not activated:
+                    await self._transfer(package, sent)
+                if await self._outcome(former):
+                    return
+                problem = "it lost the firmware"
+            except Refused as refusal:
+                problem = str(refusal)
+            problem, activated = _TROUBLES.get((await self._state())[1], problem), False
+        raise DeviceTrouble(problem)
+
+    async def _probe(self) -> None:
+        await self.server.read(self.device, _OBJECT, (_STATE,))
+
+    async def _transfer(self, package: Package, sent: Callable[[Package], None]) -> None:
+        # A package is taken only in the state Idle. A reset also clears the last update's result,
+        # which would otherwise be taken for this one's.
+        while await self._state() != (_IDLE, _INITIAL):
+            try:
+                await self._reset()
+                break
+            except NoAnswer:
+                await self.server.back_off(self.device)
+        await self.server.write(self.device, _PACKAGE, package.data, OPAQUE, self.progress)
+        sent(package)
+
+    async def _reset(self) -> None:
+        try:
+            await self.server.clear(self.device, _URI, TEXT)
+        except Refused:  # a device that only takes pushed packages may have no URI
+            await self.server.clear(self.device, _PACKAGE, OPAQUE)
+
+    async def _outcome(self, former: str) -> bool:
+        """Start the update once the device has checked the package; return whether it succeeded."""
+        seconds, started = _FIRST_LOOK_SECONDS, False
+        while True:
+            state, result = await self._state()
+            if result == _UPDATE_FAILED:
+                raise Failed("the firmware failed to start, and the device has kept its former one")
+            if state == _IDLE or result in _TROUBLES:
+                await self._read_firmware()
+                # Some devices forget the result when they restart.
+                changed = result == _INITIAL and self.device.facts.firmware != former
+                return result == _SUCCEEDED or changed
+            if state == _DOWNLOADED and result != _DEFERRED and not started:
+                started = await self._execute()
+            await self.device.report(seconds)
+            seconds = min(2 * seconds, _LONGEST_LOOK_SECONDS)
+
+    async def _execute(self) -> bool:
+        self.activating()
+        try:
+            await self.server.execute(self.device, _UPDATE)
+        except NoAnswer:  # it may have restarted before it answered
+            return False
+        except Refused as refusal:
+            if refusal.code != Code.SERVICE_UNAVAILABLE:
+                raise
+            return False
+        return True
+
+    async def _read_firmware(self) -> None:
+        while True:
+            try:
+                return await facts.read(self.server, self.device, facts.DEVICE)
+            except NoAnswer:
+                await self.server.back_off(self.device)
+
+    async def _state(self) -> tuple[int, int]:
+        found = await self._read(_OBJECT, (_STATE, _RESULT))
+        return number(found.get(_STATE)), number(found.get(_RESULT))

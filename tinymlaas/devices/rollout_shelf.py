@@ -1,0 +1,163 @@
+"""Loads a fleet's rollouts from the store, and keeps only those in memory that have work to do.
+
+An old rollout may still have to serve a device that comes back after years. Until then only its
+order and its summary are kept.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, field
+
+from tinymlaas.contract.errors import VerificationError
+from tinymlaas.contract.fleet import (
+    DeviceStatus,
+    RolloutOrder,
+    RolloutState,
+    RolloutSummary,
+    Step,
+)
+from tinymlaas.devices.registry import Registry
+from tinymlaas.devices.rollout import Rollout, is_superseded, newest_first
+from tinymlaas.module import image
+from tinymlaas.observability.logs import get_logger
+from tinymlaas.storage.fleet_store import FleetStore
+from tinymlaas.storage.paged_document import Unreadable
+from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound
+
+_NEWEST = 3  # stay in memory, so that their counts stay current
+_STAY_SECONDS = 300.0  # after waking, since devices tend to come back together
+_log = get_logger(__name__)
+
+
+@dataclass
+class _Dormant:
+    """A rollout that is not in memory. It has nothing for the devices `passed_over`."""
+
+    commands: int
+    passed_over: set[str] = field(default_factory=set)
+
+
+class Shelf:
+    """All `orders` and last stored `summaries`, and the rollouts that are `loaded`, by number."""
+
+    def __init__(
+        self, store: FleetStore, registry: Registry, observe: Callable[[Step], None]
+    ) -> None:
+        """Do no I/O yet. All coroutines raise StoreError."""
+        self.orders: dict[int, RolloutOrder] = {}
+        self.summaries: dict[int, RolloutSummary] = {}
+        self.loaded: dict[int, Rollout] = {}
+        self._store, self._registry, self._observe = store, registry, observe
+        self._dormant: dict[int, _Dormant] = {}
+        self._stays: dict[int, float] = {}
+        self._unreadable: set[int] = set()
+
+    async def follow(self, commands: Mapping[int, int]) -> None:
+        """Take in new rollouts and commands, and drop the rollouts that were deleted."""
+        self._unreadable &= commands.keys()
+        for number in self.orders.keys() - commands.keys():
+            await asyncio.to_thread(self._store.progress(number).delete)  # we may have written it
+            self._forget(number)
+        newest = sorted(commands)[-_NEWEST:]
+        for number in sorted(commands.keys() - self._unreadable, reverse=True):
+            try:
+                if number not in self.orders:
+                    await self._take_in(number)
+                dormant = self._dormant.get(number)
+                if dormant and dormant.commands >= commands[number] and number not in newest:
+                    continue
+                rollout = self.loaded.get(number) or await self._load(number)
+                while rollout.commands < commands[number]:
+                    read = asyncio.to_thread(self._store.command, number, rollout.commands + 1)
+                    rollout.obey(await read, time.time())
+            except (Unreadable, ObjectNotFound) as error:
+                self._skip(number, error.reasons)
+        for number in self.loaded.keys() - set(newest):
+            rollout = self.loaded[number]
+            if rollout.is_idle and time.monotonic() >= self._stays.get(number, 0):
+                self._dormant[number] = _Dormant(rollout.commands, rollout.passed_over)
+                del self.loaded[number]
+
+    async def wake_for(self, devices: Iterable[DeviceStatus]) -> None:
+        """Load the rollouts that have something to do for one of these devices."""
+        dormant = sorted(self._dormant, key=lambda number: newest_first(self.orders[number]))
+        needed = {
+            next((number for number in dormant if self._is_needed(number, device)), None)
+            for device in (devices if dormant else ())
+            if device.online
+        }
+        for number in filter(None, needed):
+            try:
+                await self._load(number)
+                self._stays[number] = time.monotonic() + _STAY_SECONDS
+            except Unreadable as error:
+                self._skip(number, error.reasons)
+
+    def _is_needed(self, number: int, device: DeviceStatus) -> bool:
+        order, summary, name = self.orders[number], self.summaries[number], device.facts.name
+        if name in self._dormant[number].passed_over:
+            return False
+        if summary.going_back:
+            return order.is_run_by(device.facts)
+        if summary.state is not RolloutState.DONE or not order.is_for(device):
+            return False
+        if order.obstacle_for(device) or is_superseded(device, self._later(number)):
+            return False
+        newer = (each for each in self.loaded.values() if each.order.version > order.version)
+        return bool(order.firmware) or not any(each.claims(name) for each in newer)
+
+    async def _take_in(self, number: int) -> None:
+        order = await asyncio.to_thread(self._store.order, number)
+        stored = await asyncio.to_thread(self._store.progress(number).current)
+        if order.images:
+            interface = order.images[0].interface or await asyncio.to_thread(self._interface, order)
+            self._registry.interfaces[order.version] = interface
+        self.orders[number] = order
+        if stored is not None:
+            self.summaries[number] = summary = stored.head.summary()
+            if summary.has_ended and summary.state is not RolloutState.RUNNING:
+                self._dormant[number] = _Dormant(stored.head.commands)
+        if order.firmware:
+            self._review_firmwares()
+
+    def _interface(self, order: RolloutOrder) -> str:
+        """Read the inputs and outputs from the image, as earlier versions' orders lack them."""
+        with contextlib.suppress(ObjectNotFound, ObjectDamaged, VerificationError):
+            return image.interface(image.decode(self._store.image(order.images[0].digest)))
+        return ""
+
+    async def _load(self, number: int) -> Rollout:
+        before = await asyncio.to_thread(self._store.status, number)
+        rollout = self.loaded[number] = Rollout(self.orders[number], before, self._observe)
+        self._dormant.pop(number, None)
+        self._show_devices(number)
+        return rollout
+
+    def _review_firmwares(self) -> None:
+        for number, rollout in self.loaded.items():
+            if rollout.order.firmware:
+                self._show_devices(number)
+
+    def _show_devices(self, number: int) -> None:
+        rollout, now = self.loaded[number], time.time()
+        rollout.later = self._later(number)
+        for name in {*self._registry.devices, *rollout.progress}:  # some may have been removed
+            rollout.see(self._registry.status(name), now)
+
+    def _later(self, number: int) -> list[RolloutOrder]:
+        if not self.orders[number].firmware:
+            return []
+        return [each for at, each in self.orders.items() if at > number and each.firmware]
+
+    def _skip(self, number: int, reasons: Iterable[str]) -> None:
+        _log.error("skipping a rollout that cannot be read", reasons=reasons)
+        self._unreadable.add(number)
+        self._forget(number)
+
+    def _forget(self, number: int) -> None:
+        for kept in (self.orders, self.summaries, self.loaded, self._dormant, self._stays):
+            kept.pop(number, None)

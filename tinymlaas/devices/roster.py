@@ -1,0 +1,76 @@
+"""Keeps the progress of a rollout's devices, so that no count needs a pass over all of them."""
+
+from __future__ import annotations
+
+import heapq
+from collections import defaultdict
+from collections.abc import Mapping
+
+from tinymlaas.contract.fleet import DeviceCounts, DeviceProgress, Step
+
+_MOST_REASONS, _NAMED = 100, 3
+
+
+class Roster:
+    """Devices `at` each step. `unsaved` collects the names of those that have changed.
+
+    Of the devices that are updating, some are `on_trial`. Of those that wait, the `unconfirmed`
+    may have activated the module. Of those that have failed, the `excluded` had their own trouble.
+    """
+
+    def __init__(self, progress: Mapping[str, DeviceProgress]) -> None:
+        """Begin with this progress, which is saved."""
+        self.progress: dict[str, DeviceProgress] = {}
+        self.at: dict[Step, set[str]] = {step: set() for step in Step}
+        self.on_trial: set[str] = set()
+        self.unconfirmed: set[str] = set()
+        self.excluded: set[str] = set()
+        self.unsaved: set[str] = set()
+        self._by_reason: dict[str, set[str]] = defaultdict(set)
+        for name, each in progress.items():
+            self.put(name, each)
+        self.unsaved.clear()
+
+    def put(self, name: str, progress: DeviceProgress | None) -> None:
+        """Set a device's progress; None removes the device."""
+        self.unsaved.add(name)
+        if (before := self.progress.pop(name, None)) is not None:
+            for names in self._sets(before):
+                names.remove(name)
+            if not self._by_reason.get(before.reason, True):
+                del self._by_reason[before.reason]
+        if progress is not None:
+            self.progress[name] = progress
+            for names in self._sets(progress):
+                names.add(name)
+
+    def amend(self, name: str, **changes: object) -> None:
+        """Change some fields of a device's progress."""
+        self.put(name, self.progress[name].model_copy(update=changes))
+
+    def counts(self) -> DeviceCounts:
+        """Return how many devices are at each step."""
+        found = {name: len(self.at[Step(name)]) for name in DeviceCounts.model_fields}
+        found["updating"] += len(self.at[Step.RETURNING])
+        return DeviceCounts(**found)
+
+    def reasons(self) -> dict[str, int]:
+        """Return the number of devices for each of the commonest reasons."""
+        ranked = sorted(self._by_reason.items(), key=lambda item: -len(item[1]))
+        return {reason: len(names) for reason, names in ranked[:_MOST_REASONS]}
+
+    def examples(self) -> dict[str, tuple[str, ...]]:
+        """Return a few devices for each of the commonest reasons."""
+        return {why: tuple(heapq.nsmallest(_NAMED, self._by_reason[why])) for why in self.reasons()}
+
+    def _sets(self, progress: DeviceProgress) -> list[set[str]]:
+        found = [self.at[progress.step]]
+        if progress.reason:
+            found.append(self._by_reason[progress.reason])
+        if progress.step is Step.UPDATING and progress.on_trial:
+            found.append(self.on_trial)
+        elif progress.step is Step.WAITING and progress.activated:
+            found.append(self.unconfirmed)
+        elif progress.step is Step.FAILED and progress.excluded:
+            found.append(self.excluded)
+        return found
