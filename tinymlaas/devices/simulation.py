@@ -131,7 +131,7 @@ def run(devices: Devices, key: PublicKey, folder: Path | None, say: Callable[[st
             finally:
                 process.terminate()
             stderr = process.communicate()[1].strip()
-        if -process.returncode in (signal.Signals[name] for name in _FAULTS):
+        if -process.returncode in [signal.Signals[name].value for name in _FAULTS]:
             stderr = "a module has crashed; with --restart that resets only its device"
         raise Failure(f"the simulator has ended: {stderr or f'status {process.returncode}'}")
 

@@ -132,7 +132,7 @@ def _linked(recipe: Recipe, flags: Sequence[str], objects: Sequence[str], base: 
     ]
     done = tools.run(command, Path(), _TIMEOUT)
     if missing := sorted(set(UNDEFINED.findall(done.stderr))):
-        raise NoImage(f"the module calls {', '.join(missing[:5])}")
+        raise NoImage(f"the module calls {', '.join(missing[:5])}, which its sources lack")
     if done.returncode != 0:
         raise ToolchainError(f"the image cannot be linked: {first_error(done.stderr)}")
     with Path(program).open("rb") as stream:
