@@ -9,9 +9,11 @@ import pytest
 
 from tests.integration.cli.runner import Cli
 from tests.integration.workers.compilers.plugins.vendor import M4, built, times, vendor
+from tests.support.farm import farm
 from tests.support.stub_compiler import model
 from tests.unit.project.project import ROOT
 from tinymlaas.module.archive import read_archive
+from tinymlaas.system import guardian
 from tinymlaas.targets import catalog
 from tinymlaas.targets.check import check_file
 
@@ -97,7 +99,8 @@ def test_variants_of_a_chip_race_by_time(tmp_path: Path, caches: Path) -> None:
     user.environment["TINYMLAAS_COMPILERS"] = str(npu(tmp_path))
     (tmp_path / "net.onnx").write_bytes(times(2))
     asked = ("compile", "net.onnx", "--board", board(tmp_path, "host", '[chip]\npart = "25k"'))
-    ran = user(*asked)
+    ran = user(*asked, "--report", "r.html")
+    assert "the compiler scale 1 itself, on acme-sim" in (tmp_path / "r.html").read_text()
     said = " ".join(ran.out.split())
     assert "scale lanes=1: verified bit for bit; run on acme-sim by the compiler scale 1" in said
     assert "2,552 of 24,288 LUTs; as scale says" in said
@@ -111,6 +114,32 @@ def test_variants_of_a_chip_race_by_time(tmp_path: Path, caches: Path) -> None:
     assert archive.manifest.chip.run_by == "scale 1"
     assert archive.manifest.target.chip == {"part": "25k"}
     assert archive.members["src/chip/design.bit"].startswith(b"1 0x1.0")
+
+
+@pytest.mark.slow
+def test_a_chip_on_a_farm_whose_compiler_is_edited(tmp_path: Path) -> None:
+    given = {"compilers": [npu(tmp_path)], "TINYMLAAS_UNSAFE_NO_SANDBOX": "0"}
+    (tmp_path / "net.onnx").write_bytes(times(2))
+    asked = ("submit", "net.onnx", "--board", board(tmp_path, "host"), "--json")
+    with (
+        guardian.scratch("test-chips") as folder,
+        farm(folder, ["scale"], **given) as running,
+    ):
+        user = Cli(tmp_path, tmp_path / "cache")
+
+        def first_candidate() -> dict[str, object]:
+            job = user(*asked, **running.environment).json["job_id"]
+            assert user("watch", job, **running.environment).status == 0
+            return user("status", job, "--json", **running.environment).json["candidates"][0]
+
+        report = first_candidate()
+        assert (report["chip"]["run_by"], report["milliseconds"]) == ("scale 1", 0.0005)
+        npu(tmp_path, SIMULATOR.replace('"cycles": 40', '"cycles": 20'))
+        (worker,) = running.workers["scale"]
+        assert worker.await_end(120) == 1
+        worker.start()
+        running.await_ready()
+        assert first_candidate()["cycles"] == 20
 
 
 TOO_MANY = [{"name": "LUTs", "used": 30000, "available": 24288}]
