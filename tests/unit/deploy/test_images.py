@@ -178,3 +178,15 @@ def test_the_scheduler_imports_nothing_that_its_image_lacks():
     program = f"import sys; sys.modules.update(numpy=None, elftools=None); import {names}"
     ran = subprocess.run([sys.executable, "-c", program], capture_output=True, check=False)
     assert ran.returncode == 0, ran.stderr.decode()
+
+
+def test_the_nightly_sweep_runs_in_the_schedulers_image(rendered, tmp_path):
+    (pod,) = (each for each in rendered["eks"].pods if each.kind == "CronJob")
+    arguments = [*pod.spec["containers"][0]["args"], "--local"]
+    program = (
+        "import runpy, sys; sys.modules.update(numpy=None, elftools=None); "
+        "import tinymlaas.storage.s3; runpy.run_module('tinymlaas', run_name='__main__')"
+    )
+    command = [sys.executable, "-c", program, *arguments]
+    ran = subprocess.run(command, env={"HOME": tmp_path}, capture_output=True, check=False)
+    assert ran.returncode == 0, ran.stderr.decode()

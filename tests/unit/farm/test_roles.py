@@ -14,6 +14,7 @@ from tinymlaas.broker.rights import definitions
 from tinymlaas.broker.topology import Names, topology
 from tinymlaas.farm.roles import Role, roles, shown
 from tinymlaas.storage import keys
+from tinymlaas.webhooks.queues import with_webhooks
 
 POOLS = ("cmsis-nn", "native", "tflm", "tvm", "prepare")
 FOUND = roles(POOLS, ["acme"], Names())
@@ -35,7 +36,7 @@ def may(pattern: str, name: str) -> bool:
 def test_the_scheduler_may_do_what_it_declares_and_publishes(prefix: str) -> None:
     names = Names(prefix)
     power = roles(POOLS, [], names)["scheduler"].broker
-    whole = topology(POOLS, names)
+    whole = with_webhooks(topology(POOLS, names), names)
     declared = (*whole.exchanges, *whole.queues)
     for each in (*(one.name for one in declared), names.lock.former):
         assert may(power.configure, each)
