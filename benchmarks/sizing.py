@@ -13,12 +13,14 @@ import re
 import sys
 import time
 from pathlib import Path
+from typing import Any
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from tests.support.farm import FarmProcess, farm
 from tinymlaas import Client
-from tinymlaas.system import guardian, process_tree
+from tinymlaas.observability import process_tree
+from tinymlaas.system import guardian
 
 _LOOK_SECONDS = 0.25
 _MIB = 1 << 20
@@ -33,7 +35,9 @@ def main() -> int:
     asked = parser.parse_args()
     compilers = asked.pool or ["native", "tvm/alone"]
     pools = [each.partition("/")[0] for each in compilers]
-    trees = {n: v for n, v in os.environ.items() if re.fullmatch(r"TINYMLAAS_\w+_ROOT", n)}
+    trees: dict[str, Any] = {
+        n: v for n, v in os.environ.items() if re.fullmatch(r"TINYMLAAS_\w+_ROOT", n)
+    }
     print("| pool | model | processor s a job | jobs/h per core | largest MiB | idle MiB |")
     print("|---|---|---|---|---|---|")
     with guardian.scratch("sizing") as folder, farm(folder, pools, **trees) as running:

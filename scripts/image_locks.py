@@ -36,7 +36,9 @@ IMAGES: dict[str, tuple[str, ...]] = {
     "devices": _DEVICES,
     "worker-ethos-u": ("ethos-u-vela", *_ONNX, *_TFLITE),
     "worker-cmsis-nn": (*_ONNX, *_TFLITE),
-    "worker-tflm": _TFLITE,
+    "worker-iree": ("iree-base-compiler", "tosa-converter-for-tflite", *_ONNX, *_TFLITE),
+    "worker-emx": ("emx-onnx-cgen", *_ONNX, *_TFLITE),
+    "worker-tflm": (*_ONNX, *_TFLITE),  # ONNX models are converted for it
     "worker-tvm": ("apache-tvm", *_ONNX, *_TFLITE),
     "worker-prepare": (*_ONNX, *_TFLITE, *_KERAS),
 }

@@ -119,6 +119,16 @@ COPY --from=packages /opt/tinymlaas /opt/tinymlaas
 COPY --from=ours /ours/opt /opt
 ENTRYPOINT ["python", "-m", "tinymlaas.workers", "--pool", "ethos-u"]
 
+FROM toolchains AS worker-iree
+COPY --from=packages /opt/tinymlaas /opt/tinymlaas
+COPY --from=ours /ours/opt /opt
+ENTRYPOINT ["python", "-m", "tinymlaas.workers", "--pool", "iree"]
+
+FROM toolchains AS worker-emx
+COPY --from=packages /opt/tinymlaas /opt/tinymlaas
+COPY --from=ours /ours/opt /opt
+ENTRYPOINT ["python", "-m", "tinymlaas.workers", "--pool", "emx"]
+
 FROM toolchains AS worker-cmsis-nn
 COPY --from=packages /opt/tinymlaas /opt/tinymlaas
 COPY --from=cmsis-nn-sources /opt/cmsis-nn /opt/cmsis-nn

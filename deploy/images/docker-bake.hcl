@@ -62,7 +62,7 @@ target "farm" {
   matrix = {
     image = [
       "scheduler", "devices", "private-farm",
-      "worker-prepare", "worker-tvm", "worker-tflm", "worker-cmsis-nn", "worker-ethos-u",
+      "worker-prepare", "worker-tvm", "worker-tflm", "worker-cmsis-nn", "worker-ethos-u", "worker-iree", "worker-emx",
     ]
   }
   context = "deploy/images"

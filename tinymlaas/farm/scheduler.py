@@ -158,7 +158,7 @@ class _Scheduler:
             OFF,
             self._metrics.page_answered,
             api,
-            lambda: backlog(self._line and self._line.asking),
+            lambda: backlog(self._line.asking if self._line else None),
             app=files.answer,
         )
         url = serve(pages, environment.http_host, environment.http_port)
@@ -218,7 +218,9 @@ class _Scheduler:
         amqp = environment.farm.amqp_url
         hooks = Registry(store, environment.webhooks) if environment.webhooks.origins else None
         api.open(self._client_of, Records(services.store, _DOWNLOADS), self._history, hooks)
-        return hooks and Dispatcher(amqp, services.names, hooks, self._metrics.webhook_tried)
+        if hooks is None:
+            return None
+        return Dispatcher(amqp, services.names, hooks, self._metrics.webhook_tried)
 
     def run(self) -> None:
         """Schedule until told to stop; unfinished jobs stay in the broker."""

@@ -8,7 +8,7 @@ RabbitMQ expires only the first message of a queue, so each pause has a queue of
 
 from __future__ import annotations
 
-from tinymlaas.broker.topology import Binding, Names, Queue, Topology, task_arguments
+from tinymlaas.broker.topology import Argument, Binding, Names, Queue, Topology, task_arguments
 from tinymlaas.contract.fleet import RolloutState
 from tinymlaas.contract.messages import JobState
 
@@ -36,13 +36,13 @@ def paused(names: Names, seconds: float) -> str:
 def with_webhooks(farm: Topology, names: Names) -> Topology:
     """Return the topology `farm` with the queues of webhooks."""
     # A full queue that refused ends would keep jobs from ending, as once webhooks are switched off.
-    of_events: dict[str, str | int | bool] = {
+    of_events: dict[str, Argument] = {
         "x-queue-type": "quorum",
         "x-delivery-limit": _DELIVERIES,
         "x-max-length-bytes": 1 << 30,
         "x-overflow": "drop-head",
     }
-    many = {"x-max-length": _ATTEMPTS}
+    many: dict[str, Argument] = {"x-max-length": _ATTEMPTS}
     waiting = task_arguments(due(names), _DELIVERIES) | many
     queues = (
         Queue(events(names), "ends of jobs and rollouts, for webhooks", of_events),

@@ -76,6 +76,8 @@ def test_a_stale_lock_is_told(tmp_path, monkeypatch):
 
 def test_no_image_has_a_compiler_but_its_own():
     own = {"worker-tvm": {"apache-tvm"}, "worker-prepare": {"tensorflow", "keras"}}
+    own |= {"worker-iree": {"iree-base-compiler"}, "worker-emx": {"emx-onnx-cgen"}}
+    own |= {"worker-ethos-u": {"ethos-u-vela"}}
     compilers = set.union(*own.values())
     for name in set(NAMES) - {image_locks.PRIVATE_FARM}:
         assert set(image_locks.pins(name)) & compilers == own.get(name, set())
@@ -90,7 +92,8 @@ def test_every_board_has_its_pool_toolchain_and_simulator():
         assert set(record.tools.packages.split()) <= set(install.split()), board.name
         if (record.runner or "").startswith("qemu-"):
             assert f"! -name {record.runner} " in pruning
-    assert "ethos-u-vela" in image_locks.pins("worker-ethos-u")
+    shared = {"native", "gpu"}  # they run in the image of tvm
+    assert {f"worker-{name}" for name in set(registry.BUILT_IN) - shared} <= set(NAMES)
     manual = (ROOT / "docs" / "kubernetes.md").read_text()
     assert [name for name in registry.BUILT_IN if f"`{name}`" not in manual] == []
 

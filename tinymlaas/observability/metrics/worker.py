@@ -13,9 +13,9 @@ from prometheus_client.core import Metric as Family
 from prometheus_client.registry import Collector
 
 from tinymlaas.contract.pool_messages import TaskEnd, TaskStatus
+from tinymlaas.observability import process_tree
 from tinymlaas.observability.metrics import table
 from tinymlaas.observability.metrics.page import FarmPage
-from tinymlaas.system import process_tree
 
 PUBLISHES = ("outcome",)
 OTHER = "other"
