@@ -347,6 +347,15 @@ FLEETS = (
         "fleet.updates",
     ),
     Alert(
+        "TinymlaasRolloutHalted",
+        'tinymlaas_rollouts_held{reason="halted"} > 0',
+        "1m",
+        WARNING,
+        "A rollout on {{ $labels.instance }} is halted",
+        "Its module has failed on devices, and it waits for a command.",
+        "fleet.held",
+    ),
+    Alert(
         "TinymlaasDevicesAway",
         f"{_ONLINE} < 0.8 * max_over_time({_ONLINE}[2h])\nand max_over_time({_ONLINE}[2h]) >= 10",
         "15m",

@@ -68,6 +68,7 @@ def _store(errors: str, count: str) -> dict[str, str]:
 MINUTES = {"minutes": 1, "hours": 30}  # per step; rules that look back for days use long steps
 _FLEET = {"instance": "d:9100"}
 _WENT_BACK = 'tinymlaas_rollouts_failed_total{instance="d:9100"}'
+_HELD = 'tinymlaas_rollouts_held{instance="d:9100", reason="%s"}'
 _ONLINE = 'tinymlaas_devices{instance="d:9100", state="online"}'
 _TVM = {"pool": "tvm"}
 _COUNTERS: tuple[tuple[str, str, Mapping[str, str]], ...] = (
@@ -215,6 +216,8 @@ CASES: tuple[Case, ...] = (
     Case("TinymlaasStoreSlow", {_SLOW % "2.5": "0+10x30", _SLOW % "+Inf": "0+10x30"}, 22),
     Case("TinymlaasRolloutFailed", {_WENT_BACK: "0x5 1x30"}, 10, [_FLEET]),
     Case("TinymlaasRolloutFailed", {_WENT_BACK: "0x5 1x30"}, 30),
+    Case("TinymlaasRolloutHalted", {_HELD % "halted": "0 1x9"}, 5, [_FLEET | {"reason": "halted"}]),
+    Case("TinymlaasRolloutHalted", {_HELD % "halted": "0x9", _HELD % "soak": "1x9"}, 5),
     Case("TinymlaasDevicesAway", {_ONLINE: "100x5 79x30"}, 25, [_FLEET | {"state": "online"}]),
     Case("TinymlaasDevicesAway", {_ONLINE: "100x5 80x30"}, 25),
     Case("TinymlaasDevicesAway", {_ONLINE: "9x5 0x30"}, 25),

@@ -23,7 +23,6 @@ from tinymlaas.storage.fleet_store import FleetStore, number_of
 from tinymlaas.storage.keys import FLEETS, Key
 from tinymlaas.storage.paged_document import Unreadable
 from tinymlaas.storage.port import ObjectStore
-from tinymlaas.webhooks.queues import ROLLOUT_ENDS
 
 _SECONDS = 5.0
 _log = get_logger(__name__)
@@ -61,7 +60,7 @@ class EndAnnouncer:
 
     def tell(self, summary: RolloutSummary) -> None:
         """Announce that the rollout has ended in its state, unless it has not or that is known."""
-        if summary.state in ROLLOUT_ENDS and (marker := self._marker(summary)) not in self._seen:
+        if summary.has_ended and (marker := self._marker(summary)) not in self._seen:
             self._seen.add(marker)
             self._steps.put(partial(self._announce, summary, datetime.now(UTC)))
 

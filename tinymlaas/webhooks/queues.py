@@ -9,11 +9,9 @@ RabbitMQ expires only the first message of a queue, so each pause has a queue of
 from __future__ import annotations
 
 from tinymlaas.broker.topology import Argument, Binding, Names, Queue, Topology, task_arguments
-from tinymlaas.contract.fleet import RolloutState
 from tinymlaas.contract.messages import JobState
 
 PAUSES = (5, 5, 60, 60, 600, 600, *[3600] * 5, *[21_600] * 11)  # seconds; three days in all
-ROLLOUT_ENDS = (RolloutState.DONE, RolloutState.STOPPED, RolloutState.BACK)
 _DELIVERIES = 1000  # each restart of a scheduler is one
 _ATTEMPTS = 1_000_000
 
@@ -58,6 +56,6 @@ def with_webhooks(farm: Topology, names: Names) -> Topology:
     )
     bindings = (
         *(Binding(names.results, events(names), f"*.*.{each}") for each in JobState if each.final),
-        *(Binding(names.fleets, events(names), f"*.*.{each}") for each in ROLLOUT_ENDS),
+        Binding(names.fleets, events(names), "#"),  # a halted or overdue rollout has ended too
     )
     return Topology(farm.exchanges, farm.queues + queues, farm.bindings + bindings)

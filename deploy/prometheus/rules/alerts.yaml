@@ -254,6 +254,16 @@ groups:
       description: More devices failed than the rollout allows; the others return to their previous module.
       runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasrolloutfailed
       dashboard_url: https://grafana.example.com/d/tinymlaas-fleet?viewPanel=2
+  - alert: TinymlaasRolloutHalted
+    expr: tinymlaas_rollouts_held{reason="halted"} > 0
+    for: 1m
+    labels:
+      severity: warning
+    annotations:
+      summary: A rollout on {{ $labels.instance }} is halted
+      description: Its module has failed on devices, and it waits for a command.
+      runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasrollouthalted
+      dashboard_url: https://grafana.example.com/d/tinymlaas-fleet?viewPanel=5
   - alert: TinymlaasDevicesAway
     expr: |-
       tinymlaas_devices{state="online"} < 0.8 * max_over_time(tinymlaas_devices{state="online"}[2h])
@@ -265,7 +275,7 @@ groups:
       summary: Many devices of {{ $labels.instance }} are offline
       description: More than a fifth of the devices that were online in the last two hours are now offline.
       runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasdevicesaway
-      dashboard_url: https://grafana.example.com/d/tinymlaas-fleet?viewPanel=4
+      dashboard_url: https://grafana.example.com/d/tinymlaas-fleet?viewPanel=13
   - alert: TinymlaasJobsBudgetBurnsFast
     expr: |-
       (slo:tinymlaas_errors:ratio_rate1h{slo="jobs"} > 0.144 and slo:tinymlaas_errors:ratio_rate5m{slo="jobs"} > 0.144

@@ -721,6 +721,35 @@ tests:
   - eval_time: 30m
     alertname: TinymlaasRolloutFailed
     exp_alerts: []
+- name: TinymlaasRolloutHalted fires
+  interval: 1m
+  input_series:
+  - series: tinymlaas_rollouts_held{instance="d:9100", reason="halted"}
+    values: 0 1x9
+  alert_rule_test:
+  - eval_time: 5m
+    alertname: TinymlaasRolloutHalted
+    exp_alerts:
+    - exp_labels:
+        severity: warning
+        instance: d:9100
+        reason: halted
+      exp_annotations:
+        summary: A rollout on d:9100 is halted
+        description: Its module has failed on devices, and it waits for a command.
+        runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasrollouthalted
+        dashboard_url: https://grafana.example.com/d/tinymlaas-fleet?viewPanel=5
+- name: TinymlaasRolloutHalted is silent
+  interval: 1m
+  input_series:
+  - series: tinymlaas_rollouts_held{instance="d:9100", reason="halted"}
+    values: '0x9'
+  - series: tinymlaas_rollouts_held{instance="d:9100", reason="soak"}
+    values: 1x9
+  alert_rule_test:
+  - eval_time: 5m
+    alertname: TinymlaasRolloutHalted
+    exp_alerts: []
 - name: TinymlaasDevicesAway fires
   interval: 1m
   input_series:
@@ -738,7 +767,7 @@ tests:
         summary: Many devices of d:9100 are offline
         description: More than a fifth of the devices that were online in the last two hours are now offline.
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasdevicesaway
-        dashboard_url: https://grafana.example.com/d/tinymlaas-fleet?viewPanel=4
+        dashboard_url: https://grafana.example.com/d/tinymlaas-fleet?viewPanel=13
 - name: TinymlaasDevicesAway is silent
   interval: 1m
   input_series:

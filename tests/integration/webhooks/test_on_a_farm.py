@@ -18,7 +18,13 @@ from tests.support.receiver import Call, Receiver, receiving
 from tests.support.stub_compiler import FAST, install, model
 from tests.support.waiting import until
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.fleet import RolloutImage, RolloutOrder, RolloutState, RolloutStatus
+from tinymlaas.contract.fleet import (
+    Command,
+    RolloutImage,
+    RolloutOrder,
+    RolloutState,
+    RolloutStatus,
+)
 from tinymlaas.storage.fleet_store import FleetStore
 from tinymlaas.system import guardian
 
@@ -152,7 +158,8 @@ def test_a_server_that_hangs_delays_no_other_tenant(place: Place) -> None:
     until(lambda: len({each.headers["webhook-id"] for each in place.server.at("/hangs")}) == 10)
 
 
-def test_a_rollouts_end_that_a_killed_server_left_untold_is_told_once(place: Place) -> None:
+def test_each_end_of_a_rollout_is_told_once(place: Place) -> None:
+    """A killed server has left the first untold; the second comes about while a server runs."""
     ours = place.add("/fleet")
     fleet = FleetStore(place.running.store, "acme")
     needs = {"core": "cortex-m4", "fpu": "none", "mve": "none", "dsp": True}
@@ -160,7 +167,10 @@ def test_a_rollouts_end_that_a_killed_server_left_untold_is_told_once(place: Pla
     for number in (1, 2):
         names = {"rollout_id": f"net-{number}", "model": "net", "version": number}
         fleet.place_order(RolloutOrder(**names, images=(image,)))
-        fleet.write_status(RolloutStatus(**names, state=RolloutState.STOPPED))
+        if number == 1:
+            fleet.write_status(RolloutStatus(**names, state=RolloutState.STOPPED))
+        else:
+            fleet.add_command(number, Command.STOP)
         place.running.device_server(TINYMLAAS_TENANT="acme")
         until(lambda n=number: len([*place.running.store.list("fleets/acme/announced/")]) == n)
         until(lambda n=number: len(place.server.at("/fleet")) >= n)

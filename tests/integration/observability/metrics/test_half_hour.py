@@ -62,7 +62,8 @@ def test_no_rule_fails(watched: Watched) -> None:
 def test_every_query_of_every_dashboard_returns_a_series(watched: Watched) -> None:
     lacking = []
     for shown in panels():
-        for expr in shown.exprs:
+        # This farm has no devices; test_rules.py evaluates those queries.
+        for expr in (each for each in shown.exprs if "tinymlaas_field_" not in each):
             asked = faster(expr).replace("$__rate_interval", RATE_INTERVAL)
             asked = asked.replace("$pool", "stub").replace("$tenant_class", ".+")
             assert "$" not in asked

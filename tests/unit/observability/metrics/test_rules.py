@@ -22,6 +22,8 @@ from tests.unit.observability.metrics.shipped import (
     recordings,
 )
 from tests.unit.project.project import ROOT
+from tinymlaas.contract.field import FieldReport
+from tinymlaas.observability.metrics import DeviceMetrics
 
 ACTIVE = "tinymlaas_scheduler_active"
 _LINK = r"/d/([a-z-]+)\?viewPanel=(\d+)(?:&var-(\w+)=\{\{ \$labels\.\w+ \}\})?$"
@@ -81,6 +83,27 @@ def test_they_fire_too_where_each_farm_has_a_label_of_its_own(path: Path, tmp_pa
             fires["exp_labels"] |= own
     (tmp_path / path.name).write_text(yaml.safe_dump(content))
     ran = promtool("test", "rules", tmp_path / path.name)
+    assert ran.returncode == 0, ran.stdout + ran.stderr
+
+
+def test_the_panels_of_the_field_show_what_a_device_server_exports(tmp_path: Path) -> None:
+    counts = {"devices": 4, "inferences": 200, "errors": 10, "saturated": 50}
+    counts |= {"resets": 8, "crashes": 2, "mean_us": 1500}
+    metrics = DeviceMetrics("0" * 16)
+    metrics.field([FieldReport(version=7, classes=(0, 9), confidence=(1, 3), **counts)])
+    lines = [x.split() for x in metrics.page("")[1].decode().splitlines() if x[0] != "#"]
+    exprs = [expr for each in panels() for expr in each.exprs if "tinymlaas_field_" in expr]
+    wanted = (4, 50, 0.05, 0.25, 2, 0.5, 0.0015, 1, 0.75)
+    test = {
+        "interval": "1m",
+        "input_series": [{"series": x[0], "values": x[1]} for x in lines if "_field_" in x[0]],
+        "promql_expr_test": [
+            {"expr": f"max({expr})", "exp_samples": [{"labels": "{}", "value": value}]}
+            for expr, value in zip(exprs, wanted, strict=True)
+        ],
+    }
+    (tmp_path / "field.yaml").write_text(yaml.safe_dump({"tests": [test]}))
+    ran = promtool("test", "rules", tmp_path / "field.yaml")
     assert ran.returncode == 0, ran.stdout + ran.stderr
 
 
