@@ -2,18 +2,13 @@
 
 from __future__ import annotations
 
-import contextlib
-
 from pydantic import AwareDatetime, ValidationError
 
 from tinymlaas.contract.base import Model
-from tinymlaas.contract.errors import StoreError
 from tinymlaas.contract.usage import Amounts, MonthlyLimits
 from tinymlaas.contract.wire import stored
 from tinymlaas.storage import keys
-from tinymlaas.storage.port import ObjectNotFound, PagedStore, StoreUnavailable
-
-_TRIES = 5
+from tinymlaas.storage.port import PagedStore
 
 
 class Ledger(Model):
@@ -35,28 +30,21 @@ def read_ledger(store: PagedStore, tenant: str) -> Ledger:
     Raises:
         StoreError: the store cannot be read.
     """
-    for _ in range(_TRIES):
-        latest = next(store.list_after(keys.ledgers(tenant), ""), None)
-        if latest is None:
-            return Ledger()
-        try:
-            return stored(store.get(latest.key), Ledger)
-        except ObjectNotFound:  # a newer one has just replaced it
-            continue
-        except ValidationError:
-            return Ledger(number=keys.ledger_number(latest.key))
-    raise StoreUnavailable(f"the usage of tenant {tenant} is changing: try again")
+    latest = next(store.list_after(keys.ledgers(tenant), ""), None)
+    if latest is None:
+        return Ledger()
+    try:
+        return stored(store.get(latest.key), Ledger)
+    except ValidationError:
+        return Ledger(number=keys.ledger_number(latest.key))
 
 
 def write_ledger(store: PagedStore, tenant: str, ledger: Ledger) -> bool:
-    """Store a new version and remove the one before; False if that version exists already.
+    """Store a new version; False if that exists already. Retention removes earlier ones.
 
     Raises:
         StoreError: the store cannot be written.
     """
-    data = ledger.model_dump_json().encode()
-    if not store.put_if_absent(keys.ledger(tenant, ledger.number), data):
-        return False
-    with contextlib.suppress(StoreError):  # retention removes what is left
-        store.delete(keys.ledger(tenant, ledger.number - 1))
-    return True
+    return store.put_if_absent(
+        keys.ledger(tenant, ledger.number), ledger.model_dump_json().encode()
+    )

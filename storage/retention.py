@@ -101,7 +101,7 @@ def _named(store: AgedStore, key: Key, *, signed: bool) -> set[bytes]:
     the same references and is far smaller.
     """
     digests = {_subject(key)}
-    if segment_of(key) is not None:
+    if segment_of(key) is not None or ledger_number(key):
         return digests
     if key.sha256 is not None and (signed or not key.path.startswith(_MODULES)):
         return digests

@@ -42,7 +42,7 @@ def scheduler() -> Rights:
     places = ("blobs/*", "jobs/*", "pools/*", "races/*", "tenants/*", "fleets/*", _PROBE)
     written_anew = ("jobs/*", "pools/*", "races/*", "fleets/*", _PROBE)
     listed = ("modules/*", "races/*", "fleets/*", "jobs/*", "tenants/*")
-    deleted, hooks = (*written_anew, "tenants/*/usage/*"), ("webhooks/*",)
+    deleted, hooks = written_anew, ("webhooks/*",)
     return Rights(("*",), places + hooks, listed + hooks, deleted + hooks, own=("*",))
 
 

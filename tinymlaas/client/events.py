@@ -14,7 +14,13 @@ from dataclasses import dataclass
 from tinymlaas.client.errors import FarmBusy, Refused
 from tinymlaas.contract.messages import Event, JobChanged, JobEnded
 from tinymlaas.contract.queue_messages import QueueAnswered
-from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, MalformedMessage, loads, parse, stored
+from tinymlaas.contract.wire import (
+    MAX_TRUSTED_BYTES,
+    MalformedMessage,
+    loads,
+    parse_checked,
+    stored,
+)
 
 EventKey = tuple[str, str]  # tenant and job id, or "" and a question's id
 BYTES = 8 * 1024 * 1024
@@ -159,7 +165,7 @@ def _event(body: bytes) -> JobEnded | JobChanged | QueueAnswered | None:
     try:
         value = loads(body, MAX_TRUSTED_BYTES)
         kind = _KINDS.get(str(value.get("type"))) if isinstance(value, dict) else None
-        return None if kind is None else parse(body, kind, MAX_TRUSTED_BYTES, known=False)
+        return None if kind is None else parse_checked(body, kind, known=False)
     except MalformedMessage:
         return None
 

@@ -40,6 +40,11 @@ def parse(data: bytes, kind: type[M], limit: int = MAX_BYTES, *, known: bool = T
         MalformedMessage: `data` is not a valid message of this kind.
     """
     loads(data, limit)
+    return parse_checked(data, kind, known=known)
+
+
+def parse_checked(data: bytes, kind: type[M], *, known: bool = True) -> M:
+    """As `parse`, for data that `loads` has taken already."""
     try:
         return kind.model_validate_json(data, strict=True, extra=None if known else "ignore")
     except ValidationError as error:

@@ -128,8 +128,11 @@ def test_what_the_farm_rejects_is_a_job_with_reasons(http: Http) -> None:
 def test_a_device_and_its_key_are_its_tenants_alone(http: Http, place: Place) -> None:
     added = http("POST", "/v1/devices", 200, json={"names": ["hall/7"]}).json()
     key, where = added["devices"]["hall/7"]["key"], "/v1/devices/hall%2F7"
+    again = http("POST", "/v1/devices", 200, json={"names": ["hall/7", "hall/8"]})
+    assert [len(each["key"]) for each in again.json()["devices"].values()] == [0, 32]
+    http("DELETE", "/v1/devices/hall%2F8", 200)
     page = Http(http.url, TOKEN).session.get(f"{http.url}/fleets/acme").text
-    for text in (page, http("GET", where, 200).text):
+    for text in (page, again.text, http("GET", where, 200).text):
         assert "hall/7" in text
         assert key not in text
     Http(place.standby, API_TOKENS["lab"])("DELETE", where, 404)

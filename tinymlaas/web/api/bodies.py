@@ -8,6 +8,7 @@ import contextlib
 import functools
 import io
 import json
+import re
 from collections.abc import AsyncGenerator, AsyncIterator, Iterable
 from http import HTTPStatus
 from typing import Annotated, Any, BinaryIO, get_args, get_origin
@@ -33,6 +34,7 @@ MOST_JSON_BYTES = 8 << 20  # parsed, it may take many times that
 _MOST_FIELD_BYTES = 64 << 10
 _MOST_FIELDS = 40
 _LONGEST_NAME = 255
+_SURROGATE = re.compile(rb"\\u[dD][89a-fA-F]|\xed[\xa0-\xbf]|\0")  # the last may be UTF-16
 _BASE64 = r"^\s*(([A-Za-z0-9+/]\s*){4})*(([A-Za-z0-9+/]\s*){2}(=|[A-Za-z0-9+/])\s*=\s*)?$"
 _REPEATABLE = {n for name, o in OPTIONS.items() if o.written in PAIRS for n in (name, o.alias)}
 _SILENT_SECONDS = 20.0
@@ -218,6 +220,11 @@ async def _part(name: str, part: str | UploadFile, is_file: bool) -> Any:
 
 def _json(text: str | bytes, what: str) -> Any:
     try:
-        return json.loads(text)
+        value = json.loads(text)
+        if _SURROGATE.search(text if isinstance(text, bytes) else text.encode(errors="replace")):
+            json.dumps(value, ensure_ascii=False).encode()  # half of a pair is no text
+        return value
+    except UnicodeEncodeError:
+        raise UsageError(f"{what} has an escape \\uD800 to \\uDFFF without its pair") from None
     except (ValueError, RecursionError) as error:
         raise UsageError(f"{what} is not JSON: {error}") from None

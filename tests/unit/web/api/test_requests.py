@@ -103,6 +103,7 @@ def typed(media: str, data: Any) -> dict[str, Any]:
         ({"json": [1]}, 400, "dictionary"),
         ({"json": {"model": {"content": "no base64!"}}}, 400, "model.content: must be base64"),
         (typed("application/json", b"{\xff"), 400, "the body is not JSON"),
+        (typed("application/json", rb'{"name": "\ud800"}'), 400, "without its pair"),
         (typed("application/json", b"[" * 100_000), 400, "the body is not JSON"),
         (typed("multipart/form-data", b"x"), 400, "the form is malformed"),
         (typed("multipart/form-data; boundary=b", b"no form"), 400, "the form is malformed"),
