@@ -82,11 +82,11 @@ def history(farm: RunningFarm) -> list[Figure]:
         figures.append(
             Figure("history", f"{what}, 100,000 over 1,000", large / small, "x", 3, None, beside)
         )
-    before = _mebibytes(scheduler.pid, "VmRSS")
+    before = _mebibytes(scheduler.pid or 0, "VmRSS")
     queries = [*_queries("large").values()]
     with ThreadPoolExecutor(_AT_ONCE) as pool:
         list(pool.map(lambda n: page("large", queries[n % len(queries)]), range(_AT_ONCE)))
-    grown = _mebibytes(scheduler.pid, "VmHWM") - before
+    grown = _mebibytes(scheduler.pid or 0, "VmHWM") - before
     what = f"scheduler's growth under {_AT_ONCE} pages at once"
     return [*figures, Figure("history", what, grown, "MiB", 50, None, f"from {before:.0f} MiB")]
 

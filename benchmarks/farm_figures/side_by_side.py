@@ -39,11 +39,11 @@ def side_by_side(farms: Sequence[tuple[RunningFarm, Stub]], commit: str) -> list
 def _by_http(farm: RunningFarm) -> dict[str, float]:
     send, times = over_http.sender(farm), []
     send()
-    before = cpu_seconds(farm.schedulers[0].pid)
+    before = cpu_seconds(farm.schedulers[0].pid or 0)
     for _ in range(_BY_HTTP):
         began = time.perf_counter()
         if (status := send()) != "done":
             raise AssertionError(f"a job ended {status}")
         times.append(1000 * (time.perf_counter() - began))
-    spent = cpu_seconds(farm.schedulers[0].pid) - before
+    spent = cpu_seconds(farm.schedulers[0].pid or 0) - before
     return {"http_p50_ms": statistics.median(times), "http_cpu_ms": 1000 * spent / _BY_HTTP}

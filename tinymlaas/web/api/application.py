@@ -126,9 +126,11 @@ class Api:
             raise HttpError(HTTPStatus.UNAUTHORIZED, reason, headers={_CHALLENGE: _BEARER})
         try:
             found, rules = self._tokens.grant(token), self._tokens.oidc
-            if found is None and not rules:
+            if found is not None:
+                return found
+            if not rules:
                 raise BadToken("the token is not known")
-            return found or await self._strangers.call(lambda: self._providers.grant(token, rules))
+            return await self._strangers.call(lambda: self._providers.grant(token, rules))
         except BadToken as error:
             invalid = {_CHALLENGE: f'{_BEARER}, error="invalid_token"'}  # RFC 6750, 3.1
             raise HttpError(HTTPStatus.UNAUTHORIZED, *error.reasons, headers=invalid) from None

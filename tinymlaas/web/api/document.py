@@ -27,7 +27,7 @@ def document(operations: Sequence[Route]) -> dict[str, Any]:
     found["components"]["securitySchemes"] = {"token": {"type": "http", "scheme": "bearer"}}
     for route in operations:
         if (kind := route.body_model) is not None:
-            (method,) = route.methods or ()
+            (method,) = route.methods or set()
             content = found["paths"][route.path_format][method.lower()]["requestBody"]["content"]
             schema = found["components"]["schemas"][kind.__name__]
             content[FORM] = {"schema": _as_form(schema, file_fields(kind))}

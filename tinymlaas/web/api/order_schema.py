@@ -71,7 +71,7 @@ def _accepted() -> dict[str, list[Schema]]:
         },
         "minProperties": 1,
     }
-    switch = [
+    switch: list[Schema] = [
         {"type": "boolean"},
         {"type": "integer", "enum": [0, 1]},
         _text(any_case(["1|on|true|t|yes|y|0|off|false|f|no|n"]) + "?"),

@@ -144,7 +144,8 @@ class Route(APIRoute):
     @property
     def body_model(self) -> type[Model] | None:
         """The type of its body."""
-        return None if self.body_field is None else self.body_field.field_info.annotation
+        kind: Any = self.body_field and self.body_field.field_info.annotation
+        return kind if isinstance(kind, type) and issubclass(kind, Model) else None
 
     def get_route_handler(self) -> Callable[[Request], Coroutine[Any, Any, Response]]:
         """See `APIRoute.get_route_handler`."""
