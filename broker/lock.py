@@ -72,7 +72,9 @@ class LockAttempt:
 
         def check() -> None:
             if self._returned == number and channel.is_open:
-                _log.warning("another scheduler has become active; this one has lost the lock")
+                _log.warning(
+                    "lost the lock: RabbitMQ hangs, or another scheduler has become active"
+                )
                 self._lose()
 
         self._connection.ioloop.call_later(_RENEW_SECONDS, renew)

@@ -92,6 +92,8 @@ def test_a_busy_farm_says_so_and_takes_the_same_id_later(rig: Rig) -> None:
         rig.submit("later")
         with pytest.raises(FarmBusy, match="has 1 unfinished job, which is the limit"):
             wait("later")
+    answer = rig.post("later")
+    assert (answer.status_code, answer.headers["Retry-After"]) == (429, "10")
     with Client() as other, pytest.raises(UnknownJob, match="was not accepted"):
         other.status("later")
     first.cancel()
@@ -111,6 +113,8 @@ def test_a_failed_job_runs_again_and_nobody_is_told_the_old_failure(rig: Rig) ->
         assert rig.http("GET", "/v1/jobs/flaky").json()["status"] != "failed"
         assert job.result().status == "done"
     assert rig.http("GET", "/v1/jobs/flaky").json()["status"] == "done"
+    listed = rig.http("GET", "/v1/jobs").json()["ended"]
+    assert next(each["state"] for each in listed if each["job_id"] == "flaky") == "done"
 
 
 @pytest.mark.parametrize("kind", ["killed", "frozen"])
