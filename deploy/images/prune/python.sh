@@ -9,8 +9,11 @@ find botocore/data boto3/data -mindepth 1 -maxdepth 1 -type d \
 find . -type d -path './numpy/*' -name tests -prune -exec rm -rf {} +
 find . \( -name '*.pyi' -o -name examples-1.json \) -delete
 rm -rf tensorflow/include onnx/backend/test/data numpy/distutils numpy/f2py
+# Word lists for highlighting PHP, Lua and the like.
+rm -rf pygments/lexers/_*_builtins.py fastapi/.agents
 # Not all libraries: strip damages some that patchelf has changed.
 find . -type f \( -name 'libtensorflow_*.so*' -o -name '_rust.abi3.so' \) -exec strip --strip-unneeded {} +
 
 # Pods cannot write bytecode, and a build may change the times of files. Lexers are hardly ever used.
-python3 -m compileall -q --invalidation-mode unchecked-hash -x 'pygments/lexers/[a-z]' "$PWD"
+python3 -m compileall -q --invalidation-mode unchecked-hash \
+  -x 'pygments/(lexers|styles|formatters)/[a-z]' "$PWD"

@@ -65,7 +65,9 @@ class NewRollout(Model):
         json_schema_extra={"anyOf": [{"required": ["images"]}, {"required": ["firmware"]}]}
     )
 
-    images: Annotated[tuple[File, ...], Field(min_length=1, max_length=32)] = ()
+    images: Annotated[tuple[File, ...], Field(min_length=1, max_length=32)] = Field(
+        default_factory=tuple
+    )
     firmware: File | None = None
     firmware_version: Annotated[str, Field(max_length=LONGEST_VALUE)] | None = None
     plan: RolloutPlan = RolloutPlan()
