@@ -62,7 +62,7 @@ def history(farm: RunningFarm) -> list[Figure]:
         for start in range(0, count, _A_SECOND):
             lines = [_line(tenant, number) for number in range(start, start + _A_SECOND)]
             job_history.write(farm.store, tenant, lines)
-    scheduler = farm.schedulers[0]
+    scheduler, turned_away = farm.schedulers[0], list[str]()
 
     def page(tenant: str, query: str) -> float:
         connection = HTTPConnection(scheduler.url.removeprefix("http://"))
@@ -70,6 +70,9 @@ def history(farm: RunningFarm) -> list[Figure]:
         connection.request("GET", f"/v1/jobs?limit={_PAGE}&{query}", headers=headers)
         answer = json.load(connection.getresponse())
         connection.close()
+        if answer.get("error") == "busy":  # on a slow machine, of those that come at once
+            turned_away.append(query)
+            return page(tenant, query)
         if len(answer.get("ended", ())) != _PAGE:
             raise AssertionError(f"{query} of {tenant}: {str(answer)[:200]}")
         return 1000 * (time.perf_counter() - began)
@@ -88,7 +91,8 @@ def history(farm: RunningFarm) -> list[Figure]:
         list(pool.map(lambda n: page("large", queries[n % len(queries)]), range(_AT_ONCE)))
     grown = _mebibytes(scheduler.pid or 0, "VmHWM") - before
     what = f"scheduler's growth under {_AT_ONCE} pages at once"
-    return [*figures, Figure("history", what, grown, "MiB", 50, None, f"from {before:.0f} MiB")]
+    beside = f"from {before:.0f} MiB; {len(turned_away)} were sent again after 429"
+    return [*figures, Figure("history", what, grown, "MiB", 50, None, beside)]
 
 
 def _mebibytes(pid: int, field: str) -> float:
