@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 import aiocoap
@@ -96,6 +97,7 @@ class Port(asyncio.DatagramProtocol):
             loop = asyncio.get_running_loop()
             self._socket, _ = await loop.create_datagram_endpoint(lambda: self, (host, port))
             self._manager = manager
+            manager._continue_backlog = partial(_continue_backlog, manager)
             return self
 
         try:
@@ -151,3 +153,15 @@ class Port(asyncio.DatagramProtocol):
         """Stop listening."""
         self._manager = None
         self._socket.close()
+
+
+def _continue_backlog(manager: Any, remote: Peer) -> None:
+    """Send a peer's next confirmable message, now that its exchange has ended.
+
+    aiocoap looks through the exchanges of all peers for this, after each answer. But a peer has
+    only one at a time (RFC 7252, 4.7), and a fleet has thousands.
+    """
+    if backlog := manager._backlogs.get(remote):
+        manager._send_initially(*backlog.pop(0))
+    else:
+        manager._backlogs.pop(remote, None)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 import asyncio
 import contextlib
+import gc
 import logging
 import os
 import time
@@ -34,6 +35,7 @@ from tinymlaas.web.status.application import Health, Pages
 
 _LOOPBACK = "127.0.0.1"
 _LOOK_SECONDS = 0.2
+_YOUNG_OBJECTS = 20_000
 _STALE_SECONDS = 600.0  # requests to a store that is away take minutes to fail
 _log = get_logger(__name__)
 
@@ -83,6 +85,9 @@ def _run(addresses: Addresses, http_port: int | None) -> None:
         pages = Pages(metrics.page, process.alive, process.ready)
         url = serve(pages, host, port if http_port is None else http_port)
         _log.info("serving metrics", url=f"{url}/metrics")
+        # Each device keeps objects alive, which the collector would go through again and again.
+        gc.freeze()
+        gc.set_threshold(_YOUNG_OBJECTS)
         asyncio.run(process.run(addresses, stop))
     _log.info("stopped; rollouts continue when a server is started again")
 
