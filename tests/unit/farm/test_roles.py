@@ -86,12 +86,12 @@ def one_of_each(tenant: str, pool: str) -> dict[str, keys.Key]:
         "record": keys.job_result(tenant, "job"),
         "history": keys.history_segment(tenant, "all", keys.Segment(1, 0, 1), DIGEST),
         "usage": keys.ledger(tenant, 1),
-        "page": keys.Key(f"fleets/{tenant}/pages/devices/0000000001.{DIGEST[:12]}.jsonl"),
         "pool": keys.pool_description(pool),
         "image": keys.module_image(DIGEST, DIGEST),
         "devices": keys.Key(f"fleets/{tenant}/devices/0000000001.json"),
         "rollout": keys.Key(f"fleets/{tenant}/inbox/rollouts/0000000001.0000000000.json"),
         "announced": keys.Key(f"fleets/{tenant}/announced/0000000001.done"),
+        "page": keys.Key(f"fleets/{tenant}/pages/devices/0000000001.{DIGEST[:12]}.jsonl"),
         "webhook": keys.Key(f"webhooks/{tenant}/{DIGEST[:16]}/webhook.json"),
         "signed image": keys.Key(f"fleets/{tenant}/images/{DIGEST}.tmi"),
     }
