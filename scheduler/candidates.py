@@ -434,7 +434,7 @@ def build_needs(
         Rejection: the compiler, kernels or options are not valid.
     """
     chosen = chosen_compilers(order.compiler, described)
-    if order.first and means_native(order.compiler, described):  # a slower module may end first
+    if means_native(order.compiler, described) and _slower_may_win(order, inspection.summary):
         ours = [each for each in chosen if each.name == NATIVE and device.core in each.all_cores]
         chosen = ours or chosen
     absent: list[WorkItem | CandidateReport] = []
@@ -463,6 +463,16 @@ def build_needs(
         else _build(step, compilers[step.compiler], pool_of(step), service_of(step.compiler))
         for step in jobs_of(inspection, chosen, making, service_of)
     ]
+
+
+def _slower_may_win(order: CompileOrder, summary: ModelSummary) -> bool:
+    """Return whether a vendor's slower module could beat ours, which a former name promises.
+
+    It may end first. And TVM computes quantised ONNX in float, which equals the reference.
+    """
+    quantised = any(use.dtype in (DType.INT8, DType.UINT8) for use in summary.operators)
+    in_float = quantised and summary.format is ModelFormat.ONNX and order.compiler.startswith("tvm")
+    return order.first or in_float
 
 
 def _without_compiler(accelerator: str) -> CandidateReport:

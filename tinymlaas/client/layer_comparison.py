@@ -37,7 +37,7 @@ def layers(checked: CheckedModule, model: Path | None, progress: Progress) -> Pr
     contain()
     settings = from_environment()
     registry = discover(settings.compilers)
-    compiler = registry.get(maker(archive.manifest.compiler)[0])
+    compiler = registry.get(maker(archive)[0])
     if not can_probe(compiler):
         able = sorted(name for name, each in registry.compilers.items() if can_probe(each))
         raise UsageError(

@@ -7,16 +7,16 @@ from pathlib import Path
 
 from tinymlaas.client.model_files import read_model
 from tinymlaas.contract.base import Model
-from tinymlaas.contract.compiler_names import NATIVE, PORTABLE, STAND_INS
+from tinymlaas.contract.compiler_names import NATIVE, PORTABLE, WITH_TVM
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import Failure, Rejection, UsageError
 from tinymlaas.contract.jobs import CandidateJob
-from tinymlaas.contract.manifest import CompilerUsed
 from tinymlaas.contract.progress import Progress, Silent
 from tinymlaas.contract.rebuild import Difference, RebuildReport
 from tinymlaas.contract.report import CandidateStatus
 from tinymlaas.models.model_limits import DEFAULT_LIMITS
 from tinymlaas.module.archive import Archive, read_archive
+from tinymlaas.module.makers import makers
 from tinymlaas.module.source_digest import service_digest
 from tinymlaas.scheduler.candidates import Candidate, job_for
 from tinymlaas.settings import Settings, from_environment
@@ -86,7 +86,7 @@ def job_again(
         UsageError: the model is missing or is another one, or the compiler is missing.
         Rejection: the model is refused today; says why.
     """
-    name, kernels = maker(archive.manifest.compiler)
+    name, kernels = maker(archive)
     described = bench.compilers.get(name).describe()
     data = _model(archive.manifest.model_digest, model, from_environment())
     service = service_digest()
@@ -103,10 +103,12 @@ def job_again(
     )
 
 
-def maker(used: CompilerUsed) -> tuple[str, str]:
+def maker(archive: Archive) -> tuple[str, str]:
     """Return today's names of the compiler and the kernels that have made a module."""
-    kernels = used.kernels.partition(" ")[0]
-    return (NATIVE, PORTABLE) if STAND_INS.get(used.name) == kernels else (used.name, kernels)
+    (compiler, *others), _ = makers(archive)
+    if compiler.name == NATIVE:
+        return NATIVE, WITH_TVM if others else PORTABLE
+    return compiler.name, archive.manifest.compiler.kernels.partition(" ")[0]
 
 
 def _model(digest: str, path: Path | None, settings: Settings) -> bytes:

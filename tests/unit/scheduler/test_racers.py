@@ -4,14 +4,17 @@ import json
 
 import pytest
 
-from tests.unit.scheduler.facts import compiler
+from tests.unit.scheduler.facts import compiler, summary_of
 from tests.unit.scheduler.world import World, request
 from tinymlaas.contract.compiler import SitsOut
-from tinymlaas.contract.jobs import Outcome
+from tinymlaas.contract.jobs import Inspection, Outcome
+from tinymlaas.contract.model import OperatorUse
 from tinymlaas.contract.pool_messages import WorkerSeen, WorkerStanding
 from tinymlaas.contract.report import CandidateReport
 from tinymlaas.contract.wire import parse
+from tinymlaas.scheduler.candidates import build_needs
 from tinymlaas.scheduler.pools import KnownPools
+from tinymlaas.targets import catalog
 from tinymlaas.workers.compilers.cmsis_nn import plugin as cmsis_nn
 from tinymlaas.workers.compilers.native import plugin as native
 from tinymlaas.workers.compilers.tvm import plugin as tvm
@@ -200,3 +203,14 @@ def test_compilers_that_are_not_installed_are_in_the_line():
     world.core.known.not_installed = ("tvm",)
     raced(world)
     assert notes(world) == ["did not race: tvm (not installed: see 'tinymlaas doctor')"]
+
+
+@pytest.mark.parametrize(("choice", "pools"), [("tvm", {"native"}), ("tvm/alone", {"tvm"})])
+def test_tvm_in_float_does_not_beat_the_integer_module_that_its_name_gave(choice, pools):
+    use = OperatorUse(name="Conv", dtype="int8", indices=(0,))
+    found = Inspection(
+        source_digest="a" * 64, static_digest="a" * 64, summary=summary_of(operators=(use,))
+    )
+    order, real = request("t", "j", compiler=choice).data, [native.describe(), tvm.describe()]
+    needs = build_needs(order, found, real, catalog.get("nucleo-l4r5zi"), lambda _: "s")
+    assert {need.pool for need in needs} == pools

@@ -96,6 +96,8 @@ def compilers(
                 if support.format is format
             )
             facts.add_row("  operators", f"{format}: {', '.join(counts)}")
+        for rule in description.sits_out or ():
+            facts.add_row("  sits out", Text(rule.why))
         parts.append(facts)
     for name, reason in sorted(missing.items()):
         parts.append(Text(f"{name}: cannot be used: {reason}", style="dim"))

@@ -11,6 +11,7 @@ from tests.integration.farm.versions.released import released
 from tests.integration.workers.compilers.test_true_names import BOARD, FLOAT, INT8, sine
 from tests.support.farm import farm, stop
 from tests.unit.project.project import ROOT
+from tinymlaas.signing.provenance import builder_name
 
 BEFORE_NATIVE = "6a0176d"
 POOLS = ("cmsis-nn", "tvm")
@@ -18,7 +19,7 @@ POOLS = ("cmsis-nn", "tvm")
 
 @pytest.mark.slow
 def test_it_compiles_everything_at_every_step(cli: Cli, tmp_path: Path) -> None:
-    def made(job: str, model: Path, choice: str) -> tuple[str, str]:
+    def made(job: str, model: Path, choice: str) -> tuple[str, str | None]:
         """Return the chosen candidate, and the pool that signed its module."""
         asked = ("--board", BOARD, "--compiler", choice, "--job-id", job, "--name", job)
         assert (sent := cli("submit", model, *asked, **user)).status == 0, sent.err
@@ -29,8 +30,7 @@ def test_it_compiles_everything_at_every_step(cli: Cli, tmp_path: Path) -> None:
         chosen = status["candidates"][status["chosen"]]
         verified = cli("verify", fetched.json["module"], "--json", **user)
         assert verified.status == 0, verified.err
-        pool = next(name for name in POOLS if verified.json["builder"].endswith(name))
-        return f"{chosen['compiler']}/{chosen['kernels']}", pool
+        return f"{chosen['compiler']}/{chosen['kernels']}", builder_name(verified.json["builder"])
 
     def upgrade(pool: str) -> None:
         before = running.workers[pool].pop()
