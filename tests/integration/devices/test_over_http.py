@@ -44,6 +44,9 @@ def test_a_good_and_a_bad_rollout(site: Site, simulator: Path, tmp_path: Path) -
         for said in (
             "3 /3 devices online",
             "done 0 0 2 0 0",
+            "2 run it",
+            "the devices of net-1",
+            "0.88-1.00: 100%",
             "1 × the module failed its self-test",
         ):
             assert said in shown

@@ -69,14 +69,15 @@ def _view(fleet: Fleet) -> Facts:
     running = Counter((d.facts.module, d.facts.version) for d in devices if d.facts.module)
     census = Census(len(devices), sum(device.online for device in devices), running)
     census = census if page.next is None else fleet.census()
-    newest = next((each for each in rollouts if each.version), None)
+    statuses = (fleet.status(each.rollout_id, limit=0) for each in rollouts)
+    newest = next((each for each in statuses if each.field), None)
     return {
         "total": census.total,
         "online": census.online,
         "running": Counter(census.running).most_common(_MODULES),
         "rollouts": rollouts,
         "newest": newest,
-        "field": fleet.status(newest.rollout_id, limit=0).field if newest else (),
+        "field": newest.field if newest else (),
         "devices": sorted(devices, key=lambda device: device.online)[:_DEVICES],
         "remarks": fleet.remarks if devices or rollouts else [],
     }
