@@ -98,7 +98,8 @@ class Update:
         `package_for` returns the package for a device's current version (for 0, the whole image).
         If the module was `activated` before, the device is first asked what has become of that.
         """
-        if activated and not self._runs():
+        # The activation may never have arrived, so a device that reports no failure is not awaited.
+        if activated and not self._runs() and (await self._software())[1] == _SELF_TEST_FAILED:
             await self._await_self_test()
         if self.device.facts.on_trial and not self._runs():
             await self._end_other_trial()

@@ -10,8 +10,10 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from aiocoap import Message
 
 from tests.integration.devices.fleets import Site
+from tests.integration.devices.lines import Line, relay
 from tests.unit.devices import images
 from tests.unit.devices.test_firmware_file import mcuboot_image
 from tinymlaas.contract.errors import UsageError
@@ -74,6 +76,19 @@ def test_a_stranger_and_a_damaged_slot_take_nothing_from_the_others(
         assert (ended.state, ended.devices) == ("done", DeviceCounts(done=4, failed=1))
         assert "not signed by a key that it trusts" in ended.progress["sim-9"].reason
         assert site.fleet.device("sim-2").facts.version == 1
+
+
+def test_a_server_that_is_killed_before_the_activation(
+    site: Site, simulator: Path, net: Image
+) -> None:
+    withheld = {("9", "0", "10")}
+    line = relay(Line(site.port), lambda data: Message.decode(data).opt.uri_path not in withheld)
+    with line as port, site.devices(simulator, 1, port=port):
+        rollout = site.start(images.signed(net, site.signer))
+        site.until(lambda: any(p.activated for p in site.fleet.status(rollout).progress.values()))
+        site.restart()
+        withheld.clear()
+        assert site.end(rollout).devices == DeviceCounts(done=1)
 
 
 @pytest.mark.slow
