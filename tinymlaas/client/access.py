@@ -46,6 +46,7 @@ _SOON_SECONDS = 1.0  # in which an active scheduler answers
 _GLANCE_SECONDS = 2.0  # for the store or the broker, where the other may know enough
 # A question may overtake the request it is about, which is in another queue.
 _DOUBTS = (0.05, 0.2, 0.5)
+_BACKLOG = (1.0,) * 9  # just when the farm is busy, its requests wait long to be read
 
 
 class Connection(Protocol):
@@ -269,14 +270,14 @@ class Access:
             FarmBusy: it was turned away.
         """
         with contextlib.suppress(NoScheduler, BrokerUnavailable):
-            for pause in (*_DOUBTS, 0.0):
+            for pause in (*_DOUBTS, *(_BACKLOG if self.has_sent(key) else ()), 0.0):
                 found = self._standing(key, _SOON_SECONDS, details=True)
                 if isinstance(found, JobEnded):
                     return found.data.order
                 if found.state is not None:
                     return None if found.details is None else found.details.order
-                self._check_busy(key)
                 if self.connection.end_of(key) is not None:
+                    self._check_busy(key)
                     break
                 time.sleep(pause)
         return None

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import time
+
 import pytest
 
 from tinymlaas.broker.link import Link
 from tinymlaas.client.access import Access
 from tinymlaas.client.connection import BrokerConnection
-from tinymlaas.client.errors import Refused
+from tinymlaas.client.errors import FarmBusy, Refused
 from tinymlaas.client.remote import RemoteFarm
 from tinymlaas.contract.errors import StoreError
-from tinymlaas.contract.messages import CompileOrder, Payload
+from tinymlaas.contract.messages import CompileOrder, JobEnd, JobEnded, JobStanding, Payload
 from tinymlaas.settings import FarmSettings
 
 
@@ -54,3 +56,19 @@ def test_the_answer_comes_to_the_queue_of_the_connection_there_is(
     asked = connection.reply
     connection._ready(listener)  # as before anything is sent
     assert asked == listener.queue
+
+
+def test_a_request_that_is_read_late_and_turned_away_does_not_pass_for_accepted(
+    access: Access, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    tenant, job_id = key = access.key("mine")
+    order = CompileOrder(tenant=tenant, model=Payload.of(b"m", tenant, "m"), board="host")
+    access.sent(key, order, new=True)
+    end = JobEnd(tenant=tenant, job_id=job_id, state="failed", reasons=("full",))
+    busy, slept = JobEnded(id="refusal-mine", source="test", data=end, retryafter=7), []
+    unread = JobStanding(tenant=tenant, job_id=job_id, state=None)
+    monkeypatch.setattr(time, "sleep", slept.append)
+    monkeypatch.setattr(access, "_standing", lambda *_, **__: unread)
+    monkeypatch.setattr(access.connection, "end_of", lambda _: busy if sum(slept) > 5 else None)
+    with pytest.raises(FarmBusy, match="full"):
+        access.check(key)
