@@ -253,8 +253,10 @@ class Core:
 
     def _new(self, delivery: Delivery, job: Job, files: tuple[bytes, ...]) -> None:
         refused: tuple[str, ...] = ()
+        # "Try later" would tell all listeners that a job which is done has failed.
+        again = job.redelivered or self.finished_jobs.is_settled(job.key)
         try:
-            self._admission.admit(job.tenant, job.order, again=job.redelivered)
+            self._admission.admit(job.tenant, job.order, again=again)
         except FarmBusy as busy:
             self._turn_away(delivery, job, busy)
             return

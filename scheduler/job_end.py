@@ -274,6 +274,10 @@ class FinishedJobs:
             if len(self._ended) > MOST_LISTED:
                 del self._ended[next(iter(self._ended))]
 
+    def is_settled(self, key: JobKey) -> bool:
+        """Return whether a job is remembered to have an end that no request changes."""
+        return key in self._ended and not self._ended[key].state.repeatable
+
     def lines(
         self, most: int, of: str | None = None, wanted: JobFilter | None = None
     ) -> Iterator[EndLine]:

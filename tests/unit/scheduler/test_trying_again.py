@@ -49,6 +49,16 @@ def test_a_request_over_a_limit_is_told_to_try_later_and_then_works(policy: Poli
     assert world.records["a", "1"].data.state is JobState.DONE
 
 
+def test_a_busy_farm_repeats_the_end_of_a_job_that_is_just_done() -> None:
+    world = World(policy=Policy(waiting=1))
+    world.submit(request("a", "0"))
+    world.run()
+    world.submit(request("a", "1"))
+    world.submit(request("a", "0"), REPLY)  # as a client does that has lost its connection
+    world.run()
+    assert [e.data.state for _, e in world.replies if e.data.state.final] == [JobState.DONE]
+
+
 def test_what_one_scheduler_has_accepted_the_next_does_not_turn_away() -> None:
     world = World(policy=Policy(waiting=2))
     world.submit(request("a", "0"))
