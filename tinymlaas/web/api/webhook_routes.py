@@ -6,13 +6,14 @@ from http import HTTPStatus
 
 from fastapi import Response
 
-from tinymlaas.contract.webhooks import NewWebhook, Webhook, WebhookList, WebhookOrder
+from tinymlaas.contract.webhooks import NewWebhook, Webhook, WebhookList, WebhookOrder, WebhookType
 from tinymlaas.web.api.errors import HttpError
 from tinymlaas.web.api.routing import Call, Context, as_json, routes
 from tinymlaas.webhooks.hosts import HOSTS_VARIABLE
 from tinymlaas.webhooks.registry import Registry, TooManyWebhooks
 
 router = routes("webhooks")
+_SHOWS = {WebhookType.JOB_ENDED: "jobs:read", WebhookType.ROLLOUT_ENDED: "rollouts:read"}
 
 
 @router.post("/v1/webhooks", response_model=NewWebhook, status_code=HTTPStatus.CREATED)
@@ -20,7 +21,12 @@ def add_webhook(call: Call, order: WebhookOrder) -> Response:
     """Register a URL that is told when a job or rollout ends.
 
     Only this answer has the secret that signs the requests, as Standard Webhooks describes.
+    Your token must be allowed to read the jobs or rollouts that it is told of.
     """
+    for each in order.events:
+        if not call.grant.allows(_SHOWS[each]):
+            reason = f"your token lacks the scope {_SHOWS[each]}: leave {each} out of `events`"
+            raise HttpError(HTTPStatus.FORBIDDEN, reason)
     try:
         return as_json(_registry(call).add(call.grant.tenant, order), HTTPStatus.CREATED)
     except TooManyWebhooks as error:

@@ -58,6 +58,15 @@ def test_a_token_reaches_only_the_routes_of_its_scopes(tmp_path: Path) -> None:
         http(method, route.path_format, 503)  # the variable's tokens keep all rights
 
 
+def test_a_webhook_tells_nothing_that_its_token_may_not_read(tmp_path: Path) -> None:
+    file, order = tmp_path / "access.toml", {"url": "https://hook.invalid/"}
+    token = made(file, "ci", "--scope", "webhooks:write,jobs:read")
+    http = Http(served(Mock(), "", file), token)
+    assert "rollouts:read" in http.reason("POST", "/v1/webhooks", 403, json=order)
+    allowed = {**order, "events": ["job.ended"]}
+    assert "webhooks are off" in http.reason("POST", "/v1/webhooks", 404, json=allowed)
+
+
 def test_tokens_expire_and_are_revoked_without_a_restart(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
