@@ -111,6 +111,7 @@ class HistoryWriter:
             entries += (
                 e for batch in self._batches if batch.tenant == tenant for e in batch.entries
             )
+        entries = [each for each in entries if month_of(each.line.time) == month]
         own = Amounts(jobs=len(entries), build_seconds=sum(each.build_seconds for each in entries))
         return own + ledger.months[month] if ledger and month in ledger.months else own
 

@@ -8,9 +8,11 @@ from collections.abc import Callable
 
 from tinymlaas.broker.errors import BrokerUnavailable
 from tinymlaas.broker.farm_publisher import FarmPublisher
+from tinymlaas.observability.logs import get_logger
 
 _TELL_SECONDS = 300.0  # for a worker that is to stop; then the task goes back into its queue
 _LOOK_SECONDS = 1.0
+_log = get_logger(__name__)
 
 
 class BrokerOutbox:
@@ -30,13 +32,16 @@ class BrokerOutbox:
         """
         answers: queue.SimpleQueue[Exception | None] = queue.SimpleQueue()
         self._publisher.outcome(body, answers.put)
-        until = time.monotonic() + _TELL_SECONDS
+        until, logged = time.monotonic() + _TELL_SECONDS, False
         while not self._stopping() or time.monotonic() < until:
             try:
-                if answers.get(timeout=_LOOK_SECONDS) is None:
+                if (error := answers.get(timeout=_LOOK_SECONDS)) is None:
                     return
             except queue.Empty:
                 continue
+            if not logged:
+                _log.warning("a task's result is sent until RabbitMQ takes it", reason=str(error))
+            logged = True
             time.sleep(_LOOK_SECONDS)
             self._publisher.outcome(body, answers.put)
         raise BrokerUnavailable(

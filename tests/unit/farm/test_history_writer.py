@@ -12,7 +12,7 @@ import pytest
 from tinymlaas.contract.errors import FarmBusy, StoreError
 from tinymlaas.contract.job_filter import JobFilter
 from tinymlaas.contract.messages import CompileOrder, JobEnd, JobEnded, Payload
-from tinymlaas.contract.usage import Amounts, MonthlyLimits
+from tinymlaas.contract.usage import Amounts, MonthlyLimits, month_of
 from tinymlaas.farm.history_writer import HistoryWriter
 from tinymlaas.scheduler.admission import Admission, Policy, Quota
 from tinymlaas.scheduler.store import FarmStore
@@ -132,3 +132,10 @@ def test_a_monthly_limit_turns_jobs_away_until_the_next_month(limits: dict[str, 
     admit("acme", again=True)
     now[0] += timedelta(hours=1)
     admit("acme")
+
+
+def test_jobs_that_are_not_written_yet_count_in_their_own_month() -> None:
+    writer, old, new = HistoryWriter(Flaky()), record("old", days=40), record("new")
+    for each in (old, new):
+        writer.add(each)
+    assert [writer.used("acme", month_of(each.time)).jobs for each in (old, new)] == [1, 1]
