@@ -81,6 +81,7 @@ nav:
   - evidence.md
   - agent.md
   - devices.md
+  - lwm2m-clients.md
   - boards.md
   - speed.md
   - figures.md

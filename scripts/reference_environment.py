@@ -63,6 +63,12 @@ VARIABLES = (
     ),
     Variable("TINYMLAAS_DEBUG", "command line", "if set, an internal error prints its traceback"),
     Variable(
+        "TINYMLAAS_DEVICES_ADDRESS",
+        "device server",
+        "`HOST[:PORT]` that devices contact, behind a load balancer or NAT (also `--address`)",
+        "the address that was asked",
+    ),
+    Variable(
         "TINYMLAAS_DEVICES_HOST",
         "device server",
         "the address where devices reach it over DTLS (also `--host`)",

@@ -104,11 +104,14 @@ def add(
         str | None, typer.Option(metavar="HEX", help="Use this key, replacing any existing one.")
     ] = None,
     as_json: JsonOption = False,
+    identity: Annotated[
+        str | None, typer.Option(metavar="TEXT", help="Its PSK identity, if that is not its name.")
+    ] = None,
 ) -> None:
     """Give devices a pre-shared key for DTLS, and print it."""
     output = Output(as_json)
     with opened(output) as fleet:
-        added = fleet.add(names, _given(label), key)
+        added = fleet.add(names, _given(label), key, identity=identity)
     if as_json:
         output.json(added)
     else:
@@ -128,6 +131,9 @@ def import_keys(
     key_column: Annotated[
         str | None, typer.Option(metavar="COLUMN", help="Its title or number, if it is not found.")
     ] = None,
+    identity_column: Annotated[
+        str | None, typer.Option(metavar="COLUMN", help="PSK identities that are not the names.")
+    ] = None,
     label_column: Annotated[
         list[str] | None, typer.Option(metavar="COLUMN", help="Keep it as a label; repeatable.")
     ] = None,
@@ -146,7 +152,7 @@ def import_keys(
         raise UsageError(f"--key-format takes hex, base64 or text, not {key_format[:40]!a}")
     found, understood = key_table.read(
         read_input(file, "table", _TABLE_BYTES),
-        key_table.Columns(name_column, key_column, label_column or ()),
+        key_table.Columns(name_column, key_column, label_column or (), identity_column),
         key_table.KeyFormat(key_format.lower()) if key_format else None,
     )
     if more := _given(label):

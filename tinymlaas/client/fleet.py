@@ -369,7 +369,10 @@ def chosen_devices(meeting: Iterable[DeviceStatus], plan: RolloutPlan) -> list[D
 
 def _no_device(plan: RolloutPlan) -> UsageError:
     which = f"with {' '.join(plan.to)}" if plan.to else "with the agent"
-    return UsageError(f"no device {which} has registered: see 'tinymlaas devices list'")
+    return UsageError(
+        f"no device {which} has registered: see 'tinymlaas devices list'; another LwM2M client "
+        "needs object 9 and the label board=NAME"
+    )
 
 
 def _with_rows(

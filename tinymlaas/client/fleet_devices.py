@@ -15,6 +15,7 @@ from tinymlaas.client.errors import UnknownDevice
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.fleet import (
     ABSENT_SECONDS,
+    BOARD_LABEL,
     MOST_DEVICES,
     DeviceFacts,
     DeviceList,
@@ -23,9 +24,10 @@ from tinymlaas.contract.fleet import (
     Enrolment,
     ImportedKeys,
 )
-from tinymlaas.contract.patterns import DEVICE, LABEL_NAME
+from tinymlaas.contract.patterns import DEVICE, IDENTITY, LABEL_NAME
 from tinymlaas.storage.fleet_store import ENROLLED, LABEL, ONLINE, RUNS, Entry, FleetStore
 from tinymlaas.storage.paged_document import place
+from tinymlaas.targets.reported import facts_of
 
 LONGEST_VALUE, MOST_LABELS = 120, 32
 _KEY_BYTES = 16
@@ -106,11 +108,13 @@ class Devices:
         key: str | None = None,
         *,
         new_keys_only: bool = False,
+        identity: str | None = None,
     ) -> Enrolment:
         """Give each device a key for DTLS, unless it has one; return their keys and labels.
 
         `key`, in hexadecimal, replaces that of a single device. A device with a key cannot register
         without it. With `new_keys_only`, a key that a device had already is returned empty.
+        `identity` is the PSK identity of a single device, if that is not its name.
 
         Raises:
             UsageError: a name, a label or the key is malformed.
@@ -122,7 +126,13 @@ class Devices:
             if len(names) != 1:
                 raise UsageError("each device needs its own key: give only one name with a key")
         made = {name: key or secrets.token_hex(_KEY_BYTES) for name in names}
-        found = self._enrol(_alike(names, labels or {}), lambda n, old: key or old or made[n])
+        if identity is not None and len(names) != 1:
+            raise UsageError("each device needs its own identity: give only one name with it")
+        found = self._enrol(
+            _alike(names, labels or {}),
+            lambda name, old: key or old or made[name],
+            {} if identity is None else dict.fromkeys(names, identity),
+        )
         for name, each in found.items():
             if new_keys_only and each.key != made[name]:
                 found[name] = each.model_copy(update={"key": ""})
@@ -151,7 +161,8 @@ class Devices:
             before.setdefault(name, old)
             return devices[name].key
 
-        self._enrol({name: each.labels for name, each in devices.items()}, key_of)
+        identities = {name: each.identity for name, each in devices.items() if each.identity}
+        self._enrol({name: each.labels for name, each in devices.items()}, key_of, identities)
         added = sum(not old for old in before.values())
         same = sum(old == devices[name].key for name, old in before.items())
         return ImportedKeys(added=added, replaced=len(before) - added - same, unchanged=same)
@@ -162,7 +173,7 @@ class Devices:
         Raises:
             UsageError: a name or label is malformed.
         """
-        self._enrol(_alike(names, labels), lambda _, old: old)
+        self._enrol(_alike(names, labels), lambda _, old: old, {})
 
     def remove(self, names: Sequence[str]) -> None:
         """Forget devices with their keys and labels; their sessions end. Raises UnknownDevice."""
@@ -214,10 +225,15 @@ class Devices:
         return _head(listed), every()
 
     def _enrol(
-        self, labels: Mapping[str, Mapping[str, str]], key_of: Callable[[str, str], str]
+        self,
+        labels: Mapping[str, Mapping[str, str]],
+        key_of: Callable[[str, str], str],
+        identities: Mapping[str, str],
     ) -> dict[str, Enrolled]:
         """Set the `labels` of each device, and the key that `key_of` makes of its present one."""
         given = {name: _checked(name, each) for name, each in labels.items()}
+        if identities:
+            self._check_identities({name: identities.get(name) for name in given})
 
         def change(old: dict[str, Entry], tags: Mapping[str, int]) -> dict[str, Entry]:
             new, count = {}, tags.get(ENROLLED, 0)
@@ -229,14 +245,30 @@ class Devices:
                     raise UsageError(f"{name} would have more than {MOST_LABELS} labels")
                 if (count := count + (entry.enrolled is None)) > MOST_DEVICES:
                     raise UsageError(f"a tenant has at most {MOST_DEVICES:,} devices")
+                key, identity = key_of(name, before.key), identities.get(name, before.identity)
+                identity *= identity != name
                 enrolled = before.model_copy(
-                    update={"key": key_of(name, before.key), "labels": kept}
+                    update={"key": key, "labels": kept, "identity": identity}
                 )
                 new[name] = Entry(enrolled=enrolled, removed=entry.removed)
             return new
 
         found = self._store.enrolled.change(given, change)
         return {name: found[name].enrolled or _NOBODY for name in given}
+
+    def _check_identities(self, new: Mapping[str, str | None]) -> None:
+        """Refuse an identity that two devices would have; None keeps a device's present one."""
+        rows = self._store.enrolled.rows(self._store.enrolled.current(), None)
+        every = {n: row.enrolled.identity for n, row in rows if row.enrolled and row.enrolled.key}
+        for name, identity in new.items():
+            if identity and not re.fullmatch(IDENTITY, identity):
+                raise UsageError(f"the identity of {name} must be 1 to 128 ASCII characters")
+            every[name] = every.get(name, "") if identity is None else identity
+        owners: dict[str, str] = {}
+        for name, identity in every.items():
+            other = owners.setdefault(identity or name, name)
+            if other != name and (name in new or other in new):
+                raise UsageError(f"{other} and {name} would have the same PSK identity")
 
 
 def _head(listed: Any) -> DeviceList:
@@ -287,7 +319,10 @@ def _checked(name: str, labels: Mapping[str, str]) -> dict[str, str]:
         )
     given = {label.lower(): value for label, value in labels.items()}
     for label, value in given.items():
-        if label in DeviceFacts.model_fields:
+        if label == BOARD_LABEL:
+            if value and not facts_of(value.lower()):
+                raise UsageError(f"there is no board {value[:80]!a}: see 'tinymlaas boards'")
+        elif label in DeviceFacts.model_fields:
             raise UsageError(f"devices report '{label}' themselves: choose another label")
         if not re.fullmatch(LABEL_NAME, label):
             raise UsageError(f"{label[:80]!a} is not a label: a letter, then up to 62 of a-z0-9_.-")

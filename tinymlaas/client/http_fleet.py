@@ -61,10 +61,16 @@ class HttpFleet:
         return self._requests.parsed(answer, DeviceStatus)
 
     def add(
-        self, names: Sequence[str], labels: Mapping[str, str] | None = None, key: str | None = None
+        self,
+        names: Sequence[str],
+        labels: Mapping[str, str] | None = None,
+        key: str | None = None,
+        *,
+        identity: str | None = None,
     ) -> Enrolment:
         """See `Fleet.add`; a key that a device had already is returned empty."""
-        body = _json(names=names, labels=dict(labels or {}), key=key)
+        newer = {} if identity is None else {"identity": identity}  # older farms refuse it
+        body = _json(names=names, labels=dict(labels or {}), key=key, **newer)
         return self._requests.parsed(self._requests.call("POST", "/v1/devices", body), Enrolment)
 
     def import_keys(

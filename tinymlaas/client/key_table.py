@@ -12,15 +12,17 @@ from enum import StrEnum
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.fleet import MOST_DEVICES, Enrolled
-from tinymlaas.contract.patterns import DEVICE
+from tinymlaas.contract.patterns import DEVICE, IDENTITY
 from tinymlaas.contract.text import decoded
 
 _SEPARATORS = "\t;,| "
 _KEY_BYTES = range(16, 65)
 # Titles of columns, without case and punctuation; an earlier group is preferred.
+_IDENTITY = "(dtls|psk)?identity|pskid"
 _NAMES = (
     "(lwm2m)?(ep|endpoint|endpointname|endpointclientname|clientname)",
-    "(device)?name|device|deviceid|(psk)?identity|pskid",
+    "(device)?name|device|deviceid",
+    _IDENTITY,
     "(device)?serial(number|no|nr)?|sn|imei|deveui|eui|uid|uuid|id",
 )
 _KEYS = ("(dtls|lwm2m|device)?(psk|presharedkey|secret)?(key|psk|secret)(hex|base64|b64)?",)
@@ -44,6 +46,7 @@ class Columns:
     name: str | None = None
     key: str | None = None
     labels: Sequence[str] = ()
+    identity: str | None = None
 
 
 def _hex(text: str) -> bytes:
@@ -79,7 +82,10 @@ def read(
     key = _column(titles, columns.key, _KEYS, "key", fallback=int(not keys_first))
     name = _column(titles, columns.name, _NAMES, "name", fallback=1 - key)
     labels = {_label(titles[at]): at for at in (_find(titles, each) for each in columns.labels)}
-    if key in (name, *labels.values()):
+    identity = name
+    if columns.identity or any(re.fullmatch(_IDENTITY, _plain(title)) for title in titles):
+        identity = _column(titles, columns.identity, (_IDENTITY,), "identity", fallback=name)
+    if key in (name, identity, *labels.values()):
         raise UsageError("the column of keys cannot also be a name or a label, which are shown")
     for number, cells in rows:
         if any(cells[len(titles) :]):
@@ -94,12 +100,17 @@ def read(
                 f"line {number}: {device} has no key of 16 to 64 bytes in {key_format}; for keys "
                 "that are written otherwise, give --key-format"
             )
+        if cells[identity] and not re.fullmatch(IDENTITY, cells[identity]):
+            raise UsageError(f"line {number}: an identity has 1 to 128 ASCII characters")
         entry = Enrolled(
-            key=secret.hex(), labels={label: cells[at] for label, at in labels.items()}
+            key=secret.hex(),
+            labels={label: cells[at] for label, at in labels.items()},
+            identity="" if cells[identity] == device else cells[identity],
         )
         if found.setdefault(device, entry).key != entry.key:
             raise UsageError(f"line {number}: {device} is there twice, with different keys")
-    return found, f"names from column {titles[name]!a}, {key_format} keys from {titles[key]!a}"
+    said = f"names from column {titles[name]!a}, {key_format} keys from {titles[key]!a}"
+    return found, said + f", PSK identities from {titles[identity]!a}" * (identity != name)
 
 
 def _rows(data: bytes) -> list[Row]:

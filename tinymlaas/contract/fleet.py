@@ -15,7 +15,7 @@ from tinymlaas.contract.base import Model, added
 from tinymlaas.contract.device import FloatAbi, Fpu, Mve
 from tinymlaas.contract.field import Counters, FieldReport, Signal
 from tinymlaas.contract.messages import ExtendedEvent
-from tinymlaas.contract.patterns import GROUP, ROLLOUT
+from tinymlaas.contract.patterns import GROUP, IDENTITY, ROLLOUT
 
 MOST_DEVICES = 100_000
 HEARTBEAT_SECONDS = 30.0
@@ -24,6 +24,8 @@ KEPT_SECONDS = 90 * 86_400
 """A device that is offline for this long is forgotten, unless it has a key or labels."""
 ABSENT_SECONDS = 3 * HEARTBEAT_SECONDS
 FIRMWARE_OBJECT = 5
+BOARD_LABEL = "board"
+"""The label that names the board of a device which does not report one."""
 _LONGEST_TEXT = 120  # that a device reports
 
 
@@ -104,7 +106,10 @@ class DeviceFacts(Model):
 
 
 class Registration(Model):
-    """A device's LwM2M registration at ``/rd/<location>``; `secure` if it came over DTLS."""
+    """A device's LwM2M registration at ``/rd/<location>``; `secure` if it came over DTLS.
+
+    `root` is the alternate path below which it has its objects, if any.
+    """
 
     location: str
     address: tuple[str, int]
@@ -112,6 +117,7 @@ class Registration(Model):
     objects: tuple[int, ...] = ()
     queue_mode: bool = False
     secure: bool = False
+    root: str = added("")
 
 
 class DeviceStatus(Model):
@@ -155,10 +161,14 @@ class DeviceList(Model):
 
 
 class Enrolled(Model):
-    """What the owner has set for a device: its pre-shared key in hexadecimal, and labels."""
+    """What the owner has set for a device: its pre-shared key in hexadecimal, and labels.
+
+    `identity` is the key's PSK identity, if that is not the device's name.
+    """
 
     key: Annotated[str, Field(pattern=r"^(([0-9a-f]{2}){16,64})?$", repr=False)] = ""
     labels: dict[str, str] = {}
+    identity: Annotated[str, Field(pattern=rf"^({IDENTITY})?$")] = added("")
 
 
 class Enrolment(Model):

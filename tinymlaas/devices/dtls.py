@@ -1,15 +1,19 @@
 """Implements DTLS 1.2 with a pre-shared key for each device, using OpenSSL.
 
-A device's identity is its name. Sources: RFC 6347 (cookies: 4.2.1; a new handshake beside a
-session: 4.2.8), and LwM2M 1.1 transport bindings, 5.2.8.1, for the two cipher suites it requires.
+Sources: RFC 6347 (cookies: 4.2.1; a new handshake beside a session: 4.2.8; invalid records are
+dropped: 4.1.2.7), and LwM2M 1.1 transport bindings, 5.2.8.1, for the two cipher suites it requires.
+OpenSSL has no Connection ID (RFC 9146), and cannot store a session that is in use.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import heapq
 import hmac
+import itertools
 import secrets
+import socket
 import time
 from collections.abc import Callable, Mapping
 from typing import Any
@@ -17,7 +21,9 @@ from typing import Any
 from cryptography.hazmat.bindings.openssl.binding import Binding
 from OpenSSL import SSL
 
-from tinymlaas.devices.transport import Address, Peer, Port, Traffic
+from tinymlaas.devices.refusals import Refusals
+from tinymlaas.devices.transport import Peer, Port, Traffic
+from tinymlaas.devices.udp import Address
 
 # OpenSSL offers CCM with its 8-byte tag only at security level 0; the list allows nothing weaker.
 _CIPHERS = b"PSK-AES128-GCM-SHA256:PSK-AES128-CCM:PSK-AES128-CCM8:PSK-AES128-CBC-SHA256:@SECLEVEL=0"
@@ -25,19 +31,25 @@ _DTLS_1_2 = 0xFEFD
 _MTU, _LARGEST = 1232, 1 << 16
 _HANDSHAKE, _APPLICATION_DATA = 22, 23
 _RANDOM = slice(27, 59)  # of a ClientHello: after record header, message header and version
-_HANDSHAKE_SECONDS = 60.0
+_SEQUENCE = slice(3, 11)  # of a record: its epoch and number
+_HANDSHAKE_SECONDS, _KEY_SECONDS = 60.0, 5.0
 _MOST_HANDSHAKES = 2000
+# A record from a new port is tried on so many sessions of its host, among so many; anybody can
+# send such records, so the tries of a second are limited too.
+_MOST_TRIES, _MOST_NEIGHBOURS, _TRIES_A_SECOND = 32, 1000, 2000
 
 
 class Session(Peer):
-    """A handshake, and then the session that it has made. `key` is the key that it uses."""
+    """A handshake, and then the session that it has made. `sequence` is its newest record's."""
 
     scheme = "coaps"
 
-    def __init__(self, port: Port, address: Address, context: SSL.Context, random: bytes) -> None:
+    def __init__(
+        self, port: Port, address: Address, own: str, context: SSL.Context, random: bytes
+    ) -> None:
         """Begin with the ClientHello that has `random`."""
-        super().__init__(port, address)
-        self.random, self.key, self.began = random, b"", time.monotonic()
+        super().__init__(port, address, own)
+        self.random, self.began, self.sequence = random, time.monotonic(), 1 << 48
         self.connection = SSL.Connection(context)
         self.connection.set_app_data(address)
         self.connection.set_accept_state()
@@ -51,22 +63,34 @@ class Session(Peer):
     def flush(self) -> None:
         """Send what OpenSSL has written. A flight without certificates fits one datagram."""
         with contextlib.suppress(SSL.WantReadError):
-            self.port.transmit(self.connection.bio_read(_LARGEST), self.address)
+            self.port.transmit(self.connection.bio_read(_LARGEST), self)
 
 
 class SecurePort(Port):
-    """CoAP over DTLS on a UDP port. `shaken` is told whether each handshake succeeded."""
+    """CoAP over DTLS on a UDP port. `shaken` is told whether each handshake succeeded.
+
+    A device has its newest session, and beside it the one that `is_registered`: a download may
+    come over a connection of its own.
+    """
 
     _current: Session  # the session whose handshake OpenSSL is working on
 
-    def __init__(self, traffic: Traffic, shaken: Callable[[bool], None]) -> None:
+    def __init__(
+        self,
+        traffic: Traffic,
+        shaken: Callable[[bool], None],
+        refusals: Refusals,
+        is_registered: Callable[[Peer], bool],
+    ) -> None:
         """Start without keys; see `set_keys`."""
         super().__init__(traffic)
-        self._shaken = shaken
+        self._shaken, self._refusals, self._is_registered = shaken, refusals, is_registered
         self._keys: Mapping[str, bytes] = {}
         self._handshakes: dict[Address, Session] = {}
         self._sessions: dict[Address, Session] = {}
-        self._by_identity: dict[str | None, Session] = {}
+        self._by_identity: dict[str | None, set[Session]] = {}
+        self._by_host: dict[str, dict[Session, None]] = {}  # the one last heard from is last
+        self._second = self._tries = 0
         self._secret = secrets.token_bytes(32)
         self._context = context = SSL.Context(SSL.DTLS_SERVER_METHOD)
         context.set_min_proto_version(_DTLS_1_2)
@@ -91,19 +115,50 @@ class SecurePort(Port):
         for session in [each for each in self._sessions.values() if not self._valid(each)]:
             self._end(session)
 
-    def receive(self, datagram: bytes, address: Address) -> None:
+    def receive(self, datagram: bytes, address: Address, own: str) -> None:
         """See `Port.receive`."""
         handshake, session = self._handshakes.get(address), self._sessions.get(address)
         hello = datagram[0] == _HANDSHAKE and datagram[3:5] + datagram[13:14] == b"\0\0\1"
         known = [each.random for each in (handshake, session) if each is not None]
         if hello and datagram[_RANDOM] not in known:
-            self._listen(datagram, address)
+            self._listen(datagram, address, own)
         elif handshake is not None and datagram[0] != _APPLICATION_DATA:
             handshake.connection.bio_write(datagram)
             self._shake(handshake)
         elif session is not None:
             session.connection.bio_write(datagram)
-            self._read(session)
+            self._read(session, datagram)
+        elif datagram[0] == _APPLICATION_DATA and not self._follow(datagram, address, own):
+            reason = "it has no session, as after a restart or a new address: it needs a handshake"
+            self._refusals.note("DTLS", "", Peer(self, address).hostinfo, reason)
+
+    def _follow(self, datagram: bytes, address: Address, own: str) -> bool:
+        """Move the session that can decrypt a record from a new port, which a NAT has given it.
+
+        As with a Connection ID, only a record that is newer than all before moves a session.
+        """
+        if self._second != (second := int(time.monotonic())):
+            self._second, self._tries = second, 0
+        if self._tries >= _TRIES_A_SECOND:
+            return False
+        sequence = int.from_bytes(datagram[_SEQUENCE])
+        neighbours = itertools.islice(reversed(self._by_host.get(address[0], {})), _MOST_NEIGHBOURS)
+        older = (each for each in neighbours if each.sequence < sequence)
+        self._tries += _MOST_TRIES
+        for session in heapq.nlargest(_MOST_TRIES, older, key=lambda each: each.sequence):
+            # With CBC OpenSSL ends a session at a record that is not its own.
+            if "CBC" in (session.connection.get_cipher_name() or "CBC"):
+                continue
+            session.connection.bio_write(datagram)
+            try:
+                session.connection.recv(1, socket.MSG_PEEK)
+            except SSL.Error:
+                continue
+            self._sessions[address] = self._sessions.pop(session.address)
+            session.address, session.own = address, own
+            self._read(session, datagram)
+            return True
+        return False
 
     def _cookie(self, connection: SSL.Connection) -> bytes:
         return hmac.digest(self._secret, repr(connection.get_app_data()).encode(), "sha256")[:16]
@@ -118,9 +173,9 @@ class SecurePort(Port):
     def _valid(self, session: Session) -> bool:
         return self._keys.get(session.identity or "") == session.key
 
-    def _listen(self, datagram: bytes, address: Address) -> None:
+    def _listen(self, datagram: bytes, address: Address, own: str) -> None:
         """Keep no state for a client until a cookie proves that it owns its address."""
-        session = Session(self, address, self._context, datagram[_RANDOM])
+        session = Session(self, address, own, self._context, datagram[_RANDOM])
         session.connection.bio_write(datagram)
         try:
             session.connection.DTLSv1_listen()
@@ -129,7 +184,7 @@ class SecurePort(Port):
             return
         session.connection.set_ciphertext_mtu(_MTU)
         if len(self._handshakes) >= _MOST_HANDSHAKES:
-            self._fail(next(iter(self._handshakes.values())))
+            self._fail(next(iter(self._handshakes.values())), "too many handshakes are under way")
         self._handshakes[address] = session
         self._shake(session)
         self._repeat(session)
@@ -138,9 +193,12 @@ class SecurePort(Port):
         """Send the last flight again whenever that is due, until the handshake has ended."""
         if self._handshakes.get(session.address) is not session:
             return
-        if time.monotonic() - session.began > _HANDSHAKE_SECONDS:
-            self._fail(session)
+        waited = time.monotonic() - session.began
+        if waited > _HANDSHAKE_SECONDS:
+            self._fail(session, "" if session.key else "it did not finish the handshake")
             return
+        if session.key and waited > _KEY_SECONDS:  # OpenSSL drops what it cannot decrypt
+            self._note(session, "its handshake does not finish: it probably has another key")
         with contextlib.suppress(SSL.Error):
             session.connection.DTLSv1_handle_timeout()
         session.flush()
@@ -152,37 +210,64 @@ class SecurePort(Port):
             session.connection.do_handshake()
         except SSL.WantReadError:
             pass
-        except SSL.Error:
-            self._fail(session)
+        except SSL.Error as error:
+            self._fail(session, _reason(session, error))
         else:
             self._establish(session)
         session.flush()
 
-    def _fail(self, session: Session) -> None:
+    def _note(self, session: Session, reason: str) -> None:
+        self._refusals.note("DTLS", session.identity or "", session.hostinfo, reason)
+
+    def _fail(self, session: Session, reason: str) -> None:
         del self._handshakes[session.address]
         self._shaken(False)
+        if reason:
+            self._note(session, reason)
 
     def _establish(self, session: Session) -> None:
-        if not self._valid(session):  # the key was withdrawn during the handshake
-            self._fail(session)
+        if not self._valid(session):
+            self._fail(session, "its key was withdrawn during the handshake")
             return
         del self._handshakes[session.address]
-        for old in {self._sessions.get(session.address), self._by_identity.get(session.identity)}:
-            if old is not None:
+        if session.address in self._sessions:
+            self._end(self._sessions[session.address])
+        for old in list(self._by_identity.get(session.identity, ())):
+            if not self._is_registered(old):
                 self._end(old)
-        self._sessions[session.address] = self._by_identity[session.identity] = session
+        self._sessions[session.address] = session
+        self._by_identity.setdefault(session.identity, set()).add(session)
+        self._by_host.setdefault(session.address[0], {})[session] = None
         self._shaken(True)
 
-    def _read(self, session: Session) -> None:
+    def _read(self, session: Session, datagram: bytes) -> None:
+        neighbours = self._by_host[session.address[0]]
         try:
             while True:
-                self.deliver(session, session.connection.recv(_LARGEST))
+                message = session.connection.recv(_LARGEST)
+                session.sequence = max(session.sequence, int.from_bytes(datagram[_SEQUENCE]))
+                neighbours[session] = neighbours.pop(session)
+                self.deliver(session, message)
         except SSL.WantReadError:
             session.flush()  # our last flight again, if the client has missed it
         except SSL.Error:
             self._end(session)
 
     def _end(self, session: Session) -> None:
-        del self._sessions[session.address], self._by_identity[session.identity]
+        host, identity = session.address[0], session.identity
+        del self._sessions[session.address], self._by_host[host][session]
+        self._by_identity[identity].remove(session)
+        if not self._by_host[host]:
+            del self._by_host[host]
+        if not self._by_identity[identity]:
+            del self._by_identity[identity]
         session.connection.set_shutdown(SSL.SENT_SHUTDOWN | SSL.RECEIVED_SHUTDOWN)
         self.abandon(session)
+
+
+def _reason(session: Session, error: SSL.Error) -> str:
+    if session.identity is None:
+        return f"the server takes DTLS 1.2 with a pre-shared key and AES-128; OpenSSL says {error}"
+    if not session.key:
+        return "no device has this PSK identity: see 'tinymlaas devices add --help'"
+    return f"it probably has another key; OpenSSL says {error}"

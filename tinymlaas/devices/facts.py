@@ -10,14 +10,17 @@ from enum import StrEnum
 
 from tinymlaas.contract.device import FloatAbi, Fpu, Mve
 from tinymlaas.contract.field import Counters
-from tinymlaas.contract.fleet import Fault
+from tinymlaas.contract.fleet import BOARD_LABEL, Fault
 from tinymlaas.devices.lwm2m import NoAnswer, Refused, Server
-from tinymlaas.devices.registry import Device
+from tinymlaas.devices.registry import Device, Registry
 from tinymlaas.devices.resources import Value, number, text
 from tinymlaas.devices.sensors import with_sensors
+from tinymlaas.targets.reported import facts_of
 
-DEVICE, MODULE = 3, 26241  # the second is defined in agent/object.xml
-_BATTERY, _COUNTERS, _RUNS_ON_TRIAL = 9, 24, 2
+DEVICE, FIRMWARE, SOFTWARE, MODULE = 3, 5, 9, 26241  # the last is defined in agent/object.xml
+_BATTERY, _DIGEST, _COUNTERS, _RUNS_ON_TRIAL = 9, 10, 24, 2
+_NAME, _VERSION, STATE, RESULT, ACTIVE = 0, 1, 7, 9, 12  # of object 9
+INITIAL, DOWNLOAD_STARTED, DOWNLOADED, DELIVERED, INSTALLED = range(5)
 _COUNTED = struct.Struct("<6I2BH16H8H")
 
 Reader = Callable[[Value | None], object]
@@ -73,10 +76,39 @@ async def read(server: Server, device: Device, object_id: int) -> None:
     if object_id == MODULE:
         objects = device.registration.objects if device.registration else ()
         facts["peripherals"] = with_sensors(str(facts["peripherals"]), objects)
+        if not device.has(MODULE):
+            facts |= await _by_label(server, device)
         if not facts["module_interface"]:
-            facts["module_interface"] = registry.interfaces.get(number(found.get(9)), "")
+            facts["module_interface"] = registry.interfaces.get(number(str(facts["version"])), "")
+        device.takes_deltas = _DIGEST in found  # it knows the bytes that a delta would start from
         registry.count(device, _counters(found.get(_COUNTERS)))
     registry.learn(device, facts)
+
+
+async def _by_label(server: Server, device: Device) -> dict[str, object]:
+    """Return the facts of a device without our object, from its board's profile and object 9."""
+    registry = server.registry
+    board = registry.label(device, BOARD_LABEL)
+    if not board or not device.has(SOFTWARE):
+        return {"board": board}
+    facts = {"board": board, **facts_of(board)}
+    found = await server.read(device, f"{SOFTWARE}/0", (_NAME, _VERSION, STATE, ACTIVE))
+    if number(found.get(STATE)) == INSTALLED and number(found.get(ACTIVE)):
+        # Few clients look into a package for its version: the others run what they last activated.
+        named = number(text(found.get(_VERSION)))
+        version = named if named in registry.interfaces else device.activated
+        if version := version or device.facts.version:
+            facts |= {"version": version, "newest": version, "module": text(found.get(_NAME))}
+    return facts
+
+
+def take(registry: Registry, device: Device, sent: Mapping[tuple[int, ...], str]) -> None:
+    """Note values that a device has sent. Those of an update belong together, and are read anew."""
+    known = ((sent.get((DEVICE, 0, at)), name, of) for at, (name, of) in _FACTS[DEVICE].items())
+    registry.learn(device, {name: of(value) for value, name, of in known if value is not None})
+    sleeps = device.registration is not None and device.registration.queue_mode
+    if sleeps or any(path[0] in (FIRMWARE, SOFTWARE, MODULE) for path in sent):
+        registry.hear(device)
 
 
 def _counters(value: Value | None) -> Counters | None:

@@ -5,6 +5,7 @@ As with a module, each attempt starts from what the device reports, and the roll
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Callable
 from dataclasses import dataclass
 
@@ -17,7 +18,7 @@ from tinymlaas.devices.resources import number
 from tinymlaas.devices.update import MOST_REFUSALS, DeviceTrouble, Failed, Update
 
 _OBJECT, _PACKAGE, _URI, _UPDATE = "5/0", "5/0/0", "5/0/1", "5/0/2"
-_STATE, _RESULT = 3, 5
+_STATE, _RESULT, _DELIVERY, _PULL_ONLY = 3, 5, 9, 0
 _IDLE, _DOWNLOADING, _DOWNLOADED, _UPDATING = range(4)
 _INITIAL, _SUCCEEDED, _UPDATE_FAILED, _DEFERRED = 0, 1, 8, 11
 _TROUBLES = {  # by Update Result
@@ -31,6 +32,7 @@ _TROUBLES = {  # by Update Result
     10: "it has cancelled the update",
 }
 _FIRST_LOOK_SECONDS, _LONGEST_LOOK_SECONDS = 1.0, 60.0
+_STUCK_SECONDS = 8.0
 
 
 @dataclass
@@ -49,9 +51,11 @@ class FirmwareUpdate(Update):
             try:
                 if not activated:
                     await self._transfer(package, sent)
-                if await self._outcome(former):
+                if await self._outcome(former, whole=not activated):
                     return
                 problem = "it lost the firmware"
+            except NoAnswer:
+                problem = "it did not answer"
             except Refused as refusal:
                 problem = str(refusal)
             problem, activated = _TROUBLES.get((await self._state())[1], problem), False
@@ -69,17 +73,28 @@ class FirmwareUpdate(Update):
                 break
             except NoAnswer:
                 await self.server.back_off(self.device)
-        await self.server.write(self.device, _PACKAGE, package.data, OPAQUE, self.progress)
+        method = (await self._read(_OBJECT, (_DELIVERY,))).get(_DELIVERY)
+        pull = self._pulls() or (method is not None and number(method) == _PULL_ONLY)
+
+        async def fetching() -> bool:
+            state, result = await self._state()
+            return state <= _DOWNLOADING and result not in _TROUBLES
+
+        await self._send(package, _PACKAGE, _URI, fetching, pull=pull)
         sent(package)
 
     async def _reset(self) -> None:
         try:
-            await self.server.clear(self.device, _URI, TEXT)
+            await self.server.put(self.device, _URI, b"", TEXT)
         except Refused:  # a device that only takes pushed packages may have no URI
-            await self.server.clear(self.device, _PACKAGE, OPAQUE)
+            with contextlib.suppress(Refused):  # if it matters, the package is refused too
+                await self.server.put(self.device, _PACKAGE, b"\0", OPAQUE)
 
-    async def _outcome(self, former: str) -> bool:
-        """Start the update once the device has checked the package; return whether it succeeded."""
+    async def _outcome(self, former: str, *, whole: bool) -> bool:
+        """Start the update once the device has checked the package; return whether it succeeded.
+
+        It has the `whole` package if that was sent just now.
+        """
         seconds, started = _FIRST_LOOK_SECONDS, False
         while True:
             state, result = await self._state()
@@ -92,6 +107,12 @@ class FirmwareUpdate(Update):
                 return result == _SUCCEEDED or changed
             if state == _DOWNLOADED and result != _DEFERRED and not started:
                 started = await self._execute()
+            elif state == _DOWNLOADING and not whole:
+                return False
+            elif state == _DOWNLOADING and seconds == _STUCK_SECONDS:
+                # Wakaama's example stays in this state. One that still checks the package refuses.
+                with contextlib.suppress(Refused):
+                    started = await self._execute()
             await self.device.report(seconds)
             seconds = min(2 * seconds, _LONGEST_LOOK_SECONDS)
 

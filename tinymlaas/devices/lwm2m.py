@@ -8,17 +8,25 @@ from collections.abc import AsyncIterator, Callable, Iterable
 from typing import Any
 
 import aiocoap
-from aiocoap import Code, Message, resource
+from aiocoap import Code, Message, TransportTuning
 
 from tinymlaas.devices import resources
+from tinymlaas.devices.downloads import Downloads
 from tinymlaas.devices.registry import Device, Registry
 from tinymlaas.devices.resources import Value
 
 TEXT, OPAQUE, TLV = 0, 42, 11542
 _ANSWER_SECONDS = 100.0  # CoAP retransmits for up to 93 s; a separate response may never come
-_LARGEST_BLOCK = 6  # as CoAP writes sizes: 16 << 6 bytes
-_MOST_BYTES = 32 << 10  # of a registration or an answer that comes in blocks
+MOST_BYTES = 32 << 10  # of a request or an answer that comes in blocks
+_LARGEST_BLOCK, _SMALL_BLOCK = 6, 2  # as CoAP writes sizes: 16 << 6 bytes
 _PAUSE_SECONDS = 5.0
+_BUSY_SECONDS, _BUSY_TRIES = 2.0, 10
+
+
+class _FirstBlock(TransportTuning):  # type: ignore[misc]
+    """Smaller blocks are tried after 30 to 45 seconds of silence."""
+
+    MAX_RETRANSMIT = 3
 
 
 class NoAnswer(Exception):
@@ -26,16 +34,16 @@ class NoAnswer(Exception):
 
 
 class Refused(Exception):
-    """A device has answered with the error `code`."""
+    """A device has answered with the error `code`, and perhaps with the `size` of its blocks."""
 
-    def __init__(self, path: str, code: Code) -> None:
+    def __init__(self, path: str, code: Code, size: int | None = None) -> None:
         """Name the request and its answer."""
         super().__init__(f"it answered /{path} with {code}")
-        self.code = code
+        self.code, self.size = code, size
 
 
 class Server:
-    """Takes registrations, and sends requests to devices.
+    """Sends requests to devices.
 
     A request to a device that sleeps or is not registered waits until it contacts the server.
     Requests raise `NoAnswer` or `Refused`.
@@ -43,8 +51,8 @@ class Server:
 
     def __init__(self, registry: Registry) -> None:
         """Create it in a running event loop; ports are opened on its `context`."""
-        self.registry = registry
-        self.context = aiocoap.Context(serversite=_Directory(registry), loggername="coap")
+        self.registry, self.downloads = registry, Downloads()
+        self.context = aiocoap.Context(loggername="coap")
 
     async def read(self, device: Device, path: str, wanted: Iterable[int]) -> dict[int, Value]:
         """Return the resources of an object instance such as ``3/0``.
@@ -83,9 +91,9 @@ class Server:
         )
         await self._ask(device, message, path)
 
-    async def clear(self, device: Device, path: str, kind: int) -> None:
-        """Write an empty value to a resource."""
-        await self._ask(device, Message(code=Code.PUT, content_format=kind), path)
+    async def put(self, device: Device, path: str, value: bytes, kind: int) -> None:
+        """Write a short value to a resource."""
+        await self._ask(device, Message(code=Code.PUT, payload=value, content_format=kind), path)
 
     async def write(
         self, device: Device, path: str, data: bytes, kind: int, progress: Callable[[], None]
@@ -93,33 +101,69 @@ class Server:
         """Write a resource in blocks (RFC 7959), and call `progress` after each.
 
         After a gap in the connection it continues with the same block, for as long as the caller
-        waits. The device may ask for smaller blocks.
+        waits. Blocks get smaller if the device asks for that, or answers only short requests.
         """
-        offset, size = 0, _LARGEST_BLOCK
+        offset, size, silences = 0, device.block_size, 0
         while offset < len(data):
-            end = offset + (16 << size)
-            block = (offset >> size + 4, end < len(data), size)
-            part = data[offset:end]
-            message = Message(code=Code.PUT, payload=part, content_format=kind, block1=block)
+            end, peer = offset + (16 << size), device.peer
+            message = Message(
+                code=Code.PUT,
+                payload=data[offset:end],
+                content_format=kind,
+                block1=(offset >> size + 4, end < len(data), size),
+                transport_tuning=_FirstBlock() if not offset and size == _LARGEST_BLOCK else None,
+            )
             try:
                 answer = await self._ask(device, message, path)
             except NoAnswer:
+                if size > _SMALL_BLOCK and device.peer == peer and await self._is_there(device):
+                    silences += 1
+                    if not offset or silences > 1:  # or else one block was lost by chance
+                        size = max(size - 2, _SMALL_BLOCK)
                 await self.back_off(device)
                 continue
-            offset = end
+            except Refused as refusal:
+                # Section 2.9.3. After the first block, with no smaller size, it means the whole.
+                hinted = refusal.size is not None and refusal.size < size
+                too_large = refusal.code == Code.REQUEST_ENTITY_TOO_LARGE
+                if not too_large or not size or (offset and not hinted):
+                    raise
+                offset, size = 0, (refusal.size or 0) if hinted else size - 1
+                continue
+            offset, silences = end, 0
             if answer.opt.block1 is not None:
                 size = min(size, answer.opt.block1.size_exponent)
             progress()
+        device.block_size = size
+
+    async def _is_there(self, device: Device) -> bool:
+        """Return whether the device answers a short request."""
+        try:
+            await self._ask(device, Message(code=Code.GET, accept=TEXT), "3/0/16")
+        except NoAnswer:
+            return False
+        except Refused:
+            pass
+        return True
 
     async def back_off(self, device: Device) -> None:
         """Wait before a request is repeated, unless the device has reported meanwhile."""
         await device.report(_PAUSE_SECONDS if device.silent else 0.1)
 
     async def _get(self, device: Device, path: str, kind: int) -> bytes:
-        data, block = b"", None
-        while len(data) < _MOST_BYTES:
+        data, block, busy = b"", None, 0
+        while len(data) < MOST_BYTES:
             message = Message(code=Code.GET, accept=kind, block2=block)
-            answer = await self._ask(device, message, path)
+            try:
+                answer = await self._ask(device, message, path)
+            except Refused as refusal:
+                # A device that is busy, as with a transfer, must not pass for one without values.
+                if refusal.code != Code.SERVICE_UNAVAILABLE:
+                    raise
+                if (busy := busy + 1) == _BUSY_TRIES:
+                    raise NoAnswer from None
+                await asyncio.sleep(_BUSY_SECONDS)
+                continue
             data, last = data + bytes(answer.payload), answer.opt.block2
             if last is None or not last.more or not answer.payload:
                 return data
@@ -132,7 +176,9 @@ class Server:
     async def _send(self, device: Device, message: Message, path: str) -> Any:
         while not device.awake:
             await device.report()
-        message.opt.uri_path, message.remote = tuple(path.split("/")), device.peer
+        root = device.registration.root if device.registration else ""
+        message.opt.uri_path = tuple(filter(None, f"{root}/{path}".split("/")))
+        message.remote = device.peer
         request = self.context.request(message, handle_blockwise=False)
 
         def ended(response: asyncio.Future[Message]) -> None:
@@ -153,38 +199,6 @@ class Server:
                 self.registry.unanswered(device)
             raise NoAnswer from None
         if not answer.code.is_successful():
-            raise Refused(path, answer.code)
+            block = answer.opt.block1
+            raise Refused(path, answer.code, None if block is None else block.size_exponent)
         return answer
-
-
-class _Directory(resource.Resource):  # type: ignore[misc]
-    """``/rd``, where devices register, and ``/rd/<location>``, where they update and deregister."""
-
-    def __init__(self, registry: Registry) -> None:
-        super().__init__()
-        self._registry = registry
-
-    async def needs_blockwise_assembly(self, request: Message) -> bool:
-        if request.opt.block1 is not None and request.opt.block1.start > _MOST_BYTES:
-            raise aiocoap.error.RequestEntityTooLarge
-        return True
-
-    async def render_post(self, request: Message) -> Message:
-        pairs = (part.partition("=") for part in request.opt.uri_query)
-        query = {name: value for name, _, value in pairs}
-        links = request.payload.decode(errors="replace")
-        match request.opt.uri_path:
-            case ["rd"]:
-                location = self._registry.register(query, links, request.remote)
-                return Message(code=Code.CREATED, location_path=("rd", location))
-            case ["rd", location]:
-                self._registry.update(location, query, links, request.remote)
-                return Message(code=Code.CHANGED)
-        raise aiocoap.error.NotFound
-
-    async def render_delete(self, request: Message) -> Message:
-        match request.opt.uri_path:
-            case ["rd", location]:
-                self._registry.deregister(location, request.remote)
-                return Message(code=Code.DELETED)
-        raise aiocoap.error.NotFound

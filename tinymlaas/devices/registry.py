@@ -14,6 +14,7 @@ from aiocoap import error
 
 from tinymlaas.contract.field import Counters
 from tinymlaas.contract.fleet import (
+    BOARD_LABEL,
     KEPT_SECONDS,
     MOST_DEVICES,
     DeviceFacts,
@@ -39,7 +40,8 @@ class Device:
 
     It is `known` once its facts have been read since it registered. `missed` counts the updates
     that did not begin because it did not answer in time. Its module was last asked for at the time
-    `asked`, and is `stale` if the device has reported since.
+    `asked`, and is `stale` if the device has reported since. `block_size` is the largest that it
+    takes, as CoAP writes sizes. `activated` is the version that it was last told to run.
     """
 
     facts: DeviceFacts
@@ -52,6 +54,9 @@ class Device:
     asked: float = 0.0
     stale: bool = False
     counters: Counters | None = None
+    block_size: int = 6
+    takes_deltas: bool = False
+    activated: int = 0
     reported: asyncio.Event = field(default_factory=asyncio.Event)
 
     @property
@@ -100,6 +105,8 @@ class Registry:
         self.interfaces: dict[int, str] = {}
         self._reported, self._faulted = reported, faulted
         self._locations: dict[str, Device] = {}
+        self._peers: dict[Peer, Device] = {}
+        self._names: dict[str, str] = {}  # by PSK identity
         self._enrolled: Mapping[str, Enrolled] = {}
         self._removed: Mapping[str, float] = {}
 
@@ -115,6 +122,23 @@ class Registry:
             counters=device.counters,
         )
 
+    def label(self, device: Device, label: str) -> str:
+        """Return the value of one of a device's labels; empty if it has none."""
+        return self._enrolled.get(device.facts.name, _NOBODY).labels.get(label, "").lower()
+
+    def keys(self) -> dict[str, bytes]:
+        """Return the pre-shared keys by their identities."""
+        return {each: bytes.fromhex(self._enrolled[name].key) for each, name in self._names.items()}
+
+    def name_of(self, peer: Peer) -> str:
+        """Return the name of the device that has this key or registration; empty if none has."""
+        device = self._peers.get(peer)
+        return device.facts.name if device else self._names.get(peer.identity or "", "")
+
+    def is_registered(self, peer: Peer) -> bool:
+        """Return whether requests to a device go to `peer`."""
+        return peer in self._peers
+
     def restore(self, listed: Iterable[DeviceStatus], plain: Port | None) -> None:
         """Take over the previous server's devices. Their DTLS sessions ended with that server."""
         for status in listed:
@@ -127,7 +151,8 @@ class Registry:
             if found is not None:
                 self._locations[found.location] = device
                 if plain and not found.secure and not self._enrolled.get(name, _NOBODY).key:
-                    device.peer, device.known = PlainPeer(plain, found.address), status.online
+                    self._move(device, PlainPeer(plain, found.address))
+                    device.known = status.online
                     if not device.known:
                         self._reported(device)
 
@@ -138,20 +163,38 @@ class Registry:
                 self._deregister(self.devices.pop(name))
         before, enrolled = self._enrolled, enrolment.devices
         self._enrolled, self._removed = enrolled, enrolment.removed
+        keyed = [(name, each.identity) for name, each in enrolled.items() if each.key]
+        # A device that is named like another's identity must not take that away from it.
+        self._names = {name: name for name, identity in keyed if not identity}
+        self._names |= {identity: name for name, identity in keyed if identity}
         for name in (before.keys() | enrolled.keys()) & self.devices.keys():
             old, new = before.get(name, _NOBODY), enrolled.get(name, _NOBODY)
-            if old.key != new.key:
-                self._deregister(self.devices[name])
+            device = self.devices[name]
+            if (old.key, old.identity) != (new.key, new.identity):
+                self._deregister(device)
             elif old.labels != new.labels:
                 self.changed.add(name)
+                if old.labels.get(BOARD_LABEL) != new.labels.get(BOARD_LABEL) and device.peer:
+                    self.hear(device)
 
-    def register(self, query: Mapping[str, str], links: str, peer: Peer) -> str:
-        """Register a device; return its location. Over DTLS it need not repeat its name."""
-        name = query.get("ep") or peer.identity or ""
+    def admit(self, query: Mapping[str, str], peer: Peer) -> str:
+        """Return the name that a device claims, if it may. Over DTLS it need not give one."""
+        name = query.get("ep") or self._names.get(peer.identity or "", "")
         if not re.fullmatch(DEVICE, name):
             raise error.BadRequest("ep must be 1 to 120 printable ASCII characters, without blanks")
-        if not self._may_be(name, peer):
+        if self._may_be(name, peer):
+            return name
+        if peer.identity is None:
             raise error.Forbidden("this endpoint must register over DTLS, with its own key")
+        raise error.Forbidden(
+            f"the PSK identity {peer.identity!a} is another's: see 'devices add --identity'"
+        )
+
+    def register(self, query: Mapping[str, str], links: str, peer: Peer) -> str:
+        """Register a device; return its location."""
+        name = self.admit(query, peer)
+        if query.get("lwm2m", "1").partition(".")[0] != "1":
+            raise error.PreconditionFailed("this server speaks version 1 of LwM2M")
         if name not in self.devices and len(self.devices) >= MOST_DEVICES:
             raise error.ServiceUnavailable(f"the fleet has {MOST_DEVICES:,} devices")
         registration = Registration(
@@ -161,10 +204,11 @@ class Registry:
             objects=resources.objects(links),
             queue_mode="Q" in query or "Q" in query.get("b", ""),  # LwM2M 1.1, and 1.0
             secure=peer.identity is not None,
+            root=resources.root(links),
         )
         device = self.devices.setdefault(name, Device(DeviceFacts(name=name)))
         if device.peer == peer:  # abandoning this peer would cancel the current request
-            device.peer = None
+            self._move(device, None)
         self._deregister(device)
         self._locations[registration.location] = device
         self._renew(device, registration, peer)
@@ -183,6 +227,23 @@ class Registry:
             device.peer.port.abandon(device.peer)
             device.known = False  # its observations have ended with the old address
         self._renew(device, old.model_copy(update=changes), peer)
+
+    def sender(self, peer: Peer) -> Device:
+        """Return the registered device that has sent values, perhaps in a new DTLS session."""
+        device = self.devices.get(self.name_of(peer))
+        if device is None or device.registration is None:
+            raise error.BadRequest("register before you send values")
+        if device.peer != peer:
+            self.update(device.registration.location, {}, "", peer)
+        self.answered(device)
+        return device
+
+    def hear(self, device: Device) -> None:
+        """Have a device read again, and wake whatever waits for its report."""
+        device.stale = True
+        device.reported.set()
+        device.reported.clear()
+        self._reported(device)
 
     def deregister(self, location: str, peer: Peer) -> None:
         """End a registration at the device's request."""
@@ -225,30 +286,38 @@ class Registry:
             self.changed.add(device.facts.name)
 
     def _may_be(self, name: str, peer: Peer) -> bool:
-        return peer.identity == (name if self._enrolled.get(name, _NOBODY).key else None)
+        if self._enrolled.get(name, _NOBODY).key:
+            return self._names.get(peer.identity or "") == name
+        return peer.identity is None
 
     def _at(self, location: str, peer: Peer) -> tuple[Device, Registration]:
         device = self._locations.get(location)
         if not device or not device.registration or not self._may_be(device.facts.name, peer):
-            raise error.NotFound
+            raise error.NotFound("this registration has ended: register again")
         return device, device.registration
 
     def _renew(self, device: Device, registration: Registration, peer: Peer) -> None:
         if registration != device.registration:
             self.changed.add(device.facts.name)
-        device.registration, device.peer = registration, peer
+        device.registration = registration
+        self._move(device, peer)
         self.answered(device)
-        device.stale = True
-        device.reported.set()
-        device.reported.clear()
-        self._reported(device)
+        self.hear(device)
+
+    def _move(self, device: Device, peer: Peer | None) -> None:
+        if device.peer is not None and self._peers.get(device.peer) is device:
+            del self._peers[device.peer]
+        device.peer = peer
+        if peer is not None:
+            self._peers[peer] = device
 
     def _deregister(self, device: Device) -> None:
         if device.registration is not None:
             self._locations.pop(device.registration.location, None)
         if device.peer is not None:
             device.peer.port.abandon(device.peer)
-        device.registration, device.peer, device.known = None, None, False
+        self._move(device, None)
+        device.registration, device.known = None, False
         self.changed.add(device.facts.name)
 
 

@@ -1,4 +1,4 @@
-"""Parses LwM2M payloads: the links of a registration, and the TLV that clients answer with.
+"""Parses the links of a registration, and reads and writes LwM2M's TLV.
 
 Sources: LwM2M 1.1 core specification, sections 6.2.1 (registration) and 7.4.3 (TLV); RFC 6690.
 """
@@ -6,12 +6,15 @@ Sources: LwM2M 1.1 core specification, sections 6.2.1 (registration) and 7.4.3 (
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 
 Value = bytes | str
 """A resource as it came: in a TLV, or as text."""
+Settings = Mapping[int, bool | int | str | bytes]
+"""Resources to write, by their numbers."""
 
-_INSTANCE_LINK = re.compile(r"/([0-9]{1,5})/[0-9]{1,5}>")
+_INSTANCE_LINK = re.compile(r"/([0-9]{1,5})/([0-9]{1,5})/?>")
+_ROOT_LINK = re.compile(r'</([^<>]{0,120})>[^<]{0,200};\s*rt="?oma\.lwm2m(?![.\w])')
 _MOST_OBJECTS, _LONGEST_TEXT = 256, 120
 _RESOURCE, _MULTIPLE, _OBJECT = 3, 2, 0
 
@@ -22,7 +25,32 @@ class Malformed(ValueError):
 
 def objects(links: str) -> tuple[int, ...]:
     """Return the objects that have an instance in a registration's links: ``</3/0>`` gives 3."""
-    return tuple(sorted({int(found) for found in _INSTANCE_LINK.findall(links)})[:_MOST_OBJECTS])
+    return tuple(sorted({int(found) for found, _ in _INSTANCE_LINK.findall(links)})[:_MOST_OBJECTS])
+
+
+def instances(links: str, object_id: int) -> set[int]:
+    """Return the instances of one object in `links`."""
+    return {int(each) for found, each in _INSTANCE_LINK.findall(links) if int(found) == object_id}
+
+
+def root(links: str) -> str:
+    """Return the alternate path below which a client has its objects; empty for most."""
+    found = _ROOT_LINK.search(links)
+    return found[1].strip("/") if found else ""
+
+
+def tlv(settings: Settings) -> bytes:
+    """Return resources with numbers below 256 as TLV."""
+    made = b""
+    for resource, value in settings.items():
+        if isinstance(value, int):
+            content = value.to_bytes(1 if value < 1 << 7 else 4, signed=True)
+        else:
+            content = value.encode() if isinstance(value, str) else value
+        lengths = 1 if len(content) < 256 else 2
+        made += bytes([_RESOURCE << 6 | lengths << 3, resource])
+        made += len(content).to_bytes(lengths) + content
+    return made
 
 
 def values(data: bytes) -> dict[int, bytes]:

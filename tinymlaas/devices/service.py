@@ -30,10 +30,12 @@ from tinymlaas.contract.fleet import (
     Step,
 )
 from tinymlaas.devices import facts, field
+from tinymlaas.devices.directory import Directory
 from tinymlaas.devices.dtls import SecurePort
 from tinymlaas.devices.firmware_update import FirmwareUpdate
 from tinymlaas.devices.lwm2m import Server
 from tinymlaas.devices.packages import Package, Packages
+from tinymlaas.devices.refusals import Refusals
 from tinymlaas.devices.registry import Device, Registry
 from tinymlaas.devices.rollout import Rollout, advance_all
 from tinymlaas.devices.rollout_shelf import Shelf
@@ -57,10 +59,14 @@ _log = get_logger(__name__)
 
 @dataclass(frozen=True)
 class Addresses:
-    """Hosts and UDP ports to listen on, with DTLS and without."""
+    """Hosts and UDP ports to listen on, with DTLS and without.
+
+    `public` is where devices find the first, if a load balancer or a NAT is in between.
+    """
 
     secure: tuple[str, int]
     plain: tuple[str, int] | None = None
+    public: tuple[str, int] | None = None
 
 
 class Superseded(Failure):
@@ -89,7 +95,11 @@ class Service:
         self.last_turn = time.monotonic()
         self._store, self._metrics, self._announce = store, metrics, announce
         self._id = ""
-        self._secure = SecurePort(metrics.traffic, metrics.handshake)
+        refusals = Refusals()
+        self.server.context.serversite = Directory(self.server, refusals)
+        self._secure = SecurePort(
+            metrics.traffic, metrics.handshake, refusals, self.registry.is_registered
+        )
         self._packages = Packages(store)
         self._shelf = Shelf(store, self.registry, metrics.updated)
         self._stale: set[str] = set()  # have reported while they were being read or updated
@@ -146,10 +156,13 @@ class Service:
         before = await asyncio.to_thread(self._store.devices)
         await asyncio.to_thread(self._store.tidy_enrolment, time.time() - KEPT_SECONDS)
         await self._read_enrolment((await asyncio.to_thread(self._store.inbox)).enrolment)
+        self._secure.public = addresses.public
         await self._secure.open(self.server.context, *addresses.secure)
         urls, plain = [f"coaps://{self._secure.hostinfo}"], None
         if addresses.plain is not None:
             plain = Port(self._metrics.traffic)
+            if addresses.public and addresses.plain[0] == addresses.secure[0]:
+                plain.public = addresses.public[0], addresses.public[1] - 1
             await plain.open(self.server.context, *addresses.plain)
             urls.append(f"coap://{plain.hostinfo}")
         self.registry.restore(before.devices, plain)
@@ -252,10 +265,8 @@ class Service:
     async def _read_enrolment(self, version: int) -> None:
         if version != self._enrolment:
             enrolment = await asyncio.to_thread(self._store.enrolment)
-            enrolled = enrolment.devices
-            keys = {name: bytes.fromhex(each.key) for name, each in enrolled.items() if each.key}
-            self._secure.set_keys(keys)
             self.registry.enrol(enrolment)
+            self._secure.set_keys(self.registry.keys())
             self._enrolment = version
 
     async def _save(self, changed: list[Rollout]) -> None:

@@ -7,8 +7,6 @@ aiocoap's unofficial interface for transports.
 
 from __future__ import annotations
 
-import asyncio
-import socket
 from collections.abc import Callable
 from functools import partial
 from typing import Any
@@ -18,22 +16,28 @@ from aiocoap import interfaces
 from aiocoap.util import hostportjoin
 
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.devices.udp import Address, Socket
 
-Address = tuple[Any, ...]
 Traffic = Callable[[str, int], None]  # "sent" or "received", and the bytes of a datagram
-_BUFFER_BYTES = 4 << 20  # a whole fleet may register at once; the kernel caps it
 
 
 class Peer(interfaces.EndpointAddress):  # type: ignore[misc]
-    """The other end of an exchange. `identity` is the name that it has proven, if any."""
+    """The other end of an exchange. `identity` is what it has proven with `key`, if anything."""
 
     scheme = "coap"
     is_multicast = is_multicast_locally = False
     identity: str | None = None
+    key = b""
 
-    def __init__(self, port: Port, address: Address) -> None:
-        """Represent `address`, reached through `port`."""
-        self.port, self.address = port, address
+    def __init__(self, port: Port, address: Address, own: str = "") -> None:
+        """Represent `address`, which has contacted `port` at our host `own`."""
+        self.port, self.address, self.own = port, address, own
+
+    @property
+    def server_uri(self) -> str:
+        """The URI by which it reaches us."""
+        host, port = self.port.public or (self.own or self.port.address[0], self.port.address[1])
+        return f"{self.scheme}://{hostportjoin(host.removeprefix('::ffff:'), port)}"
 
     @property
     def hostinfo(self) -> str:
@@ -62,7 +66,7 @@ class Peer(interfaces.EndpointAddress):  # type: ignore[misc]
 
     def send(self, message: bytes) -> None:
         """Send one CoAP message."""
-        self.port.transmit(message, self.address)
+        self.port.transmit(message, self)
 
 
 class PlainPeer(Peer):
@@ -75,11 +79,16 @@ class PlainPeer(Peer):
         return hash(self.address[:2])
 
 
-class Port(asyncio.DatagramProtocol):
-    """Plain CoAP on a UDP port; implements aiocoap's `MessageInterface`."""
+class Port:
+    """Plain CoAP on a UDP port; implements aiocoap's `MessageInterface`.
+
+    `public` is the host and port that devices contact, if that is not the port's own `address`.
+    """
 
     hostinfo = ""
-    _socket: asyncio.DatagramTransport
+    address: Address = ()
+    public: tuple[str, int] | None = None
+    _socket: Socket
     _manager: Any = None
 
     def __init__(self, traffic: Traffic) -> None:
@@ -94,8 +103,7 @@ class Port(asyncio.DatagramProtocol):
         """
 
         async def bind(manager: Any) -> Port:
-            loop = asyncio.get_running_loop()
-            self._socket, _ = await loop.create_datagram_endpoint(lambda: self, (host, port))
+            self._socket = Socket(host, port, self._received)
             self._manager = manager
             manager._continue_backlog = partial(_continue_backlog, manager)
             return self
@@ -105,19 +113,17 @@ class Port(asyncio.DatagramProtocol):
         except (OSError, OverflowError, UnicodeError) as error:
             reason = getattr(error, "strerror", None) or error
             raise UsageError(f"cannot listen on UDP port {port} of {host}: {reason}") from None
-        bound = self._socket.get_extra_info("socket")
-        bound.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _BUFFER_BYTES)
-        self.hostinfo = hostportjoin(*bound.getsockname()[:2])
+        self.address = self._socket.address
+        self.hostinfo = hostportjoin(*self.address[:2])
 
-    def datagram_received(self, data: bytes, addr: Address) -> None:
-        """Take a datagram from the socket."""
-        self._traffic("received", len(data))
-        if self._manager is not None and data:
-            self.receive(data, addr)
+    def _received(self, datagram: bytes, address: Address, own: str) -> None:
+        self._traffic("received", len(datagram))
+        if self._manager is not None and datagram:
+            self.receive(datagram, address, own)
 
-    def receive(self, datagram: bytes, address: Address) -> None:
-        """Find the message in a datagram."""
-        self.deliver(PlainPeer(self, address), datagram)
+    def receive(self, datagram: bytes, address: Address, own: str) -> None:
+        """Find the message in a datagram that has come to our host `own`."""
+        self.deliver(PlainPeer(self, address, own), datagram)
 
     def deliver(self, peer: Peer, data: bytes) -> None:
         """Hand a message to aiocoap; a malformed one is dropped (RFC 7252, section 4.2)."""
@@ -127,11 +133,11 @@ class Port(asyncio.DatagramProtocol):
             return
         self._manager.dispatch_message(message)
 
-    def transmit(self, datagram: bytes, address: Address) -> None:
+    def transmit(self, datagram: bytes, peer: Peer) -> None:
         """Send a datagram."""
         if self._manager is not None:
             self._traffic("sent", len(datagram))
-            self._socket.sendto(datagram, address)
+            self._socket.send(datagram, peer.address, peer.own)
 
     def abandon(self, peer: Peer) -> None:
         """End all requests to a peer that will not answer."""

@@ -15,24 +15,30 @@ from aiocoap import Code
 
 from tinymlaas.contract.fleet import MODULE_FAULTS, Fault
 from tinymlaas.devices import facts
-from tinymlaas.devices.lwm2m import NoAnswer, Refused, Server
+from tinymlaas.devices.downloads import Offer
+from tinymlaas.devices.lwm2m import TEXT, NoAnswer, Refused, Server
 from tinymlaas.devices.packages import Package
 from tinymlaas.devices.registry import Device
 from tinymlaas.devices.resources import Value, number
 
-_PACKAGE, _INSTALL, _UNINSTALL, _ACTIVATE = "9/0/2", "9/0/4", "9/0/6", "9/0/10"
+_PACKAGE, _URI, _INSTALL, _UNINSTALL, _ACTIVATE = "9/0/2", "9/0/3", "9/0/4", "9/0/6", "9/0/10"
 _RETURN = f"{facts.MODULE}/0/20"
-_STATE, _RESULT, _INSTALLED = 7, 9, 4
+_FOR_UPDATE = b"1"  # the argument of Uninstall that keeps the software running
+_FIRST_ERROR = 50
 _TROUBLES = {  # by Update Result
     50: "it has no room for the image",
     51: "it has too little RAM for the module's arena",
+    52: "it lost the connection during the download",
     53: "the image is damaged, or not signed by a key that it trusts",
     54: "the image is for another core or address",
+    56: "it cannot fetch the image from this server's address",
     57: "it has already run a newer module",
     58: "it cannot write its flash",
 }
 _SELF_TEST_FAILED = 58  # the same result, after activation
-_PASSING = (53, 58)  # a bit may have flipped on the way, and a write may fail once
+_PASSING = (52, 53, 58)  # a bit may have flipped on the way, and a write may fail once
+_NO_PUSH = (Code.NOT_FOUND, Code.METHOD_NOT_ALLOWED, Code.NOT_IMPLEMENTED)
+_DELIVERY_LABEL = "delivery"
 _MISFITS = {
     Fault.INTERFACE: "the module has other inputs or outputs than its firmware expects",
     Fault.STACK: "the module needs more stack than it has",
@@ -50,6 +56,10 @@ class Failed(Exception):
 
 class DeviceTrouble(Failed):
     """The update has failed for a reason that says nothing against the module."""
+
+
+class _Dropped(Exception):
+    """A device has taken a package, and has then failed to check or to install it."""
 
 
 @dataclass
@@ -103,7 +113,8 @@ class Update:
             await self._await_self_test()
         if self.device.facts.on_trial and not self._runs():
             await self._end_other_trial()
-        base, transfers, refusals, problem = self.device.facts.version, 0, 0, ""
+        base = self.device.facts.version * (self.device.takes_deltas and not self._pulls())
+        transfers, refusals, problem = 0, 0, ""
         while not self._runs():
             self._check_faults()
             if transfers == _MOST_TRANSFERS:
@@ -116,15 +127,17 @@ class Update:
                 continue
             except NoAnswer:
                 await self.server.back_off(self.device)
-            except Refused as refusal:
-                if refusal.code == Code.SERVICE_UNAVAILABLE:  # a test or an inference has the slot
+            except (Refused, _Dropped) as refusal:
+                code = refusal.code if isinstance(refusal, Refused) else None
+                if code == Code.SERVICE_UNAVAILABLE:  # a test or an inference has the slot
                     await self.device.report(_LOOK_SECONDS)
                 else:
                     result = (await self._software())[1]
                     transfers, problem = transfers + 1, _TROUBLES.get(result, str(refusal))
                     if result in _TROUBLES and not package.is_delta:
                         refusals += 1 if result in _PASSING else MOST_REFUSALS
-                    if result in _TROUBLES:  # it may run other bytes than the delta assumes
+                    # It may not know deltas, or run other bytes than this one assumes.
+                    if result in _TROUBLES or code != Code.REQUEST_ENTITY_INCOMPLETE:
                         base = 0
             await self.refresh()
             if refusals >= MOST_REFUSALS:
@@ -134,6 +147,8 @@ class Update:
 
     async def take_back(self, former: int) -> None:
         """Return when the device runs its `former` module, or none as before. Raises Failed."""
+        if former and self._runs() and not self.device.has(facts.MODULE):
+            raise Failed("it keeps no previous module: roll out the previous model again")
         while self._runs():
             try:
                 await self.server.execute(self.device, _RETURN if former else _UNINSTALL)
@@ -180,29 +195,107 @@ class Update:
         return self.device.facts.version == self.version
 
     async def _deliver(self, package: Package, sent: Callable[[Package], None]) -> None:
+        """Take the device through the states of object 9, each of which may take its time."""
         server, device = self.server, self.device
-        await server.write(device, _PACKAGE, package.data, package.content_format, self.progress)
+        if (await self._software())[0] != facts.INITIAL:
+            try:
+                await server.execute(device, _UNINSTALL, _FOR_UPDATE)
+            except Refused as refusal:  # it may take a package all the same
+                if refusal.code == Code.SERVICE_UNAVAILABLE:
+                    raise
+
+        async def fetching() -> bool:
+            state, result = await self._software()
+            return state <= facts.DOWNLOAD_STARTED and result < _FIRST_ERROR
+
+        await self._send(package, _PACKAGE, _URI, fetching, pull=self._pulls())
         sent(package)
-        await server.execute(device, _INSTALL, _CHANGE_INTERFACE * self.change_interface)
+        await self._await_state(facts.DELIVERED, (facts.DOWNLOAD_STARTED, facts.DOWNLOADED))
+        change = self.change_interface and device.has(facts.MODULE)
+        await server.execute(device, _INSTALL, _CHANGE_INTERFACE * change)
+        active = await self._await_state(facts.INSTALLED, (facts.DELIVERED,))
         self.activating()
-        await server.execute(device, _ACTIVATE)
+        device.activated = self.version
+        try:
+            await server.execute(device, _ACTIVATE)
+        except Refused:
+            if not active or device.has(facts.MODULE):  # some activate what they install
+                raise
+
+    async def _await_state(self, wanted: int, before: Iterable[int]) -> bool:
+        """Wait for a state of object 9; return whether the software is active. Raises _Dropped."""
+        seconds = _LOOK_SECONDS / 4
+        while True:
+            found = await self._read("9/0", (facts.STATE, facts.RESULT, facts.ACTIVE))
+            state = number(found.get(facts.STATE))
+            if state == wanted:
+                return bool(number(found.get(facts.ACTIVE)))
+            if state not in before or number(found.get(facts.RESULT)) >= _FIRST_ERROR:
+                raise _Dropped("it lost the image")
+            await self.device.report(seconds)
+            seconds = min(2 * seconds, _LONGEST_LOOK_SECONDS)
+
+    def _pulls(self) -> bool:
+        return self.server.registry.label(self.device, _DELIVERY_LABEL) == "pull"
+
+    async def _send(
+        self,
+        package: Package,
+        path: str,
+        uri_path: str,
+        fetching: Callable[[], Awaitable[bool]],
+        *,
+        pull: bool,
+    ) -> None:
+        """Write a package to `path`, or else have the device fetch it, while it is `fetching`."""
+        server, device = self.server, self.device
+        if not pull:
+            try:
+                data, kind = package.data, package.content_format
+                return await server.write(device, path, data, kind, self.progress)
+            except Refused as refusal:
+                if refusal.code not in _NO_PUSH or package.is_delta:
+                    raise
+        while device.peer is None:
+            await device.report()
+        with server.downloads.offer(device.peer, package.data) as offer:
+            await server.put(device, uri_path, offer.uri.encode(), TEXT)
+            return await self._follow(offer, fetching)
+
+    async def _follow(self, offer: Offer, fetching: Callable[[], Awaitable[bool]]) -> None:
+        """Wait for a download. The device is asked about it only while it fetches nothing."""
+        fetched, seconds = 0, _LOOK_SECONDS
+        while True:
+            if offer.whole.is_set():  # the last block may have been lost
+                await self.device.report(seconds)
+            else:
+                with contextlib.suppress(TimeoutError):
+                    await asyncio.wait_for(offer.whole.wait(), seconds)
+            if offer.fetched > fetched:
+                fetched, seconds = offer.fetched, _LOOK_SECONDS
+                self.progress()
+                if not offer.whole.is_set():
+                    continue
+            if not await fetching():
+                return
+            seconds = min(2 * seconds, _LONGEST_LOOK_SECONDS)
 
     async def _verdict(self, reached: Callable[[], bool]) -> int | None:
         """Wait for a self-test; return None once `reached` is true, else the Update Result."""
-        seconds = _LOOK_SECONDS
+        seconds, has_agent = _LOOK_SECONDS, self.device.has(facts.MODULE)
         while True:
             await self.device.report(seconds)
             await self.refresh()
             if reached():
                 return None
             state, result = await self._software()
-            if state != _INSTALLED:
+            if state != facts.INSTALLED or (result >= _FIRST_ERROR and not has_agent):
                 return result
             seconds = min(2 * seconds, _LONGEST_LOOK_SECONDS)
 
     async def _software(self) -> tuple[int, int]:
-        found = await self._read("9/0", (_STATE, _RESULT))
-        return number(found.get(_STATE)), number(found.get(_RESULT))
+        found = await self._read("9/0", (facts.STATE, facts.RESULT))
+        return number(found.get(facts.STATE)), number(found.get(facts.RESULT))
 
     async def _read(self, path: str, wanted: Iterable[int]) -> dict[int, Value]:
         while True:

@@ -8,6 +8,7 @@ import contextlib
 import gc
 import logging
 import os
+import re
 import time
 import uuid
 from collections.abc import Callable, Iterator, Sequence
@@ -34,6 +35,9 @@ from tinymlaas.system.host import is_loopback
 from tinymlaas.web.status.application import Health, Pages
 
 _LOOPBACK = "127.0.0.1"
+_ADDRESS = re.compile(
+    r"(?:coaps://)?([\w.-]{1,200}|\[[0-9a-fA-F:.]+\])(?::([0-9]{1,5}))?/?", re.ASCII
+)
 _LOOK_SECONDS = 0.2
 _YOUNG_OBJECTS = 20_000
 _STALE_SECONDS = 600.0  # requests to a store that is away take minutes to fail
@@ -55,6 +59,13 @@ def main(arguments: Sequence[str] | None = None) -> int:
         "--port", type=int, default=COAP_PORT, help="UDP port of plain CoAP; DTLS has the next one"
     )
     parser.add_argument(
+        "--address",
+        default=os.environ.get(settings.DEVICES_ADDRESS_VARIABLE),
+        metavar="HOST[:PORT]",
+        help="where devices reach DTLS, if a load balancer or NAT is in between; they are told so "
+        "at a bootstrap, and in the URI of a package",
+    )
+    parser.add_argument(
         "--plain",
         action="store_true",
         help="accept plain CoAP from other machines too: whoever reaches the port can pose as a "
@@ -67,7 +78,13 @@ def main(arguments: Sequence[str] | None = None) -> int:
     if not 0 < asked.port < 65535:
         parser.error("--port must be 1 to 65534")
     plain = asked.host if asked.plain or is_loopback(asked.host) else _LOOPBACK
-    addresses = Addresses((asked.host, asked.port + 1), (plain, asked.port))
+    public = None
+    if asked.address:
+        found = _ADDRESS.fullmatch(asked.address.strip())
+        if found is None or not 1 < (port := int(found[2] or asked.port + 1)) < 1 << 16:
+            parser.error("--address takes HOST or HOST:PORT, with an IPv6 address in brackets")
+        public = found[1].strip("[]"), port
+    addresses = Addresses((asked.host, asked.port + 1), (plain, asked.port), public)
     return guarded(lambda: _run(addresses, asked.http_port))
 
 

@@ -38,7 +38,7 @@ MODULES = {
         *("dramatiq", "opentelemetry", "prometheus_client", "structlog"),
         *("anyio", "python_multipart", "starlette", "uvicorn"),
     ),
-    "devices": ("aiocoap", "OpenSSL"),
+    "devices": ("aiocoap", "cbor2", "OpenSSL"),
 }
 _PACKAGES = {"tflite_micro": "tflite-micro", "ethosu": "ethos-u-vela"}
 

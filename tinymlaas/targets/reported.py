@@ -1,6 +1,9 @@
-"""Builds a device profile from what a device reports about itself."""
+"""Builds a device profile from what a device reports about itself, and the reverse."""
 
 from __future__ import annotations
+
+import functools
+from collections.abc import Mapping
 
 from tinymlaas.contract.device import DeviceProfile, FloatAbi, Fpu, MemoryKind
 from tinymlaas.contract.errors import Rejection
@@ -10,6 +13,28 @@ from tinymlaas.targets import catalog
 # A profile is of a whole firmware, with start-up code and stack beside slot and arena. The image
 # is held against the device's exact sizes once it is made.
 _FIRMWARE_BYTES = 16 << 10
+_UNLIMITED = (1 << 31) - 1
+
+
+def facts_of(board: str) -> Mapping[str, object]:
+    """Return what a device would report if a module had all of its board; nothing for no board."""
+    return _facts().get(board, {})
+
+
+@functools.cache
+def _facts() -> dict[str, Mapping[str, object]]:
+    def largest(board: DeviceProfile, kind: MemoryKind) -> int:
+        return max((each.length for each in board.memory if each.kind is kind), default=_UNLIMITED)
+
+    return {
+        board.name: {
+            **board.model_dump(include={"fpu", "mve", "dsp", "float_abi"}),
+            "core": board.core.value,
+            "arena_bytes": largest(board, MemoryKind.RAM),
+            "slot_bytes": largest(board, MemoryKind.FLASH),
+        }
+        for board in catalog.all_boards()
+    }
 
 
 def profile_of(facts: DeviceFacts) -> DeviceProfile:

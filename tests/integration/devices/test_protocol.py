@@ -1,12 +1,13 @@
 """The server as other makers' clients see it.
 
 Sources: LwM2M 1.1 core, 6.2 (registration), and transport bindings, 6.4.3 and 6.5 (queue mode);
-RFC 7641 (observe); RFC 6347 (DTLS).
+RFC 7641 (observe); RFC 6347 (DTLS); LwM2M 1.2 core, "Bootstrap Operations", and objects 0 and 1.
 """
 
 from __future__ import annotations
 
 import itertools
+import json
 import random
 from collections.abc import Iterator
 
@@ -15,6 +16,7 @@ from aiocoap import Code, Message, Type
 
 from tests.integration.devices.fleets import Site
 from tests.integration.devices.lines import Line, SecureLine
+from tests.integration.devices.others import confirmable, reply
 
 _numbers = itertools.count(1)
 
@@ -110,6 +112,112 @@ def test_a_key_is_good_for_its_own_device_only(site: Site) -> None:
     first.send(request("rd", "ep=first"))
     assert not first.receive(0.5)
     assert not first.shake("first", key)
+
+
+def logged(site: Site, *words: str) -> None:
+    def found() -> bool:
+        lines = site.server.log.read_text().splitlines()
+        return any(all(word in line for word in words) for line in lines)
+
+    site.until(found)
+
+
+def test_an_identity_need_not_be_the_name(site: Site) -> None:
+    key = site.fleet.add(["urn:imei:1"], identity="factory 7").devices["urn:imei:1"].key
+    line = SecureLine(site.port + 1)
+    site.until(lambda: line.shake("factory 7", key))
+    assert ask(line, "rd", "ep=other").code == Code.FORBIDDEN
+    assert ask(line, "rd", "ep=urn:imei:1").code == Code.CREATED
+    assert not SecureLine(site.port + 1).shake("urn:imei:1", key)
+    logged(site, "refused", "other", "factory 7")
+    logged(site, "refused", "urn:imei:1", "no device has this PSK identity")
+
+
+def test_refusals_are_logged_with_their_reasons(site: Site) -> None:
+    secure(site, "keyed")
+    assert ask(Line(site.port), "rd", "ep=keyed").code == Code.FORBIDDEN
+    assert ask(Line(site.port), "bs", "ep=keyed").code == Code.FORBIDDEN
+    assert ask(Line(site.port), "rd", "ep=later", "lwm2m=2.0").code == Code.PRECONDITION_FAILED
+    assert not SecureLine(site.port + 1).shake("keyed", "00" * 16, seconds=3)
+    logged(site, "keyed", "over DTLS")
+    logged(site, "later", "version 1")
+    logged(site, "keyed", "another key")
+
+
+@pytest.mark.parametrize("cipher", ["CCM8", "GCM-SHA256"])
+def test_a_session_follows_its_device_to_another_port(site: Site, cipher: str) -> None:
+    kinds = ("CCM8", "CBC-SHA256", "GCM-SHA256")
+    neighbours = [secure(site, f"near-{each}", cipher=each) for each in kinds]
+    line = secure(site, f"moves-{cipher}", cipher=cipher)
+    line.session.send(request("rd"))
+    captured = line.session.bio_read(4096)
+    with line.socket:
+        line.socket = Line(site.port + 1).socket
+    Line.send(line, captured)
+    assert Message.decode(line.receive(60)).code == Code.CREATED
+    thief = Line(site.port + 1)
+    thief.send(captured)
+    for each in (*neighbours, line):
+        assert ask(each, "rd").code == Code.CREATED
+    assert not thief.receive(0)
+
+
+def test_a_second_session_leaves_the_registered_one_alone(site: Site) -> None:
+    first = secure(site, "twice")
+    location = "/".join(ask(first, "rd").opt.location_path)
+    assert ask(secure(site, "twice"), "p/none", code=Code.GET).code == Code.NOT_FOUND
+    assert ask(first, location).code == Code.CHANGED
+
+
+@pytest.mark.parametrize("preferred", ["pct=110", "x=1"])
+def test_a_bootstrap_writes_an_account(site: Site, preferred: str) -> None:
+    name = f"new-{preferred}"
+    site.fleet.add([name], key=(b"key " * 4).hex())
+    line, steps, written = secure(site, name), [], {}
+    assert ask(line, "bspack", code=Code.GET).code == Code.NOT_IMPLEMENTED
+    assert ask(line, "bs", f"ep={name}", preferred).code == Code.CHANGED
+    while "POST bs" not in steps:
+        asked = Message.decode(line.receive(60))
+        steps.append(f"{asked.code} {'/'.join(asked.opt.uri_path)}")
+        written[steps[-1]] = asked.payload
+        if asked.code == Code.GET:
+            reply(line, asked, Code.CONTENT, payload=b'lwm2m="1.0",</0>,</0/0>,</0/1>')
+        else:
+            reply(line, asked, Code.DELETED if asked.code == Code.DELETE else Code.CHANGED)
+    assert list(written) == ["DELETE 0", "DELETE 1", "GET 0", "PUT 0/2", "PUT 1/0", "POST bs"]
+    account, uri = written["PUT 0/2"], f"coaps://127.0.0.1:{site.port + 1}"
+    if preferred == "pct=110":
+        assert {"n": "/0/2/0", "vs": uri} in json.loads(account)
+        assert {"n": "/0/2/5", "vd": "a2V5IGtleSBrZXkga2V5IA"} in json.loads(account)
+    else:
+        assert account.startswith(bytes([0xC8, 0, len(uri)]) + uri.encode())
+        assert b"\xc8\x05\x10key key key key " in account
+    logged(site, "bootstrapped", name)
+
+
+@pytest.mark.parametrize(
+    ("kind", "payload"),
+    [
+        (110, b'[{"bn":"/3/0/","n":"9","v":41,"t":-1},{"n":"9","v":50,"t":-9}]'),
+        (112, b"\x81\xa2\x00\x66/3/0/9\x02\x18\x29"),
+        (11544, b"\xa1\x82\x03\x00\xa1\x09\x18\x29"),
+    ],
+)
+def test_values_that_a_device_sends_are_taken(site: Site, kind: int, payload: bytes) -> None:
+    line, name = Line(site.port), f"sends-{kind}"
+
+    def send(data: bytes, content_format: int = kind) -> Code:
+        line.send(confirmable(Code.POST, "dp", payload=data, content_format=content_format))
+        while not (answer := Message.decode(line.receive(60))).code.is_response():
+            pass
+        return answer.code
+
+    assert send(payload) == Code.BAD_REQUEST
+    ask(line, "rd", f"ep={name}")
+    site.device(name)
+    assert (send(payload[:-1]), send(payload, 0)) == (128, Code.UNSUPPORTED_CONTENT_FORMAT)
+    assert send(payload) == Code.CHANGED
+    site.until(lambda: site.fleet.device(name).facts.battery == 41)
 
 
 def test_mutated_datagrams_harm_nobody(site: Site) -> None:

@@ -30,7 +30,7 @@ from tinymlaas.contract.fleet import (
     RolloutStatus,
     RolloutSummary,
 )
-from tinymlaas.contract.patterns import DEVICE, ROLLOUT
+from tinymlaas.contract.patterns import DEVICE, IDENTITY, ROLLOUT
 from tinymlaas.web.api.bodies import File
 from tinymlaas.web.api.errors import JSON
 from tinymlaas.web.api.routing import (
@@ -80,10 +80,14 @@ class Labels(Model):
 
 
 class NewDevices(Labels):
-    """Devices to give keys for DTLS. `key`, in hexadecimal, replaces that of a single one."""
+    """Devices to give keys for DTLS. `key`, in hexadecimal, replaces that of a single one.
+
+    `identity` is the PSK identity of a single one, if that is not its name.
+    """
 
     names: Annotated[tuple[_Name, ...], Field(min_length=1)]
     key: str | None = None
+    identity: Annotated[str, Field(pattern=rf"^({IDENTITY})?$")] | None = None
 
 
 class NewKeys(Model):
@@ -136,7 +140,10 @@ def add_devices(call: Call, body: NewDevices) -> Response:
 
     A key is shown once, in the answer that makes it: that of a device which had one is empty.
     """
-    return as_json(call.client.fleet.add(body.names, body.labels, body.key, new_keys_only=True))
+    add = call.client.fleet.add
+    return as_json(
+        add(body.names, body.labels, body.key, new_keys_only=True, identity=body.identity)
+    )
 
 
 @devices.patch("/v1/devices", response_model=ImportedKeys)

@@ -1,0 +1,100 @@
+"""What the server needs for other makers' clients: identities, boards, formats, sockets."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import random
+import socket
+import sys
+from pathlib import Path
+
+import pytest
+
+from tinymlaas.client import key_table
+from tinymlaas.client.fleet import Fleet
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.devices import refusals, senml, udp
+from tinymlaas.devices.resources import Malformed
+from tinymlaas.storage.directory import DirectoryStore
+from tinymlaas.storage.fleet_store import FleetStore
+from tinymlaas.targets.reported import facts_of
+
+
+@pytest.fixture
+def store(tmp_path: Path) -> FleetStore:
+    return FleetStore(DirectoryStore(tmp_path), "local")
+
+
+@pytest.mark.parametrize("title", ["Endpoint", "name"])
+def test_identities_are_imported_and_kept(store: FleetStore, title: str) -> None:
+    table = f"PSK Identity,{title},key\nid 1,a,{'11' * 16}\nb,b,{'22' * 16}\n,c,{'33' * 16}"
+    found, said = key_table.read(table.encode())
+    assert "identities from 'PSK Identity'" in said
+    Fleet(store).import_keys(found)
+    Fleet(store).label(["a"], {"site": "oslo"})
+    identities = {name: each.identity for name, each in store.enrolment().devices.items()}
+    assert identities == {"a": "id 1", "b": "", "c": ""}
+
+
+@pytest.mark.parametrize(("identity", "why"), [("a", "same"), ("x", "same"), ("\n", "ASCII")])
+def test_an_identity_is_one_devices(store: FleetStore, identity: str, why: str) -> None:
+    fleet = Fleet(store)
+    fleet.add(["a"])
+    fleet.add(["b"], identity="x")
+    with pytest.raises(UsageError, match=why):
+        fleet.add(["c"], identity=identity)
+    assert set(store.enrolment().devices) == {"a", "b"}
+
+
+def test_the_label_board_names_a_board(store: FleetStore) -> None:
+    with pytest.raises(UsageError, match="no board"):
+        Fleet(store).label(["a"], {"board": "nucleo.toml"})
+    facts = facts_of("nucleo-l4r5zi")
+    assert (facts["core"], facts["slot_bytes"]) == ("cortex-m4", 2 << 20)
+
+
+@pytest.mark.parametrize("kind", [senml.JSON, senml.CBOR, senml.LWM2M_CBOR])
+def test_a_damaged_payload_is_malformed_at_worst(kind: int) -> None:
+    good = b"\xa1\x82\x03\x00\xa2\x09\x18\x29\x03\x611"
+    if kind != senml.LWM2M_CBOR:
+        good = senml.encoded("3/0", {9: 41, 3: "1"}, kind)
+    assert senml.values(good, kind) == {(3, 0, 9): "41", (3, 0, 3): "1"}
+    chance = random.Random(kind)
+    for _ in range(3000):
+        data = bytearray(good)
+        for _ in range(chance.randrange(1, 4)):
+            data[chance.randrange(len(data))] = chance.randrange(256)
+        with contextlib.suppress(Malformed):
+            senml.values(bytes(data), kind)
+    with pytest.raises(Malformed):
+        senml.values((b"[" if kind == senml.JSON else b"\x81") * 30_000, kind)
+
+
+def test_strangers_cannot_fill_the_log(monkeypatch: pytest.MonkeyPatch) -> None:
+    lines = []
+    log = type("Log", (), {"warning": lambda _, text, **more: lines.append(more)})
+    monkeypatch.setattr(refusals, "_log", log())
+    noted = refusals.Refusals()
+    for number in range(1000):
+        noted.note("DTLS", f"name\n{number // 2}", "127.0.0.1:1", "why")
+    assert len({line["device"] for line in lines}) == len(lines) == 100
+    assert all(line["device"].isprintable() for line in lines)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has several loopback addresses")
+def test_an_answer_comes_from_the_address_that_was_asked() -> None:
+    """RFC 7252, 5.3.2."""
+
+    async def ask() -> tuple[bytes, tuple[str, int]]:
+        def echo(datagram: bytes, sender: udp.Address, own: str) -> None:
+            server.send(datagram, sender, own)
+
+        server = udp.Socket("0.0.0.0", 0, echo)
+        with socket.socket(type=socket.SOCK_DGRAM) as device, contextlib.closing(server):
+            device.setblocking(False)
+            device.sendto(b"echo", ("127.0.0.2", server.address[1]))
+            return await asyncio.wait_for(asyncio.get_running_loop().sock_recvfrom(device, 9), 60)
+
+    data, sender = asyncio.run(ask())
+    assert (data, sender[0]) == (b"echo", "127.0.0.2")

@@ -1,0 +1,68 @@
+"""Gives a device that asks for it an account on this server, in place of all that it had.
+
+The account has the key and identity that the device has asked with.
+Sources: LwM2M 1.2 core, "Client Initiated Bootstrap" and "Bootstrap Operations"; objects 0 and 1.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import itertools
+
+import aiocoap
+from aiocoap import Code, Message
+
+from tinymlaas.devices import resources, senml
+from tinymlaas.devices.lwm2m import TLV, NoAnswer, Refused
+from tinymlaas.devices.resources import Settings
+from tinymlaas.devices.transport import Peer
+
+_LINKS = 40
+_SHORT_ID, _LIFETIME = 1, 900
+_PRE_SHARED_KEY, _NO_SECURITY = 0, 3
+_SECONDS = 247.0  # CoAP's EXCHANGE_LIFETIME, after which the device gives up
+
+
+async def provision(context: aiocoap.Context, peer: Peer, preferred: str) -> None:
+    """Write the account in the `preferred` content format, or TLV. Raises NoAnswer or Refused."""
+    kind = int(preferred) if preferred in (str(senml.JSON), str(senml.CBOR)) else TLV
+
+    async def ask(code: Code, path: str, **options: object) -> Message:
+        message = Message(code=code, uri_path=path.split("/"), **options)
+        message.remote = peer
+        answer: Message = await context.request(message).response
+        if not answer.code.is_successful():
+            raise Refused(path, answer.code)
+        return answer
+
+    async def write(path: str, settings: Settings) -> None:
+        data = resources.tlv(settings) if kind == TLV else senml.encoded(path, settings, kind)
+        await ask(Code.PUT, path, payload=data, content_format=kind)
+
+    try:
+        async with asyncio.timeout(_SECONDS):
+            await ask(Code.DELETE, "0")  # the bootstrap account is never deleted
+            await ask(Code.DELETE, "1")
+            taken = {0}  # where most devices have it
+            with contextlib.suppress(Refused):
+                links = (await ask(Code.GET, "0", accept=_LINKS)).payload.decode(errors="replace")
+                taken = resources.instances(links, 0) or taken
+            free = next(each for each in itertools.count() if each not in taken)
+            await write(f"0/{free}", _security(peer))
+            await write("1/0", {0: _SHORT_ID, 1: _LIFETIME, 6: False, 7: "U"})
+            await ask(Code.POST, "bs")
+    except (aiocoap.error.Error, TimeoutError):
+        raise NoAnswer("it has stopped answering") from None
+
+
+def _security(peer: Peer) -> Settings:
+    return {
+        0: peer.server_uri,
+        1: False,
+        2: _NO_SECURITY if peer.identity is None else _PRE_SHARED_KEY,
+        3: (peer.identity or "").encode(),
+        4: b"",
+        5: peer.key,
+        10: _SHORT_ID,
+    }

@@ -1,0 +1,38 @@
+"""Logs why a device is turned away, without letting strangers fill the log."""
+
+from __future__ import annotations
+
+import time
+
+from tinymlaas.devices.resources import text
+from tinymlaas.observability.logs import get_logger
+
+_PERIOD_SECONDS, _MOST_LINES = 60.0, 100
+_log = get_logger(__name__)
+
+
+class Refusals:
+    """In each minute it logs a device's reason once, and a hundred lines in all."""
+
+    def __init__(self) -> None:
+        """Begin with none."""
+        self._began, self._left_out = time.monotonic(), 0
+        self._logged: set[tuple[str, str]] = set()
+
+    def note(self, what: str, device: str, address: str, reason: str) -> None:
+        """Note that `what`, such as a registration, was refused. `device` is what it claims."""
+        if time.monotonic() - self._began > _PERIOD_SECONDS:
+            if self._left_out:
+                _log.warning("more was refused than is logged", count=self._left_out)
+            self._began, self._left_out, self._logged = time.monotonic(), 0, set()
+        device = text(device)
+        key = (device or address.rpartition(":")[0], reason)
+        if key in self._logged:
+            return
+        if len(self._logged) >= _MOST_LINES:
+            self._left_out += 1
+            return
+        self._logged.add(key)
+        _log.warning(
+            "refused a device", request=what, device=device, address=address, reason=reason
+        )

@@ -1,0 +1,90 @@
+"""Reads and writes LwM2M's formats for several values.
+
+Sources: RFC 8428 (SenML: sections 4.6 and 6), and LwM2M 1.2 core, 7.5 (SenML and LwM2M CBOR).
+"""
+
+from __future__ import annotations
+
+import base64
+import itertools
+import json
+import operator
+import re
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+import cbor2
+
+from tinymlaas.devices.resources import Malformed, Settings
+
+JSON, CBOR, LWM2M_CBOR = 110, 112, 11544
+_LABELS = {"bn": -2, "bt": -3, "bv": -5, "n": 0, "v": 2, "vs": 3, "vb": 4, "t": 6, "vd": 8}
+_PATH = re.compile(r"(/[0-9]{1,5}){3,4}$")  # an alternate path may come before it
+_DEEPEST, _LONGEST_PATH = 4, 24
+
+Path = tuple[int, ...]
+
+
+def values(data: bytes, content_format: int) -> dict[Path, str]:
+    """Return the newest value of each resource, as LwM2M writes it in text; opaque ones are empty.
+
+    Raises:
+        Malformed: it is not in that format.
+    """
+    try:
+        found = json.loads(data) if content_format == JSON else cbor2.loads(data)
+        if content_format == LWM2M_CBOR:
+            return dict(itertools.islice(_leaves(found, ()), len(data)))  # CBOR can repeat branches
+        timed = sorted(_records(found), key=lambda record: record[0])
+    except (cbor2.CBORError, ValueError, TypeError, ArithmeticError, RecursionError):
+        raise Malformed("the payload is not in the format that it names") from None
+    return {path: value for _, path, value in timed}
+
+
+def _records(pack: Any) -> Iterator[tuple[float, Path, str]]:
+    base: dict[str, Any] = {"bn": "", "bt": 0, "bv": 0}
+    if not isinstance(pack, list) or not all(isinstance(each, dict) for each in pack):
+        raise TypeError
+    for record in pack:
+        fields = {name: record.get(name, record.get(label)) for name, label in _LABELS.items()}
+        base |= {name: fields[name] for name in base if fields[name] is not None}
+        if fields["v"] is not None:
+            value = base["bv"] + fields["v"]
+        else:
+            value = fields["vb"] if fields["vs"] is None else fields["vs"]
+        if path := _PATH.search((base["bn"] + (fields["n"] or ""))[-_LONGEST_PATH:]):
+            numbers = tuple(map(int, path[0].split("/")[1:]))
+            yield float(base["bt"] + (fields["t"] or 0)), numbers, _text(value)
+
+
+def _leaves(tree: Any, path: Path) -> Iterator[tuple[Path, str]]:
+    if not tree or not isinstance(tree, Mapping):
+        if len(path) < 3:
+            raise TypeError
+        yield path, _text(tree)
+        return
+    for key, branch in tree.items():
+        longer = (*path, *map(operator.index, key if isinstance(key, tuple) else (key,)))
+        if not len(path) < len(longer) <= _DEEPEST:
+            raise TypeError
+        yield from _leaves(branch, longer)
+
+
+def _text(value: object) -> str:
+    if isinstance(value, bool) or (isinstance(value, float) and value.is_integer()):
+        value = int(value)
+    return str(value) if isinstance(value, int | float | str) else ""
+
+
+def encoded(path: str, settings: Settings, content_format: int) -> bytes:
+    """Return the resources of the object instance `path` as SenML, in JSON or CBOR."""
+    pack = []
+    for number, value in settings.items():
+        kind = {bool: "vb", int: "v", str: "vs", bytes: "vd"}[type(value)]
+        record = {"n": f"/{path}/{number}", kind: value}
+        if isinstance(value, bytes) and content_format == JSON:
+            record[kind] = base64.urlsafe_b64encode(value).decode().rstrip("=")
+        pack.append(record)
+    if content_format == JSON:
+        return json.dumps(pack, separators=(",", ":")).encode()
+    return cbor2.dumps([{_LABELS[name]: each[name] for name in each} for each in pack])
