@@ -32,6 +32,9 @@ _MTU, _LARGEST = 1232, 1 << 16
 _HANDSHAKE, _APPLICATION_DATA = 22, 23
 _RANDOM = slice(27, 59)  # of a ClientHello: after record header, message header and version
 _SEQUENCE = slice(3, 11)  # of a record: its epoch and number
+# Only one whole record, longer than any nonce and tag, is tried on the sessions of others: it can
+# fail in no other way than by its key.
+_DATA_HEADER, _HEADER_BYTES, _TRIED_BYTES = b"\x17\xfe\xfd\0\1", 13, range(25, 4096)
 _HANDSHAKE_SECONDS, _KEY_SECONDS = 60.0, 5.0
 _MOST_HANDSHAKES = 2000
 # A record from a new port is tried on so many sessions of its host, among so many; anybody can
@@ -137,6 +140,11 @@ class SecurePort(Port):
 
         As with a Connection ID, only a record that is newer than all before moves a session.
         """
+        size = len(datagram) - _HEADER_BYTES
+        if size not in _TRIED_BYTES or not datagram.startswith(_DATA_HEADER):
+            return False
+        if size != int.from_bytes(datagram[_HEADER_BYTES - 2 : _HEADER_BYTES]):
+            return False
         if self._second != (second := int(time.monotonic())):
             self._second, self._tries = second, 0
         if self._tries >= _TRIES_A_SECOND:

@@ -73,7 +73,11 @@ def test_a_delta_goes_only_where_it_is_offered(
 
 @pytest.mark.parametrize(
     ("too_large", "refusals"),
-    [("hint", 1), ("bare", 2), pytest.param("silence", 0, marks=pytest.mark.slow)],
+    [
+        ("hint", 1),
+        pytest.param("bare", 2, marks=pytest.mark.slow),
+        pytest.param("silence", 0, marks=pytest.mark.slow),
+    ],
 )
 def test_blocks_get_smaller(site: Site, files: list[bytes], too_large: str, refusals: int) -> None:
     """RFC 7959, 2.9.3."""
@@ -83,7 +87,7 @@ def test_blocks_get_smaller(site: Site, files: list[bytes], too_large: str, refu
         assert other.refused == [Code.REQUEST_ENTITY_TOO_LARGE] * refusals
 
 
-@pytest.mark.parametrize("why", ["label", "refusal"])
+@pytest.mark.parametrize("why", [pytest.param("label", marks=pytest.mark.slow), "refusal"])
 def test_a_module_is_fetched_by_its_uri(site: Site, files: list[bytes], why: str) -> None:
     with Other(why, pushes=why == "label").running(site.port) as other:
         labelled(site, other, delivery="pull" * (why == "label"))

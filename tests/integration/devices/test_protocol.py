@@ -162,6 +162,25 @@ def test_a_session_follows_its_device_to_another_port(site: Site, cipher: str) -
     assert not thief.receive(0)
 
 
+def test_what_is_tried_on_a_session_does_not_end_it(site: Site) -> None:
+    kinds, chance = ("CCM8", "CCM", "GCM-SHA256", "CBC-SHA256"), random.Random(5)
+    sessions = [secure(site, f"tried-{each}", cipher=each) for each in kinds]
+    stranger = Line(site.port + 1)
+
+    def record(size: int, head: bytes = b"\x17\xfe\xfd\0\1") -> bytes:
+        return head + (5000).to_bytes(6) + size.to_bytes(2) + chance.randbytes(size)
+
+    heads = (b"\x17\xfe\xff\0\1", b"\x17\xfe\xfd\0\2", b"\x15\xfe\xfd\0\0")
+    datagrams = [
+        record(size) for size in (1, 7, 8, 15, 16, 23, 24, 25, 1400, 16_500, 17_000, 60_000)
+    ]
+    datagrams += [record(40)[:20], record(40) + record(3), *(record(40, each) for each in heads)]
+    for datagram in (*datagrams, *(record(40) + record(2, each) for each in heads), record(0)):
+        stranger.send(datagram)
+        for session in sessions:
+            assert ask(session, "rd").code == Code.CREATED
+
+
 def test_a_second_session_leaves_the_registered_one_alone(site: Site) -> None:
     first = secure(site, "twice")
     location = "/".join(ask(first, "rd").opt.location_path)
