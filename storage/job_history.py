@@ -3,6 +3,9 @@
 The lines of jobs that ended together are one *segment*, whose key sorts the latest first. Each line
 is in several *indexes*: that of all jobs, and one for its state, its board and each of its labels.
 Segments may overlap in time and repeat a line; a reader merges them.
+
+A segment ends with copies of the small ones before it, each after a line with ``#`` and its name.
+So a page takes few requests even where jobs end one by one.
 """
 
 from __future__ import annotations
@@ -16,7 +19,6 @@ from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from heapq import merge
-from itertools import chain
 from typing import NamedTuple
 
 from pydantic import ValidationError
@@ -29,14 +31,16 @@ from tinymlaas.contract.queue_messages import EndLine
 from tinymlaas.contract.wire import stored
 from tinymlaas.storage import keys
 from tinymlaas.storage.port import ObjectNotFound, ObjectStore, PagedStore
+from tinymlaas.system.recent_values import RecentValues
 
 CURSOR = rf"[0-9]{{1,16}}\.({JOB_ID}|~)"
 _ALL = "all"
 _SEGMENT_LINES = 100
 _SEGMENT_MICROSECONDS = 60_000_000  # so a listing that begins this much later misses no line
+_COPIED_BYTES, _REMEMBERED_BYTES = 6 << 10, 2 << 20
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _AFTER_ALL_IDS = "~"
-_AT_ONCE = 8  # segments read at a time: a quiet farm has one for each job
+_AT_ONCE = 8  # segments read at a time, where they have no copies
 # A page ends early after this many lines or segments, where several conditions rarely meet.
 _MOST_LINES, _MOST_SEGMENTS = 2000, 400
 
@@ -83,11 +87,31 @@ class Page:
     next: Position | None
 
 
-def write(store: ObjectStore, tenant: str, lines: Iterable[EndLine]) -> None:
-    """Add `lines` to the history; repeating it changes nothing.
+class Appender:
+    """Writes histories. For one thread."""
 
-    The index of all jobs comes last, so a line that is there is in all others.
-    """
+    def __init__(self, store: ObjectStore) -> None:
+        """Know no earlier segment."""
+        self._store = store
+        self._copies = RecentValues[str, list[bytes]](_REMEMBERED_BYTES)  # by index, latest first
+
+    def write(self, tenant: str, lines: Iterable[EndLine]) -> None:
+        """Add `lines` to the history; repeating it changes nothing."""
+        for index, facts, data in _new_segments(lines):
+            key, prefix = (
+                keys.history_segment(tenant, index, facts, sha256(data)),
+                keys.history(tenant, index),
+            )
+            copies = self._copies.get(prefix) or []
+            self._store.put_if_absent(key, b"".join([data, *copies]))
+            copies = [b"#%b\n%b" % (_name(key), data), *copies]
+            while sum(map(len, copies)) > _COPIED_BYTES:
+                copies.pop()
+            self._copies.put(prefix, copies, sum(map(len, copies)))
+
+
+def _new_segments(lines: Iterable[EndLine]) -> Iterator[tuple[str, keys.Segment, bytes]]:
+    """Yield the index of all jobs last, so that a line which is there is in all others."""
     indexes: dict[str, list[tuple[int, bytes]]] = defaultdict(list)
     for line in sorted(lines, key=Position.of, reverse=True):
         entry = _microseconds(line.time), line.model_dump_json().encode() + b"\n"
@@ -98,7 +122,7 @@ def write(store: ObjectStore, tenant: str, lines: Iterable[EndLine]) -> None:
         for part in _parts(indexes[name]):
             data = b"".join(text for _, text in part)
             facts = keys.Segment(part[0][0], part[0][0] - part[-1][0], len(part))
-            store.put_if_absent(keys.history_segment(tenant, name, facts, sha256(data)), data)
+            yield name, facts, data
 
 
 def _parts(entries: list[tuple[int, bytes]]) -> Iterator[list[tuple[int, bytes]]]:
@@ -114,7 +138,7 @@ def _parts(entries: list[tuple[int, bytes]]) -> Iterator[list[tuple[int, bytes]]
 def lines_since(store: PagedStore, tenant: str, since: datetime | None) -> Iterator[EndLine]:
     """Yield at least the jobs that ended since then, in no exact order."""
     for _, key in _segments(store, tenant, _ALL, None, since):
-        yield from _lines(store, key)
+        yield from _lines(_read(store, key)[0])
 
 
 def page(
@@ -141,11 +165,15 @@ def page(
     listed = (_segments(store, tenant, name, latest, wanted.since) for name in _indexes(wanted))
     waiting: list[keys.Key] = []
     lines = segments = waiting_lines = 0
+    copies: dict[bytes, bytes] = {}
     unread = None
     with ThreadPoolExecutor(_AT_ONCE, "history") as pool:
 
         def read_waiting() -> None:
-            found.add(chain.from_iterable(pool.map(partial(_lines, store), waiting)))
+            for own, others in pool.map(partial(_read, store), waiting):
+                found.add(_lines(own))
+                copies.clear()
+                copies.update(others)
             waiting.clear()
 
         # Every segment that is still to come is no later than the present one.
@@ -156,10 +184,13 @@ def page(
             if spent and (latest is None or facts.latest < latest):
                 unread = Position(facts.latest, _AFTER_ALL_IDS)
                 break
-            waiting.append(key)
             lines, segments = lines + facts.lines, segments + 1
+            if (copy := copies.get(_name(key))) is not None:
+                found.add(_lines(copy))
+                continue
+            waiting.append(key)
             waiting_lines += facts.lines
-            if len(waiting) == _AT_ONCE or waiting_lines > most:
+            if segments == 1 or copies or len(waiting) == _AT_ONCE or waiting_lines > most:
                 read_waiting()
                 waiting_lines = 0
         read_waiting()
@@ -228,14 +259,24 @@ def _segments(
             yield facts, info.key
 
 
-def _lines(store: ObjectStore, key: keys.Key) -> list[EndLine]:
-    """Return a segment's lines, without those that are damaged or have just expired."""
-    found = []
-    with contextlib.suppress(ObjectNotFound):
-        for text in store.get(key).splitlines():
-            with contextlib.suppress(ValidationError):
-                found.append(stored(text, EndLine))
-    return found
+def _read(store: ObjectStore, key: keys.Key) -> tuple[bytes, dict[bytes, bytes]]:
+    """Return a segment's own lines, and its copies by name; nothing if it has just expired."""
+    try:
+        own, *copies = store.get(key).split(b"\n#")
+    except ObjectNotFound:
+        return b"", {}
+    return own, dict(copy.partition(b"\n")[::2] for copy in copies)
+
+
+def _lines(data: bytes) -> Iterator[EndLine]:
+    """Yield the lines that are not damaged."""
+    for text in data.splitlines():
+        with contextlib.suppress(ValidationError):
+            yield stored(text, EndLine)
+
+
+def _name(key: keys.Key) -> bytes:
+    return key.path.rpartition("/")[2].encode()
 
 
 def _microseconds(time: datetime) -> int:

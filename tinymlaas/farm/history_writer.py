@@ -69,6 +69,7 @@ class HistoryWriter:
         """Write nothing yet, and nothing while the scheduler is not `active`."""
         self.limits = limits
         self._store, self._active = store, active
+        self._appender = job_history.Appender(store)
         self._changed = threading.Condition()
         self._waiting: dict[str, list[_Entry]] = defaultdict(list)
         self._batches: list[_Batch] = []
@@ -211,7 +212,7 @@ class HistoryWriter:
         while self._batches:
             batch = self._batches[0]
             counted = self._amounts(batch.entries)
-            job_history.write(self._store, batch.tenant, (each.line for each in batch.entries))
+            self._appender.write(batch.tenant, (each.line for each in batch.entries))
             ledger = self._ledgers.get(batch.tenant) or read_ledger(self._store, batch.tenant)
             while ledger.batch != batch.name:
                 months = {m: ledger.months.get(m, Amounts()) + more for m, more in counted.items()}

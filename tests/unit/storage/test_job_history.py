@@ -41,9 +41,10 @@ def test_pages_have_each_wanted_job_once_in_order(
         )
         for number in range(90)
     ]
+    appender = job_history.Appender(store)
     for start in range(10, 90, 10):  # batches overlap and repeat jobs; the first ten are recent
-        job_history.write(store, "acme", lines[start : start + 14])
-    job_history.write(store, "acme-2", [line(999, 0)])
+        appender.write("acme", lines[start : start + 14])
+    appender.write("acme-2", [line(999, 0)])
     for _ in range(8):
         states = dice.sample(["done", "failed", "rejected", "queued"], dice.randrange(3))
         board = dice.choice([None, None, "A"])
@@ -75,12 +76,26 @@ def test_a_page_reads_as_much_of_a_long_history_as_of_a_short_one() -> None:
         lines = [
             line(n, n / 10, labels={"run": "x"} if n == count - 1 else {}) for n in range(count)
         ]
-        job_history.write(store, "acme", lines)
+        job_history.Appender(store).write("acme", lines)
         job_history.page(store, "acme", job_filter(NOW), job_history.Position.of(lines[-290]), 50)
         rare = job_history.page(store, "acme", job_filter(NOW, labels="Run=x"), None, 50)
         assert rare.lines == (lines[-1],)
         reads.append(store.get.call_count)
     assert reads == [2, 2]
+
+
+def test_jobs_that_end_one_by_one_are_read_many_at_a_time() -> None:
+    store = Mock(wraps=MemoryStore())
+    appender, lines = job_history.Appender(store), [line(n, 3600 * n) for n in range(80)]
+    for each in reversed(lines):
+        appender.write("acme", [each])
+    second = [*store.list("tenants/acme/history/all/")][1]
+    store.delete(second.key)  # as by retention: its copies do not bring it back
+    assert job_history.page(store, "acme", job_filter(NOW), None, 50).lines == (
+        lines[0],
+        *lines[2:51],
+    )
+    assert store.get.call_count <= 3
 
 
 @pytest.mark.parametrize(
