@@ -70,7 +70,7 @@ class Format(Generic[M, R]):
     row: type[R]
     split: Callable[[M], tuple[M, dict[str, R]]]
     join: Callable[[M, dict[str, R]], M]
-    tags: Callable[[R], Iterable[str]] = lambda _: ()
+    tags: Callable[[R], Iterable[str]] | None = None
 
 
 @dataclass(frozen=True)
@@ -192,7 +192,9 @@ class PagedDocument(Generic[M, R]):
             head = parsed(key, json.dumps(index.head).encode(), form.document)
             return Version(_number(key), head, index.count, index.tags, index.pages, {})
         head, rows = form.split(parsed(key, data, form.document))
-        tags = Counter(tag for row in rows.values() for tag in form.tags(row))
+        tags = (
+            Counter(t for row in rows.values() for t in form.tags(row)) if form.tags else Counter()
+        )
         return Version(_number(key), head, len(rows), tags, [], rows)
 
     def _after(self, version: Version[M, R], error: _Replaced) -> Version[M, R] | None:
@@ -291,18 +293,18 @@ class PagedDocument(Generic[M, R]):
         """Return the pages that replace `page`, and the change of each tag's count and of all."""
         key, before = self._page(page) if page else (Key(f"{self._folder}{number:010}.json"), b"")
         lines, counts, grown = _lines(before), Counter[str | None](), False
+        tags, size = self._form.tags, len(lines)
         for name, row in rows.items():
             quoted = _quoted(name)
-            if quoted in lines:
-                counts.subtract(
-                    [None, *self._form.tags(parsed(key, lines[quoted], self._form.row))]
-                )
+            if tags and quoted in lines:
+                counts.subtract(tags(parsed(key, lines[quoted], self._form.row)))
             if row is None:
                 lines.pop(quoted, None)
                 continue
             grown |= quoted not in lines
             lines[quoted] = row.model_dump_json(exclude_defaults=True).encode()
-            counts.update([None, *self._form.tags(row)])
+            counts.update(tags(row) if tags else ())
+        counts[None] = len(lines) - size
         order = sorted(lines, key=lambda each: place(_name(key, each))) if grown else lines
         whole = [b"%b\t%b\n" % (quoted, lines[quoted]) for quoted in order]
         if page and b"".join(whole) == before:

@@ -46,11 +46,11 @@ from tinymlaas.observability.metrics import DeviceMetrics
 from tinymlaas.storage.fleet_store import FleetStore, number_of
 from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound
 
-_TURN_SECONDS = 0.25
+_TURN_SECONDS, _LONG_TURN_SECONDS = 0.25, 2.0
 _INBOX_SECONDS = 1.0
 _RETRY_SECONDS = 3.0
 # Changes are spread over more pages in a large fleet, so there they are collected for longer.
-_STATUS_DEVICES_A_SECOND, _LISTED_DEVICES_A_SECOND, _SEEN_DEVICES_A_SECOND = 5000, 500, 100
+_STATUS_DEVICES_A_SECOND, _LISTED_DEVICES_A_SECOND, _SEEN_DEVICES_A_SECOND = 5000, 200, 100
 _FIELD_SECONDS, _FIELD_VERSIONS = 2.0, 5
 _POLL_SECONDS, _LONGEST_POLL_SECONDS, _POLLS_A_SOAK = 30.0, 300.0, 4
 _POLLS_AT_ONCE = 100
@@ -134,8 +134,7 @@ class Service:
                         )
                     self.problem = str(error)
                     await asyncio.sleep(_RETRY_SECONDS)
-                devices = len(self.registry.devices)
-                await asyncio.sleep(max(_TURN_SECONDS, devices / _STATUS_DEVICES_A_SECOND))
+                await asyncio.sleep(_turn_seconds(len(self.registry.devices)))
         except asyncio.CancelledError:
             await self._resign()
             raise
@@ -417,6 +416,12 @@ class Service:
         former = (each for each in self._shelf.orders.values() if each.version == base)
         runs = next(filter(None, (each.image_for(device.facts) for each in former)), None)
         return await self._packages.get(image.digest, runs.digest if runs else "", base)
+
+
+def _turn_seconds(devices: int) -> float:
+    """Return the pause between turns: 1 s for 1,000 devices, 20 s for 100,000."""
+    slower = min(devices / 1000, _LONG_TURN_SECONDS)
+    return max(_TURN_SECONDS, slower, devices / _STATUS_DEVICES_A_SECOND)
 
 
 def _news(summary: RolloutSummary) -> object:
