@@ -130,7 +130,7 @@ def test_arms_kernels_as_soon_as_arms_sources_are_there(
     header.write_text(header.read_text() + "// another\n")
     (again,) = cli(*arguments, TINYMLAAS_CMSIS_NN_ROOT=str(tree)).json["candidates"]
     assert not again["cached"]
-    wrong = cli(*arguments, TINYMLAAS_CMSIS_NN_ROOT=str(tmp_path))
+    wrong = cli(*arguments, TINYMLAAS_CMSIS_NN_ROOT=str(tree / "Source"))
     assert (wrong.status, len(wrong.lines)) == (1, 1)
     assert "is not a CMSIS-NN tree" in wrong.lines[0]
 

@@ -48,7 +48,9 @@ def test_log_pow_erf_and_sqrt(board: str, caches: Path, tmp_path: Path) -> None:
 @pytest.mark.slow
 def test_compile_says_what_can_be_no_image(caches: Path, tmp_path: Path) -> None:
     cli, model = Cli(tmp_path, caches), DIGITS / "digits_int8.tflite"
-    compiled = cli("compile", model, "--board", "nucleo-l4r5zi", "--compiler", "tflm", "--first")
+    compiled = cli(
+        "compile", model, "--board", "nucleo-l4r5zi", "--compiler", "tflm/source", "--first"
+    )
     assert compiled.status == 0, compiled.err
     assert "cannot be installed over the air" in compiled.err
     assert cli("image", *tmp_path.glob("*.zip")).status == 2

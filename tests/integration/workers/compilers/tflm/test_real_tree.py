@@ -1,0 +1,64 @@
+"""TFLM with Arm's kernels, if TINYMLAAS_TEST_TFLM names a tree that has its CMSIS-NN.
+
+The first test of a core compiles the library, which takes minutes.
+"""
+
+import os
+
+import numpy as np
+import pytest
+
+from tests.integration.compiler.operators.simulate import NAME
+from tests.integration.compiler.operators.test_arm_tree import deep_transpose_conv, drawn, matmul
+from tests.support.optional import optional
+from tests.unit.compiler.operators import test_int16 as wide
+from tests.unit.compiler.operators import test_pools_and_sums as sums
+from tests.unit.compiler.operators import test_state as state
+from tests.unit.compiler.operators import test_weighted_operators as weighted
+from tests.unit.compiler.operators.random_cases import merged, values
+from tests.unit.compiler.operators.running import Oracle, assert_equal
+from tinymlaas.contract.compiler import CompileTask
+from tinymlaas.contract.model import ModelFormat
+from tinymlaas.models.summary import summarise
+from tinymlaas.sandbox import job_files
+from tinymlaas.targets import catalog
+from tinymlaas.toolchain.static_library import build_library
+from tinymlaas.verify.run import run_module
+from tinymlaas.workers.compilers.tflm import plugin, source_tree
+
+TREE = os.environ.get("TINYMLAAS_TEST_TFLM")
+CASES = (
+    *weighted.CASES,
+    deep_transpose_conv,
+    matmul,
+    sums.average_pool,
+    state.svdf,
+    state.lstm,
+    wide.conv,
+)
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(not TREE, reason=optional("TINYMLAAS_TEST_TFLM names no tree"))
+@pytest.mark.parametrize("board", ["nucleo-l4r5zi", "mps3-an547"])
+def test_the_arena_has_room_for_the_buffers_of_arms_kernels(board, tmp_path, cache, monkeypatch):
+    """Each kind of layer is alone, so that no other's buffers make room for its own."""
+    monkeypatch.setenv(source_tree.VARIABLE, TREE)
+    for case in CASES:
+        model = merged(drawn(case)[-3:])
+        data, rng = model.to_bytes(), np.random.default_rng(0)
+        task = CompileTask(
+            name=NAME,
+            model="model.tflite",
+            format=ModelFormat.TFLITE,
+            summary=summarise(data, ModelFormat.TFLITE),
+            target=catalog.get(board).capability_class(),
+            kernels="cmsis-nn",
+        )
+        (out := tmp_path / f"{case.__module__}.{case.__name__}").mkdir()
+        compiled = plugin.compile(task, data, out)
+        assert any(source.startswith("cmsis_nn/Source/") for source in compiled.sources)
+        library = build_library(job_files.read(out), compiled, NAME, task.target, cache=cache)
+        sample = [values(rng, model.tensors[n]) for n in model.inputs]
+        (got,) = run_module(library, NAME, task.target, compiled, [sample], cache=cache).outputs
+        assert_equal(got, Oracle(data).run(sample, len(got)), case.__name__)
