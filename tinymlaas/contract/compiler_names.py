@@ -30,7 +30,7 @@ _FORMER = {
     TFLM: (TFLM, NATIVE),
     f"{TFLM}/{TFLM_REFERENCE}": (TFLM, NATIVE),
 }
-_ALONE = {"tvm": "tvm/alone", "cmsis-nn": "cmsis-nn/arm"}
+_ALONE = {"tvm": "tvm/alone", "cmsis-nn": "cmsis-nn/arm", TFLM: f"{TFLM}/{TFLM_SOURCE}"}
 
 
 def meant(choice: str) -> tuple[str, ...]:

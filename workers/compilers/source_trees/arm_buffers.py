@@ -47,13 +47,13 @@ def sizes(buffers: Sequence[Buffer], tree: ArmTree) -> list[int]:
     blocks = "".join(
         f'{{{"".join(each.structs)}printf("%ld\\n", (long)({each.size}));}}\n' for each in buffers
     )
-    # The header of 4.1 lacks stdint.h.
-    head = '#include <stdint.h>\n#include <stdio.h>\n#include "arm_nnfunctions.h"\n'
+    head = '#include <stdio.h>\n#include "arm_nnfunctions.h"\n'
     with tempfile.TemporaryDirectory(prefix="tinymlaas-sizes-") as folder:
         source, program = Path(folder, "sizes.c"), Path(folder, "sizes")
         source.write_text(f"{head}int main(void) {{\n{blocks}return 0;\n}}\n")
         paths = [str(tree.root / path) for path in tree.sources(tree.used_in(blocks))]
         flags = ["-w", "-ffunction-sections", "-Wl,--gc-sections", f"-I{tree.root / 'Include'}"]
+        flags += ["-include", "stdint.h"]  # the headers of 4.1 lack it
         _run(["gcc", *flags, str(source), *paths, "-o", str(program)])
         return [int(line) for line in _run([str(program)]).split()]
 

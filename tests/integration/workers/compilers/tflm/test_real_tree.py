@@ -9,7 +9,12 @@ import numpy as np
 import pytest
 
 from tests.integration.compiler.operators.simulate import NAME
-from tests.integration.compiler.operators.test_arm_tree import deep_transpose_conv, drawn, matmul
+from tests.integration.compiler.operators.test_arm_tree import (
+    deep_transpose_conv,
+    drawn,
+    in_groups,
+    matmul,
+)
 from tests.support.optional import optional
 from tests.unit.compiler.operators import test_int16 as wide
 from tests.unit.compiler.operators import test_pools_and_sums as sums
@@ -45,7 +50,8 @@ def test_the_arena_has_room_for_the_buffers_of_arms_kernels(board, tmp_path, cac
     """Each kind of layer is alone, so that no other's buffers make room for its own."""
     monkeypatch.setenv(source_tree.VARIABLE, TREE)
     for case in CASES:
-        model = merged(drawn(case)[-3:])
+        # Without a bias, arm_convolve_s8 (4ab83cc) reads one for the later groups from address 0.
+        model = merged([part for part in drawn(case) if not in_groups(part)][-3:])
         data, rng = model.to_bytes(), np.random.default_rng(0)
         task = CompileTask(
             name=NAME,
