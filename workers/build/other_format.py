@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from tinymlaas import sandbox
-from tinymlaas.contract.compiler import ArenaTensor, Compiled, CompileTask
+from tinymlaas.contract.compiler import ArenaTensor, Compiled, CompilerDescription, CompileTask
+from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.model import ModelSummary
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.sandbox import WorkKind
@@ -21,6 +22,17 @@ def in_other_format(task: CompileTask, model: bytes) -> tuple[CompileTask, bytes
     data, summary = sandbox.call(convert, model, task.summary, step=WorkKind.REFERENCE, what=what)
     changed = {"format": summary.format, "summary": summary, "model": f"model.{summary.format}"}
     return task.model_copy(update=changed), data
+
+
+def check_operators(compiler: CompilerDescription, converted: ModelSummary) -> None:
+    """Raise UnsupportedModel for operators that the compiler has not described.
+
+    The scheduler sees to that for other models, and compilers rely on it.
+    """
+    known = {(each.dtype, name) for each in compiler.operators for name in each.operators}
+    lacking = [use for use in converted.operators if (use.dtype, use.name) not in known]
+    if lacking:
+        raise UnsupportedModel(*(f"as {converted.format}: {use.unsupported}" for use in lacking))
 
 
 def with_own_names(compiled: Compiled, summary: ModelSummary) -> Compiled:

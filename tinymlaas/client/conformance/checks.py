@@ -9,7 +9,12 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from tinymlaas.client.conformance.models import MODELS
-from tinymlaas.contract.compiler import ESTIMATE_ERROR, INTERFACE_VERSION, CompilerDescription
+from tinymlaas.contract.compiler import (
+    ESTIMATE_ERROR,
+    INTERFACE_VERSION,
+    CompilerDescription,
+    CompileTask,
+)
 from tinymlaas.contract.compiler_check import CompilerCheck, CompilerTest, Mark
 from tinymlaas.contract.device import CapabilityClass, Core, DeviceProfile
 from tinymlaas.contract.digest import sha256
@@ -39,6 +44,7 @@ from tinymlaas.targets import catalog
 from tinymlaas.targets.check import load_file
 from tinymlaas.workers.build.candidate import Workbench, build
 from tinymlaas.workers.build.model_inspection import ModelSource, inspect_stored
+from tinymlaas.workers.build.other_format import in_other_format
 from tinymlaas.workers.compilers import external_compiler, registry
 from tinymlaas.workers.compilers.interface import Compiler
 
@@ -146,7 +152,7 @@ class _Tests:
         first = None
         for file, model in own or [(file, make(0)) for file, make in MODELS.items()]:
             case = _Case(file, model, usual, boards[0])
-            if own or rejection(usual, self._inspected(case).summary, _target(case)) is None:
+            if own or self._suits(case):
                 built = self._add_build(f"{file} on {case.board.name}", case)
                 first = first or (self._last if built else None)
         if first is None:
@@ -185,6 +191,19 @@ class _Tests:
         source = ModelSource(sha256(case.model), case.file, lambda: case.model)
         return inspect_stored(source, {}, "check", self._store, Silent())
 
+    def _suits(self, case: _Case) -> bool:
+        """Return whether the compiler has described all of the model, in its own format."""
+        summary = self._inspected(case).summary
+        converted = self.described.needs_converted(summary)
+        return not converted and rejection(case.candidate, summary, _target(case)) is None
+
+    def _task(self, job: CandidateJob) -> tuple[CompileTask, bytes]:
+        """Return the task and the model as the compiler has got them."""
+        given = job.task, self._store.get(keys.blob(job.static_digest))
+        return (
+            in_other_format(*given) if self.described.needs_converted(job.task.summary) else given
+        )
+
     def _add_build(self, name: str, case: _Case) -> bool:
         return self.add(name, lambda: self._build(case))
 
@@ -219,17 +238,16 @@ class _Tests:
         return Mark.FAILED, (f"these differ: {', '.join(changed[:_LISTED]) or 'manifest.json'}",)
 
     def _refusal(self, job: CandidateJob) -> Result:
-        summary = job.task.summary
+        task, model = self._task(job)
+        summary = task.summary
         odd = tuple(use.model_copy(update={"name": "Unheard"}) for use in summary.operators)
         changed = summary.model_copy(update={"operators": odd})
-        task = job.task.model_copy(update={"summary": changed})
-        if self._compiler.supports(task, self._store.get(keys.blob(job.static_digest))).ok:
+        if self._compiler.supports(task.model_copy(update={"summary": changed}), model).ok:
             return Mark.NOTE, ("it does not; only its description keeps such a model away",)
         return Mark.PASSED, ()
 
     def _estimate(self, job: CandidateJob, report: CandidateReport) -> Result:
-        model = self._store.get(keys.blob(job.static_digest))
-        found = self._compiler.estimate(job.task, model)
+        found = self._compiler.estimate(*self._task(job))
         if found is None or report.flash_bytes is None or report.ram_bytes is None:
             return Mark.SKIPPED, ("there is nothing to compare",)
         notes = []

@@ -13,15 +13,18 @@ from onnx import TensorProto, helper
 
 from tests.integration.cli.models import small_onnx
 from tests.integration.cli.runner import Cli
+from tests.integration.workers.build.networks import build_with
 from tests.integration.workers.compilers.plugins.vendor import PLAIN, SCALE, times, vendor
 from tests.unit.models.builders import tiny_tflite
 from tests.unit.workers.compilers.test_external_compiler import plugin
 from tinymlaas import Client
+from tinymlaas.client.conformance.models import MODELS
 from tinymlaas.contract.compiler import CompileTask
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.models.summary import inspect
 from tinymlaas.module.archive import read_archive
 from tinymlaas.settings import Settings
+from tinymlaas.workers.compilers.external_compiler import load
 from tinymlaas.workers.compilers.folder_digest import folder_digest
 
 COPY = """
@@ -56,6 +59,13 @@ def test_an_onnx_model_has_no_open_dimension(tmp_path: Path) -> None:
     given = onnx.load_from_string(handed_over(model.SerializeToString(), tmp_path))
     assert "dim_param" in str(model.graph)
     assert "dim_param" not in str(given.graph)
+
+
+def test_a_converted_model_has_only_described_operators(tmp_path: Path, caches: Path) -> None:
+    """This compiler's `supports` says yes to everything."""
+    given = (load(vendor(tmp_path)), MODELS["dense-float.tflite"](0), "model", caches, "generated")
+    report = build_with(*given)[0].report
+    assert (report.status, report.reasons[0][:8]) == ("rejected", "as onnx:")
 
 
 def test_an_edited_compiler_compiles_again(tmp_path: Path, caches: Path) -> None:
