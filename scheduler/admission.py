@@ -75,17 +75,23 @@ class Policy:
 
 @dataclass(frozen=True)
 class Quota:
-    """Holds tenants to their `limits`; `used` returns a tenant's usage in a month."""
+    """Holds tenants to their `limits`; `used` returns a tenant's usage in a month.
+
+    That is whole only once it is `known`, as it is read from the store after a takeover.
+    """
 
     limits: Callable[[str], MonthlyLimits]
     used: Callable[[str, str], Amounts]
     now: Callable[[], datetime]
+    known: Callable[[str], bool] = lambda _: True
 
     def check(self, tenant: str, unfinished: int) -> None:
         """Raise FarmBusy if the tenant, with its `unfinished` jobs, may begin no more."""
         limits = {name: most for name, most in self.limits(tenant) if most is not None}
         if not limits:
             return
+        if not self.known(tenant):
+            raise FarmBusy(f"the usage of tenant {tenant} is being read: try again later")
         now = self.now()
         used, renewed = self.used(tenant, month_of(now)), next_month(now)
         for name, most in limits.items():

@@ -47,6 +47,7 @@ from tinymlaas.scheduler.effects import (
     DeadLetter,
     Effect,
     JobKey,
+    ReadBeforeRefusing,
     ReadPools,
     Refuse,
     SendAnswer,
@@ -79,6 +80,7 @@ _REDELIVERY_SECONDS = 1.0  # enough for most unacknowledged messages to be deliv
 _TOO_LATE = (
     "its deadline passed before the scheduler received it: send it again with a later deadline"
 )
+_USED = "job id {} was used by a different request: choose another id"
 _BEFORE_BUILDS = frozenset(
     {Phase.KEEPING, Phase.HELD}
 )  # steps that neither `PlanningQueue` nor `Actions` counts
@@ -108,7 +110,6 @@ class Core:
         self._meter = meter or NullMeter()
         self._trail: Trail = trail or NullTrail()
         self._cancelled_early: OrderedDict[JobKey, None] = OrderedDict()
-        self._turned_away: OrderedDict[JobKey, tuple[str, ...]] = OrderedDict()  # and why
         self.known = KnownPools(pools, service)
         self._status = StatusMessages(self._effects, clock)
         self._events: Counter[str] = Counter()
@@ -122,6 +123,8 @@ class Core:
     def _begin(self) -> None:
         """Start with no job and no task."""
         self._jobs: dict[JobKey, Job] = {}
+        self._doubtful: dict[Token, tuple[Delivery, Job, tuple[bytes, ...]]] = {}
+        self._turned_away: OrderedDict[JobKey, tuple[str, ...]] = OrderedDict()  # and why
         self._admission = Admission(self._policy, self._quota)
         self._deadlines = Deadlines(self._jobs)
         self._turns = PlanningQueue(self._policy)
@@ -199,7 +202,24 @@ class Core:
         with self._current.working_on(job.key):
             self._add_or_repeat(delivery, job, files)
 
-    def _add_or_repeat(self, delivery: Delivery, job: Job, files: tuple[bytes, ...]) -> None:
+    def reconsider(self, token: Token, record: JobEnded | None) -> None:
+        """Decide on a request that found no room, now that its job's `record` has been read."""
+        if token not in self._doubtful:  # the broker delivers it again
+            return
+        delivery, job, files = self._doubtful.pop(token)
+        with self._current.working_on(job.key):
+            if record is None or job.key in self._jobs or tries_again(job, record):
+                self._add_or_repeat(delivery, job, files, looked=True)
+            elif same_order(job, record):
+                self._accept(job)
+                self._ending.finish(job, record)
+                job.order = b""  # it was not counted, so it must not be released
+            else:
+                self._refuse(delivery, (_USED.format(job.job_id),))
+
+    def _add_or_repeat(
+        self, delivery: Delivery, job: Job, files: tuple[bytes, ...], *, looked: bool = False
+    ) -> None:
         known = self._jobs.get(job.key)
         if known is not None and known.mark != job.mark:
             self._refuse(
@@ -210,10 +230,10 @@ class Core:
                 ),
             )
         elif known is None:
-            self._new(delivery, job, files)
+            self._new(delivery, job, files, looked=looked)
         elif known.saved and known.end is not None and tries_again(job, known.end):
             self.finished(known.key, known.end.data.state)  # its client has heard of the failure
-            self._new(delivery, job, files)
+            self._new(delivery, job, files, looked=looked)
         else:
             known.delivered(job)
 
@@ -232,7 +252,8 @@ class Core:
         self._ending.drop_plan(job)
         self._jobs.pop(job.key, None)
         self._trail.dropped(job, reason)
-        self._admission.release(job.tenant, job.order)
+        if job.order:
+            self._admission.release(job.tenant, job.order)
         self._events["refused"] += 1
         self._meter.refused()
         for token in job.tokens:
@@ -251,23 +272,32 @@ class Core:
         reply = job.replies[0] if job.replies else None
         self._do(TryLater(delivery.token, reply, busy_event(job, busy), delivery.correlation_id))
 
-    def _new(self, delivery: Delivery, job: Job, files: tuple[bytes, ...]) -> None:
-        refused: tuple[str, ...] = ()
-        # "Try later" would tell all listeners that a job which is done has failed.
-        again = job.redelivered or self.finished_jobs.is_settled(job.key)
-        try:
-            self._admission.admit(job.tenant, job.order, again=again)
-        except FarmBusy as busy:
-            self._turn_away(delivery, job, busy)
-            return
-        except NotAdmitted as error:
-            refused = error.reasons
+    def _accept(self, job: Job) -> None:
         self._turned_away.pop(job.key, None)
         self._jobs[job.key] = job
         self._events["accepted"] += 1
         self._meter.accepted(job.tenant)
+
+    def _new(self, delivery: Delivery, job: Job, files: tuple[bytes, ...], *, looked: bool) -> None:
+        refused: tuple[JobState, tuple[str, ...]] | None = None
+        again = job.redelivered or self.finished_jobs.is_settled(job.key)
+        try:
+            self._admission.admit(job.tenant, job.order, again=again)
+        except FarmBusy as busy:
+            # "Try later" would tell all listeners that a job which is done has failed.
+            if not looked and job.key not in self._turned_away:
+                self._doubtful[delivery.token] = delivery, job, files
+                self._do(ReadBeforeRefusing(delivery.token, job.key, 2 * len(delivery.body)))
+                return
+            if not job.promised:
+                self._turn_away(delivery, job, busy)
+                return
+            refused = JobState.FAILED, busy.reasons
+        except NotAdmitted as error:
+            refused = JobState.REJECTED, error.reasons
+        self._accept(job)
         if refused:
-            self._ending.end(job, JobState.REJECTED, refused)
+            self._ending.end(job, *refused)
             job.order = b""  # it was not counted, so it must not be released
             return
         if job.key in self._cancelled_early:
@@ -315,9 +345,7 @@ class Core:
             elif same_order(job, record):
                 self._ending.finish(job, record)
             else:
-                self._refuse_reused_id(
-                    job, f"job id {job.job_id} was used by a different request: choose another id"
-                )
+                self._refuse_reused_id(job, _USED.format(job.job_id))
 
     def found(
         self, key: JobKey, outcomes: Mapping[str, Outcome], races: Sequence[RaceRecord] = ()
@@ -337,9 +365,7 @@ class Core:
             job = self._jobs.get(key)
             own = job is None or same_order(job, record)
             if job is not None and not own:
-                self._refuse_reused_id(
-                    job, f"job id {job.job_id} was used by a different request: choose another id"
-                )
+                self._refuse_reused_id(job, _USED.format(job.job_id))
             elif job is not None and job.end is not None and job.end.time == record.time:
                 job.saved = True
             elif job is not None and job.end is not None:  # it had ended before

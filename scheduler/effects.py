@@ -55,6 +55,17 @@ class TryLater:
 
 
 @dataclass(frozen=True, slots=True)
+class ReadBeforeRefusing:
+    """Read the record of a request that found no room, and its tenant's usage unless that is
+    known, then call `Core.reconsider`. The request takes `size` bytes until then.
+    """
+
+    token: Token
+    key: JobKey
+    size: int
+
+
+@dataclass(frozen=True, slots=True)
 class StoreFiles:
     """Store the files of a request, then call `Core.kept`."""
 
@@ -171,6 +182,7 @@ Effect = (
     | DeadLetter
     | Refuse
     | TryLater
+    | ReadBeforeRefusing
     | StoreFiles
     | ReadFacts
     | ReadOutcomes

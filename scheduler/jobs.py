@@ -194,6 +194,7 @@ class Job:
     saved: bool = False
     sendings: tuple[str, ...] = ()
     redelivered: bool = False
+    promised: bool = False  # see `CompileRequested`
     held_up: str | None = None
     build_seconds: float = 0.0  # its share of the time of workers
 

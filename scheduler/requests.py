@@ -56,11 +56,11 @@ def same_order(job: Job, record: JobEnded) -> bool:
 def tries_again(job: Job, record: JobEnded) -> bool:
     """Return whether `record` is the failure of an earlier try, which this job's end replaces.
 
-    It is not if the broker only delivers again a request that the record has answered.
+    It is not if this is only another delivery or a copy of a request that the record has answered.
     """
     if not record.data.state.repeatable or not same_order(job, record):
         return False
-    if not job.redelivered:
+    if not job.redelivered and not job.promised:
         return True
     return record.sendings is not None and not {*job.sendings} <= {*record.sendings.split()}
 
@@ -99,6 +99,7 @@ def read_request(delivery: Delivery, clock: Clock) -> tuple[Job, tuple[bytes, ..
         tracestate=message.tracestate,
         sendings=(message.sending(),),
         redelivered=delivery.earlier > 0,
+        promised=message.promised,
     )
     inline = (each.content() for each in message.data.payloads() if each.inline is not None)
     return job, tuple(inline)

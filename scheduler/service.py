@@ -16,6 +16,7 @@ import logging
 import queue
 import threading
 import time
+from collections import deque
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
@@ -44,6 +45,7 @@ from tinymlaas.scheduler.ports import (
 _log = logging.getLogger(__name__)
 _TICK_SECONDS = 1.0
 _BATCH = 256
+_DOUBTS_AT_ONCE = 4  # the other threads are left to the jobs that were accepted
 _LETTER_SECONDS = 1.0
 _RECORD_SECONDS = 10.0
 _FIRST_RETRY_SECONDS = 0.1
@@ -69,7 +71,8 @@ class Ports:
 
     `roles` maps the names of queues to their roles. Messages are trusted by their queue, so no
     client can pass for a worker. `memory` is a store that answers only from memory: see
-    `CacheMiss`. `away` tells which services are away.
+    `CacheMiss`. `away` tells which services are away. `read_usage` makes a tenant's usage known to
+    the core's quota; it may wait for the store.
     """
 
     source: Source
@@ -80,6 +83,7 @@ class Ports:
     clock: Clock
     memory: SchedulerStore | None = None
     away: Callable[[], Away] = Away
+    read_usage: Callable[[str], None] = lambda _: None
 
 
 class Service:
@@ -105,7 +109,8 @@ class Service:
         self._other_budget = (
             Budget()
         )  # cancellations and workers' messages never wait for the store
-        self._taken = 0
+        self._taken = self._reading = 0
+        self._doubts: deque[do.ReadBeforeRefusing] = deque()
         intake = Intake(core, name)
         self._takers: dict[Role, Callable[[Delivery], None]] = {
             Role.REQUESTS: core.request,
@@ -248,15 +253,8 @@ class Service:
                 ports.source.ack(token)
             case do.DeadLetter(token, reason):
                 ports.source.dead_letter(token, reason)
-            case do.Refuse():
-                ports.events.reply(
-                    effect.reply,
-                    effect.event.encoded(),
-                    self._in_loop(self._refused, effect),
-                    effect.correlation_id,
-                )
-            case do.TryLater():
-                self._turn_away(effect)
+            case do.Refuse() | do.TryLater() | do.ReadBeforeRefusing():
+                self._do_for_refusals(effect)
             case do.StoreFiles():
                 self._keep(effect)
             case do.ReadFacts(key, order):
@@ -284,6 +282,44 @@ class Service:
                     lambda kept: self._end_stored(effect, kept),
                     lambda reason: self._end_not_stored(effect, reason),
                 )
+
+    def _do_for_refusals(self, effect: do.Refuse | do.TryLater | do.ReadBeforeRefusing) -> None:
+        match effect:
+            case do.Refuse():
+                self._ports.events.reply(
+                    effect.reply,
+                    effect.event.encoded(),
+                    self._in_loop(self._refused, effect),
+                    effect.correlation_id,
+                )
+            case do.TryLater():
+                self._turn_away(effect)
+            case do.ReadBeforeRefusing():
+                self.budget.add(effect.size)
+                self._doubts.append(effect)
+                self._read_next_doubt()
+
+    def _read_next_doubt(self) -> None:
+        if not self._doubts or self._reading >= _DOUBTS_AT_ONCE:
+            return
+        effect = self._doubts.popleft()
+        self._reading += 1
+
+        def read() -> JobEnded | None:
+            self._ports.read_usage(effect.key[0])
+            return self._ports.store.record(*effect.key)
+
+        def found(record: JobEnded | None) -> None:
+            self._reading -= 1
+            self.budget.release(effect.size)
+            self._read_next_doubt()
+            try:
+                self._core.reconsider(effect.token, record)
+            except Exception as error:
+                self._stop_by_fault(error, effect.token)
+
+        with bound({"tenant": effect.key[0], "job_id": effect.key[1]}):
+            self._ask(read, found, lambda _: found(None))
 
     def _keep(self, effect: do.StoreFiles) -> None:
         key, size = effect.key, sum(map(len, effect.files))

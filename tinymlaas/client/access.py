@@ -25,6 +25,7 @@ from tinymlaas.contract.errors import StoreError, UsageError
 from tinymlaas.contract.job_status import JobStatus, status_of_end, status_of_standing
 from tinymlaas.contract.messages import (
     CompileOrder,
+    CompileRequested,
     Event,
     JobChanged,
     JobDetails,
@@ -139,6 +140,8 @@ class Access:
         self.farm = farm
         self.connection = farm.connection
         self.patience = farm.patience
+        self.promising = False  # see `Client.on`
+        self._latest: CompileRequested | None = None
         self._guard = threading.Lock()
         self._orders: OrderedDict[EventKey, _Sent] = OrderedDict()
 
@@ -178,6 +181,12 @@ class Access:
     def ended(self, event: JobEnded) -> JobStatus:
         """Return the status of an ended job."""
         return status_of_end(event.data, self.farm.url, event.remarks)
+
+    def submit(self, key: EventKey, request: CompileRequested, *, new: bool) -> None:
+        """Send a request, and remember it as `sent` does. Raises BrokerError."""
+        self.connection.send(request, key[0])
+        self.sent(key, request.data, request.sending(), new)
+        self._latest = request if self.promising else None
 
     def sent(
         self, key: EventKey, order: CompileOrder, sending: str = "", new: bool = False
@@ -253,8 +262,13 @@ class Access:
         if sent is None or not sent.new:
             with contextlib.suppress(StoreError, JobLost):
                 end = self.own_end(key)
-        if end is None:
-            self._check(key, self._order_of(key), "not finished yet")
+        if end is not None:
+            return
+        order, latest = self._order_of(key), self._latest
+        self._check(key, order, "not finished yet")
+        if order is None and latest is not None and latest.id == key[1]:
+            # Nobody would hear a later "try later". The copy is the same job, and gets a record.
+            self.connection.send(latest.model_copy(update={"promised": True}), key[0])
 
     def _check(self, key: EventKey, order: CompileOrder | None, state: str) -> None:
         sent = self._orders.get(key)

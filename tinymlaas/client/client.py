@@ -158,10 +158,14 @@ class Client:
         return cls.on(LocalFarm(settings or own_settings(), progress or Silent()))
 
     @classmethod
-    def on(cls, farm: Farm) -> Client:
-        """Return a client that uses the connections of `farm`; closing it closes them."""
+    def on(cls, farm: Farm, *, promising: bool = False) -> Client:
+        """Return a client that uses the connections of `farm`; closing it closes them.
+
+        If it is `promising`, the latest request that has passed `check` is sure to get a record.
+        """
         made = cls.__new__(cls)
         made._use(farm)
+        made._access.promising = promising
         return made
 
     def _use(self, farm: Farm) -> None:
@@ -257,8 +261,7 @@ class Client:
             deadlineseconds=seconds,
             data=order,
         )
-        self._access.connection.send(event, key[0])
-        self._access.sent(key, order, event.sending(), new=job_id is None)
+        self._access.submit(key, event, new=job_id is None)
         return Job(key[1], self)
 
     def status(self, job_id: str, timeout: float = _ANSWER_SECONDS) -> JobStatus:

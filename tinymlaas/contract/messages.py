@@ -373,6 +373,9 @@ class CompileRequested(ExtendedEvent):
     `deadlineseconds` count from when the scheduler reads the request, whatever the client's clock
     says, and start again when another scheduler takes over. The order's `deadline` is the same
     moment by the client's clock, for schedulers that do not know `deadlineseconds`.
+
+    `promised` marks the copy of a request whose sender waits no longer for "try later". Over a
+    limit it ends as a failed job, with a record.
     """
 
     TYPE: ClassVar[str] = "tinymlaas.compile.request.v1"
@@ -380,6 +383,7 @@ class CompileRequested(ExtendedEvent):
     type: Literal["tinymlaas.compile.request.v1"] = "tinymlaas.compile.request.v1"
     id: JobId
     deadlineseconds: DeadlineSeconds | None = None
+    promised: bool = added(False)
     data: CompileOrder
 
     def sending(self) -> str:

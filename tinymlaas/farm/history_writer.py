@@ -86,6 +86,7 @@ class HistoryWriter:
         """Look for what another scheduler has left out."""
         with self._changed:
             self._due = self._urgent = True
+            self._ledgers.clear()
             self._changed.notify_all()
 
     def add(self, record: JobEnded) -> None:
@@ -100,6 +101,15 @@ class HistoryWriter:
             if self._added - self._written == _EARLY:
                 self._urgent = True
                 self._changed.notify_all()
+
+    def knows(self, tenant: str) -> bool:
+        """Return whether `used` has the tenant's stored usage."""
+        return tenant in self._ledgers
+
+    def read_usage(self, tenant: str) -> None:
+        """Read a tenant's stored usage, unless it is known. Raises StoreError."""
+        if not self.knows(tenant):
+            self._ledgers.setdefault(tenant, read_ledger(self._store, tenant))
 
     def used(self, tenant: str, month: str) -> Amounts:
         """Return a tenant's usage as far as it is known here, without asking the store.
@@ -175,7 +185,6 @@ class HistoryWriter:
                 return False
             if self._due:
                 self._due, self._comparing = False, self._left_out()
-                self._ledgers.clear()
             added, whole = self._added, None if self._comparing else datetime.now(UTC)
             self._batches += (_Batch(*pair, whole) for pair in self._waiting.items())
             self._waiting.clear()
@@ -267,8 +276,9 @@ class HistoryWriter:
                     new = [e for e in read if e and self._is_new(e.line, known, since, began)]
                     yield _Batch(tenant, new)
             yield _Batch(tenant, [], began)
-        for tenant in [name for name, each in self._ledgers.items() if each.whole_until is None]:
-            yield _Batch(tenant, [], began)  # its first job has ended meanwhile
+        for tenant, ledger in self._ledgers.copy().items():
+            if ledger.number and ledger.whole_until is None:
+                yield _Batch(tenant, [], began)  # its first job has ended meanwhile
 
     def _read(self, tenant: str, written: datetime, job_id: str) -> _Entry | None:
         try:

@@ -179,7 +179,7 @@ class _Scheduler:
         names = services.names
         self._trail = JobTrail(self._tracing, names.compile_requests, names.results)
         self._history = HistoryWriter(services.store, policy.limits, lambda: self._source.is_ready)
-        quota = Quota(policy.limits, self._history.used, clock.utc)
+        quota = Quota(policy.limits, self._history.used, clock.utc, self._history.knows)
         core = _MeteredCore(
             policy, clock, catalog.get, pools, version, self._metrics, self._trail, quota
         )
@@ -197,6 +197,7 @@ class _Scheduler:
             clock,
             records.remembered(),
             self._away,
+            self._history.read_usage,
         )
         self._service = Service(core, ports, version, name=own_name)
         self._line = BrokerLink(
@@ -273,7 +274,7 @@ class _Scheduler:
         return Away(self._watch.awaited(), broker if alarm is None else str(alarm))
 
     def _client_of(self, tenant: str) -> Client:
-        return Client.on(self._farm.of_tenant(tenant))
+        return Client.on(self._farm.of_tenant(tenant), promising=True)
 
     def _alive(self) -> Health:
         """Be unhealthy only if the loop is stuck: a restart brings back no lost service."""

@@ -12,7 +12,14 @@ from tinymlaas.client.connection import BrokerConnection
 from tinymlaas.client.errors import FarmBusy, Refused
 from tinymlaas.client.remote import RemoteFarm
 from tinymlaas.contract.errors import StoreError
-from tinymlaas.contract.messages import CompileOrder, JobEnd, JobEnded, JobStanding, Payload
+from tinymlaas.contract.messages import (
+    CompileOrder,
+    CompileRequested,
+    JobEnd,
+    JobEnded,
+    JobStanding,
+    Payload,
+)
 from tinymlaas.settings import FarmSettings
 
 
@@ -72,3 +79,24 @@ def test_a_request_that_is_read_late_and_turned_away_does_not_pass_for_accepted(
     monkeypatch.setattr(access.connection, "end_of", lambda _: busy if sum(slept) > 5 else None)
     with pytest.raises(FarmBusy, match="full"):
         access.check(key)
+
+
+@pytest.mark.parametrize(
+    ("promising", "confirmed", "marks"),
+    [(True, False, [False, True]), (True, True, [False]), (False, False, [False])],
+)
+def test_a_promise_that_no_scheduler_has_confirmed_is_sent_after_the_request(
+    access: Access,
+    monkeypatch: pytest.MonkeyPatch,
+    promising: bool,
+    confirmed: bool,
+    marks: list[bool],
+) -> None:
+    key, sent = access.key("mine"), []
+    order = CompileOrder(tenant=key[0], model=Payload.of(b"m", key[0], "m"), board="host")
+    monkeypatch.setattr(access.connection, "send", lambda event, _: sent.append(event))
+    monkeypatch.setattr(access, "_order_of", lambda _: order if confirmed else None)
+    access.promising = promising
+    access.submit(key, CompileRequested(id="mine", source="test", data=order), new=True)
+    access.check(key)
+    assert [b'"promised"' in each.encoded() for each in sent] == marks

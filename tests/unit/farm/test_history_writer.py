@@ -139,3 +139,20 @@ def test_jobs_that_are_not_written_yet_count_in_their_own_month() -> None:
     for each in (old, new):
         writer.add(each)
     assert [writer.used("acme", month_of(each.time)).jobs for each in (old, new)] == [1, 1]
+
+
+def test_after_a_takeover_no_job_is_admitted_before_the_usage_is_read() -> None:
+    store, policy = Flaky(), Policy(monthly=MonthlyLimits(jobs=1))
+    writer = HistoryWriter(store)
+    writer.read_usage("acme")  # when it was active before
+    FarmStore(store).save(record("a"))
+    settled(HistoryWriter(store))
+    writer.activated()
+    quota = Quota(policy.limits, writer.used, lambda: datetime.now(UTC), writer.knows)
+    with pytest.raises(FarmBusy, match="is being read"):
+        quota.check("acme", 0)
+    for tenant in ("acme", "lab"):
+        writer.read_usage(tenant)
+    with pytest.raises(FarmBusy, match="limit of jobs"):
+        quota.check("acme", 0)
+    quota.check("lab", 0)

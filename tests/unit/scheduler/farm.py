@@ -137,9 +137,9 @@ class Farm:
 
 
 @contextmanager
-def scheduler(farm: Farm) -> Iterator[Core]:
+def scheduler(farm: Farm, **limits: int) -> Iterator[Core]:
     clock = SystemClock()
-    core = Core(Policy(settle_seconds=0.1), clock, board, ["cc", PREPARE_POOL], SERVICE)
+    core = Core(Policy(settle_seconds=0.1, **limits), clock, board, ["cc", PREPARE_POOL], SERVICE)
     service = Service(core, farm.ports(), SERVICE)
     thread = threading.Thread(target=service.run)
     thread.start()

@@ -12,6 +12,7 @@ from tinymlaas.contract.messages import CompileRequested, JobEnded, JobName, Job
 from tinymlaas.contract.pool_messages import TaskStatus
 from tinymlaas.contract.wire import parse
 from tinymlaas.scheduler.admission import Policy
+from tinymlaas.scheduler.effects import TryLater
 from tinymlaas.storage import keys
 
 REPLY = "reply.me"
@@ -36,6 +37,7 @@ def test_a_request_over_a_limit_is_told_to_try_later_and_then_works(policy: Poli
     world = World(policy=policy)
     world.submit(request("a", "0"))
     world.submit(request("a", "1"), REPLY)
+    world.settle()
     world.core.status(JobName(tenant="a", job_id="1", reply=REPLY))
     world.run()
     busy, answer = (event for queue, event in world.replies if queue == REPLY)
@@ -57,6 +59,54 @@ def test_a_busy_farm_repeats_the_end_of_a_job_that_is_just_done() -> None:
     world.submit(request("a", "0"), REPLY)  # as a client does that has lost its connection
     world.run()
     assert [e.data.state for _, e in world.replies if e.data.state.final] == [JobState.DONE]
+
+
+@pytest.mark.parametrize(("name", "state"), [(None, JobState.DONE), ("other", JobState.REJECTED)])
+def test_a_busy_farm_finds_an_end_that_it_does_not_remember(
+    name: str | None, state: JobState
+) -> None:
+    world = World(policy=Policy(waiting=1))
+    world.submit(request("a", "0"))
+    world.run()
+    world.kill_scheduler()
+    world.submit(request("a", "1", "another model"))
+    world.submit(request("a", "0", **({"name": name} if name else {})), REPLY)
+    world.settle()
+    world.submit(request("a", "2"))  # the repetition has freed no place
+    world.run()
+    assert [e.data.state for queue, e in world.replies if queue == REPLY] == [state]
+    assert [e.data.job_id for _, e in world.replies if getattr(e, "retryafter", 0)] == ["2"]
+    assert not world.unacked
+
+
+def test_a_flood_reads_each_id_once() -> None:
+    world = World(policy=Policy(waiting=0))
+    world.submit(request("a", "1"))
+    world.settle()
+    world.submit(request("a", "1"))
+    assert [type(each) for each in world.core.drain()] == [TryLater]
+
+
+def test_a_promised_request_over_a_limit_ends_with_a_record_and_works_later() -> None:
+    world = World(policy=Policy(waiting=1))
+    for each in (request("a", "0"), sent(0), sent(0).model_copy(update={"promised": True})):
+        world.submit(each)
+    world.run()
+    record = world.records["a", "1"]
+    assert (record.data.state, record.retryafter) == (JobState.FAILED, None)
+    assert "try again later" in record.data.reasons[0]
+    assert record in world.events
+    world.submit(sent(1))
+    world.run()
+    assert world.records["a", "1"].data.state is JobState.DONE
+
+
+def test_a_promised_copy_is_no_second_try() -> None:
+    world = World()
+    failed(world, sent(0))
+    world.submit(sent(0).model_copy(update={"promised": True}))
+    world.run()
+    assert (len(world.started), world.records["a", "1"].data.state) == (1, JobState.FAILED)
 
 
 def test_what_one_scheduler_has_accepted_the_next_does_not_turn_away() -> None:
@@ -125,3 +175,19 @@ def test_the_new_end_replaces_the_record_and_has_another_id() -> None:
     assert (first.data.state, second.data.state) == (JobState.FAILED, JobState.DONE)
     assert first.id != second.id
     assert farm.store.get(place) == second.encoded()
+
+
+def test_in_a_flood_the_store_tells_which_job_is_done() -> None:
+    farm = Farm()
+    with scheduler(farm):
+        farm.hello()
+        farm.requests.put(request("a", "7").encoded())
+        farm.until(lambda: farm.store.head(keys.job_result("a", "7")) and not len(farm.requests))
+    farm.events.published.clear()
+    with scheduler(farm, waiting=0):
+        for number in range(20):
+            farm.requests.put(request("a", str(number)).encoded())
+        farm.until(lambda: not len(farm.requests))
+    ends = [parse(body, JobEnded) for _, body in farm.events.published]
+    assert len(ends) == 20
+    assert [(e.data.job_id, e.data.state) for e in ends if not e.retryafter] == [("7", "done")]

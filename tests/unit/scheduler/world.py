@@ -226,6 +226,8 @@ class World:
             case do.TryLater(token, reply, event, _):
                 self.replies.append((reply or "topic", event))
                 self.unacked.pop(token.tag)
+            case do.ReadBeforeRefusing(token, key, _):
+                core.reconsider(token, self.records.get(key))
             case do.StoreFiles(key, files):
                 self.files |= {(key[0], hash(data)) for data in files}
                 core.kept(key)
