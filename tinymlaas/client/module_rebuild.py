@@ -7,7 +7,7 @@ from pathlib import Path
 
 from tinymlaas.client.model_files import read_model
 from tinymlaas.contract.base import Model
-from tinymlaas.contract.compiler_names import NATIVE, PORTABLE, WITH_TVM
+from tinymlaas.contract.compiler_names import NATIVE, PORTABLE, TFLM, TFLM_SOURCE, WITH_TVM
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import Failure, Rejection, UsageError
 from tinymlaas.contract.jobs import CandidateJob
@@ -108,6 +108,8 @@ def maker(archive: Archive) -> tuple[str, str]:
     (compiler, *others), _ = makers(archive)
     if compiler.name == NATIVE:
         return NATIVE, WITH_TVM if others else PORTABLE
+    if compiler.name == TFLM and "tree." not in compiler.version:  # once recorded as "reference"
+        return TFLM, TFLM_SOURCE
     return compiler.name, archive.manifest.compiler.kernels.partition(" ")[0]
 
 

@@ -30,10 +30,12 @@ def makers(archive: Archive) -> tuple[tuple[Maker, ...], str]:
     used = archive.manifest.compiler
     kernels, _, version = used.kernels.partition(" ")
     recorded = f"recorded as {used.name} {used.version}"
-    if STAND_INS.get(used.name) == kernels:
+    paths = (f"src/{archive.manifest.name}_model.c", "src/model.c")
+    source = b"".join(archive.members.get(path, b"") for path in paths)
+    as_object = used.name == "tvm" and not source  # TVM made these whole
+    if STAND_INS.get(used.name) == kernels and not as_object:
         ours = Maker(name=NATIVE, version=_in_bill(archive, "tinymlaas"))
-        source = archive.members.get("src/model.c")  # TVM's object files came without one
-        if used.name == "tvm" and (source is None or _TVM_LAYER.search(source)):
+        if used.name == "tvm" and _TVM_LAYER.search(source):
             return (ours, Maker(name="tvm", version=used.version)), recorded
         return (ours,), f"{recorded}, but none of its code is in it"
     if used.name == "cmsis-nn" and _ANY_TREE.fullmatch(used.version):

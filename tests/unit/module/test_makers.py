@@ -6,7 +6,9 @@ import pytest
 
 from tests.unit.module import modules
 from tinymlaas.client.audit.affected import search
+from tinymlaas.client.module_rebuild import maker
 from tinymlaas.contract.digest import sha256
+from tinymlaas.module.archive import read_archive
 from tinymlaas.module.archive_layout import pack
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore
@@ -16,22 +18,35 @@ RECORDS = {
     "old_ours": ("cmsis-nn", "7.0", "portable", OURS),
     "old_float": ("tvm", "0.27.0.post1", "generated", OURS),
     "old_mixed": ("tvm", "0.27.0.post1", "generated", TVMS),
+    "old_object": ("tvm", "0.27.0.post1", "generated", None),
+    "old_tflm": ("tflm", "0.dev20250101", "reference", OURS),
     "old_arm": ("cmsis-nn", "7.0+tree.0123456789ab", "arm", OURS),
     "ours": ("native", "0.2.0", "portable", OURS),
     "mixed": ("native", "0.2.0", "tvm 0.28.0", TVMS),
     "arm": ("cmsis-nn", "7.0.0+tree.0123456789ab", "arm", OURS),
-    "both": ("tflm", "git.90b983c2b3f1", "cmsis-nn 6.0.0+tree.0123456789ab", OURS),
+    "both": (
+        "tflm",
+        "git.90b983c2b3f1+tree.0123456789ab",
+        "cmsis-nn 6.0.0+tree.0123456789ab",
+        OURS,
+    ),
 }
 
 
-@pytest.fixture(scope="module")
-def store() -> MemoryStore:
+def module(name: str, path: str = "src/{}_model.c") -> bytes:
+    compiler, version, kernels, source = RECORDS[name]
+    facts = {"name": compiler, "version": version, "kernels": kernels}
+    used = modules.manifest().compiler.model_copy(update=facts)
+    members = {f"include/{name}.h": b"", f"lib/lib{name}.a": b""}
+    members |= {path.format(name): source} if source else {}
+    return pack(modules.manifest(name=name, compiler=used), members)
+
+
+@pytest.fixture(scope="module", params=["src/{}_model.c", "src/model.c"])
+def store(request: pytest.FixtureRequest) -> MemoryStore:
     made = MemoryStore()
-    for name, (compiler, version, kernels, source) in RECORDS.items():
-        facts = {"name": compiler, "version": version, "kernels": kernels}
-        used = modules.manifest().compiler.model_copy(update=facts)
-        members = {f"include/{name}.h": b"", f"lib/lib{name}.a": b"", "src/model.c": source}
-        data = pack(modules.manifest(name=name, compiler=used), members)
+    for name in RECORDS:
+        data = module(name, request.param)
         made.put(keys.module_archive(sha256(data)), data)
     return made
 
@@ -44,7 +59,8 @@ def store() -> MemoryStore:
         ("native/portable", "", "old_float old_ours ours"),
         ("native/tvm", "", "mixed old_mixed"),
         ("tvm", "0.28", "mixed"),
-        ("tvm", "0.27", "old_float old_mixed"),
+        ("tvm", "0.27", "old_float old_mixed old_object"),
+        ("tflm/cmsis-nn", "", "both"),
         ("cmsis-nn", "<7", "both old_arm"),
         ("cmsis-nn/portable", "7.0", "old_ours"),
         ("cmsis-nn/arm", "", "arm old_arm"),
@@ -64,3 +80,17 @@ def test_it_says_what_an_older_record_gets_wrong(store: MemoryStore) -> None:
     assert said["old_mixed"][0] == ["native unknown", "tvm 0.27.0.post1"]
     assert said["old_arm"][0] == ["cmsis-nn unknown"]
     assert said["mixed"] == (["native 0.2.0", "tvm 0.28.0"], "")
+
+
+@pytest.mark.parametrize(
+    ("name", "today"),
+    [
+        ("old_float", "native/portable"),
+        ("old_mixed", "native/tvm"),
+        ("old_object", "tvm/generated"),
+        ("old_tflm", "tflm/source"),
+        ("both", "tflm/cmsis-nn"),
+    ],
+)
+def test_a_module_is_rebuilt_by_who_made_it(name: str, today: str) -> None:
+    assert "/".join(maker(read_archive(module(name)))) == today

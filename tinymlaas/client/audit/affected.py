@@ -127,7 +127,8 @@ def search(store: ObjectStore, where: str, compiler: str, version: str, build: s
 
 def _is_of(module: Module, compiler: str, within: Callable[[str], bool]) -> bool:
     """Return whether `compiler` made the module, has code in it, or is named by its record."""
-    if compiler in ("", module.compiler, f"{module.compiler}/{module.kernels}"):
+    kernels = module.kernels.partition(" ")[0]  # without their version
+    if compiler in ("", module.compiler, f"{module.compiler}/{kernels}"):
         own = (each.version for each in module.made_by if each.name == module.compiler)
         return within(next(own, module.version))
     first, *_ = module.made_by
