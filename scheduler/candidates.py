@@ -468,8 +468,11 @@ def build_needs(
 def _slower_may_win(order: CompileOrder, summary: ModelSummary) -> bool:
     """Return whether a vendor's slower module could beat ours, which a former name promises.
 
-    It may end first. And TVM computes quantised ONNX in float, which equals the reference.
+    It may end first. And TVM computes quantised ONNX in float, which equals the reference. TFLM's
+    source code cannot: it is only made if ours makes no module.
     """
+    if order.compiler.startswith(TFLM):
+        return False
     quantised = any(use.dtype in (DType.INT8, DType.UINT8) for use in summary.operators)
     in_float = quantised and summary.format is ModelFormat.ONNX and order.compiler.startswith("tvm")
     return order.first or in_float

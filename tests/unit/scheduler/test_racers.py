@@ -159,6 +159,15 @@ def test_tflm_without_its_tree_is_built_only_when_its_source_is_asked_for(
     assert set(raced(with_tflm("reference"), compiler=choice)) == set(with_tree.split())
 
 
+@pytest.mark.parametrize("first", [False, True])
+def test_tflms_source_is_still_made_of_a_model_that_ours_refuses(first):
+    world = with_tflm("source")
+    for kernels in ("portable", "tvm"):
+        assert raced(world, kernels, compiler="tflm", first=first) == [f"native/{kernels}"]
+        refuse_all(world)
+    assert raced(world, "last", compiler="tflm", first=first)[-1] == "tflm/source"
+
+
 @pytest.mark.parametrize("choice", ["auto", "tvm", "tvm/generated", "cmsis-nn/portable"])
 def test_workers_from_before_native_go_on_compiling(choice):
     old = {"tvm": {"kernels": ("generated",)}, "cmsis-nn": {"kernels": ("portable",)}}
