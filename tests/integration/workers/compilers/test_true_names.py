@@ -28,9 +28,6 @@ def without(package: str, folder: Path) -> dict[str, str]:
     top = folder / "broken" / package.partition(".")[0]
     top.mkdir(parents=True)
     (top / "__init__.py").write_text("raise ImportError('it is not really here')\n")
-    record = top.with_name("broken-1.dist-info") / "RECORD"  # the sandbox shows only what is listed
-    record.parent.mkdir()
-    record.write_text(f"{top.name}/__init__.py,,\n")
     (about := top.parent / "broken-1.dist-info").mkdir()  # the sandbox shows what pip has installed
     (about / "METADATA").write_text("Name: broken\nVersion: 1\n")
     (about / "RECORD").write_text(f"{top.name}/__init__.py,,\n")
