@@ -62,7 +62,7 @@ class NewRollout(Model):
     """
 
     model_config = ConfigDict(
-        json_schema_extra={"anyOf": [{"required": ["images"]}, {"required": ["firmware"]}]}
+        json_schema_extra={"if": {"required": ["firmware"]}, "else": {"required": ["images"]}}
     )
 
     images: Annotated[tuple[File, ...], Field(min_length=1, max_length=32)] = Field(
