@@ -289,6 +289,9 @@ class Service:
             if listing:
                 await self._write_list(*due)
             for status, names in zip(statuses, changes, strict=True):
+                before = self._shelf.summaries.get(number_of(status.rollout_id))
+                if before is not None and before.detail is None:
+                    self._announce(before)  # or an earlier version's end would pass for a new one
                 await asyncio.to_thread(self._store.write_status, status, names)
                 self._tell(status)
         except StoreError:

@@ -1,7 +1,8 @@
 """Publishes each end of a rollout at least once, though its device server be killed.
 
 A rollout's status is stored before it is announced. A marker in the store says that RabbitMQ has
-confirmed the announcement; a server that starts announces the ends that have none.
+confirmed the announcement; a server that starts announces the ends that have none. An end without
+`detail` is from before this was done: it is no news, and only gets its marker.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ class EndAnnouncer:
         """Publish to `exchange` as `tenant`; the caller opens and closes `publisher`."""
         self._store, self._publisher = store, publisher
         self._exchange, self._tenant = exchange, tenant
-        self._steps: queue.SimpleQueue[Callable[[], None]] = queue.SimpleQueue()
+        self._steps: queue.SimpleQueue[Callable[[], object]] = queue.SimpleQueue()
         self._seen: set[Key] = set()
         self._closed = threading.Event()
 
@@ -60,8 +61,12 @@ class EndAnnouncer:
 
     def tell(self, summary: RolloutSummary) -> None:
         """Announce that the rollout has ended in its state, unless it has not or that is known."""
-        if summary.has_ended and (marker := self._marker(summary)) not in self._seen:
-            self._seen.add(marker)
+        if not summary.has_ended or (marker := self._marker(summary)) in self._seen:
+            return
+        self._seen.add(marker)
+        if summary.detail is None:
+            self._steps.put(partial(self._store.put_if_absent, marker, b""))
+        else:
             self._steps.put(partial(self._announce, summary, datetime.now(UTC)))
 
     def _marker(self, summary: RolloutSummary) -> Key:

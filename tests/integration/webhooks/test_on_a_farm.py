@@ -20,6 +20,7 @@ from tests.support.waiting import until
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.fleet import (
     Command,
+    RolloutDetail,
     RolloutImage,
     RolloutOrder,
     RolloutState,
@@ -168,7 +169,8 @@ def test_each_end_of_a_rollout_is_told_once(place: Place) -> None:
         names = {"rollout_id": f"net-{number}", "model": "net", "version": number}
         fleet.place_order(RolloutOrder(**names, images=(image,)))
         if number == 1:
-            fleet.write_status(RolloutStatus(**names, state=RolloutState.STOPPED))
+            ended = {"state": RolloutState.STOPPED, "detail": RolloutDetail()}
+            fleet.write_status(RolloutStatus(**names, **ended))
         else:
             fleet.add_command(number, Command.STOP)
         place.running.device_server(TINYMLAAS_TENANT="acme")

@@ -1,0 +1,46 @@
+"""After an upgrade, only the ends of rollouts that are news are announced."""
+
+from __future__ import annotations
+
+import queue
+from typing import Any
+from unittest.mock import Mock
+
+from tinymlaas.contract.fleet import (
+    RolloutDetail,
+    RolloutImage,
+    RolloutOrder,
+    RolloutState,
+    RolloutStatus,
+)
+from tinymlaas.farm.rollout_ends import EndAnnouncer
+from tinymlaas.storage.fleet_store import FleetStore
+from tinymlaas.storage.memory import MemoryStore
+
+
+def test_an_end_that_an_earlier_version_has_stored_is_never_announced() -> None:
+    store, published = MemoryStore(), queue.SimpleQueue[Any]()
+    fleet = FleetStore(store, "acme")
+    needs = {"core": "cortex-m4", "fpu": "none", "mve": "none", "dsp": True}
+    image = RolloutImage(**needs, bytes=1, arena_bytes=1, digest="0" * 64)
+
+    def ended(number: int, detail: RolloutDetail | None) -> None:
+        names = {"rollout_id": f"net-{number}", "model": "net", "version": number}
+        fleet.place_order(RolloutOrder(**names, images=(image,)))
+        fleet.write_status(RolloutStatus(**names, state=RolloutState.DONE, detail=detail))
+
+    def first_told() -> bytes:
+        publisher = Mock(publish=lambda *arguments: published.put(arguments))
+        ends = EndAnnouncer(store, publisher, "fleets", "acme")
+        ends.open(fleet)
+        message, confirm = published.get(timeout=60)
+        ends.close()
+        confirm(None)
+        return message.body
+
+    ended(1, None)
+    ended(2, RolloutDetail())
+    assert b"net-2" in first_told()
+    ended(1, RolloutDetail())  # a server has written it anew
+    ended(3, RolloutDetail())
+    assert b"net-1" not in first_told()
