@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import heapq
+import hmac
 import itertools
 import re
 import secrets
@@ -30,7 +31,7 @@ from tinymlaas.storage.paged_document import place
 from tinymlaas.targets.reported import facts_of
 
 LONGEST_VALUE, MOST_LABELS = 120, 32
-_KEY_BYTES = 16
+SEED_BYTES, _KEY_BYTES = 32, 16
 _LOOKED_AT = 2000  # devices for one page, however few of them match
 _NO_SERVER = "no device server is running: start 'python -m tinymlaas.devices'"
 _NOBODY = Enrolled()
@@ -109,12 +110,14 @@ class Devices:
         *,
         new_keys_only: bool = False,
         identity: str | None = None,
+        seed: bytes | None = None,
     ) -> Enrolment:
         """Give each device a key for DTLS, unless it has one; return their keys and labels.
 
         `key`, in hexadecimal, replaces that of a single device. A device with a key cannot register
         without it. With `new_keys_only`, a key that a device had already is returned empty.
-        `identity` is the PSK identity of a single device, if that is not its name.
+        `identity` is the PSK identity of a single device, if that is not its name. New keys are
+        derived from `seed`, a random secret, so a call that is repeated with it returns them again.
 
         Raises:
             UsageError: a name, a label or the key is malformed.
@@ -125,7 +128,8 @@ class Devices:
                 raise UsageError("a key has 16 to 64 bytes, written as hexadecimal digits")
             if len(names) != 1:
                 raise UsageError("each device needs its own key: give only one name with a key")
-        made = {name: key or secrets.token_hex(_KEY_BYTES) for name in names}
+        seed = seed or secrets.token_bytes(SEED_BYTES)
+        made = {name: key or _derived(seed, name) for name in names}
         if identity is not None and len(names) != 1:
             raise UsageError("each device needs its own identity: give only one name with it")
         found = self._enrol(
@@ -269,6 +273,10 @@ class Devices:
             other = owners.setdefault(identity or name, name)
             if other != name and (name in new or other in new):
                 raise UsageError(f"{other} and {name} would have the same PSK identity")
+
+
+def _derived(seed: bytes, name: str) -> str:
+    return hmac.digest(seed, name.encode(errors="replace"), "sha256")[:_KEY_BYTES].hex()
 
 
 def _head(listed: Any) -> DeviceList:

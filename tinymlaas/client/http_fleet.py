@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 import json
+import secrets
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
 from http import HTTPStatus
 from typing import TYPE_CHECKING
 from urllib.parse import quote, urlencode
 
 from tinymlaas.client.errors import UnknownDevice, UnknownRollout
 from tinymlaas.client.fleet import chosen_devices
+from tinymlaas.client.fleet_devices import SEED_BYTES
 from tinymlaas.client.http_events import follow
 from tinymlaas.client.http_requests import Body, Errors, Requests, form
+from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.fleet import (
     Command,
     DeviceList,
@@ -70,8 +74,13 @@ class HttpFleet:
     ) -> Enrolment:
         """See `Fleet.add`; a key that a device had already is returned empty."""
         newer = {} if identity is None else {"identity": identity}  # older farms refuse it
-        body = _json(names=names, labels=dict(labels or {}), key=key, **newer)
-        return self._requests.parsed(self._requests.call("POST", "/v1/devices", body), Enrolment)
+        body = partial(_json, names=names, labels=dict(labels or {}), key=key, **newer)
+        post = partial(self._requests.call, "POST", "/v1/devices")
+        try:  # with a seed, the repetition after a lost answer shows the keys that were made
+            answer = post(body(seed=secrets.token_hex(SEED_BYTES)))
+        except UsageError:  # older farms refuse the seed; any other mistake is told again
+            answer = post(body())
+        return self._requests.parsed(answer, Enrolment)
 
     def import_keys(
         self, devices: Mapping[str, Enrolled], *, replace: bool = False

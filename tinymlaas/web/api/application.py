@@ -152,7 +152,14 @@ class Api:
             to_thread.current_default_thread_limiter().total_tokens = REQUESTS
         head_only = scope["method"] == "HEAD"
         context = Context(
-            grant, headers, head_only, self._services, self._keyring, self._bodies, self._limiter
+            grant,
+            headers,
+            head_only,
+            self._services,
+            self._keyring,
+            self._bodies,
+            self._limiter,
+            functools.partial(self._grant, headers),
         )
         routed = {
             **scope,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Iterator
+from collections.abc import Generator, Iterable, Iterator
 from http import HTTPStatus
 from typing import Annotated
 
@@ -12,7 +12,7 @@ from pydantic import ConfigDict, Field
 
 from tinymlaas.client.errors import NotFinished
 from tinymlaas.client.fleet import Fleet
-from tinymlaas.client.fleet_devices import LONGEST_VALUE
+from tinymlaas.client.fleet_devices import LONGEST_VALUE, SEED_BYTES
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.fleet import (
@@ -83,11 +83,14 @@ class NewDevices(Labels):
     """Devices to give keys for DTLS. `key`, in hexadecimal, replaces that of a single one.
 
     `identity` is the PSK identity of a single one, if that is not its name.
+    With a `seed`, 32 random and secret bytes in hexadecimal, the request can be repeated if its
+    answer is lost: it shows the same keys again.
     """
 
     names: Annotated[tuple[_Name, ...], Field(min_length=1)]
     key: str | None = None
     identity: Annotated[str, Field(pattern=rf"^({IDENTITY})?$")] | None = None
+    seed: Annotated[str, Field(pattern=rf"^[0-9a-fA-F]{{{2 * SEED_BYTES}}}$")] | None = None
 
 
 class NewKeys(Model):
@@ -140,9 +143,11 @@ def add_devices(call: Call, body: NewDevices) -> Response:
 
     A key is shown once, in the answer that makes it: that of a device which had one is empty.
     """
-    add = call.client.fleet.add
+    add, seed = call.client.fleet.add, bytes.fromhex(body.seed or "")
     return as_json(
-        add(body.names, body.labels, body.key, new_keys_only=True, identity=body.identity)
+        add(
+            body.names, body.labels, body.key, new_keys_only=True, identity=body.identity, seed=seed
+        )
     )
 
 
@@ -279,7 +284,7 @@ def _streamed(
     return answer(HttpResponse(status, JSON, first if first.endswith(b"\n") else whole(), headers))
 
 
-def _events(fleet: Fleet, last: RolloutSummary) -> Iterator[bytes]:
+def _events(fleet: Fleet, last: RolloutSummary) -> Generator[bytes]:
     yield event("status", last)
     while True:
         try:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Generator, Iterator
 from http import HTTPStatus
 from typing import Annotated
 
@@ -53,7 +53,9 @@ _AGAIN_SECONDS = 1.0
 ZIP, _BYTES = "application/zip", "application/octet-stream"
 _WHEN = "an RFC 3339 time, a day of UTC, or an age such as 12h."
 _SETTLE_SECONDS, _LISTING_SECONDS = 3.0, 20.0
-_listing = threading.Semaphore(8)  # pages that are put together at a time, to bound their memory
+LISTINGS, LISTINGS_OF_A_TENANT = 8, 3  # pages put together at a time, to bound their memory
+_listing = threading.Semaphore(LISTINGS)
+_shares: dict[str, threading.Semaphore] = {}
 router = routes("jobs")
 # These patterns are for the document: the client checks a value, and says how to write one.
 _State = Annotated[str, Field(json_schema_extra={"pattern": f"^({any_case(JobState)},?)*$"})]
@@ -150,12 +152,19 @@ def list_jobs(call: Call, query: Annotated[_Listing, Query()]) -> Response:
     conditions = query.model_dump(exclude={"limit", "label"}, exclude_defaults=True)
     if query.label:
         conditions["labels"] = query.label
-    if not _listing.acquire(timeout=_LISTING_SECONDS):
+    share = _shares.setdefault(call.grant.tenant, threading.Semaphore(LISTINGS_OF_A_TENANT))
+    with _taken(share), _taken(_listing):
+        return as_json(call.client.jobs(query.limit, **conditions))
+
+
+@contextlib.contextmanager
+def _taken(places: threading.Semaphore) -> Iterator[None]:
+    if not places.acquire(timeout=_LISTING_SECONDS):
         raise Busy
     try:
-        return as_json(call.client.jobs(query.limit, **conditions))
+        yield
     finally:
-        _listing.release()
+        places.release()
 
 
 @router.get("/v1/usage", response_model=Usage)
@@ -192,7 +201,7 @@ def follow_job(call: Call, id: Id) -> Response:
     return stream(call, _events(call.client, call.client.status(id)))
 
 
-def _events(client: Client, last: JobStatus) -> Iterator[bytes]:
+def _events(client: Client, last: JobStatus) -> Generator[bytes]:
     yield event("end" if last.final else "status", last)
     while not last.final:
         try:

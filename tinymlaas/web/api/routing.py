@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import contextlib
 import inspect
 import warnings
-from collections.abc import Callable, Coroutine, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterator, Mapping
 from dataclasses import dataclass
 from functools import cached_property
 from http import HTTPStatus
 from pathlib import Path
 from typing import Annotated, Any, Protocol
 
+from anyio import from_thread
 from fastapi import APIRouter, Depends, Request, Response
 from fastapi.routing import APIRoute
 from pydantic.warnings import UnsupportedFieldAttributeWarning
@@ -69,7 +71,10 @@ class Services:
 
 @dataclass(frozen=True)
 class Context:
-    """A request whose token is good. `keyring` is the file that names the farm's keys."""
+    """A request whose token is good. `keyring` is the file that names the farm's keys.
+
+    `grant_now` checks the token again, and raises as the first check would.
+    """
 
     grant: Grant
     headers: Mapping[str, str]
@@ -78,6 +83,7 @@ class Context:
     keyring: Path | None
     bodies: Bodies
     limiter: RequestLimiter
+    grant_now: Callable[[], Awaitable[Grant]]
 
     @property
     def farm(self) -> Services:
@@ -220,12 +226,19 @@ def as_json(value: Model, status: HTTPStatus = HTTPStatus.OK, **headers: str) ->
     return answer(HttpResponse(status, JSON, value.model_dump_json().encode() + b"\n", headers))
 
 
-def stream(call: Context, events: Iterator[bytes]) -> Response:
-    """Return server-sent events as an answer; an error on the way is the last of them."""
+def stream(call: Context, events: Generator[bytes]) -> Response:
+    """Return server-sent events as an answer; an error on the way is the last of them.
+
+    Nothing is sent once the token has expired, or was revoked or changed.
+    """
 
     def guarded() -> Iterator[bytes]:
         try:
-            yield from events
+            with contextlib.closing(events):
+                for each in events:
+                    if from_thread.run(call.grant_now) != call.grant:
+                        raise RetryableFailure("your token's rights have changed: connect again")
+                    yield each
         except TinymlaasError as error:
             ours = as_http_error(error)
             yield b"event: error\ndata: %b\n\n" % error_body(ours, call.headers)

@@ -11,6 +11,7 @@ import hashlib
 import hmac
 import json
 import logging
+import re
 import threading
 import time
 from collections.abc import Iterator
@@ -28,6 +29,7 @@ from tests.support.http_api import Http
 from tests.unit.web.api.test_requests import ACME, served
 from tinymlaas.cli.farm import app
 from tinymlaas.contract.errors import RetryableFailure, UsageError
+from tinymlaas.contract.job_status import JobStatus
 from tinymlaas.web.api import application, tokens
 from tinymlaas.web.api.access_file import SCOPES, OidcRule, read_access
 from tinymlaas.web.api.grant import BadToken
@@ -242,3 +244,26 @@ def test_keys_are_rotated_and_outlast_an_outage(provider: Provider) -> None:
     assert tenant(3600, "ES256") == "acme"
     with pytest.raises(RetryableFailure):
         tenant(86_400, "ES256")
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "error"),
+    [("sha256", "", "unauthenticated"), ("jobs:read", "devices:read", "unavailable")],
+    ids=["revoked", "changed"],
+)
+def test_a_stream_of_events_ends_with_its_token(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, old: str, new: str, error: str
+) -> None:
+    monkeypatch.setattr(tokens, "LOOK_SECONDS", 0.0)
+    file = tmp_path / "access.toml"
+    token = made(file, "ci", "--scope", "jobs:read")
+    queued = JobStatus(job_id="a", tenant="acme", status="queued")
+
+    def watch(*_: object) -> Iterator[JobStatus]:
+        file.write_text(new and file.read_text().replace(old, new))
+        yield JobStatus(job_id="a", tenant="acme", status="done")
+
+    http = Http(served(Mock(status=lambda _: queued, watch=watch), access=file), token)
+    text = http("GET", "/v1/jobs/a/events", 200).text
+    assert re.findall("event: (.*)", text) == ["status", "error"]
+    assert f'"error":"{error}"' in text

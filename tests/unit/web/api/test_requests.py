@@ -16,7 +16,9 @@ from openapi_spec_validator import OpenAPIV31SpecValidator
 from tests.support.http_api import SECONDS, Http
 from tests.unit.farm.test_web import get, spoken
 from tinymlaas import Client, HttpClient
+from tinymlaas.client import http_requests
 from tinymlaas.client.errors import FarmBusy, NoScheduler, NotFinished
+from tinymlaas.client.fleet_devices import Devices
 from tinymlaas.client.orders import order_of
 from tinymlaas.client.uploads import Upload
 from tinymlaas.contract.errors import StoreError, UsageError
@@ -25,8 +27,11 @@ from tinymlaas.contract.options import Options
 from tinymlaas.contract.queue_messages import JobList
 from tinymlaas.contract.race import Limits, Race
 from tinymlaas.farm.http_server import serve
+from tinymlaas.storage.fleet_store import FleetStore
+from tinymlaas.storage.memory import MemoryStore
+from tinymlaas.storage.port import StoreUnavailable
 from tinymlaas.targets import catalog
-from tinymlaas.web.api import application, bodies, tokens
+from tinymlaas.web.api import application, bodies, job_routes, tokens
 from tinymlaas.web.api.application import Api
 from tinymlaas.web.api.job_routes import NewJob
 from tinymlaas.web.status.application import Health, Pages
@@ -252,3 +257,47 @@ def test_a_busy_tenant_leaves_room_for_others(monkeypatch: pytest.MonkeyPatch) -
         Http(url, LAB)("GET", "/v1/jobs", 200)
         going.set()
         slow.result()
+
+
+def test_one_tenant_cannot_hold_all_places_for_lists(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(job_routes, "_LISTING_SECONDS", 0.0)
+    settled, going = threading.Semaphore(0), threading.Event()
+
+    def jobs(most: int) -> JobList:
+        if most == 1:
+            settled.release()
+            going.wait(SECONDS)
+        return JobList(tenant="acme")
+
+    url = served(Mock(jobs=jobs))
+
+    def ask() -> int:
+        headers = {"Authorization": f"Bearer {ACME}"}
+        status = Http(url, ACME).session.get(f"{url}/v1/jobs?limit=1", headers=headers).status_code
+        settled.release()
+        return status
+
+    with ThreadPoolExecutor(job_routes.LISTINGS) as pool:
+        asked = [pool.submit(ask) for _ in range(job_routes.LISTINGS)]
+        assert all(settled.acquire(timeout=SECONDS) for _ in asked)
+        Http(url, LAB)("GET", "/v1/jobs", 200)
+        going.set()
+    assert [each.result() for each in asked].count(200) == job_routes.LISTINGS_OF_A_TENANT
+
+
+def test_new_keys_outlive_a_lost_answer(monkeypatch: pytest.MonkeyPatch) -> None:
+    store = FleetStore(MemoryStore(), "acme")
+    devices, lost = Devices(store), [StoreUnavailable("the answer is lost")]
+
+    def add(*arguments: Any, **more: Any) -> Any:
+        added = devices.add(*arguments, **more)
+        if lost:
+            raise lost.pop()
+        return added
+
+    monkeypatch.setattr(http_requests, "_AGAIN_SECONDS", 0.0)
+    fleet = HttpClient(served(Mock(fleet=Mock(add=add))), ACME).fleet
+    shown = fleet.add(["a", "b"]).devices
+    assert shown == store.enrolment().devices
+    assert len({each.key for each in shown.values()} - {""}) == 2
+    assert fleet.add(["a"]).devices["a"].key == ""
