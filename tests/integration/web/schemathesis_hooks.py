@@ -1,10 +1,13 @@
-"""Loaded by schemathesis: no request waits for long, and many are about a job that exists."""
+"""Loaded by schemathesis: no request waits for long, and many are about what exists."""
 
 import itertools
+import os
+from pathlib import Path
 
 import schemathesis
 
 _turns = itertools.count()
+_webhooks = []
 
 
 @schemathesis.hook
@@ -19,3 +22,14 @@ def before_call(context, case, kwargs):
         case.body["board"] = "host"
     if case.operation.path.startswith("/v1/jobs/{id}") and next(_turns) % 8:
         case.path_parameters["id"] = "known"  # an unknown one takes a second to be sure of
+    if case.operation.path == "/v1/webhooks" and isinstance(case.body, dict) and next(_turns) % 3:
+        case.body["url"] = f"{os.environ['RECEIVER']}/hook"
+    if case.operation.path == "/v1/webhooks/{id}" and _webhooks and next(_turns) % 3:
+        case.path_parameters["id"] = _webhooks.pop()
+
+
+@schemathesis.hook
+def after_call(context, case, response):
+    if case.operation.path == "/v1/webhooks" and response.status_code == 201:
+        _webhooks.append(response.json()["id"])
+        Path("webhook-made").touch()

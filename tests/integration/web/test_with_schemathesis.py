@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.farm import farm
+from tests.support.receiver import receiving
 from tests.support.stub_compiler import install, model
 from tinymlaas import HttpClient
 
@@ -23,10 +24,17 @@ CHECKS = (
 @pytest.mark.slow
 def test_no_5xx_and_no_answer_outside_the_schema(tmp_path: Path) -> None:
     stub, tokens = install(tmp_path / "stub"), f"default={TOKEN}"
-    # No host is allowed for webhooks, so no address that is made up here is ever called.
-    with farm(
-        tmp_path / "f", ["stub"], compilers=[stub.folder], TINYMLAAS_API_TOKENS=tokens
-    ) as own:
+    # Webhooks may reach only this test's server, so no address that is made up is ever called.
+    with (
+        receiving() as server,
+        farm(
+            tmp_path / "f",
+            ["stub"],
+            compilers=[stub.folder],
+            TINYMLAAS_API_TOKENS=tokens,
+            TINYMLAAS_WEBHOOK_HOSTS=server.url,
+        ) as own,
+    ):
         url = own.schedulers[0].url
         job = HttpClient(url, TOKEN).submit(model(), "host", job_id="known", compiler="stub")
         assert job.result().status == "done"
@@ -40,6 +48,7 @@ def test_no_5xx_and_no_answer_outside_the_schema(tmp_path: Path) -> None:
             cwd=tmp_path,
             env={
                 "PATH": os.environ["PATH"],
+                "RECEIVER": server.url,
                 "SCHEMATHESIS_HOOKS": str(Path(__file__).with_name("schemathesis_hooks.py")),
             },
             capture_output=True,
@@ -48,3 +57,4 @@ def test_no_5xx_and_no_answer_outside_the_schema(tmp_path: Path) -> None:
         )
     print(done.stdout, done.stderr)
     assert done.returncode == 0
+    assert (tmp_path / "webhook-made").exists()
