@@ -75,7 +75,9 @@ channels:
     address: '{tenant}.{job}.{state}'
     description: >-
       Exchange tinymlaas.results. A final state (done, failed, rejected, cancelled, quarantined) is
-      said once, or again with the same event id; the others may be lost.
+      said once, or again with the same event id; the others may be lost. A job that has failed and
+      is sent again ends again, with another event id. A `failed` with `retryafter` is no job's end:
+      the farm was busy, and the request may be sent again after that many seconds.
     parameters:
       tenant: {description: The tenant's name.}
       job: {description: The job's id.}

@@ -13,7 +13,7 @@ from fastapi import Path, Query, Response
 from pydantic import ConfigDict, Field
 
 from tinymlaas.client import Client
-from tinymlaas.client.errors import NoModule, NotFinished, Refused
+from tinymlaas.client.errors import FarmBusy, NoModule, NotFinished, Refused
 from tinymlaas.client.trace_context import sound
 from tinymlaas.contract.base import SECONDS, Model
 from tinymlaas.contract.device import DeviceProfile
@@ -180,7 +180,7 @@ def get_job(call: Call, id: Id, query: Annotated[_Waiting, Query()]) -> Response
     """Show how a job stands, or how it ended."""
     if query.wait:
         # A refusal may be of another request with this id; `status` knows.
-        with contextlib.suppress(NotFinished, Refused):
+        with contextlib.suppress(NotFinished, Refused, FarmBusy):
             return as_json(call.client.result(id, query.wait))
     return as_json(call.client.status(id))
 

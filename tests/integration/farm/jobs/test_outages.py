@@ -6,6 +6,8 @@ Its first broker URL leads nowhere, and its credentials come from a token servic
 from __future__ import annotations
 
 import contextlib
+import os
+import signal
 import subprocess
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -22,6 +24,7 @@ from tests.support.token_service import TokenService, token_service
 from tests.support.waiting import until
 from tinymlaas import BrokerBlocked, Client, FarmBusy, Job, UnknownJob
 from tinymlaas.broker.connection import connect
+from tinymlaas.client.remote import RemoteFarm
 from tinymlaas.farm.services import rabbitmq
 from tinymlaas.farm.services.ports import free_ports
 from tinymlaas.settings import farm_from_environment
@@ -99,6 +102,23 @@ def test_a_busy_farm_says_so_and_takes_the_same_id_later(rig: Rig) -> None:
     first.cancel()
     until(lambda: not rig.client.jobs().jobs)
     assert rig.submit("later").result().status == "done"
+
+
+def test_what_was_promised_while_no_scheduler_answered_gets_a_record(rig: Rig) -> None:
+    first, scheduler = rig.submit("longer", milliseconds="600000"), rig.farm.schedulers[0].pid
+    rig.client.check("longer")
+    with Client.on(RemoteFarm(farm_from_environment(), 60), promising=True) as api:
+        os.kill(scheduler, signal.SIGSTOP)
+        try:
+            rig.submit("promised", api)
+            api.check("promised")
+        finally:
+            os.kill(scheduler, signal.SIGCONT)
+    until(lambda: rig.http("GET", "/v1/jobs/promised").json()["status"] == "failed")
+    assert "which is the limit" in rig.http("GET", "/v1/jobs/promised").json()["reasons"][0]
+    first.cancel()
+    until(lambda: not rig.client.jobs().jobs)
+    assert rig.submit("promised").result().status == "done"
 
 
 def test_a_failed_job_runs_again_and_nobody_is_told_the_old_failure(rig: Rig) -> None:
