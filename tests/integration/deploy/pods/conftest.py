@@ -12,7 +12,7 @@ from tests.integration.deploy.pods.manifests import overlay
 from tests.support.optional import optional
 from tinymlaas.system import guardian
 
-FEW = frozenset({"rabbitmq", "seaweedfs", "scheduler", "worker-prepare", "worker-tvm"})
+FEW = frozenset({"rabbitmq", "seaweedfs", "scheduler", "worker-prepare", "worker-native"})
 
 
 @pytest.fixture(
@@ -20,7 +20,7 @@ FEW = frozenset({"rabbitmq", "seaweedfs", "scheduler", "worker-prepare", "worker
     params=[pytest.param(FEW, id="few"), pytest.param(None, id="all", marks=pytest.mark.slow)],
 )
 def farm(request: pytest.FixtureRequest) -> Iterator[Farm]:
-    """The pods of the overlay `dev`: those that a job for TVM needs, or all."""
+    """The pods of the overlay `dev`: those that a job for `native` needs, or all."""
     if os.geteuid() != 0:
         pytest.skip(optional("needs root, for linked network namespaces and volumes of a group"))
     with (

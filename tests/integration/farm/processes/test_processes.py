@@ -86,7 +86,7 @@ def test_a_wrong_environment_is_told_and_status_2(ours: RunningFarm, case: str) 
 def test_a_pool_without_a_compiler_is_told(ours: RunningFarm) -> None:
     done = run("tinymlaas.workers", "--pool", "nonsense", env=ours.environment)
     assert done.returncode == 2
-    assert "no compiler is called 'nonsense'; there are: cmsis-nn, native, stub" in done.stderr
+    assert "no compiler is called 'nonsense'; there are: cmsis-nn, emx, iree, native" in done.stderr
 
 
 def test_a_broker_that_is_not_there_yet_is_waited_for(ours: RunningFarm) -> None:
