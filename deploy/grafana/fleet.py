@@ -92,7 +92,7 @@ _FIELD = Row(
         Panel(
             "fleet.resets",
             "Resets for each device",
-            "Since it activated the version. A crash is a reset during an inference.",
+            "Since it activated the version. A crash is a reset by a fault or the watchdog.",
             (_per("resets", "devices", "resets"), _per("crashes", "devices", "crashes")),
         ),
         Panel(

@@ -94,5 +94,5 @@ def _total(found: RolloutSummary) -> int:
 def _cells(report: FieldReport) -> list[str]:
     numbers = (report.devices, report.inferences, report.errors, report.saturated)
     times = [f"{each / 1000:,.3f} ms" if each else "-" for each in (report.mean_us, report.max_us)]
-    resets = f"{report.resets:,}" + f" ({report.crashes:,} in an inference)" * bool(report.crashes)
+    resets = f"{report.resets:,}" + f" ({report.crashes:,} by a crash)" * bool(report.crashes)
     return [str(report.version), *(f"{each:,}" for each in numbers), *times, resets]

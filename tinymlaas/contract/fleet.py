@@ -355,7 +355,9 @@ class RolloutOrder(RolloutPlan):
         return self._other_interface(image.interface[:_LONGEST_TEXT], facts)
 
     def _other_interface(self, interface: str, facts: DeviceFacts) -> str:
-        if not interface or facts.built_for in ("*", interface):
+        declared = facts.built_for.replace(" ", "")  # the agent ignores blanks too
+        is_cut = len(facts.built_for) >= _LONGEST_TEXT
+        if not interface or declared in ("*", interface[: len(declared)] if is_cut else interface):
             return ""
         has = f"the module's inputs and outputs are {interface}"
         if facts.built_for:

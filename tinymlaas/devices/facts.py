@@ -10,7 +10,7 @@ from enum import StrEnum
 
 from tinymlaas.contract.device import FloatAbi, Fpu, Mve
 from tinymlaas.contract.field import Counters
-from tinymlaas.contract.fleet import BOARD_LABEL, Fault
+from tinymlaas.contract.fleet import BOARD_LABEL, MODULE_FAULTS, Fault
 from tinymlaas.devices.lwm2m import NoAnswer, Refused, Server
 from tinymlaas.devices.registry import Device, Registry
 from tinymlaas.devices.resources import Value, number, text
@@ -71,8 +71,13 @@ async def read(server: Server, device: Device, object_id: int) -> None:
     registry, wanted = server.registry, _FACTS[object_id]
     if object_id == MODULE:
         device.stale, device.asked = False, time.monotonic()
-    found = await server.read(device, f"{object_id}/0", wanted) if device.has(object_id) else {}
-    facts = {name: of(found.get(at)) for at, (name, of) in wanted.items()}
+    for _ in range(2):
+        found = await server.read(device, f"{object_id}/0", wanted) if device.has(object_id) else {}
+        facts = {name: of(found.get(at)) for at, (name, of) in wanted.items()}
+        # A module that is given up between two blocks of the answer would pass for confirmed.
+        gave_up = facts.get("module_fault") in MODULE_FAULTS
+        if not gave_up or facts["fault_version"] != facts["version"]:
+            break
     if object_id == MODULE:
         objects = device.registration.objects if device.registration else ()
         facts["peripherals"] = with_sensors(str(facts["peripherals"]), objects)

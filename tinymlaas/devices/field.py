@@ -53,21 +53,27 @@ def _added(histograms: Iterable[Sequence[float]]) -> tuple[int, ...]:
     return tuple(round(sum(column)) for column in zip_longest(*histograms, fillvalue=0))
 
 
-def worse(pairs: Sequence[Pair], limits: Mapping[Signal, float]) -> tuple[Signal, str] | None:
-    """Return the first signal by which the new module is worse than its limit, and how."""
-    for signal, change, words in _changes(pairs) if pairs else ():
+def worse(
+    pairs: Sequence[Pair], limits: Mapping[Signal, float], min_failed: int
+) -> tuple[Signal, str] | None:
+    """Return the first signal by which the new module is worse than its limit, and how.
+
+    Errors and crashes count only once `min_failed` devices have them.
+    """
+    for signal, change, words in _changes(pairs, min_failed) if pairs else ():
         if signal in limits and change > limits[signal] + 1e-9:
             return signal, words
     return None
 
 
-def _changes(pairs: Sequence[Pair]) -> Iterator[tuple[Signal, float, str]]:
+def _changes(pairs: Sequence[Pair], min_failed: int) -> Iterator[tuple[Signal, float, str]]:
     new, old = total([after for _, after in pairs]), total([each for each, _ in pairs if each])
-    if new.errors >= _LEAST_ERRORS:
+    if new.errors >= _LEAST_ERRORS and sum(bool(after.errors) for _, after in pairs) >= min_failed:
         now, then = (each.errors / max(1, each.inferences) for each in (new, old))
         yield Signal.ERRORS, now - then, f"{now:.1%} of inferences fail, and {then:.1%} did"
     crashing = sum(after.crashes > (before.crashes if before else 0) for before, after in pairs)
-    yield Signal.CRASHES, crashing / len(pairs), f"{crashing:,} of {len(pairs):,} devices crash"
+    if crashing >= min_failed:
+        yield Signal.CRASHES, crashing / len(pairs), f"{crashing:,} of {len(pairs):,} devices crash"
 
     # What follows depends on a device's place and its core, so the same devices are compared.
     both = [(before, after) for before, after in pairs if before]

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from aiocoap import Code
 
@@ -33,11 +33,14 @@ _TROUBLES = {  # by Update Result
 }
 _FIRST_LOOK_SECONDS, _LONGEST_LOOK_SECONDS = 1.0, 60.0
 _STUCK_SECONDS = 8.0
+_KEPT_FORMER = "the firmware failed to start, and the device has kept its former one"
 
 
 @dataclass
 class FirmwareUpdate(Update):
     """Work on one device for a firmware."""
+
+    _reverts: int = field(default=0, init=False)  # updates that left no trace
 
     async def replace(
         self, package: Package, former: str, sent: Callable[[Package], None], *, activated: bool
@@ -59,7 +62,7 @@ class FirmwareUpdate(Update):
             except Refused as refusal:
                 problem = str(refusal)
             problem, activated = _TROUBLES.get((await self._state())[1], problem), False
-        raise DeviceTrouble(problem)
+        raise Failed(_KEPT_FORMER) if self._reverts >= MOST_REFUSALS else DeviceTrouble(problem)
 
     async def _probe(self) -> None:
         await self.server.read(self.device, _OBJECT, (_STATE,))
@@ -95,24 +98,26 @@ class FirmwareUpdate(Update):
 
         It has the `whole` package if that was sent just now.
         """
-        seconds, started = _FIRST_LOOK_SECONDS, False
+        # A device that restarts before it is `asked` may report an earlier update's result again.
+        seconds, started, asked = _FIRST_LOOK_SECONDS, False, not whole
         while True:
             state, result = await self._state()
-            if result == _UPDATE_FAILED:
-                raise Failed("the firmware failed to start, and the device has kept its former one")
+            if result == _UPDATE_FAILED and asked:
+                raise Failed(_KEPT_FORMER)
             if state == _IDLE or result in _TROUBLES:
                 await self._read_firmware()
                 # Some devices forget the result when they restart.
-                changed = result == _INITIAL and self.device.facts.firmware != former
-                return result == _SUCCEEDED or changed
+                changed = result in (_INITIAL, _SUCCEEDED) and self.device.facts.firmware != former
+                self._reverts += asked and result == _INITIAL and not changed
+                return changed or (asked and result == _SUCCEEDED)
             if state == _DOWNLOADED and result != _DEFERRED and not started:
-                started = await self._execute()
+                started, asked = await self._execute(), True
             elif state == _DOWNLOADING and not whole:
                 return False
             elif state == _DOWNLOADING and seconds == _STUCK_SECONDS:
                 # Wakaama's example stays in this state. One that still checks the package refuses.
                 with contextlib.suppress(Refused):
-                    started = await self._execute()
+                    started, asked = await self._execute(), True
             await self.device.report(seconds)
             seconds = min(2 * seconds, _LONGEST_LOOK_SECONDS)
 

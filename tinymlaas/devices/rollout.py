@@ -427,7 +427,7 @@ class Rollout:
         # A trial has rules of its own, which forgive a crash or two.
         done = (self.progress[name] for name in self._at[Step.DONE])
         pairs = [(each.before, each.after) for each in done if each.after]
-        if (found := field.worse(pairs, limits)) is not None:
+        if (found := field.worse(pairs, limits, self.order.min_failed)) is not None:
             self._note(tripped=found[0])
             why = f"it is worse than the former version: {found[1]}"
             self._fail(why, now, certain=found[0] in _CERTAIN)

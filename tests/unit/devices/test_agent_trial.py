@@ -92,6 +92,21 @@ def test_a_device_that_resets_after_each_inference_gets_through(
     assert counters(device)[6:8] == (10, 0)
 
 
+def test_a_reset_before_its_first_inference_is_no_crash_once_it_is_confirmed(
+    device: Device, net: Image
+) -> None:
+    """The server takes a module back whose devices report crashes after their trial."""
+    device.install(images.signed(net, SIGNER, 1))
+    device.infer()
+    device.after(1)
+    device.start()
+    assert (device.standing(), counters(device)[6:8]) == ((1, 2, 0, 0), (1, 1))
+    device.run()
+    assert (device.standing(), counters(device)[6:8]) == ((1, 0, 0, 0), (1, 0))
+    device.start()
+    assert counters(device)[6:8] == (2, 0)
+
+
 def test_losses_of_power_are_not_held_against_it(device_with: Maker, net: Image) -> None:
     device = device_with(crashed=0)
     device.install(images.signed(net, SIGNER, 1))

@@ -52,6 +52,7 @@ def test_the_port_says_what_board_it_is_for(folder: Path) -> None:
     port = (folder / "port.c").read_text()
     assert '.board = "nucleo-l4r5zi"' in port
     assert '.core = "cortex-m4"' in port
+    assert ".trial_inferences = 10," in port  # or a mere begin and end would confirm a module
     assert ".fpu = 1,\n    .mve = 0,\n    .dsp = 1,\n    .float_abi = 2," in port
     assert (folder / "keys.h").read_text().count("0x") == 128
 

@@ -59,6 +59,17 @@ def test_keys_are_imported_and_not_shown_again(store: FleetStore, url: str) -> N
     assert fleet.add(NAMES[:1]).devices[NAMES[0]].key == ""
 
 
+def test_an_identity_is_added_imported_and_refused_twice(store: FleetStore, url: str) -> None:
+    fleet = HttpClient(url, ACME).fleet
+    assert fleet.add(["a"], identity="id 1").devices["a"].identity == "id 1"
+    fleet.import_keys({"b": Enrolled(key="22" * 16, identity="id 2")})
+    with pytest.raises(Rejection, match="same PSK identity"):
+        fleet.add(["c"], identity="id 2")
+    fleet.add(["a"])
+    identities = {name: each.identity for name, each in store.enrolment().devices.items()}
+    assert identities == {"a": "id 1", "b": "id 2"}
+
+
 def test_a_firmware_is_started_read_in_pages_and_deleted(store: FleetStore, url: str) -> None:
     fleet, file = HttpClient(url, ACME).fleet, mcuboot_image(1, 2, 3)
     with pytest.raises(Rejection, match=r"of 2 kinds \(Füller; pump\)"):

@@ -16,6 +16,8 @@ from tinymlaas.client.fleet import Fleet
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.devices import refusals, senml, udp
 from tinymlaas.devices.resources import Malformed
+from tinymlaas.devices.transport import Peer, Port
+from tinymlaas.farm import device_server
 from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.storage.fleet_store import FleetStore
 from tinymlaas.targets.reported import facts_of
@@ -80,6 +82,34 @@ def test_strangers_cannot_fill_the_log(monkeypatch: pytest.MonkeyPatch) -> None:
         noted.note("DTLS", f"name\n{number // 2}", "127.0.0.1:1", "why")
     assert len({line["device"] for line in lines}) == len(lines) == 100
     assert all(line["device"].isprintable() for line in lines)
+
+
+@pytest.mark.parametrize(
+    ("address", "uri"),
+    [
+        ("", "coap://127.0.0.2:7001"),
+        ("fleet.example", "coap://fleet.example:7001"),
+        (" coaps://fleet.example:443/", "coap://fleet.example:443"),
+        ("[2001:db8::1]:9", "coap://[2001:db8::1]:9"),
+        ("2001:db8::1", None),
+        ("fleet.example:65536", None),
+    ],
+)
+def test_devices_are_told_the_public_address(
+    monkeypatch: pytest.MonkeyPatch, address: str, uri: str | None
+) -> None:
+    given = []
+    monkeypatch.setattr(device_server, "guarded", lambda run: run())
+    monkeypatch.setattr(device_server, "_run", lambda addresses, _: given.append(addresses))
+    arguments = ["--port", "7000", "--address", address]
+    if uri is None:
+        with pytest.raises(SystemExit, match="2"):
+            device_server.main(arguments)
+        return
+    device_server.main(arguments)
+    port = Port(lambda *_: None)
+    port.address, port.public = given[0].secure, given[0].public
+    assert Peer(port, ("127.0.0.1", 1), "127.0.0.2").server_uri == uri
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux has several loopback addresses")

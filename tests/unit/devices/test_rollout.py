@@ -482,6 +482,14 @@ def test_a_group_that_is_worse_stops_it(change: dict, plan: dict, state: str, wh
         assert (world.run(), rollout.state) == ([15, 80], "done")
 
 
+@pytest.mark.parametrize("change", [{"errors": 20}, {"crashes": 1}])
+def test_the_minimum_count_holds_for_errors_and_crashes(change: dict) -> None:
+    world = World()
+    world.counted = lambda version: USUAL_COUNTS | (change if version == 2 else {})
+    rollout = world.start(min_failed=6)
+    assert (world.run(), rollout.state) == ([5, 15, 20], "back")  # the last go back
+
+
 @pytest.mark.parametrize(
     ("facts", "change", "obstacle"),
     [
@@ -490,6 +498,9 @@ def test_a_group_that_is_worse_stops_it(change: dict, plan: dict, state: str, wh
         ({"module_interface": "int8[9]->int8[1]"}, True, ""),
         ({"module_interface": "int8[9]->int8[1]", "built_for": "*"}, False, ""),
         ({"built_for": "int8[9]->int8[1]"}, True, "firmware was built for int8[9]->int8[1]"),
+        ({"built_for": "int8[4] -> int8[1]"}, False, ""),
+        ({"built_for": "int8[4] -> int8[1]".rjust(123)[:120]}, False, ""),  # as the agent cuts it
+        ({"built_for": "int8[4] -> int8"}, False, "firmware was built for"),
         ({"stack_bytes": 100}, False, "the stack needs 200 bytes, but it has 100"),
     ],
 )

@@ -202,6 +202,9 @@ static void end_trial(struct tinymlaas_agent *agent, uint8_t decision)
     if (decision == CONFIRMED) {
         agent->flags &= FORMER_ON_TRIAL;
         agent->changed = true;
+        if (agent->port->crashed == 0) { /* they were only suspected, and the server would take the module back */
+            agent->counters.crashes = 0;
+        }
     } else {
         fall_back(agent);
         agent->wanted = agent->counters.version;

@@ -1,0 +1,89 @@
+"""What the server makes of a device's reports, when the device changes between two requests."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Iterable
+
+import pytest
+
+from tinymlaas.contract.fleet import DeviceFacts, Registration
+from tinymlaas.devices import facts
+from tinymlaas.devices.firmware_update import FirmwareUpdate
+from tinymlaas.devices.packages import Package
+from tinymlaas.devices.registry import Device, Registry
+from tinymlaas.devices.update import DeviceTrouble, Failed
+
+
+class Quick(Device):
+    async def report(self, seconds: float | None = None) -> None:
+        pass
+
+
+def registered() -> Device:
+    found = Registration(location="", address=("", 0), lifetime=9, objects=(3, 5, facts.MODULE))
+    return Quick(DeviceFacts(name="d", firmware="old"), found, seen=time.time())
+
+
+class Updater:
+    """A server whose device has object 5 (5.xml in OMA's registry).
+
+    After each package and each Update it is in the next of `then`: state, result and firmware.
+    """
+
+    def __init__(self, then: list[tuple[int, int, str]]) -> None:
+        self.registry, self.then, self.now = Registry(lambda _: None), then, (0, 0, "old")
+
+    async def read(self, _: Device, path: str, wanted: Iterable[int]) -> dict[int, str]:
+        return {3: self.now[2]} if path == "3/0" else {3: str(self.now[0]), 5: str(self.now[1])}
+
+    async def put(self, *_: object) -> None:
+        self.now = (0, 0, self.now[2])
+
+    async def write(self, *_: object) -> None:
+        self.now = self.then.pop(0)
+
+    execute = write
+
+    def replace(self) -> None:
+        update = FirmwareUpdate(self, registered(), 0, lambda: None, lambda: None)
+        asyncio.run(update.replace(Package(b"new"), "old", lambda _: None, activated=False))
+
+
+DOWNLOADED, UPDATED, FORGOTTEN = (2, 0, "old"), (0, 1, "new"), (0, 0, "old")
+
+
+@pytest.mark.parametrize("result", [0, 1, 8])
+def test_a_restart_before_the_update_does_not_bring_back_an_earlier_result(result: int) -> None:
+    device = Updater([(0, result, "old"), DOWNLOADED, UPDATED])
+    device.replace()
+    assert device.now == UPDATED
+
+
+@pytest.mark.parametrize(
+    ("then", "failure"),
+    [
+        ([DOWNLOADED, (0, 8, "old")], Failed),
+        ([DOWNLOADED, FORGOTTEN] * 3, Failed),
+        ([DOWNLOADED, FORGOTTEN, FORGOTTEN, FORGOTTEN], DeviceTrouble),
+        ([DOWNLOADED, (0, 5, "old")] * 3, DeviceTrouble),
+    ],
+)
+def test_a_firmware_that_never_starts_is_not_the_devices_trouble(then: list, failure: type) -> None:
+    with pytest.raises(Failed) as raised:
+        Updater(then).replace()
+    assert (raised.type, then) == (failure, [])
+
+
+def test_a_module_that_is_given_up_between_two_blocks_is_not_taken_for_confirmed() -> None:
+    answers = [{9: version, 19: "0", 22: "3", 23: "2"} for version in "21"]
+
+    class Torn:
+        registry = Registry(lambda _: None)
+
+        async def read(self, *_: object) -> dict[int, str]:
+            return answers.pop(0)
+
+    asyncio.run(facts.read(Torn(), device := registered(), facts.MODULE))
+    assert (device.facts.version, device.facts.fault_with(2)) == (1, "errors")
