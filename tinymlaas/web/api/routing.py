@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import inspect
 import warnings
-from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterator, Mapping
+from collections.abc import Callable, Coroutine, Generator, Iterator, Mapping
 from dataclasses import dataclass
 from functools import cached_property
 from http import HTTPStatus
@@ -83,7 +83,7 @@ class Context:
     keyring: Path | None
     bodies: Bodies
     limiter: RequestLimiter
-    grant_now: Callable[[], Awaitable[Grant]]
+    grant_now: Callable[[], Coroutine[Any, Any, Grant]]
 
     @property
     def farm(self) -> Services:
