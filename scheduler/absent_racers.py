@@ -94,7 +94,8 @@ def absence_note(plan: Plan) -> tuple[str, ...]:
     absent = [f"{name} ({why})" for name, why in sorted(plan.absent.items()) if name not in raced]
     if not absent:
         return ()
-    waiting = {candidate_of(row.need).compiler for row in plan.reserve if row.need} - raced
-    waiting -= {TFLM}
+    held = (candidate_of(row.need) for row in plan.reserve if row.need)
+    waiting = {j.compiler for j in held if (j.compiler, j.task.kernels) != (TFLM, TFLM_SOURCE)}
+    waiting -= raced
     more = f"; --compiler {ALL} tries all that are installed" if waiting else ""
     return (f"did not race: {', '.join(absent)}{more}",)

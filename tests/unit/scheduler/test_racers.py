@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from tests.integration.workers.compilers.tflm import fake_tree
 from tests.unit.scheduler.facts import compiler, summary_of
 from tests.unit.scheduler.world import World, request
 from tinymlaas.contract.compiler import SitsOut
@@ -17,6 +18,8 @@ from tinymlaas.scheduler.pools import KnownPools
 from tinymlaas.targets import catalog
 from tinymlaas.workers.compilers.cmsis_nn import plugin as cmsis_nn
 from tinymlaas.workers.compilers.native import plugin as native
+from tinymlaas.workers.compilers.tflm import plugin as real_tflm
+from tinymlaas.workers.compilers.tflm import source_tree
 from tinymlaas.workers.compilers.tvm import plugin as tvm
 
 REAL = {"cmsis-nn": cmsis_nn, "native": native, "tvm": tvm}
@@ -132,10 +135,10 @@ def test_a_former_name_of_our_compiler_still_gets_its_module(order, racers):
     assert "now called native" in notes(world)[0]
 
 
-def with_tflm(*kernels: str) -> World:
+def with_tflm(*kernels: str, **more) -> World:
     lacking = {name: "no tree" for name in ("cmsis-nn", "reference") if name not in kernels}
     facts = {"kernels": kernels, "unavailable": lacking, "variants": ({},), "options": {}}
-    tflm = compiler("tflm").model_copy(update=facts)
+    tflm = compiler("tflm").model_copy(update=facts | more)
     pools = {"native": 1, "tflm": 1}
     return World(pools=pools, described=lambda name: tflm if name == "tflm" else described(name))
 
@@ -157,6 +160,20 @@ def test_tflm_without_its_tree_is_built_only_when_its_source_is_asked_for(
     assert set(raced(world, compiler=choice)) == {without}
     assert note in " ".join(notes(world))
     assert set(raced(with_tflm("reference"), compiler=choice)) == set(with_tree.split())
+
+
+def test_tflm_with_its_tree_is_built_only_on_demand_or_as_the_last(tmp_path, monkeypatch):
+    monkeypatch.setenv(source_tree.VARIABLE, str(fake_tree.make(tmp_path / "tree")))
+    world = with_tflm("reference", sits_out=real_tflm.describe().sits_out)
+    assert raced(world) == ["native/portable"]
+    assert notes(world)[0].endswith("to build); --compiler all tries all that are installed")
+    refuse_all(world)
+    raced(world, "spare")
+    refuse_all(world)
+    assert raced(world, "last")[-1] == "tflm/reference"
+    for choice in ("all", "tflm"):
+        world = with_tflm("reference", sits_out=real_tflm.describe().sits_out)
+        assert "tflm/reference" in raced(world, compiler=choice)
 
 
 @pytest.mark.parametrize("first", [False, True])

@@ -12,6 +12,7 @@ from tinymlaas.contract.compiler import (
     CompilerDescription,
     CompileTask,
     OperatorSupport,
+    SitsOut,
     Support,
     Unlinked,
 )
@@ -52,6 +53,7 @@ CFLAGS = (
 )
 # What TFLM's Makefile adds for OPTIMIZED_KERNEL_DIR=cmsis_nn.
 ARM_CFLAGS = (*CFLAGS, "-DCMSIS_NN", "-DKERNELS_OPTIMIZED_FOR_SPEED")
+_SITS_OUT = (SitsOut(why="its interpreter is slower and larger, and takes minutes to build"),)
 _NO_TREE = f"no source tree: set {source_tree.VARIABLE}"
 _NO_ARM = f"no CMSIS-NN for it: set {arm_tree.ROOT_VARIABLE}"
 _HOSTED = f"a module for the host needs a TFLM source tree: name one in {source_tree.VARIABLE}"
@@ -92,6 +94,7 @@ def describe() -> CompilerDescription:
         ),
         kernels=(TFLM_ARM, TFLM_REFERENCE) if tree else (TFLM_SOURCE,),
         unavailable=unavailable,
+        sits_out=_SITS_OUT if tree else None,
     )
 
 
