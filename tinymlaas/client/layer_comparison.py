@@ -6,6 +6,7 @@ from pathlib import Path
 
 from tinymlaas.client.module_rebuild import job_again, maker
 from tinymlaas.client.modules import CheckedModule
+from tinymlaas.contract.compiler_names import NATIVE
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.progress import Progress
 from tinymlaas.models.tflite import tflm_host
@@ -39,9 +40,9 @@ def layers(checked: CheckedModule, model: Path | None, progress: Progress) -> Pr
     registry = discover(settings.compilers)
     compiler = registry.get(maker(archive)[0])
     if not can_probe(compiler):
-        able = sorted(name for name, each in registry.compilers.items() if can_probe(each))
         raise UsageError(
-            f"{archive.manifest.compiler.name} cannot show its layers; these can: {', '.join(able)}"
+            f"{archive.manifest.compiler.name} made this module and cannot show its layers: "
+            f"compile the model again with --compiler {NATIVE}, and verify that module"
         )
     signer, cache = UserSigner(settings), settings.toolchain_cache
     bench = Workbench(registry, MemoryStore(), signer, cache, progress)

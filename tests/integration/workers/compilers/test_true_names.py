@@ -83,11 +83,12 @@ def test_tvm_and_native_both_race_for_the_digits(cli: Cli) -> None:
     assert verified >= {"native", "tvm"}
     (line,) = (note for note in ran.json["notes"] if note.startswith("did not race: "))
     assert "cmsis-nn" in line
-    used, bill, _ = records(
-        cli, cli("compile", FLOAT, "--board", BOARD, "--compiler", "tvm/alone", "--json")
-    )
+    alone = cli("compile", FLOAT, "--board", BOARD, "--compiler", "tvm/alone", "--json")
+    used, bill, _ = records(cli, alone)
     assert used["name"] == "tvm"
     assert used["version"] == bill["tvm"] == metadata.version("apache-tvm")
+    refused = cli("verify", alone.json["module"], "--layers")
+    assert (refused.status, "again with --compiler native" in refused.err) == (2, True)
 
 
 def test_a_module_of_ours_with_layers_of_tvms_names_both(cli: Cli, tmp_path: Path) -> None:
