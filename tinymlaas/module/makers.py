@@ -12,6 +12,8 @@ from tinymlaas.module.sbom import SBOM_PATH
 
 UNKNOWN = "unknown"
 _ANY_TREE = re.compile(r"7\.0\+tree\.\w+")  # what every tree of CMSIS-NN used to be called
+# Our compiler plans the memory of their modules, and may supply kernels.
+_WITH_OURS = ("cmsis-nn", "ethos-u", "gpu", "tvm")
 _TVM_LAYER = re.compile(rb"void k\d+_\w*\(")
 
 
@@ -33,18 +35,20 @@ def makers(archive: Archive) -> tuple[tuple[Maker, ...], str]:
     paths = (f"src/{archive.manifest.name}_model.c", "src/model.c")
     source = b"".join(archive.members.get(path, b"") for path in paths)
     as_object = used.name == "tvm" and not source  # TVM made these whole
+    ours = Maker(name=NATIVE, version=_in_bill(archive, "tinymlaas"))
     if STAND_INS.get(used.name) == kernels and not as_object:
-        ours = Maker(name=NATIVE, version=_in_bill(archive, "tinymlaas"))
         if used.name == "tvm" and _TVM_LAYER.search(source):
             return (ours, Maker(name="tvm", version=used.version)), recorded
         return (ours,), f"{recorded}, but none of its code is in it"
     if used.name == "cmsis-nn" and _ANY_TREE.fullmatch(used.version):
-        return (Maker(name=used.name, version=UNKNOWN),), f"{recorded}, as every release was"
+        return (Maker(name=used.name, version=UNKNOWN), ours), f"{recorded}, as every release was"
     found = [Maker(name=used.name, version=used.version)]
     if version:
         found.append(Maker(name=kernels, version=version))
     if used.name == "gpu":
         found.append(Maker(name="tvm", version=_in_bill(archive, "apache-tvm")))
+    if used.name in _WITH_OURS:
+        found.append(ours)
     return tuple(found), ""
 
 

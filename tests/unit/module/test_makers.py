@@ -23,6 +23,7 @@ RECORDS = {
     "old_arm": ("cmsis-nn", "7.0+tree.0123456789ab", "arm", OURS),
     "ours": ("native", "0.2.0", "portable", OURS),
     "mixed": ("native", "0.2.0", "tvm 0.28.0", TVMS),
+    "alone": ("tvm", "0.28.0", "alone", TVMS),
     "arm": ("cmsis-nn", "7.0.0+tree.0123456789ab", "arm", OURS),
     "both": (
         "tflm",
@@ -54,11 +55,11 @@ def store(request: pytest.FixtureRequest) -> MemoryStore:
 @pytest.mark.parametrize(
     ("compiler", "version", "found"),
     [
-        ("native", "", "mixed old_float old_mixed old_ours ours"),
-        ("native", "<0.2", "old_float old_mixed old_ours"),
+        ("native", "", "alone arm mixed old_arm old_float old_mixed old_object old_ours ours"),
+        ("native", "<0.2", "alone arm old_arm old_float old_mixed old_object old_ours"),
         ("native/portable", "", "old_float old_ours ours"),
         ("native/tvm", "", "mixed old_mixed"),
-        ("tvm", "0.28", "mixed"),
+        ("tvm", "0.28", "alone mixed"),
         ("tvm", "0.27", "old_float old_mixed old_object"),
         ("tflm/cmsis-nn", "", "both"),
         ("cmsis-nn", "<7", "both old_arm"),
@@ -78,7 +79,7 @@ def test_it_says_what_an_older_record_gets_wrong(store: MemoryStore) -> None:
     none = "recorded as tvm 0.27.0.post1, but none of its code is in it"
     assert said["old_float"] == (["native unknown"], none)
     assert said["old_mixed"][0] == ["native unknown", "tvm 0.27.0.post1"]
-    assert said["old_arm"][0] == ["cmsis-nn unknown"]
+    assert said["old_arm"][0] == ["cmsis-nn unknown", "native unknown"]
     assert said["mixed"] == (["native 0.2.0", "tvm 0.28.0"], "")
 
 
@@ -88,6 +89,7 @@ def test_it_says_what_an_older_record_gets_wrong(store: MemoryStore) -> None:
         ("old_float", "native/portable"),
         ("old_mixed", "native/tvm"),
         ("old_object", "tvm/generated"),
+        ("alone", "tvm/alone"),
         ("old_tflm", "tflm/source"),
         ("both", "tflm/cmsis-nn"),
     ],

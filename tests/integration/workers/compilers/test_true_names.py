@@ -87,6 +87,8 @@ def test_tvm_and_native_both_race_for_the_digits(cli: Cli) -> None:
     used, bill, _ = records(cli, alone)
     assert used["name"] == "tvm"
     assert used["version"] == bill["tvm"] == metadata.version("apache-tvm")
+    found = cli("affected", "--compiler", "native", "--version", __version__).out
+    assert f"tvm {used['version']} with native {__version__} " in found
     refused = cli("verify", alone.json["module"], "--layers")
     assert (refused.status, "again with --compiler native" in refused.err) == (2, True)
 
