@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.unit.module import modules
-from tinymlaas.client.audit.affected import search
+from tinymlaas.client.audit.affected import search, versions
 from tinymlaas.client.module_rebuild import maker
 from tinymlaas.contract.digest import sha256
 from tinymlaas.module.archive import read_archive
@@ -96,3 +96,14 @@ def test_it_says_what_an_older_record_gets_wrong(store: MemoryStore) -> None:
 )
 def test_a_module_is_rebuilt_by_who_made_it(name: str, today: str) -> None:
     assert "/".join(maker(read_archive(module(name)))) == today
+
+
+@pytest.mark.parametrize(
+    ("wanted", "found"),
+    [
+        *((each, True) for each in ("6.0", "7.0", "8", ">6.0.0", ">7,<7.0.1", "~=7.1", "<7")),
+        *((each, False) for each in ("5", "<6", ">=4,<=5.0.0", "7.0.0+tree.ba9876543210")),
+    ],
+)
+def test_a_commit_after_a_release_may_be_any_later_one(wanted: str, found: bool) -> None:
+    assert versions(wanted)("6.0.0+later.tree.0123456789ab") == found

@@ -19,6 +19,7 @@ from tinymlaas.storage.keys import Key
 from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound, ObjectStore
 
 _READERS = 8
+_LATER = re.compile(r"(\d+(?:\.\d+)*)\+later\b")
 
 
 class Module(Model):
@@ -59,7 +60,8 @@ class Affected(Model):
 def versions(text: str) -> Callable[[str], bool]:
     """Return the test for a range as pip writes it; ``0.27`` stands for all its releases.
 
-    A version that cannot be compared is in every range: better a module too many.
+    A version that cannot be compared is in every range: better a module too many. For the same
+    reason ``6.0.0+later`` may be that release or any later one.
 
     Raises:
         UsageError: `text` is no range.
@@ -87,7 +89,17 @@ def versions(text: str) -> Callable[[str], bool]:
             for each in specifiers
         )
 
-    return within
+    # If a range holds a later version, it holds one of its bounds or what follows right after it.
+    bounds = [Version(each) for each in re.findall(r"\d+(?:\.\d+)*", wanted) if "+" not in wanted]
+    edges = [edge for each in bounds for edge in (each, Version(f"{each}.0.0.0.1"))]
+
+    def may_be_within(version: str) -> bool:
+        later = _LATER.match(version)
+        return within(version) or (
+            later is not None and any(e >= Version(later[1]) and within(str(e)) for e in edges)
+        )
+
+    return may_be_within
 
 
 def search(store: ObjectStore, where: str, compiler: str, version: str, build: str) -> Affected:
