@@ -72,7 +72,7 @@ def discover(folders: Iterable[Path] = ()) -> Registry:
             compilers.pop(found.name, None)
             unavailable.pop(found.name, None)
         elif found.name in {*compilers, *unavailable}:
-            raise UsageError(f"{folder}: a compiler called '{found.name}' already exists")
+            raise _taken(folder, found.name)
         try:
             found.describe()
         except CompilerCrashed as error:
@@ -80,6 +80,13 @@ def discover(folders: Iterable[Path] = ()) -> Registry:
         else:
             compilers[found.name] = found
     return Registry(compilers, unavailable)
+
+
+def _taken(folder: Path, name: str) -> UsageError:
+    return UsageError(
+        f"{folder}: a compiler called '{name}' already exists; give yours another name, in its "
+        "compiler.toml and in its answers"
+    )
 
 
 def trees_of(compiler: Compiler) -> tuple[TreeUse, ...]:
@@ -132,8 +139,15 @@ def of_pool(pool: str, folders: Sequence[Path] = ()) -> dict[str, Compiler]:
     """Return the compilers that a pool runs: its own, and ours if it may stand in for that pool.
 
     Raises:
-        UsageError: see `one`.
+        UsageError: see `one`; or ours would run in place of a user's compiler of the same name.
     """
+    for folder in folders if pool == NATIVE else ():
+        try:
+            name = external_compiler.load(folder.resolve()).name
+        except UsageError:  # it is for another pool, whose workers say what is wrong
+            continue
+        if name == NATIVE:
+            raise _taken(folder, name)
     return {name: one(name, folders) for name in (pool, *[NATIVE] * (pool in STAND_INS))}
 
 

@@ -48,5 +48,8 @@ def build(
         (s.origin, ours[c.function]) for _, s, c in live if c.function in ours
     )
     if not any(code.external for _, _, code in live):
-        raise UnsupportedModel("CMSIS-NN would compute none of its layers: use --compiler native")
+        raise UnsupportedModel(
+            "CMSIS-NN would compute none of its layers: use --compiler native, or --compiler "
+            "cmsis-nn, which tries both"
+        )
     return built, notes

@@ -15,7 +15,7 @@ from tinymlaas.contract.errors import CompilerCrashed, UnsupportedModel, UsageEr
 from tinymlaas.contract.model import ModelFormat
 from tinymlaas.workers.compilers import external_compiler
 from tinymlaas.workers.compilers.interface import Output
-from tinymlaas.workers.compilers.registry import discover
+from tinymlaas.workers.compilers.registry import discover, of_pool
 
 GOOD = {
     "compiler": "bad",
@@ -210,6 +210,14 @@ def test_a_taken_name_is_refused(tmp_path: Path) -> None:
     (tmp_path / "compiler.toml").write_text('name = "tvm"\nversion = "1"\ncommand = ["a"]')
     with pytest.raises(UsageError, match="already exists"):
         discover([tmp_path])
+
+
+def test_a_plugin_called_native_is_told_what_to_do(tmp_path: Path) -> None:
+    (tmp_path / "compiler.toml").write_text('name = "native"\nversion = "1"\ncommand = ["a"]')
+    with pytest.raises(UsageError, match="give yours another name"):
+        discover([tmp_path])
+    with pytest.raises(UsageError, match="give yours another name"):
+        of_pool("native", [tmp_path / "missing", tmp_path])
 
 
 def test_a_compiler_that_cannot_describe_itself_is_listed_as_unavailable(tmp_path: Path) -> None:

@@ -271,7 +271,7 @@ def test_no_module_has_the_name_without_arms_code(
     model = Model()
     source = model.input(T((1, 4), *KIND))
     model.outputs.append(model.op("TANH", (source,), T((1, 4), "int8", 1 / 128, 0)))
-    with pytest.raises(UnsupportedModel, match="would compute none of its layers"):
+    with pytest.raises(UnsupportedModel, match="none of its layers: use --compiler native"):
         build(model.to_bytes(), "net_run", HOST, Switches(), ArmTree(tree))
     monkeypatch.delenv(ROOT_VARIABLE, raising=False)
     path = task_of(network().to_bytes(), tmp_path / "in", kernels="arm")
