@@ -232,7 +232,7 @@ components:
               - {pool: cmsis-nn, workers: 1, busy: 0, sent: 0, waiting: 0}
               - {pool: prepare, workers: 1, busy: 0, sent: 0, waiting: 0, seconds: 1.073474222997902}
               - {pool: tflm, workers: 1, busy: 0, sent: 0, waiting: 0}
-              - {pool: tvm, workers: 1, busy: 0, sent: 0, waiting: 0, seconds: 2.6870611623963923}
+              - {pool: native, workers: 1, busy: 0, sent: 0, waiting: 0, seconds: 2.6870611623963923}
     job-ended:
       name: tinymlaas.job.result.v1
       payload: {$ref: tinymlaas/contract/schemas/event-job-ended.schema.json}
@@ -262,8 +262,8 @@ components:
             source: tinymlaas/scheduler
             type: tinymlaas.job.state.v1
             time: '2026-11-21T17:00:00.989399Z'
-            data: {tenant: default, job_id: 45ba09d125d04a7b8ff4f8630085ff3f, state: compiling, pool: tvm,
-              candidate: tvm flash, stage: linking for the board, percent: 60, line: linking for the board,
+            data: {tenant: default, job_id: 45ba09d125d04a7b8ff4f8630085ff3f, state: compiling, pool: native,
+              candidate: native/portable flash, stage: linking for the board, percent: 60, line: linking for the board,
               candidates_done: 1, candidates_total: 2}
     rollout-state:
       name: tinymlaas.rollout.state.v1
@@ -294,7 +294,7 @@ components:
             data:
               task_id: aa5fb891705a8c09347743f4dc8e6c5d
               action: 6a70b7291af6ec395a2c237b11c1d413f833c0c1d2d01a52a6aeeb4069df6e2d
-              pool: tvm
+              pool: native
               service: 47148276b80bd4cb7b81b6db5364b4ec7f552df682113d0e75daa3d0003c7fe6
               seconds: 1500.0
               work:
@@ -343,10 +343,10 @@ components:
                       estimated_flash_bytes: 11368
                       estimated_ram_bytes: 2816
                     target: {core: cortex-m4}
-                  compiler: tvm
+                  compiler: native
                   source_digest: 99eb3ad04593960f03423bbab32f0afd72049bf2e52bebeda1489c2d97654741
                   static_digest: 99eb3ad04593960f03423bbab32f0afd72049bf2e52bebeda1489c2d97654741
-                version: 0.27.0.post1
+                version: 0.2.0
                 build: a0633637b42739cb
     task-killed:
       name: tinymlaas.pool.kill.v1
@@ -364,10 +364,10 @@ components:
       examples:
         - payload:
             specversion: '1.0'
-            id: rollcall-tvm
+            id: rollcall-native
             source: tinymlaas/scheduler
             type: tinymlaas.pool.rollcall.v1
-            data: {pool: tvm}
+            data: {pool: native}
     task-ended:
       name: tinymlaas.pool.outcome.v1
       payload: {$ref: tinymlaas/contract/schemas/event-task-ended.schema.json}
@@ -375,10 +375,10 @@ components:
         - payload:
             specversion: '1.0'
             id: af9cb6568694b18d5dcb34f6463d23c6-end
-            source: tinymlaas/workers/tvm@build-1-4711-08f94c1f
+            source: tinymlaas/workers/native@build-1-4711-08f94c1f
             type: tinymlaas.pool.outcome.v1
             data: {task_id: af9cb6568694b18d5dcb34f6463d23c6, action: 1ddbb0f5283814dbcc99641481031c6794cb3643925b7a2f8960e4269f2cd543,
-              pool: tvm, worker: tvm@build-1-4711-08f94c1f, status: done}
+              pool: native, worker: native@build-1-4711-08f94c1f, status: done}
     task-progress:
       name: tinymlaas.pool.progress.v1
       payload: {$ref: tinymlaas/contract/schemas/event-task-progress.schema.json}
@@ -386,10 +386,10 @@ components:
         - payload:
             specversion: '1.0'
             id: af9cb6568694b18d5dcb34f6463d23c6-7
-            source: tinymlaas/workers/tvm@build-1-4711-08f94c1f
+            source: tinymlaas/workers/native@build-1-4711-08f94c1f
             type: tinymlaas.pool.progress.v1
             data: {task_id: af9cb6568694b18d5dcb34f6463d23c6, action: 1ddbb0f5283814dbcc99641481031c6794cb3643925b7a2f8960e4269f2cd543,
-              pool: tvm, worker: tvm@build-1-4711-08f94c1f, attempt: 1, stage: linking for the board,
+              pool: native, worker: native@build-1-4711-08f94c1f, attempt: 1, stage: linking for the board,
               percent: 60, line: linking for the board, tail: 'linking for the board
 
                 '}

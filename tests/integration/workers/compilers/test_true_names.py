@@ -21,13 +21,14 @@ FLOAT, INT8 = DIGITS / "digits.onnx", DIGITS / "digits_int8.tflite"
 TABLE = BUILT_IN | FOR_ACCELERATORS
 _BOARDS = {"ethos-u": "corstone-300-u55-128", "gpu": "gpu"}
 _NEED_A_TREE = ("cmsis-nn",)
+_BROKEN = "it is not really here"
 
 
 def without(package: str, folder: Path) -> dict[str, str]:
     """Return the variables under which `package` seems installed, but cannot be imported."""
     top = folder / "broken" / package.partition(".")[0]
     top.mkdir(parents=True)
-    (top / "__init__.py").write_text("raise ImportError('it is not really here')\n")
+    (top / "__init__.py").write_text(f"raise ImportError({_BROKEN!r})\n")
     (about := top.parent / "broken-1.dist-info").mkdir()  # the sandbox shows what pip has installed
     (about / "METADATA").write_text("Name: broken\nVersion: 1\n")
     (about / "RECORD").write_text(f"{top.name}/__init__.py,,\n")
@@ -67,7 +68,12 @@ def test_without_the_vendors_code_no_module_has_its_name(name: str, cli: Cli, tm
     ran = cli("compile", model, *asked, **hidden)
     assert name not in made_by(ran)
     if name not in ("tvm", "cmsis-nn"):
-        assert ran.status != 0 or "native" in made_by(ran)
+        if name == "tflm":  # without a tree, ours serves this order
+            assert "native" in made_by(ran) or _BROKEN in ran.out + ran.err
+        else:
+            assert (ran.status != 0, _BROKEN in ran.out + ran.err) == (True, True), (
+                ran.out + ran.err
+            )
         return
     used, bill, provenance = records(cli, ran)  # these were our compiler's names
     assert (used["name"], used["version"], bill["native"]) == ("native", __version__, __version__)
