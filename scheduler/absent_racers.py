@@ -35,9 +35,8 @@ def leave_out(plan: Plan, pools: KnownPools) -> None:
     table = plan.table
     plan.table = []
     for row in table:
-        if row.need is None:
-            absence = _not_installed(row, compilers)
-        elif absence := _sits_out(row, compilers, plan):
+        absence = _not_installed(row, compilers) or _sits_out(row, compilers, plan)
+        if absence is not None and row.need is not None:
             plan.reserve.append(row)
         if absence is None:
             plan.table.append(row)
@@ -76,11 +75,13 @@ def _not_installed(
 def _sits_out(
     row: CandidateRow, compilers: dict[str, CompilerDescription], plan: Plan
 ) -> tuple[str, str] | None:
-    if row.need is None or plan.order.compiler != AUTO:
+    """Apply a compiler's rules, also to its refusal: that would only hide the racers' reasons."""
+    order, made_by = plan.order, candidate_of(row.need) if row.need else row.report
+    about = compilers.get(made_by.compiler) if made_by else None
+    if about is None or row.summary is None or order.compiler != AUTO:
         return None
-    job, order = candidate_of(row.need), plan.order
-    about, objectives = compilers[job.compiler], [*order.race.of(order.objective)]
-    rule = next((r for r in about.sits_out or () if r.holds(job.task.summary, objectives)), None)
+    objectives = [*order.race.of(order.objective)]
+    rule = next((r for r in about.sits_out or () if r.holds(row.summary, objectives)), None)
     return None if rule is None else (about.name, rule.why)
 
 
