@@ -26,7 +26,15 @@ from tinymlaas.contract.fleet import (
     ImportedKeys,
 )
 from tinymlaas.contract.patterns import DEVICE, IDENTITY, LABEL_NAME
-from tinymlaas.storage.fleet_store import ENROLLED, LABEL, ONLINE, RUNS, Entry, FleetStore
+from tinymlaas.storage.fleet_store import (
+    ENROLLED,
+    IDENTIFIED,
+    LABEL,
+    ONLINE,
+    RUNS,
+    Entry,
+    FleetStore,
+)
 from tinymlaas.storage.paged_document import place
 from tinymlaas.targets.reported import facts_of
 
@@ -177,7 +185,7 @@ class Devices:
         Raises:
             UsageError: a name or label is malformed.
         """
-        self._enrol(_alike(names, labels), lambda _, old: old, {})
+        self._enrol(_alike(names, labels), lambda _, old: old, None)
 
     def remove(self, names: Sequence[str]) -> None:
         """Forget devices with their keys and labels; their sessions end. Raises UnknownDevice."""
@@ -232,11 +240,14 @@ class Devices:
         self,
         labels: Mapping[str, Mapping[str, str]],
         key_of: Callable[[str, str], str],
-        identities: Mapping[str, str],
+        identities: Mapping[str, str] | None,
     ) -> dict[str, Enrolled]:
-        """Set the `labels` of each device, and the key that `key_of` makes of its present one."""
+        """Set the `labels` of each device, and the key that `key_of` makes of its present one.
+
+        `identities` is None if no device gets a key.
+        """
         given = {name: _checked(name, each) for name, each in labels.items()}
-        if identities:
+        if identities is not None:
             self._check_identities({name: identities.get(name) for name in given})
 
         def change(old: dict[str, Entry], tags: Mapping[str, int]) -> dict[str, Entry]:
@@ -249,7 +260,8 @@ class Devices:
                     raise UsageError(f"{name} would have more than {MOST_LABELS} labels")
                 if (count := count + (entry.enrolled is None)) > MOST_DEVICES:
                     raise UsageError(f"a tenant has at most {MOST_DEVICES:,} devices")
-                key, identity = key_of(name, before.key), identities.get(name, before.identity)
+                key = key_of(name, before.key)
+                identity = (identities or {}).get(name, before.identity)
                 identity *= identity != name
                 enrolled = before.model_copy(
                     update={"key": key, "labels": kept, "identity": identity}
@@ -262,7 +274,10 @@ class Devices:
 
     def _check_identities(self, new: Mapping[str, str | None]) -> None:
         """Refuse an identity that two devices would have; None keeps a device's present one."""
-        rows = self._store.enrolled.rows(self._store.enrolled.current(), None)
+        version = self._store.enrolled.current()
+        if not (any(new.values()) or (version and version.tags.get(IDENTIFIED))):
+            return  # names cannot clash, so a large fleet need not be read
+        rows = self._store.enrolled.rows(version, None)
         every = {n: row.enrolled.identity for n, row in rows if row.enrolled and row.enrolled.key}
         for name, identity in new.items():
             if identity and not re.fullmatch(IDENTITY, identity):
@@ -272,7 +287,10 @@ class Devices:
         for name, identity in every.items():
             other = owners.setdefault(identity or name, name)
             if other != name and (name in new or other in new):
-                raise UsageError(f"{other} and {name} would have the same PSK identity")
+                raise UsageError(
+                    f"{other} and {name} would have the same PSK identity: give one of them "
+                    "another with --identity"
+                )
 
 
 def _derived(seed: bytes, name: str) -> str:

@@ -66,8 +66,13 @@ def test_an_identity_is_added_imported_and_refused_twice(store: FleetStore, url:
     with pytest.raises(Rejection, match="same PSK identity"):
         fleet.add(["c"], identity="id 2")
     fleet.add(["a"])
+    fleet.add(["d"], identity="e")
+    with pytest.raises(Rejection, match="d and e would have the same PSK identity"):
+        fleet.add(["e"])
+    with pytest.raises(Rejection, match="d and e would have the same PSK identity"):
+        fleet.import_keys({"e": Enrolled(key="33" * 16)})
     identities = {name: each.identity for name, each in store.enrolment().devices.items()}
-    assert identities == {"a": "id 1", "b": "id 2"}
+    assert identities == {"a": "id 1", "b": "id 2", "d": "e"}
 
 
 def test_a_firmware_is_started_read_in_pages_and_deleted(store: FleetStore, url: str) -> None:
