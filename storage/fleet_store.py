@@ -31,6 +31,7 @@ _ENROLMENT, _ROLLOUTS = "inbox/enrolment/", "inbox/rollouts/"
 
 # The tags by which devices are counted; the last two are followed by a name.
 ENROLLED, ONLINE, LABEL, RUNS = "enrolled", "online", "label ", "runs "
+IDENTIFIED = "identified"  # by a PSK identity that is not their name
 
 
 @dataclass(frozen=True)
@@ -64,7 +65,10 @@ def _enrolment(_: Enrolment, entries: dict[str, Entry]) -> Enrolment:
 
 
 def _entry_tags(entry: Entry) -> list[str]:
-    return [ENROLLED, *(LABEL + name for name in entry.enrolled.labels)] if entry.enrolled else []
+    if entry.enrolled is None:
+        return []
+    labels = (LABEL + name for name in entry.enrolled.labels)
+    return [ENROLLED, *labels, *[IDENTIFIED] * bool(entry.enrolled.identity)]
 
 
 def _device_tags(device: DeviceStatus) -> Iterator[str]:

@@ -40,6 +40,7 @@ _WITNESSES = 10  # beside so many devices that run it, one silent device says no
 _RETRY_SECONDS, _LONGEST_RETRY_SECONDS = 60.0, 86_400.0  # four times as long after each try
 _FIELD_SECONDS, _FIELD_DEVICES_A_SECOND, _FIELD_VERSIONS = 2.0, 100, 4
 _DAMAGED = "its slot was damaged, so it gets the module again"
+_REFUSED = "none of its devices can take it"
 _CERTAIN = (Signal.ERRORS, Signal.CRASHES)  # the others may be intended, or the world's doing
 
 Held = tuple[Hold, str] | None
@@ -66,7 +67,8 @@ class Rollout:
     """The rollout of one module or firmware. `changed` is set whenever its status changes.
 
     `observe` is called with the step at which a device's update or rollback has ended. Firmwares
-    have no order of their own, so the rollout of one leaves devices to the `later` ones.
+    have no order of their own, so the rollout of one leaves devices to the `later` ones. The caller
+    keeps in `seen` when the `watched` devices were last heard from.
     """
 
     def __init__(
@@ -78,6 +80,7 @@ class Rollout:
         """Start, or continue from the status `before`."""
         self.order, self.changed, self._observe = order, True, observe
         self.later: Sequence[RolloutOrder] = ()
+        self.seen: dict[str, float] = {}
         before = before or RolloutStatus(rollout_id="", model="", version=0)
         self.state, self.going_back, self.commands = (
             before.state,
@@ -111,7 +114,8 @@ class Rollout:
     @property
     def watched(self) -> set[str]:
         """The devices whose reports it is waiting for."""
-        soaking = self._hold in (Hold.SOAK, Hold.APPROVAL) and not self.order.firmware
+        soaking = self._hold in (Hold.SOAK, Hold.DEVICES, Hold.APPROVAL) and self._gates.soak_ends
+        soaking = soaking or (self._hold is Hold.APPROVAL and not self.order.firmware)
         trying = self._roster.on_trial | self._roster.unconfirmed
         return (trying | self._at[Step.DONE] if soaking else trying) - self._away
 
@@ -191,6 +195,8 @@ class Rollout:
         self._needing.pop(name, None)
         self._having.pop(name, None)
         self._blocked.discard(name)
+        if name in self.progress:
+            self.seen[name] = device.seen
         known = self.progress.get(name)
         if known is None or known.former is None or not self._see_started(device, known, now):
             self._see_lacking(device, now)
@@ -285,6 +291,8 @@ class Rollout:
         elif self._hold is Hold.APPROVAL:
             self._note(approved=True)
         elif self._hold is Hold.DEVICES:
+            if self._silence(now) and not self._doubt():
+                self._note(approved=True)
             for name in list(self._roster.unconfirmed):
                 self._roster.amend(name, activated=False)
         self._resting = dict.fromkeys(self._resting, now)
@@ -340,6 +348,13 @@ class Rollout:
                 )
         return None
 
+    def allows(self, name: str, *, activation: bool = False) -> bool:
+        """Return whether a device's update may go on. After a stop, only results are awaited."""
+        known = self.progress.get(name)
+        if known is None or self.going_back:
+            return False
+        return not self._has_stopped() or (known.activated and not activation)
+
     def claims(self, name: str) -> bool:
         """Return whether this rollout is updating a device, or is going to."""
         ready = name in self._needing and name in self._at[Step.WAITING]
@@ -361,6 +376,8 @@ class Rollout:
         if self.state in (State.RUNNING, State.DONE):
             self._end_rests(now)
             return self._widen(now, free)
+        for name in [name for name in self.under_way if not self.allows(name)]:
+            self.postpone(name, now)
         return []
 
     def _has_stopped(self) -> bool:
@@ -484,6 +501,20 @@ class Rollout:
             return None
         return Hold.DEVICES, f"{silent:,} of {started:,} devices have not confirmed it"
 
+    def _silence(self, now: float) -> Held:
+        """Wait if too few of the last group were heard from in the second half of its soak."""
+        gates, done = self._gates, self._at[Step.DONE]
+        if not 0 < gates.soak_ends <= now or gates.approved:
+            return None
+        earlier = self._sizes()[gates.cleared - 1] if gates.cleared else 0
+        group = heapq.nlargest(len(done) - earlier, done, key=lambda at: self.progress[at].since)
+        middle = gates.soak_ends - self.order.soak / 2
+        heard = sum(self.seen.get(name, 0) >= middle for name in set(group) - self._away)
+        if heard >= self.order.done_at * len(group) - 1e-9:
+            return None
+        silent = f"{len(group) - heard:,} of {len(group):,} updated devices are silent"
+        return Hold.DEVICES, f"{silent}: 'rollout resume' goes on without hearing from them"
+
     def _gate(self, groups: int, now: float, *, last: bool = False) -> Held:
         """Return what the end of so many groups still waits for, or let the rollout through."""
         if self.order.soak and not self._gates.soak_ends:
@@ -494,6 +525,8 @@ class Rollout:
             self._judge_field(now)
         if self._has_stopped():
             return None
+        if silence := self._silence(now):
+            return silence
         if self.order.approve and not last and not self._gates.approved:
             return Hold.APPROVAL, "the next group needs approval"
         self._note(cleared=groups, soak_ends=0.0, approved=False)
@@ -504,11 +537,12 @@ class Rollout:
         done, failed = len(self._at[Step.DONE]), len(self._at[Step.FAILED])
         waiting = len(self._at[Step.WAITING])
         able = waiting - len(self._blocked & self._at[Step.WAITING])
-        if failed and not done and not able:
-            self._fail(f"{failed:,} of {failed:,} devices failed", now)
-            return None
-        if waiting and not done and not able:
-            return Hold.DEVICES, "none of its devices can take it"
+        if (failed or waiting) and not done and not able:
+            if failed and not self._roster.excluded:
+                self._fail(f"{failed:,} of {failed:,} devices failed", now)
+            elif self._recent(self._at[Step.FAILED]):
+                self._fail(_REFUSED, now, certain=False)
+            return None if self._has_stopped() else (Hold.DEVICES, _REFUSED)
         if (able and not done) or not self._is_enough(min(sizes[-1], done + able)):
             away = Hold.DEVICES, f"{able:,} of {done + able:,} devices cannot be reached"
             return self._doubt() or away

@@ -33,7 +33,7 @@ from tinymlaas.devices import facts, field
 from tinymlaas.devices.directory import Directory
 from tinymlaas.devices.dtls import SecurePort
 from tinymlaas.devices.firmware_update import FirmwareUpdate
-from tinymlaas.devices.lwm2m import Server
+from tinymlaas.devices.lwm2m import NoAnswer, Server
 from tinymlaas.devices.packages import Package, Packages
 from tinymlaas.devices.refusals import Refusals
 from tinymlaas.devices.registry import Device, Registry
@@ -248,11 +248,19 @@ class Service:
         for rollout in rollouts:
             pause = min(rollout.order.soak / _POLLS_A_SOAK or _POLL_SECONDS, _LONGEST_POLL_SECONDS)
             watched = rollout.watched & devices.keys()
+            rollout.seen.update((name, devices[name].seen) for name in watched)
             due = due | {name for name in watched if now - devices[name].asked > pause}
         free = (devices[name] for name in due - self._updates.keys() - self._readers.keys())
         awake = (device for device in free if device.awake)
         for device in heapq.nsmallest(_POLLS_AT_ONCE, awake, key=lambda device: device.asked):
-            _spawn(self._readers, device.facts.name, self._read(device))
+            _spawn(self._readers, device.facts.name, self._ask(device))
+
+    async def _ask(self, device: Device) -> None:
+        seen = device.seen
+        await self._read(device)
+        if device.seen == seen and not device.has(facts.MODULE):  # there was nothing to read
+            with contextlib.suppress(NoAnswer):
+                await facts.read(self.server, device, facts.DEVICE)
 
     async def _read_inbox(self) -> None:
         inbox = await asyncio.to_thread(self._store.inbox)
@@ -381,8 +389,8 @@ class Service:
         order, name = rollout.order, device.facts.name
 
         def heard(activated: bool = False) -> None:
-            withdrawn = rollout.going_back and progress.step is Step.UPDATING
-            if withdrawn or name not in rollout.progress:
+            returning = progress.step is Step.RETURNING and name in rollout.progress
+            if not (returning or rollout.allows(name, activation=activated)):
                 raise _Postponed
             rollout.heard(name, time.time(), activated=activated)
 

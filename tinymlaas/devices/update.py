@@ -67,6 +67,7 @@ class Update:
     """Work on one device for the module with `version`.
 
     `progress` is called when it advances, and `activating` before the device is told to run it.
+    Either may raise, to end the update there.
     """
 
     server: Server
@@ -212,6 +213,7 @@ class Update:
         sent(package)
         await self._await_state(facts.DELIVERED, (facts.DOWNLOAD_STARTED, facts.DOWNLOADED))
         change = self.change_interface and device.has(facts.MODULE)
+        self.progress()  # the last chance to stop a device that activates what it installs
         await server.execute(device, _INSTALL, _CHANGE_INTERFACE * change)
         active = await self._await_state(facts.INSTALLED, (facts.DELIVERED,))
         self.activating()

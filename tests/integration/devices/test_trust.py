@@ -92,6 +92,48 @@ def test_a_server_that_is_killed_before_the_activation(
 
 
 @pytest.mark.slow
+def test_a_canary_that_falls_silent_in_its_soak_holds_the_others(
+    site: Site, simulator: Path, net: Image
+) -> None:
+    muted = False
+    line = relay(Line(site.port), lambda _: not muted)
+    with line as port, site.devices(simulator, 1, port=port):
+        rollout = site.start(images.signed(net, site.signer), groups=GROUPS, soak=12)
+        site.until(lambda: site.fleet.status(rollout).devices.done)
+        muted = True
+        with site.devices(simulator, 1, first=2):
+            site.until(lambda: "are silent" in site.fleet.status(rollout).detail.why)
+            assert site.fleet.status(rollout).devices == DeviceCounts(done=1, waiting=1)
+            site.fleet.steer(rollout, "resume", site.patience)
+            site.until(lambda: site.fleet.status(rollout).state == "done")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("firmware", [False, True])
+def test_a_stop_ends_an_update_before_its_activation(
+    site: Site, simulator: Path, net: Image, firmware: bool
+) -> None:
+    blocks, held = [], True
+
+    def passes(data: bytes) -> bool:
+        block = Message.decode(data).opt.block1
+        blocks.extend([block] if block else [])
+        return block is None or not held
+
+    with relay(Line(site.port), passes) as port, site.devices(simulator, 1, port=port):
+        if firmware:
+            rollout = site.fleet.start_firmware(bytes(range(256)) * 9, RolloutPlan()).rollout_id
+        else:
+            rollout = site.start(images.signed(net, site.signer))
+        site.until(lambda: blocks)
+        site.fleet.steer(rollout, "stop", site.patience)
+        held = False
+        assert site.end(rollout).devices == DeviceCounts(waiting=1)
+        site.fleet.steer(rollout, "resume", site.patience)
+        assert site.end(rollout).devices == DeviceCounts(done=1)
+
+
+@pytest.mark.slow
 def test_the_operator_approves_sees_counters_and_deletes(
     site: Site, simulator: Path, net: Image, cli: Command
 ) -> None:

@@ -89,6 +89,7 @@ class World:
             for rollout in self.rollouts:
                 for name in rollout.under_way:
                     self._end(rollout, name)
+                rollout.seen |= dict.fromkeys(rollout.watched - self.asleep, self.now)
             before = {name for each in self.rollouts for name in each.under_way}
             advance_all(self.rollouts, self.now, lambda name: name not in self.asleep)
             after = [name for each in self.rollouts for name in each.under_way]
@@ -362,11 +363,44 @@ def test_a_device_with_trouble_of_its_own_is_excluded_and_tried_again() -> None:
     assert (world.run(300), world.versions()) == ([4], {2})
 
 
-@pytest.mark.parametrize(("count", "state", "tried"), [(100, "stopped", 5), (3, "back", 3)])
-def test_an_image_that_all_refuse_does_not_go_round(count: int, state: str, tried: int) -> None:
+@pytest.mark.parametrize(("count", "tried"), [(100, 5), (3, 3), (1, 1)])
+def test_an_image_that_all_refuse_halts_and_can_go_on(count: int, tried: int) -> None:
     world = World(count)
     world.fault, rollout = lambda _: OWN, world.start(groups=("1", "100%"))
-    assert (sum(world.run(1000)), rollout.state, rollout.status().has_ended) == (tried, state, True)
+    assert (sum(world.run(1000)), held(rollout)) == (tried, ("stopped", "halted"))
+    assert (rollout.status().has_ended, rollout.going_back) == (True, "")
+    world.fault = lambda _: ""
+    rollout.obey(Command.RESUME, world.now)
+    world.run()
+    assert (rollout.state, world.versions()) == ("done", {2})
+
+
+def test_it_is_not_done_while_the_device_that_refused_is_away() -> None:
+    world = World(1)
+    world.fault, rollout = lambda _: OWN, world.start()
+    world.run()
+    world.change("d0", online=False)
+    rollout.obey(Command.RESUME, world.now)
+    assert (world.run(), held(rollout)) == ([], ("running", "devices"))
+
+
+@pytest.mark.parametrize("halts", [False, True])
+def test_after_a_stop_nothing_is_activated(halts: bool) -> None:
+    world, (failing, activated, *others) = World(), groups()[0]
+    world.fault, rollout = lambda _: None, world.start(on_failure="pause")
+    world.run(20)
+    rollout.heard(activated, world.now, activated=True)
+    if halts:
+        rollout.ended(failing, world.now, "no")
+    else:
+        rollout.obey(Command.STOP, world.now)
+    world.run(10)
+    assert (rollout.under_way, rollout.allows(activated)) == ({activated}, True)
+    assert not any(rollout.allows(name, activation=True) for name in (activated, *others))
+    world.fault = lambda _: ""
+    rollout.obey(Command.RESUME, world.now)
+    world.run()
+    assert (rollout.state, rollout.counts().done) == ("done", 100 - halts)
 
 
 @pytest.mark.parametrize(("fault", "state"), [(OWN, "done"), ("no", "stopped")])
@@ -437,6 +471,25 @@ def test_groups_wait_for_their_soak_and_for_approval() -> None:
         world.rollouts[0].obey(Command.RESUME, world.now)
     assert (world.run(100), held(world.rollouts[0])) == ([80], ("running", "soak"))
     assert (world.run(30), held(world.rollouts[0])) == ([], ("done", None))
+
+
+@pytest.mark.parametrize("how", ["they wake", "resume"])
+def test_a_group_that_falls_silent_in_its_soak_holds_the_next(how: str) -> None:
+    world = World()
+    world.start(soak=100)
+    world.run(40)
+    world.asleep = set(groups()[0])
+    world.run(1000)
+    world.restart()
+    (rollout,) = world.rollouts
+    assert (world.run(), held(rollout), rollout.counts().done) == ([], ("running", "devices"), 5)
+    assert "5 of 5 updated devices are silent: 'rollout resume'" in rollout.status().detail.why
+    assert rollout.status().has_ended
+    if how == "resume":
+        rollout.obey(Command.RESUME, world.now)
+    else:
+        world.asleep = {world.asleep.pop()}
+    assert (world.run(500), rollout.state) == ([15, 80], "done")
 
 
 def test_a_damaged_slot_gets_the_same_version_again() -> None:
