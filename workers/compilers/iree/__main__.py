@@ -42,7 +42,7 @@ def describe() -> CompilerDescription:
             "version": version("iree-base-compiler"),
             "build": version("tosa-converter-for-tflite") if tflite else "",
             "cores": CORES,
-            "sits_out": [{"why": "slower and larger on all models measured"}],
+            "sits_out": [{"why": "slower than native on all models measured"}],
             "operators": [
                 {"format": format, "dtype": dtype, "operators": sorted(names.split())}
                 for format, dtype, names in operators
