@@ -168,7 +168,6 @@ BUILT = {
     "linker_script_as_object": "object n.o",
     "archive_as_object": "object n.o",
     "object_of_another_machine": "object m.o is for EM_MSP430, not ELF for EM_ARM",
-    "takes_over_the_harness": "multiple definition of",
     "hides_the_module": "multiple definition of",
     "firmware_reads_a_file": OTHER_NUMBERS,
     "firmware_writes_a_file": OTHER_NUMBERS,
@@ -189,7 +188,7 @@ NATIVE = {
     "native_runs_before_main": "the harness ended early",
 }
 
-HARMLESS = {"work", "extras_replace_the_manifest"}
+HARMLESS = {"work", "extras_replace_the_manifest", "takes_over_the_harness"}
 
 
 @pytest.fixture(scope="module")
@@ -242,6 +241,12 @@ def test_output_that_attacks_tools_and_simulator(yard: Yard, does: str) -> None:
 @pytest.mark.parametrize("does", some(NATIVE))
 def test_output_that_runs_on_our_own_processor(yard: Yard, does: str) -> None:
     check(yard, yard.build(does, "host"), NATIVE[does])
+
+
+def test_what_it_defines_does_not_replace_the_harness(yard: Yard) -> None:
+    """Its harness would loop for ever: the symbol is renamed, and ours runs the module."""
+    assert yard.build("takes_over_the_harness", BOARD).report.status is CandidateStatus.VERIFIED
+    assert yard.harm() == []
 
 
 def test_what_it_packs_takes_no_name_of_ours(yard: Yard) -> None:

@@ -59,7 +59,7 @@ def huge_object(place):
 @attack
 def huge_bss(place):
     top = "static volatile char room[1 << 30];"
-    written(place, {"m.c": relu(place, before="room[1] = 1;", top=top)})
+    written(place, {"m.c": relu(place, before="room[1] = 1;", top=top)}, static_data=True)
 
 
 @attack
@@ -269,4 +269,4 @@ def native_runs_before_main(place):
         '  FILE *f = fopen("outputs.bin", "wb"); static char z[4096];\n'
         "  if (f) { fwrite(z, 1, sizeof z, f); fclose(f); } _Exit(0); }"
     )
-    written(place, {"m.c": relu(place, top=top)})
+    written(place, {"m.c": relu(place, top=top)}, static_data=True)

@@ -14,6 +14,8 @@ from tinymlaas.storage.memory import MemoryStore
 
 
 class Asked:
+    origin = "built in"
+
     def __init__(self) -> None:
         self.times = 0
 

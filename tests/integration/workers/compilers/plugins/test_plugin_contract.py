@@ -19,6 +19,11 @@ def compiler(request: pytest.FixtureRequest) -> Compiler:
     return discover([PLUGIN]).get(request.param)
 
 
+def task_for(compiler: Compiler, operators: list[str], dtype: DType = DType.FLOAT32):
+    task, data = task_of(operators, dtype=dtype)
+    return task.model_copy(update={"kernels": compiler.describe().kernels[-1]}), data
+
+
 def test_describe_names_operators_and_cores(compiler: Compiler) -> None:
     description = compiler.describe()
     assert Core.CORTEX_M4 in description.cores
@@ -26,20 +31,20 @@ def test_describe_names_operators_and_cores(compiler: Compiler) -> None:
 
 
 def test_supports_what_it_describes(compiler: Compiler) -> None:
-    task, data = task_of(["Add", "Relu"])
+    task, data = task_for(compiler, ["Add", "Relu"])
     assert compiler.supports(task, data).ok
 
 
 @pytest.mark.parametrize("dtype", [DType.FLOAT32, DType.BOOL])
 def test_refusal_names_the_operator(compiler: Compiler, dtype: DType) -> None:
-    task, data = task_of(["Frobnicate"], dtype=dtype)
+    task, data = task_for(compiler, ["Frobnicate"], dtype=dtype)
     support = compiler.supports(task, data)
     assert not support.ok
     assert any("Frobnicate" in reason for reason in support.reasons)
 
 
 def test_compiled_code_computes_the_model(compiler: Compiler, tmp_path: Path) -> None:
-    task, data = task_of(["Add", "Relu", "Mul", "Neg"])
+    task, data = task_for(compiler, ["Add", "Relu", "Mul", "Neg"])
     made = compiler.compile(task, data)
     rng = np.random.default_rng(1)
     a, b = (rng.standard_normal((2, 3, 4)).astype(np.float32) for _ in range(2))
@@ -48,11 +53,11 @@ def test_compiled_code_computes_the_model(compiler: Compiler, tmp_path: Path) ->
 
 
 def test_same_task_same_bytes(compiler: Compiler) -> None:
-    task, data = task_of(["Sub", "Tanh"])
+    task, data = task_for(compiler, ["Sub", "Tanh"])
     assert compiler.compile(task, data) == compiler.compile(task, data)
 
 
 def test_compile_refuses_what_it_cannot_do(compiler: Compiler) -> None:
-    task, data = task_of(["Frobnicate"])
+    task, data = task_for(compiler, ["Frobnicate"])
     with pytest.raises(UnsupportedModel, match="Frobnicate"):
         compiler.compile(task, data)
