@@ -5,13 +5,15 @@ make screenshots          # two minutes; needs Chromium, RabbitMQ, SeaweedFS as 
 
 from __future__ import annotations
 
-import base64
+import io
 import os
 import sys
 import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
+
+from PIL import Image
 
 sys.path.insert(0, str(Path(__file__).parents[1]))
 
@@ -108,7 +110,9 @@ def until(holds: Callable[[], bool]) -> None:
 def picture(browser: Any, name: str) -> None:
     """Keep what the browser shows."""
     time.sleep(0.3)  # until what is drawn is drawn
-    data = base64.b64decode(browser.get_screenshot_as_base64())
+    taken, file = Image.open(io.BytesIO(browser.get_screenshot_as_png())), io.BytesIO()
+    taken.convert("RGB").quantize(256).save(file, "PNG", optimize=True)
+    data = file.getvalue()
     if len(data) > MOST_BYTES:
         raise SystemExit(f"{name} has {len(data):,} bytes, more than {MOST_BYTES:,}")
     FOLDER.mkdir(exist_ok=True)

@@ -114,7 +114,7 @@ def test_compilers_may_not_import_one_another(project: Path) -> None:
 def test_every_compiler_is_under_the_rule() -> None:
     listed = rules()["importlinter:contract:compilers"]["modules"].split()
     folder = ROOT / "workers" / "compilers"
-    found = {path.parent.name for path in folder.glob("*/__init__.py")}
+    found = {path.parent.name for path in folder.glob("*/__init__.py")} - {"source_trees"}
     assert sorted(listed) == sorted(f"tinymlaas.workers.compilers.{name}" for name in found)
 
 

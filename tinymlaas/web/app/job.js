@@ -74,7 +74,9 @@ export function draw(job, standings) {
   else $("progress").removeAttribute("value");
   fill($("figures"), ...(chosen ? figures(chosen) : []));
   fill($("notes"), ...[...job.reasons, ...(job.notes ?? [])].map((line) => element("li", "", text(line))));
-  fill($("candidates"), ...standings.map((each, index) => row(each, job.candidates[index], index === job.chosen)));
+  const rows = standings.map((each, index) => row(each, job.candidates[index], index === job.chosen));
+  if (chosen) rows.unshift(...rows.splice(job.chosen, 1));
+  fill($("candidates"), ...rows);
   $("race").hidden = !standings.length;
   $("downloads").hidden = !job.module;
   $("report").hidden = !job.candidates.length;
