@@ -36,9 +36,11 @@ def state_lines(found: RolloutSummary) -> list[str]:
         lines.append(f"{'halted' if detail.hold == 'halted' else 'waiting':<12}{detail.why}")
         if detail.hold == "approval":
             lines.append(f"next        tinymlaas rollout approve {name}")
-        elif detail.hold == "halted" and not found.going_back:
+        elif detail.hold == "halted" and not (found.going_back or detail.replaced):
             back = f", or: tinymlaas rollout back {name}" * (not detail.firmware)
             lines.append(f"next        tinymlaas rollout resume {name}{back}")
+    if detail is not None and detail.replaced:
+        lines.append("replaced    a newer rollout has taken over its devices")
     return lines
 
 
@@ -83,6 +85,8 @@ def shortfall(found: RolloutSummary) -> str | None:
         why = detail is not None and not found.going_back and detail.why
         return f"is {found.state}" + (f": {why}" if why else "")
     if detail is not None and detail.incomplete:
+        if not _total(found) and detail.replaced:
+            return "was replaced before it had reached a device"
         return f"has reached only {found.devices.done:,} of {_total(found):,} devices"
     return None
 

@@ -150,6 +150,7 @@ class Fleet(Devices):
             version=own if version is None else version,
             hardware=tuple(sorted(kinds)),
             replaces=tuple(sorted(former)[:_MOST_KINDS]),
+            stated=bool(version),
         )
         while True:
             order = RolloutOrder(
@@ -245,8 +246,15 @@ class Fleet(Devices):
             raise UsageError(
                 "a firmware cannot be rolled back: stop this rollout, and roll out the former one"
             )
-        if command != Command.BACK and (why := self._status(order, None, 0).going_back):
+        before = self._status(order, None, 0)
+        if command != Command.BACK and (why := before.going_back):
             raise UsageError(f"{rollout_id} was rolled back ({why}): start a new rollout")
+        replaced = order.firmware and before.detail and before.detail.replaced
+        if command == Command.RESUME and replaced:
+            raise UsageError(
+                f"{rollout_id} cannot go on, as a newer rollout has taken over its devices: see "
+                "'tinymlaas rollout list'"
+            )
         number = self._store.add_command(number_of(order.rollout_id), Command(command))
         deadline = time.monotonic() + wait * self._served(self._store.server())
         while (found := self._progress(order, None))[0].commands < number:

@@ -213,6 +213,7 @@ class RolloutFirmware(Model):
     """A firmware's file. Devices that run it report `version`, if that is known.
 
     `hardware` and `replaces` are the kinds and the firmwares of the devices at the rollout's start.
+    If the owner has `stated` the version, an update after which a device reports another fails.
     """
 
     digest: Annotated[str, Field(pattern=r"^[0-9a-f]{64}$")]
@@ -220,6 +221,7 @@ class RolloutFirmware(Model):
     version: str = ""
     hardware: tuple[str, ...] = ()
     replaces: tuple[str, ...] = ()
+    stated: bool = added(False)
 
     def is_run_by(self, facts: DeviceFacts) -> bool:
         """Return whether a device reports this version, as ``1.2.0``, ``v1.2`` or ``1.2.0+0``."""
@@ -413,6 +415,7 @@ class DeviceProgress(Model):
     its update has really begun, and `activated` once the device may be running what it was sent.
     A failed device is `excluded` if the trouble is its own; it is tried again later. `tries` counts
     the updates that came to nothing. `before` and `after` are its counters for the two versions.
+    It has `lost` the module if it was done once, and needs it again.
     """
 
     step: Step = Step.WAITING
@@ -427,6 +430,7 @@ class DeviceProgress(Model):
     former_firmware: str = added("")
     before: Counters | None = added(None)
     after: Counters | None = added(None)
+    lost: bool = added(False)
 
 
 class DeviceCounts(Model):
@@ -454,7 +458,8 @@ class RolloutDetail(Model):
     `running` devices last reported its version. `unreachable` ones are offline, and wait for it or
     for their rollback. `damaged` counts the slots that had to be written again. `why` explains a
     `hold`, which is `overdue` once devices have been waited for longer than the plan's timeout. It
-    is `incomplete` while less than the plan's `done_at` of all its devices have it.
+    is `incomplete` while less than the plan's `done_at` of all its devices have it, and `replaced`
+    once all of them run a newer module, or are meant for a later firmware.
     """
 
     running: int = 0
@@ -467,6 +472,7 @@ class RolloutDetail(Model):
     overdue: bool = False
     incomplete: bool = False
     firmware: bool = False
+    replaced: bool = added(False)
 
 
 class Gates(Model):

@@ -98,6 +98,8 @@ class Rollout:
         self._having: dict[str, bool] = {}  # last seen with it; True while on trial
         self._away: set[str] = set()
         self._blocked: set[str] = set()
+        self._overtaken: set[str] = set()  # a newer rollout has them
+        self._firmwares: dict[str, str] = {}  # as its devices last reported them
         self._heard: dict[str, float] = {}  # not stored, so server downtime causes no timeouts
         self._resting = {name: self._retry_time(name) for name in self._roster.excluded}
 
@@ -145,6 +147,9 @@ class Rollout:
         """Return all that another server needs to continue; with `names`, only those devices."""
         roster, done = self._roster, self._at[Step.DONE]
         wanted = min(self._sizes()[-1], len(self.progress))
+        replaced = bool(self._overtaken) and self.progress.keys() <= self._overtaken
+        replaced = replaced and not (self.going_back or self.busy)
+        all_left = replaced and self._gates.finished and not self.progress
         detail = RolloutDetail(
             running=len(self._having.keys() | done if self.order.firmware else self._having),
             unreachable=len(self._away & self._at[Step.DONE if self.going_back else Step.WAITING]),
@@ -154,8 +159,9 @@ class Rollout:
             hold=self._hold,
             why=self._held[1] if self._held else "",
             overdue=self._overdue,
-            incomplete=not self._is_enough(wanted) or not done,
+            incomplete=not all_left and (not self._is_enough(wanted) or not done),
             firmware=bool(self.order.firmware),
+            replaced=replaced,
         )
         chosen = self.progress if names is None else self.progress.keys() & names
         return RolloutStatus(
@@ -197,6 +203,8 @@ class Rollout:
         self._blocked.discard(name)
         if name in self.progress:
             self.seen[name] = device.seen
+            if self.order.firmware:
+                self._firmwares[name] = facts.firmware
         known = self.progress.get(name)
         if known is None or known.former is None or not self._see_started(device, known, now):
             self._see_lacking(device, now)
@@ -207,6 +215,16 @@ class Rollout:
         counted = name in self._at[Step.DONE if self.going_back else Step.WAITING]
         self.changed |= before[0] != (name in self._having)
         self.changed |= counted and before[1] != (name in self._away)
+        if self._is_overtaken(device) != (name in self._overtaken):
+            self._overtaken ^= {name}
+            self.changed = True
+
+    def _is_overtaken(self, device: DeviceStatus) -> bool:
+        facts, order = device.facts, self.order
+        newer = (
+            is_superseded(device, self.later) if order.firmware else facts.version > order.version
+        )
+        return newer and (facts.name in self.progress or device.meets(order.to))
 
     def _see_started(self, device: DeviceStatus, known: DeviceProgress, now: float) -> bool:
         """Note a device that has had its turn; return whether that settles its step."""
@@ -243,7 +261,9 @@ class Rollout:
         passed = step is Step.WAITING and bool(facts.core) and facts.version < order.version
         meant = order.is_for(device) or (passed and device.meets(order.to))
         if not meant or is_superseded(device, self.later):
-            if step is Step.WAITING or name in self._roster.excluded:
+            if known and known.lost and step is Step.WAITING and facts.version > order.version:
+                self._set(name, Step.DONE, now, lost=False)  # like one that had kept it until now
+            elif step is Step.WAITING or name in self._roster.excluded:
                 self._roster.put(name, None)
                 self._resting.pop(name, None)
                 self.changed = True
@@ -257,7 +277,7 @@ class Rollout:
         # A device that was done has lost its module, for example by a factory reset.
         if known is None or (step is Step.DONE and device.online):
             self._damaged += damaged
-            self._set(name, Step.WAITING, now, reason)
+            self._set(name, Step.WAITING, now, reason, lost=step is Step.DONE)
         elif step is Step.WAITING and known.reason != reason and (obstacle or not known.tries):
             self._set(name, Step.WAITING, now, reason, activated=known.activated and not obstacle)
 
@@ -323,11 +343,16 @@ class Rollout:
                 self._resting[name] = self._retry_time(name)
 
     def _succeed(self, name: str, now: float) -> None:
-        known, device = self.progress[name], self._needing.get(name)
+        known, firmware = self.progress[name], self.order.firmware
+        reported = self._firmwares.get(name)
         if self._having.get(name) and not self.going_back:
             if not known.on_trial:
                 self._set(name, Step.UPDATING, now, answered=True, activated=True, on_trial=True)
-        elif device is not None and device.facts.firmware == known.former_firmware:
+        elif firmware and firmware.stated and name not in self._having:
+            what = f"firmware {reported}" if reported else "no firmware version"
+            reason = f"after its update it reports {what}, not the expected {firmware.version}"
+            self._end(name, Step.FAILED, now, reason, tries=known.tries + 1)
+        elif reported == known.former_firmware:
             self._end(name, Step.DONE, now, former_firmware="", tries=0)  # both report the same
         else:
             self._end(name, Step.DONE, now, tries=0)
@@ -623,7 +648,7 @@ class Rollout:
 
 
 _NEW = DeviceProgress()
-_KEPT = ("former", "tries", "former_firmware", "before", "after")  # from step to step
+_KEPT = ("former", "tries", "former_firmware", "before", "after", "lost")  # from step to step
 
 
 def newest_first(order: RolloutOrder) -> tuple[int, int]:

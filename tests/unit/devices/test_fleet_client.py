@@ -16,7 +16,7 @@ from tinymlaas.cli.fleet_options import pairs, share
 from tinymlaas.client import UnknownDevice, UnknownRollout
 from tinymlaas.client.fleet import Fleet
 from tinymlaas.contract.errors import Rejection, StoreError, UsageError
-from tinymlaas.contract.fleet import DeviceFacts, DeviceList, DeviceStatus
+from tinymlaas.contract.fleet import DeviceFacts, DeviceList, DeviceStatus, RolloutDetail
 from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.storage.fleet_store import FleetStore, tenants
@@ -146,3 +146,17 @@ def test_facts_become_a_profile() -> None:
     assert (own.fpu, own.float_abi, own.capacity("flash")) == ("none", "soft", 64 << 10)
     with pytest.raises(Rejection, match="reports the core 'z80'"):
         profile_of(DeviceFacts(name="a", core="z80"))
+
+
+def test_a_replaced_firmware_cannot_be_resumed(tmp_path: Path) -> None:
+    store = FleetStore(DirectoryStore(tmp_path), "acme")
+    store.write_devices(
+        DeviceList(devices=[DeviceStatus(facts=DeviceFacts(name="p", firmware="1"))])
+    )
+    fleet = Fleet(store)
+    order = fleet.start_firmware(b"firmware", version="2.0")
+    assert order.firmware.stated
+    detail = RolloutDetail(firmware=True, replaced=True)
+    store.write_status(fleet.status(order.rollout_id).model_copy(update={"detail": detail}), set())
+    with pytest.raises(UsageError, match="a newer rollout has taken over"):
+        fleet.steer(order.rollout_id, "resume")

@@ -7,6 +7,7 @@ from collections.abc import Callable
 
 import pytest
 
+from tinymlaas.cli.rollout_view import shortfall, state_lines
 from tinymlaas.contract.field import Counters
 from tinymlaas.contract.fleet import (
     Command,
@@ -591,3 +592,65 @@ def test_who_gets_a_firmware(firmware: str, more: dict, lacks: bool, obstacle: s
     )
     found = order.obstacle_for(device)
     assert (order.is_for(device), bool(found), obstacle in found) == (lacks, bool(obstacle), True)
+
+
+def firmware_order(number: int, **more: object) -> RolloutOrder:
+    file = RolloutFirmware(digest="0" * 64, bytes=1, hardware=("pump",), replaces=("a",), **more)
+    return RolloutOrder(rollout_id=f"f-{number}", model="f", version=0, images=(), firmware=file)
+
+
+def updated(order: RolloutOrder, reports: str, count: int = 1) -> tuple[World, Rollout]:
+    """Update one device, which `reports` a version and restarts; return when it is back."""
+    world = World(0)
+    world.join(count, model="pump", firmware="a")
+    rollout = world._add(Rollout(order))
+    (name,) = rollout.advance(1, lambda _: True)
+    world.change(name, online=False, firmware=reports)
+    rollout.ended(name, 2)
+    world.change(name)
+    rollout.advance(3, lambda _: True)
+    return world, rollout
+
+
+@pytest.mark.parametrize(
+    ("stated", "reports", "fails"),
+    [
+        (True, "v2.0.0", False),
+        (True, "b", True),
+        (True, "a", True),
+        (False, "b", False),
+        (False, "a", False),
+    ],
+)
+def test_a_stated_firmware_version_must_be_reported(
+    stated: bool, reports: str, fails: bool
+) -> None:
+    status = updated(firmware_order(1, version="2.0", stated=stated), reports)[1].status()
+    reason = f"after its update it reports firmware {reports}, not the expected 2.0"
+    assert (status.state, status.reasons) == (("stopped", {reason: 1}) if fails else ("done", {}))
+
+
+def test_a_replaced_firmware_is_not_advised_to_resume() -> None:
+    world, rollout = updated(firmware_order(1, version="2.0", stated=True), "b", 3)
+    assert state_lines(rollout.status())[-1].endswith("rollout resume f-1")
+    rollout.later = [firmware_order(2)]
+    for name in world.devices:
+        world.change(name)
+    told = [line.split()[0] for line in state_lines(rollout.status())]
+    assert told == ["stopped", "halted", "replaced"]
+
+
+@pytest.mark.parametrize("reset", [False, True])
+def test_a_replaced_rollout_keeps_its_success(reset: bool) -> None:
+    world = World(5)
+    world.start()
+    world.run()
+    assert not world.rollouts[0].status().detail.replaced
+    world.start()
+    for name in world.devices if reset else ():
+        world.change(name, version=0, newest=0)
+    world.restart()
+    world.run()
+    first, second = (each.status() for each in world.rollouts)
+    assert (first.state, first.devices, shortfall(first)) == ("done", DeviceCounts(done=5), None)
+    assert (first.detail.replaced, second.detail.replaced) == (True, False)
