@@ -30,6 +30,7 @@ from tinymlaas.farm.environment import (
     parse_pools,
 )
 from tinymlaas.farm.farm_process import FarmMember
+from tinymlaas.farm.path_variables import with_absolute_paths
 from tinymlaas.farm.private_servers import DIRECT, PrivateServers, isolate, private_servers
 from tinymlaas.farm.roles import SCHEDULER, Role, roles, tenant_role, worker_role
 from tinymlaas.farm.services.ports import kept_udp_ports
@@ -197,7 +198,8 @@ def _env_files(
 
 def _environment(wanted: FarmSpec, private: PrivateServers | None) -> dict[str, str]:
     """Return the environment of all child processes."""
-    environment = {**os.environ, POOLS_VARIABLE: ",".join(sorted(wanted.workers))}
+    environment = with_absolute_paths(os.environ)  # they run in the folder of the logs
+    environment[POOLS_VARIABLE] = ",".join(sorted(wanted.workers))
     if private is not None:
         environment |= private.variables
         pairs = [f"{name}={_api_token(wanted.state, name)}" for name in wanted.tenants]

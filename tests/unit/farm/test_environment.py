@@ -9,6 +9,7 @@ import pytest
 
 from tinymlaas import sandbox
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.farm import up
 from tinymlaas.farm.environment import from_environment, parse_pools
 from tinymlaas.observability.logs import Style
 from tinymlaas.sandbox.step_limits import DEFAULTS
@@ -106,3 +107,19 @@ def test_pools_of_an_option() -> None:
     assert parse_pools("tvm") == ("tvm",)
     with pytest.raises(UsageError, match="--pool"):
         parse_pools("a b")
+
+
+def test_farm_up_passes_paths_on_as_they_were_meant(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    given = {
+        "TINYMLAAS_API_ACCESS": ("access.toml", f"{tmp_path}/access.toml"),
+        "TINYMLAAS_KEYS": ("keys", f"{tmp_path}/keys"),
+        "TINYMLAAS_TFLM_ROOT": ("../tflm", f"{tmp_path}/../tflm"),
+        "TINYMLAAS_COMPILERS": ("a::/b", f"{tmp_path}/a::/b"),
+        "TINYMLAAS_POLICY": ("", ""),
+        "TINYMLAAS_S3_BUCKET": ("modules", "modules"),
+    }
+    for name, (value, _) in given.items():
+        monkeypatch.setenv(name, value)
+    found = up._environment(up.FarmSpec(Path("farm"), False, {}), None)
+    assert [found[name] for name in given] == [meant for _, meant in given.values()]

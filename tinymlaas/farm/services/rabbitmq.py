@@ -144,7 +144,7 @@ class RabbitMQ(PrivateServer):
 
 
 def _program() -> Path:
-    program = Path(os.environ.get(PROGRAM_VARIABLE) or _DEBIAN)
+    program = Path(os.environ.get(PROGRAM_VARIABLE) or _DEBIAN).absolute()
     if not program.is_file():
         remedy = f"apt-get install rabbitmq-server, or name another in {PROGRAM_VARIABLE}"
         raise Failure(f"there is no {program}: {remedy}")

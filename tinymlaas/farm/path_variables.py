@@ -1,0 +1,32 @@
+"""Makes paths in environment variables absolute, for processes that run in another folder."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Mapping
+from pathlib import Path
+
+_ONE = re.compile(
+    r"TINYMLAAS_(API_ACCESS|KEYRING|KEYS|POLICY|SIGNER|STORE|\w+_ROOT)|XDG_(CACHE|CONFIG)_HOME"
+    r"|AWS_(CA_BUNDLE|(CONFIG|SHARED_CREDENTIALS|WEB_IDENTITY_TOKEN)_FILE)|SSL_CERT_FILE"
+    r"|OTEL_EXPORTER_OTLP_(TRACES_)?(CERTIFICATE|CLIENT_CERTIFICATE|CLIENT_KEY)"
+)
+_SEVERAL = re.compile(r"TINYMLAAS_(BOARDS|COMPILERS|TOOLCHAIN)|SSL_CERT_DIR")
+
+
+def with_absolute_paths(environment: Mapping[str, str]) -> dict[str, str]:
+    """Return `environment` with its relative paths joined to the current folder."""
+    found = dict(environment)
+    for name, value in environment.items():
+        if _ONE.fullmatch(name):
+            found[name] = _absolute(value)
+        elif _SEVERAL.fullmatch(name):
+            found[name] = os.pathsep.join(map(_absolute, value.split(os.pathsep)))
+    return found
+
+
+def _absolute(text: str) -> str:
+    # Some readers expand these themselves.
+    kept = not text.strip() or text.startswith((os.sep, "~", "$"))
+    return text if kept else str(Path(text).absolute())
