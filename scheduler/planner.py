@@ -275,7 +275,9 @@ class Planner:
         device = plan.order.device or self._boards(plan.order.board or "")
         forms, choice = plan.take_forms(), plan.order.compiler
         if means_native(choice, described):
-            plan.notes += (former_note(choice),)
+            name = choice.partition("/")[0]
+            lacks = any(each.unavailable for each in described if each.name == name == "cmsis-nn")
+            plan.notes += (former_note(choice, lacks_tree=lacks),)
             if choice.startswith("cmsis-nn"):  # it never made a float module where int8 was asked
                 forms = forms[-1:]
         for form in forms:

@@ -55,7 +55,7 @@ def is_former(choice: str) -> bool:
     return choice in _FORMER
 
 
-def former_note(choice: str) -> str:
+def former_note(choice: str, *, lacks_tree: bool = False) -> str:
     """Return what the user of a former name of our compiler should know."""
     name = choice.partition("/")[0]
     if name == TFLM:
@@ -63,9 +63,12 @@ def former_note(choice: str) -> str:
             f"{TFLM} has no source tree ('tinymlaas doctor' says how to name one), so {NATIVE} was "
             f"tried; --compiler {TFLM}/{TFLM_SOURCE} makes source code for your own build of TFLM"
         )
+    other = f", or for {alone(name)} to get only {name}"
+    if lacks_tree:
+        other = f"; {name} itself needs a source tree ('tinymlaas doctor' says how to name one)"
     return (
         f"--compiler {choice} used to mean tinymlaas's own compiler, now called {NATIVE}, which "
-        f"was tried; ask for {NATIVE}, or for {alone(name)} to get only {name}"
+        f"was tried; ask for {NATIVE}{other}"
     )
 
 

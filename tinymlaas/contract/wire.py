@@ -138,6 +138,9 @@ def _too_deep() -> MalformedMessage:
 def faults(error: ValidationError) -> str:
     """Return the first errors of a validation with their places, without the input."""
     found = error.errors(include_url=False, include_context=False, include_input=False)
+    # pydantic calls a tuple too short if it is so without its faulty items.
+    parents = {fault["loc"][:at] for fault in found for at in range(len(fault["loc"]))}
+    found = [each for each in found if each["type"] != "too_short" or each["loc"] not in parents]
     return listed_faults([(fault["loc"], fault["msg"]) for fault in found])
 
 

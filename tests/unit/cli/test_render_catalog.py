@@ -3,6 +3,7 @@
 from tests.unit.cli.test_render import shown
 from tests.unit.scheduler.facts import compiler
 from tinymlaas.cli.render.catalog import boards, compilers
+from tinymlaas.contract.compiler import OperatorSupport
 from tinymlaas.targets import catalog
 
 
@@ -23,3 +24,12 @@ def test_compilers_are_named_whole(monkeypatch) -> None:
     words = text.replace(",", " ").split()
     assert {"cmsis-nn", *one.kernels, *(core.value for core in one.cores)} <= set(words)
     assert "tvm: cannot be used: it is not there" in text
+
+
+def test_a_type_is_counted_once(monkeypatch) -> None:
+    parts = tuple(
+        OperatorSupport(format="tflite", dtype="int8", operators=names, exact=exact)
+        for exact, names in ((True, ("ADD", "MUL")), (False, ("GELU",)))
+    )
+    one = compiler("cmsis-nn").model_copy(update={"operators": parts})
+    assert "tflite: 3 int8" in shown(monkeypatch, compilers([(one, "built in")], {}))

@@ -90,11 +90,11 @@ def compilers(
         if chips := (*description.accelerators, *description.custom_cores):
             facts.add_row("  for", ", ".join(chips))
         for format in dict.fromkeys(support.format for support in description.operators):
-            counts = (
-                f"{len(support.operators)} {support.dtype}"
-                for support in description.operators
-                if support.format is format
-            )
+            by_type: dict[str, set[str]] = {}  # exact operators and others are listed apart
+            for support in description.operators:
+                if support.format is format:
+                    by_type.setdefault(support.dtype, set()).update(support.operators)
+            counts = (f"{len(names)} {dtype}" for dtype, names in by_type.items())
             facts.add_row("  operators", f"{format}: {', '.join(counts)}")
         for rule in description.sits_out or ():
             facts.add_row("  sits out", Text(rule.why))

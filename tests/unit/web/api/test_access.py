@@ -31,7 +31,7 @@ from tinymlaas.cli.farm import app
 from tinymlaas.contract.errors import RetryableFailure, UsageError
 from tinymlaas.contract.job_status import JobStatus
 from tinymlaas.web.api import application, tokens
-from tinymlaas.web.api.access_file import SCOPES, OidcRule, read_access
+from tinymlaas.web.api.access_file import SCOPES, OidcRule, read_access, with_new_token
 from tinymlaas.web.api.grant import BadToken
 from tinymlaas.web.api.oidc import Providers
 
@@ -267,3 +267,8 @@ def test_a_stream_of_events_ends_with_its_token(
     text = http("GET", "/v1/jobs/a/events", 200).text
     assert re.findall("event: (.*)", text) == ["status", "error"]
     assert f'"error":"{error}"' in text
+
+
+def test_a_wrong_scope_is_one_fault(tmp_path: Path) -> None:
+    with pytest.raises(UsageError, match=r"followed by :read or :write$"):
+        with_new_token(tmp_path / "access.toml", "acme", "ci", ["job:write"], None)
