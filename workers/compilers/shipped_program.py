@@ -8,6 +8,7 @@ import sys
 from importlib.metadata import version
 from pathlib import Path
 
+from tinymlaas.contract.compiler import CompilerDescription
 from tinymlaas.workers.compilers.external_compiler import CommandCompiler, CommandConfig
 
 
@@ -22,6 +23,14 @@ class ShippedProgram(CommandCompiler):
         command = ("env", f"PYTHONPATH={path}", sys.executable, "-P", "-m", module)
         config = CommandConfig(name=name, version=version(package), command=command)
         super().__init__(Path(spec.origin).parent, config)
+        self._module = module
+
+    def _description(self) -> CompilerDescription:
+        """Call the program's own function: starting it would slow races that it sits out."""
+        described: CompilerDescription = importlib.import_module(
+            f"{self._module}.__main__"
+        ).describe()
+        return described
 
     @property
     def origin(self) -> str:

@@ -3,24 +3,47 @@
 from __future__ import annotations
 
 from importlib.metadata import version
+from pathlib import Path
 
-from tinymlaas.contract.compiler import CompilerDescription
+from tinymlaas.contract.compiler import Compiled, CompilerDescription, CompileTask
 from tinymlaas.contract.device import Core
-from tinymlaas.workers.compilers.emx.compile_model import PACKAGE, compile_model, operators
 from tinymlaas.workers.compilers.plugin_program import serve
 
 _DTYPES = ("float32", "int8", "uint8", "int16", "int32", "int64", "bool")
 # Its C takes an int for 32 bits and reads weights from RAM; a vendor's core has its own compiler.
 _LEFT_OUT = ("avr", "msp430", "custom")
+# Those of ONNX's own domain that emx lowers, but for graphs within graphs, chance, and shapes that
+# depend on the data. Asking emx would cost every first compile a second.
+_OPERATORS = """
+Abs Acos Acosh Add AffineGrid And ArgMax ArgMin Asin Asinh Atan Atanh Attention AveragePool
+BatchNormalization BitShift BitwiseAnd BitwiseNot BitwiseOr BitwiseXor BlackmanWindow Cast
+CastLike Ceil Celu CenterCropPad Clip Col2Im Concat ConcatFromSequence Constant ConstantOfShape
+Conv ConvInteger ConvTranspose Cos Cosh CumSum DFT DeformConv DepthToSpace DequantizeLinear Det
+Div Dropout DynamicQuantizeLinear Einsum Elu Equal Erf Exp Expand EyeLike Flatten Floor GRU Gather
+GatherElements GatherND Gelu Gemm GlobalAveragePool GlobalMaxPool Greater GreaterOrEqual
+GridSample GroupNormalization HammingWindow HannWindow HardSigmoid HardSwish Hardmax Identity
+ImageDecoder InstanceNormalization IsInf IsNaN LRN LSTM LayerNormalization LeakyRelu Less
+LessOrEqual Log LogSoftmax LpNormalization LpPool MatMul MatMulInteger Max MaxPool MaxUnpool Mean
+MeanVarianceNormalization MelWeightMatrix Min Mish Mod Mul Neg NegativeLogLikelihoodLoss
+NonMaxSuppression Not OneHot OptionalGetElement OptionalHasElement Or PRelu Pad Pow QLinearConv
+QLinearMatMul QuantizeLinear RMSNormalization RNN Range Reciprocal ReduceL1 ReduceL2 ReduceLogSum
+ReduceLogSumExp ReduceMax ReduceMean ReduceMin ReduceProd ReduceSum ReduceSumSquare RegexFullMatch
+Relu Reshape Resize ReverseSequence RoiAlign RotaryEmbedding Round STFT Scatter ScatterElements
+ScatterND Selu SequenceAt SequenceConstruct SequenceEmpty SequenceErase SequenceInsert
+SequenceLength Shape Shrink Sigmoid Sign Sin Sinh Size Slice Softmax SoftmaxCrossEntropyLoss
+Softplus Softsign SpaceToDepth Split SplitToSequence Sqrt Squeeze StringConcat StringNormalizer
+StringSplit Sub Sum Swish Tan Tanh TensorScatter TfIdfVectorizer ThresholdedRelu Tile TopK
+Transpose Trilu Unsqueeze Upsample Where Xor
+"""
 
 
 def describe() -> CompilerDescription:
     """Return the description."""
-    names = operators()
+    names = _OPERATORS.split()
     return CompilerDescription.model_validate(
         {
             "name": "emx",
-            "version": version(PACKAGE),
+            "version": version("emx-onnx-cgen"),
             "cores": [core for core in Core if core not in _LEFT_OUT],
             "operators": [{"format": "onnx", "dtype": d, "operators": names} for d in _DTYPES],
             "sits_out": [
@@ -32,5 +55,11 @@ def describe() -> CompilerDescription:
     )
 
 
+def _compile(task: CompileTask, model: Path, out: Path) -> Compiled:
+    from tinymlaas.workers.compilers.emx.compile_model import compile_model
+
+    return compile_model(task, model, out)
+
+
 if __name__ == "__main__":
-    serve(describe, compile_model)
+    serve(describe, _compile)

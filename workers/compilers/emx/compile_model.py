@@ -14,7 +14,6 @@ from tinymlaas.contract.compiler import ArenaPlan, Compiled, CompileTask
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.workers.compilers.plugin_program import Arena
 
-PACKAGE = "emx-onnx-cgen"
 _ALIGNMENT = 16
 _ON_THE_STACK = 1024  # bytes; emx's default, above which a tensor is allocated
 # Graphs within graphs, chance, and shapes that depend on the data.
@@ -67,22 +66,11 @@ int32_t {name}_run(uint8_t *arena)
 """
 
 
-def _load() -> None:
+def admit_older_onnx() -> None:
     """Let emx be imported: it names two types of ONNX 1.20 (onnx.proto) but admits older ones."""
     for name, number in (("UINT2", 25), ("INT2", 26)):
         if not hasattr(onnx.TensorProto, name):
             setattr(onnx.TensorProto, name, number)
-
-
-def operators() -> list[str]:
-    """Return the operators of ONNX's own domain that emx lowers."""
-    _load()
-    from emx_onnx_cgen.lowering import load_lowering_registry
-    from emx_onnx_cgen.lowering.registry import get_lowering_registry
-
-    load_lowering_registry()
-    lowered = {*get_lowering_registry(), "Constant"} - _LEFT_OUT
-    return sorted(name for name in lowered if onnx.defs.has(name))
 
 
 def compile_model(task: CompileTask, model: Path, out: Path) -> Compiled:
@@ -91,13 +79,13 @@ def compile_model(task: CompileTask, model: Path, out: Path) -> Compiled:
     Raises:
         UnsupportedModel: emx refuses the model.
     """
-    _load()
+    admit_older_onnx()
     from emx_onnx_cgen.compiler import Compiler, CompilerOptions
     from emx_onnx_cgen.errors import CompilerError
 
     if not task.summary.inputs:
         raise UnsupportedModel("it has no input")
-    name, package = f"{task.name}_emx", distribution(PACKAGE)
+    name, package = f"{task.name}_emx", distribution("emx-onnx-cgen")
     proto = _without_text(onnx.load_model_from_string(model.read_bytes()), task)
     options = CompilerOptions(
         model_name=name,

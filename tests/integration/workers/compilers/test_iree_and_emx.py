@@ -23,6 +23,7 @@ from tinymlaas.module.sbom import SBOM_PATH
 from tinymlaas.storage import keys
 from tinymlaas.system import guardian
 from tinymlaas.workers.compilers import registry
+from tinymlaas.workers.compilers.emx.compile_model import admit_older_onnx
 
 ROOT = Path(__file__).parents[4]
 DIGITS = ROOT / "examples" / "digits"
@@ -84,6 +85,18 @@ def test_iree_compiles_for_each_core(model, board, tmp_path):
 @pytest.mark.parametrize("board", ["rpi-pico", "longan-nano", "raspberry-pi-4", "host", "wasm"])
 def test_emx_compiles_for_each_kind_of_core(board, tmp_path):
     verified("emx", (DIGITS / "digits.onnx").read_bytes(), tmp_path, board)
+
+
+def test_emx_lowers_the_operators_that_we_describe():
+    admit_older_onnx()
+    from emx_onnx_cgen.lowering import load_lowering_registry
+    from emx_onnx_cgen.lowering.registry import get_lowering_registry
+
+    load_lowering_registry()
+    described = {
+        name for each in registry.one("emx").describe().operators for name in each.operators
+    }
+    assert described - set(get_lowering_registry()) == {"Constant"}  # which its importer folds
 
 
 def test_a_users_own_plugin_of_that_name_takes_its_place(tmp_path):
