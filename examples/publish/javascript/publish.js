@@ -48,7 +48,7 @@ async function ask(request) {
       connection.on('error', reject);
       connection.on('close', () => reject(new Error('the connection is gone')));
       channel.on('error', reject);
-      channel.on('return', () => reject(new Unroutable('nobody takes requests: is a farm there?')));
+      channel.on('return', () => reject(new Unroutable('RabbitMQ refused the request: is a farm running?')));
       channel.consume(queue, (message) => {
         const event = JSON.parse(message.content);
         // On a queue that is this job's alone.

@@ -91,6 +91,7 @@ def test_auto_is_the_best_on_every_core(
     tmp_path: Path, shared_service: Callable[..., Laptop], name: str, kind: str, board: str
 ) -> None:
     variants = (*LARGE, *[UNFUSED] * ((kind, board) == ("fp32", BOARD)))
+    variants += (("emx", {}),) * (kind == "fp32")
     raced(shared_service(), MLPERF / f"{name}_{kind}.tflite", board, tmp_path, variants)
 
 

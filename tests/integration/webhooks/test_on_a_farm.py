@@ -6,6 +6,7 @@ import json
 import threading
 from collections.abc import Iterator
 from dataclasses import dataclass
+from functools import partial
 
 import jsonschema
 import pytest
@@ -174,7 +175,9 @@ def test_each_end_of_a_rollout_is_told_once(place: Place) -> None:
         else:
             fleet.add_command(number, Command.STOP)
         place.running.device_server(TINYMLAAS_TENANT="acme")
-        until(lambda n=number: len([*place.running.store.list("fleets/acme/announced/")]) == n)
+        announced = partial(place.running.store.list, "fleets/acme/announced/")
+        # The second server stands by until the killed one has been silent for long enough.
+        until(lambda n=number, listed=announced: len([*listed()]) == n, 180)
         until(lambda n=number: len(place.server.at("/fleet")) >= n)
         place.running.device_servers[-1].kill()
     events = [verified(ours, each) for each in place.server.at("/fleet")]
