@@ -7,7 +7,7 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 ROOT=$(realpath -m "${1:?usage: in-debian-13.sh FOLDER COMMAND...}")
-readonly ROOT CLONE=/root/tinymlaas
+readonly ROOT CLONE=/tinymlaas
 shift
 
 mirror_of_this_machine() {  # none on Ubuntu: debootstrap knows Debian's own

@@ -103,7 +103,7 @@ install_project() {
 # it is not used where that names another index or a proxy.
 install_with_uv() {
   [ "$WANTED" = all ] || return
-  [[ ! $("$VENV/bin/python" -m pip config list) =~ \.(index-url|no-index|proxy)= ]] || return
+  [[ ! $("$VENV/bin/python" -m pip config list) =~ \.(index-[a-z]+|no-index|proxy)= ]] || return
   "$@" uv && install_project "$VENV/bin/python" -m uv pip install --quiet --compile-bytecode \
     --python "$VENV/bin/python" --constraint constraints.txt && return
   say "uv could not install the packages; trying pip"
