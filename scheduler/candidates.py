@@ -26,7 +26,7 @@ from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.errors import ReasonCode, UsageError
 from tinymlaas.contract.jobs import CandidateJob, Inspection
 from tinymlaas.contract.messages import CompileOrder, Payload
-from tinymlaas.contract.model import ModelFormat, ModelSummary, OperatorUse
+from tinymlaas.contract.model import ModelFormat, ModelSummary
 from tinymlaas.contract.names import symbol_prefix
 from tinymlaas.contract.pool_messages import (
     PREPARE_POOL,
@@ -222,7 +222,7 @@ def _only_quantised(compiler: CompilerDescription, summary: ModelSummary) -> boo
 def _only_as_int8(compiler: CompilerDescription, summary: ModelSummary) -> list[str]:
     """Return a reason if the compiler supports the operators that it lacks, but only as int8."""
     known = _known(compiler, summary.format)
-    lacking = _lacking(known, summary)
+    lacking = compiler.lacking(summary)
     if not lacking or any(
         use.dtype is not DType.FLOAT32 or (DType.INT8, use.name) not in known for use in lacking
     ):
@@ -239,7 +239,7 @@ def unsupported_operators(compiler: CompilerDescription, summary: ModelSummary) 
     """Return a reason for each operator that the compiler does not support, in the model's
     order.
     """
-    lacking = _lacking(_known(compiler, summary.format), summary)
+    lacking = compiler.lacking(summary)
     return [use.unsupported for use in sorted(lacking, key=lambda use: use.indices[0])]
 
 
@@ -250,10 +250,6 @@ def _known(compiler: CompilerDescription, format: ModelFormat) -> set[tuple[DTyp
         if support.format == format
         for operator in support.operators
     }
-
-
-def _lacking(known: set[tuple[DType, str]], summary: ModelSummary) -> list[OperatorUse]:
-    return [use for use in summary.operators if (use.dtype, use.name) not in known]
 
 
 def job_for(

@@ -9,7 +9,7 @@ from pydantic import Field, model_validator
 
 from tinymlaas.contract.base import Model, added
 from tinymlaas.contract.device import CapabilityClass, Core, Fpu
-from tinymlaas.contract.model import ModelFormat, ModelSummary
+from tinymlaas.contract.model import ModelFormat, ModelSummary, OperatorUse
 from tinymlaas.contract.tensors import DType, TensorSpec
 
 INTERFACE_VERSION = 1
@@ -137,6 +137,12 @@ class CompilerDescription(Model):
     def all_cores(self) -> tuple[str, ...]:
         """The names of all cores that it compiles for."""
         return (*map(str, self.cores), *(self.added_cores or ()))
+
+    def lacking(self, summary: ModelSummary) -> list[OperatorUse]:
+        """Return the model's operators that it does not describe for that format and type."""
+        read = (each for each in self.operators if each.format is summary.format)
+        known = {(each.dtype, name) for each in read for name in each.operators}
+        return [use for use in summary.operators if (use.dtype, use.name) not in known]
 
     def needs_converted(self, summary: ModelSummary) -> bool:
         """Return whether it is offered the model in the other format, the only one it reads.

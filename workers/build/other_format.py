@@ -29,9 +29,7 @@ def check_operators(compiler: CompilerDescription, converted: ModelSummary) -> N
 
     The scheduler sees to that for other models, and compilers rely on it.
     """
-    known = {(each.dtype, name) for each in compiler.operators for name in each.operators}
-    lacking = [use for use in converted.operators if (use.dtype, use.name) not in known]
-    if lacking:
+    if lacking := compiler.lacking(converted):
         raise UnsupportedModel(*(f"as {converted.format}: {use.unsupported}" for use in lacking))
 
 

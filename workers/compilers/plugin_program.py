@@ -52,12 +52,9 @@ def serve(
 def _reasons_against(task: CompileTask, description: CompilerDescription) -> tuple[str, ...]:
     if task.target.core not in description.all_cores:
         return (f"no code generator for {task.target.core}",)
-    read = [each for each in description.operators if each.format is task.format]
-    if not read:
+    if all(each.format is not task.format for each in description.operators):
         return (f"does not read {task.format} models",)
-    known = {(each.dtype, name) for each in read for name in each.operators}
-    uses = task.summary.operators
-    return tuple(use.unsupported for use in uses if (use.dtype, use.name) not in known)
+    return tuple(use.unsupported for use in description.lacking(task.summary))
 
 
 class Arena:
