@@ -1,0 +1,91 @@
+"""Defines what a compression aims at, what it did to each layer, and what that lost."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from typing import Literal
+
+from tinymlaas.contract.base import Model
+
+
+class Goal(Model):
+    """What a compressed module must meet, beside the memory of its board; None is no limit.
+
+    `max_loss` is a share: 0.01 is one point of accuracy. `options` are those of our compiler that
+    the user has fixed. `plain_instructions` are those of the uncompressed int8 module, if it has
+    run; they correct the estimates.
+    """
+
+    flash_bytes: int | None = None
+    ram_bytes: int | None = None
+    instructions: int | None = None
+    max_loss: float | None = None
+    objective: Literal["latency", "flash", "ram"] = "latency"
+    options: dict[str, str] = {}
+    plain_instructions: int | None = None
+
+
+class Measure(StrEnum):
+    """What a loss is a share of.
+
+    accuracy: the original's share of right answers minus the compressed model's. disagreement: the
+    share of samples that the two put into different classes. error: the RMS difference of their
+    outputs, divided by the range of the original's; of several outputs the worst.
+    """
+
+    ACCURACY = "accuracy"
+    DISAGREEMENT = "disagreement"
+    ERROR = "error"
+
+
+class Loss(Model):
+    """A loss on `samples` that neither fitting nor choosing saw, with its 95% confidence interval.
+
+    The accuracies are known only with labels.
+    """
+
+    measure: Measure
+    value: float
+    low: float
+    high: float
+    samples: int
+    original_accuracy: float | None = None
+    accuracy: float | None = None
+
+
+class LayerChange(Model):
+    """What was done to one layer; `layer` is its place in the user's file.
+
+    `bits` hold any of its weights, and `coded_bits` is their mean length in a prefix code.
+    `whole` says why none of its channels could be removed.
+    """
+
+    layer: str
+    operator: str
+    channels_before: int
+    channels: int
+    weights_before: int = 0
+    weights: int = 0
+    bits: int | None = None
+    coded_bits: float | None = None
+    distilled: bool = False
+    whole: str | None = None
+
+
+class Form(Model):
+    """One compressed model. Sizes and speed are estimates for our compiler with `options`.
+
+    `fits` is by these estimates. `expected_loss` comes from samples that were kept for choosing,
+    and is no measurement: it orders the forms. `loss` is one, where the form has been judged.
+    """
+
+    name: str
+    options: dict[str, str]
+    flash_bytes: int
+    ram_bytes: int
+    instructions: int
+    cycles: int
+    fits: bool
+    expected_loss: float
+    layers: tuple[LayerChange, ...] = ()
+    loss: Loss | None = None
