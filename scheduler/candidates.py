@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from tinymlaas.contract.accelerators import COMPILER_OF
+from tinymlaas.contract.classes import check_classes
 from tinymlaas.contract.compiler import CompilerDescription, CompileTask, ConditionalVariant
 from tinymlaas.contract.compiler_names import (
     NATIVE,
@@ -260,6 +261,7 @@ def job_for(
     target: CapabilityClass,
     shapes: dict[str, tuple[int, ...]],
     service: str,
+    classes: tuple[str, ...] = (),
 ) -> CandidateJob:
     """Return the job that builds `candidate`.
 
@@ -284,6 +286,8 @@ def job_for(
     }
     if inspection.signature is not None:
         action["signature"] = inspection.signature
+    if classes:
+        action["classes"] = list(classes)
     task = CompileTask(
         name=name,
         model="model.onnx" if inspection.summary.format is ModelFormat.ONNX else "model.tflite",
@@ -301,6 +305,7 @@ def job_for(
         static_digest=inspection.static_digest,
         shapes=shapes,
         signature=inspection.signature,
+        classes=classes,
     )
 
 
@@ -316,6 +321,7 @@ class BuildSettings:
     options: Mapping[str, str] = field(default_factory=dict)
     shapes: Mapping[str, tuple[int, ...]] = field(default_factory=dict)
     race: bool = False
+    classes: tuple[str, ...] = ()
 
 
 def jobs_of(
@@ -348,6 +354,7 @@ def jobs_of(
             target=making.target,
             shapes=dict(making.shapes),
             service=service_of(step.compiler.name),
+            classes=making.classes,
         )
         for step in admit(listed, inspection.summary, making.target)
     ]
@@ -451,7 +458,9 @@ def build_needs(
         order.options,
         order.shapes,
         race=order.compiler in RACES,
+        classes=order.classes or (),
     )
+    check_classes(making.classes, inspection.summary)
     compilers = {each.name: each for each in chosen}
     return absent + [
         step

@@ -6,18 +6,20 @@ import functools
 import inspect
 import os
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 from typing import Annotated, Any
 
 import typer
 
 from tinymlaas.cli import completion
-from tinymlaas.contract.options import OPTIONS, PAIRS, SAMPLES, Options, flag
+from tinymlaas.contract.options import CLASSES, OPTIONS, PAIRS, SAMPLES, Options, flag
 
 Command = Callable[..., None]
 
 _COMPLETED = {"compiler": completion.compilers, "objective": completion.objectives}
-_TYPES = {SAMPLES: Path, **dict.fromkeys(PAIRS, list[str])}
+_TYPES = {SAMPLES: Path, **dict.fromkeys((*PAIRS, CLASSES), list[str])}
+_TAKEN = {f"--{each.flag}": name for name, each in OPTIONS.items() if each.flag}
 
 
 def job_options(*names: str) -> Callable[[Command], Command]:
@@ -31,7 +33,7 @@ def job_options(*names: str) -> Callable[[Command], Command]:
         @functools.wraps(command)
         def run(**given: Any) -> None:
             options = Options(**{name: given.pop(name) for name in chosen})
-            command(options=options, **given)
+            command(options=_classes_apart(options), **given)
 
         parameters: list[inspect.Parameter] = []
         for each in inspect.signature(command, eval_str=True).parameters.values():
@@ -46,11 +48,23 @@ def job_options(*names: str) -> Callable[[Command], Command]:
     return decorate
 
 
+def _classes_apart(options: Options) -> Options:
+    """Sort what ``--labels`` was given: ``NAME=VALUE`` is a job's label, as with ``--label``."""
+    typed: list[str] = options.classes or []
+    pairs = [each for each in typed if "=" in each and not os.path.exists(each)]
+    names = [each for each in typed if each not in pairs]
+    labels = [*(options.labels or ()), *pairs]
+    return replace(
+        options, labels=labels or None, classes=names[0] if len(names) == 1 else names or None
+    )
+
+
 def _parameter(name: str, *, grouped: bool) -> inspect.Parameter:
     option = OPTIONS[name]
     kind: Any = type(option.default) if isinstance(option.default, int) else str
+    flags = dict.fromkeys((flag(name), f"--{name}".replace("_", "-")))
     declared = typer.Option(
-        *dict.fromkeys((flag(name), f"--{name}".replace("_", "-"))),
+        *(each for each in flags if _TAKEN.get(each, name) == name),
         metavar=option.written or None,
         help=option.help,
         rich_help_panel=option.group if grouped else None,

@@ -5,7 +5,7 @@ from datetime import datetime, timedelta
 from typing import TypedDict
 
 from tinymlaas.contract.activations import Activations
-from tinymlaas.contract.options import Samples
+from tinymlaas.contract.options import ClassNames, Samples
 from tinymlaas.contract.race import Race
 from tinymlaas.contract.report import Objective
 
@@ -39,3 +39,4 @@ class Keywords(TypedDict, total=False):
     min_accuracy: float | str | None
     labels: Mapping[str, str] | Sequence[str] | str | None
     label: Mapping[str, str] | Sequence[str] | str | None
+    classes: ClassNames | None

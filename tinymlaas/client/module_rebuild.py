@@ -100,6 +100,7 @@ def job_again(
         target=asked.target,
         shapes=dict(asked.shapes),
         service=service,
+        classes=asked.classes,
     )
 
 

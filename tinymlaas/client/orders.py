@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 from pydantic import ValidationError
 
+from tinymlaas.client.class_files import classes_of
 from tinymlaas.client.model_files import read_model
 from tinymlaas.client.saved_models import saved_by_keras
 from tinymlaas.client.uploads import Upload
@@ -138,6 +139,8 @@ def _order(
         "name": chosen_name(options.name) if options.name else module_name(Path(model.name).stem),
         "model": payload(model, _plain(model.name, "model")),
     }
+    if options.classes is not None:
+        facts["classes"] = classes_of(options.classes)
     if isinstance(options.deadline, timedelta):
         facts["deadline"] = datetime.now(UTC) + options.deadline
     if options.data is not None:

@@ -35,6 +35,7 @@ class CandidateJob(Model):
     static_digest: Sha256
     shapes: dict[str, tuple[int, ...]] = {}
     signature: str | None = added(None)
+    classes: tuple[str, ...] = added(())
 
 
 class Outcome(Model):

@@ -16,6 +16,7 @@ from enum import StrEnum
 from typing import Annotated, Any, ClassVar, Literal, Self
 
 from pydantic import (
+    AfterValidator,
     AwareDatetime,
     BeforeValidator,
     ConfigDict,
@@ -28,6 +29,7 @@ from pydantic_core import to_json
 
 from tinymlaas.contract.additions import EACH, Fields, merged, picked
 from tinymlaas.contract.base import WHOLE, Model, added
+from tinymlaas.contract.classes import read_classes
 from tinymlaas.contract.compiler import CIdentifier
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.digest import Sha256, sha256
@@ -281,6 +283,7 @@ class CompileOrder(Model):
     - `sequence` says that the samples of `data` continue each other, so that a module with state is
       not reset between them. Older schedulers refuse it.
     - `labels` are the user's own, to find the job by; they do not change the work.
+    - `classes` are the names of the model's classes, for the header. Older schedulers refuse them.
     """
 
     tenant: TenantName
@@ -303,6 +306,7 @@ class CompileOrder(Model):
     signature: TensorName | None = added(None)
     sequence: bool = added(False)
     labels: Labels | None = added(None)
+    classes: Annotated[tuple[str, ...], AfterValidator(read_classes)] | None = added(None)
 
     @model_validator(mode="after")
     def _sound(self) -> CompileOrder:

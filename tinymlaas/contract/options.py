@@ -28,6 +28,8 @@ if TYPE_CHECKING:
 
 Samples = Any
 """A file or its bytes, a NumPy array, or arrays by name: ``{"x": samples, "labels": classes}``."""
+ClassNames = Any
+"""A file with the names of classes, a list of names, or a mapping between numbers and names."""
 
 # What `--help` groups options by.
 CHOICE = "How the best is chosen"
@@ -36,6 +38,7 @@ MODEL = "Details of the model"
 JOB = "The job"
 
 SAMPLES, PAIRS = "FILE.npz", ("NAME=D,D,…", "NAME=VALUE")  # how files and lists are written
+CLASSES = "FILE|A,B,…"
 _MOST_BYTES = 1 << 40
 _MOST_WEIGHT = 1000
 _MOST_ITEMS = 100  # more than an order takes: a huge request is refused before it is read
@@ -110,6 +113,21 @@ def read_labels(value: object) -> dict[str, str]:
     return found
 
 
+def _classes(value: object) -> object:
+    """Read names that are given as such. A text or a path may name a file, which a client reads."""
+    from tinymlaas.contract.classes import read_classes
+
+    return value if isinstance(value, str) or hasattr(value, "__fspath__") else read_classes(value)
+
+
+def names_classes(labels: object) -> bool:
+    """Return whether the value of `labels` is meant for `classes`: it has no ``NAME=VALUE``."""
+    if isinstance(labels, Mapping) or labels is None:
+        return False
+    given = labels if isinstance(labels, list | tuple) else [labels]
+    return bool(given) and not any(isinstance(v, tuple) or "=" in str(v) for v in given)
+
+
 def _objective(value: object) -> Objective | dict[Objective, float]:
     from tinymlaas.contract.report import Objective
 
@@ -152,6 +170,8 @@ class Option:
     """The field of `Limits` that it sets."""
     needs: str | None = None
     """The option that it makes no sense without."""
+    flag: str | None = None
+    """What the command line prefers to call it, where Python has another use for that name."""
 
 
 def _option(default: Any, *about: Any, **more: Any) -> Any:
@@ -258,6 +278,14 @@ class Options:
         lambda value: read_labels(value) or None,
         alias="label",
     )
+    classes: ClassNames | None = _option(
+        None,
+        "Put class names, and helpers for them, into the header.",
+        CLASSES,
+        MODEL,
+        _classes,
+        flag="labels",
+    )
 
     def keys(self) -> Iterator[str]:
         """Yield the names of the options that have a value."""
@@ -272,6 +300,8 @@ class Options:
         Raises:
             UsageError: one is malformed, or needs another.
         """
+        if self.classes is None and names_classes(self.labels):
+            return replace(self, labels=None, classes=self.labels).checked(spelt)
         found = {
             name: option.default
             if self[name] is None
@@ -293,7 +323,7 @@ _ALIASES = {option.alias: name for name, option in OPTIONS.items() if option.ali
 
 def flag(name: str) -> str:
     """Return what the command line calls an option."""
-    return f"--{OPTIONS[name].alias or name}".replace("_", "-")
+    return f"--{OPTIONS[name].flag or OPTIONS[name].alias or name}".replace("_", "-")
 
 
 def by_name(given: Mapping[str, Any]) -> dict[str, Any]:

@@ -8,9 +8,11 @@ from typing import Annotated, Any, get_type_hints
 from pydantic import BeforeValidator, Field, create_model, model_validator
 
 from tinymlaas.contract.base import Model
+from tinymlaas.contract.classes import read_classes
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.options import OPTIONS, SAMPLES, Option, Options, by_name
+from tinymlaas.contract.quantities import parsed
 from tinymlaas.contract.race import Race
 from tinymlaas.contract.report import Objective
 
@@ -30,6 +32,8 @@ class OptionsModel(Model):
         """Return the options, with each file of samples as what `opened` makes of it."""
         found = {name: getattr(self, name) for name in OPTIONS}
         files = [name for name in OPTIONS if OPTIONS[name].written == SAMPLES and found[name]]
+        if isinstance(found["classes"], str):  # the names themselves: a server opens no path
+            found["classes"] = parsed(read_classes, found["classes"], "classes")
         return Options(**found | {name: opened(found[name]) for name in files})
 
 

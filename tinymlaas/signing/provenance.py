@@ -77,7 +77,7 @@ class ExternalParameters(Model):
     """The parameters that the user chose. Unknown ones are refused, as SLSA requires.
 
     `model` is the model's SHA-256, `compiler` what was asked for (``auto`` or a name); `shapes`,
-    `options` and `signature` are what the user fixed.
+    `options`, `signature` and `classes` are what the user fixed.
     """
 
     model: _Sha256
@@ -87,6 +87,7 @@ class ExternalParameters(Model):
     shapes: dict[str, tuple[int, ...]] = {}
     options: dict[str, str] = {}
     signature: str | None = added(None)
+    classes: tuple[str, ...] = added(())
 
 
 class InternalParameters(_Wire):

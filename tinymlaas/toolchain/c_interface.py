@@ -14,6 +14,7 @@ from collections.abc import Sequence
 from tinymlaas.contract.compiler import ArenaTensor, Compiled
 from tinymlaas.contract.errors import CompilerCrashed
 from tinymlaas.contract.tensors import DType
+from tinymlaas.toolchain.c_helpers import helpers
 
 C_TYPES = {
     DType.FLOAT32: "float",
@@ -74,7 +75,7 @@ int32_t {name}_invoke(void);
  * _OFFSET. Both return 0 if all is well, and check nothing of the arena. */
 int32_t {name}_setup(uint8_t *arena);
 int32_t {name}_run(uint8_t *arena);
-
+{helpers}
 #ifdef __cplusplus
 }}
 #endif
@@ -176,10 +177,12 @@ _NOTHING = """\
 """
 
 
-def header(name: str, compiled: Compiled) -> str:
-    """Return ``include/<name>.h``."""
+def header(name: str, compiled: Compiled, classes: Sequence[str] = ()) -> str:
+    """Return ``include/<name>.h``; with the names of `classes` it has `c_helpers` too."""
     upper = name.upper()
+    inputs, outputs = ([t.spec for t in side] for side in (compiled.inputs, compiled.outputs))
     return _HEADER.format(
+        helpers=helpers(name, inputs, outputs, classes),
         name=name,
         upper=upper,
         guard=f"TINYMLAAS_{upper}_H",
@@ -200,7 +203,7 @@ def header(name: str, compiled: Compiled) -> str:
 
 def has_reset(name: str, text: bytes) -> bool:
     """Return whether the header `text` declares ``<name>_reset``."""
-    return f"#define {name.upper()}_STATEFUL ".encode() in text
+    return f"\n#define {name.upper()}_STATEFUL ".encode() in text
 
 
 def calls_init(text: bytes) -> bool:

@@ -53,6 +53,7 @@ def build_library(
     target: CapabilityClass,
     *,
     cache: Path | None = None,
+    classes: tuple[str, ...] = (),
 ) -> Library:
     """Compile the files listed in `compiled`, with the interface for `name`, into ``lib<name>.a``.
 
@@ -76,7 +77,7 @@ def build_library(
     flags = (*toolchain.cflags(target), *cflags.check_extra(compiled.cflags))
     glue = f"{name}_module.c"
     sources = _taken(files, compiled, glue)
-    header = c_interface.header(name, compiled).encode()
+    header = c_interface.header(name, compiled, classes).encode()
     sources[glue] = c_interface.source(name, compiled).encode()
     units = _units(compiled, glue, target)
     if target.custom_core:  # ours are gcc's

@@ -146,7 +146,7 @@ class Stages:
         task, data = self._task, files.static
         check_installed(task.target.core)
         self._from_float = made_from_float(data)
-        self._classes = class_names.of_model(data)
+        self._classes = self._job.classes or class_names.of_model(data)
         self._say("compiling")
         output = self._compile(data)
         compiled = output.compiled
@@ -156,7 +156,8 @@ class Stages:
             with suppress(Rejection, CompilerCrashed):  # raised again if the outputs are needed
                 self._reference(files)
         self._say("building the library")
-        library = build_library(output.files, compiled, task.name, task.target, cache=self._cache)
+        made_of = (output.files, compiled, task.name, task.target)
+        library = build_library(*made_of, cache=self._cache, classes=self._job.classes)
         check_static_data(library, compiled)
         if compiled.unlinked:
             return self._product(output, library, self._on_host(files, compiled, library))

@@ -168,6 +168,7 @@ def _sign(archive: bytes, contained: str | None, job: CandidateJob, bench: Workb
         compiler=job.compiler,
         shapes=job.shapes,
         signature=job.signature,
+        classes=job.classes,
         options=job.task.options,
     )
     builder = Builder(id=bench.builder)

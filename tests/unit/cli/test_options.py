@@ -22,6 +22,7 @@ TYPED = {
     **{"activations": "int16x8", "int8": "1", "sequence": "on", "priority": "9"},
     **{"deadline": "2100-01-02T03:04:05z", "max-flash": "1.5M", "max-ram": "64k"},
     **{"max-instructions": "1e6", "max-error": "1%", "min-accuracy": "0.95", "label": "Run=7"},
+    "classes": "no, yes",
 }
 NATIVE = {
     **{"name": "kws", "compiler": "tvm", "objective": {"flash": 0.5, "ram": 2}, "first": True},
@@ -30,6 +31,7 @@ NATIVE = {
     **{"deadline": "2100-01-02T04:04:05+01:00", "max_flash": 1572864, "max_ram": 65536},
     **{"max_instructions": 1_000_000, "max_error": 0.01, "min_accuracy": "95 %"},
     "labels": {"run": 7},
+    "classes": ["no", "yes"],
 }
 
 
@@ -76,6 +78,7 @@ def test_every_way_in_gives_the_same_order(door, given):
         **{"tenant": "a", "name": "kws", "board": "host", "compiler": "tvm", "objective": "ram"},
         **{"first": True, "budget": 90, "shapes": {"a=b": (1, 49)}, "options": {"fma": "off"}},
         **{"priority": 9, "signature": "s", "sequence": True, "labels": {"run": "7"}},
+        "classes": ("no", "yes"),
         "deadline": datetime(2100, 1, 2, 3, 4, 5, tzinfo=UTC),
         "race": {
             "weights": {"flash": 0.5, "ram": 2},

@@ -41,7 +41,7 @@ def check_labelled(
         Failure: there is no sandbox.
     """
     facts = order.model_dump(
-        mode="json", include={"model", "data", "calibration", "shapes", "signature"}
+        mode="json", include={"model", "data", "calibration", "shapes", "signature", "classes"}
     )
     key = keys.accuracy(keys.LOCAL_POOL, digest_of([facts, data.name, service_digest()]))
     known = read_finished(store, key, _Checked)
@@ -68,7 +68,7 @@ def _remarks(
         return ()
     facts = inspection.summary
     static = store.get(keys.blob(inspection.static_digest))
-    classes = class_names.of_model(static)
+    classes = order.classes or class_names.of_model(static)
     ends = ModelTensors.of(
         facts.inputs, facts.outputs, classes, beside_float=made_from_float(static)
     )

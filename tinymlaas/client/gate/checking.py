@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from pydantic import ValidationError
@@ -134,11 +134,14 @@ def _earlier_files(
 
 def _submit(client: Client, entry: Entry, board: str, files: Mapping[str, Path]) -> Job:
     found = catalog.find(str(files[board]) if is_profile(board) else board)
+    options = entry.job_options(files.__getitem__)
+    if entry.class_file:
+        options = replace(options, classes=files[entry.class_file])
     return client.submit(
         files[entry.file],
         found.profile.name if found.shipped else None,
         device=None if found.shipped else found.profile,
-        **entry.job_options(files.__getitem__),
+        **options,
     )
 
 

@@ -19,6 +19,7 @@ from pydantic import (
 
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.options import names_classes
 from tinymlaas.contract.options_model import with_options
 from tinymlaas.contract.quantities import share, size
 from tinymlaas.contract.wire import faults
@@ -77,6 +78,13 @@ class Entry(with_options(File)):  # type: ignore[misc]
     ]
     allow: Allowance = Allowance()
 
+    @model_validator(mode="before")
+    @classmethod
+    def _classes_as_labels(cls, given: object) -> object:
+        if isinstance(given, dict) and names_classes(given.get("labels")):
+            return {"classes": given["labels"]} | given | {"labels": None}
+        return given
+
     @model_validator(mode="after")
     def _whole(self) -> Entry:
         judged = self.min_accuracy is not None or "accuracy" in self.allow.model_fields_set
@@ -89,10 +97,17 @@ class Entry(with_options(File)):  # type: ignore[misc]
         """What it is called in the table, and found by in an earlier commit."""
         return str(self.name or Path(self.file).stem)
 
+    @property
+    def class_file(self) -> str | None:
+        """The file with the names of its classes, unless it lists them itself."""
+        return self.classes if isinstance(self.classes, str) and "," not in self.classes else None
+
     def files(self) -> list[str]:
         """Return all files that it names."""
         profiles = [board for board in self.boards if is_profile(board)]
-        return list(filter(None, (self.file, self.calibration, self.data, *profiles)))
+        return list(
+            filter(None, (self.file, self.calibration, self.data, self.class_file, *profiles))
+        )
 
 
 class Config(Model):

@@ -11,6 +11,7 @@ from collections.abc import Iterable
 from typing import Any
 
 from tinymlaas.contract.activations import Activations
+from tinymlaas.contract.classes import LONGEST_CLASS, MOST_CLASSES
 from tinymlaas.contract.messages import CompileOrder
 from tinymlaas.contract.options import OPTIONS
 from tinymlaas.contract.patterns import LABEL, LONGEST_LABEL, MOST_LABELS
@@ -33,6 +34,7 @@ def any_case(words: Iterable[str]) -> str:
 
 _LABEL_NAME = LABEL.replace("a-z", "A-Za-z")
 _LABEL_VALUE = rf"[^\x00-\x20\x7f][^\x00-\x1f\x7f]{{0,{LONGEST_LABEL - 1}}}"
+_CLASS = rf"[^\x00-\x20\x7f][^\x00-\x1f\x7f]{{0,{LONGEST_CLASS - 1}}}"
 LABEL_PAIR = f"^{_LABEL_NAME}={_LABEL_VALUE}$"
 WHEN = f"^({_DAY}|{_TIME}|{_NUMBER} ?{_UNITS}|0)?$"
 
@@ -118,6 +120,11 @@ def _accepted() -> dict[str, list[Schema]]:
         "min_accuracy": [
             _number("number", 1),
             _text(r"0|0?\.\d+|1(\.0*)?|(\d\d?([.,]\d+)?|100) *%"),
+        ],
+        "classes": [
+            {"type": "array", "items": _text(_CLASS), "minItems": 1, "maxItems": MOST_CLASSES},
+            {"type": "string", "minLength": 1},
+            {"type": "object", "minProperties": 1},
         ],
         "labels": _pairs(
             _LABEL_NAME, _LABEL_VALUE, [{"type": "number"}, {"type": "boolean"}], MOST_LABELS

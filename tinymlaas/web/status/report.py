@@ -106,6 +106,7 @@ def _command(order: CompileOrder) -> Iterator[str]:
         ("--compiler", order.compiler),
         ("--objective", weights or order.objective),
         ("--signature", order.signature),
+        ("--labels", order.classes and ",".join(order.classes)),
         ("--calibration", order.calibration and order.calibration.samples.filename),
         ("--data", order.data and order.data.filename),
         ("--budget", order.budget),

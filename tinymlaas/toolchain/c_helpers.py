@@ -1,0 +1,147 @@
+"""Generates what a module's header gets with class names: the names, the best class, and
+conversions between real numbers and quantised ones.
+
+All are inline, so the library is the same, and firmware pays only for what it calls.
+"""
+
+from __future__ import annotations
+
+import re
+import unicodedata
+from collections import Counter
+from collections.abc import Sequence
+
+from tinymlaas.contract.classes import scores_output
+from tinymlaas.contract.tensors import TensorSpec
+
+_NAMES = """
+/* The classes, by number. */
+#define {upper}_CLASSES {count}
+{macros}
+/* The name of class i in UTF-8, or "" if there is no such class. */
+static inline const char *{name}_class_name(int32_t i) {{
+  static const char *const names[] = {{
+{texts}  }};
+  return i >= 0 && i < {upper}_CLASSES ? names[i] : "";
+}}
+"""
+
+_BEST = """
+/* The class with the highest score, the first of equal ones. `output` is
+ * {name}_output({upper}_SCORES_OUTPUT), or a row of it. */
+#define {upper}_SCORES_OUTPUT {number}u
+static inline int32_t {name}_best_class(const void *output) {{
+  const {macro}_TYPE *scores = (const {macro}_TYPE *)output;
+  int32_t best = 0;
+  for (int32_t i = 1; i < {upper}_CLASSES; i++) {{
+    if (scores[i] > scores[best]) {{
+      best = i;
+    }}
+  }}
+  return best;
+}}
+
+/* The score of class i as a real number. */
+static inline float {name}_class_score(const void *output, int32_t i) {{
+  return {real}(((const {macro}_TYPE *)output)[i]);
+}}
+"""
+
+_BEST_OF_TWO = """
+/* The score of class i as a real number. `output` is {name}_output({upper}_SCORES_OUTPUT): the
+ * probability of class 1. */
+#define {upper}_SCORES_OUTPUT {number}u
+static inline float {name}_class_score(const void *output, int32_t i) {{
+  const float second = {real}(*(const {macro}_TYPE *)output);
+  return i == 1 ? second : 1.0f - second;
+}}
+
+/* Class 1 from a probability of 0.5 on, else class 0. */
+static inline int32_t {name}_best_class(const void *output) {{
+  return {name}_class_score(output, 1) >= 0.5f;
+}}
+"""
+
+_QUANTISE = """
+/* A real number as an element of input {number}: halves round away from zero, what is out of range
+ * saturates, and NaN counts as 0. */
+static inline {macro}_TYPE {name}_quantise_input{number}(float real) {{
+  const float steps = real / {macro}_SCALE;
+  if (!(steps > {low}.0f && steps < {high}.0f)) {{
+    return ({macro}_TYPE)(steps <= {low}.0f ? {least} : steps >= {high}.0f ? {most} : {zero});
+  }}
+  const int32_t whole = (int32_t)steps;
+  const float rest = steps - (float)whole;
+  return ({macro}_TYPE)(whole + (rest >= 0.5f) - (rest <= -0.5f) + {macro}_ZERO_POINT);
+}}
+"""
+
+_DEQUANTISE = """
+/* An element of output {number} as a real number. */
+static inline float {name}_dequantise_output{number}({macro}_TYPE element) {{
+  return ((float)element - (float){macro}_ZERO_POINT) * {macro}_SCALE;
+}}
+"""
+
+
+def helpers(
+    name: str, inputs: Sequence[TensorSpec], outputs: Sequence[TensorSpec], classes: Sequence[str]
+) -> str:
+    """Return the part of the header; it is empty without `classes`."""
+    if not classes:
+        return ""
+    upper = name.upper()
+    text = "".join(_quantise(name, number, spec) for number, spec in enumerate(inputs))
+    for number, spec in enumerate(outputs):
+        if spec.quantization is not None:
+            text += _DEQUANTISE.format(name=name, number=number, macro=f"{upper}_OUTPUT{number}")
+    words = [_word(each) for each in classes]
+    uses = Counter(words)
+    text += _NAMES.format(
+        name=name,
+        upper=upper,
+        count=len(classes),
+        macros="".join(
+            f"#define {upper}_CLASS_{word} {number}\n"
+            for number, word in enumerate(words)
+            if word and uses[word] == 1
+        ),
+        texts="".join(f"      {_literal(each)},\n" for each in classes),
+    )
+    scored = scores_output(outputs, len(classes))
+    if scored is None or outputs[scored].dtype == "float16":
+        return text
+    return text + (_BEST if outputs[scored].size >= len(classes) else _BEST_OF_TWO).format(
+        name=name,
+        upper=upper,
+        number=scored,
+        macro=f"{upper}_OUTPUT{scored}",
+        real=f"{name}_dequantise_output{scored}" if outputs[scored].quantization else "",
+    )
+
+
+def _quantise(name: str, number: int, spec: TensorSpec) -> str:
+    if spec.quantization is None or spec.dtype.itemsize > 2:  # a float cannot hold wider limits
+        return ""
+    values, zero = 1 << 8 * spec.dtype.itemsize, spec.quantization.zero_point
+    least = 0 if spec.dtype.startswith("u") else -values // 2
+    most = least + values - 1
+    macro = f"{name.upper()}_INPUT{number}"
+    limits = {"least": least, "most": most, "low": least - zero, "high": most - zero}
+    return _QUANTISE.format(name=name, number=number, macro=macro, zero=zero, **limits)
+
+
+def _word(text: str) -> str:
+    """Return the end of a macro's name for a class; nothing if it has letters that C lacks."""
+    plain = "".join(c for c in unicodedata.normalize("NFKD", text) if not unicodedata.combining(c))
+    words = re.findall(r"[^\W_]+", plain.upper())
+    return "_".join(words) if all(map(str.isascii, words)) else ""
+
+
+def _literal(text: str) -> str:
+    """Return `text` as a C string in ASCII. Question marks could begin a trigraph."""
+    escaped = (
+        f"\\{chr(byte)}" if byte in b'"\\?' else chr(byte) if byte < 127 else f"\\{byte:03o}"
+        for byte in text.encode()
+    )
+    return f'"{"".join(escaped)}"'
