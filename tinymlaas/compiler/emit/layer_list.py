@@ -34,7 +34,7 @@ def _macs(layer: object) -> int:
         return sum(map(_macs, layer.layers))
     if isinstance(layer, RecurrentF32Layer):
         return layer.steps * layer.batch * sum(each.size for each in layer.weights)
-    if own := getattr(layer, "macs", 0):  # a layer that another compiler defines
+    if own := getattr(layer, "macs", 0):
         return int(own)
     weights = int(getattr(getattr(layer, "weights", None), "size", 0))
     side = "input_shape" if type(layer).__name__.startswith("Transpose") else "output_shape"

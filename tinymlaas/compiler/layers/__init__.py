@@ -329,6 +329,12 @@ class LstmLayer(Layer):
     clip: int
     dtype: DType = DType.INT8
 
+    @property
+    def macs(self) -> int:
+        """The products of one run."""
+        weights = sum(g.input_weights.size + g.recurrent_weights.size for g in self.gates)
+        return self.batch * self.steps * weights
+
 
 @dataclass(frozen=True, eq=False)
 class ScalingS16:

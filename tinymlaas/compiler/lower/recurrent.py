@@ -22,7 +22,7 @@ _GATE = Affine.of(2.0**-12, 0)  # of a gate's sum before its activation
 _UNIT = 2.0**-15  # scale of an activation's result
 _LSTM_INPUTS = 24
 _HIDDEN, _CELL = 18, 19
-_LOWEST_CELL_POWER = -12
+_LOWEST_CELL_POWER = -42  # TFLM shifts an int32 by -12 - power
 _HIGHEST_CELL_POWER = 2  # 2^15 × 3 × 2^(12 + power), the argument of the tanh, must fit int32
 
 

@@ -78,7 +78,7 @@ def lstm(draw: st.DrawFn, model: Model) -> None:
     one, hidden = 2.0 ** draw(st.floats(-8, -3)), 2.0 ** draw(st.floats(-8.5, -6.5))
     shape = (steps, batch) if major else (batch, steps)
     zero, hidden_zero = draw(zero_points), draw(zero_points)
-    cell_scale = 2.0 ** draw(st.integers(-12, -8))
+    cell_scale = 2.0 ** draw(st.integers(-18, -8))
     kernel_scales = [2.0 ** draw(st.floats(-10, -6)) for _ in range(8)]
     numbers = [model.input(T((*shape, depth), "int8", one, zero))]
     for k, scale in enumerate(kernel_scales):

@@ -5,7 +5,7 @@
 typedef struct {
   int32_t forget_multiplier, forget_shift, update_multiplier, update_shift;
   int32_t output_multiplier, output_shift, output_zero;
-  int32_t cell_shift, clip;
+  int32_t cell_multiplier, cell_shift, clip;
 } nn_lstm_cell;
 
 NN_INLINE int32_t nn_lstm_product(int32_t a, int32_t b, int32_t multiplier, int32_t shift) {
@@ -24,7 +24,7 @@ NN_INLINE int32_t nn_lstm_unit(const nn_lstm_cell *p, const int32_t *sums, int16
   value = nn_clamp(value, INT16_MIN, INT16_MAX);
   if (p->clip > 0) value = nn_clamp(value, -p->clip, p->clip);
   *cell = (int16_t)value;
-  const int32_t squashed = nn_tanh_s16(value, INT32_C(3) << p->cell_shift, 0);
+  const int32_t squashed = nn_tanh_s16(value, p->cell_multiplier, p->cell_shift);
   value = nn_requantize(squashed * out, p->output_multiplier, p->output_shift);
   return nn_add(value, p->output_zero);
 }

@@ -20,6 +20,7 @@ from tinymlaas.compiler.kernels.dense import specialised as dense
 from tinymlaas.compiler.kernels.depthwise import specialised as depthwise
 from tinymlaas.compiler.kernels.elementwise import specialised as add
 from tinymlaas.compiler.kernels.pooling import specialised as pool
+from tinymlaas.compiler.kernels.recurrent import specialised as recurrent
 from tinymlaas.contract.device import CapabilityClass
 
 
@@ -40,6 +41,8 @@ def specialise(
             yield kernel
         case layers.AddLayer() if add.usual(layer):
             yield add.add(layer, isa, prefix)
+        case layers.LstmLayer() if not small and (kernel := recurrent.lstm(layer, isa, prefix)):
+            yield kernel
 
 
 def _images(layer: layers.Convolution, isa: Isa, prefix: str, small: bool) -> Iterator[KernelCode]:

@@ -1,0 +1,142 @@
+"""LSTM of int8, with its sizes and scales as constants.
+
+Each step copies the input and the hidden state into scratch, in the form that the core multiplies
+fastest. Weights lie in the order in which they are read.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+
+import numpy as np
+
+from tinymlaas.compiler.kernels.common.code import KernelCode, Snippet
+from tinymlaas.compiler.kernels.common.isa import Family, Isa
+from tinymlaas.compiler.kernels.common.layouts import blocks, half_unpacked
+from tinymlaas.compiler.kernels.common.pack import Int8, round_up
+from tinymlaas.compiler.kernels.common.rescale import requant
+from tinymlaas.compiler.kernels.common.snippets import dual_mac
+from tinymlaas.compiler.kernels.common.templates import templated
+from tinymlaas.compiler.layers import Factor, LstmLayer
+from tinymlaas.contract.tensors import DType
+from tinymlaas.models.arrays import Array
+
+_FEWEST_REGISTERS = 8
+_CELL_POWERS = range(-28, 2)  # for these an update is one shift of 2 to 31 bits
+_SHIFTS = range(-22, 7)  # of a gate; with these 256 times its sum is rescaled in one step
+_GATES, _LANES, _VECTOR = 4, 4, 16
+
+
+@dataclass(frozen=True, eq=False)
+class _Side:
+    """What all gates do with the input, or with the hidden state; arrays are [unit, gate, …]."""
+
+    weights: Int8
+    bias: Array
+    factors: tuple[Factor, ...]
+
+    @property
+    def taps(self) -> int:
+        return int(self.weights.shape[2])
+
+    def fits(self, spare: int | Array) -> bool:
+        """Return whether every sum leaves `spare` bits of an int32 unused."""
+        sizes = np.abs(self.weights.astype(np.int64)).sum(axis=2)
+        return bool(np.all((np.abs(self.bias) + 128 * sizes) << spare < 1 << 31))
+
+
+def lstm(layer: LstmLayer, isa: Isa, function: str) -> KernelCode | None:
+    """Return the kernel; None for int16, for small cores, and for extreme scales."""
+    if layer.dtype is not DType.INT8 or isa.registers < _FEWEST_REGISTERS:
+        return None
+    sides = _sides(layer)
+    shifts = np.array([[shift for _, shift in side.factors] for side in sides])
+    usual = layer.cell_power in _CELL_POWERS and layer.output_factor[1] < 0
+    if not usual or not all(shift in _SHIFTS for shift in shifts.ravel().tolist()):
+        return None
+    if not all(map(_Side.fits, sides, 1 + np.maximum(shifts, 0))):
+        return None
+    scalar = requant.snippets(True, isa)
+    if isa.family is Family.MVE:
+        return _by_vectors(layer, sides, function, scalar)
+    if isa.family is Family.DSP and (code := _by_pairs(layer, sides, function, scalar)):
+        return code
+    return _plain(layer, sides, function, scalar, unsigned=not isa.signed_loads)
+
+
+def _sides(layer: LstmLayer) -> list[_Side]:
+    own = [(g.input_weights, g.bias, g.input_factor) for g in layer.gates]
+    fed_back = [(g.recurrent_weights, g.recurrent_bias, g.recurrent_factor) for g in layer.gates]
+    columns = [tuple(zip(*gates, strict=True)) for gates in (own, fed_back)]
+    return [_Side(np.stack(w, 1), np.stack(b, 1).astype(np.int64), f) for w, b, f in columns]
+
+
+def _code(
+    template: str, layer: LstmLayer, function: str, needed: tuple[Snippet, ...], **values: object
+) -> KernelCode:
+    code = templated(f"recurrent/{template}", layer, function, **values)
+    return replace(code, snippets=(*needed, *code.snippets))
+
+
+def _by_pairs(
+    layer: LstmLayer, sides: list[_Side], function: str, scalar: tuple[Snippet, ...]
+) -> KernelCode | None:
+    """Return the kernel for the dual MAC. Its scratch also holds the sums of all gates."""
+    parts = []
+    for side in sides:
+        rows = half_unpacked(side.weights.reshape(-1, side.taps), side.bias.ravel())
+        if rows is None or not side.fits(8):
+            return None
+        parts.append(blocks(_GATES, rows))
+    needed = (*dual_mac(), *scalar)
+    stream = np.concatenate(parts, axis=None)
+    code = _code("lstm_pairs_s8", layer, function, needed, sides=sides, stream=stream)
+    pairs = 2 * round_up(max(side.taps for side in sides), 4)
+    return replace(code, scratch_bytes=2 * _GATES * sides[1].taps + pairs)
+
+
+def _plain(
+    layer: LstmLayer,
+    sides: list[_Side],
+    function: str,
+    scalar: tuple[Snippet, ...],
+    *,
+    unsigned: bool,
+) -> KernelCode:
+    """Return the kernel for other cores: the weights of a unit's four gates, tap by tap.
+
+    If `unsigned`, weights and inputs are stored plus 128, as in ``product/plain.py``.
+    """
+    weights: Array = np.concatenate([side.weights.swapaxes(1, 2) for side in sides], axis=1)
+    bias = [s.bias - 128 * unsigned * s.weights.sum(axis=2, dtype=np.int64) for s in sides]
+    code = _code(
+        "lstm_plain_s8",
+        layer,
+        function,
+        scalar,
+        sides=sides,
+        weights=weights.view(np.uint8) ^ 0x80 if unsigned else weights,
+        bias=np.hstack(bias).astype(np.int32),
+        unsigned=unsigned,
+    )
+    return replace(code, scratch_bytes=unsigned * sum(side.taps for side in sides))
+
+
+def _by_vectors(
+    layer: LstmLayer, sides: list[_Side], function: str, scalar: tuple[Snippet, ...]
+) -> KernelCode:
+    """Return the kernel for Helium: four units at a time, their rows gate by gate.
+
+    Rows are not padded. What a vector reads beyond one meets zeros of the input.
+    """
+
+    def by_lanes(array: Array) -> Array:
+        whole = np.pad(array, ((0, -len(array) % _LANES), (0, 0), (0, 0)))
+        lanes = whole.reshape(-1, _LANES, *array.shape[1:]).swapaxes(1, 2)
+        return lanes.reshape(len(lanes), -1)
+
+    weights = np.pad(np.hstack([by_lanes(side.weights) for side in sides]).ravel(), (0, _VECTOR))
+    bias = np.hstack([by_lanes(side.bias[:, :, None]) for side in sides]).astype(np.int32)
+    code = _code("lstm_mve_s8", layer, function, scalar, sides=sides, weights=weights, bias=bias)
+    scratch = 2 * 4 * _GATES * _LANES + sum(round_up(side.taps, _VECTOR) for side in sides)
+    return replace(code, scratch_bytes=scratch, includes=requant.HELIUM)
