@@ -14,6 +14,7 @@ from tinymlaas.contract.classes import check_classes
 from tinymlaas.contract.compiler import CompilerDescription, CompileTask, ConditionalVariant
 from tinymlaas.contract.compiler_names import (
     NATIVE,
+    PACKED,
     RACES,
     STAND_INS,
     TFLM,
@@ -44,6 +45,7 @@ from tinymlaas.contract.tensors import DType
 
 # Compiling may shrink weights a little, by folding constants. Larger ones cannot fit.
 _WEIGHT_SLACK = 1.25
+_CODE_BYTES = 64 << 10  # few modules have more
 _LISTED_CORES = 8
 _LISTED_OPERATORS = 4
 _OBJECTIVE = "objective"
@@ -78,12 +80,14 @@ def list_candidates(
     *,
     race: bool = False,
     suits: Callable[[ConditionalVariant], bool] = lambda variant: False,
+    packs: bool = False,
 ) -> list[Candidate]:
     """Return all candidates of the given compilers, sorted by compiler.
 
     An option has its default value unless `options` sets it. The option ``objective`` follows the
     job's objective if the compiler offers that value. In a `race` the compiler's variants are
-    candidates too, unless `options` rules them out; a conditional one only if it `suits`.
+    candidates too, unless `options` rules them out; a conditional one only if it `suits`,
+    and those with packed weights if it `packs`.
 
     Raises:
         UsageError: no compiler has one of the options, or a compiler does not offer the value.
@@ -98,7 +102,7 @@ def list_candidates(
         for description in sorted(descriptions, key=lambda d: d.name)
         for kernels in description.kernels
         for variant in _variants(
-            description, _options(description, objective, wanted), wanted, race, suits
+            description, _options(description, objective, wanted), wanted, race, suits, packs
         )
     ]
 
@@ -129,12 +133,15 @@ def _variants(
     wanted: Mapping[str, str],
     race: bool,
     suits: Callable[[ConditionalVariant], bool],
+    packs: bool,
 ) -> list[dict[str, str]]:
     """Return `chosen` and, in a race, the other variants of the compiler."""
     named: Iterable[dict[str, str]] = compiler.variants or [
         {_OBJECTIVE: value} for value in compiler.options.get(_OBJECTIVE, ())
     ]
     suiting = [each.options for each in compiler.conditional_variants or () if suits(each)]
+    if packs and compiler.name == NATIVE and PACKED.keys() <= chosen.keys():
+        suiting += [PACKED, PACKED | {_OBJECTIVE: Objective.FLASH.value}]
     found = [chosen]
     for variant in (*named, *suiting) if race else ():
         options = {**chosen, **variant, **{n: wanted[n] for n in chosen.keys() & wanted.keys()}}
@@ -322,6 +329,7 @@ class BuildSettings:
     shapes: Mapping[str, tuple[int, ...]] = field(default_factory=dict)
     race: bool = False
     classes: tuple[str, ...] = ()
+    flash_counts: bool = False  # so that packed weights may be worth their cycles
 
 
 def jobs_of(
@@ -343,6 +351,7 @@ def jobs_of(
         making.options,
         race=making.race,
         suits=lambda variant: variant.suits(inspection.summary, making.target),
+        packs=making.flash_counts and bool(inspection.packable),
     )
     return [
         step
@@ -459,6 +468,7 @@ def build_needs(
         order.shapes,
         race=order.compiler in RACES,
         classes=order.classes or (),
+        flash_counts=_flash_counts(order, inspection.summary, device),
     )
     check_classes(making.classes, inspection.summary)
     compilers = {each.name: each for each in chosen}
@@ -468,6 +478,13 @@ def build_needs(
         else _build(step, compilers[step.compiler], pool_of(step), service_of(step.compiler))
         for step in jobs_of(inspection, chosen, making, service_of)
     ]
+
+
+def _flash_counts(order: CompileOrder, summary: ModelSummary, device: DeviceProfile) -> bool:
+    """Return whether less flash is an objective, or may be needed to fit."""
+    rooms = order.race.limits.flash_bytes, device.capability_class().capacity(MemoryKind.FLASH)
+    tight = any(room is not None and room < summary.weight_bytes + _CODE_BYTES for room in rooms)
+    return tight or Objective.FLASH in order.race.of(order.objective)
 
 
 def _slower_may_win(order: CompileOrder, summary: ModelSummary) -> bool:

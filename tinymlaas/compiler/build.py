@@ -169,7 +169,8 @@ def assemble(
         Failure: the program or its layout would compute wrong results.
     """
     check_steps(program)
-    small = codes is None and record_of(target.core).small
+    own = codes is None
+    small = own and record_of(target.core).small
     if codes is None:
         codes = generic_kernels(program, entry, target, switches)
         if switches.on("specialise"):
@@ -183,6 +184,10 @@ def assemble(
             ]
     if small:
         program, codes = _in_less_ram(program, codes, target, switches)
+    if own and switches.packed:
+        from tinymlaas.compiler.memory.packed_weights import with_packed_weights
+
+        codes = with_packed_weights(program, codes, target, switches)
     program, codes, layout = _laid_out(program, codes, entry, target, switches)
     check_layout(program, codes, layout, overlap=switches.overlap)
     kept, size = taps.place(program, layout) if tapped else ((), layout.size)

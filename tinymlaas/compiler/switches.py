@@ -24,6 +24,7 @@ _SWITCHES = (
 OPTIONS: dict[str, tuple[str, ...]] = {
     "objective": ("latency", "flash", "ram"),
     "convolution": ("direct", "winograd"),
+    "packing": ("none", "huffman"),
     **dict.fromkeys(_SWITCHES, ("on", "off")),
 }
 # Layers share generic kernels, while a specialised kernel serves one layer. So generic kernels are
@@ -49,6 +50,7 @@ class Switches:
     fma: bool = True
     integer_onnx: bool = True
     stepwise: bool = False
+    packed: bool = False
 
     @property
     def overlap(self) -> bool:
@@ -72,6 +74,7 @@ def parse(options: Mapping[str, str]) -> Switches:
         fma=options.get("fma") != "off",
         integer_onnx=options.get("integer-onnx") != "off",
         stepwise="stepwise" in options,
+        packed=options.get("packing") == "huffman",
     )
 
 

@@ -9,6 +9,8 @@ RACES = (AUTO, ALL)
 NATIVE = "native"
 PORTABLE, WITH_TVM = "portable", "tvm"
 """Our compiler's kernels: only our own, or with TVM's layers for the operators that we lack."""
+PACKED = {"packing": "huffman"}
+"""The option with which our compiler stores weights packed."""
 
 TFLM = "tflm"
 TFLM_ARM, TFLM_REFERENCE, TFLM_SOURCE = "cmsis-nn", "reference", "source"

@@ -15,7 +15,8 @@ class Inspection(Model):
 
     `source_digest` names the given file, `static_digest` the model with all dynamic dimensions
     fixed; they are equal if it has none. Both are stored as blobs. `notes` tell the user what was
-    assumed, and what that costs. `signature` is the requested one.
+    assumed, and what that costs. `signature` is the requested one. The weights of a `packable`
+    model take so few values that a module is smaller if it holds them packed.
     """
 
     source_digest: Sha256
@@ -23,6 +24,7 @@ class Inspection(Model):
     summary: ModelSummary
     notes: tuple[str, ...] = added(())
     signature: str | None = added(None)
+    packable: bool | None = added(None)
 
 
 class CandidateJob(Model):

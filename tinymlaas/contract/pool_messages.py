@@ -199,6 +199,7 @@ class TaskEnded(ExtendedEvent):
     NEWER: ClassVar[Fields] = {
         "outcome": {"report": {"work": True, "coverage": True, "reason_code": True, "chip": True}},
         "check": True,
+        "inspection": {"packable": True},
         "waits_for": True,
     }
     type: Literal["tinymlaas.pool.outcome.v1"] = "tinymlaas.pool.outcome.v1"

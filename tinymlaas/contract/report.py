@@ -11,6 +11,7 @@ from pydantic import BeforeValidator, ConfigDict, Field
 
 from tinymlaas.contract.base import Model, added
 from tinymlaas.contract.chips import Chip
+from tinymlaas.contract.compiler_names import PACKED
 from tinymlaas.contract.coverage import Coverage, SampleCheck
 from tinymlaas.contract.errors import ReasonCode
 from tinymlaas.contract.manifest import LayerNumerics, Level, RegionUse, SectionUse, Verification
@@ -225,6 +226,8 @@ def candidate_name(
     for option, value in options.items():
         if option == "objective" or value == "winograd":
             name += f" {value}"
+        elif (option, value) in PACKED.items():
+            name += " packed"
         elif value == "off" or whole:
             name += f" {option}={value}"
     return f"{name} int8" if quantised else name

@@ -8,7 +8,7 @@ from math import prod
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UnsupportedModel, UsageError
 from tinymlaas.contract.model import ModelFormat, ModelSummary
-from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models.file_check import sniff
 from tinymlaas.models.model_limits import DEFAULT_LIMITS, ModelLimits
 from tinymlaas.models.onnx.quantised import float_io_notes
@@ -23,13 +23,15 @@ _STATE = (
 @dataclass(frozen=True)
 class Inspected:
     """A checked model. `model` has static shapes and is passed to compilers; `summary.digest` is
-    its SHA-256. `notes` tell the user about this particular file.
+    its SHA-256. `notes` tell the user about this particular file. The weights of a
+    `packable` one take few values.
     """
 
     format: ModelFormat
     model: bytes
     summary: ModelSummary
     notes: tuple[str, ...] = ()
+    packable: bool = False
 
 
 def inspect(
@@ -60,7 +62,11 @@ def inspect(
         check_same(right, model, summary)
     if summary.stateful:
         notes = (*notes, _STATE)
-    return Inspected(format, model, summary, (*left, *notes, *float_io_notes(summary)))
+    from tinymlaas.models.weight_entropy import packable
+
+    integers = any(use.dtype is not DType.FLOAT32 for use in summary.operators)
+    few = integers and packable(model, format)
+    return Inspected(format, model, summary, (*left, *notes, *float_io_notes(summary)), few)
 
 
 def readers() -> None:
@@ -74,7 +80,8 @@ def readers() -> None:
     import tinymlaas.models.onnx.shapes
     import tinymlaas.models.onnx.summary
     import tinymlaas.models.tflite.shapes
-    import tinymlaas.models.tflite.summary  # noqa: F401
+    import tinymlaas.models.tflite.summary
+    import tinymlaas.models.weight_entropy  # noqa: F401
 
 
 def choose(

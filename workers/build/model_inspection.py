@@ -78,6 +78,7 @@ def inspect_stored(
         summary=found.summary,
         notes=found.notes,
         signature=signature,
+        packable=found.packable or None,
     )
     store.put_if_absent(key, inspection.model_dump_json().encode())
     return inspection

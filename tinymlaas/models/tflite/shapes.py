@@ -13,6 +13,7 @@ from tinymlaas.models.library_output import first_line, quiet
 from tinymlaas.models.static_shapes import UNNAMED, DeclaredInput, Shapes, StaticModel, resolve
 from tinymlaas.models.tflite.batch_padding import padded_apart
 from tinymlaas.models.tflite.declared_shapes import as_declared
+from tinymlaas.models.tflite.int4_weights import widened
 from tinymlaas.models.tflite.model import TfliteGraph, TfliteTensor, read_tflite
 from tinymlaas.models.tflite.shape_folding import (
     SHAPED_BY_VALUES,
@@ -28,7 +29,7 @@ def fix_tflite_shapes(data: bytes, shapes: Shapes) -> StaticModel:
     A dynamic batch (the first dimension, stored as 1) stays 1 unless `shapes` says otherwise. All
     other dynamic dimensions must be given.
     """
-    data = as_declared(data)
+    data = as_declared(widened(data))
     model = read_tflite(data)
     graph = model.graphs[0]
     _refuse_data_dependence(graph)

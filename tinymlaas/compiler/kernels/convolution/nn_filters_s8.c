@@ -13,6 +13,12 @@ NN_SHARED int32_t nn_dot_s8(const int8_t *x, const NN_FLASH int8_t *w, int taps)
   int32_t sum = 0;
 #if defined(NN_MEMX) && defined(__AVR_HAVE_MUL__) && defined(__AVR_HAVE_LPMX__) && !defined(__AVR_HAVE_RAMPD__)
   const __uint24 address = (__uint24)w;
+#if defined(NN_UNPACKS)
+  if (address & 0x800000u) { /* unpacked weights are in RAM */
+    for (const int8_t *near = (const int8_t *)(uint16_t)address; taps--;) sum += *x++ * *near++;
+    return sum;
+  }
+#endif
   uint16_t low = (uint16_t)address;
   uint8_t a = (uint8_t)(address >> 16), b;
   __asm volatile(

@@ -1,0 +1,1 @@
+"""Weights that the module holds packed, and unpacks when a layer needs them."""

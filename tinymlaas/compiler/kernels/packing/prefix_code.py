@@ -1,0 +1,111 @@
+"""Packs bytes as ``nn_unpack.h`` reads them: frequent ones in a Huffman code, others as they are.
+
+A kernel lays out its weights as it likes, with biases and scales between them. So nothing here
+knows a layout: weights are the runs of frequent bytes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+import numpy as np
+from numpy.typing import NDArray
+
+Bytes = NDArray[np.uint8]
+Counts = NDArray[np.int64]
+
+READ_AHEAD = 3  # bytes that the reader may load beyond the last that it needs
+_LONGEST_RUN = 255  # pairs
+_SHORTEST_RUN = 3  # coded pairs that are worth the two counts before them
+_NARROWEST = 4
+
+
+@dataclass(frozen=True, eq=False)
+class PrefixCode:
+    """A complete canonical code: the `lengths` of the words of all 256 bytes, 0 for no word."""
+
+    lengths: Counts
+
+    @property
+    def width(self) -> int:
+        """The bits of the longest word."""
+        return int(self.lengths.max())
+
+    @property
+    def table_bytes(self) -> int:
+        """The RAM that the reader needs."""
+        return 2 << self.width
+
+    def _values(self) -> Counts:
+        known = np.flatnonzero(self.lengths)
+        return known[np.argsort(self.lengths[known], kind="stable")]
+
+    def stored(self) -> Bytes:
+        """Return the code as the reader takes it."""
+        values = self._values()
+        pairs = np.stack([self.lengths[values], values], axis=1)
+        return np.concatenate([[self.width], pairs.ravel()]).astype(np.uint8)
+
+    def size(self, data: Bytes) -> int:
+        """Return the bytes of the code and of `data` in it."""
+        bits = 8 * len(self.stored())
+        ends = np.concatenate([[0], np.cumsum(self.lengths[data])])
+        for start, coded, plain in _runs(self.lengths > 0, data):
+            bits += 16 + int(ends[start + coded] - ends[start]) + 8 * plain
+        return -(-bits // 8)
+
+    def pack(self, data: Bytes) -> Bytes:
+        """Return `data`, an even number of bytes, in this code."""
+        values, words = self._values(), np.zeros(256, np.uint8)  # from the highest bit
+        spans = 256 >> self.lengths[values]
+        words[values] = np.cumsum(spans) - spans
+        fields, widths = [], []
+        for start, coded, plain in _runs(self.lengths > 0, data):
+            few, rest = np.split(data[start : start + coded + plain], [coded])
+            fields += [np.array([coded // 2, plain // 2], np.uint8), words[few], rest]
+            widths += [np.full(2, 8), self.lengths[few], np.full(plain, 8)]
+        bits = np.unpackbits(np.concatenate(fields)[:, None], axis=1)
+        return np.packbits(bits[np.arange(8) < np.concatenate(widths)[:, None]])
+
+
+def best_code(data: Bytes, widest: int) -> PrefixCode:
+    """Return the code with words of up to `widest` bits that makes `data` smallest."""
+    counts = np.bincount(data, minlength=256)
+    frequent = np.argsort(-counts, kind="stable")
+    codes = []
+    for width in range(_NARROWEST, widest + 1):
+        # A much rarer byte is cheaper outside the code: its word would lengthen the others'.
+        worth = int((counts >= max(len(data) >> width + 3, 3)).sum())
+        known = np.isin(np.arange(256), frequent[: min(max(worth, 2), (1 << width) - 1)])
+        runs = [data[start : start + coded] for start, coded, _ in _runs(known, data)]
+        used = np.bincount(np.concatenate(runs), minlength=256)
+        lengths = np.zeros(256, np.int64)
+        lengths[known] = _limited_lengths(used[known].tolist(), width)
+        codes.append(PrefixCode(lengths))
+    return min(codes, key=lambda code: code.size(data))
+
+
+def _limited_lengths(counts: Sequence[int], most: int) -> Counts:
+    """Return the best lengths of up to `most` bits, by package-merge (Larmore and Hirschberg)."""
+    leaves = sorted((count, (symbol,)) for symbol, count in enumerate(counts))
+    items: list[tuple[int, tuple[int, ...]]] = [*leaves]
+    for _ in range(most - 1):
+        pairs = zip(items[::2], items[1::2], strict=False)
+        packages = [(a[0] + b[0], a[1] + b[1]) for a, b in pairs]
+        items = sorted([*leaves, *packages], key=lambda item: item[0])
+    return np.bincount([symbol for _, held in items[: 2 * len(counts) - 2] for symbol in held])
+
+
+def _runs(known: NDArray[np.bool_], data: Bytes) -> Iterator[tuple[int, int, int]]:
+    """Yield where each run starts, its bytes in the code, and its plain bytes after these."""
+    codable = known[data].reshape(-1, 2).all(axis=1)
+    edges = np.flatnonzero(np.diff(codable, prepend=False, append=False)).reshape(-1, 2)
+    spans = edges[edges[:, 1] - edges[:, 0] >= _SHORTEST_RUN].tolist()
+    starts = [*(start for start, _ in spans), len(codable)]
+    for (at, middle), end in zip([(0, 0), *spans], starts, strict=True):
+        while at < end:
+            coded = min(max(middle - at, 0), _LONGEST_RUN)
+            plain = min(end - at - coded, _LONGEST_RUN) if at + coded >= middle else 0
+            yield 2 * at, 2 * coded, 2 * plain
+            at += coded + plain  # noqa: PLW2901

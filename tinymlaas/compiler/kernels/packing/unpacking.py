@@ -1,0 +1,178 @@
+"""Makes any kernel read its constants from scratch, into which they are unpacked first.
+
+The scratch begins with the constants. Behind them is the kernel's own scratch, which until the
+kernel runs holds the table of the code.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from functools import cached_property
+from math import prod
+
+import numpy as np
+
+from tinymlaas.compiler.kernels.common.code import Constant, KernelCode, body_of
+from tinymlaas.compiler.kernels.common.pack import round_up
+from tinymlaas.compiler.kernels.convolution.small_cores import LARGEST_OBJECT
+from tinymlaas.compiler.kernels.packing.prefix_code import READ_AHEAD, Bytes, PrefixCode
+from tinymlaas.compiler.layers import ConvLayer, DenseLayer
+
+LIBRARY = "nn_unpack.h"
+Divisible = ConvLayer | DenseLayer
+Writer = Callable[[Divisible, str], KernelCode]
+"""Returns the kernel of a layer as a function with this name."""
+
+
+@dataclass(frozen=True, eq=False)
+class Unpacked:
+    """A `kernel` whose constants lie in scratch, each at a multiple of `alignment` bytes."""
+
+    kernel: KernelCode
+    alignment: int
+
+    @cached_property
+    def moved(self) -> list[Constant]:
+        """The constants that only the function itself names, so that a variable can stand in."""
+        body = self.kernel.body
+        lines = body.statements.splitlines()
+        fixed = body.helpers + "".join(line for line in lines if "static " in line)
+        return [c for c in self.kernel.constants if c.name not in fixed]
+
+    @cached_property
+    def data(self) -> Bytes:
+        """The bytes at the start of the scratch."""
+        arrays = (c.data.astype(c.data.dtype.newbyteorder("<")).tobytes() for c in self.moved)
+        padded = (each + bytes(-len(each) % self.alignment) for each in arrays)
+        return np.frombuffer(b"".join(padded), np.uint8)
+
+    def scratch_bytes(self, code: PrefixCode, more: int = 0) -> int:
+        """Return the whole scratch, with `more` bytes behind the kernel's own."""
+        return len(self.data) + max(code.table_bytes, self.own + more)
+
+    @property
+    def own(self) -> int:
+        """The bytes of the kernel's own scratch."""
+        return round_up(self.kernel.scratch_bytes, self.alignment)
+
+    def reading(self, first: str = "") -> KernelCode:
+        """Return the kernel that finds its constants in scratch, after the statement `first`."""
+        lines, at = [first] if first else [], 0
+        for c in self.moved:
+            lines.append(f"const {c.ctype} *const {c.name} = (const void *)(scratch + {at}u);")
+            at += round_up(c.data.nbytes, self.alignment)
+        lines.append(f"scratch += {at}u;")
+        statements = "".join(f"  {line}\n" for line in lines) + self.kernel.body.statements
+        return replace(
+            self.kernel,
+            body=replace(self.kernel.body, statements=statements),
+            constants=tuple(c for c in self.kernel.constants if c not in self.moved),
+        )
+
+    def call(self, function: str, source: str) -> str:
+        """Return the C expression that unpacks from `source`, with the code of `function`."""
+        end = f"scratch + {len(self.data)}u"
+        return f"nn_unpack({function}_code, {source}, scratch, {end}, {end})"
+
+
+def whole(unpacked: Unpacked, code: PrefixCode, *, far: bool) -> KernelCode:
+    """Return the kernel that first unpacks all its constants."""
+    name = unpacked.kernel.function
+    kernel = unpacked.reading(f"{unpacked.call(name, f'{name}_packed')};")
+    stored = (
+        Constant(f"{name}_code", code.stored(), far),
+        _stream(f"{name}_packed", [code.pack(unpacked.data)], far=far),
+    )
+    return replace(
+        kernel, constants=(*kernel.constants, *stored), scratch_bytes=unpacked.scratch_bytes(code)
+    )
+
+
+def pixels_of(layer: Divisible) -> int:
+    """Return how often the layer computes each output channel."""
+    return layer.batch if isinstance(layer, DenseLayer) else prod(layer.output_shape[:3])
+
+
+def part_of(layer: Divisible, first: int, count: int) -> Divisible:
+    """Return `count` output channels as a layer. If they run out, the last is repeated."""
+    rows = np.minimum(np.arange(first, first + count), len(layer.weights) - 1)
+    q = layer.quant
+    multipliers, shifts = (a[rows] if len(a) > 1 else a for a in (q.multipliers, q.shifts))
+    quant = replace(q, multipliers=multipliers, shifts=shifts)
+    part = replace(layer, weights=layer.weights[rows], bias=layer.bias[rows], quant=quant)
+    if isinstance(part, ConvLayer):
+        return replace(part, output_shape=(*part.output_shape[:3], count))
+    return part
+
+
+def in_parts(
+    layer: Divisible,
+    name: str,
+    count: int,
+    write: Writer,
+    code: PrefixCode,
+    alignment: int,
+    *,
+    far: bool,
+) -> KernelCode | None:
+    """Return the function that unpacks and computes `count` output channels at a time.
+
+    None if the kernel of a part has constants that cannot be moved.
+    """
+    channels, pixels = len(layer.weights), pixels_of(layer)
+    kinds: dict[str, Unpacked] = {}  # by their C: parts seldom differ in more than constants
+    groups: list[tuple[Unpacked, list[Bytes]]] = []
+    for first in range(0, channels, count):
+        part = part_of(layer, first, count)
+        unpacked = Unpacked(write(part, f"{name}_part0"), alignment)
+        if len(unpacked.moved) < len(unpacked.kernel.constants):
+            return None
+        text, packed = unpacked.reading().source(), code.pack(unpacked.data)
+        if text not in kinds:
+            kinds[text] = Unpacked(write(part, f"{name}_part{len(kinds)}"), alignment)
+        same = groups and groups[-1][0] is kinds[text]
+        if not same or (far and sum(map(len, (*groups[-1][1], packed))) > LARGEST_OBJECT - 4):
+            groups.append((kinds[text], []))
+        groups[-1][1].append(packed)
+    kernels = [each.reading() for each in kinds.values()]
+    body = body_of([*_loops(name, groups, channels, pixels, count)])
+    streams = (_stream(f"{name}_packed{n}", held, far=far) for n, (_, held) in enumerate(groups))
+    return KernelCode(
+        name,
+        replace(body, helpers="".join(f"{k.source('NN_SHARED')}\n" for k in kernels)),
+        (Constant(f"{name}_code", code.stored(), far), *streams),
+        scratch_bytes=max(each.scratch_bytes(code, pixels * count) for each in kinds.values()),
+        includes=tuple(dict.fromkeys(each for k in kernels for each in k.includes)),
+        snippets=tuple(each for k in kernels for each in k.snippets),
+        alignment=max(k.alignment for k in kernels),
+        library=tuple(dict.fromkeys(each for k in kernels for each in k.library)),
+    )
+
+
+def _loops(
+    name: str,
+    groups: Sequence[tuple[Unpacked, list[Bytes]]],
+    channels: int,
+    pixels: int,
+    count: int,
+) -> Iterator[str]:
+    """Yield the lines that compute each part into scratch, and copy it among the other channels."""
+    taken = f"first + {count} > {channels} ? {channels % count}u : " * bool(channels % count)
+    end = 0
+    yield "const NN_FLASH uint8_t *from;"
+    for number, (unpacked, streams) in enumerate(groups):
+        start, end = end, end + count * len(streams)
+        yield f"from = {name}_packed{number};"
+        yield f"for (unsigned first = {start}; first < {end}u; first += {count}) {{"
+        yield f"  int8_t *const part = (int8_t *)scratch + {len(unpacked.data) + unpacked.own}u;"
+        yield f"  from = {unpacked.call(name, 'from')};"
+        yield f"  {unpacked.kernel.function}(in, part, scratch);"
+        yield f"  for (unsigned pixel = 0; pixel < {pixels}u; pixel++) {{"
+        yield f"    memcpy(out + pixel * {channels}u + first, part + pixel * {count}u, {taken}{count}u);"  # noqa: E501
+        yield "  }"
+        yield "}"
+
+
+def _stream(name: str, parts: Sequence[Bytes], *, far: bool) -> Constant:
+    return Constant(name, np.concatenate([*parts, np.zeros(READ_AHEAD, np.uint8)]), far)

@@ -1,0 +1,38 @@
+"""Turns constants of int4 into int8 with the same numbers, which every compiler reads.
+
+A byte holds two, the first in its low half (``UnpackDenseInt4IntoInt8`` in TensorFlow Lite's
+portable_tensor_utils.cc). Its kernels widen them too, and then compute as with int8.
+"""
+
+from __future__ import annotations
+
+import numpy as np
+
+from tinymlaas.models.tflite.editing import constant, pack, unpack
+from tinymlaas.models.tflite.model import constant_bytes, read_tflite
+
+
+def widened(data: bytes) -> bytes:
+    """Return the checked model `data` with int8 for constants of int4; unchanged if it has none."""
+    found = [
+        (number, index, tensor)
+        for number, graph in enumerate(read_tflite(data).graphs)
+        for index, tensor in enumerate(graph.tensors)
+        if tensor.type == "INT4" and tensor.data_bytes and not tensor.sparse
+    ]
+    if not found:
+        return data
+    from ai_edge_litert import schema_py_generated as schema
+
+    tree, buffers, made = unpack(data), constant_bytes(data), dict[tuple[int, int], int]()
+    for number, index, tensor in found:
+        if (tensor.buffer, tensor.size) not in made:
+            pairs = np.frombuffer(buffers[tensor.buffer], np.int8)
+            values = np.stack([pairs << 4 >> 4, pairs >> 4], axis=1).ravel()[: tensor.size]
+            made[tensor.buffer, tensor.size] = constant(tree, values.tobytes())
+        edited = tree.subgraphs[number].tensors[index]
+        edited.type, edited.buffer = schema.TensorType.INT8, made[tensor.buffer, tensor.size]
+    used = {tensor.buffer for graph in tree.subgraphs for tensor in graph.tensors}
+    for buffer in {buffer for buffer, _ in made} - used:
+        tree.buffers[buffer].data = None
+    return pack(tree)

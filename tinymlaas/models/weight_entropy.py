@@ -1,0 +1,44 @@
+"""Says whether a model's integer weights take so few values that a module can hold them packed."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import numpy as np
+
+from tinymlaas.contract.model import ModelFormat
+from tinymlaas.models.arrays import Array
+
+PACKABLE_BITS = 5.5
+"""The most entropy of weights that are packed: the code's words have up to 8 bits."""
+_WORTH_BYTES = 512  # about what the code that unpacks takes
+
+
+def entropy(weights: Array) -> float:
+    """Return the bits that a weight of one byte needs, by how often each value occurs."""
+    counts = np.bincount(weights.ravel().view(np.uint8))
+    shares = counts[counts > 0] / weights.size
+    return float(-(shares * np.log2(shares)).sum())
+
+
+def packable(model: bytes, format: ModelFormat) -> bool:
+    """Return whether packing the weights of a checked model may save flash."""
+    read = _of_onnx if format is ModelFormat.ONNX else _of_tflite
+    found = ((each.size, entropy(each)) for each in read(model) if each.size > _WORTH_BYTES)
+    return sum(n * (1 - bits / 8) for n, bits in found if bits <= PACKABLE_BITS) > _WORTH_BYTES
+
+
+def _of_tflite(model: bytes) -> Iterator[Array]:
+    from tinymlaas.models.tflite.model import constant_bytes, read_tflite
+
+    buffers = constant_bytes(model)
+    for number in {t.buffer for t in read_tflite(model).graphs[0].tensors if t.type == "INT8"}:
+        yield np.frombuffer(buffers[number], np.uint8)
+
+
+def _of_onnx(model: bytes) -> Iterator[Array]:
+    import onnx
+
+    for tensor in onnx.load_from_string(model).graph.initializer:
+        if tensor.data_type in (onnx.TensorProto.INT8, onnx.TensorProto.UINT8):
+            yield onnx.numpy_helper.to_array(tensor)
