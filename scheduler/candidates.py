@@ -189,6 +189,8 @@ def rejection(
     if _only_quantised(candidate.compiler, summary):
         return candidate.rejected("does not read float onnx models", code=ReasonCode.NEEDS_INT8)
     reasons = []
+    if summary.stream is not None and candidate.compiler.name != NATIVE:
+        reasons.append(f"makes no streams: --stream and --state need --compiler {NATIVE}")
     lacking = candidate.compiler.unavailable.get(candidate.kernels)
     if lacking is not None:
         reasons.append(lacking)
@@ -293,6 +295,8 @@ def job_for(
     }
     if inspection.signature is not None:
         action["signature"] = inspection.signature
+    if inspection.summary.stream is not None:
+        action["stream"] = inspection.summary.stream.asked.model_dump(mode="json")
     if classes:
         action["classes"] = list(classes)
     task = CompileTask(
@@ -389,7 +393,8 @@ def inspection_facts(order: CompileOrder, service: str) -> str:
     """Return the digest of everything besides the model that an inspection depends on."""
     shapes = {name: list(shape) for name, shape in order.shapes.items()}
     signature = {"signature": order.signature} if order.signature is not None else {}
-    return digest_of({"shapes": shapes, "service": service} | signature)
+    stream = {"stream": asked.model_dump(mode="json")} if (asked := order.streaming) else {}
+    return digest_of({"shapes": shapes, "service": service} | signature | stream)
 
 
 def quantisation_need(order: CompileOrder, service: str) -> WorkItem:
@@ -418,7 +423,9 @@ def inspection_need(order: CompileOrder, quantised: str | None, service: str) ->
     model = own or _file(order.model)
     facts = {"inspect": model.digest, "facts": inspection_facts(order, service)}
     signature = None if quantised else order.signature  # the quantised form has only one signature
-    task = InspectTask(model=model, shapes=order.shapes, signature=signature)
+    task = InspectTask(
+        model=model, shapes=order.shapes, signature=signature, stream=order.streaming
+    )
     return WorkItem(digest_of(facts), PREPARE_POOL, task, service)
 
 
@@ -450,7 +457,9 @@ def build_needs(
         ours = [each for each in chosen if each.name == NATIVE and device.core in each.all_cores]
         chosen = ours or chosen
     absent: list[WorkItem | CandidateReport] = []
-    if order.compiler in RACES:
+    if order.compiler in RACES and inspection.summary.stream is not None:
+        chosen = [each for each in chosen if each.name == NATIVE] or chosen
+    elif order.compiler in RACES:
         chosen = [each for each in chosen if _serves(each, device.accelerator)]
         if device.accelerator and device.core is Core.HOST:  # the host only drives it, as a GPU
             chosen = [each for each in chosen if each.accelerators]

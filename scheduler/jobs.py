@@ -19,7 +19,7 @@ from tinymlaas.contract.report import CandidateReport, CandidateStatus
 from tinymlaas.scheduler.candidates import WorkItem
 from tinymlaas.scheduler.effects import JobKey
 from tinymlaas.scheduler.race_rules import EarlyEnd, of_form
-from tinymlaas.targets.speed import timed
+from tinymlaas.targets.speed import in_real_time, timed
 
 QUANTISE = "quantise"
 
@@ -95,12 +95,15 @@ class CandidateRow:
     report: CandidateReport | None = None
     board: DeviceProfile | None = None
     spare: CandidateRow | None = None
+    hops_per_second: float | None = None
 
     def take(self, report: CandidateReport) -> None:
         """Set the candidate's report, and add what the job knows: its model form and its board."""
         self.need = self.built = None
         if self.board is not None:
             report = timed(report, self.board)
+        if self.hops_per_second is not None:
+            report = in_real_time(report, self.hops_per_second)
         self.report = of_form(report, self.quantisation)
 
 

@@ -47,6 +47,7 @@ from tinymlaas.scheduler.jobs import (
 from tinymlaas.scheduler.pools import Action
 from tinymlaas.scheduler.ports import OrderFacts
 from tinymlaas.scheduler.race_history import core_of
+from tinymlaas.scheduler.real_time import hops_per_second
 from tinymlaas.scheduler.requests import same_order, tries_again
 from tinymlaas.scheduler.spares import reserve_called_up, without_spares
 from tinymlaas.scheduler.state import SharedState
@@ -282,9 +283,10 @@ class Planner:
                 forms = forms[-1:]
         for form in forms:
             of = (form.inspection.summary, form.quantisation)
+            pace = hops_per_second(plan.order, form.inspection.summary)
             for step in self._steps(mark, plan.order, device, form.inspection, described):
                 if isinstance(step, WorkItem):
-                    table.append(CandidateRow(*of, step, board=device))
+                    table.append(CandidateRow(*of, step, board=device, hops_per_second=pace))
                 else:
                     table.append(CandidateRow(*of))
                     table[-1].take(step)

@@ -18,11 +18,12 @@ from tinymlaas.contract.report import (
     ResultStatus,
     total_error,
 )
+from tinymlaas.scheduler.real_time import too_slow
 
 
 def broken_limits(report: CandidateReport, limits: Limits) -> list[str]:
     """Return a reason for each limit that `report` exceeds, or is not known to keep."""
-    return [*_above_limits(report, limits), *_below_limits(report, limits)]
+    return [*_above_limits(report, limits), *_below_limits(report, limits), *too_slow(report)]
 
 
 def _above_limits(report: CandidateReport, limits: Limits) -> Iterator[str]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from math import isfinite
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -27,6 +28,7 @@ if TYPE_CHECKING:
     from tinymlaas.contract.manifest import Verification
     from tinymlaas.contract.report import VerifyReport
 
+_HITS = "Hits in a stream"
 _NUMBERS = "Running the module again"
 
 
@@ -37,7 +39,7 @@ def run(
         typer.Argument(
             metavar="DATA",
             readable=False,
-            help="Samples, with or without labels: .npz, .npy or CSV.",
+            help="Samples or a recording, with or without labels: .npz, .npy or CSV.",
         ),
     ],
     limit: Annotated[int | None, typer.Option(min=1, help="Only the first N samples.")] = None,
@@ -51,6 +53,31 @@ def run(
     sequence: Annotated[
         bool, typer.Option("--sequence", help="Do not reset a module's state between samples.")
     ] = False,
+    threshold: Annotated[
+        float | None,
+        typer.Option(
+            metavar="SCORE", rich_help_panel=_HITS, help="List where a score reaches this."
+        ),
+    ] = None,
+    smooth: Annotated[
+        int,
+        typer.Option(
+            min=1,
+            max=1 << 16,
+            metavar="HOPS",
+            rich_help_panel=_HITS,
+            help="Average the scores first.",
+        ),
+    ] = 1,
+    pause: Annotated[
+        int, typer.Option(min=0, metavar="HOPS", rich_help_panel=_HITS, help="Wait after a hit.")
+    ] = 0,
+    ignore: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="CLASS", rich_help_panel=_HITS, help="Never hit this class; repeatable."
+        ),
+    ] = None,
     key: KeyOption = None,
     as_json: JsonOption = False,
 ) -> None:
@@ -60,9 +87,19 @@ def run(
     """
     from tinymlaas.cli.render import reports as render
     from tinymlaas.client import modules
+    from tinymlaas.contract.stream import Detector
 
     output = Output(as_json)
-    report = modules.run_samples(module, data, limit, key, quantised, sequence=sequence)
+    detector = None
+    if threshold is not None and isfinite(threshold):
+        detector = Detector(
+            threshold=threshold, smooth=smooth, pause=pause, ignore=tuple(ignore or ())
+        )
+    elif threshold is not None or smooth > 1 or pause or ignore:
+        raise UsageError("to find hits, give --threshold a score such as 0.8")
+    report = modules.run_samples(
+        module, data, limit, key, quantised, sequence=sequence, detector=detector
+    )
     output.notices(report.remarks)
     if as_json:
         output.json(report)

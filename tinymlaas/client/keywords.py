@@ -40,3 +40,7 @@ class Keywords(TypedDict, total=False):
     labels: Mapping[str, str] | Sequence[str] | str | None
     label: Mapping[str, str] | Sequence[str] | str | None
     classes: ClassNames | None
+    stream: int | str | None
+    time_axis: int | str | None
+    state: Mapping[str, str] | Sequence[str] | str | None
+    rate: float | str | None

@@ -92,7 +92,9 @@ def job_again(
     service = service_digest()
     source = ModelSource(sha256(data), model.name if model else "model", lambda: data)
     stages = (service, bench.store, bench.progress)
-    inspection = inspect_stored(source, asked.shapes, *stages, signature=asked.signature)
+    inspection = inspect_stored(
+        source, asked.shapes, *stages, signature=asked.signature, stream=asked.stream
+    )
     return job_for(
         Candidate(described, kernels, dict(asked.options)),
         inspection,

@@ -14,11 +14,11 @@ from tinymlaas.contract.coverage import COVERAGE_PATH, Coverage
 from tinymlaas.contract.errors import UsageError, VerificationError
 from tinymlaas.contract.manifest import Verification
 from tinymlaas.contract.report import RunReport
+from tinymlaas.contract.stream import Detector
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.contract.wire import stored
 from tinymlaas.models.samples import MAX_SAMPLES_BYTES, accuracy
 from tinymlaas.models.samples.labels import doubt
-from tinymlaas.models.samples.sandboxed import read_samples
 from tinymlaas.models.user_files.excerpts import UserFile
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.archive_layout import write_new
@@ -41,7 +41,8 @@ from tinymlaas.signing.verify import verify_module
 from tinymlaas.system import files
 from tinymlaas.system.inputs import read_input
 from tinymlaas.verify.board.harness_export import Port, exported
-from tinymlaas.verify.replay import archive_run
+from tinymlaas.verify.replay import archive_run, detection
+from tinymlaas.verify.replay.recordings import samples_for
 
 MAX_OUTPUTS_BYTES = 1 << 30
 _ZIP = b"PK"  # what an archive begins with
@@ -296,12 +297,14 @@ def run_samples(
     quantised: bool | None = None,
     *,
     sequence: bool = False,
+    detector: Detector | None = None,
 ) -> RunReport:
     """Run the module at `path`, once its signature is verified, on the samples in file `data`.
 
     `quantised` says of integers of the input's own type whether they are quantised already; None
     leaves that to the module and the file (see docs/compile.md). A module that keeps state is reset
-    before each sample, unless they are a `sequence`.
+    before each sample, unless they are a `sequence`. A stream takes a recording, in which a
+    `detector` finds hits.
 
     Raises:
         UsageError: the samples do not go with the module; says how.
@@ -310,7 +313,11 @@ def run_samples(
     archive = verify(Path(path), key).archive
     contain()
     ends = archive_run.ends_of(archive, quantised=quantised)
-    loaded = read_samples(UserFile.at(Path(data), "data", MAX_SAMPLES_BYTES), ends, limit)
+    manifest, file = archive.manifest, UserFile.at(Path(data), "data", MAX_SAMPLES_BYTES)
+    if detector is not None:
+        detection.checked(detector, manifest, ends.classes)
+    loaded = samples_for(manifest, file, ends, limit)
+    sequence = sequence or manifest.stream is not None
     cache = from_environment().toolchain_cache
     ran = archive_run.run_archive(
         archive, loaded.samples, cache, sequence=sequence, runners=installed_compiler
@@ -335,4 +342,6 @@ def run_samples(
         level=ran.level,
         outputs=tuple(tuple(tuple(values) for values in sample) for sample in outputs),
         remarks=tuple(filter(None, remarks)),
+        hits=detector and tuple(detection.hits(ran.outputs, detector, manifest, ends.classes)),
+        labelled=len(judged[0]) if len(judged[0]) < len(loaded.samples) else None,
     )

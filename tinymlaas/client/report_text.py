@@ -14,6 +14,7 @@ from tinymlaas.contract.report import (
     name_of,
     total_error,
 )
+from tinymlaas.contract.stream import StreamTime
 
 _SMALL_ERROR = 1e-3  # a share of the range; larger ones read better in percent
 _INT8_EXACT = "="
@@ -50,6 +51,15 @@ def millions(value: int | None) -> str:
     if value is None or value < 1_000_000:
         return number(value)
     return f"{value / 1e6:.2f} M"
+
+
+def real_time(pace: StreamTime) -> str:
+    """Return what a stream costs while its data arrives."""
+    hops = f"{pace.hops_per_second:.4g} hops a second"
+    if pace.load is None:
+        return f"{hops}; whether it keeps up is not known, since its time is not"
+    power = "" if pace.milliwatts is None else f", {pace.milliwatts:.3g} mW on average"
+    return f"{hops} take {100 * pace.load:.3g}% of the processor{power}"
 
 
 def three_digits(value: float | None) -> str:

@@ -10,6 +10,7 @@ from pydantic import Field, model_validator
 from tinymlaas.contract.base import Model, added
 from tinymlaas.contract.device import CapabilityClass, Core, Fpu
 from tinymlaas.contract.model import ModelFormat, ModelSummary, OperatorUse
+from tinymlaas.contract.stream import Stream
 from tinymlaas.contract.tensors import DType, TensorSpec
 
 INTERFACE_VERSION = 1
@@ -320,7 +321,7 @@ class Compiled(Model):
     firmware gets from the chip's driver. A module that uses more `resources` than are available is
     rejected. `kernels_version` is set if the task's kernels
     are a work of their own, such as another vendor's: the manifest and the bill of materials then
-    name them with this version.
+    name them with this version. `stream` is that of the task's summary; only ``native`` gets one.
     """
 
     interface: int = INTERFACE_VERSION
@@ -348,6 +349,7 @@ class Compiled(Model):
     driver_symbols: Annotated[tuple[_Symbol, ...], Field(max_length=256)] = added(())
     resources: Annotated[tuple[Resource, ...], Field(max_length=16)] = added(())
     kernels_version: Annotated[str, Field(pattern=r"^[!-~]{0,100}$")] = added("")
+    stream: Stream | None = added(None)
 
 
 class Unsupported(Model):

@@ -11,6 +11,7 @@ from tinymlaas.contract.base import Model, added
 from tinymlaas.contract.chips import Chip
 from tinymlaas.contract.compiler import ArenaPlan, ArenaTensor, CIdentifier
 from tinymlaas.contract.device import CapabilityClass
+from tinymlaas.contract.stream import Stream
 
 MODULE_FORMAT = 1
 
@@ -171,6 +172,7 @@ class ModuleManifest(Model):
     """``manifest.json`` of an inference module archive. All offsets and sizes are bytes.
 
     A `stateful` module keeps state from one inference to the next, until ``<name>_reset``.
+    `stream` says how its inputs and outputs relate to the model's, if they are not the same.
     """
 
     format: int = MODULE_FORMAT
@@ -187,3 +189,4 @@ class ModuleManifest(Model):
     files: tuple[FileDigest, ...]
     stateful: bool = added(False)
     chip: Chip | None = added(None)
+    stream: Stream | None = added(None)

@@ -45,6 +45,7 @@ from tinymlaas.contract.patterns import (
 from tinymlaas.contract.quantisation import Activations
 from tinymlaas.contract.race import Race
 from tinymlaas.contract.report import CandidateStatus, CompileResult, Objective
+from tinymlaas.contract.stream import Axis, Hop, Rate, StatePairs, StreamRequest
 from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, MalformedMessage, loads
 
 MAX_INLINE = 48 * 1024 - 1  # bytes of a file inside a message; larger ones are uploaded
@@ -284,6 +285,9 @@ class CompileOrder(Model):
       not reset between them. Older schedulers refuse it.
     - `labels` are the user's own, to find the job by; they do not change the work.
     - `classes` are the names of the model's classes, for the header. Older schedulers refuse them.
+    - `stream` is the number of new steps of time, on `time_axis`, that a call of the module takes.
+      `state` maps inputs to the outputs with their next values, and is empty to have them
+      recognised. `rate` is the steps a second. Older schedulers refuse all four.
     """
 
     tenant: TenantName
@@ -307,6 +311,10 @@ class CompileOrder(Model):
     sequence: bool = added(False)
     labels: Labels | None = added(None)
     classes: Annotated[tuple[str, ...], AfterValidator(read_classes)] | None = added(None)
+    stream: Annotated[Hop, WHOLE] | None = added(None)
+    time_axis: Annotated[Axis, WHOLE] | None = added(None)
+    state: StatePairs | None = added(None)
+    rate: Rate | None = added(None)
 
     @model_validator(mode="after")
     def _sound(self) -> CompileOrder:
@@ -314,6 +322,8 @@ class CompileOrder(Model):
             raise ValueError("give either board or device")
         if self.race.limits.accuracy is not None and self.data is None:
             raise ValueError("a minimum accuracy needs labelled samples: add data")
+        if self.time_axis is not None and self.stream is None:
+            raise ValueError("an axis of time needs a hop: add stream")
         for payload in self.payloads():
             expected = reference(self.tenant, payload.digest)
             if payload.reference is not None and payload.reference != expected:
@@ -327,6 +337,13 @@ class CompileOrder(Model):
     def has_samples(self) -> bool:
         """Whether there are samples of the user's, on which each verified module is run."""
         return self.data is not None or self.calibration is not None
+
+    @property
+    def streaming(self) -> StreamRequest | None:
+        """What makes the module a stream, if anything does."""
+        if self.stream is None and self.state is None:
+            return None
+        return StreamRequest(hop=self.stream, axis=self.time_axis, state=self.state)
 
     @property
     def float_races(self) -> bool:

@@ -7,7 +7,8 @@ from typing import Annotated
 
 from pydantic import Field
 
-from tinymlaas.contract.base import Model
+from tinymlaas.contract.base import Model, added
+from tinymlaas.contract.stream import Stream
 from tinymlaas.contract.tensors import DType, TensorSpec
 
 
@@ -73,7 +74,8 @@ class ModelSummary(Model):
     ``estimated`` wherever shown. `estimated_fused_ram_bytes` is the RAM for a compiler that fuses
     element-wise operators (binary ones too) into the preceding operator, overwrites tensors at
     their last use, and keeps quantised values as real numbers between operators; None if it was not
-    requested. `dtype` is the dominant element type of activations.
+    requested. `dtype` is the dominant element type of activations. With a `stream`, `inputs` and
+    `outputs` are those of its module.
     """
 
     digest: str
@@ -90,9 +92,25 @@ class ModelSummary(Model):
     estimated_flash_bytes: int
     estimated_ram_bytes: int
     estimated_fused_ram_bytes: int | None = None
+    stream: Stream | None = added(None)
+
+    def streamed(self, stream: Stream) -> ModelSummary:
+        """Return the summary with the inputs and outputs of the module of `stream`."""
+        inputs = tuple(map(stream.module_input, stream.given))
+        outputs = tuple(stream.outputs[at] for at in stream.shown)
+        return self.model_copy(update={"inputs": inputs, "outputs": outputs, "stream": stream})
+
+    def unstreamed(self) -> ModelSummary:
+        """Return the summary of the model itself."""
+        if self.stream is None:
+            return self
+        ends = {"inputs": self.stream.inputs, "outputs": self.stream.outputs}
+        return self.model_copy(update={**ends, "stream": None})
 
     @property
     def stateful(self) -> bool:
         """True if the model keeps state between inferences. ONNX's LSTM and RNN keep none."""
+        if self.stream is not None:
+            return True
         names = {use.name for use in self.operators}
         return self.format is ModelFormat.TFLITE and not names.isdisjoint(STATEFUL_OPERATORS)

@@ -35,10 +35,13 @@ ClassNames = Any
 CHOICE = "How the best is chosen"
 INTEGERS = "Integer models"
 MODEL = "Details of the model"
+STREAM = "Streams"
 JOB = "The job"
 
 SAMPLES, PAIRS = "FILE.npz", ("NAME=D,D,…", "NAME=VALUE")  # how files and lists are written
 CLASSES = "FILE|A,B,…"
+STATES = "IN=OUT|auto"
+_NEEDED = {"data": "labelled samples", "calibration": "samples to quantise with", "stream": "a hop"}
 _MOST_BYTES = 1 << 40
 _MOST_WEIGHT = 1000
 _MOST_ITEMS = 100  # more than an order takes: a huge request is refused before it is read
@@ -126,6 +129,29 @@ def names_classes(labels: object) -> bool:
         return False
     given = labels if isinstance(labels, list | tuple) else [labels]
     return bool(given) and not any(isinstance(v, tuple) or "=" in str(v) for v in given)
+
+
+def _hop(value: object) -> int:
+    if not (number := count(value, 2**31 - 1)):
+        raise ValueError("a hop has at least one step of time")
+    return number
+
+
+def _states(value: object) -> dict[str, str]:
+    """Read pairs of an input and an output; none stand for those that are recognised."""
+    given = value.split(",") if isinstance(value, str) else value
+    if isinstance(given, list | tuple):
+        given = (
+            [p.strip() for each in _few(given) for p in each.split(",")]
+            if all(isinstance(each, str) for each in given)
+            else given
+        )
+        if [str(each).lower() for each in given] == ["auto"]:
+            return {}
+    found = _pairs(given, str.partition)
+    if not all(isinstance(n, str | int) and n != "" for pair in found.items() for n in pair):
+        raise ValueError("write INPUT=OUTPUT as in h_in=h_out, or auto")
+    return {str(name): str(other) for name, other in found.items()}
 
 
 def _objective(value: object) -> Objective | dict[Objective, float]:
@@ -286,6 +312,31 @@ class Options:
         _classes,
         flag="labels",
     )
+    stream: int | str | None = _option(
+        None, "Take only this many new steps of time in each call.", "HOP", STREAM, _hop
+    )
+    time_axis: int | str | None = _option(
+        None,
+        "The input's axis of time, from 0; default: found from the layers.",
+        "N",
+        STREAM,
+        partial(count, most=7),
+        needs="stream",
+    )
+    state: Mapping[str, str] | Sequence[str] | str | None = _option(
+        None,
+        "Keep an input in the module, set from an output; repeatable.",
+        STATES,
+        STREAM,
+        _states,
+    )
+    rate: float | str | None = _option(
+        None,
+        "Steps of time a second; the module has to keep up.",
+        "HZ",
+        STREAM,
+        quantities.hertz,
+    )
 
     def keys(self) -> Iterator[str]:
         """Yield the names of the options that have a value."""
@@ -310,7 +361,7 @@ class Options:
         }
         for name, option in OPTIONS.items():
             if option.needs and found[name] is not option.default and found[option.needs] is None:
-                what = "labelled samples" if option.needs == "data" else "samples to quantise with"
+                what = _NEEDED[option.needs]
                 raise UsageError(f"{spelt(name)} needs {what}: give {spelt(option.needs)}")
         return replace(self, **found)
 

@@ -16,6 +16,7 @@ from tinymlaas.contract.jobs import CandidateJob, Inspection, Outcome
 from tinymlaas.contract.messages import Event, ExtendedEvent, Shape, TensorName, Traceparent
 from tinymlaas.contract.patterns import POOL
 from tinymlaas.contract.quantisation import Activations, QuantisationOutcome
+from tinymlaas.contract.stream import StreamRequest
 from tinymlaas.contract.timing import Times
 
 PoolName = Annotated[str, Field(pattern=rf"^{POOL}$")]
@@ -44,6 +45,7 @@ class InspectTask(Model):
     model: ModelFile
     shapes: dict[TensorName, Shape] = {}
     signature: TensorName | None = added(None)
+    stream: StreamRequest | None = added(None)
 
 
 class QuantiseTask(Model):

@@ -115,6 +115,15 @@ def deadline(value: object) -> datetime | timedelta | None:
     return value
 
 
+def hertz(value: object) -> float:
+    """Read ``50``, ``62.5Hz`` or ``16kHz``."""
+    advice = "write steps a second, as in 50, 62.5Hz or 16kHz"
+    units = {"": 1, "hz": 1, "k": 1000, "khz": 1000}
+    if not 0 < (number := _scaled(str(value).lower(), units, advice)) <= 1e9:
+        raise ValueError(advice)
+    return number
+
+
 def count(value: object, most: int) -> int:
     """Read a whole number from 0 to `most`."""
     advice, text = f"write a whole number from 0 to {most:,}", str(value).strip()

@@ -16,6 +16,7 @@ from tinymlaas.contract.coverage import Coverage, SampleCheck
 from tinymlaas.contract.errors import ReasonCode
 from tinymlaas.contract.manifest import LayerNumerics, Level, RegionUse, SectionUse, Verification
 from tinymlaas.contract.quantisation import QuantisationReport
+from tinymlaas.contract.stream import Hit, StreamTime
 from tinymlaas.contract.timing import ModelCheck, ModuleProfile, Work
 
 
@@ -93,6 +94,7 @@ class CandidateReport(Model):
     `cycles`, `milliseconds` and `microjoules` are for one inference on the job's board, obtained as
     `cycle_level` says, and left out if unknown. A worker does not know the board: it reports
     `work`, from which the scheduler computes them. Linux and WebAssembly have a time but no cycles.
+    For a stream an inference is a hop, and `real_time` is set if the rate of its data is known.
 
     `pareto` is true if no other verified candidate is at least as good in flash, RAM and speed and
     better in one. `lost` says in one line why it was not chosen (empty if `reasons` say it, and for
@@ -122,6 +124,7 @@ class CandidateReport(Model):
     milliseconds: float | None = added(None)
     microjoules: float | None = added(None)
     cycle_level: Level | None = added(None)
+    real_time: StreamTime | None = added(None)
     work: Work | None = added(None)
     max_abs_error: float | None = None
     max_rel_error: float | None = None
@@ -314,6 +317,8 @@ class RunReport(Model):
     class number that the model gives, or class 1 from a single probability of 0.5 up. It is None
     without labels. `instructions` is the largest count of one sample.
     `remarks` are lines that a user should read, and are left out where there are none.
+    For a stream, `samples` are hops, and `hits` is set if a detector was given. `labelled` counts
+    the clips that `accuracy` is about, if each took several hops.
     """
 
     samples: int
@@ -324,3 +329,5 @@ class RunReport(Model):
     level: Level
     outputs: tuple[tuple[tuple[float, ...], ...], ...]
     remarks: tuple[str, ...] = added(())
+    hits: tuple[Hit, ...] | None = added(None)
+    labelled: int | None = added(None)

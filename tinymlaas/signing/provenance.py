@@ -21,6 +21,7 @@ from tinymlaas.contract.digest import canonical_json, sha256
 from tinymlaas.contract.errors import VerificationError
 from tinymlaas.contract.manifest import CompilerUsed, ModuleManifest
 from tinymlaas.contract.patterns import POOL
+from tinymlaas.contract.stream import StreamRequest
 from tinymlaas.module.archive import MANIFEST_PATH, Archive, read_archive, shown
 from tinymlaas.module.sbom import GENERATED, SBOM_PATH, SBOM_TYPE
 from tinymlaas.signing import dsse
@@ -77,7 +78,7 @@ class ExternalParameters(Model):
     """The parameters that the user chose. Unknown ones are refused, as SLSA requires.
 
     `model` is the model's SHA-256, `compiler` what was asked for (``auto`` or a name); `shapes`,
-    `options`, `signature` and `classes` are what the user fixed.
+    `options`, `signature`, `classes` and `stream` are what the user fixed.
     """
 
     model: _Sha256
@@ -87,6 +88,7 @@ class ExternalParameters(Model):
     shapes: dict[str, tuple[int, ...]] = {}
     options: dict[str, str] = {}
     signature: str | None = added(None)
+    stream: StreamRequest | None = added(None)
     classes: tuple[str, ...] = added(())
 
 

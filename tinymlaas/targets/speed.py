@@ -8,6 +8,7 @@ from tinymlaas.contract.chips import Chip
 from tinymlaas.contract.device import DeviceProfile, Timing
 from tinymlaas.contract.manifest import Level
 from tinymlaas.contract.report import CandidateReport
+from tinymlaas.contract.stream import StreamTime
 from tinymlaas.contract.timing import CACHE_BYTES, LINE_BYTES, FlashReads, Work
 
 _NO_WAITING = Timing()
@@ -58,9 +59,24 @@ def with_time(
     """Return `report` with an inference of `took` milliseconds, and the energy of that."""
     power = board.timing.milliwatts if board and board.timing else None
     energy = None if power is None else round(took * power, 6)
-    return report.model_copy(
+    report = report.model_copy(
         update={"milliseconds": took, "microjoules": energy, "cycle_level": level}
     )
+    return in_real_time(report, report.real_time.hops_per_second) if report.real_time else report
+
+
+def in_real_time(report: CandidateReport, hops_per_second: float) -> CandidateReport:
+    """Return `report` with what it costs to call its module that often."""
+
+    def each_second(thousandths: float | None) -> float | None:
+        return None if thousandths is None else round(thousandths * hops_per_second / 1e3, 9)
+
+    pace = StreamTime(
+        hops_per_second=hops_per_second,
+        load=each_second(report.milliseconds),
+        milliwatts=each_second(report.microjoules),
+    )
+    return report.model_copy(update={"real_time": pace})
 
 
 def cycles(work: Work, board: DeviceProfile, whole: Work | None = None) -> int:

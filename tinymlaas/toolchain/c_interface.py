@@ -15,6 +15,7 @@ from tinymlaas.contract.compiler import ArenaTensor, Compiled
 from tinymlaas.contract.errors import CompilerCrashed
 from tinymlaas.contract.tensors import DType
 from tinymlaas.toolchain.c_helpers import helpers
+from tinymlaas.toolchain.stream_interface import stream_part
 
 C_TYPES = {
     DType.FLOAT32: "float",
@@ -182,7 +183,8 @@ def header(name: str, compiled: Compiled, classes: Sequence[str] = ()) -> str:
     upper = name.upper()
     inputs, outputs = ([t.spec for t in side] for side in (compiled.inputs, compiled.outputs))
     return _HEADER.format(
-        helpers=helpers(name, inputs, outputs, classes),
+        helpers=helpers(name, inputs, outputs, classes)
+        + stream_part(name, compiled.stream, outputs),
         name=name,
         upper=upper,
         guard=f"TINYMLAAS_{upper}_H",

@@ -394,6 +394,7 @@ class Stages:
             verification=proof.verification,
             files=(),
             stateful=compiled.stateful,
+            stream=self._task.summary.stream,
             chip=chip_of(self._task, compiled, proof.by_vendor),
         )
 

@@ -168,6 +168,7 @@ def _sign(archive: bytes, contained: str | None, job: CandidateJob, bench: Workb
         compiler=job.compiler,
         shapes=job.shapes,
         signature=job.signature,
+        stream=stream.asked if (stream := job.task.summary.stream) else None,
         classes=job.classes,
         options=job.task.options,
     )

@@ -147,7 +147,8 @@ class Judge:
         stepwise = self._stepwise(reference, outputs, golden, sequence=False)
         if stepwise is not None:
             return stepwise[0]
-        return self._each(reference, reference.vectors, outputs, golden, sequence=False)
+        linked = self._summary.stream is not None
+        return self._each(reference, reference.vectors, outputs, golden, sequence=linked)
 
     def _bounds(self, reference: Reference, expected: Outputs) -> list[float]:
         bounds = tolerances(self._summary.outputs, expected, stepped=rounds_between(self._summary))

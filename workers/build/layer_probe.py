@@ -87,6 +87,8 @@ class Probe:
             Failure: a tool or simulator failed, or no machine has enough memory for the copies.
         """
         task, samples = self.job.task, samples_of(golden.inputs, golden.samples)
+        if task.summary.stream is not None:
+            raise CannotProbe("a stream shows no layers: compile without --stream and --state")
         stepped = rounds_between(task.summary)
         try:
             compiled, ran = self._run(task.target, samples)

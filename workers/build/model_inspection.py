@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from tinymlaas import sandbox
 from tinymlaas.contract.digest import digest_of, sha256
@@ -12,6 +12,8 @@ from tinymlaas.contract.jobs import Inspection
 from tinymlaas.contract.model import ModelSummary
 from tinymlaas.contract.progress import Progress
 from tinymlaas.contract.quantisation import FloatFormat
+from tinymlaas.contract.stream import StreamRequest
+from tinymlaas.models import state_pairs
 from tinymlaas.models.other_files import of_tensorflow
 from tinymlaas.models.quantise import libraries
 from tinymlaas.models.static_shapes import Shapes
@@ -44,11 +46,12 @@ def inspect_stored(
     progress: Progress,
     *,
     signature: str | None = None,
+    stream: StreamRequest | None = None,
 ) -> Inspection:
     """Inspect a model in the sandbox, or return the stored result.
 
     `service` is this service's version; another version inspects again. `signature` chooses one of
-    several signatures.
+    several signatures. With `stream`, the summary is that of the stream's module.
 
     Raises:
         Rejection: the model is not accepted; see `models.summary.inspect`.
@@ -57,6 +60,7 @@ def inspect_stored(
     """
     facts: dict[str, object] = {"shapes": {k: list(v) for k, v in shapes.items()}}
     facts |= {"service": service} | ({"signature": signature} if signature is not None else {})
+    facts |= {"stream": stream.model_dump(mode="json")} if stream is not None else {}
     key = keys.model_summary(model.digest, digest_of(facts)[:40])
     stored = _stored(key, store)
     if stored is not None:
@@ -67,7 +71,13 @@ def inspect_stored(
     with guardian.scratch("inspect") as scratch:
         job["log"] = scratch / "log"
         found = sandbox.call(function, data, model.name, dict(shapes), signature, **job)
-    _check(found)
+        _check(found)
+        if stream is None:
+            found = replace(found, notes=(*found.notes, *state_pairs.hint(found.summary)))
+        else:
+            job = Job(step=sandbox.WorkKind.INSPECT, what="planning the stream", log=job["log"])
+            found = sandbox.call(inspect_as_stream, found, stream, **job)
+            _check(found)
     progress.end("model", "inspected")
     store.put(keys.blob_of(found.model), found.model)
     if found.model != data:
@@ -89,6 +99,13 @@ def inspect_with_integer_io(data: bytes, name: str, shapes: Shapes) -> Inspected
     from tinymlaas.compiler.integer_io import with_integer_io
 
     return with_integer_io(data, name, shapes)
+
+
+def inspect_as_stream(found: Inspected, asked: StreamRequest) -> Inspected:
+    """Run `as_stream` as a job; its module loads the compiler, which the caller must not."""
+    from tinymlaas.workers.build.stream_inspection import as_stream
+
+    return as_stream(found, asked)
 
 
 def with_tensorflow() -> None:
@@ -123,6 +140,7 @@ def check_boundary(summary: ModelSummary) -> None:
     """
     try:
         check_reasonable(summary)
+        check_reasonable(summary.unstreamed())
     except UnsupportedModel as error:
         raise CompilerCrashed(
             f"inspecting the model returned an impossible summary: {error}"

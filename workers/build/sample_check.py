@@ -22,6 +22,7 @@ from tinymlaas.storage import keys
 from tinymlaas.storage.accuracies import check_key, known_check
 from tinymlaas.verify.reference import budget
 from tinymlaas.verify.replay.archive_run import ends_of, run_archive
+from tinymlaas.verify.replay.recordings import samples_for
 from tinymlaas.workers.build.candidate import Workbench
 from tinymlaas.workers.build.judging import (
     Judge,
@@ -84,7 +85,7 @@ def _check(
         archive,
         reference.samples,
         cache,
-        sequence=False,
+        sequence=model.summary.stream is not None,
         thorough=True,
         runners=bench.compilers.get,
     )
@@ -112,6 +113,9 @@ def _spread(file: UserFile, archive: Archive, job: CandidateJob) -> list[list[Ar
     summary = job.task.summary
     size = max(sum(spec.nbytes for spec in summary.inputs), 1)
     limit = max(min(_READ_BYTES // size, _MOST_READ), 1)
+    most = budget.given(summary, job.task.target)
+    if summary.stream is not None:  # hops continue each other
+        return samples_for(archive.manifest, file, ends_of(archive), most).samples[:most]
     samples = read_samples(file, ends_of(archive), limit).samples
-    count = min(len(samples), budget.given(summary, job.task.target))
+    count = min(len(samples), most)
     return [samples[number * len(samples) // count] for number in range(count)]

@@ -88,7 +88,13 @@ def _inspect(work: InspectTask, service: str, bench: Workbench) -> Inspection:
     name = given.name if given is not None else work.model.filename
     model = ModelSource(work.model.digest, name, lambda: _content(_file(work.model, bench)))
     return inspect_stored(
-        model, work.shapes, service, bench.store, bench.progress, signature=work.signature
+        model,
+        work.shapes,
+        service,
+        bench.store,
+        bench.progress,
+        signature=work.signature,
+        stream=work.stream,
     )
 
 

@@ -30,6 +30,7 @@ from tinymlaas.contract.report import (
     RunReport,
     name_of,
 )
+from tinymlaas.contract.stream import Hit
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.contract.timing import ModelCheck
 
@@ -227,15 +228,24 @@ def run_report(report: RunReport, outputs: Sequence[TensorSpec]) -> Table:
     table = facts_table("")
     table.add_row("ran on", f"{report.machine}, {report.samples} samples ({report.level})")
     if report.accuracy is not None:
-        right = round(report.accuracy * report.samples)
-        table.add_row("accuracy", f"{report.accuracy:.2%} ({right} of {report.samples})")
+        judged = report.labelled or report.samples
+        right = round(report.accuracy * judged)
+        table.add_row("accuracy", f"{report.accuracy:.2%} ({right} of {judged})")
     table.add_row("instructions", f"{number(report.instructions)} per inference at most")
     table.add_row("stack", f"{number(report.stack_bytes)} B")
-    for index, sample in enumerate(report.outputs[:_SAMPLES_SHOWN]):
+    if report.hits is not None:
+        table.add_row("hits", Text("\n".join(map(_hit, report.hits)) or "none"))
+    for index, sample in enumerate(report.outputs[: _SAMPLES_SHOWN * (report.hits is None)]):
         table.add_row(f"sample {index}", Text("\n".join(map(_output, outputs, sample))))
     stored = ", as the module's integers" * any(spec.quantization for spec in outputs)
     table.add_row("", f"--json has every output of every sample{stored}")
     return table
+
+
+def _hit(hit: Hit) -> str:
+    name = hit.name or f"class {hit.class_number}"
+    when = f"hop {hit.hop:,}" + ("" if hit.seconds is None else f", {hit.seconds:.2f} s")
+    return f"{when}: {name if name.isprintable() else ascii(name)} ({hit.score:.3g})"
 
 
 def _output(spec: TensorSpec, values: Sequence[float]) -> str:

@@ -62,6 +62,7 @@ def _facts(
         at = f" at {power:g} mW" if power else ""
         how = "estimated" if chosen.cycles is None else "modelled"
         yield "energy", f"{report_text.three_digits(chosen.microjoules)} µJ{at}, {how}"
+    yield from (("stream", report_text.real_time(each)) for each in [chosen.real_time] if each)
     if chosen.accuracy is not None:
         yield "accuracy", f"{chosen.accuracy:.2%} of the labelled samples"
     if chosen.quantised and result.quantisation is not None:

@@ -148,10 +148,20 @@ def _check_source(
 def _job(archive: Archive, data: bytes, store: ObjectStore, scratch: ObjectStore) -> CandidateJob:
     """Return a job for the module's model, with the shapes that the module has."""
     manifest = archive.manifest
-    shapes = {each.spec.name: each.spec.shape for each in manifest.inputs if each.spec.size}
+    stream = manifest.stream
+    inputs = stream.inputs if stream else [each.spec for each in manifest.inputs]
+    shapes = {spec.name: spec.shape for spec in inputs if spec.size}
     source = ModelSource(sha256(data), "its model", lambda: data)
     signature = _signature(archive, store)
-    found = inspect_stored(source, shapes, service_digest(), scratch, Silent(), signature=signature)
+    found = inspect_stored(
+        source,
+        shapes,
+        service_digest(),
+        scratch,
+        Silent(),
+        signature=signature,
+        stream=stream.asked if stream else None,
+    )
     task = CompileTask(
         name=manifest.name,
         model=f"model.{found.summary.format}",

@@ -41,7 +41,17 @@ def check_labelled(
         Failure: there is no sandbox.
     """
     facts = order.model_dump(
-        mode="json", include={"model", "data", "calibration", "shapes", "signature", "classes"}
+        mode="json",
+        include={
+            "model",
+            "data",
+            "calibration",
+            "shapes",
+            "signature",
+            "classes",
+            "stream",
+            "state",
+        },
     )
     key = keys.accuracy(keys.LOCAL_POOL, digest_of([facts, data.name, service_digest()]))
     known = read_finished(store, key, _Checked)
@@ -54,6 +64,8 @@ def check_labelled(
 def _remarks(
     order: CompileOrder, model: UserFile, data: UserFile, store: ObjectStore, progress: Progress
 ) -> tuple[str, ...]:
+    if order.streaming is not None:  # a recording is read for the module, once there is one
+        return ()
     content = model.data or b""
     if order.calibration is not None:
         given = Given(content, model.name, order.shapes, order.signature)

@@ -21,17 +21,17 @@ def layer_list(module: Module, switches: Switches) -> tuple[CompiledLayer, ...]:
             function=code.function,
             operator=step.origin[:LONGEST_LAYER_NAME],
             name=values[step.outputs[0]].name[:LONGEST_LAYER_NAME] if step.outputs else "",
-            macs=_macs(step.layer),
+            macs=macs_of(step.layer),
             ram_bytes=in_use[index] + code.scratch_bytes,
         )
         for index, step, code in module.live()
     )
 
 
-def _macs(layer: object) -> int:
+def macs_of(layer: object) -> int:
     """Return the products of a convolution or a dense layer: each weight, once for each place."""
     if isinstance(layer, RowsLayer):
-        return sum(map(_macs, layer.layers))
+        return sum(map(macs_of, layer.layers))
     if isinstance(layer, RecurrentF32Layer):
         return layer.steps * layer.batch * sum(each.size for each in layer.weights)
     if own := getattr(layer, "macs", 0):

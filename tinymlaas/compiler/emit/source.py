@@ -10,6 +10,7 @@ import numpy as np
 
 from tinymlaas.compiler.kernels.common.code import Constant, KernelCode, define
 from tinymlaas.compiler.kernels.common.library import paths, portable
+from tinymlaas.compiler.layers.history import HistoryLayer, priming_steps
 from tinymlaas.compiler.layers.steps import Program, Step
 from tinymlaas.compiler.memory.arena import Layout
 from tinymlaas.compiler.memory.taps import Kept
@@ -90,7 +91,7 @@ def emit(module: Module) -> str:
     parts += [_layer(module, step, code) for _, step, code in module.live()]
     parts.append(_function(module.entry, _calls(module)))
     if module.init:
-        parts.append(_function(module.init, _initial(module)))
+        parts.append(_function(module.init, (*_initial(module), *_priming(module))))
     return "".join(parts)
 
 
@@ -143,7 +144,25 @@ def _initial(module: Module) -> Iterator[str]:
             yield f"memcpy({place}, {module.entry}_i{number}, {len(content)}u);"
 
 
-def _calls(module: Module) -> Iterator[str]:
+def _priming(module: Module) -> Iterator[str]:
+    """Yield the statements that fill a stream's histories as if its input had always been idle."""
+    program, layout = module.program, module.layout
+    for number, value in program.values.items():
+        if value.idle is not None:
+            yield f"memset(arena + {layout.values[number]}u, {value.idle}, {value.nbytes}u);"
+    for index in priming_steps(program):
+        yield from _calls(module, index)
+        step = program.steps[index]
+        if isinstance(kept := step.layer, HistoryLayer):
+            start = layout.persistent[step.outputs[0]]
+            yield f"for (uint32_t row = 0; row < {kept.rows}u; row++) {{"
+            yield f"  uint8_t *bytes = arena + {start}u + row * {kept.length}u;"
+            yield f"  uint32_t i = {kept.length - kept.fresh}u;"
+            yield f"  while (i-- > 0) bytes[i] = bytes[i + {kept.fresh}u];"
+            yield "}"
+
+
+def _calls(module: Module, only: int | None = None) -> Iterator[str]:
     layout = module.layout
 
     def place(number: int) -> str:
@@ -156,7 +175,7 @@ def _calls(module: Module) -> Iterator[str]:
     yield "NN_BARRIER(); /* tensors of different types take turns in the arena */"
     live = {index: code for index, _, code in module.live()}
     for index, step in enumerate(module.program.steps):
-        if index in live:
+        if index in live and only in (None, index):
             arguments = [f"(const int8_t *)({place(n)})" for n in step.inputs]
             arguments = ["0" if i in live[index].fetched else a for i, a in enumerate(arguments)]
             arguments += [f"(int8_t *)({place(n)})" for n in step.outputs]

@@ -18,6 +18,7 @@ class Value:
     """One tensor. A constant has `data`; one that persists between runs has `initial` content.
 
     If channels of the model's tensor were dropped, `channels` are the numbers of those left.
+    The input of a stream is taken to have been full of the byte `idle` before its first hop.
     """
 
     name: str
@@ -27,6 +28,7 @@ class Value:
     initial: Array | None = None
     channels: tuple[int, ...] = ()
     source: Source | None = None
+    idle: int | None = None
 
     @property
     def persistent(self) -> bool:

@@ -24,7 +24,7 @@ __all__ = ["MAX_SAMPLES_BYTES"]
 
 
 _MOST_BYTES = 1 << 30  # of samples in the input's type
-_MOST_OUT = 256 << 20  # of samples that leave the sandbox to be run
+MOST_OUT = 256 << 20  # of samples that leave the sandbox to be run
 
 
 @dataclass(frozen=True)
@@ -115,7 +115,7 @@ def load_excerpt(
     excerpt: Excerpt, name: str, ends: ModelTensors, limit: int | None = None
 ) -> Loaded:
     """Call `load` on an excerpt of the file; runs in the sandbox."""
-    found = attempt(excerpt, lambda file: load(file, name, ends, limit, _MOST_OUT))
+    found = attempt(excerpt, lambda file: load(file, name, ends, limit, MOST_OUT))
     return Loaded([], None, [], lack=found) if isinstance(found, MissingRange) else found
 
 

@@ -18,6 +18,7 @@ _WORK = 24_000_000  # a third of a second in QEMU
 _GIVEN_WORK = 20 * _WORK
 _BYTES, _GIVEN_BYTES = 8 << 20, 32 << 20
 _SOFT_FLOAT = 10
+_HOPS, _WINDOWS, _STREAM_EFFORT = 1000, 3, 5  # of a stream: hops if cheap, else windows
 
 
 def work(summary: ModelSummary) -> int:
@@ -28,7 +29,16 @@ def work(summary: ModelSummary) -> int:
 
 def further(summary: ModelSummary, target: CapabilityClass | None = None) -> int:
     """Return the most inputs besides the golden ones, for `target` or for the fastest simulator."""
-    return _within(summary, target, _WORK, _BYTES, MOST_FURTHER)
+    if (stream := summary.stream) is None:
+        return _within(summary, target, _WORK, _BYTES, MOST_FURTHER)
+    # The reference computes each window whole, and the module only its share of it.
+    saved = min(max(summary.macs // max(stream.macs, 1), 1), _STREAM_EFFORT)
+    usual = _within(summary, target, saved * _WORK, _BYTES, _HOPS)
+    windows = _WINDOWS * stream.window.hops if stream.window else 0
+    return max(
+        usual,
+        _within(summary, target, saved * _GIVEN_WORK // 4, _BYTES, min(windows, MOST_FURTHER)),
+    )
 
 
 def varied(summary: ModelSummary) -> int:

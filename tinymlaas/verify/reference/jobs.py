@@ -5,11 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
+from itertools import chain, count, islice
 
 import numpy as np
 
 from tinymlaas.contract.errors import Rejection, UnsupportedModel
 from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.stream import Stream
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.numerics import QUANTIZED_STEPS, QUANTIZED_TOLERANCE, unrounded
 from tinymlaas.models.reference import Reference
@@ -17,11 +19,12 @@ from tinymlaas.models.sample_inputs import golden_inputs
 from tinymlaas.module.golden_vectors import stacked
 from tinymlaas.verify.reference import budget
 from tinymlaas.verify.reference.drawing import InputGenerator, Sample
-from tinymlaas.verify.reference.hints import Hints
+from tinymlaas.verify.reference.hints import Hints, Tracer
 from tinymlaas.verify.reference.leeway import leeway
 from tinymlaas.verify.reference.onnx_hints import onnx_hints
 from tinymlaas.verify.reference.runners import ModelFiles, Runners
 from tinymlaas.verify.reference.search import NEVER, Search
+from tinymlaas.verify.reference.streams import hops_of
 from tinymlaas.verify.reference.tflite_hints import tflite_hints
 from tinymlaas.verify.sample_errors import Errors, sample_errors
 
@@ -78,6 +81,8 @@ def generated(files: ModelFiles, effort: Effort) -> Findings:
         InvalidModel: its outputs are not those that it declares.
     """
     summary = files.summary
+    if summary.stream is not None:
+        return _of_stream(files, summary.stream, effort)
     if not summary.inputs or not budget.further(summary):
         samples = golden_inputs(summary, budget.GOLDEN_SAMPLES)
         return _Examiner(files, None, samples[0], effort, sequence=True).findings(samples)
@@ -94,16 +99,37 @@ def generated(files: ModelFiles, effort: Effort) -> Findings:
     return replace(found, needed=needed if hints.all_leaves else NEVER)
 
 
+def _of_stream(files: ModelFiles, stream: Stream, effort: Effort) -> Findings:
+    """Return the findings for a recording, which is made of telling inputs of the model itself."""
+    whole = replace(files, summary=files.summary.unstreamed())
+    drawing = InputGenerator(whole.summary, _hints(whole))
+    windows, _ = drawing.golden(1)
+    if effort is not Effort.PLAIN and not stream.state:  # extremes would stay in a state
+        quick = _Examiner(whole, drawing, windows[0], effort, sequence=True).quickest()
+        windows += Search(whole.summary, drawing, quick.run).choose(replace_golden=False).further
+    more = (drawing.sample(drawing.usual()) for _ in count())
+    hops = hops_of(chain(windows, more), stream)
+    samples = list(islice(hops, budget.GOLDEN_SAMPLES + budget.further(files.summary)))
+    own = InputGenerator(files.summary, _hints(files))
+    found = _Examiner(files, own, samples[0], effort, sequence=True).findings(samples)
+    if stream.window is not None and len(samples) <= stream.window.hops:
+        short = f"the {len(samples):,} hops that were compared do not fill the window"
+        return replace(found, remark="; ".join(filter(None, (found.remark, short))))
+    return found
+
+
 def given(files: ModelFiles, samples: list[Sample], effort: Effort) -> Findings:
     """Return those of a user's samples that the model has finite outputs for, with these.
 
-    Each starts from the model's initial state.
+    Each starts from the model's initial state, but the hops of a stream continue each other.
 
     Raises:
         UnsupportedModel: no reference can run the model, or any of the samples.
     """
     drawing = InputGenerator(files.summary, _hints(files))
-    examiner = _Examiner(files, drawing, samples[0], effort, sequence=False)
+    examiner = _Examiner(
+        files, drawing, samples[0], effort, sequence=files.summary.stream is not None
+    )
     valid = Search(files.summary, drawing, examiner.quickest().run).accepted(samples)
     if not valid:
         raise UnsupportedModel("the reference has no finite outputs for any of them")
@@ -119,6 +145,8 @@ def leeway_of(files: ModelFiles, samples: list[Sample], name: str, sequence: boo
 
 def _hints(files: ModelFiles) -> Hints:
     summary = files.summary
+    if summary.stream is not None:  # the model's hints are about its own inputs
+        return Tracer(summary.inputs, range(len(summary.inputs))).hints
     if summary.format is ModelFormat.TFLITE:
         return tflite_hints(files.static, summary)
     has_trees = b"TreeEnsemble" in (files.source or b"")

@@ -53,7 +53,7 @@ def _tied(files: ModelFiles, samples: Sequence[Sample]) -> list[bool]:
 
     The votes of trees tie exactly, and stay so when an input changes; the order of a sum decides.
     """
-    choices = _choices(files)
+    choices = _choices(files) if files.summary.stream is None else []
     if not choices:
         return [False] * len(samples)
     summary = files.summary

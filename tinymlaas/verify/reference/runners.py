@@ -27,6 +27,7 @@ from tinymlaas.models.reference import (
     TflmReference,
 )
 from tinymlaas.models.tflite import tflm_host
+from tinymlaas.verify.reference.streams import StreamReference
 
 _MOST_CALLS = 300_000  # of Python functions in ONNX's evaluator, about a quarter of a second
 _MOST_MACS = 200_000_000
@@ -56,7 +57,8 @@ class Runners:
 
     def __init__(self, files: ModelFiles, sample: Sequence[Array]) -> None:
         """Find out with a valid `sample` whether the user's file can be run."""
-        self._summary, self._static = files.summary, files.static
+        self._summary, self._static = files.summary.unstreamed(), files.static
+        self._stream = files.summary.stream
         self._onnx = files.summary.format is ModelFormat.ONNX
         self._model = files.static
         self.as_given = files.source is None
@@ -64,7 +66,7 @@ class Runners:
             return
         try:
             self._model = _onnx_file(files) if self._onnx else _tflite_file(files)
-            self.as_given = is_of(self._summary, self.standard().run(sample))
+            self.as_given = is_of(files.summary, self.standard().run(sample))
         except Rejection:  # for example a file that contradicts itself, or one of Keras
             pass
         if not self.as_given:
@@ -73,8 +75,8 @@ class Runners:
     def standard(self, *, fast: bool = False) -> Reference:
         """Return the format's usual interpreter; a `fast` one may round otherwise."""
         if self._onnx:
-            return OnnxReference(self._model)
-        return TfliteReference(self._model, like=self._summary, fast=fast)
+            return self._streamed(OnnxReference(self._model))
+        return self._streamed(TfliteReference(self._model, like=self._summary, fast=fast))
 
     def other(self) -> Reference:
         """Return the format's other implementation.
@@ -83,10 +85,13 @@ class Runners:
             UnsupportedModel: it is not installed, or lacks an operator.
         """
         if self._onnx:
-            return _Evaluator(self._model, self._summary)
+            return self._streamed(_Evaluator(self._model, self._summary))
         if not tflm_host.available():
             raise UnsupportedModel("tflite-micro is not installed")
-        return TflmReference(self._static)  # it allocates what a file declares
+        return self._streamed(TflmReference(self._static))  # it allocates what a file declares
+
+    def _streamed(self, model: Reference) -> Reference:
+        return model if self._stream is None else StreamReference(model, self._stream)
 
     def in_order(self) -> list[Callable[[], Reference]]:
         """Return both implementations, first the one that modules are held to.

@@ -13,6 +13,7 @@ from tinymlaas.storage import keys
 from tinymlaas.storage.accuracies import Accuracy, accuracy_key, known_accuracy
 from tinymlaas.storage.port import ObjectStore
 from tinymlaas.verify.replay.archive_run import Runners, ends_of, run_archive
+from tinymlaas.verify.replay.recordings import samples_for
 
 
 def accuracy_of(
@@ -27,7 +28,7 @@ def accuracy_of(
 ) -> Accuracy:
     """Return the stored accuracy of `module` (a digest), or run the module on labelled samples.
 
-    A module with state is reset before each, unless they are a `sequence`.
+    A module with state is reset before each, unless they are a `sequence` or it is a stream.
 
     Raises:
         UsageError: the file has no labels, or its samples do not match the module's inputs.
@@ -39,13 +40,15 @@ def accuracy_of(
         return known
     archive = read_archive(store.get(keys.module_archive(module)))
     ends = ends_of(archive)
-    loaded = labelled_samples(data, ends)
-    ran = run_archive(archive, loaded.samples, cache, sequence=sequence, runners=runners)
-    judged = (loaded.judged(ran.outputs), loaded.labels, ends.outputs[loaded.output])
+    loaded = samples_for(archive.manifest, data, ends)
+    labels = labelled(loaded.labels, data.name, loaded.unlabelled)
+    linked = sequence or archive.manifest.stream is not None
+    ran = run_archive(archive, loaded.samples, cache, sequence=linked, runners=runners)
+    judged = (loaded.judged(ran.outputs), labels, ends.outputs[loaded.output])
     found = Accuracy(
         module=module,
         data=data.digest,
-        samples=len(loaded.samples),
+        samples=len(labels),
         accuracy=accuracy(*judged) or 0.0,
         confusion=confusion(*judged),
     )

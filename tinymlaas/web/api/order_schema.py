@@ -16,6 +16,7 @@ from tinymlaas.contract.messages import CompileOrder
 from tinymlaas.contract.options import OPTIONS
 from tinymlaas.contract.patterns import LABEL, LONGEST_LABEL, MOST_LABELS
 from tinymlaas.contract.report import Objective
+from tinymlaas.contract.stream import MOST_STATES
 
 Schema = dict[str, Any]
 
@@ -113,6 +114,14 @@ def _accepted() -> dict[str, list[Schema]]:
         ],
         "signature": [_text(".{1,200}")],
         "sequence": switch,
+        "stream": [dimension, _text(r"0*[1-9][\d_]*")],
+        "time_axis": [_number("integer", 7), _text("[0-7]")],
+        "state": [
+            *_pairs("[^=,]{1,200}", "[^,]{1,200}", [], MOST_STATES),
+            _text(any_case(["auto"]) + "|[^=,]{1,200}=[^,]{1,200}(,[^=,]{1,200}=[^,]{1,200})+"),
+            {"type": "array", "items": _text(any_case(["auto"])), "maxItems": 1},
+        ],
+        "rate": [_number("number", 1e9, positive=True), _text(f"{_POSITIVE} *[kK]?([hH][zZ])?")],
         "max_flash": size,
         "max_ram": size,
         "max_instructions": [_number("integer", 1 << 60), _text(r"\d[\d_]*([eE]\d+)?")],

@@ -10,7 +10,8 @@ from tinymlaas.compiler.read.tflite import read_model
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.model import ModelFormat, ModelSummary
+from tinymlaas.workers.compilers.native.module_ends import for_module
 
 
 def build(
@@ -21,10 +22,12 @@ def build(
     *,
     fmt: ModelFormat = ModelFormat.TFLITE,
     tapped: bool = False,
+    summary: ModelSummary | None = None,
 ) -> Built:
     """Compile the file `data`.
 
     A `tapped` module also keeps copies of the tensors between its layers, at the arena's end.
+    With a `summary` the module has its inputs and outputs.
 
     Raises:
         InvalidModel: the file is damaged.
@@ -43,4 +46,6 @@ def build(
         if (needed := without_tvm(data, fmt, switches)) is None:
             raise
         program = needed
-    return assemble(program.with_outputs_apart(), entry, target, switches, tapped=tapped)
+    return assemble(
+        for_module(program.with_outputs_apart(), summary), entry, target, switches, tapped=tapped
+    )

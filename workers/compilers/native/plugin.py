@@ -137,7 +137,14 @@ def estimate_model(task: CompileTask, model: bytes) -> Estimate:
 
     if task.kernels == WITH_TVM:
         return estimate_from_summary.sizes(task)
-    built = build(model, f"{task.name}_run", task.target, parse(task.options), fmt=task.format)
+    built = build(
+        model,
+        f"{task.name}_run",
+        task.target,
+        parse(task.options),
+        fmt=task.format,
+        summary=task.summary,
+    )
     return sizes(built, task.target)
 
 
@@ -153,14 +160,24 @@ def compile(task: CompileTask, model: bytes, out: Path) -> Compiled:
     if task.kernels == WITH_TVM:
         from tinymlaas.workers.compilers.native.with_tvm import generate
 
-        built = generate(model, task.format, task.target, task.name, options, tapped=task.tapped)
+        built = generate(
+            model,
+            task.format,
+            task.target,
+            task.name,
+            options,
+            tapped=task.tapped,
+            summary=task.summary,
+        )
         version = release.installed()
     else:
         from tinymlaas.workers.compilers.native.compile_model import build
 
         asked = (model, f"{task.name}_run", task.target, parse(options))
-        built = build(*asked, fmt=task.format, tapped=task.tapped)
+        built = build(*asked, fmt=task.format, tapped=task.tapped, summary=task.summary)
     flags = (*["-Os"] * built.small_code, *built.cflags)
     answer = built.compiled(task, NAME, __version__)
     built.write(out)
-    return answer.model_copy(update={"cflags": flags, "kernels_version": version})
+    return answer.model_copy(
+        update={"stream": task.summary.stream, "cflags": flags, "kernels_version": version}
+    )

@@ -22,8 +22,9 @@ from tinymlaas.compiler.passes.table import optimise
 from tinymlaas.compiler.switches import Switches, parse
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.model import ModelFormat, ModelSummary
 from tinymlaas.contract.tensors import DType
+from tinymlaas.workers.compilers.native.module_ends import for_module
 from tinymlaas.workers.compilers.tvm.model_parts import OnnxParts, TfliteParts
 
 if TYPE_CHECKING:
@@ -42,6 +43,7 @@ def generate(
     options: Mapping[str, str] | None = None,
     *,
     tapped: bool = False,
+    summary: ModelSummary | None = None,
 ) -> Built:
     """Return the module of the model in `data`. External symbols begin with `name`.
 
@@ -60,12 +62,17 @@ def generate(
         tvm = Supplier(target, switches)
         with contextlib.redirect_stdout(sys.stderr):  # TVM's importers print
             program = _completed(program, parts, tvm) if program else parts.compiled(data, tvm)
-    return assemble(program, f"{name}_run", target, switches, tapped=tapped)
+    return assemble(for_module(program, summary), f"{name}_run", target, switches, tapped=tapped)
+
+
+def own_program(data: bytes, fmt: ModelFormat, switches: Switches) -> Program | None:
+    """Return the program with foreign layers for TVM's; None if TVM would compile all of it."""
+    return _own_layers(_parts(data, fmt, switches), switches)
 
 
 def without_tvm(data: bytes, fmt: ModelFormat, switches: Switches) -> Program | None:
     """Return the program of a model that needs nothing of TVM; None for other models."""
-    own = _own_layers(_parts(data, fmt, switches), switches)
+    own = own_program(data, fmt, switches)
     return own if own and not any(map(_foreign, own.steps)) else None
 
 

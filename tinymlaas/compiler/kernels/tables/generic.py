@@ -26,6 +26,7 @@ from tinymlaas.compiler.kernels.product.float32 import Machine
 from tinymlaas.compiler.kernels.recurrent.float32 import recurrent_f32
 from tinymlaas.compiler.kernels.softmax.generic import softmax_s8, softmax_s16
 from tinymlaas.compiler.layers import float32 as f32
+from tinymlaas.compiler.layers.history import HistoryLayer
 
 
 def _copy(layer: layers.ReshapeLayer, prefix: str) -> KernelCode:
@@ -60,6 +61,7 @@ _WRITERS: dict[type, Callable[[Any, str], KernelCode]] = {
     layers.BilinearLayer: partial(templated, "resize/bilinear_s8"),
     layers.DequantizeLayer: partial(templated, "quantisation/dequantize_f32"),
     layers.ElementwiseLayer: partial(templated, "elementwise/binary", in_place=True),
+    HistoryLayer: partial(templated, "movement/history"),
     layers.LstmLayer: partial(templated, "recurrent/lstm_call"),
     layers.LutLayer: partial(templated, "activation/table_s8", in_place=True),
     layers.MoveLayer: partial(templated, "movement/move"),

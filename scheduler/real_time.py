@@ -1,0 +1,26 @@
+"""Says how often a job's module is called in real time, and whether a candidate keeps up."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from tinymlaas.contract.messages import CompileOrder
+from tinymlaas.contract.model import ModelSummary
+from tinymlaas.contract.report import CandidateReport
+
+
+def hops_per_second(order: CompileOrder, summary: ModelSummary) -> float | None:
+    """Return the calls a second; without a window, a call takes one step of time."""
+    window = summary.stream.window if summary.stream else None
+    return None if order.rate is None else order.rate / (window.hop if window else 1)
+
+
+def too_slow(report: CandidateReport) -> Iterator[str]:
+    """Yield the reason if a hop takes longer than its data takes to arrive."""
+    pace = report.real_time
+    if pace is not None and pace.load is not None and pace.load > 1:
+        yield (
+            f"it cannot keep up: a hop takes {report.milliseconds:.4g} ms ({report.cycle_level}), "
+            f"and one arrives every {1e3 / pace.hops_per_second:.4g} ms; take a longer hop, a "
+            "smaller model or a faster board"
+        )

@@ -1,0 +1,31 @@
+"""The layer that remembers the last steps of time in a stream, and how it is filled at first."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from tinymlaas.compiler.layers import Layer
+from tinymlaas.compiler.layers.steps import Program
+
+
+@dataclass(frozen=True)
+class HistoryLayer(Layer):
+    """Appends `fresh` bytes to each of the `rows` of its persistent output; they keep `length`."""
+
+    rows: int
+    length: int
+    fresh: int
+
+
+def priming_steps(program: Program) -> list[int]:
+    """Return the indices of the steps that lead from the values with an `idle` byte to histories.
+
+    While nothing arrives, every step of time in a tensor is the same. So these steps have to run
+    only once for all histories to be known.
+    """
+    found, wanted = [], set[int]()
+    for index, step in reversed(list(enumerate(program.steps))):
+        if isinstance(step.layer, HistoryLayer) or not wanted.isdisjoint(step.outputs):
+            found.append(index)
+            wanted.update(n for n in step.inputs if program.values[n].idle is None)
+    return found[::-1]

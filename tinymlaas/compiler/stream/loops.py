@@ -1,0 +1,134 @@
+"""Finds the loop over time in layers that are nested loops: copies, arithmetic, reductions."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from math import prod
+
+from tinymlaas.compiler.stream.timeline import Blocked, Timeline, ceiling, columns
+from tinymlaas.compiler.strides import Shape, merge
+
+_Dimension = tuple[int, ...]  # a count, and the stride of each operand
+
+
+@dataclass(frozen=True)
+class Operand:
+    """A tensor that loops read, from `offset` on. A constant has no `line`."""
+
+    line: Timeline | None
+    strides: Shape
+    offset: int = 0
+
+
+@dataclass(frozen=True)
+class Cut:
+    """Loops for the last steps of time: `operands` as they then lie, and what they need of rows."""
+
+    counts: Shape
+    operands: tuple[Operand, ...]
+    target: Operand
+    needs: tuple[int | None, ...]
+
+
+class Loops:
+    """Nested loops that write a tensor of `shape`. A loop with a target stride of 0 sums."""
+
+    def __init__(
+        self, counts: Shape, operands: Sequence[Operand], target: Operand, shape: Shape
+    ) -> None:
+        """Find the timeline of the result.
+
+        Raises:
+            Blocked: it has none.
+        """
+        self._operands, self._target = operands, target
+        lines = self._lines = {n: each.line for n, each in enumerate(operands, 1) if each.line}
+        counts, strides = merge(counts, *(each.strides for each in (*operands, target)))
+        dims: list[_Dimension] = list(zip(counts, *strides, strict=True))
+        if not lines or any(stride < 0 for dim in dims for stride in dim):
+            raise Blocked
+        for n, line in lines.items():
+            dims = [part for dim in dims for part in _split(dim, n, line.span)]
+        first = next(iter(lines))
+        inside = [at for at, d in enumerate(dims) if 0 < d[first] < lines[first].span and d[-1]]
+        if not inside:  # one step of time is picked, or all are summed
+            inside = [len(dims)]
+            dims.append((1, *(each.line.shift if each.line else 0 for each in operands), 1))
+        self._dims, self._time = dims, max(inside, key=lambda at: dims[at][first])
+        self.unit = dims[self._time][-1]
+        self.line = self._result(shape)
+
+    def _result(self, shape: Shape) -> Timeline:
+        time = self._dims[self._time]
+        rates, stale = set[int](), 0
+        for n, operand in enumerate(self._operands, 1):
+            if (line := operand.line) is None:
+                if time[n]:  # such as an embedding of the position
+                    raise Blocked
+                continue
+            start = operand.offset % line.span
+            last = start + (time[0] - 1) * time[n] + self._reach(n, line.span)
+            if not time[n] or last >= line.span:
+                raise Blocked
+            rates.add(columns(line, time[n]))
+            stale = max(stale, ceiling(line.stale - start, time[n]))
+        span = self._span(shape)
+        if len(rates) > 1:
+            raise Blocked
+        stale += span // self.unit - time[0]
+        return Timeline(prod(shape) // span, span, rates.pop() * self.unit, stale * self.unit)
+
+    def _reach(self, operand: int, span: int) -> int:
+        """Return how far into a row the loops other than time's lead; more if they leave it."""
+        others = (dim for at, dim in enumerate(self._dims) if at != self._time)
+        return sum((dim[0] - 1) * dim[operand] for dim in others if dim[operand] % span)
+
+    def _span(self, shape: Shape) -> int:
+        """Return the length of the result's rows, of which the loops must write the end."""
+        count, unit, offset = self._dims[self._time][0], self.unit, self._target.offset
+        for span in (count * unit, *(prod(shape[at:]) for at in reversed(range(len(shape))))):
+            whole = span % unit == 0 and prod(shape) % span == 0
+            ends = offset % span // unit + count == span // unit
+            if whole and ends and offset % unit + self._reach(-1, span) < unit:
+                return span
+        raise Blocked
+
+    def cut(self, fresh: int) -> Cut:
+        """Return the loops that write the last `fresh` elements of each row, and nothing else."""
+        time, count = self._dims[self._time], fresh // self.unit
+        counts = tuple(count if at == self._time else d[0] for at, d in enumerate(self._dims))
+        operands, needs = [], list[int | None]()
+        for n, operand in enumerate(self._operands, 1):
+            if (line := operand.line) is None:
+                operands.append(Operand(None, tuple(dim[n] for dim in self._dims), operand.offset))
+                needs.append(None)
+                continue
+            row, start = divmod(operand.offset, line.span)
+            need = line.span - start - (time[0] - count) * time[n]
+            operands.append(Operand(None, self._strides(n, line.span, need), row * need))
+            needs.append(need)
+        span, offset = self.line.span, self._target.offset
+        begins = offset // span * fresh + offset % self.unit
+        target = Operand(None, self._strides(-1, span, fresh), begins)
+        return Cut(counts, tuple(operands), target, tuple(needs))
+
+    def _strides(self, operand: int, span: int, length: int) -> Shape:
+        """Return an operand's strides once its rows have this `length`."""
+        return tuple(
+            dim[operand]
+            if at == self._time or dim[operand] % span
+            else dim[operand] // span * length
+            for at, dim in enumerate(self._dims)
+        )
+
+
+def _split(dim: _Dimension, operand: int, span: int) -> list[_Dimension]:
+    """Return a loop that runs through several rows as one over them, and one inside a row."""
+    count, stride = dim[0], dim[operand]
+    if not 0 < stride < span <= stride * (count - 1):
+        return [dim]
+    inner, rest = divmod(span, stride)
+    if rest or count % inner:
+        raise Blocked
+    return [(count // inner, *(each * inner for each in dim[1:])), (inner, *dim[1:])]

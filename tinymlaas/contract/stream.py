@@ -1,0 +1,135 @@
+"""Defines what makes a module a stream: a window that slides, and state that is fed back."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Annotated
+
+from pydantic import Field
+
+from tinymlaas.contract.base import Model, added
+from tinymlaas.contract.tensors import DType, TensorSpec
+
+MOST_STATES = 100
+MOST_SMOOTHED = 32  # hops, unless firmware says otherwise
+_MOST_SCORES = 1024
+
+Hop = Annotated[int, Field(ge=1, le=2**31 - 1)]
+Axis = Annotated[int, Field(ge=0, le=7)]
+Rate = Annotated[float, Field(gt=0, le=1e9, allow_inf_nan=False)]
+_Name = Annotated[str, Field(min_length=1, max_length=200)]
+StatePairs = Annotated[dict[_Name, _Name], Field(max_length=MOST_STATES)]
+"""For each input that is state, the output with its next value; empty to have them recognised."""
+
+
+class StreamRequest(Model):
+    """What the user asked for: new steps of time for each call, their axis, and the state."""
+
+    hop: Hop | None = added(None)
+    axis: Axis | None = added(None)
+    state: StatePairs | None = added(None)
+
+
+class Window(Model):
+    """The model's `inputs` at these positions hold `length` steps of time on `axis`.
+
+    A call of the module takes only the last `hop` of them.
+    """
+
+    inputs: tuple[int, ...]
+    axis: Axis
+    length: Hop
+    hop: Hop
+
+    @property
+    def hops(self) -> int:
+        """The calls that it takes to fill the window."""
+        return -(-self.length // self.hop)
+
+
+class Stream(Model):
+    """How a module's calls continue each other. `inputs` and `outputs` are the model's own.
+
+    `state` has the positions of an input and of the output that it is set to after each call; the
+    module has neither. Before the first call the window and the state hold real zeros. `macs` are
+    the multiply-accumulates of one call.
+    """
+
+    asked: StreamRequest
+    inputs: tuple[TensorSpec, ...]
+    outputs: tuple[TensorSpec, ...]
+    window: Window | None = None
+    state: tuple[tuple[int, int], ...] = ()
+    macs: Annotated[int, Field(ge=0)] = 0
+
+    @property
+    def given(self) -> list[int]:
+        """The positions of the model's inputs that the module has too."""
+        return [at for at in range(len(self.inputs)) if at not in dict(self.state)]
+
+    @property
+    def shown(self) -> list[int]:
+        """The positions of the model's outputs that the module has too."""
+        return [at for at in range(len(self.outputs)) if at not in dict(self.state).values()]
+
+    @property
+    def module_window(self) -> Window | None:
+        """The window, with the positions that its inputs have in the module."""
+        window = self.window
+        return window and window.model_copy(
+            update={"inputs": tuple(map(self.given.index, window.inputs))}
+        )
+
+    def module_input(self, position: int) -> TensorSpec:
+        """Return what the module takes for the model's input at `position`."""
+        spec, window = self.inputs[position], self.window
+        if window is None or position not in window.inputs:
+            return spec
+        shape = (*spec.shape[: window.axis], window.hop, *spec.shape[window.axis + 1 :])
+        return spec.model_copy(update={"shape": shape})
+
+
+class StreamTime(Model):
+    """What a stream costs in real time, at `hops_per_second`.
+
+    `load` is the share of the processor's time, `milliwatts` the mean power for computing, without
+    that of the sleep between hops. Both are None if the time or the board's power is not known.
+    """
+
+    hops_per_second: float
+    load: float | None = None
+    milliwatts: float | None = None
+
+
+class Detector(Model):
+    """A class is hit when its mean score over `smooth` hops is the highest and reaches `threshold`.
+
+    There is no hit in the `pause` hops after one. `ignore` has names or numbers of classes.
+    """
+
+    threshold: Annotated[float, Field(allow_inf_nan=False)]
+    smooth: Annotated[int, Field(ge=1, le=1 << 16)] = 1
+    pause: Annotated[int, Field(ge=0)] = 0
+    ignore: tuple[str, ...] = ()
+
+
+class Hit(Model):
+    """A class that a `Detector` found after hop number `hop`, from 0, with its mean `score`.
+
+    `seconds` is the end of that hop in the recording, if its rate is known.
+    """
+
+    hop: int
+    class_number: int
+    name: str | None = None
+    score: float
+    seconds: float | None = None
+
+
+def scores_of(outputs: Sequence[TensorSpec]) -> int | None:
+    """Return the first output that is one row of real numbers, and so may have classes' scores."""
+    for number, spec in enumerate(outputs):
+        real = spec.dtype is DType.FLOAT32 or (spec.quantization and spec.dtype.itemsize <= 2)
+        if real and 0 < spec.size <= _MOST_SCORES and spec.size == max(spec.shape, default=1):
+            return number
+    return None

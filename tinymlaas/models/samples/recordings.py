@@ -1,0 +1,130 @@
+"""Reads a recording, or clips of one length, and cuts it into the hops that a stream takes."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from math import prod
+
+import numpy as np
+
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.stream import Window
+from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.samples import naming
+from tinymlaas.models.samples.file_formats import open_arrays
+from tinymlaas.models.samples.loading import MOST_OUT, Loaded, ModelTensors, Samples, load
+from tinymlaas.models.user_files.excerpts import Excerpt, ExcerptReader, MissingRange, attempt
+
+
+@dataclass(frozen=True)
+class Recording(Samples):
+    """Hops that follow each other. `ends` are those that the labels are for, if not all are."""
+
+    ends: range | None = None
+
+    def judged(self, outputs: Sequence[Sequence[Array]]) -> list[Array]:
+        """See `Samples.judged`."""
+        return super().judged([outputs[n] for n in self.ends] if self.ends else outputs)
+
+
+def load_pieces(
+    excerpt: Excerpt, name: str, ends: ModelTensors, window: Window, limit: int | None
+) -> Loaded:
+    """Read a file as pieces of one length in time; runs in the sandbox.
+
+    `ends` and `window` describe the module's inputs. `limit` counts hops, or longer pieces.
+
+    Raises:
+        UsageError: see `load`.
+    """
+
+    def read(file: ExcerptReader) -> Loaded:
+        length = _length(file, name, ends.inputs[window.inputs[0]], window)
+        specs = [
+            _resized(spec, window.axis, length) if at in window.inputs else spec
+            for at, spec in enumerate(ends.inputs)
+        ]
+        file.seek(0)
+        pieces = limit and limit * (window.hop if length == 1 else 1)
+        return load(file, name, replace(ends, inputs=specs), pieces, MOST_OUT)
+
+    found = attempt(excerpt, read)
+    return Loaded([], None, [], lack=found) if isinstance(found, MissingRange) else found
+
+
+def _resized(spec: TensorSpec, axis: int, length: int) -> TensorSpec:
+    return spec.model_copy(update={"shape": (*spec.shape[:axis], length, *spec.shape[axis + 1 :])})
+
+
+def _length(file: ExcerptReader, name: str, spec: TensorSpec, window: Window) -> int:
+    """Return the steps of time in each piece of the file: 1 if its rows are steps."""
+    column = max(spec.size // window.hop, 1)
+    arrays = open_arrays(file, name, 2, column)
+    rest = naming.choose(arrays.names, (), lambda _: True, name).rest
+    if not rest:
+        return 1  # `load` says what is missing
+    largest = max(rest, key=lambda each: prod(arrays.head(each).shape))
+    shape = arrays.head(spec.name if spec.name in rest else largest).shape
+    row = prod(shape[1:])
+    if row == column:
+        return 1
+    known = row in (column * window.length, column * window.hop)
+    if len(shape) == 2 and shape[0] == column and not known:  # time is the last axis
+        return row
+    if not row or row % column:
+        raise UsageError(
+            f"{name}: has shape {shape}, but a step of time has {column:,} values: give a row for "
+            "each step of a recording, or for each clip"
+        )
+    return row // column
+
+
+def in_hops(
+    pieces: Loaded, ends: ModelTensors, window: Window, name: str, limit: int | None = None
+) -> Recording:
+    """Return the hops for what `load_pieces` has read.
+
+    Single steps, hops and a lone piece continue each other. Other pieces are clips: each ends with
+    a hop, and has zeros before it until it fills the window.
+
+    Raises:
+        UsageError: the recording is shorter than a hop.
+    """
+    count, hop = len(pieces.inputs[0]), window.hop
+    length = pieces.inputs[window.inputs[0]].shape[1 + window.axis]
+    clips = length not in (1, hop) and (count > 1 or pieces.labels is not None)
+    padded = max(-(-length // hop), window.hops) * hop if clips else length
+    hops, left = divmod(count * padded, hop)
+    if not hops:
+        raise UsageError(f"{name}: has {left:,} steps of time, and a hop takes {hop:,}")
+    if limit is not None and not clips and hops > limit:
+        hops, left = limit, 0
+    owners = (np.arange(1, hops + 1) * hop - 1) // padded
+    inputs = [
+        _cut(array, spec, window, padded, hops) if at in window.inputs else array[owners]
+        for at, (array, spec) in enumerate(zip(pieces.inputs, ends.inputs, strict=True))
+    ]
+    remarks, labels, last = list(pieces.remarks), pieces.labels, None
+    if clips:
+        last = range(padded // hop - 1, hops, padded // hop)
+        remarks.append(
+            f"{name}: its {count:,} clips were played one after another, {last.step:,} hops each"
+        )
+    else:
+        labels = None if labels is None else labels[owners]
+        remarks += [f"{name}: its last {left:,} steps of time do not fill a hop"] * bool(left)
+    samples = [[array[n, ...] for array in inputs] for n in range(hops)]
+    return Recording(samples, labels, tuple(remarks), pieces.unlabelled, pieces.output, last)
+
+
+def _cut(pieces: Array, spec: TensorSpec, window: Window, padded: int, hops: int) -> Array:
+    """Return the first `hops` of the `pieces`, each of which is made `padded` steps long."""
+    steps = np.moveaxis(pieces, 1 + window.axis, 1)
+    zero = spec.quantization.zero_point if spec.quantization else 0
+    longer = np.full((len(steps), padded, *steps.shape[2:]), zero, steps.dtype)
+    longer[:, padded - steps.shape[1] :] = steps
+    joined = longer.reshape(-1, *steps.shape[2:])[: hops * window.hop]
+    cut = joined.reshape(hops, window.hop, *steps.shape[2:])
+    return np.ascontiguousarray(np.moveaxis(cut, 1, 1 + window.axis))

@@ -1,0 +1,179 @@
+"""Pairs the inputs of a model that are its state with the outputs that have their next values."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Hashable, Mapping, Sequence
+
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.model import ModelFormat, ModelSummary
+from tinymlaas.contract.tensors import DType, TensorSpec
+
+Pairs = tuple[tuple[int, int], ...]
+"""Positions of an input and an output."""
+
+_LISTED, _LONGEST_NAME = 6, 40
+_BY_HAND = "name each as --state INPUT=OUTPUT"
+_OLD = ("in", "input", "inputs", "old", "prev", "previous", "past", "init", "initial")
+_NEW = ("out", "output", "outputs", "new", "next", "present", "final", "updated", "n")
+_MARKS = frozenset((*_OLD, *_NEW, "serving", "default"))
+
+
+def named(summary: ModelSummary, names: Mapping[str, str]) -> Pairs:
+    """Return the pairs that the user has named; a tensor may be named by its position too.
+
+    Raises:
+        UsageError: the model has no such tensors, or they cannot be a state.
+    """
+    pairs = sorted(
+        (_position(summary.inputs, given, "input"), _position(summary.outputs, computed, "output"))
+        for given, computed in names.items()
+    )
+    for given, computed in pairs:
+        one, other = summary.inputs[given], summary.outputs[computed]
+        if not _same_kind(one, other) or one.size != other.size:
+            raise UsageError(
+                f"--state: output {_described(other)} cannot be the next value of input "
+                f"{_described(one)}: they differ in size, type or scale"
+            )
+    for side, specs, taken in zip(
+        ("input", "output"),
+        (summary.inputs, summary.outputs),
+        zip(*pairs, strict=True),
+        strict=True,
+    ):
+        if len(set(taken)) < len(taken):
+            raise UsageError(f"--state: an {side} is named twice")
+        if len(taken) == len(specs):
+            raise UsageError(f"--state: the module would have no {side} left")
+    return tuple(pairs)
+
+
+def by_names(summary: ModelSummary) -> Pairs:
+    """Return the pairs whose names say so, such as ``h_in`` and ``h_out``, or ``c0`` and ``cn``."""
+    pairs: dict[int, int] = {}
+    for key in (_stem, _last_mark, _letters):
+        pairs |= _matched(summary, pairs, key)
+    leaves_some = len(pairs) < min(len(summary.inputs), len(summary.outputs))
+    return tuple(sorted(pairs.items())) if leaves_some else ()
+
+
+def recognised(summary: ModelSummary) -> Pairs:
+    """Return the pairs by their names, and the others by their shapes.
+
+    Raises:
+        UsageError: there are none, or they can be paired in several ways.
+    """
+    pairs = dict(by_names(summary))
+    onnx = summary.format is ModelFormat.ONNX
+    # Exporters put the data first. Only ONNX keeps that order, and so that of the states.
+    inputs = [at for at in range(onnx, len(summary.inputs)) if at not in pairs]
+    outputs = [at for at in range(onnx, len(summary.outputs)) if at not in pairs.values()]
+    while inputs:
+        spec = summary.inputs[inputs[0]]
+        alike = [at for at in inputs if _fits(spec, summary.inputs[at])] or inputs[:1]
+        matches = [at for at in outputs if _fits(spec, summary.outputs[at])]
+        if matches and (len(matches) != len(alike) or (len(alike) > 1 and not onnx)):
+            raise _ambiguous(summary)
+        pairs |= dict(zip(alike, matches, strict=False))
+        inputs = [at for at in inputs if at not in alike]
+    if not pairs:
+        raise UsageError(
+            f"--state auto: no output looks like an input's next value; {_ends(summary)}"
+        )
+    if len(pairs) >= min(len(summary.inputs), len(summary.outputs)):
+        raise _ambiguous(summary)
+    return tuple(sorted(pairs.items()))
+
+
+def hint(summary: ModelSummary) -> tuple[str, ...]:
+    """Return a note for a model that is compiled without its state, if names show one."""
+    if not (pairs := by_names(summary)):
+        return ()
+    return (
+        f"these look like state, which firmware has to feed back: {written(summary, pairs)}; "
+        "--state auto keeps them in the module",
+    )
+
+
+def written(summary: ModelSummary, pairs: Pairs) -> str:
+    """Return pairs as the command line takes them."""
+    inputs, outputs = summary.inputs, summary.outputs
+    return _listed([f"{_name(inputs[one])}={_name(outputs[other])}" for one, other in pairs])
+
+
+def _matched(
+    summary: ModelSummary, known: Mapping[int, int], key: Callable[[str], str]
+) -> dict[int, int]:
+    """Return the further pairs of a shape and a `key` that no other input and output have."""
+    groups: dict[Hashable, tuple[list[int], list[int]]] = {}
+    sides = ((summary.inputs, known.keys()), (summary.outputs, known.values()))
+    for side, (specs, taken) in enumerate(sides):
+        for at, spec in enumerate(specs):
+            if at not in taken and (stem := key(spec.name)):
+                groups.setdefault((stem, spec.shape), ([], []))[side].append(at)
+    return {
+        given[0]: computed[0]
+        for given, computed in groups.values()
+        if len(given) == len(computed) == 1
+        and _fits(summary.inputs[given[0]], summary.outputs[computed[0]])
+    }
+
+
+def _stem(name: str) -> str:
+    """Return a name without the words that tell old from new; nothing if only digits are left."""
+    words = re.findall(r"[A-Z]?[a-z]+|[A-Z]+(?![a-z])|\d+", re.sub(r":\d+$", "", name))
+    stem = "".join(word for word in map(str.lower, words) if word not in _MARKS)
+    return "" if stem.isdigit() else stem
+
+
+def _last_mark(name: str) -> str:
+    """Return the stem without the last letter of PyTorch's ``h0`` and ``hn``."""
+    return re.sub(r"(?<=[a-z])[0n]$", "", _stem(name))
+
+
+def _letters(name: str) -> str:
+    """Return the stem of a usual name for a state, without its number."""
+    letters = re.sub(r"\d+", "", _stem(name))
+    return letters if re.fullmatch(r"[hc]|.*(state|hidden|cell|cache|memory).*", letters) else ""
+
+
+def _same_kind(one: TensorSpec, other: TensorSpec) -> bool:
+    """Return whether `other` can be written to `one`; only int8 is brought to another scale."""
+    scaled = one.dtype is DType.INT8 and None not in (one.quantization, other.quantization)
+    return one.dtype is other.dtype and (scaled or one.quantization == other.quantization)
+
+
+def _fits(one: TensorSpec, other: TensorSpec) -> bool:
+    return one.shape == other.shape and one.size > 0 and _same_kind(one, other)
+
+
+def _position(specs: Sequence[TensorSpec], name: str, side: str) -> int:
+    names = [spec.name for spec in specs]
+    if name in names:
+        return names.index(name)
+    if name in map(str, range(len(specs))):
+        return int(name)
+    known = _listed([_name(spec) for spec in specs])
+    raise UsageError(f"--state: the model has no {side} {name[:_LONGEST_NAME]!a}; it has {known}")
+
+
+def _ambiguous(summary: ModelSummary) -> UsageError:
+    return UsageError(f"--state auto: states can be paired in several ways; {_ends(summary)}")
+
+
+def _ends(summary: ModelSummary) -> str:
+    inputs, outputs = (_listed([*map(_described, s)]) for s in (summary.inputs, summary.outputs))
+    return f"{_BY_HAND}. Inputs: {inputs}. Outputs: {outputs}"
+
+
+def _name(spec: TensorSpec) -> str:
+    return ascii(spec.name)[1:-1][:_LONGEST_NAME]
+
+
+def _described(spec: TensorSpec) -> str:
+    return f"{_name(spec)} ({spec.dtype} {'×'.join(map(str, spec.shape)) or 'scalar'})"
+
+
+def _listed(items: Sequence[str]) -> str:
+    return ", ".join(items[:_LISTED]) + ", …" * (len(items) > _LISTED)

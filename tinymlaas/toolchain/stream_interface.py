@@ -1,0 +1,103 @@
+"""Generates what the header of a stream has besides: its hop and window, and a detector."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from tinymlaas.contract.stream import MOST_SMOOTHED, Stream, scores_of
+from tinymlaas.contract.tensors import TensorSpec
+
+_WINDOW = """
+/* This module is a stream. An inference takes the next {upper}_HOP steps of time, and gives the
+ * model's outputs for the last {upper}_WINDOW. Until {upper}_WINDOW_HOPS inferences have filled the
+ * window, its beginning counts as zeros. {name}_init and {name}_reset take about as long as one. */
+#define {upper}_HOP {window.hop}u
+#define {upper}_WINDOW {window.length}u
+#define {upper}_WINDOW_HOPS {window.hops}u
+"""
+
+_DETECTOR = """
+/* A detector turns the scores of output {number} into hits. It is inline, and costs nothing if
+ * unused. Define {upper}_MOST_SMOOTHED before this file to change its size. */
+#ifndef {upper}_MOST_SMOOTHED
+#define {upper}_MOST_SMOOTHED {most}u
+#endif
+typedef struct {{
+  {macro}_TYPE scores[{upper}_MOST_SMOOTHED][{macro}_ELEMENTS];
+  {sum} least;
+  uint32_t smooth, pause, ignored, next, waiting;
+}} {name}_detector;
+
+/* A class is hit when its mean score over the last `smooth` inferences is the highest and reaches
+ * `threshold`, a real number. Bit i of `ignored` leaves out class i, such as silence. There is no
+ * hit in the `pause` inferences after one, nor before window and mean are full. Call this again
+ * with {name}_reset. Returns 0, or -1 if `smooth` is not 1 to {upper}_MOST_SMOOTHED. */
+static inline int32_t {name}_detector_init({name}_detector *detector, uint32_t smooth,
+    float threshold, uint32_t pause, uint32_t ignored) {{
+  if (smooth < 1u || smooth > {upper}_MOST_SMOOTHED) {{
+    return -1;
+  }}
+{least}  detector->smooth = smooth;
+  detector->pause = pause;
+  detector->ignored = ignored;
+  detector->next = 0;
+  detector->waiting = {filling}u + smooth - 1u;
+  return 0;
+}}
+
+/* Call it after each inference with {name}_output({number}). Returns the class hit, or -1. */
+static inline int32_t {name}_detect({name}_detector *detector, const void *output) {{
+  int32_t best = -1;
+  {sum} most = detector->least;
+  for (uint32_t i = 0; i < {macro}_ELEMENTS; i++) {{
+    detector->scores[detector->next][i] = ((const {macro}_TYPE *)output)[i];
+  }}
+  detector->next = detector->next + 1u < detector->smooth ? detector->next + 1u : 0u;
+  if (detector->waiting > 0u) {{
+    detector->waiting--;
+    return -1;
+  }}
+  for (uint32_t i = 0; i < {macro}_ELEMENTS; i++) {{
+    {sum} sum = 0;
+    if (i < 32u && (detector->ignored >> i & 1u)) {{
+      continue;
+    }}
+    for (uint32_t hop = 0; hop < detector->smooth; hop++) {{
+      sum += detector->scores[hop][i];
+    }}
+    if (best < 0 ? sum >= most : sum > most) {{
+      best = (int32_t)i;
+      most = sum;
+    }}
+  }}
+  detector->waiting = best < 0 ? 0u : detector->pause;
+  return best;
+}}
+"""
+
+_LEAST_REAL = "  detector->least = threshold * (float)smooth;\n"
+_LEAST_STEPS = """\
+  float least = (threshold / {macro}_SCALE + (float){macro}_ZERO_POINT) * (float)smooth;
+  least = least < -1e9f ? -1e9f : least < 1e9f ? least : 1e9f;
+  detector->least = (int32_t)least + ((float)(int32_t)least < least);
+"""
+
+
+def stream_part(name: str, stream: Stream | None, outputs: Sequence[TensorSpec]) -> str:
+    """Return the part of the header; it is empty for a module that is no stream."""
+    if stream is None:
+        return ""
+    names, window = {"name": name, "upper": name.upper()}, stream.window
+    text = _WINDOW.format(window=window, **names) if window else ""
+    if (number := scores_of(outputs)) is None:
+        return text
+    macro, steps = f"{name.upper()}_OUTPUT{number}", outputs[number].quantization is not None
+    return text + _DETECTOR.format(
+        number=number,
+        macro=macro,
+        most=MOST_SMOOTHED,
+        sum="int32_t" if steps else "float",
+        least=_LEAST_STEPS.format(macro=macro) if steps else _LEAST_REAL,
+        filling=window.hops - 1 if window else 0,
+        **names,
+    )

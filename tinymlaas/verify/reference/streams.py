@@ -1,0 +1,75 @@
+"""Runs a model as its stream is defined: whole, on each window, with its state fed back.
+
+Nothing here knows how a module streams, so agreeing with it proves that streaming changes nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+
+import numpy as np
+
+from tinymlaas.contract.stream import Stream
+from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.reference import Reference
+
+
+class StreamReference:
+    """A `Reference` with the inputs and outputs of a stream's module."""
+
+    def __init__(self, model: Reference, stream: Stream) -> None:
+        """Slide over `model`, which is in its initial state."""
+        self._model, self._stream = model, stream
+        self._inputs = [_zeros(spec) for spec in stream.inputs]
+        self.name, self.exact = model.name, model.exact
+
+    def reset(self) -> None:
+        """See `Reference.reset`."""
+        self._model.reset()
+        self._inputs = [_zeros(spec) for spec in self._stream.inputs]
+
+    def run(self, inputs: Sequence[Array]) -> list[Array]:
+        """See `Reference.run`."""
+        stream, window = self._stream, self._stream.window
+        for at, new in zip(stream.given, inputs, strict=True):
+            slides = window is not None and at in window.inputs
+            if window is not None and slides:
+                joined = np.concatenate([self._inputs[at], new], window.axis)
+                self._inputs[at] = joined.take(
+                    range(window.hop, joined.shape[window.axis]), window.axis
+                )
+            else:
+                self._inputs[at] = new
+        outputs = self._model.run(self._inputs)
+        for given, computed in stream.state:
+            ends = (stream.outputs[computed], stream.inputs[given])
+            self._inputs[given] = _converted(outputs[computed], *ends)
+        return [outputs[at] for at in stream.shown]
+
+
+def hops_of(samples: Iterable[Sequence[Array]], stream: Stream) -> Iterator[list[Array]]:
+    """Yield the module's inputs for `samples` of the model that follow each other in time."""
+    window = stream.window
+    for sample in samples:
+        for hop in range(window.length // window.hop if window else 1):
+            inputs = list(sample)
+            for at in window.inputs if window else ():
+                assert window is not None  # noqa: S101 - for the type checker
+                steps = range(hop * window.hop, (hop + 1) * window.hop)
+                inputs[at] = sample[at].take(steps, window.axis)
+            yield [inputs[at] for at in stream.given]
+
+
+def _zeros(spec: TensorSpec) -> Array:
+    zero = spec.quantization.zero_point if spec.quantization else 0
+    return np.full(spec.shape, zero, spec.dtype.value)
+
+
+def _converted(values: Array, source: TensorSpec, target: TensorSpec) -> Array:
+    """Return the same real numbers in the steps of `target`."""
+    old, new = source.quantization, target.quantization
+    if old is not None and new is not None and old != new:
+        real = (values.astype(np.float64) - old.zero_point) * old.scale
+        values = np.clip(np.rint(real / new.scale) + new.zero_point, -128, 127)
+    return values.astype(target.dtype.value).reshape(target.shape)

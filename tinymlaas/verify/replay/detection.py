@@ -1,0 +1,68 @@
+"""Finds the hits in a stream's scores, as ``<name>_detect`` of its header does on a device."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import numpy as np
+
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.manifest import ModuleManifest
+from tinymlaas.contract.stream import Detector, Hit, scores_of
+from tinymlaas.models.arrays import Array
+
+
+def checked(detector: Detector, manifest: ModuleManifest, classes: Sequence[str]) -> list[int]:
+    """Return the numbers of the classes that `detector` ignores.
+
+    Raises:
+        UsageError: the module has no detector, or no such class.
+    """
+    outputs = [each.spec for each in manifest.outputs]
+    if manifest.stream is None or (number := scores_of(outputs)) is None:
+        raise UsageError(
+            "--threshold needs a module with class scores, compiled with --stream or --state"
+        )
+    known = {str(n): n for n in range(outputs[number].size)}
+    known |= {name: n for n, name in enumerate(classes[: len(known)])}
+    for name in detector.ignore:
+        if name not in known:
+            has = ", ".join(map(ascii, classes[:8])) or f"0 to {outputs[number].size - 1}"
+            raise UsageError(f"--ignore: the module has no class {name[:80]!a}; it has {has}")
+    return [known[name] for name in detector.ignore]
+
+
+def hits(
+    outputs: Sequence[Sequence[Array]],
+    detector: Detector,
+    manifest: ModuleManifest,
+    classes: Sequence[str] = (),
+) -> list[Hit]:
+    """Return the hits in the `outputs` of hops that follow a reset.
+
+    Raises:
+        UsageError: see `checked`.
+    """
+    ignored = checked(detector, manifest, classes)
+    number = scores_of([each.spec for each in manifest.outputs]) or 0
+    steps, smooth = manifest.outputs[number].spec.quantization, detector.smooth
+    scale, zero = (steps.scale, steps.zero_point) if steps else (1.0, 0)
+    # In float32 and in the order of the header, so that a score at the threshold counts alike.
+    least = (np.float32(detector.threshold) / np.float32(scale) + np.float32(zero)) * np.float32(
+        smooth
+    )
+    scores = np.array([sample[number].ravel() for sample in outputs], np.float32)
+    window = manifest.stream.window if manifest.stream else None
+    found, hop = [], (window.hops if window else 1) + smooth - 2
+    while hop < len(scores):
+        sums = scores[hop + 1 - smooth : hop + 1].sum(axis=0)
+        sums[np.isnan(sums)] = -np.inf
+        sums[ignored] = -np.inf
+        best = int(sums.argmax())
+        if sums[best] >= least:
+            name = classes[best] if len(classes) == len(sums) else None
+            score = (float(sums[best]) / smooth - zero) * scale
+            found.append(Hit(hop=hop, class_number=best, name=name, score=score))
+            hop += detector.pause
+        hop += 1
+    return found

@@ -1,0 +1,49 @@
+"""Gives an inspected model the inputs and outputs of its stream. This runs in the sandbox."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from tinymlaas.compiler.layers.steps import Program, Value
+from tinymlaas.compiler.stream.analysis import analysed
+from tinymlaas.compiler.switches import Switches
+from tinymlaas.contract.model import ModelSummary
+from tinymlaas.contract.stream import Stream, StreamRequest
+from tinymlaas.models import state_pairs
+from tinymlaas.models.summary import Inspected
+from tinymlaas.workers.compilers.native.with_tvm import own_program
+
+
+def as_stream(found: Inspected, asked: StreamRequest) -> Inspected:
+    """Return the model with the summary of its module, and notes on how it streams.
+
+    Raises:
+        UsageError: the model has no such state or axis, or its window is shorter than the hop.
+    """
+    summary, notes = found.summary, list(found.notes)
+    if asked.state:
+        pairs = state_pairs.named(summary, asked.state)
+    else:
+        pairs = (state_pairs.by_names if asked.state is None else state_pairs.recognised)(summary)
+        if pairs:
+            notes.append(
+                f"recognised as state and kept in the module: {state_pairs.written(summary, pairs)}"
+                "; --state INPUT=OUTPUT names other pairs"
+            )
+    ends = {"inputs": summary.inputs, "outputs": summary.outputs}
+    stream = Stream(asked=asked, state=pairs, macs=summary.macs, **ends)
+    if asked.hop is not None:
+        program = own_program(found.model, found.format, Switches()) or _opaque(summary)
+        analysis = analysed(program, summary.inputs, stream.given, asked.hop, asked.axis)
+        macs = round(summary.macs * analysis.share)
+        stream = stream.model_copy(update={"window": analysis.window, "macs": macs})
+        notes += analysis.notes
+        if not program.steps:
+            notes.append("no layer streams: the model has operators that only TVM compiles")
+    return replace(found, summary=summary.streamed(stream), notes=tuple(notes))
+
+
+def _opaque(summary: ModelSummary) -> Program:
+    """Return a program of which only the inputs are known."""
+    values = {n: Value(spec.name, spec.shape, spec.dtype) for n, spec in enumerate(summary.inputs)}
+    return Program(values, (), tuple(values), ())
