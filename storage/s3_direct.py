@@ -1,9 +1,8 @@
 """Sends small S3 requests without boto3's client, over connections that stay open.
 
 The client takes 2 ms of processor time per request, which is most of the cost of a cached job.
-Here botocore only signs. Any unexpected result (no connection, a server error, another region)
-returns None. The caller then repeats the request using boto3, which handles retries and error
-messages.
+Any unexpected result (no connection, a server error, another region) returns None. The caller then
+repeats the request using boto3, which handles retries and error messages.
 """
 
 from __future__ import annotations
@@ -21,6 +20,7 @@ from urllib.parse import quote, urlsplit
 
 from tinymlaas.storage.s3_client import Driver
 from tinymlaas.storage.s3_options import location
+from tinymlaas.storage.s3_signature import signed_headers
 
 _CONNECT_SECONDS = 5.0
 _READ_SECONDS = 60.0
@@ -59,7 +59,7 @@ class DirectS3:
         self._tls = tls if parts.scheme == "https" else None
         self._host, self._port = parts.hostname or "", parts.port
         self._prefix = parts.path
-        self._origin, self._region = f"{parts.scheme}://{parts.netloc}", region
+        self._authority, self._region = parts.netloc.rpartition("@")[2], region
         self._credentials = credentials
         self._idle: deque[tuple[float, http.client.HTTPConnection]] = deque()
         self._lock = threading.Lock()
@@ -132,17 +132,14 @@ class DirectS3:
         Raises:
             OSError: temporary credentials cannot be renewed; boto3 will say why.
         """
-        from botocore.auth import S3SigV4Auth
-        from botocore.awsrequest import AWSRequest
         from botocore.exceptions import BotoCoreError, ClientError
 
         try:
             credentials = self._credentials.get_frozen_credentials()
         except (BotoCoreError, ClientError, RuntimeError) as error:
             raise OSError(str(error)) from error
-        request = AWSRequest(method, self._origin + path, extra, body)
-        S3SigV4Auth(credentials, "s3", self._region).add_auth(request)
-        return dict(request.headers.items())
+        headers = {"host": self._authority, **extra}
+        return signed_headers(credentials, self._region, method, path, headers, body, time.time())
 
     def _connection(self) -> http.client.HTTPConnection:
         """Return the most recently used idle connection, or a new one."""

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import operator
+from functools import partial
 from typing import Any
 
 from pydantic import BaseModel, BeforeValidator, ConfigDict, Field
@@ -41,4 +43,4 @@ def added(default: Any) -> Any:
 
     Use it for new fields, for backward compatibility: older versions refuse unknown fields.
     """
-    return Field(default, exclude_if=lambda value: value == default)
+    return Field(default, exclude_if=partial(operator.eq, default))

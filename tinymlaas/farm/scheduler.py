@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import gc
 import os
 import socket
 import sys
@@ -58,6 +59,7 @@ _LOOK_SECONDS = 0.5
 _PROBE_SECONDS = 5.0
 _STALE_SECONDS = 30.0
 _SWITCH_SECONDS = 0.0002
+_YOUNG_OBJECTS = 20_000
 _PATIENCE_SECONDS = 10.0  # of the HTTP API with RabbitMQ
 _DOWNLOADS = 64  # by the HTTP API at a time
 _log = get_logger(__name__)
@@ -229,6 +231,9 @@ class _Scheduler:
         self._publisher.open()
         if self._webhooks is not None:
             self._webhooks.open()
+        # A job leaves little in circles, and each collection walks all that waits or was imported.
+        gc.freeze()
+        gc.set_threshold(_YOUNG_OBJECTS)
         # A daemon thread, so that it never outlives the main thread.
         loop = threading.Thread(target=self._service.run, name="scheduler", daemon=True)
         loop.start()

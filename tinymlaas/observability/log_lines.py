@@ -54,6 +54,7 @@ _SECRETS = (
         HIDDEN,
     ),
 )
+_BARE = re.compile(r"[\w./:@+*,-]+", re.ASCII)
 _FIRST = ("timestamp", "level", "event", "logger", "service", "process", "pool")
 _SHOWN_BEFORE = frozenset({*_FIRST, "exception", "host"})
 
@@ -93,6 +94,8 @@ class Cleaner:
 
     def value(self, value: object, depth: int = 0) -> object:
         """Return `value` without secrets, as plain data or else as text."""
+        if type(value) is str:
+            return self.text(value)
         if value is None or isinstance(value, bool | int):
             return value
         if isinstance(value, float):
@@ -171,14 +174,14 @@ def _printable(text: str) -> str:
 
 def _quoted(value: object) -> str:
     text = value if isinstance(value, str) else json.dumps(value)
-    if not isinstance(value, str) or re.fullmatch(r"[\w./:@+*,-]+", text, re.ASCII):
+    if not isinstance(value, str) or _BARE.fullmatch(text):
         return text
     return '"' + _printable(text.replace("\\", "\\\\").replace('"', '\\"')) + '"'
 
 
 def now() -> str:
     """Return the time in UTC, in the format of RFC 3339, with microseconds."""
-    return datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
+    return datetime.now(UTC).isoformat(timespec="microseconds").replace("+00:00", "Z")
 
 
 class LineFormatter(logging.Formatter):

@@ -1,4 +1,4 @@
-"""Sets up the log of a farm process, using structlog, for the loggers of all libraries.
+"""Sets up the log of a farm process, for the loggers of all libraries.
 
 One event is one line: a constant phrase and then fields, among them the process (service, process,
 pool) and its purpose (job, task, trace). docs/observability.md lists them.
@@ -31,8 +31,8 @@ _MUTED = ("pika", "opentelemetry")
 _QUIET = ("boto3", "botocore", "dramatiq", "requests", "urllib3")
 _FRAMES = 40
 
-_Event = MutableMapping[str, Any]
-_log = structlog.stdlib.get_logger(__name__)
+_FIELDS = "tinymlaas_fields"  # in one attribute, as a field may be called like one of a record
+_OF_A_RECORD = frozenset({*vars(logging.makeLogRecord({})), "message", "asctime"})
 
 
 @dataclass(frozen=True)
@@ -50,11 +50,17 @@ class _ProcessFields:
     form = CONSOLE
 
 
+class _Logger(logging.LoggerAdapter[logging.Logger]):
+    def process(self, msg: Any, kwargs: MutableMapping[str, Any]) -> tuple[Any, dict[str, Any]]:
+        return msg, {"exc_info": kwargs.pop("exc_info", None), "extra": {_FIELDS: kwargs}}
+
+
 def get_logger(name: str) -> Any:
-    """Return a logger whose keyword arguments become fields. Before `configure`, it works like one
-    of the standard library.
-    """
-    return structlog.stdlib.get_logger(name)
+    """Return a logger of the standard library whose keyword arguments become fields."""
+    return _Logger(logging.getLogger(name))
+
+
+_log = get_logger(__name__)
 
 
 def configure(
@@ -70,7 +76,7 @@ def configure(
     _ProcessFields.fields, _ProcessFields.form = dict(who), style.form
     cleaner = Cleaner(secrets_of(environment))
     handler = logging.StreamHandler(stream or sys.stderr)
-    handler.setFormatter(_formatter(style.form, cleaner))
+    handler.setFormatter(_Formatter(style.form, cleaner))
     handler.addFilter(lambda record: not record.name.startswith(_DROPPED))
     logging.basicConfig(level=style.level, handlers=[handler], force=True)
     logging.captureWarnings(capture=True)
@@ -105,45 +111,26 @@ def tell_reasons(reasons: tuple[str, ...], form: str | None = None) -> None:
     sys.stderr.flush()
 
 
-def _formatter(form: str, cleaner: Cleaner) -> logging.Formatter:
-    """Return the formatter, for events of structlog and records of the standard library."""
-    ours: list[Any] = [
-        structlog.stdlib.PositionalArgumentsFormatter(),
-        structlog.stdlib.ProcessorFormatter.wrap_for_formatter,
-    ]
-    structlog.configure(
-        processors=ours,
-        wrapper_class=structlog.stdlib.BoundLogger,
-        logger_factory=structlog.stdlib.LoggerFactory(),
-        cache_logger_on_first_use=False,
-    )
-    return structlog.stdlib.ProcessorFormatter(
-        foreign_pre_chain=[structlog.stdlib.ExtraAdder()],
-        processors=[
-            _add_who,
-            structlog.stdlib.add_log_level,
-            structlog.stdlib.add_logger_name,
-            _traceback(form),
-            structlog.stdlib.ProcessorFormatter.remove_processors_meta,
-            lambda _, __, event: render(cleaner.event(event), form),
-        ],
-    )
+class _Formatter(logging.Formatter):
+    """Makes a line of a record. A chain of structlog's processors would take twice as long."""
 
+    def __init__(self, form: str, cleaner: Cleaner) -> None:
+        super().__init__()
+        self._form, self._cleaner, self._traceback = form, cleaner, _traceback(form)
 
-def _add_who(_: object, __: str, event: _Event) -> _Event:
-    """Add the time and the fields of context and process. They come last, so that no record can
-    forge them.
-
-    The formatter runs on the thread that logs, so the context is that of the event.
-    """
-    record = event.get("_record")
-    if record is not None and record.exc_info and "exc_info" not in event:
-        event["exc_info"] = record.exc_info
-    for name, value in log_context.fields().items():
-        event.setdefault(name, value)
-    event.update(_ProcessFields.fields)
-    event["timestamp"] = now()
-    return event
+    def format(self, record: logging.LogRecord) -> str:
+        """Return the line. This runs on the thread that logs, so the context is the event's."""
+        event = {name: value for name, value in vars(record).items() if name not in _OF_A_RECORD}
+        event |= event.pop(_FIELDS, {})
+        for name, value in log_context.fields().items():
+            event.setdefault(name, value)
+        # These come last, so that no record can forge them.
+        event |= _ProcessFields.fields
+        level = record.levelname.lower()
+        event.update(event=record.getMessage(), timestamp=now(), level=level, logger=record.name)
+        if record.exc_info:
+            event = self._traceback(None, level, event | {"exc_info": record.exc_info})
+        return render(self._cleaner.event(event), self._form)
 
 
 def _traceback(form: str) -> Any:
