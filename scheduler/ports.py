@@ -136,11 +136,12 @@ class SchedulerStore(Protocol):
         """Store the outcome of a race."""
         ...
 
-    def save(self, record: JobEnded, log: bytes | None = None) -> JobEnded:
+    def save(self, record: JobEnded, log: bytes | None = None, body: bytes = b"") -> JobEnded:
         """Store `record` as the end of its job, unless there already is one. Return the stored
         record.
 
-        `log` is a log that the record refers to. It is stored first.
+        `log` is a log that the record refers to. It is stored first. `body` is the record
+        encoded, if the caller has that already.
         """
         ...
 

@@ -279,7 +279,7 @@ class Service:
             case do.SaveEnd():
                 self._ask(
                     _Saving(ports.store, effect),
-                    lambda kept: self._end_stored(effect, kept),
+                    lambda kept: self._end_stored(effect, *kept),
                     lambda reason: self._end_not_stored(effect, reason),
                 )
 
@@ -395,9 +395,9 @@ class Service:
 
         self._ports.pools.send(effect.pool, effect.body, self._in_loop(confirmed))
 
-    def _end_stored(self, effect: do.SaveEnd, kept: JobEnded) -> None:
+    def _end_stored(self, effect: do.SaveEnd, kept: JobEnded, body: bytes) -> None:
         if self._core.saved(effect.key, kept):
-            self._publish_end(effect, kept)
+            self._publish_end(effect, kept, body)
 
     def _end_not_stored(self, effect: do.SaveEnd, reason: str) -> None:
         """Store a failure, as the job's real end cannot be stored. If even that is impossible,
@@ -409,19 +409,19 @@ class Service:
             return
         for token in self._core.take_tokens(effect.key):
             self._ports.source.dead_letter(token, reason)
-        self._publish_end(effect, effect.event)
+        self._publish_end(effect, effect.event, effect.event.encoded())
 
-    def _publish_end(self, effect: do.SaveEnd, kept: JobEnded, tries: int = 0) -> None:
+    def _publish_end(self, effect: do.SaveEnd, kept: JobEnded, body: bytes, tries: int = 0) -> None:
         """Publish the stored record until the broker has it, then send it to the reply queues."""
 
         def confirmed(error: Exception | None) -> None:
             if error is not None:
                 _log.warning("a job's result was not published", extra=_because(error))
-                self._retry(tries, lambda: self._publish_end(effect, kept, tries + 1))
+                self._retry(tries, lambda: self._publish_end(effect, kept, body, tries + 1))
                 return
             self._send_end(effect, kept.data.state, body, ())
 
-        end, body = kept.data, kept.encoded()
+        end = kept.data
         key = routing_key(end.tenant, end.job_id, end.state)
         self._ports.events.publish(key, body, self._in_loop(confirmed))
 
@@ -534,14 +534,20 @@ class _Saving:
     def __init__(self, store: SchedulerStore, effect: do.SaveEnd) -> None:
         self._store, self._effect, self._event = store, effect, effect.event
 
-    def __call__(self) -> JobEnded:
-        kept = self._store.save(self._event, self._effect.log)
+    def __call__(self) -> tuple[JobEnded, bytes]:
+        """Return the stored record, and its encoding."""
+        kept, body = self._save()
         if kept.time == self._event.time or not self._effect.outdated(kept):
-            return kept
+            return kept, body
         # Receivers drop events whose id they know.
         self._event = self._event.model_copy(update={"id": digest_of([kept.id, "again"])[:32]})
         self._store.forget(*self._effect.key)
-        return self._store.save(self._event, self._effect.log)
+        return self._save()
+
+    def _save(self) -> tuple[JobEnded, bytes]:
+        body = self._event.encoded()
+        kept = self._store.save(self._event, self._effect.log, body)
+        return kept, body if kept is self._event else kept.encoded()
 
 
 def _fault(error: Exception) -> str:

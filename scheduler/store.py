@@ -264,7 +264,7 @@ class FarmStore:
         """See `SchedulerStore.keep_race`."""
         keep_race(core, record, self._store)
 
-    def save(self, record: JobEnded, log: bytes | None = None) -> JobEnded:
+    def save(self, record: JobEnded, log: bytes | None = None, body: bytes = b"") -> JobEnded:
         """See `SchedulerStore.save`. After a StoreError it is to be called again."""
         tenant, job_id = record.data.tenant, record.data.job_id
         if log is not None:
@@ -275,7 +275,7 @@ class FarmStore:
         if result is not None and result.module is not None:
             self._give(tenant, keys.Key(result.module).sha256 or "", _pools_of(result))
         key = keys.job_result(tenant, job_id)
-        if self._write_record(key, record):
+        if self._write_record(key, body or record.encoded()):
             self._recorded(record)
             return record
         try:
@@ -291,9 +291,9 @@ class FarmStore:
             reason = f"the record of job {job_id} is damaged and will be replaced"
             raise StoreError(reason) from error
 
-    def _write_record(self, key: keys.Key, record: JobEnded) -> bool:
+    def _write_record(self, key: keys.Key, data: bytes) -> bool:
         """Return whether this call has written the record, or the failed one before it."""
-        data, again = record.encoded(), key in self._unanswered
+        again = key in self._unanswered
         self._unanswered.add(key)
         ours = self._store.put_if_absent(key, data) or (again and self._store.get(key) == data)
         self._unanswered.discard(key)

@@ -42,6 +42,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import NamedTuple
 
 from tinymlaas.contract.digest import digest_of, sha256
@@ -92,10 +93,14 @@ _PREFIX = re.compile(r"([a-z0-9][a-z0-9.-]*/)*([a-z0-9][a-z0-9.-]*)?")
 LOCAL_POOL = "local"  # the only pool when there is no farm
 
 
+@lru_cache(maxsize=1024)  # a job names the same files several times
+def _found(path: str) -> re.Match[str] | None:
+    return next(filter(None, (pattern.fullmatch(path) for pattern in _LAYOUT)), None)
+
+
 def _match(path: str) -> re.Match[str]:
-    for pattern in _LAYOUT:
-        if found := pattern.fullmatch(path):
-            return found
+    if found := _found(path):
+        return found
     raise StoreError(f"{path[:200]!a} is not a key of the object store's layout")
 
 
@@ -116,7 +121,7 @@ class Key:
 
 def is_key(path: str) -> bool:
     """Return whether `path` is of the layout."""
-    return any(pattern.fullmatch(path) for pattern in _LAYOUT)
+    return _found(path) is not None
 
 
 def checked_digest(digest: str) -> str:

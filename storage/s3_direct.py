@@ -110,11 +110,17 @@ class DirectS3:
             OSError, http.client.HTTPException: there is no complete response.
         """
         headers = self._signed(method, path, body, extra)
+        headers |= {"content-length": str(len(body))} if method == "PUT" else {}
+        headers["accept-encoding"] = "identity"
+        lines = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
         connection = self._connection()
         try:
-            connection.request(method, path, body if method == "PUT" else None, headers)
-            answer = connection.getresponse()
-            data = answer.read()
+            # In one piece: `request` sends two, and each wakes the server and another thread.
+            connection.send(f"{method} {path} HTTP/1.1\r\n{lines}\r\n".encode() + body)
+            answer = http.client.HTTPResponse(connection.sock, method=method)
+            with answer:
+                answer.begin()
+                data = answer.read()
         except BaseException:
             connection.close()
             raise

@@ -37,7 +37,9 @@ def signed_headers(
     request = hashlib.sha256(f"{method}\n{path}\n\n{listed}\n{signed}\n{digest}".encode())
     scope = f"{stamp[:8]}/{region}/s3/aws4_request"
     text = f"AWS4-HMAC-SHA256\n{stamp}\n{scope}\n{request.hexdigest()}"
-    signature = hmac.digest(_key(credentials.secret_key, scope), text.encode(), "sha256").hex()
+    key = _key(credentials.secret_key, scope)
+    # Not `hmac.digest`, which hands the interpreter to another thread.
+    signature = hmac.new(key, text.encode(), "sha256").hexdigest()
     sent["authorization"] = (
         f"AWS4-HMAC-SHA256 Credential={credentials.access_key}/{scope}, "
         f"SignedHeaders={signed}, Signature={signature}"

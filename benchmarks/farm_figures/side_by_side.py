@@ -13,7 +13,7 @@ from benchmarks.farm_figures.overhead import hits
 from tests.support.farm import RunningFarm
 from tests.support.stub_compiler import Stub
 
-_ROUNDS, _JOBS, _BY_HTTP = 3, 600, 100
+_ROUNDS, _JOBS, _BY_HTTP = 10, 600, 100
 _SHOWN = {
     "jobs_per_second": "cached jobs a second",
     "p50_ms": "p50",
@@ -24,15 +24,22 @@ _SHOWN = {
 
 
 def side_by_side(farms: Sequence[tuple[RunningFarm, Stub]], commit: str) -> list[Figure]:
-    """Return the ratios of this tree's medians to those of `commit`, whose farm comes second."""
-    rounds = [[hits(*each, _JOBS) | _by_http(each[0]) for each in farms] for _ in range(_ROUNDS)]
+    """Return this tree's figures over those of `commit`, whose farm is the second.
+
+    A shared machine's speed drifts by a third within seconds. So each round gives a ratio, the
+    farms take turns to begin, and the median ratio counts.
+    """
+    rounds = []
+    for number in range(_ROUNDS):
+        turn = -1 if number % 2 else 1
+        rounds.append([hits(*each, _JOBS) | _by_http(each[0]) for each in farms[::turn]][::turn])
     figures = []
     for name, what in _SHOWN.items():
         ours, theirs = (statistics.median(each[side][name] for each in rounds) for side in (0, 1))
-        beside = f"{ours:.2f}, {theirs:.2f}"
-        figures.append(
-            Figure("against", f"{what}, over {commit}'s", ours / theirs, "x", beside=beside)
-        )
+        ratios = [first[name] / second[name] for first, second in rounds]
+        beside = f"{ours:.2f}, {theirs:.2f}; rounds {min(ratios):.2f} to {max(ratios):.2f}"
+        ratio = statistics.median(ratios)
+        figures.append(Figure("against", f"{what}, over {commit}'s", ratio, "x", beside=beside))
     return figures
 
 

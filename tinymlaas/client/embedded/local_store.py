@@ -110,7 +110,7 @@ class LocalStore:
         except StoreError as error:
             self._remark(f"the results were not saved for later jobs: {error}")
 
-    def save(self, record: JobEnded, log: bytes | None = None) -> JobEnded:
+    def save(self, record: JobEnded, log: bytes | None = None, body: bytes = b"") -> JobEnded:
         """See `SchedulerStore.save`."""
         return self._records.setdefault((record.data.tenant, record.data.job_id), record)
 
