@@ -1,0 +1,173 @@
+"""Writes integer networks of ten families, whose sizes and weights are drawn from a seed.
+
+python benchmarks/networks.py FOLDER [--seed 1] [FAMILY ...]
+"""
+
+from __future__ import annotations
+
+import argparse
+import zlib
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+
+import numpy as np
+from tflite_graph import LINEAR, RELU, RELU6, Graph, Tensor
+
+Pick = Callable[..., int]
+"""Draws one of its arguments."""
+
+
+def mobilenet(g: Graph, pick: Pick) -> Tensor:
+    """MobileNetV1, with all its channels alive."""
+    size, channels = pick(48, 56, 64, 80), pick(6, 8, 8, 12)
+    x = g.conv(g.input(1, size, size, 3), channels, (3, 3), 2, RELU)
+    for times, stride in ((2, 1), (4, 2), (4, 1), (8, 2), (8, 1), (16, 2), (16, 1)):
+        x = g.conv(g.conv(x, None, (3, 3), stride, RELU), times * channels, activation=RELU)
+    return _classes(g, g.pool(x, (x.shape[1], x.shape[2]), "AVERAGE"), pick(2, 5))
+
+
+def inverted(g: Graph, pick: Pick, *, squeeze: bool = False) -> Tensor:
+    """Inverted residuals with windows up to 7×7; or with hard swish and squeeze-and-excitation."""
+
+    def active(x: Tensor, channels: int | None, window: int = 1, stride: int = 1) -> Tensor:
+        y = g.conv(x, channels, (window, window), stride, LINEAR if squeeze else RELU6)
+        return g.function("HARD_SWISH", y) if squeeze else y
+
+    size, channels = pick(48, 56, 64, 72), pick(8, 8, 10, 12)
+    x = active(g.input(1, size, size, 3), 16, 3, 2)
+    for number, stride in enumerate((2, 2, 1, 2) if squeeze else (1, 2, 1, 2, 1, 2)):
+        channels += pick(4, 6, 8, 12) * (stride == 2)
+        y = active(x, pick(3, 4) * x.shape[3]) if number else x
+        y = active(y, None, pick(3, 5, 5 if squeeze else 7) if number else 3, stride)
+        if squeeze:
+            gate = g.conv(g.mean(y, 1, 2, keep=True), y.shape[3] // 4, activation=RELU)
+            y = g.binary("MUL", y, g.function("LOGISTIC", g.conv(gate, y.shape[3])))
+        y = g.conv(y, channels)
+        x = g.binary("ADD", x, y) if x.shape == y.shape else y
+    return _classes(g, g.mean(x, 1, 2), 10)
+
+
+def activity(g: Graph, pick: Pick) -> Tensor:
+    """Convolutions along time, with pooling."""
+    x = g.input(1, 1, pick(100, 128, 150), pick(3, 6, 9))
+    for channels in (pick(20, 24, 32), pick(36, 40, 48), pick(56, 64)):
+        x = g.pool(g.conv(x, channels, (1, pick(3, 5, 7)), 1, RELU, same=False), (1, 2))
+    return _classes(g, g.dense(g.reshape(x, 1, -1), pick(24, 32), RELU), 6)
+
+
+def temporal(g: Graph, pick: Pick) -> Tensor:
+    """A causal, dilated residual network, as Keras writes it."""
+    channels, window = pick(16, 20, 24, 30, 32), pick(2, 3, 3, 5)
+
+    def causal(x: Tensor, taps: int, dilation: int, activation: int = LINEAR) -> Tensor:
+        x = g.delay(x, (taps - 1) * dilation) if taps > 1 else x
+        row = g.reshape(x, 1, *x.shape)
+        y = g.conv(row, channels, (1, taps), 1, activation, dilation=dilation, same=False)
+        return g.reshape(y, *y.shape[1:])
+
+    x = causal(g.input(1, pick(64, 90, 96, 128), pick(6, 8)), 1, 1)
+    for dilation in (1, 2, 4, 8):
+        x = g.binary("ADD", x, causal(causal(x, window, dilation, RELU), window, dilation), RELU)
+    return _classes(g, g.mean(x, 1), 5)
+
+
+def wake_word(g: Graph, pick: Pick) -> Tensor:
+    """Separable convolutions along time, without padding, that end in one column."""
+    windows, channels = (3, pick(5, 7), pick(9, 10, 11), pick(13, 14, 17)), pick(64, 80, 90, 96)
+    x = g.input(1, sum(windows) - 3, 1, pick(32, 40))
+    for window in windows:
+        x = g.conv(g.conv(x, None, (window, 1), same=False), channels, activation=RELU)
+    return _classes(g, x, 3)
+
+
+def unet(g: Graph, pick: Pick) -> Tensor:
+    """A U-Net with transposed convolutions."""
+    channels, window, skips = pick(6, 8, 8, 12), pick(2, 3, 4), list[Tensor]()
+    x = g.input(1, pick(24, 28, 32), pick(24, 32, 36), pick(1, 3))
+    for times in (1, 2):
+        skips.append(g.conv(x, times * channels, (3, 3), 1, RELU))
+        x = g.pool(skips[-1], (2, 2))
+    x = g.conv(x, 4 * channels, (3, 3), 1, RELU)
+    for skip in reversed(skips):
+        joined = g.concatenate(g.upsample(x, skip.shape[3], window), skip)
+        x = g.conv(joined, skip.shape[3], (3, 3), 1, RELU)
+    return g.function("LOGISTIC", g.conv(x, 1))
+
+
+def lstm(g: Graph, pick: Pick) -> Tensor:
+    """An LSTM, and a classifier of all its steps."""
+    return _classes(g, g.lstm(g.input(1, pick(20, 32, 40), pick(6, 12, 13)), pick(32, 40, 50)), 6)
+
+
+def transformer(g: Graph, pick: Pick) -> Tensor:
+    """Two blocks of self-attention, with layer normalisation before each part."""
+    steps, heads = pick(16, 24, 25, 32), pick(2, 4)
+    width = pick(24, 32, 48)
+
+    def normalised(x: Tensor) -> Tensor:
+        mean = g.mean(x, 2, keep=True)
+        variance = g.mean(g.binary("SQUARED_DIFFERENCE", x, mean), 2, keep=True)
+        factor = g.function("RSQRT", g.binary("ADD", variance, 1e-3))
+        return g.binary("SUB", g.binary("MUL", x, factor), g.binary("MUL", mean, factor))
+
+    def split(x: Tensor) -> Tensor:
+        return g.transpose(g.reshape(g.dense(x, width), steps, heads, -1), 1, 0, 2)
+
+    x = g.dense(g.input(1, steps, pick(12, 16)), width)
+    for _ in range(2):
+        y = normalised(x)
+        scores = g.binary("MUL", g.matmul(split(y), split(y), turned=True), (heads / width) ** 0.5)
+        y = g.transpose(g.matmul(g.softmax(scores), split(y)), 1, 0, 2)
+        x = g.binary("ADD", x, g.dense(g.reshape(y, 1, steps, width), width))
+        x = g.binary("ADD", x, g.dense(g.dense(normalised(x), 2 * width, RELU), width))
+    return _classes(g, g.mean(x, 1), 8)
+
+
+def audio_16x8(g: Graph, pick: Pick) -> Tensor:
+    """Separable convolutions with activations of int16."""
+    channels = pick(32, 42, 48)
+    x = g.conv(g.input(1, pick(32, 40, 49), pick(10, 12, 13), 1), channels, (3, 3), 2, RELU)
+    for more in (0, 0, 16):
+        x = g.conv(g.conv(x, None, (pick(3, 3, 5), 3), 1, RELU), channels + more, activation=RELU)
+    return _classes(g, g.mean(x, 1, 2), 8)
+
+
+def _classes(g: Graph, x: Tensor, count: int) -> Tensor:
+    return g.softmax(g.dense(x if len(x.shape) == 2 else g.reshape(x, 1, -1), count))
+
+
+FAMILIES: dict[str, Callable[[Graph, Pick], Tensor]] = {
+    "mobilenet": mobilenet,
+    "inverted": inverted,
+    "squeeze": partial(inverted, squeeze=True),
+    "activity": activity,
+    "temporal": temporal,
+    "wake_word": wake_word,
+    "unet": unet,
+    "lstm": lstm,
+    "transformer": transformer,
+    "audio_16x8": audio_16x8,
+}
+
+
+def write(family: str, seed: int, folder: Path) -> Path:
+    """Write the network of `family` for `seed` into `folder`."""
+    random = np.random.default_rng([seed, zlib.crc32(family.encode())])
+    graph = Graph(random, "int16" if family.endswith("16x8") else "int8")
+    output = FAMILIES[family](graph, lambda *choices: int(random.choice(choices)))
+    folder.mkdir(parents=True, exist_ok=True)
+    (folder / f"{family}.tflite").write_bytes(graph.file(output))
+    return folder / f"{family}.tflite"
+
+
+if __name__ == "__main__":
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("folder", type=Path)
+    parser.add_argument("families", nargs="*", metavar="FAMILY", help=", ".join(FAMILIES))
+    parser.add_argument("--seed", type=int, default=1)
+    asked = parser.parse_intermixed_args()
+    if unknown := set(asked.families) - set(FAMILIES):
+        parser.error(f"there is no family {min(unknown)}: choose from {', '.join(FAMILIES)}")
+    for each in asked.families or FAMILIES:
+        print(write(each, asked.seed, asked.folder))

@@ -1,0 +1,323 @@
+"""Writes an integer TFLite file operator by operator, without TensorFlow.
+
+Each operator is also computed in float on a few samples, and its output is quantised to their
+range, as the converter does it. Weights are random and dense, so that no channel is dead.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any
+
+import flatbuffers
+import numpy as np
+from ai_edge_litert import schema_py_generated as schema
+from numpy.lib.stride_tricks import sliding_window_view
+
+Array = np.ndarray[Any, Any]
+Pair = tuple[int, int]
+Steps = tuple[float, int]  # scale and zero point
+
+LINEAR, RELU, RELU6, _TANH = 0, 1, 3, 4
+_BOUNDS = {LINEAR: (-np.inf, np.inf), RELU: (0, np.inf), RELU6: (0, 6)}
+_SAMPLES = 2
+_FUNCTIONS = {
+    "HARD_SWISH": lambda x: x * np.clip(x + 3, 0, 6) / 6,
+    "LOGISTIC": lambda x: 1 / (1 + np.exp(-x)),
+    "RSQRT": lambda x: x**-0.5,
+}
+_BINARY = {
+    "ADD": (np.add, "Add"),
+    "MUL": (np.multiply, "Mul"),
+    "SUB": (np.subtract, "Sub"),
+    "SQUARED_DIFFERENCE": (lambda a, b: (a - b) ** 2, "SquaredDifference"),
+}
+_UNIT: Steps = (1 / 256, -128)
+
+
+@dataclass(frozen=True, eq=False)
+class Tensor:
+    """A tensor of the file. `samples` has its real values, with a first axis for the samples."""
+
+    number: int
+    samples: Array
+    steps: Steps
+
+    @property
+    def shape(self) -> tuple[int, ...]:
+        """Its shape in the file."""
+        return self.samples.shape[1:]
+
+
+class Graph:
+    """A model whose activations are of `dtype`, int8 or int16."""
+
+    def __init__(self, random: np.random.Generator, dtype: str = "int8") -> None:
+        self._random, self._dtype = random, dtype
+        self._graph = schema.SubGraphT()
+        self._graph.tensors, self._graph.operators, self._graph.inputs = [], [], []
+        self._buffers, self._codes = [schema.BufferT()], list[str]()
+
+    def input(self, *shape: int) -> Tensor:
+        """Add an input."""
+        tensor = self._activation(self._random.uniform(-1, 1, (_SAMPLES, *shape)))
+        self._graph.inputs.append(tensor.number)
+        return tensor
+
+    def file(self, output: Tensor) -> bytes:
+        """Return the model that ends in `output`."""
+        self._graph.outputs = [output.number]
+        model, builder = schema.ModelT(), flatbuffers.Builder()
+        model.version, model.subgraphs, model.buffers = 3, [self._graph], self._buffers
+        numbers = (getattr(schema.BuiltinOperator, name) for name in self._codes)
+        model.operatorCodes = [
+            _table("OperatorCode", builtinCode=n, deprecatedBuiltinCode=min(n, 127))
+            for n in numbers
+        ]
+        builder.Finish(model.Pack(builder), b"TFL3")
+        return bytes(builder.Output())
+
+    def conv(
+        self,
+        x: Tensor,
+        channels: int | None,
+        window: Pair = (1, 1),
+        stride: int = 1,
+        activation: int = LINEAR,
+        *,
+        dilation: int = 1,
+        same: bool = True,
+    ) -> Tensor:
+        """Add a convolution, which is dilated along its rows; without `channels`, depthwise."""
+        seen, depth = _windows(x.samples, window, stride, dilation, same), x.shape[3]
+        options = {"padding": int(not same), "strideH": stride, "strideW": stride}
+        options |= {"dilationWFactor": dilation, "fusedActivationFunction": activation}
+        if channels is None:
+            weights, bias, numbers = self._weighted(x, (1, *window, depth), 3)
+            sums = np.einsum("snhwcyx,yxc->snhwc", seen, weights[0])
+            name = "DEPTHWISE_CONV_2D"
+            table = _table("DepthwiseConv2DOptions", depthMultiplier=1, **options)
+        else:
+            weights, bias, numbers = self._weighted(x, (channels, *window, depth), 0)
+            sums = np.tensordot(seen, weights, ((5, 6, 4), (1, 2, 3)))
+            name, table = "CONV_2D", _table("Conv2DOptions", **options)
+        return self._add(name, numbers, np.clip(sums + bias, *_BOUNDS[activation]), table)
+
+    def upsample(self, x: Tensor, channels: int, window: int) -> Tensor:
+        """Add a transposed convolution that doubles height and width."""
+        _, height, width, depth = x.shape
+        weights, bias, (_, *numbers) = self._weighted(x, (channels, window, window, depth), 0)
+        whole = np.zeros((_SAMPLES, 1, 2 * height + window, 2 * width + window, channels))
+        for y, at in np.ndindex(window, window):
+            part = x.samples @ weights[:, y, at].T
+            whole[:, :, y : y + 2 * height : 2, at : at + 2 * width : 2] += part
+        cut = (window - 2) // 2
+        made = whole[:, :, cut : cut + 2 * height, cut : cut + 2 * width] + bias
+        inputs = self._integers(made.shape[1:]), numbers[0], x.number, numbers[1]
+        options = _table("TransposeConvOptions", strideH=2, strideW=2)
+        return self._add("TRANSPOSE_CONV", inputs, made, options)
+
+    def dense(self, x: Tensor, units: int, activation: int = LINEAR) -> Tensor:
+        """Add a dense layer over the last axis."""
+        weights, bias, numbers = self._weighted(x, (units, x.shape[-1]), None)
+        options = {"fusedActivationFunction": activation, "keepNumDims": len(x.shape) > 2}
+        made = np.clip(x.samples @ weights.T + bias, *_BOUNDS[activation])
+        table = _table("FullyConnectedOptions", **options)
+        return self._add("FULLY_CONNECTED", numbers, made, table)
+
+    def lstm(self, x: Tensor, units: int) -> Tensor:
+        """Add an LSTM of int8 that returns all its steps. Its cell has the scale 2^-11."""
+        hidden: Steps = (1 / 128, 0)
+        direct = [self._weighted(x, (units, x.shape[2]), None)[2] for _ in range(4)]
+        recurrent = [self._weights((units, units), None)[1] for _ in range(4)]
+        states = [
+            self._tensor((1, units), dtype, *steps, variable=True)
+            for dtype, steps in (("int8", hidden), ("int16", (2.0**-11, 0)))
+        ]
+        inputs = [x.number, *(each[1] for each in direct), *recurrent, *[-1] * 3]
+        inputs += [*(each[2] for each in direct), -1, -1, *states, *[-1] * 4]
+        options = _table(
+            "UnidirectionalSequenceLSTMOptions", fusedActivationFunction=_TANH, cellClip=10.0
+        )
+        typical = self._random.normal(0, 0.2, (_SAMPLES, 1, x.shape[1], units))
+        made = self._add("UNIDIRECTIONAL_SEQUENCE_LSTM", inputs, typical, options, hidden)
+        unused = [self._tensor((0,), "float32") for _ in range(4)]
+        self._graph.operators[-1].intermediates = [*unused, self._tensor((0,), "int8", *hidden)]
+        return made
+
+    def pool(self, x: Tensor, window: Pair, kind: str = "MAX") -> Tensor:
+        """Add a pool whose windows do not overlap."""
+        rows, columns = window
+        seen = sliding_window_view(x.samples, window, (2, 3))[:, :, ::rows, ::columns]
+        made = seen.max((5, 6)) if kind == "MAX" else seen.mean((5, 6))
+        sizes = {"filterHeight": rows, "filterWidth": columns, "strideH": rows, "strideW": columns}
+        options = _table("Pool2DOptions", padding=1, **sizes)
+        return self._add(f"{kind}_POOL_2D", [x.number], made, options, x.steps)
+
+    def mean(self, x: Tensor, *axes: int, keep: bool = False) -> Tensor:
+        """Add a mean."""
+        made = x.samples.mean(tuple(axis + 1 for axis in axes), keepdims=keep)
+        options = _table("ReducerOptions", keepDims=keep)
+        return self._add("MEAN", [x.number, self._integers(axes)], made, options)
+
+    def function(self, name: str, x: Tensor) -> Tensor:
+        """Add a function of each element."""
+        made = _FUNCTIONS[name](x.samples)
+        return self._add(name, [x.number], made, None, _UNIT if name == "LOGISTIC" else None)
+
+    def binary(self, name: str, a: Tensor, b: Tensor | float, activation: int = LINEAR) -> Tensor:
+        """Add an operation on two tensors of the same rank, or with a positive constant."""
+        if not isinstance(b, Tensor):
+            number = self._tensor((), "int8", b / 255, -128, np.int8(127))
+            b = Tensor(number, np.full(1, b), (b / 255, -128))
+        compute, kind = _BINARY[name]
+        made = np.clip(compute(a.samples, b.samples), *_BOUNDS[activation])
+        options = _table(f"{kind}Options", fusedActivationFunction=activation)
+        return self._add(name, [a.number, b.number], made, options)
+
+    def matmul(self, a: Tensor, b: Tensor, *, turned: bool = False) -> Tensor:
+        """Add a product of two batches of matrices, of which the second may be `turned`."""
+        made = a.samples @ (b.samples.swapaxes(-1, -2) if turned else b.samples)
+        options = _table("BatchMatMulOptions", adjY=turned)
+        return self._add("BATCH_MATMUL", [a.number, b.number], made, options)
+
+    def softmax(self, x: Tensor) -> Tensor:
+        """Add a softmax over the last axis."""
+        powers = np.exp(x.samples - x.samples.max(-1, keepdims=True))
+        made, steps = powers / powers.sum(-1, keepdims=True), _UNIT
+        if self._dtype == "int16":
+            steps = 2.0**-15, 0
+        return self._add("SOFTMAX", [x.number], made, _table("SoftmaxOptions", beta=1.0), steps)
+
+    def reshape(self, x: Tensor, *shape: int) -> Tensor:
+        """Add a reshape."""
+        made = x.samples.reshape(_SAMPLES, *shape)
+        inputs = [x.number, self._integers(made.shape[1:])]
+        return self._add("RESHAPE", inputs, made, None, x.steps)
+
+    def transpose(self, x: Tensor, *axes: int) -> Tensor:
+        """Add a transposition."""
+        made = x.samples.transpose(0, *(axis + 1 for axis in axes))
+        return self._add("TRANSPOSE", [x.number, self._integers(axes)], made, None, x.steps)
+
+    def delay(self, x: Tensor, steps: int) -> Tensor:
+        """Add `steps` zeros before a sequence [1, time, channels]."""
+        margins = (0, 0), (steps, 0), (0, 0)
+        made = np.pad(x.samples, ((0, 0), *margins))
+        return self._add("PAD", [x.number, self._integers(margins)], made, None, x.steps)
+
+    def concatenate(self, *parts: Tensor) -> Tensor:
+        """Join images along their channels. Their writers then quantise them all alike."""
+        made = np.concatenate([part.samples for part in parts], -1)
+        steps, tensors = self._steps(made), self._graph.tensors
+        for part in parts:
+            pooled = (o.outputs[0] for o in self._graph.operators if o.inputs == [part.number])
+            for number in (part.number, *pooled):
+                tensors[number].quantization = _quantisation(*steps)
+        self._rescale_biases()
+        options = _table("ConcatenationOptions", axis=3)
+        return self._add("CONCATENATION", [part.number for part in parts], made, options, steps)
+
+    def _rescale_biases(self) -> None:
+        """Give the biases of all convolutions the scale that their input now asks for."""
+        tensors = self._graph.tensors
+        for operator in self._graph.operators:
+            if self._codes[operator.opcodeIndex] == "CONV_2D":
+                source, weights, bias = (tensors[n].quantization for n in operator.inputs)
+                bias.scale = source.scale[0] * weights.scale
+
+    def _weights(self, shape: tuple[int, ...], axis: int | None) -> tuple[Array, int, Array]:
+        """Return real weights, their tensor, and their scales: one, or one for each of `axis`."""
+        taps = np.prod(shape) // shape[axis or 0]
+        real = self._random.normal(0, (1.5 / taps) ** 0.5, shape)
+        others = tuple(each for each in range(len(shape)) if each != axis)
+        scales = abs(real).max(others, keepdims=True) / 127
+        data = np.rint(real / scales)
+        return real, self._tensor(shape, "int8", scales.ravel(), 0, data, axis or 0), scales.ravel()
+
+    def _weighted(
+        self, x: Tensor, shape: tuple[int, ...], axis: int | None
+    ) -> tuple[Array, Array, list[int]]:
+        """Return real weights and biases, and the inputs of their operator."""
+        weights, number, scales = self._weights(shape, axis)
+        bias, scales = self._random.normal(0, 0.1, shape[axis or 0]), scales * x.steps[0]
+        dtype = "int32" if self._dtype == "int8" else "int64"
+        added = self._tensor(bias.shape, dtype, scales, 0, np.rint(bias / scales))
+        return weights, bias, [x.number, number, added]
+
+    def _integers(self, values: Any) -> int:
+        return self._tensor(np.shape(values), "int32", data=values)
+
+    def _steps(self, samples: Array) -> Steps:
+        low, high = min(samples.min(), 0), max(samples.max(), 1e-3)
+        if self._dtype == "int16":
+            return max(-low, high) / 32767, 0
+        return (high - low) / 255, round(-128 - 255 * low / (high - low))
+
+    def _activation(self, samples: Array, steps: Steps | None = None) -> Tensor:
+        steps = steps or self._steps(samples)
+        return Tensor(self._tensor(samples.shape[1:], self._dtype, *steps), samples, steps)
+
+    def _add(
+        self, name: str, inputs: Sequence[int], made: Array, options: Any, steps: Steps | None = None
+    ) -> Tensor:
+        output = self._activation(made, steps)
+        self._codes += [name] * (name not in self._codes)
+        kind = type(options).__name__.removesuffix("T") if options else "NONE"
+        operator = _table(
+            "Operator",
+            opcodeIndex=self._codes.index(name),
+            inputs=list(inputs),
+            outputs=[output.number],
+            builtinOptions=options,
+            builtinOptionsType=getattr(schema.BuiltinOptions, kind),
+        )
+        self._graph.operators.append(operator)
+        return output
+
+    def _tensor(
+        self,
+        shape: tuple[int, ...],
+        dtype: str,
+        scale: Any = None,
+        zero: int = 0,
+        data: Any = None,
+        axis: int = 0,
+        *,
+        variable: bool = False,
+    ) -> int:
+        number = len(self._graph.tensors)
+        kind = getattr(schema.TensorType, dtype.upper())
+        tensor = _table("Tensor", name=f"t{number}", shape=shape, type=kind, isVariable=variable)
+        if scale is not None:
+            tensor.quantization = _quantisation(scale, zero, axis)
+        if data is not None:
+            tensor.buffer = len(self._buffers)
+            content = np.frombuffer(np.asarray(data).astype(dtype).tobytes(), np.uint8)
+            self._buffers.append(_table("Buffer", data=content))
+        self._graph.tensors.append(tensor)
+        return number
+
+
+def _table(kind: str, **fields: Any) -> Any:
+    table = getattr(schema, f"{kind}T")()
+    vars(table).update(fields)
+    return table
+
+
+def _quantisation(scale: Any, zero: int, axis: int = 0) -> Any:
+    scales = np.atleast_1d(scale).astype(np.float32)
+    zeros = np.full(len(scales), zero, np.int64)
+    return _table("QuantizationParameters", scale=scales, zeroPoint=zeros, quantizedDimension=axis)
+
+
+def _windows(images: Array, window: Pair, stride: int, dilation: int, same: bool) -> Array:
+    """Return [sample, 1, row, column, channel, y, x]."""
+    reach = window[0], (window[1] - 1) * dilation + 1
+    if same:
+        sizes = zip(images.shape[2:4], reach, strict=True)
+        totals = [max(0, (size - 1) // stride * stride + span - size) for size, span in sizes]
+        margins = [(total // 2, total - total // 2) for total in totals]
+        images = np.pad(images, ((0, 0), (0, 0), *margins, (0, 0)))
+    return sliding_window_view(images, reach, (2, 3))[:, :, ::stride, ::stride, :, :, ::dilation]
