@@ -57,7 +57,7 @@ def activity(g: Graph, pick: Pick) -> Tensor:
 
 
 def temporal(g: Graph, pick: Pick) -> Tensor:
-    """A causal, dilated residual network, as Keras writes it."""
+    """Causal, dilated residual blocks, as Keras writes them."""
     channels, window = pick(16, 20, 24, 30, 32), pick(2, 3, 3, 5)
 
     def causal(x: Tensor, taps: int, dilation: int, activation: int = LINEAR) -> Tensor:
@@ -82,7 +82,7 @@ def wake_word(g: Graph, pick: Pick) -> Tensor:
 
 
 def unet(g: Graph, pick: Pick) -> Tensor:
-    """A U-Net with transposed convolutions."""
+    """U-Net, with transposed convolutions."""
     channels, window, skips = pick(6, 8, 8, 12), pick(2, 3, 4), list[Tensor]()
     x = g.input(1, pick(24, 28, 32), pick(24, 32, 36), pick(1, 3))
     for times in (1, 2):
@@ -96,7 +96,7 @@ def unet(g: Graph, pick: Pick) -> Tensor:
 
 
 def lstm(g: Graph, pick: Pick) -> Tensor:
-    """An LSTM, and a classifier of all its steps."""
+    """LSTM, and a classifier of all its steps."""
     return _classes(g, g.lstm(g.input(1, pick(20, 32, 40), pick(6, 12, 13)), pick(32, 40, 50)), 6)
 
 

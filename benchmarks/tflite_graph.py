@@ -260,7 +260,12 @@ class Graph:
         return Tensor(self._tensor(samples.shape[1:], self._dtype, *steps), samples, steps)
 
     def _add(
-        self, name: str, inputs: Sequence[int], made: Array, options: Any, steps: Steps | None = None
+        self,
+        name: str,
+        inputs: Sequence[int],
+        made: Array,
+        options: Any,
+        steps: Steps | None = None,
     ) -> Tensor:
         output = self._activation(made, steps)
         self._codes += [name] * (name not in self._codes)

@@ -40,7 +40,7 @@ class Chooser:
         """Return the kernel of each step."""
         codes = self._compact()
         steps = self.program.steps
-        large = [index for index, step in enumerate(steps) if is_large(step.layer)]
+        large = [i for i, step in enumerate(steps) if is_large(step.layer, self.target)]
         if not large or self.switches.objective != "latency" or self.switches.least_ram:
             return codes
         size = lay_out(self.program, codes, self.switches).size

@@ -120,7 +120,7 @@ class _Layer:
             return code
         if switches.on("specialise"):
             fast = switches.objective == "latency" and not switches.least_ram
-            if fast and is_large(self.program.steps[self.index].layer):
+            if fast and is_large(self.program.steps[self.index].layer, target):
                 code = fast_kernel(part, target, function, Allowance(most, most))
                 if code is not None:
                     return code

@@ -11,11 +11,17 @@ import numpy as np
 from tinymlaas.compiler.layers import (
     AddLayer,
     ConvLayer,
+    ConvolutionS16,
+    ConvS16Layer,
     DenseLayer,
     DepthwiseLayer,
+    DepthwiseS16Layer,
     Layer,
     PoolLayer,
     Requantisation,
+    ScalingS16,
+    TransposeConvLayer,
+    TransposeConvS16Layer,
 )
 
 
@@ -53,27 +59,43 @@ def _windows(x: np.ndarray, layer: ConvLayer | DepthwiseLayer | PoolLayer, kerne
             yield ky, kx, padded[:, y : y + height * sy : sy, c : c + width * sx : sx, :]
 
 
-def _conv(layer: ConvLayer, x: np.ndarray) -> np.ndarray:
-    zero = layer.quant.input_zero_point
-    acc = np.zeros(layer.output_shape, np.int64) + layer.bias
-    weights = layer.weights.astype(np.int64)
-    for ky, kx, seen in _windows(
-        x.astype(np.int64), layer, weights.shape[1:3], layer.dilation, zero
-    ):
-        acc += np.einsum("nhwi,oi->nhwo", seen - zero, weights[:, ky, kx, :])
-    return _finish(acc, layer.quant)
+def _finish_s16(acc: np.ndarray, scaling: ScalingS16) -> np.ndarray:
+    acc, shifts = acc + scaling.bias, scaling.shifts.astype(np.int64)
+    if scaling.short:
+        scaled = requantise(acc, scaling.multipliers, shifts)
+    else:
+        scaled = (acc * scaling.multipliers + (1 << shifts - 1)) >> shifts
+    return np.clip(scaled, scaling.activation_min, scaling.activation_max).astype(np.int16)
 
 
-def _depthwise(layer: DepthwiseLayer, x: np.ndarray) -> np.ndarray:
-    zero = layer.quant.input_zero_point
-    acc = np.zeros(layer.output_shape, np.int64) + layer.bias
-    weights = layer.weights[0].astype(np.int64)
+def _weighted(sums, layer, x: np.ndarray) -> np.ndarray:
+    """Return the outputs of a layer whose `sums` take the inputs less their zero point."""
+    x, weights = x.reshape(layer.input_shape).astype(np.int64), layer.weights.astype(np.int64)
+    if isinstance(layer, ConvolutionS16):
+        return _finish_s16(sums(layer, x, weights), layer.scaling)
+    return _finish(sums(layer, x - layer.quant.input_zero_point, weights) + layer.bias, layer.quant)
+
+
+def _conv(layer: ConvLayer, x: np.ndarray, weights: np.ndarray) -> np.ndarray:
+    taps = _windows(x, layer, weights.shape[1:3], layer.dilation, 0)
+    return sum(np.einsum("nhwi,oi->nhwo", seen, weights[:, ky, kx, :]) for ky, kx, seen in taps)
+
+
+def _depthwise(layer: DepthwiseLayer, x: np.ndarray, weights: np.ndarray) -> np.ndarray:
     repeat = layer.output_shape[3] // layer.input_shape[3]
-    for ky, kx, seen in _windows(
-        x.astype(np.int64), layer, weights.shape[:2], layer.dilation, zero
-    ):
-        acc += np.repeat(seen - zero, repeat, axis=3) * weights[ky, kx]
-    return _finish(acc, layer.quant)
+    taps = _windows(x, layer, weights.shape[1:3], layer.dilation, 0)
+    return sum(np.repeat(seen, repeat, axis=3) * weights[0, ky, kx] for ky, kx, seen in taps)
+
+
+def _transposed(layer: TransposeConvLayer, x: np.ndarray, weights: np.ndarray) -> np.ndarray:
+    """Scatter each input over its window of the output, as TFLite's reference does."""
+    acc = np.zeros(layer.output_shape, np.int64)
+    for y, at, ky, kx in np.ndindex(*x.shape[1:3], *weights.shape[1:3]):
+        row = y * layer.stride[0] + ky - layer.padding[0]
+        column = at * layer.stride[1] + kx - layer.padding[1]
+        if 0 <= row < acc.shape[1] and 0 <= column < acc.shape[2]:
+            acc[:, row, column] += x[:, y, at] @ weights[:, ky, kx].T
+    return acc
 
 
 def _pool(layer: PoolLayer, x: np.ndarray) -> np.ndarray:
@@ -111,10 +133,12 @@ def _add(layer: AddLayer, x: np.ndarray, y: np.ndarray) -> np.ndarray:
 def evaluate(layer: Layer, *inputs: np.ndarray) -> np.ndarray:
     """Return what `layer` computes, shaped as its output."""
     match layer:
-        case ConvLayer():
-            return _conv(layer, inputs[0].reshape(layer.input_shape))
-        case DepthwiseLayer():
-            return _depthwise(layer, inputs[0].reshape(layer.input_shape))
+        case ConvLayer() | ConvS16Layer():
+            return _weighted(_conv, layer, inputs[0])
+        case DepthwiseLayer() | DepthwiseS16Layer():
+            return _weighted(_depthwise, layer, inputs[0])
+        case TransposeConvLayer() | TransposeConvS16Layer():
+            return _weighted(_transposed, layer, inputs[0])
         case DenseLayer():
             x = inputs[0].reshape(layer.batch, -1).astype(np.int64)
             acc = (x - layer.quant.input_zero_point) @ layer.weights.T.astype(np.int64)

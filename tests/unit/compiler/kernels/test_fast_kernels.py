@@ -8,24 +8,12 @@ import numpy as np
 import pytest
 
 from tests.unit.compiler.kernels import firmware, random_layers, reference
+from tests.unit.compiler.kernels.windows import scaled
 from tinymlaas.compiler.kernels.tables.fast import Allowance, fast_kernel
 from tinymlaas.compiler.layers import ConvLayer, DenseLayer, DepthwiseLayer, Requantisation
 
 M4 = firmware.BOARDS["m4"].target
 AMPLE = Allowance(1 << 16, 1 << 16)
-
-
-def _scaled(rng, weights, channels):
-    """Return bias and requantisation with which few outputs saturate, and halves are frequent."""
-    spread = np.sqrt((weights.astype(float) ** 2).sum() / channels) + 2
-    count = int(rng.choice([1, channels, channels]))
-    shifts = -(int(np.log2(spread)) + rng.integers(0, 3, count))
-    multipliers = np.where(rng.random(count) < 0.3, 1 << 30, rng.integers(1 << 30, 1 << 31, count))
-    zero = int(rng.choice([-128, rng.integers(-60, 60)]))
-    low, high = [(-128, 127), (-128, 127), (zero, 127), (-90, 70), (-128, -3)][rng.integers(5)]
-    factors = multipliers.astype(np.int32), shifts.astype(np.int32)
-    bias = (rng.normal(size=channels) * 50 * spread).astype(np.int32)
-    return bias, Requantisation(int(rng.integers(-128, 128)), zero, *factors, low, high)
 
 
 def _weights(rng, *shape):
@@ -39,12 +27,12 @@ def _3x3(rng, kind, inputs, outputs, stride):
     out = [(size[i] + padding[i] + padding[i + 2] - 3) // stride[i] + 1 for i in range(2)]
     weights = _weights(rng, 1 if kind is DepthwiseLayer else outputs, 3, 3, inputs)
     shapes = (1, *size, inputs), (1, *out, outputs)
-    return kind(*shapes, weights, *_scaled(rng, weights, outputs), stride, (1, 1), padding)
+    return kind(*shapes, weights, *scaled(rng, weights, outputs), stride, (1, 1), padding)
 
 
 def conv(rng):
     layer = random_layers.conv(rng)
-    bias, quant = _scaled(rng, layer.weights, len(layer.bias))
+    bias, quant = scaled(rng, layer.weights, len(layer.bias))
     return layer if rng.random() < 0.2 else replace(layer, bias=bias, quant=quant)
 
 
@@ -59,7 +47,7 @@ def depthwise(rng):
 
 def dense(rng):
     weights = _weights(rng, int(rng.integers(8, 40)), 4 * int(rng.integers(8, 30)))
-    return DenseLayer(1, weights, *_scaled(rng, weights, len(weights)))
+    return DenseLayer(1, weights, *scaled(rng, weights, len(weights)))
 
 
 def _case(rng, layer, kernel, given=None):

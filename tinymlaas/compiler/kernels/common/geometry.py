@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from tinymlaas.compiler.layers import Convolution
+from tinymlaas.compiler.layers import Convolution, ConvolutionS16
 from tinymlaas.compiler.layers.float32 import ConvolutionF32
 
 
@@ -32,6 +32,15 @@ class Geometry:
     def rows(cls, count: int, channels: int, out_channels: int) -> Geometry:
         """Return `count` rows of a matrix as pixels of an image."""
         return cls(1, 1, count, channels, 1, count, out_channels, 1, 1, 1, 1, 1, 1, 0, 0)
+
+    def turned(self) -> Geometry:
+        """Return the geometry with rows and columns exchanged."""
+        return Geometry(
+            *(self.batch, self.width, self.height, self.channels),
+            *(self.out_width, self.out_height, self.out_channels),
+            *(self.window_width, self.window_height, self.step_x, self.step_y),
+            *(self.dilation_x, self.dilation_y, self.left, self.top),
+        )
 
     @property
     def pixels(self) -> int:
@@ -77,7 +86,7 @@ class Geometry:
         )
 
 
-def geometry_of(layer: Convolution | ConvolutionF32) -> Geometry:
+def geometry_of(layer: Convolution | ConvolutionS16 | ConvolutionF32) -> Geometry:
     """Return the geometry of a convolution (weights' second and third axis are the window)."""
     _, rows, columns, _ = layer.weights.shape
     steps = (*layer.stride, *layer.dilation, *layer.padding[:2])

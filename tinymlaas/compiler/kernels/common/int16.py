@@ -24,21 +24,27 @@ def is_narrow(weights: NDArray[np.int8], scaling: ScalingS16) -> bool:
     return fits and not scaling.short and bool(np.all(scaling.shifts >= _LEAST_SHIFT))
 
 
+def narrow_params(scaling: ScalingS16) -> NDArray[np.int32]:
+    """Return [channel, 2]: bias, and multiplier × 2^16 + right shift − 17."""
+    scales = (scaling.multipliers.astype(np.int64) << 16) + scaling.shifts - _LEAST_SHIFT
+    return np.stack([scaling.bias, scales], axis=1).astype(np.int32)
+
+
+def vector_numbers(scaling: ScalingS16) -> Array:
+    """Return [channel, 3] of a narrow layer: bias, multiplier × 2^16, the shift to the left."""
+    return np.column_stack([scaling.bias, scaling.multipliers << 16, 16 - scaling.shifts])
+
+
 def narrow_call(
     scaling: ScalingS16, prefix: str, call: str, shape: Shape, rows: Array, more: str = ""
 ) -> KernelCode:
-    """Return a call whose weights are those of pairs of `rows` in turn.
-
-    Its parameters are [channel, 2]: bias, and multiplier × 2^16 + right shift − 17.
-    """
-    scales = (scaling.multipliers.astype(np.int64) << 16) + scaling.shifts - _LEAST_SHIFT
-    params = np.stack([scaling.bias, scales], axis=1).astype(np.int32)
+    """Return a call whose weights are those of pairs of `rows` in turn."""
     numbers = braces(*shape, scaling.activation_min, scaling.activation_max)
     body = [
         f"static const {call}_shape shape = {numbers};",
         f"{call}(&shape, {more}{prefix}_w, {prefix}_p, {ENDS}, (int16_t *)scratch);",
     ]
-    return library_call(prefix, call, body, w=in_blocks(rows, 2), p=params)
+    return library_call(prefix, call, body, w=in_blocks(rows, 2), p=narrow_params(scaling))
 
 
 def wide_call(layer: ConvolutionS16, prefix: str, call: str, shape: Shape) -> KernelCode:

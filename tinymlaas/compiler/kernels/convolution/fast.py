@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from itertools import product
 
 import numpy as np
 
 from tinymlaas.compiler.kernels.common.code import Constant, KernelCode, Snippet, signed_name
 from tinymlaas.compiler.kernels.common.geometry import Geometry, geometry_of
+from tinymlaas.compiler.kernels.common.int16 import is_narrow, vector_numbers
 from tinymlaas.compiler.kernels.common.isa import Family, Isa
 from tinymlaas.compiler.kernels.common.layouts import (
     Words,
@@ -24,7 +26,7 @@ from tinymlaas.compiler.kernels.common.rescale.fold import Folded, fold
 from tinymlaas.compiler.kernels.common.rescale.scale import bounds_name, scale_of
 from tinymlaas.compiler.kernels.common.snippets import dual_mac, words
 from tinymlaas.compiler.kernels.common.templates import body, shared
-from tinymlaas.compiler.layers import ConvLayer
+from tinymlaas.compiler.layers import ConvLayer, ConvS16Layer
 
 _MOST_QUADS = 8
 _WORTH_RAM = 1600  # bytes of columns; longer rows of weights outgrow a small cache anyway
@@ -49,29 +51,70 @@ class _Product:
 
 def conv(layer: ConvLayer, isa: Isa, function: str, free: int, most: int) -> KernelCode | None:
     """Return the kernel with at most `most` bytes of scratch, of which `free` cost no RAM."""
-    g = geometry_of(layer)
+    g = _geometry(layer)
     rows = layer.weights.reshape(g.out_channels, -1)
-    if g.pixels < 4 or g.out_channels < 4 or rows.shape[1] > _MOST_TAPS:
+    few = g.pixels < 4 and isa.family is not Family.MVE
+    if few or g.out_channels < 4 or rows.shape[1] > _MOST_TAPS:
         return None
     folded = fold(rows, layer.bias, layer.quant)
     made = _product(folded, g, isa) if folded.narrow else None
-    if made is None:
+    return made and _by_quads(made, g, folded.input_zero, isa, function, (free, most))
+
+
+def conv_s16(
+    layer: ConvS16Layer, isa: Isa, function: str, free: int, most: int
+) -> KernelCode | None:
+    """Return the kernel for Helium, whose columns are copied as bytes; see `conv`."""
+    g, scaling = _geometry(layer), layer.scaling
+    rows = layer.weights.reshape(g.out_channels, -1)
+    if isa.family is not Family.MVE or g.out_channels < 4 or rows.shape[1] > _MOST_TAPS:
         return None
+    narrow, vectors = is_narrow(rows, scaling), pad_taps(rows, 8).reshape(len(rows), -1, 8)
+    wide = scaling.bias, scaling.bias >> 32, scaling.multipliers, scaling.shifts
+    numbers = as_words(vector_numbers(scaling) if narrow else np.column_stack(wide))
+    stream = np.hstack([blocks(4, numbers[:, :, None]), blocks(4, as_words(vectors, "i1"))])
+    bounds = "_".join(map(signed_name, (scaling.activation_min, scaling.activation_max)))
+    kind = "" if narrow else "_short" if scaling.short else "_wide"
+    code = shared(
+        "convolution/fast_product_vectors_s16",
+        f"tk_product_s16_{rows.shape[1]}_to_{len(rows)}{kind}_{bounds}",
+        channels=len(rows),
+        vectors=vectors.shape[1],
+        scaling=scaling,
+        narrow=narrow,
+    )
+    made = _Product("vectors", 2 * vectors[0].size, stream, (words(), code))
+    as_bytes = replace(g, channels=2 * g.channels, out_channels=2 * g.out_channels)
+    kernel = _by_quads(made, as_bytes, 0, isa, function, (free, most))
+    return kernel and replace(kernel, library=("nn_scaling_s16.h",) * (not narrow))
+
+
+def _geometry(layer: ConvLayer | ConvS16Layer) -> Geometry:
+    """Return the geometry, in which a window of one column is not dilated."""
+    g = geometry_of(layer)
+    return replace(g, dilation_x=1) if g.window_width == 1 else g
+
+
+def _by_quads(
+    made: _Product, g: Geometry, zero: int, isa: Isa, function: str, scratches: tuple[int, int]
+) -> KernelCode | None:
+    (free, most), singly = scratches, made.layout == "vectors"  # its product takes any count
     quad = 4 * made.quad_words
     # Loads that run ahead read a word beyond the columns.
-    window = round_up(rows.shape[1], 4) if g.padded else 4 * isa.dual_issue
-    least = quad + (4 * g.out_channels if g.pixels % 4 else 0)
+    window = round_up(g.window_height * g.window_width * g.channels, 4) * g.padded
+    window = window or 4 * isa.dual_issue
+    least = quad + (4 * g.out_channels if g.pixels % 4 and not singly else 0)
     room = min(most, max(free, _WORTH_RAM)) - window
     quads = max(1, min(room // quad, g.pixels // 4, _MOST_QUADS if made.reuses else 1))
     scratch = max(quads * quad + window, least)
     if scratch > most:
         return None
-    run = g.window_width * g.channels
+    run = _run(g)
     source = body(
         "convolution/fast_quads_s8",
         function=function,
         g=g,
-        zero=folded.input_zero,
+        zero=zero,
         quads=quads,
         quad_words=made.quad_words,
         layout=made.layout,
@@ -100,16 +143,21 @@ def _product(folded: Folded, g: Geometry, isa: Isa) -> _Product | None:
     return _four_by_four(folded, isa) if isa.registers >= _MANY_REGISTERS else None
 
 
-def _leftovers(g: Geometry) -> list[list[tuple[int, int]]]:
-    """Return row and place of the taps that fill no word at the end of their row, by fours."""
-    run = g.window_width * g.channels
-    taps = [(y, x) for y in range(g.window_height) for x in range(run - run % 4, run)]
+def _run(g: Geometry) -> int:
+    """Return how many taps of a window follow each other in the input."""
+    return g.channels * (g.window_width if g.dilation_x == 1 else 1)
+
+
+def _leftovers(g: Geometry) -> list[list[tuple[int, int, int]]]:
+    """Return row, run and place of the taps that fill no word at the end of their run, by fours."""
+    run, parts = _run(g), 1 if g.dilation_x == 1 else g.window_width
+    taps = list(product(range(g.window_height), range(parts), range(run - run % 4, run)))
     return [taps[at : at + 4] for at in range(0, len(taps), 4)]
 
 
 def _two_by_four(folded: Folded, g: Geometry, isa: Isa) -> _Product | None:
     channels = g.out_channels
-    rows = folded.weights.reshape(channels, g.window_height, -1)
+    rows = folded.weights.reshape(channels, -1, _run(g))
     whole, left = (part.reshape(channels, -1) for part in np.split(rows, [rows.shape[2] & ~3], 2))
     weights = half_unpacked(np.hstack([pad_taps(left, 4), whole]), folded.bias)
     scale = scale_of(folded, 8)

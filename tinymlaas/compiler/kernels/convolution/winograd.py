@@ -68,4 +68,5 @@ def conv(layer: ConvLayer, isa: Isa, function: str, most: int) -> KernelCode | N
 def _suits(g: Geometry) -> bool:
     window = (g.window_height, g.window_width, g.step_y, g.step_x) == (3, 3, 1, 1)
     channels = g.channels in _CHANNELS and g.out_channels % 2 == 0 and g.out_channels >= 8
+    window &= (g.dilation_y, g.dilation_x) == (1, 1)
     return window and channels and min(g.out_height, g.out_width) >= 4

@@ -1,4 +1,4 @@
-"""3×3 DEPTHWISE_CONV_2D: a channel at a time for the dual MAC, four at a time for vectors."""
+"""3×3 DEPTHWISE_CONV_2D for the dual MAC, with a channel's weights in registers."""
 
 from __future__ import annotations
 
@@ -6,11 +6,11 @@ import numpy as np
 
 from tinymlaas.compiler.kernels.common.code import Constant, KernelCode
 from tinymlaas.compiler.kernels.common.geometry import geometry_of
-from tinymlaas.compiler.kernels.common.layouts import as_words, byte_blocks, vector_params
+from tinymlaas.compiler.kernels.common.layouts import as_words
 from tinymlaas.compiler.kernels.common.pack import copy_unroll
 from tinymlaas.compiler.kernels.common.rescale.fold import fold
 from tinymlaas.compiler.kernels.common.rescale.scale import scale_of
-from tinymlaas.compiler.kernels.common.snippets import dual_mac, words
+from tinymlaas.compiler.kernels.common.snippets import dual_mac
 from tinymlaas.compiler.kernels.common.templates import body, shared
 from tinymlaas.compiler.kernels.depthwise.plane import Plane
 from tinymlaas.compiler.layers import DepthwiseLayer
@@ -25,6 +25,7 @@ def by_pairs(layer: DepthwiseLayer, function: str, most: int) -> KernelCode | No
     plane = Plane(g, align=2)
     scratch = 2 * plane.width * plane.height
     window = (g.window_height, g.window_width) == (3, 3) and max(layer.stride) <= 2
+    window &= layer.dilation == (1, 1)
     small = max(g.channels, plane.width) <= _LARGEST and scratch <= most
     if not (window and small and g.channels == g.out_channels):
         return None
@@ -56,28 +57,5 @@ def by_pairs(layer: DepthwiseLayer, function: str, most: int) -> KernelCode | No
             *dual_mac(),
             shared("depthwise/fast_3x3_rows", name, g=g, plane=plane, scale=scale),
         ),
-        in_place=g.shrinking,
-    )
-
-
-def by_vectors(layer: DepthwiseLayer, function: str, most: int) -> KernelCode | None:
-    """Return the kernel; None if it does not suit, or needs more than `most` bytes of scratch."""
-    g = geometry_of(layer)
-    plane = Plane(g)
-    scratch = 3 * plane.width * g.channels
-    window = (g.window_height, g.window_width) == (3, 3) and g.top <= 2 and g.out_width <= g.width
-    if not window or g.channels < 4 or scratch > most:
-        return None
-    folded = fold(layer.weights.reshape(9, -1).T.copy(), layer.bias, layer.quant)
-    if not folded.narrow:
-        return None
-    weights = np.hstack([vector_params(folded), byte_blocks(folded.weights)])
-    return KernelCode(
-        function=function,
-        body=body("depthwise/fast_3x3_mve_s8", function=function, g=g, plane=plane, folded=folded),
-        constants=(Constant(f"{function}_weights", weights),),
-        scratch_bytes=scratch,
-        includes=("<stdint.h>", "<string.h>", "<arm_mve.h>"),
-        snippets=(words(),),
         in_place=g.shrinking,
     )

@@ -41,11 +41,11 @@ class Plane:
         return [y * g.dilation_y * self.width + x * g.dilation_x for y, x in places]
 
 
-def shape_name(g: Geometry) -> str:
+def shape_name(g: Geometry, dtype: str = "s8") -> str:
     """Return a name for the sizes, without the number of channels: these share a kernel."""
     times = g.out_channels // g.channels
     words = (
-        f"{g.window_height}x{g.window_width}_s8_{g.height}x{g.width}",
+        f"{g.window_height}x{g.window_width}_{dtype}_{g.height}x{g.width}",
         f"_to{g.out_height}x{g.out_width}" * ((g.height, g.width) != (g.out_height, g.out_width)),
         f"_stride{g.step_y}x{g.step_x}" * (g.step_y * g.step_x > 1),
         f"_dilation{g.dilation_y}x{g.dilation_x}" * (g.dilation_y * g.dilation_x > 1),

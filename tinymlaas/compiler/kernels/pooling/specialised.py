@@ -12,11 +12,16 @@ from tinymlaas.compiler.layers import PoolLayer
 
 def pool(layer: PoolLayer, function: str) -> KernelCode | None:
     """Return the kernel; None if a window would lie wholly in the padding."""
+    return None if has_empty_windows(layer) else templated("pooling/pool_s8", layer, function)
+
+
+def has_empty_windows(layer: PoolLayer) -> bool:
+    """Return whether a window lies wholly in the padding."""
     _, height, width, _ = layer.input_shape
     _, out_height, out_width, _ = layer.output_shape
     top, left = layer.padding[:2]
     reach_y = (out_height - 1) * layer.stride[0] - top
     reach_x = (out_width - 1) * layer.stride[1] - left
-    if top >= layer.window[0] or left >= layer.window[1] or reach_y >= height or reach_x >= width:
-        return None
-    return templated("pooling/pool_s8", layer, function)
+    return (
+        top >= layer.window[0] or left >= layer.window[1] or reach_y >= height or reach_x >= width
+    )

@@ -3,19 +3,35 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from functools import partial
 from math import prod
 
 from tinymlaas.compiler.kernels.common.code import KernelCode
 from tinymlaas.compiler.kernels.common.isa import Family, Isa, isa_of
 from tinymlaas.compiler.kernels.convolution import fast as conv
-from tinymlaas.compiler.kernels.convolution import winograd
+from tinymlaas.compiler.kernels.convolution import transposed, winograd
+from tinymlaas.compiler.kernels.convolution.generic import conv_s16
 from tinymlaas.compiler.kernels.dense import fast as dense
 from tinymlaas.compiler.kernels.depthwise import fast as depthwise
+from tinymlaas.compiler.kernels.depthwise import helium, tiles
+from tinymlaas.compiler.kernels.depthwise.sweep import Sweep
 from tinymlaas.compiler.kernels.elementwise import fast as add
-from tinymlaas.compiler.layers import AddLayer, ConvLayer, DenseLayer, DepthwiseLayer, Layer
+from tinymlaas.compiler.kernels.pooling import fast as pooling
+from tinymlaas.compiler.kernels.tables.specialised import specialise
+from tinymlaas.compiler.layers import (
+    AddLayer,
+    ConvLayer,
+    ConvS16Layer,
+    DenseLayer,
+    DepthwiseLayer,
+    DepthwiseS16Layer,
+    Layer,
+    PoolLayer,
+)
 from tinymlaas.contract.device import CapabilityClass
 
 _FEWEST_REGISTERS = 8  # of 32 bits
+_Image = ConvLayer | DepthwiseLayer | ConvS16Layer | DepthwiseS16Layer
 
 
 @dataclass(frozen=True)
@@ -27,12 +43,18 @@ class Allowance:
     winograd: bool = False
 
 
-def is_large(layer: Layer) -> bool:
+def is_large(layer: Layer, target: CapabilityClass) -> bool:
     """Return whether a fast kernel saves enough cycles to be worth its kilobyte of code."""
-    if isinstance(layer, ConvLayer | DepthwiseLayer):
-        return layer.weights.size * prod(layer.output_shape[:3]) >= 32_768
+    vectors = isa_of(target).family is Family.MVE  # their kernels are shorter, and gain more
+    if isinstance(layer, _Image):
+        macs = layer.weights.size * prod(layer.output_shape[:3])
+        return macs >= (2048 if vectors else 32_768)
+    if isinstance(layer, transposed.Transposed):
+        return layer.weights.size * prod(layer.input_shape[:3]) >= 2048
     if isinstance(layer, DenseLayer):
-        return layer.weights.size >= 8192
+        return layer.weights.size * layer.batch >= 8192
+    if isinstance(layer, PoolLayer):
+        return vectors and prod(layer.input_shape) >= 256
     return isinstance(layer, AddLayer) and layer.size >= 512
 
 
@@ -41,25 +63,63 @@ def fast_kernel(
 ) -> KernelCode | None:
     """Return the fast kernel of `layer`; None if it has none on `target`."""
     isa = isa_of(target)
+    vectors = isa.family is Family.MVE
     if isa.registers < _FEWEST_REGISTERS:
         return None
-    if isinstance(layer, AddLayer) and isa.family is not Family.MVE:
+    if isinstance(layer, AddLayer) and not vectors:
         return add.add(layer, isa, function)
-    if isinstance(layer, DenseLayer) and isa.family is Family.DSP:
-        return dense.dense(layer, isa, function)
-    if isinstance(layer, ConvLayer | DepthwiseLayer):
-        return _image(layer, isa, function, allowed)
-    return None
+    if isinstance(layer, DenseLayer):
+        return _dense(layer, isa, function, allowed)
+    if isinstance(layer, PoolLayer) and vectors:
+        return pooling.pool(layer, function)
+    if isinstance(layer, transposed.Transposed):
+        inner = partial(_inner, target)
+        return transposed.kernel(layer, function, inner, allowed.free, allowed.most, helium=vectors)
+    return _image(layer, isa, function, allowed) if isinstance(layer, _Image) else None
 
 
-def _image(
-    layer: ConvLayer | DepthwiseLayer, isa: Isa, function: str, allowed: Allowance
-) -> KernelCode | None:
-    batch, _, _, channels = layer.input_shape
-    if batch != 1 or layer.dilation != (1, 1) or layer.weights.shape[3] != channels:
+def _dense(layer: DenseLayer, isa: Isa, function: str, allowed: Allowance) -> KernelCode | None:
+    """Return the kernel of one row, or for several that of a pointwise convolution."""
+    if layer.batch == 1:
+        return dense.dense(layer, isa, function) if isa.family is Family.DSP else None
+    channels, taps = layer.weights.shape
+    shapes = (1, 1, layer.batch, taps), (1, 1, layer.batch, channels)
+    pointwise = ConvLayer(*shapes, layer.weights[:, None, None], layer.bias, layer.quant)
+    return conv.conv(pointwise, isa, function, allowed.free, allowed.most)
+
+
+def _image(layer: _Image, isa: Isa, function: str, allowed: Allowance) -> KernelCode | None:
+    if layer.input_shape[0] != 1:
         return None
-    if isinstance(layer, DepthwiseLayer):
-        make = {Family.DSP: depthwise.by_pairs, Family.MVE: depthwise.by_vectors}.get(isa.family)
-        return make(layer, function, allowed.most) if make else None
+    if isinstance(layer, DepthwiseLayer | DepthwiseS16Layer):
+        return _depthwise(layer, isa, function, allowed)
+    if layer.weights.shape[3] != layer.input_shape[3]:  # in groups
+        return None
+    if isinstance(layer, ConvS16Layer):
+        return conv.conv_s16(layer, isa, function, allowed.free, allowed.most)
     kernel = winograd.conv(layer, isa, function, allowed.most) if allowed.winograd else None
     return kernel or conv.conv(layer, isa, function, allowed.free, allowed.most)
+
+
+def _depthwise(
+    layer: DepthwiseLayer | DepthwiseS16Layer, isa: Isa, function: str, allowed: Allowance
+) -> KernelCode | None:
+    pairs = isa.family is Family.DSP and isinstance(layer, DepthwiseLayer)
+    if pairs and (kernel := depthwise.by_pairs(layer, function, allowed.most)):
+        return kernel
+    if (sweep := Sweep.of(layer)) is None:
+        return None
+    if isa.family is Family.MVE:
+        return helium.kernel(sweep, function, allowed.free, allowed.most)
+    return tiles.kernel(sweep, isa, function, allowed.most)
+
+
+def _inner(
+    target: CapabilityClass, layer: ConvLayer | ConvS16Layer, function: str, most: int
+) -> KernelCode | None:
+    """Return the fastest kernel of a part of a transposed convolution."""
+    if kernel := fast_kernel(layer, target, function, Allowance(most, most)):
+        return kernel
+    wide = isinstance(layer, ConvS16Layer)
+    others = [conv_s16(layer, function)] if wide else specialise(layer, target, function)
+    return next((each for each in others if each.scratch_bytes <= most), None)

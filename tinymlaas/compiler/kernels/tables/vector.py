@@ -11,7 +11,7 @@ from tinymlaas.compiler.kernels.common.templates import body, shared, templated
 from tinymlaas.compiler.kernels.common.vectors import Vectors, vectors_of
 from tinymlaas.compiler.kernels.convolution.vector import Weighted, weighted
 from tinymlaas.compiler.kernels.elementwise.specialised import usual
-from tinymlaas.compiler.kernels.pooling.specialised import pool
+from tinymlaas.compiler.kernels.pooling.specialised import has_empty_windows
 from tinymlaas.compiler.layers import AddLayer, DenseLayer, Layer, PoolLayer
 from tinymlaas.compiler.layers.float32 import PoolF32Layer, QuantizeRowsLayer
 from tinymlaas.compiler.layers.steps import Program
@@ -71,7 +71,7 @@ def vector_kernel(
 
 def _pool(layer: PoolLayer | PoolF32Layer, function: str) -> KernelCode | None:
     width, integer = gcd(layer.input_shape[3], 16), isinstance(layer, PoolLayer)
-    empty_windows = isinstance(layer, PoolLayer) and pool(layer, function) is None
+    empty_windows = isinstance(layer, PoolLayer) and has_empty_windows(layer)
     if width < 4 or empty_windows:
         return None
     source = body("pooling/vector_pool", name=function, layer=layer, width=width, integer=integer)

@@ -4,7 +4,7 @@
 #include <arm_mve.h>
 #else
 typedef struct { int32_t lane[16]; } nn_lanes;
-typedef nn_lanes int8x16_t, uint16x8_t, int32x4_t, uint32x4_t;
+typedef nn_lanes int8x16_t, int16x8_t, uint16x8_t, int32x4_t, uint32x4_t;
 typedef uint16_t mve_pred16_t; /* a bit for each byte */
 #define NN_LANES(head, count, value) \
   NN_INLINE nn_lanes head { nn_lanes r = {{0}}; for (int i = 0; i < count; i++) r.lane[i] = (int32_t)(value); return r; }
@@ -34,11 +34,22 @@ NN_PAIR(vsubq, NN_A - NN_B)
 NN_PAIR(vmulq, NN_A * NN_B)
 NN_PAIR(vminq, NN_A < NN_B ? NN_A : NN_B)
 NN_PAIR(vmaxq, NN_A > NN_B ? NN_A : NN_B)
+NN_PAIR(vmulhq, NN_A * NN_B >> 32)
 NN_PAIR(vshrq, NN_A >> NN_B)
 NN_PAIR(vshlq, (uint32_t)NN_A << NN_B)
 NN_PAIR(vqshlq, nn_saturated(NN_A * (INT64_C(1) << NN_B)))
 NN_PAIR(vrshlq, NN_B < 0 ? ((NN_A >> ~NN_B) + 1) >> 1 : NN_A * (INT64_C(1) << NN_B))
 NN_PAIR(vqrdmulhq, nn_saturated((NN_A * NN_B + (INT64_C(1) << 30)) >> 31))
+NN_LANES(vminq_s8(nn_lanes a, nn_lanes b), 16, NN_A < NN_B ? NN_A : NN_B)
+NN_LANES(vmaxq_s8(nn_lanes a, nn_lanes b), 16, NN_A > NN_B ? NN_A : NN_B)
+NN_INLINE int32_t nn_word_at(const void *from) { int32_t word; memcpy(&word, from, 4); return word; }
+NN_LANES(vldrwq_gather_offset_z_s32(const int32_t *from, nn_lanes b, mve_pred16_t p), 4, NN_ON(4) ? nn_word_at(from + NN_B / 4) : 0)
+NN_LANES(vldrwq_gather_offset_s32(const int32_t *from, nn_lanes b), 4, nn_word_at(from + NN_B / 4))
+NN_LANES(vldrhq_gather_offset_z_s16(const int16_t *from, nn_lanes b, mve_pred16_t p), 8, NN_ON(2) ? from[NN_B / 2] : 0)
+NN_LANES(vldrhq_gather_offset_s16(const int16_t *from, nn_lanes b), 8, from[NN_B / 2])
+NN_LANES(vldrbq_z_s16(const int8_t *from, mve_pred16_t p), 8, NN_ON(2) ? from[i] : 0)
+NN_LANES(vldrbq_s16(const int8_t *from), 8, from[i])
+NN_LANES(vldrhq_s16(const int16_t *from), 8, from[i])
 NN_LANES(vldrbq_s8(const int8_t *from), 16, from[i])
 NN_LANES(vldrbq_s32(const int8_t *from), 4, from[i])
 NN_LANES(vldrwq_s32(const int32_t *from), 4, from[i])
@@ -58,9 +69,14 @@ NN_STORE(vstrbq_p_s16(void *to, nn_lanes a, mve_pred16_t p), 8, i, NN_ON(2))
 NN_STORE(vstrbq_p_s32(void *to, nn_lanes a, mve_pred16_t p), 4, i, NN_ON(4))
 NN_STORE(vstrbq_scatter_offset_s32(void *to, nn_lanes b, nn_lanes a), 4, NN_B, 1)
 NN_STORE(vstrbq_scatter_offset_p_s32(void *to, nn_lanes b, nn_lanes a, mve_pred16_t p), 4, NN_B, NN_ON(4))
+NN_INLINE void vstrhq_p_s16(int16_t *to, nn_lanes a, mve_pred16_t p) { for (int i = 0; i < 8; i++) if (NN_ON(2)) to[i] = (int16_t)NN_A; }
+NN_INLINE void vstrhq_p_s32(int16_t *to, nn_lanes a, mve_pred16_t p) { for (int i = 0; i < 4; i++) if (NN_ON(4)) to[i] = (int16_t)NN_A; }
+NN_INLINE void vstrhq_s16(int16_t *to, nn_lanes a) { vstrhq_p_s16(to, a, 0xFFFF); }
+NN_INLINE void vstrhq_s32(int16_t *to, nn_lanes a) { vstrhq_p_s32(to, a, 0xFFFF); }
 NN_INLINE void vst1q_s32(int32_t *to, nn_lanes a) { memcpy(to, a.lane, 4 * sizeof *to); }
 NN_INLINE int32_t vmladavaq_s8(int32_t sum, nn_lanes a, nn_lanes b) {
   for (int i = 0; i < 16; i++) sum = (int32_t)(sum + NN_A * NN_B);
   return sum;
 }
+#define vmladavaq_s16 vmladavaq_s8 /* the other lanes are 0 */
 #endif

@@ -1,0 +1,86 @@
+"""Fast kernels of dilated, depthwise, transposed and int16 layers, compared with NumPy."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import numpy as np
+import pytest
+
+from tests.unit.compiler.kernels import firmware, random_layers, reference, windows
+from tinymlaas.compiler.kernels.tables.fast import Allowance, fast_kernel
+
+_EVERYWHERE = (windows.depthwise, windows.dilated, windows.transposed, windows.matrix)
+_MAKERS = {
+    "m4": (*_EVERYWHERE, windows.depthwise, windows.depthwise_s16, windows.transposed_s16),
+    "m55": (
+        *(*_EVERYWHERE, windows.depthwise, windows.depthwise, windows.depthwise_s16),
+        *(windows.conv_s16, windows.transposed_s16, random_layers.pool),
+    ),
+    "m0plus": (*_EVERYWHERE, windows.depthwise_s16),
+    "rv32": (*_EVERYWHERE, windows.depthwise_s16),
+    "m3": (windows.depthwise, windows.transposed),
+    "m7": (windows.depthwise, windows.dilated),
+}
+
+
+def _cases(board, turns):
+    rng, target = np.random.default_rng(turns), firmware.BOARDS[board].target
+    for number, make in enumerate(_MAKERS[board] * turns):
+        kernel = None
+        while kernel is None:
+            layer, most = make(rng), int(rng.choice([400, 1000, 3500]))
+            kernel = fast_kernel(layer, target, f"{make.__name__}_{number}", Allowance(most, most))
+        assert kernel.scratch_bytes <= most
+        given = windows.inputs(rng, layer)
+        expected = reference.evaluate(layer, given)
+        given, expected = (np.ascontiguousarray(a).view(np.int8) for a in (given, expected))
+        yield firmware.Case(kernel, (given,), expected, kernel.in_place and number % 3 > 0)
+
+
+def _check(cases, board, folder, optimise="-O2"):
+    assert np.median([len(np.unique(case.expected)) for case in cases]) > 9  # not all saturated
+    answers = firmware.run(cases, firmware.BOARDS[board], folder, optimise)
+    pairs = zip(cases, answers, strict=True)
+    assert [case.kernel.function for case, ran in pairs if ran.wrong or ran.guards] == []
+
+
+@pytest.mark.parametrize("board", ["m4", "m55", "m0plus", "rv32"])
+def test_some_layers_are_exact(board, tmp_path):
+    _check([*_cases(board, 3)], board, tmp_path)
+
+
+@pytest.mark.parametrize("board", ["m4", "m55"])
+def test_plain_c_stands_in_and_stays_within_its_buffers(board, tmp_path):
+    _check([*_cases(board, 2)], "host", tmp_path, "-O0")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("optimise", "turns"), [("-O0", 20), ("-Os", 5), ("-O3", 4)])
+@pytest.mark.parametrize("board", _MAKERS)
+def test_however_it_is_compiled(board, optimise, turns, tmp_path):
+    _check([*_cases(board, turns)], board, tmp_path, optimise)
+
+
+def test_sums_of_int16_beyond_32_bits(tmp_path):
+    layer = windows.conv_s16(np.random.default_rng(0))
+    weights = np.full((5, 1, 1, 1100), 127, np.int8)
+    weights[1] = -128
+    numbers = np.arange(5) << 33, np.full(5, 20_000, np.int32), np.full(5, 36, np.int32)
+    scaling = type(layer.scaling)(*numbers, short=False)
+    shapes = {"input_shape": (1, 1, 2, 1100), "output_shape": (1, 1, 2, 5)}
+    layer = type(layer)(**shapes, weights=weights, scaling=scaling)
+    given = np.repeat(np.int16([-32768, 32767]), 1100).reshape(layer.input_shape)
+    kernel = fast_kernel(layer, firmware.BOARDS["m55"].target, "k", Allowance(9000, 9000))
+    expected = reference.evaluate(layer, given)
+    assert len(np.unique(expected)) == 10
+    _check([firmware.Case(kernel, (given.view(np.int8),), expected.view(np.int8))], "m55", tmp_path)
+
+
+def test_a_tall_image_needs_no_more_scratch_on_helium():
+    layer = windows.depthwise(np.random.default_rng(0))
+    weights, target = np.ones((1, 5, 5, len(layer.bias)), np.int8), firmware.BOARDS["m55"].target
+    shape = 1, 4000, 20, len(layer.bias)
+    steps = {"stride": (1, 1), "dilation": (1, 1), "padding": (2, 2, 2, 2)}
+    layer = replace(layer, input_shape=shape, output_shape=shape, weights=weights, **steps)
+    assert fast_kernel(layer, target, "k", Allowance(0, 2000)).in_place

@@ -1,0 +1,131 @@
+"""Random layers with large, dilated and transposed windows, whose outputs seldom saturate."""
+
+from __future__ import annotations
+
+import numpy as np
+
+from tests.unit.compiler.kernels.random_layers import Random
+from tinymlaas.compiler import layers
+
+_MOST_BYTES = 3000  # of a tensor: the simulated Cortex-M0 has 16 KiB
+
+
+def scaled(rng: Random, weights, channels):
+    """Return bias and requantisation with which few outputs saturate, and halves are frequent."""
+    spread = np.sqrt((weights.astype(float) ** 2).sum() / channels) + 2
+    count = int(rng.choice([1, channels, channels]))
+    shifts = -(int(np.log2(spread)) + rng.integers(0, 3, count))
+    multipliers = np.where(rng.random(count) < 0.3, 1 << 30, rng.integers(1 << 30, 1 << 31, count))
+    zero = int(rng.choice([-128, rng.integers(-60, 60)]))
+    low, high = [(-128, 127), (-128, 127), (zero, 127), (-90, 70), (-128, -3)][rng.integers(5)]
+    factors = multipliers.astype(np.int32), shifts.astype(np.int32)
+    bias = (rng.normal(size=channels) * 50 * spread).astype(np.int32)
+    return bias, layers.Requantisation(int(rng.integers(-128, 128)), zero, *factors, low, high)
+
+
+def _scaled_s16(rng: Random, weights, channels, short=False):
+    spread = np.sqrt((weights.astype(float) ** 2).sum() / channels) + 4
+    bias = (rng.normal(size=channels) * 9000 * spread).astype(np.int64)
+    right = (int(np.log2(spread)) + rng.integers(0, 3, channels)).astype(np.int32)
+    multipliers = rng.integers(1 << 30, 1 << 31, channels).astype(np.int32)
+    factors = (multipliers, -right) if short else (multipliers >> 16, 15 + right)
+    bounds = [(-32768, 32767), (0, 32767), (-9000, 7000)][rng.integers(3)]
+    return layers.ScalingS16(bias, *factors, short, *bounds)
+
+
+def _pair(rng: Random, *choices: int) -> tuple[int, int]:
+    return int(rng.choice(choices)), int(rng.choice(choices))
+
+
+def _weights(rng: Random, *shape: int):
+    return rng.integers(-127, 128, shape).astype(np.int8)
+
+
+def _sliding(rng: Random, depth: int, channels: int, windows, dilations, itemsize=1):
+    """Return shapes, window and steps: images, sequences and strips, with any padding."""
+    while True:
+        size, window = _pair(rng, 1, 2, 3, 5, 8, 13, 18, 45, 150), _pair(rng, *windows)
+        stride, dilation = _pair(rng, 1, 1, 1, 2, 2, 3), _pair(rng, *dilations)
+        if 1 in size and rng.random() < 0.8:
+            window = tuple(1 if n == 1 else taps for n, taps in zip(size, window, strict=True))
+        reach = (np.array(window) - 1) * dilation + 1
+        anywhere = rng.integers(0, np.tile(reach, 2))
+        padding = [np.zeros(4, int), np.r_[(reach - 1) // 2, reach // 2], anywhere][rng.integers(3)]
+        out = ((size + padding[:2] + padding[2:] - reach) // stride + 1).tolist()
+        shapes = (1, *size, depth), (1, *out, channels)
+        if min(out) > 0 and itemsize * max(map(np.prod, shapes)) <= _MOST_BYTES:
+            return shapes, window, (stride, dilation, tuple(padding.tolist()))
+
+
+def _depthwise(rng: Random, itemsize: int):
+    depth = int(rng.choice([1, 2, 3, 4, 4, 6, 8, 9, 12]))
+    channels = depth * int(rng.choice([1, 1, 1, 1, 2, 3]))
+    sizes, dilations = (1, 2, 3, 3, 4, 5, 7, 9, 19), (1, 1, 1, 1, 2, 5)
+    shapes, window, steps = _sliding(rng, depth, channels, sizes, dilations, itemsize)
+    return shapes, _weights(rng, 1, *window, channels), steps
+
+
+def depthwise(rng: Random):
+    shapes, weights, steps = _depthwise(rng, 1)
+    return layers.DepthwiseLayer(*shapes, weights, *scaled(rng, weights, shapes[1][3]), *steps)
+
+
+def depthwise_s16(rng: Random):
+    shapes, weights, steps = _depthwise(rng, 2)
+    scaling = _scaled_s16(rng, weights, shapes[1][3])
+    return layers.DepthwiseS16Layer(*shapes, weights, scaling, *steps)
+
+
+def _conv(rng: Random, dilations, itemsize: int):
+    depth, channels = _pair(rng, 1, 3, 4, 6, 8, 17, 24)
+    shapes, window, steps = _sliding(rng, depth, channels, (1, 2, 3, 3, 4), dilations, itemsize)
+    return shapes, _weights(rng, channels, *window, depth), steps
+
+
+def dilated(rng: Random):
+    shapes, weights, steps = _conv(rng, (1, 2, 3, 8), 1)
+    return layers.ConvLayer(*shapes, weights, *scaled(rng, weights, len(weights)), *steps)
+
+
+def conv_s16(rng: Random):
+    shapes, weights, steps = _conv(rng, (1, 1, 2), 2)
+    scaling = _scaled_s16(rng, weights, len(weights), short=rng.random() < 0.3)
+    return layers.ConvS16Layer(*shapes, weights, scaling, *steps)
+
+
+def matrix(rng: Random):
+    weights = _weights(rng, *_pair(rng, 4, 7, 16, 30, 48, 90))
+    return layers.DenseLayer(int(rng.integers(2, 30)), weights, *scaled(rng, weights, len(weights)))
+
+
+def _transposed(rng: Random, itemsize: int):
+    while True:
+        size, (depth, channels) = _pair(rng, 1, 2, 3, 5, 7, 20), _pair(rng, 1, 2, 4, 5, 8, 24)
+        window, stride = _pair(rng, 1, 2, 3, 3, 4, 5), _pair(rng, 1, 2, 2, 2, 3, 4)
+        extra = np.maximum(np.subtract(window, stride), 0)
+        same = rng.random() < 0.6
+        out = np.multiply(size, stride) + (-rng.integers(0, stride) if same else extra)
+        cut = np.maximum((np.array(size) - 1) * stride + window - out, 0) // 2
+        batch = int(rng.choice([1, 1, 2]))
+        shapes = (batch, *size, depth), (batch, *out.tolist(), channels)
+        if itemsize * max(map(np.prod, shapes)) <= _MOST_BYTES:
+            return shapes, _weights(rng, channels, *window, depth), stride, tuple(cut.tolist())
+
+
+def transposed(rng: Random):
+    shapes, weights, *steps = _transposed(rng, 1)
+    return layers.TransposeConvLayer(*shapes, weights, *scaled(rng, weights, len(weights)), *steps)
+
+
+def transposed_s16(rng: Random):
+    shapes, weights, stride, cut = _transposed(rng, 2)
+    scaling = _scaled_s16(rng, weights, len(weights))
+    return layers.TransposeConvS16Layer(*shapes, weights, scaling, stride, (1, 1), (*cut, 0, 0))
+
+
+def inputs(rng: Random, layer):
+    """Return an input over the whole range of the layer's type."""
+    dense = isinstance(layer, layers.DenseLayer)
+    shape = (layer.batch, layer.weights.shape[1]) if dense else layer.input_shape
+    kind = np.iinfo(np.int16 if isinstance(layer, layers.ConvolutionS16) else np.int8)
+    return rng.integers(kind.min, kind.max + 1, shape).astype(kind.dtype)

@@ -1,0 +1,155 @@
+"""TRANSPOSE_CONV as plain convolutions, which take whatever kernel is fastest on the core.
+
+With stride s, output row s × i + p meets only the taps p, p + s, … of the window. So the phases
+p of both axes are further channels of a convolution with a smaller window, whose outputs are then
+dealt out. Phases with one tap fewer have a convolution of their own. It all works on small tiles.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from itertools import product
+
+import numpy as np
+
+from tinymlaas.compiler.kernels.common.code import KernelCode
+from tinymlaas.compiler.kernels.common.pack import round_up
+from tinymlaas.compiler.kernels.common.snippets import words
+from tinymlaas.compiler.kernels.common.templates import body
+from tinymlaas.compiler.layers import (
+    ConvLayer,
+    ConvS16Layer,
+    TransposeConvLayer,
+    TransposeConvS16Layer,
+)
+from tinymlaas.models.arrays import Array
+
+Transposed = TransposeConvLayer | TransposeConvS16Layer
+Inner = Callable[[ConvLayer | ConvS16Layer, str, int], KernelCode | None]
+"""Gives the kernel of a convolution, with this name and at most so many bytes of scratch."""
+
+_WORTH_RAM = 3200  # bytes of scratch
+_WORTH_CODE = 4096  # weights; with fewer, the zeros of shorter phases take less flash than kernels
+_FEWEST_CHANNELS = 4  # of a fast kernel
+_TILES = tuple(product(range(1, 9), range(1, 33)))
+
+
+@dataclass(frozen=True)
+class Phases:
+    """Those of one axis from `first` on. Steps `begin` to `end` give outputs that are not cut."""
+
+    first: int
+    count: int
+    taps: int
+    begin: int
+    end: int
+
+
+@dataclass(frozen=True, eq=False)
+class Part:
+    """A convolution that computes `tile` steps of its phases from a patch of `patch` bytes."""
+
+    rows: Phases
+    columns: Phases
+    tile: tuple[int, int]
+    patch: int
+    results: int
+    code: KernelCode
+
+
+def kernel(
+    layer: Transposed, function: str, inner: Inner, free: int, most: int, *, helium: bool = False
+) -> KernelCode | None:
+    """Return the kernel with at most `most` bytes of scratch, of which `free` cost no RAM."""
+    apart = len(layer.weights) >= _FEWEST_CHANNELS
+    rows = _phases(layer, 0, apart=apart)
+    columns = _phases(layer, 1, apart=apart and layer.weights.size >= _WORTH_CODE)
+    parts = []
+    for number, phases in enumerate(product(rows, columns)):
+        rooms = dict.fromkeys((min(most, max(free, _WORTH_RAM)), most))
+        found = (_part(layer, phases, f"{function}_part{number}", inner, n) for n in rooms)
+        if (part := next(filter(None, found), None)) is None:
+            return None
+        parts.append(part)
+    codes, wide = [part.code for part in parts], isinstance(layer, TransposeConvS16Layer)
+    zero = layer.quant.input_zero_point if isinstance(layer, TransposeConvLayer) else 0
+    values = {"layer": layer, "parts": parts, "zero": zero, "itemsize": 1 + wide, "helium": helium}
+    return KernelCode(
+        function,
+        body("convolution/fast_transposed", function=function, **values),
+        tuple(each for code in codes for each in code.constants),
+        scratch_bytes=max(p.patch + p.results + p.code.scratch_bytes for p in parts),
+        includes=(*(each for code in codes for each in code.includes), *["<arm_mve.h>"] * helium),
+        snippets=(words(), *(each for code in codes for each in code.snippets)),
+        library=tuple(each for code in codes for each in code.library),
+    )
+
+
+def _phases(layer: Transposed, axis: int, *, apart: bool) -> list[Phases]:
+    """Return the phases of `axis`; if `apart`, the longer ones and then the shorter."""
+    window, stride = layer.weights.shape[1 + axis], layer.stride[axis]
+    size, cut = layer.output_shape[1 + axis], layer.padding[axis]
+    longer = window % stride if apart and window > stride else 0
+    return [
+        Phases(
+            first,
+            end - first,
+            -(-(window - first) // stride),
+            -(-(cut - end + 1) // stride),
+            (size - 1 + cut - first) // stride + 1,
+        )
+        for first, end in ((0, longer), (longer, stride))
+        if first < end
+    ]
+
+
+def _part(
+    layer: Transposed, phases: tuple[Phases, Phases], function: str, inner: Inner, room: int
+) -> Part | None:
+    """Return the part with the best tile that leaves half of `room` to its convolution."""
+    (rows, columns), itemsize = phases, 1 + isinstance(layer, TransposeConvS16Layer)
+    weights = _weights(layer, rows, columns)
+    steps = rows.end - rows.begin, columns.end - columns.begin
+
+    def shapes(tile: tuple[int, int]) -> tuple[tuple[int, int, int, int], ...]:
+        patch = 1, tile[0] + rows.taps - 1, tile[1] + columns.taps - 1, weights.shape[3]
+        return patch, (1, *tile, len(weights))
+
+    def sizes(tile: tuple[int, int]) -> list[int]:
+        return [round_up(itemsize * h * w * c, 16) for _, h, w, c in shapes(tile)]
+
+    def cost(tile: tuple[int, int]) -> float:
+        count = -(-steps[0] // tile[0]) * -(-steps[1] // tile[1])
+        return count * ((round_up(tile[0] * tile[1], 4) + 0.5) * weights.size + sizes(tile)[0])
+
+    fitting = (t for t in _TILES if t[0] * t[1] >= 4 and sum(sizes(t)) <= room // 2)
+    tile = min(fitting, key=cost, default=(2, 2))
+    (source, target), (patch, results) = shapes(tile), sizes(tile)
+
+    def each(values: Array) -> Array:
+        return np.tile(np.broadcast_to(values, len(layer.weights)), rows.count * columns.count)
+
+    conv: ConvLayer | ConvS16Layer
+    if isinstance(layer, TransposeConvLayer):
+        q = layer.quant
+        quant = replace(q, multipliers=each(q.multipliers), shifts=each(q.shifts))
+        conv = ConvLayer(source, target, weights, each(layer.bias), quant)
+    else:
+        s = layer.scaling
+        s = replace(s, bias=each(s.bias), multipliers=each(s.multipliers), shifts=each(s.shifts))
+        conv = ConvS16Layer(source, target, weights, s)
+    left = room - patch - results
+    code = inner(conv, function, left) if left >= 0 else None
+    return code and Part(rows, columns, tile, patch, results, code)
+
+
+def _weights(layer: Transposed, rows: Phases, columns: Phases) -> Array:
+    """Return OHWI with the channels of each phase in turn. The last tap meets the first input."""
+    down, across = layer.stride
+    whole = np.pad(layer.weights, ((0, 0), (0, down), (0, across), (0, 0)))
+    phases = (range(each.first, each.first + each.count) for each in (rows, columns))
+    parts = [
+        whole[:, y::down, x::across][:, : rows.taps, : columns.taps] for y, x in product(*phases)
+    ]
+    return np.ascontiguousarray(np.concatenate(parts)[:, ::-1, ::-1])

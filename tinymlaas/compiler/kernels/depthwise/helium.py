@@ -1,0 +1,163 @@
+"""Depthwise convolutions of any window for Helium: dot products over the planes of four channels.
+
+The taps that lie within one vector's length of a plane are a run. A channel's runs of weights stay
+in registers, so an output costs one load and one `vmladav` for each. The planes hold a band of
+rows, of which the next band keeps those that it needs too.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from functools import cached_property
+
+import numpy as np
+
+from tinymlaas.compiler.kernels.common.code import Constant, KernelCode, body_of
+from tinymlaas.compiler.kernels.common.int16 import ENDS, vector_numbers
+from tinymlaas.compiler.kernels.common.layouts import as_words, blocks
+from tinymlaas.compiler.kernels.common.pack import round_up
+from tinymlaas.compiler.kernels.common.rescale import requant
+from tinymlaas.compiler.kernels.common.rescale.fold import Folded
+from tinymlaas.compiler.kernels.common.snippets import words
+from tinymlaas.compiler.kernels.common.templates import shared
+from tinymlaas.compiler.kernels.depthwise.plane import Plane
+from tinymlaas.compiler.kernels.depthwise.sweep import Sweep
+
+_VECTOR = 16  # bytes
+_HELD = 7  # runs; the eighth register takes the inputs
+_MOST_RUNS = 35
+_REACH = 127  # elements, of an instruction's offset
+_GATHERED = 1 << 13  # bytes between pixels: the offsets of eight have 16 bits
+_WORTH_RAM = 1600  # bytes of scratch
+_MOST_SUMS = 256  # of a channel; longer bands gain nothing
+
+
+@dataclass(frozen=True)
+class Run:
+    """`length` weights from number `first` on meet the plane from `offset` after the corner on."""
+
+    offset: int
+    length: int
+    first: int
+
+
+@dataclass(frozen=True, eq=False)
+class Band:
+    """`rows` rows of outputs, whose inputs are in the planes at the same time."""
+
+    sweep: Sweep
+    rows: int
+
+    @property
+    def plane(self) -> Plane:
+        """A whole channel with its padding."""
+        return Plane(self.sweep.g)
+
+    @property
+    def whole(self) -> bool:
+        """True if there is no other band."""
+        return self.rows == self.sweep.g.out_height
+
+    @property
+    def column(self) -> bool:
+        """True for a sequence: vectors then run down the plane."""
+        return self.plane.width == 1
+
+    @property
+    def kept(self) -> int:
+        """The rows of inputs that two bands have in common; negative if they leave some out."""
+        g = self.sweep.g
+        return (g.window_height - 1) * g.dilation_y + 1 - g.step_y
+
+    @property
+    def size(self) -> int:
+        """The bytes of a plane, with room for a vector that begins at its end."""
+        elements = (self.rows * self.sweep.g.step_y + self.kept) * self.plane.width
+        return round_up(elements * self.sweep.itemsize + _VECTOR, 4)
+
+    @property
+    def scratch(self) -> int:
+        """The bytes of the sums and the planes."""
+        return _VECTOR * self.rows * self.sweep.g.out_width + round_up(4 * self.size, _VECTOR)
+
+    @cached_property
+    def runs(self) -> list[Run]:
+        """The runs of a window."""
+        runs, lanes = list[Run](), _VECTOR // self.sweep.itemsize
+        for tap in self.plane.taps:
+            last = runs[-1] if runs else Run(-lanes, 0, 0)
+            if tap - last.offset < lanes:
+                runs[-1] = Run(last.offset, tap - last.offset + 1, last.first)
+            else:
+                runs.append(Run(tap, 1, last.first + last.length))
+        return runs
+
+    @property
+    def passes(self) -> list[list[tuple[Run, int]]]:
+        """The runs that are in registers together, each with the offset of its pointer."""
+        passes = [self.runs[at : at + _HELD] for at in range(0, len(self.runs), _HELD)]
+        based = []
+        for runs in passes:
+            bases = [runs[0].offset]
+            for run in runs[1:]:
+                bases.append(bases[-1] if run.offset - bases[-1] <= _REACH else run.offset)
+            based.append(list(zip(runs, bases, strict=True)))
+        return based
+
+    @property
+    def suits(self) -> bool:
+        """True if instructions reach, and an output that lies on the input destroys nothing."""
+        g, sweep = self.sweep.g, self.sweep
+        step, gap = (g.step_y, sweep.reads[0]) if self.column else (g.step_x, sweep.reads[1])
+        near = step <= _REACH and gap * sweep.itemsize < _GATHERED
+        behind = g.out_width <= g.width and g.top < self.kept + g.step_y
+        in_order = self.whole or not g.shrinking or (behind and (self.column or not sweep.turned))
+        return near and in_order and len(self.runs) <= _MOST_RUNS
+
+    @property
+    def cycles(self) -> int:
+        """Roughly those of a channel."""
+        g, runs = self.sweep.g, len(self.runs)
+        rows = 0 if self.column else 8 * g.out_height + g.height * (round_up(g.width, 4) + 4)
+        return g.pixels * 2 * runs + rows + -(-g.out_height // self.rows) * (4 * runs + 20)
+
+
+def _band(sweep: Sweep, room: int) -> Band:
+    """Return the tallest of equal bands that fit `room`, or else a single row."""
+    height = sweep.g.out_height
+    heights = range(min(height, _MOST_SUMS // sweep.g.out_width), 1, -1)
+    rows = next((n for n in heights if Band(sweep, n).scratch <= room), 1)
+    return Band(sweep, -(-height // -(-height // rows)))
+
+
+def kernel(sweep: Sweep, function: str, free: int, most: int) -> KernelCode | None:
+    """Return the kernel with at most `most` bytes of scratch, of which `free` cost no RAM."""
+    room = min(most, max(free, _WORTH_RAM))
+    bands = [b for b in (_band(sweep, room), _band(sweep.turn(), room)) if b.scratch <= most]
+    band = min((b for b in bands if b.suits), key=lambda b: b.cycles, default=None)
+    if band is None:
+        return None
+    n, g, span = sweep.numbers, sweep.g, band.runs[-1].first + band.runs[-1].length
+    starts = np.searchsorted([run.offset for run in band.runs], band.plane.taps, "right") - 1
+    places = np.array([run.first - run.offset for run in band.runs])[starts] + band.plane.taps
+    weights = np.zeros((round_up(g.out_channels, 4), span), np.int8)
+    weights[: g.out_channels, places] = band.sweep.weights.reshape(g.out_channels, -1)
+    if isinstance(n, Folded):
+        numbers, ends = np.column_stack([n.bias, n.multipliers, -n.right]), "in, out"
+    else:
+        numbers, ends = vector_numbers(n), ENDS
+    params = as_words(np.pad(numbers, ((0, -g.out_channels % 4), (0, 0)), mode="edge"))
+    stream = np.hstack(
+        [blocks(4, params[:, :, None]), as_words(weights.reshape(-1, 4 * span), "i1")]
+    )
+    name = f"tk_depthwise_{band.sweep.name}_by_{band.rows}"
+    routine = shared("depthwise/fast_helium", name, band=band, span=span)
+    return KernelCode(
+        function,
+        body_of([f"{name}({ends}, scratch, (const int32_t *){function}_weights);"]),
+        (Constant(f"{function}_weights", stream),),
+        scratch_bytes=band.scratch,
+        includes=requant.HELIUM,
+        snippets=(words(), routine),
+        in_place=g.shrinking,
+    )

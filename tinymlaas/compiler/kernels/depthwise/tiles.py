@@ -1,0 +1,187 @@
+"""Depthwise convolutions of any window for cores without vectors: several outputs at a time.
+
+Neighbouring outputs of a row share each load of a weight and of an input. For the dual MAC the
+plane is of int16, and a channel's weights are first spread into the pairs that meet its words.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from functools import cached_property
+from itertools import islice
+from typing import Literal, NamedTuple
+
+import numpy as np
+
+from tinymlaas.compiler.kernels.common.code import Constant, KernelCode, body_of
+from tinymlaas.compiler.kernels.common.int16 import ENDS, narrow_params
+from tinymlaas.compiler.kernels.common.isa import Family, Isa
+from tinymlaas.compiler.kernels.common.pack import copy_unroll, round_up
+from tinymlaas.compiler.kernels.common.rescale import requant
+from tinymlaas.compiler.kernels.common.rescale.fold import Folded
+from tinymlaas.compiler.kernels.common.snippets import dual_mac
+from tinymlaas.compiler.kernels.common.templates import shared
+from tinymlaas.compiler.kernels.depthwise.plane import Plane
+from tinymlaas.compiler.kernels.depthwise.sweep import Sweep
+
+_POINTERS = 3  # registers: inputs, weights, and the end of the loop
+_DSP_REGISTERS = 12  # that a compiler can give to inline assembly
+_MOST_UNROLLED = 140  # instructions; a tile has to stay in a cache of 1 KiB, as STM32's is
+_LONGEST_ROW = 600  # instructions
+_FEWEST_TAPS = 12  # with no more, ARMv6-M spends its time on scaling, and a tile gains nothing
+_FARTHEST = 1024  # operands: an instruction's offset has 12 bits
+
+Operand = tuple[Literal["x", "w"], int]
+Product = tuple[int, Operand, Operand]
+
+
+class Load(NamedTuple):
+    """Reads operand number `index` of the inputs ("x") or the weights ("w")."""
+
+    register: int
+    source: str
+    index_: int
+
+
+class Multiply(NamedTuple):
+    """Adds the product of two registers to the sum of an output."""
+
+    output: int
+    x: int
+    w: int
+
+
+@dataclass(frozen=True, eq=False)
+class Tile:
+    """`outputs` neighbours in a row. With `pairs`, operands are two int16; `spare` are in use."""
+
+    sweep: Sweep
+    outputs: int
+    pairs: bool
+    spare: int
+
+    @property
+    def plane(self) -> Plane:
+        """The padded channel."""
+        return Plane(self.sweep.g, align=1 + self.pairs)
+
+    @property
+    def pitch(self) -> int:
+        """Operands from one row of the window to the next."""
+        return self.sweep.g.dilation_y * self.plane.width // (1 + self.pairs)
+
+    @cached_property
+    def _meetings(self) -> list[tuple[int, int, tuple[int | None, ...]]]:
+        """For a row of the window: output, input operand, and the taps that meet its parts."""
+        g, parts = self.sweep.g, 1 + self.pairs
+        found = []
+        for output in range(self.outputs):
+            taps = {output * g.step_x + tap * g.dilation_x: tap for tap in range(g.window_width)}
+            for turn, at in enumerate(dict.fromkeys(place // parts for place in taps)):
+                met = tuple(taps.get(at * parts + part) for part in range(parts))
+                found.append((turn, output, at, met))
+        return [each[1:] for each in sorted(found, key=lambda each: each[:2])]
+
+    @cached_property
+    def words(self) -> list[tuple[int | None, ...]]:
+        """The taps in each operand of a row's weights; None is a zero."""
+        return list(dict.fromkeys(met for _, _, met in self._meetings))
+
+    @cached_property
+    def rows(self) -> int:
+        """The rows of the window in one turn of the loop: all, or one."""
+        height, few = self.sweep.g.window_height, self.spare < 3
+        short = height * len(self._steps(1)) <= _MOST_UNROLLED and height * self.pitch < _FARTHEST
+        return height if short and not few else 1
+
+    @cached_property
+    def steps(self) -> list[Load | Multiply]:
+        """One turn of the loop."""
+        return self._steps(self.rows)
+
+    def _steps(self, rows: int) -> list[Load | Multiply]:
+        number, count = {met: n for n, met in enumerate(self.words)}, len(self.words)
+        products: list[Product] = [
+            (output, ("x", row * self.pitch + at), ("w", row * count + number[met]))
+            for row in range(rows)
+            for output, at, met in self._meetings
+        ]
+        return list(_scheduled(products, self.spare))
+
+    @property
+    def cycles(self) -> int:
+        """Roughly those of a channel."""
+        g, turns = self.sweep.g, self.sweep.g.window_height // self.rows
+        each = sum(3 if isinstance(s, Load) else 2 if self.pairs else 4 for s in self.steps) // 2
+        tile = turns * (each + 6 * (turns > 1)) + 12
+        spread = self.pairs * 3 * g.window_height * len(self.words)
+        return g.out_height * (-(-g.out_width // self.outputs) * tile + 6) + 6 * g.height + spread
+
+
+def _scheduled(products: Sequence[Product], registers: int) -> Iterator[Load | Multiply]:
+    """Yield loads in batches, which Arm's cores pipeline, of the operands that are needed next."""
+    held: dict[Operand, int] = {}
+    for at, (output, x, w) in enumerate(products):
+        if x not in held or w not in held:
+            coming = dict.fromkeys(each for product in products[at:] for each in product[1:])
+            wanted = list(islice(coming, registers))
+            held = {each: held[each] for each in wanted if each in held}
+            free = (n for n in range(registers) if n not in held.values())
+            for each in (each for each in wanted if each not in held):
+                held[each] = next(free)
+                yield Load(held[each], *each)
+        yield Multiply(output, held[x], held[w])
+
+
+def _tiles(sweep: Sweep, isa: Isa) -> Iterator[Tile]:
+    g, pairs = sweep.g, isa.family is Family.DSP
+    registers = _DSP_REGISTERS if pairs else isa.registers
+    if 2 * g.window_width > _LONGEST_ROW or (g.window_width * g.dilation_x) > _FARTHEST // 2:
+        return
+    for outputs in range(1, min(g.out_width, 8 if registers > _DSP_REGISTERS else 4) + 1):
+        aligned = not pairs or outputs == g.out_width or outputs * g.step_x % 2 == 0
+        tile = Tile(sweep, outputs, pairs, max(2, registers - _POINTERS - outputs))
+        near = max(outputs * g.step_x, tile.pitch) < _FARTHEST // 2
+        if aligned and near and len(tile.steps) <= _LONGEST_ROW:
+            yield tile
+
+
+def kernel(sweep: Sweep, isa: Isa, function: str, most: int) -> KernelCode | None:
+    """Return the kernel; None if it does not suit, or needs more than `most` bytes of scratch."""
+    tiles = [*_tiles(sweep, isa), *_tiles(sweep.turn(), isa)]
+    small = sweep.itemsize == 1 and sweep.weights[0].size <= _FEWEST_TAPS
+    if not tiles or (small and not isa.long_multiply):
+        return None
+    tile = min(tiles, key=lambda each: each.cycles)
+    g, plane, numbers = tile.sweep.g, tile.plane, sweep.numbers
+    # The last tile of a row computes outputs that are not there, and reads on into the next.
+    size = plane.width * plane.height + (-g.out_width % tile.outputs) * g.step_x + tile.pairs
+    size = round_up(size * (2 if tile.pairs else sweep.itemsize), 4)
+    scratch = size + 4 * g.window_height * len(tile.words) * tile.pairs
+    if scratch > most:
+        return None
+    flipped = sweep.itemsize == 1 and not isa.signed_loads
+    if isinstance(numbers, Folded):
+        params, ends = (numbers.unsigned() if flipped else numbers).params(), "in, out"
+    else:
+        params, ends = narrow_params(numbers), ENDS
+    routine = shared(
+        "depthwise/fast_tiles",
+        f"tk_depthwise_{tile.sweep.name}",
+        tile=tile,
+        size=size,
+        flipped=flipped,
+        unroll=copy_unroll(g.width),
+    )
+    weights = np.ascontiguousarray(tile.sweep.weights)
+    call = f"{routine.name}({ends}, scratch, {function}_weights, {function}_params);"
+    return KernelCode(
+        function,
+        body_of([call]),
+        (Constant(f"{function}_weights", weights), Constant(f"{function}_params", params)),
+        scratch_bytes=scratch,
+        snippets=(*(dual_mac() if tile.pairs else ()), *requant.snippets(True, isa), routine),
+        in_place=g.shrinking,
+        library=("nn_narrow_s16.h",) * (sweep.itemsize == 2),
+    )

@@ -1,0 +1,20 @@
+"""AVERAGE_POOL_2D and MAX_POOL_2D for Helium, with a channel in each lane."""
+
+from __future__ import annotations
+
+from tinymlaas.compiler.kernels.common.code import KernelCode
+from tinymlaas.compiler.kernels.common.rescale import requant
+from tinymlaas.compiler.kernels.common.snippets import words
+from tinymlaas.compiler.kernels.common.templates import body
+from tinymlaas.compiler.kernels.pooling.specialised import has_empty_windows
+from tinymlaas.compiler.layers import PoolLayer
+
+_LANES = 4
+
+
+def pool(layer: PoolLayer, function: str) -> KernelCode | None:
+    """Return the kernel; None for fewer channels than lanes, or windows without a pixel."""
+    if layer.input_shape[3] < _LANES or has_empty_windows(layer):
+        return None
+    source = body("pooling/fast_helium_pool_s8", layer=layer)
+    return KernelCode(function, source, includes=requant.HELIUM, snippets=(words(),))
