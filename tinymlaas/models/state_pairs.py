@@ -107,7 +107,7 @@ def _matched(
 ) -> dict[int, int]:
     """Return the further pairs of a shape and a `key` that no other input and output have."""
     groups: dict[Hashable, tuple[list[int], list[int]]] = {}
-    sides = ((summary.inputs, known.keys()), (summary.outputs, known.values()))
+    sides = ((summary.inputs, set(known)), (summary.outputs, set(known.values())))
     for side, (specs, taken) in enumerate(sides):
         for at, spec in enumerate(specs):
             if at not in taken and (stem := key(spec.name)):

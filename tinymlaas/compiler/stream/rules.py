@@ -209,7 +209,9 @@ def _move(layer: layers.MoveLayer, lines: Lines, result: Value) -> Sliding:
             (source,), target, (needs[region.source],) = part.operands, part.target, part.needs
             places = (source.strides, target.strides, source.offset, target.offset)
             regions.append(Region(region.source, part.counts, *places))
-        return replace(layer, size=line.rows * fresh, regions=tuple(regions)), needs
+        size = line.rows * fresh
+        fill = layer.fill if sum(prod(each.counts) for each in regions) < size else None
+        return replace(layer, size=size, regions=tuple(regions), fill=fill), needs
 
     return Sliding(line, lcm(*(each.unit for each in copies)), cut)
 

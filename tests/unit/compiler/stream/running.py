@@ -1,0 +1,72 @@
+"""Compiles streams for this machine, and computes what they must give with the whole model."""
+
+from __future__ import annotations
+
+import ctypes
+from collections.abc import Sequence
+from pathlib import Path
+
+import numpy as np
+
+from tests.support import libraries
+from tinymlaas.contract.compiler import CompileTask
+from tinymlaas.contract.device import CapabilityClass, Core
+from tinymlaas.contract.stream import StreamRequest
+from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.models.summary import inspect
+from tinymlaas.workers.build.stream_inspection import as_stream
+from tinymlaas.workers.compilers.native import plugin as native
+
+M4 = CapabilityClass(core=Core.CORTEX_M4, dsp=True)
+_GUARD = 64
+
+
+class Module:
+    """The plain C of a Cortex-M4's module, in an arena that begins as garbage."""
+
+    def __init__(self, file: bytes, folder: Path, options=None, **asked) -> None:
+        found = inspect(file, "model")
+        found = as_stream(found, StreamRequest(**asked)) if asked else found
+        self.summary, self.notes = found.summary, "\n".join(found.notes)
+        about = {"format": found.format, "summary": found.summary, "options": options or {}}
+        task = CompileTask(name="net", model="model", target=M4, kernels="portable", **about)
+        folder.mkdir(parents=True, exist_ok=True)
+        self.compiled = compiled = native.compile(task, found.model, folder)
+        flags = ["-std=c11", "-Wall", "-Wextra", "-Werror", *compiled.cflags, "-O0"]
+        self._library = libraries.load(folder / "model.c", flags)
+        self._memory = np.full(compiled.arena.size + 2 * _GUARD, 0x5A, np.uint8)
+        self._start = _GUARD - self._memory.ctypes.data % 16
+        self._arena = self._memory[self._start :][: compiled.arena.size]
+        self.reset()
+
+    def _call(self, function: str) -> None:
+        assert getattr(self._library, function)(ctypes.c_void_p(self._arena.ctypes.data)) == 0
+        around = (self._memory[: self._start], self._memory[self._start + len(self._arena) :])
+        assert all((each == 0x5A).all() for each in around), "it wrote outside its arena"
+
+    def reset(self) -> None:
+        if self.compiled.init:
+            self._call(self.compiled.init)
+
+    def run(self, inputs: Sequence[np.ndarray]) -> list[np.ndarray]:
+        for tensor, value in zip(self.compiled.inputs, inputs, strict=True):
+            assert (value.shape, value.dtype) == (tensor.spec.shape, tensor.spec.dtype.value)
+            self._arena[tensor.offset :][: value.nbytes] = np.frombuffer(value.tobytes(), np.uint8)
+        self._call(self.compiled.entry)
+        return [
+            np.ndarray(out.spec.shape, out.spec.dtype.value, self._arena, out.offset).copy()
+            for out in self.compiled.outputs
+        ]
+
+
+def recording(spec: TensorSpec, axis: int, steps: int, rng: np.random.Generator) -> np.ndarray:
+    """Return a window of real zeros, and `steps` random ones after it."""
+    shape = (*spec.shape[:axis], steps, *spec.shape[axis + 1 :])
+    scale, zero = spec.quantization.model_dump().values() if spec.quantization else (1, 0)
+    signal = rng.normal(size=shape) / scale + zero
+    signal = signal.round().clip(-128, 127) if spec.quantization else signal
+    return np.concatenate([np.full(spec.shape, zero), signal], axis).astype(spec.dtype.value)
+
+
+def ending(signal: np.ndarray, axis: int, end: int, steps: int) -> np.ndarray:
+    return signal.take(range(end - steps, end), axis)

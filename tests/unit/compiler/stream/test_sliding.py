@@ -1,0 +1,152 @@
+"""A stream gives what its whole model gives on each window."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import numpy as np
+import pytest
+
+from tests.fuzz.graphs import onnx_moves, tflite_moves
+from tests.unit.compiler.onnx_networks import Net
+from tests.unit.compiler.operators.running import Oracle
+from tests.unit.compiler.stream.networks import Causal, onnx_network, tflite_network
+from tests.unit.compiler.stream.running import Module, ending, recording
+from tinymlaas.contract.errors import Rejection, UsageError
+from tinymlaas.contract.stream import StreamRequest
+from tinymlaas.models.onnx.ort import ort
+from tinymlaas.models.summary import inspect
+from tinymlaas.workers.build.stream_inspection import as_stream
+
+HOPS = 1000
+
+
+def _whole_model(file: bytes):
+    """Return TensorFlow Lite Micro or onnxruntime as a function of one window."""
+    if file[4:8] == b"TFL3":
+        oracle = Oracle(file)
+        return lambda window: oracle.run([window], 1)[0]
+    options = ort.SessionOptions()
+    options.intra_op_num_threads = 1
+    session = ort.InferenceSession(file, options)
+    return lambda window: session.run(None, {"x": window})[0]
+
+
+def _check(network: Causal, folder: Path, hops: int, *, exact: bool, options=None) -> Module:
+    axis, hop, rng = network.axis, network.hop, np.random.default_rng(0)
+    module, whole = Module(network.file, folder, options, hop=hop), _whole_model(network.file)
+    (spec,) = module.summary.unstreamed().inputs
+    length = spec.shape[axis]
+    for count in (hops, 2 * length // hop):  # the second recording follows a reset
+        signal = recording(spec, axis, count * hop, rng)
+        ends = range(length + hop, signal.shape[axis] + 1, hop)
+        got = np.array([module.run([ending(signal, axis, end, hop)])[0] for end in ends])
+        wanted = np.array([whole(ending(signal, axis, end, length)) for end in ends])
+        assert len(got) == count
+        assert len(np.unique(wanted, axis=0)) > 1
+        np.testing.assert_allclose(got, wanted, 0, 0 if exact else 2e-5 * np.abs(wanted).max())
+        module.reset()
+    return module
+
+
+def _seeds(quick: int, every: int) -> list:
+    return [pytest.param(n, marks=[pytest.mark.slow] * (n >= quick)) for n in range(every)]
+
+
+@pytest.mark.parametrize("seed", _seeds(3, 16))
+@pytest.mark.parametrize("kind", ["int8", "float32", "onnx"])
+def test_a_causal_network_equals_its_model_on_every_window(
+    kind: str, seed: int, tmp_path: Path
+) -> None:
+    quantised = kind == "int8"
+    network = onnx_network(seed) if kind == "onnx" else tflite_network(seed, quantised=quantised)
+    options = {"objective": ("latency", "ram", "flash")[seed % 3]}
+    module = _check(network, tmp_path, HOPS, exact=quantised, options=options)
+    assert "pads in time" not in module.notes
+    assert "does not divide" not in module.notes
+    assert sum(layer.macs for layer in module.compiled.layers) < 0.7 * module.summary.macs
+
+
+@pytest.mark.parametrize("seed", _seeds(6, 60))
+def test_any_graph_equals_its_own_module_along_any_axis(seed: int, tmp_path: Path) -> None:
+    """Most of these stream in part only, and their layers see time in every way."""
+    rng = np.random.default_rng(seed)
+    while True:
+        graph = (tflite_moves, onnx_moves)[seed % 2].grown(rng, quantised=True, mixed=False)
+        try:
+            file = graph.file()
+            whole = Module(file, tmp_path / f"whole{rng.integers(1 << 30)}")
+        except Rejection:
+            continue
+        specs = whole.summary.inputs
+        if len(specs) == 1 and specs[0].size > 2 and specs[0].dtype in ("int8", "float32"):
+            break
+    (spec,) = specs
+    for axis in (at for at, size in enumerate(spec.shape) if size > 1):
+        length = spec.shape[axis]
+        hop = min(int(rng.choice([1, 1, 2, 3])), length)
+        module = Module(file, tmp_path / str(axis), hop=hop, axis=axis)
+        signal = recording(spec, axis, 3 * length * hop, rng)
+        for end in range(length + hop, signal.shape[axis] + 1, hop):
+            got = module.run([ending(signal, axis, end, hop)])
+            for ours, theirs in zip(
+                got, whole.run([ending(signal, axis, end, length)]), strict=True
+            ):
+                np.testing.assert_allclose(ours, theirs, 1e-5, 1e-6, err_msg=f"{axis}\n{graph}")
+
+
+def _two_convolutions(**second) -> bytes:
+    n = Net(1, 3, 40)
+    x = n.conv(n("Relu", n.conv("x", 4, 3, 5)), 4, 4, 3, **second)
+    return n.model(n("GlobalAveragePool", x))
+
+
+@pytest.mark.parametrize(
+    ("second", "hop", "said"),
+    [
+        ({"pads": [1, 1]}, 2, "it pads in time"),
+        ({"pads": [2, 0]}, 2, "it pads in time"),  # causal, but the mean reads the window's start
+        ({"strides": [2]}, 3, "its stride does not divide the hop (it divides 6)"),
+    ],
+)
+def test_layers_before_an_obstacle_stream_and_it_is_named(
+    second: dict, hop: int, said: str, tmp_path: Path
+) -> None:
+    module = _check(Causal(_two_convolutions(**second), 2, hop), tmp_path, 50, exact=False)
+    assert f"streaming ends at Conv 2: {said}" in module.notes
+    first, _ = (layer.macs for layer in module.compiled.layers if layer.macs)
+    assert first == hop * 4 * 3 * 5
+
+
+def test_a_hop_as_long_as_the_window_still_has_a_reset(tmp_path: Path) -> None:
+    module = _check(Causal(_two_convolutions(), 2, 40), tmp_path, 3, exact=False)
+    assert module.compiled.stateful
+
+
+def test_two_sensors_slide_together_and_a_setting_does_not(tmp_path: Path) -> None:
+    n = Net(1, 3, 20)
+    n.inputs |= {"gyro": (1, 2, 20), "gain": (1, 1)}
+    x = n("GlobalAveragePool", n.conv(n("Concat", "x", "gyro", axis=1), 4, 5, 3))
+    file = n.model(n("Mul", n("Flatten", x), "gain"))
+    module, session = Module(file, tmp_path, hop=4), ort.InferenceSession(file)
+    assert [spec.shape for spec in module.summary.inputs] == [(1, 3, 4), (1, 2, 4), (1, 1)]
+    rng, specs = np.random.default_rng(0), module.summary.unstreamed().inputs
+    signals = {spec.name: recording(spec, 2, 80, rng) for spec in specs[:2]}
+    for end in range(24, 101, 4):
+        gain = rng.normal(size=(1, 1)).astype("f4")
+        windows = {name: ending(signal, 2, end, 20) for name, signal in signals.items()}
+        (got,) = module.run([*(each[..., -4:] for each in windows.values()), gain])
+        np.testing.assert_allclose(got, session.run(None, windows | {"gain": gain})[0], 1e-4, 1e-6)
+
+
+def test_of_two_axes_that_may_be_time_the_user_is_told_and_may_choose() -> None:
+    n = Net(1, 1, 12, 30)
+    found = inspect(n.model(n.conv("x", 2, 1, 3, 3)), "model")
+    guessed = as_stream(found, StreamRequest(hop=2))
+    assert guessed.summary.inputs[0].shape == (1, 1, 12, 2)
+    assert "--time-axis names another" in guessed.notes[0]
+    assert as_stream(found, StreamRequest(hop=2, axis=2)).summary.inputs[0].shape == (1, 1, 2, 30)
+    with pytest.raises(UsageError, match="the window has only 30 steps of time"):
+        as_stream(found, StreamRequest(hop=31))
+    with pytest.raises(UsageError, match="has no axis 4"):
+        as_stream(found, StreamRequest(hop=1, axis=4))

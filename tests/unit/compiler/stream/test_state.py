@@ -1,0 +1,121 @@
+"""State is paired, kept in the module, and forgotten by a reset."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import numpy as np
+import pytest
+
+from tests.fuzz.graphs.tflite_graph import TfliteGrower
+from tests.unit.compiler.onnx_networks import Net
+from tests.unit.compiler.operators.running import Oracle
+from tests.unit.compiler.stream.running import Module
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.model import ModelFormat, ModelSummary
+from tinymlaas.contract.tensors import DType, TensorSpec
+from tinymlaas.models import state_pairs
+from tinymlaas.models.onnx.ort import ort
+
+
+def two_lstms() -> bytes:
+    """One step of two layers, whose four states have the same shape."""
+    n = Net(1, 1, 4)
+    n.inputs |= dict.fromkeys(("h1", "cell1", "h2", "cell2"), (1, 1, 8))
+    x, states = "x", []
+    for layer, depth in (("1", 4), ("2", 8)):
+        weights = (3 * n.weights(1, 32, depth), 3 * n.weights(1, 32, 8))
+        _, x, cell = n(
+            "LSTM", x, *weights, "", "", f"h{layer}", f"cell{layer}", results=3, hidden_size=8
+        )
+        states += [x, cell]
+    return n.model(n("MatMul", x, n.weights(8, 2)), *states)
+
+
+def test_states_of_onnx_are_paired_in_order_and_fed_back(tmp_path: Path) -> None:
+    file = two_lstms()
+    module, session = Module(file, tmp_path, state={}), ort.InferenceSession(file)
+    assert "recognised as state and kept in the module: h1=LSTM0_1, cell1=LSTM0_2" in module.notes
+    assert (len(module.compiled.inputs), len(module.compiled.outputs)) == (1, 1)
+    for steps in np.random.default_rng(0).normal(size=(2, 1000, 1, 1, 4)).astype("f4"):
+        state = [np.zeros((1, 1, 8), "f4")] * 4
+        for x in steps:
+            feeds = dict(zip(("x", "h1", "cell1", "h2", "cell2"), (x, *state), strict=True))
+            wanted, *state = session.run(None, feeds)
+            np.testing.assert_allclose(module.run([x])[0], wanted, 0, 1e-5)
+        module.reset()
+
+
+def test_an_int8_state_is_brought_to_the_scale_of_its_input(tmp_path: Path) -> None:
+    n = TfliteGrower(np.random.default_rng(3), quantised=True)
+    n.float_ends = False
+    x, h = n.input([1, 6]), n.input([1, 8])
+    both = n("CONCATENATION", x, h, table="Concatenation", axis=1)
+    new = n("TANH", n("FULLY_CONNECTED", both, n.weights(8, 14), "", table="FullyConnected"))
+    n.graph.outputs = [new, n("FULLY_CONNECTED", new, n.weights(3, 8), "", table="FullyConnected")]
+    file = n.graph.file()
+    module, oracle = Module(file, tmp_path, state={"1": "0"}), Oracle(file)
+    (scale, zero), (own, _) = n.graph.steps[h], n.graph.steps[new]
+    assert scale != own
+    for steps in np.random.default_rng(0).integers(-128, 128, (2, 200, 1, 6), np.int8):
+        state = np.full((1, 8), zero, np.int8)
+        for step in steps:
+            state, wanted = oracle.run([step, state], 2)
+            state = (np.rint(state * float(own) / float(scale)) + zero).astype(np.int8)
+            np.testing.assert_array_equal(module.run([step])[0], wanted)
+        module.reset()
+
+
+def _summary(inputs: str, outputs: str, format: ModelFormat = ModelFormat.TFLITE) -> ModelSummary:
+    def specs(text: str) -> tuple[TensorSpec, ...]:
+        pairs = (each.split("/") for each in text.split())
+        return tuple(TensorSpec(name=n, shape=(int(s),), dtype=DType.FLOAT32) for n, s in pairs)
+
+    return ModelSummary.model_construct(format=format, inputs=specs(inputs), outputs=specs(outputs))
+
+
+@pytest.mark.parametrize(
+    ("inputs", "outputs", "pairs"),
+    [
+        ("input/4 h0/8 c0/8", "output/8 cn/8 hn/8", ((1, 2), (2, 1))),  # PyTorch's names
+        ("input/4 state/8 sr/1", "output/1 stateN/8", ((1, 1),)),  # Silero VAD's
+        (
+            "mix/4 conv_cache/8 tra_cache/8",
+            "enh/4 tra_cache_out/8 conv_cache_out/8",
+            ((1, 2), (2, 1)),
+        ),
+        ("x/4 h1/8 h2/8", "y/2 h2n/8 h1n/8", ((1, 2), (2, 1))),
+        ("x/4 h0/8", "y/8 h1/8", ((1, 1),)),
+        ("input_1/4 input_2/4", "output_1/4 output_2/4", ()),
+        ("left/4 right/4", "left_out/4 right_out/4", ()),
+        ("image/4 mask/8", "scores/2 boxes/8", ()),
+    ],
+)
+def test_names_show_state(inputs: str, outputs: str, pairs: tuple) -> None:
+    summary = _summary(inputs, outputs)
+    assert state_pairs.by_names(summary) == pairs
+    assert bool(state_pairs.hint(summary)) == bool(pairs)
+
+
+def test_shapes_show_state_unless_that_is_a_guess() -> None:
+    assert state_pairs.recognised(_summary("a/8 b/4 c/6", "p/6 q/2 r/8")) == ((0, 2), (2, 0))
+    denoiser = _summary("a/4 b/8", "p/4 q/8", ModelFormat.ONNX)
+    assert state_pairs.recognised(denoiser) == ((1, 1),)
+    with pytest.raises(UsageError, match="several ways; name each as --state INPUT=OUTPUT"):
+        state_pairs.recognised(_summary("a/4 b/8 c/8", "p/8 q/2 r/8"))
+    with pytest.raises(UsageError, match="no output looks like"):
+        state_pairs.recognised(_summary("a/4 b/8", "p/2"))
+
+
+@pytest.mark.parametrize(
+    ("names", "said"),
+    [
+        ({"h": "q"}, "has no input 'h'; it has a, b, c"),
+        ({"a": "q"}, "differ in size, type or scale"),
+        ({"b": "q", "c": "q"}, "an output is named twice"),
+        ({"a": "p", "b": "q"}, "no output left"),
+    ],
+)
+def test_a_wrong_pair_is_refused(names: dict, said: str) -> None:
+    with pytest.raises(UsageError, match=said):
+        state_pairs.named(_summary("a/4 b/8 c/8", "p/4 q/8"), names)
