@@ -1,4 +1,4 @@
-"""Encodes a new image as a delta: its differences from the image that a device runs.
+"""Encodes a new image as a delta: its differences from the image that a device runs, or compressed.
 
 The device reads them with `agent/delta.c`. The encoder is LZMA's range coder (7-zip's lzma
 specification), without its first byte.
@@ -17,9 +17,9 @@ _TOP, _SHIFT, _HALF = 1 << 24, 5, 1024
 class _Encoder:
     """Writes bits, each with the probability that it is 0, in 2048ths."""
 
-    def __init__(self) -> None:
+    def __init__(self, contexts: int) -> None:
         self.written = bytearray()
-        self.chances = [_HALF] * 10
+        self.chances = [_HALF] * contexts
         self._low, self._range = 0, 0xFFFFFFFF
         self._held, self._pending = 0, 1  # a byte, and how many follow it, that a carry may change
 
@@ -67,7 +67,7 @@ class _Encoder:
 
 def encode(old: bytes, new: bytes, version: int) -> bytes:
     """Return the delta from the image `old`, which has that `version`, to `new`."""
-    coder, history = _Encoder(), 0
+    coder, history = _Encoder(10), 0
     for place, byte in enumerate(new):
         difference = byte - (old[place] if place < len(old) else 0) & 0xFF
         differs = int(difference != 0)
@@ -83,3 +83,13 @@ def encode(old: bytes, new: bytes, version: int) -> bytes:
             for shift in range(7, -1, -1):
                 coder.plain(difference >> shift & 1)
     return struct.pack("<II", version, len(new)) + coder.end()
+
+
+def compress(image: bytes) -> bytes:
+    """Return the delta from version 0, for an agent with ``TINYMLAAS_COMPRESSED_IMAGES``."""
+    coder = _Encoder(256)
+    for byte in image:
+        marked = byte | 256
+        for shift in range(7, -1, -1):
+            coder.bit(marked >> shift + 1, marked >> shift & 1)
+    return struct.pack("<II", 0, len(image)) + coder.end()

@@ -18,7 +18,7 @@ from tinymlaas.devices.sensors import with_sensors
 from tinymlaas.targets.reported import facts_of
 
 DEVICE, FIRMWARE, SOFTWARE, MODULE = 3, 5, 9, 26241  # the last is defined in agent/object.xml
-_BATTERY, _DIGEST, _COUNTERS, _RUNS_ON_TRIAL = 9, 10, 24, 2
+_BATTERY, _DIGEST, _COUNTERS, _COMPRESSION, _RUNS_ON_TRIAL = 9, 10, 24, 25, 2
 _NAME, _VERSION, STATE, RESULT, ACTIVE = 0, 1, 7, 9, 12  # of object 9
 INITIAL, DOWNLOAD_STARTED, DOWNLOADED, DELIVERED, INSTALLED = range(5)
 _COUNTED = struct.Struct("<6I2BH16H8H")
@@ -86,6 +86,7 @@ async def read(server: Server, device: Device, object_id: int) -> None:
         if not facts["module_interface"]:
             facts["module_interface"] = registry.interfaces.get(number(str(facts["version"])), "")
         device.takes_deltas = _DIGEST in found  # it knows the bytes that a delta would start from
+        device.decompresses = _COMPRESSION in found
         registry.count(device, _counters(found.get(_COUNTERS)))
     registry.learn(device, facts)
 

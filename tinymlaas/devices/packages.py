@@ -1,4 +1,4 @@
-"""Chooses what to send to a device: the whole image, or a delta where that is smaller."""
+"""Chooses what to send to a device: the whole image, or a delta or compressed where smaller."""
 
 from __future__ import annotations
 
@@ -25,8 +25,13 @@ class Package:
 
     @property
     def is_delta(self) -> bool:
-        """Whether it needs the image that the device runs."""
+        """Whether the device has to make the image from it, which a compressed one is too."""
         return self.content_format == delta.CONTENT_FORMAT
+
+    @property
+    def has_base(self) -> bool:
+        """Whether it needs the image that the device runs."""
+        return self.is_delta and any(self.data[:4])
 
 
 class Packages:
@@ -36,11 +41,16 @@ class Packages:
         """Read images from `store`."""
         self._store = store
         self._making = asyncio.Lock()
-        self._made: RecentValues[tuple[str, str], Package] = RecentValues(_KEPT_BYTES)
+        self._made: RecentValues[tuple[str, str, bool], Package] = RecentValues(_KEPT_BYTES)
 
-    async def get(self, digest: str, base: str = "", version: int = 0) -> Package:
-        """Return the file `digest` for a device with `base` as `version`. Raises StoreError."""
-        key = (digest, base)
+    async def get(
+        self, digest: str, base: str = "", version: int = 0, *, compressed: bool = False
+    ) -> Package:
+        """Return the file `digest` for a device with `base` as `version`. Raises StoreError.
+
+        It may be `compressed` if the device takes that.
+        """
+        key = (digest, base, compressed)
         async with self._making:
             found = self._made.get(key)
             if found is None:
@@ -48,11 +58,13 @@ class Packages:
                 self._made.put(key, found, len(found.data))
             return found
 
-    def _make(self, digest: str, base: str, version: int) -> Package:
+    def _make(self, digest: str, base: str, compressed: bool, version: int) -> Package:
         data = self._store.image(digest)
+        made = [delta.compress(data)] if compressed else []
         if base:
             with contextlib.suppress(ObjectNotFound, ObjectDamaged):
-                made = delta.encode(self._store.image(base), data, version)
-                if len(made) < _WORTHWHILE * len(data):
-                    return Package(made, delta.CONTENT_FORMAT)
+                made.append(delta.encode(self._store.image(base), data, version))
+        least = min(made, key=len, default=data)
+        if len(least) < _WORTHWHILE * len(data):
+            return Package(least, delta.CONTENT_FORMAT)
         return Package(data)

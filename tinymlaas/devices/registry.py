@@ -56,6 +56,7 @@ class Device:
     counters: Counters | None = None
     block_size: int = 6
     takes_deltas: bool = False
+    decompresses: bool = False
     activated: int = 0
     reported: asyncio.Event = field(default_factory=asyncio.Event)
 

@@ -395,7 +395,7 @@ class Service:
             rollout.heard(name, time.time(), activated=activated)
 
         def sent(package: Package) -> None:
-            self._metrics.delivered(len(package.data), delta=package.is_delta)
+            self._metrics.delivered(len(package.data), delta=package.has_base)
 
         kind = FirmwareUpdate if order.firmware else Update
         update = kind(
@@ -420,13 +420,16 @@ class Service:
             lambda base: self._package(order, device, base), sent, activated=progress.activated
         )
 
-    async def _package(self, order: RolloutOrder, device: Device, base: int) -> Package:
+    async def _package(self, order: RolloutOrder, device: Device, base: int | None) -> Package:
         image = order.image_for(device.facts)
         if image is None:
             raise DeviceTrouble(order.obstacle(device.facts))
+        if base is None:
+            return await self._packages.get(image.digest)
         former = (each for each in self._shelf.orders.values() if each.version == base)
         runs = next(filter(None, (each.image_for(device.facts) for each in former)), None)
-        return await self._packages.get(image.digest, runs.digest if runs else "", base)
+        asked = (image.digest, runs.digest if runs else "", base)
+        return await self._packages.get(*asked, compressed=device.decompresses)
 
 
 def _turn_seconds(devices: int) -> float:

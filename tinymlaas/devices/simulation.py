@@ -69,8 +69,8 @@ class Devices:
         return words + [f"interface={self.interface}"] * bool(self.interface)
 
 
-def compiled(folder: Path) -> Path:
-    """Compile the simulator into `folder`; return the program.
+def compiled(folder: Path, *flags: str) -> Path:
+    """Compile the simulator into `folder`, with further `flags` for gcc; return the program.
 
     Raises:
         Failure: there is no gcc, or it fails.
@@ -79,7 +79,16 @@ def compiled(folder: Path) -> Path:
     if gcc is None:
         raise Failure("devices are simulated with gcc: apt-get install gcc libc6-dev")
     sources = map(str, (AGENT / "posix" / "simulator.c", *sorted(AGENT.glob("*.c"))))
-    command = [gcc, "-std=gnu11", "-O2", f"-I{AGENT}", *sources, "-o", str(program)]
+    command = [
+        gcc,
+        "-std=gnu11",
+        "-O2",
+        f"-I{AGENT}",
+        "-DTINYMLAAS_COMPRESSED_IMAGES",
+        *sources,
+        "-o",
+        str(program),
+    ]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode != 0:
         raise Failure(f"gcc cannot compile the simulator: {done.stderr.strip().splitlines()[0]}")

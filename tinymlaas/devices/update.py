@@ -99,14 +99,14 @@ class Update:
 
     async def install(
         self,
-        package_for: Callable[[int], Awaitable[Package]],
+        package_for: Callable[[int | None], Awaitable[Package]],
         sent: Callable[[Package], None],
         *,
         activated: bool = False,
     ) -> None:
         """Return when the device runs the module, perhaps on trial. Raises Failed.
 
-        `package_for` returns the package for a device's current version (for 0, the whole image).
+        `package_for` returns the package for a device's current version (for None, the image).
         If the module was `activated` before, the device is first asked what has become of that.
         """
         # The activation may never have arrived, so a device that reports no failure is not awaited.
@@ -114,7 +114,7 @@ class Update:
             await self._await_self_test()
         if self.device.facts.on_trial and not self._runs():
             await self._end_other_trial()
-        base = self.device.facts.version * (self.device.takes_deltas and not self._pulls())
+        base = self.device.facts.version if self.device.takes_deltas and not self._pulls() else None
         transfers, refusals, problem = 0, 0, ""
         while not self._runs():
             self._check_faults()
@@ -139,7 +139,7 @@ class Update:
                         refusals += 1 if result in _PASSING else MOST_REFUSALS
                     # It may not know deltas, or run other bytes than this one assumes.
                     if result in _TROUBLES or code != Code.REQUEST_ENTITY_INCOMPLETE:
-                        base = 0
+                        base = None
             await self.refresh()
             if refusals >= MOST_REFUSALS:
                 self._check_faults()

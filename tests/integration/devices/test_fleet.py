@@ -13,6 +13,7 @@ from tests.integration.devices.lines import Line, SecureLine, relay
 from tests.unit.devices import images
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.fleet import DeviceCounts
+from tinymlaas.devices.simulation import compiled
 from tinymlaas.module.image import Image
 
 GROUPS = ("1", "100%")
@@ -21,6 +22,15 @@ GROUPS = ("1", "100%")
 @pytest.fixture(scope="module")
 def net(tmp_path_factory: pytest.TempPathFactory) -> Image:
     return images.make(tmp_path_factory.mktemp("net") / "net")
+
+
+def test_devices_that_take_compressed_images_get_fewer_bytes(
+    site: Site, tmp_path: Path, net: Image
+) -> None:
+    image = images.signed(net, site.signer, 5)
+    with site.devices(compiled(tmp_path, "-DTINYMLAAS_COMPRESSED_IMAGES", "-O0"), 2):
+        assert site.end(site.start(image, groups=GROUPS)).devices == DeviceCounts(done=2)
+    assert 0 < site.metric('tinymlaas_device_package_bytes_total{kind="image"}') < len(image)
 
 
 def test_a_good_module_reaches_all_and_a_bad_one_only_the_canary(

@@ -9,7 +9,7 @@ import pytest
 from aiocoap import Code
 
 from tests.unit.devices import images
-from tests.unit.devices.bench import Device
+from tests.unit.devices.bench import Device, compile_bench
 from tinymlaas.devices import delta
 from tinymlaas.signing.keys import LocalSigner
 
@@ -67,4 +67,33 @@ def test_a_delta_for_another_module_or_a_damaged_one_changes_nothing(
         damaged[chance.randrange(8, len(made))] ^= 1 << chance.randrange(8)
         device.push(bytes(damaged[: chance.randrange(1, len(made) + 1)]), 1, DELTA)
         assert device.infer() == 1
+    device.stop()
+
+
+def test_only_an_agent_that_says_so_takes_a_compressed_image(program: Path, tmp_path: Path) -> None:
+    chance, net = random.Random(3), images.make(tmp_path / "a")
+    weights = bytes(round(chance.gauss(0, 2)) % 256 for _ in range(4000))
+    first = images.signed(net, SIGNER, 1, content=net.content + weights)
+    second = images.signed(net, SIGNER, 2, content=net.content + chance.randbytes(999))
+    assert len(delta.compress(first)) < 0.6 * len(first)
+
+    plain = Device(program, tmp_path / "plain", SIGNER.public_key)
+    assert plain.ask(Code.GET, "26241/0/25").code == Code.NOT_FOUND
+    assert plain.push(delta.compress(first), 5, DELTA).dotted == "4.00"
+    plain.stop()
+
+    able = compile_bench(tmp_path, "-DTINYMLAAS_COMPRESSED_IMAGES", "-O0")
+    device = Device(able, tmp_path / "flash", SIGNER.public_key)
+    assert device.read("26241/0/25") == "0"
+    for version, size, made in (
+        (1, 0, delta.compress(first)),
+        (2, 6, delta.encode(first, second, 1)),
+        (3, 5, delta.compress(images.signed(net, SIGNER, 3))),
+    ):
+        assert device.push(made, size, DELTA) == Code.CHANGED, device.read("9/0/9")
+        for resource in ("4", "10"):
+            assert device.ask(Code.POST, f"9/0/{resource}").code == Code.CHANGED
+        device.infer()
+        device.after(1)
+        assert device.infer() == version
     device.stop()

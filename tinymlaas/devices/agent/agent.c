@@ -16,6 +16,12 @@ enum { SENSOR_VALUE = 5700, SENSOR_UNITS, SENSOR_X };
 enum { FIRMWARE_IDLE, FIRMWARE_DOWNLOADING, FIRMWARE_DOWNLOADED, FIRMWARE_UPDATING, FIRMWARE_APPLIED };
 enum { FIRMWARE_CONNECTION_LOST = 4, FIRMWARE_INVALID_URI = 7 };
 
+#ifdef TINYMLAAS_COMPRESSED_IMAGES
+enum { DECOMPRESSES = 1 << 25 }; /* the resource that says so */
+#else
+enum { DECOMPRESSES = 0 };
+#endif
+
 #ifdef __GNUC__
 #define APART __attribute__((noinline)) /* inlined into its one caller, it takes more flash */
 #else
@@ -44,7 +50,7 @@ static const struct instance INSTANCES[] = {
     {SERVER, 0, 0, BIT(0) | BIT(1) | BIT(6) | BIT(7), BIT(8), 0},
     {DEVICE, 0, 0, 0xfu | BIT(11) | BIT(16), BIT(4), 0},
     {SOFTWARE, 0, 0, BIT(0) | BIT(1) | BIT(7) | BIT(9) | BIT(12), BIT(2) | BIT(3) | BIT(4) | BIT(6) | 3u << 10, 0},
-    {MODULE, 0, 0, 0xfffffu | BIT(22) | BIT(23) | BIT(24), BIT(20) | BIT(21), 0},
+    {MODULE, 0, 0, 0xfffffu | BIT(22) | BIT(23) | BIT(24) | DECOMPRESSES, BIT(20) | BIT(21), 0},
     {FIRMWARE, 0, 0, BIT(1) | BIT(3) | BIT(5) | BIT(9), BIT(0) | BIT(2), 0}, /* the last: not all firmware has it */
 };
 

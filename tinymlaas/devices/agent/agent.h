@@ -134,7 +134,11 @@ struct tinymlaas_exchange {
 /* How far the reading of a delta has come; see delta.c. */
 struct tinymlaas_delta {
     uint32_t base, total, range, code;
+#ifdef TINYMLAAS_COMPRESSED_IMAGES
+    uint16_t chances[256];
+#else
     uint16_t chances[10];
+#endif
     uint8_t history, made, kept;
     uint8_t rest[16], output[32];
 };

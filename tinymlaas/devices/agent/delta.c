@@ -6,7 +6,10 @@
 
 /* A delta is the version of the image that it starts from, the size of the new one, and a range-coded difference
  * for each of its bytes: none, one more, one less, or any other in eight plain bits. Chances adapt as in LZMA, in
- * 2048ths; that there is no difference depends on whether the last three bytes had one (devices/delta.py). */
+ * 2048ths; that there is no difference depends on whether the last three bytes had one (devices/delta.py).
+ *
+ * With TINYMLAAS_COMPRESSED_IMAGES, version 0 starts from nothing: each bit of a byte has a chance for all that
+ * the bits before it may be. */
 enum { HALF = 1024, SHIFT = 5, MOST_INPUT = 11 /* bytes that a single output byte can take */, HEAD = 12 };
 enum { IS_SMALL = 8, IS_LESS = 9 };
 
@@ -75,6 +78,31 @@ static uint8_t difference(struct input *input)
     return value;
 }
 
+static uint8_t byte_at(struct input *input, const struct tinymlaas_image *old, uint32_t place)
+{
+#ifdef TINYMLAAS_COMPRESSED_IMAGES
+    if (input->delta->base == 0) {
+        uint32_t bits = 1;
+        while (bits < 256) {
+            bits = bits << 1 | decoded(input, input->delta->chances + bits);
+        }
+        return (uint8_t)bits;
+    }
+#endif
+    uint8_t before = place < old->bytes ? ((const uint8_t *)old)[place] : 0;
+    return (uint8_t)(before + difference(input));
+}
+
+static bool can_start(const struct tinymlaas_image *old, uint32_t base)
+{
+#ifdef TINYMLAAS_COMPRESSED_IMAGES
+    if (base == 0) {
+        return true;
+    }
+#endif
+    return old != 0 && old->version == base;
+}
+
 bool delta_take(struct tinymlaas_agent *agent, const uint8_t *data, uint32_t bytes, bool first, bool more)
 {
     struct tinymlaas_delta *delta = &agent->delta;
@@ -101,7 +129,7 @@ bool delta_take(struct tinymlaas_agent *agent, const uint8_t *data, uint32_t byt
         }
         input.at += HEAD;
     }
-    if (old == 0 || old->version != delta->base) {
+    if (!can_start(old, delta->base)) {
         slots_fail(agent, UNSUPPORTED_TYPE);
         return false;
     }
@@ -109,9 +137,8 @@ bool delta_take(struct tinymlaas_agent *agent, const uint8_t *data, uint32_t byt
         uint32_t wanted = delta->total - agent->received;
         wanted = wanted < sizeof made ? wanted : sizeof made;
         while (delta->made < wanted && (!more || left(&input) >= MOST_INPUT)) {
-            uint32_t place = agent->received + delta->made;
-            uint8_t before = place < old->bytes ? ((const uint8_t *)old)[place] : 0;
-            delta->output[delta->made++] = (uint8_t)(before + difference(&input));
+            uint8_t byte = byte_at(&input, old, agent->received + delta->made);
+            delta->output[delta->made++] = byte;
         }
         if (delta->made < wanted) { /* the rest comes with the next block */
             uint32_t rest = left(&input);

@@ -261,6 +261,16 @@
         <Units></Units>
         <Description>Little-endian, and may grow at its end. Six numbers of 32 bits: version, inferences, errors, inferences with saturated input, mean and longest time in microseconds. Resets and crashes since the module was activated, 8 bits each, and 16 unused bits. Histograms with bins of 16 bits, halved when one fills: 16 for the class modulo 16, and 8 for its confidence. All but resets and crashes begin at 0 with each start and each module.</Description>
       </Item>
+      <Item ID="25">
+        <Name>Compression</Name>
+        <Operations>R</Operations>
+        <MultipleInstances>Single</MultipleInstances>
+        <Mandatory>Optional</Mandatory>
+        <Type>Integer</Type>
+        <RangeEnumeration>0..0</RangeEnumeration>
+        <Units></Units>
+        <Description>Present if the device takes compressed images. 0: as a delta from version 0.</Description>
+      </Item>
     </Resources>
     <Description2></Description2>
   </Object>
