@@ -57,6 +57,11 @@ class Switches:
         """True if outputs may lie on inputs."""
         return not self.on("separate-io")
 
+    @property
+    def fast(self) -> bool:
+        """True if time counts most."""
+        return self.objective == "latency" and not self.least_ram
+
     def on(self, name: str) -> bool:
         """Return whether optimisation `name` runs."""
         return name not in self.off

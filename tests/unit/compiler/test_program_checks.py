@@ -179,6 +179,7 @@ def test_a_state_is_needed_all_the_time() -> None:
 
 def test_a_planner_that_frees_too_early_makes_no_module(monkeypatch: pytest.MonkeyPatch) -> None:
     program = network().program
-    monkeypatch.setattr(arena, "plan", lambda all_: plan([replace(b, last=b.first) for b in all_]))
+    early = lambda all_: plan([replace(b, last=b.first, parts=()) for b in all_])  # noqa: E731
+    monkeypatch.setattr(arena, "plan", early)
     with pytest.raises(Failure, match=f"{BUG}.* overwrites "):
         assemble(program, "m_run", HOST, Switches())

@@ -1,7 +1,8 @@
 """Places every value in the arena: finds lifetimes and shared buffers, then calls `planner`.
 
-Values share a buffer where that saves a copy: a reshape and its input, an element-wise result and
-an operand that nothing reads afterwards, a concatenation and its parts, a tensor and its slices.
+Values share a buffer where that saves a copy: a reshape and its input, an element-wise or
+pointwise result and an operand that nothing reads afterwards, a concatenation and its parts, a
+tensor and its slices.
 An output never shares bytes with an input, unless the option ``separate-io`` is off.
 """
 
@@ -9,13 +10,15 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
-from itertools import accumulate
+from heapq import heappop, heappush
+from itertools import accumulate, pairwise
 from math import prod
 
 from tinymlaas.compiler.kernels.common.code import KernelCode
-from tinymlaas.compiler.layers import MoveLayer, Region, ReshapeLayer
+from tinymlaas.compiler.kernels.common.geometry import geometry_of
+from tinymlaas.compiler.layers import ConvLayer, MoveLayer, Region, ReshapeLayer
 from tinymlaas.compiler.layers.steps import Program, Step
-from tinymlaas.compiler.memory.planner import Buffer, plan
+from tinymlaas.compiler.memory.planner import Buffer, Part, plan
 from tinymlaas.compiler.strides import merge
 from tinymlaas.compiler.switches import Switches
 
@@ -61,6 +64,14 @@ class _Groups:
                     self.align[number] = max(self.align[number], code.alignment)
         for number in program.outputs:
             self._touch(number, end)
+        self._needed = [(n, self.size(n), self.first[n], self.last[n]) for n in self.first]
+        self.joinable = {  # these may be computed at their place in a concatenation
+            step.inputs[r.source]
+            for step in program.steps
+            if isinstance(step.layer, MoveLayer) and len(step.layer.regions) > 1
+            for r in step.layer.regions
+            if _whole(r, self.size(step.inputs[r.source]), step.layer.itemsize)
+        }
 
     def _touch(self, number: int, moment: int) -> None:
         if number in self.align:
@@ -99,6 +110,39 @@ class _Groups:
         """Return the bytes of value `number`."""
         return self.program.values[number].nbytes
 
+    def buffers(self) -> dict[int, Buffer]:
+        """Return the buffer of each root."""
+        parts: dict[int, list[Part]] = {n: [] for n in self.first if n not in self.parent}
+        callers = dict.fromkeys(parts, 0)
+        for number, size, first, last in self._needed:
+            root, offset = self.root(number)
+            parts[root].append((offset + size, first, last))
+            if number in self.inputs or number in self.outputs:
+                callers[root] = max(callers[root], offset + self.size(number))
+        return {
+            n: Buffer(
+                max(own)[0], self.first[n], self.last[n], self.align[n], callers[n], _outline(own)
+            )
+            for n, own in parts.items()
+        }
+
+
+def _outline(parts: list[Part]) -> tuple[Part, ...]:
+    """Return the largest of `parts` at each time."""
+    if len(parts) == 1:
+        return (parts[0],)
+    waiting, live = sorted(parts, key=lambda part: -part[1]), list[tuple[int, int]]()
+    found: list[Part] = []
+    for first, end in pairwise(sorted({at for _, a, b in parts for at in (a, b + 1)})):
+        while waiting and waiting[-1][1] <= first:
+            size, _, last = waiting.pop()
+            heappush(live, (-size, last))
+        while live and live[0][1] < first:
+            heappop(live)
+        size = -live[0][0] if live else 0
+        found.append((size, found.pop()[1] if found and found[-1][0] == size else first, end - 1))
+    return tuple(found)
+
 
 def lay_out(program: Program, codes: Sequence[KernelCode], switches: Switches) -> Layout:
     """Return the layout of `program`, whose steps' C is `codes`."""
@@ -109,11 +153,10 @@ def lay_out(program: Program, codes: Sequence[KernelCode], switches: Switches) -
 def occupancy(program: Program, codes: Sequence[KernelCode], switches: Switches) -> list[int]:
     """Return the bytes of the values that live during each step, without scratch."""
     groups, _ = _share(program, codes, switches)
-    roots = [n for n in groups.first if n not in groups.parent]
     changes = [0] * (len(program.steps) + 2)
-    for number in roots:
-        changes[max(groups.first[number], 0)] += groups.size(number)
-        changes[groups.last[number] + 1] -= groups.size(number)
+    for size, first, last in (part for b in groups.buffers().values() for part in b.parts):
+        changes[max(first, 0)] += size
+        changes[last + 1] -= size
     return list(accumulate(changes[:-2]))
 
 
@@ -150,8 +193,9 @@ def _share_operand(
 ) -> None:
     """Place the output on an operand that nothing reads afterwards, but not in a `barred` root."""
     target = step.outputs[0]
+    least = 0 if may_grow(step) and target not in groups.joinable else groups.size(target)
     for source in step.inputs:
-        if not groups.planned(source) or groups.size(source) < groups.size(target):
+        if not groups.planned(source) or groups.size(source) < least:
             continue
         root, _ = groups.root(source)
         free = groups.last[root] == index and root != target and root not in barred
@@ -159,6 +203,12 @@ def _share_operand(
         clear &= all(groups.root(step.inputs[at])[0] != root for at in preserved)
         if free and clear and groups.place(target, source):
             return
+
+
+def may_grow(step: Step) -> bool:
+    """Return whether a kernel of `step` that works in place may write more than it reads."""
+    layer = step.layer
+    return isinstance(layer, ConvLayer) and (g := geometry_of(layer)).pointwise and g.batch == 1
 
 
 def _same_or_apart(groups: _Groups, one: int, other: int) -> bool:
@@ -205,12 +255,8 @@ def _share_concat(groups: _Groups, step: Step, layer: MoveLayer) -> bool:
 
 
 def _solve(groups: _Groups, codes: Sequence[KernelCode], elided: frozenset[int]) -> Layout:
-    roots = [n for n in groups.first if n not in groups.parent]
-    ends = {groups.root(number)[0] for number in groups.inputs | groups.outputs}
-    buffers = [
-        Buffer(groups.size(n), groups.first[n], groups.last[n], groups.align[n], caller=n in ends)
-        for n in roots
-    ]
+    roots = groups.buffers()
+    buffers = [*roots.values()]
     needy = [
         index for index, code in enumerate(codes) if code.scratch_bytes and index not in elided
     ]

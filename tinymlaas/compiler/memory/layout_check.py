@@ -12,7 +12,7 @@ from tinymlaas.compiler.kernels.common.code import KernelCode
 from tinymlaas.compiler.layers import MoveLayer, ReshapeLayer
 from tinymlaas.compiler.layers.step_check import bug, named
 from tinymlaas.compiler.layers.steps import Program, Step
-from tinymlaas.compiler.memory.arena import Layout
+from tinymlaas.compiler.memory.arena import Layout, may_grow
 
 _SCRATCH = -1  # in place of a value's number
 _SCRATCH_ALIGNMENT = 16
@@ -122,11 +122,11 @@ class _Arena:
         self.need((*others, *spared), step.origin)
 
     def _on(self, step: Step, operand: int) -> bool:
-        """Return whether the result of `step` begins where `operand` does, and is no larger."""
+        """Return whether the result of `step` begins where `operand` does, and may end so."""
         if not self._variable(operand):
             return False
         (start, end), (begin, stop) = self._span(step.outputs[0]), self._span(operand)
-        return start == begin and end <= stop
+        return start == begin and (end <= stop or may_grow(step))
 
     def view(self, step: Step) -> None:
         """Play a step without code: each element must lie where the step would copy it."""

@@ -6,6 +6,8 @@ deterministic.
 
 The caller may write inputs while it still needs the outputs. That is one more moment, at which
 only these buffers are needed.
+
+A buffer in which tensors of several sizes take turns leaves its end to others meanwhile.
 """
 
 from __future__ import annotations
@@ -17,20 +19,24 @@ from random import Random
 
 _SHUFFLES = 200
 _WORK = 1_000_000  # the most comparisons of two buffers, which limits the time for large models
+Part = tuple[int, int, int]  # bytes, and the first and last step at which they are needed
+_Neighbour = tuple[int, int, int]  # a buffer, and from where to where it is in the way
 
 
 @dataclass(frozen=True)
 class Buffer:
     """`size` bytes that are needed from step `first` to step `last`, both included.
 
-    Those of the `caller` are also needed between two inferences.
+    If it has `parts`, only so many of its first bytes are needed in each. The first `caller` bytes
+    are also needed between two inferences.
     """
 
     size: int
     first: int
     last: int
     alignment: int = 4
-    caller: bool = False
+    caller: int = 0
+    parts: tuple[Part, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -59,9 +65,9 @@ def lower_bound(buffers: Sequence[Buffer]) -> int:
     its size rounded up to that.
     """
     unit = min((buffer.alignment for buffer in buffers), default=1)
-    changes = [(b.first, 1, b.size) for b in buffers] + [(b.last + 1, -1, b.size) for b in buffers]
-    between = max((b.last for b in buffers), default=0) + 1
-    changes += [(between, 1, b.size) for b in buffers if b.caller]
+    changes = []
+    for first, last, size, _ in _parts(buffers):
+        changes += (first, 1, size), (last + 1, -1, size)
     total = most = 0
     lacking = [0] * unit  # how many live buffers lack so many bytes to whole units
     for _, together in groupby(sorted(changes), key=lambda change: change[0]):
@@ -93,36 +99,54 @@ def _orders(buffers: Sequence[Buffer]) -> Iterable[list[int]]:
         yield order
 
 
-def _beside(buffers: Sequence[Buffer]) -> list[list[int]]:
-    """Return for each buffer those that are needed at the same time."""
-    beside: list[list[int]] = [[] for _ in buffers]
-    live: list[int] = []
-    for number in sorted(range(len(buffers)), key=lambda n: buffers[n].first):
-        live = [other for other in live if buffers[other].last >= buffers[number].first]
-        for other in live:
-            beside[other].append(number)
-        beside[number] += live
-        live.append(number)
-    callers = {number for number, buffer in enumerate(buffers) if buffer.caller}
-    for number in callers:
-        beside[number] += sorted(callers.difference(beside[number], [number]))
-    return beside
+def _parts(buffers: Sequence[Buffer]) -> list[tuple[int, int, int, int]]:
+    """Return first step, last step, bytes and buffer of all that is needed, by time."""
+    between, found = max((b.last for b in buffers), default=0) + 1, []
+    for number, b in enumerate(buffers):
+        own = [
+            *(b.parts or [(b.size, b.first, b.last)]),
+            *[(b.caller, between, between)] * (b.caller > 0),
+        ]
+        found += [(first, last, size, number) for size, first, last in own]
+    return sorted(found)
+
+
+def _beside(buffers: Sequence[Buffer]) -> list[list[_Neighbour]]:
+    """Return for each buffer those that are needed at the same time.
+
+    The end of a buffer may reach into a neighbour by as much as it does not need then.
+    """
+    needs: list[dict[int, int]] = [{} for _ in buffers]  # its bytes while the other is needed
+    live: list[tuple[int, int, int]] = []
+    for first, last, size, number in _parts(buffers):
+        live = [each for each in live if each[0] >= first]
+        for _, other_size, other in live:
+            needs[number][other] = max(needs[number].get(other, 0), size)
+            needs[other][number] = max(needs[other].get(number, 0), other_size)
+        live.append((last, size, number))
+    return [
+        [(other, buffer.size - size, needs[other][number]) for other, size in needs[number].items()]
+        for number, buffer in enumerate(buffers)
+    ]
 
 
 def _place(
-    buffers: Sequence[Buffer], order: Iterable[int], beside: Sequence[list[int]], best: Plan | None
+    buffers: Sequence[Buffer],
+    order: Iterable[int],
+    beside: Sequence[list[_Neighbour]],
+    best: Plan | None,
 ) -> Plan:
     """Return the plan for `order`, or `best` as soon as it cannot be beaten."""
-    spans: list[tuple[int, int] | None] = [None] * len(buffers)
+    starts = [-1] * len(buffers)
     size = 0
     for number in order:
-        placed = sorted([span for n in beside[number] if (span := spans[n])])
-        offset = _best_gap(placed, buffers[number])
+        placed = [(at + a, at + b) for n, a, b in beside[number] if (at := starts[n]) >= 0]
+        offset = _best_gap(sorted(placed), buffers[number])
         end = offset + buffers[number].size
         if best and end >= best.size:
             return best
-        spans[number], size = (offset, end), max(size, end)
-    return Plan(tuple(span[0] for span in spans if span), size)
+        starts[number], size = offset, max(size, end)
+    return Plan(tuple(starts), size)
 
 
 def _best_gap(placed: Iterable[tuple[int, int]], new: Buffer) -> int:

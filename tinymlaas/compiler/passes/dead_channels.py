@@ -2,6 +2,8 @@
 
 A constant channel is added to the bias of the layer that reads it, exactly. It stays if a reader
 needs it: a padded layer, which reads the zero point at borders, a softmax, an output of the model.
+
+Kernels are fastest with whole words of four channels. So for latency a few dead ones stay.
 """
 
 from __future__ import annotations
@@ -32,11 +34,18 @@ from tinymlaas.compiler.passes.constant_channels import (
     foldable,
 )
 
+_WORD = 4
 
-def drop_dead_channels(program: Program) -> Program:
-    """Return the same computation without the channels that are not needed."""
+
+def drop_dead_channels(program: Program, *, words: bool = False) -> Program:
+    """Return the same computation without the channels that are not needed.
+
+    With `words` those stay whose loss would cost more time than it saves.
+    """
     known = analyse(program)
     keep = _needed(program, known)
+    while words and _fill_words(program, keep):
+        _spread(program, known, keep)
     if all(mask.all() for mask in keep.values()):
         return program
     values = {n: _slice_value(v, keep[n]) for n, v in program.values.items()}
@@ -50,6 +59,34 @@ def _needed(program: Program, known: dict[int, Channels]) -> dict[int, Mask]:
     for number, value in program.values.items():
         fixed = number in program.inputs or number in program.outputs or value.persistent
         need[number] = np.full(value.depth, fixed)
+    _spread(program, known, need)
+    return need
+
+
+def _fill_words(program: Program, need: dict[int, Mask]) -> bool:
+    """Mark the channels that complete a tensor's last word; return whether there were any.
+
+    That pays if hardly any were dropped, and beside a convolution with a window, which copies
+    words and may use Winograd's method.
+    """
+    beside = {
+        number
+        for step in program.steps
+        if isinstance(step.layer, ConvLayer) and step.layer.weights.shape[1:3] != (1, 1)
+        for number in (*step.inputs, *step.outputs)
+    }
+    filled = False
+    for number, mask in need.items():
+        depth, count = len(mask), int(mask.sum())
+        lacking = -count % _WORD
+        few = count + lacking == depth and lacking <= max(1, depth // 8)
+        if lacking and depth % _WORD == 0 and (few or (number in beside and count > 2 * _WORD)):
+            mask[np.flatnonzero(~mask)[:lacking]] = filled = True
+    return filled
+
+
+def _spread(program: Program, known: dict[int, Channels], need: dict[int, Mask]) -> None:
+    """Mark all channels that the marked ones depend on."""
     before = -1
     while (now := sum(int(mask.sum()) for mask in need.values())) != before:
         before = now
@@ -58,7 +95,6 @@ def _needed(program: Program, known: dict[int, Channels]) -> dict[int, Mask]:
                 if not need[number].any():
                     need[number][0] = True  # a tensor needs at least one element
             _read(step, program, known, need)
-    return need
 
 
 def _read(step: Step, program: Program, known: dict[int, Channels], need: dict[int, Mask]) -> None:

@@ -38,5 +38,6 @@ def optimise(program: Program, switches: Switches) -> Program:
     program = drop_unread(program)
     for option, apply in PASSES:
         if switches.on(option) and not (switches.stepwise and apply in _HIDING):
-            program = apply(program)
+            words = apply is drop_dead_channels and switches.fast
+            program = drop_dead_channels(program, words=True) if words else apply(program)
     return program

@@ -5,14 +5,18 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from tests.unit.compiler.operators.networks import conv, depthwise, weights_of
 from tests.unit.compiler.operators.options import (
     AddOptions,
     MulOptions,
     StridedSliceOptions,
     SubOptions,
 )
-from tests.unit.compiler.operators.running import Oracle, compiled
+from tests.unit.compiler.operators.running import UNOPTIMISED, Oracle, assert_equal, compiled
 from tests.unit.compiler.operators.schema import Model, T
+from tinymlaas.compiler.switches import parse
+from tinymlaas.contract.device import CapabilityClass, Core
+from tinymlaas.workers.compilers.native.compile_model import build
 
 KIND = ("int8", 0.05, -7)
 _ELEMENTWISE = {"ADD": AddOptions(0, False), "MUL": MulOptions(0), "SUB": SubOptions(0, False)}
@@ -47,3 +51,36 @@ def test_a_slice_that_is_broadcast_outlives_the_first_row(
     (got,) = compiled(data, tmp_path).run([sample])
     (expected,) = Oracle(data).run([sample], 1)
     assert np.array_equal(got, expected)
+
+
+def _separable(first: int, second: int, dead: int = 0) -> bytes:
+    """Return a convolution and a separable block; `dead` of the `first` channels are constant."""
+    model, shape = Model(), (1, 13, 5)
+    weights = weights_of((first, 3, 3, 1))
+    weights[:dead] = 0
+    bias = np.zeros(first, np.int32)
+    x = conv(model, model.input(T((*shape, 1), *KIND)), weights, (*shape, first), bias=bias)
+    x = depthwise(model, x, weights_of((1, 3, 3, first)), (*shape, first))
+    x = conv(model, x, weights_of((second, 1, 1, first)), (*shape, second))
+    model.outputs.append(conv(model, x, weights_of((2, 13, 5, second)), (1, 1, 1, 2), padding=1))
+    return model.to_bytes()
+
+
+@pytest.mark.parametrize("core", [Core.CORTEX_M0PLUS, Core.CORTEX_M4, Core.RV32IMC, Core.MSP430])
+@pytest.mark.parametrize("objective", ["latency", "flash"])
+def test_fewer_channels_need_no_more_ram(core: Core, objective: str, tmp_path: Path) -> None:
+    target, data = CapabilityClass(core=core, dsp=core is Core.CORTEX_M4), _separable(37, 48)
+    wide = build(_separable(48, 48), "m_run", target, parse({"objective": objective}))
+    narrow = compiled(data, tmp_path, {"objective": objective}, target, UNOPTIMISED)
+    assert narrow.built.arena_bytes <= wide.arena_bytes < 1.5 * 13 * 5 * 48
+    sample = np.random.default_rng(1).integers(-128, 128, (1, 13, 5, 1)).astype(np.int8)
+    assert_equal(narrow.run([sample]), Oracle(data).run([sample], 1))
+
+
+@pytest.mark.parametrize(
+    ("dead", "objective", "left"), [(1, "latency", 48), (10, "latency", 40), (1, "flash", 47)]
+)
+def test_dead_channels_stay_where_words_are_faster(dead: int, objective: str, left: int) -> None:
+    target = CapabilityClass(core=Core.CORTEX_M4, dsp=True)
+    built = build(_separable(48, 48, dead), "m_run", target, parse({"objective": objective}))
+    assert len(built.program.steps[0].layer.weights) == left
