@@ -79,16 +79,7 @@ def compiled(folder: Path, *flags: str) -> Path:
     if gcc is None:
         raise Failure("devices are simulated with gcc: apt-get install gcc libc6-dev")
     sources = map(str, (AGENT / "posix" / "simulator.c", *sorted(AGENT.glob("*.c"))))
-    command = [
-        gcc,
-        "-std=gnu11",
-        "-O2",
-        f"-I{AGENT}",
-        "-DTINYMLAAS_COMPRESSED_IMAGES",
-        *sources,
-        "-o",
-        str(program),
-    ]
+    command = [gcc, "-std=gnu11", "-O2", f"-I{AGENT}", *flags, *sources, "-o", str(program)]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode != 0:
         raise Failure(f"gcc cannot compile the simulator: {done.stderr.strip().splitlines()[0]}")
