@@ -15,15 +15,18 @@ from tinymlaas.compiler.kernels.convolution import small_cores
 from tinymlaas.compiler.kernels.product.float32 import Machine
 from tinymlaas.compiler.kernels.tables.generic import kernel_call
 from tinymlaas.compiler.kernels.tables.vector import with_vectors
-from tinymlaas.compiler.layers import DepthwiseLayer, SuppliedLayer
+from tinymlaas.compiler.layers import DepthwiseLayer, Layer, SuppliedLayer
 from tinymlaas.compiler.layers.float32 import FloatLayer, QuantizeRowsLayer
+from tinymlaas.compiler.layers.loop import LoopLayer, inside
 from tinymlaas.compiler.layers.step_check import check_steps
 from tinymlaas.compiler.layers.steps import Program
+from tinymlaas.compiler.loop_body import loop_kernel
 from tinymlaas.compiler.memory import taps
 from tinymlaas.compiler.memory.arena import Layout, lay_out, occupancy
 from tinymlaas.compiler.memory.fetched_constants import fetching
 from tinymlaas.compiler.memory.kernel_choice import Chooser
 from tinymlaas.compiler.memory.layout_check import check_layout
+from tinymlaas.compiler.passes.table import optimise
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.compiler import ArenaPlan, ArenaTensor, Compiled, CompileTask
 from tinymlaas.contract.device import CapabilityClass, Core, MemoryKind
@@ -76,7 +79,8 @@ class Built:
     @property
     def cflags(self) -> tuple[str, ...]:
         """The flags that the C needs. Dynamic range rounds by the last bit of a float."""
-        rounds = any(isinstance(step.layer, QuantizeRowsLayer) for step in self.program.steps)
+        layers = (layer for step in self.program.steps for layer in inside(step.layer))
+        rounds = any(isinstance(layer, QuantizeRowsLayer) for layer in layers)
         others = any(
             isinstance(s.layer, SuppliedLayer) or c.external for _, s, c in self.module.live()
         )
@@ -148,7 +152,15 @@ def generic_kernels(
 ) -> list[KernelCode]:
     """Return the C of each step, without the kernels that are specialised for one int8 layer."""
     machine = Machine.of(target, switches.objective)
-    return [kernel_call(s.layer, f"{entry}_l{i}", machine) for i, s in enumerate(program.steps)]
+
+    def kernel(layer: Layer, function: str) -> KernelCode:
+        if not isinstance(layer, LoopLayer):
+            return kernel_call(layer, function, machine)
+        inner = replace(switches, off=switches.off | {"separate-io"})
+        body = optimise(layer.body, inner).with_outputs_apart()
+        return loop_kernel(layer, function, assemble(body, function, target, inner).module)
+
+    return [kernel(step.layer, f"{entry}_l{i}") for i, step in enumerate(program.steps)]
 
 
 def assemble(

@@ -106,8 +106,17 @@ def sequence() -> bytes:
     return n.model(n("Gather", x, -1, axis=1), y)
 
 
+def attention() -> bytes:
+    n = Net(1, 7, 6)
+    q, k, v = (n("Reshape", n("MatMul", "x", n.weights(6, 10)), [1, 7, 2, 5]) for _ in range(3))
+    q, v = (n("Transpose", each, perm=[0, 2, 1, 3]) for each in (q, v))
+    scores = n("MatMul", q, n("Transpose", k, perm=[0, 2, 3, 1]))
+    x = n("MatMul", n("Softmax", scores, axis=-1), v)
+    return n.model(n("Elu", n("MatMul", n("Transpose", x, perm=[0, 1, 3, 2]), n("Erf", q))))
+
+
 NETWORKS: dict[str, Callable[[], bytes]] = {
-    each.__name__: each for each in (classifier, residual, gated, branches, sequence)
+    each.__name__: each for each in (classifier, residual, gated, branches, sequence, attention)
 }
 
 

@@ -54,6 +54,7 @@ def checked(model: bytes, folder: Path, target=HOST, objective="latency"):
     "branches-tiles",
     "sequence-soft",
     "recurrent-small",
+    "attention-tiles",
 )
 @pytest.mark.parametrize("way", WAYS)
 @pytest.mark.parametrize("name", ALL)
@@ -97,7 +98,7 @@ def test_tvm_supplies_an_operator_of_an_int8_tflite_model(tmp_path):
         weights = model.add(T((8, 8), scale=0.004, data=rng.integers(-127, 128, (8, 8))))
         options = FullyConnectedOptions(0, 0, False)
         x = model.op("FULLY_CONNECTED", [x, weights, -1], T((1, 8), scale=0.1), options)
-        x = model.op("ABS", [x], T((1, 8), scale=0.1))
+        x = model.op("RELU_N1_TO_1", [x], T((1, 8), scale=0.1))
     model.outputs.append(x)
     built = generate(model.to_bytes(), ModelFormat.TFLITE, HOST, "m")
     assert layers(built) == ["Dense", "Supplied"] * 2

@@ -7,6 +7,7 @@ from math import prod
 from tinymlaas.compiler.emit.source import Module
 from tinymlaas.compiler.layers import RowsLayer
 from tinymlaas.compiler.layers.float32 import RecurrentF32Layer
+from tinymlaas.compiler.layers.loop import LoopLayer
 from tinymlaas.compiler.memory.arena import occupancy
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.compiler import LONGEST_LAYER_NAME, CompiledLayer
@@ -32,6 +33,8 @@ def macs_of(layer: object) -> int:
     """Return the products of a convolution or a dense layer: each weight, once for each place."""
     if isinstance(layer, RowsLayer):
         return sum(map(macs_of, layer.layers))
+    if isinstance(layer, LoopLayer):
+        return layer.turns * sum(macs_of(step.layer) for step in layer.body.steps)
     if isinstance(layer, RecurrentF32Layer):
         return layer.steps * layer.batch * sum(each.size for each in layer.weights)
     if own := getattr(layer, "macs", 0):

@@ -89,7 +89,7 @@ def emit(module: Module) -> str:
     parts += [f"\n{text.rstrip()}\n" for text in snippets.values()]
     parts.append(f'\n#include "{module.weights_file}"\n')
     parts += [_layer(module, step, code) for _, step, code in module.live()]
-    parts.append(_function(module.entry, _calls(module)))
+    parts.append(_function(module.entry, calls(module)))
     if module.init:
         parts.append(_function(module.init, (*_initial(module), *_priming(module))))
     return "".join(parts)
@@ -151,7 +151,7 @@ def _priming(module: Module) -> Iterator[str]:
         if value.idle is not None:
             yield f"memset(arena + {layout.values[number]}u, {value.idle}, {value.nbytes}u);"
     for index in priming_steps(program):
-        yield from _calls(module, index)
+        yield from calls(module, index)
         step = program.steps[index]
         if isinstance(kept := step.layer, HistoryLayer):
             start = layout.persistent[step.outputs[0]]
@@ -162,7 +162,8 @@ def _priming(module: Module) -> Iterator[str]:
             yield "}"
 
 
-def _calls(module: Module, only: int | None = None) -> Iterator[str]:
+def calls(module: Module, only: int | None = None) -> Iterator[str]:
+    """Yield the statements that run the module on ``arena``, or `only` one of its steps."""
     layout = module.layout
 
     def place(number: int) -> str:

@@ -171,14 +171,23 @@ class MoveLayer(Layer):
 
 
 @dataclass(frozen=True)
+class ScatterLayer(Layer):
+    """The first input of `size` elements, with the second written into its `region`."""
+
+    size: int
+    itemsize: int
+    region: Region
+
+
+@dataclass(frozen=True)
 class ElementwiseLayer(Layer):
     """An operation on two tensors, either of which may be broadcast.
 
     `strides` are the inputs' element strides over the output's `shape`, 0 where broadcast.
     ``add`` and ``sub`` scale both inputs by 2^`left_shift` and their own multiplier, then the
-    result by the third; ``mul`` has one multiplier; ``prelu`` one for positive inputs and one for
-    the others; ``minimum`` and ``maximum`` compare as they are. `dtypes` are the inputs', int8 or
-    int16; the output is of the first.
+    result by the third, as ``squared_difference`` does its square; ``mul`` has one multiplier;
+    ``prelu`` one for positive inputs and one for the others; ``minimum`` and ``maximum`` compare as
+    they are. `dtypes` are the inputs', int8 or int16; the output is of the first.
     """
 
     kind: str

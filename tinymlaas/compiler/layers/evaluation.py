@@ -10,6 +10,8 @@ from numpy.typing import NDArray
 from tinymlaas.compiler import layers
 from tinymlaas.compiler.layers import Layer
 from tinymlaas.compiler.layers.arithmetic import requantize, round_half_away
+from tinymlaas.compiler.layers.float32 import ActivationF32Layer
+from tinymlaas.compiler.layers.functions import activated
 from tinymlaas.compiler.layers.scales import RANGES
 from tinymlaas.models.arrays import Array
 
@@ -29,6 +31,8 @@ def evaluate(layer: Layer, inputs: Sequence[Array]) -> Array | None:
         case layers.ElementwiseLayer():
             operands = (flat[n][places(layer.shape, layer.strides[n])] for n in (0, 1))
             result = combine(layer, *operands).astype(flat[0].dtype)
+        case ActivationF32Layer():
+            result = activated(layer, flat[0])
         case layers.DequantizeLayer():
             result = np.float32(layer.scale) * (flat[0].astype(np.float32) - layer.zero_point)
         case layers.QuantizeLayer():
@@ -75,7 +79,8 @@ def combine(layer: layers.AddLayer | layers.ElementwiseLayer, first: Array, seco
         case _:
             one = requantize(a << layer.left_shift, *factors[0])
             two = requantize(b << layer.left_shift, *factors[1])
-            value = requantize(one + two if layer.kind == "add" else one - two, *factors[2])
+            value = one + two if layer.kind == "add" else one - two
+            value = requantize(value ** (1 + (layer.kind == "squared_difference")), *factors[2])
     return np.clip(value + layer.output_zero_point, layer.activation_min, layer.activation_max)
 
 

@@ -1,4 +1,4 @@
-"""Exponential, logistic and tanh in 32-bit fixed point, as gemmlowp defines them for TFLite.
+"""Exponential, logistic, tanh and roots in 32-bit fixed point, as gemmlowp defines them for TFLite.
 
 Qn.m stands for a value as the integer value × 2^m, with n integer bits. Functions take n as an
 argument and return Q0.31. The C code in `kernels/nn_exp.h` computes the same.
@@ -10,7 +10,7 @@ from tinymlaas.compiler.layers.arithmetic import doubling_high_mul, rounding_shi
 
 _ONE = (1 << 31) - 1  # the largest Q0.31 stands for 1
 _EXP_CENTRE = 1895147668  # exp(-1/8)
-_THIRD = 715827883
+_THIRD, _HALF_ROOT_2 = 715827883, 1518500250
 _POWERS = (1672461947, 1302514674, 790015084, 290630308, 39332535, 720401, 242)  # exp(-2^k), k ≥ -2
 _FIRST = -2
 _48_OVER_17, _MINUS_32_OVER_17 = 1515870810, -1010580540  # Q2.29
@@ -68,3 +68,17 @@ def tanh(value: int, integer_bits: int) -> int:
     x = _newton(exp_negative(-abs(value), integer_bits + 1))
     positive = saturate32((x - (1 << 29)) << 2)
     return positive if value > 0 else -positive
+
+
+def inverse_root(value: int) -> tuple[int, int]:
+    """Return multiplier and shift of 1 / √value, for a whole number below 2^27."""
+    if value <= 1:
+        return _ONE, 0
+    pairs = (31 - value.bit_length()) // 2 - 1
+    half = rounding_shift_right(value << 2 * pairs >> 1, 1)
+    x = 1 << 28  # Q3.28
+    for _ in range(5):
+        cube = saturate32(doubling_high_mul(doubling_high_mul(x, x), x) << 6)
+        x = saturate32((doubling_high_mul(3 << 27, x) - doubling_high_mul(half, cube)) << 3)
+    x, right = doubling_high_mul(x, _HALF_ROOT_2), 11 - pairs
+    return (x << -right, 0) if right < 0 else (x, -right)

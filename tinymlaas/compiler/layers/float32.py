@@ -90,7 +90,7 @@ class BinaryF32Layer(FloatLayer):
 
 @dataclass(frozen=True)
 class ActivationF32Layer(FloatLayer):
-    """A function of each element: `kind` is one of ``kernels/activation_f32.c.j2``."""
+    """A function of each element: `kind` is one of those in ``functions.py``."""
 
     kind: str
     size: int
@@ -134,3 +134,4 @@ class RecurrentF32Layer(FloatLayer):
     backwards: bool = False
     reset_after: bool = False
     sequence: bool = True
+    clip: float = 0.0  # the limit of an LSTM's cell, if it is positive

@@ -12,6 +12,7 @@ from tinymlaas.compiler.layers.arithmetic import (
     quantize_multiplier,
     reduce_multiplier,
     requantize,
+    round_half_away,
     rounding_shift_right,
 )
 from tinymlaas.compiler.layers.scales import RANGES, input_radius, ratio
@@ -19,7 +20,7 @@ from tinymlaas.contract.tensors import DType
 from tinymlaas.models.arrays import Array
 
 Table = NDArray[np.int8]
-_INPUT_BITS = 4
+_INPUT_BITS, _ROOT_BITS = 4, 20
 _INT16_MIN, _INT16_MAX = RANGES[DType.INT16]
 EVERY_INT8 = np.arange(-128, 128, dtype=np.int64)
 
@@ -67,3 +68,32 @@ def hard_swish(source: Affine, target: Affine) -> Table:
 
 def _high_mul16(values: Array, multiplier: int) -> Array:
     return (values * reduce_multiplier(multiplier) + (1 << 14)) >> 15
+
+
+def absolute(source: Affine, target: Affine) -> Table:
+    """ABS, whose ratio of scales is a float32."""
+    sizes = abs(EVERY_INT8 - source.zero_point)
+    scaled = requantize(sizes, *quantize_multiplier(float(source.scale / target.scale)))
+    return np.clip(scaled + target.zero_point, -128, 127).astype(np.int8)
+
+
+def inverse_root(source: Affine, target: Affine) -> Table:
+    """RSQRT. Zero gives the largest result; so does less, where TFLM ends with an error."""
+    steps = EVERY_INT8 - source.zero_point
+    multipliers, shifts = np.array([fixed_point.inverse_root(n) for n in steps.tolist()]).T
+    roots = requantize(np.ones_like(steps), multipliers, shifts + _ROOT_BITS)
+    multiplier, shift = quantize_multiplier(1 / float(np.sqrt(source.scale) * target.scale))
+    if shift - _ROOT_BITS < -31:
+        raise UnusableScale("its output scale is too large for its input scale")
+    scaled = requantize(roots, multiplier, shift - _ROOT_BITS) + target.zero_point
+    return np.where(steps > 0, np.clip(scaled, -128, 127), 127).astype(np.int8)
+
+
+def nearest(results: Array, target: Affine) -> Table:
+    """Any function, from its float32 `results`, as LiteRT's LUTPopulate rounds them.
+
+    No number counts as the least.
+    """
+    with np.errstate(all="ignore"):
+        steps = np.nan_to_num(results * (np.float32(1) / target.scale), nan=-256).clip(-256, 256)
+    return np.clip(round_half_away(steps) + target.zero_point, -128, 127).astype(np.int8)

@@ -10,6 +10,8 @@ import numpy as np
 
 from tinymlaas.compiler import layers
 from tinymlaas.compiler.layers import float32 as f32
+from tinymlaas.compiler.layers.loop import LoopLayer
+from tinymlaas.compiler.layers.matmul import MatMulLayer
 from tinymlaas.compiler.layers.steps import Program, Step
 from tinymlaas.contract.errors import Failure
 
@@ -84,6 +86,19 @@ def _counts(layer: Any) -> _Counts:  # noqa: PLR0911, PLR0912 - one case for eac
                 for r in layer.regions
             }
             return [ends[source] for source in sorted(ends)], [layer.size]
+        case layers.ScatterLayer():
+            return [layer.size, prod(layer.region.counts)], [layer.size]
+        case MatMulLayer():
+            one, other = (_reach(layer.outer, each) * layer.depth for each in layer.strides)
+            return [one * layer.rows, other * layer.columns], [layer.macs // layer.depth]
+        case LoopLayer(body=body):
+            return [
+                prod(body.values[n].shape) * (layer.turns if 0 <= at < layer.rows else 1)
+                for at, n in enumerate(body.inputs, -layer.states)
+            ], [
+                prod(body.values[n].shape) * (layer.turns if at >= 0 else 1)
+                for at, n in enumerate(body.outputs, -layer.states)
+            ]
         case layers.RowsLayer():
             return _counts(layer.layers[0])[0], _counts(layer.layers[-1])[1]
         case layers.PoolS16Layer():

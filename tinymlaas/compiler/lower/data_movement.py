@@ -103,6 +103,15 @@ def transpose(context: Context) -> None:
     _gather(context, permuted(shape, order), permuted(contiguous(shape), order))
 
 
+def reverse(context: Context) -> None:
+    """Lower REVERSE_V2 with constant axes."""
+    context.arity(2)
+    shape = context.input().shape
+    axes = {axis_of(axis, len(shape)) for axis in context.integers(1, "axes")}
+    ranges = [range(n)[:: -1 if axis in axes else 1] for axis, n in enumerate(shape)]
+    _gather(context, *sliced(shape, ranges))
+
+
 def tile(context: Context) -> None:
     """Lower TILE with constant multiples: an axis is read as often as it is repeated."""
     context.arity(2)

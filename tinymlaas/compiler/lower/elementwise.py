@@ -1,6 +1,6 @@
-"""Operators on two tensors: ADD, SUB, MUL, MINIMUM, MAXIMUM, PRELU, with broadcasting.
+"""Operators on two tensors: ADD, SUB, MUL, MINIMUM, MAXIMUM, PRELU and SQUARED_DIFFERENCE.
 
-int8 or int16; TFLite computes both alike.
+With broadcasting, of int8 or int16; TFLite computes both alike.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from tinymlaas.compiler.read.tensor_checks import Refusal, affine
 from tinymlaas.compiler.strides import Shape, broadcast
 from tinymlaas.contract.tensors import DType
 
-_LEFT_SHIFTS = {DType.INT8: 20, DType.INT16: 15}
+_LEFT_SHIFTS = {"add": (20, 15), "sub": (20, 15), "squared_difference": (7, 0)}  # int8, int16
 
 
 def operand_strides(context: Context) -> tuple[Shape, Shape]:
@@ -47,11 +47,11 @@ def binary(context: Context) -> None:
             raise Refusal("its tensors must have the same quantisation")
         context.add(ElementwiseLayer(kind, shape, strides, dtypes=dtypes), context.operator.inputs)
         return
-    left_shift = _LEFT_SHIFTS[context.dtype] if kind in ("add", "sub") else 0
+    left_shift = _LEFT_SHIFTS.get(kind, (0, 0))[context.wide]
     reals = _reals(kind, first, second, target, left_shift)
     multipliers, shifts = zip(*map(quantize_multiplier, reals), strict=True)
     zeros = (first.zero_point, second.zero_point), target.zero_point
-    clamp = RANGES[context.dtype] if prelu else context.clamp()
+    clamp = RANGES[context.dtype] if prelu or kind == "squared_difference" else context.clamp()
     arithmetic = (*zeros, multipliers, shifts, left_shift, *clamp)
     layer: Layer = ElementwiseLayer(kind, shape, strides, *arithmetic, dtypes)
     if kind == "add" and not context.wide and context.input().shape == other.shape:
@@ -67,6 +67,8 @@ def _reals(kind: str, first: Affine, second: Affine, target: Affine, shift: int)
         return [ratio(first, target), ratio(first, target, second.scale)]
     twice = 2 * float(max(first.scale, second.scale))
     last = twice / ((1 << shift) * float(target.scale))
-    if last >= 1:
+    if kind == "squared_difference":
+        last = twice * twice / ((1 << 2 * shift) * float(target.scale))
+    elif last >= 1:
         raise Refusal("its output scale is too small for its input scales")
     return [float(first.scale) / twice, float(second.scale) / twice, last]

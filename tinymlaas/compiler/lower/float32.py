@@ -9,8 +9,6 @@ from math import prod
 import numpy as np
 
 from tinymlaas.compiler.layers.float32 import (
-    UNBOUNDED,
-    ActivationF32Layer,
     BinaryF32Layer,
     ConvF32Layer,
     ConvolutionF32,
@@ -24,10 +22,13 @@ from tinymlaas.compiler.lower import (
     activations,
     convolution_and_dense,
     elementwise,
+    functions,
+    matmul,
     pooling,
+    recurrent,
     reductions,
 )
-from tinymlaas.compiler.lower.context import CLAMPS, Context
+from tinymlaas.compiler.lower.context import Context
 from tinymlaas.compiler.lower.windows import sliding
 from tinymlaas.compiler.read.tensor_checks import Refusal, require_type
 from tinymlaas.contract.tensors import DType
@@ -81,13 +82,6 @@ def _binary(context: Context) -> None:
     context.add(layer, context.operator.inputs)
 
 
-def _activation(context: Context) -> None:
-    name, size = context.operator.name, activations.elements(context)
-    parameters = (context.options.alpha,) if name == "LEAKY_RELU" else ()
-    kind = "clamp" if name in CLAMPS else name.lower()
-    context.add(ActivationF32Layer(kind, size, parameters, CLAMPS.get(name, UNBOUNDED)))
-
-
 def _reduce(context: Context) -> None:
     context.add(ReduceF32Layer(*reductions.dimensions(context), context.operator.name == "MEAN"))
 
@@ -98,12 +92,15 @@ def _softmax(context: Context) -> None:
 
 
 LOWERINGS: dict[str, Callable[[Context], None]] = {
+    "BATCH_MATMUL": matmul.matmul_f32,
     "CONV_2D": _conv,
     "DEPTHWISE_CONV_2D": _conv,
     "FULLY_CONNECTED": _dense,
     "SOFTMAX": _softmax,
+    "SQUARED_DIFFERENCE": _binary,
+    "UNIDIRECTIONAL_SEQUENCE_LSTM": recurrent.lstm_f32,
     **dict.fromkeys(("AVERAGE_POOL_2D", "MAX_POOL_2D"), _pool),
     **dict.fromkeys(("ADD", "DIV", "MAXIMUM", "MINIMUM", "MUL", "PRELU", "SUB"), _binary),
     **dict.fromkeys(("MEAN", "SUM"), _reduce),
-    **dict.fromkeys((*CLAMPS, "HARD_SWISH", "LEAKY_RELU", "LOGISTIC", "TANH"), _activation),
+    **dict.fromkeys(functions.OF_FLOATS, functions.of_floats),
 }

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import replace
+from functools import partial
 
 from tinymlaas.compiler.graph import LAYER, Graph, Model, Tensor
 from tinymlaas.compiler.layers import ForeignLayer, ReshapeLayer
 from tinymlaas.compiler.layers.arithmetic import UnusableScale
 from tinymlaas.compiler.layers.evaluation import evaluate
 from tinymlaas.compiler.layers.steps import Program, Step, Value
-from tinymlaas.compiler.lower import float32
+from tinymlaas.compiler.lower import float32, loops
 from tinymlaas.compiler.lower.context import Context
 from tinymlaas.compiler.lower.table import LOWERINGS, Lowering
 from tinymlaas.compiler.lower.variables import Variables
@@ -30,7 +31,7 @@ def lower(
 
     With `fold`, operators on constants are computed now. So weights may come from such an operator.
     With `foreign`, an operator that cannot be lowered becomes a `ForeignLayer`, and so do those
-    whose index it gives a reason for. `more` lowers operators for which the caller has kernels.
+    whose index it gives a reason for. `more` lowers operators for the caller's own kernels.
 
     Raises:
         UnsupportedModel: one reason for each operator that cannot be lowered.
@@ -61,10 +62,12 @@ def lower(
 def _lower_one(context: Context, more: Mapping[str, Lowering]) -> str | None:
     """Make the steps of one operator. Return a reason if that is impossible, else None."""
     name = context.operator.name
-    lowering = _ready_made if name == LAYER else LOWERINGS.get(name) or more.get(name)
+    lowering = _ready_made if name == LAYER else more.get(name) or LOWERINGS.get(name)
     try:
         if name in float32.LOWERINGS and _real(context):
             lowering = float32.LOWERINGS[name]
+        if name == "WHILE":
+            lowering = partial(loops.loop, lower=lower)
         if lowering is None:
             return "not supported"
         context.refuse_empty()

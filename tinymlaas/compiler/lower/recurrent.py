@@ -9,6 +9,7 @@ import numpy as np
 from tinymlaas.compiler.graph import Affine
 from tinymlaas.compiler.layers import LstmGate, LstmLayer, SvdfLayer
 from tinymlaas.compiler.layers.arithmetic import MOST_LEFT, quantize_multiplier, reduce_multiplier
+from tinymlaas.compiler.layers.float32 import RecurrentF32Layer
 from tinymlaas.compiler.layers.scales import ratio
 from tinymlaas.compiler.lower.context import Context
 from tinymlaas.compiler.lower.convolution_and_dense import MOST_SHIFT
@@ -18,6 +19,7 @@ from tinymlaas.compiler.read.tensor_checks import Refusal, affine
 from tinymlaas.contract.tensors import DType
 
 _GATES = ("input", "forget", "cell", "output")
+_ONNX_ORDER = (0, 3, 1, 2)
 _GATE = Affine.of(2.0**-12, 0)  # of a gate's sum before its activation
 _UNIT = 2.0**-15  # scale of an activation's result
 _LSTM_INPUTS = 24
@@ -70,8 +72,8 @@ def _factor(context: Context, source: Affine, position: int, target: Affine) -> 
     return (reduce_multiplier(multiplier), 15 - shift) if context.wide else (multiplier, shift)
 
 
-def lstm(context: Context) -> None:
-    """Lower UNIDIRECTIONAL_SEQUENCE_LSTM: int8 or int16 activations, int16 cell, four gates."""
+def _sequences(context: Context) -> tuple[int, int]:
+    """Return steps and batch of an LSTM that has only the usual parts."""
     context.arity(_LSTM_INPUTS)
     options = context.options
     extras = [*range(9, 12), 16, 17, *range(20, 24)]
@@ -85,6 +87,33 @@ def lstm(context: Context) -> None:
     steps, batch = shape[:2] if options.time_major else (shape[1], shape[0])
     if batch > 1 and not options.time_major:
         raise Refusal("a batch of several sequences must have its time axis first")
+    return steps, batch
+
+
+def lstm_f32(context: Context) -> None:
+    """Lower UNIDIRECTIONAL_SEQUENCE_LSTM of floats."""
+    steps, batch = _sequences(context)
+    weights, recurrent, bias = (
+        np.concatenate([context.constant(first + n, what, DType.FLOAT32) for n in _ONNX_ORDER])
+        for first, what in ((1, "input weights"), (5, "recurrent weights"), (12, "biases"))
+    )
+    (*outer, depth), size = context.input().shape, recurrent.shape[1]
+    found = [
+        each.shape for each in (weights, recurrent, bias, *map(context.input, (_HIDDEN, _CELL)))
+    ]
+    if found != [(4 * size, depth), (4 * size, size), (4 * size,), (batch, size), (batch, size)]:
+        raise Refusal(f"weights, biases and states of shapes {found} do not match")
+    context.check_shapes(context.output().shape == (*outer, size))
+    arrays = (weights, recurrent), (bias, np.zeros_like(bias))
+    layer = RecurrentF32Layer("lstm", steps, batch, *arrays, clip=context.options.cell_clip)
+    kept = [state(context, position, DType.FLOAT32) for position in (_HIDDEN, _CELL)]
+    context.add(layer, (context.operator.inputs[0], *kept), (*context.operator.outputs, *kept))
+
+
+def lstm(context: Context) -> None:
+    """Lower UNIDIRECTIONAL_SEQUENCE_LSTM: int8 or int16 activations, int16 cell, four gates."""
+    steps, batch = _sequences(context)
+    options, shape = context.options, context.input().shape
     hidden = context.steps_of(context.input(_HIDDEN))
     cell = affine(context.input(_CELL), DType.INT16)
     fraction, power = frexp(float(cell.scale))

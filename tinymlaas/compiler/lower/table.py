@@ -9,6 +9,9 @@ from tinymlaas.compiler.lower import (
     convolution_and_dense,
     data_movement,
     elementwise,
+    float32,
+    functions,
+    matmul,
     pooling,
     recurrent,
     reductions,
@@ -22,6 +25,7 @@ Lowering = Callable[[Context], None]
 
 LOWERINGS: dict[str, Lowering] = {
     "ASSIGN_VARIABLE": state.assign_variable,
+    "BATCH_MATMUL": matmul.matmul,
     "CALL_ONCE": state.call_once,
     "CONCATENATION": data_movement.concatenation,
     "DEQUANTIZE": activations.dequantize,
@@ -32,10 +36,12 @@ LOWERINGS: dict[str, Lowering] = {
     "READ_VARIABLE": state.read_variable,
     "RESIZE_BILINEAR": resizing.bilinear,
     "RESIZE_NEAREST_NEIGHBOR": resizing.nearest,
+    "REVERSE_V2": data_movement.reverse,
     "SLICE": data_movement.slice_,
     "SOFTMAX": activations.softmax,
     "SPLIT": data_movement.split,
     "SPLIT_V": data_movement.split_v,
+    "SQUARED_DIFFERENCE": elementwise.binary,
     "STRIDED_SLICE": data_movement.strided_slice,
     "SVDF": recurrent.svdf,
     "TILE": data_movement.tile,
@@ -49,6 +55,7 @@ LOWERINGS: dict[str, Lowering] = {
     **dict.fromkeys(("CONV_2D", "DEPTHWISE_CONV_2D"), convolution_and_dense.conv),
     **dict.fromkeys(("EXPAND_DIMS", "RESHAPE", "SQUEEZE"), data_movement.reshape),
     **dict.fromkeys(("LEAKY_RELU", "RELU", "RELU6"), activations.rectifier),
+    **dict.fromkeys(functions.OF_INT8, functions.of_int8),
     **dict.fromkeys(("LOGISTIC", "TANH"), activations.sigmoidal),
     **dict.fromkeys(("MEAN", "SUM"), reductions.reduce),
     **dict.fromkeys(("PAD", "PADV2"), data_movement.pad),
@@ -57,12 +64,12 @@ LOWERINGS: dict[str, Lowering] = {
 
 MOVES = tuple(sorted(n for n, how in LOWERINGS.items() if how.__module__ == data_movement.__name__))
 _CONVERSIONS = ("DEQUANTIZE", "QUANTIZE")
-# Operators without int16: TFLM has no kernel for them either.
-_INT8_ONLY = ("HARD_SWISH", "RESIZE_BILINEAR", "SVDF")
+# Operators without int16: but for ABS, TFLM has no kernel for them either.
+_INT8_ONLY = ("HARD_SWISH", "RESIZE_BILINEAR", "SVDF", *functions.OF_INT8)
 _VARIABLES = ("ASSIGN_VARIABLE", "CALL_ONCE", "READ_VARIABLE", "VAR_HANDLE")
 
-BEYOND_TFLM = ("TILE",)
-"""Operators that TFLM lacks. Their results cannot be compared with it."""
+BEYOND_TFLM = ("EXP", "GELU", "LOG", "TILE")
+"""Operators that TFLM lacks, at least for integers. Their results cannot be compared with it."""
 
 # The operators by the element type that they compute on. Data movement takes any type.
 OPERATORS: dict[DType, tuple[str, ...]] = {
@@ -73,3 +80,8 @@ OPERATORS: dict[DType, tuple[str, ...]] = {
     DType.INT32: tuple(sorted((*MOVES, "QUANTIZE"))),
     DType.FLOAT32: tuple(sorted((*MOVES, *_CONVERSIONS, *_VARIABLES))),
 }
+BEYOND_INTEGERS: dict[DType, tuple[str, ...]] = {
+    DType.FLOAT32: (*float32.LOWERINGS, "WHILE"),
+    DType.INT32: ("WHILE",),
+}
+"""Operators that compute floats. A loop's type is that of its first tensor that is no constant."""

@@ -16,6 +16,7 @@ from tinymlaas.compiler.passes.fusion import (
     fuse_padding,
 )
 from tinymlaas.compiler.passes.special_cases import special_cases
+from tinymlaas.compiler.passes.tables_of_floats import tabulate_floats
 from tinymlaas.compiler.passes.transposes import fold_transposes
 from tinymlaas.compiler.switches import Switches
 
@@ -24,13 +25,14 @@ PASSES: tuple[tuple[str, Callable[[Program], Program]], ...] = (
     ("constant-folding", fold_transposes),
     ("constant-folding", partial(fold_transposes, kind=ConvF32Layer)),
     ("pad-fusion", fuse_padding),
+    ("activation-fusion", tabulate_floats),
     ("activation-fusion", fuse_activations),
     ("activation-fusion", fuse_floats),
     ("special-cases", special_cases),
     ("dead-channels", drop_dead_channels),
 )
 # These remove int8 tensors, or parts of them. No pass changes an integer result.
-_HIDING = (fold_transposes, fuse_padding, fuse_activations, drop_dead_channels)
+_HIDING = (tabulate_floats, fold_transposes, fuse_padding, fuse_activations, drop_dead_channels)
 
 
 def optimise(program: Program, switches: Switches) -> Program:

@@ -12,6 +12,7 @@ from tinymlaas.compiler.kernels.common.code import KernelCode
 from tinymlaas.compiler.kernels.product.float32 import Machine
 from tinymlaas.compiler.kernels.tables.generic import kernel_call
 from tinymlaas.compiler.kernels.tables.specialised import specialise
+from tinymlaas.compiler.layers.matmul import MatMulLayer
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.workers.compilers.cmsis_nn.calls import (
@@ -47,7 +48,7 @@ _CALLS: dict[type, Callable[[Any, Site], Call]] = {
     layers.SoftmaxS16Layer: pooling.softmax_s16,
     layers.SvdfLayer: recurrent.svdf,
     layers.TransposeConvLayer: convolution.transpose_conv,
-    batch_matmul.MatMulLayer: batch_matmul.matmul,
+    MatMulLayer: batch_matmul.matmul,
 }
 
 

@@ -17,10 +17,9 @@ from tinymlaas.contract.compiler import (
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.model import ModelFormat
-from tinymlaas.contract.tensors import DType
 from tinymlaas.toolchain.cross_compilers import cannot_link
 from tinymlaas.workers.compilers.source_trees import arm_tree
-from tinymlaas.workers.compilers.source_trees.arm_tree import ROOT_VARIABLE, ArmTree, configured
+from tinymlaas.workers.compilers.source_trees.arm_tree import ROOT_VARIABLE, configured
 from tinymlaas.workers.compilers.source_trees.search import TreeUse
 
 NAME = "cmsis-nn"
@@ -49,7 +48,7 @@ def describe() -> CompilerDescription:
         cores=tuple(core for core in Core if not cannot_link(core)),
         operators=tuple(
             OperatorSupport(format=ModelFormat.TFLITE, dtype=dtype, operators=part, exact=exact)
-            for dtype, names in _operators(tree).items()
+            for dtype, names in OPERATORS.items()
             for exact, part in _by_exactness(names)
         )
         + tuple(
@@ -70,19 +69,10 @@ def _by_exactness(names: tuple[str, ...]) -> tuple[tuple[bool, tuple[str, ...]],
     return (True, shared), (False, tuple(name for name in names if name in BEYOND_TFLM))
 
 
-def _operators(tree: ArmTree | None) -> dict[DType, tuple[str, ...]]:
-    """Return the TFLite operators by type. We have no kernel that could stand in for a matmul."""
-    found = dict(OPERATORS)
-    for dtype in (DType.INT8, DType.INT16):
-        if tree is None or tree.declares(f"arm_batch_matmul_s{8 * dtype.itemsize}"):
-            found[dtype] = tuple(sorted((*found[dtype], "BATCH_MATMUL")))
-    return found
-
-
 def supports(task: CompileTask) -> Support:
     """Return why `task` cannot be compiled, as far as its summary shows."""
     tree = configured()
-    known = INTEGER_OPERATORS if task.format is ModelFormat.ONNX else _operators(tree)
+    known = INTEGER_OPERATORS if task.format is ModelFormat.ONNX else OPERATORS
     unknown = [u for u in task.summary.operators if u.name not in known.get(u.dtype, ())]
     unknown.sort(key=lambda use: use.indices[0])
     reasons = [use.unsupported for use in unknown]

@@ -5,7 +5,6 @@ Several, such as a few releases, are separated as in PATH.
 
 import os
 import re
-from dataclasses import replace
 from functools import cache
 from pathlib import Path
 
@@ -20,10 +19,9 @@ from tests.unit.compiler.operators import test_pools_and_sums as sums
 from tests.unit.compiler.operators import test_single_input_operators as single
 from tests.unit.compiler.operators import test_state as state
 from tests.unit.compiler.operators import test_weighted_operators as weighted
-from tests.unit.compiler.operators.options import BatchMatMulOptions
 from tests.unit.compiler.operators.random_cases import describe, draw, merged, values
 from tests.unit.compiler.operators.running import Oracle
-from tests.unit.compiler.operators.schema import Model, T
+from tests.unit.compiler.operators.schema import Model
 from tests.unit.workers.compilers.cmsis_nn.test_arm_kernels import PADDINGS, padded
 from tinymlaas.contract.compiler import CompileTask
 from tinymlaas.contract.model import ModelFormat
@@ -36,28 +34,6 @@ from tinymlaas.workers.compilers.source_trees.arm_tree import ROOT_VARIABLE, con
 
 TREES = [*filter(None, os.environ.get("TINYMLAAS_TEST_CMSIS_NN", "").split(os.pathsep))]
 _DRAWN, _APART, _RUNS = 60, 5, 4  # cases that are drawn in a row are alike
-
-
-def matmul(draw: st.DrawFn, model: Model) -> None:
-    rng = np.random.default_rng(draw(st.integers(0, 1 << 30)))
-    kind, (rows, depth, columns) = rng.choice(["int8", "int16"]), rng.integers(1, 20, 3).tolist()
-    batch, turned = rng.integers(1, 4, rng.integers(4)).tolist(), (rng.random(2) < 0.5).tolist()
-
-    def tensor(shape, scale):
-        return T(tuple(shape), kind, scale, int(rng.integers(-20, 20)) * (kind == "int8"))
-
-    sides = [(rows, depth), (depth, columns)]
-    batches = [[n if rng.random() < 0.7 else 1 for n in batch] for _ in sides]
-    left, right = (
-        tensor((*outer, *(side[::-1] if turn else side)), rng.uniform(0.01, 0.1))
-        for outer, side, turn in zip(batches, sides, turned, strict=True)
-    )
-    scale = left.scale * right.scale * depth**0.5 * np.iinfo(kind).max
-    result = tensor((*np.broadcast_shapes(*batches), rows, columns), scale)
-    if rng.random() < 0.3:
-        right = replace(right, data=values(rng, right))
-    inputs = model.input(left), model.input(right) if right.data is None else model.add(right)
-    model.outputs.append(model.op("BATCH_MATMUL", inputs, result, BatchMatMulOptions(*turned)))
 
 
 def deep_transpose_conv(draw: st.DrawFn, model: Model) -> None:
@@ -96,7 +72,7 @@ CASES = [
     (wide.softmax, "arm_softmax_s16", 4),
     (wide.lstm, "arm_nn_vec_mat_mul_result_acc_s16", 6),
     *((case, "", 4) for case in (wide.relu, wide.logistic, wide.tanh)),
-    (matmul, "arm_batch_matmul_s", 7),
+    (weighted.matmul, "arm_batch_matmul_s", 7),
 ]
 
 
@@ -117,7 +93,7 @@ def in_groups(part: Model) -> bool:
 def test_arms_kernels_equal_tflm(tree, core, tmp_path, monkeypatch):
     monkeypatch.setenv(ROOT_VARIABLE, tree)
     release = int(configured().release.partition(".")[0])
-    cases = [each for each in CASES if each[0] is not matmul or release >= 7]
+    cases = [each for each in CASES if each[0] is not weighted.matmul or release >= 7]
     parts = [model for case, _, _ in cases for model in drawn(case)]
     parts = [part for part in parts if release >= 6 or not in_groups(part)]
     parts += [padded(*case) for _, case in PADDINGS]

@@ -3,13 +3,22 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from itertools import product
 from pathlib import Path
 
 import numpy as np
 import pytest
 
 from tests.integration.compiler.operators.simulate import CORES, simulate
-from tests.unit.compiler.operators.options import UnidirectionalSequenceLSTMOptions
+from tests.unit.compiler.operators.options import (
+    AddOptions,
+    BatchMatMulOptions,
+    MulOptions,
+    ReducerOptions,
+    SoftmaxOptions,
+    SubOptions,
+    UnidirectionalSequenceLSTMOptions,
+)
 from tests.unit.compiler.operators.random_cases import values
 from tests.unit.compiler.operators.running import Oracle, assert_equal, compiled
 from tests.unit.compiler.operators.schema import Model, T
@@ -50,7 +59,64 @@ def lstms(rng: Random) -> Model:
     return model
 
 
-NETWORKS = [lstms]
+def products(rng: Random) -> Model:
+    """The widest has more columns than one band holds."""
+    model = Model()
+    sizes = [(1, 1, 1), (7, 5, 3), (6, 16, 9), (3, 29, 70), (2, 3, 1), (1, 130, 11)]
+    for number, (rows, depth, columns) in enumerate(sizes):
+        turned, outer = (bool(number & 1), bool(number & 2)), rng.integers(1, 3, (2, 2)).tolist()
+        shapes = [
+            (*batch, *(side[::-1] if turn else side))
+            for batch, side, turn in zip(
+                outer, [(rows, depth), (depth, columns)], turned, strict=True
+            )
+        ]
+        inputs = [model.input(T(shape, "int8", 0.03, zero(rng))) for shape in shapes]
+        shape = (*np.broadcast_shapes(*outer), rows, columns)
+        target = T(shape, "int8", rng.uniform(0.05, 0.1) * depth, zero(rng) // 2)
+        model.outputs.append(model.op("BATCH_MATMUL", inputs, target, BatchMatMulOptions(*turned)))
+    return model
+
+
+def pairs(rng: Random) -> Model:
+    """Operands of equal shapes, one that repeats along rows or columns, and one of each."""
+    model = Model()
+    shapes = [((513,), (513,)), ((26, 20), (20,)), ((19, 1), (19, 27)), ((2, 9, 1), (1, 30))]
+    for name, operands in product(("ADD", "SUB", "MUL", "SQUARED_DIFFERENCE"), shapes):
+        scales = 2.0 ** rng.uniform(-7, -4, 2)
+        tensors = [T(s, "int8", k, zero(rng)) for s, k in zip(operands, scales, strict=True)]
+        scale = {"MUL": 150 * scales.prod(), "SQUARED_DIFFERENCE": 90 * scales.max() ** 2}
+        target = T(np.broadcast_shapes(*operands), "int8", scale.get(name, scales.sum()), zero(rng))
+        table = {"ADD": AddOptions, "SUB": SubOptions, "MUL": MulOptions}.get(name)
+        options = table(int(rng.choice([0, 0, 1]))) if table else None
+        inputs = [model.input(tensor) for tensor in tensors]
+        model.outputs.append(model.op(name, inputs, target, options))
+    return model
+
+
+def singles(rng: Random) -> Model:
+    """Tables, softmax, means and transposes."""
+    model, share = Model(), ("int8", 1 / 256, -128)
+
+    def integers(*numbers: int) -> int:
+        return model.add(T((len(numbers),), "int32", data=np.int32(numbers)))
+
+    for shape in ((3, 9, 20), (5, 6, 19), (1, 2, 300)):
+        kind = ("int8", 2.0 ** rng.uniform(-7, -1), zero(rng))
+        x, turned = model.input(T(shape, *kind)), (shape[0], shape[2], shape[1])
+        model.outputs += [
+            model.op("LOGISTIC", (x,), T(shape, *share)),
+            model.op("SOFTMAX", (x,), T(shape, *share), SoftmaxOptions(1.0)),
+            model.op("TRANSPOSE", (x, integers(0, 2, 1)), T(turned, *kind)),
+        ]
+        for axes in ((1,), (2,), (0, 2)):
+            left = tuple(n for axis, n in enumerate(shape) if axis not in axes)
+            target = T(left, "int8", kind[1] * 0.7, zero(rng) // 4)
+            model.outputs.append(model.op("MEAN", (x, integers(*axes)), target, ReducerOptions()))
+    return model
+
+
+NETWORKS = [lstms, products, pairs, singles]
 networks = pytest.mark.parametrize("network", NETWORKS, ids=lambda each: each.__name__)
 
 
@@ -63,7 +129,7 @@ def _case(network: Callable[[Random], Model], seed: int) -> tuple[bytes, list, l
     return data, samples, [oracle.run(sample, len(model.outputs)) for sample in samples]
 
 
-@pytest.mark.wide("lstms-m4", "lstms-m55")
+@pytest.mark.wide("lstms-m4", "lstms-m55", "products-m4", "pairs-m55", "singles-m55")
 @pytest.mark.parametrize("core", ["m0+", "m4", "m55", "rv32"])
 @networks
 def test_cores_equal_tflm(network: Callable[[Random], Model], core: str, tmp_path: Path) -> None:
@@ -73,7 +139,7 @@ def test_cores_equal_tflm(network: Callable[[Random], Model], core: str, tmp_pat
         assert_equal(got, expected)
 
 
-@pytest.mark.wide("lstms-m4")
+@pytest.mark.wide("lstms-m4", "products-m55", "pairs-m4", "singles-m4")
 @pytest.mark.parametrize("core", ["m0+", "m4", "m55"])
 @networks
 def test_the_plain_c_beside_assembly_equals_tflm(
@@ -83,3 +149,18 @@ def test_the_plain_c_beside_assembly_equals_tflm(
     module = compiled(data, tmp_path, target=CORES[core])
     for sample, expected in zip(samples, wanted, strict=True):
         assert_equal(module.run(sample), expected)
+
+
+def test_helium_quantises_as_a_division_does(tmp_path: Path) -> None:
+    """The floats on both sides of each half step, where a product with the reciprocal errs."""
+    model, rng, sample = Model(), np.random.default_rng(3), []
+    for scale in [*2.0 ** rng.uniform(-12, 3, 10), 2 - 2.0**-23, 1 / 255]:
+        halves = (np.arange(-256, 256, dtype="f") + 0.5) * np.float32(scale)
+        near = (halves.view("i4")[:, None] + np.arange(-2, 3, dtype="i4")).view("f")
+        sample.append(np.append(near, np.float32([0, 1e3 * scale, -1e6 * scale])))
+        source = model.input(T(sample[-1].shape, "float32"))
+        target = T(sample[-1].shape, "int8", scale, zero(rng))
+        model.outputs.append(model.op("QUANTIZE", (source,), target))
+    _, ran = simulate(model.to_bytes(), CORES["m55"], tmp_path, [sample])
+    assert "vfmaq_f32" in (tmp_path / "out" / "model.c").read_text()
+    assert_equal(ran.outputs[0], Oracle(model.to_bytes()).run(sample, len(sample)))

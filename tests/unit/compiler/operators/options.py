@@ -56,3 +56,6 @@ UnidirectionalSequenceLSTMOptions = _table(
 CallOnceOptions = _table("CallOnceOptions", "init_subgraph_index")
 VarHandleOptions = _table("VarHandleOptions", "container", "shared_name")
 DivOptions = _table("DivOptions", _FUSED)
+GeluOptions = _table("GeluOptions", "approximate")
+WhileOptions = _table("WhileOptions", "cond_subgraph_index", "body_subgraph_index")
+GatherOptions = _table("GatherOptions", "axis")

@@ -15,11 +15,16 @@ from tests.unit.compiler.operators import (
     test_state,
     test_weighted_operators,
 )
-from tests.unit.compiler.operators.options import Pool2DOptions, ReducerOptions, VarHandleOptions
+from tests.unit.compiler.operators.options import (
+    BatchMatMulOptions,
+    Pool2DOptions,
+    ReducerOptions,
+    VarHandleOptions,
+)
 from tests.unit.compiler.operators.random_cases import draw, values
 from tests.unit.compiler.operators.running import Oracle, assert_equal, compiled
 from tests.unit.compiler.operators.schema import Model, Op, T
-from tinymlaas.compiler.lower.table import MOVES, OPERATORS
+from tinymlaas.compiler.lower.table import BEYOND_TFLM, MOVES, OPERATORS
 from tinymlaas.contract.model import ModelFormat
 from tinymlaas.contract.tensors import DType
 from tinymlaas.models.summary import summarise
@@ -45,11 +50,13 @@ def _by_chance() -> Model:
     for kind in (("int8", 0.05, -7), ("int16", 0.001, 0)):
         x, y = (model.input(T(shape, *kind)) for _ in range(2))
         axes, pixel = model.add(T((2,), "int32", data=np.int32([1, 2]))), T((1, 1, 1, 3), *kind)
+        squares = T((1, 4, 4, 4), kind[0], kind[1] ** 2 * np.iinfo(kind[0]).max, 0)
         handle, window = model.add(T((), "resource")), Pool2DOptions(1, 1, 1, 4, 4, 0)
         model.operators.append(Op("VAR_HANDLE", (), (handle,), VarHandleOptions("", kind[0])))
         model.operators.append(Op("ASSIGN_VARIABLE", (handle, x), ()))
         model.outputs += [
             model.op("READ_VARIABLE", (handle,), T(shape, *kind)),
+            model.op("BATCH_MATMUL", (x, y), squares, BatchMatMulOptions(False, True)),
             model.op("DEQUANTIZE", (x,), T(shape, "float32")),
             model.op("QUANTIZE", (x,), T(shape, "int8", 0.21, 5)),
             *(model.op("QUANTIZE", (x,), T(shape, to, 0.0007, 0)) for to in ("int16", "int32")),
@@ -72,7 +79,9 @@ def test_what_is_computed_has_cases_against_tflm() -> None:
     drawn = (model for module in _RANDOM for case in module.CASES for model in draw(case, 2))
     seen = set().union(*(_used(model.to_bytes()) for model in (_by_chance(), *drawn)))
     for dtype in (DType.INT8, DType.INT16):
-        assert {(dtype, name) for name in {*OPERATORS[dtype]} - {*MOVES, *_UNTYPED}} <= seen
+        assert {
+            (dtype, name) for name in {*OPERATORS[dtype]} - {*MOVES, *_UNTYPED, *BEYOND_TFLM}
+        } <= seen
 
 
 @pytest.mark.parametrize("dtype", [each for each in DType if each is not DType.FLOAT16], ids=str)

@@ -170,6 +170,13 @@ def mul(draw: st.DrawFn, model: Model) -> None:
     model.outputs.append(model.op("MUL", numbers, T(shape, "int16", out), MulOptions(draw(clamps))))
 
 
+def squared_difference(draw: st.DrawFn, model: Model) -> None:
+    one, two = (2.0 ** draw(st.floats(-16, -8)) for _ in range(2))
+    numbers, shape = _operands(draw, model, [("int16", one), ("int16", two)])
+    target = T(shape, "int16", max(one, two) ** 2 * 2.0 ** draw(st.floats(10, 18)), 0)
+    model.outputs.append(model.op("SQUARED_DIFFERENCE", numbers, target))
+
+
 def prelu(draw: st.DrawFn, model: Model) -> None:
     one, two = draw(scales), 2.0 ** draw(st.floats(-9, -6))
     numbers, shape = _operands(draw, model, [("int16", one), ("int8", two)])
@@ -294,6 +301,7 @@ CASES = [
     add,
     sub,
     mul,
+    squared_difference,
     prelu,
     compare,
     relu,

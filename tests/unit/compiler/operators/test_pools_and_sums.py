@@ -116,6 +116,14 @@ def mul(draw: st.DrawFn, model: Model) -> None:
     model.outputs.append(model.op("MUL", numbers, target, MulOptions(draw(clamps))))
 
 
+def squared_difference(draw: st.DrawFn, model: Model) -> None:
+    one, two = draw(scales), draw(scales)
+    out = max(one, two) ** 2 * 2.0 ** draw(st.floats(-2, 9))
+    numbers, shape = _operands(draw, model, [(one, draw(zero_points)), (two, draw(zero_points))])
+    target = T(shape, "int8", out, draw(zero_points))
+    model.outputs.append(model.op("SQUARED_DIFFERENCE", numbers, target))
+
+
 def prelu(draw: st.DrawFn, model: Model) -> None:
     one, two = draw(scales), draw(scales)
     out = one * 2.0 ** draw(st.floats(-3, 3))
@@ -170,6 +178,7 @@ CASES = [
     add,
     sub,
     mul,
+    squared_difference,
     prelu,
     minimum,
     maximum,

@@ -81,6 +81,29 @@ def hard_swish(draw: st.DrawFn, model: Model) -> None:
     _activation(draw, model, "HARD_SWISH", _any_target(draw))
 
 
+def absolute(draw: st.DrawFn, model: Model) -> None:
+    _activation(draw, model, "ABS", _any_target(draw))
+
+
+def elu(draw: st.DrawFn, model: Model) -> None:
+    _activation(draw, model, "ELU", _any_target(draw))
+
+
+def rsqrt(draw: st.DrawFn, model: Model) -> None:
+    """TFLM ends with an error at a negative number."""
+    one = draw(scales)
+    source = model.input(T((600,), "int8", one, -128))
+    target = T((600,), "int8", one**-0.5 * 2.0 ** draw(st.floats(-12, -6)), draw(zero_points))
+    model.outputs.append(model.op("RSQRT", (source,), target))
+
+
+def reverse(draw: st.DrawFn, model: Model) -> None:
+    shape, kind = _shape(draw), ("int8", draw(scales), draw(zero_points))
+    axis = model.add(T((1,), "int32", data=np.int32([draw(st.integers(0, len(shape) - 1))])))
+    inputs = model.input(T(shape, *kind)), axis
+    model.outputs.append(model.op("REVERSE_V2", inputs, T(shape, *kind)))
+
+
 def requantize(draw: st.DrawFn, model: Model) -> None:
     _activation(draw, model, "QUANTIZE", _any_target(draw))
 
@@ -331,6 +354,10 @@ CASES = [
     logistic,
     tanh,
     hard_swish,
+    absolute,
+    elu,
+    rsqrt,
+    reverse,
     requantize,
     requantize_types,
     quantize,

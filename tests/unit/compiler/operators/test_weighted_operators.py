@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 
 import numpy as np
@@ -19,11 +20,12 @@ from tests.unit.compiler.operators.draws import (
     zero_points,
 )
 from tests.unit.compiler.operators.options import (
+    BatchMatMulOptions,
     Conv2DOptions,
     DepthwiseConv2DOptions,
     FullyConnectedOptions,
 )
-from tests.unit.compiler.operators.random_cases import Case, amounts, check
+from tests.unit.compiler.operators.random_cases import Case, amounts, check, values
 from tests.unit.compiler.operators.running import Oracle, assert_equal, compiled
 from tests.unit.compiler.operators.schema import Model, T
 from tinymlaas.compiler.layers.arithmetic import quantize_multiplier, requantize
@@ -127,7 +129,29 @@ def dense(draw: st.DrawFn, model: Model) -> None:
     model.outputs.append(model.op("FULLY_CONNECTED", (source, *numbers), target, options))
 
 
-CASES = [conv, depthwise, dense]
+def matmul(draw: st.DrawFn, model: Model) -> None:
+    rng = np.random.default_rng(draw(st.integers(0, 1 << 30)))
+    kind, (rows, depth, columns) = rng.choice(["int8", "int16"]), rng.integers(1, 20, 3).tolist()
+    batch, turned = rng.integers(1, 4, rng.integers(4)).tolist(), (rng.random(2) < 0.5).tolist()
+
+    def tensor(shape, scale):
+        return T(tuple(shape), kind, scale, int(rng.integers(-20, 20)) * (kind == "int8"))
+
+    sides = [(rows, depth), (depth, columns)]
+    batches = [[n if rng.random() < 0.7 else 1 for n in batch] for _ in sides]
+    left, right = (
+        tensor((*outer, *(side[::-1] if turn else side)), rng.uniform(0.01, 0.1))
+        for outer, side, turn in zip(batches, sides, turned, strict=True)
+    )
+    scale = left.scale * right.scale * depth**0.5 * np.iinfo(kind).max
+    result = tensor((*np.broadcast_shapes(*batches), rows, columns), scale)
+    if rng.random() < 0.3:
+        right = replace(right, data=values(rng, right))
+    inputs = model.input(left), model.input(right) if right.data is None else model.add(right)
+    model.outputs.append(model.op("BATCH_MATMUL", inputs, result, BatchMatMulOptions(*turned)))
+
+
+CASES = [conv, depthwise, dense, matmul]
 
 
 @amounts
@@ -159,3 +183,15 @@ def test_sums_between_two_steps_round_as_in_tflm(tmp_path: Path) -> None:
     model.outputs.append(model.op("FULLY_CONNECTED", (given, weights, bias), output, options))
     zeros, data = [np.zeros((1, 1), np.int8)], model.to_bytes()
     assert_equal(compiled(data, tmp_path).run(zeros), Oracle(data).run(zeros, 1))
+
+
+def test_products_between_two_steps_round_as_in_tflm(tmp_path: Path) -> None:
+    """With these scales it matters whether their product is a float32; rows give all sums."""
+    model, sums = Model(), np.arange(1 << 16)
+    rows = np.stack([sums // 127 // 4 - 2] * 4 + [sums // 127 % 4, sums % 127], axis=1)
+    column = T((6, 1), "int8", 0.0024805285, 0, np.array([[127]] * 5 + [[1]]))
+    inputs = model.input(T(rows.shape, "int8", 0.05)), model.add(column)
+    target = T((len(rows), 1), "int8", 0.05, -128)
+    model.outputs.append(model.op("BATCH_MATMUL", inputs, target, BatchMatMulOptions()))
+    data, given = model.to_bytes(), [rows.astype(np.int8)]
+    assert_equal(compiled(data, tmp_path).run(given), Oracle(data).run(given, 1))

@@ -34,6 +34,8 @@
 #endif
 #if defined(__GNUC__) && __GNUC__ >= 8
 #define NN_UNROLL _Pragma("GCC unroll 8")
+#define NN_UNROLL_4 _Pragma("GCC unroll 4")
 #else
 #define NN_UNROLL
+#define NN_UNROLL_4
 #endif

@@ -8,7 +8,6 @@ NN_INLINE float nn_at_least(float value, float low) { return value < low ? low :
 NN_INLINE float nn_at_most(float value, float high) { return value > high ? high : value; }
 NN_INLINE float nn_larger(float a, float b) { return a >= b || a != a ? a : b; }
 NN_INLINE float nn_smaller(float a, float b) { return a <= b || a != a ? a : b; }
-NN_INLINE float nn_logistic(float value) { return 1.0f / (1.0f + expf(-value)); }
 
 /* Without an FPU a comparison of floats is a call. */
 NN_INLINE int nn_is_zero(float value) {

@@ -1,49 +1,58 @@
-"""ADD as one weighted sum, if factors are found that give TFLite's result for all inputs."""
+"""ADD, SUB, MUL and SQUARED_DIFFERENCE of int8, with broadcasting.
+
+A sum or a difference becomes one weighted sum, if factors are found that give TFLite's result for
+all inputs.
+"""
 
 from __future__ import annotations
 
+from dataclasses import asdict, replace
 from itertools import product
 
 import numpy as np
 
 from tinymlaas.compiler.kernels.common.code import KernelCode
 from tinymlaas.compiler.kernels.common.isa import Family, Isa
-from tinymlaas.compiler.kernels.common.snippets import dual_mac, words
-from tinymlaas.compiler.kernels.common.templates import body
-from tinymlaas.compiler.kernels.elementwise.specialised import usual
-from tinymlaas.compiler.layers import AddLayer
+from tinymlaas.compiler.kernels.common.rescale import requant
+from tinymlaas.compiler.kernels.common.snippets import dual_mac
+from tinymlaas.compiler.kernels.common.templates import templated
+from tinymlaas.compiler.layers import AddLayer, ElementwiseLayer
 from tinymlaas.compiler.layers.evaluation import combine
 
 _NEAR = (0, -1, 1, -2, 2)
 _INT8 = np.arange(-128, 128, dtype=np.int64)
 _INT32 = 1 << 31
+KINDS = ("add", "sub", "mul", "squared_difference")
 
 
-def add(layer: AddLayer, isa: Isa, function: str) -> KernelCode | None:
-    """Return the kernel; None if no such factors are found."""
-    found = _factors(layer) if usual(layer) else None
-    if found is None:
+def binary(layer: AddLayer | ElementwiseLayer, isa: Isa, function: str) -> KernelCode | None:
+    """Return the kernel; None if the last factor is 1/2 or more, or another kernel is as fast."""
+    if layer.shifts[-1] >= 0:
         return None
-    bounds = layer.activation_min, layer.activation_max
-    saturates = isa.family is Family.DSP and bounds == (-128, 127)
-    return KernelCode(
-        function=function,
-        body=body(
-            "elementwise/fast_add_s8", function=function, layer=layer, saturates=saturates, **found
-        ),
-        snippets=dual_mac() if saturates else (words(),),
-        in_place=True,
-    )
+    same_shapes = isinstance(layer, AddLayer)
+    if isinstance(layer, AddLayer):
+        fields = asdict(layer)
+        layer = ElementwiseLayer("add", (fields.pop("size"),), ((1,), (1,)), **fields)
+    weighted = _factors(layer) if layer.kind in ("add", "sub") else None
+    if same_shapes and weighted is None:
+        return None
+    template = "elementwise/fast_binary_s8"
+    code = templated(template, layer, function, in_place=True, family=isa.family, weighted=weighted)
+    if isa.family is Family.MVE:
+        return replace(code, includes=requant.HELIUM, snippets=requant.vector_snippets(True, isa))
+    pairs = dual_mac() if isa.family is Family.DSP else ()
+    return replace(code, snippets=(*pairs, *requant.snippets(True, isa)))
 
 
-def _factors(layer: AddLayer) -> dict[str, int] | None:
+def _factors(layer: ElementwiseLayer) -> dict[str, int] | None:
     """Try factors near the real ones. Each pair of inputs bounds the offset on both sides."""
     wanted = combine(layer, _INT8[:, None], _INT8)
     real = [m * 2.0 ** (s - 31) for m, s in zip(layer.multipliers, layer.shifts, strict=True)]
     slopes = [each * real[2] * 2**layer.left_shift for each in real[:2]]
+    slopes[1] *= -1 if layer.kind == "sub" else 1
     above, below = wanted > layer.activation_min, wanted < layer.activation_max
     centre = layer.output_zero_point - np.dot(slopes, layer.input_zero_points)
-    shift = int(np.log2(_INT32 / (128 * sum(slopes) + abs(centre) + 2)))
+    shift = int(np.log2(_INT32 / (128 * np.abs(slopes).sum() + abs(centre) + 2)))
     if shift < 1 or not (above.any() and below.any()):
         return None
     for steps in product(_NEAR, repeat=2):

@@ -40,5 +40,5 @@ def recurrent_f32(layer: RecurrentF32Layer, prefix: str, machine: Machine) -> Ke
         tuple(constants),
         scratch_bytes=4 * 4 * size,
         snippets=snippets_of([part for each in parts.values() for part in each], machine),
-        library=LIBRARY,
+        library=(*LIBRARY, "nn_functions_f32.h"),
     )

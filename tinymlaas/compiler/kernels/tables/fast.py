@@ -15,11 +15,10 @@ from tinymlaas.compiler.kernels.dense import fast as dense
 from tinymlaas.compiler.kernels.depthwise import fast as depthwise
 from tinymlaas.compiler.kernels.depthwise import helium, tiles
 from tinymlaas.compiler.kernels.depthwise.sweep import Sweep
-from tinymlaas.compiler.kernels.elementwise import fast as add
 from tinymlaas.compiler.kernels.pooling import fast as pooling
+from tinymlaas.compiler.kernels.tables import fast_elements
 from tinymlaas.compiler.kernels.tables.specialised import specialise
 from tinymlaas.compiler.layers import (
-    AddLayer,
     ConvLayer,
     ConvS16Layer,
     DenseLayer,
@@ -55,7 +54,7 @@ def is_large(layer: Layer, target: CapabilityClass) -> bool:
         return layer.weights.size * layer.batch >= 8192
     if isinstance(layer, PoolLayer):
         return vectors and prod(layer.input_shape) >= 256
-    return isinstance(layer, AddLayer) and layer.size >= 512
+    return fast_elements.suits(layer)
 
 
 def fast_kernel(
@@ -66,8 +65,8 @@ def fast_kernel(
     vectors = isa.family is Family.MVE
     if isa.registers < _FEWEST_REGISTERS:
         return None
-    if isinstance(layer, AddLayer) and not vectors:
-        return add.add(layer, isa, function)
+    if kernel := fast_elements.kernel(layer, isa, function):
+        return kernel
     if isinstance(layer, DenseLayer):
         return _dense(layer, isa, function, allowed)
     if isinstance(layer, PoolLayer) and vectors:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 from functools import partial
 from typing import Any
 
@@ -21,12 +22,14 @@ from tinymlaas.compiler.kernels.dense.generic import dense_s8
 from tinymlaas.compiler.kernels.depthwise.float32 import depthwise_f32
 from tinymlaas.compiler.kernels.depthwise.generic import depthwise_s8, depthwise_s16
 from tinymlaas.compiler.kernels.elementwise.generic import add_s8
+from tinymlaas.compiler.kernels.matmul.generic import matmul
 from tinymlaas.compiler.kernels.pooling.generic import pool_s8, pool_s16
 from tinymlaas.compiler.kernels.product.float32 import Machine
 from tinymlaas.compiler.kernels.recurrent.float32 import recurrent_f32
 from tinymlaas.compiler.kernels.softmax.generic import softmax_s8, softmax_s16
 from tinymlaas.compiler.layers import float32 as f32
 from tinymlaas.compiler.layers.history import HistoryLayer
+from tinymlaas.compiler.layers.matmul import MatMulF32Layer, MatMulLayer
 
 
 def _copy(layer: layers.ReshapeLayer, prefix: str) -> KernelCode:
@@ -36,6 +39,10 @@ def _copy(layer: layers.ReshapeLayer, prefix: str) -> KernelCode:
 def _requantize(layer: layers.RequantizeLayer, prefix: str) -> KernelCode:
     same = layer.source.itemsize == layer.target.itemsize
     return templated("quantisation/requantize", layer, prefix, in_place=same)
+
+
+def _scatter(layer: layers.ScatterLayer, prefix: str) -> KernelCode:
+    return replace(templated("movement/scatter", layer, prefix, in_place=True), preserved=(1,))
 
 
 def _supplied(layer: layers.SuppliedLayer, prefix: str) -> KernelCode:
@@ -70,6 +77,7 @@ _WRITERS: dict[type, Callable[[Any, str], KernelCode]] = {
     layers.ReduceLayer: partial(templated, "reduction/reduce"),
     layers.RequantizeLayer: _requantize,
     layers.ReshapeLayer: _copy,
+    layers.ScatterLayer: _scatter,
     layers.SoftmaxLayer: softmax_s8,
     layers.SuppliedLayer: _supplied,
     layers.SvdfLayer: partial(templated, "recurrent/svdf_call"),
@@ -99,6 +107,8 @@ _TILED: dict[type, Callable[[Any, str, Machine], KernelCode]] = {
     f32.ConvF32Layer: conv_f32,
     f32.DepthwiseF32Layer: depthwise_f32,
     f32.RecurrentF32Layer: recurrent_f32,
+    MatMulF32Layer: matmul,
+    MatMulLayer: matmul,
 }
 
 

@@ -19,8 +19,10 @@ from tinymlaas.compiler.kernels.convolution import specialised as conv
 from tinymlaas.compiler.kernels.dense import specialised as dense
 from tinymlaas.compiler.kernels.depthwise import specialised as depthwise
 from tinymlaas.compiler.kernels.elementwise import specialised as add
+from tinymlaas.compiler.kernels.matmul import specialised as matmul
 from tinymlaas.compiler.kernels.pooling import specialised as pool
 from tinymlaas.compiler.kernels.recurrent import specialised as recurrent
+from tinymlaas.compiler.layers.matmul import MatMulLayer
 from tinymlaas.contract.device import CapabilityClass
 
 
@@ -41,6 +43,8 @@ def specialise(
             yield kernel
         case layers.AddLayer() if add.usual(layer):
             yield add.add(layer, isa, prefix)
+        case MatMulLayer() if not small:
+            yield from matmul.kernels(layer, isa, prefix)
         case layers.LstmLayer() if not small and (kernel := recurrent.lstm(layer, isa, prefix)):
             yield kernel
 

@@ -20,7 +20,8 @@ from tinymlaas.compiler.strides import permuted
 from tinymlaas.models.onnx.node_evaluation import evaluate
 from tinymlaas.models.onnx.node_fields import Node, attributes, optional
 
-# For each: its kind in kernels/activation_f32.c.j2, its attributes with defaults, and its bounds.
+_ALIKE = "Abs Erf Exp Gelu Log Neg Reciprocal Softsign Sqrt Tanh"  # named as their kinds
+# For each: its kind in layers/functions.py, its attributes with defaults, and its bounds.
 ACTIVATIONS: dict[str, tuple[str, dict[str, float], tuple[float, float]]] = {
     "Clip": ("clamp", {}, (-inf, inf)),
     "HardSigmoid": ("affine", {"alpha": 0.2, "beta": 0.5}, (0.0, 1.0)),
@@ -28,10 +29,12 @@ ACTIVATIONS: dict[str, tuple[str, dict[str, float], tuple[float, float]]] = {
     "LeakyRelu": ("leaky_relu", {"alpha": 0.01}, (-inf, inf)),
     "Relu": ("clamp", {}, (0.0, inf)),
     "Sigmoid": ("logistic", {}, (-inf, inf)),
-    "Tanh": ("tanh", {}, (-inf, inf)),
+    "Elu": ("elu", {"alpha": 1.0, "gamma": 1.0}, (-inf, inf)),
+    "Selu": ("elu", {"alpha": 1.6732631921768188, "gamma": 1.0507010221481323}, (-inf, inf)),
+    **{name: (name.lower(), {}, (-inf, inf)) for name in _ALIKE.split()},
 }
 # Functions without a float kernel. On int8 every function is a table.
-TABULATED = ("Abs", "Elu", "Erf", "Exp", "Gelu", "Mish", "Neg", "Selu", "Softplus", "Softsign")
+TABULATED = ("Mish", "Softplus")
 BINARY = {name: name.upper() for name in ("Add", "Div", "Mul", "PRelu", "Sub")}
 BINARY |= {"Max": "MAXIMUM", "Min": "MINIMUM", "Sum": "ADD"}
 _ON_INT8 = ("ADD", "MUL", "PRELU", "SUB")
@@ -81,6 +84,7 @@ def activation(graph: Translation, node: Node) -> None:
     elif node.op_type in ACTIVATIONS:
         kind, defaults, bounds = ACTIVATIONS[node.op_type]
         parameters = tuple(attributes(node).get(*each) for each in defaults.items())
+        kind += "_tanh" * (attributes(node).get("approximate") == "tanh")
         shape = graph.tensors[held.number].shape
         layer = ActivationF32Layer(kind, prod(shape), parameters, _bounds(graph, node, bounds))
         source = graph.operand(node.input[0], held.order, None)

@@ -7,9 +7,11 @@ from collections.abc import Callable
 from tinymlaas.compiler.read.onnx import (
     data_movement,
     elementwise,
+    matmul,
     pooling,
     quantisation,
     recurrent,
+    scatter,
     weighted,
 )
 from tinymlaas.compiler.read.onnx.translation import Translation
@@ -23,8 +25,11 @@ READERS: dict[str, Callable[[Translation, Node], None]] = {
     "Conv": weighted.conv,
     "DequantizeLinear": quantisation.dequantize,
     "Gather": data_movement.gather,
+    "Gemm": weighted.dense,
+    "MatMul": matmul.matmul,
     "Pad": data_movement.pad,
     "QuantizeLinear": quantisation.quantize,
+    "ScatterND": scatter.scatter,
     "Slice": data_movement.slice_,
     "Softmax": elementwise.softmax,
     "Split": data_movement.split,
@@ -32,7 +37,6 @@ READERS: dict[str, Callable[[Translation, Node], None]] = {
     **dict.fromkeys(("AveragePool", "GlobalAveragePool", "GlobalMaxPool", "MaxPool"), pooling.pool),
     **dict.fromkeys(("Cast", "Dropout", "Identity"), data_movement.identity),
     **dict.fromkeys(("Flatten", "Reshape", "Squeeze", "Unsqueeze"), data_movement.reshape),
-    **dict.fromkeys(("Gemm", "MatMul"), weighted.dense),
     **dict.fromkeys(("GRU", "LSTM"), recurrent.recurrent),
     **dict.fromkeys(("ReduceMean", "ReduceSum"), pooling.reduce),
     **dict.fromkeys((*elementwise.ACTIVATIONS, *elementwise.TABULATED), elementwise.activation),

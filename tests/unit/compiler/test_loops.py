@@ -1,0 +1,96 @@
+"""WHILE as Keras 3 writes it, and the fused LSTM of floats, against LiteRT."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import numpy as np
+import pytest
+
+from tests.integration.workers.compilers.tvm import harness
+from tests.unit.compiler.operators.options import (
+    AddOptions,
+    ConcatenationOptions,
+    FullyConnectedOptions,
+    GatherOptions,
+    UnidirectionalSequenceLSTMOptions,
+    WhileOptions,
+)
+from tests.unit.compiler.operators.running import Oracle, compiled
+from tests.unit.compiler.operators.schema import Model, Op, T
+from tinymlaas.compiler.lower.lowering import lower
+from tinymlaas.compiler.read.tflite import read_model
+from tinymlaas.contract.errors import UnsupportedModel
+
+_TURNS, _COUNT = 5, T((), "int32")
+_STATE, _ROWS = T((1, 3), "float32"), T((_TURNS, 1, 3), "float32")
+
+
+def _constant(model: Model, data: object, dtype: str = "int32") -> int:
+    array = np.asarray(data, dtype)
+    return model.add(T(array.shape, dtype, data=array))
+
+
+def looping(*, first_row: int = 0, end: int | None = _TURNS) -> Model:
+    """h = tanh(W h + x[t] + c), and all h. Without an `end`, an input says how many turns."""
+    whole, test, body = Model(), Model(), Model()
+    kinds = (_COUNT, _COUNT, _ROWS, _STATE, _ROWS, _STATE)
+    count, last, *_ = [test.input(each) for each in kinds]
+    test.outputs.append(test.op("LESS", [count, last], T((), "bool")))
+
+    count, last, rows, state, given, offset = [body.input(each) for each in kinds]
+    following = body.op("ADD", [count, _constant(body, 1)], _COUNT, AddOptions())
+    weights = _constant(body, np.random.default_rng(0).normal(0, 0.5, (3, 3)), "float32")
+    x = body.op("FULLY_CONNECTED", [state, weights, -1], _STATE, FullyConnectedOptions())
+    place = body.op("ADD", [count, _constant(body, first_row)], _COUNT, AddOptions())
+    for term in (body.op("GATHER", [given, place], _STATE, GatherOptions()), offset):
+        x = body.op("ADD", [x, term], _STATE, AddOptions())
+    x = body.op("TANH", [x], _STATE)
+    row = body.op("RESHAPE", [x, _constant(body, [1, 1, 3])], T((1, 1, 3), "float32"))
+    at = body.op("RESHAPE", [count, _constant(body, [1])], T((1,), "int32"))
+    three = T((3,), "int32")
+    at = body.op("CONCATENATION", [at, _constant(body, [0, 0])], three, ConcatenationOptions())
+    rows = body.op("DYNAMIC_UPDATE_SLICE", [rows, row, at], _ROWS)
+    body.outputs += [following, last, rows, x, given, offset]
+
+    inputs = [_constant(whole, 0), whole.input(_COUNT) if end is None else _constant(whole, end)]
+    inputs += [_constant(whole, np.zeros(_ROWS.shape), "float32"), *map(whole.input, kinds[3:])]
+    outputs = [whole.add(each) for each in kinds]
+    whole.operators.append(Op("WHILE", tuple(inputs), tuple(outputs), WhileOptions(1, 2)))
+    whole.outputs += [outputs[0], *outputs[2:4], outputs[5]]
+    whole.others += [test, body]
+    return whole
+
+
+def test_a_loop_equals_litert(tmp_path: Path) -> None:
+    data = looping().to_bytes()
+    inputs, wanted = harness.reference(data, np.random.default_rng(0))
+    for got, expected in zip(compiled(data, tmp_path).run(inputs), wanted, strict=True):
+        np.testing.assert_allclose(got, expected, atol=1e-6)
+
+
+@pytest.mark.parametrize(
+    ("how", "reason"),
+    [
+        ({"end": None}, "number of its turns must not depend on the model's inputs"),
+        ({"end": 0}, "must have 1 to 32,768 turns"),
+        ({"first_row": 1}, "only to read and write rows in their order"),
+    ],
+    ids=["open", "never", "shifted"],
+)
+def test_other_loops_are_refused(how: dict, reason: str) -> None:
+    with pytest.raises(UnsupportedModel, match=rf"operator 0 \(WHILE\): .*{reason}"):
+        lower(read_model(looping(**how).to_bytes()))
+
+
+def test_a_fused_lstm_of_floats_keeps_its_state_as_in_tflm(tmp_path: Path) -> None:
+    model, rng, size = Model(), np.random.default_rng(0), 9
+    numbers = [model.input(T((1, 6, 4), "float32"))]
+    shapes = [(size, 4)] * 4 + [(size, size)] * 4 + [None] * 3 + [(size,)] * 4 + [None] * 2
+    numbers += [_constant(model, rng.normal(0, 1, s), "float32") if s else -1 for s in shapes]
+    numbers += [model.add(T((1, size), "float32", variable=True)) for _ in range(2)] + [-1] * 4
+    options, result = UnidirectionalSequenceLSTMOptions(4, 0.8), T((1, 6, size), "float32")
+    model.outputs.append(model.op("UNIDIRECTIONAL_SEQUENCE_LSTM", numbers, result, options))
+    module, oracle = compiled(model.to_bytes(), tmp_path), Oracle(model.to_bytes())
+    for x in rng.normal(0, 1, (3, 1, 6, 4)).astype(np.float32):
+        np.testing.assert_allclose(module.run([x])[0], oracle.run([x], 1)[0], atol=2e-6)

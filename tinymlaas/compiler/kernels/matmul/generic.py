@@ -1,0 +1,19 @@
+"""BATCH_MATMUL as plain loops; with an FPU, a tile of results stays in registers."""
+
+from __future__ import annotations
+
+from tinymlaas.compiler.kernels.common.code import KernelCode
+from tinymlaas.compiler.kernels.common.layouts import even_turns
+from tinymlaas.compiler.kernels.common.templates import templated
+from tinymlaas.compiler.kernels.product.float32 import Machine
+from tinymlaas.compiler.layers.arithmetic import reduce_multiplier
+from tinymlaas.compiler.layers.matmul import MatMulLayer
+from tinymlaas.contract.tensors import DType
+
+
+def matmul(layer: MatMulLayer, prefix: str, machine: Machine) -> KernelCode:
+    """Return the kernel for any type."""
+    most = 4 if layer.dtype is DType.FLOAT32 and machine.tiled and not machine.soft_float else 1
+    tile = even_turns(layer.rows, most), even_turns(layer.columns, most)
+    short = reduce_multiplier(layer.factor[0]), 15 - layer.factor[1]
+    return templated("matmul/matmul", layer, prefix, tile=tile, short=short)

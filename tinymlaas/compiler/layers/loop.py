@@ -1,0 +1,30 @@
+"""A loop over time, as Keras 3 writes its recurrent layers."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from tinymlaas.compiler.layers import Layer
+from tinymlaas.compiler.layers.float32 import FloatLayer
+from tinymlaas.compiler.layers.steps import Program
+
+
+@dataclass(frozen=True, eq=False)
+class LoopLayer(FloatLayer):
+    """Runs `body` `turns` times. Its inputs and outputs match the step's, one by one.
+
+    The first `states` of both are carried from turn to turn: the step reads them as they are at the
+    start, and writes them as they are at the end. The next `rows` inputs and all further outputs
+    are sequences, with a row for each turn. Further inputs stay as they are.
+    """
+
+    turns: int
+    body: Program
+    states: int
+    rows: int
+
+
+def inside(layer: Layer) -> list[Layer]:
+    """Return `layer`, and the layers of its body if it is a loop."""
+    steps = layer.body.steps if isinstance(layer, LoopLayer) else ()
+    return [layer, *(each for step in steps for each in inside(step.layer))]

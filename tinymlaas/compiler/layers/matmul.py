@@ -1,0 +1,45 @@
+"""The product of two tensors of matrices, both of which may be computed."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from math import prod
+
+from tinymlaas.compiler.layers import Factor, Layer
+from tinymlaas.compiler.layers.float32 import FloatLayer
+from tinymlaas.compiler.strides import Shape
+from tinymlaas.contract.tensors import DType
+
+
+@dataclass(frozen=True)
+class MatMulLayer(Layer):
+    """BATCH_MATMUL: products of matrices [rows, depth] with transposed ones [columns, depth].
+
+    `strides` count each input's matrices over the output's `outer` axes. An input that is `turned`
+    has its depth first. `zero_points` are of both inputs and the output.
+    """
+
+    outer: Shape
+    strides: tuple[Shape, Shape]
+    rows: int
+    columns: int
+    depth: int
+    turned: tuple[bool, bool]
+    dtype: DType
+    zero_points: tuple[int, int, int] = (0, 0, 0)
+    factor: Factor = (0, 0)
+
+    @property
+    def macs(self) -> int:
+        """The products of one run."""
+        return prod(self.outer) * self.rows * self.columns * self.depth
+
+    def steps(self, position: int) -> tuple[int, int]:
+        """Return the element strides of input `position`: of its rows or columns, and in depth."""
+        return (
+            (1, (self.rows, self.columns)[position]) if self.turned[position] else (self.depth, 1)
+        )
+
+
+class MatMulF32Layer(MatMulLayer, FloatLayer):
+    """The same of floats."""

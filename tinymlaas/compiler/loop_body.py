@@ -1,0 +1,45 @@
+"""Writes a loop's kernel. Its body is a module of its own, whose arena is the loop's scratch."""
+
+from __future__ import annotations
+
+from tinymlaas.compiler.emit.source import Module, calls
+from tinymlaas.compiler.kernels.common.code import Body, KernelCode, parameter_names
+from tinymlaas.compiler.layers.loop import LoopLayer
+
+
+def loop_kernel(layer: LoopLayer, function: str, module: Module) -> KernelCode:
+    """Return the kernel of `layer`. The names in the `module` of its body begin with `function`."""
+    program, codes = module.program, [code for _, _, code in module.live()]
+    sources, targets = parameter_names(len(program.inputs), len(program.outputs))
+    first, before, after = list[str](), list[str](), list[str]()
+
+    def copy(number: int, pointer: str, *, inwards: bool, row: bool) -> str:
+        size = program.values[number].nbytes
+        ends = f"arena + {module.layout.values[number]}u", pointer + f" + turn * {size}" * row
+        return f"memcpy({', '.join(ends if inwards else ends[::-1])}, {size}u);"
+
+    for at, (number, name) in enumerate(zip(program.inputs, sources, strict=True)):
+        state = at < layer.states  # which waits for the next turn in the loop's output
+        if state:
+            first.append(f"memcpy({targets[at]}, {name}, {program.values[number].nbytes}u);")
+        row = not state and at < layer.states + layer.rows
+        before.append(copy(number, targets[at] if state else name, inwards=True, row=row))
+    for at, (number, name) in enumerate(zip(program.outputs, targets, strict=True)):
+        after.append(copy(number, name, inwards=False, row=at >= layer.states))
+    lines = [
+        "uint8_t *arena = scratch;",
+        *first,
+        f"for (int32_t turn = 0; turn < {layer.turns}; turn++) {{",
+        *(f"  {line}" for line in (*before, *calls(module), *after)),
+        "}",
+    ]
+    helpers = "".join(f"{code.source()}\n" for code in codes)
+    return KernelCode(
+        function,
+        Body("".join(f"  {line}\n" for line in lines), len(sources), len(targets), helpers),
+        tuple(module.constants()),
+        scratch_bytes=module.layout.size,
+        includes=tuple(dict.fromkeys(name for code in codes for name in code.includes)),
+        snippets=tuple(snippet for code in codes for snippet in code.snippets),
+        library=tuple(name for code in codes for name in code.library),
+    )

@@ -1,0 +1,46 @@
+"""Replaces a float function between int8 tensors by a table.
+
+TFLite's converter leaves such islands where it has no int8 operator, as for NEG in Keras'
+LayerNormalization.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from functools import partial
+
+import numpy as np
+
+from tinymlaas.compiler.layers import DequantizeLayer, LutLayer, QuantizeLayer
+from tinymlaas.compiler.layers.evaluation import evaluate
+from tinymlaas.compiler.layers.float32 import ActivationF32Layer
+from tinymlaas.compiler.layers.lookup_tables import EVERY_INT8
+from tinymlaas.compiler.layers.steps import Program, Step
+from tinymlaas.compiler.passes.fusion import drop_unread
+from tinymlaas.contract.tensors import DType
+
+
+def tabulate_floats(program: Program) -> Program:
+    """Return `program` with a table for each DEQUANTIZE, functions of one element, QUANTIZE."""
+    return drop_unread(program.rewritten(partial(_as_table, program)))
+
+
+def _as_table(program: Program, step: Step) -> Step | None:
+    last = step.layer
+    if not isinstance(last, QuantizeLayer) or last.target is not DType.INT8:
+        return None
+    between, first = list[Step](), program.writer(step.inputs[0])
+    while first and isinstance(first.layer, ActivationF32Layer):
+        between.insert(0, first)
+        first = program.writer(first.inputs[0])
+    if not (between and first and isinstance(first.layer, DequantizeLayer)):
+        return None
+    if first.layer.source is not DType.INT8 or program.values[first.inputs[0]].persistent:
+        return None
+    values = EVERY_INT8.astype(np.int8)
+    for each in (first, *between):
+        values = np.asarray(evaluate(each.layer, [values]))
+    limit = 512 * np.float32(last.scale)
+    table = np.asarray(evaluate(last, [np.nan_to_num(values).clip(-limit, limit)]))
+    origin = between[0].origin
+    return replace(step, layer=LutLayer(last.size, table), inputs=first.inputs, origin=origin)
