@@ -20,6 +20,7 @@ from tinymlaas.compiler.layers.float32 import FloatLayer, QuantizeRowsLayer
 from tinymlaas.compiler.layers.loop import LoopLayer, inside
 from tinymlaas.compiler.layers.step_check import check_steps
 from tinymlaas.compiler.layers.steps import Program
+from tinymlaas.compiler.layers.strips import all_layers
 from tinymlaas.compiler.loop_body import loop_kernel
 from tinymlaas.compiler.memory import taps
 from tinymlaas.compiler.memory.arena import Layout, lay_out, occupancy
@@ -37,6 +38,8 @@ from tinymlaas.targets.cores import family_of, record_of
 
 MODEL_FILE = "model.c"
 _STACK = 256  # bytes that a module needs beside its arena on a small core, at most
+_LARGE_STACK = 512  # and on others
+_STRIPS_STACK = 128  # what strips and fast kernels may add
 _WORTH_A_COPY = 64  # bytes of RAM; the copy takes about as many of flash
 _ADDRESSES = 1 << 16  # of an MSP430
 _LESS_STACK = ("-fno-schedule-insns", "-fno-move-loop-invariants")
@@ -87,7 +90,7 @@ class Built:
         far = any(constant.far for constant in self.module.constants())
         frugal = self.switches.least_ram or self.switches.objective == "flash"
         # RV32 has the registers for the invariants of depthwise loops, which are 2% of a MobileNet.
-        depthwise = any(isinstance(step.layer, DepthwiseLayer) for step in self.program.steps)
+        depthwise = any(isinstance(layer, DepthwiseLayer) for layer in all_layers(self.program))
         hoists = depthwise and family_of(self.core) is CoreFamily.RV32
         return (
             *_LESS_STACK[: 1 if hoists else 2] * (frugal and record_of(self.core).spills),
@@ -99,7 +102,9 @@ class Built:
     @property
     def small_code(self) -> bool:
         """True if the C compiler should save flash. Integer kernels see to that themselves."""
-        loops = any(isinstance(s.layer, FloatLayer | SuppliedLayer) for s in self.program.steps)
+        loops = any(
+            isinstance(each, FloatLayer | SuppliedLayer) for each in all_layers(self.program)
+        )
         return loops and self.switches.objective == "flash"
 
     def write(self, folder: Path) -> Path:
@@ -196,6 +201,8 @@ def assemble(
             ]
     if small:
         program, codes = _in_less_ram(program, codes, target, switches)
+    elif own:
+        program, codes = _scheduled(program, codes, entry, target, switches)
     if own and switches.packed:
         from tinymlaas.compiler.memory.packed_weights import with_packed_weights
 
@@ -239,12 +246,50 @@ def _laid_out(
     return copied if copied[2].size < enough else direct
 
 
+def _ram(target: CapabilityClass, switches: Switches) -> int | None:
+    """Return the bytes that arena and stack may have: the job's limit, or the largest region."""
+    regions = [region.length for region in target.memory if region.kind is MemoryKind.RAM]
+    limits = (max(regions, default=None), switches.ram)
+    return min((limit for limit in limits if limit is not None), default=None)
+
+
+def _scheduled(
+    program: Program,
+    codes: Sequence[KernelCode],
+    entry: str,
+    target: CapabilityClass,
+    switches: Switches,
+) -> tuple[Program, Sequence[KernelCode]]:
+    """Return the fastest form of a program that fits; if none does, or if asked, the smallest."""
+    ram = _ram(target, switches)
+    if not codes or (ram is None and not switches.least_ram):
+        return program, codes
+    room = 0 if ram is None or switches.least_ram else ram - _LARGE_STACK
+    if lay_out(program, codes, switches).size <= room:
+        return program, codes
+    from tinymlaas.compiler.memory.schedule import Scheduler
+
+    scheduler = Scheduler(program, codes, target, switches)
+    if room > 0 and (fitting := scheduler.fastest(room)):
+        return fitting
+    if switches.on("specialise") and switches.fast:
+        frugal, plain = (
+            replace(switches, least_ram=True),
+            generic_kernels(program, entry, target, switches),
+        )
+        codes = Chooser(program, plain, target, frugal).choose()
+    smallest = scheduler.smallest()
+    saved = lay_out(program, codes, switches).size - lay_out(*smallest, switches).size
+    return smallest if saved > _STRIPS_STACK else (program, codes)
+
+
 def _in_less_ram(
     program: Program, codes: Sequence[KernelCode], target: CapabilityClass, switches: Switches
 ) -> tuple[Program, Sequence[KernelCode]]:
     """Return the form of a program for a small core that needs the least RAM.
 
     Chains run row by row only if the board or the objective asks for it, since that takes flash.
+    Strips take more of it, but also pass through residual blocks.
     """
 
     def ram(form: tuple[Program, Sequence[KernelCode]]) -> int:
@@ -258,17 +303,19 @@ def _in_less_ram(
     if far:
         fetched = [fetching(program, *pair) for pair in zip(program.steps, codes, strict=True)]
         best = min(best, (program, fetched), key=ram)
-    tight = ram(best) + _STACK > (target.capacity(MemoryKind.RAM) or _ADDRESSES)
-    if (
-        codes
-        and (tight or switches.least_ram)
-        and switches.on("in-place")
-        and not switches.stepwise
-    ):
-        pairs = in_rows(program, [*zip(program.steps, best[1], strict=True)], far=far)
-        steps, joined = zip(*pairs, strict=True)
-        best = min(best, (replace(program, steps=steps), joined), key=ram)
-    return best
+    room = 0 if switches.least_ram else (_ram(target, switches) or _ADDRESSES) - _STACK
+    if not codes or ram(best) <= room or not switches.on("in-place") or switches.stepwise:
+        return best
+    from tinymlaas.compiler.memory.schedule import Scheduler
+
+    whole = best
+    pairs = in_rows(program, [*zip(program.steps, best[1], strict=True)], far=far)
+    steps, joined = zip(*pairs, strict=True)
+    best = min(best, (replace(program, steps=steps), joined), key=ram)
+    if ram(best) <= room:
+        return best
+    strips = Scheduler(*whole, target, switches).smallest()
+    return strips if ram(strips) + _STRIPS_STACK // 2 < ram(best) else best
 
 
 def _check_room(built: Built, target: CapabilityClass) -> None:

@@ -15,11 +15,15 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass
+from math import prod
 
 from tinymlaas.compiler.build import Built
 from tinymlaas.compiler.kernels.common.code import KernelCode
 from tinymlaas.compiler.kernels.common.library import portable
+from tinymlaas.compiler.kernels.tables.cycles import cycles_of
+from tinymlaas.compiler.layers import Layer
 from tinymlaas.compiler.layers.float32 import FloatLayer
+from tinymlaas.compiler.layers.strips import StripsLayer
 from tinymlaas.contract.compiler import Estimate
 from tinymlaas.contract.device import CapabilityClass, Fpu, Mve
 from tinymlaas.targets.core_record import CoreFamily
@@ -73,8 +77,8 @@ def sizes(built: Built, target: CapabilityClass) -> Estimate:
     core = record_of(target.core)
     scalar = _RISCV if core.family is CoreFamily.RV32 else _THUMB1 if core.thumb == 1 else _THUMB2
     code = scalar if target.mve is Mve.NONE else _MVE
-    floats = _text([c for _, step, c in live if isinstance(step.layer, FloatLayer)])
-    others = [c for _, step, c in live if not isinstance(step.layer, FloatLayer)]
+    floats = _text([c for _, step, c in live if _is_float(step.layer)])
+    others = [c for _, step, c in live if not _is_float(step.layer)]
     library, _ = portable(name for c in others for name in c.library)
     plain = _as_compiled(_text(others)) + _COMMENT.sub("", _TABLE.sub("", library))
     text = code.character * (len(plain) + _CALL * len(others))
@@ -92,6 +96,25 @@ def sizes(built: Built, target: CapabilityClass) -> Estimate:
         flash_at_least=constants,
         ram_at_least=arena + in_ram,
     )
+
+
+def cycles(built: Built, target: CapabilityClass) -> int:
+    """Return roughly the cycles of a module with fast kernels, from its layers' shapes alone.
+
+    This is for ranking networks. It knows neither the board's flash nor the cost of strips.
+    """
+    values, total = built.program.values, 0.0
+    for _, whole, _ in built.module.live():
+        for step in whole.layer.steps if isinstance(whole.layer, StripsLayer) else (whole,):
+            elements = max(prod(values[n].shape) for n in (*step.inputs, *step.outputs))
+            total += cycles_of(step.layer, elements, target)
+    return round(total)
+
+
+def _is_float(layer: Layer) -> bool:
+    if isinstance(layer, StripsLayer):
+        return all(_is_float(step.layer) for step in layer.steps)
+    return isinstance(layer, FloatLayer)
 
 
 def _text(codes: Sequence[KernelCode]) -> str:

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 from tinymlaas.contract.compiler import CompileTask
+from tinymlaas.contract.compiler_names import RAM_LIMIT
 from tinymlaas.models.onnx.quantised import rounds_between
 
 _SWITCHES = (
@@ -41,6 +42,7 @@ class Switches:
     """The options as the compiler uses them: `off` are the optimisations that do not run.
 
     A `stepwise` module has the result of each of ONNX's roundings, whole and as a value of its own.
+    `ram` is the job's limit for arena, data and stack.
     """
 
     objective: Literal["latency", "flash"] = "latency"
@@ -51,6 +53,7 @@ class Switches:
     integer_onnx: bool = True
     stepwise: bool = False
     packed: bool = False
+    ram: int | None = None
 
     @property
     def overlap(self) -> bool:
@@ -80,6 +83,7 @@ def parse(options: Mapping[str, str]) -> Switches:
         integer_onnx=options.get("integer-onnx") != "off",
         stepwise="stepwise" in options,
         packed=options.get("packing") == "huffman",
+        ram=int(options[RAM_LIMIT]) if RAM_LIMIT in options else None,
     )
 
 

@@ -9,6 +9,8 @@ RACES = (AUTO, ALL)
 NATIVE = "native"
 PORTABLE, WITH_TVM = "portable", "tvm"
 """Our compiler's kernels: only our own, or with TVM's layers for the operators that we lack."""
+RAM_LIMIT = "max-ram"
+"""The option by which the scheduler tells our compiler of a limit that a module has exceeded."""
 PACKED = {"packing": "huffman"}
 """The option with which our compiler stores weights packed."""
 

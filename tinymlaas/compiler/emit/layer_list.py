@@ -8,6 +8,7 @@ from tinymlaas.compiler.emit.source import Module
 from tinymlaas.compiler.layers import RowsLayer
 from tinymlaas.compiler.layers.float32 import RecurrentF32Layer
 from tinymlaas.compiler.layers.loop import LoopLayer
+from tinymlaas.compiler.layers.strips import StripsLayer
 from tinymlaas.compiler.memory.arena import occupancy
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.compiler import LONGEST_LAYER_NAME, CompiledLayer
@@ -19,18 +20,25 @@ def layer_list(module: Module, switches: Switches) -> tuple[CompiledLayer, ...]:
     in_use = occupancy(module.program, module.codes, switches)
     return tuple(
         CompiledLayer(
-            function=code.function,
+            function=function,
             operator=step.origin[:LONGEST_LAYER_NAME],
             name=values[step.outputs[0]].name[:LONGEST_LAYER_NAME] if step.outputs else "",
             macs=macs_of(step.layer),
             ram_bytes=in_use[index] + code.scratch_bytes,
         )
-        for index, step, code in module.live()
+        for index, whole, code in module.live()
+        for step, function in (
+            zip(whole.layer.steps, whole.layer.functions, strict=True)
+            if isinstance(whole.layer, StripsLayer)
+            else [(whole, code.function)]
+        )
     )
 
 
 def macs_of(layer: object) -> int:
     """Return the products of a convolution or a dense layer: each weight, once for each place."""
+    if isinstance(layer, StripsLayer):
+        return sum(macs_of(step.layer) for step in layer.steps)
     if isinstance(layer, RowsLayer):
         return sum(map(macs_of, layer.layers))
     if isinstance(layer, LoopLayer):

@@ -18,6 +18,7 @@ from tinymlaas.compiler.kernels.common.code import KernelCode
 from tinymlaas.compiler.kernels.common.geometry import geometry_of
 from tinymlaas.compiler.layers import ConvLayer, MoveLayer, Region, ReshapeLayer
 from tinymlaas.compiler.layers.steps import Program, Step
+from tinymlaas.compiler.layers.strips import StripsLayer
 from tinymlaas.compiler.memory.planner import Buffer, Part, plan
 from tinymlaas.compiler.strides import merge
 from tinymlaas.compiler.switches import Switches
@@ -65,6 +66,11 @@ class _Groups:
         for number in program.outputs:
             self._touch(number, end)
         self._needed = [(n, self.size(n), self.first[n], self.last[n]) for n in self.first]
+        self.overrun = set[int]()  # the steps of these values write beyond their ends
+        for index, step in enumerate(program.steps):
+            if isinstance(step.layer, StripsLayer) and step.layer.room > self.size(step.outputs[0]):
+                self._needed.append((step.outputs[0], step.layer.room, index, index))
+                self.overrun.add(step.outputs[0])
         self.joinable = {  # these may be computed at their place in a concatenation
             step.inputs[r.source]
             for step in program.steps
@@ -160,6 +166,20 @@ def occupancy(program: Program, codes: Sequence[KernelCode], switches: Switches)
     return list(accumulate(changes[:-2]))
 
 
+def carried(program: Program, codes: Sequence[KernelCode], switches: Switches) -> list[int]:
+    """Return for each step the bytes of the values that live from before it on."""
+    groups, _ = _share(program, codes, switches)
+    changes = [0] * (len(program.steps) + 2)
+    for buffer in groups.buffers().values():
+        before = 0
+        for size, first, last in buffer.parts:
+            for kept, since, until in ((min(size, before), first, first), (size, first + 1, last)):
+                changes[max(since, 0)] += kept
+                changes[until + 1] -= kept
+            before = size
+    return list(accumulate(changes[:-2]))
+
+
 def _share(
     program: Program, codes: Sequence[KernelCode], switches: Switches
 ) -> tuple[_Groups, frozenset[int]]:
@@ -208,7 +228,9 @@ def _share_operand(
 def may_grow(step: Step) -> bool:
     """Return whether a kernel of `step` that works in place may write more than it reads."""
     layer = step.layer
-    return isinstance(layer, ConvLayer) and (g := geometry_of(layer)).pointwise and g.batch == 1
+    if isinstance(layer, ConvLayer):
+        return geometry_of(layer).pointwise and layer.input_shape[0] == 1
+    return isinstance(layer, StripsLayer)
 
 
 def _same_or_apart(groups: _Groups, one: int, other: int) -> bool:
@@ -246,7 +268,7 @@ def _share_concat(groups: _Groups, step: Step, layer: MoveLayer) -> bool:
         fits = groups.planned(source) and _whole(region, groups.size(source), layer.itemsize)
         if layer.fill is not None or not fits or source in moves or source in groups.parent:
             return False
-        if groups.first[source] < 0 or offset % groups.align[source]:
+        if groups.first[source] < 0 or offset % groups.align[source] or source in groups.overrun:
             return False
         moves[source] = offset
     for source, offset in moves.items():

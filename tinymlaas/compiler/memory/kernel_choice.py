@@ -87,12 +87,12 @@ class Chooser:
     def _bound(self) -> int:
         """Return the size of the arena if all layers used CMSIS-NN with its own scratch."""
         live = occupancy(self.program, self.plain, self.switches)
-        scratch = [_columns(step.layer) for step in self.program.steps]
+        scratch = [columns_of(step.layer) for step in self.program.steps]
         size = lay_out(self.program, self.plain, self.switches).size
         return max([size, *(a + b for a, b in zip(live, scratch, strict=True))])
 
 
-def _columns(layer: Layer) -> int:
+def columns_of(layer: Layer) -> int:
     """Return the bytes of CMSIS-NN's im2col buffer: two columns of int16 (none for 1×1)."""
     if not isinstance(layer, ConvLayer):
         return 0

@@ -12,9 +12,10 @@ from tinymlaas.compiler.kernels.common.code import KernelCode
 from tinymlaas.compiler.layers import MoveLayer, ReshapeLayer
 from tinymlaas.compiler.layers.step_check import bug, named
 from tinymlaas.compiler.layers.steps import Program, Step
+from tinymlaas.compiler.layers.strips import StripsLayer
 from tinymlaas.compiler.memory.arena import Layout, may_grow
 
-_SCRATCH = -1  # in place of a value's number
+_SCRATCH, _ROOM = -1, -2  # in place of a value's number
 _SCRATCH_ALIGNMENT = 16
 
 
@@ -66,7 +67,7 @@ class _Arena:
         self._complete: dict[int, int] = {}  # for each value, the last write that belongs to it
 
     def _name(self, number: int) -> str:
-        return "scratch memory" if number == _SCRATCH else named(self._program, number)
+        return "scratch memory" if number < 0 else named(self._program, number)
 
     def _span(self, number: int) -> tuple[int, int]:
         start, end = self._spans.get(number, (-1, -1))
@@ -75,7 +76,7 @@ class _Arena:
         return start, end
 
     def _variable(self, number: int) -> bool:
-        return number == _SCRATCH or self._program.values[number].data is None
+        return number < 0 or self._program.values[number].data is None
 
     def write(self, numbers: Iterable[int], writer: str) -> None:
         for number in numbers:
@@ -113,6 +114,9 @@ class _Arena:
         operands = () if anywhere else step.inputs
         self.write(others, step.origin)
         self.need(operands, step.origin)
+        if isinstance(step.layer, StripsLayer):
+            start, _ = self._span(first[0])
+            self._spans[_ROOM], first = (start, start + step.layer.room), (_ROOM, *first)
         self.write(first, step.origin)
         spared = (
             number

@@ -149,7 +149,8 @@ def with_packed_weights(
     least = {layer: min(layer.needs.values()) for layer in found if layer.saved > 0}
     size = lay_out(program, codes, switches).size
     regions = [r.length - _core(target).stack for r in target.memory if r.kind is MemoryKind.RAM]
-    room = size if switches.least_ram else max(size, max(regions, default=1 << 30))
+    limit = switches.ram - _core(target).stack // 2 if switches.ram else 1 << 30
+    room = size if switches.least_ram else max(size, min(limit, max(regions, default=limit)))
 
     def gain(bound: int) -> int:
         within = [layer for layer, need in least.items() if need <= bound]

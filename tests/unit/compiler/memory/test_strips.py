@@ -1,0 +1,116 @@
+"""Layers in strips of rows compute what TFLM does, in less RAM."""
+
+from __future__ import annotations
+
+from itertools import pairwise
+from pathlib import Path
+
+import numpy as np
+import pytest
+
+from tests.unit.compiler.memory.tall_networks import Network
+from tests.unit.compiler.operators.running import UNOPTIMISED, Module, Oracle, assert_equal
+from tinymlaas.compiler import estimate
+from tinymlaas.compiler.build import Built
+from tinymlaas.compiler.emit.layer_list import layer_list
+from tinymlaas.compiler.layers.strips import StripsLayer
+from tinymlaas.compiler.memory import schedule
+from tinymlaas.compiler.switches import parse
+from tinymlaas.contract.device import CapabilityClass, Core, MemoryKind, MemoryRegion, Mve
+from tinymlaas.workers.compilers.native.compile_model import build
+
+M4 = CapabilityClass(core=Core.CORTEX_M4, dsp=True)
+TARGETS = (
+    M4,
+    CapabilityClass(core=Core.CORTEX_M0PLUS),
+    CapabilityClass(core=Core.CORTEX_M55, dsp=True, mve=Mve.INTEGER),
+    CapabilityClass(core=Core.RV32IMC),
+    CapabilityClass(core=Core.MSP430),
+)
+# A word at an odd address ends the process, as it would on a Cortex-M0+.
+CHECKED = (
+    *UNOPTIMISED,
+    "-Wconversion",
+    "-fsanitize=alignment",
+    "-fsanitize-undefined-trap-on-error",
+)
+
+
+def built(data: bytes, target: CapabilityClass = M4, **options: object) -> Built:
+    switches = parse({name.replace("_", "-"): str(value) for name, value in options.items()})
+    return build(data, "m_run", target, switches)
+
+
+def chains(module: Built) -> list[StripsLayer]:
+    return [step.layer for step in module.program.steps if isinstance(step.layer, StripsLayer)]
+
+
+def check(network: Network, module: Built, folder: Path) -> None:
+    loaded, oracle = Module(module, folder, CHECKED), Oracle(network.model.to_bytes())
+    for sample in network.samples(2):
+        got, want = loaded.run(sample), oracle.run(sample, 1)
+        assert len(np.unique(want[0])) > 1
+        if network.dtype == "float32":
+            np.testing.assert_allclose(got[0], want[0], rtol=1e-4, atol=1e-5)
+        else:
+            assert_equal(got, want)
+
+
+@pytest.mark.parametrize(
+    "seed", [*range(15), *(pytest.param(n, marks=pytest.mark.slow) for n in range(15, 90))]
+)
+def test_random_networks(seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    network = Network(seed, ("int8", "int8", "float32", "int8", "int8", "int16", "int8")[seed % 7])
+    data, target = network.model.to_bytes(), TARGETS[seed % len(TARGETS)]
+    target = target if network.dtype == "int8" else TARGETS[seed % 4]
+    monkeypatch.setattr(schedule, "_ROWS", (((1, 2, 4), (2,), (3,))[seed % 3]))
+    least = built(data, target, objective="ram")
+    assert least.arena_bytes <= built(data, target).arena_bytes
+    check(network, least, tmp_path)
+
+
+def test_most_random_networks_need_far_less_ram() -> None:
+    models = [Network(seed).model.to_bytes() for seed in range(100, 107)]
+    shares = [built(m, objective="ram").arena_bytes / built(m).arena_bytes for m in models]
+    assert np.median(shares) < 0.7
+
+
+def test_a_limit_gets_a_schedule_that_fits(tmp_path: Path) -> None:
+    network = Network(101)
+    data = network.model.to_bytes()
+    least, whole = built(data, objective="ram"), built(data)
+    limits = np.linspace(least.arena_bytes, whole.arena_bytes, 4).astype(int) + 512
+    modules = [built(data, max_ram=limit) for limit in limits]
+    assert all(m.arena_bytes + 512 <= limit for m, limit in zip(modules, limits, strict=True))
+    assert all(a.arena_bytes <= b.arena_bytes for a, b in pairwise(modules))
+    assert modules[-1].source == whole.source
+    check(network, modules[1], tmp_path)
+
+
+def test_a_small_board_gets_strips_and_the_estimate_knows() -> None:
+    data = Network(101).model.to_bytes()
+    least, whole = built(data, objective="ram"), built(data)
+
+    def on(length: int) -> tuple[Built, int]:
+        region = MemoryRegion(name="ram", kind=MemoryKind.RAM, origin=0, length=length)
+        board = M4.model_copy(update={"memory": (region,)})
+        module = built(data, board)
+        return module, estimate.sizes(module, board).ram_at_least
+
+    between = (least.arena_bytes + whole.arena_bytes) // 2
+    assert chains(on(between)[0])
+    assert on(between)[1] < between
+    assert on(100)[1] == least.arena_bytes
+
+
+def test_a_profile_still_has_every_layer() -> None:
+    data = Network(101).model.to_bytes()
+    least, whole = built(data, objective="ram"), built(data)
+    lists = [layer_list(each.module, each.switches) for each in (least, whole)]
+    assert chains(least)
+    assert [(n.operator, n.macs) for n in lists[0]] == [(n.operator, n.macs) for n in lists[1]]
+    assert all(f"void {layer.function}(" in least.source for layer in lists[0])
+
+
+def test_without_in_place_there_are_no_strips() -> None:
+    assert not chains(built(Network(101).model.to_bytes(), objective="ram", in_place="off"))

@@ -1,0 +1,54 @@
+"""Joins the kernels of a chain's strips into one step, which calls them by a `Timetable`."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from tinymlaas.compiler.kernels.chain.timetable import Timetable
+from tinymlaas.compiler.kernels.common.code import KernelCode
+from tinymlaas.compiler.kernels.common.snippets import words
+from tinymlaas.compiler.kernels.common.templates import body, shared
+from tinymlaas.compiler.layers.steps import Program, Step
+from tinymlaas.compiler.layers.strips import StripsLayer
+
+
+def joined(
+    program: Program,
+    table: Timetable,
+    names: Sequence[str],
+    kernels: Mapping[int, KernelCode],
+    *,
+    in_place: bool,
+) -> tuple[Step, KernelCode]:
+    """Return the step and its C. `names` are the functions of all steps; a total has no kernel."""
+    indices = [stage.index for stage in table.stages if stage.index is not None]
+    steps, codes = tuple(program.steps[index] for index in indices), [*kernels.values()]
+    name, first, last = f"{names[indices[0]]}_strips", steps[0], steps[-1]
+    slide = shared("chain/slide", "tk_slide")
+    source = body(
+        "chain/strips",
+        table=table,
+        names=names,
+        kernels=kernels,
+        in_place=in_place,
+        layer=last.layer,
+        depth=program.values[last.outputs[0]].depth,
+    )
+    ends = (
+        s.scratch + (kernels[s.index].scratch_bytes if s.index in kernels else 0)
+        for s in table.stages
+    )
+    code = KernelCode(
+        name,
+        source,
+        constants=tuple(c for each in codes for c in each.constants),
+        scratch_bytes=max(ends),
+        includes=tuple(dict.fromkeys(n for each in codes for n in each.includes)),
+        snippets=(*(s for each in codes for s in each.snippets), words(), slide),
+        in_place=in_place,
+        library=(*(n for each in codes for n in each.library), *["nn_support.h"] * table.total),
+    )
+    functions = tuple(names[index] for index in indices)
+    layer = StripsLayer(steps, functions, table.rows, table.room(in_place=in_place))
+    origin = first.origin if first is last else f"{first.origin} to {last.origin}"
+    return Step(layer, (table.source,), last.outputs, origin), code

@@ -1,0 +1,60 @@
+"""Guesses a layer's cycles from its shapes, to compare schedules and networks before any C runs."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from math import prod
+
+from tinymlaas.compiler import layers
+from tinymlaas.compiler.kernels.common.isa import Family, isa_of
+from tinymlaas.compiler.kernels.common.pack import round_up
+from tinymlaas.compiler.layers import float32 as f32
+from tinymlaas.contract.device import CapabilityClass, Fpu
+
+_CALL = 60
+_FLASH = 0.5  # cycles for each byte of weights that a call reads first
+
+
+@dataclass(frozen=True)
+class _Prices:
+    """Cycles for a `product` of a matrix, one of a depthwise layer, a `result` and a `copy`."""
+
+    product: float
+    depthwise: float
+    result: float
+    copy: float
+
+
+_INT8 = {
+    Family.DSP: _Prices(1.15, 1.3, 9, 3),
+    Family.MVE: _Prices(0.25, 1.0, 4, 0.5),
+    Family.PLAIN: _Prices(3.2, 5.0, 16, 4),
+}
+_THUMB1 = _Prices(4.5, 7.0, 35, 6)
+_FLOAT, _SOFT_FLOAT = _Prices(4, 6, 6, 0), _Prices(80, 80, 60, 0)
+_DEPTHWISE = (layers.DepthwiseLayer, layers.DepthwiseS16Layer, f32.DepthwiseF32Layer)
+_IMAGES = (layers.Convolution, layers.ConvolutionS16, f32.ConvolutionF32)
+
+
+def cycles_of(layer: layers.Layer, elements: int, target: CapabilityClass) -> float:
+    """Return about the cycles of the fastest kernel of `layer`, whose largest tensor has so many
+    `elements`.
+    """
+    isa = isa_of(target)
+    prices = _INT8[isa.family] if isa.long_multiply else _THUMB1
+    if isinstance(layer, f32.FloatLayer):
+        prices = _SOFT_FLOAT if target.fpu is Fpu.NONE and not target.core.hosted else _FLOAT
+    if isinstance(layer, layers.DenseLayer):
+        each = 1.5 * prices.product * layer.weights.size + prices.result * len(layer.weights)
+        return _CALL + _FLASH * layer.weights.size + layer.batch * each
+    if not isinstance(layer, _IMAGES):
+        return 0 if isinstance(layer, layers.ReshapeLayer) else _CALL + prices.result * elements
+    *sides, channels = layer.output_shape
+    pixels, weights = prod(sides), layer.weights.size
+    if isinstance(layer, _DEPTHWISE):  # a channel at a time, from a copy
+        each = prices.depthwise * weights + prices.result * channels
+        return _CALL * channels + pixels * each + prices.copy * prod(layer.input_shape)
+    each = (
+        prices.product * weights + prices.result * channels + prices.copy * weights / channels / 2
+    )
+    return _CALL + _FLASH * weights + (round_up(pixels, 4) if pixels > 4 else pixels) * each

@@ -1,0 +1,168 @@
+"""Says which rows of its inputs a layer reads for each row of its result, and cuts out a strip.
+
+The rows of a tensor are its first dimension that is not 1: those of an image, or a signal's times.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+from math import prod
+from typing import Any
+
+from tinymlaas.compiler import layers
+from tinymlaas.compiler.layers import float32 as f32
+from tinymlaas.compiler.layers.steps import Program, Step, Value
+from tinymlaas.compiler.strides import merge
+from tinymlaas.contract.tensors import DType
+
+_EACH = (
+    layers.AddLayer,
+    layers.DequantizeLayer,
+    layers.LutLayer,
+    layers.QuantizeLayer,
+    layers.RequantizeLayer,
+    layers.SigmoidS16Layer,
+    layers.SlopeS16Layer,
+    f32.ActivationF32Layer,
+)
+_PAIRS = (layers.ElementwiseLayer, f32.BinaryF32Layer)
+_POOLS = (layers.PoolLayer, f32.PoolF32Layer)
+_CONVOLUTIONS = (
+    layers.ConvLayer,
+    layers.DepthwiseLayer,
+    layers.ConvS16Layer,
+    layers.DepthwiseS16Layer,
+    f32.ConvF32Layer,
+    f32.DepthwiseF32Layer,
+)
+
+
+@dataclass(frozen=True, eq=False)
+class StripsLayer(layers.Layer):
+    """Steps that take turns, `rows` rows at a time; their C functions are `functions`.
+
+    It may write `room` bytes from its result's start on.
+    """
+
+    steps: tuple[Step, ...]
+    functions: tuple[str, ...]
+    rows: int
+    room: int
+
+
+@dataclass(frozen=True)
+class Window:
+    """Row y of a result reads `span` rows from y × `stride` − `top` on.
+
+    If any lie outside of the tensor, they consist of the byte `fill`.
+    """
+
+    span: int = 1
+    stride: int = 1
+    top: int = 0
+    fill: int | None = None
+
+
+def all_layers(program: Program) -> Iterator[layers.Layer]:
+    """Yield the layers of `program`, also those that run in strips."""
+    for step in program.steps:
+        inner = step.layer.steps if isinstance(step.layer, StripsLayer) else (step,)
+        yield from (each.layer for each in inner)
+
+
+def rows_of(value: Value) -> int:
+    """Return the number of rows of a tensor."""
+    return next((size for size in value.shape[:-1] if size != 1), 1)
+
+
+def is_total(program: Program, step: Step) -> bool:
+    """Return whether `step` adds up each channel of an int8 tensor, which it can do row by row."""
+    layer, source = step.layer, program.values[step.inputs[0]]
+    if source.dtype is not DType.INT8 or program.values[step.outputs[0]].nbytes != source.depth:
+        return False
+    if isinstance(layer, layers.ReduceLayer):
+        count = prod(size for size, _ in layer.reduced)
+        return layer.kept[-1:] == ((source.depth, 1),) and count * source.depth == source.nbytes
+    return (
+        isinstance(layer, layers.PoolLayer)
+        and (layer.kind, layer.window) == ("average", layer.input_shape[1:3])
+        and not any(layer.padding)
+    )
+
+
+def windows_of(program: Program, step: Step) -> tuple[Window, ...] | None:
+    """Return the window over each input of `step`; None if it cannot run in strips."""
+    values = [program.values[number] for number in (*step.inputs, *step.outputs)]
+    if not step.inputs or len(step.outputs) != 1 or rows_of(values[0]) < 2:
+        return None
+    if any(value.data is not None or value.persistent or not value.nbytes for value in values):
+        return None
+    if is_total(program, step):
+        return (Window(),)
+    layer, (first, *others) = step.layer, map(rows_of, values)
+    layer = layer.pool if isinstance(layer, layers.PoolS16Layer) else layer
+    if type(layer) in (*_CONVOLUTIONS, *_POOLS):
+        window = _window(layer, first, others[-1], values[0].dtype)
+        same = [Window()] * (len(others) - 1)  # a residual
+        return (window, *same) if window and len(set(others)) == 1 else None
+    alike = set(others) == {first} and _by_rows(layer, first)
+    return (Window(),) * len(step.inputs) if alike else None
+
+
+def _by_rows(layer: layers.Layer, rows: int) -> bool:
+    """Return whether each row of the result depends only on the same row of each input."""
+    if isinstance(layer, _PAIRS):
+        return tuple(merge(layer.shape, *layer.strides)[1]) == ((1,), (1,))
+    if type(layer) is layers.DenseLayer:
+        return layer.batch % rows == 0
+    return type(layer) in _EACH or (isinstance(layer, layers.ReshapeLayer) and not layer.apart)
+
+
+def _axis(layer: Any) -> int:
+    return 0 if layer.input_shape[1] > 1 else 1
+
+
+def _span(layer: Any) -> int:
+    axis = _axis(layer)
+    if isinstance(layer, _POOLS):
+        return layer.window[axis]
+    return int((layer.weights.shape[1 + axis] - 1) * layer.dilation[axis] + 1)
+
+
+def _window(layer: Any, rows: int, results: int, dtype: DType) -> Window | None:
+    axis = _axis(layer)
+    shapes = (layer.input_shape[: 2 + axis], layer.output_shape[: 2 + axis])
+    if shapes != ((*[1] * (1 + axis), rows), (*[1] * (1 + axis), results)):
+        return None
+    if getattr(layer, "scales", None) is not None:  # its input has one scale for all rows
+        return None
+    window = Window(_span(layer), layer.stride[axis], layer.padding[axis])
+    if not window.top and (results - 1) * window.stride + window.span <= rows:
+        return window
+    if isinstance(layer, _POOLS):
+        neutral = layer.kind == "max" and dtype is DType.INT8
+        return replace(window, fill=0x80) if neutral else None
+    zero = layer.quant.input_zero_point if isinstance(layer, layers.Convolution) else 0
+    return replace(window, fill=zero % 256)
+
+
+def strip_of(layer: Any, rows: int, of: int) -> layers.Layer:
+    """Return the layer that computes `rows` rows of a result `of` so many, from padded rows."""
+    if isinstance(layer, layers.PoolS16Layer):
+        return replace(layer, pool=strip_of(layer.pool, rows, of))  # type: ignore[arg-type]
+    changes: dict[str, object]
+    if isinstance(layer, _PAIRS):
+        changes = {"shape": (prod(layer.shape) // of * rows,), "strides": ((1,), (1,))}
+    elif isinstance(layer, layers.DenseLayer):
+        changes = {"batch": layer.batch // of * rows}
+    elif isinstance(layer, _EACH):
+        changes = {"size": layer.size // of * rows}
+    else:
+        axis = _axis(layer)
+        source, target = list(layer.input_shape), list(layer.output_shape)
+        source[1 + axis], target[1 + axis] = (rows - 1) * layer.stride[axis] + _span(layer), rows
+        padding = tuple(0 if side % 2 == axis else n for side, n in enumerate(layer.padding))
+        changes = {"input_shape": tuple(source), "output_shape": tuple(target), "padding": padding}
+    strip: Any = layer
+    return replace(strip, **changes)  # type: ignore[no-any-return]

@@ -1,0 +1,105 @@
+"""Lists the kernels of a layer that trade speed for scratch, for a schedule to choose from."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from tinymlaas.compiler.kernels.common.code import KernelCode
+from tinymlaas.compiler.kernels.common.vectors import vectors_of
+from tinymlaas.compiler.kernels.convolution import small_cores
+from tinymlaas.compiler.kernels.product.float32 import Machine
+from tinymlaas.compiler.kernels.tables.fast import Allowance, fast_kernel
+from tinymlaas.compiler.kernels.tables.generic import kernel_call
+from tinymlaas.compiler.kernels.tables.specialised import specialise
+from tinymlaas.compiler.kernels.tables.vector import vector_kernel
+from tinymlaas.compiler.layers import Layer
+from tinymlaas.compiler.memory.kernel_choice import columns_of
+from tinymlaas.compiler.switches import Switches
+from tinymlaas.contract.device import CapabilityClass
+from tinymlaas.targets.core_record import CoreFamily
+from tinymlaas.targets.cores import family_of, record_of
+
+_ANY = 1 << 30
+_LITTLE = 256  # bytes of scratch; a slower kernel is not worth what it saves of these
+# Cycles, in those of the fast kernel.
+_VECTORS, _WINOGRAD, _CRAMPED, _SPECIALISED, _GENERIC = 0.3, 0.7, 1.08, 1.35, 3.0
+_SMALLER_TILE = 1.25
+
+
+@dataclass(frozen=True, eq=False)
+class Rung:
+    """A kernel that takes about `slowness` times the cycles of a `fast` one."""
+
+    code: KernelCode
+    slowness: float
+    fast: bool = False
+
+
+@dataclass(frozen=True)
+class Ladder:
+    """Finds the kernels that `switches` allow on `target`."""
+
+    target: CapabilityClass
+    switches: Switches
+
+    def rungs(self, layer: Layer, function: str, *, large: bool, strip: bool) -> list[Rung]:
+        """Return the kernels of `layer`, the fastest first. It is, or is a `strip` of, one that may
+        be `large`.
+
+        A strip has no kernel slower than a fast one: its scratch is a small part of the arena.
+        """
+        if record_of(self.target.core).small:
+            far = family_of(self.target.core) is CoreFamily.AVR
+            if code := small_cores.kernel(layer, function, far=far):
+                return [Rung(code, 1)]
+        found: list[Rung] = []
+        if self.switches.on("specialise"):
+            found += self._fast(layer, function) if large else ()
+            if not (strip and any(rung.fast for rung in found)):
+                found += self._specialised(layer, function)
+        if not any(rung.slowness >= 1 for rung in found):
+            code = kernel_call(layer, function, Machine.of(self.target, self.switches.objective))
+            found.append(Rung(code, _GENERIC if found else 1))
+        return found
+
+    def widened(self, layer: Layer, rung: Rung, spare: int) -> KernelCode:
+        """Return the kernel of `rung` as it is with `spare` bytes of scratch."""
+        if not (rung.fast and 0 < rung.code.scratch_bytes < spare):
+            return rung.code
+        allowed = Allowance(spare, spare, rung.slowness == _WINOGRAD)
+        code = fast_kernel(layer, self.target, rung.code.function, allowed)
+        fits = code and code.scratch_bytes <= spare and code.in_place == rung.code.in_place
+        return code if code and fits else rung.code
+
+    def _fast(self, layer: Layer, function: str) -> Iterator[Rung]:
+        def within(most: int, *, winograd: bool = False) -> KernelCode | None:
+            code = fast_kernel(layer, self.target, function, Allowance(0, most, winograd))
+            return code if code and code.scratch_bytes <= most else None
+
+        if self.switches.objective != "latency":
+            return
+        vectors = vectors_of(self.target.core) if self.switches.fast else None
+        if vectors and (code := vector_kernel(layer, vectors, function, fused=False)):
+            yield Rung(code, _VECTORS)
+        if (first := within(_ANY)) is None:
+            return
+        other = within(_ANY, winograd=True) if self.switches.winograd else None
+        if other and other.snippets != first.snippets:
+            yield Rung(other, _WINOGRAD, fast=True)
+        yield Rung(first, 1, fast=True)
+        least = first
+        while less := within(least.scratch_bytes // 2 - 1) or within(least.scratch_bytes - 1):
+            least = less
+        if least is not first:
+            yield Rung(least, _CRAMPED, fast=True)
+
+    def _specialised(self, layer: Layer, function: str) -> Iterator[Rung]:
+        slowness, most = _SPECIALISED, _ANY
+        small = self.switches.objective == "flash"
+        for code in specialise(layer, self.target, function, small=small):
+            if code.scratch_bytes < most:
+                yield Rung(code, slowness)
+                slowness, most = slowness * _SMALLER_TILE, code.scratch_bytes
+            if most <= max(_LITTLE, columns_of(layer)):
+                return

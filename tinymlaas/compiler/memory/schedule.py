@@ -1,0 +1,286 @@
+"""Finds the fastest way to run a program in a given arena, or the way that needs the smallest.
+
+The steps are cut into runs. A run is one whole step with one of its kernels, or a chain of steps
+that take turns in strips of rows. Each needs some bytes and takes some cycles, whatever the other
+runs are. So the best cuts before each step follow from those before earlier steps.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from math import inf, prod
+
+from tinymlaas.compiler.kernels.chain.strips import joined
+from tinymlaas.compiler.kernels.chain.timetable import Timetable, timetable
+from tinymlaas.compiler.kernels.common.code import KernelCode
+from tinymlaas.compiler.kernels.tables.cycles import cycles_of
+from tinymlaas.compiler.kernels.tables.fast import is_large
+from tinymlaas.compiler.layers import Layer, ReshapeLayer
+from tinymlaas.compiler.layers.steps import Program, Step
+from tinymlaas.compiler.layers.strips import Window, is_total, rows_of, strip_of, windows_of
+from tinymlaas.compiler.memory.arena import carried, lay_out, occupancy
+from tinymlaas.compiler.memory.fetched_constants import fetching
+from tinymlaas.compiler.memory.kernel_ladder import Ladder, Rung
+from tinymlaas.compiler.switches import Switches
+from tinymlaas.contract.device import CapabilityClass
+from tinymlaas.targets.core_record import CoreFamily
+from tinymlaas.targets.cores import family_of, record_of
+
+Form = tuple[Program, Sequence[KernelCode]]
+_ROWS = (1, 2, 4, 8, 16, 32)
+_LONGEST = 40  # steps in a chain
+_COPY = 0.7  # cycles for each byte that slides
+_TRIES = 4  # free bytes may not lie side by side
+
+
+@dataclass(frozen=True, eq=False)
+class _Call:
+    """Step `index`, or a strip of it: `layer` takes `cycles` in all, beside `taken` bytes.
+
+    A kernel that does not work in place needs `apart` bytes more.
+    """
+
+    index: int
+    layer: Layer
+    rungs: Sequence[Rung]
+    cycles: float
+    taken: int
+    apart: int = 0
+
+    def need(self, rung: Rung) -> int:
+        return self.taken + rung.code.scratch_bytes + self.apart * (not rung.code.in_place)
+
+    def within(self, budget: int) -> Rung:
+        return min((r for r in self.rungs if self.need(r) <= budget), key=lambda r: r.slowness)
+
+
+@dataclass(frozen=True, eq=False)
+class _Run:
+    """The steps from `start` on; they need `least` bytes, and take `moving` cycles beside calls."""
+
+    start: int
+    calls: Sequence[_Call]
+    least: int
+    moving: float = 0
+    table: Timetable | None = None
+    in_place: bool = False
+
+    def cycles(self, budget: int) -> float:
+        return self.moving + sum(c.cycles * c.within(budget).slowness for c in self.calls)
+
+
+class Scheduler:
+    """Schedules a program whose steps have the kernels `codes` where RAM is plenty."""
+
+    def __init__(
+        self,
+        program: Program,
+        codes: Sequence[KernelCode],
+        target: CapabilityClass,
+        switches: Switches,
+    ) -> None:
+        """Find what each whole step needs."""
+        self._program, self._codes, self._target, self._switches = program, codes, target, switches
+        self._ladder, steps = Ladder(target, switches), program.steps
+        apart = replace(switches, off=switches.off | {"in-place"})
+        self._carried = carried(program, codes, apart)
+        live = zip(*(occupancy(program, codes, each) for each in (switches, apart)), strict=True)
+        self._whole = [self._step(index, *sizes) for index, sizes in enumerate(live)]
+        strips = switches.on("in-place") and not switches.stepwise
+        self._windows = [windows_of(program, step) if strips else None for step in steps]
+        self._last = {n: index for index, step in enumerate(steps) for n in step.inputs}
+        self._last |= dict.fromkeys(program.outputs, len(steps))
+        self._same: dict[int, int] = {}  # for a reshaped value, the first with its bytes
+        for step in steps:
+            if isinstance(step.layer, ReshapeLayer):
+                self._same[step.outputs[0]] = self._root(step.inputs[0])
+        self._needed: dict[int, int] = {}  # until which step these bytes are
+        for number, last in self._last.items():
+            self._needed[self._root(number)] = max(last, self._needed.get(self._root(number), 0))
+        self._strips: dict[tuple[int, int], tuple[Layer, list[Rung], float]] = {}
+
+    def fastest(self, room: int) -> Form | None:
+        """Return the fastest form whose arena has at most `room` bytes, if there is one."""
+        budget = room - sum(v.nbytes for v in self._program.values.values() if v.persistent)
+        runs = self._runs(budget, budget)
+        for _ in range(_TRIES):
+            if (chosen := _quickest(runs, budget)) is None:
+                break
+            size, form = self._packed(chosen, budget, room)
+            if size <= room:
+                return form
+            peak = max((c.need(c.within(budget)) for run in chosen for c in run.calls), default=0)
+            budget = min(budget, peak) - (size - room)
+        return None
+
+    def smallest(self) -> Form:
+        """Return the fastest of the forms with the smallest arena."""
+        values, program = self._program.values, self._program
+        ends = [
+            sum(values[n].nbytes for n in {*side}) for side in (program.inputs, program.outputs)
+        ]
+        floor = max(ends) if self._switches.overlap else sum(ends)
+        runs = self._runs(floor, max(run.least for run in self._whole))
+        peaks = [floor]
+        for ending in runs:
+            peaks.append(min(max(peaks[run.start], run.least) for run in ending))
+        chosen = _quickest(runs, peaks[-1])
+        assert chosen is not None  # noqa: S101 - the peak is that of some runs
+        state = sum(value.nbytes for value in values.values() if value.persistent)
+        return self._packed(chosen, peaks[-1], peaks[-1] + state)[1]
+
+    def _packed(self, runs: Sequence[_Run], budget: int, room: int) -> tuple[int, Form]:
+        """Return `runs` with ever less scratch until the arena is `room`, or else the smallest."""
+        found = []
+        for limits, widen in (
+            ([budget] * len(runs), True),
+            ([budget] * len(runs), False),
+            ([run.least for run in runs], False),
+        ):
+            pairs = [self._code(*each, widen=widen) for each in zip(runs, limits, strict=True)]
+            form = replace(self._program, steps=tuple(s for s, _ in pairs)), [c for _, c in pairs]
+            found.append((lay_out(*form, self._switches).size, form))
+            if found[-1][0] <= room:
+                break
+        return min(found, key=lambda each: each[0])
+
+    def _code(self, run: _Run, budget: int, *, widen: bool) -> tuple[Step, KernelCode]:
+        kernels = {}
+        for call in run.calls:
+            rung = call.within(budget)
+            spare = (budget - call.need(rung) + rung.code.scratch_bytes) // 16 * 16 - 16
+            kernels[call.index] = self._ladder.widened(call.layer, rung, spare * widen)
+        if run.table is None:
+            return self._program.steps[run.start], kernels[run.start]
+        names = [code.function for code in self._codes]
+        return joined(self._program, run.table, names, kernels, in_place=run.in_place)
+
+    def _root(self, number: int) -> int:
+        return self._same.get(number, number)
+
+    def _cycles(self, layer: Layer, step: Step, share: float = 1) -> float:
+        elements = max(prod(self._program.values[n].shape) for n in (*step.inputs, *step.outputs))
+        return cycles_of(layer, round(share * elements), self._target)
+
+    def _step(self, index: int, together: int, apart: int) -> _Run:
+        """Return the run of a whole step, which needs these bytes in place and otherwise."""
+        step, code = self._program.steps[index], self._codes[index]
+        large, rungs = is_large(step.layer, self._target), []
+        if (code.scratch_bytes or large) and not record_of(self._target.core).small:
+            rungs = self._ladder.rungs(step.layer, code.function, large=large, strip=False)
+        slower = [rung.slowness for rung in rungs if rung.code.scratch_bytes <= code.scratch_bytes]
+        if not any(rung.code.body == code.body for rung in rungs):
+            slowest = 2 * max((rung.slowness for rung in rungs), default=0.5)
+            rungs.append(
+                Rung(code, 0.99 * min(slower) if slower and self._switches.fast else slowest)
+            )
+        call = _Call(
+            index, step.layer, rungs, self._cycles(step.layer, step), together, apart - together
+        )
+        return _Run(index, [call], min(map(call.need, rungs)))
+
+    def _runs(self, enough: int, most: int) -> list[list[_Run]]:
+        """Return the runs that end with each step.
+
+        Chains have a step that would like more than `enough` bytes, and need at most `most`.
+        """
+        calls = [run.calls[0] for run in self._whole]
+        wanted = [call.need(min(call.rungs, key=lambda r: r.slowness)) for call in calls]
+        found = [[run] for run in self._whole]
+        for end, ending in enumerate(found):
+            sizes = [*_ROWS]
+            for start, source in self._chains(end):
+                limit = max(wanted[start : end + 1])
+                if limit > enough and sizes:
+                    ending.extend(self._in_strips(start, end, source, sizes, min(most, limit)))
+        return found
+
+    def _chains(self, end: int) -> Iterator[tuple[int, int]]:
+        """Yield the first step and the only input of each chain that ends with step `end`."""
+        steps, inputs = self._program.steps, set[int]()
+        if isinstance(steps[end].layer, ReshapeLayer):
+            return
+        for start in range(end, max(-1, end - _LONGEST), -1):
+            step = steps[start]
+            if self._windows[start] is None:
+                return
+            inner = step.outputs[0] in inputs and self._last[step.outputs[0]] <= end
+            if start < end and (not inner or is_total(self._program, step)):
+                return
+            inputs = inputs - {*step.outputs} | {*step.inputs}
+            if len(inputs) == 1 and not is_total(self._program, step):
+                yield start, step.inputs[0]
+
+    def _in_strips(
+        self, start: int, end: int, source: int, sizes: list[int], most: int
+    ) -> Iterator[_Run]:
+        """Yield a chain's runs of at most `most` bytes; drop the `sizes` that no longer one has."""
+        program, root = self._program, self._root(source)
+        windows: dict[int, Sequence[Window]] = {
+            index: self._windows[index] or () for index in range(start, end + 1)
+        }
+        results = {self._root(number) for number in program.outputs}
+        barred = root in program.inputs and program.steps[end].outputs[0] in results
+        in_place = self._needed[root] <= end and (self._switches.overlap or not barred)
+        beside = self._carried[start] - program.values[source].nbytes * in_place
+        for rows in [*sizes]:
+            table = timetable(program, windows, source, rows)
+            if table is None or rows > table.stages[-1].height:
+                sizes.remove(rows)
+                continue
+            taken = beside + table.room(in_place=in_place)
+            least = taken + max(stage.scratch for stage in table.stages)
+            if least > most:
+                continue
+            calls, moving = [], _COPY * program.values[source].nbytes * (1 + (table.lead > 0))
+            for stage in table.stages:
+                moving += _COPY * table.strips(stage) * max(0, stage.held - rows) * stage.line
+                if stage.index is None:
+                    continue
+                if table.total and stage.index == end:
+                    moving += self._whole[end].calls[0].cycles
+                    continue
+                layer, rungs, cycles = self._strip(stage.index, rows)
+                calls.append(
+                    _Call(
+                        stage.index,
+                        layer,
+                        rungs,
+                        cycles * table.strips(stage),
+                        taken + stage.scratch,
+                    )
+                )
+            least = max(
+                least, *(min(map(call.need, call.rungs), default=most + 1) for call in calls)
+            )
+            if least <= most:
+                yield _Run(start, calls, least, moving, table, in_place)
+
+    def _strip(self, index: int, rows: int) -> tuple[Layer, list[Rung], float]:
+        """Return the layer for a strip of a step, its kernels, and the cycles of one call."""
+        if (index, rows) not in self._strips:
+            step, function = self._program.steps[index], self._codes[index].function
+            height = rows_of(self._program.values[step.outputs[0]])
+            layer = strip_of(step.layer, rows, height)
+            large = is_large(step.layer, self._target)
+            rungs = self._ladder.rungs(layer, function, large=large, strip=True)
+            rungs = [rung for rung in rungs if rung.code.alignment <= 4]
+            if family_of(self._target.core) is CoreFamily.AVR:
+                rungs = [replace(r, code=fetching(self._program, step, r.code)) for r in rungs]
+            self._strips[index, rows] = layer, rungs, self._cycles(layer, step, rows / height)
+        return self._strips[index, rows]
+
+
+def _quickest(runs: Sequence[Sequence[_Run]], budget: int) -> list[_Run] | None:
+    """Return the runs that take the fewest cycles with `budget` bytes; None if none suffice."""
+    cycles, last = [0.0], []
+    for ending in runs:
+        times = [cycles[r.start] + r.cycles(budget) if r.least <= budget else inf for r in ending]
+        cycles.append(min(times))
+        last.append(ending[times.index(cycles[-1])])
+    chosen, end = list[_Run](), len(runs)
+    while end:
+        chosen.append(last[end - 1])
+        end = chosen[-1].start
+    return None if cycles[-1] == inf else chosen[::-1]
