@@ -191,6 +191,8 @@ def rejection(
     reasons = []
     if summary.stream is not None and candidate.compiler.name != NATIVE:
         reasons.append(f"makes no streams: --stream and --state need --compiler {NATIVE}")
+    if summary.front_end is not None and candidate.compiler.name != NATIVE:
+        reasons.append(f"computes no features: --features needs --compiler {NATIVE}")
     lacking = candidate.compiler.unavailable.get(candidate.kernels)
     if lacking is not None:
         reasons.append(lacking)
@@ -297,6 +299,8 @@ def job_for(
         action["signature"] = inspection.signature
     if inspection.summary.stream is not None:
         action["stream"] = inspection.summary.stream.asked.model_dump(mode="json")
+    if inspection.summary.front_end is not None:
+        action["features"] = inspection.summary.front_end.features.model_dump(mode="json")
     if classes:
         action["classes"] = list(classes)
     task = CompileTask(
@@ -407,6 +411,7 @@ def quantisation_need(order: CompileOrder, service: str) -> WorkItem:
         activations=calibration.activations,
         shapes=order.shapes,
         signature=order.signature,
+        features=order.features,
     )
     facts = {
         "quantise": order.model.digest,
@@ -414,6 +419,7 @@ def quantisation_need(order: CompileOrder, service: str) -> WorkItem:
         "activations": calibration.activations,
         "inspection": inspection_facts(order, service),
     }
+    facts |= {"features": order.features.model_dump_json()} if order.features else {}
     return WorkItem(digest_of(facts), PREPARE_POOL, task, service)
 
 
@@ -457,7 +463,7 @@ def build_needs(
         ours = [each for each in chosen if each.name == NATIVE and device.core in each.all_cores]
         chosen = ours or chosen
     absent: list[WorkItem | CandidateReport] = []
-    if order.compiler in RACES and inspection.summary.stream is not None:
+    if order.compiler in RACES and (inspection.summary.stream or inspection.summary.front_end):
         chosen = [each for each in chosen if each.name == NATIVE] or chosen
     elif order.compiler in RACES:
         chosen = [each for each in chosen if _serves(each, device.accelerator)]

@@ -138,13 +138,19 @@ class Plan:
     absent: dict[str, str] = field(default_factory=dict)
     reserve: list[CandidateRow] = field(default_factory=list)
 
-    def take_forms(self) -> list[Form]:
+    def take_forms(self, device: DeviceProfile) -> list[Form]:
         """Return the forms of the model to compile, the model as given first. They are dropped
         here.
+
+        Raises:
+            UsageError: the order's features do not go with the model.
         """
         forms = [Form(self.given)] if self.given is not None else []
         if self.quantised is not None:
             forms.append(Form(self.quantised, self.quantisation))
+        if (features := self.order.features) is not None:
+            target = device.capability_class()
+            forms = [Form(f.inspection.behind(features, target), f.quantisation) for f in forms]
         self.notes = notes_of(form.inspection for form in forms)
         self.given = self.quantised = None
         return forms

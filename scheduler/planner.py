@@ -274,7 +274,7 @@ class Planner:
             raise Rejection(*(unknown_pool(name).reasons[0] for name in away))
         table = []
         device = plan.order.device or self._boards(plan.order.board or "")
-        forms, choice = plan.take_forms(), plan.order.compiler
+        forms, choice = plan.take_forms(device), plan.order.compiler
         if means_native(choice, described):
             name = choice.partition("/")[0]
             lacks = any(each.unavailable for each in described if each.name == name == "cmsis-nn")

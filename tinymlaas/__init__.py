@@ -24,6 +24,7 @@ if TYPE_CHECKING:
         UnknownJob,
         UnknownRollout,
     )
+    from tinymlaas.client.features import compute_features, read_features, read_wav
     from tinymlaas.client.fleet import Fleet
     from tinymlaas.client.http_client import HttpClient
     from tinymlaas.client.modules import run_samples
@@ -44,6 +45,7 @@ if TYPE_CHECKING:
         UsageError,
         VerificationError,
     )
+    from tinymlaas.contract.features import Features
     from tinymlaas.contract.fleet import RolloutPlan, RolloutStatus
     from tinymlaas.contract.job_status import FetchedModule, JobStatus
     from tinymlaas.contract.messages import JobState
@@ -66,6 +68,8 @@ __all__ = [
     "compile", "run_samples", "Client", "HttpClient", "Job", "Fleet", "Progress",
     # What is asked for
     "Options", "Objective", "Activations", "Race", "Limits", "DeviceProfile", "RolloutPlan",
+    # Features
+    "Features", "read_features", "compute_features", "read_wav",
     # Results
     "CompiledModel", "CompileResult", "ResultStatus", "CandidateReport", "CandidateStatus",
     "RunReport", "JobStatus", "JobState", "FetchedModule", "RolloutStatus",
@@ -81,7 +85,7 @@ __all__ = [
 _MODULES = (
     *(f"contract.{name}" for name in ("errors", "options", "progress", "report", "race")),
     *(f"contract.{name}" for name in ("device", "messages", "job_status", "fleet")),
-    *("storage.port", "broker.errors"),
+    *("client.features", "storage.port", "broker.errors"),
     *(f"client.{name}" for name in ("errors", "client", "compilation", "http_client")),
     *("client.fleet", "client.modules"),
 )

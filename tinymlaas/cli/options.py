@@ -13,12 +13,21 @@ from typing import Annotated, Any
 import typer
 
 from tinymlaas.cli import completion
-from tinymlaas.contract.options import CLASSES, OPTIONS, PAIRS, SAMPLES, STATES, Options, flag
+from tinymlaas.contract.options import (
+    CLASSES,
+    FEATURES,
+    OPTIONS,
+    PAIRS,
+    SAMPLES,
+    STATES,
+    Options,
+    flag,
+)
 
 Command = Callable[..., None]
 
 _COMPLETED = {"compiler": completion.compilers, "objective": completion.objectives}
-_TYPES = {SAMPLES: Path, **dict.fromkeys((*PAIRS, CLASSES, STATES), list[str])}
+_TYPES = {SAMPLES: Path, FEATURES: Path, **dict.fromkeys((*PAIRS, CLASSES, STATES), list[str])}
 _TAKEN = {f"--{each.flag}": name for name, each in OPTIONS.items() if each.flag}
 
 

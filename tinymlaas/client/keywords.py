@@ -5,7 +5,7 @@ from datetime import datetime, timedelta
 from typing import TypedDict
 
 from tinymlaas.contract.activations import Activations
-from tinymlaas.contract.options import ClassNames, Samples
+from tinymlaas.contract.options import ClassNames, FeatureKeys, Samples
 from tinymlaas.contract.race import Race
 from tinymlaas.contract.report import Objective
 
@@ -44,3 +44,4 @@ class Keywords(TypedDict, total=False):
     time_axis: int | str | None
     state: Mapping[str, str] | Sequence[str] | str | None
     rate: float | str | None
+    features: FeatureKeys | None

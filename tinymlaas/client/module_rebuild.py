@@ -97,7 +97,7 @@ def job_again(
     )
     return job_for(
         Candidate(described, kernels, dict(asked.options)),
-        inspection,
+        inspection.behind(asked.features),
         name=asked.name,
         target=asked.target,
         shapes=dict(asked.shapes),

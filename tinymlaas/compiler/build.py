@@ -16,6 +16,7 @@ from tinymlaas.compiler.kernels.product.float32 import Machine
 from tinymlaas.compiler.kernels.tables.generic import kernel_call
 from tinymlaas.compiler.kernels.tables.vector import with_vectors
 from tinymlaas.compiler.layers import DepthwiseLayer, Layer, SuppliedLayer
+from tinymlaas.compiler.layers.features import FrontEndLayer
 from tinymlaas.compiler.layers.float32 import FloatLayer, QuantizeRowsLayer
 from tinymlaas.compiler.layers.loop import LoopLayer, inside
 from tinymlaas.compiler.layers.step_check import check_steps
@@ -83,7 +84,7 @@ class Built:
     def cflags(self) -> tuple[str, ...]:
         """The flags that the C needs. Dynamic range rounds by the last bit of a float."""
         layers = (layer for step in self.program.steps for layer in inside(step.layer))
-        rounds = any(isinstance(layer, QuantizeRowsLayer) for layer in layers)
+        rounds = any(map(_to_the_bit, layers))
         others = any(
             isinstance(s.layer, SuppliedLayer) or c.external for _, s, c in self.module.live()
         )
@@ -150,6 +151,13 @@ class Built:
                 f" the model declares {spec.nbytes} bytes of {spec.dtype}"
             )
         return ArenaTensor(spec=spec, offset=self.layout.values[number])
+
+
+def _to_the_bit(layer: Layer) -> bool:
+    """Return whether the last bits of a layer's floats decide how later layers round."""
+    if isinstance(layer, FrontEndLayer):
+        return layer.front_end.has_floats
+    return isinstance(layer, QuantizeRowsLayer)
 
 
 def generic_kernels(

@@ -5,7 +5,10 @@ from __future__ import annotations
 from tinymlaas.contract.base import Model, added
 from tinymlaas.contract.compiler import CompileTask
 from tinymlaas.contract.compiler_names import pools_of
+from tinymlaas.contract.device import CapabilityClass, Fpu
 from tinymlaas.contract.digest import Sha256
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.features import Features, front_end
 from tinymlaas.contract.model import ModelSummary
 from tinymlaas.contract.report import CandidateReport
 
@@ -25,6 +28,38 @@ class Inspection(Model):
     notes: tuple[str, ...] = added(())
     signature: str | None = added(None)
     packable: bool | None = added(None)
+
+    def behind(
+        self, features: Features | None, target: CapabilityClass | None = None
+    ) -> Inspection:
+        """Return it with a front end for `features`, in fixed point if `target` has no FPU.
+
+        Raises:
+            UsageError: they cannot fill the model's first input.
+        """
+        summary = self.summary
+        if features is None:
+            return self
+        if not summary.inputs:
+            raise UsageError("features: the model has no input")
+        if summary.stream is not None and features.continuous is False:
+            raise UsageError("features: a stream is continuous: take out continuous = false")
+        # Variables are how converters keep a stream's state; an LSTM may well see whole clips.
+        variables = any(use.name == "ASSIGN_VARIABLE" for use in summary.operators)
+        made = front_end(
+            features,
+            summary.inputs[0],
+            continuous=variables or summary.stream is not None,
+            fpu=target is None or target.core.hosted or target.fpu is not Fpu.NONE,
+        )
+        window = summary.stream.module_window if summary.stream else None
+        if window is not None and (0 not in window.inputs or window.hop != made.frames):
+            raise UsageError(
+                f"features: the stream's axis of time, {window.axis}, does not count frames of "
+                f"{features.definition.width} features: set --time-axis"
+            )
+        notes = (*self.notes, made.described)
+        return self.model_copy(update={"summary": summary.behind(made), "notes": notes})
 
 
 class CandidateJob(Model):

@@ -11,6 +11,7 @@ from tinymlaas.contract.base import Model, added
 from tinymlaas.contract.chips import Chip
 from tinymlaas.contract.compiler import ArenaPlan, ArenaTensor, CIdentifier
 from tinymlaas.contract.device import CapabilityClass
+from tinymlaas.contract.features import FrontEnd
 from tinymlaas.contract.stream import Stream
 
 MODULE_FORMAT = 1
@@ -173,6 +174,7 @@ class ModuleManifest(Model):
 
     A `stateful` module keeps state from one inference to the next, until ``<name>_reset``.
     `stream` says how its inputs and outputs relate to the model's, if they are not the same.
+    `front_end` has the features that it computes before its network.
     """
 
     format: int = MODULE_FORMAT
@@ -190,3 +192,4 @@ class ModuleManifest(Model):
     stateful: bool = added(False)
     chip: Chip | None = added(None)
     stream: Stream | None = added(None)
+    front_end: FrontEnd | None = added(None)

@@ -33,6 +33,7 @@ from tinymlaas.contract.classes import read_classes
 from tinymlaas.contract.compiler import CIdentifier
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.digest import Sha256, sha256
+from tinymlaas.contract.features import Features
 from tinymlaas.contract.patterns import (
     BOARD,
     JOB_ID,
@@ -288,6 +289,7 @@ class CompileOrder(Model):
     - `stream` is the number of new steps of time, on `time_axis`, that a call of the module takes.
       `state` maps inputs to the outputs with their next values, and is empty to have them
       recognised. `rate` is the steps a second. Older schedulers refuse all four.
+    - `features` are computed in the module, before the model. Older schedulers refuse them.
     """
 
     tenant: TenantName
@@ -315,6 +317,7 @@ class CompileOrder(Model):
     time_axis: Annotated[Axis, WHOLE] | None = added(None)
     state: StatePairs | None = added(None)
     rate: Rate | None = added(None)
+    features: Features | None = added(None)
 
     @model_validator(mode="after")
     def _sound(self) -> CompileOrder:

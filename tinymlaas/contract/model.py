@@ -8,6 +8,7 @@ from typing import Annotated
 from pydantic import Field
 
 from tinymlaas.contract.base import Model, added
+from tinymlaas.contract.features import FrontEnd
 from tinymlaas.contract.stream import Stream
 from tinymlaas.contract.tensors import DType, TensorSpec
 
@@ -74,8 +75,8 @@ class ModelSummary(Model):
     ``estimated`` wherever shown. `estimated_fused_ram_bytes` is the RAM for a compiler that fuses
     element-wise operators (binary ones too) into the preceding operator, overwrites tensors at
     their last use, and keeps quantised values as real numbers between operators; None if it was not
-    requested. `dtype` is the dominant element type of activations. With a `stream`, `inputs` and
-    `outputs` are those of its module.
+    requested. `dtype` is the dominant element type of activations. With a `stream` or a
+    `front_end`, `inputs` and `outputs` are those of its module.
     """
 
     digest: str
@@ -93,6 +94,19 @@ class ModelSummary(Model):
     estimated_ram_bytes: int
     estimated_fused_ram_bytes: int | None = None
     stream: Stream | None = added(None)
+    front_end: FrontEnd | None = added(None)
+
+    def behind(self, front_end: FrontEnd) -> ModelSummary:
+        """Return the summary with the sensor's samples in place of its first input."""
+        inputs = (front_end.input, *self.inputs[1:])
+        return self.model_copy(update={"inputs": inputs, "front_end": front_end})
+
+    def network(self) -> ModelSummary:
+        """Return the summary without the front end."""
+        if self.front_end is None:
+            return self
+        inputs = (self.front_end.feeds, *self.inputs[1:])
+        return self.model_copy(update={"inputs": inputs, "front_end": None})
 
     def streamed(self, stream: Stream) -> ModelSummary:
         """Return the summary with the inputs and outputs of the module of `stream`."""
@@ -103,14 +117,14 @@ class ModelSummary(Model):
     def unstreamed(self) -> ModelSummary:
         """Return the summary of the model itself."""
         if self.stream is None:
-            return self
+            return self.network()
         ends = {"inputs": self.stream.inputs, "outputs": self.stream.outputs}
-        return self.model_copy(update={**ends, "stream": None})
+        return self.model_copy(update={**ends, "stream": None, "front_end": None})
 
     @property
     def stateful(self) -> bool:
         """True if the model keeps state between inferences. ONNX's LSTM and RNN keep none."""
-        if self.stream is not None:
+        if self.stream is not None or (self.front_end and self.front_end.continuous):
             return True
         names = {use.name for use in self.operators}
         return self.format is ModelFormat.TFLITE and not names.isdisjoint(STATEFUL_OPERATORS)

@@ -28,6 +28,8 @@ if TYPE_CHECKING:
 
 Samples = Any
 """A file or its bytes, a NumPy array, or arrays by name: ``{"x": samples, "labels": classes}``."""
+FeatureKeys = Any
+"""`Features`, a mapping with their keys, or a TOML file."""
 ClassNames = Any
 """A file with the names of classes, a list of names, or a mapping between numbers and names."""
 
@@ -40,6 +42,7 @@ JOB = "The job"
 
 SAMPLES, PAIRS = "FILE.npz", ("NAME=D,D,…", "NAME=VALUE")  # how files and lists are written
 CLASSES = "FILE|A,B,…"
+FEATURES = "FILE.toml"
 STATES = "IN=OUT|auto"
 _NEEDED = {"data": "labelled samples", "calibration": "samples to quantise with", "stream": "a hop"}
 _MOST_BYTES = 1 << 40
@@ -336,6 +339,9 @@ class Options:
         "HZ",
         STREAM,
         quantities.hertz,
+    )
+    features: FeatureKeys | None = _option(
+        None, "Compute these features in the module, from the sensor's samples.", FEATURES, MODEL
     )
 
     def keys(self) -> Iterator[str]:

@@ -32,6 +32,8 @@ class OptionsModel(Model):
         """Return the options, with each file of samples as what `opened` makes of it."""
         found = {name: getattr(self, name) for name in OPTIONS}
         files = [name for name in OPTIONS if OPTIONS[name].written == SAMPLES and found[name]]
+        if isinstance(found["features"], str):  # the TOML itself, for the same reason as below
+            found["features"] = found["features"].encode(errors="replace")
         if isinstance(found["classes"], str):  # the names themselves: a server opens no path
             found["classes"] = parsed(read_classes, found["classes"], "classes")
         return Options(**found | {name: opened(found[name]) for name in files})
@@ -40,7 +42,7 @@ class OptionsModel(Model):
 def with_options(file: Any) -> type[OptionsModel]:
     """Return a model with a field for each option, where samples are a `file`."""
     known = {kind.__name__: kind for kind in (DeviceProfile, Objective, Race)}
-    types = get_type_hints(Options, localns=known)
+    types = get_type_hints(Options, localns=known) | {"features": str | dict[str, Any] | None}
     fields: dict[str, Any] = {
         name: _field(option, file | None if option.written == SAMPLES else types[name])
         for name, option in OPTIONS.items()

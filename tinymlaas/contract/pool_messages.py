@@ -12,6 +12,7 @@ from tinymlaas.contract.base import Model, added
 from tinymlaas.contract.compiler import CompilerDescription
 from tinymlaas.contract.coverage import SampleCheck
 from tinymlaas.contract.digest import Sha256
+from tinymlaas.contract.features import Features
 from tinymlaas.contract.jobs import CandidateJob, Inspection, Outcome
 from tinymlaas.contract.messages import Event, ExtendedEvent, Shape, TensorName, Traceparent
 from tinymlaas.contract.patterns import POOL
@@ -57,6 +58,7 @@ class QuantiseTask(Model):
     activations: Activations
     shapes: dict[TensorName, Shape] = {}
     signature: TensorName | None = added(None)
+    features: Features | None = added(None)
 
 
 class BuildTask(Model):

@@ -19,6 +19,7 @@ from tinymlaas.contract.base import Model, added
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.digest import canonical_json, sha256
 from tinymlaas.contract.errors import VerificationError
+from tinymlaas.contract.features import Features
 from tinymlaas.contract.manifest import CompilerUsed, ModuleManifest
 from tinymlaas.contract.patterns import POOL
 from tinymlaas.contract.stream import StreamRequest
@@ -78,7 +79,7 @@ class ExternalParameters(Model):
     """The parameters that the user chose. Unknown ones are refused, as SLSA requires.
 
     `model` is the model's SHA-256, `compiler` what was asked for (``auto`` or a name); `shapes`,
-    `options`, `signature`, `classes` and `stream` are what the user fixed.
+    `options`, `signature`, `classes`, `stream` and `features` are what the user fixed.
     """
 
     model: _Sha256
@@ -90,6 +91,7 @@ class ExternalParameters(Model):
     signature: str | None = added(None)
     stream: StreamRequest | None = added(None)
     classes: tuple[str, ...] = added(())
+    features: Features | None = added(None)
 
 
 class InternalParameters(_Wire):

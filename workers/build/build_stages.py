@@ -395,6 +395,7 @@ class Stages:
             files=(),
             stateful=compiled.stateful,
             stream=self._task.summary.stream,
+            front_end=self._task.summary.front_end,
             chip=chip_of(self._task, compiled, proof.by_vendor),
         )
 

@@ -170,6 +170,7 @@ def _sign(archive: bytes, contained: str | None, job: CandidateJob, bench: Workb
         signature=job.signature,
         stream=stream.asked if (stream := job.task.summary.stream) else None,
         classes=job.classes,
+        features=end.features if (end := job.task.summary.front_end) else None,
         options=job.task.options,
     )
     builder = Builder(id=bench.builder)

@@ -27,6 +27,7 @@ from tinymlaas.toolchain.firmware import CannotLink
 from tinymlaas.toolchain.static_library import build_library
 from tinymlaas.verify.layer_differences import compare_layers, rounding, summarise
 from tinymlaas.verify.machines import CannotSimulate
+from tinymlaas.verify.reference.front_ends import for_network
 from tinymlaas.verify.reference.stepwise import stepwise
 from tinymlaas.verify.run import run_module
 from tinymlaas.workers.compilers.interface import Compiler
@@ -100,6 +101,7 @@ class Probe:
         count = len(compiled.outputs)
         self._same([list(sample[:count]) for sample in ran], outputs)
         got = [sample[count:] for sample in ran]
+        samples = for_network(task.summary.front_end, samples)
         if stepped:
             return self._stepwise(compiled, samples, got)
         whole_tensors, tensors = self._reference(compiled, samples)

@@ -11,6 +11,7 @@ from pathlib import Path
 
 from tinymlaas import sandbox
 from tinymlaas.contract.digest import digest_of, sha256
+from tinymlaas.contract.features import Features
 from tinymlaas.contract.model import ModelFormat
 from tinymlaas.contract.progress import Progress, Silent
 from tinymlaas.contract.quantisation import (
@@ -64,6 +65,7 @@ class Request:
     activations: Activations = Activations.INT8
     shapes: Mapping[str, tuple[int, ...]] | None = None
     signature: str | None = None
+    features: Features | None = None
 
     @property
     def file(self) -> UserFile:
@@ -94,6 +96,8 @@ class Request:
         }
         if self.signature is not None:
             facts["signature"] = self.signature
+        if self.features is not None:
+            facts["features"] = self.features.model_dump_json()
         return digest_of(facts)
 
 
@@ -112,7 +116,12 @@ def quantise(request: Request, scratch: Path) -> Quantised:
     inputs, outputs = model.boundary.inputs, model.boundary.outputs
     file = ExcerptReader(request.excerpt)
     known = load_calibration(
-        file, request.calibration_name, inputs, *outputs, classes=model.boundary.classes
+        file,
+        request.calibration_name,
+        inputs,
+        *outputs,
+        classes=model.boundary.classes,
+        features=request.features,
     )
     samples = known.samples.samples
     expected = [model.run(sample) for sample in samples]
@@ -182,7 +191,13 @@ def quantise_stored(
             progress.end(WHO, "taken from the store")
             report = stored.report.model_copy(update={"cached": True})
             return stored.model_copy(update={"report": report})
-        given = Given(request.model, request.model_name, request.shapes or {}, request.signature)
+        given = Given(
+            request.model,
+            request.model_name,
+            request.shapes or {},
+            request.signature,
+            request.features,
+        )
         excerpt = looked_at(given, file, scratch / "log")
         progress.stage(WHO, f"quantising to {request.activations}")
         done = sandbox.call(

@@ -110,6 +110,7 @@ def _quantise(work: QuantiseTask, seconds: float, bench: Workbench) -> object:
         work.activations,
         work.shapes,
         work.signature,
+        work.features,
     )
     return quantise_stored(request, bench.store, seconds, bench.progress)
 

@@ -16,6 +16,7 @@ from tinymlaas.contract.errors import TinymlaasError
 from tinymlaas.contract.jobs import CandidateJob, Inspection
 from tinymlaas.contract.manifest import Level, ModuleManifest
 from tinymlaas.contract.progress import Progress, Silent
+from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.golden_vectors import decode_golden, samples_of
 from tinymlaas.module.source_digest import service_digest
@@ -116,7 +117,7 @@ def _check(
 
 def _model(manifest: ModuleManifest, store: ObjectStore) -> bytes | None:
     """Return the module's model. Earlier versions kept only its static form on a laptop."""
-    digests, inputs = [manifest.model_digest], tuple(each.spec for each in manifest.inputs)
+    digests, inputs = [manifest.model_digest], _network_inputs(manifest)
     outputs = tuple(each.spec for each in manifest.outputs)
     for info in store.list(f"models/{keys.checked_digest(manifest.model_digest)}/"):
         with contextlib.suppress(ObjectNotFound, ValueError):
@@ -149,7 +150,7 @@ def _job(archive: Archive, data: bytes, store: ObjectStore, scratch: ObjectStore
     """Return a job for the module's model, with the shapes that the module has."""
     manifest = archive.manifest
     stream = manifest.stream
-    inputs = stream.inputs if stream else [each.spec for each in manifest.inputs]
+    inputs = stream.inputs if stream else _network_inputs(manifest)
     shapes = {spec.name: spec.shape for spec in inputs if spec.size}
     source = ModelSource(sha256(data), "its model", lambda: data)
     signature = _signature(archive, store)
@@ -166,7 +167,7 @@ def _job(archive: Archive, data: bytes, store: ObjectStore, scratch: ObjectStore
         name=manifest.name,
         model=f"model.{found.summary.format}",
         format=found.summary.format,
-        summary=found.summary,
+        summary=found.summary.behind(manifest.front_end) if manifest.front_end else found.summary,
         target=manifest.target,
         kernels=manifest.compiler.kernels.partition(" ")[0],
     )
@@ -178,6 +179,11 @@ def _job(archive: Archive, data: bytes, store: ObjectStore, scratch: ObjectStore
         static_digest=found.static_digest,
         signature=signature,
     )
+
+
+def _network_inputs(manifest: ModuleManifest) -> tuple[TensorSpec, ...]:
+    inputs = tuple(each.spec for each in manifest.inputs)
+    return (manifest.front_end.feeds, *inputs[1:]) if manifest.front_end else inputs
 
 
 def _signature(archive: Archive, store: ObjectStore) -> str | None:

@@ -51,6 +51,7 @@ def check_labelled(
             "classes",
             "stream",
             "state",
+            "features",
         },
     )
     key = keys.accuracy(keys.LOCAL_POOL, digest_of([facts, data.name, service_digest()]))
@@ -67,7 +68,9 @@ def _remarks(
     if order.streaming is not None:  # a recording is read for the module, once there is one
         return ()
     content = model.data or b""
-    if order.calibration is not None:
+    if order.calibration is not None and order.features is not None and not order.float_races:
+        return ()  # only the quantised form may be inspected
+    if order.calibration is not None and order.features is None:
         given = Given(content, model.name, order.shapes, order.signature)
         looked_at(given, data, Path(os.devnull), judged=True)
         if not order.float_races:
@@ -76,12 +79,17 @@ def _remarks(
     stages = (service_digest(), store, progress)
     try:
         inspection = inspect_stored(source, order.shapes, *stages, signature=order.signature)
+        inspection = inspection.behind(order.features)
     except Rejection:
         return ()
     facts = inspection.summary
     static = store.get(keys.blob(inspection.static_digest))
     classes = order.classes or class_names.of_model(static)
     ends = ModelTensors.of(
-        facts.inputs, facts.outputs, classes, beside_float=made_from_float(static)
+        facts.inputs,
+        facts.outputs,
+        classes,
+        beside_float=made_from_float(static),
+        front_end=facts.front_end,
     )
     return labelled_samples(data, ends).remarks

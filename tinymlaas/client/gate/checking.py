@@ -137,6 +137,8 @@ def _submit(client: Client, entry: Entry, board: str, files: Mapping[str, Path])
     options = entry.job_options(files.__getitem__)
     if entry.class_file:
         options = replace(options, classes=files[entry.class_file])
+    if entry.feature_file:
+        options = replace(options, features=files[entry.feature_file])
     return client.submit(
         files[entry.file],
         found.profile.name if found.shipped else None,

@@ -102,12 +102,16 @@ class Entry(with_options(File)):  # type: ignore[misc]
         """The file with the names of its classes, unless it lists them itself."""
         return self.classes if isinstance(self.classes, str) and "," not in self.classes else None
 
+    @property
+    def feature_file(self) -> str | None:
+        """The file of its features, unless it has none or has them as a table."""
+        return self.features.replace("\\", "/") if isinstance(self.features, str) else None
+
     def files(self) -> list[str]:
         """Return all files that it names."""
         profiles = [board for board in self.boards if is_profile(board)]
-        return list(
-            filter(None, (self.file, self.calibration, self.data, self.class_file, *profiles))
-        )
+        named = (self.file, self.calibration, self.data, self.class_file, self.feature_file)
+        return list(filter(None, (*named, *profiles)))
 
 
 class Config(Model):

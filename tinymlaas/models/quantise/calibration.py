@@ -5,9 +5,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from tinymlaas.contract.features import Features
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models.arrays import Array
-from tinymlaas.models.samples import ModelTensors, Samples, accuracy, load
+from tinymlaas.models.samples import ModelTensors, Samples, accuracy
+from tinymlaas.models.samples.featured import load_featured
 from tinymlaas.models.user_files.excerpts import Excerpt, ExcerptReader
 
 MOST_SAMPLES = 1000
@@ -39,16 +41,18 @@ def load_calibration(
     inputs: Sequence[TensorSpec],
     *outputs: TensorSpec,
     classes: Sequence[str] = (),
+    features: Features | None = None,
 ) -> Calibration:
     """Read at most `MOST_SAMPLES` samples of `file`; `name` is for error messages.
+
+    With `features` they may be a sensor's samples.
 
     Raises:
         UsageError: see `models.samples.load`.
     """
     opened = ExcerptReader(Excerpt.whole(file)) if isinstance(file, bytes) else file
-    found = load(
-        opened, name, ModelTensors.of(inputs, outputs, classes), MOST_SAMPLES + 1
-    ).samples()
+    ends = ModelTensors.of(inputs, outputs, classes)
+    found = load_featured(opened, name, ends, features, MOST_SAMPLES + 1).samples()
     labels = None if found.labels is None else found.labels[:MOST_SAMPLES]
     samples = Samples(found.samples[:MOST_SAMPLES], labels, output=found.output)
     warnings = [*found.remarks, *_warnings(samples, inputs)]

@@ -8,6 +8,7 @@ from pathlib import Path
 
 from tinymlaas import sandbox
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.features import Features
 from tinymlaas.contract.model import ModelFormat
 from tinymlaas.contract.quantisation import FloatFormat
 from tinymlaas.models.file_check import sniff
@@ -33,6 +34,7 @@ class Given:
     name: str
     shapes: Mapping[str, tuple[int, ...]]
     signature: str | None = None
+    features: Features | None = None
 
 
 @dataclass(frozen=True)
@@ -92,7 +94,14 @@ def look(given: Given, excerpt: Excerpt, name: str, judged: bool) -> Look:
             )
             labelled(found.labels, name, found.unlabelled)
             return
-        load_calibration(file, name, boundary.inputs, *boundary.outputs, classes=boundary.classes)
+        load_calibration(
+            file,
+            name,
+            boundary.inputs,
+            *boundary.outputs,
+            classes=boundary.classes,
+            features=given.features,
+        )
 
     return Look(attempt(excerpt, read))
 

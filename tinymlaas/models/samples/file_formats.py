@@ -11,7 +11,9 @@ import numpy as np
 from tinymlaas.contract.errors import UsageError, one_line
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.samples.naming import ANONYMOUS, LABELS, OF_OUTPUT, example, is_label
+from tinymlaas.models.samples.sensors import Clips
 from tinymlaas.models.samples.tables import NoTable, NoText, Table, read_table
+from tinymlaas.models.samples.wav import Wav, is_wav
 from tinymlaas.models.user_files.excerpts import ExcerptReader
 from tinymlaas.models.user_files.npz import MAGIC, ArrayHeader, BadNpy, Npz, read_head, read_rows
 from tinymlaas.models.user_files.zip_files import ZipLimits
@@ -19,13 +21,17 @@ from tinymlaas.models.user_files.zip_files import ZipLimits
 MAX_SAMPLES_BYTES = 16 << 30
 _LIMITS = ZipLimits(unpacked_bytes=2 * MAX_SAMPLES_BYTES)
 _ZIP = (b"PK\3\4", b"PK\5\6")
+_AUDIO = (b"fLaC", b"OggS", b"ID3\3", b"ID3\4")
 _WEAK = ("y",)  # unlike x and z, y is a label
 # Other formats that people keep samples in, and how to convert them with Python.
 _OTHERS = (
     (b"\x89HDF", "HDF5", 'h5py.File("{}")["…"][:]'),
     (b"MATLAB 5", "a MATLAB file", 'scipy.io.loadmat("{}")["…"]'),
     (b"PAR1", "Parquet", 'pandas.read_parquet("{}").to_numpy()'),
-    (b"RIFF", "a recording", 'scipy.io.wavfile.read("{}")[1]'),
+    *(
+        (magic, "a recording, but no WAV file", 'librosa.load("{}", sr=None)[0]')
+        for magic in _AUDIO
+    ),
     (b"\x80", "a pickle, which is not read", 'numpy.load("{}", allow_pickle=True)'),
     (b"\x1f\x8b", "gzip-compressed", 'numpy.loadtxt("{}", delimiter=",")'),
     (b"\x89PNG", "a picture", 'numpy.asarray(PIL.Image.open("{}"))[None]'),
@@ -148,6 +154,8 @@ def open_arrays(
         return _Archive(file, name, _LIMITS)
     if start.startswith(MAGIC):
         return _Single(file, name)
+    if is_wav(start):
+        return Clips(Wav.of(file, file.size, name), size)
     for magic, kind, way in _OTHERS:
         if start.startswith(magic):
             line = f'np.savez("samples.npz", x={way.format(name)}, labels=…)'

@@ -11,12 +11,14 @@ from typing import Any
 import numpy as np
 
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.features import FrontEnd
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.samples import naming, numbers
 from tinymlaas.models.samples.array_layout import Layout, LayoutMismatch, layout, moved, written
 from tinymlaas.models.samples.file_formats import MAX_SAMPLES_BYTES, Arrays, open_arrays
 from tinymlaas.models.samples.labels import Labels, NoClasses, UnknownClasses, is_text, read_labels
+from tinymlaas.models.samples.sensors import Clips, are_steps
 from tinymlaas.models.user_files.excerpts import Excerpt, ExcerptReader, MissingRange, attempt
 from tinymlaas.models.user_files.npz import ArrayHeader
 
@@ -34,7 +36,7 @@ class ModelTensors:
     `beside_float` means that the model was quantised here from a float one, so its users expect
     real numbers. `quantised` is the user's statement about integers of the input's type: quantised
     already (True) or real numbers (False). `classes` are the model's names for its classes, if
-    it has any.
+    it has any. With a `front_end`, the first input takes a sensor's samples.
     """
 
     inputs: Sequence[TensorSpec]
@@ -43,6 +45,7 @@ class ModelTensors:
     quantised: bool | None = None
     further_outputs: Sequence[TensorSpec] = ()
     classes: Sequence[str] = ()
+    front_end: FrontEnd | None = None
 
     @classmethod
     def of(
@@ -53,9 +56,10 @@ class ModelTensors:
         *,
         beside_float: bool = False,
         quantised: bool | None = None,
+        front_end: FrontEnd | None = None,
     ) -> ModelTensors:
         """Return the ends of a model with these `outputs`."""
-        return cls(inputs, outputs[0], beside_float, quantised, outputs[1:], classes)
+        return cls(inputs, outputs[0], beside_float, quantised, outputs[1:], classes, front_end)
 
     @property
     def outputs(self) -> tuple[TensorSpec, ...]:
@@ -137,6 +141,8 @@ def load(
     specs = ends.inputs
     size = specs[0].size if len(specs) == 1 else None
     arrays = open_arrays(file, name, limit, size)
+    if isinstance(arrays, Clips):
+        arrays.fit(specs, ends.front_end)
     chosen = naming.choose(arrays.names, specs, lambda each: _fits(arrays, each, specs[0]), name)
     layouts = [
         _layout(arrays.head(array), array, spec, specs, name)
@@ -378,6 +384,9 @@ def _real(
         return True, ""
     if declared is not None:
         return not declared, ""
+    if ends.front_end is not None and spec is ends.inputs[0]:
+        steps, remark = are_steps(rows, ends.front_end)
+        return not steps, remark
     if rows.dtype != np.dtype(spec.dtype.value):
         return True, ""
     real = numbers.stand_for_themselves(rows, spec, beside_float=ends.beside_float)

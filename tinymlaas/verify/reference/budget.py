@@ -24,7 +24,8 @@ _HOPS, _WINDOWS, _STREAM_EFFORT = 1000, 3, 5  # of a stream: hops if cheap, else
 def work(summary: ModelSummary) -> int:
     """Return about how many operations an inference takes, also of a model without products."""
     operators = sum(len(use.indices) for use in summary.operators)
-    return summary.macs + operators * (summary.estimated_ram_bytes // 8 + 16) + _bytes(summary)
+    macs = summary.macs + (summary.front_end.work if summary.front_end else 0)
+    return macs + operators * (summary.estimated_ram_bytes // 8 + 16) + _bytes(summary)
 
 
 def further(summary: ModelSummary, target: CapabilityClass | None = None) -> int:

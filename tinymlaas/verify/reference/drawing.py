@@ -15,6 +15,7 @@ from tinymlaas.contract.model import ModelSummary
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.sample_inputs import INDEX_LIMIT, edge_inputs, golden_inputs
+from tinymlaas.verify.reference.front_ends import calls
 from tinymlaas.verify.reference.hints import Hints
 
 Sample = list[Array]
@@ -114,6 +115,8 @@ class InputGenerator:
         if self._places.size and random.randint(2):
             chosen = random.randint(self._places.size, size=point.size)
             point[self._places[chosen]] = self._values[chosen]
+        if (front_end := self._summary.front_end) is not None:
+            point[: front_end.input.size] = calls(front_end, random, 1).ravel()
         return self._finished(point)
 
     def near(self, point: Array) -> Array:

@@ -10,6 +10,7 @@ from itertools import chain, count, islice
 import numpy as np
 
 from tinymlaas.contract.errors import Rejection, UnsupportedModel
+from tinymlaas.contract.features import FrontEnd
 from tinymlaas.contract.model import ModelFormat
 from tinymlaas.contract.stream import Stream
 from tinymlaas.models.arrays import Array
@@ -19,6 +20,7 @@ from tinymlaas.models.sample_inputs import golden_inputs
 from tinymlaas.module.golden_vectors import stacked
 from tinymlaas.verify.reference import budget
 from tinymlaas.verify.reference.drawing import InputGenerator, Sample
+from tinymlaas.verify.reference.front_ends import calls
 from tinymlaas.verify.reference.hints import Hints, Tracer
 from tinymlaas.verify.reference.leeway import leeway
 from tinymlaas.verify.reference.onnx_hints import onnx_hints
@@ -81,6 +83,8 @@ def generated(files: ModelFiles, effort: Effort) -> Findings:
         InvalidModel: its outputs are not those that it declares.
     """
     summary = files.summary
+    if summary.front_end is not None and summary.front_end.continuous:
+        return _of_signal(files, summary.front_end, effort)
     if summary.stream is not None:
         return _of_stream(files, summary.stream, effort)
     if not summary.inputs or not budget.further(summary):
@@ -97,6 +101,14 @@ def generated(files: ModelFiles, effort: Effort) -> Findings:
     found = examiner.findings([*chosen.golden, *chosen.further])
     needed = len(chosen.golden) + chosen.needed
     return replace(found, needed=needed if hints.all_leaves else NEVER)
+
+
+def _of_signal(files: ModelFiles, front_end: FrontEnd, effort: Effort) -> Findings:
+    """Return the findings for one long signal, which the calls of the module continue."""
+    drawing = InputGenerator(files.summary, _hints(files))
+    signal = calls(front_end, drawing.random, budget.GOLDEN_SAMPLES + budget.further(files.summary))
+    samples = [[each, *drawing.sample(drawing.usual())[1:]] for each in signal]
+    return _Examiner(files, drawing, samples[0], effort, sequence=True).findings(samples)
 
 
 def _of_stream(files: ModelFiles, stream: Stream, effort: Effort) -> Findings:
@@ -145,7 +157,7 @@ def leeway_of(files: ModelFiles, samples: list[Sample], name: str, sequence: boo
 
 def _hints(files: ModelFiles) -> Hints:
     summary = files.summary
-    if summary.stream is not None:  # the model's hints are about its own inputs
+    if summary.stream or summary.front_end:  # the model's hints are about its own inputs
         return Tracer(summary.inputs, range(len(summary.inputs))).hints
     if summary.format is ModelFormat.TFLITE:
         return tflite_hints(files.static, summary)

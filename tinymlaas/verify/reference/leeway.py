@@ -17,6 +17,7 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.models.numerics import WORST, is_discrete
 from tinymlaas.models.reference import Place, Reference, open_reference
 from tinymlaas.verify.reference.drawing import InputGenerator, Sample
+from tinymlaas.verify.reference.front_ends import for_network
 from tinymlaas.verify.reference.runners import ModelFiles
 from tinymlaas.verify.sample_errors import differences
 
@@ -57,6 +58,7 @@ def _tied(files: ModelFiles, samples: Sequence[Sample]) -> list[bool]:
     if not choices:
         return [False] * len(samples)
     summary = files.summary
+    samples = for_network(summary.front_end, samples)
     places = [place for place, _, _ in choices]
     reference: Reference = open_reference(files.static, summary.format, summary.dtype, places)
     tied = []

@@ -27,6 +27,7 @@ from tinymlaas.models.reference import (
     TflmReference,
 )
 from tinymlaas.models.tflite import tflm_host
+from tinymlaas.verify.reference.front_ends import FrontEndReference
 from tinymlaas.verify.reference.streams import StreamReference
 
 _MOST_CALLS = 300_000  # of Python functions in ONNX's evaluator, about a quarter of a second
@@ -58,7 +59,7 @@ class Runners:
     def __init__(self, files: ModelFiles, sample: Sequence[Array]) -> None:
         """Find out with a valid `sample` whether the user's file can be run."""
         self._summary, self._static = files.summary.unstreamed(), files.static
-        self._stream = files.summary.stream
+        self._stream, self._front_end = files.summary.stream, files.summary.front_end
         self._onnx = files.summary.format is ModelFormat.ONNX
         self._model = files.static
         self.as_given = files.source is None
@@ -91,7 +92,8 @@ class Runners:
         return self._streamed(TflmReference(self._static))  # it allocates what a file declares
 
     def _streamed(self, model: Reference) -> Reference:
-        return model if self._stream is None else StreamReference(model, self._stream)
+        model = model if self._stream is None else StreamReference(model, self._stream)
+        return model if self._front_end is None else FrontEndReference(model, self._front_end)
 
     def in_order(self) -> list[Callable[[], Reference]]:
         """Return both implementations, first the one that modules are held to.

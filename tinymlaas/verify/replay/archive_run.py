@@ -49,7 +49,14 @@ def ends_of(archive: Archive, *, quantised: bool | None = None) -> ModelTensors:
     inputs, outputs = _specs(archive)
     beside_float = made_from_float(archive.members.get(SBOM_PATH, b""))
     classes = class_names.of_archive(archive.members)
-    return ModelTensors.of(inputs, outputs, classes, beside_float=beside_float, quantised=quantised)
+    return ModelTensors.of(
+        inputs,
+        outputs,
+        classes,
+        beside_float=beside_float,
+        quantised=quantised,
+        front_end=archive.manifest.front_end,
+    )
 
 
 def run_archive(

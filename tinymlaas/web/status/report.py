@@ -109,6 +109,7 @@ def _command(order: CompileOrder) -> Iterator[str]:
         ("--labels", order.classes and ",".join(order.classes)),
         ("--calibration", order.calibration and order.calibration.samples.filename),
         ("--data", order.data and order.data.filename),
+        ("--features", order.features and "features.toml"),
         ("--budget", order.budget),
         ("--stream", order.stream),
         ("--time-axis", order.time_axis),

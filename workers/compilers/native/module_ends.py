@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from tinymlaas.compiler.layers.steps import Program
+from tinymlaas.compiler.passes.front_end import with_front_end
 from tinymlaas.contract.model import ModelSummary
 
 
@@ -12,4 +13,4 @@ def for_module(program: Program, summary: ModelSummary | None) -> Program:
         from tinymlaas.compiler.stream import streamed
 
         program = streamed(program, summary.stream)
-    return program
+    return with_front_end(program, summary.front_end if summary else None)

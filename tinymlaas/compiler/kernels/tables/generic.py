@@ -22,12 +22,14 @@ from tinymlaas.compiler.kernels.dense.generic import dense_s8
 from tinymlaas.compiler.kernels.depthwise.float32 import depthwise_f32
 from tinymlaas.compiler.kernels.depthwise.generic import depthwise_s8, depthwise_s16
 from tinymlaas.compiler.kernels.elementwise.generic import add_s8
+from tinymlaas.compiler.kernels.features.generic import fourier_f32, front_end
 from tinymlaas.compiler.kernels.matmul.generic import matmul
 from tinymlaas.compiler.kernels.pooling.generic import pool_s8, pool_s16
 from tinymlaas.compiler.kernels.product.float32 import Machine
 from tinymlaas.compiler.kernels.recurrent.float32 import recurrent_f32
 from tinymlaas.compiler.kernels.softmax.generic import softmax_s8, softmax_s16
 from tinymlaas.compiler.layers import float32 as f32
+from tinymlaas.compiler.layers.features import BandsLayer, FourierLayer, FrontEndLayer
 from tinymlaas.compiler.layers.history import HistoryLayer
 from tinymlaas.compiler.layers.matmul import MatMulF32Layer, MatMulLayer
 
@@ -89,6 +91,9 @@ _WRITERS: dict[type, Callable[[Any, str], KernelCode]] = {
     layers.SlopeS16Layer: partial(templated, "activation/activation_s16", in_place=True),
     layers.SigmoidS16Layer: partial(templated, "activation/activation_s16", in_place=True),
     layers.SoftmaxS16Layer: softmax_s16,
+    BandsLayer: partial(templated, "features/bands_f32"),
+    FourierLayer: fourier_f32,
+    FrontEndLayer: front_end,
     f32.ActivationF32Layer: partial(templated, "activation/activation_f32", in_place=True),
     f32.BinaryF32Layer: partial(templated, "elementwise/binary_f32", in_place=True),
     f32.PoolF32Layer: partial(templated, "pooling/pool_f32"),

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from tinymlaas.compiler.read.onnx import (
     data_movement,
     elementwise,
-    matmul,
+    fourier,
     pooling,
     quantisation,
     recurrent,
@@ -24,12 +24,14 @@ READERS: dict[str, Callable[[Translation, Node], None]] = {
     "Concat": data_movement.concat,
     "Conv": weighted.conv,
     "DequantizeLinear": quantisation.dequantize,
+    "DFT": fourier.dft,
     "Gather": data_movement.gather,
     "Gemm": weighted.dense,
-    "MatMul": matmul.matmul,
+    "MatMul": fourier.bands_or_matmul,
     "Pad": data_movement.pad,
     "QuantizeLinear": quantisation.quantize,
     "ScatterND": scatter.scatter,
+    "STFT": fourier.stft,
     "Slice": data_movement.slice_,
     "Softmax": elementwise.softmax,
     "Split": data_movement.split,
@@ -46,7 +48,7 @@ READERS: dict[str, Callable[[Translation, Node], None]] = {
 FOLDED = ("Constant", "ConstantOfShape", "Shape")
 """Operators that are always computed at compile time, since all shapes are known."""
 _MOVES = (*FOLDED, *(n for n, how in READERS.items() if how.__module__ == data_movement.__name__))
-_QUANTISED = tuple(sorted({*READERS, *FOLDED, *qlinear.REWRITES} - {"GRU", "LSTM"}))
+_QUANTISED = tuple(sorted({*READERS, *FOLDED, *qlinear.REWRITES} - {"DFT", "GRU", "LSTM", "STFT"}))
 
 # By the element type in a model's summary, where an operator between DequantizeLinear and
 # QuantizeLinear has the type of the integers.

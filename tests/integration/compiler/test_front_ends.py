@@ -1,0 +1,144 @@
+"""The C of front ends gives the bits of `compute_features`, on real and simulated cores.
+
+`tests/unit/models/features/` holds these against the libraries that define the features.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+
+import numpy as np
+import pytest
+
+import tinymlaas
+from tests.support.feature_libraries import CASES, WAKE_WORD
+from tinymlaas.compiler.build import assemble
+from tinymlaas.compiler.layers.steps import Program, Value
+from tinymlaas.compiler.passes.front_end import with_front_end
+from tinymlaas.compiler.switches import parse
+from tinymlaas.contract.compiler import ArenaPlan, ArenaTensor, Compiled
+from tinymlaas.contract.features import FrontEnd, front_end
+from tinymlaas.contract.tensors import Quantization, TensorSpec
+from tinymlaas.models.features.extraction import Extractor
+from tinymlaas.sandbox import job_files
+from tinymlaas.targets import catalog
+from tinymlaas.toolchain.static_library import build_library
+from tinymlaas.verify.reference.front_ends import calls
+from tinymlaas.verify.run import run_module
+
+_FLOAT, _INT8 = ("float32", None), ("int8", Quantization(scale=0.31, zero_point=17))
+_INT16, _UINT8 = ("int16", Quantization(scale=0.003, zero_point=0)), ("uint8", None)
+_SMALL = {"kind": "mfcc", "like": "librosa", "sample_rate": 8000, "bands": 9, "coefficients": 5}
+
+
+def end_of(keys: dict, frames: int, result: tuple, *, fpu: bool = True) -> FrontEnd:
+    features = tinymlaas.read_features(keys)
+    shape = (1, frames, features.definition.width)
+    shape = shape[::-1] if features.layout == "bands-first" else shape
+    feeds = TensorSpec(name="x", shape=shape, dtype=result[0], quantization=result[1])
+    return front_end(features, feeds, continuous=False, fpu=fpu)
+
+
+def computed(ends: list[FrontEnd], board: str, samples: list, folder: Path, cache: Path) -> tuple:
+    """Return the outputs of one module that has all front ends side by side."""
+    values = {n: Value("x", end.feeds.shape, end.feeds.dtype) for n, end in enumerate(ends)}
+    program = Program(values, (), tuple(values), tuple(values))
+    for end in ends:
+        program = with_front_end(program, end)
+        program = replace(program, inputs=(*program.inputs[1:], program.inputs[0]))
+    target = catalog.get(board).capability_class()
+    built = assemble(program, "net_run", target, parse({}))
+    built.write(folder)
+    sides = [(program.inputs, [e.input for e in ends]), (program.outputs, [e.feeds for e in ends])]
+    inputs, outputs = (
+        tuple(
+            ArenaTensor(spec=spec, offset=built.layout.values[number])
+            for number, spec in zip(*side, strict=True)
+        )
+        for side in sides
+    )
+    compiled = Compiled(
+        **{"compiler": "native", "version": "0", "entry": "net_run", "init": built.module.init},
+        **{"inputs": inputs, "outputs": outputs, "sources": ("model.c",), "weight_bytes": 0},
+        arena=ArenaPlan(size=built.arena_bytes, alignment=16),
+        cflags=(*built.cflags, "-Wall", "-Wextra", "-Werror"),
+        stateful=bool(built.layout.persistent),
+    )
+    library = build_library(job_files.read(folder), compiled, "net", target, cache=cache)
+    return run_module(library, "net", target, compiled, samples, cache=cache).outputs
+
+
+def check(ends: list[FrontEnd], board: str, folder: Path, cache: Path, count: int = 12) -> None:
+    signals = [calls(end, np.random.RandomState(n), count) for n, end in enumerate(ends)]
+    for signal in signals:  # silence, both limits, and the loudest tone
+        signal[1], signal[2], signal[3] = 0, -32768, 32767
+        signal[4].reshape(-1)[:] = np.resize([32767, 32767, -32768, -32768], signal[4].size)
+    samples = [list(each) for each in zip(*signals, strict=True)]
+    outputs = computed(ends, board, samples, folder, cache)
+    for number, (end, signal) in enumerate(zip(ends, signals, strict=True)):
+        extractor = Extractor(end)
+        expected = np.stack([extractor([call])[0] for call in signal])
+        got = np.stack([each[number] for each in outputs])
+        assert np.array_equal(got, expected), end.features
+        assert len(np.unique(expected)) > 4, end.features
+
+
+def kinds(*, fpu: bool) -> list[FrontEnd]:
+    stream = {"continuous": True}
+    clip = CASES["torchaudio-slaney"].keys | {"n_fft": 105, "win_length": 80, "n_mels": 13}
+    return [
+        end_of(
+            WAKE_WORD | stream, 1, ("int8", Quantization(scale=0.004, zero_point=-128)), fpu=fpu
+        ),
+        end_of(CASES["tf-mfcc"].keys, 2, _INT16, fpu=fpu),
+        end_of(clip | {"layout": "bands-first"}, 5, _FLOAT, fpu=fpu),
+        end_of(CASES["librosa-relative"].keys, 4, _INT8, fpu=fpu),
+        end_of(CASES["motion"].keys | stream, 2, _FLOAT, fpu=fpu),
+        end_of(CASES["micro-wake-word"].keys | stream, 3, _INT16 if fpu else _FLOAT),
+        end_of(CASES["micro-8k"].keys | {"scale": 0.3}, 4, _UINT8),
+    ]
+
+
+@pytest.mark.parametrize(
+    ("board", "fpu"),
+    [
+        ("nucleo-l4r5zi", True),
+        ("rpi-pico", False),
+        *(
+            pytest.param(*each, marks=pytest.mark.slow)
+            for each in (
+                *(("host", True), ("host", False), ("mps3-an547", True), ("mps3-an547", False)),
+                *(("esp32-c3-devkitm-1", False), ("rpi-pico", True)),
+            )
+        ),
+    ],
+)
+def test_each_kind_has_the_bits_of_python(board, fpu, tmp_path, cache) -> None:
+    check(kinds(fpu=fpu), board, tmp_path, cache)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("fpu", [True, False])
+def test_any_size_and_framing(fpu, tmp_path, cache) -> None:
+    random, ends = np.random.RandomState(5), []
+    for fft in (4, 6, 7, 16, 18, 50, 62, 77, 128, 169, 360, 4096):
+        window = random.randint(max(fft // 2, 4), fft + 1)
+        keys = _SMALL | {"fft": fft, "window": window, "hop": random.randint(1, 2 * fft)}
+        keys |= {"preemphasis": 0.9 * random.randint(2), "power": 1 + random.randint(2)}
+        how = [{"continuous": True, "top_db": None}, {}, {"center": True}][len(ends) % 3]
+        ends.append(end_of(keys | {"center": False} | how, 3, _FLOAT, fpu=fpu))
+    ends.append(end_of(CASES["motion-odd"].keys | {"layout": "bands-first"}, 2, _INT16, fpu=fpu))
+    ends.append(end_of(CASES["micro-long"].keys | {"hop": 1100, "continuous": True}, 2, _FLOAT))
+    check(ends, "host", tmp_path, cache)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("board", ["arduino-mega2560", "msp-exp430f5529lp"])
+def test_fixed_point_where_an_int_has_16_bits(board, tmp_path, cache) -> None:
+    stream = {"continuous": True, "hop": 24}
+    mel = _SMALL | {"fft": 40, "center": False, "top_db": None, "power": 1, "preemphasis": 0.9}
+    micro = CASES["micro-8k"].keys | {"window": 60, "num_channels": 6, "pcan": True, "scale": 0.1}
+    motion = CASES["motion"].keys | {"window": 32, "axes": 2}
+    ends = [end_of(keys | stream, 1, _INT8, fpu=False) for keys in (mel, micro, motion)]
+    check(ends, board, tmp_path, cache, 8)

@@ -1,0 +1,70 @@
+"""`compute_features` against librosa, torchaudio, TensorFlow, TFLM's front end and SciPy."""
+
+from __future__ import annotations
+
+from importlib.util import find_spec
+
+import numpy as np
+import pytest
+
+from tests.support import feature_libraries as libraries
+from tests.support.feature_libraries import CASES, RECORDED, Case, signal_for
+from tests.support.optional import optional
+from tinymlaas import compute_features
+
+
+def hold(case: Case, signal: np.ndarray, theirs: np.ndarray) -> None:
+    if case.keys["kind"] == "micro":
+        assert np.array_equal(compute_features(case.keys, signal), theirs), case.keys
+        return
+    for arithmetic, share in (("float", 1e-4), ("fixed", 3e-3)):
+        ours = compute_features(case.keys | {"arithmetic": arithmetic}, signal)
+        assert ours.shape == theirs.shape, case.keys
+        assert np.abs(ours - theirs).max() <= share * np.ptp(theirs), (arithmetic, case.keys)
+
+
+@pytest.mark.parametrize("name", CASES)
+def test_as_recorded(name: str) -> None:
+    with np.load(RECORDED) as recorded:
+        hold(CASES[name], signal_for(CASES[name].keys), recorded[name])
+
+
+def _drawn(library: str, random: np.random.RandomState) -> list[Case]:
+    def pick(*values):
+        return values[random.randint(len(values))]
+
+    kind, rate = pick("log-mel", "mfcc"), pick(8000, 16000, 22050, 44100)
+    fft = pick(256, 320, 400, 441, 512, 640, 1000, 1024)
+    window, hop = pick(fft, random.randint(fft // 2, fft)), random.randint(60, fft)
+    bands, low, high = pick(13, 20, 32), pick(0, 20, 300), pick(rate // 2, 3500)
+    sizes = {"n_fft": fft, "win_length": window, "hop_length": hop, "n_mels": bands}
+    sizes |= {"center": pick(True, False), "pad_mode": pick("constant", "reflect")}
+    if library == "librosa":
+        sizes |= {"fmin": low, "fmax": high, "htk": pick(True, False), "power": pick(1, 2)}
+        return [libraries.librosa(kind, sr=rate, **sizes)]
+    if library == "torchaudio":
+        return [libraries.torchaudio(kind, rate, pick(0, 0.97), f_min=low, f_max=high, **sizes)]
+    if library == "scipy":
+        return [libraries.motion(random.randint(64, 300), hop, random.randint(8, 64))]
+    mel = {"num_mel_bins": bands, "lower_edge_hertz": low, "upper_edge_hertz": high}
+    micro = {"num_channels": bands, "lower_band_limit": low, "upper_band_limit": 3500}
+    micro |= {"enable_pcan": pick(True, False), "odd_smoothing": pick(0.06, 0.3)}
+    return [
+        libraries.tf_signal(kind, rate, window, hop, pick(None, fft + fft % 2), **mel),
+        libraries.micro(pick(8000, 16000), pick(10, 25, 30, 40), pick(5, 10), **micro),
+    ]
+
+
+@pytest.mark.slow
+@pytest.mark.filterwarnings("ignore")
+@pytest.mark.parametrize("library", sorted({case.library for case in CASES.values()}))
+def test_other_settings_and_signals(library: str) -> None:
+    if find_spec(library) is None:
+        pytest.skip(optional(f"{library} is not installed"))
+    random = np.random.RandomState(1)
+    cases = [case for case in CASES.values() if case.library == library]
+    for _ in range(30 * (library != "pymicro_features")):
+        cases += _drawn(library, random)
+    for seed, case in enumerate(cases, 1):
+        signal = signal_for(case.keys, seed)
+        hold(case, signal, case.theirs(signal))

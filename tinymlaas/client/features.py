@@ -1,0 +1,87 @@
+"""Features in Python: reads their description and recordings, and computes what a module would."""
+
+from __future__ import annotations
+
+import codecs
+import tomllib
+from collections.abc import Mapping
+from os import PathLike
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from pydantic import ValidationError
+
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.features import Features
+from tinymlaas.contract.wire import faults
+from tinymlaas.system.inputs import read_input
+
+if TYPE_CHECKING:
+    from numpy.typing import ArrayLike
+
+    from tinymlaas.models.arrays import Array
+
+_MOST_BYTES = 1 << 16
+_MOST_RECORDED = 1 << 32
+
+
+def read_features(source: Features | Mapping[str, Any] | str | PathLike[str] | bytes) -> Features:
+    """Return the features that a TOML file, its bytes, or a mapping with its keys describes.
+
+    Raises:
+        UsageError: the file cannot be read, or a key is wrong; says which.
+    """
+    if isinstance(source, Features):
+        return source
+    name = "features"
+    if isinstance(source, str | PathLike):
+        name, source = Path(source).name, read_input(Path(source), "features", _MOST_BYTES)
+    try:
+        keys = _toml(source) if isinstance(source, bytes) else source
+        return Features.model_validate(dict(keys) if isinstance(keys, Mapping) else keys)
+    except (tomllib.TOMLDecodeError, RecursionError) as error:
+        raise UsageError(f"{name} is not TOML: {error}") from None
+    except ValidationError as error:
+        raise UsageError(f"{name}: {faults(error)}") from None
+
+
+def _toml(data: bytes) -> Any:
+    if len(data) > _MOST_BYTES:
+        raise UsageError(f"the features are larger than {_MOST_BYTES:,} bytes")
+    wide = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))  # PowerShell's
+    keys = tomllib.loads(data.decode("utf-16" if wide else "utf-8-sig", "replace"))
+    return keys["features"] if [*keys] == ["features"] else keys
+
+
+def compute_features(
+    features: Features | Mapping[str, Any] | str | PathLike[str], signal: ArrayLike
+) -> Array:
+    """Return the features of clips as a module computes them: float32 [..., frames, width].
+
+    Audio is [..., samples], as int16 or as floats from −1 to 1. Motion is [..., samples, axes], as
+    the sensor's int16 or in real units.
+
+    Raises:
+        UsageError: the features are malformed, or `signal` is not such samples.
+    """
+    import numpy as np
+
+    from tinymlaas.models.features.extraction import of_clips
+
+    return of_clips(read_features(features).definition, np.asarray(signal))
+
+
+def read_wav(path: str | PathLike[str], sample_rate: float | None = None) -> tuple[Array, int]:
+    """Return a WAV file's samples, as float32 from −1 to 1, and their rate. Channels are averaged.
+
+    Raises:
+        UsageError: it cannot be read, or has another rate than `sample_rate`, if that is given.
+    """
+    import io
+
+    from tinymlaas.models.samples.wav import Wav
+
+    data = read_input(Path(path), "recording", _MOST_RECORDED)
+    wav = Wav.of(io.BytesIO(data), len(data), Path(path).name)
+    wav.check_rate(sample_rate)
+    return wav.mono(), wav.rate

@@ -1,0 +1,77 @@
+"""Writes the C of front ends, of Fourier transforms, and of sparse filters."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+
+import numpy as np
+
+from tinymlaas.compiler.kernels.common.code import C_TYPES, KernelCode, braces, float_literal
+from tinymlaas.compiler.kernels.common.templates import templated
+from tinymlaas.compiler.layers.features import FourierLayer, FrontEndLayer
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.features.arithmetic import ARITHMETICS
+from tinymlaas.models.features.conversion import Conversion
+from tinymlaas.models.features.extraction import Plan, plan_of
+from tinymlaas.models.features.fourier import Fourier
+from tinymlaas.models.features.mel import MelPlan
+from tinymlaas.models.features.motion import MotionPlan
+
+
+def front_end(layer: FrontEndLayer, prefix: str) -> KernelCode:
+    """Return a front end: from the sensor's integers to the network's input, frame by frame."""
+    end = layer.front_end
+    found = end.features.definition
+    plan, fixed = plan_of(found), found.arithmetic == "fixed"
+    bands_first = end.features.layout == "bands-first"
+    template, scratch, library = _kind(plan, end.frames)
+    number = (lambda value: str(int(value))) if fixed else (lambda v: float_literal(float(v)))
+
+    def energy(parts: Array) -> str:
+        return f"(nn_fixed_energy){braces(*parts)}" if fixed else number(parts[0])
+
+    def factors(table: Array) -> Array:
+        return table.astype(np.uint16) if fixed else table
+
+    values: dict[str, Any] = {
+        "plan": plan,
+        "found": found,
+        "frames": end.frames,
+        "samples": end.samples,
+        "kept": layer.kept,
+        "outputs": 1 + len(layer.states),
+        "conversions": [Conversion.of(found, unit, end.feeds) for unit in plan.units[:3]],
+        # The distances in the result between two frames, and between two features of one.
+        "along": 1 if bands_first else found.width,
+        "across": end.frames if bands_first else 1,
+        "T": "int32_t" if fixed else "float",
+        "factor": "uint16_t" if fixed else "float",
+        "result": C_TYPES[end.feeds.dtype],
+        "unroll": "" if fixed else "NN_UNROLL ",
+    }
+    code = templated(
+        template, layer, prefix, number=number, energy=energy, factors=factors, **values
+    )
+    library += ("nn_samples.h",) * end.continuous
+    return replace(code, scratch_bytes=scratch, library=(*library, *code.library))
+
+
+def _kind(plan: Plan, frames: int) -> tuple[str, int, tuple[str, ...]]:
+    """Return the template, its bytes of scratch, and its files of the library."""
+    found, spectrum = plan.found, f"nn_spectrum_{plan.arithmetic.name}.h"
+    if isinstance(plan, MelPlan):
+        logs = found.bands * (frames if found.top_db or found.relative else 1)
+        return "features/mel", 4 * (2 * plan.fourier.buffer + logs), (spectrum,)
+    if isinstance(plan, MotionPlan):
+        scratch = 8 * (plan.fourier.buffer + len(found.bins))
+        return "features/motion", scratch, (spectrum, "nn_bits.h")
+    return "features/micro", 4 * (found.fft + found.bands * (not found.continuous)), ()
+
+
+def fourier_f32(layer: FourierLayer, prefix: str) -> KernelCode:
+    """Return an FFT of each frame."""
+    f = Fourier(layer.points, ARITHMETICS["float"], real=layer.input_shape[2] == 1)
+    window = None if layer.window is None else layer.window / np.float32(1 + f.halved)
+    code = templated("features/fourier_f32", layer, prefix, f=f, window=window)
+    return replace(code, scratch_bytes=8 * f.buffer)

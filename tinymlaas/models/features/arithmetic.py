@@ -1,0 +1,186 @@
+"""The two arithmetics of a front end, step for step as ``nn_spectrum_*.h`` computes them.
+
+Both take a frame to energies and these to logarithms of base 2. Floats are rounded after each
+operation. Fixed point scales each frame to fill 32 bits, and gives each energy its own exponent.
+"""
+
+# ruff: noqa: D102 - `Arithmetic` describes the methods
+
+from __future__ import annotations
+
+from math import frexp, log
+from typing import Any, Protocol
+
+import numpy as np
+
+from tinymlaas.models.arrays import Array
+
+_ONE = 1 << 15
+_NO_EXPONENT = -256  # of the energy 0
+_ROOT_OF_HALF = 0x3F3504F3
+LOG_SERIES = tuple(np.float32(2 / log(2) / n) for n in (7, 5, 3, 1))
+"""log2(m) is z times this polynomial of z², where z = (m − 1) / (m + 1)."""
+
+
+class Arithmetic(Protocol):
+    """Operations on arrays. An energy has a last axis of its own, for its parts."""
+
+    name: str
+    log_unit: float
+
+    def table(self, values: Array) -> Array:
+        """Return factors between −1 and 1 as they are stored."""
+
+    def times(self, values: Array, factors: Array) -> Array:
+        """Return the products with stored factors."""
+
+    def emphasised(self, now: Array, before: Array, factor: Array) -> Array:
+        """Return samples less a stored `factor` times those `before` them."""
+
+    def centred(self, differences: Array) -> Array:
+        """Return 256ths of a sample in the unit of `emphasised`."""
+
+    def scaled(self, frames: Array) -> tuple[Array, Array]:
+        """Return frames that no FFT overflows with, and for each the exponent of its unit."""
+
+    def energy(self, real: Array, imaginary: Array, exponents: Array, power: int) -> Array:
+        """Return the magnitudes of complex numbers, to the `power` 1 or 2."""
+
+    def constant(self, energy: float) -> Array:
+        """Return a number as an energy."""
+
+    def weighted(self, energies: Array, factors: Array) -> Array:
+        """Return energies times stored factors."""
+
+    def add(self, one: Array, other: Array) -> Array:
+        """Return the sums of energies."""
+
+    def log2(self, energies: Array) -> Array:
+        """Return logarithms in `log_unit`; that of 0 is finite."""
+
+    def logarithm(self, value: float) -> Any:
+        """Return a logarithm of base 2 as `log2` gives it."""
+
+
+class Float:
+    """float32; see `Arithmetic`."""
+
+    name, log_unit = "float", 1.0
+
+    def table(self, values: Array) -> Array:
+        return np.round(values, 12).astype(np.float32)  # so that cos(π/2) is 0 on every machine
+
+    def times(self, values: Array, factors: Array) -> Array:
+        return np.asarray(values * factors)
+
+    def emphasised(self, now: Array, before: Array, factor: Array) -> Array:
+        return np.asarray(now.astype(np.float32) - factor * before.astype(np.float32))
+
+    def centred(self, differences: Array) -> Array:
+        return differences.astype(np.float32) * np.float32(1 / 256)
+
+    def scaled(self, frames: Array) -> tuple[Array, Array]:
+        return frames, np.zeros(1, np.int64)
+
+    def energy(self, real: Array, imaginary: Array, exponents: Array, power: int) -> Array:
+        squares = real * real + imaginary * imaginary
+        return np.asarray(squares if power == 2 else np.sqrt(squares))[..., None]
+
+    def constant(self, energy: float) -> Array:
+        return np.array([energy], np.float32)
+
+    def weighted(self, energies: Array, factors: Array) -> Array:
+        return np.asarray(energies * factors[..., None])
+
+    def add(self, one: Array, other: Array) -> Array:
+        return np.asarray(one + other)
+
+    def log2(self, energies: Array) -> Array:
+        bits = np.ascontiguousarray(energies[..., 0]).view(np.int32)
+        whole = (bits - _ROOT_OF_HALF) >> 23
+        rest = (bits - whole * (1 << 23)).view(np.float32)
+        z = (rest - 1) / (rest + 1)
+        series = np.full_like(z, LOG_SERIES[0])
+        for term in LOG_SERIES[1:]:
+            series = series * (z * z) + term
+        return np.asarray(whole.astype(np.float32) + z * series)
+
+    def logarithm(self, value: float) -> Any:
+        return np.float32(value)
+
+
+class Fixed:
+    """Integers of 32 bits with factors of 15; see `Arithmetic`."""
+
+    name, log_unit = "fixed", 2.0**-14
+    logs = np.round(np.log2(1 + np.arange(33) / 32) / log_unit).astype(np.int16)
+
+    def table(self, values: Array) -> Array:
+        return np.round(np.asarray(values) * _ONE).astype(np.int32)
+
+    def times(self, values: Array, factors: Array) -> Array:
+        return np.asarray(values * factors >> 15)
+
+    def emphasised(self, now: Array, before: Array, factor: Array) -> Array:
+        return np.asarray(now.astype(np.int64) * _ONE - factor * before.astype(np.int64))
+
+    def centred(self, differences: Array) -> Array:
+        return differences * 128
+
+    def scaled(self, frames: Array) -> tuple[Array, Array]:
+        # No bin is larger than the sum of all magnitudes.
+        bound = (np.abs(frames) >> 12).sum(axis=-1, keepdims=True) + frames.shape[-1]
+        shift = bit_length(bound) - 17
+        return _shifted(frames, shift), shift - 15
+
+    def energy(self, real: Array, imaginary: Array, exponents: Array, power: int) -> Array:
+        real, imaginary = np.abs(real), np.abs(imaginary)
+        shift = bit_length(real | imaginary) - 15
+        squares = _shifted(real, shift) ** 2 + _shifted(imaginary, shift) ** 2
+        exponents = exponents + shift
+        parts = (squares, 2 * exponents) if power == 2 else (root(squares) << 15, exponents - 15)
+        return np.stack([parts[0], np.where(squares > 0, parts[1], _NO_EXPONENT)], axis=-1)
+
+    def constant(self, energy: float) -> Array:
+        fraction, exponent = frexp(energy)
+        return np.array([int(fraction * 2**30), exponent - 30 if energy else _NO_EXPONENT])
+
+    def weighted(self, energies: Array, factors: Array) -> Array:
+        return np.stack([self.times(energies[..., 0], factors), energies[..., 1]], axis=-1)
+
+    def add(self, one: Array, other: Array) -> Array:
+        exponent = np.maximum(one[..., 1], other[..., 1])
+        total = sum(
+            each[..., 0] >> np.minimum(exponent - each[..., 1], 31) for each in (one, other)
+        )
+        carry = total >> 31
+        return np.stack([total >> carry, exponent + carry], axis=-1)
+
+    def log2(self, energies: Array) -> Array:
+        length = bit_length(energies[..., 0])
+        top = energies[..., 0] << 31 - length
+        place, between = top >> 25 & 31, top >> 10 & 0x7FFF
+        low, high = (self.logs[place + side].astype(np.int64) for side in (0, 1))
+        whole = np.where(length > 0, energies[..., 1] + length - 1, _NO_EXPONENT)
+        return np.asarray(whole * (1 << 14) + low + ((high - low) * between >> 15))
+
+    def logarithm(self, value: float) -> Any:
+        return round(value / self.log_unit)
+
+
+ARITHMETICS: dict[str, Arithmetic] = {"float": Float(), "fixed": Fixed()}
+
+
+def bit_length(values: Array) -> Array:
+    """Return the number of bits of each integer from 0 to 2^53."""
+    return np.asarray(np.frexp(values)[1], np.int64)
+
+
+def root(values: Array) -> Array:
+    """Return the square root of each integer, rounded down."""
+    near = np.sqrt(values.astype(np.float64)).astype(np.int64)
+    return np.asarray(near - (near * near > values) + ((near + 1) ** 2 <= values))
+
+
+def _shifted(values: Array, right: Array) -> Array:
+    return np.asarray(values << np.maximum(-right, 0) >> np.maximum(right, 0))

@@ -1,0 +1,67 @@
+"""Takes a front end's raw results to the network's input: scale, offset, limits, quantisation."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from math import frexp, inf
+
+import numpy as np
+
+from tinymlaas.contract.features import Definition
+from tinymlaas.contract.tensors import DType, Quantization, TensorSpec
+from tinymlaas.models.arrays import Array
+
+
+@dataclass(frozen=True)
+class Conversion:
+    """raw × `factor` + `addend`, kept between `low` and `high`, as `dtype`.
+
+    With a `shift` these are integers, and the sum is shifted right. Integers are made from floats
+    by cutting the fraction off; `addend` and the limits then count from `base`, so that none is
+    negative.
+    """
+
+    dtype: DType
+    factor: float
+    addend: float
+    low: float
+    high: float
+    shift: int | None = None
+    base: int = 0
+
+    @staticmethod
+    def of(found: Definition, unit: float, feeds: TensorSpec | None) -> Conversion:
+        """Return the conversion of raw results whose 1 is `unit`; without `feeds`, to float32."""
+        factor, (low, high) = float(unit * found.scale), found.clip or (-inf, inf)
+        if feeds is None or feeds.dtype is DType.FLOAT32:
+            return Conversion(
+                DType.FLOAT32, *np.float32([factor, found.offset, low, high]).tolist()
+            )
+        steps = feeds.quantization or Quantization(scale=1, zero_point=0)
+        limits = np.iinfo(feeds.dtype.value)
+        ends = np.floor(np.array([low, high]) / steps.scale + steps.zero_point + 0.5)
+        least, most = map(int, ends.clip(limits.min, limits.max))
+        factor, addend = factor / steps.scale, found.offset / steps.scale + steps.zero_point + 0.5
+        if found.arithmetic == "float":
+            numbers = np.float32([factor, addend - least, 0, most - least]).tolist()
+            return Conversion(feeds.dtype, *numbers[:4], base=least)
+        shift = max(min(30 - frexp(factor)[1], 60 - frexp(addend)[1], 60), 0)
+        whole = round(np.clip(factor * 2**shift, -(2**30), 2**30))
+        addend = round(np.clip(addend * 2**shift, -(2**60), 2**60))
+        return Conversion(feeds.dtype, whole, addend, least, most, shift)
+
+    @property
+    def limited(self) -> bool:
+        """Whether there are limits."""
+        return self.high < inf
+
+    def __call__(self, raw: Array) -> Array:
+        """Return the converted values."""
+        if self.shift is not None:
+            steps = raw * int(self.factor) + int(self.addend) >> self.shift
+            return np.asarray(steps.clip(self.low, self.high), self.dtype.value)
+        values = raw.astype(np.float32) * np.float32(self.factor) + np.float32(self.addend)
+        values = values.clip(self.low, self.high)
+        if self.dtype is DType.FLOAT32:
+            return np.asarray(values)
+        return np.asarray(values.astype(np.int32) + self.base, self.dtype.value)

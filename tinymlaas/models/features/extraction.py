@@ -1,0 +1,115 @@
+"""Computes the features of clips for users, and those of a module's calls for its reference."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import lru_cache
+
+import numpy as np
+
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.features import Definition, FrontEnd
+from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.features.conversion import Conversion
+from tinymlaas.models.features.mel import MelPlan
+from tinymlaas.models.features.micro import MicroPlan
+from tinymlaas.models.features.motion import MotionPlan
+
+Plan = MelPlan | MicroPlan | MotionPlan
+
+_AT_ONCE = 1 << 20  # samples
+
+
+@lru_cache(maxsize=8)
+def plan_of(found: Definition) -> Plan:
+    """Return the tables and constants of a front end."""
+    if found.kind == "micro":
+        return MicroPlan(found)
+    return MotionPlan(found) if found.kind == "motion" else MelPlan(found)
+
+
+def history(found: Definition) -> int:
+    """Return how many samples from before a call its first frame reads."""
+    return max(bool(found.preemphasis) - found.start, 0) if found.continuous else 0
+
+
+def of_clips(found: Definition, signal: Array) -> Array:
+    """Return float32 [..., frames, width] for `signal` [..., samples], or [..., samples, axes].
+
+    Raises:
+        UsageError: it holds no such samples.
+    """
+    sample = (found.axes,) * (found.kind == "motion")
+    time = signal.ndim - 1 - len(sample)
+    if time < 0 or signal.shape[time + 1 :] != sample:
+        wanted = f"[..., samples{f', {found.axes}' * len(sample)}]"
+        raise UsageError(f"features: give samples of shape {wanted}, not {list(signal.shape)}")
+    samples = signal.shape[time]
+    frames = found.frames(samples)
+    if not frames or not samples:
+        raise UsageError(
+            f"features: {samples:,} samples are too few for a frame (the signal has the shape "
+            f"{list(signal.shape)}, and time is its {'last but one' if sample else 'last'} axis)"
+        )
+    clips, before = signal.reshape(-1, samples, *sample), history(found)
+    silence = ((0, 0), (before, 0), *[(0, 0)] * len(sample))
+    result = np.empty((len(clips), frames, found.width), np.float32)
+    plan, step = plan_of(found), max(_AT_ONCE // (samples * found.axes), 1)
+    for first in range(0, len(clips), step):
+        counts = np.pad(_counts(found, clips[first : first + step]), silence)
+        raw = plan.raw(counts, found.start + before, frames)
+        result[first : first + step] = _converted(plan, raw, None)
+    return result.reshape(*signal.shape[:time], frames, found.width)
+
+
+def _counts(found: Definition, signal: Array) -> Array:
+    """Return samples in the sensor's steps. Only audio in float arithmetic keeps fractions."""
+    if signal.dtype.kind == "i" and (signal.dtype == np.int16 or found.kind != "motion"):
+        if signal.min() < -32768 or signal.max() > 32767:
+            raise UsageError("features: integer audio must be 16-bit; or give floats from -1 to 1")
+        return signal.astype(np.int16)
+    if signal.dtype.kind not in ("fiu" if found.kind == "motion" else "f"):
+        raise UsageError(f"features: give samples as int16 or as floats, not as {signal.dtype}")
+    if not np.isfinite(signal).all():
+        raise UsageError("features: the samples hold NaN or infinity")
+    counts = signal.astype(np.float64) / found.resolution
+    if found.arithmetic == "float" and found.kind != "motion":
+        return counts.astype(np.float32)
+    return np.asarray(np.round(counts).clip(-32768, 32767), np.int16)
+
+
+def _converted(plan: Plan, raw: Array, feeds: TensorSpec | None) -> Array:
+    result = np.empty(raw.shape, np.float32 if feeds is None else feeds.dtype.value)
+    for unit in set(plan.units.tolist()):
+        columns = plan.units == unit
+        result[..., columns] = Conversion.of(plan.found, unit, feeds)(raw[..., columns])
+    return result
+
+
+class Extractor:
+    """A module's front end, with what it keeps from call to call."""
+
+    def __init__(self, front_end: FrontEnd) -> None:
+        """Begin after silence."""
+        self._front_end = front_end
+        self._found = front_end.features.definition
+        self.reset()
+
+    def reset(self) -> None:
+        """Forget earlier calls."""
+        sample = self._front_end.input.shape[2:]
+        self._before: Array = np.zeros((1, history(self._found), *sample), np.int16)
+        self._noise = np.zeros((1, self._found.bands), np.int64)
+
+    def __call__(self, inputs: Sequence[Array]) -> list[Array]:
+        """Return the network's inputs for those of one call of the module."""
+        front_end, plan, kept = self._front_end, plan_of(self._found), self._before.shape[1]
+        signal = np.concatenate([self._before, inputs[0]], axis=1)
+        self._before = signal[:, signal.shape[1] - kept :]
+        asked = (signal, self._found.start + kept, front_end.frames)
+        lasting = isinstance(plan, MicroPlan) and front_end.continuous
+        raw = plan.raw(*asked, self._noise) if lasting else plan.raw(*asked)  # type: ignore[call-arg]
+        values = _converted(plan, raw[0], front_end.feeds)
+        values = values.T if front_end.features.layout == "bands-first" else values
+        return [np.ascontiguousarray(values).reshape(front_end.feeds.shape), *inputs[1:]]

@@ -1,0 +1,120 @@
+"""Reads WAV files as recorders save them: PCM of 8 to 32 bits or floats, plain or extensible.
+
+The layout is that of Microsoft's RIFF specification, of WAVEFORMATEXTENSIBLE, and of RF64.
+"""
+
+from __future__ import annotations
+
+import struct
+from dataclasses import dataclass
+from typing import Protocol
+
+import numpy as np
+
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.models.arrays import Array
+
+_PCM, _FLOAT, _EXTENSIBLE = 1, 3, 0xFFFE
+_WIDTHS = {_PCM: (1, 2, 3, 4), _FLOAT: (4, 8)}
+_CODECS = {2: "ADPCM", 6: "A-law", 7: "µ-law", 0x11: "ADPCM", 0x55: "MP3"}
+_MOST_CHUNKS = 1000  # before the samples
+_AT_ONCE = 1 << 18  # frames
+
+
+class _File(Protocol):
+    def read(self, size: int, /) -> bytes: ...
+
+    def seek(self, offset: int, /) -> int: ...
+
+
+def is_wav(start: bytes) -> bool:
+    """Return whether a file with this beginning is a WAV file."""
+    return start[:4] in (b"RIFF", b"RF64") and start[8:12] == b"WAVE"
+
+
+@dataclass(frozen=True)
+class Wav:
+    """An open file: `frames` of one sample for each channel, from byte `start` on."""
+
+    file: _File
+    name: str
+    rate: int
+    channels: int
+    width: int
+    floats: bool
+    start: int
+    frames: int
+
+    @staticmethod
+    def of(file: _File, size: int, name: str) -> Wav:
+        """Read the header of a file of `size` bytes.
+
+        Raises:
+            UsageError: it is no WAV file, is damaged, or is compressed.
+        """
+        file.seek(0)
+        if not is_wav(file.read(12)):
+            raise UsageError(f"{name}: is not a WAV file")
+        at, form = 12, b""
+        for _ in range(_MOST_CHUNKS):
+            if at + 8 > size:
+                break
+            file.seek(at)
+            kind, length = struct.unpack("<4sI", file.read(8))
+            at += 8
+            if kind == b"fmt ":
+                form = file.read(min(length, 40))
+            elif kind == b"data" and len(form) >= 16:
+                # A recorder that was stopped, or wrote to a pipe, leaves 0 or too much here.
+                return _described(file, name, form, at, min(length or size, size - at))
+            at += length + length % 2
+        raise UsageError(f"{name}: the WAV file is damaged or cut short: it has no samples")
+
+    def check_rate(self, wanted: float | None) -> None:
+        """Refuse a recording at another rate: all its frequencies would be wrong."""
+        if wanted not in (None, self.rate):
+            raise UsageError(
+                f"{self.name}: is recorded at {self.rate:,} Hz, but the features are for "
+                f"{wanted:,g} Hz: convert it, as with 'sox IN.wav -r {wanted:g} OUT.wav'"
+            )
+
+    def mono(self, frames: int | None = None) -> Array:
+        """Return the mean of the channels, of the first `frames`, as float32 from −1 to 1."""
+        count = self.frames if frames is None else min(frames, self.frames)
+        result = np.empty(count, np.float32)
+        self.file.seek(self.start)
+        for first in range(0, count, _AT_ONCE):
+            part = result[first : first + _AT_ONCE]
+            data = self.file.read(len(part) * self.channels * self.width)
+            with np.errstate(all="ignore"):
+                part[:] = self._numbers(data).reshape(-1, self.channels).mean(axis=1, dtype="f8")
+        if not np.isfinite(result).all():
+            raise UsageError(f"{self.name}: the WAV file holds NaN or infinity")
+        return result
+
+    def _numbers(self, data: bytes) -> Array:
+        if self.floats:
+            return np.frombuffer(data, f"<f{self.width}")
+        if self.width == 1:
+            return np.frombuffer(data, np.uint8) / 128 - 1
+        words = np.zeros((len(data) // self.width, 4), np.uint8)
+        words[:, 4 - self.width :] = np.frombuffer(data, np.uint8).reshape(-1, self.width)
+        return words.view("<i4") / 2**31
+
+
+def _described(file: _File, name: str, form: bytes, start: int, length: int) -> Wav:
+    codec, channels, rate, _, block, _ = struct.unpack_from("<HHIIHH", form)
+    if codec == _EXTENSIBLE and len(form) >= 26:
+        (codec,) = struct.unpack_from("<H", form, 24)
+    if codec not in _WIDTHS:
+        raise UsageError(
+            f"{name}: the WAV file is compressed ({_CODECS.get(codec, f'format {codec}')}): save "
+            "it as PCM, as with 'sox IN.wav -e signed -b 16 OUT.wav'"
+        )
+    if not channels or not rate or block % channels or block // channels not in _WIDTHS[codec]:
+        raise UsageError(f"{name}: the WAV file is damaged: its format makes no sense")
+    if length < block:
+        raise UsageError(f"{name}: the WAV file holds no samples")
+    return Wav(
+        file, name, rate, channels, block // channels, codec == _FLOAT, start, length // block
+    )
