@@ -18,6 +18,7 @@ from tinymlaas.contract.pool_messages import JudgeTask, TaskEnd, TaskStatus, Tim
 from tinymlaas.contract.report import CandidateReport, CandidateStatus
 from tinymlaas.scheduler.candidates import WorkItem, candidate_of, judging_need
 from tinymlaas.scheduler.deadlines import Deadlines
+from tinymlaas.scheduler.early_choice import ends_the_race, is_fallback
 from tinymlaas.scheduler.effects import JobKey, StoreRace
 from tinymlaas.scheduler.job_end import report_of
 from tinymlaas.scheduler.jobs import CandidateRow, Job, Phase, Plan, plan_of
@@ -85,7 +86,7 @@ class Builds:
         if job.until is not None and self._shared.clock.seconds() >= job.until:
             return True
         plan = plan_of(job)
-        return any(map(plan.early_end.enough, plan.reports()))
+        return any(ends_the_race(report, plan) for report in plan.reports())
 
     def _build(self, job: Job, needs: Sequence[WorkItem], judges: Sequence[WorkItem]) -> None:
         plan = plan_of(job)
@@ -220,4 +221,5 @@ def _ordered(needs: list[WorkItem], plan: Plan, races: Sequence[RaceRecord]) -> 
     if not plan.early_end.any:
         return sorted(needs, key=lambda need: candidate_of(need).compiler == NATIVE)
     weights = plan.order.race.of(plan.order.objective)
-    return [needs[i] for i in promise([candidate_of(need) for need in needs], races, weights)]
+    likely = [needs[i] for i in promise([candidate_of(need) for need in needs], races, weights)]
+    return sorted(likely, key=lambda need: is_fallback(candidate_of(need).task.options, plan))

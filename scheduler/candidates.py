@@ -6,8 +6,9 @@ and run it on the user's samples.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from tinymlaas.contract.accelerators import COMPILER_OF
 from tinymlaas.contract.classes import check_classes
@@ -16,6 +17,7 @@ from tinymlaas.contract.compiler_names import (
     NATIVE,
     PACKED,
     RACES,
+    RAM_LIMIT,
     STAND_INS,
     TFLM,
     TFLM_REFERENCE,
@@ -93,6 +95,13 @@ def list_candidates(
         UsageError: no compiler has one of the options, or a compiler does not offer the value.
     """
     wanted = dict(options or {})
+    if (limit := wanted.pop(RAM_LIMIT, None)) is not None:  # as a candidate's report has it
+        if not re.fullmatch("[0-9]{1,13}", limit):
+            raise UsageError(f"option {RAM_LIMIT} is a number of bytes: use --max-ram")
+        listed = list_candidates(
+            descriptions, objective, wanted, race=race, suits=suits, packs=packs
+        )
+        return [(_with_ram_limit([each], limit) or [each])[0] for each in listed]
     unknown = sorted(set(wanted).difference(*(each.options for each in descriptions)))
     if unknown:
         known = ", ".join(sorted({name for each in descriptions for name in each.options}))
@@ -105,6 +114,12 @@ def list_candidates(
             description, _options(description, objective, wanted), wanted, race, suits, packs
         )
     ]
+
+
+def _with_ram_limit(candidates: Iterable[Candidate], limit: str) -> list[Candidate]:
+    """Return the candidates of our compiler, each with the option that limits its RAM."""
+    ours = (each for each in candidates if each.compiler.name == NATIVE)
+    return [replace(each, options=each.options | {RAM_LIMIT: limit}) for each in ours]
 
 
 def _reads(compiler: CompilerDescription, format: ModelFormat) -> bool:
@@ -338,6 +353,7 @@ class BuildSettings:
     race: bool = False
     classes: tuple[str, ...] = ()
     flash_counts: bool = False  # so that packed weights may be worth their cycles
+    ram: int | None = None
 
 
 def jobs_of(
@@ -361,6 +377,9 @@ def jobs_of(
         suits=lambda variant: variant.suits(inspection.summary, making.target),
         packs=making.flash_counts and bool(inspection.packable),
     )
+    if making.ram is not None and RAM_LIMIT not in making.options:
+        shrinkable = (each for each in listed if each.options.get(_OBJECTIVE) != Objective.RAM)
+        listed += _with_ram_limit(shrinkable, str(making.ram))
     return [
         step
         if isinstance(step, CandidateReport)
@@ -484,6 +503,7 @@ def build_needs(
         race=order.compiler in RACES,
         classes=order.classes or (),
         flash_counts=_flash_counts(order, inspection.summary, device),
+        ram=order.race.limits.ram_bytes,
     )
     check_classes(making.classes, inspection.summary)
     compilers = {each.name: each for each in chosen}

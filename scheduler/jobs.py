@@ -95,6 +95,7 @@ class CandidateRow:
     report: CandidateReport | None = None
     board: DeviceProfile | None = None
     spare: CandidateRow | None = None
+    limited: CandidateRow | None = None  # is built too if this one needs too much RAM
     hops_per_second: float | None = None
 
     def take(self, report: CandidateReport) -> None:

@@ -256,7 +256,8 @@ class Planner:
             shared.turns.asking(job.key)
             core = core_of(candidate_of(plan.open()[0]).task.target) if plan.early_end.any else None
             judged = plan.order.has_samples
-            spares = [each.spare.need for each in plan.table if each.spare and each.spare.need]
+            held = (row for each in plan.table for row in (each.spare, each.limited))
+            spares = [row.need for row in held if row and row.need]
             actions = {each.action: each.pool for each in (*plan.open(), *spares)}
             shared.effects.append(
                 ReadOutcomes(job.key, actions, core, judged, partial(tries_again, job))

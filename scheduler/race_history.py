@@ -12,6 +12,7 @@ from math import log, log1p, sqrt
 
 from pydantic import ValidationError
 
+from tinymlaas.contract.compiler_names import RAM_LIMIT
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.history import Raced, RacedForm, RaceRecord
@@ -45,6 +46,7 @@ def record_of(results: Sequence[tuple[ModelSummary, CandidateReport]]) -> RaceRe
     forms: dict[str, tuple[ModelSummary, list[CandidateReport]]] = {}
     for summary, report in results:
         known = report.action_digest is not None  # otherwise it was rejected without a build
+        known &= RAM_LIMIT not in report.options  # each limit would add an entry
         if known and report.status is not CandidateStatus.FAILED:
             forms.setdefault(summary.digest, (summary, []))[1].append(report)
     if sum(len(reports) for _, reports in forms.values()) < 2:

@@ -2,11 +2,14 @@
 
 A *spare* is ``native/tvm``: it takes the place of ``native/portable`` if that refuses the model,
 which its summary does not show. The *reserve* are compilers that say they cannot win this race.
+
+A *limited* candidate is one of ours that is told the job's limit on RAM. It is built only if the
+same without the limit exceeds it, so jobs whose limits are wide enough share their modules.
 """
 
 from __future__ import annotations
 
-from tinymlaas.contract.compiler_names import NATIVE, PORTABLE, WITH_TVM
+from tinymlaas.contract.compiler_names import NATIVE, PORTABLE, RAM_LIMIT, WITH_TVM
 from tinymlaas.contract.errors import ReasonCode
 from tinymlaas.contract.report import CandidateReport, CandidateStatus
 from tinymlaas.scheduler.candidates import candidate_of
@@ -15,12 +18,29 @@ from tinymlaas.scheduler.jobs import CandidateRow, Plan
 
 def without_spares(table: list[CandidateRow]) -> list[CandidateRow]:
     """Return `table` without ``native/tvm``, whose rows become the `spare` of the others."""
+    table = _without_limited(table)
     firsts = [row for row in table if row.need is not None and _kernels(row) == PORTABLE]
     for spare in (row for row in table if _kernels(row) == WITH_TVM):
         first = next((row for row in firsts if _is_spare(spare, row)), None)
         if first is not None:
             first.spare = spare
     return [row for row in table if _kernels(row) != WITH_TVM]
+
+
+def _without_limited(table: list[CandidateRow]) -> list[CandidateRow]:
+    """Return `table` without the rows that become the `limited` of another."""
+    plain: dict[object, CandidateRow] = {}
+    left = []
+    for row in table:
+        if row.need is not None and _kernels(row):
+            options = dict(candidate_of(row.need).task.options)
+            limit = options.pop(RAM_LIMIT, None)
+            first = plain.setdefault((id(row.summary), _kernels(row), *options.items()), row)
+            if limit is not None and first is not row:
+                first.limited = row
+                continue
+        left.append(row)
+    return left
 
 
 def _kernels(row: CandidateRow) -> str:
@@ -53,6 +73,23 @@ def _is_refusal(report: CandidateReport) -> bool:
 
 
 def called_up(plan: Plan, place: CandidateRow) -> list[CandidateRow]:
+    """Return the candidates that follow one that has ended, and put them into the table."""
+    return [*_limited(plan, place), *_spare(plan, place)]
+
+
+def _limited(plan: Plan, place: CandidateRow) -> list[CandidateRow]:
+    row, report, place.limited = place.limited, place.built or place.report, None
+    limit = plan.order.race.limits.ram_bytes
+    if row is None or row.need is None or report is None or limit is None:
+        return []
+    if not _has_size(report) or (report.ram_bytes or 0) <= limit:
+        return []
+    plan.table.insert(plan.table.index(place) + 1, row)
+    plan.places[row.need.action] = row
+    return [row]
+
+
+def _spare(plan: Plan, place: CandidateRow) -> list[CandidateRow]:
     """Put the spare of a candidate that has refused the model in its place, and return it."""
     spare, report, place.spare = place.spare, place.report, None
     if spare is None or report is None or not _is_refusal(report):

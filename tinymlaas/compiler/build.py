@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
@@ -140,7 +141,7 @@ class Built:
             options=dict(task.options),
             taps=tuple(taps.taps(self.module.kept, self.program)),
             layers=layer_list(self.module, self.switches),
-            stateful=bool(self.layout.persistent),
+            stateful=any(not self.program.values[n].resident for n in self.layout.persistent),
         )
 
     def _placed(self, spec: TensorSpec, number: int) -> ArenaTensor:
@@ -216,6 +217,12 @@ def assemble(
 
         codes = with_packed_weights(program, codes, target, switches)
     program, codes, layout = _laid_out(program, codes, entry, target, switches)
+    if own and switches.resident:
+        from tinymlaas.compiler.memory.resident_constants import with_resident_constants
+
+        spare = (_ram(target, switches) or sys.maxsize) - _LARGE_STACK - layout.size
+        program, codes = with_resident_constants(program, codes, spare)
+        layout = lay_out(program, codes, switches)
     check_layout(program, codes, layout, overlap=switches.overlap)
     kept, size = taps.place(program, layout) if tapped else ((), layout.size)
     built = Built(Module(entry, program, codes, layout, kept), switches, size, target.core)

@@ -54,6 +54,7 @@ class Switches:
     stepwise: bool = False
     packed: bool = False
     ram: int | None = None
+    resident: bool = False
 
     @property
     def overlap(self) -> bool:
@@ -84,6 +85,7 @@ def parse(options: Mapping[str, str]) -> Switches:
         stepwise="stepwise" in options,
         packed=options.get("packing") == "huffman",
         ram=int(options[RAM_LIMIT]) if RAM_LIMIT in options else None,
+        resident=options.get("weights") == "ram",
     )
 
 

@@ -11,7 +11,7 @@ from pydantic import BeforeValidator, ConfigDict, Field
 
 from tinymlaas.contract.base import Model, added
 from tinymlaas.contract.chips import Chip
-from tinymlaas.contract.compiler_names import PACKED
+from tinymlaas.contract.compiler_names import PACKED, RAM_LIMIT
 from tinymlaas.contract.coverage import Coverage, SampleCheck
 from tinymlaas.contract.errors import ReasonCode
 from tinymlaas.contract.manifest import LayerNumerics, Level, RegionUse, SectionUse, Verification
@@ -231,7 +231,9 @@ def candidate_name(
             name += f" {value}"
         elif (option, value) in PACKED.items():
             name += " packed"
-        elif value == "off" or whole:
+        elif (
+            value == "off" or whole or option == RAM_LIMIT or (option, value) == ("weights", "ram")
+        ):
             name += f" {option}={value}"
     return f"{name} int8" if quantised else name
 

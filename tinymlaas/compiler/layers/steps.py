@@ -19,6 +19,7 @@ class Value:
 
     If channels of the model's tensor were dropped, `channels` are the numbers of those left.
     The input of a stream is taken to have been full of the byte `idle` before its first hop.
+    A `resident` one persists, but is no state: it is a constant that setup copies into RAM.
     """
 
     name: str
@@ -29,6 +30,7 @@ class Value:
     channels: tuple[int, ...] = ()
     source: Source | None = None
     idle: int | None = None
+    resident: bool = False
 
     @property
     def persistent(self) -> bool:

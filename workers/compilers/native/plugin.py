@@ -75,7 +75,12 @@ def describe() -> CompilerDescription:
         operators=_supported(),
         kernels=(PORTABLE, WITH_TVM),
         unavailable={} if find_spec("tvm") else {WITH_TVM: _NO_TVM},
-        options={**OPTIONS, "fma": ("on", "off"), "integer-onnx": ("on", "off")},
+        options={
+            **OPTIONS,
+            "fma": ("on", "off"),
+            "integer-onnx": ("on", "off"),
+            "weights": ("flash", "ram"),
+        },
         variants=({"objective": "latency"}, {"objective": "flash"}),
         conditional_variants=(_GENERIC, _WINOGRAD, _UNFUSED),
         estimates=True,

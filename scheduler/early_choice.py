@@ -1,0 +1,30 @@
+"""Keeps a job that ends with its first module from taking a variant for another objective."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from tinymlaas.contract.compiler_names import PACKED
+from tinymlaas.contract.report import CandidateReport, Objective
+from tinymlaas.scheduler.candidates import candidate_of
+from tinymlaas.scheduler.jobs import Plan
+
+_SLOW = {"specialise": "off", **PACKED}.items()
+
+
+def is_fallback(options: Mapping[str, str], plan: Plan) -> bool:
+    """Return whether a variant trades what the job asks for against something else."""
+    counted = plan.order.race.of(plan.order.objective)
+    if Objective.LATENCY in counted and not _SLOW.isdisjoint(options.items()):
+        return True
+    return "objective" in options and options["objective"] not in counted
+
+
+def ends_the_race(report: CandidateReport, plan: Plan) -> bool:
+    """Return whether `report` is enough. A fallback is, once its compiler has nothing better."""
+    if not plan.early_end.enough(report):
+        return False
+    waiting = (candidate_of(row.need) for row in plan.table if row.need is not None)
+    return not is_fallback(report.options, plan) or all(
+        job.compiler != report.compiler or is_fallback(job.task.options, plan) for job in waiting
+    )

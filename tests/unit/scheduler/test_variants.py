@@ -1,0 +1,61 @@
+"""Which of our compiler's variants are built for a limit on RAM, and which may end a race."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.unit.scheduler import world as simulated
+from tests.unit.scheduler.test_racers import farm, raced
+from tests.unit.scheduler.world import World
+from tinymlaas.contract.race import Limits, Race
+from tinymlaas.contract.report import CandidateReport, name_of
+
+VARIANTS = {"native": {"variants": ({"objective": "latency"}, {"objective": "flash"})}}
+
+
+@pytest.fixture(autouse=True)
+def modules_of_9000_bytes_or_their_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    usual = simulated.built
+
+    def built(task):
+        outcome, options = usual(task), task.work.job.task.options
+        facts = {
+            "options": options,
+            "ram_bytes": max(3000, int(options.get("max-ram", 9000))),
+            "instructions": 200 if options["objective"] == "flash" else 100,
+        }
+        return outcome.model_copy(update={"report": outcome.report.model_copy(update=facts)})
+
+    monkeypatch.setattr(simulated, "built", built)
+
+
+def chosen(world: World, job: str, ram: int | None = None, **order) -> CandidateReport | None:
+    raced(world, job, race=Race(limits=Limits(ram_bytes=ram)), **order)
+    result = world.records["t", job].data.result
+    return None if result.chosen is None else result.candidates[result.chosen]
+
+
+def test_a_limit_is_compiled_for_only_if_the_usual_module_exceeds_it() -> None:
+    world = farm(pools=("native",))
+    usual = chosen(world, "plain")
+    assert chosen(world, "wide", 9000).action_digest == usual.action_digest
+    assert world.compiled.total() == 1
+    narrow = chosen(world, "narrow", 5000)
+    assert (narrow.ram_bytes, name_of(narrow)) == (5000, "native/portable latency max-ram=5000")
+    assert chosen(world, "again", 5000).cached
+    assert world.compiled.total() == 2
+    assert chosen(world, "hopeless", 2000) is None
+
+
+def test_the_options_of_a_report_ask_for_the_same_module() -> None:
+    world = farm(pools=("native",))
+    narrow = chosen(world, "narrow", 5000)
+    again = chosen(world, "again", compiler="native", options=narrow.options)
+    assert again.action_digest == narrow.action_digest
+
+
+@pytest.mark.parametrize("ram", [None, 5000])
+def test_first_waits_for_the_variant_of_its_objective(ram: int | None) -> None:
+    world = farm(VARIANTS, pools=("native",))
+    chosen(world, "small", ram, compiler="native", objective="flash")
+    assert chosen(world, "hasty", ram, first=True).options["objective"] == "latency"

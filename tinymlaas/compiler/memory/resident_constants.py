@@ -1,0 +1,51 @@
+"""Keeps constants in the arena, for boards whose flash is slower than their core.
+
+Setup copies them there once. Each becomes one more input of its step, under the name that it had.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+import numpy as np
+
+from tinymlaas.compiler.kernels.common.code import KernelCode, parameter_names
+from tinymlaas.compiler.kernels.common.pack import round_up
+from tinymlaas.compiler.layers.steps import Program, Value
+from tinymlaas.contract.tensors import DType
+
+_LEAST = 64  # bytes; the copy takes code, and the pointer a register
+_ALIGNMENT = 16
+
+
+def with_resident_constants(
+    program: Program, codes: Sequence[KernelCode], room: int
+) -> tuple[Program, Sequence[KernelCode]]:
+    """Return the program with as many constants in the arena as fit `room`, the largest first."""
+    values, steps, changed = dict(program.values), list(program.steps), list(codes)
+    movable = [
+        (index, c)
+        for index, code in enumerate(codes)
+        for c in code.constants
+        if not c.far and c.data.nbytes >= _LEAST
+        if c.name in code.body.statements and c.name not in code.body.helpers
+    ]
+    movable.sort(key=lambda each: -each[1].data.nbytes)
+    room -= _ALIGNMENT
+    for number, (index, c) in enumerate(movable, max(values, default=0) + 1):
+        if (size := round_up(c.data.nbytes, _ALIGNMENT)) > room:
+            continue
+        room -= size
+        content, code = np.frombuffer(c.data.tobytes(), np.int8), changed[index]
+        values[number] = Value(c.name, content.shape, DType.INT8, initial=content, resident=True)
+        steps[index] = replace(steps[index], inputs=(*steps[index].inputs, number))
+        inputs = code.body.inputs + 1
+        pointer = parameter_names(inputs, 0)[0][-1]
+        line = f"  const {c.ctype} *const {c.name} = (const void *){pointer};\n"
+        changed[index] = replace(
+            code,
+            body=replace(code.body, statements=line + code.body.statements, inputs=inputs),
+            constants=tuple(each for each in code.constants if each is not c),
+        )
+    return replace(program, values=values, steps=tuple(steps)), changed
