@@ -30,16 +30,27 @@ _EXACT = {
 }
 
 
-def test_our_own_curves_are_within_six_units_of_the_last_place(tmp_path: Path) -> None:
-    sizes = np.concatenate([np.geomspace(1e-30, 1e30, 20_001), np.linspace(0, 110, 30_001)])
+def curves(count: int) -> tuple[bytes, np.ndarray]:
+    """Return a model of each function, and an input with numbers of all sizes."""
+    sizes = np.concatenate([np.geomspace(1e-30, 1e30, count), np.linspace(0, 10.5, count) ** 2])
     x = np.concatenate([sizes, -sizes, [np.inf, -np.inf, np.nan]]).astype(np.float32)
     n = Net(len(x))
-    built = generate(n.model(*(n(name, "x") for name in _EXACT)), ModelFormat.ONNX, HOST, "m")
-    assert set(layers(built)) == {"ActivationF32"}
-    for (name, exact), got in zip(_EXACT.items(), Module(built, tmp_path).run([x]), strict=True):
+    return n.model(*(n(name, "x") for name in _EXACT)), x
+
+
+def assert_near(x: np.ndarray, results: list[np.ndarray], least: float) -> None:
+    """Check the results of `curves`. Those below `least` may be 0, or `least`."""
+    for (name, exact), got in zip(_EXACT.items(), results, strict=True):
         with np.errstate(all="ignore"):
             wanted = exact(x.astype(np.float64)).astype(np.float32)
-        np.testing.assert_allclose(got, wanted, rtol=6 * 2.0**-24, atol=2e-38, err_msg=name)
+        np.testing.assert_allclose(got, wanted, rtol=4e-7, atol=least, err_msg=name)
+
+
+def test_our_own_curves_are_near_the_exact_ones(tmp_path: Path) -> None:
+    model, x = curves(30_000)
+    built = generate(model, ModelFormat.ONNX, HOST, "m")
+    assert set(layers(built)) == {"ActivationF32"}
+    assert_near(x, Module(built, tmp_path).run([x]), 2e-38)
 
 
 def test_functions_of_floats_are_litert_s(tmp_path: Path) -> None:

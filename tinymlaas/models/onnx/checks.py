@@ -38,7 +38,10 @@ def check_onnx(data: bytes, limits: ModelLimits = DEFAULT_LIMITS) -> None:
                 _attributes(message)
             case "TensorShapeProto" if len(message.dim) > limits.rank:
                 raise InvalidModel(f"a value has {len(message.dim)} dimensions, not {limits.rank}")
+    from tinymlaas.models.onnx.deprecated import without_deprecated  # which loads NumPy
+
     make_readable(model)
+    without_deprecated(model)
     for value in (*model.graph.input, *model.graph.output):
         if value.type.HasField("tensor_type") and not value.type.tensor_type.HasField("shape"):
             value.type.tensor_type.shape.SetInParent()  # inferred later, the checker needs one

@@ -11,8 +11,9 @@ import numpy as np
 class Nodes:
     """The new nodes of a graph, in operators of version `opset`."""
 
-    def __init__(self, opset: int) -> None:
-        """Begin with none."""
+    def __init__(self, opset: int, prefix: str = "tinymlaas_written") -> None:
+        """Begin with none. The names of new values begin with `prefix`."""
+        self._prefix = prefix
         self.opset = opset
         self.kept: list[Any] = []
         self._fresh = 0
@@ -22,7 +23,7 @@ class Nodes:
         from onnx import helper
 
         self._fresh += 1
-        name = output or f"tinymlaas_written_{self._fresh}"
+        name = output or f"{self._prefix}_{self._fresh}"
         self.kept.append(helper.make_node(operator, list(inputs), [name], **attributes))
         return name
 

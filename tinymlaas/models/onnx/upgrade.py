@@ -30,6 +30,7 @@ def bring_up_to_date(data: bytes) -> StaticModel:
     """
     import onnx
 
+    from tinymlaas.models.onnx.deprecated import without_deprecated
     from tinymlaas.models.onnx.rewriting import express_in_onnx
 
     # Imported only for ONNX models, as they load NumPy, which takes time.
@@ -43,7 +44,7 @@ def bring_up_to_date(data: bytes) -> StaticModel:
     if raised is not model:
         note = f"the model uses ONNX opset {opset}: converted to {OPSET}, with the same results"
         notes = (*notes, note)
-    if express_in_onnx(raised) or raised is not model:
+    if without_deprecated(raised) | express_in_onnx(raised) or raised is not model:
         return StaticModel(_serialised(raised), notes, right)
     return StaticModel(_serialised(model) if changed else data, notes)
 

@@ -53,7 +53,7 @@ _UNFUSED = ConditionalVariant(
     options={"objective": "latency", "fma": "off"},
     cores=tuple(each.name for each in RECORDS if each.slow_fma),
     extensions=("fpu",),
-    operators=("CONV_2D", "FULLY_CONNECTED", "Conv", "Gemm", "MatMul"),
+    operators=("CONV_2D", "FULLY_CONNECTED", "Conv", "Gemm", "MatMul", "BATCH_MATMUL"),
     dtypes=(DType.FLOAT32,),
     least_macs=200_000,
 )

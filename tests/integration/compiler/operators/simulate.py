@@ -1,4 +1,4 @@
-"""Compile a TFLite file as the service does, and run the module on a simulated core."""
+"""Compile a model as the service does, and run the module on a simulated core."""
 
 from __future__ import annotations
 
@@ -38,11 +38,12 @@ def compile_for(
     data: bytes, target: CapabilityClass, folder: Path, options: Mapping[str, str]
 ) -> tuple[CompileTask, Compiled]:
     """Return the task and what the plugin wrote into ``folder/out``."""
+    fmt = ModelFormat.TFLITE if data[4:8] == b"TFL3" else ModelFormat.ONNX
     task = CompileTask(
         name=NAME,
         model="model.tflite",
-        format=ModelFormat.TFLITE,
-        summary=summarise(data, ModelFormat.TFLITE),
+        format=fmt,
+        summary=summarise(data, fmt),
         target=target,
         kernels="portable",
         options=dict(options),

@@ -1,4 +1,4 @@
-"""The specialised kernels of sequence models, at sizes that reach all their loops, against TFLM."""
+"""The specialised kernels of sequence models, at sizes that reach all their loops."""
 
 from __future__ import annotations
 
@@ -10,9 +10,12 @@ import numpy as np
 import pytest
 
 from tests.integration.compiler.operators.simulate import CORES, simulate
+from tests.integration.workers.compilers.tvm import harness
+from tests.unit.compiler import onnx_networks
 from tests.unit.compiler.operators.options import (
     AddOptions,
     BatchMatMulOptions,
+    GeluOptions,
     MulOptions,
     ReducerOptions,
     SoftmaxOptions,
@@ -22,6 +25,9 @@ from tests.unit.compiler.operators.options import (
 from tests.unit.compiler.operators.random_cases import values
 from tests.unit.compiler.operators.running import Oracle, assert_equal, compiled
 from tests.unit.compiler.operators.schema import Model, T
+from tests.unit.compiler.test_functions import assert_near, curves
+from tinymlaas.contract.model import ModelFormat
+from tinymlaas.models.reference import open_reference
 
 Random = np.random.Generator
 _RUNS = 3
@@ -164,3 +170,35 @@ def test_helium_quantises_as_a_division_does(tmp_path: Path) -> None:
     _, ran = simulate(model.to_bytes(), CORES["m55"], tmp_path, [sample])
     assert "vfmaq_f32" in (tmp_path / "out" / "model.c").read_text()
     assert_equal(ran.outputs[0], Oracle(model.to_bytes()).run(sample, len(sample)))
+
+
+def test_helium_s_curves_are_near_the_exact_ones(tmp_path: Path) -> None:
+    model, x = curves(1500)
+    _, ran = simulate(model, CORES["m55"], tmp_path, [[x]])
+    assert_near(x, list(ran.outputs[0]), 2e-35)
+
+
+@pytest.mark.wide("m55")
+@pytest.mark.parametrize("core", ["m4", "m7", "m55"])
+def test_recurrent_floats_are_onnxruntime_s(core: str, tmp_path: Path) -> None:
+    n = onnx_networks.Net(5, 2, 3)
+    arrays = n.weights(2, 28, 3), n.weights(2, 28, 7), n.weights(2, 56)
+    results = [n("LSTM", "x", *arrays, hidden_size=7, direction="bidirectional")]
+    for size, after in ((1, 1), (5, 0), (9, 1), (14, 0)):
+        arrays = n.weights(1, 3 * size, 3), n.weights(1, 3 * size, size), n.weights(1, 6 * size)
+        results.append(n("GRU", "x", *arrays, hidden_size=size, linear_before_reset=after))
+    model = n.model(*results)
+    sample = onnx_networks.samples(model, 1)
+    _, ran = simulate(model, CORES[core], tmp_path, [sample])
+    wanted = open_reference(model, ModelFormat.ONNX).run(sample)
+    for got, expected in zip(ran.outputs[0], wanted, strict=True):
+        np.testing.assert_allclose(got, expected, atol=1e-6)
+
+
+@pytest.mark.parametrize("approximate", [False, True])
+def test_helium_s_gelu_is_litert_s(approximate: bool, tmp_path: Path) -> None:
+    model, tensor = Model(), T((999,), "float32")
+    model.outputs.append(model.op("GELU", [model.input(tensor)], tensor, GeluOptions(approximate)))
+    inputs, wanted = harness.reference(model.to_bytes(), np.random.default_rng(0))
+    _, ran = simulate(model.to_bytes(), CORES["m55"], tmp_path, [inputs])
+    np.testing.assert_allclose(ran.outputs[0], wanted, rtol=1e-6, atol=1e-6)

@@ -63,3 +63,10 @@ NN_INLINE float nn_erf(float x) {
   const float below = 1.0f + s * (0.50207714f + s * (0.114109538f + s * (0.0149692815f + s * (0.00116253776f + s * 3.80910513e-5f))));
   return x * above / below;
 }
+
+NN_INLINE float nn_gelu(float x) { return 0.5f * x * (1.0f + nn_erf(x * 0.707106781f)); }
+
+/* (1 + tanh y) / 2 is the logistic of 2 y. */
+NN_INLINE float nn_gelu_tanh(float x) {
+  return x * nn_logistic(x * (1.59576912f + 0.0713548163f * x * x));
+}

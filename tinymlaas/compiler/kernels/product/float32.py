@@ -13,10 +13,10 @@ import numpy as np
 
 from tinymlaas.compiler.kernels.common.code import Constant, Snippet
 from tinymlaas.compiler.kernels.common.templates import shared
-from tinymlaas.contract.device import CapabilityClass, Fpu
+from tinymlaas.contract.device import CapabilityClass, Fpu, Mve
 from tinymlaas.models.arrays import Array
 from tinymlaas.targets.core_record import CoreFamily
-from tinymlaas.targets.cores import family_of
+from tinymlaas.targets.cores import family_of, record_of
 
 LIBRARY = ("nn_f32.h",)
 
@@ -30,6 +30,8 @@ class Machine:
     dsp: bool
     tiled: bool
     flash: str  # what qualifies a pointer to weights
+    helium: bool = False  # vectors of floats
+    slow_fma: bool = False
 
     @staticmethod
     def of(target: CapabilityClass, objective: str) -> Machine:
@@ -42,6 +44,8 @@ class Machine:
             target.dsp,
             tiled,
             "NN_FLASH " * (family_of(target.core) is CoreFamily.AVR),
+            tiled and target.mve is Mve.FLOAT,
+            record_of(target.core).slow_fma,
         )
 
 

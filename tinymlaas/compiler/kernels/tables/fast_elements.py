@@ -18,13 +18,14 @@ from tinymlaas.compiler.layers.lookup_tables import EVERY_INT8
 from tinymlaas.compiler.strides import merge
 from tinymlaas.contract.tensors import DType
 
-_FEWEST = 512  # elements
+_FEWEST, _FEWEST_PAIRS = 512, 128  # elements; the generic kernel of two tensors is hardly smaller
 _SCALES = (2.0**-60, 2.0**60)  # Helium takes subnormal numbers for zero
 
 
 def suits(layer: layers.Layer) -> bool:
     """Return whether `layer` is of a kind that has a fast kernel here, and large enough for it."""
-    return _elements(layer) >= _FEWEST
+    pairs = isinstance(layer, layers.ElementwiseLayer)
+    return _elements(layer) >= (_FEWEST_PAIRS if pairs else _FEWEST)
 
 
 def _elements(layer: layers.Layer) -> int:

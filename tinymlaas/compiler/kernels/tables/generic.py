@@ -8,6 +8,7 @@ from functools import partial
 from typing import Any
 
 from tinymlaas.compiler import layers
+from tinymlaas.compiler.kernels.activation.float32 import activation_f32
 from tinymlaas.compiler.kernels.common.cmsis_call import CmsisCall
 from tinymlaas.compiler.kernels.common.code import KernelCode, Snippet, body_of
 from tinymlaas.compiler.kernels.common.templates import templated
@@ -94,7 +95,6 @@ _WRITERS: dict[type, Callable[[Any, str], KernelCode]] = {
     BandsLayer: partial(templated, "features/bands_f32"),
     FourierLayer: fourier_f32,
     FrontEndLayer: front_end,
-    f32.ActivationF32Layer: partial(templated, "activation/activation_f32", in_place=True),
     f32.BinaryF32Layer: partial(templated, "elementwise/binary_f32", in_place=True),
     f32.PoolF32Layer: partial(templated, "pooling/pool_f32"),
     f32.QuantizeRowsLayer: partial(templated, "quantisation/quantize_rows_f32"),
@@ -109,6 +109,7 @@ CMSIS_CALLS: dict[type, Callable[[Any, str], CmsisCall]] = {
     layers.PoolLayer: pool_s8,
 }
 _TILED: dict[type, Callable[[Any, str, Machine], KernelCode]] = {
+    f32.ActivationF32Layer: activation_f32,
     f32.ConvF32Layer: conv_f32,
     f32.DepthwiseF32Layer: depthwise_f32,
     f32.RecurrentF32Layer: recurrent_f32,

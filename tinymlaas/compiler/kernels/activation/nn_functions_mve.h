@@ -1,0 +1,67 @@
+/* nn_functions_f32.h for four floats at a time. Helium cannot divide, so results differ slightly. */
+#include "nn_functions_f32.h"
+
+#if defined(__ARM_FEATURE_MVE) && (__ARM_FEATURE_MVE & 2) && !defined(NN_PLAIN_VECTORS)
+#define NN_HELIUM_F32 1
+#  include <arm_mve.h>
+
+/* A NaN becomes the upper limit; see nn_unless_nan4. */
+NN_ALWAYS_INLINE float32x4_t nn_within4(float32x4_t x, float limit) {
+  return vmaxnmq_f32(vminnmq_f32(x, vdupq_n_f32(limit)), vdupq_n_f32(-limit));
+}
+
+NN_ALWAYS_INLINE float32x4_t nn_unless_nan4(float32x4_t x, float32x4_t result) {
+  return vpselq_f32(result, x, vcmpeqq_f32(x, x));
+}
+
+/* Of positive numbers: the bits give a first guess, and each of Newton's steps squares its error. */
+NN_ALWAYS_INLINE float32x4_t nn_quotient4(float32x4_t above, float32x4_t below) {
+  float32x4_t y = vreinterpretq_f32_s32(vsubq_s32(vdupq_n_s32(0x7EF311C7), vreinterpretq_s32_f32(below)));
+  const float32x4_t minus = vnegq_f32(below);
+  y = vmulq_f32(y, vfmasq_n_f32(y, minus, 2.0f));
+  y = vmulq_f32(y, vfmasq_n_f32(y, minus, 2.0f));
+  const float32x4_t near = vmulq_f32(above, y);
+  return vfmaq_f32(near, vfmaq_f32(above, near, minus), y);
+}
+
+/* e^x + `more`, for |x| up to 80. */
+NN_ALWAYS_INLINE float32x4_t nn_exp_plus4(float32x4_t x, float more) {
+  const int32x4_t whole = vcvtnq_s32_f32(vmulq_n_f32(x, 1.44269504f));
+  const float32x4_t n = vcvtq_f32_s32(whole);
+  const float32x4_t r = vfmaq_n_f32(vfmaq_n_f32(x, n, -0.693359375f), n, 2.12194440e-4f);
+  const float32x4_t power = vreinterpretq_f32_s32(vshlq_n_s32(vaddq_n_s32(whole, 127), 23));
+  float32x4_t sum = vfmasq_n_f32(vdupq_n_f32(0.00138825306f), r, 0.00836651865f);
+  sum = vfmasq_n_f32(vfmasq_n_f32(vfmasq_n_f32(sum, r, 0.0416672006f), r, 0.166665435f), r, 0.49999997f);
+  return vfmaq_f32(vaddq_n_f32(power, more), vmulq_f32(vfmasq_n_f32(sum, r, 1.0f), r), power);
+}
+
+NN_ALWAYS_INLINE float32x4_t nn_logistic4(float32x4_t x) {
+  const float32x4_t below = nn_exp_plus4(nn_within4(vnegq_f32(x), 80.0f), 1.0f);
+  return nn_unless_nan4(x, nn_quotient4(vdupq_n_f32(1.0f), below));
+}
+
+NN_ALWAYS_INLINE float32x4_t nn_tanh4(float32x4_t x) {
+  const float32x4_t above = nn_exp_plus4(nn_within4(vaddq_f32(x, x), 20.0f), -1.0f);
+  return nn_unless_nan4(x, nn_quotient4(above, vaddq_n_f32(above, 2.0f)));
+}
+
+NN_ALWAYS_INLINE float32x4_t nn_erf4(float32x4_t x) {
+  const float32x4_t s = vmulq_f32(x, x);
+  float32x4_t above = vfmasq_n_f32(vfmasq_n_f32(vdupq_n_f32(2.05003528e-6f), s, 0.000284880296f), s, 0.0037656498f);
+  float32x4_t below = vfmasq_n_f32(vfmasq_n_f32(vdupq_n_f32(3.80910513e-5f), s, 0.00116253776f), s, 0.0149692815f);
+  above = vfmasq_n_f32(vfmasq_n_f32(vfmasq_n_f32(above, s, 0.0527488046f), s, 0.190407665f), s, 1.12837915f);
+  below = vfmasq_n_f32(vfmasq_n_f32(vfmasq_n_f32(below, s, 0.114109538f), s, 0.50207714f), s, 1.0f);
+  const float32x4_t near = nn_quotient4(vmulq_f32(above, x), below);
+  return vpselq_f32(nn_within4(x, 1.0f), near, vcmpgtq_n_f32(s, 3.92f * 3.92f));
+}
+
+NN_ALWAYS_INLINE float32x4_t nn_gelu4(float32x4_t x) {
+  const float32x4_t half = vmulq_n_f32(x, 0.5f);
+  return vfmaq_f32(half, half, nn_erf4(vmulq_n_f32(x, 0.707106781f)));
+}
+
+NN_ALWAYS_INLINE float32x4_t nn_gelu_tanh4(float32x4_t x) {
+  const float32x4_t slope = vfmasq_n_f32(vmulq_n_f32(x, 0.0713548163f), x, 1.59576912f);
+  return vmulq_f32(x, nn_logistic4(vmulq_f32(x, slope)));
+}
+#endif

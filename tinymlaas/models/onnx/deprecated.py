@@ -1,0 +1,38 @@
+"""Rewrites GroupNormalization of opsets 18 to 20, which onnxruntime runs and onnx refuses.
+
+It has a scale and a bias for each group, and so is InstanceNormalization with a channel for each.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+import numpy as np
+
+from tinymlaas.models.onnx.nodes import Nodes
+from tinymlaas.models.onnx.operator_sets import DEFAULT_DOMAINS, default_opset
+
+_OPSETS = range(18, 21)
+
+
+def without_deprecated(model: Any) -> bool:
+    """Rewrite such nodes of `model`; return whether it had any. Malformed ones stay."""
+    opset = default_opset(model)
+    if opset not in _OPSETS:
+        return False
+    nodes = Nodes(opset, "tinymlaas_groups")
+    for node in model.graph.node:
+        groups = next((each.i for each in node.attribute if each.name == "num_groups"), 0)
+        named = node.op_type == "GroupNormalization" and node.domain in DEFAULT_DOMAINS
+        if not (named and groups > 0 and (len(node.input), len(node.output)) == (3, 1)):
+            nodes.kept.append(node)
+            continue
+        given = {each.name: each.f for each in node.attribute if each.name == "epsilon"}
+        rows = nodes.add("Reshape", node.input[0], nodes.constant([0, groups, -1], np.int64))
+        rows = nodes.add("InstanceNormalization", rows, *node.input[1:], **given)
+        nodes.add("Reshape", rows, nodes.add("Shape", node.input[0]), output=node.output[0])
+    changed = len(nodes.kept) > len(model.graph.node)
+    if changed:
+        del model.graph.node[:]
+        model.graph.node.extend(nodes.kept)
+    return changed
