@@ -26,7 +26,7 @@ _NUMBER_LAST = re.compile(rf"(.*?\S)(?: ?[:,;=]\s*|\t)({_NUMBER})")
 _NAME_COLUMNS = ("display_name", "class_name", "name", "label", "class", "category")
 _NUMBER_COLUMNS = ("index", "id", "class_id", "idx", "number")
 # Behind these, outputs have the best few classes, however many there are.
-_CHOOSING = ("TFLite_Detection_PostProcess", "NonMaxSuppression", "TopK", "TOPK_V2")
+_CHOOSING = ("CUSTOM.TFLite_Detection_PostProcess", "NonMaxSuppression", "TopK", "TOPK_V2")
 _QUOTED = r"""("[^"\n]*"|'[^'\n]*')"""
 
 

@@ -44,6 +44,11 @@ def check_same(given: bytes, model: bytes, summary: ModelSummary) -> None:
         [bound] * len(summary.outputs),
     )
     if not found.max_rel_error <= bound:
+        if any(use.name == "NonMaxSuppression" for use in summary.operators):
+            raise UnsupportedModel(
+                "with a fixed number of rows after NonMaxSuppression, the model gives different "
+                "results: end it at the selected boxes (onnx.utils.extract_model)"
+            )
         raise UnsupportedModel(
             f"converted to the ONNX operators of opset {summary.opset}, the model gives different "
             f"results (off by {found.max_rel_error:.2g} of the output's range): export it again "

@@ -17,6 +17,7 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.models.library_output import first_line, quiet
 from tinymlaas.models.onnx.exact_products import exact_products
 from tinymlaas.models.tflite import tflm_host
+from tinymlaas.models.tflite.detections import without_leftovers
 from tinymlaas.models.tflite.model import TfliteGraph, read_tflite
 
 Place = tuple[int, int]
@@ -157,7 +158,7 @@ class TfliteReference:
 
         The model need not be static if it is to have the shapes of the summary `like`.
         """
-        graph = read_tflite(data).graphs[0]
+        self._graph = graph = read_tflite(data).graphs[0]
         outputs = [graph.tensors[index] for index in graph.outputs]
         self._declared = [each.shape for each in (like.outputs if like else outputs)]
         wanted = zip(graph.inputs, like.inputs if like else (), strict=False)
@@ -209,7 +210,8 @@ class TfliteReference:
             raise InvalidModel(
                 f"the model declares outputs of shapes {self._declared} but computes {computed}"
             )
-        return outputs + [np.array(self._interpreter.get_tensor(index)) for index in self._kept]
+        kept = [np.array(self._interpreter.get_tensor(index)) for index in self._kept]
+        return without_leftovers(self._graph, outputs) + kept
 
 
 def _interpreter(
@@ -235,7 +237,7 @@ class TflmReference:
 
     def __init__(self, data: bytes, keep: Sequence[Place] = ()) -> None:
         """Load a TFLite flatbuffer and plan its tensors; see `open_reference`."""
-        graph = read_tflite(data).graphs[0]
+        self._graph = graph = read_tflite(data).graphs[0]
         self._outputs = len(graph.outputs)
         self._kept = _numbers(graph, keep)
         with quiet():
@@ -259,7 +261,8 @@ class TflmReference:
         """See `Reference.run`."""
         with quiet():
             outputs = tflm_host.run(self._interpreter, inputs, self._outputs)
-            return outputs + tflm_host.tensors(self._interpreter, self._kept)
+            kept = tflm_host.tensors(self._interpreter, self._kept)
+        return without_leftovers(self._graph, outputs) + kept
 
 
 def _numbers(graph: TfliteGraph, keep: Sequence[Place]) -> list[int]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import struct
+from contextlib import suppress
 from typing import Any
 
 import numpy as np
@@ -13,6 +14,7 @@ from tinymlaas.compiler.operator_options import Options
 from tinymlaas.contract.errors import InvalidModel
 from tinymlaas.contract.tensors import DType
 from tinymlaas.models.tflite import model as tflite_model
+from tinymlaas.models.tflite.detections import DETECTION
 
 
 def read_model(data: bytes) -> Model:
@@ -65,6 +67,8 @@ def _options(operator: tflite_model.TfliteOperator, table: Any) -> Options | Non
     """Return what the schema's accessors read: ``StrideH()`` as ``stride_h``."""
     import tflite
 
+    if operator.name == DETECTION:
+        return _custom_options(table)
     union, kind = table.BuiltinOptions(), getattr(tflite, next(iter(operator.options), ""), None)
     if union is None or kind is None:
         return None
@@ -76,3 +80,16 @@ def _options(operator: tflite_model.TfliteOperator, table: Any) -> Options | Non
             value = value.decode(errors="replace") if isinstance(value, bytes) else value
             fields[re.sub(r"(?<=.)(?=[A-Z])", "_", name).lower()] = value
     return Options(**fields)
+
+
+def _custom_options(table: Any) -> Options | None:
+    """Return the entries of a custom operator's FlexBuffer; None if it is no map."""
+    from flatbuffers import flexbuffers  # type: ignore[import-untyped]
+
+    with suppress(Exception):  # its reader raises whatever Python does
+        entries = flexbuffers.GetRoot(bytes(table.CustomOptionsAsNumpy())).AsMap
+        pairs = (
+            (key.AsKey, value) for key, value in zip(entries.Keys, entries.Values, strict=True)
+        )
+        return Options(**{key: v.Value for key, v in pairs if v.IsNumeric or v.IsBool})
+    return None

@@ -73,6 +73,21 @@ def _linear(node: Any, nodes: Nodes, attributes: dict[str, Any], rows: int) -> s
     return nodes.add("Add", product, nodes.constant(attributes["intercepts"]))
 
 
+def _imputer(node: Any, nodes: Nodes, attributes: dict[str, Any]) -> bool:
+    """Imputer(x): x, with a value for each column in place of those that are missing."""
+    x, real = node.input[0], bool(attributes.get("imputed_value_floats"))
+    kind, dtype = ("float", np.float32) if real else ("int64", np.int64)
+    mark = attributes.get(f"replaced_value_{kind}", 0)
+    missing = (
+        nodes.add("IsNaN", x)
+        if np.isnan(mark)
+        else nodes.add("Equal", x, nodes.constant(mark, dtype))
+    )
+    values = nodes.constant(attributes[f"imputed_value_{kind}s"], dtype)
+    nodes.add("Where", missing, values, x, output=node.output[0])
+    return True
+
+
 def _extractor(node: Any, nodes: Nodes, attributes: dict[str, Any]) -> bool:
     """ArrayFeatureExtractor(x, places): the columns `places` of x."""
     places = nodes.add("Reshape", node.input[1], nodes.constant([-1], np.int64))
@@ -111,6 +126,7 @@ def classify(
 
 
 WRITERS: dict[str, Writer] = {
+    "Imputer": _imputer,
     "Scaler": _scaler,
     "Normalizer": _normalizer,
     "LinearRegressor": _linear_regressor,

@@ -2,21 +2,24 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Any
 
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel
 from tinymlaas.models.library_output import first_line
 from tinymlaas.models.onnx import ml_operators as onnx_ml_operators
+from tinymlaas.models.onnx import neighbours, support_vectors
 from tinymlaas.models.onnx import runtime_operators as onnx_runtime_operators
 from tinymlaas.models.onnx import trees as onnx_trees
 from tinymlaas.models.onnx.graph import drop_unread
 from tinymlaas.models.onnx.nodes import Nodes, Writer
 from tinymlaas.models.onnx.operator_sets import OPSET, default_opset
+from tinymlaas.models.onnx.tree_sums import join_trees
 
 _RUNTIME, _ML = "com.microsoft", "ai.onnx.ml"
 _WRITERS: dict[str, dict[str, Writer]] = {
-    _RUNTIME: onnx_runtime_operators.WRITERS,
-    _ML: onnx_ml_operators.WRITERS | onnx_trees.WRITERS,
+    _RUNTIME: onnx_runtime_operators.WRITERS | {"CDist": neighbours.cdist},
+    _ML: onnx_ml_operators.WRITERS | onnx_trees.WRITERS | support_vectors.WRITERS,
 }
 _WAYS_OUT = {
     "QLinear": (
@@ -28,7 +31,7 @@ _WAYS_OUT = {
         "with --calibration"
     ),
     "Tree": "decision trees of this kind are not supported; emlearn and m2cgen convert them to C",
-    "SVM": "support vector machines are not supported; m2cgen converts them to C",
+    "SVM": "only support vector machines as skl2onnx writes them are; m2cgen converts others to C",
 }
 """Advice for operators that cannot be rewritten, by the beginning of their name."""
 # The errors caused by inconsistent attributes: onnx checks only their types.
@@ -44,12 +47,18 @@ def express_in_onnx(model: Any) -> bool:
         UnsupportedModel: an operator cannot be rewritten, and there is a better way; describes it.
     """
     nodes, changed = Nodes(default_opset(model) or OPSET), False
+    constants = {each.name: each for each in model.graph.initializer}
+    with suppress(*_MALFORMED):  # the trees say so themselves
+        join_trees(model)
     for node in model.graph.node:
-        if node.domain in _WRITERS and _express(node, nodes):
+        scans = node.op_type == "Scan" and neighbours.scan(node, nodes, constants)
+        if scans or (node.domain in _WRITERS and _express(node, nodes)):
             changed = True
         else:
             nodes.kept.append(node)
     if changed:
+        if default_opset(model) is None:  # as of XGBoost's trees
+            model.opset_import.add(domain="", version=OPSET)
         del model.graph.node[:]
         model.graph.node.extend(nodes.kept)
         drop_unread(model.graph)  # for example a class that nobody asks for

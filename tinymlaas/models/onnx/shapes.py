@@ -11,11 +11,12 @@ from tinymlaas.models.library_output import first_line
 from tinymlaas.models.onnx.ceil_mode import without_idle_windows
 from tinymlaas.models.onnx.graph import parse_onnx, reads, real_inputs, stated
 from tinymlaas.models.onnx.kernel_sizes import check_kernels
-from tinymlaas.models.onnx.operator_sets import default_opset
+from tinymlaas.models.onnx.operator_sets import DEFAULT_DOMAINS, default_opset
 from tinymlaas.models.onnx.same_padding import NOTE, explicit_pads, set_pads, transposed_pads
 from tinymlaas.models.onnx.shape_folding import fold_shapes
 from tinymlaas.models.onnx.stand_ins import with_stand_ins
-from tinymlaas.models.onnx.upgrade import bring_up_to_date
+from tinymlaas.models.onnx.suppression import fix_rows, suppresses
+from tinymlaas.models.onnx.upgrade import bring_up_to_date, with_padded_outputs
 from tinymlaas.models.static_shapes import UNNAMED, DeclaredInput, Shapes, StaticModel, resolve
 
 # Operators whose output shape depends on the values of these inputs (None: of any input), from the
@@ -50,6 +51,8 @@ def fix_onnx_shapes(data: bytes, shapes: Shapes) -> StaticModel:
             _set_dims(value, resolved[value.name])
     set_pads(model.graph, spread := transposed_pads(model.graph, lambda: _lenient_shapes(model)))
     pooled = _settle_pools(model)
+    if selects := suppresses(model):
+        notes = (*notes, fix_rows(model, lambda m: static_shapes(infer(m, forget=True).graph)))
     inferred = infer(model, forget=True)
     names = [each.name for each in declared]
     known = static_shapes(inferred.graph)
@@ -63,9 +66,11 @@ def fix_onnx_shapes(data: bytes, shapes: Shapes) -> StaticModel:
     outputs = {value.name: _static_dims(value) for value in inferred.graph.output}
     for value in model.graph.output:
         _settle(value, outputs[value.name], inferred, trust=inputs_were_static)
+    if selects:
+        right = with_padded_outputs(right or data, static_shapes(model.graph))
     changed = not inputs_were_static or model.graph.output != parse_onnx(data).graph.output
     named = not static_shapes(model.graph).keys() >= {each.name for each in model.graph.value_info}
-    if not (changed or named or pads or spread or pooled):
+    if not (changed or named or pads or spread or pooled or selects):
         return StaticModel(data, notes, right)
     del model.graph.value_info[:]  # may still have the names of dimensions that are fixed now
     return StaticModel(bytes(model.SerializeToString(deterministic=True)), notes, right)
@@ -257,6 +262,11 @@ def _settle(value: Any, inferred: tuple[int, ...] | None, model: Any, *, trust: 
             f"output {value.name!r} has a shape that depends on the input data, through {culprit}"
         )
     if declared is None or not trust:
+        needed, known = _ancestors(value.name, model.graph), static_shapes(model.graph)
+        unknown = (n for n in model.graph.node if needed.intersection(n.output) - known.keys())
+        node = next(unknown, None)
+        if node is not None and node.domain not in DEFAULT_DOMAINS:
+            raise UnsupportedModel(f"operator {node.domain}.{node.op_type} is not supported")
         producer = next((n.op_type for n in model.graph.node if value.name in n.output), "no node")
         raise UnsupportedModel(
             f"output {value.name!r} of {producer} has a shape that cannot be inferred"

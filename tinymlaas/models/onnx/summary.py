@@ -12,6 +12,7 @@ from tinymlaas.contract.model import ModelFormat, ModelSummary
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models.memory_estimate import TensorUse, estimated_flash, estimated_ram, fused_ram
 from tinymlaas.models.needed_weights import Use, multiplied_bytes
+from tinymlaas.models.onnx import support_vectors
 from tinymlaas.models.onnx.graph import parse_onnx, reads, real_inputs, stated
 from tinymlaas.models.onnx.macs import Shape, macs
 from tinymlaas.models.onnx.operator_sets import default_opset
@@ -54,7 +55,8 @@ def summarise_onnx(model: bytes, digest: str) -> ModelSummary:
     for name, dtype in values.dtypes.items():
         if name not in values.constants:
             elements[dtype] += prod(values.shapes.get(name, (0,)))
-    weight_bytes = sum(values.constants.values())
+    in_nodes = sum(map(support_vectors.weights, graph.node))
+    weight_bytes = sum(values.constants.values()) + in_nodes * DType.FLOAT32.itemsize
     ram, fused = _ram(graph, values)
     quantised = quantised_nodes(graph, values.dtypes)
     return ModelSummary(
@@ -68,10 +70,10 @@ def summarise_onnx(model: bytes, digest: str) -> ModelSummary:
             for index, node in enumerate(graph.node)
         ),
         dtype=dominant_dtype(elements),
-        macs=sum(macs(node, values.shapes) for node in graph.node),
+        macs=sum(macs(node, values.shapes) for node in graph.node) + in_nodes,
         weight_bytes=weight_bytes,
         multiplied_bytes=_multiplied(graph),
-        parameters=sum(prod(values.shapes[name]) for name in values.constants),
+        parameters=sum(prod(values.shapes[name]) for name in values.constants) + in_nodes,
         estimated_flash_bytes=estimated_flash(weight_bytes, len(graph.node)),
         estimated_ram_bytes=ram,
         estimated_fused_ram_bytes=fused,

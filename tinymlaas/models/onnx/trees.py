@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
+from tinymlaas.models.arrays import Array
 from tinymlaas.models.onnx.ml_operators import classify
 from tinymlaas.models.onnx.nodes import Nodes, Writer
 
@@ -27,7 +28,8 @@ _DEEPEST = 64
 
 class _Forest(NamedTuple):
     """The nodes of all trees, leaves first, and the index of each tree's root; `missing` marks
-    nodes where NaN follows the true branch.
+    nodes where NaN follows the true branch. Where nodes compare in different ways, as for
+    LightGBM's categories, each has the interval from `least` to its threshold.
     """
 
     roots: NDArray[np.int32]
@@ -39,6 +41,7 @@ class _Forest(NamedTuple):
     votes: NDArray[np.float32]
     depth: int
     comparison: str
+    least: NDArray[np.float32] | None
 
 
 def _forest(attributes: dict[str, Any], kind: str, columns: int) -> _Forest | None:
@@ -47,7 +50,7 @@ def _forest(attributes: dict[str, Any], kind: str, columns: int) -> _Forest | No
         return None  # in double precision
     modes = list(attributes["nodes_modes"])
     comparisons = {mode for mode in modes if mode != b"LEAF"}
-    if len(comparisons) > 1 or not comparisons <= _COMPARISONS.keys():
+    if not comparisons <= _COMPARISONS.keys():
         return None
     keys = list(zip(attributes["nodes_treeids"], attributes["nodes_nodeids"], strict=True))
     order = sorted(range(len(keys)), key=lambda index: modes[index] != b"LEAF")
@@ -80,17 +83,32 @@ def _forest(attributes: dict[str, Any], kind: str, columns: int) -> _Forest | No
     depth = _depth(roots, true, false, leaf)
     if depth is None:
         return None
+    thresholds = np.array([attributes["nodes_values"][index] for index in order], np.float32)
+    least = None
+    if len(comparisons) > 1:
+        least, thresholds = _intervals(np.array([modes[index] for index in order]), thresholds)
     return _Forest(
         roots,
         np.array([attributes["nodes_featureids"][index] for index in order], np.int32),
-        np.array([attributes["nodes_values"][index] for index in order], np.float32),
+        thresholds,
         true,
         false,
         np.array([bool(missing[index]) for index in order]),
         votes,
         depth,
-        _COMPARISONS[comparisons.pop()] if comparisons else "LessOrEqual",
+        _COMPARISONS[comparisons.pop()] if len(comparisons) == 1 else "LessOrEqual",
+        least,
     )
+
+
+def _intervals(modes: Array, values: Array) -> tuple[Array, Array]:
+    """Return the least and the largest number for which each comparison holds."""
+    end = np.float32(np.inf)
+    least = np.where(modes == b"BRANCH_GT", np.nextafter(values, end), values)
+    most = np.where(modes == b"BRANCH_LT", np.nextafter(values, -end), values)
+    least[np.isin(modes, (b"BRANCH_LEQ", b"BRANCH_LT"))] = -end
+    most[np.isin(modes, (b"BRANCH_GTE", b"BRANCH_GT"))] = end
+    return least, most
 
 
 def _depth(
@@ -116,12 +134,16 @@ def _walk(node: Any, nodes: Nodes, forest: _Forest) -> str:
     thresholds = nodes.constant(forest.thresholds)
     true, false = (nodes.constant(side, np.int32) for side in (forest.true, forest.false))
     missing = nodes.constant(forest.missing, np.bool_) if forest.missing.any() else ""
+    least = "" if forest.least is None else nodes.constant(forest.least)
     rows = nodes.add("Gather", nodes.add("Shape", x), nodes.constant([0], np.int64))
     shape = nodes.add("Concat", rows, nodes.constant([1], np.int64), axis=0)
     at = nodes.add("Expand", nodes.constant(forest.roots[None], np.int32), shape)
     for _ in range(forest.depth):
         value = nodes.add("GatherElements", x, nodes.add("Gather", features, at), axis=1)
         holds = nodes.add(forest.comparison, value, nodes.add("Gather", thresholds, at))
+        if least:
+            above = nodes.add("GreaterOrEqual", value, nodes.add("Gather", least, at))
+            holds = nodes.add("And", holds, above)
         if missing:
             lost = nodes.add("And", nodes.add("IsNaN", value), nodes.add("Gather", missing, at))
             holds = nodes.add("Or", holds, lost)

@@ -14,7 +14,7 @@ from tinymlaas.models.onnx.operator_sets import (
     default_opset,
     nested,
 )
-from tinymlaas.models.static_shapes import StaticModel
+from tinymlaas.models.static_shapes import Shapes, StaticModel
 
 _HIDDEN_CONSTANTS_IR = 4
 """From this version on a constant need not be listed as an input too."""
@@ -32,12 +32,13 @@ def bring_up_to_date(data: bytes) -> StaticModel:
 
     from tinymlaas.models.onnx.deprecated import without_deprecated
     from tinymlaas.models.onnx.rewriting import express_in_onnx
+    from tinymlaas.models.onnx.suppression import sort_top_k
 
     # Imported only for ONNX models, as they load NumPy, which takes time.
     from tinymlaas.models.onnx.text_outputs import without_text
 
     model = onnx.ModelProto.FromString(data)
-    notes = without_text(model)
+    notes = (*without_text(model), *sort_top_k(model))
     right = _serialised(model) if notes else data
     opset, changed = default_opset(model), make_readable(model) or bool(notes)
     raised = raise_opset(model)
@@ -47,6 +48,19 @@ def bring_up_to_date(data: bytes) -> StaticModel:
     if without_deprecated(raised) | express_in_onnx(raised) or raised is not model:
         return StaticModel(_serialised(raised), notes, right)
     return StaticModel(_serialised(model) if changed else data, notes)
+
+
+def with_padded_outputs(data: bytes, shapes: Shapes) -> bytes:
+    """Return a model with outputs of the static `shapes`, which NonMaxSuppression may not fill."""
+    import onnx
+
+    from tinymlaas.models.onnx.suppression import pad_outputs, suppresses
+
+    if not suppresses(model := onnx.ModelProto.FromString(data)):
+        return data
+    make_readable(model)
+    pad_outputs(model := raise_opset(model), shapes)
+    return _serialised(model)
 
 
 def _serialised(model: Any) -> bytes:

@@ -1,4 +1,4 @@
-"""Gives the padding of a quantised SPACE_TO_BATCH_ND, as in dilated convolutions, to a PAD.
+"""Gives the padding of a quantised SPACE_TO_BATCH_ND to a PAD.
 
 TensorFlow Lite Micro does not pad with the zero point there, as LiteRT does. Its PAD does.
 """

@@ -13,6 +13,7 @@ from tinymlaas.models.library_output import first_line, quiet
 from tinymlaas.models.static_shapes import UNNAMED, DeclaredInput, Shapes, StaticModel, resolve
 from tinymlaas.models.tflite.batch_padding import padded_apart
 from tinymlaas.models.tflite.declared_shapes import as_declared
+from tinymlaas.models.tflite.dilation import with_dilation
 from tinymlaas.models.tflite.int4_weights import widened
 from tinymlaas.models.tflite.model import TfliteGraph, TfliteTensor, read_tflite
 from tinymlaas.models.tflite.shape_folding import (
@@ -40,7 +41,7 @@ def fix_tflite_shapes(data: bytes, shapes: Shapes) -> StaticModel:
         raise UnsupportedModel("a TFLite model with several subgraphs cannot be resized")
     if resized or foldable(graph) or _stale(data, graph, resolved):
         data = _settled(data, graph, resolved, resized=resized)
-    return StaticModel(padded_apart(data), notes)
+    return StaticModel(padded_apart(with_dilation(data)), notes)
 
 
 def _stale(data: bytes, graph: TfliteGraph, resolved: dict[str, tuple[int, ...]]) -> bool:

@@ -11,6 +11,7 @@ from tinymlaas.contract.model import ModelSummary
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.onnx.graph import parse_onnx
 from tinymlaas.models.onnx.shapes import static_shapes
+from tinymlaas.models.onnx.tree_sums import join_trees
 from tinymlaas.verify.reference import budget
 from tinymlaas.verify.reference.hints import Hints, Tracer
 from tinymlaas.verify.reference.tree_leaves import trace_trees
@@ -31,13 +32,20 @@ def onnx_hints(static: bytes, source: bytes | None, summary: ModelSummary) -> Hi
         for node in graph.nodes:
             with contextlib.suppress(*_UNUSABLE):  # a hint is only a help
                 graph.trace(node)
-        for node in parse_onnx(source).graph.node if source else ():
+        for node in _with_whole_forests(source).graph.node if source else ():
             if node.op_type.startswith("TreeEnsemble"):
                 try:
                     trace_trees(tracer, node.input[0], _attributes(node), budget.further(summary))
                 except _UNUSABLE:
                     tracer.hints.all_leaves = False
     return tracer.hints
+
+
+def _with_whole_forests(source: bytes) -> Any:
+    model = parse_onnx(source)
+    with contextlib.suppress(*_UNUSABLE):
+        join_trees(model)
+    return model
 
 
 def _attributes(node: Any) -> dict[str, Any]:

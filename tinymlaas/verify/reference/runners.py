@@ -118,11 +118,13 @@ def _onnx_file(files: ModelFiles) -> bytes:
     """
     from tinymlaas.models.onnx.graph import parse_onnx
     from tinymlaas.models.onnx.same_padding import set_pads
+    from tinymlaas.models.onnx.suppression import sort_top_k
     from tinymlaas.models.onnx.text_outputs import without_text
-    from tinymlaas.models.onnx.upgrade import make_readable
+    from tinymlaas.models.onnx.upgrade import make_readable, with_padded_outputs
 
     model = parse_onnx(files.source or b"")
     without_text(model)
+    sort_top_k(model)
     make_readable(model)
     automatic = {
         node.output[0]
@@ -137,7 +139,8 @@ def _onnx_file(files: ModelFiles) -> bytes:
         if each.name == "pads" and node.output[0] in automatic
     }
     set_pads(model.graph, pads)
-    return bytes(model.SerializeToString())
+    shapes = {spec.name: spec.shape for spec in files.summary.outputs}
+    return with_padded_outputs(bytes(model.SerializeToString()), shapes)
 
 
 def _tflite_file(files: ModelFiles) -> bytes:

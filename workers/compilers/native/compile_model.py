@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from tinymlaas.compiler.build import Built, assemble
+from tinymlaas.compiler.lower.further import lower_all
 from tinymlaas.compiler.lower.lowering import lower
 from tinymlaas.compiler.passes.table import optimise
 from tinymlaas.compiler.read.onnx.reading import OnnxModel
@@ -37,8 +38,9 @@ def build(
         model = OnnxModel(data).read(integers=switches.integer_onnx, stepwise=switches.stepwise)
     else:
         model = read_model(data)
+    lowering = lower if fmt is ModelFormat.ONNX else lower_all
     try:
-        program = optimise(lower(model, fold=switches.on("constant-folding")), switches)
+        program = optimise(lowering(model, fold=switches.on("constant-folding")), switches)
     except UnsupportedModel:
         from tinymlaas.workers.compilers.native.with_tvm import without_tvm
 

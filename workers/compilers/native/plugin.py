@@ -8,8 +8,9 @@ from importlib.util import find_spec
 from pathlib import Path
 
 from tinymlaas import __version__
+from tinymlaas.compiler.lower.further import BATCHING, FURTHER
 from tinymlaas.compiler.lower.table import BEYOND_INTEGERS, BEYOND_TFLM, OPERATORS
-from tinymlaas.compiler.read.onnx.table import INTEGER_OPERATORS
+from tinymlaas.compiler.read.onnx.table import FURTHER_ONNX, INTEGER_OPERATORS
 from tinymlaas.compiler.switches import OPTIONS, options_of, parse
 from tinymlaas.contract.compiler import (
     Compiled,
@@ -100,6 +101,8 @@ def _of(fmt: ModelFormat, dtype: DType) -> Iterator[OperatorSupport]:
     own = {*(INTEGER_OPERATORS if fmt is ModelFormat.ONNX else OPERATORS).get(dtype, ())}
     exact = own.difference(BEYOND_TFLM) if fmt is ModelFormat.TFLITE else set()
     own |= {*BEYOND_INTEGERS.get(dtype, ())} if fmt is ModelFormat.TFLITE else set()
+    own.update((FURTHER_ONNX if fmt is ModelFormat.ONNX else FURTHER).get(dtype, ()))
+    exact |= own.intersection(BATCHING)
     others = (own | supported_operators.operators(fmt, dtype)) - exact
     yield OperatorSupport(format=fmt, dtype=dtype, operators=tuple(sorted(exact)), exact=True)
     yield OperatorSupport(format=fmt, dtype=dtype, operators=tuple(sorted(others)))

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 from tinymlaas.compiler.graph import Operator
 from tinymlaas.compiler.layers import ForeignLayer
 from tinymlaas.compiler.layers.steps import Program
+from tinymlaas.compiler.lower.further import lower_all
 from tinymlaas.compiler.lower.lowering import lower
 from tinymlaas.compiler.read.onnx.reading import OnnxModel
 from tinymlaas.compiler.read.tflite import read_model
@@ -92,7 +93,7 @@ class TfliteParts:
 
     def lowered(self, foreign: Mapping[int, str]) -> Program:
         """See `OnnxParts.lowered`."""
-        return lower(read_model(self.data), foreign=foreign)
+        return lower_all(read_model(self.data), foreign=foreign)
 
     def part(self, inputs: Sequence[Any], outputs: Sequence[Any]) -> bytes:
         """See `OnnxParts.part`."""

@@ -89,7 +89,7 @@ def load() -> None:
     """Compile the templates, which takes longer than filling them in."""
     for name in _environment().list_templates(extensions=["j2"]):
         rare = Path(name).name.startswith(("fast_", "winograd_", "vector_"))  # a module needs few
-        rare |= name.startswith("features/")
+        rare |= name.startswith(("classical/", "features/", "selection/", "unsigned/"))
         if not rare or _stamp().exists():
             _environment().get_template(name)
 

@@ -29,10 +29,13 @@ from tinymlaas.compiler.kernels.pooling.generic import pool_s8, pool_s16
 from tinymlaas.compiler.kernels.product.float32 import Machine
 from tinymlaas.compiler.kernels.recurrent.float32 import recurrent_f32
 from tinymlaas.compiler.kernels.softmax.generic import softmax_s8, softmax_s16
+from tinymlaas.compiler.kernels.unsigned.wide_weights import wide_weights
+from tinymlaas.compiler.layers import classical, selection
 from tinymlaas.compiler.layers import float32 as f32
 from tinymlaas.compiler.layers.features import BandsLayer, FourierLayer, FrontEndLayer
 from tinymlaas.compiler.layers.history import HistoryLayer
 from tinymlaas.compiler.layers.matmul import MatMulF32Layer, MatMulLayer
+from tinymlaas.compiler.layers.unsigned import UnsignedAverageLayer, WideWeightsLayer
 
 
 def _copy(layer: layers.ReshapeLayer, prefix: str) -> KernelCode:
@@ -46,6 +49,10 @@ def _requantize(layer: layers.RequantizeLayer, prefix: str) -> KernelCode:
 
 def _scatter(layer: layers.ScatterLayer, prefix: str) -> KernelCode:
     return replace(templated("movement/scatter", layer, prefix, in_place=True), preserved=(1,))
+
+
+def _with_scratch(template: str, layer: Any, prefix: str) -> KernelCode:
+    return replace(templated(template, layer, prefix), scratch_bytes=layer.scratch_bytes)
 
 
 def _supplied(layer: layers.SuppliedLayer, prefix: str) -> KernelCode:
@@ -95,6 +102,13 @@ _WRITERS: dict[type, Callable[[Any, str], KernelCode]] = {
     BandsLayer: partial(templated, "features/bands_f32"),
     FourierLayer: fourier_f32,
     FrontEndLayer: front_end,
+    UnsignedAverageLayer: partial(templated, "unsigned/average_u8"),
+    WideWeightsLayer: wide_weights,
+    classical.DistanceLayer: partial(templated, "classical/distances"),
+    classical.SvmLayer: partial(_with_scratch, "classical/svm"),
+    selection.DetectionLayer: partial(_with_scratch, "selection/detection"),
+    selection.SuppressionLayer: partial(_with_scratch, "selection/suppression"),
+    selection.TopLayer: partial(templated, "selection/top"),
     f32.BinaryF32Layer: partial(templated, "elementwise/binary_f32", in_place=True),
     f32.PoolF32Layer: partial(templated, "pooling/pool_f32"),
     f32.QuantizeRowsLayer: partial(templated, "quantisation/quantize_rows_f32"),

@@ -7,11 +7,12 @@ from dataclasses import replace
 
 from tinymlaas.compiler.graph import LAYER, Graph, Model, Source
 from tinymlaas.compiler.layers import ForeignLayer
-from tinymlaas.compiler.read.onnx.table import READERS
+from tinymlaas.compiler.read.onnx.classical import distances
+from tinymlaas.compiler.read.onnx.table import FURTHER_READERS, READERS
 from tinymlaas.compiler.read.onnx.translation import Held, Translation, straight
 from tinymlaas.compiler.read.tensor_checks import MALFORMED, Refusal
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.models.onnx import qlinear
+from tinymlaas.models.onnx import qlinear, suppression
 from tinymlaas.models.onnx.graph_walk import Walk, captured
 from tinymlaas.models.onnx.node_fields import Node, operator_name
 
@@ -27,7 +28,7 @@ class OnnxModel:
         Raises:
             UnsupportedModel: it cannot be read, or a shape is only known at run time.
         """
-        self.walk = Walk(data, qlinear.REWRITES)
+        self.walk = Walk(data, {**qlinear.REWRITES, suppression.SUPPRESSION: suppression.keep})
         if self.walk.opset < _OLDEST_OPSET:
             raise UnsupportedModel(f"opset {self.walk.opset} is older than {_OLDEST_OPSET}")
 
@@ -84,11 +85,13 @@ def _read(graph: Translation, node: Node, reason: str | None) -> None:
     written = tuple(filter(None, node.output))
     names = [name for name in dict.fromkeys(node.input) if name and graph.known(name) is None]
     if not written or any(name not in graph.held for name in names):
-        return  # it is part of the weights before it
-    graph.name, reader = written[0], READERS.get(operator_name(node))
+        return  # it is part of the weights, or of the layer, before it
+    graph.name, kind = written[0], operator_name(node)
+    reader = READERS.get(kind) or FURTHER_READERS.get(kind)
     if reason is None and reader is not None:
         try:
-            reader(graph, node)
+            if kind != "Sub" or not distances(graph, node):
+                reader(graph, node)
         except Refusal as refusal:
             reason = str(refusal)
         except MALFORMED as error:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from tinymlaas.compiler.read.onnx import (
+    classical,
     data_movement,
     elementwise,
     fourier,
@@ -12,6 +13,7 @@ from tinymlaas.compiler.read.onnx import (
     quantisation,
     recurrent,
     scatter,
+    selection,
     weighted,
 )
 from tinymlaas.compiler.read.onnx.translation import Translation
@@ -43,6 +45,17 @@ READERS: dict[str, Callable[[Translation, Node], None]] = {
     **dict.fromkeys(("ReduceMean", "ReduceSum"), pooling.reduce),
     **dict.fromkeys((*elementwise.ACTIVATIONS, *elementwise.TABULATED), elementwise.activation),
     **dict.fromkeys(elementwise.BINARY, elementwise.binary),
+}
+
+# Only the compiler native has kernels for these.
+FURTHER_READERS: dict[str, Callable[[Translation, Node], None]] = {
+    "NonMaxSuppression": selection.suppression,
+    "TopK": selection.top_k,
+    **dict.fromkeys(("ai.onnx.ml.SVMClassifier", "ai.onnx.ml.SVMRegressor"), classical.svm),
+}
+FURTHER_ONNX: dict[DType, tuple[str, ...]] = {
+    **dict.fromkeys((DType.INT8, DType.UINT8, DType.INT32, DType.INT64), ("TopK",)),
+    DType.FLOAT32: tuple(FURTHER_READERS),
 }
 
 FOLDED = ("Constant", "ConstantOfShape", "Shape")

@@ -1,0 +1,132 @@
+"""Models that scikit-learn, XGBoost and LightGBM train here, as their own exporters write them."""
+
+from __future__ import annotations
+
+import numpy as np
+import onnx
+import pytest
+from onnx import helper
+
+from tests.unit.compiler.operators.running import HOST, UNOPTIMISED, Module
+from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.models.reference import OnnxReference
+from tinymlaas.models.summary import inspect
+from tinymlaas.workers.compilers.native.with_tvm import generate
+
+skl2onnx = pytest.importorskip("skl2onnx", reason="the exporter (extra dev) is not installed")
+from sklearn import ensemble, impute, linear_model, neighbors, pipeline, svm  # noqa: E402
+
+pytestmark = pytest.mark.filterwarnings("ignore::FutureWarning", "ignore::DeprecationWarning")
+RNG = np.random.default_rng(0)
+X, NEW = (RNG.normal(size=(count, 5)).astype("f") for count in (120, 25))
+Z = X[:, 0] + X[:, 1] * X[:, 2]
+TWO, FOUR = (Z > 0) * 3 + 2, np.digitize(Z, [-0.7, 0, 0.7])
+GAPS, NEW_GAPS = (
+    np.where(RNG.random(each.shape) < 0.2, np.float32("nan"), each) for each in (X, NEW)
+)
+
+
+def exported(estimator, y=None, x=X, **more):
+    opsets = {"": 17, "ai.onnx.ml": 3}
+    return skl2onnx.to_onnx(estimator.fit(x, y), X[:1], target_opset=opsets, **more)
+
+
+def outputs(model, folder, rows=NEW):
+    """Return the module's outputs for all `rows`, and its program."""
+    found = inspect(model.SerializeToString(), "m.onnx")
+    module = Module(generate(found.model, found.format, HOST, "m"), folder, UNOPTIMISED)
+    ran = [module.run([row[None]]) for row in rows]
+    return [np.squeeze(each) for each in zip(*ran, strict=True)], module.built
+
+
+@pytest.mark.parametrize("kernel", ["linear", "poly", "rbf", "sigmoid"])
+def test_support_vector_machines(kernel, tmp_path):
+    how = {"kernel": kernel, "coef0": 0.3}
+    regressor = svm.SVR(**how)
+    (y,), _ = outputs(exported(regressor, Z), tmp_path / "r")
+    np.testing.assert_allclose(y, regressor.predict(NEW), atol=1e-4)
+    classifier = svm.SVC(probability=True, random_state=0, **how)
+    (classes, scores), _ = outputs(exported(classifier, FOUR), tmp_path / "c")
+    assert (classes == classifier.predict(NEW)).all()
+    np.testing.assert_allclose(scores, classifier.predict_proba(NEW), atol=1e-4)
+
+
+@pytest.mark.parametrize(("y", "shape"), [(TWO, "ovr"), (FOUR, "ovo"), (FOUR % 3, "ovr")])
+def test_decisions_without_probabilities(y, shape, tmp_path):
+    machine = svm.SVC(decision_function_shape=shape)
+    (classes, scores), _ = outputs(exported(machine, y), tmp_path)
+    assert (classes == machine.predict(NEW)).all()
+    scores = scores[:, 0] if y is TWO else scores
+    np.testing.assert_allclose(scores, machine.decision_function(NEW), atol=1e-4)
+
+
+@pytest.mark.parametrize(
+    "detector",
+    [
+        svm.OneClassSVM(),
+        neighbors.LocalOutlierFactor(novelty=True),
+        ensemble.IsolationForest(n_estimators=12, max_samples=8, random_state=0),
+    ],
+    ids=lambda each: type(each).__name__,
+)
+def test_anomaly_detectors(detector, tmp_path):
+    (classes, scores), _ = outputs(exported(detector), tmp_path)
+    assert (classes == detector.predict(NEW)).all()
+    np.testing.assert_allclose(scores, detector.decision_function(NEW), atol=1e-4)
+
+
+@pytest.mark.parametrize(
+    ("how", "options"),
+    [({}, {}), ({}, {"optim": "cdist"}), ({"p": 1}, {}), ({"p": 3}, {})],
+)
+def test_nearest_neighbours_keep_one_distance_for_each_sample(how, options, tmp_path):
+    classifier = neighbors.KNeighborsClassifier(**how)
+    (classes, scores), built = outputs(exported(classifier, FOUR, options=options), tmp_path)
+    assert (classes == classifier.predict(NEW)).all()
+    np.testing.assert_allclose(scores, classifier.predict_proba(NEW), atol=1e-5)
+    assert built.arena_bytes < X.nbytes / 2
+
+
+def test_missing_values_are_imputed(tmp_path):
+    steps = pipeline.make_pipeline(impute.SimpleImputer(), linear_model.LogisticRegression())
+    (_, scores), _ = outputs(exported(steps, FOUR, GAPS), tmp_path / "nan", NEW_GAPS)
+    np.testing.assert_allclose(scores, steps.predict_proba(NEW_GAPS), atol=1e-5)
+    zeros, rows = impute.SimpleImputer(missing_values=0.0), np.nan_to_num(NEW_GAPS)
+    (filled,), _ = outputs(exported(zeros), tmp_path / "zero", rows)
+    np.testing.assert_allclose(filled, zeros.transform(rows))
+
+
+@pytest.mark.parametrize("library", ["xgboost", "lightgbm"])
+@pytest.mark.parametrize("y", [TWO // 3, FOUR], ids=["two", "four"])
+def test_boosted_trees_with_missing_values_and_categories(library, y):
+    """Only the rewriting: other tests compile such walks of trees."""
+    package, tools = pytest.importorskip(library), pytest.importorskip("onnxmltools")
+    x, rows = GAPS.copy(), NEW_GAPS.copy()
+    x[:, 3], rows[:, 3] = y * 2 + np.arange(len(y)) % 2, np.arange(len(rows)) % 8
+    if library == "xgboost":
+        trees = package.XGBClassifier(n_estimators=8, n_jobs=1).fit(x, y)
+    else:
+        small = {"min_child_samples": 3, "min_data_per_group": 1, "verbose": -1}
+        trees = package.LGBMClassifier(n_estimators=8, n_jobs=1, **small)
+        trees.fit(x, y, categorical_feature=[3])
+    types = [("x", tools.convert.common.data_types.FloatTensorType([None, 5]))]
+    model = getattr(tools, f"convert_{library}")(trees, initial_types=types)
+    found = inspect(model.SerializeToString(), "m.onnx", {"x": rows.shape})
+    assert not any("." in use.name for use in found.summary.operators)
+    classes, scores = OnnxReference(found.model).run([rows])
+    assert (classes == trees.predict(rows)).all()
+    np.testing.assert_allclose(scores, trees.predict_proba(rows), atol=1e-5)
+
+
+def test_an_unknown_operator_is_named_and_not_the_one_after_it():
+    nodes = [
+        helper.make_node(
+            "FeatureVectorizer", ["x"], ["v"], domain="ai.onnx.ml", inputdimensions=[5]
+        ),
+        helper.make_node("Cast", ["v"], ["y"], to=1),
+    ]
+    x, y = (helper.make_tensor_value_info(name, onnx.TensorProto.FLOAT, [None, 5]) for name in "xy")
+    opsets = [helper.make_opsetid("", 17), helper.make_opsetid("ai.onnx.ml", 1)]
+    model = helper.make_model(helper.make_graph(nodes, "g", [x], [y]), opset_imports=opsets)
+    with pytest.raises(UnsupportedModel, match=r"ai\.onnx\.ml\.FeatureVectorizer is not supported"):
+        inspect(model.SerializeToString(), "m.onnx")

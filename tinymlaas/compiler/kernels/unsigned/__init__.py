@@ -1,0 +1,1 @@
+"""What the int8 kernels cannot compute of a uint8 model."""

@@ -1,0 +1,27 @@
+"""The kernel for channels whose weights need nine bits."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import numpy as np
+
+from tinymlaas.compiler.kernels.common.code import KernelCode
+from tinymlaas.compiler.kernels.common.templates import templated
+from tinymlaas.compiler.layers.unsigned import WideWeightsLayer
+
+_LANES = 4  # channels that share the loads of an input
+
+
+def wide_weights(layer: WideWeightsLayer, prefix: str) -> KernelCode:
+    """Return the kernel. It computes channels in blocks, and fills the last with repeats."""
+    count = len(layer.channels)
+    lanes = 1 if layer.depthwise else -(-count // -(-count // _LANES))
+    blocks = np.arange(count + -count % lanes).clip(max=count - 1).reshape(-1, lanes)
+    arrays = {
+        "weights": np.moveaxis(layer.weights[blocks], 1, -1),
+        "channels": layer.channels[blocks],
+        "bias": layer.bias[blocks],
+    }
+    code = templated("unsigned/wide_weights_s8", layer, prefix, lanes=lanes, **arrays)
+    return replace(code, in_place=layer.residual, preserved=(0,))

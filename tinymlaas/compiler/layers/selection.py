@@ -1,0 +1,89 @@
+"""The layers that choose the best few of many: elements, or boxes that do not overlap."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from tinymlaas.compiler.layers import Layer
+from tinymlaas.compiler.layers.float32 import FloatLayer
+from tinymlaas.contract.tensors import DType
+
+_CANDIDATE, _BOX = 8, 16  # bytes of the structures in kernels/selection/nn_boxes.h
+
+
+@dataclass(frozen=True)
+class TopLayer(Layer):
+    """The `kept` largest, or else least, of each of the `rows` of `length` elements, in order.
+
+    The outputs are the values and their indices. Of equal values the first comes first.
+    """
+
+    rows: int
+    length: int
+    kept: int
+    largest: bool
+    dtype: DType
+    index: DType
+
+
+@dataclass(frozen=True)
+class SuppressionLayer(FloatLayer):
+    """ONNX's NonMaxSuppression of boxes [batch, boxes, 4] by scores [batch, classes, boxes].
+
+    The output has rows of batch, class and box, at most `most` for each class, then rows of −1.
+    A box is its centre and size if `centred`, else any two opposite corners.
+    """
+
+    batch: int
+    classes: int
+    boxes: int
+    most: int
+    overlap: float
+    threshold: float | None
+    centred: bool
+
+    @property
+    def scratch_bytes(self) -> int:
+        """For the candidates and the chosen boxes of one class."""
+        return _CANDIDATE * self.boxes + _BOX * self.most
+
+
+@dataclass(frozen=True)
+class Operand:
+    """How an input is stored: real = `scale` × (element − `zero_point`), unless it is float32."""
+
+    dtype: DType
+    scale: float = 1.0
+    zero_point: int = 0
+
+
+@dataclass(frozen=True)
+class DetectionLayer(FloatLayer):
+    """TFLite's post-processing of an SSD: decodes boxes by their anchors, and suppresses overlaps.
+
+    The `operands` are encodings [boxes, `codes`], scores [boxes, `columns`] of which the last
+    `classes` count, and anchors. `scales` divide the encodings of y, x, height and width.
+    With `per_class`, that many boxes of each class compete; without, each box has its best class.
+    The outputs are `most` boxes, classes and scores, and how many of them are not just zeros.
+    """
+
+    operands: tuple[Operand, ...]
+    boxes: int
+    codes: int
+    columns: int
+    classes: int
+    most: int
+    per_class: int | None
+    scales: tuple[float, ...]
+    overlap: float
+    threshold: float
+
+    @property
+    def at_once(self) -> int:
+        """How many boxes are chosen of one class, or of all."""
+        return min(self.per_class or self.most, self.most)
+
+    @property
+    def scratch_bytes(self) -> int:
+        """For the candidates and the chosen boxes of one class."""
+        return _CANDIDATE * self.boxes + _BOX * self.at_once

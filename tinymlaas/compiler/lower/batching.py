@@ -1,0 +1,49 @@
+"""SPACE_TO_BATCH_ND and BATCH_TO_SPACE_ND, where they are not just a convolution's dilation."""
+
+from __future__ import annotations
+
+from math import prod
+from operator import mul
+
+from tinymlaas.compiler.layers import MoveLayer, Region
+from tinymlaas.compiler.lower.context import Context
+from tinymlaas.compiler.read.tensor_checks import Refusal, require_type
+from tinymlaas.compiler.strides import Shape, contiguous
+from tinymlaas.contract.tensors import DType
+
+
+def rearrange(context: Context) -> None:
+    """Lower either: a copy between the batch and the padded image, and one that pads or crops."""
+    context.arity(3)
+    spread = context.operator.name == "SPACE_TO_BATCH_ND"
+    space, batch = (context.input(), context.output())[:: 1 if spread else -1]
+    dtype = require_type(batch, require_type(space, *DType))
+    blocks, margins = context.integers(1, "block shape"), context.integers(2, "margins")
+    if len(margins) != 2 * len(blocks) or min(blocks) < 1 or min(margins) < 0:
+        raise Refusal(f"blocks {list(blocks)} with margins {list(margins)} are invalid")
+    images, *sides, depth = space.shape
+    sides = [sum(each) for each in zip(margins[::2], sides, margins[1::2], strict=True)]
+    parts = [side // block for side, block in zip(sides, blocks, strict=True)]
+    whole = list(map(mul, parts, blocks)) == sides
+    context.check_shapes(whole and batch.shape == (images * prod(blocks), *parts, depth))
+    padded = (images, *sides, depth)
+    first, *steps, _ = outer = contiguous(padded)
+    counts = (*blocks, images, *parts, depth)
+    strides = (*steps, first, *map(mul, steps, blocks), 1)
+    start, inner = sum(map(mul, steps, margins[::2])), contiguous(space.shape)
+    (source, *_), (target,) = context.operator.inputs, context.operator.outputs
+    between = source if spread else target
+    if any(margins):
+        between = context.temporary(space.name, padded, dtype)
+
+    def move(ends: Shape, size: int, region: Region, fill: int | None = None) -> None:
+        if ends[0] != ends[1]:
+            context.add(MoveLayer(size, dtype.itemsize, (region,), fill), ends[:1], ends[1:])
+
+    if spread:
+        zero = batch.affine.zero_point % (1 << 8 * dtype.itemsize) if batch.affine else 0
+        move((source, between), prod(padded), Region(0, space.shape, inner, outer, 0, start), zero)
+        move((between, target), prod(padded), Region(0, counts, strides, contiguous(counts)))
+    else:
+        move((source, between), prod(padded), Region(0, counts, contiguous(counts), strides))
+        move((between, target), prod(space.shape), Region(0, space.shape, outer, inner, start))

@@ -1,0 +1,84 @@
+"""Computes the distances of nearest neighbours for all points at once.
+
+skl2onnx writes them as a Scan with a step for each training sample, or as onnxruntime's CDist.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+import numpy as np
+
+from tinymlaas.models.onnx.node_fields import attributes
+from tinymlaas.models.onnx.nodes import Nodes
+
+_AXES_ARE_INPUTS = {"ReduceSum": 13, "ReduceSumSquare": 18}
+_STEPS = (
+    ["Sub", "ReduceSumSquare"],
+    ["Sub", "Abs", "ReduceSum"],
+    ["Sub", "Abs", "Pow", "ReduceSum"],
+)
+
+
+def _summed(nodes: Nodes, kind: str, value: str) -> str:
+    if nodes.opset < _AXES_ARE_INPUTS[kind]:
+        return nodes.add(kind, value, axes=[-1], keepdims=0)
+    return nodes.add(kind, value, nodes.constant([-1], np.int64), keepdims=0)
+
+
+def _differences(nodes: Nodes, x: str, points: str) -> str:
+    """Return them as [points, rows, features]."""
+    return nodes.add("Sub", x, nodes.add("Unsqueeze", points, nodes.constant([1], np.int64)))
+
+
+def cdist(node: Any, nodes: Nodes, given: dict[str, Any]) -> bool:
+    """CDist(x, points): the distance, or its square, from each row to each point."""
+    metric = given.get("metric", b"sqeuclidean")
+    if metric not in (b"euclidean", b"sqeuclidean"):
+        return False
+    sums = _summed(nodes, "ReduceSumSquare", _differences(nodes, *node.input))
+    turned = nodes.add("Transpose", sums, perm=[1, 0])
+    nodes.add("Sqrt" if metric == b"euclidean" else "Identity", turned, output=node.output[0])
+    return True
+
+
+def scan(node: Any, nodes: Nodes, constants: Mapping[str, Any]) -> bool:
+    """Replace a Scan that sums powers of a matrix's differences from each of some points.
+
+    `constants` are the graph's initializers. Returns whether it is such a one.
+    """
+    from onnx import numpy_helper
+
+    given = attributes(node)
+    if given.keys() != {"body", "num_scan_inputs"} or len(node.input) != 2:
+        return False
+    body, points = given["body"], constants.get(node.input[1])
+    if points is None or len(points.dims) != 2 or (len(body.input), len(body.output)) != (2, 2):
+        return False
+    same = {n.output[0]: n.input[0] for n in body.node if n.op_type == "Identity"}
+    steps = [each for each in body.node if each.op_type not in ("Identity", "Constant")]
+    if [each.op_type for each in steps] not in _STEPS or len(node.output) != 2:
+        return False
+    known = {**constants, **{each.name: each for each in body.initializer}}
+    known |= {n.output[0]: n.attribute[0].t for n in body.node if n.op_type == "Constant"}
+    state, point = (each.name for each in body.input)
+    read = [state, state, *(each.output[0] for each in steps)]
+    reading = [body.output[0].name, *(each.input[0] for each in steps), body.output[1].name]
+    others = [name for each in steps[1:] for name in each.input[1:]]
+    chained = [same.get(name, name) for name in reading] == read and steps[0].input[1] == point
+    if not chained or not known.keys() >= set(others):
+        return False
+    values = {name: numpy_helper.to_array(known[name]) for name in others}
+    how = attributes(last := steps[-1])
+    axes = values[last.input[1]].tolist() if last.input[1:] else how.get("axes")
+    matrix = len(body.input[0].type.tensor_type.shape.dim) == 2
+    if not matrix or axes not in ([1], [-1]) or how.get("keepdims", 1):
+        return False
+    value = _differences(nodes, *node.input)
+    for step in steps[1:-1]:
+        more = (nodes.constant(values[name], values[name].dtype) for name in step.input[1:])
+        value = nodes.add(step.op_type, value, *more)
+    nodes.add("Identity", _summed(nodes, last.op_type, value), output=node.output[1])
+    nodes.add("Identity", node.input[0], output=node.output[0])
+    return True

@@ -1,0 +1,91 @@
+"""Checks support vector machines, and gives them the one form that our kernel reads.
+
+They stay operators of ``ai.onnx.ml``: their probabilities come from an iteration with no fixed
+end. What onnx's Operators-ml.md leaves open is as in onnxruntime's svmclassifier.cc.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+import numpy as np
+
+from tinymlaas.models.onnx.nodes import Nodes, Writer
+
+_ML = "ai.onnx.ml"
+_KERNELS = (b"LINEAR", b"POLY", b"RBF", b"SIGMOID")
+
+
+def _common(attributes: dict[str, Any], vectors: int, classes: int) -> dict[str, Any] | None:
+    """Return the attributes that both kinds have; None if they are not supported."""
+    kernel = attributes.get("kernel_type", b"LINEAR")
+    if kernel not in _KERNELS or attributes.get("post_transform", b"NONE") != b"NONE":
+        return None
+    found = {name: attributes[name] for name in ("coefficients", "rho", "support_vectors")}
+    np.reshape(found["support_vectors"], (vectors, -1))
+    np.reshape(found["coefficients"], (classes - 1, vectors))
+    np.reshape(found["rho"], classes * (classes - 1) // 2)
+    parameters = np.reshape(attributes.get("kernel_params") or [0.0] * 3, 3).tolist()
+    return found | {"kernel_type": kernel, "kernel_params": parameters, "domain": _ML}
+
+
+def _classifier(node: Any, nodes: Nodes, attributes: dict[str, Any]) -> bool:
+    """SVMClassifier(x), with numbers in place of classes that are text."""
+    from onnx import helper
+
+    counts = attributes.get("vectors_per_class") or []
+    if len(counts) < 2 or min(counts) < 0:
+        return False
+    if (own := _common(attributes, sum(counts), len(counts))) is None:
+        return False
+    labels = attributes.get("classlabels_ints") or range(len(attributes["classlabels_strings"]))
+    own |= {
+        "classlabels_ints": np.reshape(labels, len(counts)).tolist(),
+        "vectors_per_class": counts,
+    }
+    for name in ("prob_a", "prob_b") if attributes.get("prob_a") else ():
+        own[name] = np.reshape(attributes[name], len(own["rho"])).tolist()
+    x = nodes.add("Cast", node.input[0], to=1)
+    outputs = [name or f"{x}_{n}" for n, name in enumerate([*node.output, ""][:2])]
+    nodes.kept.append(helper.make_node("SVMClassifier", [x], outputs, node.name, **own))
+    return True
+
+
+def _regressor(node: Any, nodes: Nodes, attributes: dict[str, Any]) -> bool:
+    """SVMRegressor(x); of `one_class`, 1 for a positive result, else −1."""
+    count = attributes.get("n_supports", 0)
+    if count < 1:  # then the coefficients are a hyperplane
+        plane = {"support_vectors": attributes["coefficients"], "coefficients": [1.0]}
+        attributes, count = attributes | plane | {"kernel_type": b"LINEAR"}, 1
+    if (own := _common(attributes, count, 2)) is None:
+        return False
+    y = nodes.add("SVMRegressor", nodes.add("Cast", node.input[0], to=1), n_supports=count, **own)
+    if attributes.get("one_class"):
+        inside = nodes.add("Greater", y, nodes.constant(0.0))
+        y = nodes.add("Where", inside, nodes.constant(1.0), nodes.constant(-1.0))
+    nodes.add("Identity", y, output=node.output[0])
+    return True
+
+
+def stand_in(node: Any) -> Any:
+    """Return a node with results of the same shapes, which onnx can infer."""
+    from onnx import helper
+
+    sizes = {each.name: len(each.ints) + len(each.floats) for each in node.attribute}
+    classes = sizes.get("vectors_per_class", 1)
+    columns = classes if sizes.get("prob_a") or classes <= 2 else sizes.get("rho", 1)
+    outputs = [f"{node.output[0]} class", *node.output][-2:]
+    rows = {
+        "classlabels_ints": range(columns),
+        "intercepts": [0.0] * columns,
+        "coefficients": [0.0],
+    }
+    return helper.make_node("LinearClassifier", node.input, outputs, node.name, domain=_ML, **rows)
+
+
+def weights(node: Any) -> int:
+    """Return how many numbers a node has in its attributes, if it is such a machine."""
+    return sum(len(each.floats) for each in node.attribute) if node.op_type in WRITERS else 0
+
+
+WRITERS: dict[str, Writer] = {"SVMClassifier": _classifier, "SVMRegressor": _regressor}

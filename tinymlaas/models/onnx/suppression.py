@@ -1,0 +1,188 @@
+"""Gives NonMaxSuppression, and the outputs that follow from it, a fixed number of rows.
+
+That is the most that it can select. The rows after the last selected box are −1 in signed integers
+and 0 in all else. The model stays one that onnxruntime runs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any
+
+import numpy as np
+
+from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.onnx.graph import reads
+from tinymlaas.models.onnx.graph_walk import Walk
+from tinymlaas.models.onnx.node_evaluation import evaluate
+from tinymlaas.models.onnx.node_fields import Node, optional
+from tinymlaas.models.onnx.nodes import Nodes
+from tinymlaas.models.onnx.operator_sets import OPSET
+
+SUPPRESSION = "NonMaxSuppression"
+_OURS = "tinymlaas_selected"
+_DEEPEST = 8  # nodes that compute a constant
+Shapes = Mapping[str, Sequence[int]]
+
+
+def suppresses(model: Any) -> bool:
+    """Return whether `model` has such a node, without a fixed number of rows."""
+    return bool(_open(model))
+
+
+def _open(model: Any) -> list[Node]:
+    nodes = (node for node in model.graph.node if node.op_type == SUPPRESSION)
+    return [node for node in nodes if not node.output[0].startswith(_OURS)]
+
+
+def fix_rows(model: Any, shapes_of: Callable[[Any], Shapes]) -> str:
+    """Change the ``ModelProto`` `model`, whose inputs are static; return a note for its user.
+
+    Raises:
+        UnsupportedModel: there is no maximum, or an output has no row for each box.
+    """
+    shapes, outputs = shapes_of(model), [each.name for each in model.graph.output]
+    rows = {node.output[0]: _most(model, node, shapes) for node in _open(model)}
+    origins = {name: {name} for name in rows}
+    for node in model.graph.node:
+        if above := {each for name in reads(node) for each in origins.get(name, ())}:
+            origins |= {name: above | origins.get(name, set()) for name in node.output}
+    # An axis has a row for each box if it grows with their number.
+    two, three, real = (
+        shapes_of(_padded(model, counts))
+        for counts in (dict.fromkeys(rows, 2), dict.fromkeys(rows, 3), rows)
+    )
+    nodes, masked = Nodes(OPSET, f"{_OURS}_mask"), {}
+    for value in (each for each in model.graph.output if each.name in origins):
+        name = value.name
+        sizes = list(zip(two.get(name, ()), three.get(name, ()), strict=False))
+        growing = [each for each in sizes if each[0] != each[1]]
+        if growing != [(2, 3)] or len(origins[name]) > 1 or name not in real:
+            raise UnsupportedModel(
+                f"output {name!r} follows from {SUPPRESSION}, but has no row for each box that one "
+                "such node selects: end the model at the selected boxes (onnx.utils.extract_model)"
+            )
+        value.type.tensor_type.ClearField("shape")
+        if name not in rows:
+            masked[name] = f"{_OURS}_all_{name}"
+            _mask(nodes, value, masked[name], *origins[name], real[name], sizes.index((2, 3)))
+    model.CopyFrom(_padded(model, rows))
+    for node in model.graph.node:
+        node.input[:], node.output[:] = (
+            [masked.get(n, n) for n in s] for s in (node.input, node.output)
+        )
+    model.graph.node.extend(nodes.kept)
+    listed = ", ".join(repr(name[:60]) for name in outputs if name in origins)
+    return (
+        f"{SUPPRESSION} selects at most {max(rows.values()):,} boxes: after the last one, the rows "
+        f"of {listed[:300]} are -1 in integers and 0 in real numbers"
+    )
+
+
+def _most(model: Any, node: Node, shapes: Shapes) -> int:
+    each = _constant(model, optional(node, 2), _DEEPEST)
+    if each is None or each.size != 1 or each.item() < 1:
+        raise UnsupportedModel(
+            f"{SUPPRESSION} needs a fixed maximum: export the model with a constant "
+            "max_output_boxes_per_class above 0"
+        )
+    if len(shapes.get(node.input[1], ())) != 3:
+        raise UnsupportedModel(
+            f"{SUPPRESSION} gets a number of boxes that depends on the input data: give it all "
+            "boxes, and the least score as its score_threshold"
+        )
+    batch, classes, boxes = shapes[node.input[1]]
+    return batch * classes * min(int(each.item()), boxes)
+
+
+def _constant(model: Any, name: str, depth: int) -> Array | None:
+    from onnx import numpy_helper
+
+    for tensor in model.graph.initializer:
+        if tensor.name == name:
+            return np.asarray(numpy_helper.to_array(tensor))
+    node = next((each for each in model.graph.node if each.output[:1] == [name]), None)
+    if node is None or not depth or len(node.input) > 2:
+        return None
+    inputs = [_constant(model, each, depth - 1) for each in node.input]
+    results = all(each is not None for each in inputs) and evaluate(
+        node, inputs, model.opset_import
+    )
+    return results[0] if results else None
+
+
+def _padded(model: Any, rows: Mapping[str, int]) -> Any:
+    """Return a copy of `model` in which each of these results has that many rows.
+
+    Other nodes read 0 in place of −1, which is an index whatever they compute from it.
+    """
+    copy, nodes = type(model)(), Nodes(OPSET, _OURS)
+    copy.CopyFrom(model)
+    for node in list(copy.graph.node):
+        node.input[:] = [f"{_OURS}_index_{n}" if n in rows else n for n in node.input]
+        nodes.kept.append(node)
+        if (name := node.output[0]) in rows:
+            node.output[0] = f"{_OURS}_{name}"
+            margin, start, end, shape = (
+                nodes.constant(each, np.int64)
+                for each in ([0, 0, rows[name], 0], [0], [rows[name]], [rows[name], 3])
+            )
+            longer = nodes.add("Pad", node.output[0], margin, nodes.constant(-1, np.int64))
+            nodes.add("Reshape", nodes.add("Slice", longer, start, end), shape, output=name)
+            if any(name in each.input for each in model.graph.node):
+                nodes.add("Max", name, start, output=f"{_OURS}_index_{name}")
+    del copy.graph.node[:]
+    copy.graph.node.extend(nodes.kept)
+    return copy
+
+
+def _fill(nodes: Nodes, value: Any) -> str:
+    from onnx.helper import tensor_dtype_to_np_dtype
+
+    dtype = np.dtype(tensor_dtype_to_np_dtype(value.type.tensor_type.elem_type))
+    return nodes.constant(-1 if dtype.kind == "i" else 0, dtype)
+
+
+def _mask(
+    nodes: Nodes, value: Any, unmasked: str, selected: str, shape: Sequence[int], axis: int
+) -> None:
+    """Make the output `value` of `unmasked`, whose rows along `axis` are those of `selected`."""
+    along = [size if at == axis else 1 for at, size in enumerate(shape)]
+    start, end, column = (nodes.constant(n, np.int64) for n in ([0, 0], [shape[axis], 1], along))
+    images = nodes.add("Reshape", nodes.add("Slice", selected, start, end), column)
+    absent = nodes.add("Less", images, nodes.constant(0, np.int64))
+    nodes.add("Where", absent, _fill(nodes, value), unmasked, output=value.name)
+
+
+def pad_outputs(model: Any, shapes: Shapes) -> None:
+    """Pad the outputs of the user's own `model` to `shapes`, so that it can be the reference."""
+    nodes = Nodes(OPSET, f"{_OURS}_padding")
+    for value in model.graph.output:
+        name, shape = value.name, shapes[value.name]
+        own = f"{_OURS}_own_{name}"
+        if not shape or not any(name in node.output for node in model.graph.node):
+            continue
+        for node in model.graph.node:
+            for side in (node.input, node.output):
+                side[:] = [own if each == name else each for each in side]
+        lacking = nodes.add("Sub", nodes.constant(shape, np.int64), nodes.add("Shape", own))
+        margins = nodes.add("Concat", nodes.constant([0] * len(shape), np.int64), lacking, axis=0)
+        nodes.add("Pad", own, margins, _fill(nodes, value), output=name)
+        value.type.tensor_type.ClearField("shape")
+    model.graph.node.extend(nodes.kept)
+
+
+def keep(node: Node, walk: Walk) -> None:
+    """Keep the node in a `Walk` with one row, which the nodes after it pad to the fixed number."""
+    zeros = walk.const(np.zeros((1, 3), np.int64))
+    walk.keep(node, walk.node("Identity", zeros, outputs=node.output))
+
+
+def sort_top_k(model: Any) -> tuple[str, ...]:
+    """Have each TopK sort, where ONNX allows any order, so that results can be compared."""
+    nodes = (node for node in model.graph.node if node.op_type == "TopK")
+    unsorted = [a for node in nodes for a in node.attribute if a.name == "sorted" and not a.i]
+    for attribute in unsorted:
+        attribute.i = 1
+    return ("TopK may give its results in any order: the module sorts them",) * bool(unsorted)

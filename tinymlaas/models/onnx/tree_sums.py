@@ -1,0 +1,161 @@
+"""Joins single trees whose results are summed into one ensemble.
+
+skl2onnx writes each tree of an isolation forest as an ensemble that gives the number of its leaf,
+and then three dozen nodes that compute a depth from that number. Here they run once for each leaf.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from dataclasses import dataclass
+from typing import Any
+
+import numpy as np
+
+from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.onnx.graph import drop_unread
+
+_TREE = "TreeEnsembleRegressor"
+_POINTWISE = """
+    Add Cast Div Equal Greater Identity LabelEncoder Less Log Max Min Mul Neg Reshape Sub
+"""
+_OF_NODES = ("nodeids", "modes", "values", "truenodeids", "falsenodeids")
+
+
+@dataclass(frozen=True)
+class _Term:
+    """An operand of a sum: what `nodes` compute from the leaf of one `tree`."""
+
+    tree: Any
+    attributes: dict[str, Any]
+    nodes: list[Any]
+    source: str
+    columns: Array | None
+
+
+def join_trees(model: Any) -> bool:
+    """Replace each such Sum in the ``ModelProto`` `model`; return whether there was one."""
+    kinds = {node.op_type for node in model.graph.node}
+    if not kinds >= {_TREE, "Sum"}:
+        return False
+    graph, changed = _Graph(model), False
+    for node in model.graph.node:
+        terms = [graph.term(name) for name in node.input] if node.op_type == "Sum" else []
+        found = [each for each in terms if each is not None]
+        trees = {each.tree.output[0] for each in found}
+        if not found or len(trees) < len(terms) or len({each.source for each in found}) > 1:
+            continue
+        if (weights := graph.at_leaves(found, list(node.input))) is not None:
+            node.CopyFrom(_ensemble(found, weights, node.output[0]))
+            changed = True
+    if changed:
+        drop_unread(model.graph)
+    return changed
+
+
+class _Graph:
+    """The nodes and constants of a model, by the names of their values."""
+
+    def __init__(self, model: Any) -> None:
+        self._model = model
+        self._nodes = list(model.graph.node)
+        self._places = {name: n for n, node in enumerate(self._nodes) for name in node.output}
+        self._constants = {each.name: each for each in model.graph.initializer}
+
+    def _constant(self, name: str) -> Array | None:
+        from onnx import numpy_helper
+
+        return numpy_helper.to_array(self._constants[name]) if name in self._constants else None
+
+    def term(self, name: str) -> _Term | None:
+        """Return how `name` is computed, if it is a function of the leaf of one tree alone."""
+        from onnx.helper import get_attribute_value
+
+        places, trees, todo = set[int](), set[int](), [name]
+        while todo:
+            if (place := self._places.get(todo.pop())) is None:
+                return None
+            node = self._nodes[place]
+            if node.op_type == _TREE:
+                trees.add(place)
+            elif place not in places:
+                if not self._pointwise(node):
+                    return None
+                places.add(place)
+                todo += [each for each in node.input if each not in self._constants]
+        if len(trees) != 1:
+            return None
+        tree = self._nodes[trees.pop()]
+        given = {each.name: get_attribute_value(each) for each in tree.attribute}
+        leaves = given.get("target_nodeids", [])
+        single = len(set(given.get("nodes_treeids", ()))) == given.get("n_targets", 1) == 1
+        plain = given.get("post_transform", b"NONE") == b"NONE" and not given.get("base_values")
+        whole = len(set(leaves)) == len(leaves) == given.get("nodes_modes", []).count(b"LEAF")
+        if not (single and plain and whole and "target_weights" in given):
+            return None
+        return _Term(tree, given, [self._nodes[n] for n in sorted(places)], *self._columns(tree))
+
+    def _pointwise(self, node: Any) -> bool:
+        constants = [each for each in map(self._constant, node.input) if each is not None]
+        if node.op_type == "Reshape":
+            return [each.tolist() for each in constants] == [[-1, 1]]
+        return node.op_type in _POINTWISE.split() and all(each.size == 1 for each in constants)
+
+    def _columns(self, tree: Any) -> tuple[str, Array | None]:
+        """Return the matrix that a tree reads, and the columns of it if it gets only some."""
+        place = self._places.get(tree.input[0])
+        node = None if place is None else self._nodes[place]
+        if node is not None and node.op_type == "Gather" and [a.i for a in node.attribute] == [1]:
+            columns = self._constant(node.input[1])
+            if columns is not None and columns.ndim == 1 and (columns >= 0).all():
+                return node.input[0], columns
+        return tree.input[0], None
+
+    def at_leaves(self, terms: list[_Term], names: list[str]) -> list[Array] | None:
+        """Return each term for all leaves of its tree; None if they cannot be computed."""
+        from onnx import TensorProto, helper
+
+        from tinymlaas.models.reference import OnnxReference
+
+        nodes = [node for each in terms for node in each.nodes]
+        read = {name for node in nodes for name in node.input}
+        given = [each.tree.output[0] for each in terms]
+        inputs, outputs = (
+            [helper.make_tensor_value_info(name, TensorProto.FLOAT, [None, 1]) for name in side]
+            for side in (given, names)
+        )
+        constants = [each for name, each in self._constants.items() if name in read]
+        part = helper.make_model(
+            helper.make_graph(nodes, "leaves", inputs, outputs, constants),
+            opset_imports=self._model.opset_import,
+            ir_version=self._model.ir_version,
+        )
+        leaves = [np.array(t.attributes["target_weights"], np.float32)[:, None] for t in terms]
+        try:
+            return OnnxReference(part.SerializeToString()).run(leaves)
+        except UnsupportedModel:
+            return None
+
+
+def _ensemble(terms: list[_Term], weights: list[Array], output: str) -> Any:
+    from onnx import helper
+
+    joined = defaultdict[str, list[Any]](list)
+    for number, (term, votes) in enumerate(zip(terms, weights, strict=True)):
+        given = term.attributes
+        features, count = given["nodes_featureids"], len(given["nodes_modes"])
+        for name in _OF_NODES:
+            joined[f"nodes_{name}"] += given[f"nodes_{name}"]
+        missing = "nodes_missing_value_tracks_true"
+        joined[missing] += given.get(missing) or [0] * count
+        joined["nodes_featureids"] += (
+            features if term.columns is None else term.columns[features].tolist()
+        )
+        joined["nodes_treeids"] += [number] * count
+        joined["target_treeids"] += [number] * len(votes)
+        joined["target_ids"] += [0] * len(votes)
+        joined["target_nodeids"] += given["target_nodeids"]
+        joined["target_weights"] += votes.ravel().tolist()
+    own: dict[str, Any] = {"domain": "ai.onnx.ml", "n_targets": 1, **joined}
+    return helper.make_node(_TREE, [terms[0].source], [output], **own)
