@@ -7,6 +7,9 @@ from typing import Literal
 
 from tinymlaas.contract.base import Model
 
+USUAL_LOSS = 0.01
+"""What a compression aims at if no loss is given."""
+
 
 class Goal(Model):
     """What a compressed module must meet, beside the memory of its board; None is no limit.

@@ -132,6 +132,7 @@ class Job(TypedDict):
     readable: NotRequired[Sequence[Path]]  # folders that are visible to the job
     preload: NotRequired[Sequence[str]]  # heavy modules; jobs with the same ones share a zygote
     imports: NotRequired[Sequence[str]]  # lighter ones, imported before the first such job
+    hears: NotRequired[Callable[[bytes], None]]  # is given the job's output as it comes
 
 
 @overload
@@ -171,7 +172,7 @@ def call(  # type: ignore[misc]  # mypy does not match `*_Args` with `*args: Any
             with contextlib.suppress(OSError):  # the answer says what went wrong
                 send_modules(connection, modules)
                 send_order(connection, order)
-            return _Conversation(what, step, limits, sink).listen(connection)
+            return _Conversation(what, step, limits, sink, job.get("hears")).listen(connection)
 
     try:
         answer, why = _forked(base, converse)
@@ -232,6 +233,7 @@ class _Conversation:
     step: WorkKind
     limits: Limits
     sink: Any
+    hears: Callable[[bytes], None] | None = None
 
     def listen(self, connection: socket.socket) -> bytearray | None:
         """Return the job's answer; None if its zygote has gone.
@@ -254,6 +256,8 @@ class _Conversation:
                 self.sink.write(data)
                 self.sink.flush()
                 last = (last + data)[-2048:]
+                if self.hears is not None:
+                    self.hears(data)
             elif kind == REFUSED:
                 self._note(data)
             elif kind == ANSWER and len(answer) + len(data) <= self.limits.answer:

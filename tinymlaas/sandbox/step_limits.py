@@ -23,6 +23,7 @@ class WorkKind(StrEnum):
 
     INSPECT = "inspect"
     QUANTISE = "quantise"
+    COMPRESS = "compress"
     ESTIMATE = "estimate"
     COMPILE = "compile"
     LINK = "link"
@@ -60,6 +61,15 @@ DEFAULTS: Mapping[WorkKind, Limits] = {
         memory=3 * _GIB, files=256 * _MIB, seconds=120, cpu=240, answer=512 * _MIB
     ),
     WorkKind.QUANTISE: Limits(memory=8 * _GIB, files=2 * _GIB, seconds=1800, processes=256),
+    WorkKind.COMPRESS: Limits(
+        memory=8 * _GIB,
+        files=2 * _GIB,
+        seconds=7200,
+        processes=256,
+        cpu=7200,
+        answer=512 * _MIB,
+        log=256 * _MIB,  # it carries the best model so far
+    ),
     WorkKind.ESTIMATE: Limits(memory=3 * _GIB, files=256 * _MIB, seconds=60, cpu=120),
     WorkKind.COMPILE: Limits(
         memory=6 * _GIB, files=1 * _GIB, seconds=600, cpu=1200, processes=128, answer=512 * _MIB

@@ -27,11 +27,14 @@ _OPTIONS = {
 _FIRST_VERSIONS = {"BROADCAST_TO": 2}
 
 
-def read(data: bytes) -> tuple[Graph, int]:
+def read(data: bytes, *, integers: bool = False) -> tuple[Graph, int]:
     """Return the first subgraph of a checked file, and how many of its weights were int8.
 
     A hybrid model has int8 weights in float operators, whose kernels scale their inputs again in
     every inference. With its weights as floats it is as good a source as any other.
+
+    With `integers`, all quantised tensors become the floats that they stand for, and keep their
+    `scale`, as that of signed numbers.
 
     Raises:
         UnsupportedModel: it has state, control flow, sparse constants or unusual element types.
@@ -51,7 +54,12 @@ def read(data: bytes) -> tuple[Graph, int]:
                 found.data = np.frombuffer(content.tobytes(), found.dtype).reshape(known.shape)
             elif 0 in known.shape:
                 found.data = np.zeros(known.shape, found.dtype)
-            if known.quantization.scales:
+            if known.quantization.scales and integers:
+                zero = (known.quantization.zero_points or (0,))[0] - 128 * (known.type == "UINT8")
+                found.scale = Scale(known.quantization.scales, zero, known.quantization.dimension)
+                found.data = None if found.data is None else _real(found.data, known.quantization)
+                found.dtype = FLOAT
+            elif known.quantization.scales:
                 if found.data is None:
                     raise UsageError(
                         f"the tensor {known.name!a} is already quantised; give the float model it "

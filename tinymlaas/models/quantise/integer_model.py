@@ -32,6 +32,20 @@ def integer_model(model: FloatModel, samples: Samples, activations: Activations)
     Weights are int8 with a scale for each channel. Ranges are the extremes in `samples`.
 
     Raises:
+        UnsupportedModel: see `prepared`.
+    """
+    graph, ranges = prepared(model, samples, activations)
+    names = [spec.name for spec in (*model.boundary.inputs, *model.boundary.outputs)]
+    description = MARK + class_names.mark(model.boundary.classes)
+    return graph_file.write(with_integers(graph, ranges, activations), names, description)
+
+
+def prepared(
+    model: FloatModel, samples: Samples, activations: Activations
+) -> tuple[Graph, float_run.Ranges]:
+    """Return the float graph of `model` in operators that have an integer form, and its ranges.
+
+    Raises:
         UnsupportedModel: operators have no integer form, with a reason for each kind; or in
             TFLite's float operators the model computes other numbers.
     """
@@ -49,9 +63,7 @@ def integer_model(model: FloatModel, samples: Samples, activations: Activations)
     (got,) = float_run.results(graph, [tried])
     spreads = [high - low for low, high in (ranges.get(x, (0, 0)) for x in graph.outputs)]
     refuse_other_numbers(got, model.run(tried), model.reference, spreads)
-    names = [spec.name for spec in (*model.boundary.inputs, *model.boundary.outputs)]
-    description = MARK + class_names.mark(model.boundary.classes)
-    return graph_file.write(with_integers(graph, ranges, activations), names, description)
+    return graph, ranges
 
 
 def simplified(graph: Graph, activations: Activations) -> Graph:

@@ -169,6 +169,8 @@ class _Rounding:
         else:
             others = tuple(axis for axis in range(weights.data.ndim) if axis != place.axis)
             steps = np.abs(weights.data).max(axis=others).astype(np.float64) / _LARGEST_WEIGHT
+            if weights.scale is not None:  # they have been rounded to these steps already
+                steps = np.array(weights.scale.steps)
             if bias is not None:
                 steps = np.maximum(steps, np.abs(bias) / step / _LARGEST_BIAS[self._activations])
             scale = Scale(tuple(map(_step, steps)), 0, place.axis)

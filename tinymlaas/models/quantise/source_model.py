@@ -9,6 +9,7 @@ from typing import Protocol
 import numpy as np
 
 from tinymlaas.contract.errors import UnsupportedModel, UsageError
+from tinymlaas.contract.model import ModelSummary
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models import class_names
 from tinymlaas.models.arrays import Array
@@ -33,6 +34,13 @@ _INTEGERS = (DType.INT8, DType.UINT8, DType.INT16)
 _ONNX_INTEGERS = ("QuantizeLinear", "DequantizeLinear", "QLinearConv", "QLinearMatMul")
 
 
+def is_quantised(summary: ModelSummary) -> bool:
+    """Return whether the model computes on quantised numbers."""
+    specs = (*summary.inputs, *summary.outputs)
+    integers = any(spec.quantization is not None for spec in specs) or summary.dtype in _INTEGERS
+    return integers or any(use.name in _ONNX_INTEGERS for use in summary.operators)
+
+
 def read_float(data: bytes, name: str, shapes: Shapes) -> tuple[bytes, Boundary]:
     """Check an ONNX or TFLite model; return it with static shapes, and its boundary.
 
@@ -42,9 +50,7 @@ def read_float(data: bytes, name: str, shapes: Shapes) -> tuple[bytes, Boundary]
     """
     found = inspect(data, name, shapes)
     summary = found.summary
-    specs = (*summary.inputs, *summary.outputs)
-    integers = any(spec.quantization is not None for spec in specs) or summary.dtype in _INTEGERS
-    if integers or any(use.name in _ONNX_INTEGERS for use in summary.operators):
+    if is_quantised(summary):
         raise UsageError(f"{name}: is already quantised; give the float model it was made from")
     classes = class_names.of_model(found.model)
     return found.model, Boundary(summary.inputs, summary.outputs, found.notes, classes)
@@ -110,14 +116,17 @@ def refuse_other_numbers(
 
 
 def refuse_no_numbers(
-    outputs: Sequence[Sequence[Array]], specs: Sequence[TensorSpec], calibration: str
+    outputs: Sequence[Sequence[Array]],
+    specs: Sequence[TensorSpec],
+    calibration: str,
+    indices: Sequence[int] = (),
 ) -> None:
-    """Refuse samples for which the float model has no finite result.
+    """Refuse samples for which the float model has no finite result; `indices` number them.
 
     Raises:
         UsageError: an output is NaN or infinite; names the sample.
     """
-    for index, sample in enumerate(outputs):
+    for index, sample in zip(indices or range(len(outputs)), outputs, strict=True):
         for value, spec in zip(sample, specs, strict=True):
             if not np.isfinite(value).all():
                 raise UsageError(

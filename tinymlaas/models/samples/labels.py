@@ -208,10 +208,14 @@ def confusion(
     """Return label, predicted class and count, for each pair that occurs; see `accuracy`."""
     if labels is None:
         return ()
-    numbered = output is not None and _is_class(output, labels)
-    predicted = (_predicted(out, output, numbered=numbered) for out in outputs)
-    pairs = Counter(zip(map(int, labels), predicted, strict=True))
+    pairs = Counter(zip(map(int, labels), predictions(outputs, labels, output), strict=True))
     return tuple((*pair, count) for pair, count in sorted(pairs.items()))
+
+
+def predictions(outputs: Sequence[Array], labels: Array, output: TensorSpec | None) -> list[int]:
+    """Return the predicted class of each sample; see `accuracy`."""
+    numbered = output is not None and _is_class(output, labels)
+    return [_predicted(out, output, numbered=numbered) for out in outputs]
 
 
 def _predicted(out: Array, output: TensorSpec | None, *, numbered: bool) -> int:

@@ -1,0 +1,123 @@
+"""Estimates what the module of a model needs on a board.
+
+These are our compiler's own estimates, for the kernels and the arena that it would choose. Those of
+time are rough; the race measures it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+
+from tinymlaas.compiler import estimate
+from tinymlaas.compiler.build import assemble
+from tinymlaas.compiler.layers.strips import StripsLayer
+from tinymlaas.compiler.lower.lowering import lower
+from tinymlaas.compiler.passes.table import optimise
+from tinymlaas.compiler.read.tflite import read_model
+from tinymlaas.compiler.switches import parse
+from tinymlaas.compression import rounding
+from tinymlaas.compression.network import Network
+from tinymlaas.contract.compiler_names import PACKED
+from tinymlaas.contract.compression import Goal
+from tinymlaas.contract.device import CapabilityClass, MemoryKind
+from tinymlaas.contract.errors import BeyondAddresses, UnsupportedModel
+from tinymlaas.models.weight_entropy import PACKABLE_BITS
+from tinymlaas.targets.cores import record_of
+
+Options = Mapping[str, str]
+FOR_A_CHANNEL = 9  # bytes of flash: bias, multiplier and shift
+_UNPACKING, _UNPACKING_ON_SMALL = 13, 70  # cycles for a weight
+_SMALL_KERNELS, _IN_STRIPS = 1.3, 1.4  # times the cycles
+_INSTRUCTIONS = 0.77  # for a cycle
+_CODE, _PRODUCT = 1000, 2  # bytes for a layer and cycles for a product, if our compiler cannot say
+_UNLIMITED = 1 << 60
+
+
+@dataclass(frozen=True)
+class Sizes:
+    """What a module needs, or may need at most. One that is not `possible` cannot be built."""
+
+    flash: int
+    ram: int
+    instructions: int
+    cycles: int = 0
+    possible: bool = True
+
+    def within(self, limits: Sizes) -> bool:
+        """Return whether a module of these sizes meets `limits`."""
+        return self.possible and self.excess(limits) <= 1
+
+    def excess(self, limits: Sizes) -> float:
+        """Return the largest share that is needed of any of `limits`."""
+        ours = self.flash, self.ram, self.instructions
+        most = limits.flash, limits.ram, limits.instructions
+        return max(need / max(limit, 1) for need, limit in zip(ours, most, strict=True))
+
+
+def limits(goal: Goal, target: CapabilityClass) -> Sizes:
+    """Return the limits of `goal` and of the board together."""
+
+    def least(*given: int | None) -> int:
+        return min((each for each in given if each is not None), default=_UNLIMITED)
+
+    return Sizes(
+        least(goal.flash_bytes, target.capacity(MemoryKind.FLASH) or None),
+        least(goal.ram_bytes, target.capacity(MemoryKind.RAM) or None),
+        least(goal.instructions),
+    )
+
+
+def packs(options: Options) -> bool:
+    """Return whether our compiler packs weights with these options."""
+    return PACKED.items() <= options.items()
+
+
+class Estimator:
+    """Estimates the modules of forms of one network."""
+
+    def __init__(self, target: CapabilityClass, goal: Goal) -> None:
+        """Take the first form that is estimated for the one whose instructions `goal` has."""
+        self._target, self._measured = target, goal.plain_instructions
+        self._instructions = _INSTRUCTIONS
+        self.refusal: str | None = None
+        """Why our compiler could not estimate, if it could not."""
+
+    def sizes(self, network: Network, model: bytes, options: Options) -> Sizes:
+        """Return the sizes of `network`, whose TFLite file is `model`."""
+        try:
+            found = self._compiled(network, model, options)
+        except BeyondAddresses:
+            found = replace(_rough(network), possible=False)
+        except UnsupportedModel as error:
+            found, self.refusal = _rough(network), error.reasons[0]
+        if self._measured:
+            self._instructions, self._measured = self._measured / max(found.cycles, 1), None
+        return replace(found, instructions=round(found.cycles * self._instructions))
+
+    def _compiled(self, network: Network, model: bytes, options: Options) -> Sizes:
+        switches, target = parse(options), self._target
+        program = optimise(lower(read_model(model), fold=True), switches)
+        built = assemble(program.with_outputs_apart(), "model", target, switches)
+        found, cycles = estimate.sizes(built, target), float(estimate.cycles(built, target))
+        cycles *= 1 if switches.fast else _SMALL_KERNELS
+        if any(isinstance(step.layer, StripsLayer) for step in built.program.steps):
+            cycles *= _IN_STRIPS
+        if switches.packed:
+            every = (rounding.integers(node) for node in network.weighted)
+            count = sum(each.size for each in every if rounding.coded_bits(each) <= PACKABLE_BITS)
+            cycles += count * (_UNPACKING_ON_SMALL if record_of(target.core).small else _UNPACKING)
+        return Sizes(found.flash_bytes, found.ram_bytes, 0, round(cycles))
+
+
+def _rough(network: Network) -> Sizes:
+    """Return sizes by those of the tensors alone."""
+    flash = sum(node.w.size + FOR_A_CHANNEL * len(node.b) for node in network.weighted)
+    flash += sum(each.size for each in network.constants.values()) + _CODE * len(network.nodes)
+    computed = (
+        [value for value in (*node.inputs, *node.outputs) if value not in network.constants]
+        for node in network.nodes
+    )
+    ram = max(sum(map(network.size, values)) for values in computed)
+    products = sum(node.w.size * network.positions(node.output) for node in network.weighted)
+    return Sizes(flash, ram, 0, _PRODUCT * products)

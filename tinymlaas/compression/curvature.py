@@ -1,0 +1,74 @@
+"""Measures how much an error in each channel matters: the Fisher information, layer by layer."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+import numpy as np
+
+from tinymlaas.compression import divergence, running
+from tinymlaas.compression.network import DEPTHWISE, Inputs, Network
+from tinymlaas.models.arrays import Array
+
+WIDEST = 2048
+"""Of more channels than these no matrix is made, only its diagonal."""
+
+
+@dataclass(frozen=True)
+class Curvature:
+    """By node with weights: second moments of the gradient over the channels of its sums and of
+    its source, and the mean and the covariance of the source.
+    """
+
+    sums: dict[int, Array]
+    source: dict[int, Array]
+    mean: dict[int, Array]
+    covariance: dict[int, Array]
+
+
+def measure(
+    network: Network,
+    parts: Sequence[divergence.Term],
+    inputs: Inputs,
+    periods: dict[int, int] | None = None,
+) -> Curvature:
+    """Return the curvature; the source's only of the nodes for which `periods` has its channels."""
+    found, generator = Curvature({}, {}, {}, {}), np.random.default_rng(0)
+    count = len(inputs[0])
+
+    def add(table: dict[int, Array], key: int, part: Array) -> None:
+        table[key] = table.get(key, 0) + part.astype(np.float64)
+
+    for batch in running.batches(network, inputs):
+        tape = running.Tape()
+        values, seeds = running.forward(network, batch, tape), running.Values()
+        for part in parts:
+            add(seeds, part.head.value, part.noise(values[part.head.value], generator))
+        seeds = {value: seed.astype(np.float32) for value, seed in seeds.items()}
+        for each in running.backward(network, values, tape, seeds):
+            node, key = each.node, each.node.output
+            sums = each.sums.reshape(-1, len(node.b))
+            add(found.sums, key, _squares(sums, apart=node.name == DEPTHWISE) / count)
+            if periods and key in periods and each.source is not None:
+                add(found.source, key, _squares(each.source.reshape(-1, periods[key])) / count)
+                rows = values[node.inputs[0]].reshape(-1, periods[key])
+                share = len(batch[0]) / count / len(rows)
+                centre = rows.mean(axis=0, dtype=np.float64)
+                add(found.mean, key, centre * len(rows) * share)
+                spread = _squares(rows - centre.astype(np.float32))
+                add(found.covariance, key, (spread + _squares(centre[None]) * len(rows)) * share)
+    for key, mean in found.mean.items():
+        found.covariance[key] -= _squares(mean[None])
+    return found
+
+
+def _squares(rows: Array, *, apart: bool = False) -> Array:
+    if apart or rows.shape[1] > WIDEST:
+        return np.asarray(np.einsum("ij,ij->j", rows, rows))
+    return np.asarray(rows.T @ rows)
+
+
+def diagonal(moments: Array) -> Array:
+    """Return the diagonal of a matrix of `Curvature`, which may be all that it has."""
+    return moments if moments.ndim == 1 else np.diag(moments)

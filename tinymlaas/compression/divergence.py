@@ -1,0 +1,152 @@
+"""How far a network's answers are from the original's: what every step tries to keep small.
+
+For classes it is the Kullback-Leibler divergence at temperature 2, for other outputs half the mean
+square error over the variance.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+import numpy as np
+
+from tinymlaas.compression import operators, running
+from tinymlaas.compression.network import Head, Inputs, Kind, Network
+from tinymlaas.contract.compression import Measure
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.quantise.graph import FLOAT
+
+_TEMPERATURE = 2.0
+_TINY = 1e-12
+_DECIDES = 0.4
+"""With two classes, small errors and honest confidence, the divergence equals the expected loss of
+accuracy. With more classes about this share of it is between the two that compete."""
+
+
+@dataclass(frozen=True)
+class Term:
+    """A head's part of the divergence. `variance` and `spread` are those of a real one.
+
+    `doubt` is the mean product of the two largest probabilities: how many samples are near a tie.
+    """
+
+    head: Head
+    variance: float = 1.0
+    spread: float = 1.0
+    doubt: float = 0.0
+
+    def read(self, x: Array) -> Array:
+        """Return what is compared of the head's value `x`: probabilities, or `x` itself."""
+        if self.head.kind is Kind.REAL:
+            return x.astype(FLOAT, copy=False)
+        logits = x * (self.head.beta / _TEMPERATURE)
+        binary = self.head.kind is Kind.BINARY
+        return operators.logistic(logits) if binary else operators.softmax(logits)
+
+    def between(self, want: Array, got: Array) -> float:
+        """Return the mean divergence between two results of `read`."""
+        p, q = want.astype(np.float64), got.astype(np.float64).reshape(want.shape)
+        if self.head.kind is Kind.REAL:
+            return float(np.mean((p - q) ** 2) / self.variance / 2)
+        if self.head.kind is Kind.BINARY:
+            p, q = np.stack([p, 1 - p], -1), np.stack([q, 1 - q], -1)
+        return max(float((p * np.log((p + _TINY) / (q + _TINY))).sum(axis=-1).mean()), 0.0)
+
+    def gradient(self, want: Array, x: Array) -> Array:
+        """Return the gradient at `x` of the divergence summed over the samples."""
+        return np.asarray((self.read(x) - want.reshape(x.shape)) * (self._slope() / self._parts(x)))
+
+    def noise(self, x: Array, generator: np.random.Generator) -> Array:
+        """Return a random gradient at `x` whose covariance is the divergence's curvature."""
+        signs = generator.integers(2, size=x.shape).astype(FLOAT) * 2 - 1
+        if self.head.kind is Kind.REAL:
+            return signs * float(self._slope() / self._parts(x)) ** 0.5
+        p = self.read(x)
+        if self.head.kind is Kind.BINARY:
+            found = signs * np.sqrt(p * (1 - p))
+        else:
+            found = signs * np.sqrt(p)
+            found -= p * found.sum(axis=-1, keepdims=True)
+        return np.asarray(found * (self._slope() / self._parts(x) ** 0.5))
+
+    def _slope(self) -> float:
+        return 1 / self.variance if self.head.kind is Kind.REAL else self.head.beta / _TEMPERATURE
+
+    def _parts(self, x: Array) -> int:
+        return int(x[0].size // (x.shape[-1] if self.head.kind is Kind.CLASSES else 1))
+
+
+def terms(network: Network, inputs: Inputs, heads: Sequence[Head]) -> tuple[Term, ...]:
+    """Return the terms of `heads`, with the sizes that `network` gives them on `inputs`."""
+    found = running.results(network, inputs, [head.value for head in heads]) if heads else []
+    return tuple(map(_term, heads, found))
+
+
+def _term(head: Head, x: Array) -> Term:
+    p = Term(head).read(x)
+    if head.kind is Kind.REAL:
+        variance = max(float(p.var(axis=0, dtype=np.float64).mean()), _TINY)
+        return Term(head, variance, float(np.ptp(p)) or 1.0)
+    pairs = np.stack([p, 1 - p], -1) if head.kind is Kind.BINARY else np.sort(p)[..., -2:]
+    return Term(head, doubt=float(pairs.prod(axis=-1).mean()))
+
+
+def dead_ends(network: Network) -> list[Head]:
+    """Return heads for what operators without a gradient read: the layers before learn by them."""
+    values = (
+        value
+        for node in network.nodes
+        if node.weights is None and operators.rule_of(network, node) is None
+        for value in node.inputs
+        if value in network.learnt and network.dtypes[value] == FLOAT
+    )
+    return [Head(value, Kind.REAL) for value in dict.fromkeys(values)]
+
+
+def answers(
+    network: Network, parts: Sequence[Term], inputs: Inputs, edits: running.Edits | None = None
+) -> list[Array]:
+    """Return what is compared of `network` on `inputs`, for each of `parts`."""
+    found = running.results(network, inputs, [part.head.value for part in parts], edits)
+    return [part.read(x) for part, x in zip(parts, found, strict=True)]
+
+
+def total(parts: Sequence[Term], want: Sequence[Array], got: Sequence[Array]) -> float:
+    """Return the divergence between two results of `answers`."""
+    found = sum(part.between(a, b) for part, a, b in zip(parts, want, got, strict=True))
+    return found if np.isfinite(found) else 1 / _TINY
+
+
+def as_loss(parts: Sequence[Term], divergence: float, measure: Measure) -> float:
+    """Return the loss that `divergence` leads one to expect."""
+
+    def of(part: Term) -> float:
+        if part.head.kind is Kind.REAL:
+            return float((2 * divergence * part.variance) ** 0.5 / part.spread)
+        lost = divergence * (_DECIDES if part.head.kind is Kind.CLASSES else 1)
+        # An error of size σ changes classes in proportion to σ, and loses accuracy by σ².
+        changed = max((4 / np.pi * part.doubt * lost) ** 0.5, lost)
+        return min(lost if measure is Measure.ACCURACY else changed, 1.0)
+
+    classes = [part for part in parts if part.head.kind is not Kind.REAL]
+    return max(map(of, classes if classes and measure is Measure.ACCURACY else parts))
+
+
+class Probe:
+    """Measures changed copies of a network against it, on a few samples."""
+
+    def __init__(self, network: Network, parts: Sequence[Term], inputs: Inputs) -> None:
+        """Run `network` on `inputs`."""
+        self._parts, self._inputs = parts, inputs
+        self._want = answers(network, parts, inputs)
+
+    def of(
+        self,
+        network: Network,
+        edits: running.Edits | None = None,
+        parts: Sequence[Term] | None = None,
+    ) -> float:
+        """Return the divergence of `network`; one of another build has `parts` of its own."""
+        got = answers(network, parts or self._parts, self._inputs, edits)
+        return total(self._parts, self._want, got)

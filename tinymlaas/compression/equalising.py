@@ -1,0 +1,46 @@
+"""Rescales channels to about the same size, without changing what the network computes.
+
+All channels of an int8 tensor share one scale, so small ones would be rounded coarsely (Nagel et
+al., "Data-free quantization through weight equalization and bias correction", 2019). Sizes are
+measured here, on samples.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import numpy as np
+
+from tinymlaas.compression import channels, running, weighted
+from tinymlaas.compression.network import Inputs, Network
+from tinymlaas.models.quantise.graph import FLOAT
+
+_RARE = 0.03
+"""A channel whose RMS is below this share of its peak may be far larger on other samples."""
+_LEAST_IF_RARE, _LEAST = 0.3, 0.002
+"""Of the typical size: no channel is taken to be smaller."""
+
+
+def equalised(network: Network, inputs: Inputs) -> Network:
+    """Return the same function with channels of similar sizes."""
+    found = channels.trace(network, scaling=True)
+    squares, peaks, counts = np.zeros((3, found.count))
+    for value, each in running.moments(network, inputs).items():
+        np.add.at(squares, found.of[value], each.square)
+        np.add.at(counts, found.of[value], 1)
+        np.maximum.at(peaks, found.of[value], each.peak)
+    sizes = np.ones(found.count, FLOAT)
+    for group in found.groups:
+        # Weights would like equal mean squares, and activations equal peaks.
+        rms = np.sqrt(squares[group] / counts[group])
+        size = np.sqrt(rms * peaks[group])
+        if size.any():
+            typical = size.mean()
+            rare = rms <= _RARE * peaks[group]
+            sizes[group] = np.maximum(size / typical, np.where(rare, _LEAST_IF_RARE, _LEAST))
+    nodes = []
+    for node in network.weighted:
+        before, after = sizes[found.of[node.inputs[0]]], sizes[found.of[node.output]]
+        weights = node.w * weighted.by_input(node, before) / weighted.by_output(node, after)
+        nodes.append(replace(node, weights=weights, bias=node.b / after))
+    return network.changed(nodes)

@@ -1,0 +1,213 @@
+"""Results and gradients of the operators without weights, as TFLite defines them.
+
+What is not here is run by LiteRT, and has no gradient.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+import numpy as np
+
+from tinymlaas.compression.network import Network, Node, to_graph
+from tinymlaas.compression.windows import Window
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.quantise import float_run
+from tinymlaas.models.quantise.graph import FLOAT
+from tinymlaas.models.quantise.operator_kinds import ACTIVATION, FUSED
+
+Back = Callable[[Array], Sequence[Array]]
+"""From the result's gradient: those of the first inputs, perhaps before broadcasting."""
+Rule = Callable[[Network, Node, Sequence[Array]], tuple[Array, Back]]
+_LIMITS = {
+    ACTIVATION["RELU"]: (0.0, np.inf),
+    ACTIVATION["RELU_N1_TO_1"]: (-1.0, 1.0),
+    ACTIVATION["RELU6"]: (0.0, 6.0),
+}
+
+
+def limits(node: Node) -> tuple[float, float] | None:
+    """Return the range to which `node` limits its result, if it does."""
+    return _LIMITS.get(ACTIVATION.get(node.name) or node.options.get(FUSED, 0))
+
+
+def activate(node: Node, result: Array) -> Array:
+    """Limit `result` in place, and return it."""
+    if (ends := limits(node)) is not None:
+        np.clip(result, *ends, out=result)
+    return result
+
+
+def before_activation(node: Node, result: Array, given: Array) -> Array:
+    """Return the gradient before the activation, from the one `given` for `result`."""
+    if (ends := limits(node)) is None:
+        return given
+    free = result > ends[0]
+    return np.asarray(given * (free if ends[1] == np.inf else free & (result < ends[1])))
+
+
+def softmax(logits: Array) -> Array:
+    """Return probabilities along the last axis."""
+    powers = np.exp(logits - logits.max(axis=-1, keepdims=True))
+    return np.asarray(powers / powers.sum(axis=-1, keepdims=True))
+
+
+def logistic(x: Array) -> Array:
+    """Return 1 ÷ (1 + e⁻ˣ), without overflow."""
+    return np.asarray(0.5 + 0.5 * np.tanh(0.5 * x))
+
+
+# The function, and its slope from argument and result.
+UNARY: dict[str, tuple[Callable[[Array], Array], Callable[[Array, Array], Array | float]]] = {
+    **dict.fromkeys(ACTIVATION, (np.copy, lambda x, y: 1.0)),
+    "ABS": (np.abs, lambda x, y: np.sign(x)),
+    "ELU": (
+        lambda x: np.where(x > 0, x, np.expm1(np.minimum(x, 0))),
+        lambda x, y: np.minimum(y, 0) + 1,
+    ),
+    "HARD_SWISH": (
+        lambda x: x * np.clip(x / 6 + 0.5, 0, 1),
+        lambda x, y: np.where(np.abs(x) < 3, x / 3 + 0.5, x > 0),
+    ),
+    "LOGISTIC": (logistic, lambda x, y: y * (1 - y)),
+    "RSQRT": (lambda x: np.maximum(x, 1e-20) ** -0.5, lambda x, y: -0.5 * y * y * y),
+    "TANH": (np.tanh, lambda x, y: 1 - y * y),
+}
+# The function, and the gradients of its arguments from theirs and that of the result.
+BINARY: dict[
+    str, tuple[Callable[[Array, Array], Array], Callable[[Array, Array, Array], Sequence[Array]]]
+] = {
+    "ADD": (np.add, lambda a, b, d: (d, d)),
+    "SUB": (np.subtract, lambda a, b, d: (d, -d)),
+    "MUL": (np.multiply, lambda a, b, d: (d * b, d * a)),
+    "MAXIMUM": (np.maximum, lambda a, b, d: (d * (a > b), d * (a <= b))),
+    "MINIMUM": (np.minimum, lambda a, b, d: (d * (a < b), d * (a >= b))),
+    "PRELU": (
+        lambda a, b: np.where(a > 0, a, a * b),
+        lambda a, b, d: (np.where(a > 0, d, d * b), d * np.minimum(a, 0)),
+    ),
+    "SQUARED_DIFFERENCE": (
+        lambda a, b: (a - b) ** 2,
+        lambda a, b, d: (2 * d * (a - b), 2 * d * (b - a)),
+    ),
+}
+
+
+def _unary(network: Network, node: Node, given: Sequence[Array]) -> tuple[Array, Back]:
+    function, slope = UNARY[node.name]
+    result = function(given[0])
+    return result, lambda d: (d * slope(given[0], result),)
+
+
+def _leaky_relu(network: Network, node: Node, given: Sequence[Array]) -> tuple[Array, Back]:
+    slope = np.where(given[0] > 0, np.float32(1), np.float32(node.options["alpha"]))
+    return given[0] * slope, lambda d: (d * slope,)
+
+
+def _binary(network: Network, node: Node, given: Sequence[Array]) -> tuple[Array, Back]:
+    function, gradients = BINARY[node.name]
+    rank = max(x.ndim for x in given)
+    a, b = (x.reshape(len(x), *[1] * (rank - x.ndim), *x.shape[1:]) for x in given)
+
+    def back(d: Array) -> list[Array]:
+        return [
+            part.sum(axis=tuple(at for at in range(1, rank) if x.shape[at] == 1))
+            if x.shape[1:] != part.shape[1:]
+            else part
+            for x, part in zip((a, b), gradients(a, b, d), strict=True)
+        ]
+
+    return function(a, b), back
+
+
+def _pool(network: Network, node: Node, given: Sequence[Array]) -> tuple[Array, Back]:
+    images = given[0].reshape(-1, *given[0].shape[-3:])
+    kernel = node.options["filterHeight"], node.options["filterWidth"]
+    window, largest = Window.of(node.options, kernel, images), node.name == "MAX_POOL_2D"
+    view = window.view(images, -np.inf if largest else 0.0)
+    if largest:
+        result = view.max(axis=(3, 4), keepdims=True)
+    else:
+        counts = window.view(np.ones_like(images[:1, :, :, :1])).sum(axis=(3, 4), keepdims=True)
+        result = view.sum(axis=(3, 4), keepdims=True) / counts
+
+    def back(d: Array) -> tuple[Array]:
+        d = d.reshape(result.shape)
+        return (window.spread(images, d * (view == result) if largest else d / counts),)
+
+    return result, back
+
+
+def axes_of(network: Network, node: Node) -> list[int]:
+    """Return the axes that a reduction or a transposition names, none of them negative."""
+    rank = max(len(network.shapes[node.inputs[0]]), 1)
+    return [int(axis) % rank for axis in network.constants[node.inputs[1]].ravel()]
+
+
+def _reduce(network: Network, node: Node, given: Sequence[Array]) -> tuple[Array, Back]:
+    x = given[0]
+    total = x.sum(axis=tuple({1 + axis for axis in axes_of(network, node)}), keepdims=True)
+    share = total.size / x.size if node.name == "MEAN" else 1.0
+    return total * share, lambda d: (np.broadcast_to(d.reshape(total.shape) * share, x.shape),)
+
+
+def _transpose(network: Network, node: Node, given: Sequence[Array]) -> tuple[Array, Back]:
+    order = [0, *(1 + axis for axis in axes_of(network, node))]
+    return given[0].transpose(order), lambda d: (d.transpose(np.argsort(order)),)
+
+
+def _pad(network: Network, node: Node, given: Sequence[Array]) -> tuple[Array, Back]:
+    x, pads = given[0], network.constants[node.inputs[1]]
+    inside = (slice(None), *(slice(a, a + n) for (a, _), n in zip(pads, x.shape[1:], strict=True)))
+    fill = given[2].flat[0] if given[2:] else 0
+    result = np.full((len(x), *network.shapes[node.output]), fill, FLOAT)
+    result[inside] = x
+    return result, lambda d: (d[inside],)
+
+
+def _concatenate(network: Network, node: Node, given: Sequence[Array]) -> tuple[Array, Back]:
+    axis = 1 + node.options["axis"] % (given[0].ndim - 1)
+    parts = [np.broadcast_to(x, (max(map(len, given)), *x.shape[1:])) for x in given]
+    ends = np.cumsum([x.shape[axis] for x in given])[:-1]
+    return np.concatenate(parts, axis), lambda d: np.split(d, ends, axis)
+
+
+def _softmax(network: Network, node: Node, given: Sequence[Array]) -> tuple[Array, Back]:
+    beta = node.options.get("beta", 1.0)
+    p = softmax(given[0] * beta)
+    return p, lambda d: (beta * p * (d - (d * p).sum(axis=-1, keepdims=True)),)
+
+
+_RULES: dict[str, Rule] = {
+    **dict.fromkeys(UNARY, _unary),
+    **dict.fromkeys(BINARY, _binary),
+    **dict.fromkeys(("AVERAGE_POOL_2D", "MAX_POOL_2D"), _pool),
+    **dict.fromkeys(("MEAN", "SUM"), _reduce),
+    **dict.fromkeys(("PAD", "PADV2"), _pad),
+    "CONCATENATION": _concatenate,
+    "LEAKY_RELU": _leaky_relu,
+    "RESHAPE": lambda network, node, given: (given[0], lambda d: (d,)),
+    "SOFTMAX": _softmax,
+    "TRANSPOSE": _transpose,
+}
+
+
+def rule_of(network: Network, node: Node) -> Rule | None:
+    """Return how `node` is computed here; None if it is left to LiteRT."""
+    computed = [value for value in node.inputs if value not in network.constants]
+    if any(network.dtypes[value] != FLOAT for value in (*computed, *node.outputs)):
+        return None
+    if node.name == "PADV2" and computed != [node.inputs[0]]:
+        return None
+    return _RULES.get(node.name)
+
+
+def by_litert(network: Network, node: Node, given: Sequence[Array]) -> list[Array]:
+    """Return the results of any `node`, sample by sample."""
+    graph, tensors = to_graph(network, [node])
+    computed = {v: x for v, x in zip(node.inputs, given, strict=True) if v not in network.constants}
+    graph.inputs = [tensors[value] for value in computed]
+    graph.outputs = [tensors[value] for value in node.outputs]
+    count = max(map(len, given))
+    samples = ([np.array(x[at]) for x in computed.values()] for at in range(count))
+    return [np.stack(each) for each in zip(*float_run.results(graph, samples), strict=True)]

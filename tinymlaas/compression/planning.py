@@ -1,0 +1,244 @@
+"""Chooses how many channels each group keeps, and how much flash is left for the weights.
+
+RAM and time can only be saved by pruning, so they are met first. Then flash is saved by whichever
+costs less divergence: fewer channels, or fewer bits.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, replace
+
+import numpy as np
+
+from tinymlaas.compression import channels, costs, rounding
+from tinymlaas.compression.allotment import Prices
+from tinymlaas.compression.costs import Options, Sizes
+from tinymlaas.compression.network import DEPTHWISE, Network
+from tinymlaas.compression.ranking import Ranking
+from tinymlaas.models.arrays import Array
+
+Widths = tuple[int, ...]
+"""For each group, the number of channels that stay."""
+_REMAINS = 0.25
+"""Of the divergence of pruning, after distillation."""
+_TYPICAL_LEVEL = 0.4
+_GIVEN_BACK = 8  # groups for which it is tried whether RAM needs their cut
+_NEAREST = 1.1  # of the least that is possible, where a limit is below that
+_TIME_COUNTS = 0.3  # beside weights, when channels are removed for flash
+
+
+@dataclass(frozen=True)
+class Plan:
+    """`overhead` is the module's flash without its weights; `divergence` is a forecast."""
+
+    widths: Widths
+    options: Options
+    overhead: float
+    divergence: float
+    sizes: Sizes
+
+
+class Planner:
+    """Plans forms of one network; `estimate` gives the sizes of a rounded one."""
+
+    def __init__(
+        self,
+        network: Network,
+        found: channels.Channels,
+        rankings: Sequence[Ranking],
+        prices: Prices,
+        estimate: Callable[[Network, Options], Sizes],
+        badness: Callable[[float, float], float],
+    ) -> None:
+        """`rankings` are those of the groups of `found`; `badness` weighs divergence and time."""
+        self._network, self._channels, self._rankings = network, found, rankings
+        self._prices, self._estimate, self._badness = prices, estimate, badness
+        self._known: dict[tuple[Widths, str], tuple[Sizes, float]] = {}
+        self.whole: Widths = tuple(len(group) for group in found.groups)
+        layers = network.weighted
+        self._reads = self._shares([node.inputs[0] for node in layers])
+        self._reads[[node.name == DEPTHWISE for node in layers]] = 0
+        self._writes = self._shares([node.output for node in layers])
+        self._weights = np.array([node.w.size for node in layers], float)
+        self._outputs = np.array([len(node.b) for node in layers], float)
+        self._positions = np.array([network.positions(node.output) for node in layers], float)
+
+    def kept(self, widths: Widths) -> dict[int, Array]:
+        """Return the masks of the channels that stay."""
+        pairs = zip(self._rankings, widths, strict=True)
+        return self._channels.kept(each.order[:-width] for each, width in pairs)
+
+    def plan(self, limits: Sizes, options: Options, start: Widths) -> Plan:
+        """Return the plan of least divergence within `limits`, or one near them; it keeps only
+        channels that `start` keeps.
+        """
+        widths = self._for_ram(limits.ram, options, start)
+        path = self._path(widths, lambda weights: float(weights @ self._positions))
+        widths = self._first(path, options, lambda sizes: sizes.instructions, limits.instructions)
+        return self._for_flash(limits.flash, options, widths)
+
+    def _shares(self, values: Sequence[int]) -> Array:
+        """Return for each value and group the share of its channels that one of the group is."""
+        firsts = [group[0] for group in self._channels.groups]
+        rows = [np.mean(self._channels.of[v][:, None] == firsts, axis=0) for v in values]
+        return np.array(rows).reshape(len(values), len(firsts))
+
+    def _counts(self, widths: Widths) -> tuple[Array, Array]:
+        """Return each layer's numbers of weights and of output channels."""
+        gone = np.subtract(self.whole, widths)
+        left = 1 - self._writes @ gone
+        return self._weights * left * (1 - self._reads @ gone), self._outputs * left
+
+    def _cost(self, group: int, width: int) -> float:
+        return _REMAINS * float(self._rankings[group].divergence[self.whole[group] - width])
+
+    def _divergence(self, widths: Widths) -> float:
+        return sum(self._cost(group, width) for group, width in enumerate(widths))
+
+    def _choices(self, group: int, most: int) -> list[int]:
+        """Return a group's widths, the largest first; kernels like multiples of four."""
+        count = self.whole[group]
+        step = 4 * -(-count // 128) if count >= 16 else 2 if count >= 8 else 1
+        finer = {*range(step, most, step), *range(4, min(most, 4 * step), 4)}
+        return sorted({most, *finer}, reverse=True)
+
+    def _path(self, start: Widths, size: Callable[[Array], float]) -> Iterator[Widths]:
+        """Yield ever smaller widths, by the cuts that save most `size` for their divergence."""
+        widths = start
+        while True:
+            yield widths
+            now, cuts = size(self._counts(widths)[0]), []
+            for group, width in enumerate(widths):
+                for less in self._choices(group, width)[1:2]:
+                    cut = _with(widths, group, less)
+                    saved = max(now - size(self._counts(cut)[0]), 1e-12)
+                    cuts.append(((self._cost(group, less) - self._cost(group, width)) / saved, cut))
+            if not cuts:
+                return
+            widths = min(cuts)[1]
+
+    def _sizes(self, widths: Widths, options: Options) -> tuple[Sizes, float]:
+        """Return the sizes at a typical coarseness, and the flash that is not weights."""
+        key = widths, repr(sorted(options.items()))
+        if key not in self._known:
+            kept, level = self.kept(widths), _TYPICAL_LEVEL * costs.packs(options)
+            network = channels.cut(self._network, kept)
+            network = network.changed(
+                rounding.nearest(n, self._prices.grids[n.output].steps(level)[kept[n.output]])
+                for n in network.weighted
+            )
+            sizes = self._estimate(network, options)
+            self._known[key] = sizes, sizes.flash - weight_bytes(network, options)
+        return self._known[key]
+
+    def _first(
+        self, path: Iterator[Widths], options: Options, need: Callable[[Sizes], int], limit: int
+    ) -> Widths:
+        """Return the first widths whose `need` is within `limit`, or near the least there is."""
+        first = next(path)
+        if need(self._sizes(first, options)[0]) <= limit:
+            return first
+        every = [first, *path]
+        least = need(self._sizes(every[-1], options)[0])
+        aim = limit if least <= limit else least * _NEAREST
+        return every[
+            bisect_left(every, True, key=lambda w: need(self._sizes(w, options)[0]) <= aim)
+        ]
+
+    def _for_ram(self, limit: int, options: Options, start: Widths) -> Widths:
+        """Cut the largest tensors, or all alike; then give back what the arena has room for."""
+
+        def ram(sizes: Sizes) -> int:
+            return sizes.ram
+
+        sizes = np.zeros(len(start))
+        for value, numbers in self._channels.of.items():
+            inside = np.isin([group[0] for group in self._channels.groups], numbers)
+            sizes = np.maximum(sizes, self._network.size(value) * inside)
+        paths = (self._levelled(start, each) for each in (sizes, np.ones(len(start))))
+        found = [self._first(path, options, ram, limit) for path in paths]
+        widths = min(found, key=lambda w: (max(self._ram(w, options), limit), self._divergence(w)))
+        aim = max(limit, self._ram(widths, options))
+        dearest = sorted(range(len(start)), key=lambda group: -self._cost(group, widths[group]))
+        for group in dearest[:_GIVEN_BACK]:
+            wider = [each for each in self._choices(group, start[group]) if each > widths[group]]
+            tried = [_with(widths, group, each) for each in wider]
+            if tried and self._ram(tried[-1], options) <= aim:
+                widths = tried[bisect_left(tried, True, key=lambda w: self._ram(w, options) <= aim)]
+        return widths
+
+    def _ram(self, widths: Widths, options: Options) -> int:
+        return self._sizes(widths, options)[0].ram
+
+    def _levelled(self, start: Widths, sizes: Array) -> Iterator[Widths]:
+        """Yield ever smaller widths, by a sinking limit on each group's share of its `sizes`."""
+        yield start
+        choices = [self._choices(group, width) for group, width in enumerate(start)]
+        each = sizes / np.array(self.whole)
+        limits = {width * each[group] for group, some in enumerate(choices) for width in some}
+        for limit in sorted(limits, reverse=True)[1:]:
+            yield tuple(
+                next((width for width in some if width * each[group] <= limit), some[-1])
+                for group, some in enumerate(choices)
+            )
+
+    def _for_flash(self, limit: int, options: Options, start: Widths) -> Plan:
+        def size(weights: Array) -> float:
+            time = weights @ self._positions / (self._weights @ self._positions)
+            return float(weights.sum() / self._weights.sum() + _TIME_COUNTS * time)
+
+        path, plans = list(self._path(start, size)), dict[Widths, Plan]()
+        widths = start
+        while widths not in plans:  # the overhead is known exactly only where it was estimated
+            sizes, overhead = self._sizes(widths, options)
+            plans[widths] = self._forecast(Plan(widths, options, overhead, 0, sizes), limit)
+            if not sizes.possible:
+                path = path[path.index(widths) + 1 :] or path[-1:]
+            outputs = self._counts(widths)[1].sum()
+            forecasts = (
+                plans.get(each)
+                or self._forecast(
+                    replace(
+                        plans[widths],
+                        widths=each,
+                        overhead=overhead
+                        - costs.FOR_A_CHANNEL * (outputs - self._counts(each)[1].sum()),
+                        sizes=replace(sizes, possible=True),
+                    ),
+                    limit,
+                )
+                for each in path
+            )
+            widths = min(forecasts, key=lambda each: self._rank(each, limit)).widths
+        return plans[widths]
+
+    def _rank(self, plan: Plan, limit: int) -> tuple[bool, int, float]:
+        products = float(self._counts(plan.widths)[0] @ self._positions)
+        badness = self._badness(plan.divergence, products)
+        return not plan.sizes.possible, max(plan.sizes.flash, limit), badness
+
+    def _forecast(self, plan: Plan, limit: int) -> Plan:
+        """Return `plan` with the flash and the divergence that it has with the best levels."""
+        weights, outputs = self._counts(plan.widths)
+        room = limit - plan.overhead if costs.packs(plan.options) else np.inf
+        found = self._prices.allot(weights, outputs, room)
+        size = found.size if costs.packs(plan.options) else weights.sum()
+        sizes = replace(plan.sizes, flash=int(plan.overhead + size))
+        return replace(
+            plan, sizes=sizes, divergence=self._divergence(plan.widths) + found.divergence
+        )
+
+
+def weight_bytes(network: Network, options: Options) -> float:
+    """Return the flash for the weights of a rounded network, as `Prices` counts it."""
+    if not costs.packs(options):
+        return sum(node.w.size for node in network.weighted)
+    bits = np.array([[rounding.coded_bits(rounding.integers(n))] for n in network.weighted])
+    counts = np.array([(node.w.size, len(node.b)) for node in network.weighted])
+    return float(Prices.sizes(counts[:, 0], counts[:, 1], bits).sum())
+
+
+def _with(widths: Widths, group: int, width: int) -> Widths:
+    return (*widths[:group], width, *widths[group + 1 :])

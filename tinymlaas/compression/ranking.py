@@ -1,0 +1,144 @@
+"""Orders the channels of each group by how much they are needed.
+
+A channel costs what the others cannot predict of it, weighted by how much an error in it matters.
+A few measurements of each group then make the costs of different groups comparable.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+import numpy as np
+
+from tinymlaas.compression import curvature, divergence
+from tinymlaas.compression.channels import Channels
+from tinymlaas.compression.network import DEPTHWISE, Inputs, Network
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.quantise.graph import FLOAT
+
+_RIDGE = 1e-3
+_ONE_BY_ONE = 256  # channels; of more, several are taken out at a time
+_MEASURED = (0.3, 0.6, 0.85)  # shares of a group that are taken out
+_TINY = 1e-12
+
+
+@dataclass(frozen=True)
+class Ranking:
+    """A group's channels from the least needed, and the divergence without each number of them."""
+
+    order: Array
+    divergence: Array
+
+
+class _Reader:
+    """A layer that reads a group, while channels are replaced by their prediction from the rest."""
+
+    def __init__(self, key: int, places: Array, found: curvature.Curvature) -> None:
+        """`places` has for each of its columns the place in the group, or -1."""
+        self.key, self._places, self._mean = key, places, found.mean[key].astype(FLOAT)
+        covariance = found.covariance[key]
+        ridge = _RIDGE * curvature.diagonal(covariance).mean() + _TINY
+        self._full = covariance.ndim == 2
+        self._covariance = covariance + ridge * (np.eye(len(places)) if self._full else 1)
+        self._precision = np.linalg.inv(self._covariance) if self._full else 1 / self._covariance
+        self._weight, self._left = found.source[key].copy(), places >= 0
+
+    def costs(self, count: int) -> Array:
+        """Return what it costs to take out each of the group's `count` channels next."""
+        weight, precision = (
+            curvature.diagonal(each)[self._left] for each in (self._weight, self._precision)
+        )
+        return np.bincount(self._places[self._left], np.abs(weight / precision), count)
+
+    def remove(self, places: Array) -> None:
+        """Take channels out: their readers' errors now fall on those that predict them."""
+        columns = np.flatnonzero(np.isin(self._places, places))
+        self._left[columns] = False
+        if self._full:
+            block = np.ix_(columns, columns)
+            moved = np.linalg.solve(self._precision[block], self._precision[columns])
+            half = self._weight[columns] - self._weight[block] @ moved / 2
+            self._weight -= np.concatenate([moved, half]).T @ np.concatenate([half, moved])
+            self._precision -= self._precision[:, columns] @ moved
+
+    def without(self, places: Array) -> _Prediction:
+        """Return what the layer would read in place of its source."""
+        gone = np.isin(self._places, places)
+        mixing = np.diag(~gone) if self._full else ~gone
+        if self._full:
+            mixing = mixing.astype(FLOAT)
+            among, towards = np.ix_(~gone, ~gone), np.ix_(~gone, gone)
+            mixing[towards] = np.linalg.solve(self._covariance[among], self._covariance[towards])
+        return _Prediction(self._mean, mixing)
+
+
+@dataclass(frozen=True)
+class _Prediction:
+    mean: Array
+    mixing: Array
+
+    def __call__(self, x: Array) -> Array:
+        rows = x.reshape(-1, len(self.mean)) - self.mean
+        mixed = rows @ self.mixing if self.mixing.ndim == 2 else rows * self.mixing
+        return np.asarray(mixed + self.mean).reshape(x.shape)
+
+
+def rank(
+    network: Network,
+    channels: Channels,
+    parts: Sequence[divergence.Term],
+    inputs: Inputs,
+    probe: divergence.Probe,
+) -> list[Ranking]:
+    """Return the ranking of each of the groups of `channels`."""
+    columns = {
+        node.output: _period(channels.of[node.inputs[0]])
+        for node in network.weighted
+        if node.name != DEPTHWISE
+    }
+    periods = {key: len(numbers) for key, numbers in columns.items()}
+    found, rankings = curvature.measure(network, parts, inputs, periods), []
+    for group in channels.groups:
+        place = np.full(channels.count, -1)
+        place[group] = np.arange(len(group))
+        readers = [
+            _Reader(key, place[columns[key]], found)
+            for key in found.source
+            if (place[columns[key]] >= 0).any()
+        ]
+        order, curve = _greedy(readers, len(group))
+        counts = sorted({int(share * len(group)) for share in _MEASURED} - {0})
+        ratios = [
+            (probe.of(network, {r.key: r.without(order[:count]) for r in readers}) + _TINY)
+            / (curve[count] + _TINY)
+            for count in counts
+        ]
+        if counts:
+            curve = curve * np.exp(np.interp(np.arange(len(curve)), counts, np.log(ratios)))
+        rankings.append(Ranking(group[order], np.maximum.accumulate(curve)))
+    return rankings
+
+
+def _period(numbers: Array) -> Array:
+    """Return the shortest run of channels that `numbers` repeats, as a flattened image does."""
+    for length in np.flatnonzero(numbers == numbers[0])[1:]:
+        if not len(numbers) % length and (numbers.reshape(-1, length) == numbers[:length]).all():
+            return numbers[:length]
+    return numbers
+
+
+def _greedy(readers: Sequence[_Reader], count: int) -> tuple[Array, Array]:
+    """Return the places of a group from the cheapest, and the sum of the costs before each."""
+    order, costs = list[int](), [0.0]
+    at_once = max(count * count // _ONE_BY_ONE**2, 1)
+    at_once = min(at_once, max(count // 16, 1))
+    while len(order) < count - 1:
+        each = sum((reader.costs(count) for reader in readers), np.zeros(count))
+        each[order] = np.inf
+        cheapest = np.argsort(each, kind="stable")[: min(at_once, count - 1 - len(order))]
+        for reader in readers:
+            reader.remove(cheapest)
+        order += cheapest.tolist()
+        costs += each[cheapest].tolist()
+    return np.array([*order, *set(range(count)).difference(order)]), np.cumsum(costs)

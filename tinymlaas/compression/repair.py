@@ -1,0 +1,144 @@
+"""Refits a changed network layer by layer, so that its own inputs give the original's results.
+
+Each layer is a ridge regression about its present weights. Its bias is fitted last, which corrects
+what pruning and rounding have shifted.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+
+import numpy as np
+
+from tinymlaas.compression import operators, running, weighted
+from tinymlaas.compression.network import DEPTHWISE, Inputs, Network, Node
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.quantise.graph import FLOAT
+from tinymlaas.models.quantise.operator_kinds import FUSED
+
+Rounder = Callable[[Array, Array], Array]
+"""Rounds some columns of a `weighted.matrix`, given the covariance of what they multiply."""
+Rounders = Mapping[int, tuple[Array, Rounder]]
+"""By node: the step of each output channel, and what rounds to it."""
+_FEW_ROWS, _ROWS_A_COLUMN, _MOST_ROWS, _MOST_ELEMENTS = 3000, 150, 24_000, 1 << 25
+_BLOCK = 1024  # columns that are fitted together
+_RIDGE, _RIDGE_IF_FEW = 0.01, 0.1
+_LIVE = 1 << 24  # elements of the largest value, over all samples
+_PIECE = 1 << 17
+
+
+def most_samples(network: Network) -> int:
+    """Return how many samples `repaired` may be given: it holds a few values of all of them."""
+    values = (*network.inputs, *(node.output for node in network.nodes))
+    return max(_LIVE // max(map(network.size, values)), 4)
+
+
+def repaired(
+    original: Network,
+    changed: Network,
+    inputs: Inputs,
+    kept: Mapping[int, Array] | None = None,
+    rounders: Rounders | None = None,
+) -> Network:
+    """Return `changed`, which has the `kept` channels of `original`, refitted and rounded."""
+    theirs, ours = running.start(original, inputs), running.start(changed, inputs)
+    last = {value: node.output for node in original.nodes for value in node.inputs}
+    nodes = []
+    for old, node in zip(original.nodes, changed.nodes, strict=True):
+        theirs |= _before_activation(original, old, theirs)
+        new = node
+        if node.weights is not None:
+            mask = kept[node.output] if kept else slice(None)
+            want = theirs[node.output][..., mask]
+            other = _added_to(original, old)
+            if other in ours:  # the sum is what counts, so this layer makes up for the other
+                want = want + theirs[other][..., mask] - ours[other]
+            new = _fitted(node, ours[node.inputs[0]], want, (rounders or {}).get(node.output))
+            nodes.append(new)
+            operators.activate(old, theirs[node.output])
+        ours |= _results(changed, new, ours)
+        for value in set(node.inputs):
+            if last[value] == node.output:
+                del theirs[value], ours[value]
+    return changed.changed(nodes)
+
+
+def alone(network: Network, inputs: Inputs, rounders: Rounders) -> list[Node]:
+    """Return each node with weights as it is rounded if all others stay as they are."""
+    values, nodes = running.start(network, inputs), []
+    last = {value: node.output for node in network.nodes for value in node.inputs}
+    for node in network.nodes:
+        values |= _before_activation(network, node, values)
+        if node.weights is not None:
+            source, sums = values[node.inputs[0]], values[node.output]
+            nodes.append(_fitted(node, source, sums, rounders[node.output]))
+            operators.activate(node, sums)
+        for value in set(node.inputs):
+            if last[value] == node.output:
+                del values[value]
+    return nodes
+
+
+def _before_activation(network: Network, node: Node, values: running.Values) -> running.Values:
+    """Return the sums of a node with weights, and the results of any other."""
+    linear = node if node.weights is None else replace(node, options={**node.options, FUSED: 0})
+    return _results(network, linear, values)
+
+
+def _added_to(network: Network, node: Node) -> int:
+    """Return the value to which the result of `node` is added, if that is its only use; or -1."""
+    readers = [each for each in network.nodes if node.output in each.inputs]
+    if operators.limits(node) or [each.name for each in readers] != ["ADD"]:
+        return -1
+    other = sum(readers[0].inputs) - node.output
+    alike = network.shapes[other] == network.shapes[node.output] and other not in network.constants
+    return other if alike and other != node.output else -1
+
+
+def _results(network: Network, node: Node, values: running.Values) -> running.Values:
+    given = [values[each] for each in node.inputs]
+    if node.weights is None:
+        return running.step(network, node, given)
+    count, size = len(given[0]), max(_PIECE // network.size(node.output) // 4, 1)
+    found = np.empty((count, *network.shapes[node.output]), FLOAT)
+    for at in range(0, count, size):
+        (found[at : at + size],) = running.step(network, node, [given[0][at : at + size]]).values()
+    return {node.output: found}
+
+
+def _fitted(node: Node, x: Array, want: Array, rounding: tuple[Array, Rounder] | None) -> Node:
+    view, weights = weighted.patches(node, x), weighted.matrix(node).copy()
+    groups, _, columns = weights.shape
+    places = int(np.prod(view.shape[:3]))
+    enough = min(max(_ROWS_A_COLUMN * columns, _FEW_ROWS), _MOST_ROWS)
+    count = min(places, enough, max(_MOST_ELEMENTS // (groups * columns), 64))
+    chosen = np.sort(np.random.default_rng(0).choice(places, count, replace=False))
+    read, wanted = view[np.unravel_index(chosen, view.shape[:3])], want.reshape(places, -1)[chosen]
+    # Both as (groups, rows, columns).
+    if node.name == DEPTHWISE:
+        read = np.ascontiguousarray(read.reshape(count, columns, groups).transpose(2, 0, 1))
+        wanted = wanted.T[:, :, None]
+    else:
+        read, wanted = read.reshape(1, count, columns), wanted[None]
+    share = np.full((1, count), 1 / count, FLOAT)
+    centre, middle = share @ read, share @ wanted
+    read -= centre
+    missing = wanted - middle - read @ weights.swapaxes(1, 2)
+    for block in np.array_split(np.arange(columns), -(-columns // _BLOCK)):
+        part = slice(block[0], block[-1] + 1)
+        some = read[:, :, part]
+        covariance = np.stack([each.T @ each for each in some]).astype(np.float64)
+        ridge = max(_RIDGE, _RIDGE_IF_FEW * columns / count)
+        size = np.einsum("gii->g", covariance) / len(block)
+        size = np.maximum(size, 1e-3 * size.mean()) + 1e-12 + 1e-6 * count * np.mean(centre**2)
+        covariance += np.eye(len(block)) * (ridge * size)[:, None, None]
+        change = np.linalg.solve(covariance, some.swapaxes(1, 2) @ missing).swapaxes(1, 2)
+        new = weights[:, :, part] + change
+        new = (rounding[1](new, covariance) if rounding else new).astype(FLOAT)
+        if part.stop < columns:
+            missing -= some @ (new - weights[:, :, part]).swapaxes(1, 2)
+        weights[:, :, part] = new
+    bias = (middle - centre @ weights.swapaxes(1, 2)).ravel().astype(FLOAT)
+    steps = rounding[0] if rounding else None
+    return replace(node, weights=weighted.from_matrix(node, weights), bias=bias, steps=steps)

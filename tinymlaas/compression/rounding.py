@@ -1,0 +1,135 @@
+"""Rounds weights to few values, and moves each error to the weights that are not yet rounded.
+
+The feedback runs along a layer's inputs as in GPTQ (Frantar et al., 2022), and along its outputs as
+in YAQA (Tseng et al., 2025). A layer's coarseness is its *level*: the step over the RMS weight.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+from functools import partial
+
+import numpy as np
+
+from tinymlaas.compression import curvature, weighted
+from tinymlaas.compression.network import Node
+from tinymlaas.compression.repair import Rounder
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.quantise.graph import FLOAT
+
+_LARGEST = 127
+_ROOM = 124  # feedback may enlarge the largest weight
+_DAMPING = 0.1  # of the curvature over outputs, which is an estimate
+_ROWS = 64  # that share their errors
+_TINY = 1e-12
+
+
+@dataclass(frozen=True)
+class Grid:
+    """A layer's steps at level 1, their bounds, and how the errors of its channels matter."""
+
+    unit: Array
+    least: Array
+    most: float
+    matters: Array
+
+    @classmethod
+    def of(cls, node: Node, matters: Array | None, most: float) -> Grid:
+        """Return the grid of `node`, whose sums have this curvature.
+
+        All channels share one code. Then the step that trades error against bits best is the
+        geometric mean of a channel's size and of the error that it can bear.
+        """
+        rows = weighted.matrix(node).reshape(len(node.b), -1).astype(np.float64)
+        matters = np.ones(len(rows)) if matters is None or not matters.any() else matters
+        each = curvature.diagonal(matters)
+        size = np.sqrt(np.mean(rows**2, axis=1))
+        size = np.maximum(size, 1e-3 * size.mean() + _TINY)
+        # A channel that no sample has used may matter for others.
+        need = each * size**2
+        unit = size / np.maximum(need / (need.mean() or 1), 0.02) ** 0.25
+        unit *= np.sqrt(np.mean((size / unit) ** 2))
+        return cls(unit, np.maximum(np.abs(rows).max(axis=1), size) / _ROOM, most, matters)
+
+    def steps(self, level: float) -> Array:
+        """Return each channel's step; level 0 is int8 at its finest."""
+        return np.asarray(np.maximum(np.minimum(self.unit * level, self.most), self.least), FLOAT)
+
+    def rounder(self, level: float) -> tuple[Array, Rounder]:
+        """Return the steps of `level`, and what rounds to them with feedback."""
+        steps = self.steps(level)
+        return steps, partial(_with_feedback, steps, self.matters)
+
+
+def nearest(node: Node, steps: Array) -> Node:
+    """Return `node` with each weight rounded by itself."""
+    each = weighted.by_output(node, steps)
+    return replace(node, weights=np.rint(node.w / each) * each, steps=steps)
+
+
+def integers(node: Node) -> Array:
+    """Return the int8 weights of a rounded node."""
+    assert node.steps is not None  # noqa: S101 - for the type checker
+    return np.asarray(np.rint(node.w / weighted.by_output(node, node.steps)), np.int8)
+
+
+def coded_bits(values: Array) -> float:
+    """Return about the mean length of int8 `values` in a Huffman code."""
+    counts = np.bincount(values.ravel().view(np.uint8))
+    shares = counts[counts > 0] / values.size
+    entropy = float(-(shares * np.log2(shares)).sum())
+    # No code word is shorter than a bit, which wastes most where one value is common.
+    return max(entropy + 0.04, 1.0 + 1.7 * (1 - float(shares.max())) * (shares.max() > 0.4))
+
+
+def _with_feedback(steps: Array, matters: Array, weights: Array, covariance: Array) -> Array:
+    groups, count, _ = weights.shape
+    scale = steps.astype(np.float64).reshape(groups, count, 1)
+    columns, along = _feedback(covariance)
+    scaled = (weights / scale)[:, :, columns].astype(FLOAT)
+    if matters.ndim == 1:
+        scaled = _by_columns(scaled, along)
+    else:
+        moments = matters * np.outer(scale, scale)
+        moments += np.diag(_DAMPING * (np.diag(moments) + np.diag(moments).mean()) + _TINY**2)
+        for block in np.array_split(np.arange(count), -(-count // _ROWS)):
+            rows, across = _feedback(moments[np.ix_(block, block)][None])
+            scaled[0, block[rows]] = _by_diagonals(scaled[0, block[rows]], across[0], along[0])
+    return np.asarray(scaled[:, :, np.argsort(columns)] * scale)
+
+
+def _feedback(moments: Array) -> tuple[Array, Array]:
+    """Return an order, the most important first, and how much of each error each later one takes.
+
+    In that order `moments` = U D Uᵀ, where U is upper triangular with a diagonal of ones.
+    """
+    backwards = np.argsort(np.einsum("gii->i", moments), kind="stable")
+    lower = np.linalg.cholesky(moments[:, backwards][:, :, backwards])
+    lower /= np.einsum("gii->gi", lower)[:, None, :].copy()
+    return backwards[::-1], np.ascontiguousarray(lower[:, ::-1, ::-1], FLOAT)
+
+
+def _whole(values: Array) -> Array:
+    return np.asarray(np.rint(values).clip(-_LARGEST, _LARGEST))
+
+
+def _by_columns(weights: Array, along: Array) -> Array:
+    errors, found = np.zeros_like(weights), np.empty_like(weights)
+    for at in range(weights.shape[2]):
+        moved = errors[:, :, :at] @ along[:, :at, at, None]
+        found[:, :, at] = _whole(weights[:, :, at] + moved[:, :, 0])
+        errors[:, :, at] = weights[:, :, at] - found[:, :, at]
+    return found
+
+
+def _by_diagonals(weights: Array, across: Array, along: Array) -> Array:
+    """Round each weight after those above it and to its left: an antidiagonal at a time."""
+    height, width = weights.shape
+    aims, found = weights.copy(), np.empty_like(weights)
+    for diagonal in range(height + width - 1):
+        rows = np.arange(max(diagonal - width + 1, 0), min(diagonal + 1, height))
+        columns = diagonal - rows
+        found[rows, columns] = whole = _whole(aims[rows, columns])
+        errors, first = weights[rows, columns] - whole, columns[-1]
+        aims[:, first:] += (across[rows].T * errors) @ along[columns, first:]
+    return found

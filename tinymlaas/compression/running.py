@@ -1,0 +1,162 @@
+"""Runs a network forwards and backwards, and counts what that costs."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+
+import numpy as np
+
+from tinymlaas.compression import operators, weighted
+from tinymlaas.compression.network import DEPTHWISE, Inputs, Network, Node
+from tinymlaas.models.arrays import Array
+
+Values = dict[int, Array]
+Edits = Mapping[int, Callable[[Array], Array]]
+"""For some nodes, what they read in place of their source."""
+_CACHED = 1 << 19  # elements of all values of a batch
+_MOST_BATCHED = 256
+# Work is counted in multiplications of a matrix product; other things take as long as so many.
+_ELEMENT, _PATCH, _TAP, _BY_LITERT = 40, 10, 12, 5_000_000
+
+
+@dataclass
+class Tape:
+    """What a forward run leaves for the way back, by node."""
+
+    products: dict[int, weighted.Back] = field(default_factory=dict)
+    others: dict[int, operators.Back] = field(default_factory=dict)
+
+
+def take(inputs: Inputs, which: Array | slice) -> list[Array]:
+    """Return some of the samples."""
+    return [each[which] for each in inputs]
+
+
+def batches(network: Network, inputs: Inputs) -> Iterator[list[Array]]:
+    """Yield the samples in batches that stay in the processor's cache."""
+    elements = sum(network.size(node.output) for node in network.nodes)
+    most = min(max(_CACHED // max(elements, 1), 1), _MOST_BATCHED)
+    count = len(inputs[0])
+    size = -(-count // -(-count // most))
+    for start in range(0, count, size):
+        yield take(inputs, slice(start, start + size))
+
+
+def work(network: Network) -> int:
+    """Return the cost of running one sample. Effort is shared out by it, and not by the clock."""
+    total = 0
+    for node in network.nodes:
+        total += _ELEMENT * network.size(node.output)
+        if node.weights is None:
+            total += _BY_LITERT * (operators.rule_of(network, node) is None)
+        elif node.name == DEPTHWISE:
+            total += _TAP * node.w.size * network.positions(node.output)
+        else:
+            total += (node.w.size + _PATCH * node.w[0].size) * network.positions(node.output)
+    return max(total, 1)
+
+
+def affordable(network: Network, allowed: float, least: int, most: int) -> int:
+    """Return how many samples can be run with the `allowed` work."""
+    return int(min(max(allowed / work(network), least), most))
+
+
+def step(network: Network, node: Node, given: Sequence[Array], tape: Tape | None = None) -> Values:
+    """Return the results of `node`."""
+    tape = tape or Tape()
+    if node.weights is not None:
+        result, tape.products[node.output] = weighted.product(node, given[0])
+    elif rule := operators.rule_of(network, node):
+        result, tape.others[node.output] = rule(network, node, given)
+    else:
+        return dict(zip(node.outputs, operators.by_litert(network, node, given), strict=True))
+    shape = (max(map(len, given)), *network.shapes[node.output])
+    return {node.output: operators.activate(node, result).reshape(shape)}
+
+
+def start(network: Network, inputs: Inputs) -> Values:
+    """Return the values that no node computes."""
+    constants = {value: data[None] for value, data in network.constants.items()}
+    return constants | dict(zip(network.inputs, inputs, strict=True))
+
+
+def forward(
+    network: Network, inputs: Inputs, tape: Tape | None = None, edits: Edits | None = None
+) -> Values:
+    """Return all values of one batch."""
+    values = start(network, inputs)
+    for node in network.nodes:
+        given = [values[each] for each in node.inputs]
+        if edits and node.output in edits:
+            given[0] = edits[node.output](given[0])
+        values |= step(network, node, given, tape)
+    return values
+
+
+def results(
+    network: Network, inputs: Inputs, wanted: Sequence[int], edits: Edits | None = None
+) -> list[Array]:
+    """Return the `wanted` values of any number of samples."""
+    runs = (forward(network, batch, edits=edits) for batch in batches(network, inputs))
+    parts = [[values[each] for each in wanted] for values in runs]
+    return [np.concatenate(each) for each in zip(*parts, strict=True)]
+
+
+@dataclass(frozen=True)
+class Gradient:
+    """The gradients at a node with weights: of its sums, its source, its weights and its bias."""
+
+    node: Node
+    sums: Array
+    source: Array | None
+    weights: Array
+    bias: Array
+
+
+def backward(network: Network, values: Values, tape: Tape, seeds: Values) -> Iterator[Gradient]:
+    """Yield the gradients of a loss, from those at some values: the `seeds`."""
+    known = dict(seeds)
+    for node in reversed(network.nodes):
+        if node.output not in known or node.output not in network.learnt:
+            continue
+        given = operators.before_activation(node, values[node.output], known.pop(node.output))
+        found: Sequence[Array] = ()
+        if node.output in tape.products:
+            further = node.inputs[0] in network.learnt
+            source, weights, bias = tape.products[node.output](given, further)
+            yield Gradient(node, given, source, weights, bias)
+            found = () if source is None else (source,)
+        elif node.output in tape.others:
+            found = tape.others[node.output](given)
+        for value, part in zip(node.inputs, found, strict=False):
+            if value in network.learnt:
+                shaped = part.reshape(values[value].shape)
+                known[value] = known[value] + shaped if value in known else shaped
+
+
+@dataclass(frozen=True)
+class Moments:
+    """The mean, the mean square and the largest magnitude of each channel of a value."""
+
+    mean: Array
+    square: Array
+    peak: Array
+
+
+def moments(network: Network, inputs: Inputs) -> dict[int, Moments]:
+    """Return the moments of each computed value."""
+    found: dict[int, Moments] = {}
+    for batch in batches(network, inputs):
+        for value, x in forward(network, batch).items():
+            if value in network.constants or not x.size:
+                continue
+            # Padding for a maximum stands for minus infinity.
+            rows = np.maximum(x.reshape(-1, network.depth(value)).astype(np.float32), -1e15)
+            each = np.full(len(rows), len(x) / len(rows) / len(inputs[0]), np.float32)
+            new = Moments(each @ rows, each @ (rows * rows), np.abs(rows).max(axis=0))
+            if old := found.get(value):
+                peak = np.maximum(old.peak, new.peak)
+                new = Moments(old.mean + new.mean, old.square + new.square, peak)
+            found[value] = new
+    return found

@@ -1,0 +1,124 @@
+"""Runs a compression in the sandbox, and passes on its progress and its best form so far.
+
+Only a job's output leaves the sandbox before its end, so these are lines of that.
+"""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from tinymlaas import sandbox
+from tinymlaas.compression.request import Compressed, Request, Result, Watcher
+from tinymlaas.contract.compression import Form
+from tinymlaas.contract.progress import Progress
+from tinymlaas.contract.text import one_line
+from tinymlaas.models.quantise.from_keras import is_keras
+
+WHO = "compress"
+_STAGE, _FORM = b"compress: ", b"best so far: "
+_TENSORFLOW = ("tinymlaas.models.quantise.warm",)
+
+
+def compress(
+    request: Request,
+    log: Path,
+    progress: Progress,
+    seconds: float | None = None,
+    found: Callable[[Compressed], None] | None = None,
+) -> Result:
+    """Return the forms for `request`; `found` is given each that is the best so far.
+
+    Raises:
+        Rejection: a model or the samples are not accepted, or do not go together.
+        CompilerCrashed: it crashed, or went beyond a limit.
+    """
+    return sandbox.call(
+        compress_here,
+        request,
+        found is not None,
+        step=sandbox.WorkKind.COMPRESS,
+        seconds=seconds,
+        log=log,
+        what="compressing",
+        preload=_preloaded(request),
+        hears=_Listener(progress, found).hear,
+    )
+
+
+def checking(request: Request, log: Path, seconds: float | None = None) -> Result:
+    """Return the samples that `compress` leaves unseen, and no forms.
+
+    Raises:
+        Rejection: see `compress`.
+        CompilerCrashed: likewise.
+    """
+    return sandbox.call(
+        checking_here,
+        request,
+        step=sandbox.WorkKind.COMPRESS,
+        seconds=seconds,
+        log=log,
+        what="parting the samples",
+        preload=_preloaded(request),
+    )
+
+
+def _preloaded(request: Request) -> tuple[str, ...]:
+    return _TENSORFLOW * any(is_keras(each) for each in (request.model, request.student) if each)
+
+
+def checking_here(request: Request) -> Result:
+    """Part the samples with the working directory for files."""
+    from tinymlaas.compression.task import opened
+
+    task = opened(request, Path.cwd())
+    return Result((), task.checking, task.notes)
+
+
+def compress_here(request: Request, forms: bool) -> Result:
+    """Compress with the working directory for files; print the stages, and the `forms` if asked."""
+    from tinymlaas.compression.search import search
+
+    return search(request, Path.cwd(), _Printer(forms))
+
+
+@dataclass(frozen=True)
+class _Printer(Watcher):
+    forms: bool
+
+    def stage(self, what: str) -> None:
+        print(f"{_STAGE.decode()}{what}", flush=True)
+
+    def found(self, best: Compressed) -> None:
+        if self.forms:
+            model = base64.b64encode(best.model).decode()
+            print(f"{_FORM.decode()}{model} {best.form.model_dump_json()}", flush=True)
+
+
+@dataclass
+class _Listener:
+    progress: Progress
+    found: Callable[[Compressed], None] | None
+    line: bytearray = field(default_factory=bytearray)
+
+    def hear(self, output: bytes) -> None:
+        *ends, rest = output.split(b"\n")
+        for end in ends:
+            self._read(bytes(self.line) + end)
+            self.line.clear()
+        self.line += rest
+
+    def _read(self, line: bytes) -> None:
+        if line.startswith(_STAGE):
+            text = line[len(_STAGE) :][:100].decode(errors="replace")
+            self.progress.stage(WHO, one_line(text))
+        elif line.startswith(_FORM) and self.found:
+            model, _, form = line[len(_FORM) :].partition(b" ")
+            try:
+                best = Compressed(base64.b64decode(model), Form.model_validate_json(form))
+            except ValueError:  # a library has printed into the line
+                return
+            self.found(best)

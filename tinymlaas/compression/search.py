@@ -1,0 +1,183 @@
+"""Makes a few compressed forms of a model that are most likely to fit with the least loss.
+
+Sizes are estimates, so the forms stand on rungs at and below the limits. Each is made from the one
+above it. Effort is counted in work and never in seconds: the same request gives the same forms.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+
+from tinymlaas.compression import costs, record
+from tinymlaas.compression.costs import Sizes
+from tinymlaas.compression.planning import Plan
+from tinymlaas.compression.request import Compressed, Request, Result, Unwatched, Watcher
+from tinymlaas.compression.task import opened
+from tinymlaas.compression.workshop import Workshop
+from tinymlaas.contract.compiler_names import PACKED, RAM_LIMIT
+from tinymlaas.contract.compression import Form
+from tinymlaas.contract.errors import UnsupportedModel
+
+_AIM = 0.6  # of the loss allowed, for a model that is made as small as that permits
+_CLEARLY = 0.75  # a second plan must leave at most this share of the first one's loss
+# Of each limit: a share of flash, bytes less of RAM, a share of instructions.
+_RUNGS = ((0.995, 0, 0.98), (0.965, 64, 0.9), (0.91, 192, 0.75))
+_ABOVE = 1.03  # the estimate may be too high, and rounding more finely costs little
+_FRONT = (0.8, 0.65, 0.5)
+_SMALLER = 0.88
+_UNWATCHED = Unwatched()
+
+
+def search(request: Request, scratch: Path, watcher: Watcher = _UNWATCHED) -> Result:
+    """Return the forms for `request`; `scratch` is a folder to unpack models in.
+
+    Raises:
+        Rejection: a model or the samples are not accepted, or do not go together.
+    """
+    watcher.stage("reading the model and the samples")
+    task = opened(request, scratch)
+    if not (task.student or task.original).weighted:
+        raise UnsupportedModel(
+            f"{request.student_name or request.model_name}: has no convolution or dense layer that "
+            "could be compressed"
+        )
+    shop = Workshop(request, task, watcher)
+    found = _Search(request, shop, watcher)
+    forms = found.run()
+    notes = [*task.notes, *record.notes(shop.base)]
+    if shop.estimator.refusal:
+        notes.append(
+            f"sizes are rough, as our compiler refuses the model: {shop.estimator.refusal}"
+        )
+    return Result(forms, task.checking, tuple(notes), found.plain.form, shop.judge)
+
+
+class _Search:
+    """Decides which forms are made, and in which order they are preferred."""
+
+    def __init__(self, request: Request, shop: Workshop, watcher: Watcher) -> None:
+        goal = request.goal
+        self._request, self._shop, self._watcher = request, shop, watcher
+        self._limits = costs.limits(goal, request.target)
+        self._allowed = shop.allowed
+        self._fastest: dict[str, str] = {"objective": goal.objective, **goal.options}
+        self._found: list[Compressed] = []
+        self.plain = shop.plain(self._fastest)
+        self._shrinking = request.smallest and self.plain.form.fits
+
+    def run(self) -> tuple[Compressed, ...]:
+        if self.plain.form.fits:
+            self._add(self.plain)
+        limits = self._least() if self._shrinking else self._limits
+        roomy = _sizes(self.plain.form).within(_rung(limits, *_RUNGS[-1]))
+        if roomy and not self._request.front:
+            return (self.plain,)
+        for plan in self._plans(_rung(limits, *_RUNGS[0])):
+            self._climb_down(plan, limits)
+            forms = (each.form for each in self._found)
+            if any(form.fits and form.expected_loss <= self._allowed for form in forms):
+                break
+        return self._ordered()
+
+    def _least(self) -> Sizes:
+        """Return the limits of the smallest form that is forecast to be accurate enough."""
+        planner, limits = (
+            self._shop.planner,
+            replace(self._limits, flash=self.plain.form.flash_bytes),
+        )
+        while True:
+            less = replace(limits, flash=int(limits.flash * _SMALLER))
+            plan = planner.plan(less, PACKED | self._fastest, planner.whole)
+            if not plan.sizes.within(less) or self._forecast(plan) > _AIM * self._allowed:
+                return limits
+            limits = less
+
+    def _forecast(self, plan: Plan) -> float:
+        return self._shop.loss_of(plan.divergence)
+
+    def _plans(self, limits: Sizes) -> Iterator[Plan]:
+        """Yield the best plan, and then the most accurate one if that is another."""
+        planner, goal = self._shop.planner, self._request.goal
+        self._watcher.stage("choosing widths")
+        choices = [self._fastest]
+        if goal.ram_bytes is not None and self.plain.form.ram_bytes > limits.ram:
+            choices.append({RAM_LIMIT: str(goal.ram_bytes)} | self._fastest)
+        choices += [PACKED | each for each in choices]
+        choices.append(choices[-1] | {"objective": "flash"} | goal.options)
+        plans = [
+            planner.plan(limits, options, planner.whole)
+            for at, options in enumerate(choices)
+            if options not in choices[:at]
+        ]
+        nearest = min(_excess(plan.sizes, limits) for plan in plans)
+        plans = [plan for plan in plans if _excess(plan.sizes, limits) == nearest]
+        # Slower kernels are for meeting the limit on the loss, and not for a fraction of it.
+        best = min(
+            plans, key=lambda each: self._shop.badness(each.divergence, each.sizes.cycles, 1)
+        )
+        yield best
+        other = min(plans, key=self._forecast)
+        if self._forecast(other) < _CLEARLY * self._forecast(best):
+            yield other
+
+    def _climb_down(self, first: Plan, limits: Sizes) -> None:
+        shop, options = self._shop, first.options
+        state = shop.pruned(shop.whole, first.widths)
+        if shop.would_train(state):  # something to keep, should the user not wait
+            flash = _rung(limits, *_RUNGS[0]).flash
+            self._offer(shop.finished(state, first, flash, quickly=True))
+        state = shop.trained(state)
+        lower = [_rung(limits, *each) for each in _RUNGS]
+        if self._request.front:
+            reached = min(limits.flash, self.plain.form.flash_bytes)
+            lower += [replace(lower[-1], flash=int(reached * share)) for share in _FRONT]
+        if costs.packs(options):
+            self._add(shop.finished(state, first, int(limits.flash * _ABOVE)))
+        for at, rung in enumerate(lower):
+            if at == len(_RUNGS):
+                options = PACKED | options
+            plan = shop.planner.plan(rung, options, state.widths) if at else first
+            if at and not first.sizes.within(lower[0]):
+                return  # the nearest form has been made
+            state = shop.trained(shop.pruned(state, plan.widths))
+            self._add(shop.finished(state, plan, rung.flash))
+
+    def _add(self, new: Compressed) -> None:
+        if all(new.model != old.model for old in self._found):
+            names = [old.form.name for old in self._found]
+            name = new.form.name
+            name += f"-{len(names) + 1}" * (name in names)
+            self._offer(new := replace(new, form=new.form.model_copy(update={"name": name})))
+            self._found.append(new)
+
+    def _offer(self, new: Compressed) -> None:
+        if all(self._rank(new.form) < self._rank(old.form) for old in self._found):
+            self._watcher.found(new)
+
+    def _rank(self, form: Form, slack: float = 1.0) -> tuple[float, float, float]:
+        limits = replace(self._limits, flash=int(self._limits.flash * slack))
+        smaller = self._shrinking and form.expected_loss <= _AIM * self._allowed
+        excess = 1 if form.fits else max(_sizes(form).excess(limits), 1 + (slack == 1) * 1e-9)
+        return excess, form.flash_bytes if smaller else float("inf"), form.expected_loss
+
+    def _ordered(self) -> tuple[Compressed, ...]:
+        # A race may find that a form fits which by its estimate just does not.
+        slack = 1.0 if self._request.judge else _ABOVE + 0.005
+        return tuple(sorted(self._found, key=lambda each: self._rank(each.form, slack)))
+
+
+def _excess(sizes: Sizes, limits: Sizes) -> float:
+    return max(sizes.excess(limits), 1) if sizes.possible else float("inf")
+
+
+def _sizes(form: Form) -> Sizes:
+    return Sizes(form.flash_bytes, form.ram_bytes, form.instructions)
+
+
+def _rung(limits: Sizes, flash: float, ram: int, instructions: float) -> Sizes:
+    less = min(ram, limits.ram * ram // 2048)
+    return Sizes(
+        int(limits.flash * flash), limits.ram - less, int(limits.instructions * instructions)
+    )

@@ -1,0 +1,201 @@
+"""Reads the model to compress: a float one, or the real numbers that an integer one stands for."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+import numpy as np
+
+from tinymlaas.compression.network import Inputs
+from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.contract.model import ModelFormat, ModelSummary
+from tinymlaas.contract.quantisation import Activations, FloatFormat
+from tinymlaas.contract.tensors import DType, TensorSpec
+from tinymlaas.models import class_names
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.float_origin import MARK, made_from_float
+from tinymlaas.models.quantise import deviation, float_run, graph_file, libraries
+from tinymlaas.models.quantise.first_look import chosen, format_of
+from tinymlaas.models.quantise.from_onnx import OnnxModel
+from tinymlaas.models.quantise.from_tensorflow import ConvertedModel
+from tinymlaas.models.quantise.from_tflite import TfliteModel
+from tinymlaas.models.quantise.graph import Graph, Operator, Tensor
+from tinymlaas.models.quantise.integer_model import prepared
+from tinymlaas.models.quantise.operator_kinds import ACTIVATION, FUSED, WEIGHTED
+from tinymlaas.models.quantise.source_model import (
+    Boundary,
+    FloatModel,
+    is_quantised,
+    refuse_no_numbers,
+)
+from tinymlaas.models.quantising import dequantised
+from tinymlaas.models.reference import TfliteReference, open_reference
+from tinymlaas.models.samples import Loaded, ModelTensors, load
+from tinymlaas.models.summary import inspect
+from tinymlaas.models.user_files.excerpts import Excerpt, ExcerptReader
+
+Span = tuple[float, float]
+_PROBES = 8
+_INTEGERS = "was quantised already: the loss is against it, and its float model would do better"
+
+
+@dataclass(frozen=True)
+class Source:
+    """A model in real numbers. One that was quantised has its file and summary in `integer`."""
+
+    model: FloatModel
+    notes: tuple[str, ...]
+    integer: tuple[bytes, ModelSummary] | None = None
+
+    @property
+    def names(self) -> list[str]:
+        """Those of the inputs, and then of the outputs."""
+        return [spec.name for spec in (*self.model.boundary.inputs, *self.model.boundary.outputs)]
+
+    @property
+    def description(self) -> str:
+        """What the file of a compressed form says of its origin."""
+        real = self.integer is None or made_from_float(self.integer[0])
+        return MARK * real + class_names.mark(self.model.boundary.classes)
+
+    @property
+    def spans(self) -> list[Span | None]:
+        """For each of `names` the range that it must keep, since programs rely on its scale."""
+        if self.integer is None:
+            return [None] * len(self.names)
+        return [_span(spec) for spec in (*self.integer[1].inputs, *self.integer[1].outputs)]
+
+    def samples(self, file: bytes | Excerpt, name: str) -> Loaded:
+        """Return all samples of `file` in real numbers.
+
+        Raises:
+            UsageError: see `models.samples.load`.
+        """
+        ends = self.model.boundary if self.integer is None else self.integer[1]
+        tensors = ModelTensors.of(ends.inputs, ends.outputs, self.model.boundary.classes)
+        reader = ExcerptReader(Excerpt.whole(file) if isinstance(file, bytes) else file)
+        found = load(reader, name, tensors)
+        real = [
+            x if spec.quantization is None else dequantised(x, spec).astype(np.float32)
+            for x, spec in zip(found.inputs, ends.inputs, strict=True)
+        ]
+        return replace(found, inputs=real)
+
+    def graph(self, inputs: Inputs) -> Graph:
+        """Return the model in few operators, all of which have an integer form.
+
+        Raises:
+            UnsupportedModel: see `prepared`.
+        """
+        few = one_by_one(inputs, range(min(len(inputs[0]), _PROBES)))
+        return prepared(self.model, few, Activations.INT8)[0]
+
+    def results(self, graph: Graph, inputs: Inputs, indices: Array, name: str) -> list[Array]:
+        """Return each real output for these samples; `graph` is that of the model.
+
+        Raises:
+            UsageError: one is not finite.
+        """
+        samples = one_by_one(inputs, indices.tolist())
+        if self.integer is None:
+            found = list(float_run.results(graph, samples))
+        else:
+            data, summary = self.integer
+            runner = open_reference(data, summary.format)
+            if summary.format is ModelFormat.TFLITE:
+                runner = TfliteReference(data, fast=True)
+            found = deviation.run_quantised(runner, samples, summary.inputs, summary.outputs)
+        refuse_no_numbers(found, self.model.boundary.outputs, name, indices.tolist())
+        stacked = (np.stack(each) for each in zip(*found, strict=True))
+        return [x.astype(np.float32) if x.dtype.kind == "f" else x for x in stacked]
+
+
+def one_by_one(inputs: Inputs, indices: Sequence[int]) -> list[list[Array]]:
+    """Return these samples, each with an array for each input."""
+    return [[x[at, ...] for x in inputs] for at in indices]
+
+
+def read(
+    data: bytes,
+    name: str,
+    shapes: Mapping[str, tuple[int, ...]],
+    signature: str | None,
+    scratch: Path,
+) -> Source:
+    """Read a model of any supported format; `scratch` is a folder to unpack it in.
+
+    Raises:
+        Rejection: it is damaged or not supported, or a library is missing.
+    """
+    kind = format_of(data, name)
+    libraries.require(kind)
+    data, notes = chosen(data, kind, signature)
+    model: FloatModel
+    if kind is FloatFormat.KERAS:
+        model = ConvertedModel(data, name, shapes, scratch)
+    elif not is_quantised((found := inspect(data, name, shapes)).summary):
+        model = (OnnxModel if kind is FloatFormat.ONNX else TfliteModel)(
+            data, name, shapes, scratch
+        )
+    else:
+        model = _RealModel(found.model, found.summary, name, scratch)
+        notes = (*notes, *found.notes, f"{name} {_INTEGERS}")
+        return Source(model, notes, (found.model, found.summary))
+    return Source(model, (*notes, *model.boundary.notes, *model.remarks))
+
+
+class _RealModel:
+    """The float model that a quantised one stands for."""
+
+    remarks: tuple[str, ...] = ()
+
+    def __init__(self, data: bytes, summary: ModelSummary, name: str, scratch: Path) -> None:
+        if summary.format is ModelFormat.ONNX:
+            raise UnsupportedModel(
+                f"{name}: a quantised ONNX model cannot be compressed; give the float model that "
+                "it was made from"
+            )
+        self._graph = _in_floats(graph_file.read(data, integers=True)[0])
+        self._float = TfliteReference(graph_file.write(self._graph))
+        self.reference = self._float.name
+        inputs, outputs = (tuple(map(_real, side)) for side in (summary.inputs, summary.outputs))
+        self.boundary = Boundary(inputs, outputs, (), class_names.of_model(data))
+
+    def run(self, inputs: Sequence[Array]) -> list[Array]:
+        return self._float.run(inputs)
+
+    def graph(self) -> Graph:
+        return self._graph
+
+
+def _real(spec: TensorSpec) -> TensorSpec:
+    plain = {"dtype": DType.FLOAT32, "quantization": None}
+    return spec if spec.quantization is None else spec.model_copy(update=plain)
+
+
+def _span(spec: TensorSpec) -> Span | None:
+    if spec.quantization is None:
+        return None
+    ends = np.iinfo(spec.dtype.value)
+    low, high = dequantised(np.array([ends.min, ends.max]), spec).tolist()
+    return low, high
+
+
+def _in_floats(graph: Graph) -> Graph:
+    """Return a graph that was read with its scales, without them."""
+    for operator in graph.operators:
+        result = operator.outputs[0]
+        fuses = operator.name in (*WEIGHTED, "ADD") and not operator.options.get(FUSED)
+        # Converters leave a ReLU out where the result's range does its work.
+        if fuses and result.scale is not None and result.scale.zero == -128:
+            six = abs(result.scale.steps[0] * 255 - 6) < 0.03
+            operator.options[FUSED] = ACTIVATION["RELU6" if six else "RELU"]
+    for x in (*graph.inputs, *(x for each in graph.operators for x in each.inputs + each.outputs)):
+        x.scale = None
+
+    def unconverted(_: Graph, operator: Operator) -> Tensor | None:
+        return operator.inputs[0] if operator.name in ("QUANTIZE", "DEQUANTIZE") else None
+
+    return graph.rewritten(unconverted)

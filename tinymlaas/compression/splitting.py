@@ -1,0 +1,69 @@
+"""Parts the samples in three: to fit with, to choose by, and to check the result.
+
+A sample that occurs several times, in one file or in both, is in one part only.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from hashlib import blake2b
+
+import numpy as np
+
+from tinymlaas.compression.network import Inputs
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.models.arrays import Array
+
+_FEWEST = 8
+_CHECKING, _MOST_CHECKING = 4, 2000  # one in so many, if there is no file of them
+_CHOOSING, _MOST_CHOOSING = 8, 500
+
+
+@dataclass(frozen=True)
+class Split:
+    """Places in the calibration file, in random order; `checking` are in the other, if given."""
+
+    fitting: Array
+    choosing: Array
+    checking: Array
+    notes: tuple[str, ...] = ()
+
+
+def split(calibration: Inputs, name: str, data: Inputs | None, data_name: str = "") -> Split:
+    """Return the parts, which depend on nothing but the samples.
+
+    Raises:
+        UsageError: there are too few different samples.
+    """
+    own = _digests(calibration)
+    first = np.unique(own, return_index=True)[1]
+    order, notes = np.random.default_rng(0).permutation(np.sort(first)), []
+    if len(order) < _FEWEST:
+        raise UsageError(
+            f"{name}: has {len(order)} different sample{'s' * (len(order) != 1)}; compressing "
+            f"needs at least {_FEWEST}, and works well with a few hundred"
+        )
+    held = min(len(order) // _CHECKING, _MOST_CHECKING)
+    if data is None:
+        checking, order = np.sort(order[:held]), order[held:]
+        notes.append(f"{held:,} samples of {name} were kept apart to measure the loss")
+    else:
+        theirs = _digests(data)
+        shared = np.isin(own[order], theirs)
+        # They stay with the checking samples, as far as fitting can do without them.
+        spared = np.flatnonzero(shared)[: len(order) // 2]
+        order = np.delete(order, spared)
+        checking = np.flatnonzero(~np.isin(theirs, own[order]))
+        if shared.any():
+            notes.append(
+                f"{shared.sum():,} samples are in both {name} and {data_name}: {len(spared):,} of "
+                f"them only measure the loss, and {shared.sum() - len(spared):,} only fit"
+            )
+    count = min(max(len(order) // _CHOOSING, 2), _MOST_CHOOSING)
+    return Split(order[count:], order[:count], checking, tuple(notes))
+
+
+def _digests(inputs: Inputs) -> Array:
+    # Adding zero makes one number of -0.0 and 0.0.
+    rows = (b"".join((x + 0).tobytes() for x in sample) for sample in zip(*inputs, strict=True))
+    return np.array([blake2b(row, digest_size=16).hexdigest() for row in rows])

@@ -1,0 +1,95 @@
+"""Makes more samples of a few. The original answers any input, so none needs a label.
+
+Samples are shifted and mirrored along those axes for which that hardly changes the original's
+answers, such as time and an image's width. Then they are mixed and spliced with one another,
+and get some noise.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+import numpy as np
+
+from tinymlaas.compression import divergence, running
+from tinymlaas.compression.network import Inputs, Network
+from tinymlaas.models.arrays import Array
+
+_SHORTEST = 8  # a shorter axis is one of channels
+_SHIFT = 0.1  # of an axis
+_HARMLESS = 0.2  # of the divergence between different samples
+_MIXED, _SPLICED, _NOISY = 0.5, 0.3, 0.5  # of the samples
+_NOISE = 0.4  # of the samples' spread, at most
+
+
+@dataclass(frozen=True)
+class Variation:
+    """For each input: the axes along which it may be shifted, and those it may be mirrored in."""
+
+    shifts: tuple[tuple[int, ...], ...]
+    mirrors: tuple[tuple[int, ...], ...]
+
+    def moved(self, inputs: Inputs, count: int, generator: np.random.Generator) -> list[Array]:
+        """Return `count` samples, each shifted and mirrored at random."""
+        found = running.take(inputs, np.resize(generator.permutation(len(inputs[0])), count))
+        for x, shifts, mirrors in zip(found, self.shifts, self.mirrors, strict=True):
+            for axis in mirrors:
+                chosen = generator.random(count) < 0.5
+                x[chosen] = np.flip(x[chosen], axis)
+            for axis in shifts:
+                by = generator.integers(-_most(x, axis), _most(x, axis) + 1, count)
+                for each in np.unique(by):
+                    x[by == each] = np.roll(x[by == each], each, axis)
+        return found
+
+    def mixed(self, inputs: Inputs, count: int, generator: np.random.Generator) -> list[Array]:
+        """Return `count` moved samples, some of them spliced, mixed or noisy."""
+
+        def amounts(share: float, x: Array) -> Array:
+            found = generator.random(count) * (generator.random(count) < share)
+            return np.asarray(found, np.float32).reshape(-1, *[1] * (x.ndim - 1))
+
+        found = self.moved(inputs, count, generator)
+        for x, shifts in zip(found, self.shifts, strict=True):
+            if x.dtype.kind != "f":
+                continue
+            low, high, spread = x.min(), x.max(), x.std(axis=(0, *shifts), keepdims=True)
+            if shifts:
+                axis = shifts[generator.integers(len(shifts))]
+                along = [-1 if each == axis else 1 for each in range(x.ndim)]
+                places = np.linspace(0, 1, x.shape[axis], endpoint=False).reshape(along)
+                inside = (places + amounts(1, x)) % 1 < amounts(_SPLICED, x) / 2
+                np.copyto(x, np.roll(x, 1, axis=0), where=inside)
+            x[...] += amounts(_MIXED, x) / 2 * (x[::-1] - x)
+            noise = generator.standard_normal(x.shape, np.float32)
+            np.clip(x + amounts(_NOISY, x) * _NOISE * spread * noise, low, high, out=x)
+        return found
+
+    def filled(self, inputs: Inputs, count: int) -> list[Array]:
+        """Return `count` samples: the given ones, and new ones if these are too few."""
+        if (lack := count - len(inputs[0])) <= 0:
+            return running.take(inputs, slice(count))
+        more = self.mixed(inputs, lack, np.random.default_rng(0))
+        return [np.concatenate(both) for both in zip(inputs, more, strict=True)]
+
+
+def _most(x: Array, axis: int) -> int:
+    return max(round(_SHIFT * x.shape[axis]), 1)
+
+
+def harmless(network: Network, parts: Sequence[divergence.Term], inputs: Inputs) -> Variation:
+    """Return the variation that `network` is nearly indifferent to."""
+    want = divergence.answers(network, parts, inputs)
+    limit = _HARMLESS * divergence.total(parts, want, [np.roll(x, 1, axis=0) for x in want])
+
+    def indifferent(place: int, changed: Array) -> bool:
+        given = [changed if at == place else x for at, x in enumerate(inputs)]
+        return divergence.total(parts, want, divergence.answers(network, parts, given)) < limit
+
+    shifts, mirrors = [], []
+    for at, x in enumerate(inputs):
+        axes = [axis for axis in range(1, x.ndim) if x.shape[axis] >= _SHORTEST]
+        shifts.append(tuple(a for a in axes if indifferent(at, np.roll(x, _most(x, a), a))))
+        mirrors.append(tuple(a for a in axes if indifferent(at, np.flip(x, a))))
+    return Variation(tuple(shifts), tuple(mirrors))

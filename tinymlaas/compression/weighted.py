@@ -1,0 +1,118 @@
+"""Convolution, depthwise and dense layers: results, gradients, and their weights as matrices."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import numpy as np
+
+from tinymlaas.compression.network import DENSE, DEPTHWISE, Node
+from tinymlaas.compression.windows import Window
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.quantise.graph import FLOAT
+
+
+def matrix(node: Node) -> Array:
+    """Return the weights as (groups, outputs, inputs); a depthwise channel is a group."""
+    if node.name == DEPTHWISE:
+        return node.w.reshape(-1, len(node.b)).T[:, None]
+    return node.w.reshape(1, len(node.b), -1)
+
+
+def from_matrix(node: Node, weights: Array) -> Array:
+    """Return the inverse of `matrix`."""
+    ordered = weights[:, 0].T if node.name == DEPTHWISE else weights[0]
+    return np.ascontiguousarray(ordered.reshape(node.w.shape), FLOAT)
+
+
+def by_output(node: Node, each: Array) -> Array:
+    """Return a number for each output channel in a shape that broadcasts with the weights."""
+    return each if node.name == DEPTHWISE else each.reshape(-1, *[1] * (node.w.ndim - 1))
+
+
+def by_input(node: Node, each: Array) -> Array:
+    """Return a number for each channel of the source in a shape that broadcasts likewise."""
+    depth = node.w.shape[-1]
+    return np.repeat(each, depth // len(each)) if node.name == DEPTHWISE else np.resize(each, depth)
+
+
+def summed(node: Node, weights: Array) -> Array:
+    """Return the sum of `weights` for each output channel."""
+    depth = len(node.b)
+    rows = weights.reshape(-1, depth).T if node.name == DEPTHWISE else weights.reshape(depth, -1)
+    return np.asarray(rows.sum(axis=1))
+
+
+def patches(node: Node, x: Array) -> Array:
+    """Return a view of `x`: three axes of places, then three of what the weights multiply there."""
+    if node.name == DENSE:
+        return x.reshape(-1, 1, 1, 1, 1, node.w.shape[1])
+    images = _images(node, x)
+    return Window.of(node.options, node.w.shape[1:3], images).view(images)
+
+
+def _images(node: Node, x: Array) -> Array:
+    images = x.reshape(-1, *x.shape[-3:])
+    copies = node.w.shape[3] // x.shape[-1]
+    return images if copies == 1 else np.repeat(images, copies, axis=3)
+
+
+def _rows(view: Array) -> Array:
+    """Return the windows with columns and channels as one last axis: long loops are fast."""
+    count, height, _, *kernel, _ = view.shape
+    return view.transpose(0, 1, 3, 4, 2, 5).reshape(count, height, *kernel, -1)
+
+
+def _depthwise(rows: Array, kernel: Array) -> Array:
+    """Return (places, channels)."""
+    wide = np.tile(kernel, rows.shape[-1] // kernel.shape[-1])
+    return np.asarray(np.einsum("nhijx,ijx->nhx", rows, wide)).reshape(-1, kernel.shape[-1])
+
+
+Back = Callable[[Array, bool], tuple[Array | None, Array, Array]]
+"""From the result's gradient: those of the source (if asked for), the weights and the bias."""
+
+
+def product(node: Node, x: Array) -> tuple[Array, Back]:
+    """Return the result before the activation as (places, channels), and its way back."""
+    view, depth = patches(node, x), len(node.b)
+    if node.name == DEPTHWISE:
+        read = _rows(view)
+        result = _depthwise(read, node.w[0])
+    else:
+        read = view.reshape(-1, node.w[0].size)
+        result = read @ node.w.reshape(depth, -1).T
+    result += node.b
+
+    def back(given: Array, further: bool) -> tuple[Array | None, Array, Array]:
+        flat = given.reshape(-1, depth)
+        images = flat.reshape(*view.shape[:3], depth)
+        if node.name == DEPTHWISE:
+            wide = np.einsum("nhijx,nhx->ijx", read, flat.reshape(*view.shape[:2], -1))
+            weights = wide.reshape(*view.shape[3:5], -1, depth).sum(axis=2)
+        else:
+            weights = flat.T @ read
+        source = _to_source(node, x, images).reshape(x.shape) if further else None
+        return source, weights.reshape(node.w.shape), np.ones(len(flat), FLOAT) @ flat
+
+    return result, back
+
+
+def _to_source(node: Node, x: Array, given: Array) -> Array:
+    flat = given.reshape(-1, given.shape[3])
+    if node.name == DENSE:
+        return np.asarray(flat @ node.w)
+    images = _images(node, x)
+    window, turned = Window.of(node.options, node.w.shape[1:3], images), node.w[:, ::-1, ::-1]
+    if node.name == DEPTHWISE:
+        if window.stride == (1, 1):
+            found = _depthwise(_rows(window.reverse().view(given)), turned[0])
+        else:
+            found = window.gathered(images, lambda row, column: given * node.w[0, row, column])
+        copies = images.shape[3] // x.shape[-1]
+        return found if copies == 1 else found.reshape(*x.shape, copies).sum(axis=-1)
+    if window.stride == (1, 1):
+        weights = turned.transpose(1, 2, 0, 3).reshape(-1, x.shape[-1])
+        return np.asarray(window.reverse().view(given).reshape(-1, len(weights)) @ weights)
+    shape = (*given.shape[:3], -1)
+    return window.gathered(images, lambda row, at: (flat @ node.w[:, row, at]).reshape(shape))

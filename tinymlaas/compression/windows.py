@@ -1,0 +1,104 @@
+"""Sliding windows over images of (samples, height, width, channels), and the way back."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+import numpy as np
+from numpy.lib.stride_tricks import as_strided
+
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.quantise.operator_kinds import SAME
+
+Pair = tuple[int, int]
+
+
+@dataclass(frozen=True)
+class Window:
+    """A kernel's way over an image of `size`; `pads` are before and after each axis."""
+
+    size: Pair
+    kernel: Pair
+    stride: Pair
+    dilation: Pair
+    pads: tuple[Pair, Pair]
+
+    @classmethod
+    def of(cls, options: Mapping[str, Any], kernel: tuple[int, ...], x: Array) -> Window:
+        """Return the window of an operator with TFLite's `options` on the images `x`."""
+        stride = options["strideH"], options["strideW"]
+        dilation = options.get("dilationHFactor", 1), options.get("dilationWFactor", 1)
+
+        def pad(axis: int) -> Pair:
+            size, reach = x.shape[1 + axis], (kernel[axis] - 1) * dilation[axis] + 1
+            total = max((size - 1) // stride[axis] * stride[axis] + reach - size, 0)
+            return (total // 2, total - total // 2) if options["padding"] == SAME else (0, 0)
+
+        return cls(x.shape[1:3], (kernel[0], kernel[1]), stride, dilation, (pad(0), pad(1)))
+
+    def reach(self, axis: int) -> int:
+        """Return the distance from the first tap to the last."""
+        return (self.kernel[axis] - 1) * self.dilation[axis]
+
+    def count(self, axis: int) -> int:
+        """Return the number of windows along `axis`."""
+        return (self.size[axis] + sum(self.pads[axis]) - self.reach(axis) - 1) // self.stride[
+            axis
+        ] + 1
+
+    def reverse(self) -> Window:
+        """Return the window that, with its kernel turned, takes gradients back; for stride 1."""
+        rows, columns = (
+            (self.reach(axis) - before, self.reach(axis) - after)
+            for axis, (before, after) in enumerate(self.pads)
+        )
+        size = self.count(0), self.count(1)
+        return Window(size, self.kernel, self.stride, self.dilation, (rows, columns))
+
+    def view(self, x: Array, fill: float = 0.0) -> Array:
+        """Return (samples, rows, columns, kernel's rows, kernel's columns, channels) of `x`."""
+        if self.pads == ((0, 0), (0, 0)):
+            return self._over(np.ascontiguousarray(x))
+        whole = self._padded(x, fill)
+        self._inside(whole)[...] = x
+        return self._over(whole)
+
+    def gathered(self, like: Array, tap: Callable[[int, int], Array]) -> Array:
+        """Return images `like` these, in which what each `tap` gives is added where it read."""
+        whole = self._padded(like, 0.0)
+        view = self._over(whole)
+        for row, column in np.ndindex(*self.kernel):
+            view[:, :, :, row, column] += tap(row, column)
+        return self._inside(whole)
+
+    def spread(self, like: Array, taps: Array) -> Array:
+        """Do as `gathered`, with an array that broadcasts to the shape of `view`."""
+        if any(self.count(a) > 1 and self.stride[a] <= self.reach(a) for a in (0, 1)):
+            taps = np.broadcast_to(taps, (*taps.shape[:3], *self.kernel, taps.shape[5]))
+            return self.gathered(like, lambda row, column: taps[:, :, :, row, column])
+        whole = self._padded(like, 0.0)
+        self._over(whole)[...] = taps
+        return self._inside(whole)
+
+    def _padded(self, x: Array, fill: float) -> Array:
+        height, width = (size + sum(pads) for size, pads in zip(self.size, self.pads, strict=True))
+        return np.full((len(x), height, width, x.shape[3]), fill, x.dtype)
+
+    def _inside(self, whole: Array) -> Array:
+        (top, _), (left, _) = self.pads
+        return whole[:, top : top + self.size[0], left : left + self.size[1]]
+
+    def _over(self, whole: Array) -> Array:
+        count, height, width, depth = whole.shape
+        item = whole.itemsize
+        column, row = depth * item, width * depth * item
+        return as_strided(
+            whole,
+            (count, self.count(0), self.count(1), *self.kernel, depth),
+            (
+                *(height * row, row * self.stride[0], column * self.stride[1]),
+                *(row * self.dilation[0], column * self.dilation[1], item),
+            ),
+        )

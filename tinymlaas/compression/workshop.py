@@ -1,0 +1,263 @@
+"""Carries out the steps of a compression: prunes, trains, rounds, writes and judges."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+from functools import cached_property
+
+import numpy as np
+
+from tinymlaas.compression import (
+    allotment,
+    channels,
+    costs,
+    distillation,
+    divergence,
+    judging,
+    record,
+    repair,
+    running,
+    variation,
+)
+from tinymlaas.compression.costs import Options, Sizes
+from tinymlaas.compression.divergence import Probe
+from tinymlaas.compression.equalising import equalised
+from tinymlaas.compression.network import Inputs, Network
+from tinymlaas.compression.planning import Plan, Planner, Widths, weight_bytes
+from tinymlaas.compression.ranking import rank
+from tinymlaas.compression.request import Compressed, Request, Watcher
+from tinymlaas.compression.rounding import Grid
+from tinymlaas.compression.source import one_by_one
+from tinymlaas.compression.task import Task
+from tinymlaas.compression.writing import Ranges, Writer
+from tinymlaas.contract.compression import USUAL_LOSS, Form, Loss
+from tinymlaas.contract.model import ModelFormat
+from tinymlaas.models.quantise import deviation
+from tinymlaas.models.quantise.integer_model import integer_outputs
+from tinymlaas.models.reference import TfliteReference
+from tinymlaas.models.summary import summarise
+
+# Work, as `running.work` counts it, for one pass over samples or for a whole training.
+_GLANCE, _PROBE, _FIT, _TRAINING = 1e9, 3e9, 1.0e10, 1.6e12
+_EXACTLY = 4e9  # for judging a form with the kernels of microcontrollers, which are slow here
+_MOST_STEPS, _FEWEST_STEPS = 4000, 40
+_AGAIN, _GENTLER = 0.1, 0.3  # of the steps and of the rate, after a small further cut
+_NEGLIGIBLE = 0.1  # of the loss allowed: less is not worth training
+_SAFE = 0.8  # of the loss allowed: more may well be measured as too much
+_REPORTS = 10
+
+
+@dataclass(frozen=True, eq=False)
+class State:
+    """A float network on its way. `fresh` means that it has not been trained since its last cut."""
+
+    network: Network
+    widths: Widths
+    distilled: bool = False
+    fresh: bool = False
+
+
+@dataclass(frozen=True, eq=False)
+class _Survey:
+    """What rounding needs to know of a float network."""
+
+    ranges: Ranges
+    grids: dict[int, Grid]
+
+
+class Workshop:
+    """Has the teacher and the samples. `base` is the network that forms are made of."""
+
+    def __init__(self, request: Request, task: Task, watcher: Watcher) -> None:
+        """Equalise the model, and train the student if there is one."""
+        self._request, self._task, self._watcher = request, task, watcher
+        self._surveys: dict[Network, _Survey] = {}
+        self._prices: dict[Network, allotment.Prices] = {}
+        self.judge: str | None = None
+        self.allowed = USUAL_LOSS if request.goal.max_loss is None else request.goal.max_loss
+        watcher.stage("equalising channels")
+        few = self._some(task.original, _PROBE, 32, 512)
+        teacher = equalised(task.original, few)
+        self._heads = divergence.terms(teacher, few, teacher.heads)
+        self._parts = (*self._heads, *divergence.terms(teacher, few, divergence.dead_ends(teacher)))
+        self._variation = variation.harmless(teacher, self._heads, self._some(teacher, _GLANCE, 16))
+        self._teacher = distillation.Teacher(teacher, self._parts, task.fitting, self._variation)
+        count = running.affordable(teacher, _FIT, 16, 1024)
+        moved = self._variation.moved(task.choosing, count, np.random.default_rng(0))
+        choosing = [np.concatenate(both)[:count] for both in zip(task.choosing, moved, strict=True)]
+        self._chooser = Probe(teacher, self._heads, choosing)
+        self.base = teacher if task.student is None else self._taught(task.student)
+        self._channels = channels.trace(self.base)
+        self.whole = State(self.base, tuple(map(len, self._channels.groups)), bool(task.student))
+        self._writer = Writer(task.written, self._some(self.base, _FIT, 64, 1000))
+        self.estimator = costs.Estimator(request.target, request.goal)
+
+    def _some(self, network: Network, work: float, least: int, most: int = 256) -> Inputs:
+        """Return as many of the fitting samples as `work` pays for."""
+        count = running.affordable(network, work, least, most)
+        return running.take(self._task.fitting, slice(count))
+
+    def _varied(self, network: Network, work: float, most: int = 4096) -> Inputs:
+        """Return as many samples as `work` pays for, with new ones if there are too few."""
+        count = min(running.affordable(network, work, 32, most), repair.most_samples(network))
+        return self._variation.filled(self._task.fitting, count)
+
+    def _taught(self, student: Network) -> Network:
+        self._heads = self._parts = tuple(
+            replace(part, head=replace(head, kind=part.head.kind))
+            for part, head in zip(self._heads, student.heads, strict=True)
+        )
+        trained = self._distilled(student, 1.0, 1.0)
+        return equalised(trained, self._some(student, _PROBE, 32, 512))
+
+    def loss_of(self, found: float) -> float:
+        """Return the loss that a divergence stands for."""
+        return divergence.as_loss(self._heads, found, self._task.checking.measure)
+
+    def badness(self, found: float, time: float, slight: float = _NEGLIGIBLE) -> float:
+        """Return what plans are compared by, given a divergence and a time.
+
+        If the objective is latency, a slower plan must lose less in the same proportion, beyond
+        a `slight` share of the loss allowed. One that loses more than it may has no such excuse.
+        """
+        loss = self.loss_of(found)
+        if self._request.goal.objective != "latency":
+            return loss
+        over = max(loss / max(_SAFE * self.allowed, 1e-9), 1)
+        return (loss + slight * self.allowed) * time * over**2
+
+    def expected_loss(self, network: Network) -> float:
+        """Return the loss that the choosing samples lead one to expect."""
+        return self.loss_of(self._chooser.of(network, parts=self._heads))
+
+    @cached_property
+    def planner(self) -> Planner:
+        """The planner of forms of `base`."""
+        self._watcher.stage("ranking channels")
+        base, ranges = self.base, self._survey(self.base).ranges
+        groups = max(len(self._channels.groups), 1)
+        probe = Probe(base, self._heads, self._varied(base, 2 * _PROBE / groups**0.5, 256))
+        rankings = rank(base, self._channels, self._parts, self._varied(base, 2 * _PROBE), probe)
+
+        def estimate(network: Network, options: Options) -> Sizes:
+            return self.estimator.sizes(network, self._writer.tflite(network, ranges), options)
+
+        return Planner(base, self._channels, rankings, self._priced(base), estimate, self.badness)
+
+    def pruned(self, state: State, widths: Widths) -> State:
+        """Return `state` with fewer channels, and repaired."""
+        if widths == state.widths:
+            return state
+        self._watcher.stage("pruning and repairing")
+        old, new = self.planner.kept(state.widths), self.planner.kept(widths)
+        kept = {value: mask[old[value]] for value, mask in new.items()}
+        smaller, inputs = channels.cut(state.network, kept), self._varied(state.network, _FIT)
+        network = repair.repaired(state.network, smaller, inputs, kept)
+        return State(network, widths, state.distilled, fresh=True)
+
+    def would_train(self, state: State) -> bool:
+        """Return whether `state` has lost enough by its last cut to be worth training."""
+        wanted = state.fresh and self._request.effort > 0
+        return wanted and self.expected_loss(state.network) > _NEGLIGIBLE * self.allowed
+
+    def trained(self, state: State) -> State:
+        """Return `state` after distillation, if that is worth it."""
+        if not self.would_train(state):
+            return replace(state, fresh=False)
+        again = state.distilled and state.widths != self.whole.widths and not self._task.student
+        network = self._distilled(state.network, *((_AGAIN, _GENTLER) if again else (1.0, 1.0)))
+        if network is state.network:
+            return replace(state, fresh=False)
+        return State(equalised(network, self._some(network, _PROBE, 32, 512)), state.widths, True)
+
+    def _distilled(self, network: Network, length: float, rate: float) -> Network:
+        """Return the trained network, or the given one if that is better."""
+        steps = distillation.affordable_steps(self._teacher.network, network, _TRAINING)
+        steps = max(int(min(steps, _MOST_STEPS) * length * self._request.effort), _FEWEST_STEPS)
+
+        def report(step: int) -> None:
+            if not step % -(-steps // _REPORTS):
+                self._watcher.stage(f"distilling: step {step:,} of {steps:,}")
+
+        rate *= distillation.RATE
+        new = distillation.distilled(self._teacher, network, self._parts, steps, report, rate)
+        return min(network, new, key=self.expected_loss)
+
+    def _survey(self, network: Network) -> _Survey:
+        if network not in self._surveys:
+            ranges, inputs = self._writer.ranges(network), self._varied(network, 2 * _PROBE)
+            grids = allotment.grids(network, self._parts, inputs, ranges)
+            self._surveys[network] = _Survey(ranges, grids)
+        return self._surveys[network]
+
+    def _priced(self, network: Network) -> allotment.Prices:
+        if network not in self._prices:
+            self._watcher.stage("measuring what each layer's bits are worth")
+            probe = Probe(network, self._heads, self._varied(network, _PROBE, 512))
+            grids, inputs = self._survey(network).grids, self._varied(network, _PROBE)
+            self._prices[network] = allotment.prices(network, grids, inputs, probe)
+        return self._prices[network]
+
+    def plain(self, options: Options) -> Compressed:
+        """Return the form with all channels and 8 bits."""
+        return self._form(self.whole, self._rounded(self.base, {}, _PROBE), options)
+
+    def finished(
+        self, state: State, plan: Plan, flash: int, *, quickly: bool = False
+    ) -> Compressed:
+        """Return the form of `state` that is rounded as finely as `flash` allows."""
+        network, work = state.network, _PROBE if quickly else _FIT
+        if not costs.packs(plan.options):
+            return self._form(state, self._rounded(network, {}, work), plan.options)
+        counts = np.array([(node.w.size, len(node.b)) for node in network.weighted])
+        prices, room = self._priced(network), flash - plan.overhead
+        wanted = prices.allot(counts[:, 0], counts[:, 1], room)
+        rounded = self._rounded(network, wanted.levels, _PROBE)
+        model = self._writer.tflite(rounded, self._survey(network).ranges)
+        off = self.estimator.sizes(rounded, model, plan.options).flash - plan.overhead - wanted.size
+        if not quickly:
+            wanted = prices.allot(counts[:, 0], counts[:, 1], room - off)
+            rounded = self._rounded(network, wanted.levels, work)
+        return self._form(state, rounded, plan.options)
+
+    def _rounded(self, network: Network, levels: dict[int, float], work: float) -> Network:
+        self._watcher.stage("rounding weights")
+        grids = self._survey(network).grids
+        rounders = {key: grid.rounder(levels.get(key, 0.0)) for key, grid in grids.items()}
+        return repair.repaired(network, network, self._varied(network, work), None, rounders)
+
+    def _form(self, state: State, rounded: Network, options: Options) -> Compressed:
+        request = self._request
+        model = self._writer.tflite(rounded, self._survey(state.network).ranges)
+        sizes = self.estimator.sizes(rounded, model, options)
+        layers = record.layers(self.base, rounded, self._channels, distilled=state.distilled)
+        count, before = (sum(n.w.size for n in each.weighted) for each in (rounded, self.base))
+        bits = 8 * weight_bytes(rounded, options) / count
+        name = [f"{max(count / before, 0.01):.0%}"] * (count < before)
+        name += [f"{bits:.1f}-bit"] * (bits < 7.95)
+        form = Form(
+            name="-".join(name) or "8-bit",
+            options=dict(options),
+            flash_bytes=sizes.flash,
+            ram_bytes=sizes.ram,
+            instructions=sizes.instructions,
+            cycles=sizes.cycles,
+            fits=sizes.within(costs.limits(request.goal, request.target)),
+            expected_loss=self.expected_loss(rounded),
+            layers=layers,
+            loss=self._judged(model) if request.judge else None,
+        )
+        as_onnx = request.format is ModelFormat.ONNX
+        return Compressed(self._writer.onnx(model) if as_onnx else model, form)
+
+    def _judged(self, model: bytes) -> Loss:
+        self._watcher.stage("measuring the loss")
+        checking, summary = self._task.checking, summarise(model, ModelFormat.TFLITE)
+        samples = one_by_one(self._task.checked, checking.indices.tolist())
+        if len(samples) * running.work(self.base) <= _EXACTLY:
+            got, self.judge, _ = integer_outputs(model, summary, samples)
+        else:
+            runner = TfliteReference(model, fast=True)
+            got = deviation.run_quantised(runner, samples, summary.inputs, summary.outputs)
+            self.judge = runner.name
+        return judging.loss(checking, got)

@@ -1,0 +1,47 @@
+"""Writes a network as an ordinary int8 model."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from tinymlaas.compression.network import Inputs, Network, to_graph
+from tinymlaas.compression.source import Source, Span, one_by_one
+from tinymlaas.contract.quantisation import Activations
+from tinymlaas.models.quantise import float_run, graph_file
+from tinymlaas.models.quantise.scales import with_integers
+
+Ranges = Mapping[int, Span]
+
+
+@dataclass(frozen=True)
+class Writer:
+    """Writes networks with the inputs and outputs of `source`; ranges are those on `inputs`."""
+
+    source: Source
+    inputs: Inputs
+
+    def ranges(self, network: Network) -> Ranges:
+        """Return the range of each computed real value."""
+        graph, tensors = to_graph(network)
+        found = float_run.ranges(graph, one_by_one(self.inputs, range(len(self.inputs[0]))))
+        spans = {value: found[x] for value, x in enumerate(tensors) if x in found}
+        ends = zip((*network.inputs, *network.outputs), self.source.spans, strict=True)
+        return spans | {value: span for value, span in ends if span is not None}
+
+    def tflite(self, network: Network, ranges: Ranges) -> bytes:
+        """Return the TFLite file."""
+        graph, tensors = to_graph(network)
+        spans = {tensors[value]: span for value, span in ranges.items()}
+        integers = with_integers(graph, spans, Activations.INT8)
+        return graph_file.write(integers, self.source.names, self.source.description)
+
+    def onnx(self, tflite: bytes) -> bytes:
+        """Return the same model as an ONNX file of QuantizeLinear and DequantizeLinear.
+
+        Raises:
+            UnsupportedModel: an operator has no translation.
+        """
+        from tinymlaas.models.convert import to_onnx
+
+        return to_onnx.write(graph_file.read(tflite, integers=True)[0], self.source.names)
