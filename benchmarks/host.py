@@ -10,6 +10,8 @@ from __future__ import annotations
 import argparse
 import ctypes
 import os
+import platform
+import re
 import subprocess
 import sys
 import tempfile
@@ -26,7 +28,9 @@ import tinymlaas
 from tinymlaas.module.archive import read_archive
 
 MODELS = [f"{name}_{kind}" for kind in ("int8", "fp32") for name in ("kws", "ic", "vww", "ad")]
-LIMIT = 1.5
+LIMITS = {"int8": 1.2, "float": 1.5}
+# Those of /proc/cpuinfo by which a module chooses its kernels; the last two are Arm's.
+_EXTENSIONS = ("avx2", "avx_vnni", "avx512_vnni", "asimd", "asimddp")
 _ROUNDS, _TURN = 30, 10
 
 Engine = tuple[Callable[[], object], Callable[[], object]]
@@ -79,6 +83,14 @@ def shortest(
     return least
 
 
+def processor() -> str:
+    """Return the processor's name, and its extensions that matter here."""
+    facts = dict(re.findall(r"^(.+?)\s*: (.*)$", Path("/proc/cpuinfo").read_text(), re.MULTILINE))
+    flags = facts.get("flags", facts.get("Features", "")).split()
+    found = ", ".join(each for each in _EXTENSIONS if each in flags) or "none of the extensions"
+    return f"{facts.get('model name', platform.machine())} with {found}"
+
+
 def main() -> int:
     """Print a line for each model; return 1 if one is beyond the limit."""
     parser = argparse.ArgumentParser(description=__doc__)
@@ -89,8 +101,9 @@ def main() -> int:
     models = asked.models or [asked.mlperf / f"{name}.tflite" for name in MODELS]
     if missing := [model for model in models if not model.is_file()]:
         sys.exit(f"there is no {missing[0]}: name TFLite files")
+    print(processor())
     print(f"{'model':10} {'ours µs':>9} {'XNNPACK µs':>11} {'ratio':>6}")
-    worst = 0.0
+    worst = dict.fromkeys(LIMITS, 0.0)
     with tempfile.TemporaryDirectory() as folder:
         os.environ["TINYMLAAS_STORE"] = f"{folder}/store"
         for model in models:
@@ -98,15 +111,20 @@ def main() -> int:
             other, sample = xnnpack(model)
             own = ours(module, sample)
             took, theirs = shortest([own, other])
-            worst = max(worst, took / theirs)
+            integer = read_archive(module.read_bytes()).manifest.inputs[0].spec.dtype == "int8"
+            kind = "int8" if integer else "float"
+            worst[kind] = max(worst[kind], took / theirs)
             line = f"{model.stem:10} {took:9.1f} {theirs:11.1f} {took / theirs:6.2f}"
             if asked.threads:
                 one, many = shortest([own, ours(module, sample, threads=True)], time.monotonic_ns)
                 line += f"   {one / many:.2f} times as fast with threads"
             print(line, flush=True)
     (empty,) = shortest([(int, ctypes.CDLL(None).getpagesize)])
-    print(f"worst ratio {worst:.2f}, limit {LIMIT}; an empty call takes {empty:.1f} µs")
-    return int(worst > LIMIT)
+    for kind, ratio in worst.items():
+        if ratio:
+            print(f"worst ratio of {kind} {ratio:.2f}, limit {LIMITS[kind]}")
+    print(f"an empty call takes {empty:.1f} µs")
+    return int(any(ratio > LIMITS[kind] for kind, ratio in worst.items()))
 
 
 if __name__ == "__main__":

@@ -1,14 +1,21 @@
-"""Measures cycles, instructions, flash and RAM of the MLPerf Tiny models by core and kernels.
+"""Measures our kernels beside Arm's: on networks drawn from a seed, and on MLPerf Tiny's.
 
-    python benchmarks/kernels.py [--models kws_int8,ad_fp32] [--cores m4,m0+] [--compilers native]
+    python benchmarks/kernels.py [--seed 1] [--networks unet,my.tflite] [--cores m4,m55]
+    python benchmarks/kernels.py --models kws_int8,ad_fp32 [--cores m4,m0+] [--compilers native]
 
+Arm's kernels need TINYMLAAS_CMSIS_NN_ROOT. The exit status is 1 if a limit or a goal was missed.
+
+The first form builds a network of each family in `networks.py`, and prints modelled cycles, and
+ours over Arm's (`beside_arm.py`). Another seed gives other sizes.
+
+--models, --compilers or --mlperf choose the second form, for MLPerf Tiny's models.
 Every row is a candidate of `tinymlaas compile`, from the same service and store, so a second run
 only reads. Instructions are exact counts of the simulator; cycles are modelled. Code and
 weights come from the linker for the board, the stack from the run. `exact` shows whether the
 outputs equal the reference's bit for bit on the golden inputs (for int8 the reference is TFLM),
 else the largest relative error. `of direct` is the ratio to the instructions of direct CMSIS-NN
 calls (`direct_cmsis.py`), for which the portable kernels have goals. Notes below the table explain
-missing counts. The exit status is 1 if a goal was missed. `unpruned` computes vww's dead channels.
+missing counts. `unpruned` computes vww's dead channels.
 
 A second table sets our fewest cycles beside those of Arm's kernels (if TINYMLAAS_CMSIS_NN_ROOT
 names them) and the best published ones (`published.py`). In both tables cycles are for the shipped
@@ -26,7 +33,9 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 
+import beside_arm
 import mlperf
+import networks
 import published
 from direct_cmsis import DIRECT, SIZES, SOURCE
 
@@ -266,10 +275,14 @@ def _arguments(compilers: Sequence[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--models", default=",".join(MODELS), help="default: %(default)s")
-    parser.add_argument("--cores", default=",".join(BOARDS), help="default: %(default)s")
-    parser.add_argument("--compilers", default=",".join(compilers), help="default: %(default)s")
+    parser.add_argument("--seed", type=int, default=1, help="default: %(default)s")
+    families = ",".join(networks.FAMILIES)
+    parser.add_argument("--networks", default=families, help="or files; default: %(default)s")
+    parser.add_argument("--cores", help=f"of {','.join(BOARDS)}")
+    parser.add_argument("--models", help=f"default: {','.join(MODELS)}")
+    parser.add_argument("--compilers", help=f"default: {','.join(compilers)}")
     mlperf.add_option(parser)
+    parser.set_defaults(mlperf=None)
     parser.add_argument("--json", action="store_true", help="one JSON list instead of the table")
     return parser.parse_args()
 
@@ -278,12 +291,42 @@ def main() -> int:
     """Print the table, a line as soon as it is known; return the exit status."""
     offered = [entry.description.name for entry in this_machine.compilers().compilers]
     arguments = _arguments(offered)
-    if not arguments.mlperf.is_dir():
+    if arguments.models or arguments.compilers or arguments.mlperf:
+        return _of_mlperf(arguments, offered)
+    return _of_seed(arguments)
+
+
+def _of_seed(arguments: argparse.Namespace) -> int:
+    cores = _chosen(arguments.cores or ",".join(beside_arm.CORES), list(BOARDS), "core")
+    files = [name for name in arguments.networks.split(",") if Path(name).is_file()]
+    names = _chosen(arguments.networks, [*networks.FAMILIES, *files], "network")
+    pairs: list[beside_arm.Pair] = []
+    if not arguments.json:
+        print(f"seed {arguments.seed}\n{beside_arm.HEAD}")
+    with tempfile.TemporaryDirectory() as name:
+        folder, boards = Path(name), {core: BOARDS[core] for core in cores}
+        for each in names:
+            file = Path(each) if each in files else networks.write(each, arguments.seed, folder)
+            for pair in beside_arm.measure(file, boards, folder):
+                pairs.append(pair)
+                if not arguments.json:
+                    print(beside_arm.text(pair), flush=True)
+    if arguments.json:
+        rows = [asdict(pair) | {"ratio": pair.ratio, "missed": pair.missed} for pair in pairs]
+        print(json.dumps(rows, indent=1))
+    else:
+        print("\n".join(beside_arm.summary(pairs)))
+    return int(any(pair.missed for pair in pairs))
+
+
+def _of_mlperf(arguments: argparse.Namespace, offered: Sequence[str]) -> int:
+    source = arguments.mlperf or mlperf.FOLDER
+    if not source.is_dir():
         sys.exit(mlperf.MISSING)
-    files = {path.stem: path for path in arguments.mlperf.glob("*.tflite")}
-    models = _chosen(arguments.models, sorted(files), "model")
-    cores = _chosen(arguments.cores, list(BOARDS), "core")
-    compilers = _chosen(arguments.compilers, offered, "compiler")
+    files = {path.stem: path for path in source.glob("*.tflite")}
+    models = _chosen(arguments.models or ",".join(MODELS), sorted(files), "model")
+    cores = _chosen(arguments.cores or ",".join(BOARDS), list(BOARDS), "core")
+    compilers = _chosen(arguments.compilers or ",".join(offered), offered, "compiler")
     rows: list[Row] = []
     if not arguments.json:
         print(_LINE.format(*_HEAD, "of direct", "").rstrip())

@@ -75,6 +75,7 @@ class CoreRecord:
     slow_fma: bool = False  # a fused multiply-add takes longer than its two parts
     spills: bool = False  # gcc computes values early, and then keeps them on the stack
     vectors: str = ""  # the name of its vector kernels
+    dots: str = ""  # and of the dot products of int8 that some of its processors have
     tiles: tuple[tuple[int, int], ...] = ()  # pixels and channels whose sums stay in registers
 
     # Running

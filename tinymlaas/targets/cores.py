@@ -147,6 +147,7 @@ _AARCH64 = CoreRecord(
     _linux_gcc("aarch64-linux-gnu", "arm64", "EM_AARCH64"),
     flags=("-march=armv8-a", *_SHARED),
     vectors="neon",
+    dots="sdot",
     tiles=((4, 16), (8, 8), (1, 32)),
     simulators=("qemu-aarch64",),
     runner="qemu-aarch64",
@@ -187,6 +188,7 @@ _X86_64 = CoreRecord(
     _GCC if _ON_X86 else _linux_gcc("x86_64-linux-gnu", "amd64", "EM_X86_64"),
     flags=("-march=x86-64", *_SHARED),
     vectors="avx2",
+    dots="vnni",
     tiles=((6, 16), (8, 8), (1, 32)),
     simulators=("host",),
     runner=None if _ON_X86 else "qemu-x86_64",
@@ -217,9 +219,10 @@ _HOST = CoreRecord(
     _GCC,
     flags=("-fcf-protection=none", "-fPIE", "-U_FORTIFY_SOURCE"),
     # Constants of 32 bytes would else be aligned to as many; asking for AVX2 takes writable data.
-    image_flags=("-malign-data=abi", "-DNN_NO_VECTORS") if _ON_X86 else (),
+    image_flags=("-malign-data=abi", "-DNN_NO_VECTORS") if _ON_X86 else ("-DNN_NO_DOT_PRODUCTS",),
     registers=14,
     vectors=_NATIVE.vectors,
+    dots=_NATIVE.dots,
     tiles=_NATIVE.tiles,
     simulators=("host",),
 )

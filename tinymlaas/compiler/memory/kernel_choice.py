@@ -10,7 +10,7 @@ For latency, large layers then get fast kernels, which may enlarge the arena a l
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from tinymlaas.compiler.kernels.common.code import KernelCode
 from tinymlaas.compiler.kernels.tables.fast import Allowance, fast_kernel, is_large
@@ -54,6 +54,20 @@ class Chooser:
                 fast[i] = kernel or codes[i]
             if lay_out(self.program, fast, self.switches).size <= limit:
                 return fast
+        # A result that lies on its operand may make that outlive a better place.
+        apart = {i: replace(fast[i], in_place=fast[i].in_place & codes[i].in_place) for i in large}
+        return self._with_some(codes, list(apart.items()), limit)
+
+    def _with_some(
+        self, codes: list[KernelCode], fast: Sequence[tuple[int, KernelCode]], limit: int
+    ) -> list[KernelCode]:
+        """Return `codes` with those of the `fast` kernels that keep the arena within `limit`."""
+        tried = list((dict(enumerate(codes)) | dict(fast)).values())
+        if lay_out(self.program, tried, self.switches).size <= limit:
+            return tried
+        half = len(fast) // 2
+        for part in (fast[:half], fast[half:]) if half else ():
+            codes = self._with_some(codes, part, limit)
         return codes
 
     def _grown(self, size: int) -> int:

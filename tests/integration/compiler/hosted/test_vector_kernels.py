@@ -12,7 +12,7 @@ import numpy as np
 import pytest
 
 from tests.support.optional import optional
-from tests.unit.compiler.kernels import random_layers, reference
+from tests.unit.compiler.kernels import random_layers, reference, windows
 from tests.unit.compiler.operators.running import HOST, Module, assert_equal
 from tinymlaas.compiler.build import assemble, generic_kernels
 from tinymlaas.compiler.kernels.common.vectors import vectors_of
@@ -35,6 +35,9 @@ CORES = [Core.X86_64, Core.AARCH64, Core.ARMV7, Core.RV64GCV, Core.WASM32]
 on_x86 = pytest.mark.skipif(
     platform.machine() != "x86_64", reason=optional("needs an x86-64 machine")
 )
+ASSEMBLER = """#!/bin/sh
+tee seen.s | sed "s/{vex} vpdpbusd/{evex} vpdpbusd/" | /usr/bin/as "$@"
+"""
 MAIN = """
 #include "model.c"
 _Alignas(16) uint8_t arena[SIZE];
@@ -51,6 +54,10 @@ const given = fs.readFileSync(0);
 const arena = new Uint8Array(exports.memory.buffer, exports.arena.value, given.length);
 arena.set(given), exports.m_run(arena.byteOffset), process.stdout.write(arena);
 """
+
+
+def _has(extension: str) -> bool:
+    return extension in Path("/proc/cpuinfo").read_text().split()
 
 
 @dataclass
@@ -119,7 +126,7 @@ class Layers:
         self.expected = plain.run(list(self.inputs.values()))
         return self
 
-    def check(self, core: Core, folder: Path, *flags: str, runners=None) -> None:
+    def check(self, core: Core, folder: Path, *flags: str, runners=None, more=()) -> None:
         built, toolchain = self.built(core), toolchain_for(core)
         built.write(folder)
         (folder / "main.c").write_text(MAIN)
@@ -138,7 +145,7 @@ class Layers:
         arena, places = bytearray(b"\xff" * built.layout.size), built.layout.values
         for number, data in self.inputs.items():
             arena[places[number] : places[number] + data.nbytes] = data.tobytes()
-        for each in runners or [runner]:
+        for each in runners or [runner, *more]:
             after = subprocess.check_output([*each, "./main"], input=arena, cwd=folder)
             pairs = zip(self.outputs, self.expected, strict=True)
             got = [np.frombuffer(after, want.dtype, want.size, places[n]) for n, want in pairs]
@@ -160,6 +167,8 @@ def drawn(seed: int, turns: int) -> Layers:
                     given = layers.given(layers.normal(real.input_shape))
                     layers.add(real, [given], real.output_shape, "float32")
                 turn += 1
+    for _ in range(turns // 2):
+        layers.integer(windows.transposed(layers.rng))
     return layers
 
 
@@ -173,7 +182,7 @@ def many(tmp_path_factory) -> Layers:
     return drawn(2, 24).expect(tmp_path_factory.mktemp("plain"))
 
 
-@pytest.mark.parametrize("core", CORES[1:])
+@pytest.mark.parametrize("core", CORES[2:])
 def test_some_layers(few, core, tmp_path):
     few.check(core, tmp_path)
 
@@ -181,13 +190,33 @@ def test_some_layers(few, core, tmp_path):
 @on_x86
 def test_one_program_runs_with_and_without_avx2(few, tmp_path):
     older = [["qemu-x86_64", "-cpu", cpu] for cpu in ("core2duo", "SandyBridge", "Haswell,-fma")]
+    older.append(["qemu-x86_64", "-cpu", "Haswell"])
     few.check(Core.X86_64, tmp_path, runners=[[], *older])
+
+
+@on_x86
+@pytest.mark.skipif(not _has("avx512_vnni"), reason=optional("needs AVX-512 VNNI"))
+def test_the_kernels_for_avx_vnni(few, tmp_path):
+    """No simulator here has AVX-VNNI, so its one instruction runs in the encoding of AVX-512."""
+    (tmp_path / "as").write_text(ASSEMBLER)
+    (tmp_path / "as").chmod(0o755)
+    lacking = '-D__builtin_cpu_supports(x)=!!__builtin_strcmp(x, "avx512vnni")'
+    few.check(Core.X86_64, tmp_path, lacking, f"-B{tmp_path}", "-pipe")
+    assert "{vex} vpdpbusd" in (tmp_path / "seen.s").read_text()
+
+
+def test_one_program_runs_with_and_without_arms_dot_products(few, tmp_path):
+    cpus = [["qemu-aarch64", "-cpu", cpu] for cpu in ("cortex-a53", "cortex-a76")]
+    few.check(Core.AARCH64, tmp_path, runners=[[*cpus[1], "-d", "in_asm", "-D", "ran"], cpus[0]])
+    assert "IN: dot_conv_" in (tmp_path / "ran").read_text()
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("core", CORES)
 def test_many_layers(many, core, tmp_path):
-    many.check(core, tmp_path)
+    other = {Core.X86_64: ("qemu-x86_64", "Haswell"), Core.AARCH64: ("qemu-aarch64", "cortex-a76")}
+    more = [[other[core][0], "-cpu", other[core][1]]] if core in other else []
+    many.check(core, tmp_path, more=more)
 
 
 @on_x86

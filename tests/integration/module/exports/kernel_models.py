@@ -17,6 +17,7 @@ from tests.unit.compiler.operators.options import (
     FullyConnectedOptions,
     Pool2DOptions,
     SoftmaxOptions,
+    TransposeConvOptions,
 )
 from tests.unit.compiler.operators.schema import Model, T
 from tests.unit.project.project import ROOT
@@ -38,6 +39,20 @@ def _dense(model: Model, x: int, channels: int, kind: tuple) -> int:
     )
 
 
+def _other_windows(m: Model, x: int) -> list[int]:
+    """A transposed convolution of x [1, 6, 6, 12], a depthwise 7×7 one, and large pools."""
+    kind, shape = networks.KIND, (1, 12, 12, 6)
+    weights, bias = networks.filter_of(m, _weights(6, 3, 3, 12, taps=27), 0)
+    inputs = networks.int32(m, shape), weights, x, bias
+    y = m.op("TRANSPOSE_CONV", inputs, T(shape, *kind), TransposeConvOptions(_SAME, 2, 2, 0))
+    y = networks.depthwise(m, y, _weights(1, 7, 7, 6, taps=49), shape)
+    options = Pool2DOptions(_VALID, 3, 3, 3, 3, 0)
+    z = m.op("MAX_POOL_2D", (y,), T((1, 4, 4, 6), *kind), options)
+    small = networks.depthwise(m, z, _weights(1, 3, 3, 6, taps=9), (1, 4, 4, 6))
+    tiny = networks.conv(m, small, _weights(5, 1, 1, 6), (1, 4, 4, 5))
+    return [tiny, m.op("AVERAGE_POOL_2D", (y,), T((1, 4, 4, 6), *kind), options)]
+
+
 def int8() -> bytes:
     """Each kind of layer twice: large enough for a fast kernel, and too small for one."""
     m, kind = Model(), networks.KIND
@@ -48,6 +63,7 @@ def int8() -> bytes:
     x = networks.conv(m, x, _weights(12, 3, 3, 12), (1, 6, 6, 12))  # Winograd's, if asked for
     y = networks.depthwise(m, x, _weights(1, 3, 3, 12, taps=9), (1, 6, 6, 12))
     x = m.op("ADD", (x, y), T((1, 6, 6, 12), *kind), AddOptions(0))
+    m.outputs += _other_windows(m, x)
     y = networks.conv(m, x, _weights(5, 3, 3, 12), (1, 6, 6, 5))
     for pool in ("MAX_POOL_2D", "AVERAGE_POOL_2D"):
         m.outputs.append(
@@ -61,7 +77,7 @@ def int8() -> bytes:
 def int16() -> bytes:
     """With biases of 64 bits sums are scaled in 32, with those of 32 bits in 64."""
     m, kind = Model(), ("int16", 2.0**-10, 0)
-    x = m.input(T((1, 5, 5, 8), *kind))
+    x = m.input(T((1, 10, 10, 8), *kind))
 
     def weighted(data: np.ndarray, axis: int, bias: str) -> tuple[int, int]:
         channels = data.shape[axis]
@@ -74,10 +90,10 @@ def int16() -> bytes:
     for bias in ("int64", "int32"):
         options = Conv2DOptions(_SAME, 1, 1, 1, 1, 0, getattr(TensorType, bias.upper()))
         numbers = weighted(_weights(8, 3, 3, 8), 0, bias)
-        x = m.op("CONV_2D", (x, *numbers), T((1, 5, 5, 8), *kind), options)
+        x = m.op("CONV_2D", (x, *numbers), T((1, 10, 10, 8), *kind), options)
     options = networks.DepthwiseConv2DOptions(_VALID, 1, 1, 1, 1, 1, 0)
     numbers = weighted(_weights(1, 3, 3, 8, taps=9), 3, "int64")
-    m.outputs.append(m.op("DEPTHWISE_CONV_2D", (x, *numbers), T((1, 3, 3, 8), *kind), options))
+    m.outputs.append(m.op("DEPTHWISE_CONV_2D", (x, *numbers), T((1, 8, 8, 8), *kind), options))
     return m.to_bytes()
 
 

@@ -21,16 +21,18 @@ from tinymlaas.targets import catalog
 
 # What the C of a board's models has if they reach the kernels with assembly or intrinsics.
 _DSP = "tk_product_1x4 tk_dense_4 tk_product_2x4 tk_sums_8x1 tk_winograd tk_depthwise_3x3 vldmia"
+_DSP += " tk_depthwise_7x7"
 _SIGNS = {
     "rpi-pico": '"+h" tk_sums_1x4',
     "mps2-an386": f"{_DSP} qsub nn_dot_s16 nn_taps_s16 nn_gemm_s16 arm_convolve_wrapper_s8",
     "mps2-an500": _DSP,
     "mps2-an505": _DSP,
-    "mps3-an547": "tk_product_vectors tk_mve_conv tk_mve_dense tk_mve_depthwise",
+    "mps3-an547": "tk_product_vectors tk_product_s16 tk_depthwise_7x7 vmaxq_s8 tk_mve_conv"
+    " tk_mve_dense tk_mve_depthwise",
     "esp32-c3-devkitm-1": "tk_sums_4x4",
     "arduino-mega2560": "nn_dot_s8 nn_far",
-    "x86-64": "vpmaddwd",
-    "raspberry-pi-4": "arm_neon.h",
+    "x86-64": "vpmaddwd wide_conv dot_conv wide_depthwise",
+    "raspberry-pi-4": "arm_neon.h dot_conv",
     "beaglebone-black": "arm_neon.h",
     "banana-pi-f3": "vsetivli",
     "wasm": "wasm_simd128.h",

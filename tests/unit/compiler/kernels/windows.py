@@ -76,6 +76,21 @@ def depthwise_s16(rng: Random):
     return layers.DepthwiseS16Layer(*shapes, weights, scaling, *steps)
 
 
+def hop(rng: Random):
+    """Return a depthwise layer with one output or two, as in a stream."""
+    channels, window = int(rng.choice([1, 3, 8, 30])), _pair(rng, 1, 3, 15, 20)
+    stride, dilation = _pair(rng, 1, 2), _pair(rng, 1, 1, 2)
+    out = [(1, 1), (1, 2), (2, 1)][rng.integers(3)]
+    size = np.subtract(out, 1) * stride + np.subtract(window, 1) * dilation + 1
+    if size.prod() * channels > _MOST_BYTES:
+        return hop(rng)
+    shapes = (1, *size.tolist(), channels), (1, *out, channels)
+    weights = _weights(rng, 1, *window, channels)
+    return layers.DepthwiseLayer(
+        *shapes, weights, *scaled(rng, weights, channels), stride, dilation
+    )
+
+
 def _conv(rng: Random, dilations, itemsize: int):
     depth, channels = _pair(rng, 1, 3, 4, 6, 8, 17, 24)
     shapes, window, steps = _sliding(rng, depth, channels, (1, 2, 3, 3, 4), dilations, itemsize)

@@ -3,13 +3,16 @@
 import numpy as np
 import pytest
 
+from tests.integration.module.exports.kernel_models import int16
 from tests.unit.compiler.operators.schema import Model, T
 from tests.unit.compiler.passes.test_passes import conv
 from tinymlaas.compiler.kernels.common.code import Body, KernelCode
 from tinymlaas.compiler.memory.kernel_choice import Chooser
 from tinymlaas.compiler.switches import parse
-from tinymlaas.contract.device import CapabilityClass, Core, MemoryKind, MemoryRegion
+from tinymlaas.contract.device import CapabilityClass, Core, MemoryKind, MemoryRegion, Mve
 from tinymlaas.workers.compilers.native.compile_model import build
+
+OBJECTIVES = ("latency", "flash")
 
 
 def built(side, ram=1 << 20, depth=16, **options):
@@ -33,6 +36,14 @@ def test_only_latency_spends_ram():
 
 def test_a_small_arena_does_not_grow_by_more_than_a_tenth():
     assert built(8).arena_bytes == built(8, objective="ram").arena_bytes
+
+
+def test_a_kernel_that_would_enlarge_the_arena_does_not_cost_the_others_theirs():
+    """In place, the last layer's result would have to lie apart from the model's input."""
+    target = CapabilityClass(core=Core.CORTEX_M55, dsp=True, mve=Mve.INTEGER)
+    fast, small = (build(int16(), "m_run", target, parse({"objective": n})) for n in OBJECTIVES)
+    assert all("<arm_mve.h>" in code.includes for code in fast.module.codes)
+    assert fast.arena_bytes <= 1.1 * small.arena_bytes
 
 
 @pytest.mark.parametrize(

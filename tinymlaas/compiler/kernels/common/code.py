@@ -19,12 +19,14 @@ _PER_LINE = 20
 class Constant:
     """A read-only array: ``static const <ctype> <name>[<data.size>]``, aligned to 4 bytes.
 
-    A `far` one stays in an AVR's flash, and is read through pointers to ``NN_FLASH``.
+    A `far` one stays in an AVR's flash, and is read through pointers to ``NN_FLASH``. A `lined`
+    one begins at a cache line where the kernel's header asks for that with ``NN_LINED``.
     """
 
     name: str
     data: Array
     far: bool = False
+    lined: bool = False
 
     @property
     def ctype(self) -> str:
@@ -93,7 +95,7 @@ def define(array: Constant, alignment: int = 4) -> str:
     each = _PER_LINE if array.data.dtype.itemsize < 4 else _PER_LINE // 3
     body = ",\n".join(",".join(values[i : i + each]) for i in range(0, len(values), each))
     aligned = "" if array.data.dtype.itemsize >= alignment else f"_Alignas({alignment}) "
-    aligned = "NN_FLASH " if array.far else aligned
+    aligned = "NN_FLASH " if array.far else "NN_LINED " if array.lined else aligned
     return f"static const {aligned}{array.ctype} {array.name}[{len(values)}] = {{\n{body}}};\n"
 
 

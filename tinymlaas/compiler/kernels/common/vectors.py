@@ -9,6 +9,34 @@ from tinymlaas.targets.cores import record_of
 
 
 @dataclass(frozen=True)
+class Tier:
+    """Processors on which the operations `name`_… multiply, and `base`_… do all the rest.
+
+    `sums` vectors of `lanes` fit the registers, and one of weights costs `load` instructions. The
+    inputs are int16, unless they stay `bytes`.
+    """
+
+    name: str
+    base: str
+    lanes: int
+    sums: int
+    load: int = 1
+    bytes: bool = False
+
+
+@dataclass(frozen=True)
+class Dots:
+    """``instruction_sets/nn_<name>.h``, with the best of its `tiers` first.
+
+    Inputs that stay bytes have `offset` added.
+    """
+
+    name: str
+    tiers: tuple[Tier, ...]
+    offset: int = 0
+
+
+@dataclass(frozen=True)
 class Vectors:
     """``instruction_sets/nn_<name>.h``, with `lanes` of 32 bits (1 if C has no type for them).
 
@@ -18,11 +46,22 @@ class Vectors:
     name: str
     lanes: int
     tiles: tuple[tuple[int, int], ...]
+    dots: Dots | None = None
 
     @property
     def library(self) -> tuple[str, ...]:
         """The headers that its kernels need."""
         return f"nn_{self.name}.h", "nn_vector.h"
+
+    @property
+    def integer_library(self) -> tuple[str, ...]:
+        """The same, with the header of its dot products."""
+        return (f"nn_{self.dots.name}.h", "nn_vector.h") if self.dots else self.library
+
+    @property
+    def wide(self) -> bool:
+        """True if some of its processors have sixteen lanes."""
+        return self.dots is not None and _AVX512_VNNI in self.dots.tiers
 
     def tile(self, pixels: int, channels: int) -> tuple[int, int]:
         """Return the tile with which a layer takes the fewest multiplications and loads."""
@@ -35,9 +74,19 @@ class Vectors:
 
 
 _LANES = {"avx2": 8, "neon": 4, "rvv": 1, "simd128": 4}
+_SCALAR = Tier("one", "one", 1, 1)
+_AVX512_VNNI = Tier("wide", "wide", 16, 24, bytes=True)
+_AVX_VNNI, _AVX2 = Tier("dot", "vec", 8, 12, bytes=True), Tier("vec", "vec", 8, 6)
+_SDOT, _NEON = Tier("dot", "vec", 4, 24, bytes=True), Tier("vec", "vec", 4, 16, load=3)
+_DOTS = {
+    "vnni": Dots("vnni", (_AVX512_VNNI, _AVX_VNNI, _AVX2, _SCALAR), offset=128),
+    "sdot": Dots("sdot", (_SDOT, _NEON, _SCALAR)),
+}
 
 
 def vectors_of(core: Core) -> Vectors | None:
     """Return the vectors of `core`; None if there are no kernels for any."""
     record = record_of(core)
-    return Vectors(record.vectors, _LANES[record.vectors], record.tiles) if record.vectors else None
+    if not record.vectors:
+        return None
+    return Vectors(record.vectors, _LANES[record.vectors], record.tiles, _DOTS.get(record.dots))

@@ -98,15 +98,18 @@ def _geometry(layer: ConvLayer | ConvS16Layer) -> Geometry:
 def _by_quads(
     made: _Product, g: Geometry, zero: int, isa: Isa, function: str, scratches: tuple[int, int]
 ) -> KernelCode | None:
-    (free, most), singly = scratches, made.layout == "vectors"  # its product takes any count
-    quad = 4 * made.quad_words
-    # Loads that run ahead read a word beyond the columns.
-    window = round_up(g.window_height * g.window_width * g.channels, 4) * g.padded
-    window = window or 4 * isa.dual_issue
-    least = quad + (4 * g.out_channels if g.pixels % 4 and not singly else 0)
-    room = min(most, max(free, _WORTH_RAM)) - window
-    quads = max(1, min(room // quad, g.pixels // 4, _MOST_QUADS if made.reuses else 1))
-    scratch = max(quads * quad + window, least)
+    (free, most), quad = scratches, 4 * made.quad_words
+    room = min(most, max(free, _WORTH_RAM))
+    if made.layout == "vectors":  # a column is the window itself, and the product takes any count
+        tile = max(1, min(4 * room // quad, g.pixels, 4 * _MOST_QUADS))
+        scratch = tile * quad // 4
+    else:
+        taps = g.window_height * g.window_width * g.channels
+        # Loads that run ahead read a word beyond the columns.
+        window = round_up(taps, 4) if g.padded else 4 * isa.dual_issue
+        quads = min((room - window) // quad, g.pixels // 4, _MOST_QUADS if made.reuses else 1)
+        tile = 4 * max(1, quads)
+        scratch = max(tile * quad // 4 + window, quad + 4 * g.out_channels * (g.pixels % 4 > 0))
     if scratch > most:
         return None
     run = _run(g)
@@ -115,7 +118,7 @@ def _by_quads(
         function=function,
         g=g,
         zero=zero,
-        quads=quads,
+        tile=tile,
         quad_words=made.quad_words,
         layout=made.layout,
         leftovers=_leftovers(g),

@@ -23,7 +23,7 @@ from tinymlaas.models.arrays import Array
 Weighted = Convolution | ConvolutionF32 | DenseLayer
 Numbers = Literal["s8", "f32", "scaled"]  # the last is dynamic range: integer sums, float results
 
-_ALIGNING = 48  # bytes from scratch to a cache line, at most
+ALIGNING = 48  # bytes from scratch to a cache line, at most
 _SHARE_MACS = 250_000  # a thread's part of a layer: several times what it costs to wake one
 
 
@@ -36,6 +36,7 @@ class Kernel:
     pixels: int
     channels: int
     parameters: int
+    wide: bool
 
     @property
     def name(self) -> str:
@@ -71,15 +72,16 @@ class _Plane:
 def weighted(layer: Weighted, vectors: Vectors, function: str, *, fused: bool) -> KernelCode | None:
     """Return the kernel; None for groups, depth multipliers, and scales of a half or more."""
     depthwise = isinstance(layer, DepthwiseLayer | DepthwiseF32Layer)
-    g = _geometry(layer)
+    g = vector_geometry(layer)
     rows = layer.weights.reshape((-1, g.out_channels) if depthwise else (g.out_channels, -1))
     found = _arithmetic(layer, rows.T if depthwise else rows)
     if found is None or layer.weights.shape[-1] != g.channels:
         return None
     pixels, width = vectors.tile(g.pixels, g.out_channels)
-    kernel = Kernel(depthwise, found.numbers, pixels, width, found.params.shape[1])
-    step = max(g.reach_x, g.left + g.width) * g.channels
+    wide = vectors.wide and depthwise and found.numbers == "s8" and width % 16 == 0
+    kernel = Kernel(depthwise, found.numbers, pixels, width, found.params.shape[1], wide)
     columns = range(g.window_width if depthwise or g.dilation_x > 1 else 1)
+    step = padded_plane(g).step
     offsets = [
         y * g.dilation_y * step + x * g.dilation_x * g.channels
         for y in range(g.window_height)
@@ -90,34 +92,41 @@ def weighted(layer: Weighted, vectors: Vectors, function: str, *, fused: bool) -
     together = 2 if integer and not depthwise else 1
     beyond = -g.channels % width if depthwise else runs.shape[2] % together  # read, but unused
     runs = np.pad(runs, ((0, 0), (0, 0), (0, runs.shape[2] % together)))
-    plane = _Plane(
-        copied=found.numbers == "s8" or g.padded or beyond > 0,
-        size=max(g.reach_y, g.top + g.height) * step + beyond,
-        step=step,
-        begin=g.top * step + g.left * g.channels,
-    )
-    weights = _blocks(runs.astype(np.int16) if integer and depthwise else runs, width, together)
-    share = -(-_SHARE_MACS // (rows.size * pixels)) * pixels
+    plane = padded_plane(g, beyond, copied=found.numbers == "s8")
+    weights = in_lanes(runs.astype(np.int16) if integer and depthwise else runs, width, together)
     facts = {"runs": len(offsets), "depth": runs.shape[2], "plane": plane, "g": g, "k": kernel}
-    facts["share"] = share if 4 * share <= g.pixels else g.pixels
+    facts["share"] = thread_share(g, rows.size, pixels)
     shared = render("convolution/vector_windows", k=kernel, lanes=vectors.lanes, fused=fused)
     return KernelCode(
         function,
         body("convolution/vector_layer", name=function, layer=found, **facts),
         (
             Constant(f"{function}_weights", weights),
-            Constant(f"{function}_params", _blocks(found.params, width, 1)),
+            Constant(f"{function}_params", in_lanes(found.params, width, 1)),
             Constant(f"{function}_offsets", np.array(offsets, np.int32)),
         ),
-        scratch_bytes=(plane.size * (2 if integer else 4) + _ALIGNING) * plane.copied,
+        scratch_bytes=(plane.size * (2 if integer else 4) + ALIGNING) * plane.copied,
         snippets=(Snippet(f"vec_{kernel.name}", shared),),
         in_place=plane.copied,
         preserved=(1,) if found.residual or found.numbers == "scaled" else (),
-        library=vectors.library,
+        library=vectors.integer_library if wide else vectors.library,
     )
 
 
-def _geometry(layer: Weighted) -> Geometry:
+def padded_plane(g: Geometry, beyond: int = 0, *, copied: bool = False) -> _Plane:
+    """Return the plane, which has `beyond` more elements at its end."""
+    step = max(g.reach_x, g.left + g.width) * g.channels
+    size, begin = max(g.reach_y, g.top + g.height) * step, g.top * step + g.left * g.channels
+    return _Plane(copied or g.padded or beyond > 0, size + beyond, step, begin)
+
+
+def thread_share(g: Geometry, weights: int, tile: int) -> int:
+    """Return how many pixels a thread takes at a time, in whole tiles."""
+    share = -(-_SHARE_MACS // (weights * tile)) * tile
+    return share if 4 * share <= g.pixels else g.pixels
+
+
+def vector_geometry(layer: Weighted) -> Geometry:
     """Return the geometry; a batch is one row of pixels if windows are single ones."""
     if isinstance(layer, DenseLayer):
         return Geometry.rows(layer.batch, layer.weights.shape[1], layer.weights.shape[0])
@@ -145,7 +154,7 @@ def _arithmetic(layer: Weighted, rows: Array) -> _Arithmetic | None:
     return _Arithmetic("s8", folded.weights, numbers, bounds, folded.input_zero, folded.output_zero)
 
 
-def _blocks(rows: Array, width: int, together: int) -> Array:
+def in_lanes(rows: Array, width: int, together: int) -> Array:
     """Return [channel, …] in blocks of `width` channels, with `together` numbers of each in turn.
 
     The last channel fills the last block.

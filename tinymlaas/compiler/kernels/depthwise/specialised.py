@@ -19,11 +19,13 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 
+import numpy as np
+
 from tinymlaas.compiler.kernels.common.code import KernelCode, body_of
 from tinymlaas.compiler.kernels.common.draft import Draft
 from tinymlaas.compiler.kernels.common.geometry import Geometry
 from tinymlaas.compiler.kernels.common.isa import Family
-from tinymlaas.compiler.kernels.common.pack import copy_unroll, round_up
+from tinymlaas.compiler.kernels.common.pack import copy_unroll, in_blocks, round_up
 from tinymlaas.compiler.kernels.depthwise.plane import Plane, shape_name
 
 _MOST_TAPS = 25
@@ -34,6 +36,9 @@ _WIDEST = 1 << 16  # channels; gathers have 16-bit offsets
 def kernels(draft: Draft, g: Geometry) -> Iterator[KernelCode]:
     """Yield the kernels of one image: that of the core's family if it suits, then the plain one."""
     plane, own = Plane(g), replace(draft, family=draft.isa.family)
+    if is_direct(g):
+        yield _direct(own if own.family is Family.MVE else draft, g)
+        return
     size, small = plane.width * plane.height, g.window_height * g.window_width <= _MOST_TAPS
     if small and own.family is Family.MVE and g.channels * 8 < _WIDEST:
         # The fill is in whole vectors; loads of a short row reach beyond its end.
@@ -50,6 +55,21 @@ def kernels(draft: Draft, g: Geometry) -> Iterator[KernelCode]:
     if flipped := not draft.isa.signed_loads:
         draft = replace(draft, folded=draft.folded.unsigned())
     yield _kernel(draft, "depthwise/depthwise_plain_s8", "tk_plain", plane, size, flipped=flipped)
+
+
+def is_direct(g: Geometry) -> bool:
+    """Return whether a layer is too short for planes, as the hop of a stream is."""
+    return g.pixels <= 2 and g.shrinking and not g.padded
+
+
+def _direct(draft: Draft, g: Geometry) -> KernelCode:
+    name = f"tk_direct_depthwise_{shape_name(g)}_of_{g.channels}"
+    kernel = draft.kernel("depthwise/depthwise_direct_s8", name, g=g, family=draft.family)
+    weights, params = draft.folded.weights, draft.folded.params()
+    if draft.family is Family.MVE:  # four channels side by side; all biases, and so on
+        weights, params = in_blocks(np.pad(weights, ((0, -g.channels % 4), (0, 0))), 4), params.T
+    call = f"{kernel.name}(in, out, {draft.operands()}, {draft.ending()});"
+    return draft.code(body_of([call]), [kernel], weights, params, in_place=True)
 
 
 def _kernel(

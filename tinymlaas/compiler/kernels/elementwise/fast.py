@@ -31,8 +31,7 @@ def binary(layer: AddLayer | ElementwiseLayer, isa: Isa, function: str) -> Kerne
         return None
     same_shapes = isinstance(layer, AddLayer)
     if isinstance(layer, AddLayer):
-        fields = asdict(layer)
-        layer = ElementwiseLayer("add", (fields.pop("size"),), ((1,), (1,)), **fields)
+        layer = _general(layer)
     weighted = _factors(layer) if layer.kind in ("add", "sub") else None
     if same_shapes and weighted is None:
         return None
@@ -42,6 +41,16 @@ def binary(layer: AddLayer | ElementwiseLayer, isa: Isa, function: str) -> Kerne
         return replace(code, includes=requant.HELIUM, snippets=requant.vector_snippets(True, isa))
     pairs = dual_mac() if isa.family is Family.DSP else ()
     return replace(code, snippets=(*pairs, *requant.snippets(True, isa)))
+
+
+def add_factors(layer: AddLayer) -> dict[str, int] | None:
+    """Return factors, offset and shift of one weighted sum that equals `layer` for all inputs."""
+    return _factors(_general(layer))
+
+
+def _general(layer: AddLayer) -> ElementwiseLayer:
+    fields = asdict(layer)
+    return ElementwiseLayer("add", (fields.pop("size"),), ((1,), (1,)), **fields)
 
 
 def _factors(layer: ElementwiseLayer) -> dict[str, int] | None:

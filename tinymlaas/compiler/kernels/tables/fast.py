@@ -7,6 +7,7 @@ from functools import partial
 from math import prod
 
 from tinymlaas.compiler.kernels.common.code import KernelCode
+from tinymlaas.compiler.kernels.common.geometry import geometry_of
 from tinymlaas.compiler.kernels.common.isa import Family, Isa, isa_of
 from tinymlaas.compiler.kernels.convolution import fast as conv
 from tinymlaas.compiler.kernels.convolution import transposed, winograd
@@ -14,6 +15,7 @@ from tinymlaas.compiler.kernels.convolution.generic import conv_s16
 from tinymlaas.compiler.kernels.dense import fast as dense
 from tinymlaas.compiler.kernels.depthwise import fast as depthwise
 from tinymlaas.compiler.kernels.depthwise import helium, tiles
+from tinymlaas.compiler.kernels.depthwise.specialised import is_direct
 from tinymlaas.compiler.kernels.depthwise.sweep import Sweep
 from tinymlaas.compiler.kernels.pooling import fast as pooling
 from tinymlaas.compiler.kernels.tables import fast_elements
@@ -47,7 +49,8 @@ def is_large(layer: Layer, target: CapabilityClass) -> bool:
     vectors = isa_of(target).family is Family.MVE  # their kernels are shorter, and gain more
     if isinstance(layer, _Image):
         macs = layer.weights.size * prod(layer.output_shape[:3])
-        return macs >= (2048 if vectors else 32_768)
+        least = 4096 if isinstance(layer, ConvLayer) else 1024
+        return macs >= (least if vectors else 32_768)
     if isinstance(layer, transposed.Transposed):
         return layer.weights.size * prod(layer.input_shape[:3]) >= 2048
     if isinstance(layer, DenseLayer):
@@ -103,6 +106,8 @@ def _image(layer: _Image, isa: Isa, function: str, allowed: Allowance) -> Kernel
 def _depthwise(
     layer: DepthwiseLayer | DepthwiseS16Layer, isa: Isa, function: str, allowed: Allowance
 ) -> KernelCode | None:
+    if isinstance(layer, DepthwiseLayer) and is_direct(geometry_of(layer)):
+        return None
     pairs = isa.family is Family.DSP and isinstance(layer, DepthwiseLayer)
     if pairs and (kernel := depthwise.by_pairs(layer, function, allowed.most)):
         return kernel

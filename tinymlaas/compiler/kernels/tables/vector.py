@@ -4,15 +4,25 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
+from functools import partial
 from math import gcd, prod
 
 from tinymlaas.compiler.kernels.common.code import KernelCode
 from tinymlaas.compiler.kernels.common.templates import body, shared, templated
 from tinymlaas.compiler.kernels.common.vectors import Vectors, vectors_of
+from tinymlaas.compiler.kernels.convolution import transposed, vector_quads
 from tinymlaas.compiler.kernels.convolution.vector import Weighted, weighted
+from tinymlaas.compiler.kernels.elementwise.fast import add_factors
 from tinymlaas.compiler.kernels.elementwise.specialised import usual
 from tinymlaas.compiler.kernels.pooling.specialised import has_empty_windows
-from tinymlaas.compiler.layers import AddLayer, DenseLayer, Layer, PoolLayer
+from tinymlaas.compiler.layers import (
+    AddLayer,
+    ConvLayer,
+    DenseLayer,
+    Layer,
+    PoolLayer,
+    TransposeConvLayer,
+)
 from tinymlaas.compiler.layers.float32 import PoolF32Layer, QuantizeRowsLayer
 from tinymlaas.compiler.layers.steps import Program
 from tinymlaas.compiler.switches import Switches
@@ -21,6 +31,7 @@ from tinymlaas.contract.device import CapabilityClass, Core
 # `host` is for trying a model: below this it would gain microseconds, and take longer to compile.
 _LEAST_ON_HOST = 200_000
 _LEAST_MACS = 256
+_ROOM = 1 << 15  # bytes for the tiles of a transposed convolution: a first-level cache
 
 
 def with_vectors(
@@ -53,11 +64,14 @@ def vector_kernel(
     """Return the kernel of `layer`, if it has one. With `fused` a multiply-add may round once."""
     lanes = vectors.lanes
     if isinstance(layer, Weighted):
-        return weighted(layer, vectors, function, fused=fused)
+        return _weighted(layer, vectors, function, fused=fused)
+    if isinstance(layer, TransposeConvLayer):
+        return transposed.kernel(layer, function, partial(_part, vectors), _ROOM, _ROOM)
     if isinstance(layer, PoolLayer | PoolF32Layer):
         return _pool(layer, function)
     if isinstance(layer, AddLayer) and usual(layer) and 1 < lanes <= layer.size:
-        source = body("elementwise/vector_add_s8", name=function, layer=layer, lanes=lanes)
+        values = {"layer": layer, "lanes": lanes, "weighted": add_factors(layer)}
+        source = body("elementwise/vector_add_s8", name=function, **values)
         return KernelCode(function, source, in_place=True, library=vectors.library)
     if isinstance(layer, QuantizeRowsLayer) and 1 < lanes <= layer.size:
         kind = "asymmetric" if layer.asymmetric else "symmetric"
@@ -67,6 +81,19 @@ def vector_kernel(
         )
         return replace(code, snippets=(kernel,), library=(*code.library, *vectors.library))
     return None
+
+
+def _weighted(
+    layer: Weighted, vectors: Vectors, function: str, *, fused: bool = True
+) -> KernelCode | None:
+    kernel = None
+    if isinstance(layer, ConvLayer | DenseLayer) and vectors.dots:
+        kernel = vector_quads.kernel(layer, vectors.dots, function)
+    return kernel or weighted(layer, vectors, function, fused=fused)
+
+
+def _part(vectors: Vectors, layer: Layer, function: str, _most: int) -> KernelCode | None:
+    return vector_kernel(layer, vectors, function)
 
 
 def _pool(layer: PoolLayer | PoolF32Layer, function: str) -> KernelCode | None:

@@ -31,3 +31,8 @@ NN_INLINE one_f32 one_at_most(one_f32 x, one_f32 high) { return x > high ? high 
 NN_INLINE one_i32 one_clamp(one_i32 x, one_i32 low, one_i32 high) { return x < low ? low : x > high ? high : x; }
 /* round(a * b / 2^31), halves up. */
 NN_INLINE one_i32 one_high(one_i32 a, one_i32 b) { return (int32_t)(((int64_t)a * b + (1 << 30)) >> 31); }
+/* The same, then a shift to the right with halves away from zero. */
+NN_INLINE one_i32 one_scale(one_i32 sum, one_i32 multiplier, one_i32 shift) {
+  const int32_t high = one_high(sum, multiplier);
+  return (high + (1 << (shift - 1)) + (high >> 31)) >> shift;
+}

@@ -27,6 +27,8 @@ typedef struct {
   int32_t zero;
   float low, high;
 } nn_windows;
+typedef void nn_quads(const nn_windows *windows, const int32_t *offsets, const void *plane,
+    const int8_t *weights, const int32_t *params, int8_t *y, ptrdiff_t first, ptrdiff_t last);
 
 /* Widens `rows` rows, which lie `step` apart in `to`. Compilers make vectors of the fixed loop. */
 NN_ONCE void nn_widen_rows(int16_t *restrict to, const int8_t *restrict from, size_t rows, size_t size, size_t step, int16_t zero) {
@@ -38,13 +40,29 @@ NN_ONCE void nn_widen_rows(int16_t *restrict to, const int8_t *restrict from, si
   }
 }
 
+/* Likewise copies them with the bits of `flip` inverted. */
+NN_ONCE void nn_flip_rows(int8_t *restrict to, const int8_t *restrict from, size_t rows, size_t size, size_t step, int8_t flip) {
+  for (; rows > 0; rows--, to += step, from += size) {
+    size_t at = 0;
+    for (; at + 64 <= size; at += 64) {
+      NN_UNROLL for (size_t part = at; part < at + 64; part += 16) {
+        for (size_t i = 0; i < 16; i++) to[part + i] = from[part + i] ^ flip;
+      }
+    }
+    for (; at + 16 <= size; at += 16) {
+      for (size_t i = 0; i < 16; i++) to[at + i] = from[at + i] ^ flip;
+    }
+    for (; at < size; at++) to[at] = from[at] ^ flip;
+  }
+}
+
 NN_ONCE void nn_copy_rows(void *to, const void *from, size_t rows, size_t bytes, size_t step) {
   for (size_t row = 0; row < rows; row++) memcpy((char *)to + row * step, (const char *)from + row * bytes, bytes);
 }
 
-/* Zeroes all of a plane's `total` bytes but its rows, the first of which begins at `begin`. */
-NN_ONCE void nn_clear_margins(void *plane, size_t total, size_t begin, size_t rows, size_t bytes, size_t step) {
+/* Fills all of a plane's `total` bytes but its rows, the first of which begins at `begin`. */
+NN_ONCE void nn_fill_margins(void *plane, int value, size_t total, size_t begin, size_t rows, size_t bytes, size_t step) {
   size_t at = 0;
-  for (; rows > 0; rows--, at = begin + bytes, begin += step) memset((char *)plane + at, 0, begin - at);
-  memset((char *)plane + at, 0, total - at);
+  for (; rows > 0; rows--, at = begin + bytes, begin += step) memset((char *)plane + at, value, begin - at);
+  memset((char *)plane + at, value, total - at);
 }

@@ -1,0 +1,98 @@
+/* Dot products of four bytes on x86-64, chosen at run time: wide_ is AVX-512 VNNI, dot_ is AVX-VNNI,
+   and vec_ does the same with AVX2 from inputs of int16. See vector_quads.c.j2. */
+#include "nn_avx2.h"
+#if !defined(VEC_LANES)
+#define NN_LINED
+#else
+#define NN_LINED _Alignas(64)
+typedef struct { vec_i32 low, high; } vec_sums, vec_quads; /* two lanes for each channel */
+typedef vec_i32 vec_inputs;
+VEC_INLINE vec_quads vec_load_quads(const int8_t *w) { return (vec_quads){vec_load_pairs(w), vec_load_pairs(w + 16)}; }
+VEC_INLINE vec_inputs vec_load_inputs(const int16_t *x) { return VEC_LOAD("vpbroadcastq", x, 8); }
+VEC_INLINE vec_sums vec_add_quads(vec_sums sum, vec_quads w, vec_inputs x) {
+  return (vec_sums){vec_mac_i16(sum.low, w.low, x), vec_mac_i16(sum.high, w.high, x)};
+}
+VEC_INLINE vec_i32 vec_total(vec_sums sum) {
+  vec_i32 total = VEC_OP("vphaddd", sum.low, sum.high);
+  __asm("vpermq $0xD8, %0, %0" : "+x"(total));
+  return total;
+}
+/* The high words of 4 * sum * multiplier have a bit more than TFLite's first rounding needs, so one
+   addition does both roundings. */
+VEC_INLINE vec_i32 vec_scale(vec_i32 sum, vec_i32 multiplier, vec_i32 shift) {
+  const vec_i32 four = sum * 4;
+  const vec_u64 even = (vec_u64)VEC_OP("vpmuldq", four, multiplier);
+  const vec_u64 odd = VEC_OP("vpmuldq", (vec_u64)four >> 32, (vec_u64)multiplier >> 32);
+  const vec_i32 high = (vec_i32)VEC_OP("vpblendd $0xAA,", even >> 32, odd);
+  return (high + ((((vec_i32){0} + 1) << shift) + 1) + (sum >> 31) * 2) >> (shift + 1);
+}
+
+#if !defined(NN_NO_DOT_PRODUCTS) && (__GNUC__ >= 11 || __clang_major__ >= 19)
+#define DOT_TARGET VEC_TARGET
+#define DOT_USABLE (VEC_USABLE && __builtin_cpu_supports("avxvnni"))
+typedef vec_i32 dot_sums, dot_quads, dot_inputs;
+VEC_INLINE dot_quads dot_load_quads(const int8_t *w) { return VEC_LOAD("vmovdqu", w, 32); }
+VEC_INLINE dot_inputs dot_load_inputs(const int8_t *x) { return VEC_LOAD("vpbroadcastd", x, 4); }
+VEC_INLINE dot_sums dot_add_quads(dot_sums sum, dot_quads w, dot_inputs x) {
+  __asm("%{vex%} vpdpbusd %2, %1, %0" : "+x"(sum) : "x"(x), "x"(w));
+  return sum;
+}
+VEC_INLINE vec_i32 dot_total(dot_sums sum) { return sum; }
+#endif
+
+#if !defined(NN_NO_DOT_PRODUCTS)
+#define WIDE_TARGET __attribute__((target("avx512f,avx512bw,avx512vl,avx512vnni")))
+#define WIDE_USABLE (__builtin_cpu_supports("avx512vnni") && __builtin_cpu_supports("avx512bw") && __builtin_cpu_supports("avx512vl"))
+#define WIDE_INLINE NN_ALWAYS_INLINE WIDE_TARGET
+#define WIDE_OP(name, a, b) \
+  __extension__({ wide_i32 r_; __asm(name " %2, %1, %0" : "=v"(r_) : "v"(a), "v"(b)); r_; })
+#define WIDE_LOAD(name, at, bytes) \
+  __extension__({ wide_i32 r_; __asm(name " %1, %0" : "=v"(r_) : "m"(*(const char(*)[bytes])(at))); r_; })
+typedef int32_t wide_i32 __attribute__((vector_size(64)));
+typedef uint64_t wide_u64 __attribute__((vector_size(64)));
+typedef wide_i32 wide_i16, wide_sums, wide_quads, wide_inputs;
+WIDE_INLINE wide_i32 wide_all_i32(int32_t x) { return x - (wide_i32){0}; }
+WIDE_INLINE wide_i32 wide_load_i32(const int32_t *at) { return WIDE_LOAD("vmovdqu32", at, 64); }
+WIDE_INLINE wide_quads wide_load_quads(const int8_t *w) { return WIDE_LOAD("vmovdqu32", w, 64); }
+WIDE_INLINE wide_inputs wide_load_inputs(const int8_t *x) { return WIDE_LOAD("vpbroadcastd", x, 4); }
+WIDE_INLINE wide_sums wide_add_quads(wide_sums sum, wide_quads w, wide_inputs x) {
+  __asm("vpdpbusd %2, %1, %0" : "+v"(sum) : "v"(x), "v"(w));
+  return sum;
+}
+WIDE_INLINE wide_i32 wide_total(wide_sums sum) { return sum; }
+WIDE_INLINE wide_i16 wide_load_i16(const int16_t *at) { return WIDE_LOAD("vpmovzxwd", at, 32); }
+WIDE_INLINE wide_i32 wide_mac_i16(wide_i32 sum, wide_i16 a, wide_i16 b) {
+  __asm("vpdpwssd %2, %1, %0" : "+v"(sum) : "v"(a), "v"(b));
+  return sum;
+}
+WIDE_INLINE wide_i32 wide_upper(wide_i32 even, wide_i32 odd) {
+  __asm("vpermt2d %2, %1, %0" : "+v"(even) : "v"((wide_i32){1, 17, 3, 19, 5, 21, 7, 23, 9, 25, 11, 27, 13, 29, 15, 31}), "v"(odd));
+  return even;
+}
+WIDE_INLINE wide_i32 wide_high(wide_i32 a, wide_i32 b) {
+  const wide_u64 even = (wide_u64)WIDE_OP("vpmuldq", a, b) + (1u << 30);
+  const wide_u64 odd = (wide_u64)WIDE_OP("vpmuldq", (wide_u64)a >> 32, (wide_u64)b >> 32) + (1u << 30);
+  return wide_upper((wide_i32)(even + even), (wide_i32)(odd + odd));
+}
+WIDE_INLINE wide_i32 wide_scale(wide_i32 sum, wide_i32 multiplier, wide_i32 shift) {
+  const wide_i32 four = sum * 4;
+  const wide_i32 odd = WIDE_OP("vpmuldq", (wide_u64)four >> 32, (wide_u64)multiplier >> 32);
+  const wide_i32 high = wide_upper(WIDE_OP("vpmuldq", four, multiplier), odd);
+  return (high + ((wide_all_i32(1) << shift) + 1) + (sum >> 31) * 2) >> (shift + 1);
+}
+WIDE_INLINE wide_i32 wide_clamp(wide_i32 x, wide_i32 low, wide_i32 high) {
+  x = WIDE_OP("vpmaxsd", x, low);
+  return WIDE_OP("vpminsd", x, high);
+}
+WIDE_INLINE void wide_store_i8(int8_t *at, wide_i32 x) {
+  vec_half bytes;
+  __asm("vpmovdb %1, %0" : "=v"(bytes) : "v"(x));
+  memcpy(at, &bytes, 16);
+}
+#endif
+#endif
+#if defined(WIDE_USABLE)
+#define WIDE_KERNEL(name) (WIDE_USABLE ? wide_##name : VEC_KERNEL(name))
+#else
+#define WIDE_KERNEL VEC_KERNEL
+#endif

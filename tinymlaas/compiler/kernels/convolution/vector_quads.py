@@ -1,0 +1,100 @@
+"""Convolutions and dense layers of int8 for processors that may have dot products of four bytes.
+
+A module has a kernel for each tier of processor, and they all read the same weights: blocks of
+sixteen channels, in which four taps of each channel follow each other.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+import numpy as np
+
+from tinymlaas.compiler.kernels.common.code import Constant, KernelCode
+from tinymlaas.compiler.kernels.common.pack import round_up
+from tinymlaas.compiler.kernels.common.rescale.fold import fold
+from tinymlaas.compiler.kernels.common.templates import body, shared
+from tinymlaas.compiler.kernels.common.vectors import Dots, Tier
+from tinymlaas.compiler.kernels.convolution.vector import (
+    ALIGNING,
+    in_lanes,
+    padded_plane,
+    thread_share,
+    vector_geometry,
+)
+from tinymlaas.compiler.layers import ConvLayer, DenseLayer
+
+_BLOCK = 16
+_MOST_PIXELS = 8  # each takes a register for its address
+_WHOLE_TILES = 24  # pixels, in every tier
+_MOST_BITS = 29  # of a sum, which x86 scales as four times itself
+
+
+@dataclass(frozen=True)
+class Quads:
+    """A function of ``vector_quads.c.j2``, whose tile is `pixels` by `vectors` of channels."""
+
+    tier: Tier
+    pixels: int
+    vectors: int
+
+    @property
+    def name(self) -> str:
+        """Its name in C."""
+        return f"{self.tier.name}_conv_{self.pixels}x{self.vectors * self.tier.lanes}_quads"
+
+
+def _quads(tier: Tier, pixels: int, channels: int) -> Quads:
+    """Return the kernel with which a layer takes the fewest multiplications and loads."""
+    if tier.lanes == 1:
+        return Quads(tier, 1, _BLOCK)
+    widths = [n for n in (1, 2, 4) if round_up(channels, _BLOCK) % (n * tier.lanes) == 0]
+    tiles = [(rows, n) for n in widths for rows in (min(tier.sums // n, _MOST_PIXELS), 1)]
+
+    def cost(tile: tuple[int, int]) -> int:
+        rows, n = tile
+        return -pixels // rows * (-channels // (n * tier.lanes)) * (rows * n + rows + tier.load * n)
+
+    return Quads(tier, *min(tiles, key=cost))
+
+
+def kernel(layer: ConvLayer | DenseLayer, dots: Dots, function: str) -> KernelCode | None:
+    """Return the kernel; None for groups, and for sums or scales that are too large."""
+    g = vector_geometry(layer)
+    folded = fold(layer.weights.reshape(g.out_channels, -1), layer.bias, layer.quant)
+    weights = folded.weights.astype(np.int64)
+    reach = np.abs(folded.bias.astype(np.int64)) + 128 * np.abs(weights).sum(axis=1)
+    if layer.weights.shape[-1] != g.channels or not folded.narrow or reach.max() >> _MOST_BITS:
+        return None
+    parts = g.window_width if g.dilation_x > 1 else 1
+    runs = folded.weights.reshape(g.out_channels, g.window_height * parts, -1)
+    beyond = -runs.shape[2] % 4  # read, but unused
+    plane = padded_plane(g, beyond, copied=True)
+    offsets = [
+        y * g.dilation_y * plane.step + x * g.dilation_x * g.channels + at
+        for y in range(g.window_height)
+        for x in range(parts)
+        for at in range(0, runs.shape[2], 4)
+    ]
+    # A plane of int16 has the inputs less their zero point, one of bytes has them plus `offset`.
+    totals, zero = weights.sum(axis=1), folded.right > _MOST_BITS
+    scales = np.where(zero, 0, folded.multipliers), np.where(zero, 1, folded.right)
+    biases = folded.bias + folded.input_zero * totals, folded.bias - dots.offset * totals
+    params = np.column_stack([biases[0], *scales, biases[1]]).astype(np.int32)
+    quads = np.pad(runs, ((0, 0), (0, 0), (0, beyond)))
+    kernels = [_quads(tier, g.pixels, g.out_channels) for tier in dots.tiers]
+    facts = {"g": g, "plane": plane, "folded": folded, "quads": len(offsets), "flip": dots.offset}
+    facts |= {"kernels": kernels, "share": thread_share(g, weights.size, _WHOLE_TILES)}
+    return KernelCode(
+        function,
+        body("convolution/vector_quads_layer", name=function, **facts),
+        (
+            Constant(f"{function}_weights", in_lanes(quads, _BLOCK, 4), lined=True),
+            Constant(f"{function}_params", in_lanes(params, _BLOCK, 1)),
+            Constant(f"{function}_offsets", np.array(offsets, np.int32)),
+        ),
+        scratch_bytes=2 * plane.size + ALIGNING,
+        snippets=tuple(shared("convolution/vector_quads", k.name, k=k) for k in kernels),
+        in_place=True,
+        library=(f"nn_{dots.name}.h", "nn_vector.h"),
+    )
