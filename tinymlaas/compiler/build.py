@@ -170,7 +170,7 @@ def generic_kernels(
     def kernel(layer: Layer, function: str) -> KernelCode:
         if not isinstance(layer, LoopLayer):
             return kernel_call(layer, function, machine)
-        inner = replace(switches, off=switches.off | {"separate-io"})
+        inner = replace(switches, off=switches.off | {"separate-io"}, resident=False)
         body = optimise(layer.body, inner).with_outputs_apart()
         return loop_kernel(layer, function, assemble(body, function, target, inner).module)
 
@@ -277,7 +277,7 @@ def _scheduled(
 ) -> tuple[Program, Sequence[KernelCode]]:
     """Return the fastest form of a program that fits; if none does, or if asked, the smallest."""
     ram = _ram(target, switches)
-    if not codes or (ram is None and not switches.least_ram):
+    if not codes or not switches.on("in-place") or (ram is None and not switches.least_ram):
         return program, codes
     room = 0 if ram is None or switches.least_ram else ram - _LARGE_STACK
     if lay_out(program, codes, switches).size <= room:

@@ -26,6 +26,8 @@ _EACH = (
     layers.SlopeS16Layer,
     f32.ActivationF32Layer,
 )
+VIEWS = (layers.ReshapeLayer, layers.MoveLayer)
+"""In strips these need no code: their readers read their input."""
 _PAIRS = (layers.ElementwiseLayer, f32.BinaryF32Layer)
 _POOLS = (layers.PoolLayer, f32.PoolF32Layer)
 _CONVOLUTIONS = (
@@ -106,8 +108,21 @@ def windows_of(program: Program, step: Step) -> tuple[Window, ...] | None:
         window = _window(layer, first, others[-1], values[0].dtype)
         same = [Window()] * (len(others) - 1)  # a residual
         return (window, *same) if window and len(set(others)) == 1 else None
+    if isinstance(layer, layers.MoveLayer):
+        return _padding(layer, values[0], values[-1])
     alike = set(others) == {first} and _by_rows(layer, first)
     return (Window(),) * len(step.inputs) if alike else None
+
+
+def _padding(layer: layers.MoveLayer, source: Value, result: Value) -> tuple[Window] | None:
+    """Return the window of a move that only adds rows of one byte before and after its input."""
+    region, line = layer.regions[0], source.nbytes // rows_of(source)
+    top, rest = divmod(region.target_offset * layer.itemsize, line)
+    counts, strides = merge(region.counts, region.source_strides, region.target_strides)
+    whole = strides == [(1,), (1,)] and counts[0] * layer.itemsize == source.nbytes
+    if layer.fill is None or (layer.fill and layer.itemsize > 1) or rest or not whole:
+        return None
+    return (Window(top=top, fill=layer.fill),) if result.nbytes == rows_of(result) * line else None
 
 
 def _by_rows(layer: layers.Layer, rows: int) -> bool:

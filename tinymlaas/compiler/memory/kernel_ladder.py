@@ -58,7 +58,7 @@ class Ladder:
             found += self._fast(layer, function) if large else ()
             if not (strip and any(rung.fast for rung in found)):
                 found += self._specialised(layer, function)
-        if not any(rung.slowness >= 1 for rung in found):
+        if strip and not any(rung.slowness >= 1 for rung in found):
             code = kernel_call(layer, function, Machine.of(self.target, self.switches.objective))
             found.append(Rung(code, _GENERIC if found else 1))
         return found

@@ -18,7 +18,7 @@ from tinymlaas.compiler.kernels.tables.cycles import cycles_of
 from tinymlaas.compiler.kernels.tables.fast import is_large
 from tinymlaas.compiler.layers import Layer, ReshapeLayer
 from tinymlaas.compiler.layers.steps import Program, Step
-from tinymlaas.compiler.layers.strips import Window, is_total, rows_of, strip_of, windows_of
+from tinymlaas.compiler.layers.strips import VIEWS, Window, is_total, rows_of, strip_of, windows_of
 from tinymlaas.compiler.memory.arena import carried, lay_out, occupancy
 from tinymlaas.compiler.memory.fetched_constants import fetching
 from tinymlaas.compiler.memory.kernel_ladder import Ladder, Rung
@@ -87,8 +87,7 @@ class Scheduler:
         self._carried = carried(program, codes, apart)
         live = zip(*(occupancy(program, codes, each) for each in (switches, apart)), strict=True)
         self._whole = [self._step(index, *sizes) for index, sizes in enumerate(live)]
-        strips = switches.on("in-place") and not switches.stepwise
-        self._windows = [windows_of(program, step) if strips else None for step in steps]
+        self._windows = [None if switches.stepwise else windows_of(program, s) for s in steps]
         self._last = {n: index for index, step in enumerate(steps) for n in step.inputs}
         self._last |= dict.fromkeys(program.outputs, len(steps))
         self._same: dict[int, int] = {}  # for a reshaped value, the first with its bytes
@@ -199,7 +198,7 @@ class Scheduler:
     def _chains(self, end: int) -> Iterator[tuple[int, int]]:
         """Yield the first step and the only input of each chain that ends with step `end`."""
         steps, inputs = self._program.steps, set[int]()
-        if isinstance(steps[end].layer, ReshapeLayer):
+        if isinstance(steps[end].layer, VIEWS):
             return
         for start in range(end, max(-1, end - _LONGEST), -1):
             step = steps[start]

@@ -25,6 +25,7 @@ class Network:
         x = self.model.input(self.tensor(1, *sides, self.pick(1, 3, 4)))
         x = self.conv(x, self.channels(), self.pick(1, 3, 5), padding=self.pick(_SAME, _VALID))
         blocks = (self.plain, self.residual, self.shortcut, self.inverted, self.pooled, self.gated)
+        x = self.causal(x) if self.signal or seed % 5 == 0 else x
         for _ in range(self.pick(2, 3, 4)):
             x = blocks[self.pick(*range(len(blocks)))](x)
         ends = (self.mean, self.average, lambda x: self.conv(x, 2, 1), lambda x: self.conv(x, 1, 3))
@@ -100,6 +101,17 @@ class Network:
         y = self.conv(x, self.channels(), 3, dilation=self.pick(1, 1, 2))
         y = self.reshaped(self.reshaped(y, *self.shape(y)[1:]), *self.shape(y))
         return self.add(x, self.conv(y, self.shape(x)[3], self.pick(1, 3)))
+
+    def causal(self, x: int) -> int:
+        """A residual block that pads by itself: before a signal, or on all sides of an image."""
+        dilation, (_, height, width, depth) = self.pick(1, 2, 4), self.shape(x)
+        rows, columns = (0, 0) if self.signal else (2 * dilation, 0), (2 * dilation, 0)
+        y = self.reshaped(x, 1, width, depth) if self.signal else x
+        amounts = [(0, 0), *[rows][self.signal :], columns, (0, 0)]
+        shape = [n + sum(more) for n, more in zip(self.shape(y), amounts, strict=True)]
+        y = self.model.op("PAD", (y, int32(self.model, amounts)), self._alike(x, *shape))
+        y = self.reshaped(y, 1, height + sum(rows), width + sum(columns), depth)
+        return self.add(x, self.conv(y, depth, 3, padding=_VALID, dilation=dilation))
 
     def shortcut(self, x: int) -> int:
         channels = self.channels()

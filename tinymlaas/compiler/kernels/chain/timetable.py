@@ -10,13 +10,12 @@ The input is copied strip by strip too, so the result may take its place.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from math import gcd, prod
 
 from tinymlaas.compiler.kernels.common.pack import round_up
-from tinymlaas.compiler.layers import ReshapeLayer
 from tinymlaas.compiler.layers.steps import Program
-from tinymlaas.compiler.layers.strips import Window, is_total, rows_of
+from tinymlaas.compiler.layers.strips import VIEWS, Window, is_total, rows_of
 
 _ALIGNMENT = 16
 
@@ -88,16 +87,20 @@ def timetable(
         return Stage(index, rows_of(value), value.nbytes // rows_of(value))
 
     last = program.steps[max(windows)]
-    total, of = is_total(program, last), {source: new(None, source)}
-    stages, inputs = [of[source]], {}
+    stages, total, inputs = [new(None, source)], is_total(program, last), {}
+    of = {source: (stages[0], Window())}  # a value is a stage, perhaps with padding around it
     for index in sorted(windows):
-        step = program.steps[index]
-        if isinstance(step.layer, ReshapeLayer):
-            of[step.outputs[0]] = of[step.inputs[0]]
+        step, reads = program.steps[index], []
+        for number, w in zip(step.inputs, windows[index], strict=True):
+            stage, around = of[number]
+            if len(fills := {w.fill, around.fill} - {None}) > 1:
+                return None
+            reads.append((stage, replace(w, top=w.top + around.top, fill=next(iter(fills), None))))
+        if isinstance(step.layer, VIEWS):
+            of[step.outputs[0]] = reads[0]
             continue
         stages.append(new(index, (step.inputs if total and step is last else step.outputs)[0]))
-        of[step.outputs[0]] = stages[-1]
-        inputs[stages[-1]] = [(of[n], w) for n, w in zip(step.inputs, windows[index], strict=True)]
+        of[step.outputs[0]], inputs[stages[-1]] = (stages[-1], Window()), reads
     if not _time(stages, inputs, rows):
         return None
     result = program.values[last.outputs[0]].nbytes
