@@ -1,0 +1,189 @@
+"""Measures front ends: cycles of a frame, flash and RAM; and a frame of MFCC beside CMSIS-DSP's.
+
+    pip download --no-deps --no-binary cmsisdsp cmsisdsp==1.10.3 -d out
+    tar xf out/cmsisdsp-1.10.3.tar.gz -C out
+    python benchmarks/features.py [--cmsis-dsp out/cmsisdsp-1.10.3]
+
+Each module is a front end alone, for one frame, linked for its board and run in the simulator.
+Cycles are modelled, with the board's waits for flash. `arm_mfcc_f32` is built as Arm recommends,
+with -O3 -ffast-math and unrolled loops. It gets floats and a ready instance, while ours starts at
+int16; both must give the same features. The exit status is 1 if a limit is missed.
+"""
+
+from __future__ import annotations
+
+import argparse
+import sys
+import tempfile
+from dataclasses import dataclass
+from pathlib import Path
+
+import numpy as np
+from onnx import TensorProto, helper
+
+import tinymlaas
+from tinymlaas.compiler.kernels.common.code import Constant, define
+from tinymlaas.contract.compiler import ArenaPlan, ArenaTensor, Compiled, CompileTask
+from tinymlaas.contract.features import front_end
+from tinymlaas.contract.tensors import DType, TensorSpec
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.features import tables
+from tinymlaas.models.summary import inspect
+from tinymlaas.sandbox import job_files
+from tinymlaas.settings import from_environment
+from tinymlaas.targets import catalog, speed
+from tinymlaas.toolchain.board_fit import link
+from tinymlaas.toolchain.static_library import build_library
+from tinymlaas.verify.run import run_module
+from tinymlaas.workers.compilers.native import plugin
+
+M4, M0 = "nucleo-l4r5zi", "rpi-pico"
+MOST_OF_ARM, MOST_FLASH = 1.1, 24_000
+_MEL = {"kind": "log-mel", "like": "librosa", "sample_rate": 16000, "bands": 40, "center": False}
+_MEL |= {"top_db": False, "hop": 160}
+_MFCC = {"kind": "mfcc", "like": "tf.signal", "sample_rate": 16000, "hop": 320}
+_MFCC |= {"bands": 40, "low": 20, "high": 8000, "coefficients": 13}
+_MOTION = {"kind": "motion", "sample_rate": 62.5, "window": 125, "axes": 3, "resolution": 1 / 1024}
+FRONT_ENDS = {
+    "log-mel, 512 points": _MEL | {"fft": 512},
+    "log-mel, 400 points": _MEL | {"fft": 400},
+    "MFCC, 512 points": _MFCC | {"window": 512},
+    "micro": {"kind": "micro", "sample_rate": 16000},
+    "motion, 3 axes": _MOTION,
+}
+
+_ARM_SOURCES = (
+    *("arm_mfcc_f32", "arm_mfcc_init_f32", "arm_rfft_fast_f32", "arm_rfft_fast_init_f32"),
+    *("arm_cfft_f32", "arm_cfft_init_f32", "arm_cfft_radix8_f32", "arm_bitreversal2"),
+    *("arm_common_tables", "arm_const_structs", "arm_absmax_f32", "arm_scale_f32", "arm_mult_f32"),
+    *("arm_cmplx_mag_f32", "arm_dot_prod_f32", "arm_offset_f32", "arm_vlog_f32"),
+    "arm_mat_vec_mult_f32",
+)
+_ARM_FLAGS = ("-O3", "-ffast-math", "-DARM_MATH_LOOPUNROLL", "-D__GNUC_PYTHON__")
+_ARM_CALLS = """
+#include "arm_math.h"
+{constants}
+int32_t net_setup(uint8_t *arena) {{
+  return arm_mfcc_init_{size}_f32((void *)(arena + {instance}), {bands}, {count}, dct, starts, counts, weights, window);
+}}
+int32_t net_run(uint8_t *arena) {{
+  arm_mfcc_f32((void *)(arena + {instance}), (float *)arena, (float *)(arena + {result}), (float *)(arena + {spare}));
+  return 0;
+}}
+"""  # noqa: E501
+
+
+@dataclass(frozen=True)
+class Figures:
+    """Of one module. `ram` is its arena and stack, with input and output."""
+
+    cycles: int
+    flash: int
+    ram: int
+    features: Array
+
+
+def _measured(files: dict[str, bytes], compiled: Compiled, board: str, sample: Array) -> Figures:
+    profile, cache = catalog.get(board), from_environment().toolchain_cache
+    target = profile.capability_class()
+    library = build_library(files, compiled, "net", target, cache=cache)
+    sizes = link(library, "net", target, cache=cache)
+    ran = run_module(library, "net", target, compiled, [[sample]], cache=cache, layers=())
+    assert ran.work is not None
+    ram = sizes.ram_bytes + (ran.stack_bytes or 0)
+    return Figures(speed.cycles(ran.work.total, profile), sizes.flash_bytes, ram, ran.outputs[0][0])
+
+
+def _noise(shape: tuple[int, ...]) -> Array:
+    return np.round(3000 * np.random.RandomState(0).randn(*shape)).astype(np.int16)
+
+
+def ours(keys: dict, board: str) -> Figures:
+    """Measure a front end before a network that only passes its features on."""
+    features, target = tinymlaas.read_features(keys), catalog.get(board).capability_class()
+    shape = [1, features.definition.width]
+    ends = [helper.make_tensor_value_info(name, TensorProto.FLOAT, shape) for name in "xy"]
+    graph = helper.make_graph([helper.make_node("Identity", "x", "y")], "g", ends[:1], ends[1:])
+    model = helper.make_model(graph, opset_imports=[helper.make_opsetid("", 17)], ir_version=9)
+    found = inspect(model.SerializeToString(), "model")
+    end = front_end(features, found.summary.inputs[0], continuous=False, fpu=board == M4)
+    task = CompileTask(
+        name="net",
+        model="model",
+        format=found.format,
+        summary=found.summary.behind(end),
+        target=target,
+        kernels="portable",
+    )
+    with tempfile.TemporaryDirectory() as folder:
+        compiled = plugin.compile(task, found.model, Path(folder))
+        return _measured(job_files.read(Path(folder)), compiled, board, _noise(end.input.shape))
+
+
+def arms(keys: dict, root: Path) -> Figures:
+    """Measure `arm_mfcc_f32` with the tables of the same features."""
+    found = tinymlaas.read_features(keys).definition
+    bands, size, count = tables.Bands.of(tables.mel_filters(found)), found.fft, found.coefficients
+    arrays = {
+        "dct": (tables.dct(found) * np.sqrt(2 / found.bands)).astype(np.float32),
+        "starts": bands.starts.astype(np.uint32),
+        "counts": bands.counts.astype(np.uint32),
+        "weights": bands.weights.astype(np.float32),
+        "window": tables.window(found, size).astype(np.float32),
+    }
+    constants = "".join(define(Constant(*each)) for each in arrays.items())
+    places = {"spare": 4 * size, "result": 12 * size, "instance": 12 * size + 256}
+    calls = _ARM_CALLS.format(constants=constants, size=size, bands=found.bands, count=count, **places)
+    files = {f"{name}.c": next(root.glob(f"Source/*/{name}.c")).read_bytes() for name in _ARM_SOURCES}
+    files["calls.c"] = calls.encode()
+    sources = tuple(files)
+    for folder in (root / "Include", root / "PrivateInclude"):
+        files |= {f"dsp/{h.relative_to(folder)}": h.read_bytes() for h in folder.rglob("*.h")}
+    ends = [TensorSpec(name="x", shape=(1, each), dtype=DType.FLOAT32) for each in (size, count)]
+    compiled = Compiled(
+        compiler="cmsis-dsp",
+        version="1",
+        entry="net_run",
+        init="net_setup",
+        inputs=(ArenaTensor(spec=ends[0], offset=0),),
+        outputs=(ArenaTensor(spec=ends[1], offset=places["result"]),),
+        arena=ArenaPlan(size=places["instance"] + 256, alignment=16),
+        sources=sources,
+        include_dirs=("dsp",),
+        cflags=_ARM_FLAGS,
+        weight_bytes=0,
+    )
+    return _measured(files, compiled, M4, _noise((1, size)).astype(np.float32) / 32768)
+
+
+def main() -> int:
+    """Print both tables; return the exit status."""
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("--cmsis-dsp", type=Path, default=Path("out/cmsisdsp-1.10.3"))
+    root, missed = parser.parse_args().cmsis_dsp, False
+    print(f"one frame: cycles / flash / RAM on {M4} (M4), and on {M0} (M0+, fixed point)")
+    for name, keys in FRONT_ENDS.items():
+        both = [ours(keys, board) for board in (M4, M0)]
+        cells = (f"{each.cycles:>9,} /{each.flash:>7,} /{each.ram:>6,}" for each in both)
+        missed |= name.startswith("log-mel, 512") and max(f.flash for f in both) > MOST_FLASH
+        print(f"{name:<22}", *cells, sep="  ", flush=True)
+    if not (root / "Source").is_dir():
+        print(f"CMSIS-DSP is not in {root}, so it was not measured: see --help")
+        return int(missed)
+    print(f"a frame of MFCC on {M4}: our cycles, CMSIS-DSP's, their ratio; flash of both")
+    for size in (256, 512, 1024):
+        keys = _MFCC | {"window": size}
+        one, other = ours(keys, M4), arms(keys, root)
+        if np.abs(one.features - other.features).max() > 1e-3 * np.ptp(other.features):
+            sys.exit(f"{size} points: the two compute different features")
+        ratio = one.cycles / other.cycles
+        missed |= ratio > MOST_OF_ARM
+        row = f"{one.cycles:>9,} {other.cycles:>9,} {ratio:>5.2f} {one.flash:>9,} {other.flash:>7,}"
+        print(f"{size:>4} points {row}", flush=True)
+    return int(missed)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
