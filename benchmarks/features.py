@@ -133,8 +133,12 @@ def arms(keys: dict, root: Path) -> Figures:
     }
     constants = "".join(define(Constant(*each)) for each in arrays.items())
     places = {"spare": 4 * size, "result": 12 * size, "instance": 12 * size + 256}
-    calls = _ARM_CALLS.format(constants=constants, size=size, bands=found.bands, count=count, **places)
-    files = {f"{name}.c": next(root.glob(f"Source/*/{name}.c")).read_bytes() for name in _ARM_SOURCES}
+    calls = _ARM_CALLS.format(
+        constants=constants, size=size, bands=found.bands, count=count, **places
+    )
+    files = {
+        f"{name}.c": next(root.glob(f"Source/*/{name}.c")).read_bytes() for name in _ARM_SOURCES
+    }
     files["calls.c"] = calls.encode()
     sources = tuple(files)
     for folder in (root / "Include", root / "PrivateInclude"):

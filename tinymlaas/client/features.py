@@ -22,7 +22,6 @@ if TYPE_CHECKING:
     from tinymlaas.models.arrays import Array
 
 _MOST_BYTES = 1 << 16
-_MOST_RECORDED = 1 << 32
 
 
 def read_features(source: Features | Mapping[str, Any] | str | PathLike[str] | bytes) -> Features:
@@ -77,11 +76,8 @@ def read_wav(path: str | PathLike[str], sample_rate: float | None = None) -> tup
     Raises:
         UsageError: it cannot be read, or has another rate than `sample_rate`, if that is given.
     """
-    import io
+    from tinymlaas.models.samples.wav import check_rate, read_file
 
-    from tinymlaas.models.samples.wav import Wav
-
-    data = read_input(Path(path), "recording", _MOST_RECORDED)
-    wav = Wav.of(io.BytesIO(data), len(data), Path(path).name)
-    wav.check_rate(sample_rate)
-    return wav.mono(), wav.rate
+    samples, rate = read_file(Path(path))
+    check_rate(str(path), rate, sample_rate)
+    return samples, rate

@@ -17,9 +17,9 @@ from tinymlaas.contract.report import RunReport
 from tinymlaas.contract.stream import Detector
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.contract.wire import stored
-from tinymlaas.models.samples import MAX_SAMPLES_BYTES, accuracy
+from tinymlaas.models.samples import accuracy
+from tinymlaas.models.samples.folders import samples_at
 from tinymlaas.models.samples.labels import doubt
-from tinymlaas.models.user_files.excerpts import UserFile
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.archive_layout import write_new
 from tinymlaas.module.stored_zip import MAX_ARCHIVE_BYTES
@@ -313,7 +313,7 @@ def run_samples(
     archive = verify(Path(path), key).archive
     contain()
     ends = archive_run.ends_of(archive, quantised=quantised)
-    manifest, file = archive.manifest, UserFile.at(Path(data), "data", MAX_SAMPLES_BYTES)
+    manifest, file = archive.manifest, samples_at(Path(data), "data", limit)
     if detector is not None:
         detection.checked(detector, manifest, ends.classes)
     loaded = samples_for(manifest, file, ends, limit)

@@ -191,7 +191,9 @@ def _for_farm(source: Samples, what: str, judged: bool) -> UserFile:
         return _read(bytes(source), what)
     from tinymlaas.models.samples import check_file, packed
 
-    if isinstance(source, str | Path):
+    if isinstance(source, str | Path) and Path(source).is_dir():
+        file = _read(_for_here(source, what, judged), what)
+    elif isinstance(source, str | Path):
         _check_size(Path(source), what)
         file = _read(source, what)
     else:
@@ -206,10 +208,11 @@ def _for_here(source: Samples, what: str, judged: bool) -> UserFile:
     Raises:
         UsageError: they cannot be read.
     """
-    from tinymlaas.models.samples import MAX_SAMPLES_BYTES, packed
+    from tinymlaas.models.samples import packed
+    from tinymlaas.models.samples.folders import samples_at
 
     if isinstance(source, str | Path):
-        return UserFile.at(Path(source), what, MAX_SAMPLES_BYTES)
+        return samples_at(Path(source), what, None if judged else _CALIBRATED_WITH, labelled=judged)
     if isinstance(source, bytes | bytearray | memoryview):
         return UserFile.of(bytes(source), f"{what}.npz")
     return UserFile.of(packed(source, None if judged else _CALIBRATED_WITH), f"{what}.npz")

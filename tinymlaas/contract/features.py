@@ -325,7 +325,11 @@ class FrontEnd(Model):
         """About how many multiplications a call takes."""
         found = self.features.definition
         points = max(found.fft, 2 * found.window * (found.kind == "motion")) * found.axes
-        return self.frames * points * (found.fft.bit_length() + 4)
+        left, each = found.fft, 4  # a stage takes about half its radix for each point
+        for factor in range(2, found.fft + 1):
+            while left % factor == 0:
+                left, each = left // factor, each + (factor + 1) // 2
+        return self.frames * points * each
 
     @property
     def input(self) -> TensorSpec:

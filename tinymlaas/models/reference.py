@@ -16,6 +16,7 @@ from tinymlaas.contract.tensors import DType
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.library_output import first_line, quiet
 from tinymlaas.models.onnx.exact_products import exact_products
+from tinymlaas.models.onnx.fourier_nodes import in_doubles
 from tinymlaas.models.tflite import tflm_host
 from tinymlaas.models.tflite.detections import without_leftovers
 from tinymlaas.models.tflite.model import TfliteGraph, read_tflite
@@ -101,7 +102,7 @@ class OnnxReference:
         names: list[str] = []
         if keep:
             data, names = _with_outputs(data, keep)
-        data = exact_products(data)
+        data = in_doubles(exact_products(data))
         options = ort.SessionOptions()
         options.graph_optimization_level = ort.GraphOptimizationLevel.ORT_DISABLE_ALL
         options.intra_op_num_threads = options.inter_op_num_threads = 1

@@ -7,6 +7,7 @@ from typing import Any
 
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.models.library_output import first_line, quiet
+from tinymlaas.models.onnx.fourier_nodes import state_sides
 from tinymlaas.models.onnx.operator_sets import (
     DEFAULT_DOMAINS,
     KNOWN_DOMAINS,
@@ -86,7 +87,8 @@ def make_readable(model: Any) -> bool:
     for index, each in enumerate(listed):
         if each.domain not in known or each in listed[:index]:
             model.opset_import.remove(each)
-    return before != (model.ir_version, len(model.opset_import))
+    stated = state_sides(nested(model.graph.node))
+    return stated or before != (model.ir_version, len(model.opset_import))
 
 
 def _used_domains(model: Any) -> set[str]:

@@ -11,7 +11,7 @@ import numpy as np
 from tinymlaas.contract.errors import UsageError, one_line
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.samples.naming import ANONYMOUS, LABELS, OF_OUTPUT, example, is_label
-from tinymlaas.models.samples.sensors import Clips
+from tinymlaas.models.samples.sensors import RATE, CutRecording, Recordings
 from tinymlaas.models.samples.tables import NoTable, NoText, Table, read_table
 from tinymlaas.models.samples.wav import Wav, is_wav
 from tinymlaas.models.user_files.excerpts import ExcerptReader
@@ -151,11 +151,12 @@ def open_arrays(
         if start.startswith(_ZIP) and member in start:
             raise _unreadable(name, f"it is {kind}; {way.format(name)}")
     if start.startswith(_ZIP):
-        return _Archive(file, name, _LIMITS)
+        archive = _Archive(file, name, _LIMITS)
+        return Recordings(archive, name) if RATE in archive.names else archive
     if start.startswith(MAGIC):
         return _Single(file, name)
     if is_wav(start):
-        return Clips(Wav.of(file, file.size, name), size)
+        return CutRecording(Wav.of(file, file.size, name), size)
     for magic, kind, way in _OTHERS:
         if start.startswith(magic):
             line = f'np.savez("samples.npz", x={way.format(name)}, labels=…)'

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import struct
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Protocol
 
 import numpy as np
@@ -30,6 +31,15 @@ class _File(Protocol):
 def is_wav(start: bytes) -> bool:
     """Return whether a file with this beginning is a WAV file."""
     return start[:4] in (b"RIFF", b"RF64") and start[8:12] == b"WAVE"
+
+
+def check_rate(name: str, rate: int, wanted: float | None) -> None:
+    """Refuse a recording at another rate: all its frequencies would be wrong."""
+    if wanted not in (None, rate):
+        raise UsageError(
+            f"{name}: is recorded at {rate:,} Hz, but the features are for {wanted:,g} Hz: "
+            f"convert it, as with 'sox IN.wav -r {wanted:g} OUT.wav'"
+        )
 
 
 @dataclass(frozen=True)
@@ -70,14 +80,6 @@ class Wav:
             at += length + length % 2
         raise UsageError(f"{name}: the WAV file is damaged or cut short: it has no samples")
 
-    def check_rate(self, wanted: float | None) -> None:
-        """Refuse a recording at another rate: all its frequencies would be wrong."""
-        if wanted not in (None, self.rate):
-            raise UsageError(
-                f"{self.name}: is recorded at {self.rate:,} Hz, but the features are for "
-                f"{wanted:,g} Hz: convert it, as with 'sox IN.wav -r {wanted:g} OUT.wav'"
-            )
-
     def mono(self, frames: int | None = None) -> Array:
         """Return the mean of the channels, of the first `frames`, as float32 from −1 to 1."""
         count = self.frames if frames is None else min(frames, self.frames)
@@ -100,6 +102,20 @@ class Wav:
         words = np.zeros((len(data) // self.width, 4), np.uint8)
         words[:, 4 - self.width :] = np.frombuffer(data, np.uint8).reshape(-1, self.width)
         return words.view("<i4") / 2**31
+
+
+def read_file(path: Path, frames: int | None = None) -> tuple[Array, int]:
+    """Return `Wav.mono` of a file, and its rate.
+
+    Raises:
+        UsageError: it cannot be read.
+    """
+    try:
+        with path.open("rb") as file:
+            wav = Wav.of(file, path.stat().st_size, str(path))
+            return wav.mono(frames), wav.rate
+    except OSError as error:
+        raise UsageError(f"cannot read the recording {path}: {error.strerror or error}") from None
 
 
 def _described(file: _File, name: str, form: bytes, start: int, length: int) -> Wav:

@@ -130,6 +130,7 @@ def _accepted() -> dict[str, list[Schema]]:
             _number("number", 1),
             _text(r"0|0?\.\d+|1(\.0*)?|(\d\d?([.,]\d+)?|100) *%"),
         ],
+        "features": [{"type": "object", "minProperties": 2}, {"type": "string", "minLength": 1}],
         "classes": [
             {"type": "array", "items": _text(_CLASS), "minItems": 1, "maxItems": MOST_CLASSES},
             {"type": "string", "minLength": 1},

@@ -301,3 +301,22 @@ def test_new_keys_outlive_a_lost_answer(monkeypatch: pytest.MonkeyPatch) -> None
     assert shown == store.enrolment().devices
     assert len({each.key for each in shown.values()} - {""}) == 2
     assert fleet.add(["a"]).devices["a"].key == ""
+
+
+def test_features_are_keys_or_toml_but_never_a_path(tmp_path) -> None:
+    toml, orders = 'kind = "micro"\nsample_rate = 16000\n', []
+    (tmp_path / "f.toml").write_text(toml)
+
+    def submit(model: Any, features: Any, **_: Any) -> None:
+        orders.append(order_of("acme", model, Options(board="host", features=features))[0])
+        raise UsageError("far enough")
+
+    url = served(Mock(submit=submit))
+    for file in (toml, '{"kind": "micro", "sr": 16000}'):
+        files = MODEL | {"features": ("f", file)}
+        Http(url, ACME)("POST", "/v1/jobs", 400, files=files, data={"board": "host"})
+    with pytest.raises(UsageError, match="far enough"):
+        HttpClient(url, ACME).submit(b"x", "host", features=tmp_path / "f.toml")
+    assert [order.features.definition.bands for order in orders] == [40] * 3
+    data = {"board": "host", "features": str(tmp_path / "f.toml")}
+    assert "not TOML" in Http(url, ACME).reason("POST", "/v1/jobs", 400, files=MODEL, data=data)

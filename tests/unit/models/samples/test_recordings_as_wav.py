@@ -1,0 +1,141 @@
+"""WAV files as samples. SciPy and Python's `wave` write them, or else the bytes are spelt out."""
+
+from __future__ import annotations
+
+import io
+import struct
+import wave
+
+import numpy as np
+import pytest
+from scipy.io import wavfile
+
+from tests.support.feature_libraries import sound
+from tinymlaas import UsageError, read_features, read_wav
+from tinymlaas.contract.features import front_end
+from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.models.samples import ModelTensors, load, packed
+from tinymlaas.models.samples.folders import samples_at
+from tinymlaas.models.user_files.excerpts import Excerpt, ExcerptReader
+
+STEPS = sound(1001)
+REAL = STEPS / 32768
+KEYS = {"kind": "log-mel", "like": "tf.signal", "sample_rate": 8000, "window": 200, "hop": 200}
+FEEDS = TensorSpec(name="x", shape=(1, 2, 20), dtype="float32")
+FRONT_END = front_end(read_features(KEYS), FEEDS, continuous=False, fpu=True)
+SCORES = TensorSpec(name="y", shape=(1, 2), dtype="float32")
+ENDS = ModelTensors([FRONT_END.input], SCORES, classes=("yes", "no"), front_end=FRONT_END)
+
+
+def by_scipy(samples: np.ndarray, rate: int = 8000) -> bytes:
+    file = io.BytesIO()
+    wavfile.write(file, rate, samples)
+    return file.getvalue()
+
+
+def of_24_bits() -> bytes:
+    file = io.BytesIO()
+    with wave.open(file, "wb") as writer:
+        writer.setparams((1, 3, 8000, 0, "NONE", ""))
+        writer.writeframes(
+            b"".join((int(n) * 256).to_bytes(3, "little", signed=True) for n in STEPS)
+        )
+    return file.getvalue()
+
+
+def riff(*chunks: tuple[bytes, bytes], size: int | None = None, magic: bytes = b"RIFF") -> bytes:
+    body = b"".join(
+        struct.pack("<4sI", kind, len(data) if size is None or kind != b"data" else size)
+        + data.ljust(len(data) + len(data) % 2, b"\0")
+        for kind, data in chunks
+    )
+    return magic + struct.pack("<I", len(body) + 4) + b"WAVE" + body
+
+
+def form(codec: int, width: int, inner: int | None = None) -> tuple[bytes, bytes]:
+    plain = struct.pack("<HHIIHH", codec, 1, 8000, 8000 * width, width, 8 * width)
+    guid = bytes.fromhex("000000001000800000aa00389b71")
+    return b"fmt ", plain + (struct.pack("<HHIH", 22, 8 * width, 4, inner) + guid if inner else b"")
+
+
+DATA = b"data", STEPS.tobytes()
+FILES = {
+    "16": by_scipy(STEPS),
+    "24": of_24_bits(),
+    "32": by_scipy(STEPS.astype("i4") << 16),
+    "float": by_scipy(REAL.astype("f4")),
+    "double": by_scipy(REAL),
+    "stereo": by_scipy(np.stack([STEPS + 100, STEPS - 100], axis=1)),
+    "extensible": riff(form(0xFFFE, 2, 1), DATA),
+    "extensible-float": riff(form(0xFFFE, 4, 3), (b"data", REAL.astype("f4").tobytes())),
+    "chunks": riff((b"JUNK", b"odd"), form(1, 2), (b"LIST", b"data" * 5), DATA, (b"id3 ", b"xyzw")),
+    "pipe": riff(form(1, 2), DATA, size=0xFFFFFFFF),
+    "stopped": riff(form(1, 2), DATA, size=0),
+}
+
+
+def loaded(data: bytes, ends: ModelTensors = ENDS):
+    return load(ExcerptReader(Excerpt.whole(data)), "a.wav", ends)
+
+
+@pytest.mark.parametrize("name", FILES)
+def test_every_form_holds_the_same_samples(name, tmp_path) -> None:
+    (tmp_path / "a.wav").write_bytes(FILES[name])
+    samples, rate = read_wav(tmp_path / "a.wav")
+    assert (rate, samples.dtype) == (8000, np.float32)
+    assert np.array_equal(samples, REAL)
+    clips = loaded(FILES[name])
+    assert np.array_equal(clips.inputs[0], np.pad(STEPS, (0, 199)).reshape(3, 1, 400))
+    assert "a.wav: 199 samples of silence were added at its end" in clips.remarks
+    assert ("a.wav: its 2 channels were averaged" in clips.remarks) == (name == "stereo")
+
+
+def test_8_bits_are_unsigned() -> None:
+    clips = loaded(by_scipy(np.array([0, 128, 255], np.uint8))).inputs[0]
+    assert clips.ravel()[:4].tolist() == [-32768, 0, 127 * 256, 0]
+
+
+@pytest.mark.parametrize(
+    ("data", "said"),
+    [
+        (by_scipy(STEPS, 44100), "44,100 Hz, but the features are for 8,000 Hz.*-r 8000"),
+        (riff(form(7, 1), DATA), r"compressed \(µ-law\)"),
+        (riff(form(1, 5), DATA), "damaged"),
+        (riff(form(1, 2), (b"data", b"")), "holds no samples"),
+        (by_scipy(np.array([np.nan], "f4")), "NaN"),
+        *((FILES["16"][:length], "no samples") for length in (12, 19, 30, 43, 45)),
+    ],
+    ids=lambda each: each if isinstance(each, str) else "",
+)
+def test_what_cannot_be_used_is_said(data, said) -> None:
+    with pytest.raises(UsageError, match=said):
+        loaded(data)
+
+
+def test_a_model_without_a_front_end_gets_real_numbers_and_is_told_the_rate() -> None:
+    found = loaded(FILES["16"], ModelTensors([FEEDS.model_copy(update={"shape": (1, 1001, 1)})]))
+    assert np.array_equal(found.inputs[0].ravel(), REAL)
+    assert "recorded at 8,000 Hz" in found.remarks[0]
+    with pytest.raises(UsageError, match="--features"):
+        loaded(FILES["16"], ModelTensors([FEEDS]))
+
+
+@pytest.mark.parametrize("x", [STEPS, STEPS.astype("i8"), STEPS.astype("f4"), REAL])
+def test_arrays_of_audio_are_steps_or_real_numbers(x) -> None:
+    assert np.array_equal(loaded(packed(x[:800].reshape(2, 400))).inputs[0].ravel(), STEPS[:800])
+
+
+def test_a_folder_for_each_class(tmp_path) -> None:
+    lengths = {"no/a.wav": 300, "no/b.WAV": 500, "yes/c.wav": 400, "_noise_/d.wav": 1000}
+    for name, length in lengths.items():
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).write_bytes(by_scipy(STEPS[:length]))
+    (tmp_path / "no/._a.wav").write_bytes(b"macOS")
+    found = loaded(samples_at(tmp_path, "data").data)
+    assert found.labels.tolist() == [1, 0, 1]
+    expected = [np.pad(STEPS[:300], (0, 100)), STEPS[:400], STEPS[:400]]
+    assert np.array_equal(found.inputs[0][:, 0], expected)
+    assert found.remarks == ["a.wav: recordings of up to 500 samples were cut after 400"]
+    (tmp_path / "yes/e.wav").write_bytes(by_scipy(STEPS, 16000))
+    with pytest.raises(UsageError, match=r"a\.wav at 8,000 Hz and .*e\.wav at 16,000 Hz"):
+        samples_at(tmp_path, "data")

@@ -1,0 +1,56 @@
+"""Works around two faults of ONNX's libraries with STFT and DFT."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+# For each operator, the positions of its real inputs.
+_REAL = {"DFT": (0,), "STFT": (0, 2)}
+
+
+def state_sides(nodes: Iterable[Any]) -> bool:
+    """Write out that an STFT is one-sided by default; return whether any needed that.
+
+    The specification says so, but onnx's shape inference takes a missing attribute for two-sided.
+    """
+    from onnx import helper
+
+    silent = [
+        node
+        for node in nodes
+        if node.op_type == "STFT" and all(each.name != "onesided" for each in node.attribute)
+    ]
+    for node in silent:
+        node.attribute.append(helper.make_attribute("onesided", 1))
+    return bool(silent)
+
+
+def in_doubles(data: bytes) -> bytes:
+    """Return a model with the same names whose Fourier transforms are computed in float64.
+
+    In float32, onnxruntime errs 70 times as much for 400 points as for 512. After a logarithm that
+    is more than a right module may differ by.
+    """
+    if not any(name.encode() in data for name in _REAL):
+        return data
+    import onnx
+    from onnx import TensorProto, helper
+
+    model, nodes = onnx.load_from_string(data), list[Any]()
+    for node in model.graph.node:
+        if node.op_type not in _REAL or node.domain not in ("", "ai.onnx"):
+            nodes.append(node)
+            continue
+        signal, result = node.input[0], node.output[0]
+        for place in _REAL[node.op_type]:
+            if any(node.input[place : place + 1]):
+                wide = f"{result}/double{place}"
+                cast = helper.make_node("Cast", [node.input[place]], [wide], to=TensorProto.DOUBLE)
+                nodes.append(cast)
+                node.input[place] = wide
+        node.output[0] = f"{result}/double"
+        nodes += [node, helper.make_node("CastLike", [node.output[0], signal], [result])]
+    del model.graph.node[:]
+    model.graph.node.extend(nodes)
+    return bytes(model.SerializeToString())

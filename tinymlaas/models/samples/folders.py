@@ -1,0 +1,67 @@
+"""Packs a folder of WAV files, with a folder for each class or without, into a file of samples."""
+
+from __future__ import annotations
+
+from itertools import groupby, zip_longest
+from pathlib import Path
+
+import numpy as np
+
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.samples.loading import MAX_SAMPLES_BYTES, MOST_OUT, packed
+from tinymlaas.models.samples.naming import ANONYMOUS, LABELS
+from tinymlaas.models.samples.sensors import RATE, as_steps
+from tinymlaas.models.samples.wav import read_file
+from tinymlaas.models.user_files.excerpts import UserFile
+
+
+def samples_at(
+    path: Path, what: str, most: int | None = None, *, labelled: bool = True
+) -> UserFile:
+    """Return the file of samples at `path`, or one of the first `most` recordings in that folder.
+
+    Those that are `labelled` have the names of their folders as classes.
+
+    Raises:
+        UsageError: it cannot be read; or the folder has no recordings, too many, or several rates.
+    """
+    if not path.is_dir():
+        return UserFile.at(path, what, MAX_SAMPLES_BYTES)
+    files = _recordings(path)[:most]
+    if not files:
+        raise UsageError(f"the {what} {path} is a folder without WAV files")
+    clips, rates, longest = list[Array](), dict[int, Path](), 0
+    for file in files:
+        clip, rate = read_file(file, MOST_OUT // 2 + 1)
+        rates.setdefault(rate, file)
+        if len(rates) > 1:
+            both = " and ".join(f"{each} at {hertz:,} Hz" for hertz, each in rates.items())
+            raise UsageError(f"the recordings have different rates: {both}")
+        clips.append(as_steps(clip))
+        longest = max(longest, clip.size)
+        if 2 * longest * len(files) > MOST_OUT:
+            raise UsageError(
+                f"{path}: {len(files):,} recordings as long as {file.name} take more than "
+                f"{MOST_OUT >> 20} MiB: give fewer, or shorter ones"
+            )
+    arrays = {ANONYMOUS: np.stack([np.pad(c, (0, longest - c.size)) for c in clips]), RATE: rate}
+    if labelled and all(file.parent != path for file in files):
+        names = [file.parent.name for file in files]
+        numbered = all(name.isascii() and name.isdigit() and len(name) < 10 for name in names)
+        arrays[LABELS] = np.array([*map(int, names)] if numbered else names)
+    return UserFile.of(packed(arrays), path.resolve().name)
+
+
+def _recordings(folder: Path) -> list[Path]:
+    """Return the WAV files, one of each class in turn, so that the first few have all classes.
+
+    Speech Commands keeps its long noises in a folder whose name begins with ``_``.
+    """
+    found = sorted(
+        (file.parent, file)
+        for file in (*folder.glob("*"), *folder.glob("[!._]*/*"))
+        if file.suffix.lower() == ".wav" and not file.name.startswith(".")
+    )
+    classes = [[file for _, file in files] for _, files in groupby(found, lambda each: each[0])]
+    return [file for turn in zip_longest(*classes) for file in turn if file is not None]
