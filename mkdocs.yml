@@ -73,6 +73,7 @@ nav:
   - doctor.md
   - windows-macos.md
   - compile.md
+  - compression.md
   - verified.md
   - firmware.md
   - exports.md

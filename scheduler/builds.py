@@ -17,6 +17,7 @@ from tinymlaas.contract.messages import JobState
 from tinymlaas.contract.pool_messages import JudgeTask, TaskEnd, TaskStatus, TimeTask
 from tinymlaas.contract.report import CandidateReport, CandidateStatus
 from tinymlaas.scheduler.candidates import WorkItem, candidate_of, judging_need
+from tinymlaas.scheduler.compression import Compressions
 from tinymlaas.scheduler.deadlines import Deadlines
 from tinymlaas.scheduler.early_choice import ends_the_race, is_fallback
 from tinymlaas.scheduler.effects import JobKey, StoreRace
@@ -37,6 +38,7 @@ class Builds:
         self._shared = shared
         self._times = Deadlines(shared.jobs)
         self._unbegun: dict[JobKey, None] = {}  # jobs with a budget, of which no build has begun
+        self._compressions = Compressions(shared)
         self.hits = 0
 
     def found(
@@ -69,7 +71,7 @@ class Builds:
     ) -> list[WorkItem]:
         """Set a candidate's report. If it must first run on the user's samples, return that."""
         need = None
-        if place.need is not None and plan.order.has_samples:
+        if place.need is not None and plan.order.has_samples and plan.loss_limit is None:
             pool = place.need.pool
             service = self._shared.pools.service(pool)
             need = judging_need(plan.order, candidate_of(place.need), report, service, pool)
@@ -147,6 +149,10 @@ class Builds:
             plan.quarantined += end.reasons
         if end.log is not None and end.status is not TaskStatus.DONE:
             plan.log = end.log
+        if plan.loss_limit is not None and plan.loss_limit.raced:
+            if self._compressions.ended(job, action, end):
+                self._conclude(job)
+            return
         if isinstance(action.need.work, JudgeTask):
             if end.refused:  # the samples are unusable, which is the user's mistake
                 self._shared.ending.end(job, JobState.REJECTED, end.reasons)
@@ -191,7 +197,12 @@ class Builds:
 
     def _conclude(self, job: Job) -> None:
         plan = plan_of(job)
-        raced = [(p.summary, p.report) for p in plan.table if p.summary and p.report]
+        if plan.loss_limit is not None and self._compressions.go_on(job):
+            if plan.order.budget is not None and job.until is None:  # nothing had to be built
+                self._unbegun[job.key] = None
+            return
+        plain = (place for place in plan.table if place.compression is None)
+        raced = [(p.summary, p.report) for p in plain if p.summary and p.report]
         if plan.core and (record := record_of(raced)) is not None:  # otherwise nothing was built
             self._shared.effects.append(StoreRace(plan.core, record))
         self._shared.ending.conclude(job)

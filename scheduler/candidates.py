@@ -425,8 +425,8 @@ def quantisation_need(order: CompileOrder, service: str) -> WorkItem:
     calibration = order.calibration
     assert calibration is not None  # noqa: S101 - for the type checker: the caller has asked
     task = QuantiseTask(
-        model=_file(order.model),
-        samples=_file(calibration.samples, "calibration"),
+        model=neutral_file(order.model),
+        samples=neutral_file(calibration.samples, "calibration"),
         activations=calibration.activations,
         shapes=order.shapes,
         signature=order.signature,
@@ -445,7 +445,7 @@ def quantisation_need(order: CompileOrder, service: str) -> WorkItem:
 def inspection_need(order: CompileOrder, quantised: str | None, service: str) -> WorkItem:
     """Return the work of inspecting the order's model, or its quantised form."""
     own = ModelFile(digest=quantised, filename="quantised.tflite") if quantised else None
-    model = own or _file(order.model)
+    model = own or neutral_file(order.model)
     facts = {"inspect": model.digest, "facts": inspection_facts(order, service)}
     signature = None if quantised else order.signature  # the quantised form has only one signature
     task = InspectTask(
@@ -454,7 +454,7 @@ def inspection_need(order: CompileOrder, quantised: str | None, service: str) ->
     return WorkItem(digest_of(facts), PREPARE_POOL, task, service)
 
 
-def _file(payload: Payload, what: str = "model") -> ModelFile:
+def neutral_file(payload: Payload, what: str = "model") -> ModelFile:
     """Return the file under a neutral name. Messages may contain that name, and other tenants who
     send the same file see them.
     """
@@ -573,7 +573,7 @@ def judging_need(
     module = report.module_digest
     calibration = order.calibration.samples if order.calibration else None
     given = {"data": order.data, "calibration": calibration}
-    files = [_file(each, name) for name, each in given.items() if each is not None]
+    files = [neutral_file(each, name) for name, each in given.items() if each is not None]
     if module is None or report.status is not CandidateStatus.VERIFIED or not files:
         return None
     facts: dict[str, object] = {"judge": module, "samples": files[0].digest, "service": service}

@@ -424,7 +424,9 @@ class Core:
                 plan.last_words = last_words(action.died.values()) or plan.last_words
             if end.status is TaskStatus.STALE:
                 self._planner.replan(job, self._policy.replans)
-            elif isinstance(action.need.work, BuildTask | JudgeTask | TimeTask):
+            elif isinstance(action.need.work, BuildTask | JudgeTask | TimeTask) or (
+                plan.loss_limit and plan.loss_limit.raced
+            ):
                 self._builds.ended(job, action, end)
             else:
                 self._planner.preparing.ended(job, action, end)

@@ -28,6 +28,7 @@ from tinymlaas.scheduler.effects import Ack, Effect, JobKey, SaveEnd
 from tinymlaas.scheduler.fair_queue import PlanningQueue
 from tinymlaas.scheduler.jobs import Job, Phase, Plan, read_order
 from tinymlaas.scheduler.missed_candidates import missed_candidates
+from tinymlaas.scheduler.nearest import suggestion, with_nearest
 from tinymlaas.scheduler.pools import Action
 from tinymlaas.scheduler.ports import Clock
 from tinymlaas.scheduler.race_rules import conclude
@@ -49,6 +50,10 @@ def conclusion(plan: Plan) -> tuple[JobState, CompileResult]:
     reports = plan.reports()
     result = conclude(reports, plan.order.objective, plan.order.race)
     result = result.model_copy(update={"quantisation": plan.quantisation})
+    if plan.loss_limit is not None:
+        result = with_nearest(plan, result)
+    elif result.chosen is None:
+        plan.notes += suggestion(plan, result)
     if result.chosen is not None:
         module = reports[result.chosen].module_digest
         path = f"tenants/{plan.order.tenant}/modules/{module}/module.zip" if module else None

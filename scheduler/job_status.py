@@ -163,6 +163,7 @@ def _name(place: CandidateRow) -> str:
         job.task.options,
         quantised=quantised,
         whole=bool(job.task.target.vendor_chip),
+        compression=place.compression,
     )
 
 

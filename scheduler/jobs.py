@@ -8,12 +8,13 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from enum import IntEnum
 
+from tinymlaas.contract.compressed_modules import Compression
 from tinymlaas.contract.delivery import Token
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.jobs import Inspection
 from tinymlaas.contract.messages import CompileOrder, JobEnded, JobState
 from tinymlaas.contract.model import ModelSummary
-from tinymlaas.contract.pool_messages import TaskStanding
+from tinymlaas.contract.pool_messages import CompressedForm, CompressionOutcome, TaskStanding
 from tinymlaas.contract.quantisation import QuantisationReport
 from tinymlaas.contract.report import CandidateReport, CandidateStatus
 from tinymlaas.scheduler.candidates import WorkItem
@@ -21,7 +22,7 @@ from tinymlaas.scheduler.effects import JobKey
 from tinymlaas.scheduler.race_rules import EarlyEnd, of_form
 from tinymlaas.targets.speed import in_real_time, timed
 
-QUANTISE = "quantise"
+QUANTISE, COMPRESS = "quantise", "compress"  # in place of a compiler, if these steps fail
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,6 +87,7 @@ class CandidateRow:
     is no candidate, such as a compiler whose pool has no worker. `quantisation` says how that form
     was made. `need` is None once there is a `report`. `built` is the report of a candidate whose
     accuracy is still being measured. `spare` takes its place if this candidate refuses the model.
+    `compression` names a compressed form. `build` is what `need` was; `remarks` are on its loss.
     """
 
     summary: ModelSummary | None = None
@@ -97,15 +99,39 @@ class CandidateRow:
     spare: CandidateRow | None = None
     limited: CandidateRow | None = None  # is built too if this one needs too much RAM
     hops_per_second: float | None = None
+    compression: Compression | None = None
+    build: WorkItem | None = None
+    remarks: tuple[str, ...] = ()
 
     def take(self, report: CandidateReport) -> None:
         """Set the candidate's report, and add what the job knows: its model form and its board."""
+        self.build = self.need or self.build
         self.need = self.built = None
+        if self.compression is not None:
+            named = self.compression.model_copy(update={"layers": ()})
+            report = report.model_copy(update={"quantised": True, "compression": named})
         if self.board is not None:
             report = timed(report, self.board)
         if self.hops_per_second is not None:
             report = in_real_time(report, self.hops_per_second)
         self.report = of_form(report, self.quantisation)
+
+
+@dataclass(slots=True, eq=False)
+class LossLimit:
+    """How far a job with a limit on its loss has come; see `scheduler.compression`.
+
+    It has `raced` the plain forms, `asked` so often for compression, or is `compressed`. `forms`
+    are those that are not built yet, and `last` is the one that was built last.
+    """
+
+    checking: CompressionOutcome | None = None
+    device: DeviceProfile | None = None
+    raced: bool = False
+    asked: int = 0
+    compressed: bool = False
+    forms: list[CompressedForm] = field(default_factory=list)
+    last: CompressedForm | None = None
 
 
 @dataclass(slots=True, eq=False)
@@ -138,6 +164,7 @@ class Plan:
     progress: TaskStanding | None = None
     absent: dict[str, str] = field(default_factory=dict)
     reserve: list[CandidateRow] = field(default_factory=list)
+    loss_limit: LossLimit | None = None
 
     def take_forms(self, device: DeviceProfile) -> list[Form]:
         """Return the forms of the model to compile, the model as given first. They are dropped

@@ -34,10 +34,12 @@ from tinymlaas.scheduler.candidates import (
     quantisation_need,
     unknown_pool,
 )
+from tinymlaas.scheduler.compression import compression_need, reasons_of, without_hopeless
 from tinymlaas.scheduler.effects import JobKey, ReadFacts, ReadOutcomes
 from tinymlaas.scheduler.jobs import (
     CandidateRow,
     Job,
+    LossLimit,
     Phase,
     Plan,
     not_quantised,
@@ -85,6 +87,9 @@ class ModelPreparer:
             plan.given = inspection
         if plan.order.calibration is not None:
             needs.append(quantisation_need(plan.order, service))
+        if plan.order.race.limits.loss is not None:
+            plan.loss_limit = LossLimit()
+            needs.append(compression_need(plan.order, service))
         if needs:
             self._shared.want(job, Phase.PREPARING, needs)
         else:
@@ -93,7 +98,11 @@ class ModelPreparer:
     def ended(self, job: Job, action: Action, end: TaskEnd) -> None:
         """Process the end of a task that inspects or quantises the job's model."""
         plan, work = plan_of(job), action.need.work
-        if isinstance(work, QuantiseTask):
+        if isinstance(work, QuantiseTask) and work.compressing and plan.loss_limit:
+            plan.loss_limit.checking = end.compression
+            if end.compression is None:
+                self._give_up(job, end.model_copy(update={"reasons": reasons_of(end)}))
+        elif isinstance(work, QuantiseTask):
             self._quantised(job, end)
         elif isinstance(work, InspectTask) and work.model.digest == plan.order.model.digest:
             plan.given = end.inspection
@@ -115,9 +124,8 @@ class ModelPreparer:
             digest = end.quantisation.model_digest
             need = inspection_need(plan.order, digest, service)
             self._shared.want(job, Phase.PREPARING, [need])
-        elif (
-            end.refused and not end.unsupported
-        ):  # the samples are unusable, which is the user's mistake
+        elif end.refused and not end.unsupported and not plan.loss_limit:
+            # The samples are unusable. To be compressed, a model may be quantised already.
             self._give_up(job, end)
         else:
             self._go_without(job, end)
@@ -250,11 +258,14 @@ class Planner:
             return
         leave_out(plan, shared.pools)
         reserve_called_up(plan)
+        if plan.loss_limit is not None:
+            without_hopeless(plan)
         plan.places = {each.need.action: each for each in plan.table if each.need is not None}
-        if plan.places:
+        if plan.places or plan.loss_limit:
             shared.step(job, Phase.LOOKING_UP)
             shared.turns.asking(job.key)
-            core = core_of(candidate_of(plan.open()[0]).task.target) if plan.early_end.any else None
+            ordered = plan.places and plan.early_end.any
+            core = core_of(candidate_of(plan.open()[0]).task.target) if ordered else None
             judged = plan.order.has_samples
             held = (row for each in plan.table for row in (each.spare, each.limited))
             spares = [row.need for row in held if row and row.need]
@@ -276,6 +287,9 @@ class Planner:
         table = []
         device = plan.order.device or self._boards(plan.order.board or "")
         forms, choice = plan.take_forms(device), plan.order.compiler
+        if plan.loss_limit is not None and plan.loss_limit.checking is not None:
+            plan.loss_limit.device = device
+            plan.notes += plan.loss_limit.checking.notes
         if means_native(choice, described):
             name = choice.partition("/")[0]
             lacks = any(each.unavailable for each in described if each.name == name == "cmsis-nn")

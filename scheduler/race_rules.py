@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from math import exp, inf, log
 
+from tinymlaas.contract.compressed_modules import percent
 from tinymlaas.contract.jobs import CandidateJob
 from tinymlaas.contract.manifest import Level
 from tinymlaas.contract.quantisation import QuantisationReport
@@ -19,6 +20,8 @@ from tinymlaas.contract.report import (
     total_error,
 )
 from tinymlaas.scheduler.real_time import too_slow
+
+_ROUNDING = 1e-9  # a loss of 10 in 1,000 samples is 1%
 
 
 def broken_limits(report: CandidateReport, limits: Limits) -> list[str]:
@@ -41,6 +44,12 @@ def _above_limits(report: CandidateReport, limits: Limits) -> Iterator[str]:
 
 
 def _below_limits(report: CandidateReport, limits: Limits) -> Iterator[str]:
+    if limits.loss is not None:
+        if report.loss is None:  # it is measured if it would win, and judged again then
+            return
+        if report.loss.value > limits.loss + _ROUNDING:
+            found, most = percent(report.loss.value), percent(limits.loss)
+            yield f"its loss is {found}, up to {most} is allowed"
     error = total_error(report)
     if limits.error is not None and (error is None or error > limits.error):
         found = "not known" if error is None else f"{error:.6g} of the output's range"

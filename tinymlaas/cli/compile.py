@@ -97,11 +97,14 @@ def compile(
         _finish(output, result, board, details=details, hints=found.hints)
     else:
         result = done.result
-        output.notices(done.remarks)
+        from tinymlaas.contract.compressed_modules import TRY_COMPRESSING
+
+        advice = [each for each in done.remarks if each == TRY_COMPRESSING]  # follows the reasons
+        output.notices([each for each in done.remarks if each not in advice])
         output.notices(_over_the_air(result))
         if profile and result.module:
             result = result.model_copy(update={"profile": _profile(output, result.module, board)})
-        hints = cli_next.steps(result, model, options, board)
+        hints = [*cli_next.steps(result, model, options, board), *advice]
         _finish(
             output,
             result,

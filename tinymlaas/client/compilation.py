@@ -16,6 +16,7 @@ from tinymlaas.client.errors import FarmUnavailable
 from tinymlaas.client.keywords import Keywords
 from tinymlaas.client.orders import Source, takes_options
 from tinymlaas.client.written_modules import Output
+from tinymlaas.contract.compressed_modules import TRY_COMPRESSING
 from tinymlaas.contract.errors import Failure, Rejection, TinymlaasError, UsageError, one_line
 from tinymlaas.contract.job_status import JobStatus
 from tinymlaas.contract.messages import CompileOrder, JobState
@@ -101,7 +102,7 @@ def compile(
     result = answer.result
     if result.module is None or result.chosen is None:
         kind = Rejection if result.status is ResultStatus.REJECTED else Failure
-        raise kind(*result.reasons)
+        raise kind(*result.reasons, *(note for note in result.notes if note == TRY_COMPRESSING))
     path = Path(result.module)
     beside = path.with_name(envelope_name(path.name))
     return CompiledModel(path, beside, result.candidates[result.chosen], result, answer.remarks)

@@ -45,3 +45,4 @@ class Keywords(TypedDict, total=False):
     state: Mapping[str, str] | Sequence[str] | str | None
     rate: float | str | None
     features: FeatureKeys | None
+    max_loss: float | str | None

@@ -114,7 +114,7 @@ class LocalFarm:
         self._engine.files.update({file.digest: file for file in files})
         if isinstance(model, str | Path):
             self._origins[order.model.digest, order.model.filename] = Path(model)
-        if order.data is not None:
+        if order.data is not None and order.race.limits.loss is None:  # else its job does so first
             found = self._engine.check_labelled(order)
             self.remarks += found
         if order.calibration is not None and order.calibration.only and not options.quantised_only:

@@ -10,12 +10,13 @@ from tinymlaas.contract.base import Model
 from tinymlaas.contract.compiler_names import NATIVE, PORTABLE, TFLM, TFLM_SOURCE, WITH_TVM
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import Failure, Rejection, UsageError
-from tinymlaas.contract.jobs import CandidateJob
+from tinymlaas.contract.jobs import CandidateJob, compressed_action
 from tinymlaas.contract.progress import Progress, Silent
 from tinymlaas.contract.rebuild import Difference, RebuildReport
 from tinymlaas.contract.report import CandidateStatus
 from tinymlaas.models.model_limits import DEFAULT_LIMITS
 from tinymlaas.module.archive import Archive, read_archive
+from tinymlaas.module.archive_layout import MODEL_PATH
 from tinymlaas.module.makers import makers
 from tinymlaas.module.source_digest import service_digest
 from tinymlaas.scheduler.candidates import Candidate, job_for
@@ -50,7 +51,7 @@ def rebuild(
     """Build again what `archive` holds, with nothing taken from the store but the model.
 
     `asked` are the parameters its provenance names; `model` is the model file, where the store
-    does not have it any more.
+    does not have it any more. A module of a compressed model holds that itself.
 
     Raises:
         UsageError: the model is missing or is another one, or the compiler is missing.
@@ -88,14 +89,17 @@ def job_again(
     """
     name, kernels = maker(archive)
     described = bench.compilers.get(name).describe()
-    data = _model(archive.manifest.model_digest, model, from_environment())
+    digest, held = archive.manifest.model_digest, archive.members.get(MODEL_PATH)
+    if held is not None and sha256(held) != digest:
+        raise UsageError(f"{MODEL_PATH} is not the model that the module was built from")
+    data = held or _model(digest, model, from_environment())
     service = service_digest()
     source = ModelSource(sha256(data), model.name if model else "model", lambda: data)
     stages = (service, bench.store, bench.progress)
     inspection = inspect_stored(
         source, asked.shapes, *stages, signature=asked.signature, stream=asked.stream
     )
-    return job_for(
+    job = job_for(
         Candidate(described, kernels, dict(asked.options)),
         inspection.behind(asked.features),
         name=asked.name,
@@ -104,6 +108,11 @@ def job_again(
         service=service,
         classes=asked.classes,
     )
+    if held is None:
+        return job
+    # Which model it was compressed from changes only the signature, and that is not compared.
+    action = compressed_action(job.action_digest)
+    return job.model_copy(update={"action_digest": action, "compressed_from": digest})
 
 
 def maker(archive: Archive) -> tuple[str, str]:

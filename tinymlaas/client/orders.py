@@ -115,14 +115,17 @@ def _referred(tenant: str, file: UserFile, name: str) -> Payload:
 
 
 def _files(
-    model: Source, options: Options, samples: Callable[[Samples, str, bool], UserFile]
+    model: Source, options: Options, samples: Callable[[Samples, str, bool, bool], UserFile]
 ) -> list[UserFile]:
     """Return the model, and the samples to calibrate with and to judge by, as far as given."""
     found = [_read(model, _MODEL)]
+    lossy = options.max_loss is not None
     if options.calibration is not None:
-        found.append(samples(options.calibration, "calibration file", False))
+        found.append(samples(options.calibration, "calibration file", lossy, False))
     if options.data is not None:
-        found.append(samples(options.data, "data", True))
+        found.append(
+            samples(options.data, "data", True, not lossy or options.min_accuracy is not None)
+        )
     return found
 
 
@@ -179,8 +182,8 @@ def _of_keras(model: UserFile) -> bool:
     return saved_by_keras(beginning, model.name)
 
 
-def _for_farm(source: Samples, what: str, judged: bool) -> UserFile:
-    """Return samples that a farm takes; `judged` ones need labels.
+def _for_farm(source: Samples, what: str, whole: bool, judged: bool) -> UserFile:
+    """Return samples that a farm takes; `judged` ones need labels. Arrays are cut unless `whole`.
 
     Raises:
         UsageError: they cannot be read, or hold what can be samples of no model.
@@ -197,12 +200,12 @@ def _for_farm(source: Samples, what: str, judged: bool) -> UserFile:
         _check_size(Path(source), what)
         file = _read(source, what)
     else:
-        file = _read(packed(source, None if judged else _CALIBRATED_WITH), what)
+        file = _read(packed(source, None if whole else _CALIBRATED_WITH), what)
     check_file(file.data or b"", file.name or what, need_labels=judged)
     return file
 
 
-def _for_here(source: Samples, what: str, judged: bool) -> UserFile:
+def _for_here(source: Samples, what: str, whole: bool, judged: bool) -> UserFile:
     """Return samples that stay where they are; what they hold is checked in the sandbox.
 
     Raises:
@@ -215,7 +218,7 @@ def _for_here(source: Samples, what: str, judged: bool) -> UserFile:
         return samples_at(Path(source), what, None if judged else _CALIBRATED_WITH, labelled=judged)
     if isinstance(source, bytes | bytearray | memoryview):
         return UserFile.of(bytes(source), f"{what}.npz")
-    return UserFile.of(packed(source, None if judged else _CALIBRATED_WITH), f"{what}.npz")
+    return UserFile.of(packed(source, None if whole else _CALIBRATED_WITH), f"{what}.npz")
 
 
 def _check_size(path: Path, what: str) -> None:

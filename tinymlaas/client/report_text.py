@@ -5,6 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from tinymlaas.contract.accelerators import COMPILER_OF, GPU_STAND_IN
+from tinymlaas.contract.compiler_names import PACKED
+from tinymlaas.contract.compressed_modules import loss_text
+from tinymlaas.contract.compression import LayerChange
 from tinymlaas.contract.coverage import Coverage
 from tinymlaas.contract.manifest import Level
 from tinymlaas.contract.report import (
@@ -19,6 +22,7 @@ from tinymlaas.contract.stream import StreamTime
 _SMALL_ERROR = 1e-3  # a share of the range; larger ones read better in percent
 _INT8_EXACT = "="
 _LISTED_REASONS = 3
+LAYER_COLUMNS = ("layer", "channels", "weights", "bits", "also")
 _UNITS = ((86_400, "days"), (3_600, "hours"), (60, "min"))
 
 
@@ -92,6 +96,44 @@ def checked(coverage: Coverage) -> str:
     return f"{'weakly, ' * coverage.weak}on {coverage.inputs:,} inputs{own} against {first}{second}"
 
 
+def compressed(result: CompileResult) -> CandidateReport | None:
+    """Return the compressed candidate that was chosen or came nearest, if there is one."""
+    run = [each for each in result.candidates if each.compression and each.compression.layers]
+    chosen = None if result.chosen is None else result.candidates[result.chosen]
+    return next((each for each in run if chosen is None or each is chosen), None)
+
+
+def layer_cells(layer: LayerChange) -> tuple[str, ...]:
+    """Return what was done to a layer, by `LAYER_COLUMNS`."""
+
+    def change(before: int, after: int) -> str:
+        return f"{before:,} → {after:,}" if after != before else f"{before:,}" if before else "–"
+
+    coded = f" ({layer.coded_bits:.1f})" if layer.coded_bits is not None else ""
+    also = ["distilled"] * layer.distilled + [f"left whole: {layer.whole}"] * bool(layer.whole)
+    return (
+        layer.layer if layer.operator in layer.layer else f"{layer.layer} ({layer.operator})",
+        change(layer.channels_before, layer.channels),
+        change(layer.weights_before, layer.weights),
+        f"{layer.bits}{coded}" if layer.bits else "–",
+        "; ".join(also),
+    )
+
+
+def compression_text(report: CandidateReport) -> str:
+    """Return in one line what was done to the layers of a compressed candidate."""
+    layers = report.compression.layers if report.compression else ()
+    before, after = (
+        sum(getattr(each, n) for each in layers) for n in ("weights_before", "weights")
+    )
+    bits = sum(each.weights * (each.coded_bits or each.bits or 8) for each in layers)
+    kept = f"{after:,} of {before:,} weights" if after != before else f"all {after:,} weights"
+    each_of = (
+        f" of {bits / max(after, 1):.1f} bits" if PACKED.items() <= report.options.items() else ""
+    )
+    return f"{kept}{each_of}{', distilled' * any(each.distilled for each in layers)}"
+
+
 def judged(reports: Sequence[CandidateReport]) -> bool:
     """Return whether any candidate was run on labelled samples."""
     return any(report.accuracy is not None for report in reports)
@@ -131,6 +173,8 @@ def explanations(result: CompileResult) -> list[str]:
         elif report.lost:
             lines.append(f"{name}: not chosen: {report.lost}")
         lines += (f"{name}: {each}" for each in resources(report))
+        if report.loss is not None and (index == result.chosen or report is compressed(result)):
+            lines.append(f"{name}: loss: {loss_text(report.loss)}")
         if report.reasons:
             status = report.status if report.applicable else report.label
             lines.append(f"{name}: {status}: {_in_short(report.reasons)}")

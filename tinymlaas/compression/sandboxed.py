@@ -13,8 +13,8 @@ from pathlib import Path
 from tinymlaas import sandbox
 from tinymlaas.compression.request import Compressed, Request, Result, Watcher
 from tinymlaas.contract.compression import Form
+from tinymlaas.contract.errors import one_line
 from tinymlaas.contract.progress import Progress
-from tinymlaas.contract.text import one_line
 from tinymlaas.models.quantise.from_keras import is_keras
 
 WHO = "compress"

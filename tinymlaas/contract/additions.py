@@ -29,7 +29,9 @@ def picked(value: Any, fields: Fields) -> Any:
         items = [picked(item, fields[EACH]) for item in value]
         return items if any(items) else None
     found = {
-        name: getattr(value, name, None) if inner is True else picked(getattr(value, name), inner)
+        name: getattr(value, name, None)
+        if inner is True
+        else picked(getattr(value, name, None), inner)
         for name, inner in fields.items()
     }
     return {name: each for name, each in found.items() if each is not None} or None

@@ -6,7 +6,7 @@ from tinymlaas.contract.base import Model, added
 from tinymlaas.contract.compiler import CompileTask
 from tinymlaas.contract.compiler_names import pools_of
 from tinymlaas.contract.device import CapabilityClass, Fpu
-from tinymlaas.contract.digest import Sha256
+from tinymlaas.contract.digest import Sha256, digest_of
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.features import Features, front_end
 from tinymlaas.contract.model import ModelSummary
@@ -63,7 +63,10 @@ class Inspection(Model):
 
 
 class CandidateJob(Model):
-    """One candidate to build. `action_digest` is over everything that can change its bytes."""
+    """One candidate to build. `action_digest` is over everything that can change its bytes.
+
+    If its model was `compressed_from` another, the module holds the model, which its user lacks.
+    """
 
     action_digest: Sha256
     task: CompileTask
@@ -73,6 +76,12 @@ class CandidateJob(Model):
     shapes: dict[str, tuple[int, ...]] = {}
     signature: str | None = added(None)
     classes: tuple[str, ...] = added(())
+    compressed_from: Sha256 | None = added(None)
+
+
+def compressed_action(action_digest: str) -> str:
+    """Return the digest of an action whose module holds its model too."""
+    return digest_of({"with its model": action_digest})
 
 
 class Outcome(Model):

@@ -327,6 +327,8 @@ class CompileOrder(Model):
             raise ValueError("a minimum accuracy needs labelled samples: add data")
         if self.time_axis is not None and self.stream is None:
             raise ValueError("an axis of time needs a hop: add stream")
+        if self.race.limits.loss is not None:
+            self._check_compressible()
         for payload in self.payloads():
             expected = reference(self.tenant, payload.digest)
             if payload.reference is not None and payload.reference != expected:
@@ -335,6 +337,18 @@ class CompileOrder(Model):
                     "other tenants and other places are not read"
                 )
         return self
+
+    def _check_compressible(self) -> None:
+        if self.calibration is None:
+            raise ValueError("a limit on the loss needs samples to compress with: add calibration")
+        if self.calibration.activations is not Activations.INT8:
+            raise ValueError("compressed models are int8: leave out activations, or max_loss")
+        for name in ("sequence", "stream", "state", "rate", "features"):
+            if getattr(self, name, None):
+                raise ValueError(
+                    f"max_loss does not go with {name}: write the smaller model with 'tinymlaas "
+                    "compress', and compile that"
+                )
 
     @property
     def has_samples(self) -> bool:
@@ -537,8 +551,8 @@ class JobEnded(ExtendedEvent):
 
     TYPE: ClassVar[str] = "tinymlaas.job.result.v1"
     NEWER: ClassVar[Fields] = {
-        "order": _NEWER_IN_ORDER,
-        "result": {"candidates": {EACH: _NEWER_IN_REPORT}},
+        "order": {**_NEWER_IN_ORDER, "race": {"limits": {"loss": True}}},
+        "result": {"candidates": {EACH: {**_NEWER_IN_REPORT, "compression": True, "loss": True}}},
     }
     type: Literal["tinymlaas.job.result.v1"] = "tinymlaas.job.result.v1"
     data: JobEnd

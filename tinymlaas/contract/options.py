@@ -63,6 +63,12 @@ def _accuracy(value: object) -> float:
     return number
 
 
+def _loss(value: object) -> float:
+    if (number := share(value)) >= 1:
+        raise ValueError("write less than 1 or 100%: one point of accuracy is 0.01 or 1%")
+    return number
+
+
 def _few(items: Any) -> Any:
     if len(items) > _MOST_ITEMS:
         raise ValueError(f"that is more than {_MOST_ITEMS} values")
@@ -342,6 +348,14 @@ class Options:
     )
     features: FeatureKeys | None = _option(
         None, "Compute these features in the module, from the sensor's samples.", FEATURES, MODEL
+    )
+    max_loss: float | str | None = _option(
+        None,
+        "Compress the model if it must, and lose at most this much accuracy, such as 1%.",
+        "SHARE",
+        read=_loss,
+        limit="loss",
+        needs="calibration",
     )
 
     def keys(self) -> Iterator[str]:

@@ -10,7 +10,9 @@ from pydantic import Field
 from tinymlaas.contract.additions import Fields
 from tinymlaas.contract.base import Model, added
 from tinymlaas.contract.compiler import CompilerDescription
+from tinymlaas.contract.compression import Form, Goal, Loss
 from tinymlaas.contract.coverage import SampleCheck
+from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.digest import Sha256
 from tinymlaas.contract.features import Features
 from tinymlaas.contract.jobs import CandidateJob, Inspection, Outcome
@@ -49,8 +51,49 @@ class InspectTask(Model):
     stream: StreamRequest | None = added(None)
 
 
+class Compressing(Model):
+    """Compress a model until it meets `goal` on `target`, and run it on the samples to judge by.
+
+    These are `data`, or else a part of the calibration samples. Without a goal it is only run.
+    """
+
+    data: ModelFile | None = None
+    target: CapabilityClass | None = None
+    goal: Goal | None = None
+
+
+class CompressedForm(Model):
+    """One compressed model, which is among the blobs."""
+
+    form: Form
+    inspection: Inspection
+
+
+class CompressionOutcome(Model):
+    """The `forms`, the most accurate first. The blob `checking` has the original's outputs."""
+
+    checking: Sha256
+    forms: tuple[CompressedForm, ...] = ()
+    notes: tuple[str, ...] = ()
+
+
+class Measuring(Model):
+    """Measure a module's loss against the outputs in the blob `checking`; `most` is its limit."""
+
+    checking: Sha256
+    most: float
+
+
+class MeasuredLoss(Model):
+    """A module's loss, and its largest difference from the original as a share of the range."""
+
+    loss: Loss
+    max_error: float
+    remarks: tuple[str, ...] = ()
+
+
 class QuantiseTask(Model):
-    """Turn a float model into an integer one."""
+    """Turn a float model into an integer one; or, with `compressing`, do that instead."""
 
     kind: Literal["quantise"] = "quantise"
     model: ModelFile
@@ -59,6 +102,7 @@ class QuantiseTask(Model):
     shapes: dict[TensorName, Shape] = {}
     signature: TensorName | None = added(None)
     features: Features | None = added(None)
+    compressing: Compressing | None = added(None)
 
 
 class BuildTask(Model):
@@ -92,6 +136,7 @@ class JudgeTask(Model):
     samples: ModelFile
     sequence: bool = added(False)
     comparing: Comparing | None = added(None)
+    measuring: Measuring | None = added(None)
 
 
 class TimeTask(Model):
@@ -129,7 +174,12 @@ class TaskSent(ExtendedEvent):
     """The scheduler sends a task to a pool."""
 
     TYPE: ClassVar[str] = "tinymlaas.pool.task.v1"
-    NEWER: ClassVar[Fields] = {"work": {"comparing": True}}
+    NEWER: ClassVar[Fields] = {
+        "work": {
+            **dict.fromkeys(("comparing", "compressing", "measuring"), True),
+            "job": {"compressed_from": True},
+        }
+    }
     type: Literal["tinymlaas.pool.task.v1"] = "tinymlaas.pool.task.v1"
     data: PoolTask
 
@@ -193,6 +243,8 @@ class TaskEnd(Model):
     accuracy: Annotated[float, Field(ge=0, le=1)] | None = None
     times: Times | None = added(None)
     check: SampleCheck | None = added(None)
+    compression: CompressionOutcome | None = added(None)
+    loss: MeasuredLoss | None = added(None)
     waits_for: Awaited | None = added(None)
 
 
@@ -203,6 +255,8 @@ class TaskEnded(ExtendedEvent):
     NEWER: ClassVar[Fields] = {
         "outcome": {"report": {"work": True, "coverage": True, "reason_code": True, "chip": True}},
         "check": True,
+        "compression": True,
+        "loss": True,
         "inspection": {"packable": True},
         "waits_for": True,
     }

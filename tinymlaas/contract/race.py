@@ -6,7 +6,7 @@ from typing import Annotated, Protocol
 
 from pydantic import Field
 
-from tinymlaas.contract.base import Model
+from tinymlaas.contract.base import Model, added
 from tinymlaas.contract.report import Objective
 
 NEAR = 0.02
@@ -55,6 +55,9 @@ class Limits(Model):
     `error` is the largest difference from the given model, as a share of the output's range,
     including that of quantisation. `accuracy` is the least share of labelled samples that must be
     classified correctly. An unknown number fails its limit.
+
+    `loss` is the most accuracy that may be lost against the given model, as a share. With it the
+    model is compressed if no other module meets the limits. Older schedulers refuse it.
     """
 
     flash_bytes: Bytes | None = None
@@ -62,6 +65,7 @@ class Limits(Model):
     instructions: Annotated[int, Field(ge=0, le=1 << 60)] | None = None
     error: Annotated[float, Field(ge=0, allow_inf_nan=False)] | None = None
     accuracy: Share | None = None
+    loss: Share | None = added(None)
 
 
 class Race(Model):

@@ -12,6 +12,8 @@ from pydantic import BeforeValidator, ConfigDict, Field
 from tinymlaas.contract.base import Model, added
 from tinymlaas.contract.chips import Chip
 from tinymlaas.contract.compiler_names import PACKED, RAM_LIMIT
+from tinymlaas.contract.compressed_modules import Compression
+from tinymlaas.contract.compression import Loss
 from tinymlaas.contract.coverage import Coverage, SampleCheck
 from tinymlaas.contract.errors import ReasonCode
 from tinymlaas.contract.manifest import LayerNumerics, Level, RegionUse, SectionUse, Verification
@@ -96,6 +98,9 @@ class CandidateReport(Model):
     `work`, from which the scheduler computes them. Linux and WebAssembly have a time but no cycles.
     For a stream an inference is a hop, and `real_time` is set if the rate of its data is known.
 
+    `compression` is set if the job compressed the model. `loss` is against the original. It is
+    measured only with a limit on it, for a candidate that would otherwise win or is the nearest.
+
     `pareto` is true if no other verified candidate is at least as good in flash, RAM and speed and
     better in one. `lost` says in one line why it was not chosen (empty if `reasons` say it, and for
     the winner). `won` says why it was chosen (empty for all others).
@@ -139,6 +144,8 @@ class CandidateReport(Model):
     quantised: bool = False
     quantisation_error: float | None = None
     accuracy: float | None = None
+    compression: Compression | None = added(None)
+    loss: Loss | None = added(None)
     estimated_flash_bytes: int | None = None
     estimated_ram_bytes: int | None = None
     pareto: bool = False
@@ -220,6 +227,7 @@ def candidate_name(
     *,
     quantised: bool = False,
     whole: bool = False,
+    compression: Compression | None = None,
 ) -> str:
     """Return compiler, kernels if it has several, and what sets a candidate apart in a race.
 
@@ -235,6 +243,8 @@ def candidate_name(
             value == "off" or whole or option == RAM_LIMIT or (option, value) == ("weights", "ram")
         ):
             name += f" {option}={value}"
+    if compression is not None:
+        return f"{name} {compression.name}"
     return f"{name} int8" if quantised else name
 
 
@@ -248,6 +258,7 @@ def name_of(report: CandidateReport) -> str:
         options,
         quantised=report.quantised,
         whole=bool(report.chip),
+        compression=report.compression,
     )
 
 
@@ -263,7 +274,8 @@ class CompileResult(Model):
     """What `tinymlaas compile --json` prints.
 
     `module` is the archive's path, `chosen` an index into `candidates`. `quantisation` is set if
-    the job quantised the model, whichever form was chosen; its `model` is the float file's name.
+    the job quantised the model, unless a compressed form was chosen; its `model` is the float
+    file's name.
     `notes` say what was assumed in reading the model, and are left out if empty. `profile` is set
     with ``--profile``.
     """

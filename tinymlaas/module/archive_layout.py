@@ -9,6 +9,7 @@ The archive's layout is the same for all compilers:
     lib/lib<name>.a       objects for the target
     lib/<abi>/…           the same for firmware of the other float ABI, where that matters
     verify/...            golden inputs and outputs (`module.golden_vectors`)
+    verify/model.tflite   the model that it equals, if the job made that by compressing another
     verify/coverage.json  how thoroughly it was verified (`contract.coverage`)
     verify/work.json      cycles and reads of flash, by layer (`contract.timing`)
     sbom.cdx.json         what it was built from and with (`module.sbom`)
@@ -28,6 +29,7 @@ from tinymlaas.module.sbom import SBOM_PATH
 from tinymlaas.module.source_list import SOURCE_LIST_PATH
 
 FOLDERS = ("include", "lib", "src", "verify")
+MODEL_PATH = "verify/model.tflite"
 
 
 def header_path(name: str) -> str:

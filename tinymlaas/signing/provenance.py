@@ -210,10 +210,12 @@ def statement_of(
     *,
     sandbox: str | None = None,
     image: str | None = None,
+    original: str | None = None,
 ) -> Statement:
     """Return the statement to sign for `archive`.
 
-    See `InternalParameters` for `sandbox`, and `Statement.image_digest` for `image`.
+    See `InternalParameters` for `sandbox`, and `Statement.image_digest` for `image`. `original` is
+    the SHA-256 of the model that the module's own was compressed from.
     """
     manifest = archive.manifest
     subjects = (
@@ -225,7 +227,7 @@ def statement_of(
         internal_parameters=InternalParameters(
             action_digest=manifest.action_digest, compiler=manifest.compiler, sandbox=sandbox
         ),
-        resolved_dependencies=_dependencies(archive),
+        resolved_dependencies=_dependencies(archive, original),
     )
     made = (ResourceDescriptor(name=_IMAGE, digest=DigestSet(sha256=image)),) if image else None
     details = RunDetails(builder=builder, metadata=metadata, byproducts=made)
@@ -243,6 +245,7 @@ def sign_module(
     *,
     sandbox: str | None = None,
     image: str | None = None,
+    original: str | None = None,
 ) -> bytes:
     """Return the DSSE envelope of the archive's provenance, one line of JSON.
 
@@ -250,9 +253,8 @@ def sign_module(
         VerificationError: `archive` is no module archive.
         Failure: the signer cannot sign.
     """
-    statement = statement_of(
-        read_archive(archive), asked, builder, metadata, sandbox=sandbox, image=image
-    )
+    facts = {"sandbox": sandbox, "image": image, "original": original}
+    statement = statement_of(read_archive(archive), asked, builder, metadata, **facts)
     return dsse.seal(PAYLOAD_TYPE, encode_statement(statement), signer)
 
 
@@ -288,7 +290,7 @@ def _expect(found: object, wanted: str, what: str) -> None:
         raise VerificationError(f"{what} is {shown(str(found))}, not {wanted}")
 
 
-def _dependencies(archive: Archive) -> tuple[ResourceDescriptor, ...]:
+def _dependencies(archive: Archive, original: str | None) -> tuple[ResourceDescriptor, ...]:
     """Return model, compiler, toolchain, kernel library and bill of materials.
 
     Tools are named by generic package URLs; the bill, which names the rest, by its digest.
@@ -300,6 +302,8 @@ def _dependencies(archive: Archive) -> tuple[ResourceDescriptor, ...]:
         ResourceDescriptor(name="model", digest=DigestSet(sha256=manifest.model_digest)),
         ResourceDescriptor(name="compiler", uri=tool, annotations={"build": compiler.build}),
     ]
+    if original is not None:
+        found.append(ResourceDescriptor(name="compressed-from", digest=DigestSet(sha256=original)))
     named = {"toolchain": compiler.toolchain, "kernels": compiler.kernels}
     for name, text in named.items():
         if text and text != GENERATED:

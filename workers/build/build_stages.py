@@ -37,7 +37,7 @@ from tinymlaas.contract.timing import WORK_PATH, ModuleWork
 from tinymlaas.models import class_names
 from tinymlaas.models.float_origin import made_from_float
 from tinymlaas.models.tflite import tflm_host
-from tinymlaas.module.archive_layout import header_path, library_path, pack
+from tinymlaas.module.archive_layout import MODEL_PATH, header_path, library_path, pack
 from tinymlaas.module.golden_vectors import Golden, encode_golden
 from tinymlaas.module.materials import bill_of
 from tinymlaas.module.notice import NOTICE_PATH, notice
@@ -127,6 +127,7 @@ class Stages:
         self.estimate: Estimate | None = None
         self._from_float = self._converted = False
         self._classes: tuple[str, ...] = ()
+        self._model: dict[str, bytes] = {}  # the member, if the module holds its model
         # On a laptop, candidates are built in threads. One of them runs the reference for all.
         own = threading.Lock()
         self._reference_lock = _REFERENCE_LOCKS.setdefault((pool, job.static_digest), own)
@@ -146,6 +147,8 @@ class Stages:
         task, data = self._task, files.static
         check_installed(task.target.core)
         self._from_float = made_from_float(data)
+        if self._job.compressed_from is not None:
+            self._model = {MODEL_PATH: files.source or data}
         self._classes = self._job.classes or class_names.of_model(data)
         self._say("compiling")
         output = self._compile(data)
@@ -255,7 +258,7 @@ class Stages:
             members |= encode_golden(proof.golden, summary.inputs, summary.outputs)
         if proof.work is not None:
             members[WORK_PATH] = proof.work.model_dump_json().encode()
-        members |= class_names.members(self._classes)
+        members |= class_names.members(self._classes) | self._model
         if proof.coverage is not None:
             members[COVERAGE_PATH] = proof.coverage.model_dump_json().encode()
         members[NOTICE_PATH] = notice()

@@ -175,7 +175,10 @@ def _sign(archive: bytes, contained: str | None, job: CandidateJob, bench: Workb
     )
     builder = Builder(id=bench.builder)
     image = None if bench.pool == LOCAL_POOL else _stored_image(archive, bench)
-    return sign_module(archive, asked, bench.signer, builder, sandbox=contained, image=image)
+    origin = job.compressed_from
+    return sign_module(
+        archive, asked, bench.signer, builder, sandbox=contained, image=image, original=origin
+    )
 
 
 def _stored_image(data: bytes, bench: Workbench) -> str | None:

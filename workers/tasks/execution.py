@@ -8,6 +8,7 @@ from tinymlaas.contract.errors import Rejection, TinymlaasError, UnsupportedMode
 from tinymlaas.contract.jobs import Inspection
 from tinymlaas.contract.pool_messages import (
     BuildTask,
+    Compressing,
     InspectTask,
     JudgeTask,
     ModelFile,
@@ -58,6 +59,8 @@ def _facts(task: PoolTask, bench: Workbench) -> dict[str, object]:
     match task.work:
         case InspectTask() as work:
             return {"inspection": _inspect(work, task.service, bench)}
+        case QuantiseTask(compressing=Compressing() as asked) as work:
+            return {"compression": _compress(work, asked, task, bench)}
         case QuantiseTask() as work:
             return {"quantisation": _quantise(work, task.seconds, bench)}
         case BuildTask() as work:
@@ -115,6 +118,14 @@ def _quantise(work: QuantiseTask, seconds: float, bench: Workbench) -> object:
     return quantise_stored(request, bench.store, seconds, bench.progress)
 
 
+def _compress(work: QuantiseTask, asked: Compressing, task: PoolTask, bench: Workbench) -> object:
+    from tinymlaas.workers.build.compressed_model import compress_stored
+
+    data = _file(asked.data, bench) if asked.data else None
+    files = _file(work.model, bench), _file(work.samples, bench), data
+    return compress_stored(work, asked, files, task.service, task.seconds, bench)
+
+
 def _judge(work: JudgeTask, service: str, bench: Workbench) -> dict[str, object]:
     comparing, found = work.comparing, dict[str, object]()
     if comparing is None or not comparing.only:
@@ -124,6 +135,10 @@ def _judge(work: JudgeTask, service: str, bench: Workbench) -> dict[str, object]
 
         files = [_file(each, bench) for each in comparing.files]
         found["check"] = check_samples(work.module, comparing.job, files, service, bench)
+    if comparing is not None and work.measuring is not None:
+        from tinymlaas.workers.build.module_loss import loss_of
+
+        found["loss"] = loss_of(work.module, comparing.job, files, work.measuring, service, bench)
     return found
 
 

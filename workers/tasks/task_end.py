@@ -74,6 +74,8 @@ def _wrong(end: TaskEnd, task: PoolTask, worker: str, store: ObjectStore) -> str
         return "the result of another task"
     given = {name for name in _RESULTS.values() if getattr(end, name) is not None}
     stray = end.check is not None and not isinstance(task.work, JudgeTask)
+    stray |= end.loss is not None and not isinstance(task.work, JudgeTask)
+    stray |= end.compression is not None and not isinstance(task.work, QuantiseTask)
     if stray or given - {_RESULTS[type(task.work)]}:
         return "a result of the wrong kind"
     if end.outcome is None or not isinstance(task.work, BuildTask):

@@ -71,7 +71,8 @@ def from_toml(given):
     + [(door, given) for door in (from_python, from_http, from_toml) for given in (TYPED, NATIVE)],
 )
 def test_every_way_in_gives_the_same_order(door, given):
-    assert {*by_name(given), "race", "calibration", "data"} == set(OPTIONS)
+    apart = {"max_loss", "stream", "time_axis", "state", "rate", "features"}  # have their own tests
+    assert {*by_name(given), "race", "calibration", "data", *apart} == set(OPTIONS)
     files = {"board": "host", "calibration": b"c", "data": b"d"}
     order, _ = order_of("a", b"m", Options(**{**door(given), **files}))
     assert order.model_dump(exclude={"model", "data", "calibration"}, exclude_none=True) == {
@@ -87,6 +88,16 @@ def test_every_way_in_gives_the_same_order(door, given):
         },
     }
     assert (order.calibration.activations, order.calibration.only) == ("int16x8", True)
+
+
+@pytest.mark.parametrize("door", [from_command_line, from_python, from_http, from_toml])
+def test_a_limit_on_the_loss_comes_in_every_way_and_goes_with_int8_alone(door):
+    files = {"board": "host", "calibration": b"c", "data": None}
+    given = {**door({"max-loss": "1.5%"}), **files}
+    assert order_of("a", b"m", Options(**given))[0].race.limits.loss == 0.015
+    for other in ({"activations": "int16x8"}, {"stream": 1}):
+        with pytest.raises(UsageError, match="max_loss"):
+            order_of("a", b"m", Options(**given | other))
 
 
 @pytest.mark.parametrize(
@@ -108,6 +119,8 @@ def test_every_way_in_gives_the_same_order(door, given):
         ("min_accuracy", [95, "101%"], "at most 1 or 100%"),
         ("min_accuracy", [0], "needs labelled samples: give --data"),
         ("quantised_only", ["on"], "needs samples to quantise with: give --calibration"),
+        ("max_loss", [1, "100%", 1.5], "one point of accuracy is 0.01 or 1%"),
+        ("max_loss", [0], "needs samples to quantise with: give --calibration"),
         ("first", ["maybe", 2], "write 1, on"),
         ("budget", ["", "0s", "-1s", "fast", "30 years", "1M"], "write a time"),
         ("deadline", ["soon", "-1d", "2030-13-01T00:00:00Z"], "write a time"),

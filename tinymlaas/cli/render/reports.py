@@ -10,6 +10,7 @@ from rich.console import Group, RenderableType
 from rich.table import Table
 from rich.text import Text
 
+from tinymlaas.cli.render.compressed import changed_layers
 from tinymlaas.cli.terminal import facts_table
 from tinymlaas.client import report_text
 from tinymlaas.client.report_text import millions, number
@@ -128,6 +129,7 @@ def compile_result(result: CompileResult, board: str) -> RenderableType:
     if result.candidates:
         parts += [candidates(result), *map(Text, report_text.explanations(result)), ""]
         parts += times(result)
+        parts += changed_layers(result)
     for report in report_text.shown_fits(result):
         title = f"Fit on {board} ({report.compiler}, {report.size_level})"
         parts.append(fit(report.sections, report.regions, title))

@@ -8,6 +8,7 @@ from pathlib import Path
 
 from tinymlaas.client import report_text
 from tinymlaas.contract.accelerators import GPU_STAND_IN
+from tinymlaas.contract.compressed_modules import loss_text
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.manifest import Level
 from tinymlaas.contract.names import symbol_prefix
@@ -63,9 +64,17 @@ def _facts(
         how = "estimated" if chosen.cycles is None else "modelled"
         yield "energy", f"{report_text.three_digits(chosen.microjoules)} µJ{at}, {how}"
     yield from (("stream", report_text.real_time(each)) for each in [chosen.real_time] if each)
+    yield from _accuracy(result, chosen)
+
+
+def _accuracy(result: CompileResult, chosen: CandidateReport) -> Iterator[tuple[str, str]]:
     if chosen.accuracy is not None:
         yield "accuracy", f"{chosen.accuracy:.2%} of the labelled samples"
-    if chosen.quantised and result.quantisation is not None:
+    if chosen.loss is not None:
+        yield "loss", loss_text(chosen.loss)
+    if chosen.compression is not None:
+        yield "compressed", report_text.compression_text(chosen)
+    elif chosen.quantised and result.quantisation is not None:
         yield result.quantisation.activations.value, _quantised(result.quantisation)
 
 

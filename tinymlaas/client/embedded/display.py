@@ -51,6 +51,7 @@ class Display(NullTrail):
             task.options,
             quantised=place.quantisation is not None,
             whole=bool(task.target.vendor_chip),
+            compression=place.compression,
         )
         self._open.add(name)
         return name
@@ -68,8 +69,8 @@ class Display(NullTrail):
         else:
             judged = (plan_of(job).judging or {}).get(need.action, [])
             for place in judged:
-                if place.need is not None:
-                    self._names[need.action] = self._names[place.need.action]
+                if (build := place.need or place.build) is not None:
+                    self._names[need.action] = self._names[build.action]
 
     def ended(self, job: Job, need: WorkItem, end: TaskEnd, traceparent: str | None) -> None:
         """See `Trail.ended`."""

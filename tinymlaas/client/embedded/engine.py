@@ -228,7 +228,7 @@ class Engine:
     def _stored(self, task: PoolTask) -> TaskEnd | None:
         """Return the result of a judging task if all of it is already stored."""
         work, pool, facts = task.work, self._bench.pool, dict[str, object]()
-        if not isinstance(work, JudgeTask):
+        if not isinstance(work, JudgeTask) or work.measuring is not None:
             return None
         try:
             if work.comparing is not None:

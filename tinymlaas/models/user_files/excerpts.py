@@ -192,6 +192,11 @@ class UserFile:
                 raise CompilerCrashed(f"reading {self.name} repeatedly asks for the same part")
         return answer, excerpt
 
+    def whole(self) -> Excerpt:
+        """Return all of it, for a reader that needs every sample; see `read` for errors."""
+        excerpt = self._beginning()
+        return excerpt if self.data is not None else self._more(excerpt, MissingRange(0, self.size))
+
     def _beginning(self) -> Excerpt:
         if self.data is not None:
             return Excerpt.whole(self.data)

@@ -126,6 +126,10 @@ def _accepted() -> dict[str, list[Schema]]:
         "max_ram": size,
         "max_instructions": [_number("integer", 1 << 60), _text(r"\d[\d_]*([eE]\d+)?")],
         "max_error": [_number("number"), _text(f"{_NUMBER}|{percent}")],
+        "max_loss": [
+            _number("number") | {"exclusiveMaximum": 1},
+            _text(r"0|0?\.\d+|\d\d?([.,]\d+)? *%"),
+        ],
         "min_accuracy": [
             _number("number", 1),
             _text(r"0|0?\.\d+|1(\.0*)?|(\d\d?([.,]\d+)?|100) *%"),

@@ -99,7 +99,7 @@ def _command(order: CompileOrder) -> Iterator[str]:
     """Yield the words of the command that gives this order."""
     board = f"{order.device.name}.toml" if order.device else order.board
     weights = ",".join(f"{name}={weight:g}" for name, weight in order.race.weights.items())
-    limits = order.race.limits.model_dump()
+    limits = dict(order.race.limits)
     options = [
         ("--board", board),
         ("--name", order.name),

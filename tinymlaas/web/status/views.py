@@ -129,11 +129,25 @@ def candidates(result: CompileResult) -> dict[str, Any]:
         "judged": report_text.judged(result.candidates),
         "why": report_text.explanations(result)[:_WHY],
         "fits": [_fit(report) for report in report_text.shown_fits(result)],
+        "changes": _changes(result),
+    }
+
+
+def _changes(result: CompileResult) -> dict[str, Any] | None:
+    """Return what was done to the layers of the compressed model, if there is one."""
+    report = report_text.compressed(result)
+    if report is None or report.compression is None:
+        return None
+    layers = [report_text.layer_cells(layer) for layer in report.compression.layers]
+    return {
+        "name": name_of(report),
+        "summary": report_text.compression_text(report),
+        "layers": layers,
     }
 
 
 def _nothing() -> dict[str, Any]:
-    names = ("standing", "known_for", "action", "ended_at", "downloads", "judged")
+    names = ("standing", "known_for", "action", "ended_at", "downloads", "judged", "changes")
     return dict.fromkeys(names) | dict.fromkeys(("rows", "why", "fits", "log", "notes"), ())
 
 

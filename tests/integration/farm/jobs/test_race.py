@@ -146,3 +146,21 @@ def test_float_and_int8_race_in_one_job_and_labelled_samples_judge(tmp_path: Pat
     assert end.result.quantisation.model == "digits.onnx"
     chosen = found[end.result.chosen or 0]
     assert (chosen.compiler, chosen.quantised) == ("native", True)
+
+
+@pytest.mark.slow
+def test_a_farm_compresses_once_for_two_tenants(tmp_path: Path) -> None:
+    order = digits(race=Race(limits=Limits(flash_bytes=5400, loss=0.05)), compiler="native")
+    with farm(tmp_path / "farm", ["native"]) as running:
+        desk = Desk(running)
+        try:
+            jobs = [desk.submit(order.model_copy(update={"tenant": name})) for name in "ab"]
+            ends = [desk.end(job, 300) for job in jobs]
+        finally:
+            desk.close()
+    assert [end.state for end in ends] == [JobState.DONE] * 2, ends[0].reasons
+    one, other = (end.result.candidates[end.result.chosen] for end in ends)
+    assert one.module_digest == other.module_digest
+    assert one.compression.layers
+    assert one.flash_bytes <= 5400
+    assert one.loss.samples == 360

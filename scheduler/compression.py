@@ -1,0 +1,345 @@
+"""Leads a job with a limit on its loss from the end of the plain race to its result.
+
+Only the candidate that would win is run on the user's samples. If none meets the limits, the model
+is compressed, and its forms are built one after the other, the most accurate first. The first that
+fits is the only one whose loss is measured: to try others on the same samples would be to choose
+by them, and the loss of the best would look smaller than it is.
+"""
+
+from __future__ import annotations
+
+from tinymlaas.contract.compiler_names import NATIVE, PACKED, PORTABLE, RACES
+from tinymlaas.contract.compressed_modules import Compression
+from tinymlaas.contract.compression import Goal
+from tinymlaas.contract.device import CapabilityClass, DeviceProfile, MemoryKind
+from tinymlaas.contract.digest import digest_of
+from tinymlaas.contract.errors import ReasonCode, Rejection
+from tinymlaas.contract.jobs import compressed_action
+from tinymlaas.contract.messages import CompileOrder, JobState
+from tinymlaas.contract.pool_messages import (
+    PREPARE_POOL,
+    CompressedForm,
+    Compressing,
+    JudgeTask,
+    Measuring,
+    QuantiseTask,
+    TaskEnd,
+    TaskStatus,
+)
+from tinymlaas.contract.report import CandidateReport, CandidateStatus
+from tinymlaas.contract.tensors import DType
+from tinymlaas.scheduler.candidates import (
+    WorkItem,
+    build_needs,
+    candidate_of,
+    judging_need,
+    neutral_file,
+    quantisation_need,
+)
+from tinymlaas.scheduler.job_end import report_of
+from tinymlaas.scheduler.jobs import COMPRESS, CandidateRow, Job, LossLimit, Phase, Plan, plan_of
+from tinymlaas.scheduler.nearest import beyond_limits, nearest
+from tinymlaas.scheduler.pools import Action, KnownPools
+from tinymlaas.scheduler.race_rules import rank
+from tinymlaas.scheduler.spares import called_up, without_spares
+from tinymlaas.scheduler.state import SharedState
+
+_WEIGHT_SLACK = 1.25  # as for the board's own flash
+
+
+def compression_need(
+    order: CompileOrder, service: str, asked: Compressing | None = None
+) -> WorkItem:
+    """Return the work of compressing; with nothing `asked`, only of running the original."""
+    plain, data = quantisation_need(order, service), order.data and neutral_file(order.data, "data")
+    asked = (asked or Compressing()).model_copy(update={"data": data})
+    action = digest_of({"of": plain.action, COMPRESS: asked.model_dump(mode="json")})
+    task = plain.work.model_copy(update={"compressing": asked})
+    return WorkItem(action, PREPARE_POOL, task, service)
+
+
+def reasons_of(end: TaskEnd) -> tuple[str, ...]:
+    """Return why a task lacks its result. An older worker does only the part that it knows."""
+    return end.reasons or (f"the workers of pool {end.pool} are too old for --max-loss",)
+
+
+def without_hopeless(plan: Plan) -> None:
+    """Reject without a build the plain candidates whose weights alone exceed the limit on flash.
+
+    Our compiler may leave out weights, so it always tries the smallest form of the model.
+    """
+    limit = plan.order.race.limits.flash_bytes
+    given = [row.summary for row in plan.table if row.summary and row.quantisation is None]
+    if given and given[0].dtype is not DType.FLOAT32:  # so it is no news that it was not quantised
+        plan.table = [row for row in plan.table if row.report is None or row.summary is not None]
+    sizes = [row.summary.weight_bytes for row in plan.table if row.summary]
+    for row in plan.table if limit is not None else ():
+        if row.need is None or row.summary is None or limit is None:
+            continue
+        job, size = candidate_of(row.need), row.summary.weight_bytes
+        if size > _WEIGHT_SLACK * limit and (job.compiler != NATIVE or size > min(sizes)):
+            row.spare = row.limited = None
+            row.take(
+                CandidateReport(
+                    compiler=job.compiler,
+                    kernels=job.task.kernels,
+                    options=job.task.options,
+                    status=CandidateStatus.REJECTED,
+                    reasons=(f"its weights alone take {size:,} B, and {limit:,} B are allowed",),
+                    reason_code=ReasonCode.TOO_LARGE,
+                    action_digest=job.action_digest,
+                )
+            )
+
+
+class Compressions:
+    """Has pools measure losses, compress models, and build their forms."""
+
+    def __init__(self, shared: SharedState) -> None:
+        """Share the scheduler's state."""
+        self._shared = shared
+
+    def go_on(self, job: Job) -> bool:
+        """Begin what follows a finished race; return whether the job has to wait for something.
+
+        When the budget is spent, nothing more is built, but the winner's loss is still measured.
+        """
+        plan, shared = plan_of(job), self._shared
+        state = _state(plan)
+        state.raced = True
+        unwanted = plan.wants - {*(plan.judging or ())}  # of a race that has ended early
+        shared.actions.leave(job, sorted(unwanted))
+        plan.wants -= unwanted
+        if plan.wants:
+            return True
+        late = job.until is not None and shared.clock.seconds() >= job.until
+        while (needs := self._next(plan, late=late)) is not None:
+            if needs:
+                shared.want(job, Phase.BUILDING, needs)
+                return True
+        return False
+
+    def _next(self, plan: Plan, *, late: bool) -> list[WorkItem] | None:
+        """Take one step, and return the work that it needs; None if the job is at its end."""
+        state, order, pools = _state(plan), plan.order, self._shared.pools
+        rows = [row for row in plan.table if row.report is not None]
+        reports = plan.reports()
+        chosen = rank(reports, order.objective, order.race).chosen
+        if chosen is not None:
+            return None if reports[chosen].loss else self._measure(plan, rows[chosen])
+        if any(report.compression and report.loss for report in reports):
+            return None
+        if late and (state.forms or not state.compressed):
+            state.compressed, state.forms = True, []
+            why = f"not finished within the budget of {order.budget or 0.0:g} s"
+            plan.table.append(_not_compressed(CandidateStatus.SKIPPED, (why,)))
+            return None
+        if state.forms:
+            state.last = state.forms.pop(0)
+            return self._builds(plan, state.last)
+        if not late and (goal := _next_goal(plan, pools)) is not None:
+            state.asked, state.compressed = state.asked + 1, False
+            asked = Compressing(target=_target(plan), goal=goal)
+            return [compression_need(order, pools.service(PREPARE_POOL), asked)]
+        return None if late else self._measure_nearest(plan)
+
+    def _measure_nearest(self, plan: Plan) -> list[WorkItem] | None:
+        """Return the work that tells what the nearest form would cost, if none fits."""
+        near = nearest(plan)
+        if near is None or near.report is None or near.compression is None:
+            return None
+        return self._measure(plan, near) if near.report.status is CandidateStatus.VERIFIED else None
+
+    def _measure(self, plan: Plan, row: CandidateRow) -> list[WorkItem]:
+        """Return the work of running a candidate on the samples; reject it if it cannot run."""
+        order, checking, built, report = plan.order, _state(plan).checking, row.build, row.report
+        assert checking and built and report and order.calibration  # noqa: S101, PT018 - for the type checker
+        service = self._shared.pools.service(built.pool)
+        need = judging_need(order, candidate_of(built), report, service, built.pool)
+        if need is None or not isinstance(need.work, JudgeTask) or need.work.comparing is None:
+            why = (*report.reasons, "it cannot be run here, so its loss cannot be measured")
+            row.report = report.model_copy(
+                update={"status": CandidateStatus.REJECTED, "reasons": why}
+            )
+            return []
+        measuring = Measuring(checking=checking.checking, most=order.race.limits.loss or 0.0)
+        comparing = need.work.comparing.model_copy(update={"only": True})
+        task = need.work.model_copy(update={"comparing": comparing, "measuring": measuring})
+        action = digest_of({"of": need.action, "loss": measuring.model_dump(mode="json")})
+        plan.judging = {action: [row]}
+        return [WorkItem(action, need.pool, task, service)]
+
+    def _builds(self, plan: Plan, form: CompressedForm) -> list[WorkItem]:
+        """Add the candidates of a compressed `form` to the table, and return their builds."""
+        pools, device = self._shared.pools, _state(plan).device
+        assert device is not None  # noqa: S101 - for the type checker: the job has raced
+        rows = []
+        for order in _orders(plan.order, form, device, pools):
+            asked = (order, form.inspection, pools.described(), device)
+            try:
+                steps = build_needs(*asked, pools.service, pools.builder)
+            except Rejection as error:
+                plan.table.append(_not_compressed(CandidateStatus.REJECTED, error.reasons))
+                return []
+            rows += [_row(plan, form, device, step) for step in steps]
+        fresh = []
+        for row in without_spares(rows):
+            if row.need is None or row.need.action not in plan.places:
+                plan.table.append(row)
+            if row.need is not None and plan.places.setdefault(row.need.action, row) is row:
+                fresh.append(row.need)
+        return fresh
+
+    def ended(self, job: Job, action: Action, end: TaskEnd) -> bool:
+        """Process the end of a task that `go_on` began; return whether the job is at its end."""
+        plan, work = plan_of(job), action.need.work
+        if end.refused and not end.unsupported:  # the samples are unusable
+            self._shared.ending.end(job, JobState.REJECTED, end.reasons)
+            return False
+        if isinstance(work, JudgeTask):
+            _measured(plan, end)
+        elif not isinstance(work, QuantiseTask):
+            row = plan.places[end.action]
+            row.take(report_of(action, end))
+            if needs := [each.need for each in called_up(plan, row) if each.need]:
+                self._shared.want(job, Phase.BUILDING, needs)
+        elif end.compression is not None:
+            state = _state(plan)
+            state.compressed, state.forms, state.last = True, [*end.compression.forms], None
+            plan.notes = tuple(dict.fromkeys((*plan.notes, *end.compression.notes)))
+        else:
+            _state(plan).compressed, _state(plan).last = True, None
+            broke = end.status is not TaskStatus.DONE or not end.refused
+            status = CandidateStatus.FAILED if broke else CandidateStatus.REJECTED
+            plan.table.append(_not_compressed(status, reasons_of(end)))
+        return not plan.wants
+
+
+def _state(plan: Plan) -> LossLimit:
+    assert plan.loss_limit is not None  # noqa: S101 - for the type checker: the caller has asked
+    return plan.loss_limit
+
+
+def _not_compressed(status: CandidateStatus, reasons: tuple[str, ...]) -> CandidateRow:
+    report = CandidateReport(compiler=COMPRESS, kernels="", status=status, reasons=reasons)
+    return CandidateRow(report=report)
+
+
+def _target(plan: Plan) -> CapabilityClass:
+    device = _state(plan).device
+    assert device is not None  # noqa: S101 - for the type checker: the job has raced
+    return device.capability_class()
+
+
+def _next_goal(plan: Plan, pools: KnownPools) -> Goal | None:
+    """Return what to compress for: the limits, and once more lower ones if estimates were low."""
+    state, limits, reports = _state(plan), plan.order.race.limits, plan.reports()
+    if not state.asked:
+        return _goal(plan, pools) if any(beyond_limits(r, limits) for r in reports) else None
+    if state.asked > 1 or state.last is None or not state.last.form.fits:
+        return None
+    goal, target, lower = _goal(plan, pools), _target(plan), {}
+    digest = state.last.inspection.source_digest
+    built = [r for r in reports if r.compression and r.compression.model_digest == digest]
+    for name, room in (
+        ("flash_bytes", target.capacity(MemoryKind.FLASH)),
+        ("ram_bytes", target.capacity(MemoryKind.RAM)),
+        ("instructions", None),
+    ):
+        limit = min((n for n in (getattr(goal, name), room) if n is not None), default=None)
+        found = min((n for r in built if (n := getattr(r, name)) is not None), default=None)
+        if limit is not None and found is not None and found > limit:
+            lower[name] = getattr(state.last.form, name) * limit // found
+    return goal.model_copy(update=lower) if lower else None
+
+
+def _goal(plan: Plan, pools: KnownPools) -> Goal:
+    order, limits = plan.order, plan.order.race.limits
+    ours = next((each.options for each in pools.described() if each.name == NATIVE), {})
+    options = {name: value for name, value in order.options.items() if name in ours}
+    if order.compiler not in RACES and not order.compiler.startswith(NATIVE):
+        options |= dict.fromkeys(PACKED, "none")
+    plain = (r for r in plan.reports() if r.compiler == NATIVE and r.quantised and r.instructions)
+    first = next(plain, None) if limits.instructions is not None else None
+    return Goal(
+        flash_bytes=limits.flash_bytes,
+        ram_bytes=limits.ram_bytes,
+        instructions=limits.instructions,
+        max_loss=limits.loss,
+        objective=order.objective.value,
+        options=options,
+        plain_instructions=first.instructions if first else None,
+    )
+
+
+def _orders(
+    order: CompileOrder, form: CompressedForm, device: DeviceProfile, pools: KnownPools
+) -> list[CompileOrder]:
+    """Return the orders for a form: with the options that it was sized for, packed and not.
+
+    If the user or the board asks for another compiler than ours, that is left to race as usual.
+    """
+    order = order.model_copy(update={"shapes": {}, "signature": None})
+    ours = next((each for each in pools.described() if each.name == NATIVE), None)
+    wanted = order.compiler.startswith(NATIVE) or (
+        order.compiler in RACES and not device.accelerator
+    )
+    if ours is None or not wanted or not PACKED.keys() <= ours.options.keys():
+        return [order]
+    rooms = order.race.limits.flash_bytes, device.capability_class().capacity(MemoryKind.FLASH)
+    room = min((each for each in rooms if each is not None), default=None)
+    sized = form.form.options
+    variants = [sized]
+    if not PACKED.items() <= sized.items():
+        variants += [sized | PACKED] * bool(form.inspection.packable and room is not None)
+    elif room is None or form.inspection.summary.weight_bytes < room:
+        variants.append(sized | dict.fromkeys(PACKED, "none"))
+    fixed = {name: value for name, value in order.options.items() if name in ours.options}
+    compiler = f"{NATIVE}/{PORTABLE}" if PORTABLE in ours.kernels else NATIVE
+    return [
+        order.model_copy(update={"compiler": compiler, "options": each | fixed})
+        for each in variants
+    ]
+
+
+def _row(
+    plan: Plan, form: CompressedForm, device: DeviceProfile, step: WorkItem | CandidateReport
+) -> CandidateRow:
+    made = Compression(
+        name=form.form.name, model_digest=form.inspection.source_digest, layers=form.form.layers
+    )
+    row = CandidateRow(form.inspection.summary, board=device, compression=made)
+    if isinstance(step, CandidateReport):
+        row.take(step)
+    else:
+        job = candidate_of(step)
+        action = compressed_action(job.action_digest)
+        origin = {"action_digest": action, "compressed_from": plan.order.model.digest}
+        work = step.work.model_copy(update={"job": job.model_copy(update=origin)})
+        row.need = WorkItem(action, step.pool, work, step.service)
+    return row
+
+
+def _measured(plan: Plan, end: TaskEnd) -> None:
+    """Add what the samples showed. A module that crashes or is wrong on one has failed."""
+    (row,) = (plan.judging or {}).pop(end.action)
+    report, found = row.report, end.loss
+    assert report is not None  # noqa: S101 - for the type checker
+    if found is None or end.check is None:
+        failed = {"status": CandidateStatus.FAILED, "reasons": reasons_of(end)}
+        row.report = report.model_copy(update=failed)
+        return
+    facts: dict[str, object] = {"loss": found.loss, "accuracy": found.loss.accuracy}
+    if row.compression is not None:
+        facts["quantisation_error"] = found.max_error
+    report = report.with_samples(end.check)
+    row.report = report.model_copy(update=facts | {"compression": row.compression})
+    row.remarks = found.remarks
+    if row.quantisation is not None and plan.order.data is None:
+        row.remarks += ("the loss is measured on samples that set the ranges of int8: give --data",)
+    order = plan.order
+    if rank([row.report], order.objective, order.race).chosen is None and report.bit_exact:
+        for other in plan.table:  # modules that compute the same bits lose as much
+            if other is not row and other.summary is row.summary and other.report:
+                same = other.report.bit_exact and other.report.status is CandidateStatus.VERIFIED
+                other.report = other.report.model_copy(update=facts if same else {})

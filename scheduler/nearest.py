@@ -1,0 +1,124 @@
+"""Says what came nearest, and what it would cost, if no module of a job meets its limits."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from math import ceil, inf
+
+from tinymlaas.contract.compressed_modules import TRY_COMPRESSING, loss_text
+from tinymlaas.contract.errors import ReasonCode
+from tinymlaas.contract.race import Limits
+from tinymlaas.contract.report import CandidateReport, CandidateStatus, CompileResult, name_of
+from tinymlaas.scheduler.jobs import COMPRESS, CandidateRow, Plan
+from tinymlaas.scheduler.race_rules import broken_limits
+
+_SIZES = {
+    "flash_bytes": "--max-flash",
+    "ram_bytes": "--max-ram",
+    "instructions": "--max-instructions",
+}
+_MOST_ACCURATE = "the most accurate compressed form that fits"
+_USABLE = (CandidateStatus.VERIFIED, CandidateStatus.BUILT)
+
+
+def beyond_limits(report: CandidateReport, limits: Limits) -> bool:
+    """Return whether a candidate would work, but for the board's memory or the job's limits."""
+    if report.status in _USABLE:
+        return bool(broken_limits(report, limits))
+    return report.cause is ReasonCode.TOO_LARGE
+
+
+def _excess(report: CandidateReport, limits: Limits) -> dict[str, float]:
+    """Return for each limit on a size that the candidate exceeds, how many times it takes."""
+    pairs = {name: (getattr(report, name), getattr(limits, name)) for name in _SIZES}
+    return {
+        name: number / max(limit, 1)
+        for name, (number, limit) in pairs.items()
+        if number is not None and limit is not None and number > limit
+    }
+
+
+def _distance(row: CandidateRow, limits: Limits) -> tuple[bool, float, float, float]:
+    """Return a sort key: one that fits the board, exceeds the sizes least, and loses least."""
+    report = row.report
+    assert report is not None  # noqa: S101 - for the type checker
+    flash = report.flash_bytes or report.estimated_flash_bytes or inf
+    ram = report.ram_bytes or report.estimated_ram_bytes or inf
+    loss = report.loss.value if report.loss else inf
+    layers = report.compression and report.compression.layers  # of the one that was run
+    if report.status not in _USABLE:
+        return True, flash * ram, loss, 0
+    return False, max(_excess(report, limits).values(), default=1.0), loss, not layers
+
+
+def nearest(plan: Plan) -> CandidateRow | None:
+    """Return the candidate that is nearest to the limits, of those that are beyond them."""
+    limits = plan.order.race.limits
+    rows = [row for row in plan.table if row.report and beyond_limits(row.report, limits)]
+    return min(rows, key=lambda row: _distance(row, limits), default=None)
+
+
+def with_nearest(plan: Plan, result: CompileResult) -> CompileResult:
+    """Return the result of a job with a limit on its loss; without a module, with the nearest."""
+    if result.chosen is not None:
+        return _with_winner(plan, result, result.chosen)
+    near = nearest(plan)
+    if near is None or near.report is None:
+        return result
+    plan.notes += near.remarks
+    trouble = (
+        f"{name_of(each)}: {reason}"
+        for each in result.candidates
+        if each.status in (CandidateStatus.FAILED, CandidateStatus.SKIPPED)
+        or each.compiler == COMPRESS
+        for reason in each.reasons
+    )
+    reasons = (*_near(near.report, plan.order.race.limits), *_plain(plan, near), *trouble)
+    return result.model_copy(update={"reasons": tuple(dict.fromkeys(reasons))})
+
+
+def _with_winner(plan: Plan, result: CompileResult, chosen: int) -> CompileResult:
+    rows, reports = [row for row in plan.table if row.report is not None], [*result.candidates]
+    winner = reports[chosen]
+    if winner.compression is not None and winner.loss is not None:  # older clients show only this
+        plan.notes += (f"the model was compressed; its loss: {loss_text(winner.loss)}",)
+        reports[chosen] = winner.model_copy(update={"won": _MOST_ACCURATE})
+        # The plain int8 model's errors and warnings are not those of this module.
+        result = result.model_copy(update={"candidates": tuple(reports), "quantisation": None})
+    plan.notes += rows[chosen].remarks
+    return result
+
+
+def _near(report: CandidateReport, limits: Limits) -> Iterator[str]:
+    broken = broken_limits(report, limits) if report.status in _USABLE else report.reasons
+    yield f"no module meets the limits; the nearest is {name_of(report)}: {'; '.join(broken)}"
+    if report.status not in _USABLE:
+        return
+    lost = f"; its loss: {loss_text(report.loss)}" if report.loss else ""
+    yield f"it takes {_sizes(report)}{lost}"
+    flags = [f"{_SIZES[name]} {getattr(report, name)}" for name in _excess(report, limits)]
+    if report.loss is not None and report.loss.value > (limits.loss or 0.0):
+        flags.append(f"--max-loss {ceil(1e4 * report.loss.value) / 100:g}%")
+    if report.loss is not None and len(flags) == len(broken):
+        yield f"it would meet {' '.join(flags)}"
+
+
+def _plain(plan: Plan, near: CandidateRow) -> Iterator[str]:
+    """Yield what the smallest module takes without compression."""
+    linked = [r for r in plan.reports() if not r.compression and r.flash_bytes and r.ram_bytes]
+    if near.compression is not None and linked:
+        smallest = min(linked, key=lambda r: (r.flash_bytes or 0) + (r.ram_bytes or 0))
+        yield f"without compression it takes {_sizes(smallest)}"
+
+
+def _sizes(report: CandidateReport) -> str:
+    units = ("B of flash", "B of RAM", "instructions")
+    numbers = (getattr(report, name) for name in _SIZES)
+    return ", ".join(f"{n:,} {unit}" for n, unit in zip(numbers, units, strict=True) if n)
+
+
+def suggestion(plan: Plan, result: CompileResult) -> tuple[str, ...]:
+    """Return the note for a job without a limit on its loss, if only sizes stood in its way."""
+    limits = plan.order.race.limits
+    large = (r.cause is ReasonCode.TOO_LARGE or _excess(r, limits) for r in result.candidates)
+    return (TRY_COMPRESSING,) if result.chosen is None and any(large) else ()

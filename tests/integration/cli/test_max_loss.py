@@ -1,0 +1,126 @@
+"""``--max-loss`` with the real engine, compilers and simulators."""
+
+import base64
+import json
+import subprocess
+import sys
+import zipfile
+from pathlib import Path
+
+import numpy as np
+import pytest
+
+from tests.integration.cli.runner import Cli
+from tests.unit.project.project import DIGITS
+from tinymlaas.contract.digest import sha256
+
+UNO = ("--board", "arduino-uno")
+FILES = ("--calibration", "fit.npz", "--data", "check.npz")
+
+
+@pytest.fixture(scope="module")
+def cli(tmp_path_factory: pytest.TempPathFactory) -> Cli:
+    """Its home has the files of the manual's example."""
+    home = tmp_path_factory.mktemp("too_large")
+    script = DIGITS.parent / "too_large" / "train.py"
+    subprocess.run([sys.executable, script, home], check=True, capture_output=True)
+    return Cli(home, home / "cache")
+
+
+def classes_by_litert(model: bytes, x: np.ndarray) -> np.ndarray:
+    from ai_edge_litert.interpreter import Interpreter
+
+    runner = Interpreter(model_content=model)
+    runner.allocate_tensors()
+    (given,), (taken,) = runner.get_input_details(), runner.get_output_details()
+    scale, zero = given["quantization"]
+    found = []
+    for sample in np.clip(np.rint(x / scale) + zero, -128, 127).astype(np.int8):
+        runner.set_tensor(given["index"], sample[None])
+        runner.invoke()
+        found.append(runner.get_tensor(taken["index"]).argmax())
+    return np.array(found)
+
+
+@pytest.mark.slow
+def test_a_network_too_large_for_an_uno_is_made_to_fit(cli: Cli) -> None:
+    refused = cli("compile", "large.onnx", *UNO, "--compiler", "native")
+    assert refused.status == 2
+    assert "--max-loss" in refused.err
+
+    asked = ("compile", "large.onnx", *UNO, *FILES, "--max-loss", "1%", "--compiler", "native")
+    ran = cli(*asked, "--json", "--report", "report.html")
+    assert ran.status == 0, ran.err
+    chosen = ran.json["candidates"][ran.json["chosen"]]
+    loss, check = chosen["loss"], np.load(cli.home / "check.npz")
+    assert chosen["bit_exact"]
+    assert chosen["flash_bytes"] <= 32_768
+    assert loss["low"] < loss["value"] <= 0.01
+    assert loss["samples"] == len(check["x"])
+
+    module = cli.home / ran.json["module"]
+    model = zipfile.ZipFile(module).read("verify/model.tflite")
+    right = np.mean(classes_by_litert(model, check["x"]) == check["labels"])
+    assert right == pytest.approx(loss["accuracy"], abs=0.003)  # LiteRT rounds a little otherwise
+    envelope = json.loads(Path(f"{module}.intoto.jsonl").read_text().splitlines()[0])
+    definition = json.loads(base64.b64decode(envelope["payload"]))["predicate"]["buildDefinition"]
+    named = {each["name"]: each.get("digest") for each in definition["resolvedDependencies"]}
+    assert named["model"] == {"sha256": sha256(model)}
+    assert named["compressed-from"] == {"sha256": sha256((cli.home / "large.onnx").read_bytes())}
+    assert 'id="changes"' in (cli.home / "report.html").read_text()
+
+    rebuilt = cli("rebuild", module, "--json", TINYMLAAS_STORE=str(cli.home / "empty"))
+    assert rebuilt.json["identical"], rebuilt.out
+
+
+@pytest.mark.slow
+def test_the_same_request_gives_the_same_module(cli: Cli) -> None:
+    asked = ("compile", "large.onnx", "--board", "nucleo-l4r5zi", *FILES, "--max-flash", "14k")
+    digests = set()
+    for store in ("one", "other"):
+        found = cli(*asked, "--max-loss=3%", "--json", TINYMLAAS_STORE=str(cli.home / store)).json
+        assert found["candidates"][found["chosen"]]["compression"]
+        digests.add(sha256((cli.home / found["module"]).read_bytes()))
+    assert len(digests) == 1
+
+
+def test_a_loss_that_only_the_fitting_samples_reach_is_not_met(cli: Cli) -> None:
+    """Fitted to two digits alone, a small model is right about these, and about few others."""
+    check = np.load(cli.home / "check.npz")
+    two = check["labels"] < 2
+    np.savez(cli.home / "two.npz", x=check["x"][two], labels=check["labels"][two])
+    np.savez(cli.home / "rest.npz", x=check["x"][~two], labels=check["labels"][~two])
+    asked = ("compile", "large.onnx", "--board", "nucleo-l4r5zi", "--compiler", "native", "--json")
+    asked += ("--max-flash", "3800", "--calibration", "two.npz", "--data", "rest.npz")
+    ran = cli(*asked, "--max-loss", "1%")
+    assert (ran.status, ran.json["module"]) == (2, None)
+    assert "the nearest is" in ran.json["reasons"][0]
+    (nearest,) = [c for c in ran.json["candidates"] if c.get("compression", {}).get("layers")]
+    assert nearest["flash_bytes"] <= 3800
+    assert nearest["loss"]["value"] > 0.01
+
+    digest = nearest["compression"]["model_digest"]
+    (stored,) = (path for path in (cli.home / "store").rglob(f"{digest}*") if path.is_file())
+    found = classes_by_litert(stored.read_bytes(), check["x"][two])
+    assert np.mean(found == check["labels"][two]) > 0.98
+
+
+@pytest.mark.slow
+def test_a_module_that_fits_is_not_compressed_and_needs_no_labels(cli: Cli) -> None:
+    asked = ("compile", "large.onnx", "--board", "nucleo-l4r5zi", "--compiler", "native", "--json")
+    ran = cli(*asked, "--calibration", "fit.npz", "--max-loss", "2%")
+    assert not any("compression" in each for each in ran.json["candidates"])
+    assert ran.json["candidates"][ran.json["chosen"]]["loss"]["measure"] == "disagreement"
+    assert any("only 250 samples" in note for note in ran.json["notes"])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("board", ["arduino-mega2560", "msp-exp430fr5994", "rpi-pico"])
+def test_packed_weights_on_small_cores(cli: Cli, board: str) -> None:
+    asked = ("compile", "large.onnx", "--board", board, "--compiler", "native", "--json")
+    np.savez(cli.home / "few.npz", x=np.load(cli.home / "check.npz")["x"][:10])
+    asked += ("--calibration", "fit.npz", "--data", "few.npz", "--option", "packing=huffman")
+    found = cli(*asked, "--max-flash", "24k", "--max-loss", "20%").json
+    chosen = found["candidates"][found["chosen"]]
+    assert chosen["bit_exact"]
+    assert sum(each["weights"] for each in chosen["compression"]["layers"]) > chosen["flash_bytes"]

@@ -1,0 +1,41 @@
+"""TFLite's int4 weights, and which weights are worth packing."""
+
+import numpy as np
+from ai_edge_litert import schema_py_generated as schema
+
+from tests.unit.project.project import DIGITS
+from tinymlaas.models.reference import TfliteReference
+from tinymlaas.models.summary import inspect
+from tinymlaas.models.tflite.editing import pack, unpack
+
+INT8 = (DIGITS / "digits_int8.tflite").read_bytes()
+
+
+def as_int4(model: bytes) -> bytes:
+    """Return the model with int4 in its convolutions, which LiteRT's own kernels read."""
+    tree = unpack(model)
+    graph = tree.subgraphs[0]
+    for operator in graph.operators:
+        if tree.operatorCodes[operator.opcodeIndex].builtinCode == schema.BuiltinOperator.CONV_2D:
+            weights, bias = (graph.tensors[index] for index in operator.inputs[1:])
+            halves = (tree.buffers[weights.buffer].data.view(np.int8) >> 4).view(np.uint8) & 15
+            tree.buffers[weights.buffer].data = halves[::2] | halves[1::2] << 4
+            tree.buffers[bias.buffer].data = (tree.buffers[bias.buffer].data.view("<i4") >> 4).view(
+                "u1"
+            )
+            weights.type = schema.TensorType.INT4
+            for tensor in (weights, bias):
+                tensor.quantization.scale = tensor.quantization.scale * 16
+    return pack(tree)
+
+
+def test_the_widened_model_computes_what_litert_makes_of_int4() -> None:
+    given = as_int4(INT8)
+    found = inspect(given, "int4.tflite")
+    theirs, ours = TfliteReference(given), TfliteReference(found.model)
+    images = np.random.default_rng(0).integers(-128, 128, (20, *found.summary.inputs[0].shape))
+    outputs = [(theirs.run([x])[0], ours.run([x])[0]) for x in images.astype(np.int8)]
+    assert all(np.array_equal(*pair) for pair in outputs)
+    assert len({pair[0].tobytes() for pair in outputs}) > 5
+    assert found.packable
+    assert not inspect(INT8, "int8.tflite").packable

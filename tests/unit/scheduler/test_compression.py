@@ -1,0 +1,193 @@
+"""Tests jobs with a limit on the loss, in the simulated farm."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import dataclass, field
+from typing import Any
+
+import pytest
+
+from tests.unit.scheduler.world import BOARD, MODEL, Worker, World, built, ended, request
+from tinymlaas.contract.compressed_modules import TRY_COMPRESSING
+from tinymlaas.contract.compression import Form, LayerChange, Loss, Measure
+from tinymlaas.contract.coverage import Coverage, SampleCheck
+from tinymlaas.contract.delivery import Token
+from tinymlaas.contract.device import MemoryKind
+from tinymlaas.contract.digest import sha256
+from tinymlaas.contract.messages import CompileRequested, JobEnded, JobName, JobState, Payload
+from tinymlaas.contract.pool_messages import (
+    BuildTask,
+    CompressedForm,
+    CompressionOutcome,
+    JudgeTask,
+    MeasuredLoss,
+    PoolTask,
+    TaskSent,
+    TaskStatus,
+)
+
+LAYER = LayerChange(layer="1", operator="Conv", channels_before=8, channels=4)
+FLASH = {"plain": 9000, "fine": 5200, "middle": 4800, "coarse": 4000}
+NAMES = {sha256(name.encode()): name for name in FLASH}
+
+
+def _form(name: str) -> CompressedForm:
+    sizes = dict.fromkeys(("flash_bytes", "ram_bytes", "instructions", "cycles"), 2000)
+    form = Form(name=name, options={}, fits=True, expected_loss=0, layers=(LAYER,), **sizes)
+    inspection = MODEL.model_copy(update={"source_digest": sha256(name.encode())})
+    return CompressedForm(form=form, inspection=inspection)
+
+
+def what(task: PoolTask) -> str:
+    work = task.work
+    if isinstance(work, BuildTask):
+        return f"build {NAMES.get(work.job.source_digest, 'plain')}"
+    if isinstance(work, JudgeTask) and work.comparing:
+        return f"measure {NAMES.get(work.comparing.job.source_digest, 'plain')}"
+    asked = getattr(work, "compressing", None)
+    return work.kind if asked is None else "compress" if asked.goal else "check"
+
+
+@dataclass
+class Farm(World):
+    """Its forms lose `losses`. The workers for the steps in `old` know nothing of compression."""
+
+    losses: dict[str, float] = field(default_factory=dict)
+    old: tuple[str, ...] = ()
+
+    @property
+    def steps(self) -> list[str]:
+        return [s for _, _, t in self.started if (s := what(t)) not in ("quantise", "inspect")]
+
+    def _done(self, worker: Worker) -> None:
+        task, facts = worker.task, dict[str, Any]()
+        step, _, name = what(task).partition(" ")
+        if step == "build":
+            outcome = built(task)
+            numbers = {"flash_bytes": FLASH[name], "max_rel_error": 0.0}
+            numbers["coverage"] = Coverage.model_construct(inputs=5, references=("r",))
+            report = outcome.report.model_copy(update=numbers)
+            facts["outcome"] = outcome.model_copy(update={"report": report})
+        elif step in self.old or step not in ("check", "compress", "measure"):
+            return super()._done(worker)
+        elif step == "measure":
+            value = self.losses.get(name, 0.0)
+            loss = Loss(measure=Measure.ACCURACY, value=value, low=-1, high=1, samples=400)
+            facts = {"loss": MeasuredLoss(loss=loss, max_error=0.1), "check": SampleCheck()}
+        else:
+            forms = tuple(map(_form, [*FLASH][1:])) if step == "compress" else ()
+            facts["compression"] = CompressionOutcome(checking="c" * 64, forms=forms)
+        return self.end(worker, TaskStatus.DONE, **facts)
+
+
+def lossy(job: str, flash: int, loss: float | None = 0.01, **changes: Any) -> CompileRequested:
+    samples = {"samples": Payload.of(b"samples", "a"), "only": True}
+    race = {"limits": {"flash_bytes": flash, "loss": loss}}
+    return request("a", job, calibration=samples, race=race, **changes)
+
+
+def test_nothing_is_compressed_if_the_plain_module_meets_the_limits() -> None:
+    farm = Farm(losses={"plain": 0.01})
+    farm.submit(lossy("1", 9000))
+    end, (only,) = ended(farm)
+    assert farm.steps == ["check", "build plain", "measure plain"]
+    assert (end.state, only.compression, only.loss.value) == (JobState.DONE, None, 0.01)
+
+
+def test_a_plain_module_that_loses_too_much_does_not_win() -> None:
+    farm = Farm(losses={"plain": 0.03})
+    farm.submit(lossy("1", 9000))
+    end, candidates = ended(farm)
+    assert candidates[0].lost == "its loss is 3%, up to 1% is allowed"
+    assert candidates[end.result.chosen].compression.name == "fine"
+
+
+@pytest.mark.parametrize("first", [False, True])
+def test_the_most_accurate_form_that_fits_wins(first: bool) -> None:
+    farm = Farm()
+    farm.submit(lossy("1", 5000, first=first))
+    end, candidates = ended(farm)
+    assert farm.steps[2:] == ["compress", "build fine", "build middle", "measure middle"]
+    assert candidates[end.result.chosen].compression.layers == (LAYER,)
+    assert "the model was compressed" in farm.events[0].remarks[-1]
+
+
+def test_the_checking_samples_do_not_choose_among_forms() -> None:
+    farm = Farm(losses={"middle": 0.021, "coarse": 0.0})
+    farm.submit(lossy("1", 5000))
+    end, _ = ended(farm)
+    assert (end.state, farm.steps[-1]) == (JobState.REJECTED, "measure middle")
+    assert "the nearest is cc middle: its loss is 2.1%" in end.reasons[0]
+    assert "it would meet --max-loss 2.1%" in end.reasons
+
+
+def test_if_nothing_fits_the_smallest_is_measured() -> None:
+    farm = Farm(losses={"coarse": 0.05})
+    farm.submit(lossy("1", 3000))
+    end, _ = ended(farm)
+    assert (end.state, farm.steps[-1]) == (JobState.REJECTED, "measure coarse")
+    # Its flash was twice the estimate, so it was compressed once more, for half the room.
+    goals = [t.work.compressing.goal for _, _, t in farm.started if what(t) == "compress"]
+    assert [goal.flash_bytes for goal in goals] == [3000, BOARD.capacity(MemoryKind.FLASH) // 2]
+    assert "it would meet --max-flash 4000 --max-loss 5%" in end.reasons
+    assert end.reasons[-1].startswith("without compression it takes 9,000 B of flash")
+
+
+def test_a_refusal_for_size_suggests_the_option() -> None:
+    farm = Farm(judged={"check": SampleCheck()}, old=("measure",))
+    farm.submit(lossy("1", 3000, loss=None))
+    assert ended(farm)[0].state is JobState.REJECTED
+    assert TRY_COMPRESSING in farm.events[0].remarks
+
+
+def test_jobs_share_a_compression_and_it_stops_when_none_needs_it() -> None:
+    farm = Farm(seconds_of=lambda task: 10.0 if what(task) == "compress" else 0.1)
+    for job in "12":
+        farm.submit(lossy(job, 5000))
+    farm.run()
+    assert [event.data.state for event in farm.events] == [JobState.DONE] * 2
+    assert len(farm.steps) == len({*farm.steps})
+
+    farm.submit(lossy("3", 4900))
+    farm.run(farm.now + 5)
+    assert farm.steps[-1] == "compress"
+    farm.core.cancel(JobName(tenant="a", job_id="3"), Token("control", farm.epoch, 0))
+    farm.settle()
+    assert farm.events[-1].data.state is JobState.CANCELLED
+    assert not any(worker.task for worker in farm.workers)
+
+
+def test_a_budget_ends_a_compression() -> None:
+    farm = Farm(seconds_of=lambda task: 100.0 if what(task) == "compress" else 0.1)
+    farm.beats(50)
+    farm.submit(lossy("1", 5000, budget=5.0))
+    end, _ = ended(farm)
+    assert end.state is JobState.FAILED
+    assert "compress: not finished within the budget of 5 s" in end.reasons
+    assert farm.now < 20
+
+
+@pytest.mark.parametrize("step", ["check", "compress", "measure"])
+def test_an_old_worker_does_not_make_a_loss_pass(step: str) -> None:
+    farm = Farm(old=(step,))
+    farm.submit(lossy("1", 5000))
+    end, _ = ended(farm)
+    assert end.state is JobState.FAILED
+    assert any("too old for --max-loss" in reason for reason in end.reasons)
+
+
+def test_what_is_new_travels_where_older_versions_do_not_look() -> None:
+    farm = Farm()
+    farm.submit(lossy("1", 5000))
+    ended(farm)
+    tasks = [TaskSent(id="1", source="s", data=task) for _, _, task in farm.started]
+    for event in (*tasks, farm.events[0]):
+        data = json.dumps(json.loads(event.encoded())["data"])
+        for name in ("loss", "compression", "compressing", "measuring", "compressed_from"):
+            assert f'"{name}"' not in data
+        again = (JobEnded if event is farm.events[0] else TaskSent).model_validate_json(
+            event.encoded()
+        )
+        assert again.data.model_dump() == event.data.model_dump()
+    assert '"loss"' in lossy("1", 5000).encoded().decode().partition('"data"')[2]  # so they refuse

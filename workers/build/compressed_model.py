@@ -1,0 +1,87 @@
+"""Compresses a model for a job, and stores its forms and the original's outputs."""
+
+from __future__ import annotations
+
+from tinymlaas.compression import sandboxed
+from tinymlaas.compression.request import Request
+from tinymlaas.contract.compression import Goal
+from tinymlaas.contract.device import CapabilityClass, Core
+from tinymlaas.contract.digest import digest_of, sha256
+from tinymlaas.contract.pool_messages import (
+    CompressedForm,
+    Compressing,
+    CompressionOutcome,
+    QuantiseTask,
+)
+from tinymlaas.contract.progress import Silent
+from tinymlaas.models.quantise import libraries
+from tinymlaas.models.user_files.excerpts import UserFile
+from tinymlaas.storage import keys
+from tinymlaas.storage.finished_work import read_finished
+from tinymlaas.system import guardian
+from tinymlaas.workers.build.candidate import Workbench
+from tinymlaas.workers.build.model_inspection import ModelSource, inspect_stored
+from tinymlaas.workers.build.module_loss import encoded
+
+
+def compress_stored(
+    work: QuantiseTask,
+    asked: Compressing,
+    files: tuple[UserFile, UserFile, UserFile | None],
+    service: str,
+    seconds: float,
+    bench: Workbench,
+) -> CompressionOutcome:
+    """Return the stored result of `work`, or do it in the sandbox and store the result.
+
+    `files` are the model, the calibration samples, and the samples to judge by.
+
+    Raises:
+        Rejection: the samples do not match the model, or it cannot be compressed.
+        CompilerCrashed: a library crashed or took longer than `seconds`.
+    """
+    store = bench.store
+    facts = {"work": work.model_dump(mode="json"), "service": service}
+    key = keys.quantisation_outcome(digest_of(facts | {"libraries": libraries.references()}))
+    found = read_finished(store, key, CompressionOutcome, _blobs)
+    if found is not None:
+        return found
+    model, calibration, data = files
+    with guardian.scratch("compress") as scratch:
+        log = scratch / "log"
+        request = Request(
+            model.data or b"",
+            model.name,
+            calibration.whole(),
+            calibration.name,
+            asked.target or CapabilityClass(core=Core.HOST),
+            asked.goal or Goal(),
+            data.whole() if data else None,
+            data.name if data else "",
+            work.shapes,
+            work.signature,
+        )
+        if asked.goal is None:
+            bench.progress.stage("original", "running the samples")
+            result = sandboxed.checking(request, log, seconds)
+            bench.progress.end("original", "done")
+        else:
+            result = sandboxed.compress(request, log, bench.progress, seconds)
+            bench.progress.end(sandboxed.WHO, "done")
+    forms = []
+    for each in result.forms:
+        store.put(keys.blob_of(each.model), each.model)
+        source = ModelSource(sha256(each.model), "compressed.tflite", each.model.__bytes__)
+        inspection = inspect_stored(source, {}, service, store, Silent())
+        forms.append(CompressedForm(form=each.form, inspection=inspection))
+    checking = encoded(result.checking)
+    store.put(keys.blob_of(checking), checking)
+    found = CompressionOutcome(checking=sha256(checking), forms=tuple(forms), notes=result.notes)
+    store.put_if_absent(key, found.model_dump_json().encode())
+    return found
+
+
+def _blobs(found: CompressionOutcome) -> list[keys.Key]:
+    inspections = (each.inspection for each in found.forms)
+    models = (digest for i in inspections for digest in (i.source_digest, i.static_digest))
+    return [keys.blob(digest) for digest in {found.checking, *models}]
