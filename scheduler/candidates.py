@@ -574,7 +574,7 @@ def judging_need(
     calibration = order.calibration.samples if order.calibration else None
     given = {"data": order.data, "calibration": calibration}
     files = [neutral_file(each, name) for name, each in given.items() if each is not None]
-    if module is None or report.status is not CandidateStatus.VERIFIED or not files:
+    if module is None or not report.checked or not files:
         return None
     facts: dict[str, object] = {"judge": module, "samples": files[0].digest, "service": service}
     facts |= {"sequence": True} if order.sequence else {}

@@ -148,7 +148,7 @@ class Compressions:
         near = nearest(plan)
         if near is None or near.report is None or near.compression is None:
             return None
-        return self._measure(plan, near) if near.report.status is CandidateStatus.VERIFIED else None
+        return self._measure(plan, near) if near.report.checked else None
 
     def _measure(self, plan: Plan, row: CandidateRow) -> list[WorkItem]:
         """Return the work of running a candidate on the samples; reject it if it cannot run."""
@@ -341,5 +341,5 @@ def _measured(plan: Plan, end: TaskEnd) -> None:
     if rank([row.report], order.objective, order.race).chosen is None and report.bit_exact:
         for other in plan.table:  # modules that compute the same bits lose as much
             if other is not row and other.summary is row.summary and other.report:
-                same = other.report.bit_exact and other.report.status is CandidateStatus.VERIFIED
+                same = other.report.bit_exact and other.report.checked
                 other.report = other.report.model_copy(update=facts if same else {})

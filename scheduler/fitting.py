@@ -106,7 +106,7 @@ def compared(profile: DeviceProfile, result: CompileResult) -> BoardFit:
 
 def _proven(board: BoardFit, report: CandidateReport) -> BoardFit:
     """Return `board` with the numbers of the chosen candidate, if it was linked."""
-    if report.size_level is Level.ESTIMATED:  # no linker for this core is installed
+    if report.size_level is Level.ESTIMATED and not report.checked:  # no linker is installed
         return board.model_copy(update={"reasons": report.reasons})
     found = {"verdict": Verdict.FITS, "reasons": report.reasons}
     return board.model_copy(update={**_numbers(report), **found})

@@ -91,8 +91,7 @@ class EarlyEnd:
 
     def enough(self, report: CandidateReport) -> bool:
         """Return whether this candidate ends the race."""
-        verified = report.status is CandidateStatus.VERIFIED
-        return self.first and verified and not broken_limits(report, self.limits)
+        return self.first and report.checked and not broken_limits(report, self.limits)
 
     def skipped(
         self, job: CandidateJob, begun: bool, done: Iterable[CandidateReport]
@@ -102,8 +101,9 @@ class EarlyEnd:
         `done` are the finished candidates: either one of them ended the race, or the time was up.
         """
         what = "not finished" if begun else "not tried"
-        if any(map(self.enough, done)):
-            why = "because another was verified first"
+        if done := [*filter(self.enough, done)]:
+            verified = any(each.status is CandidateStatus.VERIFIED for each in done)
+            why = f"because another was {'verified' if verified else 'checked'} first"
         else:
             why = f"within the budget of {self.budget or 0.0:g} s"
         return CandidateReport(
@@ -188,10 +188,10 @@ def rank(
     ]
     lost = {index: "; ".join(broken_limits(candidates[index], race.limits)) for index in usable}
     left = [index for index in usable if not lost[index]]
-    if any(_proven(candidates[index]) for index in left):
-        unrun = [index for index in left if not _proven(candidates[index])]
+    if any(candidates[index].checked for index in left):
+        unrun = [index for index in left if not candidates[index].checked]
         lost |= dict.fromkeys(unrun, "it was not run, but the chosen one was")
-        left = [index for index in left if _proven(candidates[index])]
+        left = [index for index in left if candidates[index].checked]
     exact = {candidates[index].quantised for index in left if candidates[index].equal}
     off = [i for i in left if candidates[i].quantised in exact and not candidates[i].equal]
     lost |= {index: _off(candidates[index]) for index in off}
@@ -209,10 +209,6 @@ def rank(
         lost[index] = _compared(candidates[index], candidates[chosen], given_weights, above, by)
     won = _won(candidates, chosen, left, near, given_weights, by)
     return Ranking(chosen, lost | {chosen: ""}, won)
-
-
-def _proven(report: CandidateReport) -> bool:
-    return report.status is CandidateStatus.VERIFIED
 
 
 def _off(report: CandidateReport) -> str:
@@ -337,11 +333,11 @@ def pareto(candidates: Sequence[CandidateReport]) -> set[int]:
     More exactly: no other is at least as good in all three and better in one. Candidates with equal
     numbers are all returned.
     """
-    by = _Measures.of(r for r in candidates if _proven(r))
+    by = _Measures.of(r for r in candidates if r.checked)
     points = {
         index: tuple(n for each in Objective if (n := by.number(report, each)) is not None)
         for index, report in enumerate(candidates)
-        if report.status is CandidateStatus.VERIFIED
+        if report.checked
     }
     known = {index: point for index, point in points.items() if len(point) == len(Objective)}
     return {

@@ -5,6 +5,7 @@ from __future__ import annotations
 from tinymlaas.contract.device import Core, DeviceProfile, Fpu, MemoryKind, Mve
 from tinymlaas.targets import profile_files
 from tinymlaas.targets.check import load_file
+from tinymlaas.targets.cores import record_of
 
 HEAD = """\
 # Boards shipped
@@ -38,7 +39,9 @@ def _row(board: DeviceProfile) -> tuple[str, ...]:
         clock,
         _size(board, MemoryKind.FLASH),
         _size(board, MemoryKind.RAM),
-        board.simulator or "–",
+        "[another core](../boards.md#esp32-and-esp32-s3)"
+        if record_of(board.core).source_only
+        else board.simulator or "–",
     )
 
 

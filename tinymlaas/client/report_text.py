@@ -214,7 +214,7 @@ def _chosen(report: CandidateReport) -> str:
         return f"{how}; its kernels were checked on the CPU"
     if report.level is Level.HOST:
         return f"{how}; its model was run by the interpreter on the host"
-    if report.status is CandidateStatus.BUILT:
+    if report.status is CandidateStatus.BUILT and not report.checked:
         return f"{how}; not run, so its outputs are not verified"
     return f"{how}; outputs checked on {place(report)}"
 

@@ -25,6 +25,8 @@ class Core(StrEnum):
     X86_64 = "x86-64"
     WASM32 = "wasm32"
     CUSTOM = "custom"
+    XTENSA_LX6 = "xtensa-lx6"
+    XTENSA_LX7 = "xtensa-lx7"
 
     @property
     def hosted(self) -> bool:

@@ -18,6 +18,7 @@ from tinymlaas.contract.coverage import Coverage, SampleCheck
 from tinymlaas.contract.errors import ReasonCode
 from tinymlaas.contract.manifest import LayerNumerics, Level, RegionUse, SectionUse, Verification
 from tinymlaas.contract.quantisation import QuantisationReport
+from tinymlaas.contract.stand_in import OTHER_CORE
 from tinymlaas.contract.stream import Hit, StreamTime
 from tinymlaas.contract.timing import ModelCheck, ModuleProfile, Work
 
@@ -33,7 +34,7 @@ class Objective(StrEnum):
 class CandidateStatus(StrEnum):
     """How a candidate ended.
 
-    verified: ran and computed the right numbers. built: linked, but could not be run. rejected:
+    verified: ran and computed the right numbers. built: could not be run on its core. rejected:
     cannot work; see the reasons. failed: an internal error. skipped: not started or not finished,
     because time was up or another was good enough.
     """
@@ -170,6 +171,12 @@ class CandidateReport(Model):
         """Whether the outputs are the reference's, to the bit or to rounding in float32."""
         error = self.max_rel_error
         return bool(self.bit_exact) or (error is not None and error <= ROUNDING)
+
+    @property
+    def checked(self) -> bool:
+        """Whether its own C computed the right numbers, on its core or on one that stands in."""
+        stood_in = self.status is CandidateStatus.BUILT and self.machine == OTHER_CORE
+        return stood_in or self.status is CandidateStatus.VERIFIED
 
     @property
     def verdict(self) -> str:

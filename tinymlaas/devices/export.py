@@ -69,6 +69,8 @@ def _facts(board: str) -> dict[str, object]:
     device = catalog.get(board)
     if device.capability_class().custom_core:
         raise UsageError(f"there are no images for {device.name}, which has a custom core")
+    if record_of(device.core).source_only:
+        raise UsageError(f"there are no images for {device.name}: its modules are source")
     if record_of(device.core).small:
         raise UsageError(f"the agent needs a 32-bit core, and {device.name} has {device.core}")
     return {

@@ -10,6 +10,7 @@ The archive's layout is the same for all compilers:
     lib/<abi>/…           the same for firmware of the other float ABI, where that matters
     verify/...            golden inputs and outputs (`module.golden_vectors`)
     verify/model.tflite   the model that it equals, if the job made that by compressing another
+    verify/lib<name>.a    in place of lib/, if the module is source: for the core that checks it
     verify/coverage.json  how thoroughly it was verified (`contract.coverage`)
     verify/work.json      cycles and reads of flash, by layer (`contract.timing`)
     sbom.cdx.json         what it was built from and with (`module.sbom`)
@@ -21,12 +22,14 @@ from __future__ import annotations
 from collections.abc import Mapping
 from pathlib import Path
 
+from tinymlaas.contract.device import Core
 from tinymlaas.contract.errors import Failure
 from tinymlaas.contract.manifest import ModuleManifest
 from tinymlaas.module.archive import write_archive
 from tinymlaas.module.notice import NOTICE_PATH
 from tinymlaas.module.sbom import SBOM_PATH
 from tinymlaas.module.source_list import SOURCE_LIST_PATH
+from tinymlaas.targets.cores import record_of
 
 FOLDERS = ("include", "lib", "src", "verify")
 MODEL_PATH = "verify/model.tflite"
@@ -45,6 +48,11 @@ def library_path(name: str, abi: str = "") -> str:
     return f"lib/{abi}/lib{name}.a" if abi else f"lib/lib{name}.a"
 
 
+def run_library_path(name: str, core: Core) -> str:
+    """Return the path of the library that simulators run; firmware cannot link a stand-in's."""
+    return f"verify/lib{name}.a" if record_of(core).source_only else library_path(name)
+
+
 def pack(manifest: ModuleManifest, members: Mapping[str, bytes]) -> bytes:
     """Return the module archive; the same arguments give the same bytes.
 
@@ -58,7 +66,7 @@ def pack(manifest: ModuleManifest, members: Mapping[str, bytes]) -> bytes:
         in_folder = "/" in path and path.partition("/")[0] in FOLDERS
         if not in_folder and path not in (SBOM_PATH, NOTICE_PATH, SOURCE_LIST_PATH):
             raise Failure(f"cannot pack {path!a}: it lies in none of {', '.join(FOLDERS)}")
-    for path in (header_path(manifest.name), library_path(manifest.name)):
+    for path in (header_path(manifest.name), run_library_path(manifest.name, manifest.target.core)):
         if path not in members:
             raise Failure(f"cannot pack module {manifest.name}: {path} is missing")
     return write_archive(manifest, members)

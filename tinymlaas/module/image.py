@@ -15,6 +15,7 @@ from tinymlaas.contract.device import CapabilityClass, Core, Fpu, Mve
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import VerificationError
 from tinymlaas.contract.tensors import DType
+from tinymlaas.targets.cores import record_of
 
 COMPILERS = ("cmsis-nn", "native", "tvm")
 """Whose modules a farm makes images of. TFLM's interpreter has tables of addresses."""
@@ -75,6 +76,8 @@ def known_obstacle(target: CapabilityClass, compiler: str) -> str | None:
     """Return why no module of `compiler` for `target` can be an image; None if some can."""
     if target.accelerator:
         return f"an image cannot call the driver of the {target.accelerator}; link the module"
+    if record_of(target.core).source_only:
+        return f"a module for {target.core} is source; export it"
     if compiler == "tflm":
         return "TFLM's interpreter is bound to its address; use --compiler native"
     return None

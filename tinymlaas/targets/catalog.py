@@ -12,7 +12,7 @@ from pathlib import Path
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import InvalidBoard, UnknownBoard
-from tinymlaas.targets import profile_files
+from tinymlaas.targets import board_names, profile_files
 from tinymlaas.targets.check import load_file
 from tinymlaas.targets.check import read_text as read_text  # noqa: PLC0414 - of a board found
 
@@ -75,8 +75,8 @@ def get(name_or_path: str) -> DeviceProfile:
 def find(name_or_path: str) -> Board:
     """Return a board by its name, or by the path of a profile that ends in ``.toml``.
 
-    A name may be written in any case, may be that of the board's MCU, and may end early where only
-    one board begins so. The user's own board goes before one that is shipped.
+    A name may be written in any case, may be that of its MCU or in `board_names`, and may end early
+    where only one board begins so. The user's own board goes before one that is shipped.
 
     Raises:
         UnknownBoard: there is no such name (the nearest are suggested) or file, or several boards
@@ -157,8 +157,8 @@ def _meant(text: str, own: Own) -> Board:
             return by_name[0]
         if by_file := [each for each in own.boards.values() if _plain(each.path.stem) == wanted]:
             return by_file[0]
-        found = [b for b in known if wanted in (_plain(b.profile.mcu), _plain(b.profile.title))]
-        found = found or [board for board in known if _begins(board.profile, wanted)]
+        bare = (wanted.removeprefix(maker) for maker in ("", *board_names.MAKERS))
+        found = next(filter(None, (_matching(name, known) for name in bare if name)), [])
         if len(found) == 1:
             (one,) = found
             remark = f"'{text}' is taken as {_described(one)}"
@@ -174,6 +174,19 @@ def _meant(text: str, own: Own) -> Board:
     raise UnknownBoard(*reasons, *own.remarks)
 
 
+def _matching(wanted: str, known: list[Board]) -> list[Board]:
+    """Return the boards that are called `wanted` in some way, or else begin so."""
+    names = (wanted, _plain(board_names.ALIASES.get(wanted, "")))
+    if by_name := [each for each in known if _plain(each.profile.name) in names]:
+        return by_name[:1]
+    found = [b for b in known if wanted in (_plain(b.profile.mcu), _plain(b.profile.title))]
+    found = found or [board for board in known if _begins(board.profile, wanted)]
+    usual = [each for each in found if not each.profile.name.startswith(board_names.YIELDING)]
+    others = (b.profile for b in found if b not in usual)
+    named = any(_plain(n).startswith(wanted) for each in others for n in (each.name, each.title))
+    return found if named else usual or found
+
+
 def _plain(text: str) -> str:
     """Return the letters and digits of `text`: nucleo_l4r5zi is what others call NUCLEO-L4R5ZI."""
     return re.sub(r"[^a-z0-9]", "", text.lower())
@@ -182,7 +195,11 @@ def _plain(text: str) -> str:
 def _begins(board: DeviceProfile, wanted: str) -> bool:
     """Return whether a name of `board` begins as `wanted`, or that names a package of its MCU."""
     mcu = _plain(board.mcu)
-    whole = mcu != "any" and len(mcu) >= _SHORTEST and wanted.startswith(mcu)
+    whole = (
+        mcu not in ("any", *board_names.FAMILIES)
+        and len(mcu) >= _SHORTEST
+        and wanted.startswith(mcu)
+    )
     return whole or any(
         _plain(name).startswith(wanted) for name in (board.name, board.title, board.mcu)
     )
@@ -202,9 +219,8 @@ def _listed(boards: Iterable[Board]) -> str:
 
 def _nearest(wanted: str, known: Iterable[Board]) -> list[str]:
     """Return up to three names that hold `wanted` or are written much like it."""
-    named = {
-        _plain(name): b.profile.name for b in known for name in (b.profile.mcu, b.profile.name)
-    }
+    usual_last = sorted(known, key=lambda b: not b.profile.name.startswith(board_names.YIELDING))
+    named = {_plain(n): b.profile.name for b in usual_last for n in (b.profile.mcu, b.profile.name)}
     holding = [name for plain, name in named.items() if len(wanted) > 2 and wanted in plain]
     like = [named[each] for each in difflib.get_close_matches(wanted, named, n=3, cutoff=0.5)]
     return list(dict.fromkeys([*holding, *like]))[:3]

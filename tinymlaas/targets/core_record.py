@@ -79,6 +79,7 @@ class CoreRecord:
     tiles: tuple[tuple[int, int], ...] = ()  # pixels and channels whose sums stay in registers
 
     # Running
+    source_only: bool = False  # its tools, flags and machines are a stand-in's, to check its C on
     machines: tuple[Machine, ...] = ()  # of qemu-system, the most similar first
     simulators: tuple[str, ...] = ()  # the other machines that a profile may name
     runner: str | None = None  # runs a hosted core's programs, unless this machine does
@@ -89,6 +90,7 @@ class CoreRecord:
     # Exporting
     cmsis_name: str = ""  # Dcore of a CMSIS pack
     arduino_architectures: str = "*"
+    idf_target: str = ""  # the chip of Espressif's that has it
 
     @property
     def hosted(self) -> bool:

@@ -107,8 +107,25 @@ _RV32IMAC = CoreRecord(
     spills=True,
     machines=(machines.VIRT,),
     pipeline=pipelines.Rv32,
+    idf_target="esp32c6",
 )
-_RV32IMC = replace(_RV32IMAC, name="rv32imc", flags=("-march=rv32imc", "-mabi=ilp32"))
+_RV32IMC = replace(
+    _RV32IMAC, name="rv32imc", flags=("-march=rv32imc", "-mabi=ilp32"), idf_target="esp32c3"
+)
+# Only Espressif has a compiler and a simulator for these. Their kernels are the plain ones for
+# sixteen registers, and are built and run as for an RV32IMC.
+_XTENSA_LX6 = replace(
+    _RV32IMC,
+    name="xtensa-lx6",
+    source_only=True,
+    fpus={Fpu.SINGLE: ""},
+    registers=13,
+    loop_registers=12,
+    spills=False,
+    arduino_architectures="esp32",
+    idf_target="esp32",
+)
+_XTENSA_LX7 = replace(_XTENSA_LX6, name="xtensa-lx7", idf_target="esp32s3")
 _AVR = CoreRecord(
     "avr",
     CoreFamily.AVR,
@@ -239,6 +256,7 @@ _CUSTOM = CoreRecord(
 RECORDS = (
     *(_M0, _M0PLUS, _M3, _M4, _M7, _M33, _M55, _RV32IMAC, _RV32IMC, _AVR, _MSP430),
     *(_HOST, _AARCH64, _ARMV7, _RV64GC, _RV64GCV, _X86_64, _WASM32, _CUSTOM),
+    *(_XTENSA_LX6, _XTENSA_LX7),
 )
 _BY_NAME = {record.name: record for record in RECORDS}
 
@@ -259,5 +277,10 @@ def own_cores() -> tuple[Core, ...]:
 
 
 def cores_of(*families: CoreFamily) -> tuple[Core, ...]:
-    """Return the cores of these families."""
-    return tuple(core for core in Core if family_of(core) in families)
+    """Return the cores of these families, without those that one only stands in for."""
+    return tuple(c for c in Core if family_of(c) in families and not record_of(c).source_only)
+
+
+def source_cores() -> tuple[Core, ...]:
+    """Return the cores whose modules are source, checked on another core."""
+    return tuple(core for core in Core if record_of(core).source_only)

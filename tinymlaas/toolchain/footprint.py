@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from tinymlaas.contract.device import CapabilityClass, MemoryKind, MemoryRegion
 from tinymlaas.contract.errors import DoesNotFit
 from tinymlaas.contract.manifest import Footprint, Level, RegionUse, SectionUse
+from tinymlaas.targets.cores import record_of
 from tinymlaas.toolchain.elf_image import ModuleShare, Section
 from tinymlaas.toolchain.linker_scripts import Placement
 
@@ -43,7 +44,7 @@ def footprint_of(linked: Linked, placement: Placement | None, target: Capability
     static = sum(section.size for section in linked.sections if section.writable)
     static -= linked.arena_bytes
     return Footprint(
-        level=Level.LINKED,
+        level=Level.ESTIMATED if record_of(target.core).source_only else Level.LINKED,
         flash_bytes=sum(section.size for section in linked.sections if section.stored),
         ram_bytes=linked.arena_bytes + static,
         code_bytes=linked.share.code,

@@ -16,6 +16,7 @@ from tinymlaas.contract.accelerators import ETHOS_U, GPU, GPU_STAND_IN
 from tinymlaas.contract.compiler import ArenaPlan, ArenaTensor, CompiledLayer
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.manifest import Level
+from tinymlaas.contract.stand_in import OTHER_CORE
 from tinymlaas.contract.timing import NATIVE_MACHINES
 from tinymlaas.sandbox import WorkKind
 from tinymlaas.targets.core_record import CoreFamily
@@ -226,6 +227,8 @@ def _result(ran: JobResult, job: Job, answers: Sequence[HarnessOutput], measured
     level = Level.MEASURED if machine in NATIVE_MACHINES else Level.SIMULATED
     if job.target.accelerator == GPU:
         machine, level = GPU_STAND_IN, Level.HOST
+    if stood_in := record_of(job.target.core).source_only:
+        machine, level = OTHER_CORE, Level.ESTIMATED
     return RunResult(
         outputs=tuple(outputs for answer in answers for outputs in answer.outputs),
         instructions=max(counts, default=None),
@@ -234,7 +237,7 @@ def _result(ran: JobResult, job: Job, answers: Sequence[HarnessOutput], measured
         machine=machine,
         simulator=simulator,
         level=level,
-        work=ran.work,
+        work=None if stood_in else ran.work,
     )
 
 

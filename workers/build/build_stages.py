@@ -15,7 +15,7 @@ from weakref import WeakValueDictionary
 from tinymlaas import sandbox
 from tinymlaas.contract.accelerators import GPU
 from tinymlaas.contract.chips import Ran
-from tinymlaas.contract.compiler import Compiled, Estimate
+from tinymlaas.contract.compiler import Compiled, CompileTask, Estimate
 from tinymlaas.contract.coverage import COVERAGE_PATH, Coverage
 from tinymlaas.contract.errors import (
     CompilerCrashed,
@@ -33,11 +33,18 @@ from tinymlaas.contract.manifest import (
 )
 from tinymlaas.contract.progress import Progress
 from tinymlaas.contract.report import candidate_name
+from tinymlaas.contract.stand_in import AS_SOURCE
 from tinymlaas.contract.timing import WORK_PATH, ModuleWork
 from tinymlaas.models import class_names
 from tinymlaas.models.float_origin import made_from_float
 from tinymlaas.models.tflite import tflm_host
-from tinymlaas.module.archive_layout import MODEL_PATH, header_path, library_path, pack
+from tinymlaas.module.archive_layout import (
+    MODEL_PATH,
+    header_path,
+    library_path,
+    pack,
+    run_library_path,
+)
 from tinymlaas.module.golden_vectors import Golden, encode_golden
 from tinymlaas.module.materials import bill_of
 from tinymlaas.module.notice import NOTICE_PATH, notice
@@ -46,7 +53,7 @@ from tinymlaas.module.source_list import SOURCE_LIST_PATH
 from tinymlaas.sandbox import WorkKind
 from tinymlaas.storage.port import ObjectStore
 from tinymlaas.targets.core_record import CoreFamily
-from tinymlaas.targets.cores import family_of
+from tinymlaas.targets.cores import family_of, record_of
 from tinymlaas.toolchain import float_abi, webassembly
 from tinymlaas.toolchain.board_fit import link, object_footprint
 from tinymlaas.toolchain.cross_compilers import cannot_link, check_installed
@@ -192,7 +199,7 @@ class Stages:
             raise CompilerCrashed(f"{compiled.compiler} says that it runs modules, but cannot")
         self._say("running in the compiler's simulator")
         given = (task.name, task.target, compiled.options, compiled, reference.samples)
-        result, ran = run_on_chip(runner, _members(library, task.name), *given)
+        result, ran = run_on_chip(runner, _members(library, task), *given)
         footprint = footprint or reported_footprint(library, compiled, task.target, ran)
         proof = Proof(footprint, golden=reference.golden, by_vendor=ran)
         proof = self._judged(proof, files, reference, result)
@@ -239,6 +246,7 @@ class Stages:
                 raise UnsupportedModel(f"its command streams cannot be verified: {error}") from None
             return Proof(footprint, golden=reference.golden, remark=f"linked but not run: {error}")
         remark = _NO_GPU if target.accelerator == GPU else ""
+        remark = AS_SOURCE if record_of(target.core).source_only else remark
         work = with_accelerator(ran.work, compiled.accelerator)
         proof = Proof(footprint, golden=reference.golden, remark=remark, work=work)
         proof = self._judged(proof, files, reference, ran)
@@ -248,7 +256,7 @@ class Stages:
 
     def _product(self, output: Output, library: Library, proof: Proof) -> Product:
         """Pack the module, with golden vectors if the reference has run."""
-        members = _members(library, self._task.name) | self._other_library(output, library)
+        members = _members(library, self._task) | self._other_library(output, library)
         self._say("packing")
         manifest = self._manifest(output.compiled, library, proof)
         if family_of(self._task.target.core) is CoreFamily.WASM and not output.compiled.unlinked:
@@ -314,6 +322,10 @@ class Stages:
             if output.compiled.unlinked:
                 raise UnsupportedModel(f"does not read {self._task.format} models")
             output = Output(with_own_names(output.compiled, self._task.summary), output.files)
+        if record_of(task.target.core).source_only and output.compiled.objects:
+            raise UnsupportedModel(
+                f"it wrote objects, but a module for {task.target.core} is source"
+            )
         _check_boundary(output.compiled, self._job)
         check_resources(output.compiled)
         return output
@@ -414,10 +426,10 @@ def _check_boundary(compiled: Compiled, job: CandidateJob) -> None:
             raise CompilerCrashed(f"{job.compiler}: its {side} are not those of the model")
 
 
-def _members(library: Library, name: str) -> dict[str, bytes]:
+def _members(library: Library, task: CompileTask) -> dict[str, bytes]:
     members = {f"src/{path}": content for path, content in library.sources.items()}
-    members[header_path(name)] = library.header
-    members[library_path(name)] = library.library
+    members[header_path(task.name)] = library.header
+    members[run_library_path(task.name, task.target.core)] = library.library
     if library.listed is not None:
         members[SOURCE_LIST_PATH] = library.listed.model_dump_json().encode()
     return members

@@ -18,6 +18,7 @@ from tinymlaas.contract.jobs import CandidateJob, Outcome
 from tinymlaas.contract.manifest import Footprint, Level
 from tinymlaas.contract.progress import Progress
 from tinymlaas.contract.report import CandidateReport, CandidateStatus
+from tinymlaas.contract.stand_in import OTHER_CORE
 from tinymlaas.models.user_files.excerpts import UserFile
 from tinymlaas.signing import dsse
 from tinymlaas.signing.keys import PublicKey, Signer
@@ -263,7 +264,7 @@ def _report(job: CandidateJob, product: Product, digest: str) -> CandidateReport
     found = product.manifest.verification
     reasons = (product.remark,) if product.remark else ()
     on_host = found is not None and found.level is Level.HOST  # not measured on the module itself
-    unproven = found is None or on_host
+    unproven = found is None or on_host or found.machine == OTHER_CORE
     status = CandidateStatus.BUILT if unproven else CandidateStatus.VERIFIED
     numbers = {**_numbers(product.manifest.footprint), "module_digest": digest}
     numbers["chip"] = product.manifest.chip
@@ -284,6 +285,7 @@ def _report(job: CandidateJob, product: Product, digest: str) -> CandidateReport
 
 
 def _numbers(footprint: Footprint) -> dict[str, object]:
+    ran = footprint.stack_bytes is not None and footprint.level is Level.LINKED
     return {
         "flash_bytes": footprint.flash_bytes,
         "ram_bytes": footprint.ram_bytes,
@@ -292,6 +294,6 @@ def _numbers(footprint: Footprint) -> dict[str, object]:
         "sections": footprint.sections,
         "regions": footprint.regions,
         # Only a run measures the stack. For a run on the host see `_report`.
-        "level": footprint.level if footprint.stack_bytes is None else Level.SIMULATED,
+        "level": Level.SIMULATED if ran else footprint.level,
         "size_level": footprint.level,
     }

@@ -15,7 +15,7 @@ def test_boards_are_named_whole(monkeypatch) -> None:
         simulator = (profile.simulator or "–").partition("-atmega")[0]
         named = [*profile.mcu.split(), profile.core.value]
         assert line.split()[1 : 1 + len(named)] == named
-        assert line.split()[-1] == simulator
+        assert line.split()[-1] == ("RV32-stand-in" if "xtensa" in profile.core else simulator)
 
 
 def test_compilers_are_named_whole(monkeypatch) -> None:

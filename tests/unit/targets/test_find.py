@@ -26,6 +26,19 @@ PICO = profile_files.PROFILES / "rpi-pico.toml"
         ("Raspberry Pi Pico 2", "rpi-pico2", True),
         ("esp32c3", "esp32-c3-devkitm-1", True),
         ("nucleo-l4", "nucleo-l4r5zi", True),
+        ("rp2040", "rpi-pico", True),  # though a XIAO has it too
+        ("nRF52840", "nano33ble-sense", True),
+        ("ESP32", "esp32-devkitc", True),
+        ("ESP32-WROOM-32", "esp32-devkitc", True),
+        ("esp32s3", "esp32-s3-devkitc-1", True),
+        ("ESP32-S3-WROOM-1", "esp32-s3-devkitc-1", True),
+        ("seeed_xiao_esp32s3", "xiao-esp32s3", True),
+        ("xiao_ble_sense", "xiao-nrf52840", True),
+        ("Black Pill F411", "blackpill-f411ce", True),
+        ("STM32F411CEU6", "blackpill-f411ce", True),
+        ("stm32f401", "nucleo-f401re", True),
+        ("nRF54L15", "nrf54l15dk", True),
+        ("arduino_nicla_vision", "nicla-vision", True),
     ],
 )
 def test_a_board_is_found_as_people_write_it(said: str, name: str, remarked: bool) -> None:
@@ -45,6 +58,14 @@ def test_an_ambiguous_name_lists_who_may_be_meant() -> None:
         catalog.find("stm32f4")
     (reason,) = error.value.reasons
     assert "nucleo-f446re (STM32F446RE) or stm32f4-discovery (STM32F407VG)" in reason
+
+
+@pytest.mark.parametrize(
+    "said", ["esp32-s2", "esp32h2", "nicla", "Arduino Nicla V", "xiao", "seeed"]
+)
+def test_another_chip_or_several_boards_are_not_guessed(said: str) -> None:
+    with pytest.raises(UnknownBoard):
+        catalog.find(said)
 
 
 @pytest.mark.parametrize(

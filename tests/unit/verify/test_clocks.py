@@ -48,6 +48,8 @@ def test_nearest_machines():
         "cortex-m55": "mps3-an547",
         "rv32imac": "virt",
         "rv32imc": "virt",
+        "xtensa-lx6": "virt",
+        "xtensa-lx7": "virt",
     }
     assert machines_for(CapabilityClass(core=Core.HOST)) == ()
     assert machines_for(CapabilityClass(core=Core.MSP430, cpu="msp430f5529")) == ()

@@ -13,6 +13,8 @@ from tinymlaas.cli.terminal import facts_table
 from tinymlaas.contract.compiler import CompilerDescription
 from tinymlaas.contract.device import DeviceProfile, MemoryKind
 from tinymlaas.contract.errors import one_line
+from tinymlaas.contract.stand_in import OTHER_CORE
+from tinymlaas.targets.cores import record_of
 
 
 def boards(profiles: Iterable[DeviceProfile]) -> Table:
@@ -33,7 +35,7 @@ def boards(profiles: Iterable[DeviceProfile]) -> Table:
             str(profile.core),
             "–" if profile.clock_hz is None else f"{profile.clock_hz / 1e6:g}",
             *("–" if size is None else f"{size / 1024:,g}" for size in sizes),
-            simulator,
+            "RV32-stand-in" if record_of(profile.core).source_only else simulator,
         )
     return table
 
@@ -68,7 +70,10 @@ def board(profile: DeviceProfile) -> Table:
         table.add_row("flash pages", erased + ", with ECC" * flash.ecc)
     table.add_row("peripherals", ", ".join(profile.peripherals) or "–")
     table.add_row("RTOSes", ", ".join(profile.rtoses) or "–")
-    table.add_row("simulator", profile.simulator or "none: modules are linked, not run")
+    simulator = profile.simulator or "none: modules are linked, not run"
+    if record_of(profile.core).source_only:
+        simulator = f"{OTHER_CORE}: modules are source"
+    table.add_row("simulator", simulator)
     table.add_row("datasheet", profile.datasheet)
     return table
 

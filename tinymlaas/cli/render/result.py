@@ -14,6 +14,7 @@ from tinymlaas.contract.manifest import Level
 from tinymlaas.contract.names import symbol_prefix
 from tinymlaas.contract.quantisation import QuantisationReport
 from tinymlaas.contract.report import CandidateReport, CandidateStatus, CompileResult, name_of
+from tinymlaas.contract.stand_in import OTHER_CORE
 from tinymlaas.system.host import command_line
 
 _PYTHON = "python" if sys.platform == "win32" else "python3"
@@ -30,7 +31,7 @@ def _facts(
 ) -> Iterator[tuple[str, str]]:
     where = f"; run on {report_text.place(chosen)}" if chosen.machine else ""
     yield "chosen", f"{name_of(chosen)}: {_proven(chosen)}{where}"
-    if chosen.status is CandidateStatus.VERIFIED:
+    if chosen.checked:
         yield from (("note", remark) for remark in chosen.reasons)
     if chosen.coverage is not None:
         yield "checked", report_text.checked(chosen.coverage)
@@ -80,9 +81,10 @@ def _accuracy(result: CompileResult, chosen: CandidateReport) -> Iterator[tuple[
 
 def _proven(report: CandidateReport) -> str:
     """Return what is known of its outputs."""
-    if report.machine == GPU_STAND_IN:
+    if report.machine in (GPU_STAND_IN, OTHER_CORE):
         error = report_text.relative(report.max_rel_error or 0.0, report.bit_exact)
-        return f"built, not executed on a GPU; {error}{' off' * (not report.bit_exact)}"
+        what = "source" if report.machine == OTHER_CORE else "built, not executed on a GPU"
+        return f"{what}; {error}{' off' * (not report.bit_exact)}"
     if report.status is not CandidateStatus.VERIFIED:
         # With a machine, only its interpreter was run, in a build for that machine.
         return f"{report.verdict}, not run{' on its core' * bool(report.machine)}"
@@ -117,10 +119,14 @@ def next_steps(result: CompileResult, board: str) -> Iterator[str]:
     name = module.stem.removesuffix(f"-{board}")
     unpack = command_line([_PYTHON, "-m", "zipfile", "-e", str(module), name])
     yield f"module      {module}"
-    yield f"next        {unpack}"
     loaded = any(report.machine == "node" for report in result.candidates)
     interface = ("lib/{}.mjs" if loaded else "include/{}.h").format(symbol_prefix(name))
-    yield f"            unpacks it; {name}/{interface} says how to call it"
+    if any(report.machine == OTHER_CORE for report in result.candidates):
+        export = command_line(["tinymlaas", "export", str(module), "--as", "esp-idf"])
+        yield f"next        {export}  # or arduino"
+    else:
+        yield f"next        {unpack}"
+        yield f"            unpacks it; {name}/{interface} says how to call it"
     if any(report.machine == GPU_STAND_IN for report in result.candidates):
         yield f"            tinymlaas verify {command_line([str(module)])} --gpu cuda  # or webgpu"
     others = len(result.candidates) - 1

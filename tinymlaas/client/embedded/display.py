@@ -10,7 +10,6 @@ from tinymlaas.contract.pool_messages import BuildTask, TaskEnd
 from tinymlaas.contract.progress import Progress, Silent
 from tinymlaas.contract.report import (
     CandidateReport,
-    CandidateStatus,
     candidate_name,
     name_of,
 )
@@ -85,7 +84,7 @@ class Display(NullTrail):
 
     def _built(self, job: Job, need: WorkItem, report: CandidateReport) -> None:
         """Report the result of a build, unless the candidate is still to be judged."""
-        if not plan_of(job).order.has_samples or report.status is not CandidateStatus.VERIFIED:
+        if not plan_of(job).order.has_samples or not report.checked:
             self._end(self._names[need.action], report)
 
     def _end(self, name: str, report: CandidateReport) -> None:

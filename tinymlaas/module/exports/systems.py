@@ -9,11 +9,12 @@ from dataclasses import dataclass
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.targets.core_record import CoreFamily
-from tinymlaas.targets.cores import cores_of, own_cores
+from tinymlaas.targets.cores import cores_of, own_cores, source_cores
 
 _ALL = frozenset(own_cores())
 _CORTEX_M = frozenset(cores_of(CoreFamily.CORTEX_M))
 _RISC_V = frozenset(cores_of(CoreFamily.RV32))
+_SOURCE = frozenset(source_cores())
 
 
 @dataclass(frozen=True)
@@ -79,7 +80,7 @@ SYSTEMS = (
             "samples/golden/src/main.c": "zephyr/main.c",
         },
         "west build -b BOARD {path}/samples/golden",
-        cores=_CORTEX_M | _RISC_V | {Core.HOST},
+        cores=_CORTEX_M | _RISC_V | _SOURCE | {Core.HOST},
         links=_CORTEX_M | _RISC_V,
     ),
     # Open-CMSIS-Pack's "Pack Description Format", PACK.xsd
@@ -103,9 +104,9 @@ SYSTEMS = (
             "examples/golden/main/main.c": "esp-idf/main.c",
         },
         "move it into your project's components/, or: idf.py -C {path}/examples/golden build",
-        cores=_RISC_V | {Core.HOST},
+        cores=_RISC_V | _SOURCE | {Core.HOST},
         links=_RISC_V,
-        board="esp32-c3-devkitm-1, also for an ESP32 or ESP32-S3",
+        board="esp32-s3-devkitc-1 or esp32-c3-devkitm-1",
     ),
     # PlatformIO's "library.json"
     System(

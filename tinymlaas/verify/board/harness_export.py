@@ -53,6 +53,11 @@ def exported(archive: Archive, port: Port, file: str) -> dict[str, bytes]:
     reason = cannot_link(core, objects=manifest.verification is None)
     if reason is not None:
         raise UsageError(reason)
+    if record_of(core).source_only:
+        raise UsageError(
+            f"a module for {core} is source: 'tinymlaas export' gives an example that checks it on "
+            "the board"
+        )
     if library_path(manifest.name) not in archive.members or core.hosted:
         raise UsageError(f"a module for {core.value} is not linked into a board's firmware")
     if port is Port.SEMIHOSTING and record_of(core).small:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 from tinymlaas.contract.accelerators import GPU
@@ -24,7 +25,7 @@ from tinymlaas.models.numerics import (
 from tinymlaas.models.samples import ModelTensors
 from tinymlaas.models.tflite.tflm_operators import STATEFUL_METHODS
 from tinymlaas.module.archive import Archive
-from tinymlaas.module.archive_layout import header_path, library_path
+from tinymlaas.module.archive_layout import header_path, library_path, run_library_path
 from tinymlaas.module.golden_vectors import Golden, decode_golden, samples_of
 from tinymlaas.module.sbom import SBOM_PATH
 from tinymlaas.targets.core_record import CoreFamily
@@ -84,7 +85,8 @@ def run_archive(
         given = (manifest.name, manifest.target, manifest.compiler.options, archive.manifest)
         runner = _runner(manifest.compiler.name, manifest.chip.name, runners)
         return run_on_chip(runner, archive.members, *given, samples, sequence=sequence)[0]
-    module = _Members(_member(archive, library_path), _member(archive, header_path))
+    library = partial(run_library_path, core=archive.manifest.target.core)
+    module = _Members(_member(archive, library), _member(archive, header_path))
     return run_module(
         module,
         manifest.name,

@@ -128,8 +128,8 @@ def test_trees_of_another_kind_are_told_where_to_go(change):
     attributes = trees("target", n_targets=3)
     if "nodes_modes" in change:
         first, *rest = attributes["nodes_modes"]
-        change = {"nodes_modes": ["BRANCH_GT", *rest]}
-        assert first != "BRANCH_GT"
+        change = {"nodes_modes": ["BRANCH_NEQ", *rest]}
+        assert first != "LEAF"
     data = model([ml("TreeEnsembleRegressor", **(attributes | change))], [value("y", shape=(1, 3))])
     with pytest.raises(UnsupportedModel, match="emlearn and m2cgen convert them to C"):
         inspect(data, "m.onnx")

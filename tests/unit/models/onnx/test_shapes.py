@@ -280,7 +280,7 @@ def test_unknown_domain_with_a_dynamic_output_is_refused():
         [node], {"x": (("N",), FLOAT)}, {"y": (("N",), FLOAT)}, domains=["org.example"]
     )
     reasons = refused(model.SerializeToString(), {"x": (2,)}, UnsupportedModel)
-    assert reasons == ("output 'y' of Frobnicate has a shape that cannot be inferred",)
+    assert reasons == ("operator org.example.Frobnicate is not supported",)
 
 
 def test_contradicting_declared_output():

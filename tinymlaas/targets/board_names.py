@@ -1,0 +1,21 @@
+"""Lists what else people call the shipped boards, in letters and digits only."""
+
+_ALIASES = {
+    "blackpill-f411ce": "weactf411",
+    "esp32-devkitc": "esp32dev esp32d0wd esp32devkit esp32devkitv1 esp32devkitcv4 esp32doitdevkitv1"
+    " esp32wroom esp32wroom32 esp32wroom32d esp32wroom32e esp32wrover nodemcu32s",
+    "nicla-sense-me": "niclasense",
+    "nucleo-f401re": "f401 stm32f401 nucleof401",
+    "nucleo-f411re": "f411 stm32f411 nucleof411",
+    "xiao-esp32s3": "xiaoesp32s3sense",
+    "xiao-nrf52840": "xiaoble xiaoblesense xiaonrf52840sense",
+    "xiao-nrf54l15": "xiaonrf54l15sense",
+    "xiao-samd21": "seeeduinoxiao",
+}
+ALIASES = {alias: name for name, aliases in _ALIASES.items() for alias in aliases.split()}
+MAKERS = ("seeedstudio", "seeed", "weactstudio", "weact", "arduino", "espressif", "nordic")
+"""These may stand before a board's name, as in the names of PlatformIO and Zephyr."""
+YIELDING = ("nicla-voice", "xiao-")
+"""An MCU's name means another board that has it, rather than one whose name begins so."""
+FAMILIES = ("esp32",)
+"""MCUs whose name begins that of others: an ESP32-S2 is no ESP32 in another package."""
