@@ -74,6 +74,7 @@ nav:
   - windows-macos.md
   - compile.md
   - compression.md
+  - features.md
   - verified.md
   - firmware.md
   - exports.md

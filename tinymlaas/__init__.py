@@ -45,7 +45,7 @@ if TYPE_CHECKING:
         UsageError,
         VerificationError,
     )
-    from tinymlaas.contract.features import Features
+    from tinymlaas.contract.feature_keys import Features
     from tinymlaas.contract.fleet import RolloutPlan, RolloutStatus
     from tinymlaas.contract.job_status import FetchedModule, JobStatus
     from tinymlaas.contract.messages import JobState
@@ -85,17 +85,19 @@ __all__ = [
 _MODULES = (
     *(f"contract.{name}" for name in ("errors", "options", "progress", "report", "race")),
     *(f"contract.{name}" for name in ("device", "messages", "job_status", "fleet")),
-    *("client.features", "storage.port", "broker.errors"),
+    *("storage.port", "broker.errors"),
     *(f"client.{name}" for name in ("errors", "client", "compilation", "http_client")),
     *("client.fleet", "client.modules"),
 )
+_OF_FEATURES = ("Features", "read_features", "compute_features", "read_wav")
 
 
 def __getattr__(name: str) -> object:
     """Load a name when it is asked for: `import tinymlaas` alone loads nothing."""
     from importlib import import_module
 
-    for module in _MODULES if name in __all__ else ():
+    modules = ("client.features",) if name in _OF_FEATURES else _MODULES
+    for module in modules if name in __all__ else ():
         if name in (names := vars(import_module(f"{__name__}.{module}"))):
             return names[name]
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

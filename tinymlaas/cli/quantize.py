@@ -23,7 +23,7 @@ CalibrationOption = Annotated[
 ]
 
 
-@job_options("shapes", "signature")
+@job_options("shapes", "signature", "features")
 def quantize(
     model: Annotated[
         Path,
@@ -57,7 +57,7 @@ def quantize(
     shapes = options.checked(flag)["shapes"] or {}
     with shown.progress() as progress:
         done = quantisation.quantise_file(
-            model, calibration, activations, shapes, progress, options.signature
+            model, calibration, activations, shapes, progress, options.signature, options.features
         )
     report = quantisation.write(done, target)
     shown.notices(report.warnings)

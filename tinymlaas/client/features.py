@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 from pydantic import ValidationError
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.features import Features
+from tinymlaas.contract.feature_keys import Features
 from tinymlaas.contract.wire import faults
 from tinymlaas.system.inputs import read_input
 

@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 from pydantic import ValidationError
 
 from tinymlaas.client.class_files import classes_of
-from tinymlaas.client.features import read_features
 from tinymlaas.client.model_files import read_model
 from tinymlaas.client.saved_models import saved_by_keras
 from tinymlaas.client.uploads import Upload
@@ -144,6 +143,8 @@ def _order(
         "model": payload(model, _plain(model.name, "model")),
     }
     if options.features is not None:
+        from tinymlaas.client.features import read_features
+
         facts["features"] = read_features(options.features)
     if options.classes is not None:
         facts["classes"] = classes_of(options.classes)

@@ -10,10 +10,10 @@ from tinymlaas.client.delivery import check_directory
 from tinymlaas.client.model_files import read_model
 from tinymlaas.contract.errors import Failure, UsageError
 from tinymlaas.contract.model import ModelSummary
+from tinymlaas.contract.options import FeatureKeys
 from tinymlaas.contract.progress import Progress, Silent
 from tinymlaas.contract.quantisation import Activations, QuantisationReport, Quantised
 from tinymlaas.models.model_limits import DEFAULT_LIMITS
-from tinymlaas.models.user_files.excerpts import UserFile
 from tinymlaas.settings import from_environment
 from tinymlaas.settings.sandbox import contain
 from tinymlaas.storage import keys
@@ -31,15 +31,20 @@ def quantise_file(
     shapes: Mapping[str, tuple[int, ...]] | None = None,
     progress: Progress = _SILENT,
     signature: str | None = None,
+    features: FeatureKeys | None = None,
 ) -> Quantised:
     """Quantise the float model in file `model`, or take the result from the store.
+
+    With `features`, the samples may be a sensor's.
 
     Raises:
         UsageError: a file is not there, or calibration and model do not go together.
         Rejection: the model is not accepted or has no integer form.
         Failure: a step of ours broke.
     """
-    from tinymlaas.models.samples import MAX_SAMPLES_BYTES
+    from tinymlaas.client.features import read_features
+    from tinymlaas.models.quantise.calibration import MOST_SAMPLES
+    from tinymlaas.models.samples.folders import samples_at
     from tinymlaas.workers.build.quantised_model import Request, quantise_stored
 
     contain()
@@ -47,11 +52,12 @@ def quantise_file(
     request = Request(
         read_model(model, DEFAULT_LIMITS.file_bytes),
         model.name,
-        UserFile.at(calibration, "calibration file", MAX_SAMPLES_BYTES),
+        samples_at(calibration, "calibration file", MOST_SAMPLES + 1, labelled=False),
         calibration.name,
         activations,
         shapes,
         signature,
+        None if features is None else read_features(features),
     )
     outcome = quantise_stored(request, store, progress=progress)
     return Quantised(store.get(keys.blob(outcome.model_digest)), outcome.report)

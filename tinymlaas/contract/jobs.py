@@ -8,7 +8,7 @@ from tinymlaas.contract.compiler_names import pools_of
 from tinymlaas.contract.device import CapabilityClass, Fpu
 from tinymlaas.contract.digest import Sha256, digest_of
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.features import Features, front_end
+from tinymlaas.contract.features import GivenFeatures, front_end
 from tinymlaas.contract.model import ModelSummary
 from tinymlaas.contract.report import CandidateReport
 
@@ -30,7 +30,7 @@ class Inspection(Model):
     packable: bool | None = added(None)
 
     def behind(
-        self, features: Features | None, target: CapabilityClass | None = None
+        self, features: GivenFeatures | None, target: CapabilityClass | None = None
     ) -> Inspection:
         """Return it with a front end for `features`, in fixed point if `target` has no FPU.
 

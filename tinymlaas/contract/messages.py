@@ -33,7 +33,7 @@ from tinymlaas.contract.classes import read_classes
 from tinymlaas.contract.compiler import CIdentifier
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.digest import Sha256, sha256
-from tinymlaas.contract.features import Features
+from tinymlaas.contract.features import GivenFeatures
 from tinymlaas.contract.patterns import (
     BOARD,
     JOB_ID,
@@ -317,7 +317,7 @@ class CompileOrder(Model):
     time_axis: Annotated[Axis, WHOLE] | None = added(None)
     state: StatePairs | None = added(None)
     rate: Rate | None = added(None)
-    features: Features | None = added(None)
+    features: GivenFeatures | None = added(None)
 
     @model_validator(mode="after")
     def _sound(self) -> CompileOrder:

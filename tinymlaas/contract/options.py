@@ -246,7 +246,7 @@ class Options:
         alias="option",
     )
     calibration: Samples | None = _option(
-        None, "Samples to quantise with: .npz, .npy or CSV.", SAMPLES, INTEGERS
+        None, "Samples to quantise with: .npz, .npy, CSV or WAV.", SAMPLES, INTEGERS
     )
     activations: Activations | str = _option(
         Activations.INT8,
@@ -265,7 +265,7 @@ class Options:
         needs="calibration",
     )
     data: Samples | None = _option(
-        None, "Labelled samples to measure accuracy on: .npz or CSV.", SAMPLES
+        None, "Labelled samples to measure accuracy on: .npz, CSV or WAVs.", SAMPLES
     )
     priority: int = _option(
         4, "0 to 9; 9 runs first among your own jobs.", "N", JOB, partial(count, most=9)
@@ -347,7 +347,10 @@ class Options:
         quantities.hertz,
     )
     features: FeatureKeys | None = _option(
-        None, "Compute these features in the module, from the sensor's samples.", FEATURES, MODEL
+        None,
+        "The features that the model starts at, to compute from a sensor's samples.",
+        FEATURES,
+        MODEL,
     )
     max_loss: float | str | None = _option(
         None,

@@ -14,7 +14,7 @@ from tinymlaas.contract.compression import Form, Goal, Loss
 from tinymlaas.contract.coverage import SampleCheck
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.digest import Sha256
-from tinymlaas.contract.features import Features
+from tinymlaas.contract.features import GivenFeatures
 from tinymlaas.contract.jobs import CandidateJob, Inspection, Outcome
 from tinymlaas.contract.messages import Event, ExtendedEvent, Shape, TensorName, Traceparent
 from tinymlaas.contract.patterns import POOL
@@ -101,7 +101,7 @@ class QuantiseTask(Model):
     activations: Activations
     shapes: dict[TensorName, Shape] = {}
     signature: TensorName | None = added(None)
-    features: Features | None = added(None)
+    features: GivenFeatures | None = added(None)
     compressing: Compressing | None = added(None)
 
 

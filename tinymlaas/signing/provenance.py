@@ -19,7 +19,7 @@ from tinymlaas.contract.base import Model, added
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.digest import canonical_json, sha256
 from tinymlaas.contract.errors import VerificationError
-from tinymlaas.contract.features import Features
+from tinymlaas.contract.features import GivenFeatures
 from tinymlaas.contract.manifest import CompilerUsed, ModuleManifest
 from tinymlaas.contract.patterns import POOL
 from tinymlaas.contract.stream import StreamRequest
@@ -91,7 +91,7 @@ class ExternalParameters(Model):
     signature: str | None = added(None)
     stream: StreamRequest | None = added(None)
     classes: tuple[str, ...] = added(())
-    features: Features | None = added(None)
+    features: GivenFeatures | None = added(None)
 
 
 class InternalParameters(_Wire):

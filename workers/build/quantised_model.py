@@ -11,7 +11,7 @@ from pathlib import Path
 
 from tinymlaas import sandbox
 from tinymlaas.contract.digest import digest_of, sha256
-from tinymlaas.contract.features import Features
+from tinymlaas.contract.features import GivenFeatures
 from tinymlaas.contract.model import ModelFormat
 from tinymlaas.contract.progress import Progress, Silent
 from tinymlaas.contract.quantisation import (
@@ -65,7 +65,7 @@ class Request:
     activations: Activations = Activations.INT8
     shapes: Mapping[str, tuple[int, ...]] | None = None
     signature: str | None = None
-    features: Features | None = None
+    features: GivenFeatures | None = None
 
     @property
     def file(self) -> UserFile:

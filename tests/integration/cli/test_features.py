@@ -85,7 +85,9 @@ def test_such_a_module_is_rebuilt_checked_and_shipped(cli, words) -> None:
 
 
 @pytest.mark.slow
-def test_tinymlaas_toml_and_refusals(cli, words) -> None:
+def test_quantize_tinymlaas_toml_and_refusals(cli, words) -> None:
+    alone = cli("quantize", "m.onnx", "--calibration", "words", *NATIVE[3:], "--json")
+    assert alone.json["samples"] == 8, alone.err
     entry = {"file": "m.onnx", "boards": ["host"], "compiler": "native", "features": "f.toml"}
     lines = (f"{key} = {json.dumps(value)}\n" for key, value in entry.items())
     (cli.home / "tinymlaas.toml").write_text("[[model]]\n" + "".join(lines))

@@ -7,7 +7,7 @@ from math import frexp, inf
 
 import numpy as np
 
-from tinymlaas.contract.features import Definition
+from tinymlaas.contract.feature_keys import Definition
 from tinymlaas.contract.tensors import DType, Quantization, TensorSpec
 from tinymlaas.models.arrays import Array
 
@@ -34,17 +34,16 @@ class Conversion:
         """Return the conversion of raw results whose 1 is `unit`; without `feeds`, to float32."""
         factor, (low, high) = float(unit * found.scale), found.clip or (-inf, inf)
         if feeds is None or feeds.dtype is DType.FLOAT32:
-            return Conversion(
-                DType.FLOAT32, *np.float32([factor, found.offset, low, high]).tolist()
-            )
+            return Conversion(DType.FLOAT32, *_single(factor, found.offset), *_single(low, high))
         steps = feeds.quantization or Quantization(scale=1, zero_point=0)
         limits = np.iinfo(feeds.dtype.value)
         ends = np.floor(np.array([low, high]) / steps.scale + steps.zero_point + 0.5)
         least, most = map(int, ends.clip(limits.min, limits.max))
         factor, addend = factor / steps.scale, found.offset / steps.scale + steps.zero_point + 0.5
         if found.arithmetic == "float":
-            numbers = np.float32([factor, addend - least, 0, most - least]).tolist()
-            return Conversion(feeds.dtype, *numbers[:4], base=least)
+            return Conversion(
+                feeds.dtype, *_single(factor, addend - least), 0.0, float(most - least), base=least
+            )
         shift = max(min(30 - frexp(factor)[1], 60 - frexp(addend)[1], 60), 0)
         whole = round(np.clip(factor * 2**shift, -(2**30), 2**30))
         addend = round(np.clip(addend * 2**shift, -(2**60), 2**60))
@@ -65,3 +64,7 @@ class Conversion:
         if self.dtype is DType.FLOAT32:
             return np.asarray(values)
         return np.asarray(values.astype(np.int32) + self.base, self.dtype.value)
+
+
+def _single(one: float, other: float) -> tuple[float, float]:
+    return float(np.float32(one)), float(np.float32(other))

@@ -8,7 +8,8 @@ from functools import lru_cache
 import numpy as np
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.features import Definition, FrontEnd
+from tinymlaas.contract.feature_keys import Definition
+from tinymlaas.contract.features import FrontEnd
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.features.conversion import Conversion

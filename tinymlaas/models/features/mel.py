@@ -7,7 +7,7 @@ from math import log, log2, log10, sqrt
 
 import numpy as np
 
-from tinymlaas.contract.features import Definition
+from tinymlaas.contract.feature_keys import Definition
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.features import tables
 from tinymlaas.models.features.arithmetic import ARITHMETICS

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import numpy as np
 
-from tinymlaas.contract.features import Definition
+from tinymlaas.contract.feature_keys import Definition
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.features import micro_tables
 from tinymlaas.models.features.arithmetic import ARITHMETICS, bit_length, root

@@ -10,7 +10,7 @@ from math import log2, sqrt
 
 import numpy as np
 
-from tinymlaas.contract.features import Definition
+from tinymlaas.contract.feature_keys import Definition
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.features import tables
 from tinymlaas.models.features.arithmetic import ARITHMETICS, root

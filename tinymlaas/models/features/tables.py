@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from tinymlaas.contract.features import Definition
+from tinymlaas.contract.feature_keys import Definition
 from tinymlaas.models.arrays import Array
 
 _COSINES = {"hann": 0.5, "hamming": 0.46, "rectangular": 0.0}

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from tinymlaas.contract.features import Features
+from tinymlaas.contract.features import GivenFeatures
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.samples import ModelTensors, Samples, accuracy
@@ -41,7 +41,7 @@ def load_calibration(
     inputs: Sequence[TensorSpec],
     *outputs: TensorSpec,
     classes: Sequence[str] = (),
-    features: Features | None = None,
+    features: GivenFeatures | None = None,
 ) -> Calibration:
     """Read at most `MOST_SAMPLES` samples of `file`; `name` is for error messages.
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from tinymlaas import sandbox
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.features import Features
+from tinymlaas.contract.features import GivenFeatures
 from tinymlaas.contract.model import ModelFormat
 from tinymlaas.contract.quantisation import FloatFormat
 from tinymlaas.models.file_check import sniff
@@ -34,7 +34,7 @@ class Given:
     name: str
     shapes: Mapping[str, tuple[int, ...]]
     signature: str | None = None
-    features: Features | None = None
+    features: GivenFeatures | None = None
 
 
 @dataclass(frozen=True)

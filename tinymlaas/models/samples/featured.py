@@ -7,13 +7,17 @@ from dataclasses import replace
 import numpy as np
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.features import Features, front_end
+from tinymlaas.contract.features import GivenFeatures, front_end
 from tinymlaas.models.samples.loading import Loaded, ModelTensors, load
 from tinymlaas.models.user_files.excerpts import ExcerptReader
 
 
 def load_featured(
-    file: ExcerptReader, name: str, ends: ModelTensors, features: Features | None, limit: int | None
+    file: ExcerptReader,
+    name: str,
+    ends: ModelTensors,
+    features: GivenFeatures | None,
+    limit: int | None,
 ) -> Loaded:
     """Call `load`; a sensor's samples become the `features` that the network takes.
 

@@ -101,7 +101,7 @@ class Recordings(Clips):
         if (
             head is None
             or rate is None
-            or (len(head.shape), head.dtype, rate.dtype.kind) != (2, "i2", "i")
+            or (len(head.shape), str(head.dtype), rate.dtype.kind) != (2, "int16", "i")
         ):
             raise UsageError(
                 f"{name}: '{RATE}' must be one integer, beside int16 clips in '{ANONYMOUS}'"

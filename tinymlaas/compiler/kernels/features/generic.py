@@ -26,7 +26,9 @@ def front_end(layer: FrontEndLayer, prefix: str) -> KernelCode:
     plan, fixed = plan_of(found), found.arithmetic == "fixed"
     bands_first = end.features.layout == "bands-first"
     template, scratch, library = _kind(plan, end.frames)
-    number = (lambda value: str(int(value))) if fixed else (lambda v: float_literal(float(v)))
+
+    def number(value: float) -> str:
+        return str(int(value)) if fixed else float_literal(float(value))
 
     def energy(parts: Array) -> str:
         return f"(nn_fixed_energy){braces(*parts)}" if fixed else number(parts[0])

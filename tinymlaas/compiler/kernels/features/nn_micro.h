@@ -1,4 +1,5 @@
-/* The arithmetic of TensorFlow Lite Micro's micro front end, and of KISS FFT in 16 bits. */
+/* The arithmetic of TensorFlow Lite Micro's micro front end (Copyright The TensorFlow Authors,
+   Apache License 2.0), and of KISS FFT in 16 bits (Copyright Mark Borgerding, BSD 3-Clause). */
 #include <stdint.h>
 #include "nn_bits.h"
 

@@ -23,7 +23,6 @@ from tinymlaas.compiler.kernels.dense.generic import dense_s8
 from tinymlaas.compiler.kernels.depthwise.float32 import depthwise_f32
 from tinymlaas.compiler.kernels.depthwise.generic import depthwise_s8, depthwise_s16
 from tinymlaas.compiler.kernels.elementwise.generic import add_s8
-from tinymlaas.compiler.kernels.features.generic import fourier_f32, front_end
 from tinymlaas.compiler.kernels.matmul.generic import matmul
 from tinymlaas.compiler.kernels.pooling.generic import pool_s8, pool_s16
 from tinymlaas.compiler.kernels.product.float32 import Machine
@@ -53,6 +52,14 @@ def _scatter(layer: layers.ScatterLayer, prefix: str) -> KernelCode:
 
 def _with_scratch(template: str, layer: Any, prefix: str) -> KernelCode:
     return replace(templated(template, layer, prefix), scratch_bytes=layer.scratch_bytes)
+
+
+def _of_signal(layer: FourierLayer | FrontEndLayer, prefix: str) -> KernelCode:
+    from tinymlaas.compiler.kernels.features.generic import fourier_f32, front_end  # few need them
+
+    if isinstance(layer, FourierLayer):
+        return fourier_f32(layer, prefix)
+    return front_end(layer, prefix)
 
 
 def _supplied(layer: layers.SuppliedLayer, prefix: str) -> KernelCode:
@@ -100,8 +107,8 @@ _WRITERS: dict[type, Callable[[Any, str], KernelCode]] = {
     layers.SigmoidS16Layer: partial(templated, "activation/activation_s16", in_place=True),
     layers.SoftmaxS16Layer: softmax_s16,
     BandsLayer: partial(templated, "features/bands_f32"),
-    FourierLayer: fourier_f32,
-    FrontEndLayer: front_end,
+    FourierLayer: _of_signal,
+    FrontEndLayer: _of_signal,
     UnsignedAverageLayer: partial(templated, "unsigned/average_u8"),
     WideWeightsLayer: wide_weights,
     classical.DistanceLayer: partial(templated, "classical/distances"),
