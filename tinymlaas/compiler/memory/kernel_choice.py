@@ -4,12 +4,13 @@ Scratch enlarges the arena only at steps where many values are needed. There a k
 much as direct calls of CMSIS-NN would (an im2col buffer of two columns). At other steps
 it may use all bytes that are free anyway.
 
-For latency, large layers then get fast kernels, which may enlarge the arena a little.
+For latency, large layers then get fast kernels, which may enlarge the arena by a tenth, or a
+small one by the least that they need.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from tinymlaas.compiler.kernels.common.code import KernelCode
@@ -24,6 +25,8 @@ from tinymlaas.contract.device import CapabilityClass, MemoryKind
 _BUDGETS = (64, 128, 256, 512, 1024, 2048, 4096)
 _GROWTH = 0.1  # of the arena, for scratch and the deeper stack together
 _FAST_STACK = 128
+_STEPS = (256, 512, 1024, 2048)  # bytes by which it grows if that is too little
+_ALIGNING = 64  # bytes that a layout may lose between buffers
 _BESIDE_ARENA = 1024  # bytes of a board's RAM that are left for stack and data
 
 
@@ -45,34 +48,49 @@ class Chooser:
             return codes
         size = lay_out(self.program, codes, self.switches).size
         live = occupancy(self.program, codes, self.switches)
-        limit = self._grown(size)
-        for room in dict.fromkeys((limit, size)):  # free bytes may not lie side by side
-            fast = list(codes)
-            for i in large:
-                allowed = Allowance(size - live[i], room - live[i], self.switches.winograd)
-                kernel = fast_kernel(steps[i].layer, self.target, codes[i].function, allowed)
-                fast[i] = kernel or codes[i]
-            if lay_out(self.program, fast, self.switches).size <= limit:
-                return fast
+        limit, utmost = (
+            self._grown(size, _GROWTH * size - _FAST_STACK),
+            self._grown(size, _STEPS[-1]),
+        )
+
+        def first_fitting(i: int, rooms: Iterable[int]) -> KernelCode:
+            name, winograd = codes[i].function, self.switches.winograd
+            allowances = (Allowance(size - live[i], room - live[i], winograd) for room in rooms)
+            found = (fast_kernel(steps[i].layer, self.target, name, each) for each in allowances)
+            return next(filter(None, found), codes[i])
+
+        # A tenth of a small arena may not hold the least scratch of a layer's fast kernel.
+        beyond = [min(size + more, utmost) for more in _STEPS if size + more > limit < utmost]
+        fast = {i: first_fitting(i, (limit, *beyond)) for i in large}
+        needed = (live[i] + code.scratch_bytes + _ALIGNING for i, code in fast.items())
+        if (peak := max(needed)) > limit + _ALIGNING:
+            limit = min(peak, utmost)
+        if self._fits(tried := _with(codes, fast.items()), limit):
+            return tried
+        fast = {i: first_fitting(i, (size, limit)) for i in large}  # free bytes may lie apart
+        if self._fits(tried := _with(codes, fast.items()), limit):
+            return tried
         # A result that lies on its operand may make that outlive a better place.
-        apart = {i: replace(fast[i], in_place=fast[i].in_place & codes[i].in_place) for i in large}
-        return self._with_some(codes, list(apart.items()), limit)
+        apart = [(i, replace(k, in_place=k.in_place & codes[i].in_place)) for i, k in fast.items()]
+        return self._with_some(codes, apart, limit)
+
+    def _fits(self, codes: Sequence[KernelCode], limit: int) -> bool:
+        return lay_out(self.program, codes, self.switches).size <= limit
 
     def _with_some(
         self, codes: list[KernelCode], fast: Sequence[tuple[int, KernelCode]], limit: int
     ) -> list[KernelCode]:
         """Return `codes` with those of the `fast` kernels that keep the arena within `limit`."""
-        tried = list((dict(enumerate(codes)) | dict(fast)).values())
-        if lay_out(self.program, tried, self.switches).size <= limit:
+        if self._fits(tried := _with(codes, fast), limit):
             return tried
         half = len(fast) // 2
         for part in (fast[:half], fast[half:]) if half else ():
             codes = self._with_some(codes, part, limit)
         return codes
 
-    def _grown(self, size: int) -> int:
-        """Return how large an arena of `size` bytes may become on this board."""
-        wanted = int(size * (1 + _GROWTH)) - _FAST_STACK
+    def _grown(self, size: int, more: float) -> int:
+        """Return how large an arena of `size` bytes may become with `more`, on this board."""
+        wanted = size + int(more)
         regions = [r.length - _BESIDE_ARENA for r in self.target.memory if r.kind is MemoryKind.RAM]
         return max(size, min(wanted, max(regions, default=wanted)))
 
@@ -104,6 +122,10 @@ class Chooser:
         scratch = [columns_of(step.layer) for step in self.program.steps]
         size = lay_out(self.program, self.plain, self.switches).size
         return max([size, *(a + b for a, b in zip(live, scratch, strict=True))])
+
+
+def _with(codes: Sequence[KernelCode], new: Iterable[tuple[int, KernelCode]]) -> list[KernelCode]:
+    return list((dict(enumerate(codes)) | dict(new)).values())
 
 
 def columns_of(layer: Layer) -> int:

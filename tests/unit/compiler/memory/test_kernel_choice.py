@@ -34,8 +34,12 @@ def test_only_latency_spends_ram():
     assert built(32, ram=least + 500).arena_bytes == least
 
 
-def test_a_small_arena_does_not_grow_by_more_than_a_tenth():
-    assert built(8).arena_bytes == built(8, objective="ram").arena_bytes
+def test_a_small_arena_grows_by_the_least_that_a_fast_kernel_needs():
+    least, fast = built(8, objective="flash").arena_bytes, built(8)
+    assert "tk_product_2x4" in fast.source
+    assert fast.module.codes[0].scratch_bytes == 9 * 144  # four columns of int16, and one of bytes
+    assert built(8, ram=least + 1100).arena_bytes == least
+    assert "tk_product_2x4" not in built(4, depth=64).source  # it would need 5 KiB
 
 
 def test_a_kernel_that_would_enlarge_the_arena_does_not_cost_the_others_theirs():

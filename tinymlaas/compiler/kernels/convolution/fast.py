@@ -29,7 +29,8 @@ from tinymlaas.compiler.kernels.common.templates import body, shared
 from tinymlaas.compiler.layers import ConvLayer, ConvS16Layer
 
 _MOST_QUADS = 8
-_WORTH_RAM = 1600  # bytes of columns; longer rows of weights outgrow a small cache anyway
+_WORTH_RAM = 1856  # bytes of columns; longer rows of weights outgrow a small cache anyway
+_BRIEF = 4096  # weights
 _MOST_CHANNELS = 1023  # an instruction's offset reaches four pixels
 _MOST_TAPS = 1 << 16
 _MANY_REGISTERS = 24
@@ -57,8 +58,9 @@ def conv(layer: ConvLayer, isa: Isa, function: str, free: int, most: int) -> Ker
     if few or g.out_channels < 4 or rows.shape[1] > _MOST_TAPS:
         return None
     folded = fold(rows, layer.bias, layer.quant)
-    made = _product(folded, g, isa) if folded.narrow else None
-    return made and _by_quads(made, g, folded.input_zero, isa, function, (free, most))
+    brief = rows.size < _BRIEF and min(most, max(free, _WORTH_RAM)) < 3 * 8 * rows.shape[1]
+    made = _product(folded, g, isa, brief=brief) if folded.narrow else None
+    return _by_quads(made, g, folded.input_zero, isa, function, (free, most)) if made else None
 
 
 def conv_s16(
@@ -136,9 +138,9 @@ def _by_quads(
     )
 
 
-def _product(folded: Folded, g: Geometry, isa: Isa) -> _Product | None:
+def _product(folded: Folded, g: Geometry, isa: Isa, *, brief: bool) -> _Product | None:
     if isa.family is Family.DSP:
-        return _two_by_four(folded, g, isa)
+        return _two_by_four(folded, g, isa, brief=brief)
     if isa.family is Family.MVE:
         return _vectors(folded)
     if not isa.signed_loads:
@@ -158,7 +160,8 @@ def _leftovers(g: Geometry) -> list[list[tuple[int, int, int]]]:
     return [taps[at : at + 4] for at in range(0, len(taps), 4)]
 
 
-def _two_by_four(folded: Folded, g: Geometry, isa: Isa) -> _Product | None:
+def _two_by_four(folded: Folded, g: Geometry, isa: Isa, *, brief: bool) -> _Product | None:
+    """Return the product; each call of a `brief` one has few weights, and two quads at most."""
     channels = g.out_channels
     rows = folded.weights.reshape(channels, -1, _run(g))
     whole, left = (part.reshape(channels, -1) for part in np.split(rows, [rows.shape[2] & ~3], 2))
@@ -166,13 +169,16 @@ def _two_by_four(folded: Folded, g: Geometry, isa: Isa) -> _Product | None:
     scale = scale_of(folded, 8)
     if weights is None or scale is None or channels > _MOST_CHANNELS:
         return None
-    groups = weights.shape[1] - 1
+    groups, plain = weights.shape[1] - 1, folded.saturates and not scale.signed
+    # The loop has to stay in an instruction cache of 1 KiB, as STM32's is, and if brief its caller
+    # too. Cores that issue two instructions have larger ones.
+    brief &= not isa.dual_issue
+    unroll = even_turns(groups, 4 if brief else 8 if plain else 6)
     code = shared(
         "convolution/fast_product_2x4_s8",
-        f"tk_product_2x4_{4 * groups}_to_{channels}{scale.name}",
+        f"tk_product_2x4_{4 * groups}_to_{channels}{scale.name}{'_brief' * brief}",
         groups=groups,
-        # The loop has to stay in an instruction cache of 1 KiB, as STM32's is.
-        unroll=even_turns(groups, 8 if folded.saturates and not scale.signed else 6),
+        unroll=unroll,
         channels=channels,
         scale=scale,
         paired=isa.dual_issue,

@@ -86,8 +86,9 @@ def _by_pairs(draft: Draft, g: Geometry, pixels: int, small: bool) -> KernelCode
         snippets += shared("convolution/expand_s8", expand, pixels=n, rest=n < pixels), product
         calls[n] = f"{product.name}(columns, {draft.operands()}, {numbers});"
     # Rows of a window that are not whole words are first collected in a buffer of bytes.
-    unit, columns = g.channels if g.padded else g.channels * g.window_width, pixels * groups * 8
-    buffer = 4 * groups if not g.pointwise and (unit % 4 or g.dilation_x > 1) else 0
+    unit = g.channels * (1 if g.padded or g.dilation_x > 1 else g.window_width)
+    columns = pixels * groups * 8
+    buffer = 4 * groups if not g.pointwise and unit % 4 else 0
     source = _loop(draft, g, calls, pairs=True, zero=folded.input_zero, buffer=buffer, end=columns)
     stored = weights, folded.packed_params() if packed else folded.params()
     scratch = columns + buffer

@@ -141,7 +141,7 @@ def _part(
         conv = ConvS16Layer(source, target, weights, s)
     left = room - patch - results
     code = inner(conv, function, left) if left >= 0 else None
-    return code and Part(rows, columns, tile, patch, results, code)
+    return Part(rows, columns, tile, patch, results, code) if code else None
 
 
 def _weights(layer: Transposed, rows: Phases, columns: Phases) -> Array:

@@ -37,7 +37,7 @@ Product = tuple[int, Operand, Operand]
 
 
 class Load(NamedTuple):
-    """Reads operand number `index` of the inputs ("x") or the weights ("w")."""
+    """Reads operand number `index_` of the inputs ("x") or the weights ("w")."""
 
     register: int
     source: str
@@ -54,7 +54,7 @@ class Multiply(NamedTuple):
 
 @dataclass(frozen=True, eq=False)
 class Tile:
-    """`outputs` neighbours in a row. With `pairs`, operands are two int16; `spare` are in use."""
+    """`outputs` neighbours in a row, with `spare` registers for operands: `pairs` or single."""
 
     sweep: Sweep
     outputs: int
@@ -124,7 +124,8 @@ def _scheduled(products: Sequence[Product], registers: int) -> Iterator[Load | M
     held: dict[Operand, int] = {}
     for at, (output, x, w) in enumerate(products):
         if x not in held or w not in held:
-            coming = dict.fromkeys(each for product in products[at:] for each in product[1:])
+            ahead = products[at : at + 8 * registers]
+            coming = dict.fromkeys(each for product in ahead for each in product[1:])
             wanted = list(islice(coming, registers))
             held = {each: held[each] for each in wanted if each in held}
             free = (n for n in range(registers) if n not in held.values())

@@ -49,8 +49,11 @@ def is_large(layer: Layer, target: CapabilityClass) -> bool:
     vectors = isa_of(target).family is Family.MVE  # their kernels are shorter, and gain more
     if isinstance(layer, _Image):
         macs = layer.weights.size * prod(layer.output_shape[:3])
-        least = 4096 if isinstance(layer, ConvLayer) else 1024
-        return macs >= (least if vectors else 32_768)
+        if vectors:
+            return macs >= (4096 if isinstance(layer, ConvLayer) else 1024)
+        # Other windows than 3×3 have more weights than the compact kernels have registers.
+        unusual = isinstance(layer, DepthwiseLayer) and layer.weights.shape[1:3] != (3, 3)
+        return macs >= (8192 if unusual else 32_768)
     if isinstance(layer, transposed.Transposed):
         return layer.weights.size * prod(layer.input_shape[:3]) >= 2048
     if isinstance(layer, DenseLayer):
@@ -106,11 +109,12 @@ def _image(layer: _Image, isa: Isa, function: str, allowed: Allowance) -> Kernel
 def _depthwise(
     layer: DepthwiseLayer | DepthwiseS16Layer, isa: Isa, function: str, allowed: Allowance
 ) -> KernelCode | None:
-    if isinstance(layer, DepthwiseLayer) and is_direct(geometry_of(layer)):
-        return None
-    pairs = isa.family is Family.DSP and isinstance(layer, DepthwiseLayer)
-    if pairs and (kernel := depthwise.by_pairs(layer, function, allowed.most)):
-        return kernel
+    if isinstance(layer, DepthwiseLayer):
+        if is_direct(geometry_of(layer)):
+            return None
+        pairs = isa.family is Family.DSP
+        if pairs and (kernel := depthwise.by_pairs(layer, function, allowed.most)):
+            return kernel
     if (sweep := Sweep.of(layer)) is None:
         return None
     if isa.family is Family.MVE:
@@ -124,6 +128,9 @@ def _inner(
     """Return the fastest kernel of a part of a transposed convolution."""
     if kernel := fast_kernel(layer, target, function, Allowance(most, most)):
         return kernel
-    wide = isinstance(layer, ConvS16Layer)
-    others = [conv_s16(layer, function)] if wide else specialise(layer, target, function)
+    others = (
+        [conv_s16(layer, function)]
+        if isinstance(layer, ConvS16Layer)
+        else specialise(layer, target, function)
+    )
     return next((each for each in others if each.scratch_bytes <= most), None)

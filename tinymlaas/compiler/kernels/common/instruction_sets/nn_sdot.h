@@ -5,14 +5,14 @@
 #if defined(VEC_LANES)
 typedef int32x4_t vec_sums;
 typedef struct { int16x8_t even, odd; } vec_quads;
-typedef int16x4_t vec_inputs;
+typedef int16x4_t vec_taps;
 VEC_INLINE vec_quads vec_load_quads(const int8_t *w) {
   const int16x8_t pairs = vreinterpretq_s16_s8(vld1q_s8(w));
   const int16x8_t sorted = vuzp1q_s16(pairs, vextq_s16(pairs, pairs, 1));
   return (vec_quads){vshrq_n_s16(vshlq_n_s16(sorted, 8), 8), vshrq_n_s16(sorted, 8)};
 }
-VEC_INLINE vec_inputs vec_load_inputs(const int16_t *x) { return vld1_s16(x); }
-VEC_INLINE vec_sums vec_add_quads(vec_sums sum, vec_quads w, vec_inputs x) {
+VEC_INLINE vec_taps vec_load_taps(const int16_t *x) { return vld1_s16(x); }
+VEC_INLINE vec_sums vec_add_quads(vec_sums sum, vec_quads w, vec_taps x) {
   sum = vmlal_lane_s16(vmlal_lane_s16(sum, vget_low_s16(w.even), x, 0), vget_low_s16(w.odd), x, 1);
   return vmlal_high_lane_s16(vmlal_high_lane_s16(sum, w.even, x, 2), w.odd, x, 3);
 }
@@ -36,15 +36,15 @@ unsigned long getauxval(unsigned long);
 #define DOT_USABLE (getauxval(16) >> 20 & 1) /* AT_HWCAP, HWCAP_ASIMDDP */
 #endif
 #if defined(DOT_USABLE)
-typedef int32x4_t dot_sums, dot_inputs;
+typedef int32x4_t dot_sums, dot_taps;
 typedef int8x16_t dot_quads;
 VEC_INLINE dot_quads dot_load_quads(const int8_t *w) { return vld1q_s8(w); }
-VEC_INLINE dot_inputs dot_load_inputs(const int8_t *x) {
-  dot_inputs word;
+VEC_INLINE dot_taps dot_load_taps(const int8_t *x) {
+  dot_taps word;
   __asm("ldr %s0, %1" : "=w"(word) : "m"(*(const struct { char bytes[4]; } *)x));
   return word;
 }
-VEC_INLINE DOT_TARGET dot_sums dot_add_quads(dot_sums sum, dot_quads w, dot_inputs x) {
+VEC_INLINE DOT_TARGET dot_sums dot_add_quads(dot_sums sum, dot_quads w, dot_taps x) {
   __asm("sdot %0.4s, %1.16b, %2.4b[0]" : "+w"(sum) : "w"(w), "w"(x));
   return sum;
 }

@@ -6,10 +6,10 @@
 #else
 #define NN_LINED _Alignas(64)
 typedef struct { vec_i32 low, high; } vec_sums, vec_quads; /* two lanes for each channel */
-typedef vec_i32 vec_inputs;
+typedef vec_i32 vec_taps;
 VEC_INLINE vec_quads vec_load_quads(const int8_t *w) { return (vec_quads){vec_load_pairs(w), vec_load_pairs(w + 16)}; }
-VEC_INLINE vec_inputs vec_load_inputs(const int16_t *x) { return VEC_LOAD("vpbroadcastq", x, 8); }
-VEC_INLINE vec_sums vec_add_quads(vec_sums sum, vec_quads w, vec_inputs x) {
+VEC_INLINE vec_taps vec_load_taps(const int16_t *x) { return VEC_LOAD("vpbroadcastq", x, 8); }
+VEC_INLINE vec_sums vec_add_quads(vec_sums sum, vec_quads w, vec_taps x) {
   return (vec_sums){vec_mac_i16(sum.low, w.low, x), vec_mac_i16(sum.high, w.high, x)};
 }
 VEC_INLINE vec_i32 vec_total(vec_sums sum) {
@@ -30,10 +30,10 @@ VEC_INLINE vec_i32 vec_scale(vec_i32 sum, vec_i32 multiplier, vec_i32 shift) {
 #if !defined(NN_NO_DOT_PRODUCTS) && (__GNUC__ >= 11 || __clang_major__ >= 19)
 #define DOT_TARGET VEC_TARGET
 #define DOT_USABLE (VEC_USABLE && __builtin_cpu_supports("avxvnni"))
-typedef vec_i32 dot_sums, dot_quads, dot_inputs;
+typedef vec_i32 dot_sums, dot_quads, dot_taps;
 VEC_INLINE dot_quads dot_load_quads(const int8_t *w) { return VEC_LOAD("vmovdqu", w, 32); }
-VEC_INLINE dot_inputs dot_load_inputs(const int8_t *x) { return VEC_LOAD("vpbroadcastd", x, 4); }
-VEC_INLINE dot_sums dot_add_quads(dot_sums sum, dot_quads w, dot_inputs x) {
+VEC_INLINE dot_taps dot_load_taps(const int8_t *x) { return VEC_LOAD("vpbroadcastd", x, 4); }
+VEC_INLINE dot_sums dot_add_quads(dot_sums sum, dot_quads w, dot_taps x) {
   __asm("%{vex%} vpdpbusd %2, %1, %0" : "+x"(sum) : "x"(x), "x"(w));
   return sum;
 }
@@ -50,12 +50,12 @@ VEC_INLINE vec_i32 dot_total(dot_sums sum) { return sum; }
   __extension__({ wide_i32 r_; __asm(name " %1, %0" : "=v"(r_) : "m"(*(const char(*)[bytes])(at))); r_; })
 typedef int32_t wide_i32 __attribute__((vector_size(64)));
 typedef uint64_t wide_u64 __attribute__((vector_size(64)));
-typedef wide_i32 wide_i16, wide_sums, wide_quads, wide_inputs;
+typedef wide_i32 wide_i16, wide_sums, wide_quads, wide_taps;
 WIDE_INLINE wide_i32 wide_all_i32(int32_t x) { return x - (wide_i32){0}; }
 WIDE_INLINE wide_i32 wide_load_i32(const int32_t *at) { return WIDE_LOAD("vmovdqu32", at, 64); }
 WIDE_INLINE wide_quads wide_load_quads(const int8_t *w) { return WIDE_LOAD("vmovdqu32", w, 64); }
-WIDE_INLINE wide_inputs wide_load_inputs(const int8_t *x) { return WIDE_LOAD("vpbroadcastd", x, 4); }
-WIDE_INLINE wide_sums wide_add_quads(wide_sums sum, wide_quads w, wide_inputs x) {
+WIDE_INLINE wide_taps wide_load_taps(const int8_t *x) { return WIDE_LOAD("vpbroadcastd", x, 4); }
+WIDE_INLINE wide_sums wide_add_quads(wide_sums sum, wide_quads w, wide_taps x) {
   __asm("vpdpbusd %2, %1, %0" : "+v"(sum) : "v"(x), "v"(w));
   return sum;
 }
