@@ -79,6 +79,7 @@ nav:
   - firmware.md
   - exports.md
   - motion.md
+  - streams.md
   - ci.md
   - evidence.md
   - agent.md

@@ -4,13 +4,23 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.messages import CompileOrder
 from tinymlaas.contract.model import ModelSummary
 from tinymlaas.contract.report import CandidateReport
 
 
 def hops_per_second(order: CompileOrder, summary: ModelSummary) -> float | None:
-    """Return the calls a second; without a window, a call takes one step of time."""
+    """Return the calls a second; without a window, a call takes one step of time.
+
+    Raises:
+        UsageError: the order has a rate that its features do not have.
+    """
+    if (front_end := summary.front_end) is not None and front_end.continuous:
+        rate = front_end.features.sample_rate
+        if order.rate not in (None, rate):
+            raise UsageError(f"--rate {order.rate:g}: the features have {rate:g} Hz; leave it out")
+        return rate / front_end.samples
     window = summary.stream.window if summary.stream else None
     return None if order.rate is None else order.rate / (window.hop if window else 1)
 

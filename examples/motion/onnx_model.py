@@ -15,8 +15,14 @@ from examples.motion.recordings import AXES, WINDOW
 from examples.motion.training import CONVOLUTIONS, Layers
 
 
-def save(layers: Layers, path: Path) -> None:
-    """Write the float model, from a window `x` to a score for each class."""
+def save(
+    layers: Layers,
+    path: Path,
+    window: tuple[int, ...] = (WINDOW, AXES),
+    *,
+    probabilities: bool = False,
+) -> None:
+    """Write the float model, from a `window` called `x` to a score for each class."""
     node, constants = helper.make_node, {}
     nodes = [node("Transpose", ["x"], ["x0"], perm=(0, 2, 1))]
     for n, (channels, taps, stride) in enumerate(CONVOLUTIONS):
@@ -27,12 +33,14 @@ def save(layers: Layers, path: Path) -> None:
     nodes += [
         node("GlobalAveragePool", nodes[-1].output, ["means"]),
         node("Flatten", ["means"], ["row"]),
-        node("Gemm", ["row", "w", "b"], ["scores"], transB=1),
+        node("Gemm", ["row", "w", "b"], ["logits" if probabilities else "scores"], transB=1),
     ]
+    if probabilities:
+        nodes.append(node("Softmax", ["logits"], ["scores"]))
     graph = helper.make_graph(
         nodes,
         "motion",
-        [helper.make_tensor_value_info("x", TensorProto.FLOAT, (1, WINDOW, AXES))],
+        [helper.make_tensor_value_info("x", TensorProto.FLOAT, (1, *window))],
         [helper.make_tensor_value_info("scores", TensorProto.FLOAT, (1, len(constants["b"])))],
         [numpy_helper.from_array(value, name) for name, value in constants.items()],
     )

@@ -317,7 +317,7 @@ def run_samples(
     if detector is not None:
         detection.checked(detector, manifest, ends.classes)
     loaded = samples_for(manifest, file, ends, limit)
-    sequence = sequence or manifest.stream is not None
+    sequence = sequence or manifest.streams
     cache = from_environment().toolchain_cache
     ran = archive_run.run_archive(
         archive, loaded.samples, cache, sequence=sequence, runners=installed_compiler

@@ -9,6 +9,7 @@ from pydantic import Field, model_validator
 
 from tinymlaas.contract.base import Model, added
 from tinymlaas.contract.device import CapabilityClass, Core, Fpu
+from tinymlaas.contract.features import FrontEnd
 from tinymlaas.contract.model import ModelFormat, ModelSummary, OperatorUse
 from tinymlaas.contract.stream import Stream
 from tinymlaas.contract.tensors import DType, TensorSpec
@@ -321,7 +322,8 @@ class Compiled(Model):
     firmware gets from the chip's driver. A module that uses more `resources` than are available is
     rejected. `kernels_version` is set if the task's kernels
     are a work of their own, such as another vendor's: the manifest and the bill of materials then
-    name them with this version. `stream` is that of the task's summary; only ``native`` gets one.
+    name them with this version. `stream` and `front_end` are those of the task's summary, which has
+    them only for ``native``.
     """
 
     interface: int = INTERFACE_VERSION
@@ -350,6 +352,7 @@ class Compiled(Model):
     resources: Annotated[tuple[Resource, ...], Field(max_length=16)] = added(())
     kernels_version: Annotated[str, Field(pattern=r"^[!-~]{0,100}$")] = added("")
     stream: Stream | None = added(None)
+    front_end: FrontEnd | None = added(None)
 
 
 class Unsupported(Model):

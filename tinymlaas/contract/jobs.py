@@ -11,6 +11,7 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.features import GivenFeatures, front_end
 from tinymlaas.contract.model import ModelSummary
 from tinymlaas.contract.report import CandidateReport
+from tinymlaas.contract.stream import window_of
 
 
 class Inspection(Model):
@@ -52,7 +53,7 @@ class Inspection(Model):
             continuous=variables or summary.stream is not None,
             fpu=target is None or target.core.hosted or target.fpu is not Fpu.NONE,
         )
-        window = summary.stream.module_window if summary.stream else None
+        window = window_of(summary.stream, None)
         if window is not None and (0 not in window.inputs or window.hop != made.frames):
             raise UsageError(
                 f"features: the stream's axis of time, {window.axis}, does not count frames of "

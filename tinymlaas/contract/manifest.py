@@ -12,7 +12,7 @@ from tinymlaas.contract.chips import Chip
 from tinymlaas.contract.compiler import ArenaPlan, ArenaTensor, CIdentifier
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.features import FrontEnd
-from tinymlaas.contract.stream import Stream
+from tinymlaas.contract.stream import Stream, continues
 
 MODULE_FORMAT = 1
 
@@ -193,3 +193,8 @@ class ModuleManifest(Model):
     chip: Chip | None = added(None)
     stream: Stream | None = added(None)
     front_end: FrontEnd | None = added(None)
+
+    @property
+    def streams(self) -> bool:
+        """True if the module's calls are hops of one recording."""
+        return continues(self.stream, self.front_end)

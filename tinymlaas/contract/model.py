@@ -9,7 +9,7 @@ from pydantic import Field
 
 from tinymlaas.contract.base import Model, added
 from tinymlaas.contract.features import FrontEnd
-from tinymlaas.contract.stream import Stream
+from tinymlaas.contract.stream import Stream, continues
 from tinymlaas.contract.tensors import DType, TensorSpec
 
 
@@ -122,9 +122,14 @@ class ModelSummary(Model):
         return self.model_copy(update={**ends, "stream": None, "front_end": None})
 
     @property
+    def streams(self) -> bool:
+        """True if the calls of its module are hops of one recording."""
+        return continues(self.stream, self.front_end)
+
+    @property
     def stateful(self) -> bool:
         """True if the model keeps state between inferences. ONNX's LSTM and RNN keep none."""
-        if self.stream is not None or (self.front_end and self.front_end.continuous):
+        if self.streams:
             return True
         names = {use.name for use in self.operators}
         return self.format is ModelFormat.TFLITE and not names.isdisjoint(STATEFUL_OPERATORS)

@@ -8,6 +8,7 @@ from typing import Annotated
 from pydantic import Field
 
 from tinymlaas.contract.base import Model, added
+from tinymlaas.contract.features import FrontEnd
 from tinymlaas.contract.tensors import DType, TensorSpec
 
 MOST_STATES = 100
@@ -72,14 +73,6 @@ class Stream(Model):
         """The positions of the model's outputs that the module has too."""
         return [at for at in range(len(self.outputs)) if at not in dict(self.state).values()]
 
-    @property
-    def module_window(self) -> Window | None:
-        """The window, with the positions that its inputs have in the module."""
-        window = self.window
-        return window and window.model_copy(
-            update={"inputs": tuple(map(self.given.index, window.inputs))}
-        )
-
     def module_input(self, position: int) -> TensorSpec:
         """Return what the module takes for the model's input at `position`."""
         spec, window = self.inputs[position], self.window
@@ -124,6 +117,23 @@ class Hit(Model):
     name: str | None = None
     score: float
     seconds: float | None = None
+
+
+def window_of(stream: Stream | None, front_end: FrontEnd | None) -> Window | None:
+    """Return the window over a module's own inputs; behind a front end, in the sensor's samples."""
+    window = stream.window if stream else None
+    if front_end is not None and front_end.continuous:
+        found, frames = front_end.features.definition, window.length if window else front_end.frames
+        length = max((frames - 1) * found.hop + found.span, front_end.samples)
+        return Window(inputs=(0,), axis=1, length=length, hop=front_end.samples)
+    if stream is None or window is None or front_end is not None:
+        return None
+    return window.model_copy(update={"inputs": tuple(map(stream.given.index, window.inputs))})
+
+
+def continues(stream: Stream | None, front_end: FrontEnd | None) -> bool:
+    """Return whether a module's calls are meant to continue each other."""
+    return stream is not None or (front_end is not None and front_end.continuous)
 
 
 def scores_of(outputs: Sequence[TensorSpec]) -> int | None:

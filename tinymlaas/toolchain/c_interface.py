@@ -183,8 +183,7 @@ def header(name: str, compiled: Compiled, classes: Sequence[str] = ()) -> str:
     upper = name.upper()
     inputs, outputs = ([t.spec for t in side] for side in (compiled.inputs, compiled.outputs))
     return _HEADER.format(
-        helpers=helpers(name, inputs, outputs, classes)
-        + stream_part(name, compiled.stream, outputs),
+        helpers=helpers(name, inputs, outputs, classes) + stream_part(name, compiled),
         name=name,
         upper=upper,
         guard=f"TINYMLAAS_{upper}_H",

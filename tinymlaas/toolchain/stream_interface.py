@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-
-from tinymlaas.contract.stream import MOST_SMOOTHED, Stream, scores_of
-from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.contract.compiler import Compiled
+from tinymlaas.contract.stream import MOST_SMOOTHED, continues, scores_of, window_of
 
 _WINDOW = """
 /* This module is a stream. An inference takes the next {upper}_HOP steps of time, and gives the
  * model's outputs for the last {upper}_WINDOW. Until {upper}_WINDOW_HOPS inferences have filled the
- * window, its beginning counts as zeros. {name}_init and {name}_reset take about as long as one. */
+ * window, the model sees zeros at its beginning. {name}_init and {name}_reset compute one hop. */
 #define {upper}_HOP {window.hop}u
 #define {upper}_WINDOW {window.length}u
 #define {upper}_WINDOW_HOPS {window.hops}u
 """
+
+_RATE = "#define {upper}_SAMPLE_RATE {rate} /* steps of time a second */\n"
 
 _DETECTOR = """
 /* A detector turns the scores of output {number} into hits. It is inline, and costs nothing if
@@ -83,12 +83,16 @@ _LEAST_STEPS = """\
 """
 
 
-def stream_part(name: str, stream: Stream | None, outputs: Sequence[TensorSpec]) -> str:
+def stream_part(name: str, compiled: Compiled) -> str:
     """Return the part of the header; it is empty for a module that is no stream."""
-    if stream is None:
+    stream, front_end = compiled.stream, compiled.front_end
+    if not continues(stream, front_end):
         return ""
-    names, window = {"name": name, "upper": name.upper()}, stream.window
+    names, window = {"name": name, "upper": name.upper()}, window_of(stream, front_end)
     text = _WINDOW.format(window=window, **names) if window else ""
+    if front_end is not None:
+        text += _RATE.format(rate=f"{front_end.features.sample_rate:.9g}", **names)
+    outputs = [tensor.spec for tensor in compiled.outputs]
     if (number := scores_of(outputs)) is None:
         return text
     macro, steps = f"{name.upper()}_OUTPUT{number}", outputs[number].quantization is not None

@@ -147,7 +147,7 @@ class Judge:
         stepwise = self._stepwise(reference, outputs, golden, sequence=False)
         if stepwise is not None:
             return stepwise[0]
-        linked = self._summary.stream is not None
+        linked = self._summary.streams
         return self._each(reference, reference.vectors, outputs, golden, sequence=linked)
 
     def _bounds(self, reference: Reference, expected: Outputs) -> list[float]:

@@ -85,7 +85,7 @@ def _check(
         archive,
         reference.samples,
         cache,
-        sequence=model.summary.stream is not None,
+        sequence=model.summary.streams,
         thorough=True,
         runners=bench.compilers.get,
     )
@@ -114,7 +114,7 @@ def _spread(file: UserFile, archive: Archive, job: CandidateJob) -> list[list[Ar
     size = max(sum(spec.nbytes for spec in summary.inputs), 1)
     limit = max(min(_READ_BYTES // size, _MOST_READ), 1)
     most = budget.given(summary, job.task.target)
-    if summary.stream is not None:  # hops continue each other
+    if summary.streams:  # hops continue each other
         return samples_for(archive.manifest, file, ends_of(archive), most).samples[:most]
     samples = read_samples(file, ends_of(archive), limit).samples
     count = min(len(samples), most)

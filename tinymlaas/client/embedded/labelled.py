@@ -83,6 +83,8 @@ def _remarks(
     except Rejection:
         return ()
     facts = inspection.summary
+    if facts.streams:
+        return ()
     static = store.get(keys.blob(inspection.static_digest))
     classes = order.classes or class_names.of_model(static)
     ends = ModelTensors.of(

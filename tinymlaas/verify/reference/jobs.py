@@ -139,9 +139,7 @@ def given(files: ModelFiles, samples: list[Sample], effort: Effort) -> Findings:
         UnsupportedModel: no reference can run the model, or any of the samples.
     """
     drawing = InputGenerator(files.summary, _hints(files))
-    examiner = _Examiner(
-        files, drawing, samples[0], effort, sequence=files.summary.stream is not None
-    )
+    examiner = _Examiner(files, drawing, samples[0], effort, sequence=files.summary.streams)
     valid = Search(files.summary, drawing, examiner.quickest().run).accepted(samples)
     if not valid:
         raise UnsupportedModel("the reference has no finite outputs for any of them")

@@ -42,7 +42,7 @@ def accuracy_of(
     ends = ends_of(archive)
     loaded = samples_for(archive.manifest, data, ends)
     labels = labelled(loaded.labels, data.name, loaded.unlabelled)
-    linked = sequence or archive.manifest.stream is not None
+    linked = sequence or archive.manifest.streams
     ran = run_archive(archive, loaded.samples, cache, sequence=linked, runners=runners)
     judged = (loaded.judged(ran.outputs), labels, ends.outputs[loaded.output])
     found = Accuracy(

@@ -8,7 +8,7 @@ import numpy as np
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.manifest import ModuleManifest
-from tinymlaas.contract.stream import Detector, Hit, scores_of
+from tinymlaas.contract.stream import Detector, Hit, scores_of, window_of
 from tinymlaas.models.arrays import Array
 
 
@@ -19,7 +19,7 @@ def checked(detector: Detector, manifest: ModuleManifest, classes: Sequence[str]
         UsageError: the module has no detector, or no such class.
     """
     outputs = [each.spec for each in manifest.outputs]
-    if manifest.stream is None or (number := scores_of(outputs)) is None:
+    if not manifest.streams or (number := scores_of(outputs)) is None:
         raise UsageError(
             "--threshold needs a module with class scores, compiled with --stream or --state"
         )
@@ -52,7 +52,7 @@ def hits(
         smooth
     )
     scores = np.array([sample[number].ravel() for sample in outputs], np.float32)
-    window = manifest.stream.window if manifest.stream else None
+    window = window_of(manifest.stream, manifest.front_end)
     found, hop = [], (window.hops if window else 1) + smooth - 2
     while hop < len(scores):
         sums = scores[hop + 1 - smooth : hop + 1].sum(axis=0)
@@ -62,7 +62,9 @@ def hits(
         if sums[best] >= least:
             name = classes[best] if len(classes) == len(sums) else None
             score = (float(sums[best]) / smooth - zero) * scale
-            found.append(Hit(hop=hop, class_number=best, name=name, score=score))
+            end = manifest.front_end
+            seconds = end and (hop + 1) * end.samples / end.features.sample_rate
+            found.append(Hit(hop=hop, class_number=best, name=name, score=score, seconds=seconds))
             hop += detector.pause
         hop += 1
     return found

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from tinymlaas import sandbox
 from tinymlaas.contract.manifest import ModuleManifest
+from tinymlaas.contract.stream import window_of
 from tinymlaas.models.samples import ModelTensors, Samples
 from tinymlaas.models.samples.recordings import in_hops, load_pieces
 from tinymlaas.models.samples.sandboxed import read_samples
@@ -22,7 +23,7 @@ def samples_for(
         UsageError: the file does not go with the module's `ends`.
         Failure: there is no sandbox.
     """
-    window = manifest.stream.module_window if manifest.stream else None
+    window = window_of(manifest.stream, manifest.front_end)
     if window is None:
         return read_samples(file, ends, limit)
     pieces, _ = file.read(

@@ -188,5 +188,10 @@ def compile(task: CompileTask, model: bytes, out: Path) -> Compiled:
     answer = built.compiled(task, NAME, __version__)
     built.write(out)
     return answer.model_copy(
-        update={"stream": task.summary.stream, "cflags": flags, "kernels_version": version}
+        update={
+            "stream": task.summary.stream,
+            "front_end": task.summary.front_end,
+            "cflags": flags,
+            "kernels_version": version,
+        }
     )

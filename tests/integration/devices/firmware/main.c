@@ -134,7 +134,7 @@ static void unlock(void *context)
 }
 
 _Alignas(256) function *handlers[16];
-static _Alignas(16) uint8_t arena[8192];
+static _Alignas(16) uint8_t arena[16384];
 static struct tinymlaas_agent agent;
 
 static void agent_task(void)
