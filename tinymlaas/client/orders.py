@@ -196,7 +196,7 @@ def _for_farm(source: Samples, what: str, whole: bool, judged: bool) -> UserFile
     from tinymlaas.models.samples import check_file, packed
 
     if isinstance(source, str | Path) and Path(source).is_dir():
-        file = _read(_for_here(source, what, judged), what)
+        file = _read(_for_here(source, what, whole, judged), what)
     elif isinstance(source, str | Path):
         _check_size(Path(source), what)
         file = _read(source, what)

@@ -105,7 +105,8 @@ def _measured(
     loaded = read_samples(file, ends)
     if len(loaded.samples) <= checking.indices.max():
         raise Failure(f"{file.name} has fewer samples for the module than for the original")
-    samples, outputs = [loaded.samples[number] for number in checking.indices], []
+    samples = [loaded.samples[number] for number in checking.indices]
+    outputs: list[Sequence[Array]] = []
     for first in range(0, len(samples), _RUNS_AT_ONCE * each):
         bench.progress.stage(module[:12], f"measuring the loss: {first:,} of {len(samples):,}")
         part = samples[first : first + _RUNS_AT_ONCE * each]
