@@ -121,15 +121,16 @@ def _may_be(place: tuple[str, ...], wrong: Any) -> bool:
     key = place[-1]
     if wrong is None:
         left_out = {"calibration", "device", "deadline", "reply", "reference", "budget", "data"}
+        left_out |= {"classes", "stream", "time_axis", "state", "rate", "features"}
         return key in {*left_out, "signature", "labels"}
     if wrong is True:
         return key in {"first", "sequence"}
     if wrong == {}:
-        return key in {"race", "shapes", "options", "labels"}
+        return key in {"race", "shapes", "options", "labels", "state"}
     if wrong == 5:
-        return key in {"priority", "budget"}
+        return key in {"priority", "budget", "stream", "rate"}
     if wrong == 1.5:
-        return key == "budget"
+        return key in {"budget", "rate"}
     if isinstance(wrong, str) and wrong in {"x", "5"}:
         return key in {"source", "tenant", "board", "filename", "id", "signature"} or (
             wrong == "x" and key in {"name", "compiler"}
