@@ -74,7 +74,8 @@ class Ladder:
 
     def _fast(self, layer: Layer, function: str) -> Iterator[Rung]:
         def within(most: int, *, winograd: bool = False) -> KernelCode | None:
-            code = fast_kernel(layer, self.target, function, Allowance(0, most, winograd))
+            allowed = Allowance(0, most, winograd)
+            code = fast_kernel(layer, self.target, function, allowed) if most >= 0 else None
             return code if code and code.scratch_bytes <= most else None
 
         if self.switches.objective != "latency":

@@ -214,7 +214,7 @@ class Scheduler:
     def _in_strips(
         self, start: int, end: int, source: int, sizes: list[int], most: int
     ) -> Iterator[_Run]:
-        """Yield a chain's runs of at most `most` bytes; drop the `sizes` that no longer one has."""
+        """Yield a chain's runs of at most `most` bytes; drop `sizes` that no longer chain can have."""
         program, root = self._program, self._root(source)
         windows: dict[int, Sequence[Window]] = {
             index: self._windows[index] or () for index in range(start, end + 1)
@@ -225,11 +225,12 @@ class Scheduler:
         beside = self._carried[start] - program.values[source].nbytes * in_place
         for rows in [*sizes]:
             table = timetable(program, windows, source, rows)
-            if table is None or rows > table.stages[-1].height:
+            kept = max(stage.scratch for stage in table.stages) if table else 0
+            if table is None or rows > table.stages[-1].height or kept > most:
                 sizes.remove(rows)
                 continue
             taken = beside + table.room(in_place=in_place)
-            least = taken + max(stage.scratch for stage in table.stages)
+            least = taken + kept
             if least > most:
                 continue
             calls, moving = [], _COPY * program.values[source].nbytes * (1 + (table.lead > 0))

@@ -7,6 +7,7 @@ all inputs.
 from __future__ import annotations
 
 from dataclasses import asdict, replace
+from functools import lru_cache
 from itertools import product
 
 import numpy as np
@@ -32,7 +33,8 @@ def binary(layer: AddLayer | ElementwiseLayer, isa: Isa, function: str) -> Kerne
     same_shapes = isinstance(layer, AddLayer)
     if isinstance(layer, AddLayer):
         layer = _general(layer)
-    weighted = _factors(layer) if layer.kind in ("add", "sub") else None
+    sizeless = replace(layer, shape=(), strides=((), ()))  # the strips of a layer share the search
+    weighted = _factors(sizeless) if layer.kind in ("add", "sub") else None
     if same_shapes and weighted is None:
         return None
     template = "elementwise/fast_binary_s8"
@@ -53,6 +55,7 @@ def _general(layer: AddLayer) -> ElementwiseLayer:
     return ElementwiseLayer("add", (fields.pop("size"),), ((1,), (1,)), **fields)
 
 
+@lru_cache(maxsize=256)
 def _factors(layer: ElementwiseLayer) -> dict[str, int] | None:
     """Try factors near the real ones. Each pair of inputs bounds the offset on both sides."""
     wanted = combine(layer, _INT8[:, None], _INT8)
