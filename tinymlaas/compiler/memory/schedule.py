@@ -214,7 +214,7 @@ class Scheduler:
     def _in_strips(
         self, start: int, end: int, source: int, sizes: list[int], most: int
     ) -> Iterator[_Run]:
-        """Yield a chain's runs of at most `most` bytes; drop `sizes` that no longer chain can have."""
+        """Yield a chain's runs of at most `most` bytes; drop `sizes` that no longer chain has."""
         program, root = self._program, self._root(source)
         windows: dict[int, Sequence[Window]] = {
             index: self._windows[index] or () for index in range(start, end + 1)

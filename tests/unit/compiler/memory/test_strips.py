@@ -103,6 +103,28 @@ def test_a_small_board_gets_strips_and_the_estimate_knows() -> None:
     assert on(100)[1] == least.arena_bytes
 
 
+class _Thinned(Network):
+    """The same blocks for a seed; if `thin`, each has a few channels less."""
+
+    def __init__(self, seed: int, *, thin: bool) -> None:
+        self.blocks, self.thin = np.random.default_rng(seed), thin
+        super().__init__(seed)
+
+    def pick(self, *choices: int) -> int:
+        return int(self.blocks.choice(choices))
+
+    def channels(self) -> int:
+        return self.pick(16, 24, 32, 48) - self.pick(0, 1, 3, 6) * self.thin
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_fewer_channels_need_no_more_ram(seed: int) -> None:
+    models = [_Thinned(seed, thin=thin).model.to_bytes() for thin in (False, True)]
+    for objective in ("latency", "ram"):
+        wide, thin = (built(data, TARGETS[seed], objective=objective) for data in models)
+        assert thin.arena_bytes <= wide.arena_bytes
+
+
 def test_a_profile_still_has_every_layer() -> None:
     data = Network(101).model.to_bytes()
     least, whole = built(data, objective="ram"), built(data)
