@@ -1,7 +1,7 @@
 """Trains a student to give the teacher's answers on varied samples; no labels are needed.
 
-The optimiser is Adam. Batch normalisation has been folded into the weights, so each step is taken
-in the units that it would have given: about each input's mean, and by each channel's spread.
+Batch normalisation has been folded into the weights, so each step is taken in the units that it
+would have given: about each input's mean, and by each channel's spread.
 """
 
 from __future__ import annotations
@@ -13,26 +13,25 @@ import numpy as np
 
 from tinymlaas.compression import divergence, running, weighted
 from tinymlaas.compression.divergence import Term
-from tinymlaas.compression.network import Inputs, Network, Node
+from tinymlaas.compression.network import DEPTHWISE, Inputs, Network, Node
+from tinymlaas.compression.optimiser import LONGEST, Optimiser
 from tinymlaas.compression.variation import Variation
 from tinymlaas.models.arrays import Array
 
 BATCH = 32
-RATE = 0.02
+RATE = 0.04
 _WARM_UP = 30  # steps
-_MOMENTUM, _MEMORY = 0.9, 0.99
 _LEAST_FAN, _BIAS_UNIT, _LEAST_SPREAD = 64, 0.125, 0.3
 _DRAWN = 8  # batches at a time
 _OVERHEAD = 6_000_000  # work of a step for each node, whatever its size
-_UPDATE = 400  # work for each weight
+_UPDATE, _TURNING = 400, 12  # work for each weight, and more for each row and column
 
 
 @dataclass(frozen=True)
 class Teacher:
-    """The network to learn from, what of it is compared, and the samples to vary."""
+    """The network to learn from, and the samples to vary."""
 
     network: Network
-    parts: Sequence[Term]
     inputs: Inputs
     variation: Variation
 
@@ -40,24 +39,11 @@ class Teacher:
 def affordable_steps(teacher: Network, student: Network, allowed: float) -> int:
     """Return how many steps the `allowed` work pays for."""
     each = BATCH * (running.work(teacher) + 3 * running.work(student))
-    each += _OVERHEAD * len(student.nodes) + _UPDATE * sum(n.w.size for n in student.weighted)
+    each += _OVERHEAD * len(student.nodes)
+    for node in student.weighted:
+        sides = [side for side in (len(node.w), node.w[0].size) if side <= LONGEST]
+        each += node.w.size * (_UPDATE + _TURNING * sum(sides))
     return int(allowed / each)
-
-
-class _Adam:
-    """Moves one array, whose natural size is `unit`."""
-
-    def __init__(self, unit: Array) -> None:
-        self._unit = unit
-        self._mean: Array | float = 0.0
-        self._square: Array | float = 0.0
-
-    def move(self, gradient: Array, rate: float, step: int) -> Array:
-        scaled = gradient * self._unit
-        self._mean = _MOMENTUM * self._mean + (1 - _MOMENTUM) * scaled
-        self._square = _MEMORY * self._square + (1 - _MEMORY) * scaled * scaled
-        size = np.sqrt(self._square / (1 - _MEMORY**step)) + 1e-8
-        return np.asarray(rate / (1 - _MOMENTUM**step) * self._unit * self._mean / size)
 
 
 class _Layer:
@@ -67,13 +53,14 @@ class _Layer:
         before, after = _spread(source), _spread(result)
         fan = max(node.w.size // len(node.b), _LEAST_FAN)
         unit = weighted.by_output(node, after) / weighted.by_input(node, before) / fan**0.5
-        self._weights, self._bias = _Adam(unit), _Adam(after * _BIAS_UNIT)
+        self._weights = Optimiser(unit, node.w.shape, turned=node.name != DEPTHWISE)
+        self._bias = Optimiser(after * _BIAS_UNIT, node.b.shape, turned=False)
         self._centre = weighted.by_input(node, source.mean)
 
-    def moved(self, node: Node, weights: Array, bias: Array, rate: float, step: int) -> Node:
+    def moved(self, node: Node, weights: Array, bias: Array, rate: float) -> Node:
         centred = weights - weighted.by_output(node, bias) * self._centre
-        change = self._weights.move(centred, rate, step)
-        shift = weighted.summed(node, change * self._centre) - self._bias.move(bias, rate, step)
+        change = self._weights.move(centred, rate)
+        shift = weighted.summed(node, change * self._centre) - self._bias.move(bias, rate)
         return replace(node, weights=node.w - change, bias=node.b + shift, steps=None)
 
 
@@ -85,16 +72,17 @@ def _spread(moments: running.Moments) -> Array:
 def distilled(
     teacher: Teacher,
     student: Network,
-    parts: Sequence[Term],
+    pairs: Sequence[tuple[Term, Term]],
     steps: int,
     report: Callable[[int], None],
     rate: float = RATE,
 ) -> Network:
-    """Return `student` after `steps`; its `parts` answer to the first of the teacher's.
+    """Return `student` after `steps`; `pairs` are what is compared, the teacher's first.
 
     `report` is told of each step before it is taken.
     """
     generator = np.random.default_rng(steps)
+    theirs, parts = zip(*pairs, strict=True)
     moments = running.moments(student, running.take(teacher.inputs, slice(4 * BATCH)))
     layers = {
         n.output: _Layer(n, moments[n.inputs[0]], moments[n.output]) for n in student.weighted
@@ -103,11 +91,11 @@ def distilled(
         report(step)
         if not (at := step % _DRAWN * BATCH):
             drawn = teacher.variation.mixed(teacher.inputs, _DRAWN * BATCH, generator)
-            wanted = divergence.answers(teacher.network, teacher.parts[: len(parts)], drawn)
+            wanted = divergence.answers(teacher.network, theirs, drawn)
         batch = running.take([*drawn, *wanted], slice(at, at + BATCH))
         now = rate * min((step + 1) / _WARM_UP, 1) * (1 - step / steps)
         student = student.changed(
-            layers[node.output].moved(node, weights, bias, now, step + 1)
+            layers[node.output].moved(node, weights, bias, now)
             for node, (weights, bias) in gradients(student, parts, batch).items()
         )
     return student

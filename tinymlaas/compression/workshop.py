@@ -22,6 +22,7 @@ from tinymlaas.compression import (
 from tinymlaas.compression.costs import Options, Sizes
 from tinymlaas.compression.divergence import Probe
 from tinymlaas.compression.equalising import equalised
+from tinymlaas.compression.hints import hints
 from tinymlaas.compression.network import Inputs, Network
 from tinymlaas.compression.planning import Plan, Planner, Widths, weight_bytes
 from tinymlaas.compression.ranking import rank
@@ -80,8 +81,9 @@ class Workshop:
         teacher = equalised(task.original, few)
         self._heads = divergence.terms(teacher, few, teacher.heads)
         self._parts = (*self._heads, *divergence.terms(teacher, few, divergence.dead_ends(teacher)))
+        self._theirs = self._parts
         self._variation = variation.harmless(teacher, self._heads, self._some(teacher, _GLANCE, 16))
-        self._teacher = distillation.Teacher(teacher, self._parts, task.fitting, self._variation)
+        self._teacher = distillation.Teacher(teacher, task.fitting, self._variation)
         count = running.affordable(teacher, _FIT, 16, 1024)
         moved = self._variation.moved(task.choosing, count, np.random.default_rng(0))
         choosing = [np.concatenate(both)[:count] for both in zip(task.choosing, moved, strict=True)]
@@ -180,7 +182,10 @@ class Workshop:
                 self._watcher.stage(f"distilling: step {step:,} of {steps:,}")
 
         rate *= distillation.RATE
-        new = distillation.distilled(self._teacher, network, self._parts, steps, report, rate)
+        pairs = list(zip(self._theirs, self._parts, strict=False))
+        if self._task.student is None:
+            pairs += hints(self._teacher.network, network, self._some(network, _GLANCE, 16))
+        new = distillation.distilled(self._teacher, network, pairs, steps, report, rate)
         return min(network, new, key=self.expected_loss)
 
     def _survey(self, network: Network) -> _Survey:

@@ -1,0 +1,75 @@
+"""Lets a pruned network learn at each place of an image, where its original takes an average.
+
+The layer after a global average can be applied before it. That gives an answer for each place, and
+so far more to learn from each sample.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+import numpy as np
+
+from tinymlaas.compression import running
+from tinymlaas.compression.divergence import Term
+from tinymlaas.compression.network import DEPTHWISE, Head, Inputs, Kind, Network, Node
+from tinymlaas.models.arrays import Array
+
+_WEIGHT = 15.0  # of the mean square error over the variance
+
+
+@dataclass(frozen=True)
+class Hint(Term):
+    """Compares how a value, times `weights`, departs from its average over the places."""
+
+    weights: Array = field(kw_only=True)
+
+    def read(self, x: Array) -> Array:
+        """Return (samples, places, results)."""
+        found = (x.reshape(-1, x.shape[-1]) @ self.weights.T).reshape(len(x), -1, len(self.weights))
+        return np.asarray(found - found.mean(axis=1, keepdims=True))
+
+    def gradient(self, want: Array, x: Array) -> Array:
+        """See `Term.gradient`."""
+        error = (self.read(x) - want) * (_WEIGHT / self.variance / want[0].size)
+        return np.asarray(error.reshape(-1, len(self.weights)) @ self.weights).reshape(x.shape)
+
+
+def hints(original: Network, pruned: Network, inputs: Inputs) -> list[tuple[Hint, Hint]]:
+    """Return pairs of terms, the original's first, for the heads that follow an average."""
+    found = []
+    for head in original.heads:
+        if (pair := _after_average(original, head.value)) is None:
+            continue
+        layer, value = pair
+        terms = []
+        for network in (original, pruned):
+            (node,) = (each for each in network.weighted if each.output == layer.output)
+            weights = node.w.reshape(len(node.b), -1)
+            if head.kind is Kind.CLASSES:  # only differences between classes count
+                weights = weights - weights.mean(axis=0)
+            terms.append(Hint(Head(value, Kind.REAL), weights=weights))
+        variance = float(terms[0].read(running.results(original, inputs, [value])[0]).var())
+        if variance > 0:
+            found.append((terms[0], Hint(terms[1].head, variance, weights=terms[1].weights)))
+    return found
+
+
+def _after_average(network: Network, value: int) -> tuple[Node, int] | None:
+    """Return the layer that computes `value` from a global average, and what is averaged."""
+    writers = {node.output: node for node in network.nodes}
+
+    def writer(value: int) -> Node | None:
+        while (node := writers.get(value)) and node.name == "RESHAPE":
+            value = node.inputs[0]
+        return node
+
+    layer = writer(value)
+    if layer is None or layer.weights is None or layer.name == DEPTHWISE:
+        return None
+    average = writer(layer.inputs[0])
+    if average is None or average.name not in ("AVERAGE_POOL_2D", "MEAN"):
+        return None
+    sizes = {network.size(average.output), network.depth(average.output), layer.w[0].size}
+    alike = sizes == {network.depth(average.inputs[0])}
+    return (layer, average.inputs[0]) if alike else None

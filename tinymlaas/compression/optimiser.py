@@ -1,0 +1,59 @@
+"""Turns gradients into steps: Adam, in the directions in which a layer's gradients are unrelated.
+
+This is SOAP (Vyas et al., 2024). The layers here are small, so it costs little beside a gradient.
+"""
+
+from __future__ import annotations
+
+import numpy as np
+
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.quantise.graph import FLOAT
+
+_MOMENTUM, _MEMORY, _DIRECTIONS = 0.9, 0.99, 0.97
+_TURN_EVERY = 20  # steps
+LONGEST = 320
+"""A longer side of a matrix keeps its own axes."""
+
+
+class Optimiser:
+    """Moves one array, whose natural size is `unit`."""
+
+    def __init__(self, unit: Array, shape: tuple[int, ...], *, turned: bool) -> None:
+        """Unless it is `turned`, as a matrix with a row for each first index, this is Adam."""
+        self._unit, self._shape, self._step = unit, shape, 0
+        self._mean = np.zeros(shape, FLOAT).reshape(shape[0], -1)
+        self._square = np.zeros_like(self._mean)
+        sides = [axis for axis in (0, 1) if turned and 1 < self._mean.shape[axis] <= LONGEST]
+        self._moments = {axis: np.zeros((self._mean.shape[axis],) * 2, FLOAT) for axis in sides}
+        self._bases: dict[int, Array] = {}
+
+    def move(self, gradient: Array, rate: float) -> Array:
+        """Return what to subtract from the array."""
+        scaled = (gradient * self._unit).reshape(self._mean.shape)
+        for axis, moments in self._moments.items():
+            rows = scaled.T if axis else scaled
+            moments += (1 - _DIRECTIONS) * (rows @ rows.T - moments)
+            if not self._step % _TURN_EVERY:
+                self._turn(axis, moments)
+        self._step += 1
+        self._mean += (1 - _MOMENTUM) * (scaled - self._mean)
+        self._square += (1 - _MEMORY) * (self._into(scaled) ** 2 - self._square)
+        size = np.sqrt(self._square / (1 - _MEMORY**self._step))
+        size += 1e-3 * size.mean() + 1e-12
+        found = self._into((self._into(self._mean) / size).clip(-2, 2), back=True)
+        return found.reshape(self._shape) * self._unit * (rate / (1 - _MOMENTUM**self._step))
+
+    def _turn(self, axis: int, moments: Array) -> None:
+        """Take the eigenvectors as the axes, and carry the mean squares over to them."""
+        new = np.linalg.eigh(moments.astype(np.float64))[1].astype(FLOAT)
+        if axis in self._bases:
+            shares = (self._bases[axis].T @ new) ** 2
+            self._square = self._square @ shares if axis else shares.T @ self._square
+        self._bases[axis] = new
+
+    def _into(self, x: Array, *, back: bool = False) -> Array:
+        for axis, basis in self._bases.items():
+            turn = basis.T if back else basis
+            x = x @ turn if axis else turn.T @ x
+        return x
