@@ -21,6 +21,7 @@ from tinymlaas.contract.compiler import (
     Unsupported,
 )
 from tinymlaas.contract.compiler_check import CompilerCheck
+from tinymlaas.contract.compression import CompressionReport
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.fit import FitReport
 from tinymlaas.contract.fleet import (
@@ -109,6 +110,7 @@ SCHEMAS: dict[str, type[Model]] = {
     "model-summary": ModelSummary,
     "module-manifest": ModuleManifest,
     "outcome": Outcome,
+    "compression-report": CompressionReport,
     "quantisation-report": QuantisationReport,
     "job-list": JobList,
     "usage": Usage,

@@ -24,6 +24,10 @@ _COMMANDS = {
         "fit": ("fit", "List the boards that can run a model, the smallest first."),
         "inspect": ("inspect", "Show a model's operators, tensors, work and size."),
         "quantize": ("quantize", "Quantise a float model to integers, using your samples."),
+        "compress": (
+            "compress",
+            "Make a model smaller: prune it, distil it, round it to few bits.",
+        ),
         "integer-io": ("integer_io", "Give a quantised ONNX model int8 inputs and outputs."),
         "check": ("check", "Fail if a model breaks a limit or has got worse; for CI."),
     },
@@ -74,6 +78,7 @@ _SANDBOXED = frozenset(
         "check",
         "compile",
         "compilers",
+        "compress",
         "evidence",
         "fit",
         "image",

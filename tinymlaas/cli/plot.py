@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import importlib.util
 import os
+from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -42,12 +43,20 @@ def draw_plot(path: Path | None, result: CompileResult, title: str) -> None:
     Raises:
         Failure: the file cannot be written.
     """
-    if path is None:
-        return
+    if path is not None:
+        save_figure(path, lambda: _figure(result, title))
+
+
+def save_figure(path: Path, drawn: Callable[[], Any]) -> None:
+    """Write the figure that `drawn` returns, whole or not at all.
+
+    Raises:
+        Failure: the file cannot be written.
+    """
     part = path.with_name(f".{path.name}.part")
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
-        figure = _figure(result, title)
+        figure = drawn()
         # No date and no version in the file: the same race gives the same bytes.
         figure.savefig(part, format="png", dpi=_DOTS_PER_INCH, metadata={"Software": None})
         os.replace(part, path)

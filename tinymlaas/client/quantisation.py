@@ -80,7 +80,7 @@ def write(quantised: Quantised, path: Path) -> QuantisationReport:
     Raises:
         Failure: the file cannot be written.
     """
-    _write(quantised.model, path)
+    write_model(quantised.model, path)
     return quantised.report.model_copy(update={"model": str(path)})
 
 
@@ -103,11 +103,16 @@ def write_with_integer_io(
         step=sandbox.WorkKind.INSPECT,
         what="changing the model",
     )
-    _write(found.model, path)
+    write_model(found.model, path)
     return found.summary
 
 
-def _write(model: bytes, path: Path) -> None:
+def write_model(model: bytes, path: Path) -> None:
+    """Write a model's file, whole or not at all.
+
+    Raises:
+        Failure: it cannot be written.
+    """
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
         with guardian.scratch("quantise", path.parent) as folder:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 import numpy as np
@@ -47,9 +47,12 @@ class Prices:
             np.minimum(np.where(bits < PACKABLE_BITS, packed, np.inf), weights[:, None])
         )
 
-    def allot(self, weights: Array, outputs: Array, room: float) -> Allotment:
+    def allot(
+        self, weights: Array, outputs: Array, room: float, unpacked: Container[int]
+    ) -> Allotment:
         """Return the best levels within `room` bytes, or the coarsest, for such layers."""
-        sizes, layers = self.sizes(weights, outputs, self.bits), np.arange(len(weights))
+        bits = np.where([[key in unpacked] for key in self.grids], 8, self.bits)
+        sizes, layers = self.sizes(weights, outputs, bits), np.arange(len(weights))
         low, high = -60.0, 20.0  # logarithms of the price of a byte
         for _ in range(24):
             middle = (low + high) / 2

@@ -8,27 +8,28 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
+from math import prod
 
 from tinymlaas.compiler import estimate
-from tinymlaas.compiler.build import assemble
+from tinymlaas.compiler.build import Built, assemble
+from tinymlaas.compiler.kernels.tables.cycles import cycles_of
 from tinymlaas.compiler.layers.strips import StripsLayer
 from tinymlaas.compiler.lower.lowering import lower
 from tinymlaas.compiler.passes.table import optimise
 from tinymlaas.compiler.read.tflite import read_model
 from tinymlaas.compiler.switches import parse
-from tinymlaas.compression import rounding
 from tinymlaas.compression.network import Network
 from tinymlaas.contract.compiler_names import PACKED
 from tinymlaas.contract.compression import Goal
 from tinymlaas.contract.device import CapabilityClass, MemoryKind
 from tinymlaas.contract.errors import BeyondAddresses, UnsupportedModel
-from tinymlaas.models.weight_entropy import PACKABLE_BITS
 from tinymlaas.targets.cores import record_of
 
 Options = Mapping[str, str]
 FOR_A_CHANNEL = 9  # bytes of flash: bias, multiplier and shift
 _UNPACKING, _UNPACKING_ON_SMALL = 13, 70  # cycles for a weight
-_SMALL_KERNELS, _IN_STRIPS = 1.3, 1.4  # times the cycles
+_SMALL_KERNELS, _IN_STRIPS, _ON_SMALL = 1.3, 1.4, 4.0  # times the cycles
+_ARITHMETIC = 2000  # bytes of gcc's library for wide integers, on cores of 8 and 16 bits
 _INSTRUCTIONS = 0.77  # for a cycle
 _CODE, _PRODUCT = 1000, 2  # bytes for a layer and cycles for a product, if our compiler cannot say
 _UNLIMITED = 1 << 60
@@ -36,13 +37,17 @@ _UNLIMITED = 1 << 60
 
 @dataclass(frozen=True)
 class Sizes:
-    """What a module needs, or may need at most. One that is not `possible` cannot be built."""
+    """What a module needs, or may need at most. One that is not `possible` cannot be built.
+
+    `unpacked` are the nodes whose weights it holds as bytes.
+    """
 
     flash: int
     ram: int
     instructions: int
     cycles: int = 0
     possible: bool = True
+    unpacked: frozenset[int] = frozenset()
 
     def within(self, limits: Sizes) -> bool:
         """Return whether a module of these sizes meets `limits`."""
@@ -89,6 +94,7 @@ class Estimator:
             found = self._compiled(network, model, options)
         except BeyondAddresses:
             found = replace(_rough(network), possible=False)
+            found = replace(found, unpacked=frozenset()) if packs(options) else found
         except UnsupportedModel as error:
             found, self.refusal = _rough(network), error.reasons[0]
         if self._measured:
@@ -99,15 +105,33 @@ class Estimator:
         switches, target = parse(options), self._target
         program = optimise(lower(read_model(model), fold=True), switches)
         built = assemble(program.with_outputs_apart(), "model", target, switches)
-        found, cycles = estimate.sizes(built, target), float(estimate.cycles(built, target))
+        found, small = estimate.sizes(built, target), record_of(target.core).small
+        cycles = (_ON_SMALL if small else 1.0) * sum(
+            cycles_of(step.layer, max(prod(program.values[n].shape) for n in step.outputs), target)
+            for step in program.steps
+            if step.outputs
+        )
         cycles *= 1 if switches.fast else _SMALL_KERNELS
         if any(isinstance(step.layer, StripsLayer) for step in built.program.steps):
             cycles *= _IN_STRIPS
-        if switches.packed:
-            every = (rounding.integers(node) for node in network.weighted)
-            count = sum(each.size for each in every if rounding.coded_bits(each) <= PACKABLE_BITS)
-            cycles += count * (_UNPACKING_ON_SMALL if record_of(target.core).small else _UNPACKING)
-        return Sizes(found.flash_bytes, found.ram_bytes, 0, round(cycles))
+        whole = _sizes_unpacked(built)
+        packed = [node for node in network.weighted if switches.packed and node.w.size not in whole]
+        cycles += sum(n.w.size for n in packed) * (_UNPACKING_ON_SMALL if small else _UNPACKING)
+        unpacked = frozenset(node.output for node in network.weighted if node not in packed)
+        flash = found.flash_bytes + _ARITHMETIC * small
+        return Sizes(flash, found.ram_bytes, 0, round(cycles), unpacked=unpacked)
+
+
+def _sizes_unpacked(built: Built) -> set[int]:
+    """Return the numbers of weights of the layers that are not packed, as for lack of RAM."""
+    found = set()
+    for _, step, code in built.module.live():
+        inner = (each.layer for each in getattr(step.layer, "steps", ()))
+        layers = (step.layer, *inner, *getattr(step.layer, "layers", ()))
+        sizes = [each.weights.size for each in layers if hasattr(each, "weights")]
+        if sum(each.data.nbytes for each in code.constants if each.data.itemsize < 4) >= sum(sizes):
+            found.update(sizes)
+    return found
 
 
 def _rough(network: Network) -> Sizes:
@@ -120,4 +144,5 @@ def _rough(network: Network) -> Sizes:
     )
     ram = max(sum(map(network.size, values)) for values in computed)
     products = sum(node.w.size * network.positions(node.output) for node in network.weighted)
-    return Sizes(flash, ram, 0, _PRODUCT * products)
+    every = frozenset(node.output for node in network.weighted)
+    return Sizes(flash, ram, 0, _PRODUCT * products, unpacked=every)

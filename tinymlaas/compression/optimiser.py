@@ -33,7 +33,7 @@ class Optimiser:
         scaled = (gradient * self._unit).reshape(self._mean.shape)
         for axis, moments in self._moments.items():
             rows = scaled.T if axis else scaled
-            moments += (1 - _DIRECTIONS) * (rows @ rows.T - moments)
+            moments[...] += (1 - _DIRECTIONS) * (rows @ rows.T - moments)
             if not self._step % _TURN_EVERY:
                 self._turn(axis, moments)
         self._step += 1

@@ -130,7 +130,7 @@ class Planner:
                 for n in network.weighted
             )
             sizes = self._estimate(network, options)
-            self._known[key] = sizes, sizes.flash - weight_bytes(network, options)
+            self._known[key] = sizes, sizes.flash - weight_bytes(network, sizes)
         return self._known[key]
 
     def _first(
@@ -193,13 +193,13 @@ class Planner:
         widths = start
         while widths not in plans:  # the overhead is known exactly only where it was estimated
             sizes, overhead = self._sizes(widths, options)
-            plans[widths] = self._forecast(Plan(widths, options, overhead, 0, sizes), limit)
-            if not sizes.possible:
+            plans[widths] = self.forecast(Plan(widths, options, overhead, 0, sizes), limit)
+            if not sizes.possible:  # nor is any that is larger
                 path = path[path.index(widths) + 1 :] or path[-1:]
             outputs = self._counts(widths)[1].sum()
             forecasts = (
                 plans.get(each)
-                or self._forecast(
+                or self.forecast(
                     replace(
                         plans[widths],
                         widths=each,
@@ -219,23 +219,25 @@ class Planner:
         badness = self._badness(plan.divergence, products)
         return not plan.sizes.possible, max(plan.sizes.flash, limit), badness
 
-    def _forecast(self, plan: Plan, limit: int) -> Plan:
+    def forecast(self, plan: Plan, limit: int) -> Plan:
         """Return `plan` with the flash and the divergence that it has with the best levels."""
         weights, outputs = self._counts(plan.widths)
-        room = limit - plan.overhead if costs.packs(plan.options) else np.inf
-        found = self._prices.allot(weights, outputs, room)
-        size = found.size if costs.packs(plan.options) else weights.sum()
-        sizes = replace(plan.sizes, flash=int(plan.overhead + size))
+        unpacked = plan.sizes.unpacked if costs.packs(plan.options) else self._prices.grids
+        found = self._prices.allot(weights, outputs, limit - plan.overhead, unpacked)
+        sizes = replace(plan.sizes, flash=int(plan.overhead + found.size))
         return replace(
             plan, sizes=sizes, divergence=self._divergence(plan.widths) + found.divergence
         )
 
 
-def weight_bytes(network: Network, options: Options) -> float:
+def weight_bytes(network: Network, sizes: Sizes) -> float:
     """Return the flash for the weights of a rounded network, as `Prices` counts it."""
-    if not costs.packs(options):
-        return sum(node.w.size for node in network.weighted)
-    bits = np.array([[rounding.coded_bits(rounding.integers(n))] for n in network.weighted])
+    bits = np.array(
+        [
+            [8 if n.output in sizes.unpacked else rounding.coded_bits(rounding.integers(n))]
+            for n in network.weighted
+        ]
+    )
     counts = np.array([(node.w.size, len(node.b)) for node in network.weighted])
     return float(Prices.sizes(counts[:, 0], counts[:, 1], bits).sum())
 

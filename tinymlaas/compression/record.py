@@ -3,19 +3,24 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Container
 
 from tinymlaas.compression import operators, rounding
 from tinymlaas.compression.channels import Channels
-from tinymlaas.compression.network import Network, Node
+from tinymlaas.compression.network import CONV, DENSE, DEPTHWISE, Network, Node
 from tinymlaas.contract.compression import LayerChange
-from tinymlaas.models.quantise.operator_kinds import WEIGHTED
 
 _OTHER = "it is of a kind that is not compressed"
 _SHARED = "its weights are in groups, computed, or shared with another layer"
 
 
 def layers(
-    before: Network, after: Network, channels: Channels, *, distilled: bool
+    before: Network,
+    after: Network,
+    channels: Channels,
+    unpacked: Container[int],
+    *,
+    distilled: bool,
 ) -> tuple[LayerChange, ...]:
     """Return the changes to the layers with weights, and the layers that were left whole."""
     found = []
@@ -29,9 +34,8 @@ def layers(
             channels=after.depth(old.output),
         )
         if old.weights is None:
-            more: dict[str, object] = {"whole": _SHARED if old.name in WEIGHTED else _OTHER}
-            if old.name == "TRANSPOSE_CONV":
-                more["whole"] = _OTHER
+            usual = old.name in (CONV, DENSE, DEPTHWISE)
+            more: dict[str, object] = {"whole": _SHARED if usual else _OTHER}
         else:
             values = rounding.integers(new)
             largest = max(int(values.max()), -int(values.min()) - 1, 1)
@@ -40,7 +44,9 @@ def layers(
                 "weights_before": old.w.size,
                 "weights": values.size,
                 "bits": largest.bit_length() + 1,
-                "coded_bits": round(min(rounding.coded_bits(values), 8), 2),
+                "coded_bits": None
+                if old.output in unpacked
+                else round(rounding.coded_bits(values), 2),
                 "distilled": distilled,
                 "whole": reasons[0] if all(reasons) else None,
             }

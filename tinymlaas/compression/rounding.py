@@ -79,7 +79,8 @@ def coded_bits(values: Array) -> float:
     shares = counts[counts > 0] / values.size
     entropy = float(-(shares * np.log2(shares)).sum())
     # No code word is shorter than a bit, which wastes most where one value is common.
-    return max(entropy + 0.04, 1.0 + 1.7 * (1 - float(shares.max())) * (shares.max() > 0.4))
+    most = float(shares.max())
+    return max(entropy + 0.04, 1.0 + 1.7 * (1 - most) * (most > 0.4))
 
 
 def _with_feedback(steps: Array, matters: Array, weights: Array, covariance: Array) -> Array:

@@ -21,6 +21,8 @@ from tinymlaas.contract.compression import Form
 from tinymlaas.contract.errors import UnsupportedModel
 
 _AIM = 0.6  # of the loss allowed, for a model that is made as small as that permits
+_WORTH_PACKING = 0.85  # packing must leave at most this share of the divergence
+_WORTH_TRAINING = 1.5  # times the divergence
 _CLEARLY = 0.75  # a second plan must leave at most this share of the first one's loss
 # Of each limit: a share of flash, bytes less of RAM, a share of instructions.
 _RUNGS = ((0.995, 0, 0.98), (0.965, 64, 0.9), (0.91, 192, 0.75))
@@ -104,13 +106,17 @@ class _Search:
         choices = [self._fastest]
         if goal.ram_bytes is not None and self.plain.form.ram_bytes > limits.ram:
             choices.append({RAM_LIMIT: str(goal.ram_bytes)} | self._fastest)
-        choices += [PACKED | each for each in choices]
         choices.append(choices[-1] | {"objective": "flash"} | goal.options)
-        plans = [
-            planner.plan(limits, options, planner.whole)
-            for at, options in enumerate(choices)
-            if options not in choices[:at]
-        ]
+        plans = []
+        for at, options in enumerate(choices):
+            if options not in choices[:at]:
+                plain, packed = (
+                    planner.plan(limits, each, planner.whole)
+                    for each in (options, PACKED | options)
+                )
+                ours = _excess(packed.sizes, limits), packed.divergence / _WORTH_PACKING
+                better = ours < (_excess(plain.sizes, limits), plain.divergence)
+                plans.append(packed if better else plain)
         nearest = min(_excess(plan.sizes, limits) for plan in plans)
         plans = [plan for plan in plans if _excess(plan.sizes, limits) == nearest]
         # Slower kernels are for meeting the limit on the loss, and not for a fraction of it.
@@ -123,7 +129,7 @@ class _Search:
             yield other
 
     def _climb_down(self, first: Plan, limits: Sizes) -> None:
-        shop, options = self._shop, first.options
+        shop, options, plan = self._shop, dict(first.options), first
         state = shop.pruned(shop.whole, first.widths)
         if shop.would_train(state):  # something to keep, should the user not wait
             flash = _rung(limits, *_RUNGS[0]).flash
@@ -138,11 +144,18 @@ class _Search:
         for at, rung in enumerate(lower):
             if at == len(_RUNGS):
                 options = PACKED | options
-            plan = shop.planner.plan(rung, options, state.widths) if at else first
             if at and not first.sizes.within(lower[0]):
                 return  # the nearest form has been made
+            plan = self._below(plan, rung, options) if at else plan
             state = shop.trained(shop.pruned(state, plan.widths))
             self._add(shop.finished(state, plan, rung.flash))
+
+    def _below(self, above: Plan, rung: Sizes, options: dict[str, str]) -> Plan:
+        """Return the plan for a lower rung. Rounding is quick; pruning means training again."""
+        planner = self._shop.planner
+        same, new = planner.forecast(above, rung.flash), planner.plan(rung, options, above.widths)
+        enough = same.sizes.within(rung) and same.divergence <= _WORTH_TRAINING * new.divergence
+        return same if enough else new
 
     def _add(self, new: Compressed) -> None:
         if all(new.model != old.model for old in self._found):

@@ -9,7 +9,6 @@ from pathlib import Path
 import numpy as np
 
 from tinymlaas.compression.network import Inputs
-from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.model import ModelFormat, ModelSummary
 from tinymlaas.contract.quantisation import Activations, FloatFormat
 from tinymlaas.contract.tensors import DType, TensorSpec
@@ -31,7 +30,7 @@ from tinymlaas.models.quantise.source_model import (
     refuse_no_numbers,
 )
 from tinymlaas.models.quantising import dequantised
-from tinymlaas.models.reference import TfliteReference, open_reference
+from tinymlaas.models.reference import OnnxReference, TfliteReference
 from tinymlaas.models.samples import Loaded, ModelTensors, load
 from tinymlaas.models.summary import inspect
 from tinymlaas.models.user_files.excerpts import Excerpt, ExcerptReader
@@ -103,9 +102,8 @@ class Source:
             found = list(float_run.results(graph, samples))
         else:
             data, summary = self.integer
-            runner = open_reference(data, summary.format)
-            if summary.format is ModelFormat.TFLITE:
-                runner = TfliteReference(data, fast=True)
+            onnx = summary.format is ModelFormat.ONNX
+            runner = OnnxReference(data) if onnx else TfliteReference(data, fast=True)
             found = deviation.run_quantised(runner, samples, summary.inputs, summary.outputs)
         refuse_no_numbers(found, self.model.boundary.outputs, name, indices.tolist())
         stacked = (np.stack(each) for each in zip(*found, strict=True))
@@ -140,23 +138,23 @@ def read(
             data, name, shapes, scratch
         )
     else:
-        model = _RealModel(found.model, found.summary, name, scratch)
+        if kind is FloatFormat.ONNX:
+            from tinymlaas.compression.real_onnx import in_floats
+
+            model = OnnxModel(in_floats(found.model, name), name, {}, scratch)
+        else:
+            model = _RealModel(found.model, found.summary)
         notes = (*notes, *found.notes, f"{name} {_INTEGERS}")
         return Source(model, notes, (found.model, found.summary))
     return Source(model, (*notes, *model.boundary.notes, *model.remarks))
 
 
 class _RealModel:
-    """The float model that a quantised one stands for."""
+    """The float model that a quantised TFLite model stands for."""
 
     remarks: tuple[str, ...] = ()
 
-    def __init__(self, data: bytes, summary: ModelSummary, name: str, scratch: Path) -> None:
-        if summary.format is ModelFormat.ONNX:
-            raise UnsupportedModel(
-                f"{name}: a quantised ONNX model cannot be compressed; give the float model that "
-                "it was made from"
-            )
+    def __init__(self, data: bytes, summary: ModelSummary) -> None:
         self._graph = _in_floats(graph_file.read(data, integers=True)[0])
         self._float = TfliteReference(graph_file.write(self._graph))
         self.reference = self._float.name

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
-from functools import cached_property
+from functools import cached_property, partial
 
 import numpy as np
 
@@ -43,9 +43,9 @@ _GLANCE, _PROBE, _FIT, _TRAINING = 1e9, 3e9, 1.0e10, 1.6e12
 _EXACTLY = 4e9  # for judging a form with the kernels of microcontrollers, which are slow here
 _MOST_STEPS, _FEWEST_STEPS = 4000, 40
 _AGAIN, _GENTLER = 0.1, 0.3  # of the steps and of the rate, after a small further cut
-_NEGLIGIBLE = 0.1  # of the loss allowed: less is not worth training
+_SLIGHT = 0.02  # of the loss allowed: less is worth neither training nor time
 _SAFE = 0.8  # of the loss allowed: more may well be measured as too much
-_REPORTS = 10
+_REPORTS, _BETWEEN_REPORTS = 10, 100
 
 
 @dataclass(frozen=True, eq=False)
@@ -116,7 +116,7 @@ class Workshop:
         """Return the loss that a divergence stands for."""
         return divergence.as_loss(self._heads, found, self._task.checking.measure)
 
-    def badness(self, found: float, time: float, slight: float = _NEGLIGIBLE) -> float:
+    def badness(self, found: float, time: float, slight: float = _SLIGHT) -> float:
         """Return what plans are compared by, given a divergence and a time.
 
         If the objective is latency, a slower plan must lose less in the same proportion, beyond
@@ -160,7 +160,7 @@ class Workshop:
     def would_train(self, state: State) -> bool:
         """Return whether `state` has lost enough by its last cut to be worth training."""
         wanted = state.fresh and self._request.effort > 0
-        return wanted and self.expected_loss(state.network) > _NEGLIGIBLE * self.allowed
+        return wanted and self.expected_loss(state.network) > _SLIGHT * self.allowed
 
     def trained(self, state: State) -> State:
         """Return `state` after distillation, if that is worth it."""
@@ -178,7 +178,7 @@ class Workshop:
         steps = max(int(min(steps, _MOST_STEPS) * length * self._request.effort), _FEWEST_STEPS)
 
         def report(step: int) -> None:
-            if not step % -(-steps // _REPORTS):
+            if not step % max(-(-steps // _REPORTS), _BETWEEN_REPORTS):
                 self._watcher.stage(f"distilling: step {step:,} of {steps:,}")
 
         rate *= distillation.RATE
@@ -214,15 +214,14 @@ class Workshop:
         network, work = state.network, _PROBE if quickly else _FIT
         if not costs.packs(plan.options):
             return self._form(state, self._rounded(network, {}, work), plan.options)
-        counts = np.array([(node.w.size, len(node.b)) for node in network.weighted])
-        prices, room = self._priced(network), flash - plan.overhead
-        wanted = prices.allot(counts[:, 0], counts[:, 1], room)
+        weights, outputs = np.array([(node.w.size, len(node.b)) for node in network.weighted]).T
+        allot = partial(self._priced(network).allot, weights, outputs, unpacked=plan.sizes.unpacked)
+        # A first rounding, with few samples, shows how far the sizes of the allotment are off.
+        wanted = allot(flash - plan.overhead)
         rounded = self._rounded(network, wanted.levels, _PROBE)
         model = self._writer.tflite(rounded, self._survey(network).ranges)
-        off = self.estimator.sizes(rounded, model, plan.options).flash - plan.overhead - wanted.size
-        if not quickly:
-            wanted = prices.allot(counts[:, 0], counts[:, 1], room - off)
-            rounded = self._rounded(network, wanted.levels, work)
+        overhead = self.estimator.sizes(rounded, model, plan.options).flash - wanted.size
+        rounded = self._rounded(network, allot(flash - overhead).levels, work)
         return self._form(state, rounded, plan.options)
 
     def _rounded(self, network: Network, levels: dict[int, float], work: float) -> Network:
@@ -235,9 +234,11 @@ class Workshop:
         request = self._request
         model = self._writer.tflite(rounded, self._survey(state.network).ranges)
         sizes = self.estimator.sizes(rounded, model, options)
-        layers = record.layers(self.base, rounded, self._channels, distilled=state.distilled)
+        layers = record.layers(
+            self.base, rounded, self._channels, sizes.unpacked, distilled=state.distilled
+        )
         count, before = (sum(n.w.size for n in each.weighted) for each in (rounded, self.base))
-        bits = 8 * weight_bytes(rounded, options) / count
+        bits = 8 * weight_bytes(rounded, sizes) / count
         name = [f"{max(count / before, 0.01):.0%}"] * (count < before)
         name += [f"{bits:.1f}-bit"] * (bits < 7.95)
         form = Form(

@@ -59,7 +59,7 @@ class Loss(Model):
 class LayerChange(Model):
     """What was done to one layer; `layer` is its place in the user's file.
 
-    `bits` hold any of its weights, and `coded_bits` is their mean length in a prefix code.
+    `bits` hold any of its weights, and `coded_bits` is their mean length if they are packed.
     `whole` says why none of its channels could be removed.
     """
 
@@ -92,3 +92,22 @@ class Form(Model):
     expected_loss: float
     layers: tuple[LayerChange, ...] = ()
     loss: Loss | None = None
+
+
+class CompressionReport(Model):
+    """What `tinymlaas compress --json` prints.
+
+    `written` is the form in the file `model`, `plain` the one with all channels and 8 bits, and
+    `others` were made too. `met` says that by its estimates `written` fits, and loses no more than
+    it may; otherwise `reasons` say why not. `judge` is the interpreter that measured the losses.
+    """
+
+    model: str
+    board: str
+    met: bool
+    written: Form
+    plain: Form | None = None
+    others: tuple[Form, ...] = ()
+    judge: str | None = None
+    reasons: tuple[str, ...] = ()
+    notes: tuple[str, ...] = ()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from rich import box
 from rich.console import RenderableType
@@ -10,18 +10,23 @@ from rich.table import Table
 from rich.text import Text
 
 from tinymlaas.client import report_text
+from tinymlaas.contract.compression import LayerChange
 from tinymlaas.contract.report import CompileResult, name_of
 
 
 def changed_layers(result: CompileResult) -> Iterator[RenderableType]:
     """Yield the table of the compressed model that was chosen or came nearest, if there is one."""
     report = report_text.compressed(result)
-    if report is None or report.compression is None:
-        return
-    title = Text(f"Layers of {name_of(report)}")
+    if report is not None and report.compression is not None:
+        yield layer_changes(name_of(report), report.compression.layers)
+
+
+def layer_changes(name: str, layers: Iterable[LayerChange]) -> RenderableType:
+    """Return the table of the model `name`."""
+    title = Text(f"Layers of {name}")
     table = Table(title=title, title_justify="left", box=box.SIMPLE_HEAD, pad_edge=False)
     for number, heading in enumerate(report_text.LAYER_COLUMNS):
         table.add_column(heading, justify="right" if 0 < number < 4 else "left", overflow="fold")
-    for layer in report.compression.layers:
+    for layer in layers:
         table.add_row(*map(Text, report_text.layer_cells(layer)))
-    yield table
+    return table

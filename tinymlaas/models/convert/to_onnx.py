@@ -1,4 +1,7 @@
-"""Writes a float `Graph` of TFLite's operators as an ONNX file."""
+"""Writes a float `Graph` of TFLite's operators as an ONNX file.
+
+Tensors that have a scale are rounded to it, by QuantizeLinear and DequantizeLinear.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +14,7 @@ from onnx import helper, numpy_helper
 
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.models.quantise.graph import Graph, Operator, Tensor
-from tinymlaas.models.quantise.operator_kinds import ACTIVATION, FUSED, SAME
+from tinymlaas.models.quantise.operator_kinds import ACTIVATION, FUSED, SAME, WEIGHTED
 
 _OPSET, _IR_VERSION = 17, 8
 _TO_NCHW, _TO_NHWC = (0, 3, 1, 2), (0, 2, 3, 1)
@@ -19,7 +22,7 @@ _ELEMENTWISE = {
     **{"ABS": "Abs", "ADD": "Add", "DIV": "Div", "ELU": "Elu", "EXP": "Exp", "LOG": "Log"},
     **{"HARD_SWISH": "HardSwish", "LOGISTIC": "Sigmoid", "MAXIMUM": "Max", "MINIMUM": "Min"},
     **{"MUL": "Mul", "PRELU": "PRelu", "SQRT": "Sqrt", "SUB": "Sub", "TANH": "Tanh"},
-    **{"LEAKY_RELU": "LeakyRelu", **dict.fromkeys(ACTIVATION, "Identity")},
+    **{"LEAKY_RELU": "LeakyRelu", "QUANTIZE": "Identity", **dict.fromkeys(ACTIVATION, "Identity")},
 }
 _REDUCTIONS = {"MEAN": "ReduceMean", "REDUCE_MAX": "ReduceMax", "REDUCE_MIN": "ReduceMin"}
 _LIMITS = {ACTIVATION["RELU_N1_TO_1"]: (-1, 1), ACTIVATION["RELU6"]: (0, 6)}
@@ -31,7 +34,9 @@ class _Writer:
     def __init__(self, inputs: Sequence[Tensor], names: Sequence[str]) -> None:
         self.nodes: list[onnx.NodeProto] = []
         self.constants: list[onnx.TensorProto] = []
-        self.written = {(x, False): name for x, name in zip(inputs, names, strict=False)}
+        self.biases: set[Tensor] = set()
+        ends = zip(inputs, names, strict=False)
+        self.written = {(x, False): self.rounded(x, name) for x, name in ends}
 
     def node(self, kind: str, *inputs: str, **attributes: Any) -> str:
         name = f"t{len(self.nodes)}"
@@ -43,6 +48,28 @@ class _Writer:
         self.constants.append(numpy_helper.from_array(np.array(value, dtype, order="C"), name))
         return name
 
+    def rounded(self, x: Tensor, name: str) -> str:
+        """Return the value `name`, rounded to the scale of `x` if that has one."""
+        if x.scale is None:
+            return name
+        scale = self.constant(x.scale.steps[0], np.float32), self.constant(x.scale.zero, np.int8)
+        return self.node("DequantizeLinear", self.node("QuantizeLinear", name, *scale), *scale)
+
+    def stored(self, x: Tensor, data: Any) -> str:
+        """Return the constant `x`, arranged as `data`; several scales are along its first axis."""
+        if x.scale is None:
+            return self.constant(data)
+        steps = np.array(x.scale.steps, np.float32)
+        whole = np.rint(data / steps.reshape((-1, *[1] * (data.ndim - 1))[: data.ndim]))
+        dtype = np.int32 if x in self.biases else np.int8
+        scale = (
+            self.constant(steps.squeeze()),
+            self.constant(0 * steps.squeeze() + x.scale.zero, dtype),
+        )
+        return self.node(
+            "DequantizeLinear", self.constant(whole + x.scale.zero, dtype), *scale, axis=0
+        )
+
     def of(self, x: Tensor, nchw: bool = False) -> str:
         """Return the name of `x`, with its channels second if `nchw`."""
         if (x, nchw) not in self.written:
@@ -51,7 +78,7 @@ class _Writer:
                 made = self.node("Transpose", self.written[x, not nchw], perm=order)
             else:
                 image = x.data.reshape((1,) * (4 - x.data.ndim) + x.shape) if nchw else None
-                made = self.constant(x.data if image is None else image.transpose(_TO_NCHW))
+                made = self.stored(x, x.data if image is None else image.transpose(_TO_NCHW))
             self.written[x, nchw] = made
         return self.written[x, nchw]
 
@@ -88,7 +115,7 @@ def _convolution(w: _Writer, op: Operator) -> Result:
     if op.name == "CONV_2D":
         kernel, groups = w.of(weights, nchw=True), x.shape[3] // weights.shape[3]
     else:
-        kernel, groups = w.constant(_data(weights).transpose(3, 0, 1, 2)), x.shape[3]
+        kernel, groups = w.stored(weights, _data(weights).transpose(3, 0, 1, 2)), x.shape[3]
     window = _window(op, weights.shape[1:3], dilations)
     inputs = w.of(x, nchw=True), kernel, w.of(bias)
     return w.node("Conv", *inputs, group=groups, dilations=dilations, **window), True
@@ -188,11 +215,13 @@ def write(graph: Graph, names: Sequence[str]) -> bytes:
     """
     w = _Writer(graph.inputs, names)
     for op in graph.operators:
+        w.biases.update(op.inputs[2:] if op.name in WEIGHTED else ())
         try:
             name, nchw = _WRITERS[op.name](w, op)
         except LookupError:
             raise UnsupportedModel(f"{op.origin}, has no translation to ONNX") from None
-        w.written[op.outputs[0], nchw] = w.activated(name, op.options.get(FUSED, 0))
+        result = w.activated(name, op.options.get(FUSED, 0))
+        w.written[op.outputs[0], nchw] = w.rounded(op.outputs[0], result)
     results = [w.of(x) for x in graph.outputs]
     for result, name in zip(results, names[len(graph.inputs) :], strict=True):
         w.nodes.append(helper.make_node("Identity", [result], [name]))

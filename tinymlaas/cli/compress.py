@@ -1,0 +1,89 @@
+"""The command `tinymlaas compress`."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from tinymlaas.cli.arguments import BoardOption, JsonOption, ModelPath
+from tinymlaas.cli.options import job_options
+from tinymlaas.cli.output import Output
+from tinymlaas.cli.stopping import Stopped
+from tinymlaas.contract.options import Options, flag
+
+if TYPE_CHECKING:
+    from tinymlaas.compression.request import Compressed
+
+_USUAL_BOARD = "nucleo-l4r5zi"
+
+
+@job_options(
+    *("calibration", "data", "max_loss", "max_flash", "max_ram", "max_instructions"),
+    *("objective", "shapes", "signature"),
+)
+def compress(
+    model: ModelPath,
+    options: Options,
+    board: BoardOption = _USUAL_BOARD,
+    output: Annotated[
+        Path | None,
+        typer.Option("-o", "--output", metavar="FILE", help="A file ending in .tflite or .onnx."),
+    ] = None,
+    student: Annotated[
+        Path | None,
+        typer.Option(
+            metavar="MODEL", readable=False, help="A smaller model to train in this one's place."
+        ),
+    ] = None,
+    effort: Annotated[
+        float, typer.Option(metavar="N", help="Train N times as long; 0 for no training.")
+    ] = 1.0,
+    plot: Annotated[
+        Path | None,
+        typer.Option(metavar="FILE.png", help="Draw accuracy against flash, RAM and time."),
+    ] = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Make a model smaller: prune it, distil it, round it to few bits.
+
+    The result is the most accurate int8 model that is estimated to meet the limits and the board's
+    memory. If none of them is in the way, it is the smallest that keeps well within --max-loss.
+    Ctrl-C keeps the best so far.
+    """
+    from tinymlaas.cli import front_plot
+    from tinymlaas.cli.plot import check_plot
+    from tinymlaas.cli.render import compression as render
+    from tinymlaas.client import compression
+    from tinymlaas.client.quantisation import write_model
+    from tinymlaas.targets import catalog
+
+    shown, profile, options = Output(as_json), catalog.get(board), options.checked(flag)
+    target = output or Path(f"{model.stem}_compressed.tflite")
+    check_plot(plot)
+    request = compression.request(
+        model, profile, options, target, student, effort, plot is not None
+    )
+    best: list[Compressed] = []
+    try:
+        with shown.progress() as progress:
+            result = compression.run(request, progress, best.append)
+    except Stopped:
+        if best:
+            write_model(best[-1].model, target)
+        shown.notices([render.kept(best[-1].form, target) if best else "no model was ready yet"])
+        raise
+    write_model(result.forms[0].model, target)
+    report = compression.report(request, result, profile, target)
+    if as_json:
+        shown.json(report)
+    else:
+        shown.show(*render.tables(report))
+        shown.facts(render.facts(report))
+        shown.line(f"next        {render.next_step(report, request.goal, board)}")
+    shown.notices(report.notes)
+    front_plot.draw(plot, report, profile.clock_hz)
+    if not report.met:
+        shown.reasons("rejected", report.reasons)
+        raise typer.Exit(2)

@@ -1,0 +1,76 @@
+"""Draws the forms of a compression as a PNG: accuracy over flash, RAM and time."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Any
+
+from tinymlaas.cli.plot import save_figure
+from tinymlaas.cli.render.compression import forms
+from tinymlaas.contract.compression import CompressionReport, Form, Loss, Measure
+
+_TITLES = {
+    Measure.ACCURACY: "accuracy, %",
+    Measure.DISAGREEMENT: "agreement with the original, %",
+    Measure.ERROR: "100 − error, % of the range",
+}
+
+
+def draw(path: Path | None, report: CompressionReport, clock_hz: int | None) -> None:
+    """Write the picture to `path`, if there is one.
+
+    Raises:
+        Failure: the file cannot be written.
+    """
+    if path is not None:
+        save_figure(path, lambda: _figure(report, clock_hz))
+
+
+def front(points: Sequence[tuple[float, float]]) -> list[tuple[float, float]]:
+    """Return the points of (cost, quality) that no other beats in both, the cheapest first."""
+    found: list[tuple[float, float]] = []
+    for point in sorted(points, key=lambda each: (each[0], -each[1])):
+        if not found or point[1] > found[-1][1]:
+            found.append(point)
+    return found
+
+
+def _quality(loss: Loss, lost: float) -> float:
+    return 100 * ((1 if loss.original_accuracy is None else loss.original_accuracy) - lost)
+
+
+def _figure(report: CompressionReport, clock_hz: int | None) -> Any:
+    from matplotlib.figure import Figure
+
+    judged = [(form, form.loss) for form in forms(report) if form.loss]
+    time = "milliseconds" if clock_hz else "million cycles"
+    costs: dict[str, Callable[[Form], float]] = {
+        "flash, kB": lambda form: form.flash_bytes / 1000,
+        "RAM, kB": lambda form: form.ram_bytes / 1000,
+        time: lambda form: form.cycles / (clock_hz / 1000 if clock_hz else 1e6),
+    }
+    figure = Figure(figsize=(12, 4.2), layout="constrained")
+    figure.suptitle(f"{Path(report.model).name} on {report.board}", parse_math=False)
+    panels = figure.subplots(1, len(costs), sharey=True)
+    panels[0].set_ylabel(_TITLES[judged[0][1].measure])
+    for axes, (name, cost) in zip(panels, costs.items(), strict=True):
+        points = [(cost(form), _quality(loss, loss.value)) for form, loss in judged]
+        axes.step(*zip(*front(points), strict=True), where="post", color="0.6", zorder=1)
+        axes.axhline(_quality(judged[0][1], 0), color="0.6", linestyle=":")
+        for number, ((form, loss), point) in enumerate(zip(judged, points, strict=True)):
+            axes.errorbar(
+                *point,
+                yerr=[[100 * (loss.high - loss.value)], [100 * (loss.value - loss.low)]],
+                marker="*" if form == report.written else "o",
+                markersize=14 if form == report.written else 7,
+                color=f"C{number}",
+                fillstyle="full" if form.fits else "none",
+                label=form.name if axes is panels[0] else None,
+            )
+        axes.set_xlabel(f"{name} (estimated)")
+        axes.set_xlim(left=0, right=1.08 * max(x for x, _ in points))
+        axes.grid(visible=True, alpha=0.3)
+    title = "written ★, filled: fits\nbars: 95% confidence\ndotted: the original"
+    figure.legend(loc="outside right upper", fontsize=8, title=title)
+    return figure

@@ -1,0 +1,75 @@
+"""Shows the result of `tinymlaas compress`."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator
+from pathlib import Path
+
+from rich import box
+from rich.console import RenderableType
+from rich.table import Table
+from rich.text import Text
+
+from tinymlaas.cli.render.compressed import layer_changes
+from tinymlaas.client.report_text import millions
+from tinymlaas.contract.compiler_names import PACKED
+from tinymlaas.contract.compressed_modules import loss_text
+from tinymlaas.contract.compression import CompressionReport, Form, Goal
+
+
+def forms(report: CompressionReport) -> list[Form]:
+    """Return each form once, the largest first."""
+    plain = [report.plain] if report.plain and report.plain != report.written else []
+    return sorted((*plain, report.written, *report.others), key=lambda form: -form.flash_bytes)
+
+
+def tables(report: CompressionReport) -> Iterator[RenderableType]:
+    """Yield the layers of the form that was written, and all forms with their estimates."""
+    yield layer_changes(report.written.name, report.written.layers)
+    title = Text(f"Forms, as estimated for {report.board}")
+    table = Table(title=title, title_justify="left", box=box.SIMPLE_HEAD, pad_edge=False)
+    table.add_column("form")
+    for heading in ("flash B", "RAM B", "cycles", "fits", "loss", "95% confidence"):
+        table.add_column(heading, justify="right")
+    for form in forms(report):
+        loss = form.loss
+        cells = (
+            form.name + " *" * (form == report.written),
+            *(f"{form.flash_bytes:,}", f"{form.ram_bytes:,}", millions(form.cycles)),
+            "yes" if form.fits else "no",
+            *((f"{loss.value:.2%}", f"{loss.low:.2%} to {loss.high:.2%}") if loss else ("–", "–")),
+        )
+        table.add_row(*map(Text, cells))
+    yield table
+
+
+def facts(report: CompressionReport) -> Iterator[tuple[str, str]]:
+    """Yield labels and texts on the form that was written."""
+    yield "written", f"{report.model} (*)"
+    if (loss := report.written.loss) is not None:
+        yield "loss", f"{loss_text(loss)}, run by {report.judge}"
+        if loss.accuracy is not None and loss.original_accuracy is not None:
+            yield "accuracy", f"{loss.accuracy:.2%}; the original has {loss.original_accuracy:.2%}"
+
+
+def next_step(report: CompressionReport, goal: Goal, board: str) -> str:
+    """Return the command that compiles the file, and so tells its true sizes."""
+    words, options = (
+        ["tinymlaas", "compile", report.model, "--board", board],
+        report.written.options,
+    )
+    limits = {"flash": goal.flash_bytes, "ram": goal.ram_bytes, "instructions": goal.instructions}
+    for name, limit in limits.items():
+        words += [f"--max-{name}", str(limit)] * (limit is not None and report.written.fits)
+    words += ["--objective", goal.objective] * (goal.objective != "latency")
+    for name, value in PACKED.items() & options.items():
+        words += ["--option", f"{name}={value}"] * (goal.flash_bytes is None)
+    return shlex.join(words)
+
+
+def kept(form: Form, path: Path) -> str:
+    """Return what was kept of a compression that was stopped."""
+    loss = f", loses {loss_text(form.loss)}" if form.loss else ""
+    fits = "" if form.fits else ", and does not fit"
+    return f"the best so far is in {path}: about {form.flash_bytes:,} B of flash{loss}{fits}"
