@@ -83,7 +83,7 @@ def _proven(report: CandidateReport) -> str:
     """Return what is known of its outputs."""
     if report.machine in (GPU_STAND_IN, OTHER_CORE):
         error = report_text.relative(report.max_rel_error or 0.0, report.bit_exact)
-        what = "source" if report.machine == OTHER_CORE else "built, not executed on a GPU"
+        what = "built as source" if report.machine == OTHER_CORE else "built, not executed on a GPU"
         return f"{what}; {error}{' off' * (not report.bit_exact)}"
     if report.status is not CandidateStatus.VERIFIED:
         # With a machine, only its interpreter was run, in a build for that machine.

@@ -71,7 +71,7 @@ def _remarks(
     if order.calibration is not None and order.features is not None and not order.float_races:
         return ()  # only the quantised form may be inspected
     if order.calibration is not None and order.features is None:
-        given = Given(content, model.name, order.shapes, order.signature)
+        given = Given(content, model.name, order.shapes, order.signature, None, order.classes or ())
         looked_at(given, data, Path(os.devnull), judged=True)
         if not order.float_races:
             return ()

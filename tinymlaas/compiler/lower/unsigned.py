@@ -7,8 +7,10 @@ computes again the channels that have such a weight. So all sums are exact.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import replace
 from math import prod
+from typing import Any
 
 import numpy as np
 
@@ -20,6 +22,7 @@ from tinymlaas.compiler.layers import (
     Layer,
     LutLayer,
     PoolLayer,
+    ReshapeLayer,
 )
 from tinymlaas.compiler.layers.arithmetic import round_half_away
 from tinymlaas.compiler.layers.unsigned import UnsignedAverageLayer, WideWeightsLayer
@@ -34,7 +37,10 @@ WIDE = (
 )
 AVERAGE = "UNSIGNED_AVERAGE"
 _WEIGHTED = ("CONV_2D", "DEPTHWISE_CONV_2D", "FULLY_CONNECTED")
-_FUNCTIONS = {"LOGISTIC": lambda x: 1 / (1 + np.exp(-x)), "TANH": np.tanh}
+_FUNCTIONS: dict[str, Callable[[Array], Array]] = {
+    "LOGISTIC": lambda x: 1 / (1 + np.exp(-x)),
+    "TANH": np.tanh,
+}
 OPERATORS = (
     *(*_WEIGHTED, *_FUNCTIONS, "ADD", "AVERAGE_POOL_2D", "HARD_SWISH", "LEAKY_RELU", "MAXIMUM"),
     *("MAX_POOL_2D", "MEAN", "MINIMUM", "MUL", "RELU", "RELU6", "RESIZE_NEAREST_NEIGHBOR"),
@@ -105,6 +111,9 @@ class _Signed:
                 scale * np.arange(-128.0 - zero, 128 - zero, dtype="f")
             )
             new = self._table(new, inputs[0], outputs[0], round_half_away(real * (1 / to)) + base)
+        elif operator.name == "RESHAPE":  # TFLite keeps the bytes, even where the scales differ
+            copy = Options(layer=ReshapeLayer(prod(self.tensors[inputs[0]].shape)))
+            new = Operator(operator.index, LAYER, inputs[:1], outputs, copy, operator.name)
         elif operator.name == "CONCATENATION":
             new = replace(new, inputs=tuple(self._rescaled(new, n) for n in inputs))
         self.operators.append(new)
@@ -193,10 +202,11 @@ def wide_weights(context: Context) -> None:
     offset, depthwise = -context.steps_of(true).zero_point, isinstance(layer, DepthwiseLayer)
     if isinstance(layer, DenseLayer):
         weights, (count, depth) = true.data[:, None, None], true.data.shape
-        shapes, window = ((1, layer.batch, 1, depth), (1, layer.batch, 1, count)), {}
+        source, target = (1, layer.batch, 1, depth), (1, layer.batch, 1, count)
+        window: dict[str, Any] = {}
     else:
         weights = true.data.swapaxes(0, 3) if depthwise else true.data
-        shapes = layer.input_shape, layer.output_shape
+        source, target = layer.input_shape, layer.output_shape
         window = {name: getattr(layer, name) for name in ("stride", "dilation", "padding")}
         context.check_shapes(depthwise or weights.shape[3] == layer.input_shape[3])
     wide = (abs(weights.astype(np.int32) + offset) > _MOST_WEIGHT).any(axis=(1, 2, 3))
@@ -206,4 +216,4 @@ def wide_weights(context: Context) -> None:
         context.add(layer, inputs[:1], inputs[1:])
     chosen = np.flatnonzero(wide | (not some)).astype(np.int32)
     own = (chosen, weights[chosen], offset, layer.bias[chosen], layer.quant, depthwise, some)
-    context.add(WideWeightsLayer(*shapes, *own, **window), inputs)
+    context.add(replace(WideWeightsLayer(source, target, *own), **window), inputs)

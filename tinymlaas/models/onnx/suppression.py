@@ -66,7 +66,7 @@ def fix_rows(model: Any, shapes_of: Callable[[Any], Shapes]) -> str:
         value.type.tensor_type.ClearField("shape")
         if name not in rows:
             masked[name] = f"{_OURS}_all_{name}"
-            _mask(nodes, value, masked[name], *origins[name], real[name], sizes.index((2, 3)))
+            _mask(nodes, value, masked[name], min(origins[name]), real[name], sizes.index((2, 3)))
     model.CopyFrom(_padded(model, rows))
     for node in model.graph.node:
         node.input[:], node.output[:] = (

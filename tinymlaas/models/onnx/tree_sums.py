@@ -12,7 +12,6 @@ from typing import Any
 
 import numpy as np
 
-from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.onnx.graph import drop_unread
 
@@ -20,6 +19,7 @@ _TREE = "TreeEnsembleRegressor"
 _POINTWISE = """
     Add Cast Div Equal Greater Identity LabelEncoder Less Log Max Min Mul Neg Reshape Sub
 """
+_SILENT = 4  # onnxruntime's severity "fatal"
 _OF_NODES = ("nodeids", "modes", "values", "truenodeids", "falsenodeids")
 
 
@@ -116,7 +116,7 @@ class _Graph:
         """Return each term for all leaves of its tree; None if they cannot be computed."""
         from onnx import TensorProto, helper
 
-        from tinymlaas.models.reference import OnnxReference
+        from tinymlaas.models.onnx.ort import ort
 
         nodes = [node for each in terms for node in each.nodes]
         read = {name for node in nodes for name in node.input}
@@ -132,9 +132,13 @@ class _Graph:
             ir_version=self._model.ir_version,
         )
         leaves = [np.array(t.attributes["target_weights"], np.float32)[:, None] for t in terms]
+        options = ort.SessionOptions()
+        options.graph_optimization_level = ort.GraphOptimizationLevel.ORT_DISABLE_ALL
+        options.intra_op_num_threads, options.log_severity_level = 1, _SILENT
         try:
-            return OnnxReference(part.SerializeToString()).run(leaves)
-        except UnsupportedModel:
+            session = ort.InferenceSession(part.SerializeToString(), options)
+            return list(session.run(None, dict(zip(given, leaves, strict=True))))
+        except Exception:  # its classes have no public common base; the trees then stay apart
             return None
 
 

@@ -57,7 +57,9 @@ def with_padded_outputs(data: bytes, shapes: Shapes) -> bytes:
 
     from tinymlaas.models.onnx.suppression import pad_outputs, suppresses
 
-    if not suppresses(model := onnx.ModelProto.FromString(data)):
+    if b"NonMaxSuppression" not in data or not suppresses(
+        model := onnx.ModelProto.FromString(data)
+    ):
         return data
     make_readable(model)
     pad_outputs(model := raise_opset(model), shapes)

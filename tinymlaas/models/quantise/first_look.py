@@ -35,6 +35,7 @@ class Given:
     shapes: Mapping[str, tuple[int, ...]]
     signature: str | None = None
     features: GivenFeatures | None = None
+    classes: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -89,9 +90,8 @@ def look(given: Given, excerpt: Excerpt, name: str, judged: bool) -> Look:
         data, _ = chosen(given.model, source, given.signature)
         _, boundary = read_float(data, given.name, given.shapes)
         if judged:
-            found = load(
-                file, name, ModelTensors.of(boundary.inputs, boundary.outputs, boundary.classes)
-            )
+            classes = given.classes or boundary.classes
+            found = load(file, name, ModelTensors.of(boundary.inputs, boundary.outputs, classes))
             labelled(found.labels, name, found.unlabelled)
             return
         load_calibration(
