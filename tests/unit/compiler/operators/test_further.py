@@ -129,7 +129,7 @@ def unsigned_network(outliers):
     )
     y = model.op("MAX_POOL_2D", (y,), image(14, 0.03, 90, 3), o.Pool2DOptions(VALID, 1, 1, 3, 3))
     y = model.op("AVERAGE_POOL_2D", (y,), image(14, 0.03, 90, 1), o.Pool2DOptions(1, 1, 1, 3, 3))
-    y = model.op("RESHAPE", (y, ints(model, [2, 14])), T((2, 14), "uint8", 0.03, 90))
+    y = model.op("RESHAPE", (y, ints(model, [2, 14])), T((2, 14), "uint8", 0.031, 90))
     scores = T((2, 9), "uint8", 0.05, 120)
     y = weighted("FULLY_CONNECTED", y, (9, 14), scores, o.FullyConnectedOptions(), 119)
     model.outputs += [
