@@ -73,6 +73,7 @@ nav:
   - doctor.md
   - windows-macos.md
   - compile.md
+  - ram.md
   - compression.md
   - features.md
   - verified.md
