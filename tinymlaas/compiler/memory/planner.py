@@ -65,7 +65,7 @@ def lower_bound(buffers: Sequence[Buffer]) -> int:
     its size rounded up to that.
     """
     unit = min((buffer.alignment for buffer in buffers), default=1)
-    changes = []
+    changes: list[tuple[int, int, int]] = []
     for first, last, size, _ in _parts(buffers):
         changes += (first, 1, size), (last + 1, -1, size)
     total = most = 0

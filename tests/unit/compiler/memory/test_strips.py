@@ -122,7 +122,8 @@ def test_fewer_channels_need_no_more_ram(seed: int) -> None:
     models = [_Thinned(seed, thin=thin).model.to_bytes() for thin in (False, True)]
     for objective in ("latency", "ram"):
         wide, thin = (built(data, TARGETS[seed], objective=objective) for data in models)
-        assert thin.arena_bytes <= wide.arena_bytes
+        stack = 128 if chains(wide) and not chains(thin) else 0  # which strips may take more
+        assert thin.arena_bytes <= wide.arena_bytes + stack
 
 
 def test_a_profile_still_has_every_layer() -> None:

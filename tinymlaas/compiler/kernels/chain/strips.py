@@ -34,10 +34,8 @@ def joined(
         layer=last.layer,
         depth=program.values[last.outputs[0]].depth,
     )
-    ends = (
-        s.scratch + (kernels[s.index].scratch_bytes if s.index in kernels else 0)
-        for s in table.stages
-    )
+    own: dict[int | None, int] = {index: each.scratch_bytes for index, each in kernels.items()}
+    ends = (stage.scratch + own.get(stage.index, 0) for stage in table.stages)
     code = KernelCode(
         name,
         source,
