@@ -37,11 +37,13 @@ def zero(rng: Random) -> int:
     return int(rng.integers(-128, 128))
 
 
-def lstm(model: Model, rng: Random, depth: int, size: int, power: int, batch: int = 1) -> None:
+def lstm(
+    model: Model, rng: Random, depth: int, size: int, power: int, *, batch: int = 1, steps: int = 5
+) -> None:
     """Gates get factors on both sides of 1, so that some sums saturate."""
     one, hidden = 2.0 ** rng.uniform(-8, -5), (2.0 ** rng.uniform(-8.5, -6.5), zero(rng))
     scales = 2.0 ** rng.uniform(-11, -4, 8) / np.repeat([depth, size], 4) ** 0.25
-    numbers = [model.input(T((5, batch, depth), "int8", one, zero(rng)))]
+    numbers = [model.input(T((steps, batch, depth), "int8", one, zero(rng)))]
     for k, scale in enumerate(scales):
         shape = (size, depth if k < 4 else size)
         numbers.append(model.add(T(shape, "int8", scale, 0, rng.integers(-127, 128, shape))))
@@ -51,7 +53,7 @@ def lstm(model: Model, rng: Random, depth: int, size: int, power: int, batch: in
     numbers += [-1, -1, model.add(T((batch, size), "int8", *hidden, variable=True))]
     numbers += [model.add(T((batch, size), "int16", 2.0**power, 0, variable=True)), *[-1] * 4]
     options = UnidirectionalSequenceLSTMOptions(4, float(rng.choice([0, 1, 10])), 0.0, True)
-    target = T((5, batch, size), "int8", *hidden)
+    target = T((steps, batch, size), "int8", *hidden)
     model.outputs.append(model.op("UNIDIRECTIONAL_SEQUENCE_LSTM", numbers, target, options))
 
 

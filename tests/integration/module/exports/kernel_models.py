@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from math import prod
 
 import numpy as np
 from tflite import TensorType
 
+from tests.integration.compiler.operators.test_sequences import lstm
 from tests.unit.compiler import onnx_networks
 from tests.unit.compiler.operators import networks
 from tests.unit.compiler.operators.options import (
     AddOptions,
+    BatchMatMulOptions,
     Conv2DOptions,
     FullyConnectedOptions,
     Pool2DOptions,
@@ -124,6 +126,27 @@ def hybrid() -> bytes:
     return m.to_bytes()
 
 
+def sequences() -> bytes:
+    """An LSTM, attention to its steps, and the fast kernels of layers without weights."""
+    m, kind, share = Model(), networks.KIND, ("int8", 1 / 256, -128)
+    lstm(m, np.random.default_rng(0), 6, 35, -13, steps=23)
+    x = m.outputs.pop()
+    x = m.op("RESHAPE", (x,), replace(m.tensors[x], shape=(23, 35)))
+    y = m.op("BATCH_MATMUL", (x, x), T((23, 23), *kind), BatchMatMulOptions(False, True))
+    y = m.op("SOFTMAX", (y,), T((23, 23), *share), SoftmaxOptions(1.0))
+    y = m.op("BATCH_MATMUL", (y, x), T((23, 35), "int8", 0.004, 3), BatchMatMulOptions())
+    y = m.op("SQUARED_DIFFERENCE", (x, y), T((23, 35), "int8", 0.004, -128))
+    y = m.op("DEQUANTIZE", (m.op("LOGISTIC", (y,), T((23, 35), *share)),), T((23, 35), "float32"))
+    m.outputs.append(m.op("QUANTIZE", (y,), T((23, 35), "int8", 0.003, -128)))
+    return m.to_bytes()
+
+
+def gated() -> bytes:
+    """A GRU of floats."""
+    n = onnx_networks.Net(4, 1, 3)
+    return n.model(n("GRU", "x", n.weights(1, 21, 3), n.weights(1, 21, 7), hidden_size=7))
+
+
 def qdq() -> bytes:
     """Quantised ONNX, with floats at both ends."""
     return onnx_networks.quantised(onnx_networks.classifier())
@@ -163,12 +186,14 @@ RECIPES = {
     "wide": Recipe(int16, "tflite"),
     "real": Recipe(real, "onnx"),
     "hybrid": Recipe(hybrid, "tflite"),
+    "sequences": Recipe(sequences, "tflite"),
+    "gated": Recipe(gated, "onnx"),
     "small": Recipe(qdq, "onnx", objective="flash"),
     "digits": Recipe(digits, "tflite"),
     "tiny": Recipe(tiny, "onnx", objective="flash"),
 }
 _USUAL = ("mixed", "real", "hybrid")
-_ALL = (*_USUAL, "wide", "small")
+_ALL = (*_USUAL, "wide", "small", "sequences", "gated")
 # A board for each family of cores, and the models whose kernels differ there.
 FAMILIES = {
     "rpi-pico": _ALL,

@@ -1,4 +1,4 @@
-/* Functions of one float, within a few units of its last place, in a third of the C library's time.
+/* Functions of one float, within a few units of its last place, and faster than the C library's.
    The coefficients are fitted for the least largest relative error. */
 #include "nn_f32.h"
 
@@ -21,7 +21,7 @@ NN_INLINE float nn_exp_parts(float x, float *power) {
   /* Beside 1.5 * 2^23 a float has no fraction, and its bits count whole numbers. */
   nn_float_bits whole = {x * 1.44269504f + 12582912.0f};
   const float n = (float)(int32_t)(whole.bits - UINT32_C(0x4B400000));
-  const float r = x - n * 0.693359375f + n * 2.12194440e-4f; /* log 2 in two parts */
+  const float r = x - n * 0.693359375f + n * 2.12194440e-4f; /* Cody and Waite's log 2 in two parts */
   whole.bits = (whole.bits + 127) << 23;
   *power = whole.number;
   return r + r * r * (0.49999997f + r * (0.166665435f + r * (0.0416672006f + r * (0.00836651865f + r * 0.00138825306f))));
