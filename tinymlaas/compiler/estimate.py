@@ -54,10 +54,11 @@ _THUMB2 = _Code(700, 0.156, 90, 175)
 _MVE = _Code(800, 0.183, 125, 280)
 _RISCV = _Code(0, 0.27, 64, 190)
 
-# Bytes of float code: for every image, for each token, for expf, and for tanhf.
-_FPU = (730, 0.71, 900, 900)
-_SOFT_THUMB2 = (1780, 0.9, 930, 1420)
-_SOFT = {_THUMB1: (2950, 1.15, 1500, 1500), _RISCV: (3430, 1.22, 2600, 1770)}
+# Bytes of float code: for every image, for each token, for the first of `_CURVES`, and for each.
+_FPU = (730, 0.71, 200, 330)
+_SOFT_THUMB2 = (1780, 0.9, 600, 330)
+_SOFT = {_THUMB1: (2950, 1.15, 1500, 280), _RISCV: (3430, 1.22, 1950, 500)}
+_CURVES = re.compile(r"\bnn_(exp|logistic|tanh|erf|gelu)")
 _ASSEMBLY = re.compile(r"#if.*?#else", re.DOTALL)
 _ALTERNATIVE = re.compile(r"^#else.*?^#endif", re.DOTALL | re.MULTILINE)
 _DIRECTIVE = re.compile(r"^(#|typedef ).*\n", re.MULTILINE)
@@ -84,10 +85,11 @@ def sizes(built: Built, target: CapabilityClass) -> Estimate:
     text = code.character * (len(plain) + _CALL * len(others))
     soft = _SOFT.get(_THUMB1 if core.small else code, _SOFT_THUMB2)
     hard = target.fpu is not Fpu.NONE or target.core.hosted
-    base, token, exp, tanh = _FPU if hard else soft
+    base, token, first, each = _FPU if hard else soft
     text += base if floats or "float" in plain else code.base
     text += token * len(re.findall(r"\w+|\S", _ASSEMBLY.sub("", floats)))
-    text += exp * ("expf" in floats or "logistic" in floats) + tanh * ("tanhf" in floats)
+    curves = len(set(_CURVES.findall(floats)))
+    text += first * bool(curves) + each * curves
     stack = code.deep if _nesting(plain + floats) > _SHALLOW else code.shallow
     in_ram = built.near_bytes if core.family is CoreFamily.AVR else 0
     return Estimate(
