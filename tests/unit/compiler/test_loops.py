@@ -74,9 +74,10 @@ def test_a_loop_equals_litert(tmp_path: Path) -> None:
     [
         ({"end": None}, "number of its turns must not depend on the model's inputs"),
         ({"end": 0}, "must have 1 to 32,768 turns"),
+        ({"end": _TURNS + 1}, "only to read and write rows in their order"),
         ({"first_row": 1}, "only to read and write rows in their order"),
     ],
-    ids=["open", "never", "shifted"],
+    ids=["open", "never", "beyond", "shifted"],
 )
 def test_other_loops_are_refused(how: dict, reason: str) -> None:
     with pytest.raises(UnsupportedModel, match=rf"operator 0 \(WHILE\): .*{reason}"):

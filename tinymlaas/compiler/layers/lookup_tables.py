@@ -96,4 +96,4 @@ def nearest(results: Array, target: Affine) -> Table:
     """
     with np.errstate(all="ignore"):
         steps = np.nan_to_num(results * (np.float32(1) / target.scale), nan=-256).clip(-256, 256)
-    return np.clip(round_half_away(steps) + target.zero_point, -128, 127).astype(np.int8)
+    return np.asarray(np.clip(round_half_away(steps) + target.zero_point, -128, 127), np.int8)

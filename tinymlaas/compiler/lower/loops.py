@@ -64,6 +64,8 @@ def loop(context: Context, lower: Callable[[Model], Program]) -> None:
         program = lower(Model((part,)))
     except UnsupportedModel as error:
         raise Refusal(f"in its body, {error}") from None
+    if any(value.persistent for value in program.values.values()):
+        raise Refusal("its body must not keep variables")
     inputs = (*(given[at] for at in states), *read.values(), *(outer[n] for n in whole))
     layer = LoopLayer(turns, program, len(states), len(read))
     context.add(layer, inputs, [results[at] for at in (*states, *written)])
@@ -164,6 +166,7 @@ def _row_readers(body: Graph, fixed: dict[int, int], known: _Known, turns: int) 
         for op in body.operators
         if op.name == "GATHER"
         and op.inputs[0] in fixed
+        and body.tensors[op.inputs[0]].shape[:1] >= (turns,)
         and not getattr(op.options, "axis", 0)
         and np.prod(body.tensors[op.inputs[1]].shape) == 1
         and _holds(known, op.inputs[1], turns, np.arange(turns), 0)

@@ -98,9 +98,8 @@ def lstm_f32(context: Context) -> None:
         for first, what in ((1, "input weights"), (5, "recurrent weights"), (12, "biases"))
     )
     (*outer, depth), size = context.input().shape, recurrent.shape[1]
-    found = [
-        each.shape for each in (weights, recurrent, bias, *map(context.input, (_HIDDEN, _CELL)))
-    ]
+    found = [weights.shape, recurrent.shape, bias.shape]
+    found += [context.input(position).shape for position in (_HIDDEN, _CELL)]
     if found != [(4 * size, depth), (4 * size, size), (4 * size,), (batch, size), (batch, size)]:
         raise Refusal(f"weights, biases and states of shapes {found} do not match")
     context.check_shapes(context.output().shape == (*outer, size))

@@ -17,7 +17,7 @@ _OPSETS = range(18, 21)
 
 def without_deprecated(model: Any) -> bool:
     """Rewrite such nodes of `model`; return whether it had any. Malformed ones stay."""
-    opset = default_opset(model)
+    opset = default_opset(model) or 0
     if opset not in _OPSETS:
         return False
     nodes = Nodes(opset, "tinymlaas_groups")

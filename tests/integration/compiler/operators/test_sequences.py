@@ -182,14 +182,16 @@ def test_helium_s_curves_are_near_the_exact_ones(tmp_path: Path) -> None:
 
 @pytest.mark.wide("m55")
 @pytest.mark.parametrize("core", ["m4", "m7", "m55"])
-def test_recurrent_floats_are_onnxruntime_s(core: str, tmp_path: Path) -> None:
+def test_recurrence_and_attention_of_floats_are_onnxruntime_s(core: str, tmp_path: Path) -> None:
     n = onnx_networks.Net(5, 2, 3)
     arrays = n.weights(2, 28, 3), n.weights(2, 28, 7), n.weights(2, 56)
     results = [n("LSTM", "x", *arrays, hidden_size=7, direction="bidirectional")]
     for size, after in ((1, 1), (5, 0), (9, 1), (14, 0)):
         arrays = n.weights(1, 3 * size, 3), n.weights(1, 3 * size, size), n.weights(1, 6 * size)
         results.append(n("GRU", "x", *arrays, hidden_size=size, linear_before_reset=after))
-    model = n.model(*results)
+    rows = n("Reshape", results[0], [2, 10, 7])
+    scores = n("MatMul", rows, n("Transpose", rows, perm=[0, 2, 1]))
+    model = n.model(*results, n("MatMul", n("Tanh", scores), rows))
     sample = onnx_networks.samples(model, 1)
     _, ran = simulate(model, CORES[core], tmp_path, [sample])
     wanted = open_reference(model, ModelFormat.ONNX).run(sample)

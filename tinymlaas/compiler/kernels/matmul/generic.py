@@ -15,5 +15,8 @@ def matmul(layer: MatMulLayer, prefix: str, machine: Machine) -> KernelCode:
     """Return the kernel for any type."""
     most = 4 if layer.dtype is DType.FLOAT32 and machine.tiled and not machine.soft_float else 1
     tile = even_turns(layer.rows, most), even_turns(layer.columns, most)
+    vectors = machine.helium and most > 1 and layer.columns >= 4
+    if vectors:
+        tile = even_turns(layer.rows, 6), 4
     short = reduce_multiplier(layer.factor[0]), 15 - layer.factor[1]
-    return templated("matmul/matmul", layer, prefix, tile=tile, short=short)
+    return templated("matmul/matmul", layer, prefix, tile=tile, short=short, vectors=vectors)

@@ -37,7 +37,14 @@ def kernels(layer: MatMulLayer, isa: Isa, function: str) -> Iterator[KernelCode]
     includes = requant.HELIUM if isa.family is Family.MVE else ("<stdint.h>",)
     widest = (max(even_turns(layer.columns, max(n // (2 * width), 8)), columns) for n in _BANDS)
     for band in dict.fromkeys(widest):
-        shape = {"tile": (rows, columns), "band": band, "width": width}
-        code = templated("matmul/matmul_s8", layer, function, family=isa.family, **shape)
+        code = templated(
+            "matmul/matmul_s8",
+            layer,
+            function,
+            family=isa.family,
+            tile=(rows, columns),
+            band=band,
+            width=width,
+        )
         scratch = 2 * width * (band + rows)
         yield replace(code, snippets=needed, includes=includes, scratch_bytes=scratch)

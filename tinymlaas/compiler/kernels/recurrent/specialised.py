@@ -7,6 +7,7 @@ fastest. Weights lie in the order in which they are read.
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
+from typing import Any
 
 import numpy as np
 
@@ -72,7 +73,7 @@ def _sides(layer: LstmLayer) -> list[_Side]:
 
 
 def _code(
-    template: str, layer: LstmLayer, function: str, needed: tuple[Snippet, ...], **values: object
+    template: str, layer: LstmLayer, function: str, needed: tuple[Snippet, ...], **values: Any
 ) -> KernelCode:
     code = templated(f"recurrent/{template}", layer, function, **values)
     return replace(code, snippets=(*needed, *code.snippets))
