@@ -95,6 +95,7 @@ nav:
   - add-a-compiler.md
   - ethos-u.md
   - gpu.md
+  - fpga.md
   - compiler.md
   - add-an-operator.md
   - client.md

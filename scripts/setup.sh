@@ -14,7 +14,7 @@ readonly WANTED=${1:-all}
 case $WANTED in
   laptop) EXTRAS=laptop ;;
   motion) EXTRAS=models ;;
-  all) EXTRAS=laptop,iree,emx,ethos-u,gpu,quantize,farm,devices,plot,examples,docs,deploy,dev ;;
+  all) EXTRAS=laptop,iree,emx,ethos-u,gpu,fpga,quantize,farm,devices,plot,examples,docs,deploy,dev ;;
   *) echo "setup.sh: unknown argument $WANTED (laptop, motion, all)" >&2 && exit 2 ;;
 esac
 

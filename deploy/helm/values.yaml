@@ -62,7 +62,7 @@ scheduler: {}
 # With keda, workers take minReplicas and maxReplicas in place of replicas.
 workers: {}
 # One pool's own values. native, tvm, tflm, cmsis-nn and prepare run unless they have `enabled: false`.
-# Naming another pool adds it; any but ethos-u, gpu, iree and emx needs its `image`.
+# Naming another pool adds it; any but ethos-u, gpu, fpga, iree and emx needs its `image`.
 pools: {}  # {tvm: {replicas: 4}, ethos-u: {}, mine: {image: registry.example.com/mine@sha256:…}}
 # A device server for each tenant named here. It takes the values of `scheduler`, and `service` with
 # type, port, annotations, loadBalancerClass and loadBalancerSourceRanges.

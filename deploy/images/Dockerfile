@@ -129,6 +129,15 @@ COPY --from=packages /opt/tinymlaas /opt/tinymlaas
 COPY --from=ours /ours/opt /opt
 ENTRYPOINT ["python", "-m", "tinymlaas.workers", "--pool", "emx"]
 
+FROM toolchains AS worker-fpga
+COPY prune/debian.sh /tmp/
+RUN apt-get update \
+    && apt-get install --yes --no-install-recommends verilator yosys \
+    && sh /tmp/debian.sh
+COPY --from=packages /opt/tinymlaas /opt/tinymlaas
+COPY --from=ours /ours/opt /opt
+ENTRYPOINT ["python", "-m", "tinymlaas.workers", "--pool", "fpga"]
+
 FROM toolchains AS worker-cmsis-nn
 COPY --from=packages /opt/tinymlaas /opt/tinymlaas
 COPY --from=cmsis-nn-sources /opt/cmsis-nn /opt/cmsis-nn

@@ -63,6 +63,7 @@ target "farm" {
     image = [
       "scheduler", "devices", "private-farm",
       "worker-prepare", "worker-tvm", "worker-tflm", "worker-cmsis-nn", "worker-ethos-u", "worker-iree", "worker-emx",
+      "worker-fpga",
     ]
   }
   context = "deploy/images"

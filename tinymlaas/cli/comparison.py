@@ -34,6 +34,7 @@ CLASSES = (
     "wasm",
     "x86-64",
     "gpu",
+    "colorlight-i5",
 )
 """One board of each class, the smallest first."""
 

@@ -1,4 +1,4 @@
-"""Lists the supported accelerators (NPUs and GPUs), and the built-in compiler for each."""
+"""Lists the supported accelerators (NPUs, GPUs and FPGAs), and the built-in compiler for each."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ ETHOS_U = (
     *(f"ethos-u65-{macs}" for macs in (256, 512)),
     *(f"ethos-u85-{macs}" for macs in (128, 256, 512, 1024, 2048)),
 )
-GPU = "gpu"
-COMPILER_OF = {**dict.fromkeys(ETHOS_U, "ethos-u"), GPU: "gpu"}
+GPU, FPGA = "gpu", "fpga"
+COMPILER_OF = {**dict.fromkeys(ETHOS_U, "ethos-u"), GPU: "gpu", FPGA: "fpga"}
 """The built-in compiler for each accelerator; its pool and its pip extra have the same name."""
 GPU_STAND_IN = "the CPU"
 """The `machine` of a GPU module whose kernels ran as C."""

@@ -151,7 +151,8 @@ class CompilerDescription(Model):
 
         Only float models without state can be converted.
         """
-        read = {(each.format, each.dtype) for each in self.operators}
+        computing = (each for each in self.operators if each.operators != ("QUANTIZE",))
+        read = {(each.format, each.dtype) for each in computing}
         return (
             (summary.format.other, DType.FLOAT32) in read
             and all(format is not summary.format for format, _ in read)

@@ -7,7 +7,7 @@ from typing import Annotated, Literal
 
 from pydantic import AfterValidator, Field
 
-from tinymlaas.contract.accelerators import COMPILER_OF
+from tinymlaas.contract.accelerators import ETHOS_U, GPU
 from tinymlaas.contract.base import Model, added
 from tinymlaas.contract.core_names import Core as Core  # noqa: PLC0414 - programs import it here
 
@@ -97,8 +97,8 @@ class CapabilityClass(Model):
 
     @property
     def vendor_chip(self) -> str:
-        """The name of an accelerator, or else a core, that only a vendor's compiler knows."""
-        return ("" if self.accelerator in COMPILER_OF else self.accelerator) or self.custom_core
+        """The name of an accelerator, or else a core, that only its own compiler knows."""
+        return ("" if self.accelerator in (*ETHOS_U, GPU) else self.accelerator) or self.custom_core
 
     def capacity(self, kind: MemoryKind) -> int | None:
         """Return the bytes of all regions of `kind`, or None if memory is not limited."""

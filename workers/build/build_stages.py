@@ -80,6 +80,7 @@ from tinymlaas.workers.build.size_estimate import check_room, hint
 from tinymlaas.workers.build.static_data import check_static_data, static_data_remark
 from tinymlaas.workers.build.vendor_chip import check_resources, chip_of, reported_footprint
 from tinymlaas.workers.compilers.interface import Compiler, Output
+from tinymlaas.workers.compilers.plugin_progress import told_to
 
 _LONGEST_NOTE = 4000
 _NO_GPU = "not executed on a GPU: 'tinymlaas verify MODULE --gpu cuda' (or webgpu) does that"
@@ -199,7 +200,8 @@ class Stages:
             raise CompilerCrashed(f"{compiled.compiler} says that it runs modules, but cannot")
         self._say("running in the compiler's simulator")
         given = (task.name, task.target, compiled.options, compiled, reference.samples)
-        result, ran = run_on_chip(runner, _members(library, task), *given)
+        with told_to(self._say):
+            result, ran = run_on_chip(runner, _members(library, task), *given)
         footprint = footprint or reported_footprint(library, compiled, task.target, ran)
         proof = Proof(footprint, golden=reference.golden, by_vendor=ran)
         proof = self._judged(proof, files, reference, result)
@@ -317,7 +319,8 @@ class Stages:
         self.estimate = hint(task, data, self._compiler)
         if self.estimate is not None:
             check_room(self.estimate, task.target)
-        output = self._compiler.compile(task, data)
+        with told_to(self._say):
+            output = self._compiler.compile(task, data)
         if self._converted:
             if output.compiled.unlinked:
                 raise UnsupportedModel(f"does not read {self._task.format} models")

@@ -19,6 +19,7 @@ from tinymlaas.contract.text import decoded
 from tinymlaas.models.tflite.closed_shapes import closed
 from tinymlaas.sandbox import WorkKind
 from tinymlaas.sandbox.job_files import Files
+from tinymlaas.workers.compilers import plugin_progress
 from tinymlaas.workers.compilers.external_job import Ended, run_program
 from tinymlaas.workers.compilers.folder_digest import folder_digest
 from tinymlaas.workers.compilers.interface import EXIT_UNSUPPORTED, RUN_FILE, Output, task_files
@@ -195,6 +196,7 @@ class CommandCompiler:
                 what=what,
                 seconds=seconds,
                 readable=(self._folder,),
+                hears=plugin_progress.Stages().hear,
             )
         except CompilerCrashed as error:
             named = (each if each.startswith(what) else f"{what}: {each}" for each in error.reasons)

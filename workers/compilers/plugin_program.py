@@ -9,6 +9,7 @@ import sys
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
+from tinymlaas.contract.chips import Ran, RunTask
 from tinymlaas.contract.compiler import (
     ArenaTensor,
     Compiled,
@@ -26,9 +27,18 @@ _EXIT_UNSUPPORTED = 3
 def serve(
     describe: Callable[[], CompilerDescription],
     compile_model: Callable[[CompileTask, Path, Path], Compiled],
+    run: Callable[[RunTask, Path, Path], Ran] | None = None,
 ) -> None:
-    """Answer the call in ``sys.argv``. `compile_model` gets the model's file and ``OUT/``."""
+    """Answer the call in ``sys.argv``.
+
+    `compile_model` gets the model's file and ``OUT/``, `run` the task's folder and ``OUT/``.
+    """
     verb, *paths = sys.argv[1:]
+    if verb == "run" and run is not None:
+        given, out = map(Path, paths)
+        ran = run(RunTask.model_validate_json(given.read_bytes()), given.parent, out)
+        (out / "ran.json").write_text(ran.model_dump_json())
+        return
     description = describe()
     if verb == "describe":
         print(description.model_dump_json())
@@ -47,6 +57,11 @@ def serve(
         (out / "unsupported.json").write_text(Unsupported(reasons=error.reasons).model_dump_json())
         sys.exit(_EXIT_UNSUPPORTED)
     (out / "compiled.json").write_text(compiled.model_dump_json())
+
+
+def progress(stage: str) -> None:
+    """Tell the user which long step begins."""
+    print(f"progress: {stage}", file=sys.stderr, flush=True)
 
 
 def _reasons_against(task: CompileTask, description: CompilerDescription) -> tuple[str, ...]:

@@ -99,7 +99,7 @@ def trees_of(compiler: Compiler) -> tuple[TreeUse, ...]:
 
 
 def for_accelerators() -> Registry:
-    """Return the compilers for NPUs and GPUs, which `discover` leaves out."""
+    """Return the compilers for NPUs, GPUs and FPGAs, which `discover` leaves out."""
     return Registry(*_installed(FOR_ACCELERATORS))
 
 

@@ -16,7 +16,11 @@ from tinymlaas.verify.simulators import mspdebug
 
 SIMULATED = {"mps2-an385", "mps2-an386", "mps2-an500", "mps2-an505", "mps3-an547"}
 ALL = catalog.all_boards()
-REAL = [board for board in ALL if board.name not in SIMULATED | {"host", "x86-64", "wasm", "gpu"}]
+REAL = [
+    board
+    for board in ALL
+    if board.name not in SIMULATED | {"host", "x86-64", "wasm", "gpu"} and board.chip is None
+]
 
 
 def named(boards: Iterable[DeviceProfile]) -> list[object]:

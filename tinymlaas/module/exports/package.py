@@ -9,7 +9,7 @@ from pathlib import Path
 
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 
-from tinymlaas.contract.accelerators import ETHOS_U, GPU
+from tinymlaas.contract.accelerators import ETHOS_U, FPGA, GPU
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.manifest import Level, ModuleManifest
 from tinymlaas.module.archive import Archive
@@ -65,6 +65,8 @@ def files_of(archive: Archive, system: System, release: Release) -> dict[str, by
     manifest, names = archive.manifest, names_of(archive, system, release)
     if manifest.target.accelerator == GPU:  # its library is only the stand-in for the CPU
         raise UsageError("a GPU module is not exported: unpack it, and compile a file of src/gpu/")
+    if manifest.compiler.name == FPGA and "src/fpga/Makefile" in archive.members:
+        raise UsageError("an FPGA module is not exported: unpack it, and see src/fpga/Makefile")
     system.check(manifest.target.core)
     sources, extras = c_files(archive), extras_of(archive)
     if not sources:

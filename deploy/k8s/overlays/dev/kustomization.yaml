@@ -46,6 +46,7 @@ images:
   - {name: tinymlaas/worker-ethos-u, newTag: dev}
   - {name: tinymlaas/worker-iree, newTag: dev}
   - {name: tinymlaas/worker-emx, newTag: dev}
+  - {name: tinymlaas/worker-fpga, newTag: dev}
   - {name: tinymlaas/devices, newTag: dev}
   - {name: rabbitmq, newTag: 3.13-management}
   - {name: seaweedfs, newName: chrislusf/seaweedfs, newTag: "4.48"}

@@ -46,6 +46,7 @@ MOST_MB = {
     "worker-cmsis-nn": 1900,
     "worker-ethos-u": 1900,
     "worker-emx": 1950,
+    "worker-fpga": 2600,
     "worker-iree": 2500,
     "worker-tflm": 3150,
     "worker-tvm": 2200,

@@ -26,6 +26,9 @@ images:
 - name: tinymlaas/worker-emx
   newName: registry.example.com/tinymlaas/worker-emx
   digest: sha256:0000000000000000000000000000000000000000000000000000000000000000
+- name: tinymlaas/worker-fpga
+  newName: registry.example.com/tinymlaas/worker-fpga
+  digest: sha256:0000000000000000000000000000000000000000000000000000000000000000
 - name: tinymlaas/devices
   newName: registry.example.com/tinymlaas/devices
   digest: sha256:0000000000000000000000000000000000000000000000000000000000000000

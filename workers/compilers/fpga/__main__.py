@@ -1,0 +1,73 @@
+"""Describes the compiler for FPGAs, and answers the plugin interface's calls."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+from importlib.metadata import version
+from pathlib import Path
+
+from tinymlaas.contract.accelerators import FPGA
+from tinymlaas.contract.chips import Ran, RunTask
+from tinymlaas.contract.compiler import Compiled, CompilerDescription, CompileTask
+from tinymlaas.contract.digest import digest_of
+from tinymlaas.workers.compilers.plugin_program import serve
+
+OPERATORS = """
+ADD AVERAGE_POOL_2D CONV_2D DEPTHWISE_CONV_2D DEQUANTIZE EXPAND_DIMS FULLY_CONNECTED LOGISTIC
+MAX_POOL_2D MEAN PAD QUANTIZE RELU RELU6 RESHAPE SOFTMAX SQUEEZE TRANSPOSE
+"""
+_PROGRAMS = ("yosys", "verilator", "g++")  # Debian's packages have the same names
+# Routing takes a minute, so more multipliers race only where there is work for them.
+_LEAST_MACS = {"16": 50_000, "32": 500_000}
+
+
+def describe() -> CompilerDescription:
+    """Return the description."""
+    lacking = [each for each in _PROGRAMS if shutil.which(each) is None]
+    remedy = f"not installed: apt-get install {' '.join(lacking)}"
+    tools = [version(f"yowasp-nextpnr-{family}") for family in ("ecp5", "ice40")]
+    if not lacking:
+        tools.append(subprocess.run(["yosys", "-V"], capture_output=True, check=False).stdout.hex())
+    names = OPERATORS.split()
+    conditions = {"cores": ["host"], "operators": names, "dtypes": ["int8"]}
+    return CompilerDescription.model_validate(
+        {
+            "name": FPGA,
+            "version": version("tinymlaas"),
+            "build": digest_of(tools)[:16],
+            "cores": ["host"],
+            "accelerators": [FPGA],
+            "operators": [
+                {"format": "tflite", "dtype": "int8", "operators": names, "exact": True},
+                {"format": "tflite", "dtype": "float32", "operators": ["QUANTIZE"]},
+            ],
+            "options": {
+                "multipliers": ["8", "4", "16", "32"],
+                "until": ["bitstream", "netlist", "verilog"],
+            },
+            "conditional_variants": [
+                {"options": {"multipliers": count}, "least_macs": macs, **conditions}
+                for count, macs in _LEAST_MACS.items()
+            ],
+            "unavailable": {"generated": remedy} if lacking else {},
+            "runs": True,
+        },
+        strict=False,
+    )
+
+
+def _compile(task: CompileTask, model: Path, out: Path) -> Compiled:
+    from tinymlaas.workers.compilers.fpga.compile_model import compile_model
+
+    return compile_model(task, model, out)
+
+
+def _run(task: RunTask, given: Path, out: Path) -> Ran:
+    from tinymlaas.workers.compilers.fpga.simulation import simulate
+
+    return simulate(task, given, out)
+
+
+if __name__ == "__main__":
+    serve(describe, _compile, _run)

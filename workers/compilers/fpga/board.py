@@ -1,0 +1,111 @@
+"""Reads the table ``[chip]`` of a board's profile, and knows what each FPGA has."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Annotated, Literal
+
+from pydantic import Field, ValidationError
+
+from tinymlaas.contract.base import Model
+from tinymlaas.contract.device import CapabilityClass
+from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.contract.wire import faults
+
+_Name = Annotated[str, Field(pattern=r"^[A-Za-z0-9]{1,16}$")]
+_Hertz = Annotated[int, Field(ge=1_000_000, le=400_000_000)]
+_LEAST_COMPARED_HZ, _VCO_HZ = 10_000_000, 600_000_000  # Lattice FPGA-DS-02012, "sysCLOCK PLL"
+_LEAST_CLOCKS_A_BIT = 24  # so that rounding costs the UART at most 2%
+
+
+@dataclass(frozen=True)
+class Device:
+    """What an FPGA has, by Lattice's data sheets FPGA-DS-02012 and FPGA-DS-02008."""
+
+    family: Literal["ecp5", "ice40"]
+    luts: int
+    block_rams: int
+    multipliers: int
+
+    @property
+    def block_bits(self) -> int:
+        """The size of one block RAM."""
+        return 18 * 1024 if self.family == "ecp5" else 4096
+
+
+_ECP5 = {"25k": (24_288, 56, 28), "45k": (43_848, 108, 72), "85k": (83_640, 208, 156)}
+DEVICES = {
+    "12k": Device("ecp5", 12_144, 32, 28),
+    **{
+        kind + size: Device("ecp5", *facts)
+        for kind in ("", "um-", "um5g-")
+        for size, facts in _ECP5.items()
+    },
+    "up5k": Device("ice40", 5280, 30, 8),
+}
+"""By nextpnr's names."""
+
+
+@dataclass(frozen=True)
+class Pll:
+    """The dividers of an ECP5's PLL, whose feedback is its output."""
+
+    hertz: int
+    reference: int
+    feedback: int
+    output: int
+
+
+class Board(Model):
+    """``[chip]``. An ECP5 runs at `clock_hz` or as near below as it can, else at its oscillator."""
+
+    device: str
+    package: _Name
+    speed: Literal[6, 7, 8] = 6
+    oscillator_hz: _Hertz
+    clock_hz: _Hertz | None = None
+    oscillator_pin: _Name | int
+    rx_pin: _Name | int
+    tx_pin: _Name | int
+    baud: Literal[9600, 115_200, 230_400, 460_800, 921_600] = 115_200
+
+    @property
+    def has(self) -> Device:
+        """Its FPGA."""
+        return DEVICES[self.device]
+
+    def pll(self, most_hz: float) -> Pll | None:
+        """Return the PLL for the fastest clock up to `most_hz`; None if that is the oscillator."""
+        if self.has.family != "ecp5" or self.clock_hz is None:
+            return None
+        most = min(most_hz, self.clock_hz)
+        dividers = range(1, max(self.oscillator_hz // _LEAST_COMPARED_HZ, 1) + 1)
+        pairs = [(each, int(most * each // self.oscillator_hz)) for each in dividers]
+        reference, feedback = max(pairs, key=lambda pair: pair[1] / pair[0])
+        hertz = self.oscillator_hz * feedback // reference
+        if hertz in (0, self.oscillator_hz):
+            return None
+        return Pll(hertz, reference, feedback, max(round(_VCO_HZ / hertz), 1))
+
+
+def board_of(target: CapabilityClass) -> Board:
+    """Return the board of `target`.
+
+    Raises:
+        UnsupportedModel: its profile is wrong.
+    """
+    given = dict(target.chip or {})
+    given |= {"device": str(given["device"]).lower()} if "device" in given else {}
+    try:
+        board = Board.model_validate(given)
+    except ValidationError as error:
+        raise UnsupportedModel(f"[chip] of the board's profile: {faults(error)}") from None
+    if board.device not in DEVICES:
+        reason = f"device is one of {', '.join(DEVICES)}"
+    elif board.clock_hz and board.has.family != "ecp5":
+        reason = "leave clock_hz out: an iCE40 runs at its oscillator"
+    elif min(board.clock_hz or 1 << 60, board.oscillator_hz) < _LEAST_CLOCKS_A_BIT * board.baud:
+        reason = f"the clock is too slow for {board.baud:,} baud"
+    else:
+        return board
+    raise UnsupportedModel(f"[chip] of the board's profile: {reason}")

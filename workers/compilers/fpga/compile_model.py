@@ -1,0 +1,108 @@
+"""Compiles a model to Verilog and, as far as the option `until` says, on to a bitstream."""
+
+from __future__ import annotations
+
+import json
+import tempfile
+from collections.abc import Mapping
+from dataclasses import dataclass
+from importlib.metadata import version
+from math import inf
+from pathlib import Path
+
+from tinymlaas.contract.compiler import ArenaPlan, Compiled, CompileTask, Resource
+from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.workers.compilers.fpga import tflite_file
+from tinymlaas.workers.compilers.fpga.board import Board, board_of
+from tinymlaas.workers.compilers.fpga.lowering import lower
+from tinymlaas.workers.compilers.fpga.sources import FOLDER, Driver, design
+from tinymlaas.workers.compilers.fpga.tables import Tables, tables_of
+from tinymlaas.workers.compilers.fpga.tools import fits
+from tinymlaas.workers.compilers.plugin_program import progress
+
+CLOCK_FILE = "clock.json"
+_ROUTINGS = 3
+_MARGIN = 0.97  # another routing reaches another clock
+_IN_LUTS_BITS = 1 << 14  # yosys may make a smaller memory of LUTs
+
+
+@dataclass(frozen=True)
+class _Made:
+    files: Mapping[str, str | bytes]
+    resources: tuple[Resource, ...] = ()
+    note: str = ""
+
+
+def compile_model(task: CompileTask, model: Path, out: Path) -> Compiled:
+    """Write the module's files into `out`. If its resources are too many, it has only the driver.
+
+    Raises:
+        UnsupportedModel: the engine cannot compute the model, or the design cannot be routed.
+    """
+    board, lanes = board_of(task.target), int(task.options["multipliers"])
+    network = lower(tflite_file.read(model.read_bytes()), lanes)
+    tables, driver = tables_of(network.layers, lanes), Driver(task, network)
+    made = _made(driver, tables, board, task.options["until"])
+    source, _ = driver.files()
+    _write(out, driver.files())
+    _write(out / FOLDER, made.files)
+    in_driver = f"the driver computes {', '.join(driver.steps)}" if driver.steps else ""
+    line = f"{1000 * driver.line_seconds(board):.3g} ms at {board.baud:,} baud"
+    timed = f"the time is the FPGA's alone, without the driver's and the UART's ({line})"
+    return Compiled(
+        compiler="fpga",
+        version=version("tinymlaas"),
+        entry=f"{task.name}_on_fpga",
+        inputs=driver.inputs,
+        outputs=driver.outputs,
+        arena=ArenaPlan(size=driver.arena.size, alignment=driver.arena.alignment),
+        sources=(source,),
+        extras=tuple(f"{FOLDER}/{each}" for each in sorted(made.files)),
+        weight_bytes=0,
+        options=task.options,
+        notes=tuple(filter(None, (in_driver, timed, made.note))),
+        driver_symbols=(f"{task.name}_fpga_exchange",),
+        resources=made.resources,
+    )
+
+
+def _made(driver: Driver, tables: Tables, board: Board, until: str) -> _Made:
+    large = (bits for bits in tables.memory_bits if bits > _IN_LUTS_BITS)
+    least = sum(-(-bits // board.has.block_bits) for bits in large)
+    if least > board.has.block_rams:
+        name = f"or more block RAMs ({sum(tables.memory_bits) // 8000:,} kB)"
+        return _Made({}, (Resource(name=name, used=least, available=board.has.block_rams),))
+    most_hz = inf
+    for _ in range(_ROUTINGS):
+        pll = board.pll(most_hz)
+        clock_hz = pll.hertz if pll else board.oscillator_hz
+        files, flow = design(driver, tables, board, pll)
+        if until == "verilog":
+            return _Made(files, note="it was not synthesised, so it may not fit")
+        with tempfile.TemporaryDirectory() as scratch:
+            folder = Path(scratch)
+            _write(folder, files)
+            progress("synthesising with yosys")
+            resources = flow.synthesise(folder)
+            if until == "netlist" or not fits(resources):
+                return _Made(files, resources, "it was not routed, so it has no clock or bitstream")
+            progress(f"placing and routing for {clock_hz / 1e6:g} MHz with nextpnr")
+            resources, fastest = flow.route(folder)
+            if not fits(resources):
+                return _Made(files, resources)
+            if fastest >= clock_hz:
+                progress("packing the bitstream")
+                clock = json.dumps({"clock_hz": clock_hz, "fastest_hz": round(fastest)})
+                routed = files | {flow.bitstream: flow.pack(folder), CLOCK_FILE: f"{clock}\n"}
+                note = f"nextpnr allows up to {fastest / 1e6:.1f} MHz; it has not run on hardware"
+                return _Made(routed, resources, note)
+        most_hz = _MARGIN * fastest
+        if board.pll(most_hz) == pll:
+            break
+    raise UnsupportedModel(f"routed, it reaches {fastest / 1e6:.1f} of {clock_hz / 1e6:g} MHz")
+
+
+def _write(folder: Path, files: Mapping[str, str | bytes]) -> None:
+    folder.mkdir(exist_ok=True)
+    for name, content in files.items():
+        (folder / name).write_bytes(content.encode() if isinstance(content, str) else content)

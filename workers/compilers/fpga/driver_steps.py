@@ -1,0 +1,40 @@
+"""Derives the arguments of what the C driver computes, as TensorFlow Lite Micro derives them."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from math import prod
+
+from tinymlaas.workers.compilers.fpga.scaling import fixed
+from tinymlaas.workers.compilers.fpga.tflite_file import Operator, Refusal
+
+_MOST_CLASSES = 4095  # the sum of a softmax has 12 integer bits
+
+
+@dataclass(frozen=True)
+class Step:
+    """A call of the driver's function for the operator `name`, after its two pointers."""
+
+    name: str
+    arguments: tuple[int | str, ...]
+
+
+def step_of(operator: Operator) -> Step:
+    """Return the step of QUANTIZE from float32, DEQUANTIZE, SOFTMAX or LOGISTIC."""
+    source, output, name = operator.input(), operator.output, operator.name
+    size = prod(source.shape)
+    if name in ("QUANTIZE", "DEQUANTIZE"):
+        integers = output if name == "QUANTIZE" else source
+        return Step(name, (size, f"{integers.scale.hex()}f", integers.zero))
+    if (output.scale, output.zero) != (1 / 256, -128):
+        raise Refusal("its output must have scale 1/256 and zero point -128")
+    if name == "LOGISTIC":
+        multiplier, shift = fixed(source.scale * 2**27)
+        if shift < 0:
+            raise Refusal(f"its input scale {source.scale:g} is too small")
+        return Step(name, (size, source.zero, multiplier, shift, (15 << 27) >> shift))
+    real, classes = operator.options.beta * source.scale * 2**26, (1, *source.shape)[-1]
+    if not real > 1 or classes > _MOST_CLASSES:
+        raise Refusal(f"its input scale is too small, or it has more than {_MOST_CLASSES} classes")
+    multiplier, shift = fixed(min(real, 2.0**31 - 1), most=31)
+    return Step(name, (size // classes, classes, multiplier, shift, (31 << 26) >> shift))

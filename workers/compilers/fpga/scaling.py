@@ -1,0 +1,93 @@
+"""Derives the requantiser's numbers, so that it rounds as TensorFlow Lite Micro does."""
+
+from __future__ import annotations
+
+import math
+from typing import NamedTuple
+
+import numpy as np
+
+from tinymlaas.workers.compilers.fpga.tflite_file import Refusal, Tensor
+
+_ADD_SHIFT = 20  # TFLite's, for int8
+_LIMITS = {0: (-math.inf, math.inf), 1: (0, math.inf), 2: (-1, 1), 3: (0, 6)}  # by the schema
+RELU, RELU6 = 1, 3
+ADD_WEIGHTS = ((1, 0, 0, 0), (64, 64, 64, 64))
+"""Taps that make the sum 256 × the coarser input + the finer one, of which it is the low byte."""
+
+
+class Scale(NamedTuple):
+    """A sum becomes ((sum << `left`) + `bias`) × `multiplier` / 2^31 / 2^`right`, rounded twice."""
+
+    bias: int
+    multiplier: int
+    left: int
+    right: int
+
+
+SAME = Scale(0, 1 << 30, 1, 0)
+
+
+def fixed(real: float, most: int = 30) -> tuple[int, int]:
+    """Return (multiplier, shift) with `real` = multiplier / 2^31 × 2^shift."""
+    if not 0 <= real < 2.0**most:
+        raise Refusal(f"the ratio of its scales is {real:g}")
+    fraction, shift = math.frexp(real)
+    multiplier = math.floor(fraction * 2**31 + 0.5)
+    if multiplier == 1 << 31:
+        multiplier, shift = 1 << 30, shift + 1
+    return (0, 0) if shift < -31 else (multiplier, shift)
+
+
+def scaled(bias: int, multiplier: int, shift: int) -> Scale:
+    """Return the scale of TFLite's MultiplyByQuantizedMultiplier(sum + `bias`)."""
+    left = max(shift, 0)
+    return Scale(bias << left, multiplier, left, left - shift)
+
+
+def limits(activation: int, output: Tensor) -> tuple[int, int]:
+    """Return the range that a fused activation leaves."""
+    if activation not in _LIMITS:
+        raise Refusal("its fused activation is not supported")
+    steps = [float(np.float32(real) / np.float32(output.scale)) for real in _LIMITS[activation]]
+    away = (math.copysign(math.floor(min(abs(each), 512) + 0.5), each) for each in steps)
+    low, high = (int(min(max(output.zero + each, -128), 127)) for each in away)
+    return low, high
+
+
+def average(count: int) -> Scale:
+    """Return the scale that divides by `count`, halves away from zero.
+
+    The sum is shifted as far as it goes, and the multiplier rounded up: then neither rounding moves
+    a quotient across a half.
+    """
+    bits = count.bit_length()
+    left = 23 - bits
+    if left < 3:
+        raise Refusal(f"a window of {count:,} elements is too large")
+    return Scale(0, -(-(1 << (29 + bits)) // count), left, left + bits - 2)
+
+
+def mean(count: int, source: Tensor, output: Tensor) -> Scale:
+    """Return the scale of MEAN, which TFLite divides by its multiplier."""
+    multiplier, shift = fixed(source.scale / output.scale)
+    bits = min(count.bit_length() - 1, 31 + shift)
+    return scaled(-count * source.zero, (multiplier << bits) // count, shift - bits)
+
+
+def addition(coarser: Tensor, finer: Tensor, output: Tensor) -> list[Scale]:
+    """Return a scale for each byte of `finer`, for sums of `ADD_WEIGHTS`.
+
+    TFLite rescales both inputs before it adds them. For the coarser that is a plain shift; the
+    finer's 256 results are in the biases.
+    """
+    twice = 2 * coarser.scale
+    multiplier, shift = fixed(finer.scale / twice)
+    last, last_shift = fixed(twice / (output.scale * (1 << _ADD_SHIFT)), most=0)
+    left, scales = _ADD_SHIFT - 1 - 8, []
+    for value in np.arange(256).astype(np.int8).tolist():
+        high = (((value - finer.zero) << _ADD_SHIFT) * multiplier + (1 << 30)) >> 31
+        rescaled = (abs(high) + (1 << -shift >> 1)) >> -shift
+        bias = (rescaled if high >= 0 else -rescaled) - ((256 * coarser.zero + value) << left)
+        scales.append(Scale(bias, last, left, -last_shift))
+    return scales

@@ -1,0 +1,126 @@
+"""Writes the module's text: Verilog, memories, pins, the driver and the test bench."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator, Sequence
+from math import prod
+from pathlib import Path
+
+import jinja2
+
+from tinymlaas.contract.compiler import ArenaTensor, CompileTask
+from tinymlaas.workers.compilers.fpga.board import Board, Pll
+from tinymlaas.workers.compilers.fpga.layers import Kind
+from tinymlaas.workers.compilers.fpga.lowering import End, Network
+from tinymlaas.workers.compilers.fpga.tables import Tables
+from tinymlaas.workers.compilers.fpga.tools import Flow
+from tinymlaas.workers.compilers.plugin_program import Arena
+
+FOLDER = "fpga"
+VERILOG = ("lane.v", "requantiser.v", "engine.v", "top.v")
+_ALIGNMENT = 16
+_OF_REQUANTISER = 4  # multipliers
+_BITS_A_BYTE = 10  # on the UART
+
+
+def _signed(value: int, bits: int) -> str:
+    """Return a Verilog literal; beyond `bits` the value wraps around, as the register does."""
+    return f"{'-' * (value < 0)}{bits}'d{abs(value) % (1 << bits)}"
+
+
+_TEMPLATES = jinja2.Environment(  # noqa: S701 - no HTML, and none of the user's words
+    loader=jinja2.FileSystemLoader(Path(__file__).parent / "templates"),
+    undefined=jinja2.StrictUndefined,
+    trim_blocks=True,
+    keep_trailing_newline=True,
+)
+_TEMPLATES.filters |= {"signed": _signed, "less_one": lambda count: count - 1}
+
+
+class Driver:
+    """The C that runs on the computer, and the places in its arena."""
+
+    def __init__(self, task: CompileTask, network: Network) -> None:
+        """Place the tensors, and the bytes that go to the FPGA and come from it."""
+        self.name, self.arena = task.name, Arena(_ALIGNMENT)
+        self.inputs = self.arena.place(task.summary.inputs)
+        self.outputs = self.arena.place(task.summary.outputs)
+        ends = (*network.inputs, *network.outputs)
+        self.steps = list(dict.fromkeys(step.name for end in ends for step in end.steps))
+        self.bytes_in = sum(end.size for end in network.inputs)
+        self.bytes_out = sum(end.size for end in network.outputs)
+        self.sent, self.received = self.arena.take(self.bytes_in), self.arena.take(self.bytes_out)
+        self.before = list(_calls(network.inputs, self.inputs, self.sent, sending=True))
+        self.after = list(_calls(network.outputs, self.outputs, self.received, sending=False))
+
+    def files(self) -> dict[str, str]:
+        """Return its source, then the header of the way to the FPGA."""
+        return {f"{self.name}_{each}": _text(each, vars(self)) for each in ("driver.c", "link.h")}
+
+    def line_seconds(self, board: Board) -> float:
+        """Return how long the inputs and outputs take on the UART."""
+        return _BITS_A_BYTE * (self.bytes_in + self.bytes_out) / board.baud
+
+
+def _calls(
+    ends: Sequence[End], tensors: Sequence[ArenaTensor], stream: int, *, sending: bool
+) -> Iterator[str]:
+    for end, tensor in zip(ends, tensors, strict=True):
+        source, target = (tensor.offset, stream) if sending else (stream, tensor.offset)
+        if not end.steps:
+            yield f"memcpy(arena + {target}, arena + {source}, {end.size})"
+        for number, step in enumerate(end.steps, 1):
+            to = target if number == len(end.steps) else source
+            arguments = ", ".join(map(str, step.arguments))
+            yield f"{step.name.lower()}(arena + {source}, arena + {to}, {arguments})"
+        stream += end.size
+
+
+def design(
+    driver: Driver, tables: Tables, board: Board, pll: Pll | None
+) -> tuple[dict[str, str], Flow]:
+    """Return the files of the folder `FOLDER`, and the way from them to a bitstream."""
+    name, clock_hz = driver.name, pll.hertz if pll else board.oscillator_hz
+    verilog = [f"{name}_{each}" for each in VERILOG]
+    flow = Flow(name, board, verilog, clock_hz)
+    lane_bits = tables.lanes.bit_length() - 1
+    # Several times what it takes, also where the other end of a stream stalls.
+    most_cycles = sum(16 * prod(row.counts) * (1 + row.pause) + 1000 for row in tables.rows)
+    facts = vars(driver) | {
+        "t": tables,
+        "board": board,
+        "pll": pll,
+        "clock_hz": clock_hz,
+        "bit_cycles": round(clock_hz / board.baud),
+        "hard_lanes": min(board.has.multipliers - _OF_REQUANTISER, tables.lanes),
+        "has_maximum": any(row.layer.kind is Kind.MAXIMUM for row in tables.rows),
+        "most_cycles": most_cycles,
+        "patience_ms": 2000 + round(1000 * (driver.line_seconds(board) + most_cycles / clock_hz)),
+        "verilog": verilog,
+        "commands": map(shlex.join, flow.commands),
+        "L": lane_bits,
+        "A": lane_bits + _bits(tables.words),
+        "W": _bits(len(tables.weights)),
+        "S": _bits(len(tables.scales)),
+        "P": tables.position_bits,
+        "C": _bits(max(count for row in tables.rows for count in row.counts)),
+        "N": _bits(len(tables.rows)),
+    }
+    named = (*VERILOG, "bench.c", "serial.c", "simulated.cpp")
+    files = {f"{name}_{each}": _text(each, facts) for each in named}
+    files |= {"Makefile": _text("Makefile", facts), flow.pins: _text("pins", facts)}
+    files[f"{name}_weights.hex"] = "".join(f"{w[::-1].tobytes().hex()}\n" for w in tables.weights)
+    files[f"{name}_scales.hex"] = "".join(
+        f"{(each.bias % 2**32) << 41 | each.multiplier << 10 | each.left << 5 | each.right:019x}\n"
+        for each in tables.scales
+    )
+    return files, flow
+
+
+def _bits(count: int) -> int:
+    return max(count - 1, 1).bit_length()
+
+
+def _text(template: str, facts: dict[str, object]) -> str:
+    return _TEMPLATES.get_template(f"{template}.j2").render(facts)

@@ -1,0 +1,198 @@
+"""Places tensors, weights and scales in the engine's memories, and makes its table of layers."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from math import prod
+
+import numpy as np
+
+from tinymlaas.workers.compilers.fpga.layers import Buffer, Kind, Layer, strides
+from tinymlaas.workers.compilers.fpga.scaling import Scale
+from tinymlaas.workers.compilers.fpga.tflite_file import Array
+
+SCALE_BITS = 32 + 31 + 5 + 5
+_ONE_BYTE = (Kind.LOAD, Kind.SEND, Kind.COPY)
+Loops = tuple[int, ...]  # innermost first: tap, window's column and row, channels, column, row
+
+
+@dataclass(frozen=True)
+class Cursor:
+    """A value that begins at `start`. When a loop goes on, it changes by that loop's jump."""
+
+    start: int
+    jumps: Loops
+
+
+@dataclass(frozen=True)
+class Row:
+    """A row of the table; the engine's Verilog says what each field means."""
+
+    layer: Layer
+    counts: Loops
+    source: Cursor
+    weight: Cursor
+    y: Cursor
+    x: Cursor
+    height: int
+    width: int
+    lanes: int
+    last_lanes: int
+    pause: int
+    scale: int
+    target: int
+    run: int
+
+
+@dataclass(frozen=True)
+class Tables:
+    """All that makes the engine compute one model. `weights` has a row for each word."""
+
+    lanes: int
+    rows: tuple[Row, ...]
+    weights: Array
+    scales: tuple[Scale, ...]
+    words: int
+    sum_bits: int
+    position_bits: int
+
+    @property
+    def memory_bits(self) -> tuple[int, int, int]:
+        """The sizes of the memories for tensors, weights and scales."""
+        return 8 * self.lanes * self.words, 8 * self.weights.size, SCALE_BITS * len(self.scales)
+
+
+def tables_of(layers: Sequence[Layer], lanes: int) -> Tables:
+    """Return the tables for an engine of `lanes` multipliers."""
+    places, words = _placed(layers, lanes)
+    rows, weights, scales = [], list[Array](), list[Scale]()
+    for layer in layers:
+        rows.append(_row(layer, lanes, places, sum(map(len, weights)), len(scales)))
+        if layer.kind not in (Kind.LOAD, Kind.SEND):
+            weights.append(_words(layer.weights, lanes))
+            scales += layer.scales
+    weights.append(np.zeros((max(2 - sum(map(len, weights)), 0), lanes), np.int8))
+    scales += [Scale(0, 0, 0, 0)] * (2 - len(scales))  # an address has at least one bit
+    largest = max(
+        128 * int(np.abs(each.weights.astype(np.int16)).sum(axis=(1, 2, 3)).max())
+        for each in layers
+    )
+    sum_bits = min(max(largest.bit_length() + 1, 17), 32)
+    padded = [each for each in layers if _is_padded(each)]
+    reach = max((size for each in padded for size in (*_reach(each), *_size(each))), default=1)
+    return Tables(
+        lanes,
+        tuple(rows),
+        np.concatenate(weights),
+        tuple(scales),
+        max(words, 2),
+        sum_bits,
+        reach.bit_length() + 1,
+    )
+
+
+def _placed(layers: Sequence[Layer], lanes: int) -> tuple[dict[Buffer, int], int]:
+    """Return the address of each buffer, and the words of all. The largest is placed first."""
+    lives: dict[Buffer, tuple[int, int]] = {}
+    for time, layer in enumerate(layers):
+        for buffer in (layer.source.buffer, layer.other and layer.other.buffer, layer.target):
+            if buffer:
+                lives[buffer] = lives.get(buffer, (time,))[0], time
+    starts: dict[Buffer, int] = {}
+    for buffer in sorted(lives, key=lambda each: -each.words(lanes)):
+        first, last = lives[buffer]
+        start = 0
+        for other in sorted(starts, key=starts.__getitem__):
+            meanwhile = lives[other][0] <= last and first <= lives[other][1]
+            if meanwhile and starts[other] < start + buffer.words(lanes):
+                start = max(start, starts[other] + other.words(lanes))
+        starts[buffer] = start
+    words = max(start + buffer.words(lanes) for buffer, start in starts.items())
+    return {buffer: start * lanes for buffer, start in starts.items()}, words
+
+
+def _words(weights: Array, lanes: int) -> Array:
+    """Return weights in the order in which they are used, a channel in each lane."""
+    flat = weights.reshape(len(weights), -1)
+    flat = flat.repeat(lanes, axis=0) if len(flat) == 1 else flat
+    groups = np.pad(flat, ((0, -len(flat) % lanes), (0, 0))).reshape(-1, lanes, flat.shape[1])
+    return groups.transpose(0, 2, 1).reshape(-1, lanes)
+
+
+def _size(layer: Layer) -> tuple[int, int]:
+    return layer.source.index.shape[0], layer.source.index.shape[1]
+
+
+def _reach(layer: Layer) -> list[int]:
+    """Return the rows and columns that all windows cover together."""
+    window = layer.weights.shape[1:3]
+    facts = zip(layer.output[:2], layer.stride, window, layer.dilation, strict=True)
+    return [(count - 1) * stride + (size - 1) * gap + 1 for count, stride, size, gap in facts]
+
+
+def _is_padded(layer: Layer) -> bool:
+    if layer.flat or layer.other or layer.kind is Kind.LOAD:
+        return False
+    beyond = (reach > size for reach, size in zip(_reach(layer), _size(layer), strict=True))
+    return any(layer.before) or any(beyond)
+
+
+def _cursor(start: int, steps: Loops, counts: Loops) -> Cursor:
+    """Return the cursor that moves by `steps`: a jump also undoes the loops inside."""
+    jumps, inner = [], 0
+    for step, count in zip(steps, counts, strict=True):
+        jumps.append(step - inner if count > 1 else 0)
+        inner += step * (count - 1)
+    return Cursor(start, tuple(jumps))
+
+
+def _row(layer: Layer, lanes: int, places: dict[Buffer, int], weight: int, scale: int) -> Row:
+    rows, columns, channels = layer.output
+    at_once = 1 if layer.kind in _ONE_BYTE else min(lanes, channels)
+    window, start, steps = _reading(layer, lanes, places)
+    counts = (*window, -(-channels // at_once), columns, rows)
+    taps = prod(window)
+    of_weights = (1, window[0], window[0] * window[1], taps * (len(layer.weights) > 1), 0, 0)
+    y = x = Cursor(0, (0,) * len(counts))
+    height = width = 1
+    if _is_padded(layer):
+        y = _cursor(-layer.before[0], (0, 0, layer.dilation[0], 0, 0, layer.stride[0]), counts)
+        x = _cursor(-layer.before[1], (0, layer.dilation[1], 0, 0, layer.stride[1], 0), counts)
+        height, width = _size(layer)
+    return Row(
+        layer,
+        counts,
+        _cursor(start, steps, counts),
+        _cursor(weight, of_weights, counts),
+        y,
+        x,
+        height,
+        width,
+        lanes=at_once,
+        last_lanes=(channels - 1) % at_once + 1,
+        pause=max(at_once - taps, 0),
+        scale=scale,
+        target=places[layer.target] if layer.target else 0,
+        run=layer.target.run if layer.target else 1,
+    )
+
+
+def _reading(layer: Layer, lanes: int, places: dict[Buffer, int]) -> tuple[Loops, int, Loops]:
+    """Return the counts of the window's loops, the first address, and its step in each loop."""
+    buffer, (_, height, width, depth) = layer.source.buffer, layer.weights.shape
+    start = places[buffer]
+    if layer.kind is Kind.LOAD:
+        return (1, 1, 1), 0, (0,) * 6
+    if layer.flat:
+        runs = buffer.size // buffer.run
+        return (buffer.run, runs, 1), start, (1, buffer.words(lanes) // runs * lanes, 0, 0, 0, 0)
+    offsets = buffer.offsets(layer.source.index, lanes)
+    row, column, channel = strides(offsets) or ()
+    start += int(offsets.flat[0]) - layer.before[0] * row - layer.before[1] * column
+    group = {Kind.ACROSS: 0, Kind.SEND: channel, Kind.COPY: channel}.get(layer.kind, lanes)
+    window = layer.dilation[1] * column, layer.dilation[0] * row
+    if layer.other:
+        window = 0, places[layer.other.buffer] - places[buffer]
+    steps = (channel, *window, group, layer.stride[1] * column, layer.stride[0] * row)
+    return (depth, width, height), start, steps

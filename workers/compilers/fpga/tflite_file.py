@@ -1,0 +1,109 @@
+"""Reads the first graph of a TFLite file that the service has checked."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Any
+
+import numpy as np
+from ai_edge_litert import schema_py_generated as schema
+from numpy.typing import NDArray
+
+Array = NDArray[Any]
+_OPERATORS = {code: name for name, code in vars(schema.BuiltinOperator).items() if name.isupper()}
+_TYPES = {code: name.lower() for name, code in vars(schema.TensorType).items() if name.isupper()}
+_PLAIN = ("int8", "int32", "int64")
+
+
+class Refusal(Exception):
+    """Why an operator cannot be computed."""
+
+
+@dataclass(frozen=True, eq=False)
+class Tensor:
+    """A tensor; `data` is set for an integer constant. `scales` are float32 values as float64."""
+
+    shape: tuple[int, ...]
+    dtype: str
+    scales: Array
+    zero_points: Array
+    data: Array | None
+
+    @property
+    def scale(self) -> float:
+        """The scale of an int8 activation."""
+        if self.dtype != "int8" or len(self.scales) != 1 or not 0 < self.scales[0] < np.inf:
+            raise Refusal("its tensors must be int8, with one positive scale each")
+        return float(self.scales[0])
+
+    @property
+    def zero(self) -> int:
+        """The zero point of an activation."""
+        return int(self.zero_points[0]) if len(self.zero_points) else 0
+
+    @property
+    def constant(self) -> Array:
+        """The values."""
+        if self.data is None:
+            raise Refusal("its weights and settings must be integer constants")
+        return self.data.astype(np.int64)
+
+
+@dataclass(frozen=True)
+class Operator:
+    """An operator; an input that is left out is None."""
+
+    index: int
+    name: str
+    inputs: tuple[Tensor | None, ...]
+    output: Tensor
+    options: Any
+
+    def input(self, number: int = 0) -> Tensor:
+        """Return an input that must be there."""
+        found = self.inputs[number] if number < len(self.inputs) else None
+        if found is None:
+            raise Refusal(f"its input {number} is missing")
+        return found
+
+
+@dataclass(frozen=True)
+class Graph:
+    """The operators in their order."""
+
+    inputs: tuple[Tensor, ...]
+    outputs: tuple[Tensor, ...]
+    operators: tuple[Operator, ...]
+
+
+def read(data: bytes) -> Graph:
+    """Return the graph."""
+    model = schema.ModelT.InitFromPackedBuf(data, 0)
+    graph = model.subgraphs[0]
+    tensors = [_tensor(each, model.buffers[each.buffer].data) for each in graph.tensors]
+    names = [
+        _OPERATORS[max(each.builtinCode, each.deprecatedBuiltinCode)]
+        for each in model.operatorCodes or ()
+    ]
+    operators = (
+        Operator(
+            index,
+            names[each.opcodeIndex],
+            tuple(tensors[number] if number >= 0 else None for number in each.inputs),
+            tensors[each.outputs[0]],
+            each.builtinOptions,
+        )
+        for index, each in enumerate(graph.operators or ())
+    )
+    inputs, outputs = (tuple(tensors[n] for n in side) for side in (graph.inputs, graph.outputs))
+    return Graph(inputs, outputs, tuple(operators))
+
+
+def _tensor(tensor: Any, content: Any) -> Tensor:
+    shape = () if tensor.shape is None else tuple(map(int, tensor.shape))
+    dtype, data = _TYPES[tensor.type], None
+    if content is not None and len(content) and dtype in _PLAIN and tensor.sparsity is None:
+        data = np.frombuffer(bytes(content), dtype).reshape(shape)
+    scales, zeros = (getattr(tensor.quantization, name, None) for name in ("scale", "zeroPoint"))
+    scales, zeros = (() if each is None else each for each in (scales, zeros))
+    return Tensor(shape, dtype, np.array(scales, np.float64), np.array(zeros, np.int64), data)

@@ -1,0 +1,131 @@
+"""Runs yosys, nextpnr and the packers, and reads what they report."""
+
+from __future__ import annotations
+
+import json
+import re
+import subprocess
+import sys
+from collections.abc import Sequence
+from importlib.metadata import entry_points
+from pathlib import Path
+
+from tinymlaas.contract.compiler import Resource
+from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.workers.compilers.fpga.board import Board
+
+NETLIST, _ROUTED, _CELLS, _REPORT = "netlist.json", "routed.txt", "cells.json", "report.json"
+# The cells of yosys and of nextpnr for each resource, and how many of it one takes.
+_COUNTED = {
+    "LUTs": {"LUT4": 1, "CCU2C": 2, "TRELLIS_DPR16X4": 6, "SB_LUT4": 1}
+    | {"TRELLIS_COMB": 1, "ICESTORM_LC": 1},
+    "block RAMs": {"DP16KD": 1, "PDPW16KD": 1, "SB_RAM40_4K": 1, "ICESTORM_RAM": 1},
+    "multipliers": {"MULT18X18D": 1, "SB_MAC16": 1, "ICESTORM_DSP": 1},
+}
+_USED = re.compile(r"^Info:\s+(\w+):\s+(\d+)/\s*\d+\s+\d+%$", re.MULTILINE)
+_SHOWN_LINES = 30
+
+
+class ToolFailed(Exception):
+    """A tool has ended with an error; this is all that it printed."""
+
+    def __init__(self, tool: str, output: str) -> None:
+        """Name the first error."""
+        lines = output.splitlines()
+        errors = (line for line in lines if "error" in line.lower())
+        super().__init__(f"{tool}: {next(errors, lines[-1] if lines else 'it printed nothing')}")
+        self.output = output
+
+
+def call(command: Sequence[str], folder: Path) -> str:
+    """Run a tool in `folder`, and return what it prints.
+
+    Raises:
+        ToolFailed: it has failed.
+    """
+    tool, *arguments = command
+    # YoWASP's programs are scripts, which need not be in PATH.
+    for script in entry_points(group="console_scripts", name=tool):
+        start = f"import {script.module} as tool; tool.{script.attr}()"
+        command = [sys.executable, "-c", start, *arguments]
+    ended = subprocess.run(
+        command, cwd=folder, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False
+    )
+    output = ended.stdout.decode(errors="replace")
+    if ended.returncode:
+        print(*output.splitlines()[-_SHOWN_LINES:], sep="\n", file=sys.stderr)
+        raise ToolFailed(tool, output)
+    return output
+
+
+class Flow:
+    """The way from the Verilog in a folder to a bitstream."""
+
+    def __init__(self, name: str, board: Board, verilog: Sequence[str], clock_hz: int) -> None:
+        """Make the commands."""
+        self._board = board
+        family = board.has.family
+        self.pins = f"{name}.lpf" if family == "ecp5" else f"{name}.pcf"
+        self.bitstream = f"{name}.bit" if family == "ecp5" else f"{name}.bin"
+        synthesis = "synth_ecp5" if family == "ecp5" else "synth_ice40 -dsp"
+        script = f"{synthesis} -top {name}_top -json {NETLIST}; tee -q -o {_CELLS} stat -json"
+        route = [f"yowasp-nextpnr-{family}", f"--{board.device}", "--json", NETLIST]
+        route += ["--freq", f"{clock_hz / 1e6:g}", "--timing-allow-fail", "--report", _REPORT]
+        if family == "ecp5":
+            route += ["--package", board.package.upper(), "--speed", str(board.speed)]
+            route += ["--lpf", self.pins, "--textcfg", _ROUTED]
+            pack = ["yowasp-ecppack", "--compress"]
+        else:
+            route += ["--package", board.package.lower(), "--pcf", self.pins, "--asc", _ROUTED]
+            pack = ["yowasp-icepack"]
+        self.commands = (
+            ["yosys", "-q", "-p", script, *verilog],
+            route,
+            [*pack, _ROUTED, self.bitstream],
+        )
+
+    def synthesise(self, folder: Path) -> tuple[Resource, ...]:
+        """Return what the netlist takes."""
+        call(self.commands[0], folder)
+        cells = json.loads((folder / _CELLS).read_bytes())["design"]["num_cells_by_type"]
+        return self._resources(cells)
+
+    def route(self, folder: Path) -> tuple[tuple[Resource, ...], float]:
+        """Return what the design takes, and its fastest clock in Hz: 0 if it takes too much.
+
+        Raises:
+            UnsupportedModel: nextpnr refuses the profile's pins, or finds no routes.
+        """
+        try:
+            output = call(self.commands[1], folder)
+        except ToolFailed as error:
+            used = self._resources(dict(_USED.findall(error.output)))
+            if fits(used):
+                raise UnsupportedModel(str(error)) from None
+            return used, 0
+        clocks = json.loads((folder / _REPORT).read_bytes())["fmax"].values()
+        fastest = 1e6 * min(each["achieved"] for each in clocks)
+        return self._resources(dict(_USED.findall(output))), fastest
+
+    def pack(self, folder: Path) -> bytes:
+        """Return the bitstream."""
+        call(self.commands[2], folder)
+        return (folder / self.bitstream).read_bytes()
+
+    def _resources(self, cells: dict[str, int | str]) -> tuple[Resource, ...]:
+        has = self._board.has
+        return tuple(
+            Resource(
+                name=name,
+                used=sum(int(cells.get(cell, 0)) * each for cell, each in _COUNTED[name].items()),
+                available=available,
+            )
+            for name, available in zip(
+                _COUNTED, (has.luts, has.block_rams, has.multipliers), strict=True
+            )
+        )
+
+
+def fits(resources: Sequence[Resource]) -> bool:
+    """Return whether the FPGA has enough of everything."""
+    return all(each.used <= (each.available or 0) for each in resources)
