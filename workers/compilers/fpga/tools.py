@@ -22,6 +22,13 @@ _COUNTED = {
     "block RAMs": {"DP16KD": 1, "PDPW16KD": 1, "SB_RAM40_4K": 1, "ICESTORM_RAM": 1},
     "multipliers": {"MULT18X18D": 1, "SB_MAC16": 1, "ICESTORM_DSP": 1},
 }
+# Not `synth_ice40 -dsp`: that moves registers into the multipliers, which yosys 0.23 then loses.
+_SYNTHESIS = {
+    "ecp5": "synth_ecp5 -top {top}",
+    "ice40": "synth_ice40 -top {top} -run :coarse; opt_expr; opt_clean; wreduce t:$mul; "
+    "techmap -map +/mul2dsp.v -map +/ice40/dsp_map.v -D DSP_A_MAXWIDTH=16 -D DSP_B_MAXWIDTH=16 "
+    "-D DSP_NAME=$__MUL16X16 t:$mul; synth_ice40 -top {top} -run coarse:",
+}
 _USED = re.compile(r"^Info:\s+(\w+):\s+(\d+)/\s*\d+\s+\d+%$", re.MULTILINE)
 _SHOWN_LINES = 30
 
@@ -67,8 +74,8 @@ class Flow:
         family = board.has.family
         self.pins = f"{name}.lpf" if family == "ecp5" else f"{name}.pcf"
         self.bitstream = f"{name}.bit" if family == "ecp5" else f"{name}.bin"
-        synthesis = "synth_ecp5" if family == "ecp5" else "synth_ice40 -dsp"
-        script = f"{synthesis} -top {name}_top -json {NETLIST}; tee -q -o {_CELLS} stat -json"
+        synthesis = _SYNTHESIS[family].format(top=f"{name}_top")
+        script = f"{synthesis} -json {NETLIST}; tee -q -o {_CELLS} stat -json"
         route = [f"yowasp-nextpnr-{family}", f"--{board.device}", "--json", NETLIST]
         route += ["--freq", f"{clock_hz / 1e6:g}", "--timing-allow-fail", "--report", _REPORT]
         if family == "ecp5":
@@ -79,7 +86,8 @@ class Flow:
             route += ["--package", board.package.lower(), "--pcf", self.pins, "--asc", _ROUTED]
             pack = ["yowasp-icepack"]
         self.commands = (
-            ["yosys", "-q", "-p", script, *verilog],
+            # After a conflict of drivers it would go on, and leave logic out.
+            ["yosys", "-q", "-e", "conflict", "-p", script, *verilog],
             route,
             [*pack, _ROUTED, self.bitstream],
         )
