@@ -344,7 +344,7 @@ class CompileOrder(Model):
         if self.calibration.activations is not Activations.INT8:
             raise ValueError("compressed models are int8: leave out activations, or max_loss")
         for name in ("sequence", "stream", "state", "rate", "features"):
-            if getattr(self, name, None):
+            if getattr(self, name) not in (None, False):
                 raise ValueError(
                     f"max_loss does not go with {name}: write the smaller model with 'tinymlaas "
                     "compress', and compile that"

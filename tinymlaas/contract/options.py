@@ -148,17 +148,13 @@ def _hop(value: object) -> int:
 
 def _states(value: object) -> dict[str, str]:
     """Read pairs of an input and an output; none stand for those that are recognised."""
-    given = value.split(",") if isinstance(value, str) else value
-    if isinstance(given, list | tuple):
-        given = (
-            [p.strip() for each in _few(given) for p in each.split(",")]
-            if all(isinstance(each, str) for each in given)
-            else given
-        )
-        if [str(each).lower() for each in given] == ["auto"]:
+    given = [value] if isinstance(value, str) else value
+    if isinstance(given, list | tuple) and all(isinstance(each, str) for each in given):
+        given = [pair.strip() for each in _few(given) for pair in each.split(",")]
+        if [each.lower() for each in given] == ["auto"]:
             return {}
     found = _pairs(given, str.partition)
-    if not all(isinstance(n, str | int) and n != "" for pair in found.items() for n in pair):
+    if not all(type(n) in (str, int) and n != "" for pair in found.items() for n in pair):
         raise ValueError("write INPUT=OUTPUT as in h_in=h_out, or auto")
     return {str(name): str(other) for name, other in found.items()}
 

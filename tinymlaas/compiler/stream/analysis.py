@@ -50,7 +50,7 @@ def analysed(
 
     def slid_along(along: int) -> bool:
         plan = Plan(program, window(along, 1), inputs)
-        return plan.windowed or any(b.obstacle is not Obstacle.WHOLE for b in plan.blocked.values())
+        return plan.windowed or any(b.obstacle.of_windows for b in plan.blocked.values())
 
     doubt = ""
     if axis is None:
@@ -90,7 +90,7 @@ def _likeliest(program: Program, shape: Sequence[int], axes: Sequence[int]) -> i
 
 def _obstacles(program: Program, plan: Plan, hop: int) -> list[str]:
     """Name the first layer that does not stream; one that another model or hop would spare wins."""
-    order = sorted(plan.blocked, key=lambda n: (plan.blocked[n].obstacle is Obstacle.WHOLE, n))
+    order = sorted(plan.blocked, key=lambda n: (not plan.blocked[n].obstacle.of_windows, n))
     if not order:
         return []
     blocked = plan.blocked[order[0]]

@@ -10,6 +10,7 @@ from typing import Any
 from tinymlaas.compiler import layers
 from tinymlaas.compiler.layers import Layer, Region
 from tinymlaas.compiler.layers import float32 as f32
+from tinymlaas.compiler.layers.features import BandsLayer, FourierLayer
 from tinymlaas.compiler.layers.steps import Value
 from tinymlaas.compiler.stream.loops import Loops, Operand
 from tinymlaas.compiler.stream.timeline import (
@@ -34,7 +35,7 @@ def sliding(layer: Layer, lines: Lines, result: Value) -> Sliding:
         Blocked: it does not, or there is no rule for its kind.
     """
     if (rule := _RULES.get(type(layer))) is None:
-        raise Blocked
+        raise Blocked(Obstacle.NO_RULE)
     return rule(layer, lines, result)
 
 
@@ -146,6 +147,40 @@ def _simplest(layer: Layer) -> Layer:
     return layers.DenseLayer(1, rows, layer.bias, layer.quant)
 
 
+def _bands(layer: BandsLayer, lines: Lines, _: Value) -> Sliding:
+    (_rows, read), (_rows, written) = layer.input_shape, layer.output_shape
+    return _by_pieces(
+        lines,
+        read,
+        written,
+        lambda n: replace(layer, input_shape=(n, read), output_shape=(n, written)),
+    )
+
+
+def _fourier(layer: FourierLayer, lines: Lines, _: Value) -> Sliding:
+    """Slide an STFT by its frames, and a DFT by its rows."""
+    (rows, length, parts), (_rows, frames, bins, _pair) = layer.input_shape, layer.output_shape
+    line, written = _common(lines), 2 * bins
+
+    def sized(rows: int, length: int, frames: int) -> Layer:
+        return replace(
+            layer, input_shape=(rows, length, parts), output_shape=(rows, frames, bins, 2)
+        )
+
+    if frames == 1 or line.rows != rows:
+        return _by_pieces(
+            lines, length * parts, frames * written, lambda n: sized(n, length, frames)
+        )
+
+    def cut(fresh: int) -> tuple[Layer, Needs]:
+        needed = length - (frames - fresh // written) * layer.step
+        return sized(rows, needed, fresh // written), [needed * parts]
+
+    step = layer.step * parts
+    counts = (frames, columns(line, step), ceiling(line.stale, step))
+    return Sliding(Timeline(rows, *(n * written for n in counts)), written, cut, windowed=True)
+
+
 def _pool_s16(layer: layers.PoolS16Layer, lines: Lines, result: Value) -> Sliding:
     found = _image(layer.pool, lines, result)
 
@@ -218,6 +253,8 @@ def _move(layer: layers.MoveLayer, lines: Lines, result: Value) -> Sliding:
 
 _Rule = Callable[[Any, Lines, Value], Sliding]
 _RULES: dict[type, _Rule] = {
+    BandsLayer: _bands,
+    FourierLayer: _fourier,
     layers.AddLayer: _each_element,
     layers.ConvLayer: _image,
     layers.ConvS16Layer: _image,

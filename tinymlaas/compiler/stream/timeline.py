@@ -48,6 +48,12 @@ class Obstacle(Enum):
     PADDING = "it pads in time, so its results depend on where the window lies"
     STRIDE = "its stride does not divide the hop"
     WHOLE = "it needs the whole window"
+    NO_RULE = "this kind of layer has no streaming form"
+
+    @property
+    def of_windows(self) -> bool:
+        """Whether the layer does slide along time, only not in step with the hop."""
+        return self in (Obstacle.PADDING, Obstacle.STRIDE)
 
 
 class Blocked(Exception):

@@ -114,10 +114,10 @@ def _accepted() -> dict[str, list[Schema]]:
         ],
         "signature": [_text(".{1,200}")],
         "sequence": switch,
-        "stream": [dimension, _text(r"0*[1-9][\d_]*")],
+        "stream": [dimension, _text(r"0*[1-9][\d_]*([eE]\d)?")],
         "time_axis": [_number("integer", 7), _text("[0-7]")],
         "state": [
-            *_pairs("[^=,]{1,200}", "[^,]{1,200}", [], MOST_STATES),
+            *_pairs("[^=,]{1,200}", "[^,]{1,200}", [{"type": "integer"}], MOST_STATES),
             _text(any_case(["auto"]) + "|[^=,]{1,200}=[^,]{1,200}(,[^=,]{1,200}=[^,]{1,200})+"),
             {"type": "array", "items": _text(any_case(["auto"])), "maxItems": 1},
         ],

@@ -118,6 +118,18 @@ def test_layers_before_an_obstacle_stream_and_it_is_named(
     assert first == hop * 4 * 3 * 5
 
 
+def test_a_model_with_its_own_spectrogram_streams_from_its_samples(tmp_path: Path) -> None:
+    n = Net(1, 700, 1)
+    spectrum = n("STFT", "x", 16, np.hanning(64), 64, onesided=1)
+    power = n("ReduceSum", n("Mul", spectrum, spectrum), [3], keepdims=0)
+    bands = np.maximum(1 - np.abs(np.arange(33)[:, None] - np.arange(2, 32, 3)) / 3, 0)
+    mel = n("Log", n("Add", n("MatMul", power, bands), 0.1))
+    x = n.conv(n("Transpose", mel, perm=(0, 2, 1)), 4, 10, 3)
+    module = _check(Causal(n.model(n("GlobalAveragePool", x)), 1, 32), tmp_path, 100, exact=False)
+    assert "streaming ends at GlobalAveragePool" in module.notes
+    assert module.summary.stream.macs < 0.1 * module.summary.macs
+
+
 def test_a_hop_as_long_as_the_window_still_has_a_reset(tmp_path: Path) -> None:
     module = _check(Causal(_two_convolutions(), 2, 40), tmp_path, 3, exact=False)
     assert module.compiled.stateful

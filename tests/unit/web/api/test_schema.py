@@ -111,3 +111,13 @@ def test_a_form_repeats_what_a_flag_repeats() -> None:
     Http(served(Mock(submit=submit)), ACME)("POST", "/v1/jobs", 503, files=MODEL, data=fields)
     given = submit.call_args.kwargs
     assert (given["labels"], given["options"]) == ({"a": "1", "b": "2"}, {"fma": "on"})
+
+
+@pytest.mark.parametrize(
+    ("sent", "pairs"), [("auto", {}), ("{}", {}), (["h=hn", "c=cn"], {"h": "hn", "c": "cn"})]
+)
+def test_a_form_names_state_or_has_it_recognised(sent: object, pairs: dict[str, str]) -> None:
+    submit = Mock(side_effect=NoScheduler("nobody"))
+    send = Http(served(Mock(submit=submit)), ACME)
+    send("POST", "/v1/jobs", 503, files=MODEL, data={"state": sent})
+    assert submit.call_args.kwargs["state"] == pairs
