@@ -81,6 +81,8 @@ def test_recordings_in_any_layout_and_labelled_windows(cli: Cli, scores: np.ndar
     assert len(_outputs(cli, "walk.npy", "--limit", "5")) == 5
     np.save(cli.home / "short.npy", SIGNAL[:2])
     assert "has 2 steps of time, and a hop takes 4" in cli("run", MODULE, "short.npy").err
+    np.save(cli.home / "wide.npy", np.hstack([SIGNAL, SIGNAL]))
+    assert "would be clips of 2 steps of time" in cli("run", MODULE, "wide.npy").err
 
 
 _LISTEN = """

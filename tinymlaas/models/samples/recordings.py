@@ -90,11 +90,16 @@ def in_hops(
     a hop, and has zeros before it until it fills the window.
 
     Raises:
-        UsageError: the recording is shorter than a hop.
+        UsageError: the recording is shorter than a hop, or the clips than half a window.
     """
     count, hop = len(pieces.inputs[0]), window.hop
     length = pieces.inputs[window.inputs[0]].shape[1 + window.axis]
     clips = length not in (1, hop) and (count > 1 or pieces.labels is not None)
+    if clips and 2 * length < window.length:
+        raise UsageError(
+            f"{name}: its rows would be clips of {length:,} steps of time, for a window of "
+            f"{window.length:,}: give longer clips, or a row for each step of a recording"
+        )
     padded = max(-(-length // hop), window.hops) * hop if clips else length
     hops, left = divmod(count * padded, hop)
     if not hops:
