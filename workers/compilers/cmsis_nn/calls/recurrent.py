@@ -96,6 +96,8 @@ def lstm(layer: layers.LstmLayer, site: Site) -> Call:
     whole, step = site.require(f"arm_lstm_unidirectional_s{bits}"), f"arm_nn_lstm_step_s{bits}"
     if layer.dtype is DType.INT16 and not all(map(_sums_fit, layer.gates)):
         raise NoKernel(f"the 32-bit sums of {whole} could overflow")
+    if layer.cell_power < -15:  # then the product of two gates may exceed int16
+        raise NoKernel(f"{whole} does not saturate what it adds to so small a cell")
     kind, cells, exact = f"int{bits}_t", layer.batch * size, _saturates_alike(layer)
     parts = dict.fromkeys(("one", "two", "three")[: 3 - exact], str(2 * cells))
     statements = [
