@@ -12,14 +12,15 @@ from tinymlaas.targets.cores import record_of
 class Tier:
     """Processors on which the operations `name`_… multiply, and `base`_… do all the rest.
 
-    `sums` vectors of `lanes` fit the registers, and one of weights costs `load` instructions. The
-    inputs are int16, unless they stay `bytes`.
+    `sums` vectors of `lanes` fit the registers beside `weights` others, which take `load`
+    instructions each. The inputs are int16, unless they stay `bytes`.
     """
 
     name: str
     base: str
     lanes: int
     sums: int
+    weights: int
     load: int = 1
     bytes: bool = False
 
@@ -74,10 +75,10 @@ class Vectors:
 
 
 _LANES = {"avx2": 8, "neon": 4, "rvv": 1, "simd128": 4}
-_SCALAR = Tier("one", "one", 1, 1)
-_AVX512_VNNI = Tier("wide", "wide", 16, 24, bytes=True)
-_AVX_VNNI, _AVX2 = Tier("dot", "vec", 8, 12, bytes=True), Tier("vec", "vec", 8, 6)
-_SDOT, _NEON = Tier("dot", "vec", 4, 24, bytes=True), Tier("vec", "vec", 4, 16, load=3)
+_SCALAR = Tier("one", "one", 1, 1, 1)
+_AVX512_VNNI = Tier("wide", "wide", 16, 24, 4, bytes=True)
+_AVX_VNNI, _AVX2 = Tier("dot", "vec", 8, 12, 2, bytes=True), Tier("vec", "vec", 8, 6, 1)
+_SDOT, _NEON = Tier("dot", "vec", 4, 24, 4, bytes=True), Tier("vec", "vec", 4, 16, 4, load=3)
 _DOTS = {
     "vnni": Dots("vnni", (_AVX512_VNNI, _AVX_VNNI, _AVX2, _SCALAR), offset=128),
     "sdot": Dots("sdot", (_SDOT, _NEON, _SCALAR)),

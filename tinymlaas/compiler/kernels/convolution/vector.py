@@ -13,7 +13,7 @@ import numpy as np
 
 from tinymlaas.compiler.kernels.common.code import Constant, KernelCode, Snippet
 from tinymlaas.compiler.kernels.common.geometry import Geometry, geometry_of
-from tinymlaas.compiler.kernels.common.rescale.fold import fold
+from tinymlaas.compiler.kernels.common.rescale.fold import Folded, fold
 from tinymlaas.compiler.kernels.common.templates import body, render
 from tinymlaas.compiler.kernels.common.vectors import Vectors
 from tinymlaas.compiler.layers import Convolution, DenseLayer, DepthwiseLayer
@@ -24,30 +24,38 @@ Weighted = Convolution | ConvolutionF32 | DenseLayer
 Numbers = Literal["s8", "f32", "scaled"]  # the last is dynamic range: integer sums, float results
 
 ALIGNING = 48  # bytes from scratch to a cache line, at most
+_MOST_BITS = 29  # of a sum, which x86 scales as four times itself
 _SHARE_MACS = 250_000  # a thread's part of a layer: several times what it costs to wake one
 
 
 @dataclass(frozen=True)
 class Kernel:
-    """A function of ``vector_windows.c.j2``, which layers share."""
+    """A function of ``vector_windows.c.j2``, which layers share.
+
+    With `dots` it scales as the kernels of dot products do, and if `wide` it has AVX-512 too.
+    """
 
     depthwise: bool
     numbers: Numbers
     pixels: int
     channels: int
     parameters: int
+    dots: bool
     wide: bool
 
     @property
     def name(self) -> str:
         """Its name in C, without the prefix."""
         kind = "depthwise" if self.depthwise else "conv"
-        return f"{kind}_{self.pixels}x{self.channels}_{self.numbers}"
+        return f"{kind}_{self.pixels}x{self.channels}_{self.numbers}{'_dots' * self.dots}"
 
 
 @dataclass(frozen=True)
 class _Arithmetic:
-    """`weights` [channel, tap], and what turns sums into results: `params` are [channel, any]."""
+    """`weights` [channel, tap], and what turns sums into results: `params` are [channel, any].
+
+    `modest` integers are within the limits of `modest_scales`.
+    """
 
     numbers: Numbers
     weights: Array
@@ -57,6 +65,7 @@ class _Arithmetic:
     output_zero: int = 0
     residual: bool = False
     in_turn: bool = False
+    modest: bool = False
 
 
 @dataclass(frozen=True)
@@ -78,8 +87,9 @@ def weighted(layer: Weighted, vectors: Vectors, function: str, *, fused: bool) -
     if found is None or layer.weights.shape[-1] != g.channels:
         return None
     pixels, width = vectors.tile(g.pixels, g.out_channels)
-    wide = vectors.wide and depthwise and found.numbers == "s8" and width % 16 == 0
-    kernel = Kernel(depthwise, found.numbers, pixels, width, found.params.shape[1], wide)
+    dots = vectors.dots is not None and depthwise and found.modest
+    wide = dots and vectors.wide and width % 16 == 0
+    kernel = Kernel(depthwise, found.numbers, pixels, width, found.params.shape[1], dots, wide)
     columns = range(g.window_width if depthwise or g.dilation_x > 1 else 1)
     step = padded_plane(g).step
     offsets = [
@@ -109,7 +119,7 @@ def weighted(layer: Weighted, vectors: Vectors, function: str, *, fused: bool) -
         snippets=(Snippet(f"vec_{kernel.name}", shared),),
         in_place=plane.copied,
         preserved=(1,) if found.residual or found.numbers == "scaled" else (),
-        library=vectors.integer_library if wide else vectors.library,
+        library=vectors.integer_library if dots else vectors.library,
     )
 
 
@@ -149,9 +159,24 @@ def _arithmetic(layer: Weighted, rows: Array) -> _Arithmetic | None:
         return None
     # The plane has the inputs less their zero point, which `fold` has put into the bias.
     sums = folded.bias + folded.input_zero * folded.weights.sum(axis=1, dtype=np.int32)
-    numbers = np.stack([sums, folded.multipliers, folded.right], axis=1).astype(np.int32)
-    bounds = (float(folded.low), float(folded.high))
-    return _Arithmetic("s8", folded.weights, numbers, bounds, folded.input_zero, folded.output_zero)
+    modest = modest_scales(folded)
+    scales = modest or (folded.multipliers, folded.right)
+    numbers = np.stack([sums, *scales], axis=1).astype(np.int32)
+    ends = (float(folded.low), float(folded.high)), folded.input_zero, folded.output_zero
+    return _Arithmetic("s8", folded.weights, numbers, *ends, modest=modest is not None)
+
+
+def modest_scales(folded: Folded) -> tuple[Array, Array] | None:
+    """Return multipliers and right shifts for the operation ``scale``; None if sums are too large.
+
+    A longer shift leaves nothing of such sums, and neither does a multiplier of 0.
+    """
+    reach = np.abs(folded.bias.astype(np.int64))
+    reach += 128 * np.abs(folded.weights.astype(np.int64)).sum(axis=1)
+    if not folded.narrow or reach.max() >> _MOST_BITS:
+        return None
+    zero = folded.right > _MOST_BITS
+    return np.where(zero, 0, folded.multipliers), np.where(zero, 1, folded.right)
 
 
 def in_lanes(rows: Array, width: int, together: int) -> Array:

@@ -18,6 +18,7 @@ from tinymlaas.compiler.kernels.common.vectors import Dots, Tier
 from tinymlaas.compiler.kernels.convolution.vector import (
     ALIGNING,
     in_lanes,
+    modest_scales,
     padded_plane,
     thread_share,
     vector_geometry,
@@ -27,7 +28,6 @@ from tinymlaas.compiler.layers import ConvLayer, DenseLayer
 _BLOCK = 16
 _MOST_PIXELS = 8  # each takes a register for its address
 _WHOLE_TILES = 24  # pixels, in every tier
-_MOST_BITS = 29  # of a sum, which x86 scales as four times itself
 
 
 @dataclass(frozen=True)
@@ -49,7 +49,8 @@ def _quads(tier: Tier, pixels: int, channels: int) -> Quads:
     if tier.lanes == 1:
         return Quads(tier, 1, _BLOCK)
     widths = [n for n in (1, 2, 4) if round_up(channels, _BLOCK) % (n * tier.lanes) == 0]
-    tiles = [(rows, n) for n in widths for rows in (min(tier.sums // n, _MOST_PIXELS), 1)]
+    tiles = [(min(tier.sums // n, _MOST_PIXELS), n) for n in widths if n <= tier.weights]
+    tiles += [(1, n) for n in widths]
 
     def cost(tile: tuple[int, int]) -> int:
         rows, n = tile
@@ -62,9 +63,8 @@ def kernel(layer: ConvLayer | DenseLayer, dots: Dots, function: str) -> KernelCo
     """Return the kernel; None for groups, and for sums or scales that are too large."""
     g = vector_geometry(layer)
     folded = fold(layer.weights.reshape(g.out_channels, -1), layer.bias, layer.quant)
-    weights = folded.weights.astype(np.int64)
-    reach = np.abs(folded.bias.astype(np.int64)) + 128 * np.abs(weights).sum(axis=1)
-    if layer.weights.shape[-1] != g.channels or not folded.narrow or reach.max() >> _MOST_BITS:
+    weights, scales = folded.weights.astype(np.int64), modest_scales(folded)
+    if layer.weights.shape[-1] != g.channels or scales is None:
         return None
     parts = g.window_width if g.dilation_x > 1 else 1
     runs = folded.weights.reshape(g.out_channels, g.window_height * parts, -1)
@@ -77,8 +77,7 @@ def kernel(layer: ConvLayer | DenseLayer, dots: Dots, function: str) -> KernelCo
         for at in range(0, runs.shape[2], 4)
     ]
     # A plane of int16 has the inputs less their zero point, one of bytes has them plus `offset`.
-    totals, zero = weights.sum(axis=1), folded.right > _MOST_BITS
-    scales = np.where(zero, 0, folded.multipliers), np.where(zero, 1, folded.right)
+    totals = weights.sum(axis=1)
     biases = folded.bias + folded.input_zero * totals, folded.bias - dots.offset * totals
     params = np.column_stack([biases[0], *scales, biases[1]]).astype(np.int32)
     quads = np.pad(runs, ((0, 0), (0, 0), (0, beyond)))

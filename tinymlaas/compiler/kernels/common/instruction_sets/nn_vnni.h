@@ -13,7 +13,7 @@ VEC_INLINE vec_sums vec_add_quads(vec_sums sum, vec_quads w, vec_taps x) {
   return (vec_sums){vec_mac_i16(sum.low, w.low, x), vec_mac_i16(sum.high, w.high, x)};
 }
 VEC_INLINE vec_i32 vec_total(vec_sums sum) {
-  vec_i32 total = VEC_OP("vphaddd", sum.low, sum.high);
+  vec_i32 total = VEC_OP("vshufps $0x88,", sum.low, sum.high) + VEC_OP("vshufps $0xDD,", sum.low, sum.high);
   __asm("vpermq $0xD8, %0, %0" : "+x"(total));
   return total;
 }
@@ -65,19 +65,12 @@ WIDE_INLINE wide_i32 wide_mac_i16(wide_i32 sum, wide_i16 a, wide_i16 b) {
   __asm("vpdpwssd %2, %1, %0" : "+v"(sum) : "v"(a), "v"(b));
   return sum;
 }
-WIDE_INLINE wide_i32 wide_upper(wide_i32 even, wide_i32 odd) {
-  __asm("vpermt2d %2, %1, %0" : "+v"(even) : "v"((wide_i32){1, 17, 3, 19, 5, 21, 7, 23, 9, 25, 11, 27, 13, 29, 15, 31}), "v"(odd));
-  return even;
-}
-WIDE_INLINE wide_i32 wide_high(wide_i32 a, wide_i32 b) {
-  const wide_u64 even = (wide_u64)WIDE_OP("vpmuldq", a, b) + (1u << 30);
-  const wide_u64 odd = (wide_u64)WIDE_OP("vpmuldq", (wide_u64)a >> 32, (wide_u64)b >> 32) + (1u << 30);
-  return wide_upper((wide_i32)(even + even), (wide_i32)(odd + odd));
-}
 WIDE_INLINE wide_i32 wide_scale(wide_i32 sum, wide_i32 multiplier, wide_i32 shift) {
   const wide_i32 four = sum * 4;
   const wide_i32 odd = WIDE_OP("vpmuldq", (wide_u64)four >> 32, (wide_u64)multiplier >> 32);
-  const wide_i32 high = wide_upper(WIDE_OP("vpmuldq", four, multiplier), odd);
+  const wide_i32 upper = {1, 17, 3, 19, 5, 21, 7, 23, 9, 25, 11, 27, 13, 29, 15, 31};
+  wide_i32 high = WIDE_OP("vpmuldq", four, multiplier);
+  __asm("vpermt2d %2, %1, %0" : "+v"(high) : "v"(upper), "v"(odd));
   return (high + ((wide_all_i32(1) << shift) + 1) + (sum >> 31) * 2) >> (shift + 1);
 }
 WIDE_INLINE wide_i32 wide_clamp(wide_i32 x, wide_i32 low, wide_i32 high) {
