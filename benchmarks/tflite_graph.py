@@ -227,10 +227,12 @@ class Graph:
                 source, weights, bias = (tensors[n].quantization for n in operator.inputs)
                 bias.scale = source.scale[0] * weights.scale
 
-    def _weights(self, shape: tuple[int, ...], axis: int | None) -> tuple[Array, int, Array]:
+    def _weights(
+        self, shape: tuple[int, ...], axis: int | None, gain: float = 1
+    ) -> tuple[Array, int, Array]:
         """Return real weights, their tensor, and their scales: one, or one for each of `axis`."""
         taps = np.prod(shape) // shape[axis or 0]
-        real = self._random.normal(0, (1.5 / taps) ** 0.5, shape)
+        real = self._random.normal(0, gain * (1.5 / taps) ** 0.5, shape)
         others = tuple(each for each in range(len(shape)) if each != axis)
         scales = abs(real).max(others, keepdims=True) / 127
         data = np.rint(real / scales)
@@ -240,7 +242,9 @@ class Graph:
         self, x: Tensor, shape: tuple[int, ...], axis: int | None
     ) -> tuple[Array, Array, list[int]]:
         """Return real weights and biases, and the inputs of their operator."""
-        weights, number, scales = self._weights(shape, axis)
+        # As after batch normalisation: else the input would fade away behind the biases.
+        gain = max(np.mean(x.samples**2), 0.01) ** -0.5
+        weights, number, scales = self._weights(shape, axis, gain)
         bias, scales = self._random.normal(0, 0.1, shape[axis or 0]), scales * x.steps[0]
         dtype = "int32" if self._dtype == "int8" else "int64"
         added = self._tensor(bias.shape, dtype, scales, 0, np.rint(bias / scales))

@@ -1,0 +1,47 @@
+"""The networks of `benchmarks/networks.py` are real work, and another seed gives other sizes."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+
+import numpy as np
+import pytest
+
+from tests.unit.compiler.operators.running import Oracle
+from tests.unit.project.project import ROOT
+from tinymlaas.compiler.read.tflite import read_model
+
+
+@pytest.fixture(scope="module")
+def seeds(tmp_path_factory):
+    """The files of seeds 1, 1 and 2, by family."""
+    made = []
+    for seed in "112":
+        folder = tmp_path_factory.mktemp("networks")
+        script = ROOT / "benchmarks" / "networks.py"
+        subprocess.run([sys.executable, script, folder, "--seed", seed], check=True)
+        made.append({path.stem: path.read_bytes() for path in folder.iterdir()})
+    return made
+
+
+def test_a_seed_decides_the_sizes(seeds):
+    first, again, other = seeds
+    assert len(first) == 10
+    assert first == again
+    for name in first:
+        shapes = [
+            [t.shape for t in read_model(s[name]).main.tensors.values()] for s in (first, other)
+        ]
+        assert shapes[0] != shapes[1], name
+
+
+def test_tflm_runs_them_and_their_outputs_depend_on_the_input(seeds):
+    rng = np.random.default_rng(0)
+    for name, data in seeds[0].items():
+        graph, oracle = read_model(data).main, Oracle(data)
+        tensor = graph.tensors[graph.inputs[0]]
+        limits = np.iinfo(str(tensor.dtype))
+        given = [rng.integers(limits.min, limits.max, tensor.shape), np.zeros(tensor.shape)]
+        one, two = (oracle.run([each.astype(limits.dtype)], 1)[0] for each in given)
+        assert not np.array_equal(one, two), name
