@@ -33,7 +33,7 @@ from tinymlaas.models.user_files.excerpts import UserFile
 from tinymlaas.system.inputs import read_input
 
 _FILE_NAME = 80
-_MODEL = "model"
+_MODEL, _DATA = "model", "data"
 _ANY_TENANT = "default"
 # Samples of an array that are sent: one more than are used, so that a note says so.
 _CALIBRATED_WITH = 1001
@@ -123,7 +123,7 @@ def _files(
         found.append(samples(options.calibration, "calibration file", lossy, False))
     if options.data is not None:
         found.append(
-            samples(options.data, "data", True, not lossy or options.min_accuracy is not None)
+            samples(options.data, _DATA, True, not lossy or options.min_accuracy is not None)
         )
     return found
 
@@ -216,7 +216,8 @@ def _for_here(source: Samples, what: str, whole: bool, judged: bool) -> UserFile
     from tinymlaas.models.samples.folders import samples_at
 
     if isinstance(source, str | Path):
-        return samples_at(Path(source), what, None if judged else _CALIBRATED_WITH, labelled=judged)
+        most = None if whole else _CALIBRATED_WITH
+        return samples_at(Path(source), what, most, labelled=judged or what == _DATA)
     if isinstance(source, bytes | bytearray | memoryview):
         return UserFile.of(bytes(source), f"{what}.npz")
     return UserFile.of(packed(source, None if whole else _CALIBRATED_WITH), f"{what}.npz")

@@ -1,4 +1,4 @@
-"""Measures what a finished module has lost against the original model, in its simulator."""
+"""Measures what a finished module has lost against the original model."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ import numpy as np
 
 from tinymlaas.compression import judging
 from tinymlaas.compression.judging import Checking
+from tinymlaas.contract.compiler_names import NATIVE
 from tinymlaas.contract.compression import Measure
 from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.errors import Failure
@@ -21,16 +22,21 @@ from tinymlaas.models.quantising import dequantised
 from tinymlaas.models.samples.labels import confusion
 from tinymlaas.models.samples.sandboxed import read_samples
 from tinymlaas.models.user_files.excerpts import UserFile
-from tinymlaas.module.archive import read_archive
+from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.storage import keys
 from tinymlaas.storage.accuracies import Accuracy, accuracy_key
 from tinymlaas.storage.finished_work import read_finished
+from tinymlaas.targets.cores import record_of
 from tinymlaas.verify.reference import budget
 from tinymlaas.verify.replay.archive_run import ends_of, run_archive
+from tinymlaas.verify.replay.sources_run import HostLibrary
 from tinymlaas.workers.build.candidate import Workbench
 
 _RUNS = 150  # of `budget.given` samples each: a few minutes of simulation
 _RUNS_AT_ONCE = 6
+_FEW_RUNS, _FEW_SLOW_RUNS = 30, 3  # half a minute in QEMU, and in the simulators of small cores
+
+Tensors = Sequence[Sequence[Array]]
 
 
 def encoded(checking: Checking) -> bytes:
@@ -101,17 +107,22 @@ def _measured(
 ) -> MeasuredLoss:
     archive = read_archive(bench.store.get(keys.module_archive(module)))
     ends, each = ends_of(archive), budget.given(job.task.summary, job.task.target)
-    checking = _spread(whole, _RUNS * each)
     loaded = read_samples(file, ends)
-    if len(loaded.samples) <= checking.indices.max():
+    if len(loaded.samples) <= whole.indices.max():
         raise Failure(f"{file.name} has fewer samples for the module than for the original")
-    samples = [loaded.samples[number] for number in checking.indices]
-    outputs: list[Sequence[Array]] = []
-    for first in range(0, len(samples), _RUNS_AT_ONCE * each):
-        bench.progress.stage(module[:12], f"measuring the loss: {first:,} of {len(samples):,}")
-        part = samples[first : first + _RUNS_AT_ONCE * each]
-        cache, runners = bench.toolchain_cache, bench.compilers.get
-        outputs += run_archive(archive, part, cache, sequence=False, runners=runners).outputs
+    slow = record_of(job.task.target.core).slowness > 1
+    checking, outputs = whole, None
+    if len(whole.indices) > (_FEW_SLOW_RUNS if slow else _FEW_RUNS) * each:
+        outputs = _by_sources(archive, [loaded.samples[n] for n in whole.indices], each, bench)
+    remark = (
+        f"the loss was measured with the module's C on the machine that compiled; on {each:,} of "
+        "the samples the simulator gave the same bytes"
+    )
+    if outputs is None:
+        checking = _spread(whole, _RUNS * each)
+        outputs = _simulated(archive, [loaded.samples[n] for n in checking.indices], each, bench)
+        remark = f"the simulator has time for {len(outputs):,} of {len(whole.indices):,} samples"
+        remark *= len(outputs) < len(whole.indices)
     got = [list(map(dequantised, sample, ends.outputs)) for sample in outputs]
     loss = judging.loss(checking, got)
     if loss.accuracy is not None and loaded.labels is not None and len(got) == len(loaded.labels):
@@ -121,12 +132,41 @@ def _measured(
         found = Accuracy(**known, accuracy=loss.accuracy, confusion=confusion(*judged))
         key = accuracy_key(module, file.digest, service, bench.pool)
         bench.store.put_if_absent(key, found.model_dump_json().encode())
-    cut = f"the simulator has time for {len(got):,} of the {len(whole.indices):,} samples"
-    return MeasuredLoss(
-        loss=loss,
-        max_error=max(_errors(checking.expected, got)),
-        remarks=(cut,) if len(got) < len(whole.indices) else (),
-    )
+    error = max(_errors(checking.expected, got))
+    return MeasuredLoss(loss=loss, max_error=error, remarks=(remark,) if remark else ())
+
+
+def _simulated(archive: Archive, samples: Tensors, each: int, bench: Workbench) -> Tensors:
+    outputs: list[Sequence[Array]] = []
+    for first in range(0, len(samples), _RUNS_AT_ONCE * each):
+        bench.progress.stage(
+            archive.digest[:12], f"measuring the loss: {first:,} of {len(samples):,}"
+        )
+        part = samples[first : first + _RUNS_AT_ONCE * each]
+        cache, runners = bench.toolchain_cache, bench.compilers.get
+        outputs += run_archive(archive, part, cache, sequence=False, runners=runners).outputs
+    return outputs
+
+
+def _by_sources(archive: Archive, samples: Tensors, each: int, bench: Workbench) -> Tensors | None:
+    """Return the outputs of the module's C here, if it equals the module on `each` samples."""
+    proof = archive.manifest.verification
+    if proof is None or not proof.numerics.bit_exact or archive.manifest.compiler.name != NATIVE:
+        return None
+    bench.progress.stage(archive.digest[:12], "measuring the loss")
+    outputs: list[Sequence[Array]] = []
+    try:
+        if (built := HostLibrary.of(archive)) is None:
+            return None
+        for first in range(0, len(samples), _RUNS * each):
+            part = samples[first : first + _RUNS * each]
+            outputs += built.run(part, bench.toolchain_cache).outputs
+    except Failure:  # its C is for its own core alone
+        return None
+    some = [number * len(samples) // each for number in range(each)]
+    simulated = _simulated(archive, [samples[number] for number in some], each, bench)
+    pairs = zip((outputs[number] for number in some), simulated, strict=True)
+    return outputs if all(all(map(np.array_equal, *pair)) for pair in pairs) else None
 
 
 def _spread(checking: Checking, most: int) -> Checking:

@@ -1,0 +1,57 @@
+"""Runs a module's own C on this machine, for more samples than its simulator has time for."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from tinymlaas import sandbox
+from tinymlaas.contract.device import CapabilityClass, Core
+from tinymlaas.models.arrays import Array
+from tinymlaas.module.archive import Archive
+from tinymlaas.module.archive_layout import header_path
+from tinymlaas.module.source_list import SOURCE_LIST_PATH
+from tinymlaas.toolchain.cross_compilers import toolchain_for
+from tinymlaas.toolchain.library_job import Recipe, make_library
+from tinymlaas.verify.run import RunResult, run_module
+
+_HOST = CapabilityClass(core=Core.HOST)
+
+
+@dataclass(frozen=True)
+class HostLibrary:
+    """The sources of the module `archive`, built for this machine."""
+
+    archive: Archive
+    library: bytes
+
+    @property
+    def header(self) -> bytes:
+        """The module's own."""
+        return self.archive.members[header_path(self.archive.manifest.name)]
+
+    @staticmethod
+    def of(archive: Archive) -> HostLibrary | None:
+        """Build it in the sandbox; None unless plain C files are all of the module.
+
+        Raises:
+            Failure: they do not compile here.
+        """
+        files = {p: c for p, c in archive.members.items() if p.startswith(("src/", "include/"))}
+        units = tuple(path.removeprefix("src/") for path in files if path.endswith(".c"))
+        if SOURCE_LIST_PATH in archive.members or not units:
+            return None
+        flags = (*toolchain_for(Core.HOST).cflags(_HOST), "-Iinclude", "-fno-strict-aliasing")
+        recipe = Recipe(archive.manifest.name, Core.HOST, files, units, flags, {}, {}, False, ())
+        step, what = sandbox.WorkKind.COMPILE, "compiling the module's sources"
+        return HostLibrary(
+            archive, sandbox.call(make_library, recipe, step=step, what=what).library
+        )
+
+    def run(self, samples: Sequence[Sequence[Array]], cache: Path) -> RunResult:
+        """Run `samples`, each from the module's first state; see `run_module`."""
+        manifest = self.archive.manifest
+        return run_module(
+            self, manifest.name, _HOST, manifest, samples, cache=cache, sequence=False
+        )
