@@ -40,7 +40,7 @@ from tinymlaas.targets.cores import family_of, record_of
 
 MODEL_FILE = "model.c"
 _STACK = 256  # bytes that a module needs beside its arena on a small core, at most
-_LARGE_STACK = 512  # and on others
+_LARGE_STACK, _HOSTED_STACK = 512, 4096  # on other microcontrollers, and under Linux
 _STRIPS_STACK = 128  # what strips and fast kernels may add
 _WORTH_A_COPY = 64  # bytes of RAM; the copy takes about as many of flash
 _ADDRESSES = 1 << 16  # of an MSP430
@@ -220,7 +220,7 @@ def assemble(
     if own and switches.resident:
         from tinymlaas.compiler.memory.resident_constants import with_resident_constants
 
-        spare = (_ram(target, switches) or sys.maxsize) - _LARGE_STACK - layout.size
+        spare = (_ram(target, switches) or sys.maxsize) - _stack(target) - layout.size
         program, codes = with_resident_constants(program, codes, spare)
         layout = lay_out(program, codes, switches)
     check_layout(program, codes, layout, overlap=switches.overlap)
@@ -268,6 +268,10 @@ def _ram(target: CapabilityClass, switches: Switches) -> int | None:
     return min((limit for limit in limits if limit is not None), default=None)
 
 
+def _stack(target: CapabilityClass) -> int:
+    return _HOSTED_STACK if target.core.hosted else _LARGE_STACK
+
+
 def _scheduled(
     program: Program,
     codes: Sequence[KernelCode],
@@ -279,7 +283,7 @@ def _scheduled(
     ram = _ram(target, switches)
     if not codes or not switches.on("in-place") or (ram is None and not switches.least_ram):
         return program, codes
-    room = 0 if ram is None or switches.least_ram else ram - _LARGE_STACK
+    room = 0 if ram is None or switches.least_ram else ram - _stack(target)
     if lay_out(program, codes, switches).size <= room:
         return program, codes
     from tinymlaas.compiler.memory.schedule import Scheduler
