@@ -119,6 +119,8 @@ def _sizes(report: CandidateReport) -> str:
 
 def suggestion(plan: Plan, result: CompileResult) -> tuple[str, ...]:
     """Return the note for a job without a limit on its loss, if only sizes stood in its way."""
+    if plan.given is not None and plan.given.summary.stays_float:
+        return ()
     limits = plan.order.race.limits
     large = (r.cause is ReasonCode.TOO_LARGE or _excess(r, limits) for r in result.candidates)
     return (TRY_COMPRESSING,) if result.chosen is None and any(large) else ()

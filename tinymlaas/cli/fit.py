@@ -74,6 +74,7 @@ def fit(
     quantisable = inspection.summary.dtype is DType.FLOAT32 and not any(
         use.dtype in (DType.INT8, DType.UINT8) for use in inspection.summary.operators
     )
+    quantisable &= not inspection.summary.stays_float
     report = FitReport(model=model.name, boards=tuple(boards))
     if as_json:
         output.json(report)

@@ -68,7 +68,7 @@ def steps(result: CompileResult, model: Path, options: Options, board: str) -> I
             device = catalog.get(board)
         except TinymlaasError:  # what is wrong with either was already reported
             return
-        if summary.dtype is DType.FLOAT32:
+        if summary.dtype is DType.FLOAT32 and not summary.stays_float:
             yield _as_int8(summary, device)
     yield _where_it_fits(model)
 

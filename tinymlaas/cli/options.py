@@ -22,6 +22,7 @@ from tinymlaas.contract.options import (
     STATES,
     Options,
     flag,
+    is_pair,
 )
 
 Command = Callable[..., None]
@@ -60,7 +61,7 @@ def job_options(*names: str) -> Callable[[Command], Command]:
 def _classes_apart(options: Options) -> Options:
     """Sort what ``--labels`` was given: ``NAME=VALUE`` is a job's label, as with ``--label``."""
     typed: list[str] = options.classes or []
-    pairs = [each for each in typed if "=" in each and not os.path.exists(each)]
+    pairs = [each for each in typed if is_pair(each) and not os.path.exists(each)]
     names = [each for each in typed if each not in pairs]
     labels = [*(options.labels or ()), *pairs]
     return replace(

@@ -26,7 +26,10 @@ _NUMBER_LAST = re.compile(rf"(.*?\S)(?: ?[:,;=]\s*|\t)({_NUMBER})")
 _NAME_COLUMNS = ("display_name", "class_name", "name", "label", "class", "category")
 _NUMBER_COLUMNS = ("index", "id", "class_id", "idx", "number")
 # Behind these, outputs have the best few classes, however many there are.
-_CHOOSING = ("CUSTOM.TFLite_Detection_PostProcess", "NonMaxSuppression", "TopK", "TOPK_V2")
+_DETECTING = ("CUSTOM.TFLite_Detection_PostProcess", "NonMaxSuppression")
+_CHOOSING = (*_DETECTING, "TopK", "TOPK_V2")
+# An SVM's class comes from votes; without probabilities it need not have the highest score.
+_UNSCORED = (*_DETECTING, "ai.onnx.ml.SVMClassifier")
 _QUOTED = r"""("[^"\n]*"|'[^'\n]*')"""
 
 
@@ -173,6 +176,20 @@ def scores_output(outputs: Sequence[TensorSpec], count: int) -> int | None:
     rows += [n for n, t in real if t.shape[-1:] == (count,)]
     rows += [n for n, t in real if t.size == 1 and count == 2]
     return next(iter(rows), None)
+
+
+def best_class_output(summary: ModelSummary, count: int) -> int | None:
+    """Return the output whose highest score is the model's class, if there is one.
+
+    Boxes or their count may have as many numbers as there are classes by chance. Integers of the
+    same size beside them are the indices of TopK, or the verdict on a score that is no probability.
+    """
+    outputs = summary.outputs
+    found = scores_output(outputs, count)
+    if found is None or any(use.name in _UNSCORED for use in summary.operators):
+        return None
+    whole = {each.size for each in outputs if not each.quantization and "int" in each.dtype}
+    return None if outputs[found].size in whole else found
 
 
 def check_classes(names: Sequence[str], summary: ModelSummary) -> None:

@@ -39,6 +39,11 @@ STATEFUL_OPERATORS = frozenset(
     }
 )
 """TFLite's operators that write a variable, which keeps its content between inferences."""
+_ONLY_FLOAT = ("ai.onnx.ml.SVMClassifier", "ai.onnx.ml.SVMRegressor", "IsNaN", "NonMaxSuppression")
+_INSTEAD = dict.fromkeys(
+    ("NON_MAX_SUPPRESSION_V4", "NON_MAX_SUPPRESSION_V5"),
+    ": export the model to ONNX, or end it at its boxes and scores",
+)
 
 
 class OperatorUse(Model):
@@ -62,7 +67,7 @@ class OperatorUse(Model):
         more = ", …" if len(self.indices) > _LISTED else ""
         return (
             f"operator{'s' * several} {where}{more} ({self.name}, {self.dtype}) "
-            f"{'are' if several else 'is'} not supported"
+            f"{'are' if several else 'is'} not supported{_INSTEAD.get(self.name, '')}"
         )
 
 
@@ -95,6 +100,11 @@ class ModelSummary(Model):
     estimated_fused_ram_bytes: int | None = None
     stream: Stream | None = added(None)
     front_end: FrontEnd | None = added(None)
+
+    @property
+    def stays_float(self) -> bool:
+        """Whether it has an operator that we are known not to quantise or compress."""
+        return any(use.name in _ONLY_FLOAT for use in self.operators)
 
     def behind(self, front_end: FrontEnd) -> ModelSummary:
         """Return the summary with the sensor's samples in place of its first input."""

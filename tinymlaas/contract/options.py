@@ -137,7 +137,12 @@ def names_classes(labels: object) -> bool:
     if isinstance(labels, Mapping) or labels is None:
         return False
     given = labels if isinstance(labels, list | tuple) else [labels]
-    return bool(given) and not any(isinstance(v, tuple) or "=" in str(v) for v in given)
+    return bool(given) and not any(isinstance(v, tuple) or is_pair(str(v)) for v in given)
+
+
+def is_pair(text: str) -> bool:
+    """Return whether `text` is meant as ``NAME=VALUE``; the classes ``<=50K,>50K`` are not."""
+    return re.match("[^=,<>]*=", text) is not None
 
 
 def _hop(value: object) -> int:

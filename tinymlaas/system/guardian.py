@@ -84,6 +84,12 @@ def cancellable(cancel: Callable[[], None]) -> Iterator[None]:
             scope.cancels.remove(cancel)
 
 
+def was_killed() -> bool:
+    """Return whether the current scope was killed, so that its failures say nothing."""
+    scope = _scope.get()
+    return scope is not None and scope.killed
+
+
 class Scope:
     """The processes that some threads have started, to be killed apart from all others."""
 
@@ -91,6 +97,7 @@ class Scope:
         """Begin with nothing."""
         self.groups: set[int] = set()
         self.cancels: list[Callable[[], None]] = []
+        self.killed = False
 
     @contextlib.contextmanager
     def entered(self) -> Iterator[None]:
@@ -103,6 +110,7 @@ class Scope:
 
     def kill_all(self) -> None:
         """Kill all processes of the scope; calls that wait for them fail."""
+        self.killed = True
         for cancel in self.cancels.copy():
             cancel()
         for pid in self.groups.copy():

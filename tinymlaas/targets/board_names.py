@@ -15,6 +15,11 @@ _ALIASES = {
 ALIASES = {alias: name for name, aliases in _ALIASES.items() for alias in aliases.split()}
 MAKERS = ("seeedstudio", "seeed", "weactstudio", "weact", "arduino", "espressif", "nordic")
 """These may stand before a board's name, as in the names of PlatformIO and Zephyr."""
+LATER = (
+    *("blackpill-", "esp32-devkitc", "esp32-s3-", "nicla-", "nrf54l15", "xiao-"),
+    *("nucleo-f401re", "nucleo-f411re"),
+)
+"""Boards that begin so leave to the others, and to the user's own, what meant one of those."""
 YIELDING = ("nicla-voice", "xiao-")
 """An MCU's name means another board that has it, rather than one whose name begins so."""
 FAMILIES = ("esp32",)

@@ -158,7 +158,9 @@ def _meant(text: str, own: Own) -> Board:
         if by_file := [each for each in own.boards.values() if _plain(each.path.stem) == wanted]:
             return by_file[0]
         bare = (wanted.removeprefix(maker) for maker in ("", *board_names.MAKERS))
-        found = next(filter(None, (_matching(name, known) for name in bare if name)), [])
+        earlier = (b for b in known if not (b.shipped and _is_later(b.profile)))
+        if len(found := _called(wanted, list(earlier))) != 1:
+            found = next(filter(None, (_matching(name, known) for name in bare if name)), [])
         if len(found) == 1:
             (one,) = found
             remark = f"'{text}' is taken as {_described(one)}"
@@ -179,12 +181,21 @@ def _matching(wanted: str, known: list[Board]) -> list[Board]:
     names = (wanted, _plain(board_names.ALIASES.get(wanted, "")))
     if by_name := [each for each in known if _plain(each.profile.name) in names]:
         return by_name[:1]
-    found = [b for b in known if wanted in (_plain(b.profile.mcu), _plain(b.profile.title))]
-    found = found or [board for board in known if _begins(board.profile, wanted)]
+    found = _called(wanted, known)
     usual = [each for each in found if not each.profile.name.startswith(board_names.YIELDING)]
     others = (b.profile for b in found if b not in usual)
     named = any(_plain(n).startswith(wanted) for each in others for n in (each.name, each.title))
     return found if named else usual or found
+
+
+def _called(wanted: str, known: list[Board]) -> list[Board]:
+    """Return the boards whose MCU or title is `wanted`, or else those that begin so."""
+    found = [b for b in known if wanted in (_plain(b.profile.mcu), _plain(b.profile.title))]
+    return found or [board for board in known if _begins(board.profile, wanted)]
+
+
+def _is_later(board: DeviceProfile) -> bool:
+    return board.name.startswith(board_names.LATER)
 
 
 def _plain(text: str) -> str:

@@ -11,6 +11,8 @@ from tinymlaas.contract.errors import ToolchainError
 from tinymlaas.targets.machines import Machine
 from tinymlaas.targets.pipelines import Pipeline
 
+_FEW_REGISTERS = 8
+
 
 class CoreFamily(Enum):
     """Cores of one family share start-up code, the way of linking, and the kind of simulator."""
@@ -91,6 +93,11 @@ class CoreRecord:
     cmsis_name: str = ""  # Dcore of a CMSIS pack
     arduino_architectures: str = "*"
     idf_target: str = ""  # the chip of Espressif's that has it
+
+    def __post_init__(self) -> None:
+        """Refuse what kernels would compute wrongly: those for unsigned loads take one pixel."""
+        if not self.signed_loads and self.loop_registers > _FEW_REGISTERS:
+            raise ValueError(f"{self.name}: without signed loads, kernels use 8 registers at most")
 
     @property
     def hosted(self) -> bool:

@@ -11,7 +11,6 @@ import unicodedata
 from collections import Counter
 from collections.abc import Sequence
 
-from tinymlaas.contract.classes import scores_output
 from tinymlaas.contract.tensors import TensorSpec
 
 _NAMES = """
@@ -85,9 +84,13 @@ static inline float {name}_dequantise_output{number}({macro}_TYPE element) {{
 
 
 def helpers(
-    name: str, inputs: Sequence[TensorSpec], outputs: Sequence[TensorSpec], classes: Sequence[str]
+    name: str,
+    inputs: Sequence[TensorSpec],
+    outputs: Sequence[TensorSpec],
+    classes: Sequence[str],
+    scored: int | None,
 ) -> str:
-    """Return the part of the header; it is empty without `classes`."""
+    """Return the part of the header; it is empty without `classes`. Output `scored` has theirs."""
     if not classes:
         return ""
     upper = name.upper()
@@ -108,7 +111,6 @@ def helpers(
         ),
         texts="".join(f"      {_literal(each)},\n" for each in classes),
     )
-    scored = scores_output(outputs, len(classes))
     if scored is None or outputs[scored].dtype == "float16":
         return text
     return text + (_BEST if outputs[scored].size >= len(classes) else _BEST_OF_TWO).format(

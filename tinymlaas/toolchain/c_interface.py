@@ -178,12 +178,14 @@ _NOTHING = """\
 """
 
 
-def header(name: str, compiled: Compiled, classes: Sequence[str] = ()) -> str:
+def header(
+    name: str, compiled: Compiled, classes: Sequence[str] = (), scored: int | None = None
+) -> str:
     """Return ``include/<name>.h``; with the names of `classes` it has `c_helpers` too."""
     upper = name.upper()
     inputs, outputs = ([t.spec for t in side] for side in (compiled.inputs, compiled.outputs))
     return _HEADER.format(
-        helpers=helpers(name, inputs, outputs, classes) + stream_part(name, compiled),
+        helpers=helpers(name, inputs, outputs, classes, scored) + stream_part(name, compiled),
         name=name,
         upper=upper,
         guard=f"TINYMLAAS_{upper}_H",

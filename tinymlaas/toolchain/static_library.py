@@ -54,6 +54,7 @@ def build_library(
     *,
     cache: Path | None = None,
     classes: tuple[str, ...] = (),
+    scored: int | None = None,
 ) -> Library:
     """Compile the files listed in `compiled`, with the interface for `name`, into ``lib<name>.a``.
 
@@ -77,7 +78,7 @@ def build_library(
     flags = (*toolchain.cflags(target), *cflags.check_extra(compiled.cflags))
     glue = f"{name}_module.c"
     sources = _taken(files, compiled, glue)
-    header = c_interface.header(name, compiled, classes).encode()
+    header = c_interface.header(name, compiled, classes, scored).encode()
     sources[glue] = c_interface.source(name, compiled).encode()
     units = _units(compiled, glue, target)
     if target.custom_core:  # ours are gcc's

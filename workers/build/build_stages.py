@@ -15,6 +15,7 @@ from weakref import WeakValueDictionary
 from tinymlaas import sandbox
 from tinymlaas.contract.accelerators import GPU
 from tinymlaas.contract.chips import Ran
+from tinymlaas.contract.classes import best_class_output
 from tinymlaas.contract.compiler import Compiled, CompileTask, Estimate
 from tinymlaas.contract.coverage import COVERAGE_PATH, Coverage
 from tinymlaas.contract.errors import (
@@ -168,7 +169,9 @@ class Stages:
                 self._reference(files)
         self._say("building the library")
         made_of = (output.files, compiled, task.name, task.target)
-        library = build_library(*made_of, cache=self._cache, classes=self._job.classes)
+        classes = self._job.classes
+        scored = best_class_output(task.summary, len(classes))
+        library = build_library(*made_of, cache=self._cache, classes=classes, scored=scored)
         check_static_data(library, compiled)
         if compiled.unlinked:
             return self._product(output, library, self._on_host(files, compiled, library))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import numpy as np
+import onnx
 import pytest
 
 from tests.integration.compiler.measuring import measure
@@ -16,6 +17,7 @@ from tests.unit.compiler.operators.random_cases import draw, merged, values
 from tests.unit.compiler.operators.running import Module, Oracle, assert_equal, compiled
 from tests.unit.compiler.operators.schema import Model, T
 from tests.unit.compiler.operators.test_dynamic_range import CASES
+from tests.unit.compiler.read import test_selection as graphs
 from tests.unit.compiler.test_float_layers import ALL
 from tests.unit.project.project import DIGITS
 from tests.unit.toolchain.handmade import MSP430
@@ -49,6 +51,23 @@ def test_weights_may_lie_beyond_64_kb_and_exceed_an_array(cache):
     assert found.error == 0
     assert found.flash > 141_000
     assert found.ram < 1_000
+
+
+def test_support_vectors_stay_in_flash(cache):
+    rng = np.random.default_rng(0)
+    vectors, coefficients = (rng.normal(size=count).tolist() for count in (3000, 600))
+    machine = graphs.node(
+        *("SVMRegressor", ["x"], ["y"]),
+        **{"kernel_type": "RBF", "kernel_params": [0.2, 0.0, 3.0], "rho": [0.5], "n_supports": 600},
+        support_vectors=vectors,
+        coefficients=coefficients,
+        domain="ai.onnx.ml",
+    )
+    model = onnx.load_from_string(graphs.model([machine], {"x": (1, 5)}, {"y": (graphs.FLOAT, 2)}))
+    model.opset_import.add(domain="ai.onnx.ml", version=1)
+    found = measure(native, model.SerializeToString(), UNO, cache)
+    assert found.error < 1e-5
+    assert found.ram < 200
 
 
 def test_int16_less_its_zero_point_may_exceed_an_int(cache):

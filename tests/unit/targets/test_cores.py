@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import re
+from dataclasses import replace
 from pathlib import Path
+
+import pytest
 
 from scripts import core_names
 from tinymlaas.contract import core_names as generated
 from tinymlaas.contract.device import Core
+from tinymlaas.targets.cores import record_of
 
 PACKAGE = Path(generated.__file__).parents[1]
 MAY_NAME = {
@@ -46,3 +50,8 @@ def test_no_other_source_names_a_core_or_decides_by_its_spelling() -> None:
         for match in named.finditer(path.read_text())
     }
     assert found == set()
+
+
+def test_no_core_has_many_registers_and_only_unsigned_loads() -> None:
+    with pytest.raises(ValueError, match="without signed loads"):
+        replace(record_of(Core.CORTEX_M0), loop_registers=12)

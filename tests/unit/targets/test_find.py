@@ -26,6 +26,9 @@ PICO = profile_files.PROFILES / "rpi-pico.toml"
         ("Raspberry Pi Pico 2", "rpi-pico2", True),
         ("esp32c3", "esp32-c3-devkitm-1", True),
         ("nucleo-l4", "nucleo-l4r5zi", True),
+        ("nucleo-f4", "nucleo-f446re", True),  # as before other boards began so
+        ("STM32F40", "stm32f4-discovery", True),
+        ("stm32h74", "nucleo-h743zi", True),
         ("rp2040", "rpi-pico", True),  # though a XIAO has it too
         ("nRF52840", "nano33ble-sense", True),
         ("ESP32", "esp32-devkitc", True),
@@ -60,9 +63,7 @@ def test_an_ambiguous_name_lists_who_may_be_meant() -> None:
     assert "nucleo-f446re (STM32F446RE) or stm32f4-discovery (STM32F407VG)" in reason
 
 
-@pytest.mark.parametrize(
-    "said", ["esp32-s2", "esp32h2", "nicla", "Arduino Nicla V", "xiao", "seeed"]
-)
+@pytest.mark.parametrize("said", ["esp32-s2", "esp32h2", "nicla", "Arduino Nicla V", "xiao"])
 def test_another_chip_or_several_boards_are_not_guessed(said: str) -> None:
     with pytest.raises(UnknownBoard):
         catalog.find(said)

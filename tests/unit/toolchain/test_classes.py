@@ -6,13 +6,17 @@ import numpy as np
 import pytest
 
 from tests.unit.cli.test_options import from_command_line, from_http, from_toml
+from tests.unit.compiler.operators.test_further import detector
+from tests.unit.compiler.read.test_selection import FLOAT, INT, model, node
 from tests.unit.toolchain.handmade import compiled
 from tinymlaas.client.class_files import classes_of
 from tinymlaas.client.orders import order_of
+from tinymlaas.contract.classes import best_class_output
 from tinymlaas.contract.compiler import ArenaTensor
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.options import Options
 from tinymlaas.contract.tensors import DType, Quantization, TensorSpec
+from tinymlaas.models.summary import inspect
 from tinymlaas.toolchain import c_interface
 
 NAMES = ("cat", "big dog", "möwe")
@@ -89,6 +93,7 @@ def test_labels_are_classes_or_the_jobs_own(tmp_path):
     assert ordered(from_command_line({"labels": file})) == classes
     assert ordered(from_command_line({"labels": "a=b"})) == (None, {"a": "b"})
     assert ordered(from_toml({"labels": ["no", "yes"]})) == classes
+    assert ordered(from_command_line({"labels": "<=50K,>50K"})) == (("<=50K", ">50K"), None)
     for given in (file, str(file), ["no", "yes"]):
         assert ordered(Options(labels=given)) == classes
     assert ordered(from_http({"classes": str(file)})) == ((str(file),), None), "a server opens none"
@@ -103,7 +108,7 @@ def ran(tmp_path, scores, classes, body, compiler=("gcc", "-std=c99")):
         for s, o in (((1, 4), 0), ((1, scores), 16))
     ]
     (tmp_path / "m.h").write_text(
-        c_interface.header("m", compiled(ends[:1], ends[1:], 32), classes)
+        c_interface.header("m", compiled(ends[:1], ends[1:], 32), classes, 0)
     )
     source = f'#include <math.h>\n#include <stdio.h>\n#include "m.h"\nint main(void) {{ {body} }}\n'
     strict = ("-Wall", "-Wextra", "-Wconversion", "-pedantic", "-Werror")
@@ -130,3 +135,12 @@ def test_the_header_keeps_text_as_text_and_finds_the_best_class(tmp_path, compil
 def test_one_score_is_the_probability_of_the_second_class(tmp_path):
     body = 'for (int8_t q = -2; q < 1; q++) printf("%d %g\\n", m_best_class(&q), (double)m_class_score(&q, 0));'  # noqa: E501
     assert ran(tmp_path, 1, ("off", "on"), body) == ["0 0.75", "1 0.5", "1 0.25"]
+
+
+def test_boxes_their_count_and_sorted_values_are_no_scores_of_classes():
+    boxes = inspect(detector("float32"), "m.tflite").summary
+    assert [best_class_output(boxes, count) for count in (2, 4, 12)] == [None] * 3
+    nodes = [node("TopK", ["x", "k"], ["v", "i"]), node("Softmax", ["x"], ["y"])]
+    outputs = {"v": (FLOAT, 2), "i": (INT, 2), "y": (FLOAT, 2)}
+    top = inspect(model(nodes, {"x": (1, 5)}, outputs, k=[3]), "m.onnx").summary
+    assert [best_class_output(top, count) for count in (3, 5)] == [None, 2]

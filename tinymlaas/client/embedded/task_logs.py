@@ -23,7 +23,7 @@ def logged(
             return do()
         with fork_server.logs_to(log):
             end = do()
-        if end.status is TaskStatus.FAILED:
+        if end.status is TaskStatus.FAILED and not guardian.was_killed():
             with contextlib.suppress(OSError):
                 if (printed := log.read_bytes()).strip():
                     kept = _keep(folder / f"{task.pool}-{task.action[:12]}.log", printed)

@@ -46,6 +46,11 @@ def express_in_onnx(model: Any) -> bool:
         InvalidModel: an operator's attributes are inconsistent.
         UnsupportedModel: an operator cannot be rewritten, and there is a better way; describes it.
     """
+    if any(each.name.startswith("knn_imputer") for each in model.functions):
+        raise UnsupportedModel(
+            "KNNImputer is not supported, since its shapes depend on which values are missing: "
+            "train with SimpleImputer, or export the steps after it"
+        )
     nodes, changed = Nodes(default_opset(model) or OPSET), False
     constants = {each.name: each for each in model.graph.initializer}
     with suppress(*_MALFORMED):  # the trees say so themselves

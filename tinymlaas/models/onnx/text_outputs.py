@@ -44,11 +44,28 @@ def without_text(model: Any) -> tuple[str, ...]:
             )
             classes = classes or _texts(graph, value.name)
             graph.output.remove(value)
+    if len(classes) == 2 and any(_is_inverse(graph, each.name) for each in graph.output):
+        notes.append(
+            "of the two scores of this SVM the lower is that of its class, as in onnxruntime; "
+            "with probability=True it is the higher"
+        )
     if classes != list(range(len(classes))):
         model.doc_string = class_names.mark([*map(str, classes)])
     if notes:
         drop_unread(graph)
     return tuple(notes)
+
+
+def _is_inverse(graph: Any, name: str) -> bool:
+    """Return whether `name` is the scores of an SVM without probabilities."""
+    for node in reversed(graph.node):
+        if name not in node.output:
+            continue
+        if node.op_type not in _PASSING:
+            plain = not any(each.name == "prob_a" and each.floats for each in node.attribute)
+            return node.op_type == "SVMClassifier" and node.output[1:] == [name] and plain
+        name = node.input[0]
+    return False
 
 
 def _labels(attributes: Any) -> list[int | str]:

@@ -5,9 +5,11 @@ from __future__ import annotations
 import json
 import threading
 from collections.abc import Callable, Iterator
+from pathlib import Path
 
 import pytest
 
+from tinymlaas.client.embedded.task_logs import logged
 from tinymlaas.client.embedded.workers import Workers
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.pool_messages import (
@@ -19,6 +21,7 @@ from tinymlaas.contract.pool_messages import (
     TaskStatus,
 )
 from tinymlaas.scheduler.actions import kill_message
+from tinymlaas.system import fork_server, guardian
 
 SECONDS = 60.0
 
@@ -131,3 +134,24 @@ def test_whoever_is_stopped_waits_for_no_task(room: Room) -> None:
     room.released.set()
     room.until(lambda: len(room.ends) == 2)
     assert "c" not in room.begun
+
+
+@pytest.mark.parametrize("stopped", [False, True])
+def test_a_task_that_was_stopped_has_not_failed(
+    stopped: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    scope, remarks, logs_to = guardian.Scope(), list[str](), fork_server.logs_to
+
+    def printing(log: Path) -> object:
+        log.write_text("compiling")
+        return logs_to(log)
+
+    def do() -> TaskEnd:
+        if stopped:
+            scope.kill_all()
+        return ended(task("a"), TaskStatus.FAILED)
+
+    monkeypatch.setattr(fork_server, "logs_to", printing)
+    with scope.entered():
+        logged(task("a"), do, tmp_path / "logs", remarks.append)
+    assert ["has failed" in each for each in remarks] == [True] * (not stopped)

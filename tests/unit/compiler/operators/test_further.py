@@ -221,3 +221,32 @@ def test_several_classes_for_a_box_are_refused(tmp_path):
     static = inspect(detector("float32", max_classes_per_detection=2), "m.tflite").model
     with pytest.raises(UnsupportedModel, match="set max_classes_per_detection=1"):
         compiled(static, tmp_path)
+
+
+def test_the_other_operators_of_uint8_are_within_a_step_of_litert(tmp_path):
+    model = Model()
+
+    def image(scale, zero, side=4):
+        return T((1, side, side, 6), "uint8", scale, zero)
+
+    x, y = model.input(image(0.05, 140)), model.input(image(0.05, 140))
+    margins = ints(model, [[0, 0], [1, 0], [0, 1], [0, 0]])
+    cases = [
+        ("MUL", (x, y), image(0.2, 100), o.MulOptions()),
+        ("SUB", (x, y), image(0.08, 120), o.SubOptions()),
+        *((name, (x, y), image(0.05, 140)) for name in ("MAXIMUM", "MINIMUM")),
+        *((name, (x,), image(0.03, 20)) for name in ("HARD_SWISH", "RELU")),
+        ("RELU6", (x,), image(0.05, 140)),
+        ("LEAKY_RELU", (x,), image(0.03, 60), o.LeakyReluOptions(0.2)),
+        ("TANH", (x,), image(1 / 128, 128)),
+        ("MEAN", (x, ints(model, [1, 2])), image(0.02, 110, 1), o.ReducerOptions(True)),
+        ("PAD", (model.op("RELU", (x,), image(0.05, 140)), margins), image(0.05, 140, 5)),
+    ]
+    model.outputs += [model.op(*each) for each in cases]
+    found = inspect(data := model.to_bytes(), "m.tflite")
+    module = compiled(found.model, tmp_path, flags=UNOPTIMISED)
+    for inputs in golden_inputs(found.summary, 12):
+        for (name, *_), got, wanted in zip(
+            cases, module.run(inputs), litert(data, inputs), strict=True
+        ):
+            assert abs(np.int16(got) - wanted).max() <= 1, name

@@ -7,8 +7,12 @@ import onnx
 import pytest
 from onnx import helper
 
+from tests.unit.cli.test_next import LARGE
 from tests.unit.compiler.operators.running import HOST, UNOPTIMISED, Module
+from tinymlaas.cli import next_steps
+from tinymlaas.contract.classes import best_class_output
 from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.contract.options import Options
 from tinymlaas.models.reference import OnnxReference
 from tinymlaas.models.summary import inspect
 from tinymlaas.workers.compilers.native.with_tvm import generate
@@ -129,4 +133,32 @@ def test_an_unknown_operator_is_named_and_not_the_one_after_it():
     opsets = [helper.make_opsetid("", 17), helper.make_opsetid("ai.onnx.ml", 1)]
     model = helper.make_model(helper.make_graph(nodes, "g", [x], [y]), opset_imports=opsets)
     with pytest.raises(UnsupportedModel, match=r"ai\.onnx\.ml\.FeatureVectorizer is not supported"):
+        inspect(model.SerializeToString(), "m.onnx")
+
+
+@pytest.mark.parametrize("probability", [False, True])
+def test_a_note_says_where_the_lower_score_is_the_class(probability):
+    machine = svm.SVC(probability=probability, random_state=0)
+    found = inspect(exported(machine, np.where(Z > 0, "b", "a")).SerializeToString(), "m.onnx")
+    (scores,) = OnnxReference(found.model).run([row := X[None, np.argmax(Z)]])
+    lower = machine.classes_[scores.argmin()] == machine.predict(row)[0]
+    assert lower == any("the lower is" in each for each in found.notes) == (not probability)
+    assert best_class_output(found.summary, 2) is None
+
+
+def test_the_score_of_an_anomaly_is_no_probability():
+    found = inspect(exported(svm.OneClassSVM()).SerializeToString(), "m.onnx")
+    assert best_class_output(found.summary, 2) is None
+
+
+def test_an_svm_that_is_too_large_is_not_sent_to_the_quantiser(tmp_path, monkeypatch):
+    monkeypatch.setenv("TINYMLAAS_STORE", str(tmp_path / "store"))
+    onnx.save(exported(svm.SVR(), Z), file := tmp_path / "m.onnx")
+    (step,) = next_steps.steps(LARGE, file, Options(), "arduino-uno")
+    assert "lists the boards" in step
+
+
+def test_the_imputer_by_neighbours_is_refused_by_name():
+    model = skl2onnx.to_onnx(impute.KNNImputer().fit(GAPS), X[:1], target_opset=18)
+    with pytest.raises(UnsupportedModel, match="KNNImputer is not supported"):
         inspect(model.SerializeToString(), "m.onnx")

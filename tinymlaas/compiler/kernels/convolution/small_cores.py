@@ -1,4 +1,4 @@
-"""int8 layers for cores of 8 and 16 bits: little code, and on AVR no weights in RAM."""
+"""Layers for cores of 8 and 16 bits: little code, and on AVR no weights in RAM."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from tinymlaas.compiler.kernels.common.code import Constant, KernelCode
 from tinymlaas.compiler.kernels.common.geometry import geometry_of
 from tinymlaas.compiler.kernels.common.templates import body, templated
 from tinymlaas.compiler.layers import ConvLayer, DenseLayer, DepthwiseLayer, Layer, LutLayer
+from tinymlaas.compiler.layers.classical import DistanceLayer, SvmLayer
 from tinymlaas.models.arrays import Array
 
 LARGEST_OBJECT = 32_767  # bytes, in 16-bit C; no AVR has more internal RAM
@@ -20,6 +21,8 @@ def kernel(layer: Layer, prefix: str, *, far: bool) -> KernelCode | None:
     if isinstance(layer, LutLayer):
         code = templated("activation/table_s8", layer, prefix, in_place=True)
         return replace(code, constants=tuple(replace(c, far=far) for c in code.constants))
+    if isinstance(layer, DistanceLayer | SvmLayer):
+        return _with_far_samples(layer, prefix) if far else None
     if isinstance(layer, DenseLayer):
         channels, depth = layer.weights.shape
         shapes = (layer.batch, 1, 1, depth), (layer.batch, 1, 1, channels)
@@ -52,3 +55,15 @@ def filters_of(layer: ConvLayer | DepthwiseLayer) -> Array:
     bias = layer.bias - quant.input_zero_point * rows.sum(axis=1, dtype=np.int64)
     numbers = np.stack(np.broadcast_arrays(bias, quant.multipliers, quant.shifts), axis=1)
     return np.hstack([rows, numbers.astype("<i4", order="C").view(np.int8)[:, :9]])
+
+
+def _with_far_samples(layer: DistanceLayer | SvmLayer, prefix: str) -> KernelCode | None:
+    """Return the usual kernel, with what it keeps of each training sample in flash."""
+    if isinstance(layer, SvmLayer):
+        code = replace(templated("classical/svm", layer, prefix), scratch_bytes=layer.scratch_bytes)
+    else:
+        code = templated("classical/distances", layer, prefix)
+    if any(c.data.nbytes > LARGEST_OBJECT for c in code.constants):
+        return None
+    far = {f"{prefix}_{each}" for each in ("points", "vectors", "coefficients")}
+    return replace(code, constants=tuple(replace(c, far=c.name in far) for c in code.constants))
