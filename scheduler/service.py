@@ -18,7 +18,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Mapping
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from enum import Enum
 from functools import partial
@@ -210,16 +210,19 @@ class Service:
         self.failed = True
         self._stopping.set()
         reason = _fault(error)
-        ended = [key for key in self._core.at_fault if self._end_by_fault(key, reason)]
-        jobs = (token for key in ended for token in self._core.take_tokens(key))
-        for token in dict.fromkeys((*tokens, *jobs)):
+        dead = dict.fromkeys(tokens, True)
+        for key in self._core.at_fault:
+            ended = self._end_by_fault(key, reason)
+            dead |= dict.fromkeys(self._core.take_tokens(key), ended)
+        for token in filter(dead.get, dead):
             self._ports.source.dead_letter(token, reason)
         time.sleep(_LETTER_SECONDS)  # the next scheduler receives what is not sent by then
 
     def _end_by_fault(self, key: do.JobKey, reason: str) -> bool:
         """Store and publish that a job has failed, or its client would wait for ever.
 
-        Return False if the store does not answer: then the request must be delivered again.
+        Return False if the store or the broker does not answer: then the request must be delivered
+        again, and the next scheduler publishes the end.
         """
         event = self._core.failure(key, reason)
         if event is None:
@@ -234,12 +237,24 @@ class Service:
             return False
         except TinymlaasError as error:
             _log.warning("a job's result was not stored", extra=_because(error))
-            return not error.retryable
+            if error.retryable:
+                return False
+            kept = event
         except Exception:  # the fault may lie in the very data to be stored
             _log.exception("a job's result cannot be stored")
             kept = event
         end, body = kept.data, kept.encoded()
-        ports.events.publish(routing_key(end.tenant, end.job_id, end.state), body)
+        answer: Future[Exception | None] = Future()
+        ports.events.publish(
+            routing_key(end.tenant, end.job_id, end.state), body, answer.set_result
+        )
+        try:
+            problem = answer.result(_RECORD_SECONDS)
+        except TimeoutError:
+            problem = TimeoutError("the broker does not answer")
+        if problem is not None:
+            _log.warning("a job's result was not published", extra=_because(problem))
+            return False
         for reply in self._core.replies_of(key):
             ports.events.reply(reply, body)
         return True

@@ -272,6 +272,37 @@ def test_a_fault_while_the_store_is_silent_costs_no_request(
     assert not farm.ends()
 
 
+@pytest.mark.parametrize("answer", [None, BrokerUnavailable("full")])
+@pytest.mark.parametrize("where", [(Planner, "looked"), (PlanningQueue, "wait")])
+def test_the_end_after_a_fault_is_published_though_the_broker_fails(
+    monkeypatch: pytest.MonkeyPatch, where: tuple[type, str], answer: Exception | None
+) -> None:
+    farm = Farm()
+
+    def planted(*_: object) -> None:
+        raise OverflowError("planted")
+
+    def lost(_: str, __: bytes, confirmed: Confirmed | None = None) -> None:
+        if confirmed is not None and answer is not None:
+            confirmed(answer)
+
+    monkeypatch.setattr("tinymlaas.scheduler.service._RECORD_SECONDS", 0.5)
+    monkeypatch.setattr("tinymlaas.scheduler.service._LETTER_SECONDS", 0.0)
+    model = "m" * 50_000  # not inline, so that the job waits as soon as its request is read
+    farm.store.put(keys.tenant_blob("a", sha256(model.encode())), model.encode())
+    farm.requests.put(request("a", "1", model).encoded())
+    core = Core(Policy(settle_seconds=0.0), SystemClock(), board, ["cc", PREPARE_POOL], SERVICE)
+    with monkeypatch.context() as faulty:
+        faulty.setattr(*where, planted)
+        faulty.setattr(farm.events, "publish", lost)
+        Service(core, farm.ports(), SERVICE).run()
+    assert not farm.requests.dead
+    with scheduler(farm):
+        farm.hello()
+        farm.until(lambda: not len(farm.requests))
+    assert farm.ends() == {"1": JobState.FAILED}
+
+
 @pytest.mark.parametrize("damaged", [False, True])
 def test_a_record_of_a_newer_version_stays_and_a_damaged_one_is_written_anew(
     damaged: bool,
