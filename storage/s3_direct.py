@@ -59,7 +59,10 @@ class DirectS3:
         self._tls = tls if parts.scheme == "https" else None
         self._host, self._port = parts.hostname or "", parts.port
         self._prefix = parts.path
-        self._authority, self._region = parts.netloc.rpartition("@")[2], region
+        # As boto3 writes it: a proxy may drop the usual port, and the signature covers the host.
+        usual = ":443" if parts.scheme == "https" else ":80"
+        self._authority = parts.netloc.rpartition("@")[2].lower().removesuffix(usual)
+        self._region = region
         self._credentials = credentials
         self._idle: deque[tuple[float, http.client.HTTPConnection]] = deque()
         self._lock = threading.Lock()
@@ -113,6 +116,8 @@ class DirectS3:
         headers |= {"content-length": str(len(body))} if method == "PUT" else {}
         headers["accept-encoding"] = "identity"
         lines = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
+        if lines.count("\n") + lines.count("\r") != 2 * len(headers):
+            raise http.client.HTTPException("a credential or the region holds a line break")
         connection = self._connection()
         try:
             # In one piece: `request` sends two, and each wakes the server and another thread.

@@ -10,7 +10,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from botocore.awsrequest import AWSPreparedRequest, AWSResponse
+from botocore.auth import S3SigV4Auth
+from botocore.awsrequest import AWSPreparedRequest, AWSRequest, AWSResponse
 from botocore.credentials import Credentials
 from botocore.exceptions import ClientError, CredentialRetrievalError
 from urllib3 import HTTPResponse
@@ -128,6 +129,22 @@ def test_a_connection_that_the_server_has_closed_costs_one_request(server: Serve
     connection.sock.shutdown(2)
     assert direct.get("k") is None
     assert direct.get("k") == Response(200, b"data", 4)
+
+
+@pytest.mark.parametrize("given", [("user\n", "secret"), ("user", "secret", "token\n")])
+def test_a_credential_with_the_end_of_its_line_is_not_sent(server: Server, given: tuple) -> None:
+    server.say = said(200, b"data")
+    base = f"http://127.0.0.1:{server.server_address[1]}/bucket/"
+    assert DirectS3(base, "us-east-1", Credentials(*given)).get("k") is None
+    assert server.connections == 0
+
+
+@pytest.mark.parametrize("origin", ["https://S3.example:443", "http://s3:80", "http://[::1]:443"])
+def test_the_host_is_signed_as_the_driver_signs_it(origin: str) -> None:
+    direct = DirectS3(f"{origin}/bucket/", "us-east-1", Credentials("user", "secret"))
+    signer = S3SigV4Auth(Credentials("user", "secret"), "s3", "us-east-1")
+    theirs = signer.headers_to_sign(AWSRequest("GET", f"{origin}/bucket/k"))
+    assert direct._signed("GET", "/bucket/k", b"", {})["host"] == theirs["host"]
 
 
 def test_nobody_is_there() -> None:
