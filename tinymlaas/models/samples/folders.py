@@ -15,6 +15,8 @@ from tinymlaas.models.samples.sensors import RATE, as_steps
 from tinymlaas.models.samples.wav import read_file
 from tinymlaas.models.user_files.excerpts import UserFile
 
+_NOISES = "_background_noise_"
+
 
 def samples_at(
     path: Path, what: str, most: int | None = None, *, labelled: bool = True
@@ -24,13 +26,14 @@ def samples_at(
     Those that are `labelled` have the names of their folders as classes.
 
     Raises:
-        UsageError: it cannot be read; or the folder has no recordings, too many, or several rates.
+        UsageError: it cannot be read; or the folder has no recordings, too many, several rates,
+            or only some with a class.
     """
     if not path.is_dir():
         return UserFile.at(path, what, MAX_SAMPLES_BYTES)
     files = _recordings(path)[:most]
     if not files:
-        raise UsageError(f"the {what} {path} is a folder without WAV files")
+        raise UsageError(f"the {what} {path} has no WAV files, nor have the folders directly in it")
     clips, rates, longest = list[Array](), dict[int, Path](), 0
     for file in files:
         clip, rate = read_file(file, MOST_OUT // 2 + 1)
@@ -46,7 +49,10 @@ def samples_at(
                 f"{MOST_OUT >> 20} MiB: give fewer, or shorter ones"
             )
     arrays = {ANONYMOUS: np.stack([np.pad(c, (0, longest - c.size)) for c in clips]), RATE: rate}
-    if labelled and all(file.parent != path for file in files):
+    loose = [file for file in files if file.parent == path]
+    if labelled and 0 < len(loose) < len(files):
+        raise UsageError(f"{loose[0]} is in no folder of a class: move it into one, or away")
+    if labelled and not loose:
         names = [file.parent.name for file in files]
         numbered = all(name.isascii() and name.isdigit() and len(name) < 10 for name in names)
         arrays[LABELS] = np.array([*map(int, names)] if numbered else names)
@@ -56,12 +62,13 @@ def samples_at(
 def _recordings(folder: Path) -> list[Path]:
     """Return the WAV files, one of each class in turn, so that the first few have all classes.
 
-    Speech Commands keeps its long noises in a folder whose name begins with ``_``.
+    Speech Commands keeps long noises in `_NOISES`; its ``_silence_`` and ``_unknown_`` are classes.
     """
     found = sorted(
         (file.parent, file)
-        for file in (*folder.glob("*"), *folder.glob("[!._]*/*"))
+        for file in (*folder.glob("*"), *folder.glob("[!.]*/*"))
         if file.suffix.lower() == ".wav" and not file.name.startswith(".")
+        if file.parent != folder / _NOISES
     )
     classes = [[file for _, file in files] for _, files in groupby(found, lambda each: each[0])]
     return [file for turn in zip_longest(*classes) for file in turn if file is not None]

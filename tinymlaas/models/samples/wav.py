@@ -18,6 +18,7 @@ from tinymlaas.models.arrays import Array
 _PCM, _FLOAT, _EXTENSIBLE = 1, 3, 0xFFFE
 _WIDTHS = {_PCM: (1, 2, 3, 4), _FLOAT: (4, 8)}
 _CODECS = {2: "ADPCM", 6: "A-law", 7: "µ-law", 0x11: "ADPCM", 0x55: "MP3"}
+_SEE_DS64 = 0xFFFFFFFF
 _MOST_CHUNKS = 1000  # before the samples
 _AT_ONCE = 1 << 18  # frames
 
@@ -65,7 +66,7 @@ class Wav:
         file.seek(0)
         if not is_wav(file.read(12)):
             raise UsageError(f"{name}: is not a WAV file")
-        at, form = 12, b""
+        at, form, long = 12, b"", 0
         for _ in range(_MOST_CHUNKS):
             if at + 8 > size:
                 break
@@ -74,7 +75,10 @@ class Wav:
             at += 8
             if kind == b"fmt ":
                 form = file.read(min(length, 40))
+            elif kind == b"ds64":  # RF64's sizes: of the file, then of the samples
+                long = int.from_bytes(file.read(min(length, 16))[8:], "little")
             elif kind == b"data" and len(form) >= 16:
+                length = long if length == _SEE_DS64 else length
                 # A recorder that was stopped, or wrote to a pipe, leaves 0 or too much here.
                 return _described(file, name, form, at, min(length or size, size - at))
             at += length + length % 2

@@ -70,6 +70,12 @@ FILES = {
     "extensible-float": riff(form(0xFFFE, 4, 3), (b"data", REAL.astype("f4").tobytes())),
     "chunks": riff((b"JUNK", b"odd"), form(1, 2), (b"LIST", b"data" * 5), DATA, (b"id3 ", b"xyzw")),
     "pipe": riff(form(1, 2), DATA, size=0xFFFFFFFF),
+    "rf64": riff(
+        (b"ds64", struct.pack("<QQQI", 0, STEPS.nbytes, STEPS.size, 0)),
+        *(form(1, 2), DATA, (b"LIST", b"INFOISFT")),
+        size=0xFFFFFFFF,
+        magic=b"RF64",
+    ),
     "stopped": riff(form(1, 2), DATA, size=0),
 }
 
@@ -126,7 +132,7 @@ def test_arrays_of_audio_are_steps_or_real_numbers(x) -> None:
 
 
 def test_a_folder_for_each_class(tmp_path) -> None:
-    lengths = {"no/a.wav": 300, "no/b.WAV": 500, "yes/c.wav": 400, "_noise_/d.wav": 1000}
+    lengths = {"no/a.wav": 300, "no/b.WAV": 500, "yes/c.wav": 400, "_background_noise_/d.wav": 900}
     for name, length in lengths.items():
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_bytes(by_scipy(STEPS[:length]))
@@ -138,4 +144,15 @@ def test_a_folder_for_each_class(tmp_path) -> None:
     assert found.remarks == ["a.wav: recordings of up to 500 samples were cut after 400"]
     (tmp_path / "yes/e.wav").write_bytes(by_scipy(STEPS, 16000))
     with pytest.raises(UsageError, match=r"a\.wav at 8,000 Hz and .*e\.wav at 16,000 Hz"):
+        samples_at(tmp_path, "data")
+
+
+def test_silence_and_unknown_are_classes_and_a_loose_file_is_named(tmp_path) -> None:
+    for name in ("_silence_", "_unknown_", "yes"):
+        (tmp_path / name).mkdir()
+        (tmp_path / name / "a.wav").write_bytes(FILES["16"])
+    labels = np.load(io.BytesIO(samples_at(tmp_path, "data").data))["labels"]
+    assert labels.tolist() == ["_silence_", "_unknown_", "yes"]
+    (tmp_path / "try.wav").write_bytes(FILES["16"])
+    with pytest.raises(UsageError, match=r"try\.wav is in no folder of a class"):
         samples_at(tmp_path, "data")
