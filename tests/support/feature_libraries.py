@@ -57,8 +57,6 @@ def librosa(kind: str, relative: bool = False, **given) -> Case:
         return librosa.power_to_db(mel, ref=np.max if relative else 1.0).T
 
     keys = {"kind": kind, "like": "librosa", "relative": relative, **given}
-    keys |= {"window_function": keys.pop("window", "hann")}
-    keys |= {"mel_scale": "htk" if keys.pop("htk", False) else "slaney"}
     return Case("librosa", keys, theirs)
 
 
@@ -73,8 +71,7 @@ def torchaudio(kind: str, rate: int, emphasis: float = 0, log_mels: bool = False
         return transforms.AmplitudeToDB()(transforms.MelSpectrogram(rate, **given)(wave)).T.numpy()
 
     keys = {"kind": kind, "like": "torchaudio", "sample_rate": rate, "preemphasis": emphasis}
-    keys |= given | ({"n_mfcc": 13} if kind == "mfcc" else {}) | ({"log": "ln"} if log_mels else {})
-    keys |= {"mel_norm": keys.pop("norm", None) == "slaney"}
+    keys |= given | ({"n_mfcc": 13, "log_mels": log_mels} if kind == "mfcc" else {})
     return Case("torchaudio", keys, theirs)
 
 

@@ -33,9 +33,23 @@ _NAMES = {
     "low": ("fmin", "f_min", "lower_edge_hertz", "lower_band_limit"),
     "high": ("fmax", "f_max", "upper_edge_hertz", "upper_band_limit"),
     "pad": ("pad_mode",),
+    "log_floor": ("amin",),
 }
 _OURS = {theirs: ours for ours, names in _NAMES.items() for theirs in names}
-_SPELLINGS = {"logmel": "log-mel", "log_mel": "log-mel"}
+_SPELLINGS = {"logmel": "log-mel", "log_mel": "log-mel", "log mel": "log-mel"}
+# Their arguments whose values are written differently too.
+_PAIRS: dict[tuple[str, str | bool | None], tuple[str, Any]] = {
+    ("htk", True): ("mel_scale", "htk"),
+    ("htk", False): ("mel_scale", "slaney"),
+    ("log_mels", True): ("log", "ln"),
+    ("log_mels", False): ("log", "db"),
+    ("norm", "slaney"): ("mel_norm", True),
+    ("norm", None): ("mel_norm", False),
+    ("mel_norm", "slaney"): ("mel_norm", True),
+    ("mel_norm", None): ("mel_norm", False),
+    ("top_db", None): ("top_db", False),
+    ("top_db", True): ("top_db", 80.0),
+}
 
 _COMMON = "kind sample_rate window hop low high scale offset clip layout samples continuous"
 _MEL = (
@@ -72,7 +86,7 @@ class Features(Model):
     """How features are computed from a sensor's samples; see docs/features.md for each key.
 
     Lengths are in samples. A key that is left out has the default of the library that they are
-    `like`. ``top_db=None`` and ``top_db=False`` both mean no limit.
+    `like`. As in the libraries, ``top_db=None`` and ``mel_norm=None`` mean ``False``.
     """
 
     kind: Kind
@@ -124,15 +138,17 @@ class Features(Model):
         if not isinstance(given, dict):
             return given
         found: dict[str, Any] = {}
-        for written, value in given.items():
-            key = str(written).lower().replace("-", "_")
-            key = _OURS.get(key, key)
+        spelt = [(str(key).lower().replace("-", "_"), _word(value)) for key, value in given.items()]
+        orthonormal = ("kind", "mfcc") in spelt and ("like", "tf.signal") not in spelt
+        for written, word in spelt:
+            if written == "norm" and word != "slaney" and orthonormal:
+                if word == "ortho":
+                    continue
+                raise ValueError('the norm of MFCC is always "ortho"; the filters have mel_norm')
+            key, value = _ours(written, word)
             if key in found:
-                raise ValueError(f"{key[:80]} is given twice, once as {str(written)[:80]}")
-            word = value.lower() if isinstance(value, str) else None
-            found[key] = value if word is None else _SPELLINGS.get(word, word)
-        if found.get("top_db", 0) is None:  # as the libraries write it
-            found["top_db"] = False
+                raise ValueError(f"{key[:80]} is given twice, once as {written[:80]}")
+            found[key] = value
         if isinstance(found.get("clip"), list):
             found["clip"] = tuple(found["clip"])
         return found
@@ -178,6 +194,19 @@ class Features(Model):
             bands = keys.get("bands", Definition.bands)
             keys.setdefault("coefficients", min(_MFCCS.get(source, bands), bands))
         return Definition(**keys)
+
+
+def _word(value: Any) -> Any:
+    return _SPELLINGS.get(value.lower(), value.lower()) if isinstance(value, str) else value
+
+
+def _ours(key: str, value: Any) -> tuple[str, Any]:
+    """Return our key and value for a library's argument."""
+    if key == "window" and isinstance(value, str) and value.isalpha():  # librosa's meaning
+        return "window_function", value
+    if isinstance(value, str | bool | None) and (key, value) in _PAIRS:
+        return _PAIRS[key, value]
+    return _OURS.get(key, key), value
 
 
 @dataclass(frozen=True)

@@ -2,9 +2,13 @@
 
 from pathlib import Path
 
+from tinymlaas.contract.features import FrontEnd
+
 NOTICE_PATH = "NOTICE.txt"
 
 
-def notice() -> bytes:
-    """Return the package's copy of the project's NOTICE."""
-    return Path(__file__).with_name("NOTICE").read_bytes()
+def notice(front_end: FrontEnd | None = None) -> bytes:
+    """Return the project's NOTICE; its last part only for a module with the micro front end."""
+    micro = front_end is not None and front_end.features.kind == "micro"
+    names = ("NOTICE", "NOTICE.micro") if micro else ("NOTICE",)
+    return b"".join(Path(__file__).with_name(name).read_bytes() for name in names)

@@ -274,7 +274,7 @@ class Stages:
         members |= class_names.members(self._classes) | self._model
         if proof.coverage is not None:
             members[COVERAGE_PATH] = proof.coverage.model_dump_json().encode()
-        members[NOTICE_PATH] = notice()
+        members[NOTICE_PATH] = notice(manifest.front_end)
         members[SBOM_PATH] = bill_of(
             manifest, self._task.format, from_float=self._from_float, converted=self._converted
         )

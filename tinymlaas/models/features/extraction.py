@@ -20,6 +20,9 @@ from tinymlaas.models.features.motion import MotionPlan
 Plan = MelPlan | MicroPlan | MotionPlan
 
 _AT_ONCE = 1 << 20  # samples
+_MOST_CHANNELS = 8
+# Mixing and gain take a signal a little beyond the sensor's range; a wrong unit takes it far.
+_FAR, _NOTABLE = 8 * 32768, 0.01  # steps, and a share of the samples
 
 
 @lru_cache(maxsize=8)
@@ -48,7 +51,8 @@ def of_clips(found: Definition, signal: Array) -> Array:
         raise UsageError(f"features: give samples of shape {wanted}, not {list(signal.shape)}")
     samples = signal.shape[time]
     frames = found.frames(samples)
-    if not frames or not samples:
+    channels = time > 0 and not sample and samples <= _MOST_CHANNELS and samples < found.span
+    if not frames or not samples or channels:  # padding would make a frame of [samples, channels]
         raise UsageError(
             f"features: {samples:,} samples are too few for a frame (the signal has the shape "
             f"{list(signal.shape)}, and time is its {'last but one' if sample else 'last'} axis)"
@@ -75,6 +79,12 @@ def _counts(found: Definition, signal: Array) -> Array:
     if not np.isfinite(signal).all():
         raise UsageError("features: the samples hold NaN or infinity")
     counts = signal.astype(np.float64) / found.resolution
+    if (np.abs(counts) > _FAR).mean() > _NOTABLE:
+        raise UsageError(
+            f"features: the samples reach {np.abs(counts).max() * found.resolution:,g}, but the "
+            f"sensor's range ends at ±{32768 * found.resolution:,g}: if they are its steps, give "
+            f"them as int16{', or else change resolution' * (found.kind == 'motion')}"
+        )
     if found.arithmetic == "float" and found.kind != "motion":
         return counts.astype(np.float32)
     return np.asarray(np.round(counts).clip(-32768, 32767), np.int16)

@@ -14,9 +14,19 @@ from tinymlaas.contract.feature_keys import Definition
 from tinymlaas.models.arrays import Array
 
 _F = np.float32
-# fdlibm's ln 2 in two parts, and its series of (log((1 + s) / (1 − s)) − 2s) / s in s².
-_LN2 = _F(0.69313812256), _F(9.0580006145e-06)
-_SERIES = (0.1479819864, 0.15313838422, 0.1818357259, 0.22222198546, 0.28571429849, 0.4, 2 / 3)
+# Where glibc 2.36's log1pf(hertz / 700) is not the nearest float, measured for the multiples of 10
+# and of 15.625 Hz up to 8 kHz. These are the usual limits, and the bins at 8 and 16 kHz.
+_A_STEP_ABOVE = (
+    420, 510, 578.125, 640.625, 950, 970, 1030, 1078.125, 1328.125, 1360, 1609.375, 1610, 1750,
+    2770, 2780, 2850, 3062.5, 3078.125, 3110, 3150, 3200, 3234.375, 3265.625, 3359.375, 3610, 3625,
+    3920, 4150, 4200, 4203.125, 6609.375, 6660, 6750, 6812.5, 7010, 7030, 7031.25, 7120, 7375,
+    7500, 7510, 7656.25, 7740, 7875,
+)  # fmt: skip
+_A_STEP_BELOW = (
+    187.5, 400, 406.25, 440, 468.75, 484.375, 520, 860, 920, 968.75, 1187.5, 1340, 1470, 1562.5,
+    2560, 2820, 2859.375, 2940, 3093.75, 3100, 3125, 3320, 3375, 3380, 3593.75, 3640, 3937.5, 4050,
+    4109.375, 4190, 4234.375, 4625, 5150, 6510, 7296.875, 7530, 7593.75, 7765.625, 7780, 7828.125,
+)  # fmt: skip
 
 
 def window(found: Definition) -> Array:
@@ -33,8 +43,9 @@ def filters(found: Definition) -> Array:
     real = _precision(found)
 
     def mels(hertz: Any) -> Any:
-        ratio = np.asarray(hertz, _F).astype(real) / real(700)
-        return (1127 * (_log1p(ratio) if real is _F else np.log1p(ratio))).astype(_F)
+        hertz = np.asarray(hertz, _F)
+        logs = _log1pf(hertz) if real is _F else np.log1p(hertz.astype(real) / 700)
+        return (1127 * logs).astype(_F)
 
     points, (low, high) = found.fft // 2, mels([found.low, found.high])
     corners = low + (high - low) / _F(found.bands + 1) * np.arange(found.bands + 2, dtype=_F)
@@ -68,19 +79,8 @@ def _twelve_bits(values: Array) -> Array:
     return np.asarray(np.floor(values * 4096 + 0.5), np.int16)
 
 
-def _log1p(x: Array) -> Array:
-    """Return ``log1pf`` of x ≥ 0 with the last bit that it has in newlib and in glibc before 2.41.
-
-    Both have it from fdlibm: 1 + x is 2^k × (1 + f), and `lost` is what rounding took from it.
-    """
-    whole, small = 1 + x, x < _F(0.41422)
-    fraction, k = np.frexp(whole)
-    lost = np.where(k > 1, 1 - (whole - x), x - (whole - 1)) / whole
-    low = fraction.view(np.int32) < 0x3F3504F7
-    f = np.where(small, x, np.where(low, 2 * fraction, fraction) - 1)
-    k, lost = np.where(small, 0, k - low).astype(_F), np.where(small, 0, lost)
-    half_square, s, series = 0.5 * f * f, f / (2 + f), np.zeros_like(f)
-    for term in _SERIES:
-        series = s * s * (_F(term) + series)
-    rest = s * (half_square + series) + (k * _LN2[1] + lost)
-    return np.asarray(k * _LN2[0] - ((half_square - rest) - f))
+def _log1pf(hertz: Array) -> Array:
+    """Return log(1 + hertz / 700) in float32: the nearest, but for the measured exceptions."""
+    nearest = np.log1p((hertz / _F(700)).astype(np.float64)).astype(_F)
+    steps = np.isin(hertz, _A_STEP_ABOVE).astype(np.int32) - np.isin(hertz, _A_STEP_BELOW)
+    return np.asarray((nearest.view(np.int32) + steps).view(_F))

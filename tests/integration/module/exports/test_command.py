@@ -35,13 +35,16 @@ def test_version_and_licence_are_the_users(user: Cli, modules: Modules, tmp_path
 def test_borrowed_constants_come_with_their_notice(modules: Modules) -> None:
     archive = read_archive(modules("digits").read_bytes())
     assert b"The Gemmlowp Authors" in archive.members["src/digits_model.c"]  # for its softmax
-    assert archive.members["NOTICE.txt"] == (ROOT / "NOTICE").read_bytes()
+    notice = archive.members["NOTICE.txt"]
+    assert b"The Gemmlowp Authors" in notice
+    assert b"KISS FFT" not in notice
+    assert (ROOT / "NOTICE").read_bytes().startswith(notice)
     older = replace(
         archive, members={k: v for k, v in archive.members.items() if "NOTICE" not in k}
     )
     for module in (archive, older):
         files = files_of(module, *systems_named(["arduino"]), Release())
-        assert files["NOTICE.txt"] == (ROOT / "NOTICE").read_bytes()
+        assert files["NOTICE.txt"] == notice
 
 
 def test_compile_exports_the_same_bytes(user: Cli, tmp_path: Path) -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import numpy as np
 import pytest
 
@@ -14,6 +16,7 @@ from tinymlaas.contract.messages import CompileOrder
 from tinymlaas.contract.options import Options
 from tinymlaas.contract.tensors import Quantization, TensorSpec
 from tinymlaas.models.features.extraction import Extractor
+from tinymlaas.module.notice import notice
 
 MEL = {"kind": "log-mel", "like": "librosa", "sample_rate": 16000, "fft": 400, "hop": 160}
 MEL |= {"bands": 40}
@@ -43,6 +46,8 @@ def test_a_file_may_use_the_names_of_the_libraries(encoding, head, tmp_path) -> 
         (MEL | {"pcan": True}, "pcan is no key of the kind log-mel"),
         (MEL | {"bnads": 3}, "bnads"),
         (MEL | {"n_fft": 512}, "fft is given twice"),
+        (MEL | {"window": "blackman"}, "window_function: .*'hann'"),
+        (MEL | {"kind": "mfcc", "norm": None}, 'always "ortho"'),
         (MEL | {"fft": 8192}, "fft.*4096"),
         (MEL | {"scale": float("nan")}, "scale"),
         (MEL | {"continuous": True}, "set center = false and top_db = false"),
@@ -139,6 +144,8 @@ def test_clips_in_a_batch_know_nothing_of_each_other() -> None:
     ("signal", "said"),
     [
         (np.zeros((16000, 2)), r"2 samples are too few.*time is its last axis"),
+        (np.zeros((16000, 1)), "time is its last axis"),
+        (np.full(500, -900.0), "reach 900, but the sensor's range ends at ±1: .* as int16$"),
         (np.full(500, np.nan), "NaN"),
         (np.full(500, 1 << 20), "16-bit"),
         (np.zeros(500, np.uint8), "not as uint8"),
@@ -146,4 +153,38 @@ def test_clips_in_a_batch_know_nothing_of_each_other() -> None:
 )
 def test_a_signal_that_is_none_is_refused(signal, said) -> None:
     with pytest.raises(UsageError, match=said):
-        compute_features(MEL | {"center": False}, signal)
+        compute_features(MEL, signal)
+
+
+def test_steps_of_motion_from_a_table_are_not_taken_for_real_units() -> None:
+    keys = CASES["motion"].keys
+    with pytest.raises(UsageError, match="as int16, or else change resolution"):
+        compute_features(keys, signal_for(keys).astype(np.int64))
+
+
+def test_audio_a_little_beyond_its_range_is_taken() -> None:
+    audio, keys = np.random.RandomState(0).randn(2000), MEL | {"top_db": False}
+    louder = compute_features(keys, audio) - compute_features(keys, audio / 10)
+    assert louder == pytest.approx(20, abs=1e-3)
+
+
+@pytest.mark.parametrize(
+    ("theirs", "ours"),
+    [
+        ({"window": "Hamming", "win_length": 320}, {"window_function": "hamming", "window": 320}),
+        ({"htk": True, "norm": None}, {"mel_scale": "htk", "mel_norm": False}),
+        ({"kind": "MFCC", "norm": "ortho", "mel_norm": None}, {"kind": "mfcc", "mel_norm": False}),
+        ({"top_db": True, "amin": 1e-5}, {"top_db": 80, "log_floor": 1e-5}),
+        ({"top_db": 1}, {"top_db": 1.0}),
+    ],
+)
+def test_the_values_of_the_libraries_are_understood(theirs, ours) -> None:
+    assert read_features(MEL | theirs).model_dump() == MEL | ours
+
+
+def test_only_a_module_with_the_micro_front_end_has_its_notice() -> None:
+    micro = fitted(CASES["micro-wake-word"].keys, 1, 3, 40)
+    assert notice(micro) == (Path(__file__).parents[4] / "NOTICE").read_bytes()
+    assert b"KISS FFT" in notice(micro)
+    assert b"micro front end" not in notice()
+    assert notice(fitted(MEL, 1, 101, 40)) == notice()

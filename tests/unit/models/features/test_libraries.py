@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import ctypes
+import platform
 from importlib.util import find_spec
 
 import numpy as np
@@ -11,6 +13,7 @@ from tests.support import feature_libraries as libraries
 from tests.support.feature_libraries import CASES, RECORDED, Case, signal_for
 from tests.support.optional import optional
 from tinymlaas import compute_features
+from tinymlaas.models.features.micro_tables import _log1pf
 
 
 def hold(case: Case, signal: np.ndarray, theirs: np.ndarray) -> None:
@@ -27,6 +30,15 @@ def hold(case: Case, signal: np.ndarray, theirs: np.ndarray) -> None:
 def test_as_recorded(name: str) -> None:
     with np.load(RECORDED) as recorded:
         hold(CASES[name], signal_for(CASES[name].keys), recorded[name])
+
+
+def test_the_mels_of_tflm_have_the_last_bit_of_glibc() -> None:
+    if platform.libc_ver() != ("glibc", "2.36"):
+        pytest.skip(optional("the C library is not glibc 2.36"))
+    log1pf = ctypes.CDLL("libm.so.6").log1pf
+    log1pf.restype, log1pf.argtypes = ctypes.c_float, [ctypes.c_float]
+    hertz = np.union1d(np.arange(801) * 10, np.arange(513) * 15.625).astype(np.float32)
+    assert _log1pf(hertz).tolist() == [log1pf(each) for each in (hertz / np.float32(700)).tolist()]
 
 
 def _drawn(library: str, random: np.random.RandomState) -> list[Case]:

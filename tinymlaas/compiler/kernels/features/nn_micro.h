@@ -66,10 +66,15 @@ NN_INLINE uint32_t nn_micro_root(uint64_t sum) {
   return root + (sum - (uint64_t)root * root > root && root != 0xFFFF);
 }
 
+/* Where a number of `length` bits lies in its octave, as a fraction of 32 bits. */
+NN_ALWAYS_INLINE uint32_t nn_micro_place(uint32_t value, int32_t length) {
+  return length > 1 ? value << (33 - length) : 0;
+}
+
 /* `gains` has value, slope and curvature for each octave of the noise. */
 NN_INLINE int16_t nn_micro_gain(uint32_t noise, const int16_t *gains) {
   const int32_t octave = nn_bit_length(noise);
-  const int32_t part = (int32_t)((octave < 11 ? noise << (11 - octave) : noise >> (octave - 11)) & 0x3FF);
+  const int32_t part = (int32_t)(nn_micro_place(noise, octave) >> 22);
   gains += 3 * octave;
   return (int16_t)(nn_micro_round((((gains[2] * part) >> 5) + gains[1] * INT32_C(32)) * part) + gains[0]);
 }
@@ -78,7 +83,7 @@ NN_INLINE int16_t nn_micro_gain(uint32_t noise, const int16_t *gains) {
 NN_INLINE uint32_t nn_micro_log(uint32_t level, const uint16_t *logs) {
   if (level < 2) return 0;
   const int32_t whole = nn_bit_length(level) - 1;
-  const int32_t part = (int32_t)((whole < 16 ? level << (16 - whole) : level >> (whole - 16)) & 0xFFFF);
+  const int32_t part = (int32_t)(nn_micro_place(level, whole + 1) >> 16);
   const int32_t low = logs[part >> 9], high = logs[(part >> 9) + 1];
   const int32_t binary = whole * 65536 + part + low + (((high - low) * (part & 511)) >> 16);
   return (uint32_t)(((uint64_t)binary * 45426 + 32768) >> 16);
