@@ -61,7 +61,7 @@ class Term:
         """Return a random gradient at `x` whose covariance is the divergence's curvature."""
         signs = generator.integers(2, size=x.shape).astype(FLOAT) * 2 - 1
         if self.head.kind is Kind.REAL:
-            return signs * float(self._slope() / self._parts(x)) ** 0.5
+            return np.asarray(signs * (self._slope() / self._parts(x)) ** 0.5)
         p = self.read(x)
         if self.head.kind is Kind.BINARY:
             found = signs * np.sqrt(p * (1 - p))

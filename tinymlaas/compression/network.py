@@ -199,6 +199,8 @@ def _head(
             head = Head(value, Kind.CLASSES)
         elif node.name != "RESHAPE":
             break
+        elif head.kind is Kind.CLASSES and tensors[head.value].shape[-1] == 1:
+            head = Head(value, Kind.CLASSES)  # logits of (1, classes, 1, 1), as ONNX has them
     return head
 
 

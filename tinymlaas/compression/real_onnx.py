@@ -26,7 +26,7 @@ def in_floats(data: bytes, name: str) -> bytes:
         if node.op_type == "Constant" and node.attribute[0].name == "value":
             known[node.output[0]] = numpy_helper.to_array(node.attribute[0].t)
     writers = {node.output[0]: node.op_type for node in graph.node if node.output}
-    nodes, ends = [], set()
+    nodes, ends = [], set[str]()
     for node in graph.node:
         paired = node.op_type in _PAIR and all(each in known for each in node.input[1:] if each)
         if not paired and any(each in node.op_type for each in ("Linear", "Integer")):

@@ -48,7 +48,8 @@ def opened(request: Request, scratch: Path) -> Task:
     given = source.read(request.model, request.model_name, shapes, request.signature, scratch)
     own = given.samples(request.calibration, request.calibration_name)
     data = None if request.data is None else given.samples(request.data, request.data_name)
-    parts = split(own.inputs, request.calibration_name, data and data.inputs, request.data_name)
+    others = data.inputs if data else None
+    parts = split(own.inputs, request.calibration_name, others, request.data_name)
     most = max(_MOST_FITTING // max(sum(x[0].nbytes for x in own.inputs), 1), 64)
     fitting, judged = running.take(own.inputs, parts.fitting[:most]), data or own
     graph, name = given.graph(fitting), request.data_name if data else request.calibration_name

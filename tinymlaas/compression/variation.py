@@ -75,7 +75,7 @@ class Variation:
 
 
 def _most(x: Array, axis: int) -> int:
-    return max(round(_SHIFT * x.shape[axis]), 1)
+    return max(round(_SHIFT * int(x.shape[axis])), 1)
 
 
 def harmless(network: Network, parts: Sequence[divergence.Term], inputs: Inputs) -> Variation:

@@ -39,10 +39,10 @@ from tinymlaas.models.reference import TfliteReference
 from tinymlaas.models.summary import summarise
 
 # Work, as `running.work` counts it, for one pass over samples or for a whole training.
-_GLANCE, _PROBE, _FIT, _TRAINING = 1e9, 3e9, 1.0e10, 1.6e12
+_GLANCE, _PROBE, _FIT, _TRAINING = 1e9, 3e9, 1e10, 2.8e12
 _EXACTLY = 4e9  # for judging a form with the kernels of microcontrollers, which are slow here
 _MOST_STEPS, _FEWEST_STEPS = 4000, 40
-_AGAIN, _GENTLER = 0.1, 0.3  # of the steps and of the rate, after a small further cut
+_AGAIN, _GENTLER = 0.05, 0.2  # of the steps and of the rate, after a small further cut
 _SLIGHT = 0.02  # of the loss allowed: less is worth neither training nor time
 _SAFE = 0.8  # of the loss allowed: more may well be measured as too much
 _REPORTS, _BETWEEN_REPORTS = 10, 100
@@ -74,6 +74,7 @@ class Workshop:
         self._request, self._task, self._watcher = request, task, watcher
         self._surveys: dict[Network, _Survey] = {}
         self._prices: dict[Network, allotment.Prices] = {}
+        self._length = request.effort  # of the next whole training
         self.judge: str | None = None
         self.allowed = USUAL_LOSS if request.goal.max_loss is None else request.goal.max_loss
         watcher.stage("equalising channels")
@@ -175,7 +176,8 @@ class Workshop:
     def _distilled(self, network: Network, length: float, rate: float) -> Network:
         """Return the trained network, or the given one if that is better."""
         steps = distillation.affordable_steps(self._teacher.network, network, _TRAINING)
-        steps = max(int(min(steps, _MOST_STEPS) * length * self._request.effort), _FEWEST_STEPS)
+        steps = max(int(min(steps, _MOST_STEPS) * length * self._length), _FEWEST_STEPS)
+        self._length /= 1 + (length == 1)  # so that all of them together have a limit
 
         def report(step: int) -> None:
             if not step % max(-(-steps // _REPORTS), _BETWEEN_REPORTS):

@@ -13,7 +13,7 @@ from rich.text import Text
 
 from tinymlaas.cli.render.compressed import layer_changes
 from tinymlaas.client.report_text import millions
-from tinymlaas.contract.compiler_names import PACKED
+from tinymlaas.contract.compiler_names import NATIVE, PACKED
 from tinymlaas.contract.compressed_modules import loss_text
 from tinymlaas.contract.compression import CompressionReport, Form, Goal
 
@@ -62,9 +62,11 @@ def next_step(report: CompressionReport, goal: Goal, board: str) -> str:
     limits = {"flash": goal.flash_bytes, "ram": goal.ram_bytes, "instructions": goal.instructions}
     for name, limit in limits.items():
         words += [f"--max-{name}", str(limit)] * (limit is not None and report.written.fits)
-    words += ["--objective", goal.objective] * (goal.objective != "latency")
+    words += ["--compiler", NATIVE] + ["--objective", options["objective"]] * (
+        options["objective"] != "latency"
+    )
     for name, value in PACKED.items() & options.items():
-        words += ["--option", f"{name}={value}"] * (goal.flash_bytes is None)
+        words += ["--option", f"{name}={value}"]
     return shlex.join(words)
 
 

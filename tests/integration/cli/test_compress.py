@@ -1,0 +1,85 @@
+"""`tinymlaas compress`, as a user runs it."""
+
+import os
+import signal
+import subprocess
+import sys
+
+import numpy as np
+import pytest
+
+from tests.support.optional import needs
+from tests.unit.compression.networks import by_litert, npz, wave_classifier, waves
+
+FILES = ("waves.onnx", "--calibration", "fit.npz", "--data", "check.npz")
+X, LABELS = waves(300, 2)
+
+
+@pytest.fixture
+def home(cli):
+    (cli.home / "waves.onnx").write_bytes(wave_classifier())
+    (cli.home / "fit.npz").write_bytes(npz(x=waves(300, 1)[0]))
+    (cli.home / "check.npz").write_bytes(npz(x=X, labels=LABELS))
+    return cli.home
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["small.tflite", "small.onnx"])
+def test_the_file_compiles_within_the_limit(cli, home, name):
+    needs("matplotlib", "plot")
+    limit = ("--board", "nucleo-l4r5zi", "--max-flash", "9000")
+    done = cli("compress", *FILES, *limit, "--effort", "0", "-o", name, "--plot", "front.png")
+    assert done.status == 0, done.err
+    assert "points of accuracy on 300 samples" in done.out
+    assert (home / "front.png").read_bytes().startswith(b"\x89PNG")
+    *_, command = done.out.splitlines()
+    compiled = cli(*command.split()[2:], "--json")
+    assert compiled.status == 0, compiled.err
+    assert compiled.json["candidates"][compiled.json["chosen"]]["flash_bytes"] <= 9000
+
+
+@pytest.mark.slow
+def test_a_loss_that_only_the_fitting_samples_reach_is_not_met(cli, home):
+    x, labels = waves(400, 1)
+    (home / "fit.npz").write_bytes(npz(x=x[labels < 2], labels=labels[labels < 2]))
+    limits = ("--max-instructions", "25000", "--max-loss", "2%", "--effort", "0.05")
+    done = cli("compress", *FILES, *limits, "-o", "small.tflite", "--json")
+    found = by_litert((home / "small.tflite").read_bytes(), x[labels < 2]).argmax(axis=1)
+    assert np.mean(found == labels[labels < 2]) > 0.98
+    assert (done.status, done.json["met"]) == (2, False)
+    assert done.json["written"]["loss"]["value"] > 0.02
+    assert "more than --max-loss 2%" in done.err
+
+
+@pytest.mark.slow
+def test_ctrl_c_keeps_the_best_so_far(home):
+    command = [sys.executable, "-m", "tinymlaas", "compress", *FILES, "--effort", "50"]
+    with subprocess.Popen(
+        [*command, "--max-instructions", "50000"],
+        cwd=home,
+        env=os.environ | {"TINYMLAAS_STORE": str(home / "store")},
+        stderr=subprocess.PIPE,
+        text=True,
+        preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),  # noqa: PLW1509
+    ) as running:
+        assert any("distilling" in line for line in running.stderr)
+        running.send_signal(signal.SIGINT)
+        assert "the best so far is in waves_compressed.tflite" in running.stderr.read()
+    assert running.returncode == -signal.SIGINT
+    found = by_litert((home / "waves_compressed.tflite").read_bytes(), X)
+    assert np.mean(found.argmax(axis=1) == LABELS) > 0.8
+
+
+@pytest.mark.parametrize(
+    ("arguments", "reason"),
+    [
+        (("waves.onnx",), "give --calibration"),
+        ((*FILES, "-o", "small.h5"), "ends in .tflite or .onnx"),
+        ((*FILES, "-o", "waves.onnx"), "that is the model itself"),
+        ((*FILES, "--effort", "-1"), "--effort -1: give a number"),
+    ],
+)
+def test_bad_arguments_get_one_line(cli, home, arguments, reason):
+    done = cli("compress", *arguments)
+    assert (done.status, len(done.lines)) == (2, 1)
+    assert reason in done.lines[0]

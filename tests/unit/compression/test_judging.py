@@ -1,0 +1,61 @@
+"""Which samples judge a compression, and how sure their verdict is."""
+
+import numpy as np
+import pytest
+
+from tinymlaas.compression import judging
+from tinymlaas.compression.splitting import split
+from tinymlaas.contract.compression import Measure
+from tinymlaas.contract.errors import UsageError
+
+NUMBERS = np.arange(400, dtype=np.float32).reshape(-1, 1)
+
+
+def drawn(measure, random, count=200):
+    """Return a loss on samples whose true loss is 0.03."""
+    if measure is Measure.ERROR:
+        want = np.linspace(0, 1, count)[:, None]
+        got, labels = want + random.normal(0, 0.03, want.shape), None
+    else:
+        shares = [0.05, 0.02, 0.93] if measure is Measure.ACCURACY else [0.02, 0.01, 0.97]
+        case, labels = random.choice(3, count, p=shares), np.zeros(count, int)
+        want, got = (np.eye(2)[(case == wrong).astype(int)] for wrong in (1, 0))
+    checking = judging.Checking(True, np.arange(count), labels, [want], measure)
+    return judging.loss(checking, [[each] for each in got])
+
+
+@pytest.mark.parametrize("measure", Measure)
+def test_an_interval_holds_the_true_loss_19_times_in_20(measure):
+    random = np.random.default_rng(0)
+    losses = [drawn(measure, random) for _ in range(400)]
+    assert 0.92 <= np.mean([each.low <= 0.03 <= each.high for each in losses]) <= 0.98
+    assert np.mean([each.value for each in losses]) == pytest.approx(0.03, abs=0.002)
+
+
+def test_few_samples_and_an_interval_beyond_the_limit_are_remarked_on():
+    random = np.random.default_rng(0)
+    few, many = (drawn(Measure.ACCURACY, random, count) for count in (50, 20_000))
+    assert "only 50 samples" in judging.remarks(few, None)[0]
+    assert judging.remarks(many, 0.05) == ()
+    assert "cannot rule out" in judging.remarks(many, (many.value + many.high) / 2)[0]
+
+
+@pytest.mark.parametrize(
+    "data", [None, NUMBERS, NUMBERS[::-3], NUMBERS + 350, NUMBERS + 1000], ids=lambda _: ""
+)
+def test_no_sample_is_in_two_parts(data):
+    twice = np.concatenate([NUMBERS, NUMBERS[:100]])
+    parts = split([twice], "fit.npz", None if data is None else [data], "check.npz")
+    checking = (twice if data is None else data)[parts.checking]
+    fitting, choosing, checking = (
+        set(each.ravel()) for each in (twice[parts.fitting], twice[parts.choosing], checking)
+    )
+    assert not (fitting & choosing) | (fitting & checking) | (choosing & checking)
+    assert len(fitting) >= 175
+    assert len(checking) >= 100
+    assert fitting | choosing | checking >= set(NUMBERS.ravel())
+
+
+def test_too_few_different_samples_are_refused():
+    with pytest.raises(UsageError, match=r"fit.npz: has 1 different sample; .* at least 8"):
+        split([np.ones((100, 3))], "fit.npz", None)

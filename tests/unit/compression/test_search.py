@@ -1,0 +1,120 @@
+"""Whole compressions of small models; LiteRT and onnxruntime run the results."""
+
+from dataclasses import replace
+
+import numpy as np
+import onnxruntime
+import pytest
+
+from tests.unit.compression.networks import autoencoder, by_litert, npz, wave_classifier, waves
+from tinymlaas.compression.request import Request, Watcher
+from tinymlaas.compression.search import search
+from tinymlaas.contract.compression import Goal, Measure
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.model import ModelFormat
+from tinymlaas.targets import catalog
+
+TARGET = catalog.get("nucleo-l4r5zi").capability_class()
+X, LABELS = waves(300, 2)
+
+
+def request(model=None, **goal):
+    files = model or wave_classifier(), "waves.onnx", npz(x=waves(300, 1)[0]), "fit.npz"
+    data = npz(x=X, labels=LABELS)
+    return Request(*files, TARGET, Goal(**goal), data, "check.npz", effort=0.02, judge=True)
+
+
+def accuracy(model):
+    return np.mean(by_litert(model, X).argmax(axis=1) == LABELS)
+
+
+def by_onnxruntime(model):
+    session = onnxruntime.InferenceSession(model)
+    return np.concatenate([session.run(None, {"x": x[None]})[0] for x in X])
+
+
+@pytest.fixture(scope="module")
+def plain(tmp_path_factory):
+    (only,) = search(request(), tmp_path_factory.mktemp("plain")).forms
+    return only
+
+
+def test_a_model_that_fits_keeps_all_channels_and_bits(plain):
+    assert (plain.form.name, plain.form.fits) == ("8-bit", True)
+    assert accuracy(plain.model) > 0.97
+
+
+def test_time_is_met_by_pruning_and_each_layer_is_recorded(plain, tmp_path):
+    class Seen(Watcher, list):
+        found = list.append
+
+    limit, seen = plain.form.instructions // 3, Seen()
+    result = search(replace(request(instructions=limit), effort=0.05), tmp_path, seen)
+    best = result.forms[0]
+    assert best.form.fits
+    assert best.form.instructions <= limit
+    assert accuracy(best.model) > 0.95
+    assert best.form.loss.accuracy == pytest.approx(accuracy(best.model), abs=0.01)
+    first, residual, joined, last = best.form.layers
+    assert first.channels == residual.channels < 32
+    assert last.weights == 4 * (residual.channels + joined.channels)
+    assert "output" in last.whole
+    assert seen[0].form.fits, "there was something to keep before the training"
+    assert not seen[0].form.layers[0].distilled
+
+
+@pytest.mark.slow
+def test_flash_is_met_by_few_bits_and_the_same_request_gives_the_same_bytes(plain, tmp_path):
+    asked = replace(request(flash_bytes=plain.form.flash_bytes - 3000), effort=0)
+    first, again = (search(asked, tmp_path).forms for _ in range(2))
+    assert first == again
+    assert first[0].form.flash_bytes <= asked.goal.flash_bytes
+    assert min(layer.coded_bits or 8 for layer in first[0].form.layers) < 5
+    assert accuracy(first[0].model) > 0.95
+
+
+@pytest.mark.slow
+def test_onnx_is_written_with_the_same_integers_and_both_are_read_again(plain, tmp_path):
+    (written,) = search(replace(request(), format=ModelFormat.ONNX), tmp_path).forms
+    theirs, ours = by_onnxruntime(written.model), by_litert(plain.model, X)
+    assert np.abs(theirs - ours).max() < 0.02 * np.ptp(ours)
+    for model in (written.model, plain.model):
+        result = search(request(model), tmp_path)
+        assert "was quantised already" in result.notes[0]
+        assert np.abs(by_litert(result.forms[0].model, X) - ours).max() < 0.04 * np.ptp(ours)
+
+
+def test_a_student_learns_from_nothing_but_the_teacher(tmp_path):
+    student = wave_classifier(8, fitted=False)
+    assert np.mean(by_onnxruntime(student).argmax(axis=1) == LABELS) < 0.5
+    asked = replace(request(), student=student, student_name="small.onnx", effort=0.06)
+    (best,) = search(asked, tmp_path).forms
+    assert best.form.layers[0].channels == 8
+    assert accuracy(best.model) > 0.95
+    with pytest.raises(UsageError, match=r"small.onnx: its inputs are float32 1×8×8×1, and"):
+        search(replace(asked, student=autoencoder()), tmp_path)
+
+
+def test_an_autoencoder_is_judged_by_its_error_and_another_layer_is_left_whole(tmp_path):
+    random = np.random.default_rng(0)
+    x = random.normal(size=(400, 8, 8, 1)).cumsum(axis=1).astype(np.float32)
+    anomalies = npz(x=x[300:], labels=random.integers(2, size=100))
+    asked = replace(request(autoencoder(), instructions=80_000), calibration=npz(x=x[:300]))
+    result = search(replace(asked, data=anomalies), tmp_path)
+    best = result.forms[0]
+    want, got = (by_litert(each, x[300:]) for each in (autoencoder(), best.model))
+    assert best.form.loss.measure is Measure.ERROR
+    error = np.sqrt(np.mean((got - want) ** 2)) / np.ptp(want)
+    assert best.form.loss.value == pytest.approx(error, rel=0.05)
+    assert error < 0.05
+    assert "left whole, with all channels that they read: 1 RESIZE_NEAREST_NEIGHBOR" in result.notes
+    _, before, resize, *_ = best.form.layers
+    assert before.channels == resize.channels == 8
+    assert sum(layer.channels for layer in best.form.layers) < 65
+
+
+@pytest.mark.slow
+def test_the_nearest_form_is_given_if_none_fits(tmp_path):
+    forms = [each.form for each in search(request(flash_bytes=500), tmp_path).forms]
+    assert not any(form.fits for form in forms)
+    assert forms[0].flash_bytes == min(form.flash_bytes for form in forms)
