@@ -93,7 +93,8 @@ def _made(driver: Driver, tables: Tables, board: Board, until: str) -> _Made:
             if fastest >= clock_hz:
                 progress("packing the bitstream")
                 clock = json.dumps({"clock_hz": clock_hz, "fastest_hz": round(fastest)})
-                routed = files | {flow.bitstream: flow.pack(folder), CLOCK_FILE: f"{clock}\n"}
+                routed: dict[str, str | bytes] = {**files, CLOCK_FILE: f"{clock}\n"}
+                routed[flow.bitstream] = flow.pack(folder)
                 note = f"nextpnr allows up to {fastest / 1e6:.1f} MHz; it has not run on hardware"
                 return _Made(routed, resources, note)
         most_hz = _MARGIN * fastest

@@ -32,7 +32,7 @@ class Buffer:
     def offsets(self, index: Array, lanes: int, run: int = 0) -> Array:
         """Return where the bytes with the numbers `index` lie, also if it had another `run`."""
         run = run or self.run
-        return index // run * (-(-run // lanes) * lanes) + index % run
+        return np.asarray(index // run * (-(-run // lanes) * lanes) + index % run)
 
     def words(self, lanes: int) -> int:
         """Return its size in the memory."""
