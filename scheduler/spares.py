@@ -84,6 +84,9 @@ def _limited(plan: Plan, place: CandidateRow) -> list[CandidateRow]:
         return []
     if not _has_size(report) or (report.ram_bytes or 0) <= limit:
         return []
+    flash = plan.order.race.limits.flash_bytes
+    if plan.loss_limit and flash is not None and (report.flash_bytes or 0) > flash:
+        return []  # less RAM takes no less flash, and a smaller model follows
     plan.table.insert(plan.table.index(place) + 1, row)
     plan.places[row.need.action] = row
     return [row]

@@ -13,6 +13,9 @@ import pytest
 from tests.integration.cli.runner import Cli
 from tests.unit.project.project import DIGITS
 from tinymlaas.contract.digest import sha256
+from tinymlaas.module.archive import read_archive
+from tinymlaas.module.golden_vectors import decode_golden, samples_of
+from tinymlaas.verify.replay.sources_run import HostLibrary
 
 UNO = ("--board", "arduino-uno")
 FILES = ("--calibration", "fit.npz", "--data", "check.npz")
@@ -124,3 +127,11 @@ def test_packed_weights_on_small_cores(cli: Cli, board: str) -> None:
     chosen = found["candidates"][found["chosen"]]
     assert chosen["bit_exact"]
     assert sum(each["weights"] for each in chosen["compression"]["layers"]) > chosen["flash_bytes"]
+
+    # Its C gives the same bytes here, which is how many samples are measured.
+    archive = read_archive((cli.home / found["module"]).read_bytes())
+    golden = decode_golden(archive.members)
+    here = HostLibrary.of(archive).run(
+        samples_of(golden.inputs, golden.samples), cli.home / "cache"
+    )
+    assert np.array_equal([outputs[0] for outputs in here.outputs], golden.outputs[0])

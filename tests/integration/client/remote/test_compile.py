@@ -8,6 +8,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+import numpy as np
 import pytest
 
 import tinymlaas
@@ -53,6 +54,17 @@ def test_it_refuses_the_same(laptop: Cli, user: Cli, url: str, words: tuple[str,
     here, there = laptop("compile", *words, *FLAGS), user("compile", *words, *FLAGS, "--farm", url)
     assert (there.status, there.out, there.lines) == (2, here.out, here.lines)
     assert here.status == 2
+
+
+@pytest.mark.slow
+def test_a_farm_compresses_and_judges_without_labels(user: Cli, url: str) -> None:
+    np.save(user.home / "unlabelled.npy", np.load(DIGITS / "test_digits.npz")["x"])
+    words = ("compile", DIGITS / "digits.onnx", *FLAGS, "--max-flash", "5400", "--max-loss", "5%")
+    files = ("--calibration", DIGITS / "calibration_digits.npz", "--data", "unlabelled.npy")
+    ran = user(*words, *files, "--report", "report.html", "--farm", url)
+    assert ran.status == 0, ran.err
+    assert "of classes differ from the original's on 360 samples" in ran.out
+    assert 'id="changes"' in (user.home / "report.html").read_text()
 
 
 def test_what_is_wrong_with_the_farm_is_told(user: Cli, url: str, running: RunningFarm) -> None:
