@@ -17,7 +17,7 @@ _SIZES = {
     "ram_bytes": "--max-ram",
     "instructions": "--max-instructions",
 }
-_MOST_ACCURATE = "the most accurate compressed form that fits"
+_FIRST = "the first compressed form that fits, in the order of their expected loss"
 _USABLE = (CandidateStatus.VERIFIED, CandidateStatus.BUILT)
 
 
@@ -82,7 +82,7 @@ def _with_winner(plan: Plan, result: CompileResult, chosen: int) -> CompileResul
     winner = reports[chosen]
     if winner.compression is not None and winner.loss is not None:  # older clients show only this
         plan.notes += (f"the model was compressed; its loss: {loss_text(winner.loss)}",)
-        reports[chosen] = winner.model_copy(update={"won": _MOST_ACCURATE})
+        reports[chosen] = winner.model_copy(update={"won": _FIRST})
         # The plain int8 model's errors and warnings are not those of this module.
         result = result.model_copy(update={"candidates": tuple(reports), "quantisation": None})
     plan.notes += rows[chosen].remarks

@@ -123,7 +123,7 @@ def test_packed_weights_on_small_cores(cli: Cli, board: str) -> None:
     asked = ("compile", "large.onnx", "--board", board, "--compiler", "native", "--json")
     np.savez(cli.home / "few.npz", x=np.load(cli.home / "check.npz")["x"][:10])
     asked += ("--calibration", "fit.npz", "--data", "few.npz", "--option", "packing=huffman")
-    found = cli(*asked, "--max-flash", "24k", "--max-loss", "20%").json
+    found = cli(*asked, "--max-flash", "24k", "--max-loss", "20%", "--objective", "flash").json
     chosen = found["candidates"][found["chosen"]]
     assert chosen["bit_exact"]
     assert sum(each["weights"] for each in chosen["compression"]["layers"]) > chosen["flash_bytes"]

@@ -101,7 +101,7 @@ def _runs(known: NDArray[np.bool_], data: Bytes) -> Iterator[tuple[int, int, int
     """Yield where each run starts, its bytes in the code, and its plain bytes after these."""
     codable = known[data].reshape(-1, 2).all(axis=1)
     edges = np.flatnonzero(np.diff(codable, prepend=False, append=False)).reshape(-1, 2)
-    spans = edges[edges[:, 1] - edges[:, 0] >= _SHORTEST_RUN].tolist()
+    spans = [(int(a), int(b)) for a, b in edges[edges[:, 1] - edges[:, 0] >= _SHORTEST_RUN]]
     starts = [*(start for start, _ in spans), len(codable)]
     for (at, middle), end in zip([(0, 0), *spans], starts, strict=True):
         while at < end:
