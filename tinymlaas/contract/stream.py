@@ -53,7 +53,8 @@ class Stream(Model):
 
     `state` has the positions of an input and of the output that it is set to after each call; the
     module has neither. Before the first call the window and the state hold real zeros. `macs` are
-    the multiply-accumulates of one call.
+    the multiply-accumulates of one call. Where windows overlap, each is a sample of its own to the
+    model: its variables begin anew.
     """
 
     asked: StreamRequest
@@ -62,6 +63,11 @@ class Stream(Model):
     window: Window | None = None
     state: tuple[tuple[int, int], ...] = ()
     macs: Annotated[int, Field(ge=0)] = 0
+
+    @property
+    def overlaps(self) -> bool:
+        """Whether a window has steps of time that the one before had too."""
+        return self.window is not None and self.window.hop < self.window.length
 
     @property
     def given(self) -> list[int]:

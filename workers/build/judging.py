@@ -15,6 +15,7 @@ from tinymlaas.contract.errors import Failure, Rejection, TinymlaasError
 from tinymlaas.contract.jobs import CandidateJob
 from tinymlaas.contract.manifest import PARTLY_STEPWISE, STEPWISE, Layers, Numerics
 from tinymlaas.contract.model import ModelSummary
+from tinymlaas.contract.stream import window_of
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.numerics import (
     FLOAT32_TOLERANCE,
@@ -33,6 +34,7 @@ from tinymlaas.models.tflite import tflm_host
 from tinymlaas.module.golden_vectors import Golden, samples_of, stacked
 from tinymlaas.verify.layer_differences import describe_layers
 from tinymlaas.verify.machines import CannotSimulate
+from tinymlaas.verify.reference import budget
 from tinymlaas.verify.reference.budget import GOLDEN_SAMPLES
 from tinymlaas.verify.reference.runners import ModelFiles
 from tinymlaas.verify.sample_errors import Errors, differences, sample_errors
@@ -94,7 +96,8 @@ class Judge:
         Raises:
             Failure: they are wrong; names the layer where that can be found.
         """
-        golden, got = reference.golden, outputs[:GOLDEN_SAMPLES]
+        golden = self._carried(reference, outputs)
+        got = outputs[: golden.samples]
         expected = samples_of(golden.outputs, golden.samples)
         name, stepwise = reference.name, self._stepwise(reference, outputs, golden)
         layers: Layers | None
@@ -112,6 +115,15 @@ class Judge:
             further = self._each(reference, reference.vectors, outputs, golden, sequence=True)
             numerics = _worse(numerics, further.numerics, bounds)
         return Verdict(name, numerics, golden, self._coverage(reference, further), layers)
+
+    def _carried(self, reference: Reference, outputs: Outputs) -> Golden:
+        """Return the golden vectors. A stream has more, if they pass without any leeway."""
+        longer = reference.vectors.part(slice(budget.golden(self._summary)))
+        if longer.samples > GOLDEN_SAMPLES:
+            expected, got = samples_of(longer.outputs, longer.samples), outputs[: longer.samples]
+            if within(compare(expected, got, self._bounds(reference, expected))):
+                return longer
+        return reference.golden
 
     def again(self, reference: Reference, outputs: Outputs, room: float = 0.0) -> Coverage:
         """Judge a module that was built earlier, and so has other golden vectors.
@@ -135,7 +147,7 @@ class Judge:
             as_given=facts.as_given,
             unvaried=unvaried(self._summary, vectors.outputs, exact=self.exact and facts.exact),
             exhaustive=vectors.samples >= facts.needed,
-            remarks=tuple(filter(None, [facts.remark])),
+            remarks=tuple(filter(None, [facts.remark, unfilled(self._summary, vectors.samples)])),
         ).weighed()
 
     def given(self, reference: Reference, outputs: Outputs, golden: Golden) -> Compared:
@@ -312,6 +324,14 @@ def by_second_reference(verdict: Verdict, reference: Reference, outputs: Outputs
     coverage = verdict.coverage.model_copy(update={"inputs": count, "references": (name,)})
     numerics = _with_room(expected[:GOLDEN_SAMPLES], outputs[:GOLDEN_SAMPLES], total)
     return Verdict(name, numerics, golden, coverage.weighed())
+
+
+def unfilled(summary: ModelSummary, hops: int) -> str:
+    """Return a remark if a stream's window has not moved on in so many `hops`."""
+    window = window_of(summary.stream, summary.front_end)
+    if window is None or hops > window.hops:
+        return ""
+    return f"only {hops:,} hops were compared, and it takes {window.hops:,} to fill the window"
 
 
 def unvaried(summary: ModelSummary, outputs: Sequence[Array], *, exact: bool) -> tuple[str, ...]:

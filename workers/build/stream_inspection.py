@@ -7,7 +7,8 @@ from dataclasses import replace
 from tinymlaas.compiler.layers.steps import Program, Value
 from tinymlaas.compiler.stream.analysis import analysed
 from tinymlaas.compiler.switches import Switches
-from tinymlaas.contract.model import ModelSummary
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.model import STATEFUL_OPERATORS, ModelSummary
 from tinymlaas.contract.stream import Stream, StreamRequest
 from tinymlaas.models import state_pairs
 from tinymlaas.models.summary import Inspected
@@ -18,7 +19,8 @@ def as_stream(found: Inspected, asked: StreamRequest) -> Inspected:
     """Return the model with the summary of its module, and notes on how it streams.
 
     Raises:
-        UsageError: the model has no such state or axis, or its window is shorter than the hop.
+        UsageError: the model has no such state or axis, its window is shorter than the hop, or it
+            streams by itself.
     """
     summary, notes = found.summary, list(found.notes)
     if asked.state:
@@ -38,9 +40,32 @@ def as_stream(found: Inspected, asked: StreamRequest) -> Inspected:
         macs = round(summary.macs * analysis.share)
         stream = stream.model_copy(update={"window": analysis.window, "macs": macs})
         notes += analysis.notes
+        notes += _of_overlap(summary, program, stream)
         if not program.steps:
             notes.append("no layer streams: the model has operators that only TVM compiles")
     return replace(found, summary=summary.streamed(stream), notes=tuple(notes))
+
+
+def _of_overlap(summary: ModelSummary, program: Program, stream: Stream) -> list[str]:
+    """Return what windows that overlap mean for the model's state."""
+    if (window := stream.window) is None or not stream.overlaps:
+        return []
+    notes = []
+    if summary.stateful:
+        names = {use.name for use in summary.operators} & STATEFUL_OPERATORS
+        if own := sorted(name for name in names if "_SEQUENCE_" not in name):
+            raise UsageError(
+                f"--stream: the model streams by itself (it has {own[0]}), and windows that "
+                "overlap would give it each step of time again: leave --stream out"
+            )
+        notes.append("its recurrent layers begin anew in each window")
+    steps = max((getattr(step.layer, "steps", 0) for step in program.steps), default=0)
+    if stream.state and steps > window.hop:
+        notes.append(
+            f"a recurrent layer takes {steps:,} steps in each hop of {window.hop:,}, so its state "
+            "gets each step several times: export the model for the steps of one hop"
+        )
+    return notes
 
 
 def _opaque(summary: ModelSummary) -> Program:

@@ -134,7 +134,7 @@ def test_hits_export_image_and_rebuild(
         subprocess.run(f"{compiler} {strict}".split(), cwd=cli.home, check=True)
         printed = subprocess.check_output([cli.home / "listen"], input=outputs.tobytes())
         assert [tuple(map(int, line.split())) for line in printed.splitlines()] == wanted
-    assert "5 of 5 golden" in builds.cmake_m4(cli.home / "net-cmake", program="net_golden")
+    assert "32 of 32 golden" in builds.cmake_m4(cli.home / "net-cmake", program="net_golden")
     assert make_image(read_archive((cli.home / MODULE).read_bytes()), cache).image.content
     assert "identical" in cli("rebuild", MODULE).out
 

@@ -1,7 +1,8 @@
-"""Keeps the inputs that are a model's state in the module, and sets them from its outputs."""
+"""Sets a model's state for the next call: from its outputs, or to what it was at first."""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import replace
 
 import numpy as np
@@ -22,6 +23,16 @@ def fed_back(program: Program, stream: Stream) -> Program:
         layer = _copy(stream.outputs[computed], spec)
         steps.append(Step(layer, (program.outputs[computed],), (number,), "state"))
     return replace(program, values=values, steps=tuple(steps))
+
+
+def restarted(program: Program, variables: Sequence[int]) -> Program:
+    """Return `program` with a first step for each of `variables`, which sets it back."""
+    values, steps = dict(program.values), []
+    for constant, number in enumerate(variables, max(values) + 1):
+        value = values[number]
+        values[constant] = replace(value, data=value.initial, initial=None, source=None)
+        steps.append(Step(ReshapeLayer(value.nbytes), (constant,), (number,), "state"))
+    return replace(program, values=values, steps=(*steps, *program.steps))
 
 
 def _copy(source: TensorSpec, target: TensorSpec) -> Layer:

@@ -89,9 +89,11 @@ class Wav:
         count = self.frames if frames is None else min(frames, self.frames)
         result = np.empty(count, np.float32)
         self.file.seek(self.start)
+        block = self.channels * self.width
+        whole = self.file.read(count * block)  # each read of an excerpt begins the work again
         for first in range(0, count, _AT_ONCE):
             part = result[first : first + _AT_ONCE]
-            data = self.file.read(len(part) * self.channels * self.width)
+            data = whole[first * block : (first + _AT_ONCE) * block]
             with np.errstate(all="ignore"):
                 part[:] = self._numbers(data).reshape(-1, self.channels).mean(axis=1, dtype="f8")
         if not np.isfinite(result).all():

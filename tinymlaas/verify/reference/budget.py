@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from tinymlaas.contract.device import CapabilityClass, Fpu
 from tinymlaas.contract.model import ModelSummary
+from tinymlaas.contract.stream import window_of
 from tinymlaas.contract.tensors import DType
 from tinymlaas.targets.cores import record_of
 
@@ -19,6 +20,7 @@ _GIVEN_WORK = 20 * _WORK
 _BYTES, _GIVEN_BYTES = 8 << 20, 32 << 20
 _SOFT_FLOAT = 10
 _HOPS, _WINDOWS, _STREAM_EFFORT = 1000, 3, 5  # of a stream: hops if cheap, else windows
+_GOLDEN_HOPS, _GOLDEN_BYTES = 32, 128 << 10
 
 
 def work(summary: ModelSummary) -> int:
@@ -26,6 +28,15 @@ def work(summary: ModelSummary) -> int:
     operators = sum(len(use.indices) for use in summary.operators)
     macs = summary.macs + (summary.front_end.work if summary.front_end else 0)
     return macs + operators * (summary.estimated_ram_bytes // 8 + 16) + _bytes(summary)
+
+
+def golden(summary: ModelSummary) -> int:
+    """Return how many inputs a module should carry: for a stream, more than fill its window."""
+    if not summary.streams:
+        return GOLDEN_SAMPLES
+    window = window_of(summary.stream, summary.front_end)
+    hops = max(GOLDEN_SAMPLES + (window.hops if window else 0), _GOLDEN_HOPS)
+    return max(min(hops, _GOLDEN_BYTES // max(_bytes(summary), 1)), GOLDEN_SAMPLES)
 
 
 def further(summary: ModelSummary, target: CapabilityClass | None = None) -> int:

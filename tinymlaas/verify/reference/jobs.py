@@ -118,16 +118,12 @@ def _of_stream(files: ModelFiles, stream: Stream, effort: Effort) -> Findings:
     windows, _ = drawing.golden(1)
     if effort is not Effort.PLAIN and not stream.state:  # extremes would stay in a state
         quick = _Examiner(whole, drawing, windows[0], effort, sequence=True).quickest()
-        windows += Search(whole.summary, drawing, quick.run).choose(replace_golden=False).further
+        windows[:0] = Search(whole.summary, drawing, quick.run).recording()
     more = (drawing.sample(drawing.usual()) for _ in count())
     hops = hops_of(chain(windows, more), stream)
     samples = list(islice(hops, budget.GOLDEN_SAMPLES + budget.further(files.summary)))
     own = InputGenerator(files.summary, _hints(files))
-    found = _Examiner(files, own, samples[0], effort, sequence=True).findings(samples)
-    if stream.window is not None and len(samples) <= stream.window.hops:
-        short = f"the {len(samples):,} hops that were compared do not fill the window"
-        return replace(found, remark="; ".join(filter(None, (found.remark, short))))
-    return found
+    return _Examiner(files, own, samples[0], effort, sequence=True).findings(samples)
 
 
 def given(files: ModelFiles, samples: list[Sample], effort: Effort) -> Findings:

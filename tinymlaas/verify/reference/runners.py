@@ -92,7 +92,8 @@ class Runners:
         return self._streamed(TflmReference(self._static))  # it allocates what a file declares
 
     def _streamed(self, model: Reference) -> Reference:
-        model = model if self._stream is None else StreamReference(model, self._stream)
+        if self._stream is not None:
+            model = StreamReference(model, self._stream, variables=self._summary.stateful)
         return model if self._front_end is None else FrontEndReference(model, self._front_end)
 
     def in_order(self) -> list[Callable[[], Reference]]:

@@ -62,8 +62,7 @@ class Search:
         pool = self._pool(budget.tries(summary))
         extreme = self._valid(islice(self._drawing.magnitudes(), (varied + 2) // 3))
         novel = self._novel(pool, varied - len(extreme))
-        mixed = zip_longest(novel[::2], extreme, novel[1::2])
-        further = [trial for trials in mixed for trial in trials if trial is not None]
+        further = _mixed(novel, extreme)
         points = self._drawing.exhaustive()
         reaching = self._valid(islice(points, budget.further(summary) - min(len(further), _FIRST)))
         needed = min(len(further), _FIRST) + len(reaching) if reaching else 0
@@ -71,6 +70,19 @@ class Search:
         samples = [trial.sample for trial in further[: budget.further(summary)]]
         golden = self._golden(novel if replace_golden else [], pool)
         return ChosenInputs(golden, samples, needed if next(points, None) is None else NEVER)
+
+    def recording(self) -> list[Sample]:
+        """Return the windows of a stream, first the one whose outputs are least like the usual.
+
+        Hops soon use up a check's time, and most inputs saturate a classifier's scores.
+        """
+        pool, varied = self._pool(budget.tries(self._summary)), budget.varied(self._summary)
+        extreme = self._valid(islice(self._drawing.magnitudes(), (varied + 2) // 3))
+        novel = self._novel(pool, varied - len(extreme))
+        if novel:
+            usual = np.median([trial.outputs[self._scored].astype(float) for trial in pool], axis=0)
+            novel.sort(key=lambda trial: -np.abs(trial.outputs[self._scored] - usual).sum())
+        return [trial.sample for trial in _mixed(novel, extreme)]
 
     def accepted(self, samples: Sequence[Sample]) -> list[Sample]:
         """Return the samples that the reference has finite outputs for."""
@@ -218,3 +230,8 @@ def _is_narrow(samples: list[list[Array]]) -> bool:
 def _real(values: Array, spec: TensorSpec) -> Array:
     real, parameters = values.astype(np.float64), spec.quantization
     return real if parameters is None else (real - parameters.zero_point) * parameters.scale
+
+
+def _mixed(novel: list[Trial], extreme: list[Trial]) -> list[Trial]:
+    turns = zip_longest(novel[::2], extreme, novel[1::2])
+    return [trial for trials in turns for trial in trials if trial is not None]

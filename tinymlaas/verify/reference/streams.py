@@ -18,9 +18,10 @@ from tinymlaas.models.reference import Reference
 class StreamReference:
     """A `Reference` with the inputs and outputs of a stream's module."""
 
-    def __init__(self, model: Reference, stream: Stream) -> None:
-        """Slide over `model`, which is in its initial state."""
+    def __init__(self, model: Reference, stream: Stream, *, variables: bool) -> None:
+        """Slide over `model`, which is in its initial state and may have `variables`."""
         self._model, self._stream = model, stream
+        self._restarts = variables and stream.overlaps
         self._inputs = [_zeros(spec) for spec in stream.inputs]
         self.name, self.exact = model.name, model.exact
 
@@ -41,6 +42,8 @@ class StreamReference:
                 )
             else:
                 self._inputs[at] = new
+        if self._restarts:
+            self._model.reset()
         outputs = self._model.run(self._inputs)
         for given, computed in stream.state:
             ends = (stream.outputs[computed], stream.inputs[given])

@@ -9,13 +9,18 @@ import pytest
 
 from tests.fuzz.graphs.tflite_graph import TfliteGrower
 from tests.unit.compiler.onnx_networks import Net
+from tests.unit.compiler.operators.draws import weights
+from tests.unit.compiler.operators.options import UnidirectionalSequenceLSTMOptions as LSTMOptions
 from tests.unit.compiler.operators.running import Oracle
-from tests.unit.compiler.stream.running import Module
+from tests.unit.compiler.operators.schema import Model, T
+from tests.unit.compiler.operators.test_state import streaming
+from tests.unit.compiler.stream.running import Module, ending, recording
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.model import ModelFormat, ModelSummary
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models import state_pairs
 from tinymlaas.models.onnx.ort import ort
+from tinymlaas.verify.reference.runners import ModelFiles, Runners
 
 
 def two_lstms() -> bytes:
@@ -64,6 +69,50 @@ def test_an_int8_state_is_brought_to_the_scale_of_its_input(tmp_path: Path) -> N
             state = (np.rint(state * float(own) / float(scale)) + zero).astype(np.int8)
             np.testing.assert_array_equal(module.run([step])[0], wanted)
         module.reset()
+
+
+def sequence_classifier() -> bytes:
+    """TFLite's fused LSTM over 12 steps, whose state is in variables."""
+    rng, model = np.random.default_rng(0), Model()
+    numbers = [model.input(T((1, 12, 3), "int8", 0.02, 0))]
+    for shape in [(6, 3)] * 4 + [(6, 6)] * 4:
+        numbers.append(model.add(T(shape, "int8", 2**-8, 0, weights(rng, shape))))
+    biases = (T((6,), "int32", 0.02 * 2**-8, 0, np.full(6, n)) for n in (0, 40_000, 0, 0))
+    numbers += [-1] * 3 + [*map(model.add, biases)] + [-1] * 2
+    numbers.append(model.add(T((1, 6), "int8", 2**-7, 5, variable=True)))
+    numbers += [model.add(T((1, 6), "int16", 2**-11, 0, variable=True))] + [-1] * 4
+    options, result = LSTMOptions(4, 10.0, 0.0, False), T((1, 12, 6), "int8", 2**-7, 5)
+    model.outputs.append(model.op("UNIDIRECTIONAL_SEQUENCE_LSTM", numbers, result, options))
+    return model.to_bytes()
+
+
+@pytest.mark.parametrize("hop", [4, 12])
+def test_a_fused_lstm_begins_anew_where_windows_overlap(tmp_path: Path, hop: int) -> None:
+    file = sequence_classifier()
+    module, oracle = Module(file, tmp_path, hop=hop), Oracle(file)
+    signal = recording(module.summary.stream.inputs[0], 1, 60, np.random.default_rng(1))
+    reference = Runners(ModelFiles(module.summary, file), []).other()
+    for end in range(12 + hop, 73, hop):
+        oracle = oracle if hop == 12 else Oracle(file)
+        wanted, new = oracle.run([ending(signal, 1, end, 12)], 1), [ending(signal, 1, end, hop)]
+        np.testing.assert_array_equal(module.run(new), wanted)
+        np.testing.assert_array_equal(reference.run(new), wanted)
+    assert ("begin anew in each window" in module.notes) == (hop < 12)
+
+
+def test_a_model_that_streams_by_itself_gets_no_step_twice(tmp_path: Path) -> None:
+    with pytest.raises(UsageError, match=r"streams by itself .* leave --stream out"):
+        Module(streaming().to_bytes(), tmp_path, hop=1)
+
+
+def test_a_state_that_would_get_steps_twice_is_said(tmp_path: Path) -> None:
+    n = Net(6, 1, 4)
+    n.inputs["h"] = (1, 1, 8)
+    cell = (n.weights(1, 24, 4), n.weights(1, 24, 8), "", "", "h")
+    file = n.model(*n("GRU", "x", *cell, results=2, hidden_size=8))
+    for hop, said in ((2, True), (6, False)):
+        notes = Module(file, tmp_path / str(hop), hop=hop, state={"1": "1"}).notes
+        assert ("its state gets each step several times" in notes) == said
 
 
 def _summary(inputs: str, outputs: str, format: ModelFormat = ModelFormat.TFLITE) -> ModelSummary:
