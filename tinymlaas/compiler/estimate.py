@@ -2,12 +2,12 @@
 
 Constants and arena are known. The size of the code is estimated from the length of the source: so
 many bytes a character for each kind of core, by least squares over the linked modules of MLPerf
-Tiny's four models and of the digits (`benchmarks/estimate.py` shows the remaining error). The stack
-grows with the values that nested loops keep: it was 16 to 184 bytes in modules of dense layers, and
-144 to 324 in those with convolutions, whose loops nest deeper.
+Tiny's four models, the digits, LSTMs and transformers (`benchmarks/estimate.py` shows the remaining
+error). The stack grows with the values that nested loops keep: it was 16 to 184 bytes in modules of
+dense layers, and 144 to 324 in those with convolutions, whose loops nest deeper.
 
 Float layers are counted apart, by tokens, with what they pull in of the C library; the numbers are
-least squares over ten networks.
+least squares over a dozen networks.
 """
 
 from __future__ import annotations
@@ -40,24 +40,35 @@ _SHALLOW = 3
 class _Code:
     """Bytes of code: `base` for every image, and `character` for each character of C.
 
+    A call of nn_requantize is short in C, but its copy takes `rescale`; where ``int`` has 16 bits,
+    each variable of 32 takes `word`. `floats` are the bytes without an FPU, as `_FPU` has them.
     `shallow` is the stack if no loop is nested deeper than `_SHALLOW`, `deep` if one is.
     """
 
     base: int
     character: float
+    rescale: int
     shallow: int
     deep: int
+    floats: tuple[int, float, int, int]
+    word: int = 0
 
-
-_THUMB1 = _Code(0, 0.21, 110, 230)
-_THUMB2 = _Code(700, 0.156, 90, 175)
-_MVE = _Code(800, 0.183, 125, 280)
-_RISCV = _Code(0, 0.27, 64, 190)
 
 # Bytes of float code: for every image, for each token, for the first of `_CURVES`, and for each.
-_FPU = (730, 0.71, 200, 330)
-_SOFT_THUMB2 = (1780, 0.9, 600, 330)
-_SOFT = {_THUMB1: (2950, 1.15, 1500, 280), _RISCV: (3430, 1.22, 1950, 500)}
+_FPU = (740, 0.6, 0, 420)
+_SOFT_THUMB2 = (1780, 0.81, 420, 470)
+_UNCALLED = 500  # bytes of the C library that a module saves if it only converts floats
+
+_AVR = _Code(0, 0.4, 110, 110, 230, (1080, 1.84, 950, 110), word=9)
+_MSP430 = _Code(0, 0.48, 115, 110, 230, (1600, 1.72, 470, 440), word=21)
+_THUMB1 = _Code(590, 0.21, 250, 110, 230, (2400, 0.76, 1900, 440))
+_THUMB2 = _Code(800, 0.21, 130, 90, 175, _SOFT_THUMB2)
+_DSP = _Code(700, 0.158, 140, 90, 175, _SOFT_THUMB2)
+_MVE = _Code(770, 0.172, 50, 125, 280, _SOFT_THUMB2)
+_RISCV = _Code(590, 0.265, 85, 64, 190, (2880, 0.83, 2680, 640))
+_FAMILIES = {CoreFamily.AVR: _AVR, CoreFamily.MSP430: _MSP430, CoreFamily.RV32: _RISCV}
+
+_NO_CODE = re.compile(r"^\S.*\n|^.*NN_FORGET.*\n", re.MULTILINE)  # heads, and a loop's calls
 _CURVES = re.compile(r"\bnn_(exp|logistic|tanh|erf|gelu)")
 _ASSEMBLY = re.compile(r"#if.*?#else", re.DOTALL)
 _ALTERNATIVE = re.compile(r"^#else.*?^#endif", re.DOTALL | re.MULTILINE)
@@ -75,19 +86,19 @@ def sizes(built: Built, target: CapabilityClass) -> Estimate:
     An AVR copies some constants from flash into RAM.
     """
     constants, arena, live = built.weight_bytes, built.layout.size, built.module.live()
-    core = record_of(target.core)
-    scalar = _RISCV if core.family is CoreFamily.RV32 else _THUMB1 if core.thumb == 1 else _THUMB2
-    code = scalar if target.mve is Mve.NONE else _MVE
+    core, code = record_of(target.core), _code_of(target)
     floats = _text([c for _, step, c in live if _is_float(step.layer)])
     others = [c for _, step, c in live if not _is_float(step.layer)]
     library, _ = portable(name for c in others for name in c.library)
-    plain = _as_compiled(_text(others)) + _COMMENT.sub("", _TABLE.sub("", library))
+    own = _as_compiled(_text(others))
+    plain = own + _COMMENT.sub("", _TABLE.sub("", library))
     text = code.character * (len(plain) + _CALL * len(others))
-    soft = _SOFT.get(_THUMB1 if core.small else code, _SOFT_THUMB2)
+    text += code.rescale * own.count("nn_requantize(") + code.word * plain.count("int32_t")
     hard = target.fpu is not Fpu.NONE or target.core.hosted
-    base, token, first, each = _FPU if hard else soft
-    text += base if floats or "float" in plain else code.base
-    text += token * len(re.findall(r"\w+|\S", _ASSEMBLY.sub("", floats)))
+    base, token, first, each = _FPU if hard else code.floats
+    converting = max(base - _UNCALLED, code.base) if "float" in plain else code.base
+    text += base if floats else converting
+    text += token * len(re.findall(r"\w+|\S", _NO_CODE.sub("", _ASSEMBLY.sub("", floats))))
     curves = len(set(_CURVES.findall(floats)))
     text += first * bool(curves) + each * curves
     stack = code.deep if _nesting(plain + floats) > _SHALLOW else code.shallow
@@ -111,6 +122,14 @@ def cycles(built: Built, target: CapabilityClass) -> int:
             elements = max(prod(values[n].shape) for n in (*step.inputs, *step.outputs))
             total += cycles_of(step.layer, elements, target)
     return round(total)
+
+
+def _code_of(target: CapabilityClass) -> _Code:
+    core = record_of(target.core)
+    if target.mve is not Mve.NONE:
+        return _MVE
+    thumb = {1: _THUMB1, 2: _DSP if target.dsp else _THUMB2}
+    return _FAMILIES.get(core.family) or thumb.get(core.thumb, _DSP)
 
 
 def _is_float(layer: Layer) -> bool:

@@ -29,7 +29,6 @@ Options = Mapping[str, str]
 FOR_A_CHANNEL = 9  # bytes of flash: bias, multiplier and shift
 _UNPACKING, _UNPACKING_ON_SMALL = 13, 70  # cycles for a weight
 _SMALL_KERNELS, _IN_STRIPS, _ON_SMALL = 1.3, 1.4, 4.0  # times the cycles
-_ARITHMETIC = 2000  # bytes of gcc's library for wide integers, on cores of 8 and 16 bits
 _INSTRUCTIONS = 0.77  # for a cycle
 _CODE, _PRODUCT = 1000, 2  # bytes for a layer and cycles for a product, if our compiler cannot say
 _UNLIMITED = 1 << 60
@@ -118,8 +117,7 @@ class Estimator:
         packed = [node for node in network.weighted if switches.packed and node.w.size not in whole]
         cycles += sum(n.w.size for n in packed) * (_UNPACKING_ON_SMALL if small else _UNPACKING)
         unpacked = frozenset(node.output for node in network.weighted if node not in packed)
-        flash = found.flash_bytes + _ARITHMETIC * small
-        return Sizes(flash, found.ram_bytes, 0, round(cycles), unpacked=unpacked)
+        return Sizes(found.flash_bytes, found.ram_bytes, 0, round(cycles), unpacked=unpacked)
 
 
 def _sizes_unpacked(built: Built) -> set[int]:

@@ -1,0 +1,41 @@
+"""What is said of a module's flash before gcc runs, against the linker."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.integration.compiler.operators.simulate import NAME, compile_for
+from tests.unit.compiler.onnx_networks import Net
+from tinymlaas.contract.compiler import ESTIMATE_ERROR
+from tinymlaas.sandbox import job_files
+from tinymlaas.targets import catalog
+from tinymlaas.toolchain.board_fit import link
+from tinymlaas.toolchain.static_library import build_library
+from tinymlaas.workers.compilers.native import plugin
+
+_DIGITS = Path(__file__).parents[3] / "examples" / "digits" / "digits_int8.tflite"
+
+
+def _gru() -> bytes:
+    n = Net(7, 1, 6)
+    last = n("GRU", "x", n.weights(1, 36, 6), n.weights(1, 36, 12), hidden_size=12, results=2)[1]
+    return n.model(n("Softmax", n.dense(n("Reshape", last, [1, 12]), 5, 12)))
+
+
+_MODELS = {"digits": _DIGITS.read_bytes, "gru": _gru}
+
+
+@pytest.mark.wide("digits-arduino-mega2560", "gru-arduino-mega2560", "digits-nucleo-f103rb")
+@pytest.mark.parametrize(
+    "board", ["arduino-mega2560", "msp-exp430fr5994", "nucleo-f103rb", "rpi-pico", "nucleo-l4r5zi"]
+)
+@pytest.mark.parametrize("model", _MODELS)
+def test_small_models_are_estimated_as_promised(model: str, board: str, tmp_path: Path) -> None:
+    """Most of their flash is code, which is the part that is not known."""
+    data, target = _MODELS[model](), catalog.get(board).capability_class()
+    task, compiled = compile_for(data, target, tmp_path, {})
+    library = build_library(job_files.read(tmp_path / "out"), compiled, NAME, target)
+    linked = link(library, NAME, target).flash_bytes
+    assert plugin.estimate_model(task, data).flash_bytes == pytest.approx(linked, ESTIMATE_ERROR)
