@@ -9,7 +9,7 @@ import pytest
 
 from tests.integration.cli.runner import Cli
 from tests.support.optional import needs
-from tests.unit.workers.compilers.ethos_u.running import network
+from tests.unit.workers.compilers.ethos_u.running import gated, network
 from tinymlaas.contract.accelerators import ETHOS_U
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.module.archive import Archive, read_archive
@@ -44,6 +44,19 @@ def test_core_and_npu_are_verified_together(name: str, tmp_path: Path) -> None:
     a_changed_stream_is_not_passed_over(
         read_archive((tmp_path / ran.json["module"]).read_bytes()), tmp_path
     )
+
+
+def test_the_core_s_part_runs_on_vectors(tmp_path: Path) -> None:
+    """One element at a time, a table takes three instructions and QUANTIZE more than ten."""
+    (tmp_path / "net.tflite").write_bytes(gated().to_bytes())
+    asked = ("--board", "corstone-300-u55-128", "--compiler=ethos-u", "--profile", "--json")
+    ran = Cli(tmp_path, tmp_path / "cache")("compile", "net.tflite", *asked)
+    assert ran.status == 0, ran.out
+    (report,) = ran.json["candidates"]
+    assert (report["status"], report["bit_exact"]) == ("verified", True)
+    layers = {each["operator"].split()[0]: each for each in ran.json["profile"]["layers"]}
+    assert layers["LOGISTIC"]["instructions"] < 2048
+    assert layers["QUANTIZE"]["instructions"] < 4 * 2048
 
 
 def a_changed_stream_is_not_passed_over(archive: Archive, cache: Path) -> None:

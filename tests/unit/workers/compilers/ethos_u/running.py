@@ -95,3 +95,12 @@ def network(*, mixed: bool = False) -> Model:
     shares = model.op("SOFTMAX", [rows], T((120, 10), "int8", 1 / 256, -128), SoftmaxOptions(1.0))
     model.outputs.append(shares)
     return model
+
+
+def gated() -> Model:
+    """A convolution between two operators of the core, each of 2,048 elements."""
+    model, shape = Model(), (1, 16, 16, 8)
+    x = model.op("QUANTIZE", [model.input(T(shape, "float32"))], T(shape, *KIND))
+    x = conv(model, x, weights_of((8, 1, 1, 8)), shape)
+    model.outputs.append(model.op("LOGISTIC", [x], T(shape, "int8", 1 / 256, -128)))
+    return model

@@ -13,13 +13,13 @@ from tests.unit.compiler.operators import test_pools_and_sums as sums
 from tests.unit.compiler.operators import test_single_input_operators as single
 from tests.unit.compiler.operators import test_state as state
 from tests.unit.compiler.operators import test_weighted_operators as weighted
-from tests.unit.compiler.operators.networks import KIND, conv, weights_of
+from tests.unit.compiler.operators.networks import KIND
 from tests.unit.compiler.operators.random_cases import Case, draw, merged, values
 from tests.unit.compiler.operators.running import Oracle, assert_equal
 from tests.unit.compiler.operators.schema import Model, T
 from tests.unit.compiler.operators.test_mlperf import MODELS, content, samples
 from tests.unit.workers.compilers.ethos_u.graphs import GRAPHS
-from tests.unit.workers.compilers.ethos_u.running import Module, network
+from tests.unit.workers.compilers.ethos_u.running import Module, gated, network
 from tinymlaas.compiler.kernels.tables.fast import Allowance, fast_kernel
 from tinymlaas.contract.accelerators import ETHOS_U
 from tinymlaas.contract.errors import UnsupportedModel
@@ -69,13 +69,8 @@ def test_the_core_works_between_two_streams_and_a_failure_is_returned(tmp_path: 
 
 
 def test_what_stays_on_the_core_has_its_fast_kernels() -> None:
-    model, shape = Model(), (1, 16, 16, 8)
-    x = model.op("QUANTIZE", [model.input(T(shape, "float32"))], T(shape, *KIND))
-    x = conv(model, x, weights_of((8, 1, 1, 8)), shape)
-    x = model.op("LOGISTIC", [x], T(shape, "int8", 1 / 256, -128))
-    model.outputs.append(x)
     target = catalog.get("corstone-300-u55-128").capability_class()
-    live = build(model.to_bytes(), "m", target).built.module.live()
+    live = build(gated().to_bytes(), "m", target).built.module.live()
     assert [step.origin.split()[0] for _, step, _ in live] == ["QUANTIZE", "DRIVER", "LOGISTIC"]
     for _, step, code in live[::2]:
         fast = fast_kernel(step.layer, target, code.function, Allowance(0, 0))
