@@ -33,6 +33,7 @@ _EXACT = {
 def curves(count: int) -> tuple[bytes, np.ndarray]:
     """Return a model of each function, and an input with numbers of all sizes."""
     sizes = np.concatenate([np.geomspace(1e-30, 1e30, count), np.linspace(0, 10.5, count) ** 2])
+    sizes = np.append(sizes, np.linspace(3.5, 4, count // 4))  # where erf nears 1
     x = np.concatenate([sizes, -sizes, [np.inf, -np.inf, np.nan]]).astype(np.float32)
     n = Net(len(x))
     return n.model(*(n(name, "x") for name in _EXACT)), x
@@ -44,6 +45,7 @@ def assert_near(x: np.ndarray, results: list[np.ndarray], least: float) -> None:
         with np.errstate(all="ignore"):
             wanted = exact(x.astype(np.float64)).astype(np.float32)
         np.testing.assert_allclose(got, wanted, rtol=4e-7, atol=least, err_msg=name)
+        assert name in ("Exp", "Elu") or np.nanmax(abs(got)) == 1, name
 
 
 def test_our_own_curves_are_near_the_exact_ones(tmp_path: Path) -> None:

@@ -69,6 +69,28 @@ def test_a_loop_equals_litert(tmp_path: Path) -> None:
         np.testing.assert_allclose(got, expected, atol=1e-6)
 
 
+def test_states_may_change_places_or_be_unread(tmp_path: Path) -> None:
+    """(a, b, c) become (b, tanh(a) + b, a): each turn must see only the states of the last."""
+    whole, test, body = Model(), Model(), Model()
+    kinds = (_COUNT, _STATE, _STATE, _STATE)
+    count, *_ = [test.input(each) for each in kinds]
+    test.outputs.append(test.op("LESS", [count, _constant(test, _TURNS)], T((), "bool")))
+    count, a, b, _ = [body.input(each) for each in kinds]
+    following = body.op("ADD", [count, _constant(body, 1)], _COUNT, AddOptions())
+    total = body.op("ADD", [body.op("TANH", [a], _STATE), b], _STATE, AddOptions())
+    body.outputs += [following, b, total, a]
+    inputs = (_constant(whole, 0), *map(whole.input, kinds[1:]))
+    outputs = [whole.add(each) for each in kinds]
+    whole.operators.append(Op("WHILE", inputs, tuple(outputs), WhileOptions(1, 2)))
+    whole.outputs += outputs[1:]
+    whole.others += [test, body]
+    a, b, c = given = list(np.random.default_rng(0).normal(0, 1, (3, 1, 3)).astype(np.float32))
+    for _ in range(_TURNS):
+        a, b, c = b, np.tanh(a) + b, a
+    got = compiled(whole.to_bytes(), tmp_path).run(given)
+    np.testing.assert_allclose(got, [a, b, c], atol=1e-5)
+
+
 @pytest.mark.parametrize(
     ("how", "reason"),
     [

@@ -1,7 +1,7 @@
-"""Exponential, logistic, tanh and roots in 32-bit fixed point, as gemmlowp defines them for TFLite.
+"""Exponential, logistic, tanh and roots in 32-bit fixed point, as gemmlowp and TFLite define them.
 
 Qn.m stands for a value as the integer value × 2^m, with n integer bits. Functions take n as an
-argument and return Q0.31. The C code in `kernels/nn_exp.h` computes the same.
+argument and return Q0.31. The C code in `softmax/nn_exp.h` has the same exponential.
 """
 
 from __future__ import annotations

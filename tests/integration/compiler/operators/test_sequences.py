@@ -67,6 +67,14 @@ def lstms(rng: Random) -> Model:
     return model
 
 
+def cells(rng: Random) -> Model:
+    """Scales of the cell at both ends of those that the kernels take, and beyond."""
+    model = Model()
+    for power in (-29, -28, -22, -3, 1, 2):
+        lstm(model, rng, 4, 6, power, steps=12)
+    return model
+
+
 def products(rng: Random) -> Model:
     """The widest has more columns than one band holds."""
     model = Model()
@@ -124,7 +132,7 @@ def singles(rng: Random) -> Model:
     return model
 
 
-NETWORKS = [lstms, products, pairs, singles]
+NETWORKS = [lstms, cells, products, pairs, singles]
 networks = pytest.mark.parametrize("network", NETWORKS, ids=lambda each: each.__name__)
 
 

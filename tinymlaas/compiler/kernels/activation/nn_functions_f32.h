@@ -57,11 +57,13 @@ NN_INLINE float nn_tanh(float x) {
 #endif
 
 NN_INLINE float nn_erf(float x) {
-  if (nn_beyond(x, 3.92f)) return nn_at_most(nn_at_least(x, -1.0f), 1.0f);
-  const float s = x * x;
-  const float above = 1.12837915f + s * (0.190407665f + s * (0.0527488046f + s * (0.0037656498f + s * (0.000284880296f + s * 2.05003528e-6f))));
-  const float below = 1.0f + s * (0.50207714f + s * (0.114109538f + s * (0.0149692815f + s * (0.00116253776f + s * 3.80910513e-5f))));
-  return x * above / below;
+  if (!nn_beyond(x, 3.92f)) {
+    const float s = x * x;
+    const float above = 1.12837915f + s * (0.190407665f + s * (0.0527488046f + s * (0.0037656498f + s * (0.000284880296f + s * 2.05003528e-6f))));
+    const float below = 1.0f + s * (0.50207714f + s * (0.114109538f + s * (0.0149692815f + s * (0.00116253776f + s * 3.80910513e-5f))));
+    x = x * above / below; /* which may be rounded to more than 1 */
+  }
+  return nn_beyond(x, 1.0f) ? nn_at_most(nn_at_least(x, -1.0f), 1.0f) : x;
 }
 
 NN_INLINE float nn_gelu(float x) { return 0.5f * x * (1.0f + nn_erf(x * 0.707106781f)); }

@@ -52,7 +52,9 @@ NN_ALWAYS_INLINE float32x4_t nn_erf4(float32x4_t x) {
   above = vfmasq_n_f32(vfmasq_n_f32(vfmasq_n_f32(above, s, 0.0527488046f), s, 0.190407665f), s, 1.12837915f);
   below = vfmasq_n_f32(vfmasq_n_f32(vfmasq_n_f32(below, s, 0.114109538f), s, 0.50207714f), s, 1.0f);
   const float32x4_t near = nn_quotient4(vmulq_f32(above, x), below);
-  return vpselq_f32(nn_within4(x, 1.0f), near, vcmpgtq_n_f32(s, 3.92f * 3.92f));
+  /* From 3 on, the quotient may be rounded to more than 1. */
+  const float32x4_t bounded = nn_within4(vpselq_f32(x, near, vcmpgtq_n_f32(s, 3.92f * 3.92f)), 1.0f);
+  return vpselq_f32(bounded, near, vcmpgtq_n_f32(s, 9.0f));
 }
 
 NN_ALWAYS_INLINE float32x4_t nn_gelu4(float32x4_t x) {
