@@ -50,11 +50,11 @@ class Planner:
         rankings: Sequence[Ranking],
         prices: Prices,
         estimate: Callable[[Network, Options], Sizes],
-        badness: Callable[[float, float], float],
+        preferred: Callable[[Sequence[tuple[float, float]]], int],
     ) -> None:
-        """`rankings` are those of the groups of `found`; `badness` weighs divergence and time."""
+        """`rankings` are of the groups of `found`; `preferred` weighs divergence and time."""
         self._network, self._channels, self._rankings = network, found, rankings
-        self._prices, self._estimate, self._badness = prices, estimate, badness
+        self._prices, self._estimate, self._preferred = prices, estimate, preferred
         self._known: dict[tuple[Widths, str], tuple[Sizes, float]] = {}
         self.whole: Widths = tuple(len(group) for group in found.groups)
         layers = network.weighted
@@ -211,13 +211,18 @@ class Planner:
                 )
                 for each in path
             )
-            widths = min(forecasts, key=lambda each: self._rank(each, limit)).widths
+            widths = self._best(list(forecasts), limit).widths
         return plans[widths]
 
-    def _rank(self, plan: Plan, limit: int) -> tuple[bool, int, float]:
-        products = float(self._counts(plan.widths)[0] @ self._positions)
-        badness = self._badness(plan.divergence, products)
-        return not plan.sizes.possible, max(plan.sizes.flash, limit), badness
+    def _best(self, plans: Sequence[Plan], limit: int) -> Plan:
+        """Return the preferred one of those that are within `limit`, or nearest to it."""
+        excess = [(not plan.sizes.possible, max(plan.sizes.flash, limit)) for plan in plans]
+        least = min(excess)
+        near = [plan for plan, each in zip(plans, excess, strict=True) if each == least]
+        products = (float(self._counts(plan.widths)[0] @ self._positions) for plan in near)
+        return near[
+            self._preferred([(p.divergence, n) for p, n in zip(near, products, strict=True)])
+        ]
 
     def forecast(self, plan: Plan, limit: int) -> Plan:
         """Return `plan` with the flash and the divergence that it has with the best levels."""

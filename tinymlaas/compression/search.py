@@ -120,9 +120,7 @@ class _Search:
         nearest = min(_excess(plan.sizes, limits) for plan in plans)
         plans = [plan for plan in plans if _excess(plan.sizes, limits) == nearest]
         # Slower kernels are for meeting the limit on the loss, and not for a fraction of it.
-        best = min(
-            plans, key=lambda each: self._shop.badness(each.divergence, each.sizes.cycles, 1)
-        )
+        best = plans[self._shop.preferred([(p.divergence, p.sizes.cycles) for p in plans], 1)]
         yield best
         other = min(plans, key=self._forecast)
         if self._forecast(other) < _CLEARLY * self._forecast(best):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property, partial
 
@@ -44,6 +45,7 @@ _EXACTLY = 4e9  # for judging a form with the kernels of microcontrollers, which
 _MOST_STEPS, _FEWEST_STEPS = 4000, 40
 _AGAIN, _GENTLER = 0.05, 0.2  # of the steps and of the rate, after a small further cut
 _SLIGHT = 0.02  # of the loss allowed: less is worth neither training nor time
+_MOST_TRADED = 0.02  # a wider limit on the loss buys no more time
 _SAFE = 0.8  # of the loss allowed: more may well be measured as too much
 _REPORTS, _BETWEEN_REPORTS = 10, 100
 
@@ -117,17 +119,19 @@ class Workshop:
         """Return the loss that a divergence stands for."""
         return divergence.as_loss(self._heads, found, self._task.checking.measure)
 
-    def badness(self, found: float, time: float, slight: float = _SLIGHT) -> float:
-        """Return what plans are compared by, given a divergence and a time.
+    def preferred(self, plans: Sequence[tuple[float, float]], slight: float = _SLIGHT) -> int:
+        """Return the place of the best among pairs of a divergence and a time.
 
-        If the objective is latency, a slower plan must lose less in the same proportion, beyond
-        a `slight` share of the loss allowed. One that loses more than it may has no such excuse.
+        That is the most accurate. If the objective is latency, a faster one may lose a little more:
+        half as much again, and a `slight` share of the loss allowed.
         """
-        loss = self.loss_of(found)
+        losses, times = np.array([(self.loss_of(found), time) for found, time in plans]).T
         if self._request.goal.objective != "latency":
-            return loss
-        over = max(loss / max(_SAFE * self.allowed, 1e-9), 1)
-        return (loss + slight * self.allowed) * time * over**2
+            return int(losses.argmin())
+        little = slight * min(self.allowed, _MOST_TRADED)
+        over = np.maximum(losses / max(_SAFE * self.allowed, 1e-9), 1)
+        near = losses <= 1.5 * losses.min() + little
+        return int(np.where(near, (losses + little) * times * over**2, np.inf).argmin())
 
     def expected_loss(self, network: Network) -> float:
         """Return the loss that the choosing samples lead one to expect."""
@@ -145,7 +149,7 @@ class Workshop:
         def estimate(network: Network, options: Options) -> Sizes:
             return self.estimator.sizes(network, self._writer.tflite(network, ranges), options)
 
-        return Planner(base, self._channels, rankings, self._priced(base), estimate, self.badness)
+        return Planner(base, self._channels, rankings, self._priced(base), estimate, self.preferred)
 
     def pruned(self, state: State, widths: Widths) -> State:
         """Return `state` with fewer channels, and repaired."""
@@ -161,7 +165,9 @@ class Workshop:
     def would_train(self, state: State) -> bool:
         """Return whether `state` has lost enough by its last cut to be worth training."""
         wanted = state.fresh and self._request.effort > 0
-        return wanted and self.expected_loss(state.network) > _SLIGHT * self.allowed
+        return wanted and self.expected_loss(state.network) > _SLIGHT * min(
+            self.allowed, _MOST_TRADED
+        )
 
     def trained(self, state: State) -> State:
         """Return `state` after distillation, if that is worth it."""

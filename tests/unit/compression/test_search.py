@@ -84,6 +84,12 @@ def test_onnx_is_written_with_the_same_integers_and_both_are_read_again(plain, t
         assert np.abs(by_litert(result.forms[0].model, X) - ours).max() < 0.04 * np.ptp(ours)
 
 
+def test_a_wide_limit_on_the_loss_is_not_spent_on_time(plain, tmp_path):
+    limit = plain.form.instructions * 9 // 10
+    asked = replace(request(instructions=limit, max_loss=0.9), effort=0, judge=False)
+    assert search(asked, tmp_path).forms[0].form.instructions > 0.7 * limit
+
+
 def test_a_student_learns_from_nothing_but_the_teacher(tmp_path):
     student = wave_classifier(8, fitted=False)
     assert np.mean(by_onnxruntime(student).argmax(axis=1) == LABELS) < 0.5
