@@ -51,13 +51,19 @@ def raced(
         assert done.status is ResultStatus.DONE
         assert done.chosen is not None
         chosen = done.candidates[done.chosen]
-        winner = best(ran.values(), objective)
+        winner = best((ran[each] for each in ran if _races(each, objective)), objective)
         assert ran[key(chosen)].shown() == winner.shown(), f"{objective}: {key(chosen)}"
+        assert winner.of(objective) <= 1.02 * best(ran.values(), objective).of(objective)
         told = [c for index, c in enumerate(done.candidates) if index != done.chosen]
         assert not [why for c in told if (why := explained(c, chosen, objective))]
         _agree(done.candidates, ran)
         out = {e.report.compiler for e in by_hand} - {c.compiler for c in done.candidates}
         assert all(f"{name} (" in "".join(done.notes) for name in out)
+
+
+def _races(candidate: Key, objective: Objective) -> bool:
+    """The variant for RAM races only for RAM. Its flags for gcc may win a tie by a few bytes."""
+    return objective is Objective.RAM or ("objective", "ram") not in candidate[2]
 
 
 def _agree(candidates: tuple[CandidateReport, ...], ran: Mapping[Key, Measured]) -> None:
