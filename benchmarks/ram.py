@@ -19,10 +19,11 @@ from tinymlaas.client.compilation import compile_here
 from tinymlaas.contract.options import Options
 
 LEAST: dict[str, Any] = {"objective": "ram"}
+GENERIC = LEAST | {"options": "specialise=off"}
 ASKED: dict[str, tuple[dict[str, Any], ...]] = {
-    "ic": ({}, {"max_ram": 21_000}, LEAST),
-    "vww": ({}, {"max_ram": 33_000}, LEAST),
-    "kws": ({}, LEAST),
+    "ic": ({}, {"max_ram": 21_000}, LEAST, GENERIC),
+    "vww": ({}, {"max_ram": 33_000}, LEAST, GENERIC),
+    "kws": ({}, LEAST, GENERIC),
     "ad": ({}, {"options": "weights=ram"}),
 }
 
@@ -41,7 +42,7 @@ def main() -> int:
             for asked in choices:
                 options = Options(compiler="native", **asked)
                 done = compile_here(model, arguments.board, Path(folder), options).result
-                head = f"{name:4} {' '.join(f'{k}={v}' for k, v in asked.items()):20}"
+                head = f"{name:4} {' '.join(f'{k}={v}' for k, v in asked.items()):38}"
                 if done.chosen is None:
                     print(head, "; ".join(done.reasons))
                     continue

@@ -44,7 +44,7 @@ class Chooser:
         codes = self._compact()
         steps = self.program.steps
         large = [i for i, step in enumerate(steps) if is_large(step.layer, self.target)]
-        if not large or self.switches.objective != "latency" or self.switches.least_ram:
+        if not large or not self.switches.fast:
             return codes
         size = lay_out(self.program, codes, self.switches).size
         live = occupancy(self.program, codes, self.switches)

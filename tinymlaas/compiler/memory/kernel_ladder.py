@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass
+from math import prod
 
 from tinymlaas.compiler.kernels.common.code import KernelCode
 from tinymlaas.compiler.kernels.common.vectors import vectors_of
@@ -13,7 +14,7 @@ from tinymlaas.compiler.kernels.tables.fast import Allowance, fast_kernel
 from tinymlaas.compiler.kernels.tables.generic import kernel_call
 from tinymlaas.compiler.kernels.tables.specialised import specialise
 from tinymlaas.compiler.kernels.tables.vector import vector_kernel
-from tinymlaas.compiler.layers import Layer
+from tinymlaas.compiler.layers import Convolution, Layer
 from tinymlaas.compiler.memory.kernel_choice import columns_of
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.device import CapabilityClass
@@ -25,6 +26,7 @@ _LITTLE = 256  # bytes of scratch; a slower kernel is not worth what it saves of
 # Cycles, in those of the fast kernel.
 _VECTORS, _WINOGRAD, _CRAMPED, _SPECIALISED, _GENERIC = 0.3, 0.7, 1.08, 1.35, 3.0
 _SMALLER_TILE = 1.25
+_FEW = 8  # pixels; with fewer in a call, a fast kernel is hardly faster
 
 
 @dataclass(frozen=True, eq=False)
@@ -47,7 +49,8 @@ class Ladder:
         """Return the kernels of `layer`, the fastest first. It is, or is a `strip` of, one that may
         be `large`.
 
-        A strip has no kernel slower than a fast one: its scratch is a small part of the arena.
+        A strip of many pixels has no kernel slower than a fast one, whose scratch is a small part
+        of the arena.
         """
         if record_of(self.target.core).small:
             far = family_of(self.target.core) is CoreFamily.AVR
@@ -56,7 +59,8 @@ class Ladder:
         found: list[Rung] = []
         if self.switches.on("specialise"):
             found += self._fast(layer, function) if large else ()
-            if not (strip and any(rung.fast for rung in found)):
+            many = not isinstance(layer, Convolution) or prod(layer.output_shape[:3]) >= _FEW
+            if not (strip and many and any(rung.fast for rung in found)):
                 found += self._specialised(layer, function)
         if strip and not any(rung.slowness >= 1 for rung in found):
             code = kernel_call(layer, function, Machine.of(self.target, self.switches.objective))

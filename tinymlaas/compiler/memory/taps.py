@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from tinymlaas.compiler.graph import Source
 from tinymlaas.compiler.layers import LutLayer
 from tinymlaas.compiler.layers.steps import Program
+from tinymlaas.compiler.layers.strips import StripsLayer
 from tinymlaas.compiler.memory.arena import Layout
 from tinymlaas.contract.compiler import ArenaTensor, Tap
 from tinymlaas.contract.tensors import TensorSpec
@@ -62,8 +63,11 @@ def taps(kept: tuple[Kept, ...], program: Program) -> Iterator[Tap]:
 
 def _operators(program: Program, kept: Kept) -> str:
     """Return the operators that compute a tensor; of an activation also the layer before it."""
-    step = program.steps[kept.step]
+    step, first = program.steps[kept.step], ""
+    if isinstance(step.layer, StripsLayer):
+        *before, step = step.layer.steps
+        first = f"{before[0].origin} to " if before else ""
     origins = [step.origin, f"{kept.source.operator} {kept.source.index}"]
     if isinstance(step.layer, LutLayer) and not program.values[step.inputs[0]].source:
         origins.insert(0, (program.writer(step.inputs[0]) or step).origin)
-    return "+".join(origin.rpartition(" ")[0] for origin in dict.fromkeys(origins))
+    return first + "+".join(origin.rpartition(" ")[0] for origin in dict.fromkeys(origins))

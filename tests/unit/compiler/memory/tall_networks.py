@@ -148,3 +148,38 @@ class Network:
         _, height, width, depth = self.shape(x)
         options = o.Pool2DOptions(_VALID, 1, 1, width, height, 0)
         return self.model.op("AVERAGE_POOL_2D", (x,), self._alike(x, 1, 1, 1, depth), options)
+
+
+class Branching(Network):
+    """Up to two inputs and outputs, and between the blocks what ends a chain of strips."""
+
+    def __init__(self, seed: int) -> None:
+        self.rng, self.dtype, self.model = np.random.default_rng(seed), "int8", Model()
+        self.signal = False
+        shape = (1, self.pick(13, 16, 23), self.pick(5, 8), self.pick(1, 3, 4))
+        inputs = [self.model.input(self.tensor(*shape)) for _ in range(1 + seed % 2)]
+        made = [self.conv(self.add(*inputs) if seed % 2 else inputs[0], self.channels(), 3)]
+        blocks = (self.sliced, self.joined, self.residual, self.inverted)
+        for number in self.rng.permutation(len(blocks)):
+            made.append(blocks[number](made[-1]))
+        early = made[self.pick(0, 1, 2, 3)]
+        self.model.outputs += [made[-1], early if seed % 3 else self.conv(early, 2, 3)]
+
+    def samples(self, count: int) -> list[list[np.ndarray]]:
+        return [[Network.samples(self, 1)[0][0] for _ in self.model.inputs] for _ in range(count)]
+
+    def narrowed(self, x: int) -> int:
+        return self.conv(self.conv(x, 40, 1), 5, 3)
+
+    def joined(self, x: int) -> int:
+        """Its parts may be computed at their place, which a last whole strip must not overrun."""
+        parts, (_, height, width, _) = (self.narrowed(x), self.narrowed(x)), self.shape(x)
+        self.model.tensors[parts[1]] = self.model.tensors[parts[0]]
+        result = self._alike(parts[0], 1, 2 * height, width, 5)
+        return self.model.op("CONCATENATION", parts, result, o.ConcatenationOptions(1, 0))
+
+    def sliced(self, x: int) -> int:
+        top, (_, height, *rest) = self.pick(0, 1, 4), self.shape(x)
+        shape = (1, height - top - 1, *rest)
+        inputs = (x, int32(self.model, [0, top, 0, 0]), int32(self.model, shape))
+        return self.narrowed(self.model.op("SLICE", inputs, self._alike(x, *shape)))

@@ -8,13 +8,14 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.unit.compiler.memory.tall_networks import Network
+from tests.unit.compiler.memory.tall_networks import Branching, Network
 from tests.unit.compiler.operators.running import UNOPTIMISED, Module, Oracle, assert_equal
+from tests.unit.compiler.operators.schema import Model
 from tinymlaas.compiler import estimate
 from tinymlaas.compiler.build import Built
 from tinymlaas.compiler.emit.layer_list import layer_list
 from tinymlaas.compiler.layers.strips import StripsLayer
-from tinymlaas.compiler.memory import schedule
+from tinymlaas.compiler.memory import schedule, taps
 from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.device import CapabilityClass, Core, MemoryKind, MemoryRegion, Mve
 from tinymlaas.workers.compilers.native.compile_model import build
@@ -48,7 +49,7 @@ def chains(module: Built) -> list[StripsLayer]:
 def check(network: Network, module: Built, folder: Path) -> None:
     loaded, oracle = Module(module, folder, CHECKED), Oracle(network.model.to_bytes())
     for sample in network.samples(2):
-        got, want = loaded.run(sample), oracle.run(sample, 1)
+        got, want = loaded.run(sample), oracle.run(sample, len(network.model.outputs))
         assert len(np.unique(want[0])) > 1
         if network.dtype == "float32":
             np.testing.assert_allclose(got[0], want[0], rtol=1e-4, atol=1e-5)
@@ -69,10 +70,50 @@ def test_random_networks(seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPa
     check(network, least, tmp_path)
 
 
+@pytest.mark.parametrize("seed", range(4))
+def test_several_inputs_and_outputs_slices_and_joins(seed: int, tmp_path: Path) -> None:
+    network = Branching(seed)
+    overlap = "off" if seed == 2 else "on"
+    least = built(network.model.to_bytes(), TARGETS[seed], objective="ram", separate_io=overlap)
+    assert chains(least)
+    check(network, least, tmp_path)
+
+
+def test_strips_of_vector_kernels(tmp_path: Path) -> None:
+    network, target = Network(101), CapabilityClass(core=Core("x86-64"))
+    data = network.model.to_bytes()
+    module = built(data, target, max_ram=built(data, target).arena_bytes // 2 + 4096)
+    joined = [code for _, step, code in module.module.live() if step.layer in chains(module)]
+    assert any("nn_vector.h" in code.library for code in joined)
+    check(network, module, tmp_path)
+
+
+def test_the_result_of_a_chain_is_named_by_its_first_and_last_operator() -> None:
+    least = build(
+        Network(101).model.to_bytes(), "m_run", M4, parse({"objective": "ram"}), tapped=True
+    )
+    first, *_, last = max((chain.steps for chain in chains(least)), key=len)
+    names = [tap.operator for tap in taps.taps(least.module.kept, least.program)]
+    assert f"{first.origin} to {last.origin.split()[0]}" in names
+
+
 def test_most_random_networks_need_far_less_ram() -> None:
     models = [Network(seed).model.to_bytes() for seed in range(100, 107)]
     shares = [built(m, objective="ram").arena_bytes / built(m).arena_bytes for m in models]
     assert np.median(shares) < 0.7
+
+
+def test_short_rows_do_not_keep_the_scratch_of_fast_kernels(tmp_path: Path) -> None:
+    network = Network(0)
+    network.model = Model()
+    x = network.model.input(network.tensor(1, 40, 5, 1))
+    for channels, size in ((64, 3), (0, 3), (64, 1), (0, 3), (64, 1)):
+        x = network.conv(x, channels, size)
+    network.model.outputs.append(network.mean(x))
+    data = network.model.to_bytes()
+    least = built(data, objective="ram")
+    assert least.arena_bytes <= built(data, objective="flash", max_ram=1).arena_bytes
+    check(network, least, tmp_path)
 
 
 def test_a_limit_gets_a_schedule_that_fits(tmp_path: Path) -> None:
