@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from math import inf
 from typing import Annotated, Literal
 
 from pydantic import Field, ValidationError
@@ -67,12 +68,21 @@ class Board(Model):
     oscillator_pin: _Name | int
     rx_pin: _Name | int
     tx_pin: _Name | int
+    high_pin: _Name | int | None = None
     baud: Literal[9600, 115_200, 230_400, 460_800, 921_600] = 115_200
 
     @property
     def has(self) -> Device:
         """Its FPGA."""
         return DEVICES[self.device]
+
+    def carries_uart(self, clock_hz: int) -> bool:
+        """Return whether the UART works at this clock."""
+        return clock_hz >= _LEAST_CLOCKS_A_BIT * self.baud
+
+    def clock_with(self, pll: Pll | None) -> int:
+        """Return the engine's clock in Hz."""
+        return pll.hertz if pll else self.oscillator_hz
 
     def pll(self, most_hz: float) -> Pll | None:
         """Return the PLL for the fastest clock up to `most_hz`; None if that is the oscillator."""
@@ -104,7 +114,9 @@ def board_of(target: CapabilityClass) -> Board:
         reason = f"device is one of {', '.join(DEVICES)}"
     elif board.clock_hz and board.has.family != "ecp5":
         reason = "leave clock_hz out: an iCE40 runs at its oscillator"
-    elif min(board.clock_hz or 1 << 60, board.oscillator_hz) < _LEAST_CLOCKS_A_BIT * board.baud:
+    elif (clock_hz := board.clock_with(board.pll(inf))) > (board.clock_hz or clock_hz):
+        reason = "clock_hz is less than the PLL can make of this oscillator"
+    elif not board.carries_uart(clock_hz):
         reason = f"the clock is too slow for {board.baud:,} baud"
     else:
         return board

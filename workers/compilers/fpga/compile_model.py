@@ -75,7 +75,7 @@ def _made(driver: Driver, tables: Tables, board: Board, until: str) -> _Made:
     most_hz = inf
     for _ in range(_ROUTINGS):
         pll = board.pll(most_hz)
-        clock_hz = pll.hertz if pll else board.oscillator_hz
+        clock_hz = board.clock_with(pll)
         files, flow = design(driver, tables, board, pll)
         if until == "verilog":
             return _Made(files, note="it was not synthesised, so it may not fit")
@@ -98,7 +98,8 @@ def _made(driver: Driver, tables: Tables, board: Board, until: str) -> _Made:
                 note = f"nextpnr allows up to {fastest / 1e6:.1f} MHz; it has not run on hardware"
                 return _Made(routed, resources, note)
         most_hz = _MARGIN * fastest
-        if board.pll(most_hz) == pll:
+        slower = board.clock_with(board.pll(most_hz))
+        if slower >= clock_hz or not board.carries_uart(slower):
             break
     raise UnsupportedModel(f"routed, it reaches {fastest / 1e6:.1f} of {clock_hz / 1e6:g} MHz")
 

@@ -22,12 +22,13 @@ PADDING = -1
 class Buffer:
     """`size` bytes that are written in order. Each `run` of them begins a word of the memory.
 
-    `read` has the images that layers read of it.
+    `read` has the images that layers read of it. Once lanes read it, `run` is `settled`.
     """
 
     size: int
     run: int
     read: list[Array] = field(default_factory=list)
+    settled: bool = False
 
     def offsets(self, index: Array, lanes: int, run: int = 0) -> Array:
         """Return where the bytes with the numbers `index` lie, also if it had another `run`."""

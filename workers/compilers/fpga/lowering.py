@@ -140,12 +140,12 @@ class _Lowering:
     def _in_lanes(self, image: View) -> View:
         """Return `image` with each pixel at the start of a word."""
         buffer, run = image.buffer, image.index.shape[2]
-        free = buffer.run in (buffer.size, run) and not any(
+        free = (buffer.run == run or not buffer.settled) and not any(
             strides(buffer.offsets(each, self._lanes, run)) is None for each in buffer.read
         )
         if not (image.in_order and free):
             image = self._copied(image)
-        image.buffer.run = run
+        image.buffer.run, image.buffer.settled = run, True
         return image
 
     def _window(self, operator: Operator, size: Pair, *, lanewise: bool, fill: int) -> Layer:

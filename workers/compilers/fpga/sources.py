@@ -81,7 +81,7 @@ def design(
     driver: Driver, tables: Tables, board: Board, pll: Pll | None
 ) -> tuple[dict[str, str], Flow]:
     """Return the files of the folder `FOLDER`, and the way from them to a bitstream."""
-    name, clock_hz = driver.name, pll.hertz if pll else board.oscillator_hz
+    name, clock_hz = driver.name, board.clock_with(pll)
     verilog = [f"{name}_{each}" for each in VERILOG]
     flow = Flow(name, board, verilog, clock_hz)
     lane_bits = tables.lanes.bit_length() - 1

@@ -68,6 +68,7 @@ def test_each_operator_beyond_a_limit_is_named(tmp_path: Path) -> None:
         ({"device": "xc7a35t"}, "device is one of 12k, 25k"),
         ({"rx_pin": '6"; evil'}, "rx_pin"),
         ({"clock_hz": 24_000_000}, "an iCE40 runs at its oscillator"),
+        ({"device": "25k", "clock_hz": 5_000_000}, "less than the PLL can make"),
         ({"baud": 921_600}, "too slow for 921,600 baud"),
         ({"pakage": "sg48"}, "pakage"),
     ],

@@ -89,6 +89,16 @@ def test_a_random_network(seed: int, tmp_path: Path) -> None:
     assert_as_tflm(model, made, tmp_path, n.graph.samples())
 
 
+def test_a_tensor_that_lanes_read_in_several_shapes(tmp_path: Path) -> None:
+    n = TfliteGrower(np.random.default_rng(0), quantised=True)
+    n.float_ends = False
+    x = n.input([1, 12])
+    shaped = (n("RESHAPE", x, shape) for shape in ([1, 2, 2, 3], [1, 12, 1, 1]))
+    n.graph.outputs = [n("RELU6", each) for each in (x, *shaped)]
+    model = n.graph.file()
+    assert_as_tflm(model, compiled(model, tmp_path, "icebreaker", 8), tmp_path, n.graph.samples())
+
+
 @pytest.mark.shared
 @pytest.mark.parametrize(
     ("name", "board", "lanes"),
