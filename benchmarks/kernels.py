@@ -297,7 +297,8 @@ def main() -> int:
 
 
 def _of_seed(arguments: argparse.Namespace) -> int:
-    cores = _chosen(arguments.cores or ",".join(beside_arm.CORES), list(BOARDS), "core")
+    shipped = [core for core in BOARDS if core != "m4/1"]
+    cores = _chosen(arguments.cores or ",".join(beside_arm.CORES), shipped, "core")
     files = [name for name in arguments.networks.split(",") if Path(name).is_file()]
     names = _chosen(arguments.networks, [*networks.FAMILIES, *files], "network")
     pairs: list[beside_arm.Pair] = []

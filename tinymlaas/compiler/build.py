@@ -12,6 +12,7 @@ from tinymlaas.compiler.emit.layer_list import layer_list
 from tinymlaas.compiler.emit.source import Module, emit, emit_weights
 from tinymlaas.compiler.kernels.chain.rows import in_rows
 from tinymlaas.compiler.kernels.common.code import KernelCode
+from tinymlaas.compiler.kernels.common.vectors import vectors_of
 from tinymlaas.compiler.kernels.convolution import small_cores
 from tinymlaas.compiler.kernels.product.float32 import Machine
 from tinymlaas.compiler.kernels.tables.generic import kernel_call
@@ -45,6 +46,10 @@ _STRIPS_STACK = 128  # what strips and fast kernels may add
 _WORTH_A_COPY = 64  # bytes of RAM; the copy takes about as many of flash
 _ADDRESSES = 1 << 16  # of an MSP430
 _LESS_STACK = ("-fno-schedule-insns", "-fno-move-loop-invariants")
+_CHOOSES = (
+    "another processor may take kernels that this job did not run: "
+    "'tinymlaas verify MODULE --ssh HOST' checks them there"
+)
 
 
 @dataclass(frozen=True, eq=False)
@@ -109,6 +114,15 @@ class Built:
         )
         return loops and self.switches.objective == "flash"
 
+    @property
+    def notes(self) -> tuple[str, ...]:
+        """What its user should know: a job does not run every kernel that another processor may."""
+        vectors = None if self.core is Core.HOST else vectors_of(self.core)
+        if vectors is None or vectors.dots is None:
+            return ()
+        chooses = any(vectors.dots.header in code.library for _, _, code in self.module.live())
+        return (_CHOOSES,) * chooses
+
     def write(self, folder: Path) -> Path:
         """Write the C file and the weights into `folder`; return the C file."""
         (folder / self.module.weights_file).write_text(emit_weights(self.module))
@@ -142,6 +156,7 @@ class Built:
             taps=tuple(taps.taps(self.module.kept, self.program)),
             layers=layer_list(self.module, self.switches),
             stateful=any(not self.program.values[n].resident for n in self.layout.persistent),
+            notes=self.notes,
         )
 
     def _placed(self, spec: TensorSpec, number: int) -> ArenaTensor:

@@ -11,6 +11,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from tests.integration.module.exports.kernel_models import int8
 from tests.support.optional import optional
 from tests.unit.compiler.kernels import random_layers, reference, windows
 from tests.unit.compiler.operators.running import HOST, Module, assert_equal
@@ -25,11 +26,13 @@ from tinymlaas.compiler.layers.float32 import (
     QuantizeRowsLayer,
 )
 from tinymlaas.compiler.layers.steps import Program, Step, Value
-from tinymlaas.compiler.switches import Switches
+from tinymlaas.compiler.switches import Switches, parse
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.tensors import DType
+from tinymlaas.targets import catalog
 from tinymlaas.targets.cores import record_of
 from tinymlaas.toolchain.cross_compilers import toolchain_for
+from tinymlaas.workers.compilers.native.compile_model import build
 
 CORES = [Core.X86_64, Core.AARCH64, Core.ARMV7, Core.RV64GCV, Core.WASM32]
 on_x86 = pytest.mark.skipif(
@@ -206,9 +209,27 @@ def test_the_kernels_for_avx_vnni(few, tmp_path):
 
 
 def test_one_program_runs_with_and_without_arms_dot_products(few, tmp_path):
+    """It is built with the extensions that Yocto's and many a user's -mcpu name."""
     cpus = [["qemu-aarch64", "-cpu", cpu] for cpu in ("cortex-a53", "cortex-a76")]
-    few.check(Core.AARCH64, tmp_path, runners=[[*cpus[1], "-d", "in_asm", "-D", "ran"], cpus[0]])
+    runners = [[*cpus[1], "-d", "in_asm", "-D", "ran"], cpus[0]]
+    few.check(Core.AARCH64, tmp_path, "-march=armv8-a+crc+crypto", runners=runners)
     assert "IN: dot_conv_" in (tmp_path / "ran").read_text()
+
+
+@pytest.mark.slow
+def test_a_build_for_a_processor_with_dot_products_does_not_ask(few, tmp_path):
+    runners = [["qemu-aarch64", "-cpu", "cortex-a76"]]
+    flags = "-march=armv8.2-a+dotprod", "-Dgetauxval=missing"
+    few.check(Core.AARCH64, tmp_path, *flags, runners=runners)
+
+
+@pytest.mark.parametrize("board", ["x86-64", "raspberry-pi-5", "beaglebone-black", "host"])
+def test_a_module_that_chooses_its_kernels_says_that_a_job_runs_only_some(board):
+    target = catalog.get(board).capability_class()
+    fast, small = (
+        build(int8(), "m", target, parse({"objective": n})) for n in ("latency", "flash")
+    )
+    assert (len(fast.notes), small.notes) == (board in ("x86-64", "raspberry-pi-5"), ())
 
 
 @pytest.mark.slow

@@ -10,6 +10,7 @@ import pytest
 from tests.unit.compiler.kernels import firmware, random_layers, reference, windows
 from tinymlaas.compiler.kernels.tables.fast import Allowance, fast_kernel
 from tinymlaas.compiler.kernels.tables.specialised import specialise
+from tinymlaas.compiler.layers import ConvLayer
 
 _EVERYWHERE = (windows.depthwise, windows.dilated, windows.transposed, windows.matrix)
 _MAKERS = {
@@ -73,6 +74,26 @@ def test_the_hop_of_a_stream_needs_no_scratch(board, tmp_path):
         given = windows.inputs(rng, layer)
         cases.append(firmware.Case(kernel, (given,), reference.evaluate(layer, given), number < 8))
     _check(cases, board, tmp_path)
+
+
+def test_the_layers_of_a_temporal_network_share_their_gathering(tmp_path):
+    rng, cases = np.random.default_rng(0), []
+    for depth, steps, stride, dilation in (
+        *((16, 32, 1, dilation) for dilation in (1, 2, 8)),
+        *((6, 13, 2, dilation) for dilation in (1, 3, 5)),
+    ):
+        weights = rng.integers(-127, 128, (7, 1, 3, depth)).astype(np.int8)
+        shapes = (1, 1, (steps - 1) * stride + 2 * dilation + 1, depth), (1, 1, steps, 7)
+        numbers = windows.scaled(rng, weights, 7)
+        layer = ConvLayer(*shapes, weights, *numbers, (1, stride), (1, dilation))
+        kernel = fast_kernel(
+            layer, firmware.BOARDS["m4"].target, f"k{len(cases)}", Allowance(0, 800)
+        )
+        given = windows.inputs(rng, layer)
+        cases.append(firmware.Case(kernel, (given,), reference.evaluate(layer, given)))
+    source = firmware.module_source([case.kernel for case in cases])
+    assert source.count("TK_SHARED void tk_columns_") == 4
+    _check(cases, "m4", tmp_path)
 
 
 def test_sums_of_int16_beyond_32_bits(tmp_path):

@@ -13,7 +13,8 @@ class Tier:
     """Processors on which the operations `name`_… multiply, and `base`_… do all the rest.
 
     `sums` vectors of `lanes` fit the registers beside `weights` others, which take `load`
-    instructions each. The inputs are int16, unless they stay `bytes`.
+    instructions each. The inputs are int16, unless they stay `bytes`. Whole tiles are scaled
+    without a loop if `unrolled`.
     """
 
     name: str
@@ -23,6 +24,7 @@ class Tier:
     weights: int
     load: int = 1
     bytes: bool = False
+    unrolled: bool = False
 
 
 @dataclass(frozen=True)
@@ -35,6 +37,11 @@ class Dots:
     name: str
     tiers: tuple[Tier, ...]
     offset: int = 0
+
+    @property
+    def header(self) -> str:
+        """Its file in the library."""
+        return f"nn_{self.name}.h"
 
 
 @dataclass(frozen=True)
@@ -57,7 +64,7 @@ class Vectors:
     @property
     def integer_library(self) -> tuple[str, ...]:
         """The same, with the header of its dot products."""
-        return (f"nn_{self.dots.name}.h", "nn_vector.h") if self.dots else self.library
+        return (self.dots.header, "nn_vector.h") if self.dots else self.library
 
     @property
     def wide(self) -> bool:
@@ -76,8 +83,9 @@ class Vectors:
 
 _LANES = {"avx2": 8, "neon": 4, "rvv": 1, "simd128": 4}
 _SCALAR = Tier("one", "one", 1, 1, 1)
-_AVX512_VNNI = Tier("wide", "wide", 16, 24, 4, bytes=True)
-_AVX_VNNI, _AVX2 = Tier("dot", "vec", 8, 12, 2, bytes=True), Tier("vec", "vec", 8, 6, 1)
+_AVX512_VNNI = Tier("wide", "wide", 16, 24, 4, bytes=True, unrolled=True)
+_AVX_VNNI = Tier("dot", "vec", 8, 12, 2, bytes=True)
+_AVX2 = Tier("vec", "vec", 8, 6, 1, unrolled=True)
 _SDOT, _NEON = Tier("dot", "vec", 4, 24, 4, bytes=True), Tier("vec", "vec", 4, 16, 4, load=3)
 _DOTS = {
     "vnni": Dots("vnni", (_AVX512_VNNI, _AVX_VNNI, _AVX2, _SCALAR), offset=128),

@@ -115,17 +115,27 @@ def _by_quads(
     if scratch > most:
         return None
     run = _run(g)
+    column = {
+        "g": g,
+        "quad_words": made.quad_words,
+        "layout": made.layout,
+        "leftovers": _leftovers(g),
+        "unroll": copy_unroll(max(run // 4, 1) if made.layout == "pairs" else run),
+    }
+    gather = None
+    if made.layout == "pairs" and g.height == 1 and not (g.padded or g.pointwise):
+        # The layers of a temporal network differ in their dilation alone, and share this.
+        name = f"tk_columns_{g.window_width}x{g.channels}_by_{g.step_x}"
+        name += "_dilated" * (g.dilation_x > 1)
+        gather = shared("convolution/fast_sequence_columns", name, **column)
     source = body(
         "convolution/fast_quads_s8",
         function=function,
-        g=g,
         zero=zero,
         tile=tile,
-        quad_words=made.quad_words,
-        layout=made.layout,
-        leftovers=_leftovers(g),
-        unroll=copy_unroll(max(run // 4, 1) if made.layout == "pairs" else run),
+        gather=gather and gather.name,
         product=made.snippets[-1].name,
+        **column,
     )
     return KernelCode(
         function=function,
@@ -133,7 +143,7 @@ def _by_quads(
         constants=(Constant(f"{function}_weights", made.weights),),
         scratch_bytes=scratch,
         includes=("<stdint.h>", *["<arm_mve.h>"] * (isa.family is Family.MVE)),
-        snippets=made.snippets,
+        snippets=(*made.snippets[:-1], *filter(None, [gather]), made.snippets[-1]),
         in_place=g.pointwise,
     )
 

@@ -95,5 +95,5 @@ def kernel(layer: ConvLayer | DenseLayer, dots: Dots, function: str) -> KernelCo
         scratch_bytes=2 * plane.size + ALIGNING,
         snippets=tuple(shared("convolution/vector_quads", k.name, k=k) for k in kernels),
         in_place=True,
-        library=(f"nn_{dots.name}.h", "nn_vector.h"),
+        library=(dots.header, "nn_vector.h"),
     )

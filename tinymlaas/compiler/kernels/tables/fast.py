@@ -46,21 +46,27 @@ class Allowance:
 
 def is_large(layer: Layer, target: CapabilityClass) -> bool:
     """Return whether a fast kernel saves enough cycles to be worth its kilobyte of code."""
-    vectors = isa_of(target).family is Family.MVE  # their kernels are shorter, and gain more
+    family = isa_of(target).family
     if isinstance(layer, _Image):
-        macs = layer.weights.size * prod(layer.output_shape[:3])
-        if vectors:
-            return macs >= (4096 if isinstance(layer, ConvLayer) else 1024)
-        # Other windows than 3×3 have more weights than the compact kernels have registers.
-        unusual = isinstance(layer, DepthwiseLayer) and layer.weights.shape[1:3] != (3, 3)
-        return macs >= (8192 if unusual else 32_768)
+        return _is_large_image(layer, family)
     if isinstance(layer, transposed.Transposed):
         return layer.weights.size * prod(layer.input_shape[:3]) >= 2048
     if isinstance(layer, DenseLayer):
         return layer.weights.size * layer.batch >= 8192
     if isinstance(layer, PoolLayer):
-        return vectors and prod(layer.input_shape) >= 256
+        return family is Family.MVE and prod(layer.input_shape) >= 256
     return fast_elements.suits(layer)
+
+
+def _is_large_image(layer: _Image, family: Family) -> bool:
+    macs = layer.weights.size * prod(layer.output_shape[:3])
+    if family is Family.MVE:  # its kernels are shorter, and gain more
+        return macs >= (4096 if isinstance(layer, ConvLayer) else 1024)
+    if isinstance(layer, ConvLayer) and family is Family.DSP and prod(layer.output_shape) >= 1024:
+        return True  # with few taps the gain is that in scaling, and the code is short
+    # Other windows than 3×3 have more weights than the compact kernels have registers.
+    unusual = isinstance(layer, DepthwiseLayer) and layer.weights.shape[1:3] != (3, 3)
+    return macs >= (8192 if unusual else 32_768)
 
 
 def fast_kernel(

@@ -55,4 +55,14 @@ VEC_INLINE void vec_store_i8(int8_t *at, vec_i32 x) {
   const vec_half halves = vec_narrow(x), bytes = VEC_OP("vpacksswb", halves, halves);
   memcpy(at, &bytes, 8);
 }
+#define VEC_SATURATES /* in that store */
+/* Stores the whole sixteens of `size` inputs less `zero`. */
+#define VEC_WIDENS
+NN_INLINE VEC_TARGET void vec_widen(int16_t *to, const int8_t *from, size_t size, int16_t zero) {
+  const vec_i16 zeros = (vec_i16){0} + zero * 0x10000 + (uint16_t)zero;
+  for (size_t at = 0; at + 16 <= size; at += 16) {
+    const vec_i16 wide = VEC_OP("vpsubw", vec_load_pairs(from + at), zeros);
+    memcpy(to + at, &wide, sizeof wide);
+  }
+}
 #endif

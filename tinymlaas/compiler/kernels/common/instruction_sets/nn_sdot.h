@@ -22,17 +22,20 @@ VEC_INLINE vec_i32 vec_scale(vec_i32 sum, vec_i32 multiplier, vec_i32 shift) {
   return vrshlq_s32(vsraq_n_s32(high, high, 31), -shift);
 }
 
+#define DOT_TARGET
 #if defined(NN_NO_DOT_PRODUCTS)
 #elif defined(__ARM_FEATURE_DOTPROD)
-#define DOT_TARGET
 #define DOT_USABLE 1
-#elif defined(__linux__)
-#if defined(__clang__)
-#define DOT_TARGET __attribute__((target("dotprod")))
-#else
-#define DOT_TARGET __attribute__((target("arch=armv8.2-a+dotprod")))
-#endif
-unsigned long getauxval(unsigned long);
+#define DOT_INSTRUCTION "sdot %0.4s, %1.16b, %2.4b[0]"
+#elif defined(__linux__) && __STDC_HOSTED__
+/* The same as a number. By name it needs another architecture than that of -mcpu, and into such a
+   function gcc inlines no other. */
+#define DOT_INSTRUCTION \
+  ".ifndef .Lnn_v0\n" \
+  ".irp n,0,1,2,3,4,5,6,7,8,9,10,11,12,13,14,15,16,17,18,19,20,21,22,23,24,25,26,27,28,29,30,31\n" \
+  ".set .Lnn_v\\n, \\n\n.endr\n.endif\n" \
+  ".inst 0x4F80E000 + .Lnn_%0 + .Lnn_%1 * 32 + .Lnn_%2 * 65536"
+unsigned long getauxval(unsigned long); /* of the C library; NN_NO_DOT_PRODUCTS does without */
 #define DOT_USABLE (getauxval(16) >> 20 & 1) /* AT_HWCAP, HWCAP_ASIMDDP */
 #endif
 #if defined(DOT_USABLE)
@@ -44,8 +47,8 @@ VEC_INLINE dot_taps dot_load_taps(const int8_t *x) {
   __asm("ldr %s0, %1" : "=w"(word) : "m"(*(const struct { char bytes[4]; } *)x));
   return word;
 }
-VEC_INLINE DOT_TARGET dot_sums dot_add_quads(dot_sums sum, dot_quads w, dot_taps x) {
-  __asm("sdot %0.4s, %1.16b, %2.4b[0]" : "+w"(sum) : "w"(w), "w"(x));
+VEC_INLINE dot_sums dot_add_quads(dot_sums sum, dot_quads w, dot_taps x) {
+  __asm(DOT_INSTRUCTION : "+w"(sum) : "w"(w), "w"(x));
   return sum;
 }
 VEC_INLINE vec_i32 dot_total(dot_sums sum) { return sum; }

@@ -9,6 +9,14 @@ VEC_INLINE vec_f32 vec_load_f32(const float *at) { vec_f32 x; memcpy(&x, at, siz
 VEC_INLINE void vec_store_f32(float *at, vec_f32 x) { memcpy(at, &x, sizeof x); }
 VEC_INLINE vec_f32 vec_to_f32(vec_i32 x) { return __builtin_convertvector(x, vec_f32); }
 VEC_INLINE vec_i32 vec_to_i32(vec_f32 x) { return __builtin_convertvector(x, vec_i32); }
+/* `low` and `high` are those of int8 unless `bounded`. */
+VEC_INLINE void vec_store_within(int8_t *at, vec_i32 x, vec_i32 low, vec_i32 high, int bounded) {
+#if !defined(VEC_SATURATES)
+  bounded = 1;
+#endif
+  if (__builtin_expect(bounded, 0)) x = vec_clamp(x, low, high);
+  vec_store_i8(at, x);
+}
 #else
 #define VEC_KERNEL(name) one_##name
 #endif
@@ -33,6 +41,10 @@ typedef void nn_quads(const nn_windows *windows, const int32_t *offsets, const v
 /* Widens `rows` rows, which lie `step` apart in `to`. Compilers make vectors of the fixed loop. */
 NN_ONCE void nn_widen_rows(int16_t *restrict to, const int8_t *restrict from, size_t rows, size_t size, size_t step, int16_t zero) {
   for (; rows > 0; rows--, to += step, from += size) {
+#if defined(VEC_WIDENS)
+    if (VEC_USABLE) vec_widen(to, from, size, zero);
+    else
+#endif
     for (size_t at = 0; at + 16 <= size; at += 16) {
       for (size_t i = 0; i < 16; i++) to[at + i] = (int16_t)(from[at + i] - zero);
     }

@@ -18,13 +18,14 @@ VEC_INLINE vec_i32 vec_total(vec_sums sum) {
   return total;
 }
 /* The high words of 4 * sum * multiplier have a bit more than TFLite's first rounding needs, so one
-   addition does both roundings. */
+   addition does both roundings: of a half and the sign. */
 VEC_INLINE vec_i32 vec_scale(vec_i32 sum, vec_i32 multiplier, vec_i32 shift) {
   const vec_i32 four = sum * 4;
   const vec_u64 even = (vec_u64)VEC_OP("vpmuldq", four, multiplier);
   const vec_u64 odd = VEC_OP("vpmuldq", (vec_u64)four >> 32, (vec_u64)multiplier >> 32);
   const vec_i32 high = (vec_i32)VEC_OP("vpblendd $0xAA,", even >> 32, odd);
-  return (high + ((((vec_i32){0} + 1) << shift) + 1) + (sum >> 31) * 2) >> (shift + 1);
+  const vec_i32 one = (vec_i32){0} + 1;
+  return (high + ((one << shift) + VEC_OP("vpsignd", one, sum))) >> (shift + 1);
 }
 
 #if !defined(NN_NO_DOT_PRODUCTS) && (__GNUC__ >= 11 || __clang_major__ >= 19)
