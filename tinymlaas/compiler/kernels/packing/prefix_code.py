@@ -99,7 +99,7 @@ def _limited_lengths(counts: Sequence[int], most: int) -> Counts:
 
 def _runs(known: NDArray[np.bool_], data: Bytes) -> Iterator[tuple[int, int, int]]:
     """Yield where each run starts, its bytes in the code, and its plain bytes after these."""
-    codable = known[data].reshape(-1, 2).all(axis=1)
+    codable = known[data[::2]] & known[data[1::2]]
     edges = np.flatnonzero(np.diff(codable, prepend=False, append=False)).reshape(-1, 2)
     spans = [(int(a), int(b)) for a, b in edges[edges[:, 1] - edges[:, 0] >= _SHORTEST_RUN]]
     starts = [*(start for start, _ in spans), len(codable)]
