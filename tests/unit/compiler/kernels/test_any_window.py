@@ -10,7 +10,7 @@ import pytest
 from tests.unit.compiler.kernels import firmware, random_layers, reference, windows
 from tinymlaas.compiler.kernels.tables.fast import Allowance, fast_kernel
 from tinymlaas.compiler.kernels.tables.specialised import specialise
-from tinymlaas.compiler.layers import ConvLayer
+from tinymlaas.compiler.layers import ConvLayer, DepthwiseLayer
 
 _EVERYWHERE = (windows.depthwise, windows.dilated, windows.transposed, windows.matrix)
 _MAKERS = {
@@ -94,6 +94,17 @@ def test_the_layers_of_a_temporal_network_share_their_gathering(tmp_path):
     source = firmware.module_source([case.kernel for case in cases])
     assert source.count("TK_SHARED void tk_columns_") == 4
     _check(cases, "m4", tmp_path)
+
+
+@pytest.mark.parametrize("stride", [1, 2])
+def test_a_bounded_3x3_depthwise_layer_takes_tiles_only_where_they_are_faster(stride):
+    weights = np.ones((1, 3, 3, 8), np.int8)
+    bias, quant = windows.scaled(np.random.default_rng(0), weights, 8)
+    quant = replace(quant, activation_min=-128, activation_max=90)
+    shapes = (1, 11 * stride + 3, 11 * stride + 3, 8), (1, 12, 12, 8)
+    layer = DepthwiseLayer(*shapes, weights, bias, quant, (stride, stride))
+    kernel = fast_kernel(layer, firmware.BOARDS["m4"].target, "k", Allowance(4000, 4000))
+    assert (kernel is None) == (stride == 1)
 
 
 def test_sums_of_int16_beyond_32_bits(tmp_path):

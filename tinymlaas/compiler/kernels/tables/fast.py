@@ -118,9 +118,12 @@ def _depthwise(
     if isinstance(layer, DepthwiseLayer):
         if is_direct(geometry_of(layer)):
             return None
-        pairs = isa.family is Family.DSP
-        if pairs and (kernel := depthwise.by_pairs(layer, function, allowed.most)):
-            return kernel
+        if isa.family is Family.DSP:
+            kernel = depthwise.by_pairs(layer, function, allowed.most)
+            # The compact kernel holds nine weights in registers, and at stride 1 beats tiles.
+            usual = layer.weights.shape[1:3] == (3, 3) and layer.stride == layer.dilation == (1, 1)
+            if kernel or usual:
+                return kernel
     if (sweep := Sweep.of(layer)) is None:
         return None
     if isa.family is Family.MVE:
