@@ -431,6 +431,7 @@ def quantisation_need(order: CompileOrder, service: str) -> WorkItem:
         shapes=order.shapes,
         signature=order.signature,
         features=order.features,
+        stream=order.streaming if order.stream else None,
     )
     facts = {
         "quantise": order.model.digest,
@@ -483,7 +484,7 @@ def build_needs(
         chosen = ours or chosen
     absent: list[WorkItem | CandidateReport] = []
     if order.compiler in RACES and (inspection.summary.stream or inspection.summary.front_end):
-        chosen = [each for each in chosen if each.name == NATIVE] or chosen
+        chosen = _for_streams(order, chosen, device)
     elif order.compiler in RACES:
         chosen = [each for each in chosen if _serves(each, device.accelerator)]
         if device.accelerator and device.core is Core.HOST:  # the host only drives it, as a GPU
@@ -513,6 +514,26 @@ def build_needs(
         else _build(step, compilers[step.compiler], pool_of(step), service_of(step.compiler))
         for step in jobs_of(inspection, chosen, making, service_of)
     ]
+
+
+def _for_streams(
+    order: CompileOrder, described: list[CompilerDescription], device: DeviceProfile
+) -> list[CompilerDescription]:
+    """Return our compiler, and the accelerator's, whose rejection says why that stays idle.
+
+    Raises:
+        UsageError: an option is meant for another compiler.
+    """
+    ours = [each for each in described if each.name == NATIVE]
+    if not ours:
+        return described
+    for other in described:
+        if theirs := sorted((order.options.keys() & other.options.keys()) - {*ours[0].options}):
+            raise UsageError(
+                f"only the compiler {NATIVE} takes --stream, --state and --features, but the "
+                f"option {theirs[0]} is for {other.name}: leave out one or the other"
+            )
+    return ours + [each for each in described if device.accelerator in each.accelerators]
 
 
 def _flash_counts(order: CompileOrder, summary: ModelSummary, device: DeviceProfile) -> bool:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from math import ceil, inf
 
+from tinymlaas.contract.accelerators import FPGA
 from tinymlaas.contract.compressed_modules import TRY_COMPRESSING, loss_text
 from tinymlaas.contract.errors import ReasonCode
 from tinymlaas.contract.race import Limits
@@ -121,6 +122,9 @@ def suggestion(plan: Plan, result: CompileResult) -> tuple[str, ...]:
     """Return the note for a job without a limit on its loss, if only sizes stood in its way."""
     if plan.given is not None and plan.given.summary.stays_float:
         return ()
+    if plan.order.against_max_loss:
+        return ()
     limits = plan.order.race.limits
-    large = (r.cause is ReasonCode.TOO_LARGE or _excess(r, limits) for r in result.candidates)
+    ours = (r for r in result.candidates if r.compiler != FPGA)
+    large = (r.cause is ReasonCode.TOO_LARGE or _excess(r, limits) for r in ours)
     return (TRY_COMPRESSING,) if result.chosen is None and any(large) else ()

@@ -66,9 +66,10 @@ def boards_check(
     file: Annotated[Path, typer.Argument(metavar="FILE.toml", readable=False)],
 ) -> None:
     """List all mistakes of a board profile, each with its line."""
+    from tinymlaas.client.chip_check import check_chip
     from tinymlaas.targets import check
 
-    found = check.check_file(file)
+    found = check.check_file(file, check_chip)
     for mistake in found:
         terminal.write(sys.stderr, f"{file}:{mistake}")
     count = sum(not mistake.warning for mistake in found)

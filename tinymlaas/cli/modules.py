@@ -39,7 +39,7 @@ def run(
         typer.Argument(
             metavar="DATA",
             readable=False,
-            help="Samples or a recording, with or without labels: .npz, .npy or CSV.",
+            help="Samples or a recording, with or without labels: .npz, .npy, CSV or WAV.",
         ),
     ],
     limit: Annotated[int | None, typer.Option(min=1, help="Only the first N samples.")] = None,

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from tinymlaas.cli.errors import DOCTOR
+from tinymlaas.contract.accelerators import FPGA
 from tinymlaas.contract.errors import ReasonCode, TinymlaasError
 from tinymlaas.contract.options import Options
 from tinymlaas.system.host import command_line, is_linux
@@ -16,9 +17,13 @@ if TYPE_CHECKING:
     from tinymlaas.contract.device import DeviceProfile
     from tinymlaas.contract.job_status import JobStatus
     from tinymlaas.contract.model import ModelSummary
-    from tinymlaas.contract.report import CompileResult
+    from tinymlaas.contract.report import CandidateReport, CompileResult
 
 _TRY_INT8 = "add --int8 --calibration SAMPLES.npz"
+_LARGER_FPGA = (
+    "take a board with a larger FPGA ('tinymlaas boards' lists them) or a smaller model; if it "
+    "lacks LUTs or multipliers, try fewer, as in --option multipliers=4"
+)
 _INT8_OF_FLOAT = 4  # tensors of float32 take so many times the bytes of int8
 
 
@@ -30,7 +35,12 @@ def after_job(job: JobStatus) -> Iterator[str]:
     if job.status is JobState.FAILED and ReasonCode.NOT_INSTALLED in found:
         yield DOCTOR
     if job.status is JobState.REJECTED and ReasonCode.TOO_LARGE in found:
-        yield _where_it_fits(Path("MODEL"))
+        yield _LARGER_FPGA if _on_fpga(job.candidates) else _where_it_fits(Path("MODEL"))
+
+
+def _on_fpga(reports: Sequence[CandidateReport]) -> bool:
+    """Return whether it is an FPGA that is too small; `fit` knows none."""
+    return any(each.compiler == FPGA and each.cause is ReasonCode.TOO_LARGE for each in reports)
 
 
 def _where_it_fits(model: Path) -> str:
@@ -53,6 +63,9 @@ def steps(result: CompileResult, model: Path, options: Options, board: str) -> I
     if not quantised and found - {ReasonCode.OTHER_FORMAT} == {ReasonCode.NEEDS_INT8}:
         yield f"it may work as int8: {_TRY_INT8}"
     if ReasonCode.TOO_LARGE not in found:
+        return
+    if _on_fpga(result.candidates):
+        yield _LARGER_FPGA
         return
     if not is_linux() or find_spec("onnx") is None:  # a farm has read the model; we cannot
         if not quantised:

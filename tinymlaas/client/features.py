@@ -5,6 +5,7 @@ from __future__ import annotations
 import codecs
 import tomllib
 from collections.abc import Mapping
+from difflib import get_close_matches
 from os import PathLike
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -12,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 from pydantic import ValidationError
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.feature_keys import Features
+from tinymlaas.contract.feature_keys import Features, known_keys
 from tinymlaas.contract.wire import faults
 from tinymlaas.system.inputs import read_input
 
@@ -41,7 +42,17 @@ def read_features(source: Features | Mapping[str, Any] | str | PathLike[str] | b
     except (tomllib.TOMLDecodeError, RecursionError) as error:
         raise UsageError(f"{name} is not TOML: {error}") from None
     except ValidationError as error:
-        raise UsageError(f"{name}: {faults(error)}") from None
+        raise UsageError(f"{name}: {_unknown_key(error) or faults(error)}") from None
+
+
+def _unknown_key(error: ValidationError) -> str | None:
+    for fault in error.errors():
+        if fault["type"] == "extra_forbidden":
+            key = str(fault["loc"][0])[:80]
+            near = get_close_matches(key, known_keys(), n=1)
+            hint = f'did you mean "{near[0]}"?' if near else "docs/features.md lists the keys"
+            return f"unknown key {key!a}; {hint}"
+    return None
 
 
 def _toml(data: bytes) -> Any:

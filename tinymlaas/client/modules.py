@@ -324,6 +324,8 @@ def run_samples(
     )
     judged = (loaded.judged(ran.outputs), loaded.labels, ends.outputs[loaded.output])
     remarks = [*loaded.remarks, doubt(*judged)]
+    if detector is not None:
+        remarks += detection.remarks(ran.outputs, detector, manifest)
     if archive.manifest.chip is not None and archive.manifest.chip.run_by:
         remarks.append(f"the module was {ran.simulator}")
     if not sequence and len(loaded.samples) > 1 and archive_run.may_keep_state(archive):

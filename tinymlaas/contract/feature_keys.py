@@ -196,6 +196,11 @@ class Features(Model):
         return Definition(**keys)
 
 
+def known_keys() -> list[str]:
+    """Return our keys, and the libraries' names for them."""
+    return [*dict.fromkeys((*Features.model_fields, *_OURS, *(key for key, _ in _PAIRS)))]
+
+
 def _word(value: Any) -> Any:
     return _SPELLINGS.get(value.lower(), value.lower()) if isinstance(value, str) else value
 

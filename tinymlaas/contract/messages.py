@@ -343,12 +343,17 @@ class CompileOrder(Model):
             raise ValueError("a limit on the loss needs samples to compress with: add calibration")
         if self.calibration.activations is not Activations.INT8:
             raise ValueError("compressed models are int8: leave out activations, or max_loss")
-        for name in ("sequence", "stream", "state", "rate", "features"):
-            if getattr(self, name) not in (None, False):
-                raise ValueError(
-                    f"max_loss does not go with {name}: write the smaller model with 'tinymlaas "
-                    "compress', and compile that"
-                )
+        if name := self.against_max_loss:
+            raise ValueError(
+                f"max_loss does not go with {name}: write the smaller model with 'tinymlaas "
+                "compress', and compile that"
+            )
+
+    @property
+    def against_max_loss(self) -> str | None:
+        """The first of its fields that rules out a limit on the loss."""
+        names = ("sequence", "stream", "state", "rate", "features")
+        return next((name for name in names if getattr(self, name) not in (None, False)), None)
 
     @property
     def has_samples(self) -> bool:
@@ -360,7 +365,14 @@ class CompileOrder(Model):
         """What makes the module a stream, if anything does."""
         if self.stream is None and self.state is None:
             return None
-        return StreamRequest(hop=self.stream, axis=self.time_axis, state=self.state)
+        features = self.features if self.stream else None
+        return StreamRequest(
+            hop=self.stream,
+            axis=self.time_axis,
+            state=self.state,
+            frame=features.definition.width if features else None,
+            layout=features.layout if features else None,
+        )
 
     @property
     def float_races(self) -> bool:

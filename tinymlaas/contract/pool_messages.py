@@ -103,6 +103,7 @@ class QuantiseTask(Model):
     signature: TensorName | None = added(None)
     features: GivenFeatures | None = added(None)
     compressing: Compressing | None = added(None)
+    stream: StreamRequest | None = added(None)
 
 
 class BuildTask(Model):

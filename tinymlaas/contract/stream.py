@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Annotated
+from typing import Annotated, Literal
 
 from pydantic import Field
 
@@ -24,11 +24,16 @@ StatePairs = Annotated[dict[_Name, _Name], Field(max_length=MOST_STATES)]
 
 
 class StreamRequest(Model):
-    """What the user asked for: new steps of time for each call, their axis, and the state."""
+    """What the user asked for: new steps of time for each call, their axis, and the state.
+
+    Behind a front end a step of time is a `frame` of so many features, perhaps with a `layout`.
+    """
 
     hop: Hop | None = added(None)
     axis: Axis | None = added(None)
     state: StatePairs | None = added(None)
+    frame: Hop | None = added(None)
+    layout: Literal["frames-first", "bands-first"] | None = added(None)
 
 
 class Window(Model):

@@ -11,7 +11,6 @@ import hashlib
 import re
 import socket
 import subprocess
-import sys
 import tempfile
 import threading
 from collections.abc import Callable, Iterator, Mapping
@@ -176,7 +175,7 @@ class _Zygote:
         if bare:
             path.with_suffix(".jobs").mkdir(exist_ok=True)
         program = [
-            sys.executable,
+            tool_paths.python(),
             "-P",
             "-m",
             "tinymlaas.sandbox.zygote",
@@ -266,7 +265,7 @@ def alone(
     """
     ours, theirs = socket.socketpair()
     with ours, theirs, tempfile.TemporaryFile() as log:
-        program = [sys.executable, "-P", "-m", "tinymlaas.sandbox.lone_job"]
+        program = [tool_paths.python(), "-P", "-m", "tinymlaas.sandbox.lone_job"]
         program += [str(theirs.fileno()), *base.preload]
         process = subprocess.Popen(
             bubblewrap.command(program, base.readable, limits),

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import importlib.util
 import json
+import os
 import platform
 import re
 import shlex
@@ -105,7 +106,7 @@ def installer() -> str:
     if importlib.util.find_spec("pip") is None:
         return f"uv pip install --python {shlex.quote(sys.executable)}"
     found = shutil.which("pip")
-    if found is not None and Path(found).parent == Path(sys.executable).parent:
+    if found is not None and Path(found).parent == Path(os.path.abspath(sys.executable)).parent:
         return "pip install"
     return f"{shlex.quote(sys.executable)} -m pip install"
 

@@ -91,6 +91,14 @@ def _is_below(path: Path, folders: tuple[Path, ...]) -> bool:
     return any(map(path.resolve().is_relative_to, folders))
 
 
+def python() -> str:
+    """Return the path of this Python as jobs can follow it: without "..", but with its link.
+
+    The link is what makes it that of a virtual environment.
+    """
+    return os.path.abspath(sys.executable)
+
+
 def python_folders() -> set[Path]:
     """Return the folders of Python's environment, which jobs can read. Raises nothing."""
     prefixes = {sys.prefix, sys.base_prefix, sys.exec_prefix, sys.base_exec_prefix}
@@ -102,7 +110,7 @@ def folders() -> list[Path]:
     """Return the search path of jobs. Raises as `chosen`."""
     return [
         *map(_programs, chosen()),
-        Path(sys.executable).parent,
+        Path(python()).parent,
         Path("/usr/local/bin"),
         *_SYSTEM,
     ]

@@ -6,7 +6,7 @@ import difflib
 import json
 import re
 import tomllib
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from enum import StrEnum
 from pathlib import Path
@@ -71,7 +71,11 @@ def load_file(path: Path) -> DeviceProfile:
     return profile
 
 
-def check_file(path: Path) -> list[Mistake]:
+ChipCheck = Callable[[DeviceProfile], Iterable[tuple[str, str, bool]]]
+"""Gives the keys of ``[chip]`` that a compiler refuses, why, and whether that is just a warning."""
+
+
+def check_file(path: Path, check_chip: ChipCheck = lambda _: ()) -> list[Mistake]:
     """Return every mistake of the TOML file `path` in the order of its lines; none if it is sound.
 
     A file that is not TOML has one: where the parser stopped.
@@ -86,7 +90,10 @@ def check_file(path: Path) -> list[Mistake]:
         )
         line = line_of(("name",), line_index(text))
         mistakes = [Mistake(line, "name", message, warning=True)]
-    return mistakes
+    for key, why, warning in check_chip(profile) if profile is not None else ():
+        line = line_of(("chip", key), line_index(text))
+        mistakes.append(Mistake(line, f"chip.{key}", why, warning))
+    return sorted(mistakes, key=lambda mistake: mistake.line)
 
 
 def read_text(path: Path) -> str:

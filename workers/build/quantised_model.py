@@ -21,6 +21,7 @@ from tinymlaas.contract.quantisation import (
     QuantisationReport,
     Quantised,
 )
+from tinymlaas.contract.stream import StreamRequest
 from tinymlaas.models.quantise import deviation, first_look, libraries
 from tinymlaas.models.quantise.calibration import load_calibration
 from tinymlaas.models.quantise.first_look import Given, chosen, format_of, looked_at
@@ -66,6 +67,7 @@ class Request:
     shapes: Mapping[str, tuple[int, ...]] | None = None
     signature: str | None = None
     features: GivenFeatures | None = None
+    stream: StreamRequest | None = None
 
     @property
     def file(self) -> UserFile:
@@ -98,6 +100,8 @@ class Request:
             facts["signature"] = self.signature
         if self.features is not None:
             facts["features"] = self.features.model_dump_json()
+        if self.stream is not None:
+            facts["stream"] = self.stream.model_dump_json()
         return digest_of(facts)
 
 
@@ -122,6 +126,7 @@ def quantise(request: Request, scratch: Path) -> Quantised:
         *outputs,
         classes=model.boundary.classes,
         features=request.features,
+        stream=request.stream,
     )
     samples = known.samples.samples
     expected = [model.run(sample) for sample in samples]
@@ -197,6 +202,7 @@ def quantise_stored(
             request.shapes or {},
             request.signature,
             request.features,
+            stream=request.stream,
         )
         excerpt = looked_at(given, file, scratch / "log")
         progress.stage(WHO, f"quantising to {request.activations}")

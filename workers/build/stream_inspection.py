@@ -36,7 +36,7 @@ def as_stream(found: Inspected, asked: StreamRequest) -> Inspected:
     stream = Stream(asked=asked, state=pairs, macs=summary.macs, **ends)
     if asked.hop is not None:
         program = own_program(found.model, found.format, Switches()) or _opaque(summary)
-        analysis = analysed(program, summary.inputs, stream.given, asked.hop, asked.axis)
+        analysis = analysed(program, summary.inputs, stream.given, asked.hop, asked)
         macs = round(summary.macs * analysis.share)
         stream = stream.model_copy(update={"window": analysis.window, "macs": macs})
         notes += analysis.notes

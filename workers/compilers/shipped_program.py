@@ -9,6 +9,7 @@ from importlib.metadata import version
 from pathlib import Path
 
 from tinymlaas.contract.compiler import CompilerDescription
+from tinymlaas.system import tool_paths
 from tinymlaas.workers.compilers.external_compiler import CommandCompiler, CommandConfig
 
 
@@ -20,7 +21,7 @@ class ShippedProgram(CommandCompiler):
         assert spec is not None and spec.origin is not None  # noqa: S101, PT018 - it is our own
         # A plugin's environment is bare, so it would not see the user's site or PYTHONPATH.
         path = os.pathsep.join(filter(os.path.isabs, sys.path))
-        command = ("env", f"PYTHONPATH={path}", sys.executable, "-P", "-m", module)
+        command = ("env", f"PYTHONPATH={path}", tool_paths.python(), "-P", "-m", module)
         config = CommandConfig(name=name, version=version(package), command=command)
         super().__init__(Path(spec.origin).parent, config)
         self._module = module

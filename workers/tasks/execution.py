@@ -114,6 +114,7 @@ def _quantise(work: QuantiseTask, seconds: float, bench: Workbench) -> object:
         work.shapes,
         work.signature,
         work.features,
+        work.stream,
     )
     return quantise_stored(request, bench.store, seconds, bench.progress)
 

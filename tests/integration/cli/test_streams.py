@@ -61,6 +61,10 @@ def test_a_stream_is_timed_and_runs_a_recording(cli: Cli, scores: np.ndarray) ->
     }
     np.savetxt(cli.home / "walk.csv", SIGNAL, delimiter=";", header="x;y;z", comments="")
     np.testing.assert_allclose(_outputs(cli, "walk.csv"), scores, 0, 1e-5)
+    said = cli("run", MODULE, "walk.csv", "--threshold", "80", "--smooth", "99").err
+    assert "no score reached --threshold 80" in said
+    assert "the recording has 100 hops" in said
+    assert "NET_MOST_SMOOTHED as 99" in said
 
     slow = cli(*COMPILE, "--rate", "1000000")
     assert slow.status == 2

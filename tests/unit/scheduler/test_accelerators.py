@@ -10,6 +10,7 @@ from tinymlaas.contract.device import Core
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.messages import CompileOrder, Payload
 from tinymlaas.contract.report import CandidateReport, CompileResult
+from tinymlaas.contract.stream import Stream, StreamRequest
 from tinymlaas.contract.timing import Work
 from tinymlaas.scheduler.candidates import build_needs, candidate_of
 from tinymlaas.targets import catalog, speed
@@ -84,3 +85,21 @@ def test_a_profile_with_an_impossible_accelerator(name: str, said: str, tmp_path
     path.write_text(f'accelerator = "{name}"\n' + (catalog.PROFILES / path.name).read_text())
     (mistake,) = check_file(path)
     assert (mistake.line, said in mistake.message) == (1, True)
+
+
+def test_a_stream_says_why_the_accelerator_and_its_options_are_not_used() -> None:
+    fpga = NPU.model_copy(
+        update={"name": "fpga", "accelerators": ("fpga",), "options": {"multipliers": ("8",)}}
+    )
+    plain = summary()
+    stream = Stream(asked=StreamRequest(state={}), inputs=plain.inputs, outputs=plain.outputs)
+    found, described = inspection(plain.streamed(stream)), [compiler("native"), fpga]
+
+    def needs(**options: str) -> list:
+        model = Payload.of(b"model", "t")
+        order = CompileOrder(tenant="t", model=model, board="icebreaker", options=options)
+        return build_needs(order, found, described, catalog.get("icebreaker"), str)
+
+    assert "makes no streams" in needs()[0].reasons[0]
+    with pytest.raises(UsageError, match=r"only the compiler native .* multipliers is for fpga"):
+        needs(multipliers="8")

@@ -141,6 +141,13 @@ def test_a_refusal_for_size_suggests_the_option() -> None:
     assert TRY_COMPRESSING in farm.events[0].remarks
 
 
+def test_the_option_is_not_suggested_where_it_would_be_refused() -> None:
+    farm = Farm(judged={"check": SampleCheck()}, old=("measure",))
+    farm.submit(lossy("1", 3000, loss=None, rate=50.0))
+    assert ended(farm)[0].state is JobState.REJECTED
+    assert TRY_COMPRESSING not in farm.events[0].remarks
+
+
 def test_jobs_share_a_compression_and_it_stops_when_none_needs_it() -> None:
     farm = Farm(seconds_of=lambda task: 10.0 if what(task) == "compress" else 0.1)
     for job in "12":

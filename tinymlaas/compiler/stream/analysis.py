@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from tinymlaas.compiler.emit.layer_list import macs_of
@@ -10,7 +10,7 @@ from tinymlaas.compiler.layers.steps import Program
 from tinymlaas.compiler.stream.sliding import Plan
 from tinymlaas.compiler.stream.timeline import Obstacle
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.stream import Window
+from tinymlaas.contract.stream import StreamRequest, Window
 from tinymlaas.contract.tensors import DType, TensorSpec
 
 _LONGEST_NAME = 60
@@ -26,9 +26,15 @@ class Analysis:
 
 
 def analysed(
-    program: Program, inputs: Sequence[TensorSpec], free: Sequence[int], hop: int, axis: int | None
+    program: Program,
+    inputs: Sequence[TensorSpec],
+    free: Sequence[int],
+    hop: int,
+    asked: StreamRequest,
 ) -> Analysis:
     """Slide a window over those of the `free` inputs that are as long in time as the largest.
+
+    Behind a front end it is the first that counts, and time is the axis of its frames.
 
     Raises:
         UsageError: there is no such axis, or it is shorter than `hop`.
@@ -36,6 +42,7 @@ def analysed(
     if not free:
         raise UsageError("--stream: the model has no input")
     main = max((inputs[at] for at in free), key=lambda spec: spec.size)
+    main, axis = inputs[free[0]] if asked.frame else main, asked.axis
     shape, name = main.shape, ascii(main.name)[:_LONGEST_NAME]
     about = f"input {name} ({'×'.join(map(str, shape)) or 'scalar'})"
     if not shape or (axis or 0) >= len(shape):
@@ -53,8 +60,9 @@ def analysed(
         return plan.windowed or any(b.obstacle.of_windows for b in plan.blocked.values())
 
     doubt = ""
+    possible = _of_frames(main, asked, about) if asked.frame else range(len(shape))
     if axis is None:
-        axes = [along for along, size in enumerate(shape) if size > 1] or [len(shape) - 1]
+        axes = [along for along in possible if shape[along] > 1] or [possible[-1]]
         axes = [along for along in axes if slid_along(along)] or axes
         doubt = "; --time-axis names another" * (len(axes) > 1)
         axis = _likeliest(program, shape, axes)
@@ -73,8 +81,30 @@ def analysed(
         f"{about}{doubt}), and a hop computes {share:.0%} of a window's products"
     ]
     if hop < shape[axis]:
-        notes += _obstacles(program, plan, hop)
+        along = axis
+        notes += _obstacles(
+            program, plan, found, lambda step: Plan(program, window(along, step), inputs)
+        )
     return Analysis(found, share, tuple(notes))
+
+
+def _of_frames(spec: TensorSpec, asked: StreamRequest, about: str) -> Sequence[int]:
+    """Return the axes that may count a front end's frames.
+
+    Raises:
+        UsageError: there is none, or the user has named another.
+    """
+    frames = f"frames of {asked.frame} features"
+    axes = [at for at, size in enumerate(spec.shape) if size * (asked.frame or 0) == spec.size]
+    if not axes:
+        raise UsageError(f"features: no axis of {about} counts {frames}, as --stream needs")
+    if asked.axis not in (None, *axes):
+        raise UsageError(
+            f"features: axis {asked.axis} of {about} does not count {frames}: leave --time-axis out"
+        )
+    if asked.layout is None or spec.size == asked.frame:
+        return axes
+    return axes[:1] if asked.layout == "frames-first" else axes[-1:]
 
 
 def _likeliest(program: Program, shape: Sequence[int], axes: Sequence[int]) -> int:
@@ -88,7 +118,23 @@ def _likeliest(program: Program, shape: Sequence[int], axes: Sequence[int]) -> i
     return axes[0] if channels_last else max(axes, key=lambda axis: shape[axis])
 
 
-def _obstacles(program: Program, plan: Plan, hop: int) -> list[str]:
+def _hops_in_step(window: Window, planned: Callable[[int], Plan]) -> list[int]:
+    """Return the nearest hops below and above the window's that no stride stands in the way of."""
+    least = 1
+    while least < window.length:
+        blocked = planned(least).blocked.values()
+        factor = max((each.factor for each in blocked), default=1)
+        if factor == 1:
+            below = window.hop // least * least
+            near = (below, below + least)
+            return [hop for hop in near if 0 < hop < window.length and hop != window.hop]
+        least *= factor
+    return []
+
+
+def _obstacles(
+    program: Program, plan: Plan, window: Window, planned: Callable[[int], Plan]
+) -> list[str]:
     """Name the first layer that does not stream; one that another model or hop would spare wins."""
     order = sorted(plan.blocked, key=lambda n: (not plan.blocked[n].obstacle.of_windows, n))
     if not order:
@@ -96,7 +142,9 @@ def _obstacles(program: Program, plan: Plan, hop: int) -> list[str]:
     blocked = plan.blocked[order[0]]
     why = blocked.obstacle.value
     if blocked.obstacle is Obstacle.STRIDE:
-        why += f" (it divides {hop * blocked.factor:,})"
+        hops = " or ".join(f"{hop:,}" for hop in _hops_in_step(window, planned))
+        divided = f"it divides {window.hop * blocked.factor:,}"
+        why += f" ({f'a hop of {hops} suits all strides' if hops else divided})"
     start = "streaming ends" if any(map(plan.saves, plan.cuts)) else "no layer streams: it ends"
     origin = ascii(program.steps[order[0]].origin)[1:-1][:_LONGEST_NAME]
     return [f"{start} at {origin}: {why}; from there on, each hop computes the whole window"]

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from tinymlaas.contract.features import GivenFeatures
+from tinymlaas.contract.stream import StreamRequest
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.samples import ModelTensors, Samples, accuracy
@@ -42,17 +43,18 @@ def load_calibration(
     *outputs: TensorSpec,
     classes: Sequence[str] = (),
     features: GivenFeatures | None = None,
+    stream: StreamRequest | None = None,
 ) -> Calibration:
     """Read at most `MOST_SAMPLES` samples of `file`; `name` is for error messages.
 
-    With `features` they may be a sensor's samples.
+    With `features` they may be a sensor's samples, and for a `stream` a recording.
 
     Raises:
         UsageError: see `models.samples.load`.
     """
     opened = ExcerptReader(Excerpt.whole(file)) if isinstance(file, bytes) else file
     ends = ModelTensors.of(inputs, outputs, classes)
-    found = load_featured(opened, name, ends, features, MOST_SAMPLES + 1).samples()
+    found = load_featured(opened, name, ends, features, MOST_SAMPLES + 1, stream).samples()
     labels = None if found.labels is None else found.labels[:MOST_SAMPLES]
     samples = Samples(found.samples[:MOST_SAMPLES], labels, output=found.output)
     warnings = [*found.remarks, *_warnings(samples, inputs)]

@@ -11,6 +11,7 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.features import GivenFeatures
 from tinymlaas.contract.model import ModelFormat
 from tinymlaas.contract.quantisation import FloatFormat
+from tinymlaas.contract.stream import StreamRequest
 from tinymlaas.models.file_check import sniff
 from tinymlaas.models.quantise.calibration import MOST_SAMPLES, load_calibration
 from tinymlaas.models.quantise.from_keras import is_keras
@@ -36,6 +37,7 @@ class Given:
     signature: str | None = None
     features: GivenFeatures | None = None
     classes: tuple[str, ...] = ()
+    stream: StreamRequest | None = None
 
 
 @dataclass(frozen=True)
@@ -101,6 +103,7 @@ def look(given: Given, excerpt: Excerpt, name: str, judged: bool) -> Look:
             *boundary.outputs,
             classes=boundary.classes,
             features=given.features,
+            stream=given.stream,
         )
 
     return Look(attempt(excerpt, read))

@@ -8,7 +8,9 @@ import numpy as np
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.features import GivenFeatures, front_end
+from tinymlaas.contract.stream import StreamRequest
 from tinymlaas.models.samples.loading import Loaded, ModelTensors, load
+from tinymlaas.models.samples.recordings import load_windows
 from tinymlaas.models.user_files.excerpts import ExcerptReader
 
 
@@ -18,14 +20,32 @@ def load_featured(
     ends: ModelTensors,
     features: GivenFeatures | None,
     limit: int | None,
+    stream: StreamRequest | None = None,
 ) -> Loaded:
     """Call `load`; a sensor's samples become the `features` that the network takes.
+
+    For a `stream` the file may be a recording, of which fewer than `limit` windows are taken.
 
     Raises:
         UsageError: see `load`; or the features do not go with the network.
     """
+    hop, axis = (stream.hop, stream.axis) if stream else (None, None)
+
+    def windows(of: ModelTensors, hop: int | None, axis: int | None, why: UsageError) -> Loaded:
+        if hop is None or limit is None:
+            raise why from None
+        if len(of.inputs) != 1:
+            whole = "with several inputs, calibration needs whole windows, not a recording"
+            raise UsageError(*why.reasons, whole) from None
+        if (cut := load_windows(file, name, of, hop, axis, limit - 1)) is None:
+            raise why from None
+        return cut
+
     if features is None or not ends.inputs:
-        return load(file, name, ends, limit)
+        try:
+            return load(file, name, ends, limit)
+        except UsageError as as_windows:
+            return windows(ends, hop, axis, as_windows)
     from tinymlaas.models.features.extraction import Extractor
 
     made = front_end(features, ends.inputs[0], continuous=False, fpu=True)
@@ -37,7 +57,7 @@ def load_featured(
         try:
             return load(file, name, ends, limit)
         except UsageError:
-            raise as_signal from None
+            found = windows(sensed, hop and hop * features.definition.hop, 1, as_signal)
     extractor = Extractor(made)
     computed = np.stack([extractor([clip])[0] for clip in found.inputs[0]])
     return replace(found, inputs=[computed, *found.inputs[1:]])

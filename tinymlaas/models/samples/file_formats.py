@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 from typing import Protocol
 
 import numpy as np
@@ -23,6 +25,9 @@ _LIMITS = ZipLimits(unpacked_bytes=2 * MAX_SAMPLES_BYTES)
 _ZIP = (b"PK\3\4", b"PK\5\6")
 _AUDIO = (b"fLaC", b"OggS", b"ID3\3", b"ID3\4")
 _WEAK = ("y",)  # unlike x and z, y is a label
+_TIME = re.compile(
+    r"(t|ts|time|time ?stamp|seconds|millis|micros|ms|elapsed)([ _(\[].*|ms|us|ns)?", re.IGNORECASE
+)
 # Other formats that people keep samples in, and how to convert them with Python.
 _OTHERS = (
     (b"\x89HDF", "HDF5", 'h5py.File("{}")["…"][:]'),
@@ -73,9 +78,14 @@ class _InMemory:
     """Arrays in memory."""
 
     def __init__(
-        self, arrays: dict[str, Array], remarks: tuple[str, ...] = (), unlabelled: str = ""
+        self,
+        arrays: dict[str, Array],
+        remarks: tuple[str, ...] = (),
+        unlabelled: str = "",
+        columns: tuple[str, ...] = (),
     ) -> None:
         self._arrays = arrays
+        self.columns = columns
         self.remarks = remarks
         self.unlabelled = unlabelled
 
@@ -162,13 +172,18 @@ def open_arrays(
             line = f'np.savez("samples.npz", x={way.format(name)}, labels=…)'
             raise _unreadable(name, f"it is {kind}; {line} writes a file that can be read")
     try:
-        return _columns(_table(file, rows, size), size)
+        return _columns(_without_time(_table(file, rows, size), size), size)
     except NoTable as error:
         text = name.casefold().rpartition(".")[2] not in ("npz", "npy", "zip")
         if isinstance(error, NoText) or not text or not start:
             why = "File is not a zip file" if start else "it is empty"
             raise _unreadable(name, f"{why}; {example()} makes one") from None
         raise UsageError(f"{name}: {one_line(str(error))[:300]}") from None
+
+
+def column_names(arrays: Arrays) -> tuple[str, ...]:
+    """Return the header of a table's numbers, without the labels; nothing for other files."""
+    return arrays.columns if isinstance(arrays, _InMemory) else ()
 
 
 def _unreadable(name: str, why: str) -> UsageError:
@@ -186,17 +201,32 @@ def _table(file: ExcerptReader, rows: int | None, size: int | None) -> Table:
     return read_table(file, size // width + 1)  # one more, to notice if the table is longer
 
 
+def _without_time(table: Table, size: int | None) -> Table:
+    """Remove a first column with the time, if it is one too many for samples of `size` values."""
+    if not size or not table.columns or not _TIME.fullmatch(table.columns[0]):
+        return table
+    names = [name.casefold() for name in table.columns]
+    # Beside x, y is an axis.
+    width = sum(not is_label(name) or (name in _WEAK and "x" in names) for name in names)
+    if width in (1, size) or (width - 1) % size:
+        return table
+    remarks = (*table.remarks, f"the column '{table.columns[0][:40]}' is the time and was ignored")
+    return replace(table, columns=table.columns[1:], values=table.values[:, 1:], remarks=remarks)
+
+
 def _columns(table: Table, size: int | None) -> Arrays:
     """Return a table's numbers, with the column of labels separate."""
     column = _label_column(table.columns, table.values.shape[1], size)
     if column is None:
         words = {} if table.words is None else {LABELS: table.words}
-        return _InMemory({ANONYMOUS: table.values, **words}, table.remarks, table.unlabelled)
+        arrays = {ANONYMOUS: table.values, **words}
+        return _InMemory(arrays, table.remarks, table.unlabelled, table.columns)
     rest = np.delete(table.values, column, axis=1)
     name = table.columns[column]
     if name.casefold() not in _WEAK and not name.startswith(OF_OUTPUT):
         name = LABELS
-    return _InMemory({ANONYMOUS: rest, name: table.values[:, column]}, table.remarks)
+    others = (*table.columns[:column], *table.columns[column + 1 :])
+    return _InMemory({ANONYMOUS: rest, name: table.values[:, column]}, table.remarks, "", others)
 
 
 def _label_column(columns: Sequence[str], width: int, size: int | None) -> int | None:

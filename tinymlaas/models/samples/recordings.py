@@ -13,7 +13,7 @@ from tinymlaas.contract.stream import Window
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.samples import naming
-from tinymlaas.models.samples.file_formats import open_arrays
+from tinymlaas.models.samples.file_formats import column_names, open_arrays
 from tinymlaas.models.samples.loading import MOST_OUT, Loaded, ModelTensors, Samples, load
 from tinymlaas.models.user_files.excerpts import Excerpt, ExcerptReader, MissingRange, attempt
 
@@ -54,6 +54,52 @@ def load_pieces(
     return Loaded([], None, [], lack=found) if isinstance(found, MissingRange) else found
 
 
+def load_windows(
+    file: ExcerptReader, name: str, ends: ModelTensors, hop: int, axis: int | None, most: int
+) -> Loaded | None:
+    """Cut a recording into at `most` so many windows of a model's only input, `hop` or more apart.
+
+    Without an `axis` of time it is the one that the file fits. Returns None if it is no recording.
+
+    Raises:
+        UsageError: it is shorter than a window, or fits several axes.
+    """
+    (spec,) = ends.inputs
+    found: dict[int, Loaded] = {}
+    for along, length in enumerate(spec.shape):
+        if length < 2 or axis not in (None, along):
+            continue
+        window = Window(inputs=(0,), axis=along, length=length, hop=1)
+        try:
+            file.seek(0)
+            steps = _length(file, name, _resized(spec, along, 1), window)
+            file.seek(0)
+            read = load(
+                file, name, replace(ends, inputs=[_resized(spec, along, steps)]), most * length
+            )
+        except UsageError:
+            continue
+        if steps == 1 or len(read.inputs[0]) == 1:
+            found[along] = read
+    if len(found) > 1:
+        raise UsageError(f"{name}: as a recording it fits several axes: give --time-axis")
+    if not found:
+        return None
+    ((along, read),) = found.items()
+    pieces, length = np.moveaxis(read.inputs[0], 1 + along, 1), spec.shape[along]
+    recording = pieces.reshape(-1, *pieces.shape[2:])
+    if (spare := len(recording) - length) < 0:
+        raise UsageError(
+            f"{name}: has {len(recording):,} steps of time, and a window takes {length:,}"
+        )
+    starts = np.arange(0, spare + 1, max(hop, spare // most + 1))
+    windows = np.moveaxis(recording[starts[:, None] + np.arange(length)], 1, 1 + along)
+    labels = None if read.labels is None else read.labels[(starts + length - 1) // pieces.shape[1]]
+    remark = f"{name}: {len(recording):,} steps of time were cut into {len(starts):,} windows"
+    inputs = [np.ascontiguousarray(windows)]
+    return replace(read, inputs=inputs, labels=labels, remarks=[*read.remarks, remark])
+
+
 def _resized(spec: TensorSpec, axis: int, length: int) -> TensorSpec:
     return spec.model_copy(update={"shape": (*spec.shape[:axis], length, *spec.shape[axis + 1 :])})
 
@@ -61,7 +107,7 @@ def _resized(spec: TensorSpec, axis: int, length: int) -> TensorSpec:
 def _length(file: ExcerptReader, name: str, spec: TensorSpec, window: Window) -> int:
     """Return the steps of time in each piece of the file: 1 if its rows are steps."""
     column = max(spec.size // window.hop, 1)
-    arrays = open_arrays(file, name, 2, column)
+    arrays = open_arrays(file, name, column + 1, column)  # enough to see if time is the last axis
     rest = naming.choose(arrays.names, (), lambda _: True, name).rest
     if not rest:
         return 1  # `load` says what is missing
@@ -74,9 +120,11 @@ def _length(file: ExcerptReader, name: str, spec: TensorSpec, window: Window) ->
     if len(shape) == 2 and shape[0] == column and not known:  # time is the last axis
         return row
     if not row or row % column:
+        names = f" ({naming.listed(found)[:200]})" if (found := column_names(arrays)) else ""
+        timed = "; a first column with the heading 'time' is ignored" * (row == column + 1)
         raise UsageError(
-            f"{name}: has shape {shape}, but a step of time has {column:,} values: give a row for "
-            "each step of a recording, or for each clip"
+            f"{name}: a row has {row:,} values{names}, but a step of time has {column:,}: give a "
+            f"row for each step of a recording, or for each clip{timed}"
         )
     return row // column
 

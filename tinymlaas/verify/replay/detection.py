@@ -8,7 +8,7 @@ import numpy as np
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.manifest import ModuleManifest
-from tinymlaas.contract.stream import Detector, Hit, scores_of, window_of
+from tinymlaas.contract.stream import MOST_SMOOTHED, Detector, Hit, scores_of, window_of
 from tinymlaas.models.arrays import Array
 
 
@@ -67,4 +67,32 @@ def hits(
             found.append(Hit(hop=hop, class_number=best, name=name, score=score, seconds=seconds))
             hop += detector.pause
         hop += 1
+    return found
+
+
+def remarks(
+    outputs: Sequence[Sequence[Array]], detector: Detector, manifest: ModuleManifest
+) -> list[str]:
+    """Return what keeps `detector` from finding hits in `outputs`, or from running in firmware."""
+    number = scores_of([each.spec for each in manifest.outputs]) or 0
+    spec, found = manifest.outputs[number].spec, []
+    steps, asked = spec.quantization, f"--threshold {detector.threshold:g}"
+    scale, zero = (steps.scale, steps.zero_point) if steps else (1.0, 0)
+    scores = np.array([sample[number].ravel() for sample in outputs], np.float64)
+    highest = (np.fmax.reduce(scores, axis=None, initial=-np.inf) - zero) * scale
+    if steps and (top := (np.iinfo(spec.dtype.value).max - zero) * scale) < detector.threshold:
+        found.append(f"no score can reach {asked}: this module's scores end at {top:.4g}")
+    elif highest < detector.threshold:
+        found.append(f"no score reached {asked}: the highest was {highest:.4g}")
+    window = window_of(manifest.stream, manifest.front_end)
+    if len(scores) < (needed := (window.hops if window else 1) + detector.smooth - 1):
+        found.append(
+            f"the recording has {len(scores):,} hops; filling the window and smoothing take "
+            f"{needed:,} before there can be a hit"
+        )
+    if detector.smooth > MOST_SMOOTHED:
+        found.append(
+            f"the firmware's detector smooths over at most {MOST_SMOOTHED} hops, unless you define "
+            f"{manifest.name.upper()}_MOST_SMOOTHED as {detector.smooth} before its header"
+        )
     return found

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass
 from math import inf
 from typing import Annotated, Literal
@@ -11,12 +12,13 @@ from pydantic import Field, ValidationError
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.contract.wire import faults
+from tinymlaas.contract.wire import listed_faults
 
 _Name = Annotated[str, Field(pattern=r"^[A-Za-z0-9]{1,16}$")]
 _Hertz = Annotated[int, Field(ge=1_000_000, le=400_000_000)]
 _LEAST_COMPARED_HZ, _VCO_HZ = 10_000_000, 600_000_000  # Lattice FPGA-DS-02012, "sysCLOCK PLL"
 _LEAST_CLOCKS_A_BIT = 24  # so that rounding costs the UART at most 2%
+_WORDS = {"extra_forbidden": "unknown key", "missing": "required key is missing"}
 
 
 @dataclass(frozen=True)
@@ -69,7 +71,7 @@ class Board(Model):
     rx_pin: _Name | int
     tx_pin: _Name | int
     high_pin: _Name | int | None = None
-    baud: Literal[9600, 115_200, 230_400, 460_800, 921_600] = 115_200
+    baud: Literal[9600, 19_200, 38_400, 57_600, 115_200, 230_400, 460_800, 921_600] = 115_200
 
     @property
     def has(self) -> Device:
@@ -104,20 +106,38 @@ def board_of(target: CapabilityClass) -> Board:
     Raises:
         UnsupportedModel: its profile is wrong.
     """
-    given = dict(target.chip or {})
-    given |= {"device": str(given["device"]).lower()} if "device" in given else {}
+    chip = target.chip or {}
+    if found := mistakes_in(chip):
+        listed = listed_faults([((key,), text) for key, text in found])
+        raise UnsupportedModel(f"[chip] of the board's profile: {listed}")
+    return _read(chip)
+
+
+def _read(chip: Mapping[str, object]) -> Board:
+    device = {"device": str(chip["device"]).lower()} if "device" in chip else {}
+    return Board.model_validate({**chip, **device})
+
+
+def mistakes_in(chip: Mapping[str, object]) -> list[tuple[str, str]]:
+    """Return the keys of a table ``[chip]`` that are wrong, each with the reason."""
     try:
-        board = Board.model_validate(given)
+        board = _read(chip)
     except ValidationError as error:
-        raise UnsupportedModel(f"[chip] of the board's profile: {faults(error)}") from None
+        found: dict[str, str] = {}
+        for fault in error.errors():  # a pin has one for each type that it may have
+            found.setdefault(str(fault["loc"][0]), _WORDS.get(fault["type"], fault["msg"]))
+        return [(key, text.replace("Input should", "must")) for key, text in found.items()]
     if board.device not in DEVICES:
-        reason = f"device is one of {', '.join(DEVICES)}"
-    elif board.clock_hz and board.has.family != "ecp5":
-        reason = "leave clock_hz out: an iCE40 runs at its oscillator"
-    elif (clock_hz := board.clock_with(board.pll(inf))) > (board.clock_hz or clock_hz):
-        reason = "clock_hz is less than the PLL can make of this oscillator"
-    elif not board.carries_uart(clock_hz):
-        reason = f"the clock is too slow for {board.baud:,} baud"
-    else:
-        return board
-    raise UnsupportedModel(f"[chip] of the board's profile: {reason}")
+        return [("device", f"must be one of {', '.join(DEVICES)}")]
+    if board.clock_hz and board.has.family != "ecp5":
+        return [("clock_hz", "leave it out: an iCE40 runs at its oscillator")]
+    if (clock_hz := board.clock_with(board.pll(inf))) > (board.clock_hz or clock_hz):
+        return [("clock_hz", "is less than the PLL can make of this oscillator")]
+    if not board.carries_uart(clock_hz):
+        return [("baud", f"the clock is too slow for {board.baud:,} baud")]
+    return []
+
+
+def seems_ours(chip: Mapping[str, object]) -> bool:
+    """Return whether a table was written for this compiler, and not another one for FPGAs."""
+    return len(chip.keys() & {"oscillator_hz", "oscillator_pin", "rx_pin", "tx_pin"}) > 2

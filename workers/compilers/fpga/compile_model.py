@@ -70,8 +70,7 @@ def _made(driver: Driver, tables: Tables, board: Board, until: str) -> _Made:
     large = (bits for bits in tables.memory_bits if bits > _IN_LUTS_BITS)
     least = sum(-(-bits // board.has.block_bits) for bits in large)
     if least > board.has.block_rams:
-        name = f"or more block RAMs ({sum(tables.memory_bits) // 8000:,} kB)"
-        return _Made({}, (Resource(name=name, used=least, available=board.has.block_rams),))
+        return _Made({}, (Resource(name="block RAMs", used=least, available=board.has.block_rams),))
     most_hz = inf
     for _ in range(_ROUTINGS):
         pll = board.pll(most_hz)

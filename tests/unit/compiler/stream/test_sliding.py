@@ -106,7 +106,7 @@ def _two_convolutions(**second) -> bytes:
     [
         ({"pads": [1, 1]}, 2, "it pads in time"),
         ({"pads": [2, 0]}, 2, "it pads in time"),  # causal, but the mean reads the window's start
-        ({"strides": [2]}, 3, "its stride does not divide the hop (it divides 6)"),
+        ({"strides": [2]}, 3, "its stride does not divide the hop (a hop of 2 or 4 suits"),
     ],
 )
 def test_layers_before_an_obstacle_stream_and_it_is_named(
@@ -162,3 +162,29 @@ def test_of_two_axes_that_may_be_time_the_user_is_told_and_may_choose() -> None:
         as_stream(found, StreamRequest(hop=31))
     with pytest.raises(UsageError, match="has no axis 4"):
         as_stream(found, StreamRequest(hop=1, axis=4))
+
+
+def test_behind_a_front_end_time_is_the_axis_of_its_frames() -> None:
+    def taken(*shape: int, **asked) -> tuple[int, ...]:
+        n = Net(*shape)
+        found = inspect(n.model(n("Relu", "x")), "model")
+        return as_stream(found, StreamRequest(hop=1, **asked)).summary.inputs[0].shape
+
+    assert taken(1, 2, 54, frame=54) == (1, 1, 54)
+    assert taken(1, 54, 2, frame=54) == (1, 54, 1)
+    assert taken(1, 54, frame=54) == (1, 54)
+    assert taken(1, 8, 8, frame=8, layout="bands-first") == (1, 8, 1)
+    with pytest.raises(UsageError, match=r"no axis of input 'x' \(1×2×54\) counts frames of 40"):
+        taken(1, 2, 54, frame=40)
+    with pytest.raises(UsageError, match="leave --time-axis out"):
+        taken(1, 2, 54, frame=54, axis=2)
+
+
+@pytest.mark.parametrize(("hop", "named"), [(5, "4 or 8"), (10, "8 or 12"), (1, "4")])
+def test_the_hops_that_are_named_suit_every_stride(hop: int, named: str) -> None:
+    n = Net(1, 3, 64)
+    x = n.conv(n.conv("x", 4, 3, 3, strides=[2]), 4, 4, 3, strides=[2])
+    found = inspect(n.model(n("GlobalAveragePool", x)), "model")
+    assert f"a hop of {named} suits" in as_stream(found, StreamRequest(hop=hop)).notes[-1]
+    for each in map(int, named.split(" or ")):
+        assert "stride" not in as_stream(found, StreamRequest(hop=each)).notes[-1]

@@ -44,7 +44,7 @@ def test_a_file_may_use_the_names_of_the_libraries(encoding, head, tmp_path) -> 
         (MEL | {"window": 401}, "window is longer than fft, 400"),
         (MEL | {"high": 9000}, "above half the sample rate"),
         (MEL | {"pcan": True}, "pcan is no key of the kind log-mel"),
-        (MEL | {"bnads": 3}, "bnads"),
+        (MEL | {"bnads": 3}, "unknown key 'bnads'; did you mean .bands"),
         (MEL | {"n_fft": 512}, "fft is given twice"),
         (MEL | {"window": "blackman"}, "window_function: .*'hann'"),
         (MEL | {"kind": "mfcc", "norm": None}, 'always "ortho"'),

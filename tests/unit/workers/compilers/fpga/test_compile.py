@@ -47,7 +47,7 @@ def test_a_model_that_is_too_large_starts_no_tool(tmp_path: Path, monkeypatch) -
     made = compiled(n.graph.file(), tmp_path, "icebreaker", 8, "bitstream")
     ((name, used, available),) = [(r.name, r.used, r.available) for r in made.resources]
     assert (used, available) == (63, 30)  # 32,000 weights in blocks of 512 B
-    assert name == "or more block RAMs (33 kB)"
+    assert name == "block RAMs"
 
 
 def test_each_operator_beyond_a_limit_is_named(tmp_path: Path) -> None:
@@ -65,7 +65,7 @@ def test_each_operator_beyond_a_limit_is_named(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("chip", "reason"),
     [
-        ({"device": "xc7a35t"}, "device is one of 12k, 25k"),
+        ({"device": "xc7a35t"}, "device: must be one of 12k, 25k"),
         ({"rx_pin": '6"; evil'}, "rx_pin"),
         ({"clock_hz": 24_000_000}, "an iCE40 runs at its oscillator"),
         ({"device": "25k", "clock_hz": 5_000_000}, "less than the PLL can make"),
