@@ -188,10 +188,17 @@ def rejection(
     core, unsupported operators, or weights larger than the flash. The last is not checked for
     compilers that make estimates, as they may leave out a part of the weights.
     """
+    reasons = []
     if not _serves(candidate.compiler, target.accelerator):
-        return candidate.rejected(
+        reasons.append(
             f"the board has no accelerator for {candidate.compiler.name}: see 'tinymlaas boards'"
         )
+    if summary.stream is not None and candidate.compiler.name != NATIVE:
+        reasons.append(f"makes no streams: --stream and --state need --compiler {NATIVE}")
+    if summary.front_end is not None and candidate.compiler.name != NATIVE:
+        reasons.append(f"computes no features: --features needs --compiler {NATIVE}")
+    if reasons:  # no other form of the model would help
+        return candidate.rejected(*reasons)
     # Source code is only run by an interpreter that reads the user's own file.
     converted = candidate.compiler.needs_converted(summary) and candidate.kernels != TFLM_SOURCE
     if not converted and not _reads(candidate.compiler, summary.format):
@@ -203,11 +210,6 @@ def rejection(
         return candidate.rejected(reason, code=ReasonCode.OTHER_FORMAT)
     if _only_quantised(candidate.compiler, summary):
         return candidate.rejected("does not read float onnx models", code=ReasonCode.NEEDS_INT8)
-    reasons = []
-    if summary.stream is not None and candidate.compiler.name != NATIVE:
-        reasons.append(f"makes no streams: --stream and --state need --compiler {NATIVE}")
-    if summary.front_end is not None and candidate.compiler.name != NATIVE:
-        reasons.append(f"computes no features: --features needs --compiler {NATIVE}")
     lacking = candidate.compiler.unavailable.get(candidate.kernels)
     if lacking is not None:
         reasons.append(lacking)
