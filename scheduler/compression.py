@@ -45,6 +45,7 @@ from tinymlaas.scheduler.spares import called_up, without_spares
 from tinymlaas.scheduler.state import SharedState
 
 _WEIGHT_SLACK = 1.25  # as for the board's own flash
+_CALIBRATED = "int8 was calibrated with the samples that measure its loss: give others as --data"
 
 
 def compression_need(
@@ -313,11 +314,18 @@ def _row(
         row.take(step)
     else:
         job = candidate_of(step)
-        action = compressed_action(job.action_digest)
-        origin = {"action_digest": action, "compressed_from": plan.order.model.digest}
+        original = plan.order.model.digest
+        action = compressed_action(job.action_digest, original)
+        origin = {"action_digest": action, "compressed_from": original}
         work = step.work.model_copy(update={"job": job.model_copy(update=origin)})
         row.need = WorkItem(action, step.pool, work, step.service)
     return row
+
+
+def _calibrates_and_judges(order: CompileOrder) -> bool:
+    """Return whether the samples to judge by are from the calibration file."""
+    own = order.calibration.samples.digest if order.calibration else None
+    return order.data is None or order.data.digest == own
 
 
 def _measured(plan: Plan, end: TaskEnd) -> None:
@@ -335,9 +343,9 @@ def _measured(plan: Plan, end: TaskEnd) -> None:
     report = report.with_samples(end.check)
     row.report = report.model_copy(update=facts | {"compression": row.compression})
     row.remarks = found.remarks
-    if row.quantisation is not None and plan.order.data is None:
-        row.remarks += ("the loss is measured on samples that set the ranges of int8: give --data",)
     order = plan.order
+    if row.quantisation is not None and _calibrates_and_judges(order):
+        row.remarks += (_CALIBRATED,)
     if rank([row.report], order.objective, order.race).chosen is None and report.bit_exact:
         for other in plan.table:  # modules that compute the same bits lose as much
             if other is not row and other.summary is row.summary and other.report:

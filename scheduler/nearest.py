@@ -120,9 +120,8 @@ def _sizes(report: CandidateReport) -> str:
 
 def suggestion(plan: Plan, result: CompileResult) -> tuple[str, ...]:
     """Return the note for a job without a limit on its loss, if only sizes stood in its way."""
-    if plan.given is not None and plan.given.summary.stays_float:
-        return ()
-    if plan.order.against_max_loss:
+    stays_float = any(row.summary and row.summary.stays_float for row in plan.table)
+    if stays_float or plan.order.against_max_loss:
         return ()
     limits = plan.order.race.limits
     ours = (r for r in result.candidates if r.compiler != FPGA)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -16,7 +17,7 @@ from tinymlaas.contract.rebuild import Difference, RebuildReport
 from tinymlaas.contract.report import CandidateStatus
 from tinymlaas.models.model_limits import DEFAULT_LIMITS
 from tinymlaas.module.archive import Archive, read_archive
-from tinymlaas.module.archive_layout import MODEL_PATH
+from tinymlaas.module.archive_layout import MODEL_PATH, ORIGINAL_PATH
 from tinymlaas.module.makers import makers
 from tinymlaas.module.source_digest import service_digest
 from tinymlaas.scheduler.candidates import Candidate, job_for
@@ -110,9 +111,10 @@ def job_again(
     )
     if held is None:
         return job
-    # Which model it was compressed from changes only the signature, and that is not compared.
-    action = compressed_action(job.action_digest)
-    return job.model_copy(update={"action_digest": action, "compressed_from": digest})
+    named = archive.members.get(ORIGINAL_PATH, b"").decode(errors="replace")
+    original = named if re.fullmatch("[0-9a-f]{64}", named) else digest  # older ones name none
+    action = compressed_action(job.action_digest, original)
+    return job.model_copy(update={"action_digest": action, "compressed_from": original})
 
 
 def maker(archive: Archive) -> tuple[str, str]:

@@ -72,10 +72,9 @@ def _preloaded(request: Request) -> tuple[str, ...]:
 
 def checking_here(request: Request) -> Result:
     """Part the samples with the working directory for files."""
-    from tinymlaas.compression.task import opened
+    from tinymlaas.compression.task import checking_of
 
-    task = opened(request, Path.cwd())
-    return Result((), task.checking, task.notes)
+    return Result((), *checking_of(request, Path.cwd()))
 
 
 def compress_here(request: Request, forms: bool) -> Result:

@@ -91,15 +91,19 @@ class Source:
         few = one_by_one(inputs, range(min(len(inputs[0]), _PROBES)))
         return prepared(self.model, few, Activations.INT8)[0]
 
-    def results(self, graph: Graph, inputs: Inputs, indices: Array, name: str) -> list[Array]:
-        """Return each real output for these samples; `graph` is that of the model.
+    def results(
+        self, graph: Graph | None, inputs: Inputs, indices: Array, name: str
+    ) -> list[Array]:
+        """Return each real output for these samples; `graph` is the model's, if it has one.
 
         Raises:
             UsageError: one is not finite.
         """
         samples = one_by_one(inputs, indices.tolist())
         if self.integer is None:
-            found = list(float_run.results(graph, samples))
+            found = [
+                *(float_run.results(graph, samples) if graph else map(self.model.run, samples))
+            ]
         else:
             data, summary = self.integer
             onnx = summary.format is ModelFormat.ONNX

@@ -12,10 +12,12 @@ from tinymlaas.compression.judging import Checking
 from tinymlaas.compression.network import Inputs, Kind, Network, from_graph
 from tinymlaas.compression.request import Request
 from tinymlaas.compression.source import Source
-from tinymlaas.compression.splitting import split
+from tinymlaas.compression.splitting import Split, split
 from tinymlaas.contract.compression import Measure
-from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.errors import UnsupportedModel, UsageError
 from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.models.quantise.graph import Graph
+from tinymlaas.models.samples import Loaded
 
 _MOST_FITTING = 1 << 28  # bytes of samples
 _ABOVE_CHANCE = 1.2
@@ -38,34 +40,60 @@ class Task:
     notes: tuple[str, ...]
 
 
+@dataclass(frozen=True)
+class _Read:
+    """The model, the calibration samples, those to judge by if given, and their parts."""
+
+    given: Source
+    own: Loaded
+    data: Loaded | None
+    parts: Split
+
+    @staticmethod
+    def of(request: Request, scratch: Path) -> _Read:
+        shapes = request.shapes or {}
+        given = source.read(request.model, request.model_name, shapes, request.signature, scratch)
+        own = given.samples(request.calibration, request.calibration_name)
+        data = None if request.data is None else given.samples(request.data, request.data_name)
+        others = data.inputs if data else None
+        parts = split(own.inputs, request.calibration_name, others, request.data_name)
+        return _Read(given, own, data, parts)
+
+    @property
+    def judged(self) -> Loaded:
+        return self.data or self.own
+
+    def checking(self, request: Request, graph: Graph | None) -> tuple[Checking, tuple[str, ...]]:
+        given, data, judged, parts = self.given, self.data, self.judged, self.parts
+        name = request.data_name if data else request.calibration_name
+        checking = Checking(
+            data is not None,
+            parts.checking,
+            None if judged.labels is None else judged.labels[parts.checking],
+            given.results(graph, judged.inputs, parts.checking, name),
+            Measure.ACCURACY,
+            judged.output,
+            given.model.boundary.outputs[judged.output],
+        )
+        notes = (*given.notes, *self.own.remarks, *(data.remarks if data else ()), *parts.notes)
+        if checking.labels is not None and not _of_classes(checking):
+            notes += (f"the labels in {name} were not used: the model does no better than chance",)
+            checking = replace(checking, labels=None)
+        return checking, notes
+
+
 def opened(request: Request, scratch: Path) -> Task:
     """Return the task of `request`; `scratch` is a folder to unpack models in.
 
     Raises:
         Rejection: a model or the samples are not accepted, or do not go together.
     """
-    shapes = request.shapes or {}
-    given = source.read(request.model, request.model_name, shapes, request.signature, scratch)
-    own = given.samples(request.calibration, request.calibration_name)
-    data = None if request.data is None else given.samples(request.data, request.data_name)
-    others = data.inputs if data else None
-    parts = split(own.inputs, request.calibration_name, others, request.data_name)
+    read = _Read.of(request, scratch)
+    given, own, parts = read.given, read.own, read.parts
     most = max(_MOST_FITTING // max(sum(x[0].nbytes for x in own.inputs), 1), 64)
-    fitting, judged = running.take(own.inputs, parts.fitting[:most]), data or own
-    graph, name = given.graph(fitting), request.data_name if data else request.calibration_name
-    checking = Checking(
-        data is not None,
-        parts.checking,
-        None if judged.labels is None else judged.labels[parts.checking],
-        given.results(graph, judged.inputs, parts.checking, name),
-        Measure.ACCURACY,
-        judged.output,
-        given.model.boundary.outputs[judged.output],
-    )
-    notes = [*given.notes, *own.remarks, *(data.remarks if data else ()), *parts.notes]
-    if checking.labels is not None and not _of_classes(checking):
-        notes.append(f"the labels in {name} were not used: the model does no better than chance")
-        checking = replace(checking, labels=None)
+    fitting = running.take(own.inputs, parts.fitting[:most])
+    graph = given.graph(fitting)
+    checking, notes = read.checking(request, graph)
     classifier, student, written = checking.labels is not None, None, given
     if request.student is not None:
         (scratch / "student").mkdir(exist_ok=True)
@@ -79,9 +107,22 @@ def opened(request: Request, scratch: Path) -> Task:
         real = any(head.kind is Kind.REAL for head in original.heads)
         checking = replace(checking, measure=Measure.ERROR if real else Measure.DISAGREEMENT)
     choosing = running.take(own.inputs, parts.choosing)
-    return Task(
-        original, student, written, fitting, choosing, judged.inputs, checking, tuple(notes)
-    )
+    return Task(original, student, written, fitting, choosing, read.judged.inputs, checking, notes)
+
+
+def checking_of(request: Request, scratch: Path) -> tuple[Checking, tuple[str, ...]]:
+    """Return those of `opened`, and its notes; also for a model that has no integer form."""
+    try:
+        task = opened(request, scratch)
+    except UnsupportedModel:  # its float module may meet the limits
+        (scratch / "float").mkdir(exist_ok=True)
+        checking, notes = _Read.of(request, scratch / "float").checking(request, None)
+    else:
+        return task.checking, task.notes
+    if checking.labels is None:
+        real = all(each.dtype.kind == "f" for each in checking.expected)
+        checking = replace(checking, measure=Measure.ERROR if real else Measure.DISAGREEMENT)
+    return checking, notes
 
 
 def _of_classes(checking: Checking) -> bool:

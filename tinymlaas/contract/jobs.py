@@ -80,9 +80,12 @@ class CandidateJob(Model):
     compressed_from: Sha256 | None = added(None)
 
 
-def compressed_action(action_digest: str) -> str:
-    """Return the digest of an action whose module holds its model too."""
-    return digest_of({"with its model": action_digest})
+def compressed_action(action_digest: str, original: str) -> str:
+    """Return the digest of an action whose module holds its model, and names the `original`.
+
+    Files that differ in a comment are compressed to the same bytes, but their provenance differs.
+    """
+    return digest_of({"with its model": action_digest, "compressed from": original})
 
 
 class Outcome(Model):

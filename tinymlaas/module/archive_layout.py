@@ -10,6 +10,7 @@ The archive's layout is the same for all compilers:
     lib/<abi>/…           the same for firmware of the other float ABI, where that matters
     verify/...            golden inputs and outputs (`module.golden_vectors`)
     verify/model.tflite   the model that it equals, if the job made that by compressing another
+    verify/original.txt   then also the SHA-256 of that other model
     verify/lib<name>.a    in place of lib/, if the module is source: for the core that checks it
     verify/coverage.json  how thoroughly it was verified (`contract.coverage`)
     verify/work.json      cycles and reads of flash, by layer (`contract.timing`)
@@ -33,6 +34,7 @@ from tinymlaas.targets.cores import record_of
 
 FOLDERS = ("include", "lib", "src", "verify")
 MODEL_PATH = "verify/model.tflite"
+ORIGINAL_PATH = "verify/original.txt"
 
 
 def header_path(name: str) -> str:

@@ -41,6 +41,7 @@ from tinymlaas.models.float_origin import made_from_float
 from tinymlaas.models.tflite import tflm_host
 from tinymlaas.module.archive_layout import (
     MODEL_PATH,
+    ORIGINAL_PATH,
     header_path,
     library_path,
     pack,
@@ -136,7 +137,7 @@ class Stages:
         self.estimate: Estimate | None = None
         self._from_float = self._converted = False
         self._classes: tuple[str, ...] = ()
-        self._model: dict[str, bytes] = {}  # the member, if the module holds its model
+        self._model: dict[str, bytes] = {}  # the members, if the module holds its model
         # On a laptop, candidates are built in threads. One of them runs the reference for all.
         own = threading.Lock()
         self._reference_lock = _REFERENCE_LOCKS.setdefault((pool, job.static_digest), own)
@@ -156,8 +157,8 @@ class Stages:
         task, data = self._task, files.static
         check_installed(task.target.core)
         self._from_float = made_from_float(data)
-        if self._job.compressed_from is not None:
-            self._model = {MODEL_PATH: files.source or data}
+        if (original := self._job.compressed_from) is not None:
+            self._model = {MODEL_PATH: files.source or data, ORIGINAL_PATH: original.encode()}
         self._classes = self._job.classes or class_names.of_model(data)
         self._say("compiling")
         output = self._compile(data)

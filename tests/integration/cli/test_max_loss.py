@@ -8,6 +8,7 @@ import zipfile
 from pathlib import Path
 
 import numpy as np
+import onnx
 import pytest
 
 from tests.integration.cli.runner import Cli
@@ -70,6 +71,8 @@ def test_a_network_too_large_for_an_uno_is_made_to_fit(cli: Cli) -> None:
     named = {each["name"]: each.get("digest") for each in definition["resolvedDependencies"]}
     assert named["model"] == {"sha256": sha256(model)}
     assert named["compressed-from"] == {"sha256": sha256((cli.home / "large.onnx").read_bytes())}
+    original = zipfile.ZipFile(module).read("verify/original.txt").decode()
+    assert named["compressed-from"] == {"sha256": original}
     assert 'id="changes"' in (cli.home / "report.html").read_text()
 
     rebuilt = cli("rebuild", module, "--json", TINYMLAAS_STORE=str(cli.home / "empty"))
@@ -115,6 +118,30 @@ def test_a_module_that_fits_is_not_compressed_and_needs_no_labels(cli: Cli) -> N
     assert not any("compression" in each for each in ran.json["candidates"])
     assert ran.json["candidates"][ran.json["chosen"]]["loss"]["measure"] == "disagreement"
     assert any("only 250 samples" in note for note in ran.json["notes"])
+
+
+def test_a_model_that_stays_float_is_compiled_if_it_fits(cli: Cli) -> None:
+    random, real = np.random.default_rng(0), onnx.TensorProto.FLOAT
+    kernel = {
+        "kernel_type": "RBF",
+        "kernel_params": [0.05, 0.0, 3.0],
+        "rho": [0.1],
+        "n_supports": 8,
+    }
+    kernel |= {"support_vectors": random.random(512), "coefficients": random.random(8)}
+    node = onnx.helper.make_node("SVMRegressor", ["x"], ["y"], domain="ai.onnx.ml", **kernel)
+    x, y = (onnx.helper.make_tensor_value_info(n, real, [1, k]) for n, k in (("x", 64), ("y", 1)))
+    sets = [onnx.helper.make_opsetid("", 17), onnx.helper.make_opsetid("ai.onnx.ml", 3)]
+    graph = onnx.helper.make_graph([node], "svm", [x], [y])
+    onnx.save(onnx.helper.make_model(graph, ir_version=8, opset_imports=sets), cli.home / "m.onnx")
+    asked = ("compile", "m.onnx", "--board", "nucleo-l4r5zi", "--compiler", "native")
+    ran = cli(*asked, "--calibration", "fit.npz", "--max-loss", "0.1%")
+    assert ran.status == 0, ran.err
+    assert "an error of 0.00% of the output's range on 250 samples" in ran.out
+
+    refused = cli(*asked, "--max-flash", "100")
+    assert "more than the 100 allowed" in refused.err
+    assert "--max-loss" not in refused.err
 
 
 @pytest.mark.slow

@@ -148,6 +148,25 @@ def test_the_option_is_not_suggested_where_it_would_be_refused() -> None:
     assert TRY_COMPRESSING not in farm.events[0].remarks
 
 
+def test_originals_with_the_same_compressed_model_share_no_module() -> None:
+    """Its provenance names the original, which may be another tenant's."""
+    farm = Farm()
+    for name in ("one", "other"):
+        farm.submit(lossy(name, 5000, model=name))
+    farm.run()
+    jobs = [task.work.job for _, _, task in farm.started if what(task) == "build middle"]
+    assert {job.compressed_from for job in jobs} == {sha256(b"one"), sha256(b"other")}
+    assert len({job.action_digest for job in jobs}) == 2
+
+
+@pytest.mark.parametrize(("data", "said"), [(None, True), (b"samples", True), (b"data", False)])
+def test_a_loss_on_the_samples_that_calibrated_says_so(data: bytes | None, said: bool) -> None:
+    farm = Farm()
+    farm.submit(lossy("1", 9000, data=data and Payload.of(data, "a")))
+    assert ended(farm)[0].state is JobState.DONE
+    assert any("int8 was calibrated with" in note for note in farm.events[0].remarks) == said
+
+
 def test_jobs_share_a_compression_and_it_stops_when_none_needs_it() -> None:
     farm = Farm(seconds_of=lambda task: 10.0 if what(task) == "compress" else 0.1)
     for job in "12":
