@@ -34,7 +34,8 @@ from tinymlaas.workers.build.candidate import Workbench
 
 _RUNS = 150  # of `budget.given` samples each: a few minutes of simulation
 _RUNS_AT_ONCE = 6
-_FEW_RUNS, _FEW_SLOW_RUNS = 30, 3  # half a minute in QEMU, and in the simulators of small cores
+_MOST_TWICE = 50  # samples that both the module's C here and the simulator run
+_FEW_RUNS, _FEW_SLOW_RUNS = 30, 1  # half a minute in QEMU, and in the simulators of small cores
 
 Tensors = Sequence[Sequence[Array]]
 
@@ -106,7 +107,7 @@ def _measured(
     bench: Workbench,
 ) -> MeasuredLoss:
     archive = read_archive(bench.store.get(keys.module_archive(module)))
-    ends, each = ends_of(archive), budget.given(job.task.summary, job.task.target)
+    ends, each = ends_of(archive), budget.given(job.task)
     loaded = read_samples(file, ends)
     if len(loaded.samples) <= whole.indices.max():
         raise Failure(f"{file.name} has fewer samples for the module than for the original")
@@ -115,8 +116,8 @@ def _measured(
     if len(whole.indices) > (_FEW_SLOW_RUNS if slow else _FEW_RUNS) * each:
         outputs = _by_sources(archive, [loaded.samples[n] for n in whole.indices], each, bench)
     remark = (
-        f"the loss was measured with the module's C on the machine that compiled; on {each:,} of "
-        "the samples the simulator gave the same bytes"
+        f"the loss was measured with the module's C on the machine that compiled; on "
+        f"{min(each, _MOST_TWICE):,} of the samples the simulator gave the same bytes"
     )
     if outputs is None:
         checking = _spread(whole, _RUNS * each)
@@ -149,7 +150,7 @@ def _simulated(archive: Archive, samples: Tensors, each: int, bench: Workbench) 
 
 
 def _by_sources(archive: Archive, samples: Tensors, each: int, bench: Workbench) -> Tensors | None:
-    """Return the outputs of the module's C here, if it equals the module on `each` samples."""
+    """Return the outputs of the module's C here, if it equals the module on some samples."""
     proof = archive.manifest.verification
     if proof is None or not proof.numerics.bit_exact or archive.manifest.compiler.name != NATIVE:
         return None
@@ -163,7 +164,8 @@ def _by_sources(archive: Archive, samples: Tensors, each: int, bench: Workbench)
             outputs += built.run(part, bench.toolchain_cache).outputs
     except Failure:  # its C is for its own core alone
         return None
-    some = [number * len(samples) // each for number in range(each)]
+    count = min(each, _MOST_TWICE)
+    some = [number * len(samples) // count for number in range(count)]
     simulated = _simulated(archive, [samples[number] for number in some], each, bench)
     pairs = zip((outputs[number] for number in some), simulated, strict=True)
     return outputs if all(all(map(np.array_equal, *pair)) for pair in pairs) else None

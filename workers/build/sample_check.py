@@ -113,7 +113,7 @@ def _spread(file: UserFile, archive: Archive, job: CandidateJob) -> list[list[Ar
     summary = job.task.summary
     size = max(sum(spec.nbytes for spec in summary.inputs), 1)
     limit = max(min(_READ_BYTES // size, _MOST_READ), 1)
-    most = budget.given(summary, job.task.target)
+    most = budget.given(job.task)
     if summary.streams:  # hops continue each other
         return samples_for(archive.manifest, file, ends_of(archive), most).samples[:most]
     samples = read_samples(file, ends_of(archive), limit).samples

@@ -80,6 +80,17 @@ def test_a_network_too_large_for_an_uno_is_made_to_fit(cli: Cli) -> None:
 
 
 @pytest.mark.slow
+def test_a_slow_simulator_runs_only_some_samples_of_a_packed_model(cli: Cli) -> None:
+    asked = ("compile", "large.onnx", *UNO, *FILES, "--max-loss", "1%", "--compiler", "native")
+    found = cli(*asked, "--objective", "flash", "--json").json
+    chosen = found["candidates"][found["chosen"]]
+    assert chosen["options"]["packing"] == "huffman"
+    assert chosen["coverage"]["samples"] < 500
+    assert chosen["loss"]["samples"] == 797
+    assert any("with the module's C on the machine" in note for note in found["notes"])
+
+
+@pytest.mark.slow
 def test_the_same_request_gives_the_same_module(cli: Cli) -> None:
     asked = ("compile", "large.onnx", "--board", "nucleo-l4r5zi", *FILES, "--max-flash", "14k")
     digests = set()

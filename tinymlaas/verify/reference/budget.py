@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from tinymlaas.contract.compiler import CompileTask
+from tinymlaas.contract.compiler_names import PACKED
 from tinymlaas.contract.device import CapabilityClass, Fpu
 from tinymlaas.contract.model import ModelSummary
 from tinymlaas.contract.stream import window_of
@@ -19,6 +21,7 @@ _WORK = 24_000_000  # a third of a second in QEMU
 _GIVEN_WORK = 20 * _WORK
 _BYTES, _GIVEN_BYTES = 8 << 20, 32 << 20
 _SOFT_FLOAT = 10
+_UNPACKING = 4  # products that take as long as unpacking a weight
 _HOPS, _WINDOWS, _STREAM_EFFORT = 1000, 3, 5  # of a stream: hops if cheap, else windows
 _GOLDEN_HOPS, _GOLDEN_BYTES = 32, 128 << 10
 
@@ -63,9 +66,12 @@ def tries(summary: ModelSummary) -> int:
     return min(6 * further(summary), _MOST_TRIES)
 
 
-def given(summary: ModelSummary, target: CapabilityClass) -> int:
-    """Return on how many samples of a user's file a module for `target` is compared."""
-    return max(1, _within(summary, target, _GIVEN_WORK, _GIVEN_BYTES, MOST_GIVEN))
+def given(task: CompileTask) -> int:
+    """Return on how many samples of a user's file the module of `task` is compared."""
+    summary, total = task.summary, _GIVEN_WORK
+    if PACKED.items() <= task.options.items():
+        total = total * work(summary) // max(work(summary) + _UNPACKING * summary.parameters, 1)
+    return max(1, _within(summary, task.target, total, _GIVEN_BYTES, MOST_GIVEN))
 
 
 def _within(
