@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from tinymlaas.cli.arguments import BoardOption, JsonOption, ModelPath
+from tinymlaas.cli import completion
+from tinymlaas.cli.arguments import JsonOption, ModelPath
 from tinymlaas.cli.options import job_options
 from tinymlaas.cli.output import Output
 from tinymlaas.cli.stopping import Stopped
@@ -26,7 +27,14 @@ _USUAL_BOARD = "nucleo-l4r5zi"
 def compress(
     model: ModelPath,
     options: Options,
-    board: BoardOption = _USUAL_BOARD,
+    board: Annotated[
+        str | None,
+        typer.Option(
+            metavar="NAME",
+            autocompletion=completion.boards,
+            help=f"The board whose memory, sizes and times count; if not given, {_USUAL_BOARD}.",
+        ),
+    ] = None,
     output: Annotated[
         Path | None,
         typer.Option("-o", "--output", metavar="FILE", help="A file ending in .tflite or .onnx."),
@@ -59,12 +67,15 @@ def compress(
     from tinymlaas.client.quantisation import write_model
     from tinymlaas.targets import catalog
 
+    assumed, board = board is None, _USUAL_BOARD if board is None else board
     shown, profile, options = Output(as_json), catalog.get(board), options.checked(flag)
     target = output or Path(f"{model.stem}_compressed.tflite")
     check_plot(plot)
     request = compression.request(
         model, profile, options, target, student, effort, plot is not None
     )
+    if assumed:
+        shown.notices([f"memory, sizes and times are those of {board}; --board names another"])
     best: list[Compressed] = []
     try:
         with shown.progress() as progress:

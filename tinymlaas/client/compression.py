@@ -124,6 +124,6 @@ def _missed(form: Form, asked: Request) -> Iterator[str]:
     yield from over or ["the nearest form is too large for the board's core"] * (not form.fits)
     if form.loss and goal.max_loss is not None and form.loss.value > goal.max_loss:
         yield (
-            f"it loses {loss_text(form.loss)}, more than --max-loss {100 * goal.max_loss:g}%: "
+            f"the loss is more than --max-loss {100 * goal.max_loss:g}%: {loss_text(form.loss)}; "
             "allow more, widen a limit, or give more samples to fit with"
         )

@@ -117,6 +117,8 @@ class _Tracer:
             return self._weighted(node, bounded=bounded)
         if bounded or operators.rule_of(network, node) is None:
             return None
+        if not any(value in self._of for value in node.inputs):  # an output that is a constant
+            return None
         if self._scaling and node.name not in _COMMUTE_WITH_SCALING:
             return None
         if node.name in operators.BINARY or node.name == "CONCATENATION":

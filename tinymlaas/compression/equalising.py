@@ -17,6 +17,8 @@ from tinymlaas.models.quantise.graph import FLOAT
 
 _RARE = 0.03
 """A channel whose RMS is below this share of its peak may be far larger on other samples."""
+_FEW_PEAKS = 3.0
+"""So may one whose squares add up to fewer peaks than these, as in a dense layer."""
 _LEAST_IF_RARE, _LEAST = 0.3, 0.002
 """Of the typical size: no channel is taken to be smaller."""
 
@@ -24,10 +26,11 @@ _LEAST_IF_RARE, _LEAST = 0.3, 0.002
 def equalised(network: Network, inputs: Inputs) -> Network:
     """Return the same function with channels of similar sizes."""
     found = channels.trace(network, scaling=True)
-    squares, peaks, counts = np.zeros((3, found.count))
+    squares, peaks, counts, totals = np.zeros((4, found.count))
     for value, each in running.moments(network, inputs).items():
         np.add.at(squares, found.of[value], each.square)
         np.add.at(counts, found.of[value], 1)
+        np.add.at(totals, found.of[value], each.square * network.positions(value) * len(inputs[0]))
         np.maximum.at(peaks, found.of[value], each.peak)
     sizes = np.ones(found.count, FLOAT)
     for group in found.groups:
@@ -35,8 +38,9 @@ def equalised(network: Network, inputs: Inputs) -> Network:
         rms = np.sqrt(squares[group] / counts[group])
         size = np.sqrt(rms * peaks[group])
         if size.any():
-            typical = size.mean()
-            rare = rms <= _RARE * peaks[group]
+            typical = size[size > 0].mean()  # channels that never fire would lower the floors
+            seldom = totals[group] / counts[group] <= _FEW_PEAKS * peaks[group] ** 2
+            rare = seldom | (rms <= _RARE * peaks[group])
             sizes[group] = np.maximum(size / typical, np.where(rare, _LEAST_IF_RARE, _LEAST))
     nodes = []
     for node in network.weighted:

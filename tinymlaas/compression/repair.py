@@ -89,7 +89,8 @@ def _before_activation(network: Network, node: Node, values: running.Values) -> 
 def _added_to(network: Network, node: Node) -> int:
     """Return the value to which the result of `node` is added, if that is its only use; or -1."""
     readers = [each for each in network.nodes if node.output in each.inputs]
-    if operators.limits(node) or [each.name for each in readers] != ["ADD"]:
+    shown = any(head.value == node.output for head in network.heads)
+    if shown or operators.limits(node) or [each.name for each in readers] != ["ADD"]:
         return -1
     other = sum(readers[0].inputs) - node.output
     alike = network.shapes[other] == network.shapes[node.output] and other not in network.constants

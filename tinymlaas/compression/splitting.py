@@ -1,6 +1,6 @@
 """Parts the samples in three: to fit with, to choose by, and to check the result.
 
-A sample that occurs several times, in one file or in both, is in one part only.
+A sample that occurs several times, in one file or in both, is in one part only, and there once.
 """
 
 from __future__ import annotations
@@ -53,7 +53,11 @@ def split(calibration: Inputs, name: str, data: Inputs | None, data_name: str = 
         # They stay with the checking samples, as far as fitting can do without them.
         spared = np.flatnonzero(shared)[: len(order) // 2]
         order = np.delete(order, spared)
-        checking = np.flatnonzero(~np.isin(theirs, own[order]))
+        # Repeats would narrow the confidence interval, and tell nothing new.
+        different = np.sort(np.unique(theirs, return_index=True)[1])
+        checking = different[~np.isin(theirs[different], own[order])]
+        if repeats := len(theirs) - len(different):
+            notes.append(f"samples that {data_name} repeats count once: {repeats:,} were left out")
         if shared.any():
             notes.append(
                 f"{shared.sum():,} samples are in both {name} and {data_name}: {len(spared):,} of "

@@ -79,6 +79,9 @@ class _Read:
         if checking.labels is not None and not _of_classes(checking):
             notes += (f"the labels in {name} were not used: the model does no better than chance",)
             checking = replace(checking, labels=None)
+        if checking.labels is not None and len(checking.expected) > 1:
+            output = given.model.boundary.outputs[judged.output].name
+            notes += (f"the loss is that of the labelled output {output!r}, and of no other",)
         return checking, notes
 
 

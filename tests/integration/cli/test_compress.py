@@ -30,6 +30,7 @@ def test_the_file_compiles_within_the_limit(cli, home, name):
     limit = ("--board", "nucleo-l4r5zi", "--max-flash", "9000")
     done = cli("compress", *FILES, *limit, "--effort", "0", "-o", name, "--plot", "front.png")
     assert done.status == 0, done.err
+    assert "--board names another" not in done.err
     assert "points of accuracy on 300 samples" in done.out
     assert (home / "front.png").read_bytes().startswith(b"\x89PNG")
     *_, command = done.out.splitlines()
@@ -49,6 +50,7 @@ def test_a_loss_that_only_the_fitting_samples_reach_is_not_met(cli, home):
     assert (done.status, done.json["met"]) == (2, False)
     assert done.json["written"]["loss"]["value"] > 0.02
     assert "more than --max-loss 2%" in done.err
+    assert "those of nucleo-l4r5zi; --board names another" in done.err
 
 
 @pytest.mark.slow

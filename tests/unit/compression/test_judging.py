@@ -56,6 +56,12 @@ def test_no_sample_is_in_two_parts(data):
     assert fitting | choosing | checking >= set(NUMBERS.ravel())
 
 
+def test_repeated_samples_check_once():
+    parts = split([NUMBERS], "fit.npz", [np.tile(NUMBERS[:30] + 1000, (10, 1))], "check.npz")
+    assert parts.checking.tolist() == list(range(30))
+    assert "270 were left out" in parts.notes[0]
+
+
 def test_too_few_different_samples_are_refused():
     with pytest.raises(UsageError, match=r"fit.npz: has 1 different sample; .* at least 8"):
         split([np.ones((100, 3))], "fit.npz", None)

@@ -6,12 +6,21 @@ import numpy as np
 import onnxruntime
 import pytest
 
-from tests.unit.compression.networks import autoencoder, by_litert, npz, wave_classifier, waves
+from tests.unit.compression.networks import (
+    Builder,
+    autoencoder,
+    by_litert,
+    npz,
+    wave_classifier,
+    waves,
+)
 from tinymlaas.compression.request import Request, Watcher
 from tinymlaas.compression.search import search
 from tinymlaas.contract.compression import Goal, Measure
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.model import ModelFormat
+from tinymlaas.models.quantise import graph_file
+from tinymlaas.models.quantise.graph import Tensor
 from tinymlaas.targets import catalog
 
 TARGET = catalog.get("nucleo-l4r5zi").capability_class()
@@ -124,3 +133,17 @@ def test_the_nearest_form_is_given_if_none_fits(tmp_path):
     forms = [each.form for each in search(request(flash_bytes=500), tmp_path).forms]
     assert not any(form.fits for form in forms)
     assert forms[0].flash_bytes == min(form.flash_bytes for form in forms)
+
+
+def test_of_two_inputs_and_two_outputs_only_the_labelled_one_is_judged(tmp_path):
+    g = Builder(1, 6)
+    g.inputs.append(Tensor((1, 2)))
+    both = g.add("CONCATENATION", *g.inputs, shape=(1, 8), axis=-1)
+    g.outputs = [g.layer(both, 3), g.layer(both, 1)]
+    x = np.random.default_rng(0).normal(size=(100, 8)).astype(np.float32)
+    weights, bias = (each.data for each in g.writers[g.outputs[0]].inputs[1:])
+    samples = npz(a=x[:, :6], b=x[:, 6:], labels=(x @ weights.T + bias).argmax(axis=1))
+    model = graph_file.write(g, ["a", "b", "kind", "speed"])
+    result = search(Request(model, "m", samples, "fit.npz", TARGET, Goal(), judge=True), tmp_path)
+    assert result.forms[0].form.loss.accuracy > 0.9
+    assert "the loss is that of the labelled output 'kind', and of no other" in result.notes

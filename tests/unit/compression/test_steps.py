@@ -5,7 +5,7 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from tests.unit.compression.networks import by_litert, of_all_kinds
+from tests.unit.compression.networks import RELU, Builder, by_litert, of_all_kinds
 from tinymlaas.compression import (
     allotment,
     channels,
@@ -60,6 +60,39 @@ def test_equalising_changes_the_sizes_of_channels_and_not_the_results():
     before, after = (running.moments(each, [X])[last].square for each in (NETWORK, even))
     assert after.max() / after.min() < before.max() / before.min() / 4
     assert not np.allclose(even.weighted[0].w, first.w)
+
+
+def test_a_channel_that_one_sample_has_barely_used_is_not_blown_up():
+    g = Builder(1, 6)
+    g.outputs = [g.layer(g.layer(g.inputs[0], 8, RELU), 2)]
+    network = from_graph(g, classifier=False)
+    x, first = X.reshape(-1, 1, 6)[:64], network.weighted[0]
+    bias = first.b.copy()
+    bias[0] = 1e-3 - (x @ first.w[0]).max()
+    even = equalised(network.changed([replace(first, bias=bias)]), [x])
+    assert np.abs(even.weighted[0].w[0] / first.w[0]).max() < 4
+
+
+def test_channels_that_never_fire_do_not_gain_on_the_others():
+    g = Builder(1, 6)
+    g.outputs = [g.layer(g.layer(g.inputs[0], 40, RELU), 2)]
+    network = from_graph(g, classifier=False)
+    first = replace(network.weighted[0], bias=np.float32([0] + [-100] * 39))
+    even = equalised(network.changed([first]), [X.reshape(-1, 1, 6)[:64]])
+    gains = even.weighted[0].w[:, 0] / first.w[:, 0]
+    assert gains.max() < 4 * gains[0]
+
+
+def test_an_output_does_not_make_up_for_what_it_is_added_to():
+    g = Builder(1, 6)
+    other, shown = g.layer(g.layer(g.inputs[0], 16, RELU), 4), g.layer(g.inputs[0], 4)
+    g.outputs = [shown, g.add("ADD", other, shown)]
+    network, x = from_graph(g, classifier=False), [X.reshape(-1, 1, 6)[:200]]
+    found = channels.trace(network)
+    kept = found.kept(group[2:] for group in found.groups)
+    repaired = repair.repaired(network, channels.cut(network, kept), x, kept)
+    got, want = (running.results(each, x, network.outputs)[0] for each in (repaired, network))
+    np.testing.assert_allclose(got, want, atol=1e-4)
 
 
 def test_a_cut_is_the_same_as_not_reading_the_channels():

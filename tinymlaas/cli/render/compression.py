@@ -72,6 +72,6 @@ def next_step(report: CompressionReport, goal: Goal, board: str) -> str:
 
 def kept(form: Form, path: Path) -> str:
     """Return what was kept of a compression that was stopped."""
-    loss = f", loses {loss_text(form.loss)}" if form.loss else ""
-    fits = "" if form.fits else ", and does not fit"
-    return f"the best so far is in {path}: about {form.flash_bytes:,} B of flash{loss}{fits}"
+    loss = f"; loss: {loss_text(form.loss)}" if form.loss else ""
+    fits = "" if form.fits else ", which does not fit"
+    return f"the best so far is in {path}: about {form.flash_bytes:,} B of flash{fits}{loss}"
