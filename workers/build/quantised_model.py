@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from tinymlaas import sandbox
+from tinymlaas.compression.plain import improved
 from tinymlaas.contract.digest import digest_of, sha256
 from tinymlaas.contract.features import GivenFeatures
 from tinymlaas.contract.model import ModelFormat
@@ -28,7 +29,7 @@ from tinymlaas.models.quantise.first_look import Given, chosen, format_of, looke
 from tinymlaas.models.quantise.from_onnx import OnnxModel
 from tinymlaas.models.quantise.from_tensorflow import ConvertedModel
 from tinymlaas.models.quantise.from_tflite import TfliteModel
-from tinymlaas.models.quantise.integer_model import integer_model, integer_outputs
+from tinymlaas.models.quantise.integer_model import integer_model, integer_outputs, prepared
 from tinymlaas.models.quantise.source_model import FloatModel, refuse_no_numbers
 from tinymlaas.models.summary import readers, summarise
 from tinymlaas.models.user_files.excerpts import Excerpt, ExcerptReader, UserFile
@@ -131,7 +132,10 @@ def quantise(request: Request, scratch: Path) -> Quantised:
     samples = known.samples.samples
     expected = [model.run(sample) for sample in samples]
     refuse_no_numbers(expected, outputs, request.calibration_name)
-    made = integer_model(model, samples, request.activations)
+    graph, ranges = prepared(model, samples, request.activations)
+    if request.activations is Activations.INT8:
+        graph, ranges = improved(graph, ranges, samples) or (graph, ranges)
+    made = integer_model(model, graph, ranges, request.activations)
     summary = summarise(made, ModelFormat.TFLITE)
     got, reference, remarks = integer_outputs(made, summary, samples)
     report = QuantisationReport(

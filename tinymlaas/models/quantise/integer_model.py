@@ -26,15 +26,13 @@ _INT32 = 2
 """In the schema's ``TensorType``."""
 
 
-def integer_model(model: FloatModel, samples: Samples, activations: Activations) -> bytes:
+def integer_model(
+    model: FloatModel, graph: Graph, ranges: float_run.Ranges, activations: Activations
+) -> bytes:
     """Return the TFLite file of `model`, with its names and order of inputs, outputs and axes.
 
-    Weights are int8 with a scale for each channel. Ranges are the extremes in `samples`.
-
-    Raises:
-        UnsupportedModel: see `prepared`.
+    Its `graph` has been `prepared`. Weights are int8 with a scale for each channel.
     """
-    graph, ranges = prepared(model, samples, activations)
     names = [spec.name for spec in (*model.boundary.inputs, *model.boundary.outputs)]
     description = MARK + class_names.mark(model.boundary.classes)
     return graph_file.write(with_integers(graph, ranges, activations), names, description)

@@ -1,0 +1,120 @@
+"""Prepares a float model for plain int8: equalises its channels and corrects its biases.
+
+Neither helps every model. So both are tried on a few samples, and judged on a few others.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
+from itertools import chain
+
+import numpy as np
+
+from tinymlaas.compression import running, weighted
+from tinymlaas.compression.equalising import equalised
+from tinymlaas.compression.network import Inputs, Network, from_graph, to_graph
+from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.contract.quantisation import Activations
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.quantise import float_run
+from tinymlaas.models.quantise.float_run import Ranges
+from tinymlaas.models.quantise.graph import FLOAT, Graph, Tensor
+from tinymlaas.models.quantise.integer_model import Samples
+from tinymlaas.models.quantise.scales import with_integers
+
+_FEWEST, _MOST, _WORK = 16, 64, 1.5e9  # samples to fit with; as many others judge
+_NEAR = 0.02  # RMS error by the standard deviation: such a model is left as it is
+_NEARER = 0.8  # of the mean square error, 1 dB
+_NO_WORSE = 1.05  # for each output
+_SURE = 2.0  # standard errors
+
+
+def improved(graph: Graph, ranges: Ranges, samples: Samples) -> tuple[Graph, Ranges] | None:
+    """Return a float graph whose int8 form is clearly nearer to `graph`, if one is found.
+
+    `ranges` are those on `samples`, and so are the ones returned.
+    """
+    network = from_graph(graph, classifier=False)
+    # Logits show an error on every sample, and probabilities only near a tie.
+    values = dict.fromkeys(head.value for head in network.heads)
+    heads = [each for each in values if each in network.learnt and network.dtypes[each] == FLOAT]
+    count = min(running.affordable(network, _WORK, _FEWEST, _MOST), len(samples) // 2)
+    if count < _FEWEST or not heads:
+        return None
+    order = np.random.default_rng(0).permutation(len(samples))[: 2 * count]
+    fitting, others = ([samples[at] for at in part] for part in np.split(order, 2))
+    nodes = sorted((*network.nodes, *network.tail), key=lambda node: node.output)
+    made = (
+        zip(a.outputs, b.outputs, strict=True) for a, b in zip(nodes, graph.operators, strict=True)
+    )
+    known = dict(chain.from_iterable(made))
+    old = graph.part([known[each] for each in heads])
+    try:
+        want = _stacked(float_run.results(old, others))
+        before = _errors(old, ranges, others, want)
+        if (before.mean(axis=1) <= [_NEAR**2 * x.var() for x in want]).all():
+            return None
+        with np.errstate(all="raise", under="ignore"):
+            inputs = _stacked(fitting)
+            whole, tensors = to_graph(_corrected(equalised(network, inputs), inputs))
+        new = whole.part([tensors[each] for each in heads])
+        # A channel that was enlarged may be cut off on new samples, or widen its tensor's range.
+        unseen = (_errors(x, _ranges(x, fitting, want), others, want) for x in (old, new))
+        if not _nearer(*unseen):
+            return None
+        ranges = float_run.ranges(whole, samples)
+        return (whole, ranges) if _nearer(before, _errors(new, ranges, others, want)) else None
+    except (UnsupportedModel, FloatingPointError):
+        return None
+
+
+def _stacked(samples: Iterable[Sequence[Array]]) -> list[Array]:
+    return [np.stack(each) for each in zip(*samples, strict=True)]
+
+
+def _corrected(network: Network, inputs: Inputs) -> Network:
+    """Add to each bias what the rounding of its weights takes from the mean of the sums."""
+    moments, nodes = running.moments(network, inputs), []
+    for node in network.weighted:
+        largest = np.abs(weighted.matrix(node)).max(axis=2).ravel()
+        steps = weighted.by_output(node, np.where(largest, largest, 1) / 127)
+        lost = node.w - np.rint(node.w / steps) * steps
+        mean = moments[node.inputs[0]].mean
+        if not node.w.shape[-1] % len(mean):
+            shift = weighted.summed(node, lost * weighted.by_input(node, mean))
+            nodes.append(replace(node, bias=node.b + shift))
+    return network.changed(nodes)
+
+
+def _ranges(graph: Graph, fitting: Samples, want: list[Array]) -> Ranges:
+    """Return the ranges on `fitting`; those of the outputs hold what is wanted of other samples."""
+    ends = zip(graph.outputs, map(float_run.extremes, want), strict=True)
+    return float_run.ranges(graph, fitting) | dict(ends)
+
+
+def _errors(graph: Graph, ranges: Ranges, others: Samples, want: list[Array]) -> Array:
+    """Return the mean square error of the int8 form, for each output and each of the `others`."""
+    integers = with_integers(graph, ranges, Activations.INT8)
+    given = (list(map(_whole, integers.inputs, sample)) for sample in others)
+    got = map(_real, integers.outputs, _stacked(float_run.results(integers, given)))
+    squares = ((a - b) ** 2 for a, b in zip(got, want, strict=True))
+    return np.array([each.reshape(len(others), -1).mean(axis=1) for each in squares])
+
+
+def _whole(x: Tensor, real: Array) -> Array:
+    if x.scale is None:
+        return real
+    return np.asarray((np.rint(real / x.scale.steps[0]) + x.scale.zero).clip(-128, 127), np.int8)
+
+
+def _real(x: Tensor, whole: Array) -> Array:
+    assert x.scale is not None  # noqa: S101 - for the type checker
+    return (whole.astype(np.float64) - x.scale.zero) * x.scale.steps[0]
+
+
+def _nearer(before: Array, after: Array) -> bool:
+    unit = np.maximum(before.mean(axis=1, keepdims=True), np.finfo(float).tiny)
+    left, gains = (after / unit).mean(axis=1), ((before - after) / unit).mean(axis=0)
+    sure = gains.mean() > _SURE * gains.std(ddof=1) / len(gains) ** 0.5
+    return bool(sure and left.mean() <= _NEARER and left.max() <= _NO_WORSE)
