@@ -130,7 +130,7 @@ def test_a_terminal_without_our_characters(cli: Cli, tmp_path: Path) -> None:
 def test_misfit_shows_sections_against_regions(cli: Cli, tmp_path: Path) -> None:
     """So little too large that no estimate could have said so: the link decides."""
     model = write(
-        tmp_path, "m.onnx", small_onnx(shape=(205, 16), operator="Abs").SerializeToString()
+        tmp_path, "m.onnx", small_onnx(shape=(205, 16), operator="Softplus").SerializeToString()
     )
     tight = ("--option", "separate-io=off")  # else input and output alone are known to be too large
     ran = cli("compile", model, "--board", BOARD, "--compiler", "native", *tight, "--json")

@@ -278,8 +278,8 @@ def test_two_models_have_two_modules(cli: Cli, tmp_path: Path) -> None:
 PICO2 = ("-mcpu=cortex-m33", "-mthumb", "-march=armv8-m.main+fp+dsp", "-mcmse")
 
 
-@pytest.mark.wide("Tanh-False")
-@pytest.mark.parametrize(("operator", "both"), [("Relu", True), ("Tanh", False)])
+@pytest.mark.wide("Sin-False")
+@pytest.mark.parametrize(("operator", "both"), [("Relu", True), ("Sin", False)])
 def test_firmware_of_either_float_abi_links_a_module(
     cli: Cli, tmp_path: Path, operator: str, both: bool
 ) -> None:
