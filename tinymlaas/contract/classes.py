@@ -145,8 +145,8 @@ def _unquoted(text: str) -> str:
 
 
 def _pair(key: object, value: object) -> tuple[int, object]:
-    if isinstance(value, list | tuple) and value:  # ImageNet's has an identifier, then the name
-        value = value[-1]
+    if isinstance(value, list | tuple) and value and re.fullmatch(_NUMBER, str(key)):
+        value = value[-1]  # ImageNet's has an identifier, then the name
     for number, name in ((key, value), (value, key))[:: 1 if isinstance(value, str) else -1]:
         if re.fullmatch(_NUMBER, str(number)):
             return int(str(number)), name

@@ -93,7 +93,7 @@ def waves(count, seed, noise=0.1):
 
 def wave_classifier(width=32, *, fitted=True):
     """Return an ONNX model as PyTorch writes it: 1-D, a residual, a concatenation, and logits."""
-    import onnxruntime
+    from tinymlaas.models.onnx.ort import ort
 
     random = np.random.default_rng(width)
     shapes = {"a": (width, 3, 5), "b": (width, width, 3), "c": (width, width, 3)}
@@ -124,7 +124,7 @@ def wave_classifier(width=32, *, fitted=True):
 
     if fitted:
         x, labels = waves(400, 0)
-        (flat,) = onnxruntime.InferenceSession(written("flat", 2 * width, 400)).run(None, {"x": x})
+        (flat,) = ort.InferenceSession(written("flat", 2 * width, 400)).run(None, {"x": x})
         centred, wanted = flat - flat.mean(axis=0), 8 * np.eye(4)[labels]
         ridge = centred.T @ centred + np.eye(2 * width)
         values["w"] = np.linalg.solve(ridge, centred.T @ wanted).T

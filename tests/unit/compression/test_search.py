@@ -3,7 +3,6 @@
 from dataclasses import replace
 
 import numpy as np
-import onnxruntime
 import pytest
 
 from tests.unit.compression.networks import (
@@ -19,6 +18,7 @@ from tinymlaas.compression.search import search
 from tinymlaas.contract.compression import Goal, Measure
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.model import ModelFormat
+from tinymlaas.models.onnx.ort import ort
 from tinymlaas.models.quantise import graph_file
 from tinymlaas.models.quantise.graph import Tensor
 from tinymlaas.targets import catalog
@@ -38,7 +38,7 @@ def accuracy(model):
 
 
 def by_onnxruntime(model):
-    session = onnxruntime.InferenceSession(model)
+    session = ort.InferenceSession(model)
     return np.concatenate([session.run(None, {"x": x[None]})[0] for x in X])
 
 

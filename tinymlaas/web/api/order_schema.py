@@ -1,7 +1,7 @@
 """Says in JSON Schema what the options of a job accept; their Python types say only "a text".
 
 A test holds each against the server. The size of a number that is written as a text, such as
-``"9000G"``, is checked by the server alone.
+``"9000G"``, is checked by the server alone; so are the keys of features, and names in a text.
 """
 
 from __future__ import annotations
@@ -87,6 +87,8 @@ def _accepted() -> dict[str, list[Schema]]:
     percent = r"\d+([.,]\d+)? *%"
     dimension = {"type": "integer", "minimum": 1, "maximum": 2**31 - 1}
     shape = {"type": "array", "items": dimension, "maxItems": 8}
+    name = {"anyOf": [_text(_CLASS), {"type": ["number", "boolean"]}]}
+    named = {"type": "object", "minProperties": 1, "maxProperties": MOST_CLASSES}
     word = "[A-Za-z0-9_+-][A-Za-z0-9_.+-]{0,63}"
     return {
         "name": [_text(r"(?=.*[^\x00-/:-@\[-`{-~]).{1,40}|[a-z_][a-z0-9_]{0,47}|")],
@@ -134,11 +136,19 @@ def _accepted() -> dict[str, list[Schema]]:
             _number("number", 1),
             _text(r"0|0?\.\d+|1(\.0*)?|(\d\d?([.,]\d+)?|100) *%"),
         ],
-        "features": [{"type": "object", "minProperties": 2}, {"type": "string", "minLength": 1}],
+        "features": [
+            {"type": "object", "required": ["kind"]},
+            {"type": "string", "pattern": any_case(["kind"])},
+        ],
         "classes": [
-            {"type": "array", "items": _text(_CLASS), "minItems": 1, "maxItems": MOST_CLASSES},
-            {"type": "string", "minLength": 1},
-            {"type": "object", "minProperties": 1},
+            {"type": "array", "items": name, "minItems": 1, "maxItems": MOST_CLASSES},
+            _text(rf"{_CLASS}|[\s\S]*[\n\r\t,;][\s\S]*"),
+            {**named, "propertyNames": _text("[0-9]+")},
+            {
+                **named,
+                "additionalProperties": {"anyOf": [_number("integer"), _text("[0-9]+")]},
+                "not": {"additionalProperties": {"not": {"enum": [0, 1, "0", "1"]}}},  # the first
+            },
         ],
         "labels": _pairs(
             _LABEL_NAME, _LABEL_VALUE, [{"type": "number"}, {"type": "boolean"}], MOST_LABELS

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import numpy as np
-import onnxruntime
 import pytest
 from onnx import TensorProto, helper, numpy_helper
 
 from tests.unit.compiler.operators.running import HOST, UNOPTIMISED, Module, assert_equal
 from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.models.onnx.ort import ort
 from tinymlaas.models.summary import inspect
 from tinymlaas.verify.reference.runners import ModelFiles, Runners
 from tinymlaas.workers.compilers.native.with_tvm import generate
@@ -33,7 +33,7 @@ def model(nodes, inputs, outputs, opset=17, **constants):
 def both(data, folder):
     found = inspect(data, "m.onnx")
     module = Module(generate(found.model, found.format, HOST, "m"), folder, UNOPTIMISED)
-    return found, module, onnxruntime.InferenceSession(data)
+    return found, module, ort.InferenceSession(data)
 
 
 @pytest.mark.parametrize(("axis", "largest", "k"), [(-1, 1, 5), (1, 0, 3), (0, 1, 4), (2, 0, 1)])

@@ -182,15 +182,27 @@ def test_the_http_client_orders_what_the_python_client_would() -> None:
         "min_accuracy": 0.25,
         "labels": {"Branch": "größe=1"},
     }
-    assert {"board", *flags} == set(vars(Options()))
+    streaming = {
+        "board": "host",
+        "stream": 2,
+        "time_axis": 1,
+        "state": {"größe": "out"},
+        "rate": "1.5 kHz",
+        "features": {"kind": "log-mel", "like": "librosa", "sample_rate": 16_000},
+        "classes": ["größe, 1", "<=50K"],
+    }
+    compressed = {"board": "host", "calibration": b"samples", "max_loss": "1.5%"}
+    assert {*flags, *streaming, *compressed} == set(vars(Options()))
     seen = []
 
     def submit(model: Any, job_id: str, traceparent: str | None, **given: Any) -> Any:
         seen.append(order_of("acme", model, Options(**given))[0])
         return Mock(id=job_id)
 
-    HttpClient(served(Mock(submit=submit, tenant="acme")), ACME).submit(b"model", **flags)
-    assert seen == [order_of("acme", b"model", Options(**flags))[0]]
+    client = HttpClient(served(Mock(submit=submit, tenant="acme")), ACME)
+    for each in (flags, streaming, compressed):
+        client.submit(b"model", **each)
+        assert seen.pop() == order_of("acme", b"model", Options(**each))[0]
 
 
 def test_an_upload_without_room_says_so(http: Http, monkeypatch: pytest.MonkeyPatch) -> None:

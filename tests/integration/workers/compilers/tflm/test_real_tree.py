@@ -13,7 +13,6 @@ from tests.integration.compiler.operators.test_arm_tree import (
     deep_transpose_conv,
     drawn,
     in_groups,
-    matmul,
 )
 from tests.support.optional import optional
 from tests.unit.compiler.operators import test_int16 as wide
@@ -35,7 +34,7 @@ TREE = os.environ.get("TINYMLAAS_TEST_TFLM")
 CASES = (
     *weighted.CASES,
     deep_transpose_conv,
-    matmul,
+    weighted.matmul,
     sums.average_pool,
     state.svdf,
     state.lstm,

@@ -259,7 +259,6 @@ def test_quantised_layers(tmp_path):
         ),
         ([node("Cast", ["x"], ["y"], to=10)], {}, "Cast: computes in float16"),
         ([node("RandomUniformLike", ["x"], ["y"])], {}, "RandomUniformLike: random"),
-        ([node("Relu", ["x"], ["t"]), node("TopK", ["t", "k"], ["y", "i"])], {"k": i64(1)}, "TopK"),
         ([node("Relu", ["x", "x"], ["y"])], {}, "Relu"),
     ],
 )

@@ -88,7 +88,7 @@ def test_strict_c_for_every_core(name, tmp_path):
 
 def test_what_avr_lacks_is_refused():
     target, _ = TARGETS["avr"]
-    for operator in ("Erf", "Asinh"):
+    for operator in ("Asinh", "Atanh"):
         model = build([helper.make_node(operator, ["x"], ["y"])], {"x": (4,)}, ["y"])
         with pytest.raises(UnsupportedModel, match=operator):
             generate(model, ModelFormat.ONNX, target)
