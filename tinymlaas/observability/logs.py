@@ -79,6 +79,9 @@ def configure(
     handler.setFormatter(_Formatter(style.form, cleaner))
     handler.addFilter(lambda record: not record.name.startswith(_DROPPED))
     logging.basicConfig(level=style.level, handlers=[handler], force=True)
+    # No line has these; Python's Logging HOWTO, "Optimization", says how to save finding them.
+    logging._srcfile = None
+    logging.logThreads = logging.logProcesses = logging.logMultiprocessing = False
     logging.captureWarnings(capture=True)
     for name in _MUTED:
         logging.getLogger(name).setLevel(logging.CRITICAL)
