@@ -272,8 +272,6 @@ class _Lowering:
     def rescale(self, operator: Operator) -> None:
         source, output = operator.input(), operator.output
         ratio = source.scale / output.scale
-        if operator.name == "RELU":  # TFLM divides these in float32
-            ratio = float(np.float32(source.scale) / np.float32(output.scale))
         layer = replace(
             self._each(source),
             scales=[scaling.scaled(-source.zero, *scaling.fixed(ratio))],

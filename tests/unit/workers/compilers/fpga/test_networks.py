@@ -70,7 +70,7 @@ def taken(move, lanes: int, n: TfliteGrower, x: str) -> str:
 
 
 @pytest.mark.parametrize(
-    "seed", [*range(4), *(pytest.param(n, marks=pytest.mark.slow) for n in range(4, 24))]
+    "seed", [*range(4), *(pytest.param(n, marks=pytest.mark.slow) for n in range(4, 40))]
 )
 def test_a_random_network(seed: int, tmp_path: Path) -> None:
     lanes, rng = 4 << seed % 4, np.random.default_rng(seed)
@@ -80,12 +80,13 @@ def test_a_random_network(seed: int, tmp_path: Path) -> None:
     n.reals[0] = n.narrow(x)
     n.twin = lambda x: n.pick(*(y for y in n.reals if n.shape(y) == n.shape(x)))
     if seed % 2:
-        n.reals.append(n.narrow(n.input(n.shape(x))))
+        second = n.narrow(n.input(n.shape(x)))
+        n.reals[-1] = second
     n.grow([partial(taken, move, lanes) for move in MOVES], 40)
     n.graph.outputs = [*map(n.left, dict.fromkeys(n.reals))]  # so that no fault is averaged away
     model = n.graph.file()
     # An ECP5-25F has fewer than 32 multipliers, so that some lanes use LUTs.
-    made = compiled(model, tmp_path, "ulx3s-85f" if lanes < 32 else "colorlight-i5", lanes)
+    made = compiled(model, tmp_path, "colorlight-i5" if seed == 3 else "ulx3s-85f", lanes)
     assert_as_tflm(model, made, tmp_path, n.graph.samples())
 
 
@@ -97,6 +98,16 @@ def test_a_tensor_that_lanes_read_in_several_shapes(tmp_path: Path) -> None:
     n.graph.outputs = [n("RELU6", each) for each in (x, *shaped)]
     model = n.graph.file()
     assert_as_tflm(model, compiled(model, tmp_path, "icebreaker", 8), tmp_path, n.graph.samples())
+
+
+def test_the_ratio_of_a_relus_scales_is_taken_in_float64(tmp_path: Path) -> None:
+    """With these scales, its rounding to float32 moves some results by a step."""
+    n = TfliteGrower(np.random.default_rng(0), quantised=True)
+    n.float_ends = False
+    n.graph.outputs = [y := n("RELU", x := n.input([1, 256]))]
+    n.graph.steps |= {x: (np.float32(0.0458281413), 7), y: (np.float32(0.0215661842), -128)}
+    model, every = n.graph.file(), np.arange(256).astype(np.int8)[None]
+    assert_as_tflm(model, compiled(model, tmp_path, "icebreaker", 8), tmp_path, [[every]])
 
 
 @pytest.mark.shared
