@@ -12,6 +12,6 @@ def test_its_path_loses_the_dots_and_keeps_the_link(tmp_path: Path, monkeypatch)
     link = tmp_path / "venv" / "bin" / "python"
     link.parent.mkdir(parents=True)
     link.symlink_to(sys.executable)
-    monkeypatch.setattr(sys, "executable", f"{tmp_path}/work/../venv/bin/python")
+    monkeypatch.setattr(sys, "executable", f"{tmp_path}/other/../venv/bin/python")
     assert tool_paths.python() == str(link)
     assert link.parent in tool_paths.folders()
