@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import os
 import secrets
 import statistics
 import threading
@@ -12,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from tests.support import running
+from tests.support import processes, running
 from tests.support.farm import RunningFarm
 from tinymlaas.broker.consumer import Consumer
 from tinymlaas.broker.publisher import Message, Publisher
@@ -131,13 +130,8 @@ def farm_cpu(farm: RunningFarm) -> dict[str, float]:
 
 def cpu_seconds(leader: int) -> float:
     """Return the processor time of all processes of the session that `leader` leads."""
-    total = 0.0
-    for pid in filter(str.isdigit, os.listdir("/proc")):
-        with contextlib.suppress(OSError):
-            fields = Path("/proc", pid, "stat").read_text().rpartition(")")[2].split()
-            if int(fields[3]) == leader:
-                total += (int(fields[11]) + int(fields[12])) / _TICKS
-    return total
+    found = filter(None, map(processes.stat, processes.pids()))
+    return sum(int(each[11]) + int(each[12]) for each in found if int(each[3]) == leader) / _TICKS
 
 
 def rss_bytes(pid: int) -> int:

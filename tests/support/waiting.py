@@ -2,7 +2,8 @@
 
 import time
 from collections.abc import Callable
-from pathlib import Path
+
+from tests.support import processes
 
 
 def eventually(holds: Callable[[], object], seconds: float = 120.0, pause: float = 0.05) -> bool:
@@ -21,7 +22,4 @@ def until(holds: Callable[[], object], seconds: float = 120.0) -> None:
 
 def alive(pid: int) -> bool:
     """Return whether the process is there, and is no zombie."""
-    try:
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
-    except OSError:
-        return False
+    return processes.stat(pid)[:1] not in ([], ["Z"])

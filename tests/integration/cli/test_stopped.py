@@ -1,6 +1,5 @@
 """However the command is stopped, and whatever it is at, nothing of it is left."""
 
-import contextlib
 import json
 import re
 import signal
@@ -13,6 +12,7 @@ import pytest
 
 from tests.integration.cli.models import small_onnx, write
 from tests.integration.cli.runner import Cli
+from tests.support import processes
 from tests.support.waiting import eventually
 
 # A compiler that never ends at compiling, or whose module never ends at running.
@@ -53,13 +53,13 @@ class Family:
             family |= more
         found = _processes()
         self._known |= {pid: found[pid][2] for pid in family if pid in found}
-        return [_command(pid) for pid in family]
+        return [processes.command_line(pid) for pid in family]
 
     def living(self) -> list[str]:
         """Return the command lines of those remembered that still run."""
         found = _processes()
         return [
-            _command(pid)
+            processes.command_line(pid)
             for pid, began in self._known.items()
             if pid in found and found[pid][0] != "Z" and found[pid][2] == began
         ]
@@ -67,18 +67,8 @@ class Family:
 
 def _processes() -> dict[int, tuple[str, int, str]]:
     """State, parent and start of every process (proc(5), stat)."""
-    found = {}
-    for folder in Path("/proc").glob("[0-9]*"):
-        with contextlib.suppress(OSError):
-            facts = (folder / "stat").read_text().rpartition(")")[2].split()
-            found[int(folder.name)] = (facts[0], int(facts[1]), facts[19])
-    return found
-
-
-def _command(pid: int) -> str:
-    with contextlib.suppress(OSError):
-        return Path(f"/proc/{pid}/cmdline").read_bytes().replace(b"\0", b" ").decode()
-    return ""
+    found = {pid: processes.stat(pid) for pid in processes.pids()}
+    return {pid: (facts[0], int(facts[1]), facts[19]) for pid, facts in found.items() if facts}
 
 
 def plugin(folder: Path, where: str) -> Path:

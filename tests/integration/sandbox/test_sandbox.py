@@ -211,7 +211,7 @@ def test_when_we_are_killed_nothing_stays() -> None:
 
 def _zygotes_below(folder: Path) -> list[str]:
     """Return sockets of zygotes below `folder` that somebody listens at."""
-    listening = Path("/proc/net/unix").read_text()
+    listening = os.fsdecode(Path("/proc/net/unix").read_bytes())
     return [line for line in listening.splitlines() if str(folder) in line]
 
 

@@ -1,10 +1,10 @@
 import os
-from pathlib import Path
 from types import SimpleNamespace
 
 import numpy as np
 import pytest
 
+from tests.support import processes
 from tests.unit.toolchain.handmade import (
     DENSE,
     HOST,
@@ -267,14 +267,9 @@ def test_a_crash_on_the_host_is_reported(run, own_tmp):
 
 def _running_below(folder):
     """Return the processes whose working directory is below `folder`."""
-    found = []
-    for process in Path("/proc").glob("[0-9]*"):
-        try:
-            if os.readlink(process / "cwd").startswith(str(folder)):
-                found.append(process.name)
-        except OSError:
-            continue
-    return found
+    return [
+        pid for pid in processes.pids() if processes.working_folder(pid).startswith(str(folder))
+    ]
 
 
 @pytest.mark.parametrize("core", ["m4f", "rv32imac", "avr6", "host"])

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support import processes
 from tests.support.waiting import eventually
 from tests.unit.project.project import ROOT
 from tinymlaas.system import guardian, guardian_program
@@ -29,14 +30,8 @@ with guardian.scratch("test", pathlib.Path(sys.argv[1])) as folder:
 
 def group_is_gone(leader: int) -> bool:
     """No process but zombies, which wait for whoever is init here, is left in the group."""
-    for folder in Path("/proc").glob("[0-9]*"):
-        try:
-            fields = (folder / "stat").read_text().rpartition(")")[2].split()
-        except (FileNotFoundError, ProcessLookupError):
-            continue
-        if int(fields[2]) == leader and fields[0] != "Z":
-            return False
-    return True
+    found = filter(None, map(processes.stat, processes.pids()))
+    return not any(int(fields[2]) == leader and fields[0] != "Z" for fields in found)
 
 
 def start(tmp_path: Path) -> tuple[subprocess.Popen[str], int]:

@@ -12,6 +12,7 @@ from pathlib import Path
 import pika
 import pytest
 
+from tests.support import processes
 from tinymlaas.broker.connection import connect
 from tinymlaas.broker.consumer import Consumer, Subscription
 from tinymlaas.contract.delivery import Delivery
@@ -29,16 +30,10 @@ QUORUM = {"x-queue-type": "quorum"}
 
 def processes_in(folder: Path) -> list[str]:
     """Command lines of processes that work in `folder` or name it."""
-    found = []
-    for process in Path("/proc").glob("[0-9]*"):
-        try:
-            line = (process / "cmdline").read_bytes().replace(b"\0", b" ").decode()
-            place = os.readlink(process / "cwd")
-        except OSError:
-            continue
-        if place.startswith(str(folder)) or str(folder) in line:
-            found.append(line)
-    return found
+    seen = [
+        (processes.command_line(pid), processes.working_folder(pid)) for pid in processes.pids()
+    ]
+    return [line for line, place in seen if place.startswith(str(folder)) or str(folder) in line]
 
 
 def sockets(ports: tuple[int, ...]) -> list[Path]:

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.integration.workers.compilers.plugins.cases import task_of
+from tests.support import processes
 from tests.support.waiting import until
 from tinymlaas.contract.compiler import Estimate
 from tinymlaas.contract.errors import CompilerCrashed, UnsupportedModel, UsageError
@@ -161,13 +162,7 @@ def test_an_endless_answer_is_cut_off(tmp_path: Path) -> None:
 
 def _running(mark: str) -> bool:
     """Return whether a process has `mark` among its arguments."""
-    for process in Path("/proc").glob("[0-9]*"):
-        try:
-            if mark.encode() in (process / "cmdline").read_bytes():
-                return True
-        except OSError:
-            continue
-    return False
+    return any(mark in processes.command_line(pid) for pid in processes.pids())
 
 
 def test_no_credentials_reach_a_compiler(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
