@@ -6,13 +6,14 @@ import functools
 import random
 import re
 import struct
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 from tinymlaas.broker.errors import BrokerError, errors
 
 HEARTBEAT_SECONDS = 10  # the broker closes a connection that is silent for two intervals
 _SOCKET_SECONDS = 10.0
+_SMALL_FRAMES = 3  # method, header, and a body of at most 128 KiB
 _BLOCKED_SECONDS = 30.0
 # In such a URL, the part before the sign would be read as the host (RFC 3986, 3.2). A slash after a
 # host or a port starts the virtual host, which may contain an @.
@@ -69,11 +70,18 @@ def connection_class() -> Any:
 
     Senders can set values that RabbitMQ accepts but pika cannot decode, such as a time in the year
     60,000. Pika would close the connection at each delivery of such a message.
+
+    It also sends a small message in one piece. Pika sends each of its three frames by itself, and
+    each wakes the broker and another thread.
     """
     import pika
     from pika import frame, spec
 
     class Connection(pika.SelectConnection):  # type: ignore[misc]
+        def _output_marshaled_frames(self, frames: Sequence[bytes]) -> None:
+            small = len(frames) <= _SMALL_FRAMES
+            super()._output_marshaled_frames([b"".join(frames)] if small else frames)
+
         def _read_frame(self) -> Any:
             try:
                 return super()._read_frame()

@@ -90,7 +90,7 @@ class Service:
     """Runs one scheduler. It may be killed at any moment, and loses nothing."""
 
     def __init__(
-        self, core: Core, ports: Ports, service: str, threads: int = 16, name: str = ""
+        self, core: Core, ports: Ports, service: str, threads: int = 32, name: str = ""
     ) -> None:
         """Prepare to run. Up to `threads` calls wait for the store at a time.
 

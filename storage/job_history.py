@@ -35,7 +35,7 @@ from tinymlaas.system.recent_values import RecentValues
 
 CURSOR = rf"[0-9]{{1,16}}\.({JOB_ID}|~)"
 _ALL = "all"
-_SEGMENT_LINES = 100
+_SEGMENT_LINES = 200  # more than a busy scheduler writes at a time
 _SEGMENT_MICROSECONDS = 60_000_000  # so a listing that begins this much later misses no line
 _COPIED_BYTES, _REMEMBERED_BYTES = 6 << 10, 2 << 20
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)

@@ -9,6 +9,7 @@ is part of the request's signature.
 from __future__ import annotations
 
 import contextlib
+import itertools
 import logging
 import secrets
 import time
@@ -41,6 +42,7 @@ if TYPE_CHECKING:
 PART_BYTES = 16 << 20  # S3 asks for 5 MiB at least in all parts but the last
 _PARTS_AT_ONCE = 4
 _PIECE_BYTES = 64 << 10
+_OURS, _writes = secrets.token_hex(16), itertools.count()
 _CONFLICT_TRIES = 8
 _CONFLICT_SECONDS = 0.05
 _READ_TRIES = 3
@@ -130,7 +132,8 @@ class S3Store:
     def put_if_absent(self, key: Key, data: bytes) -> bool:
         """See `ObjectStore.put_if_absent`."""
         port.check_content(key, data)
-        writer = secrets.token_hex(16)
+        # Not random each time: that takes a system call, during which other threads run.
+        writer = f"{_OURS}-{time.time_ns():x}-{next(_writes):x}"
         for number in range(_CONFLICT_TRIES):
             with errors("write", key.path):
                 answer = self._put_conditionally(key, bytes(data), writer, repeated=number > 0)

@@ -5,10 +5,12 @@ from __future__ import annotations
 import asyncio
 import logging
 import socket
+import sys
 import threading
 from typing import ClassVar
 
 import uvicorn
+from starlette.types import ASGIApp, Receive, Scope, Send
 from uvicorn.protocols.http.h11_impl import H11Protocol
 
 from tinymlaas.contract.errors import UsageError
@@ -18,6 +20,7 @@ _REQUEST_SECONDS = 10.0  # for a request's headers
 _SEND_SECONDS = 20.0  # in which a client must read on
 _REQUEST_BYTES = 32 << 10  # of headers that have not ended
 _CONNECTIONS = 256  # without a request
+_SWITCH_SECONDS, _USUAL_SWITCH_SECONDS = 0.0002, sys.getswitchinterval()
 
 
 def serve(pages: Pages, host: str, port: int) -> str:
@@ -42,7 +45,7 @@ def serve(pages: Pages, host: str, port: int) -> str:
             f"cannot listen on {host}:{port}: {reason}; choose another --http-port"
         ) from error
     config = uvicorn.Config(
-        Application(pages),
+        _Yielding(Application(pages)),
         loop="asyncio",
         http=type("Connection", (_Connection,), {"idle": {}}),
         ws="none",
@@ -58,6 +61,28 @@ def serve(pages: Pages, host: str, port: int) -> str:
     threading.Thread(target=server.run, args=([listener],), name="http", daemon=True).start()
     shown = f"[{host}]" if ":" in host else host
     return f"http://{shown}:{listener.getsockname()[1]}"
+
+
+class _Yielding:
+    """Makes threads take short turns while a request is served, so that no job waits for a page.
+
+    Not at other times: each thread that waits for the interpreter wakes once a turn, which costs a
+    busy scheduler a tenth of its processor time.
+    """
+
+    def __init__(self, application: ASGIApp) -> None:
+        self._application = application
+        self._requests = 0
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        self._requests += 1
+        sys.setswitchinterval(_SWITCH_SECONDS)
+        try:
+            await self._application(scope, receive, send)
+        finally:
+            self._requests -= 1
+            if not self._requests:
+                sys.setswitchinterval(_USUAL_SWITCH_SECONDS)
 
 
 class _Connection(H11Protocol):

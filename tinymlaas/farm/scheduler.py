@@ -6,7 +6,6 @@ import argparse
 import gc
 import os
 import socket
-import sys
 import threading
 import time
 from collections.abc import Sequence
@@ -58,7 +57,6 @@ from tinymlaas.workers.compilers import registry
 _LOOK_SECONDS = 0.5
 _PROBE_SECONDS = 5.0
 _STALE_SECONDS = 30.0
-_SWITCH_SECONDS = 0.0002
 _YOUNG_OBJECTS = 20_000
 _PATIENCE_SECONDS = 10.0  # of the HTTP API with RabbitMQ
 _DOWNLOADS = 64  # by the HTTP API at a time
@@ -149,8 +147,6 @@ class _Scheduler:
         self._line: BrokerLink | None = None
         access = environment.status
         api = Api(environment.api, self._metrics.page_answered, environment.own.keyring)
-        if access or environment.api.any:  # the scheduling thread waits no longer for HTTP
-            sys.setswitchinterval(_SWITCH_SECONDS)
         site = Site(Guard(access), own_name, lambda: self._records) if access else None
         pages = Pages(
             self._metrics.page,
