@@ -22,6 +22,7 @@ from tinymlaas.sandbox import bubblewrap, error_transfer, namespace_rights
 from tinymlaas.sandbox.frames import NO_NESTING
 from tinymlaas.sandbox.step_limits import DEFAULTS, Limits, WorkKind
 from tinymlaas.system import guardian, tool_paths
+from tinymlaas.system.socket_address import socket_address
 
 _BACKLOG = 64
 _DYING_SECONDS = 1.0
@@ -164,11 +165,13 @@ class _Zygote:
         self._process: subprocess.Popen[bytes] | None = None
         listener = socket.socket(socket.AF_UNIX)
         try:
-            listener.bind(str(path))
+            with socket_address(path) as address:
+                listener.bind(address)
         except OSError as error:
+            listener.close()
             raise Failure(
                 f"no sandbox can be started below {path.parent}: {error}; "
-                "set TMPDIR to a short path"
+                "set TMPDIR to another folder, with a short path"
             ) from None
         listener.listen(_BACKLOG)
         folder = str(path.with_suffix(".jobs")) if bare else ""
@@ -308,7 +311,8 @@ def _why(output: str) -> NotInstalled:
 def _connected(path: Path) -> socket.socket:
     connection = socket.socket(socket.AF_UNIX)
     try:
-        connection.connect(str(path))
+        with socket_address(path) as address:
+            connection.connect(address)
     except OSError:
         connection.close()
         raise

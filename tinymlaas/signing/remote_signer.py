@@ -21,6 +21,7 @@ from pathlib import Path
 from tinymlaas.contract.errors import Failure, RetryableFailure, VerificationError
 from tinymlaas.signing.dsse import MAX_ENVELOPE_BYTES
 from tinymlaas.signing.keys import PublicKey, load_public_key
+from tinymlaas.system.socket_address import socket_address
 
 ASK_KEY, ASK_SIGNATURE = b"K", b"S"
 DONE, REFUSED = b"=", b"!"
@@ -96,7 +97,8 @@ class RemoteSigner:
     def _answer(self, request: bytes) -> bytes:
         with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as line:
             line.settimeout(self._seconds)
-            line.connect(str(self._path))
+            with socket_address(self._path) as address:
+                line.connect(address)
             user = peer_user(line)
             if user not in {0, os.getuid()}:
                 raise Failure(f"the socket {self._path} belongs to user {user}, not to the signer")

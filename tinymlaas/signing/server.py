@@ -24,6 +24,7 @@ from tinymlaas.signing.remote_signer import (
     write_frame,
 )
 from tinymlaas.system import files
+from tinymlaas.system.socket_address import socket_address
 
 _REQUEST_SECONDS = 5.0  # all of a request: who is slower keeps others waiting
 _WAITING = 64  # connections that wait for their turn
@@ -50,7 +51,8 @@ def listen(path: Path, *, make_folder: bool) -> socket.socket:
             )
         path.unlink(missing_ok=True)
         listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-        listener.bind(str(path))
+        with socket_address(path) as address:
+            listener.bind(address)
         listener.listen(_WAITING)
     except OSError as error:
         raise Failure(f"cannot listen at {path}: {error.strerror or error}") from error

@@ -209,6 +209,15 @@ def test_when_we_are_killed_nothing_stays() -> None:
     tmp_path.rmdir()
 
 
+def test_a_tmpdir_may_be_longer_than_the_path_of_a_socket(tmp_path: Path) -> None:
+    folder = tmp_path / ("as build systems name them " * 6)
+    folder.mkdir()
+    code = "from tests.integration.sandbox.test_sandbox import job; job('nap', 0.0)"
+    environment = {**os.environ, "TMPDIR": str(folder)}
+    subprocess.run([sys.executable, "-c", code], cwd=ROOT, env=environment, check=True)
+    assert eventually(lambda: not any(folder.iterdir()), 20)
+
+
 def _zygotes_below(folder: Path) -> list[str]:
     """Return sockets of zygotes below `folder` that somebody listens at."""
     listening = os.fsdecode(Path("/proc/net/unix").read_bytes())

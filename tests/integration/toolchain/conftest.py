@@ -1,5 +1,7 @@
 import pytest
 
+from tinymlaas import sandbox
+
 
 @pytest.fixture
 def own_tmp(tmp_path, monkeypatch):
@@ -7,6 +9,7 @@ def own_tmp(tmp_path, monkeypatch):
 
     TMPDIR stays: with another one, this process would start zygotes that outlive the test.
     """
+    sandbox.prepare()  # the zygote and its folder stay, and no earlier test may have made them
     folder = tmp_path / "tmp"
     folder.mkdir()
     monkeypatch.setattr("tempfile.tempdir", str(folder))

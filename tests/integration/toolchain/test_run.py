@@ -282,7 +282,7 @@ def test_an_endless_loop_is_ended_and_leaves_nothing(core, run, own_tmp, tmp_pat
     with pytest.raises(RunFailed, match=f"did not finish on {MACHINES[core]} within 1 s"):
         run(endless, TARGETS[core], [number(0)], timeout=1)
     assert list(own_tmp.iterdir()) == []
-    assert _running_below(tmp_path) == [str(os.getpid())]
+    assert _running_below(tmp_path) == [os.getpid()]
 
 
 @pytest.mark.parametrize("core", ["m4f", "avr6", "host"])

@@ -28,6 +28,17 @@ def read(data: bytes) -> Any:
     return connection._read_frame()
 
 
+@pytest.mark.parametrize(("body", "pieces"), [([b"small"], 1), ([b"lar", b"ge"], 4)])
+def test_a_small_message_is_sent_in_one_piece(body: list[bytes], pieces: int) -> None:
+    sent: list[bytes] = []
+    connection = object.__new__(connection_class())
+    connection.bytes_sent = connection.frames_sent = 0
+    connection._adapter_emit_data = sent.append
+    frames = [b"method", b"header", *body]
+    connection._output_marshaled_frames(frames)
+    assert (b"".join(sent), len(sent)) == (b"".join(frames), pieces)
+
+
 def table(value: bytes) -> bytes:
     return struct.pack(">I", 2 + len(value)) + b"\x01x" + value
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import socket
+import sys
 import threading
 import time
 import urllib.error
@@ -50,6 +51,17 @@ def test_pages() -> None:
         serve(pages, "127.0.0.1", int(url.rpartition(":")[2]))
     with pytest.raises(UsageError, match=r"cannot listen on 127.0.0.1:99999: .*0-65535"):
         serve(pages, "127.0.0.1", 99999)
+
+
+def test_threads_take_short_turns_only_while_a_request_is_served() -> None:
+    usual = sys.getswitchinterval()
+    pages = Pages(
+        metrics=lambda _: (TEXT, str(sys.getswitchinterval()).encode()),
+        alive=lambda: Health(True, "well"),
+        ready=lambda: Health(True, "idle"),
+    )
+    assert float(get(f"{serve(pages, '127.0.0.1', 0)}/metrics")[2]) < 0.001
+    until(lambda: sys.getswitchinterval() >= max(usual, 0.001))
 
 
 def test_no_name_is_looked_up_before_we_serve(monkeypatch: pytest.MonkeyPatch) -> None:

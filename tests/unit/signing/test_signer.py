@@ -217,3 +217,16 @@ def test_a_laptop_asks_its_process_only_to_sign(tmp_path: Path) -> None:
     third = UserSigner(settings)
     assert third.public_key != key
     third.close()
+
+
+def test_a_tmpdir_may_be_longer_than_the_path_of_a_socket(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    folder = tmp_path / ("as build systems name them " * 6)
+    folder.mkdir()
+    monkeypatch.setattr("tempfile.tempdir", str(folder))
+    data = pae("urn:tinymlaas:builder:local:v1")
+    signer = UserSigner(Settings(tmp_path, tmp_path, tmp_path / "keys", ()))
+    assert signer.public_key.verifies(signer.sign(data), data)
+    assert any(path.is_socket() for path in folder.glob("*/*"))
+    signer.close()

@@ -85,6 +85,28 @@ def test_a_connection_is_used_again(server: Server) -> None:
 
 
 @pytest.mark.parametrize(
+    ("answer", "body", "connections"),
+    [
+        (said(200, more='ETag: "1"\r\n'), b"", 1),
+        (said(200, b"<ok/>"), b"<ok/>", 1),
+        (said(200, b"<ok/>", more="X-Content-Length: 0\r\n"), b"<ok/>", 1),
+        (said(200, more="Connection: close\r\n"), b"", 3),
+        (b"HTTP/1.1 100 Continue\r\n\r\n" + said(200), b"", 1),
+        (b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\nx\r\n0\r\n\r\n", b"x", 1),
+    ],
+)
+def test_the_answer_to_a_write_is_read_to_its_end(
+    server: Server, answer: bytes, body: bytes, connections: int
+) -> None:
+    """The ways in which a response ends: RFC 9112, 6.3 and 9.6."""
+    direct = server.direct()
+    server.say = answer
+    found = [direct.put("k", b"data") for _ in range(3)]
+    assert [each and (each.status, each.body) for each in found] == [(200, body)] * 3
+    assert server.connections == connections
+
+
+@pytest.mark.parametrize(
     ("verb", "answer"),
     [
         ("get", said(500, b"oops")),
