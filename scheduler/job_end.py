@@ -34,7 +34,10 @@ from tinymlaas.scheduler.ports import Clock
 from tinymlaas.scheduler.race_rules import conclude
 from tinymlaas.scheduler.requests import tries_again
 from tinymlaas.scheduler.telemetry import Meter, Trail
+from tinymlaas.system.recent_values import RecentValues
 
+_RESULT_BYTES, _RESULT_SECONDS = 8 << 20, 60.0
+_PARSED = 8  # bytes that a result and its reports take for each of its JSON, about
 _STATES = {
     ResultStatus.DONE: JobState.DONE,
     ResultStatus.FAILED: JobState.FAILED,
@@ -174,13 +177,28 @@ class JobFinisher:
         self._trail = trail
         self._count = count
         self._finished_jobs = finished_jobs
+        self._results = RecentValues[bytes, tuple[object, CompileResult]](
+            _RESULT_BYTES, _RESULT_SECONDS, clock.seconds
+        )
 
     def conclude(self, job: Job) -> None:
         """End a job whose candidates are all finished."""
         assert job.plan is not None  # noqa: S101 - for the type checker: it has candidates
-        state, result = conclusion(job.plan)
+        state, result = self._conclusion(job.mark, job.plan)
         job.plan.notes += absence_note(job.plan)
         self.end(job, state, result.reasons, result)
+
+    def _conclusion(self, mark: bytes, plan: Plan) -> tuple[JobState, CompileResult]:
+        """Return `conclusion`. Jobs of the same order (`mark`) and reports share a done result."""
+        if plan.loss_limit is not None:  # it depends on more
+            return conclusion(plan)
+        facts, known = (plan.reports(), plan.quantisation), self._results.get(mark)
+        if known is not None and known[0] == facts:
+            return JobState.DONE, known[1]
+        state, result = conclusion(plan)
+        if state is JobState.DONE and all(each.cached for each in facts[0] if each.module_digest):
+            self._results.put(mark, (facts, result), _PARSED * len(result.model_dump_json()))
+        return state, result
 
     def end(
         self,

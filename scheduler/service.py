@@ -175,8 +175,9 @@ class Service:
                 key = getattr(effect, "key", None)
                 with bound(self._core.about(key) if key else {}):
                     self._do(effect)
-        taken, self._taken = self._taken, 0
-        self.budget.release(taken)  # only now, as files of requests count until they are stored
+        if self._taken:  # only now, as files of requests count until they are stored
+            self.budget.release(self._taken)
+            self._taken = 0
 
     def _deliver(self, delivery: Delivery) -> None:
         """Accept a message in the source's thread, which waits while too much is in memory."""

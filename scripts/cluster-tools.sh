@@ -7,8 +7,11 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 readonly TOOLS=$PWD/.cache/cluster-tools
 
 if [ "$(id -u)" = 0 ] && ! hash buildah debootstrap wine go npm 2>/dev/null; then
-  apt-get update && apt-get install --yes --no-install-recommends buildah debootstrap wine wine64 \
-    npm golang-go golang-github-rabbitmq-amqp091-go-dev golang-github-minio-minio-go-v7-dev
+  packages=(buildah debootstrap wine wine64 golang-go)
+  packages+=(golang-github-rabbitmq-amqp091-go-dev golang-github-minio-minio-go-v7-dev)
+  hash npm 2>/dev/null || packages+=(npm) # NodeSource's nodejs has it, and conflicts with Debian's
+  apt-get update
+  apt-get install --yes --no-install-recommends "${packages[@]}"
 fi
 if ! command -v micromamba >/dev/null; then
   echo "cluster-tools.sh: install micromamba, or put helm, kube-apiserver, etcd, actionlint, docker-buildx and checkov on PATH" >&2

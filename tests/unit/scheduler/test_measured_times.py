@@ -59,6 +59,20 @@ def test_stored_times_need_no_worker():
     assert (ended(world)[0].result.chosen, len(world.started)) == (1, 3)
 
 
+def test_a_repeated_order_has_the_result_of_what_is_stored_now():
+    world = raced()
+    ended(world)
+    built, other = world.outcomes, Times(milliseconds={"c" * 64: 0.5, "d" * 64: 1.0})
+    cases = [("a", TIMES, 1), ("a", TIMES, 1), ("b", TIMES, 1), ("a", other, 0), ("a", TIMES, 1)]
+    for number, (tenant, times, chosen) in enumerate(cases, 2):
+        world.outcomes = with_stored_times(built, lambda *_, times=times: times)
+        world.events.clear()
+        world.submit(request(tenant, str(number)))
+        result = ended(world)[0].result
+        assert result.chosen == chosen
+        assert result.module.startswith(f"tenants/{tenant}/modules/{'cd'[chosen] * 64}/")
+
+
 def test_a_new_candidate_has_all_timed_again():
     world = raced()
     ended(world)
