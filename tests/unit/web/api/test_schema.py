@@ -121,3 +121,11 @@ def test_a_form_names_state_or_has_it_recognised(sent: object, pairs: dict[str, 
     send = Http(served(Mock(submit=submit)), ACME)
     send("POST", "/v1/jobs", 503, files=MODEL, data={"state": sent})
     assert submit.call_args.kwargs["state"] == pairs
+
+
+def test_a_form_has_no_conditions() -> None:
+    """schemathesis 4.32 stops with an error at one, however deep, beside a binary part."""
+    content = DOCUMENT["paths"]["/v1/jobs"]["post"]["requestBody"]["content"]
+    form = json.dumps(content["multipart/form-data"])
+    assert '"binary"' in form
+    assert not [word for word in ("not", "if", "dependentSchemas") if f'"{word}":' in form]
