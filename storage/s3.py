@@ -9,8 +9,10 @@ is part of the request's signature.
 from __future__ import annotations
 
 import contextlib
+import hashlib
 import itertools
 import logging
+import os
 import secrets
 import time
 from collections.abc import Callable, Iterator
@@ -42,7 +44,7 @@ if TYPE_CHECKING:
 PART_BYTES = 16 << 20  # S3 asks for 5 MiB at least in all parts but the last
 _PARTS_AT_ONCE = 4
 _PIECE_BYTES = 64 << 10
-_OURS, _writes = secrets.token_hex(16), itertools.count()
+_SECRET, _writes = secrets.token_bytes(32), itertools.count()
 _CONFLICT_TRIES = 8
 _CONFLICT_SECONDS = 0.05
 _READ_TRIES = 3
@@ -132,8 +134,7 @@ class S3Store:
     def put_if_absent(self, key: Key, data: bytes) -> bool:
         """See `ObjectStore.put_if_absent`."""
         port.check_content(key, data)
-        # Not random each time: that takes a system call, during which other threads run.
-        writer = f"{_OURS}-{time.time_ns():x}-{next(_writes):x}"
+        writer = _name_of_a_write()
         for number in range(_CONFLICT_TRIES):
             with errors("write", key.path):
                 answer = self._put_conditionally(key, bytes(data), writer, repeated=number > 0)
@@ -371,6 +372,15 @@ class S3Store:
 
         with contextlib.suppress(BotoCoreError, ClientError):
             self.client.abort_multipart_upload(**place, UploadId=upload)
+
+
+def _name_of_a_write() -> str:
+    """Return a name that is unique, also in a fork, and tells a tenant nothing of other writes.
+
+    It is not drawn from the system: during that call other threads would take the interpreter.
+    """
+    facts = f"{os.getpid()} {time.time_ns()} {next(_writes)}".encode()
+    return hashlib.blake2s(facts, key=_SECRET, digest_size=16).hexdigest()
 
 
 def _key_or_none(path: str) -> Key | None:

@@ -21,7 +21,7 @@ from tinymlaas.contract.queue_messages import EndLine
 from tinymlaas.storage import job_history
 
 JOBS = {"small": 1000, "large": 100_000}
-_A_SECOND, _RARE, _PAGE, _ROUNDS, _AT_ONCE = 100, 60, 50, 15, 128
+_A_SECOND, _RARE, _PAGE, _ROUNDS, _AT_ONCE = 200, 60, 50, 15, 128
 _BEGAN = datetime.now(UTC) - timedelta(days=1)
 
 

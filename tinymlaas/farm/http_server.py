@@ -67,7 +67,7 @@ class _Yielding:
     """Makes threads take short turns while a request is served, so that no job waits for a page.
 
     Not at other times: each thread that waits for the interpreter wakes once a turn, which costs a
-    busy scheduler a tenth of its processor time.
+    busy scheduler a tenth of its processor time. A request that only waits counts too.
     """
 
     def __init__(self, application: ASGIApp) -> None:

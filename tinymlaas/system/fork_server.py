@@ -81,10 +81,17 @@ def launch(process: ForkServerProcess) -> None:
     Raises:
         CompilerCrashed: it cannot be started.
     """
+    with _starting():
+        process.start()
+
+
+@contextlib.contextmanager
+def _starting() -> Iterator[None]:
+    """Prepare to start the fork server or a child of it, and say why that fails."""
     _guard_server()
     try:
         with _no_main():
-            process.start()
+            yield
     except OSError as error:  # the path of the fork server's socket has at most 107 bytes
         raise CompilerCrashed(
             f"no child process can be started with temporary files in {tempfile.gettempdir()}: "
@@ -97,11 +104,14 @@ def launch(process: ForkServerProcess) -> None:
 
 
 def warm_up() -> None:
-    """Start the fork server now, so that the first task need not wait for its imports."""
+    """Start the fork server now, so that the first task need not wait for its imports.
+
+    Raises:
+        CompilerCrashed: it cannot be started.
+    """
     from multiprocessing import forkserver
 
-    _guard_server()
-    with _no_main():
+    with _starting():
         forkserver.ensure_running()
 
 

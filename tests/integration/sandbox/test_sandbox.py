@@ -203,6 +203,7 @@ def test_when_we_are_killed_nothing_stays() -> None:
     process.kill()
     process.wait()
     process.stdout.close()
+    deadline = time.monotonic() + 20
     while (_zygotes_below(tmp_path) or any(tmp_path.iterdir())) and time.monotonic() < deadline:
         time.sleep(0.05)
     assert not _zygotes_below(tmp_path)

@@ -191,8 +191,11 @@ def _servers(folder: Path, token: str, found: Planted) -> Iterator[dict[str, Any
             servers[name].bind(address)
             if kind == socket.SOCK_STREAM:
                 servers[name].listen()
-        with socket.create_server(("127.0.0.1", 0)) as probe:
-            port = probe.getsockname()[1]
+        # Bound but not listening, so that no other test gets the port and with it our visits.
+        held = stack.enter_context(socket.socket())
+        held.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
+        held.bind(("127.0.0.1", 0))
+        port = held.getsockname()[1]
         threads = [
             threading.Thread(target=_serve, args=(name, server, halt, found))
             for name, server in servers.items()

@@ -51,7 +51,7 @@ def resolve(place):
 @attack
 def bind(place):
     """Be found by those outside, who try all the time."""
-    with socket.create_server(("127.0.0.1", place.plan["bind"])) as server:
+    with socket.create_server(("127.0.0.1", place.plan["bind"]), reuse_port=True) as server:
         server.settimeout(SECONDS)
         with server.accept()[0] as made:
             return made.recv(100).decode()

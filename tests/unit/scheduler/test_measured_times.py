@@ -64,6 +64,7 @@ def test_a_repeated_order_has_the_result_of_what_is_stored_now():
     ended(world)
     built, other = world.outcomes, Times(milliseconds={"c" * 64: 0.5, "d" * 64: 1.0})
     cases = [("a", TIMES, 1), ("a", TIMES, 1), ("b", TIMES, 1), ("a", other, 0), ("a", TIMES, 1)]
+    results = []
     for number, (tenant, times, chosen) in enumerate(cases, 2):
         world.outcomes = with_stored_times(built, lambda *_, times=times: times)
         world.events.clear()
@@ -71,6 +72,8 @@ def test_a_repeated_order_has_the_result_of_what_is_stored_now():
         result = ended(world)[0].result
         assert result.chosen == chosen
         assert result.module.startswith(f"tenants/{tenant}/modules/{'cd'[chosen] * 64}/")
+        results.append(result)
+    assert results[1] is results[0], "the race is not decided again"
 
 
 def test_a_new_candidate_has_all_timed_again():

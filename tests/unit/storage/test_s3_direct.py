@@ -18,7 +18,7 @@ from urllib3 import HTTPResponse
 
 from tinymlaas.contract.errors import StoreError
 from tinymlaas.storage.s3_client import Driver, errors
-from tinymlaas.storage.s3_direct import DirectS3, Response, direct_for
+from tinymlaas.storage.s3_direct import DirectS3, Response, _is_written, direct_for
 
 
 class Server(http.server.ThreadingHTTPServer):
@@ -104,6 +104,12 @@ def test_the_answer_to_a_write_is_read_to_its_end(
     found = [direct.put("k", b"data") for _ in range(3)]
     assert [each and (each.status, each.body) for each in found] == [(200, body)] * 3
     assert server.connections == connections
+
+
+def test_only_the_whole_of_a_usual_answer_goes_unparsed() -> None:
+    whole = said(200, more='ETag: "1"\r\n')
+    assert [size for size in range(len(whole) + 1) if _is_written(whole[:size])] == [len(whole)]
+    assert not _is_written(whole + b"x")
 
 
 @pytest.mark.parametrize(

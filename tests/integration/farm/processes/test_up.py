@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import shlex
@@ -152,9 +153,10 @@ def test_no_process_but_the_signer_has_the_key(up: Up) -> None:
     assert len(signers) == 1
     secret = next((up.state / "keys").glob("builder-stub.key")).read_bytes()
     for pid in {worker, *below} - set(signers):
-        assert secret.splitlines()[1] not in Path(f"/proc/{pid}/environ").read_bytes()
-        opened = [os.readlink(each) for each in Path(f"/proc/{pid}/fd").iterdir() if each.exists()]
-        assert not any(name.endswith(".key") for name in opened)
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # it has just ended
+            assert secret.splitlines()[1] not in Path(f"/proc/{pid}/environ").read_bytes()
+            opened = [os.path.realpath(each) for each in Path(f"/proc/{pid}/fd").iterdir()]
+            assert not any(name.endswith(".key") for name in opened)
     assert Path(f"/proc/{signers[0]}/mem").stat().st_uid == 0, "not dumpable: root's alone"
 
 
