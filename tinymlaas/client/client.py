@@ -433,8 +433,8 @@ class Client:
         """
         wanted = job_filter(datetime.now(UTC), state, board, labels, since, until)
 
-        def view(count: int) -> FarmView:
-            found = self._view(timeout, jobs=count, wanted=wanted)
+        def view(count: int, only: JobFilter) -> FarmView:
+            found = self._view(timeout, jobs=count, wanted=only)
             if found is None:
                 raise self._access.no_scheduler("jobs cannot be listed without one")
             return found

@@ -9,35 +9,58 @@ from functools import partial
 from tinymlaas.client.access import Farm
 from tinymlaas.client.errors import NoScheduler
 from tinymlaas.client.impatience import within
-from tinymlaas.contract.errors import StoreError, UsageError
+from tinymlaas.contract.errors import InvalidBoard, StoreError, UnknownBoard, UsageError
 from tinymlaas.contract.job_filter import JobFilter
 from tinymlaas.contract.queue_messages import MOST_LISTED, EndLine, FarmView, JobList
 from tinymlaas.contract.usage import Amounts, Usage, month_of
 from tinymlaas.storage import job_history
 from tinymlaas.storage.ledger import read_ledger
 from tinymlaas.storage.port import PagedStore
+from tinymlaas.targets import catalog
+from tinymlaas.targets.profile_files import is_profile
 
 _RECENT = timedelta(minutes=15)  # older jobs are in the store's history, whatever the clocks say
 _STORE_SECONDS = 8.0
 _INDEXING = "the scheduler is still reading older jobs from the store: some are missing here"
 
+View = Callable[[int, JobFilter], FarmView]
 
-def list_jobs(
-    farm: Farm, view: Callable[[int], FarmView], wanted: JobFilter, cursor: str | None, most: int
-) -> JobList:
-    """Return a page; `view` asks the scheduler for that many jobs, or raises NoScheduler.
+
+def list_jobs(farm: Farm, view: View, wanted: JobFilter, cursor: str | None, most: int) -> JobList:
+    """Return a page; `view` asks the scheduler for that many such jobs, or raises NoScheduler.
+
+    A board may be written as for a job, unless there are jobs for a profile of just that name.
 
     Raises:
         NoScheduler: none answers, and unfinished jobs are asked for.
         StoreError: the store cannot be read, and more than the latest jobs are asked for.
         UsageError: the cursor is malformed.
     """
+    if (name := _catalogue_name(wanted.board)) is not None:
+        as_written = _page(farm, view, wanted, None, 1)
+        if not (as_written.jobs or as_written.ended or as_written.next):
+            wanted = wanted.model_copy(update={"board": name})
+    return _page(farm, view, wanted, cursor, most)
+
+
+def _catalogue_name(board: str | None) -> str | None:
+    """Return the name of the board that is meant, if that is another."""
+    if board is None or is_profile(board):  # the catalogue would read that file
+        return None
+    try:
+        name = catalog.get(board).name
+    except (UnknownBoard, InvalidBoard):
+        return None
+    return None if name.lower() == board.lower() else name
+
+
+def _page(farm: Farm, view: View, wanted: JobFilter, cursor: str | None, most: int) -> JobList:
     before = job_history.Position.read(cursor) if cursor else None
     unfinished = before is None and wanted.takes_unfinished
     seen = FarmView()
     if before is None or before.time > datetime.now(UTC) - _RECENT:
         try:
-            seen = view(MOST_LISTED if before else min(most + 1, MOST_LISTED))
+            seen = view(MOST_LISTED if before else min(most + 1, MOST_LISTED), wanted)
         except NoScheduler:
             if unfinished:
                 raise

@@ -34,7 +34,7 @@ def parsed(read: Callable[[Any], T], value: object, what: str) -> T:
     try:
         return read(value)
     except ValueError as error:
-        text = " ".join(map(str, value)) if isinstance(value, list) else str(value)
+        text = " ".join(map(str, value)) if isinstance(value, list | tuple) else str(value)
         shown = text if len(text) <= _LONGEST_SHOWN else f"{text[:_LONGEST_SHOWN]}…"
         raise UsageError(f"{what} {shown}: {error}") from None
 

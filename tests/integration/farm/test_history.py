@@ -64,6 +64,9 @@ def test_jobs_are_listed_and_counted_after_a_scheduler_is_killed(tmp_path: Path)
         assert found[2]["seconds"] >= 0.1
         old = client.jobs(state="Rejected", board="HOST", until="2025-01-31T12:03:00Z").ended
         assert [each.job_id for each in old] == ["old-1", "old-30", "old-0"]
+        for board, listed in (("hos", old), ("no-such-board", ()), ("host.toml", ())):
+            assert client.jobs(board=board, until="2025-01-31T12:03:00Z").ended == listed
+        assert "state ok: write" in http.reason("GET", "/v1/jobs?state=ok", 400)
 
         usage = client.usage()
         now, then = usage.months.values()
