@@ -16,6 +16,7 @@ from tests.integration.scheduler.measuring import (
 )
 from tests.integration.scheduler.services import MLPERF, Laptop
 from tests.integration.workers.build.networks import five_layers
+from tinymlaas.contract.compiler_names import PACKED
 from tinymlaas.contract.manifest import Level
 from tinymlaas.contract.options import Options
 from tinymlaas.contract.report import CandidateReport, CandidateStatus, Objective, ResultStatus
@@ -44,10 +45,13 @@ def raced(
 ) -> None:
     """Race by hand, then let `auto` choose for each objective, and compare."""
     by_hand = alone(racing, model, board, folder, variants)
-    ran = {key(each.report): each.measured for each in by_hand if each.measured is not None}
-    assert ran, "nothing of this is verified on this board"
     for objective in Objective:
         done = racing.compile(model, board, Options(objective=objective), folder).result
+        # Weights are packed only where they take few values, and flash counts.
+        packed = [("native", c.options) for c in done.candidates if _is_packed(c)]
+        tried = (*by_hand, *alone(racing, model, board, folder, packed))
+        ran = {key(each.report): each.measured for each in tried if each.measured is not None}
+        assert ran, "nothing of this is verified on this board"
         assert done.status is ResultStatus.DONE
         assert done.chosen is not None
         chosen = done.candidates[done.chosen]
@@ -59,6 +63,10 @@ def raced(
         _agree(done.candidates, ran)
         out = {e.report.compiler for e in by_hand} - {c.compiler for c in done.candidates}
         assert all(f"{name} (" in "".join(done.notes) for name in out)
+
+
+def _is_packed(report: CandidateReport) -> bool:
+    return PACKED.items() <= report.options.items()
 
 
 def _races(candidate: Key, objective: Objective) -> bool:

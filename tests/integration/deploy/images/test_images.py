@@ -153,6 +153,19 @@ def test_tvm_compiles_a_float_model(client, tmp_path):
     check_job(client, tmp_path, FLOAT, M55, "tvm/alone")
 
 
+@pytest.mark.parametrize(
+    ("compiler", "model", "board"),
+    [
+        ("emx", FLOAT, "nucleo-l4r5zi"),
+        ("iree", FLOAT, "nucleo-l4r5zi"),
+        ("ethos-u", INT8, "corstone-300-u55-128"),
+        ("fpga", INT8, "icebreaker"),
+    ],
+)
+def test_an_image_has_all_that_its_compiler_needs(client, tmp_path, compiler, model, board):
+    check_job(client, tmp_path, model, board, compiler)
+
+
 def test_a_model_is_quantised(client, tmp_path):
     more = {"calibration": DIGITS / "calibration_digits.npz", "quantised_only": True}
     check_job(client, tmp_path, FLOAT, "nucleo-l4r5zi", "native", **more)

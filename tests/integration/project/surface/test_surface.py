@@ -80,7 +80,7 @@ def test_in_a_changed_tree_breaks_are_found_and_moves_are_not(tmp_path: Path) ->
 
     replace("tinymlaas.web.api", "tinymlaas.http_api")
     replace('"--as"', '"--for"')
-    replace('False, "Build only the quantised', 'True, "Build only the quantised')
+    replace("quantised_only: bool = _option(\n        False", "quantised_only: bool = _option(True")
     replace("TINYMLAAS_DEBUG", "TINYMLAAS_TRACEBACK")
     replace("uint32_t tinymlaas_agent_tick(", "void tinymlaas_agent_tick(")
     replace("_ARENA_ALIGN", "_ARENA_ALIGNMENT")

@@ -19,7 +19,7 @@ from tinymlaas.workers.compilers.built_in_table import BUILT_IN, FOR_ACCELERATOR
 BOARD = "nucleo-l4r5zi"
 FLOAT, INT8 = DIGITS / "digits.onnx", DIGITS / "digits_int8.tflite"
 TABLE = BUILT_IN | FOR_ACCELERATORS
-_BOARDS = {"ethos-u": "corstone-300-u55-128", "gpu": "gpu"}
+_BOARDS = {"ethos-u": "corstone-300-u55-128", "gpu": "gpu", "fpga": "colorlight-i5"}
 _NEED_A_TREE = ("cmsis-nn",)
 _BROKEN = "it is not really here"
 
