@@ -185,6 +185,8 @@ def test_a_function_for_each_layer_costs_no_stack(
 ) -> None:
     """The limits are the frames with all layers in one function."""
     arguments = ("--board", board, "--compiler", "native", "--objective", objective)
+    if objective == "ram":  # without strips, whose frame is one more and saves 30 kB of arena
+        arguments += ("--option", "in-place=off")
     ran = cli("compile", MODELS / "ic_int8.tflite", *arguments, "-o", tmp_path, "--json")
     (report,) = ran.json["candidates"]
     assert report["bit_exact"]
