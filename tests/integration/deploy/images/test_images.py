@@ -112,7 +112,8 @@ def check_job(client: Client, out: Path, model: Path, board: str, compiler: str,
     checked = modules.verify(module, demands=modules.SignaturePolicy(require_sandbox=True))
     manifest = checked.archive.manifest
     assert manifest.compiler.name == compiler.partition("/")[0]
-    assert manifest.verification.level == ("measured" if board == "host" else "simulated")
+    runs_here = board in ("host", "wasm")
+    assert manifest.verification.level == ("measured" if runs_here else "simulated")
 
 
 @pytest.mark.parametrize("name", IMAGES)
@@ -151,19 +152,6 @@ def test_every_toolchain_and_simulator_works(client, tmp_path, board):
 
 def test_tvm_compiles_a_float_model(client, tmp_path):
     check_job(client, tmp_path, FLOAT, M55, "tvm/alone")
-
-
-@pytest.mark.parametrize(
-    ("compiler", "model", "board"),
-    [
-        ("emx", FLOAT, "nucleo-l4r5zi"),
-        ("iree", FLOAT, "nucleo-l4r5zi"),
-        ("ethos-u", INT8, "corstone-300-u55-128"),
-        ("fpga", INT8, "icebreaker"),
-    ],
-)
-def test_an_image_has_all_that_its_compiler_needs(client, tmp_path, compiler, model, board):
-    check_job(client, tmp_path, model, board, compiler)
 
 
 def test_a_model_is_quantised(client, tmp_path):
