@@ -61,6 +61,7 @@ HARMLESS = (
     "targets.catalog",  # for warming a cache; a build is given its target
     *("system.extras", "system.files", "system.recent_values", "system.startup"),
     *("system.fork_server", "system.guardian"),  # start and end processes
+    "system.socket_address",  # reaches them
 )
 
 
