@@ -27,8 +27,12 @@ class Errors:
         return np.asarray(np.minimum(self.absolute / self.scale, WORST))
 
     def beyond(self, bounds: Sequence[float] | Array, leeway: Array | float = 0.0) -> Array:
-        """Return which samples and outputs exceed the relative `bounds` plus the `leeway`."""
-        return np.asarray(self.absolute > np.asarray(bounds) * self.scale + leeway)
+        """Return which samples and outputs exceed the relative `bounds` plus the `leeway`.
+
+        A leeway above the whole range also allows NaN: a variance that cancels may fall below 0.
+        """
+        lost = (self.absolute >= WORST) & (leeway > self.scale)
+        return np.asarray((self.absolute > np.asarray(bounds) * self.scale + leeway) & ~lost)
 
 
 def sample_errors(

@@ -66,7 +66,9 @@ def quantize_linear(node: Node, walk: Walk) -> None:
     if zero:
         steps = walk.op("Add", steps, _spread(node, walk, walk.cast(zero, np.float32)))
     low, high = real(walk, np.iinfo(dtype).min), real(walk, np.iinfo(dtype).max)
-    walk.cast(walk.op("Clip", steps, low, high), dtype, node.output)
+    # C does not define the integer of a NaN, as of 0 / 0; onnxruntime gives the lowest.
+    numbers = walk.op("Where", walk.op("Greater", steps, low), steps, low)
+    walk.cast(walk.op("Clip", numbers, low, high), dtype, node.output)
 
 
 def dequantize_linear(node: Node, walk: Walk) -> None:

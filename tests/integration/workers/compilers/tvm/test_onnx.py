@@ -11,6 +11,7 @@ from tests.integration.workers.compilers.tvm.onnx_models import build, reference
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.model import ModelFormat
+from tinymlaas.models.summary import inspect
 from tinymlaas.workers.compilers.native.with_tvm import generate
 
 HOST = CapabilityClass(core=Core.HOST)
@@ -295,3 +296,14 @@ def test_a_range_of_nothing(tmp_path):
     )
     made = check(model, [np.zeros((2, 3), np.float32)], tmp_path)
     assert harness.run(made, [np.zeros((2, 3), np.float32)], tmp_path)[1].item() == 1
+
+
+def test_blocks_with_a_scale_of_nothing(tmp_path):
+    """0 / 0 is quantised to the lowest integer, as by onnxruntime; C leaves that cast undefined."""
+    rounding = node("QuantizeLinear", ["x", "s"], ["y"], block_size=2, output_dtype=3)
+    model = build([rounding], {"x": (2, 4), "s": (2, 2)}, ["y"], opset=21)
+    given = [np.float32([[0, 1, 0, -1], [0, 3, -700, 700]]), np.float32([[0, 0], [0.5, 2]])]
+    made = generate(inspect(model, "model").model, ModelFormat.ONNX, HOST)
+    (got,) = harness.run(made, given, tmp_path)
+    assert got.tolist() == [-128, 127, -128, -128, 0, 6, -128, 127]
+    assert got.tolist() == reference(model, given)[0].ravel().tolist()
