@@ -10,6 +10,8 @@ import contextlib
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
+from pydantic import Field
+
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.fleet import (
@@ -49,6 +51,18 @@ class Entry(Model):
     removed: float = 0.0
 
 
+class Holders(Model):
+    """The devices that may have a PSK identity."""
+
+    names: tuple[str, ...] = ()
+
+
+class Identities(Model):
+    """The holders of each PSK identity that is not its device's name."""
+
+    devices: dict[str, Holders] = Field(default_factory=dict)
+
+
 def _entries(enrolment: Enrolment) -> tuple[Enrolment, dict[str, Entry]]:
     devices, removed = enrolment.devices, enrolment.removed
     return Enrolment(), {
@@ -79,6 +93,12 @@ def _device_tags(device: DeviceStatus) -> Iterator[str]:
 
 
 _OF_ENROLMENT = Format(Enrolment, Entry, _entries, _enrolment, _entry_tags)
+_OF_IDENTITIES: Format[Identities, Holders] = Format(
+    Identities,
+    Holders,
+    lambda whole: (Identities(), whole.devices),
+    lambda _, rows: Identities(devices=rows),
+)
 _OF_DEVICES: Format[DeviceList, DeviceStatus] = Format(
     DeviceList,
     DeviceStatus,
@@ -119,6 +139,9 @@ class FleetStore:
         self._root = root = f"{FLEETS}{tenant}/"
         self.enrolled = PagedDocument(
             store, root + _ENROLMENT, f"{root}pages/enrolment/", _OF_ENROLMENT
+        )
+        self.identities = PagedDocument(
+            store, f"{root}identities/", f"{root}pages/identities/", _OF_IDENTITIES
         )
         self.listed = PagedDocument(store, f"{root}devices/", f"{root}pages/devices/", _OF_DEVICES)
 

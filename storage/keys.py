@@ -18,13 +18,14 @@
     tenants/<tenant>/usage/<version>.json           what it has used
     jobs/<tenant>/<job id>/result.json              the record of how a job ended
     fleets/<tenant>/inbox/enrolment/<n>.json        keys and labels of its devices
+    fleets/<tenant>/identities/<n>.json             which device has which PSK identity
     fleets/<tenant>/inbox/rollouts/<rollout>.<n>.json  a rollout's order (0), then its commands
     fleets/<tenant>/images/<sha256>.tmi             the signed images of its rollouts
     fleets/<tenant>/devices/<n>.json                its devices, by the device server
     fleets/<tenant>/status/<rollout>/<n>.json       a rollout's status, by the device server
     fleets/<tenant>/announced/<rollout>.<state>     empty: this end of a rollout was published
     webhooks/<tenant>/<id>/webhook.json             a webhook and its secret; also failure.json
-    fleets/<tenant>/pages/<document>/<n>.<id>.jsonl  rows of these three, where they are many
+    fleets/<tenant>/pages/<document>/<n>.<id>.jsonl  rows of documents, where they are many
     fleets/<tenant>/deleted/<rollout>.json          the last rollout that was deleted
 
 A worker writes results that are not content-addressed under its own pool's name. They cannot be
@@ -79,8 +80,9 @@ _LAYOUT = tuple(
         _SEGMENT,
         _LEDGER,
         rf"(tenants/{TENANT}/)?modules/{_DIGEST}/images/(?P<sha256>{_DIGEST})\.tmi",
-        rf"{FLEETS}{TENANT}/(inbox/enrolment|devices|deleted|status/{_NUMBER})/{_NUMBER}\.json",
-        rf"{FLEETS}{TENANT}/pages/(enrolment|devices|status/{_NUMBER})/{_PAGE}\.jsonl",
+        rf"{FLEETS}{TENANT}/(inbox/enrolment|identities|devices|deleted)/{_NUMBER}\.json",
+        rf"{FLEETS}{TENANT}/status/{_NUMBER}/{_NUMBER}\.json",
+        rf"{FLEETS}{TENANT}/pages/(enrolment|identities|devices|status/{_NUMBER})/{_PAGE}\.jsonl",
         rf"{FLEETS}{TENANT}/inbox/rollouts/{_NUMBER}\.{_NUMBER}\.json",
         rf"{FLEETS}{TENANT}/announced/{_NUMBER}\.[a-z]{{1,16}}",
         rf"{WEBHOOKS}{TENANT}/[0-9a-f]{{16}}/(webhook|failure)\.json",

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from tinymlaas.client import fleet_identities
 from tinymlaas.client.errors import UnknownDevice
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.fleet import (
@@ -25,10 +26,9 @@ from tinymlaas.contract.fleet import (
     Enrolment,
     ImportedKeys,
 )
-from tinymlaas.contract.patterns import DEVICE, IDENTITY, LABEL_NAME
+from tinymlaas.contract.patterns import DEVICE, LABEL_NAME
 from tinymlaas.storage.fleet_store import (
     ENROLLED,
-    IDENTIFIED,
     LABEL,
     ONLINE,
     RUNS,
@@ -191,7 +191,10 @@ class Devices:
         """Forget devices with their keys and labels; their sessions end. Raises UnknownDevice."""
         self._named(sorted(names))
         gone = dict.fromkeys(names, Entry(removed=time.time()))
-        self._store.enrolled.change(names, lambda *_: gone)
+        enrolled = self._store.enrolled
+        entries = enrolled.get(enrolled.current(), names)
+        enrolled.change(names, lambda *_: gone)
+        fleet_identities.release(self._store, entries)
 
     def _served(self, listed: DeviceList) -> bool:
         served = bool(listed.server) and time.time() - listed.written < ABSENT_SECONDS
@@ -248,7 +251,7 @@ class Devices:
         """
         given = {name: _checked(name, each) for name, each in labels.items()}
         if identities is not None:
-            self._check_identities({name: identities.get(name) for name in given})
+            fleet_identities.claim(self._store, {name: identities.get(name) for name in given})
 
         def change(old: dict[str, Entry], tags: Mapping[str, int]) -> dict[str, Entry]:
             new, count = {}, tags.get(ENROLLED, 0)
@@ -271,26 +274,6 @@ class Devices:
 
         found = self._store.enrolled.change(given, change)
         return {name: found[name].enrolled or _NOBODY for name in given}
-
-    def _check_identities(self, new: Mapping[str, str | None]) -> None:
-        """Refuse an identity that two devices would have; None keeps a device's present one."""
-        version = self._store.enrolled.current()
-        if not (any(new.values()) or (version and version.tags.get(IDENTIFIED))):
-            return  # names cannot clash, so a large fleet need not be read
-        rows = self._store.enrolled.rows(version, None)
-        every = {n: row.enrolled.identity for n, row in rows if row.enrolled and row.enrolled.key}
-        for name, identity in new.items():
-            if identity and not re.fullmatch(IDENTITY, identity):
-                raise UsageError(f"the identity of {name} must be 1 to 128 ASCII characters")
-            every[name] = every.get(name, "") if identity is None else identity
-        owners: dict[str, str] = {}
-        for name, identity in every.items():
-            other = owners.setdefault(identity or name, name)
-            if other != name and (name in new or other in new):
-                raise UsageError(
-                    f"{other} and {name} would have the same PSK identity: give one of them "
-                    "another with --identity"
-                )
 
 
 def _derived(seed: bytes, name: str) -> str:

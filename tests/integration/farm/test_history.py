@@ -60,6 +60,9 @@ def test_jobs_are_listed_and_counted_after_a_scheduler_is_killed(tmp_path: Path)
             found, cursor = found + page["ended"], page.get("next")
         assert [each["job_id"] for each in found[:3]] == ["slow", "second", "first"]
         assert len({each["job_id"] for each in found}) == len(found) == 43
+        assert "the value of `next`" in http.reason("GET", "/v1/jobs?cursor=2", 400)
+        order = {"model": {"content": "AAAA"}, "board": "host", "job_id": "a b"}
+        assert "is not a job id: use up to 64" in http.reason("POST", "/v1/jobs", 400, json=order)
         assert found[2]["labels"] == {"commit": "first größe"}
         assert found[2]["seconds"] >= 0.1
         old = client.jobs(state="Rejected", board="HOST", until="2025-01-31T12:03:00Z").ended

@@ -13,7 +13,7 @@ from pydantic import ValidationError
 from tinymlaas.client.fleet import Fleet
 from tinymlaas.contract import wire
 from tinymlaas.contract.errors import StoreError, UsageError
-from tinymlaas.contract.fleet import DeviceFacts, DeviceList, DeviceStatus, Enrolment
+from tinymlaas.contract.fleet import DeviceFacts, DeviceList, DeviceStatus, Enrolled, Enrolment
 from tinymlaas.storage import paged_document
 from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.storage.fleet_store import FleetStore
@@ -62,6 +62,64 @@ def test_a_request_moves_a_page_and_not_the_fleet() -> None:
         store.moved = 0
         assert request()
         assert store.moved < 500_000
+
+
+def identified(identities: dict[str, str]) -> dict[str, Enrolled]:
+    return {
+        name: Enrolled(key=name.encode().hex().zfill(32), identity=identity)
+        for name, identity in identities.items()
+    }
+
+
+def test_a_device_with_an_identity_is_added_without_reading_the_others() -> None:
+    store = Counting()
+    fleet = Fleet(FleetStore(store, "acme"))
+    fleet.import_keys(identified({f"d{n}": f"serial {n}" for n in range(20_000)}))
+    assert sum(info.size for info in store.list()) > 2_000_000
+    store.moved = 0
+    fleet.add(["new"], identity="serial 20000")
+    assert store.moved < 800_000  # a dozen pages
+    store.moved = 0
+    with pytest.raises(UsageError, match="d777 and other would have the same PSK identity"):
+        fleet.add(["other"], identity="serial 777")
+    assert store.moved < 500_000
+
+
+@pytest.mark.usefixtures("small_pages")
+@pytest.mark.parametrize("seed", range(3))
+def test_an_identity_is_refused_if_and_only_if_another_device_has_it(seed: int) -> None:
+    chance, objects = random.Random(seed), MemoryStore()
+    store = FleetStore(objects, "acme")
+    fleet, names = Fleet(store), [f"d{n}" for n in range(12)]
+    has = {name: f"serial {n}" for n, name in enumerate(names[:6])}
+    objects.put_if_absent(FIRST, Enrolment(devices=identified(has)).model_dump_json().encode())
+    offered, refusals = [*names, *(f"serial {n}" for n in range(12))], 0
+    for _ in range(300):
+        asked = {name: chance.choice(offered) for name in chance.sample(names, 2)}
+        after, (first, _) = has | asked, asked
+        if first in has and chance.random() < 0.2:
+            fleet.remove([first])
+            del has[first]
+        elif len(set(after.values())) < len(after):
+            refusals += 1
+            with pytest.raises(UsageError, match="the same PSK identity"):
+                fleet.import_keys(identified(asked))
+        elif first in has and chance.random() < 0.3:  # refused after its identities were noted
+            other_key = {first: Enrolled(key="ff" * 16, identity=asked[first])}
+            with pytest.raises(UsageError, match="has another key"):
+                fleet.import_keys(identified(asked) | other_key)
+        else:
+            fleet.import_keys(identified(asked))
+            has = after
+        assert {n: each.identity or n for n, each in store.enrolment().devices.items()} == has
+    assert 50 < refusals < 250
+
+
+def test_a_removed_device_leaves_no_identity_behind() -> None:
+    store = FleetStore(MemoryStore(), "acme")
+    Fleet(store).import_keys(identified({"a": "serial 1", "b": "serial 2"}))
+    Fleet(store).remove(["a"])
+    assert list(dict(store.identities.rows(store.identities.current()))) == ["serial 2"]
 
 
 @pytest.mark.usefixtures("small_pages")

@@ -23,7 +23,6 @@ from tinymlaas.contract.messages import (
     CandidateStanding,
     CompileOrder,
     JobEnd,
-    JobId,
     JobState,
 )
 from tinymlaas.contract.options_model import with_options
@@ -61,6 +60,8 @@ router = routes("jobs")
 _State = Annotated[str, Field(json_schema_extra={"pattern": f"^({any_case(JobState)},?)*$"})]
 _Label = Annotated[str, Field(json_schema_extra={"pattern": LABEL_PAIR})]
 _When = Annotated[str, Field(json_schema_extra={"pattern": WHEN})]
+_Cursor = Annotated[str, Field(json_schema_extra={"pattern": f"^({CURSOR})?$"})]
+_JobId = Annotated[str, Field(json_schema_extra={"pattern": f"^{JOB_ID}$"})]
 Id = Annotated[str, Path(json_schema_extra={"pattern": f"^{JOB_ID}$"})]
 
 
@@ -76,7 +77,7 @@ class NewJob(with_options(File)):  # type: ignore[misc]
     model: File
     board: Annotated[str, Field(max_length=64, description="One of GET /v1/boards.")] | None = None
     device: DeviceProfile | None = None
-    job_id: JobId | None = None
+    job_id: _JobId | None = None
 
 
 class _Waiting(Model):
@@ -101,9 +102,7 @@ class _Listing(Model):
     label: Annotated[tuple[_Label, ...], Field(description="Only jobs with each NAME=VALUE.")] = ()
     since: Annotated[_When, Field(description=f"Only jobs that ended then or later: {_WHEN}")] = ""
     until: Annotated[_When, Field(description=f"Only jobs that ended before: {_WHEN}")] = ""
-    cursor: Annotated[
-        str, Field(pattern=f"^({CURSOR})?$", description="The `next` of the page before.")
-    ] = ""
+    cursor: Annotated[_Cursor, Field(description="The `next` of the page before.")] = ""
 
 
 class Candidates(Model):
