@@ -11,6 +11,8 @@ import re
 from collections.abc import Mapping, Sequence
 
 CLASSES_PATH = "verify/classes.json"
+PLACE = "_class_place"
+"""Ends the name of an output that gives the place of its class among the names."""
 _MARK = "classes by tinymlaas: "
 _NAME = rb'"(?:[ !#-\[\]-~]|\\["\\bfnrt]|\\u[0-9a-f]{4})*+"'  # as `json.dumps` writes one
 _MARKED = re.compile(rb"%b(\[%b(?:, %b)*+\])" % (_MARK.encode(), _NAME, _NAME))

@@ -1,4 +1,4 @@
-"""Removes text outputs, which classifiers are exported with and no module can have."""
+"""Removes or numbers text outputs, which classifiers are exported with and no module can have."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tinymlaas.models.onnx.graph import drop_unread
 _ZIP_MAP = "ZipMap"
 _LISTED = 20
 _PASSING = ("Identity", "Reshape", "Squeeze", "Cast")
-_TEXT, _FLOAT = 8, 1  # onnx.TensorProto
+_TEXT, _FLOAT, _INT64 = 8, 1, 7  # onnx.TensorProto
 
 
 def without_text(model: Any) -> tuple[str, ...]:
@@ -39,12 +39,15 @@ def without_text(model: Any) -> tuple[str, ...]:
     text = [each for each in graph.output if each.type.tensor_type.elem_type == _TEXT]
     if len(text) < len(graph.output):  # otherwise no output is left, which the inspection reports
         for value in text:
-            notes.append(
-                f"output {value.name!r} is text, which a module cannot return: it is left out"
-            )
             classes = classes or _texts(graph, value.name)
-            graph.output.remove(value)
-    if len(classes) == 2 and any(_is_inverse(graph, each.name) for each in graph.output):
+            note, machine = f"output {value.name!r} is text", _voting(graph, value.name, 0)
+            if machine is None:
+                notes.append(f"{note}, which a module cannot return: it is left out")
+                graph.output.remove(value)
+            else:
+                _give_place(graph, machine, value)
+                notes.append(f"{note}: {value.name!r} counts from 0 in {_listed(classes)}")
+    if len(classes) == 2 and any(_voting(graph, each.name, 1) for each in graph.output):
         notes.append(
             "of the two scores of this SVM the lower is that of its class, as in onnxruntime; "
             "with probability=True it is the higher"
@@ -56,16 +59,32 @@ def without_text(model: Any) -> tuple[str, ...]:
     return tuple(notes)
 
 
-def _is_inverse(graph: Any, name: str) -> bool:
-    """Return whether `name` is the scores of an SVM without probabilities."""
+def _voting(graph: Any, name: str, result: int) -> Any:
+    """Return the SVM without probabilities whose class (`result` 0) or scores (1) `name` is."""
     for node in reversed(graph.node):
         if name not in node.output:
             continue
         if node.op_type not in _PASSING:
             plain = not any(each.name == "prob_a" and each.floats for each in node.attribute)
-            return node.op_type == "SVMClassifier" and node.output[1:] == [name] and plain
+            fits = node.op_type == "SVMClassifier" and node.output[result : result + 1] == [name]
+            return node if fits and plain else None
         name = node.input[0]
-    return False
+    return None
+
+
+def _give_place(graph: Any, machine: Any, value: Any) -> None:
+    """Let the output `value` be the place of an SVM's class, which its scores do not tell."""
+    from onnx import helper
+
+    for texts in [each for each in machine.attribute if each.name == "classlabels_strings"]:
+        places = list(range(len(texts.strings)))
+        texts.CopyFrom(helper.make_attribute("classlabels_ints", places))
+    for stale in [each for each in graph.value_info if each.name == machine.output[0]]:
+        graph.value_info.remove(stale)
+    value.name += class_names.PLACE
+    value.type.tensor_type.elem_type = _INT64
+    value.type.tensor_type.ClearField("shape")
+    graph.node.append(helper.make_node("Identity", machine.output[:1], [value.name]))
 
 
 def _labels(attributes: Any) -> list[int | str]:

@@ -17,6 +17,7 @@ import numpy as np
 
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models.arrays import Array
+from tinymlaas.models.class_names import PLACE
 from tinymlaas.models.quantising import dequantised
 from tinymlaas.models.samples.naming import OF_OUTPUT, listed
 
@@ -96,6 +97,8 @@ def _is_class(output: TensorSpec, labels: Array) -> bool:
 
 def _classes(array: Array, output: TensorSpec, names: Sequence[str]) -> Array:
     """Return the classes as `output` tells them: places in its scores, or their own numbers."""
+    if output.name.endswith(PLACE) and len(names) > 1:  # as with a score for each name
+        output = output.model_copy(update={"shape": (len(names),)})
     scored = len(names) == output.size > 1
     if is_text(array):
         texts = _column(array)

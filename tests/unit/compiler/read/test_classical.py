@@ -13,7 +13,9 @@ from tinymlaas.cli import next_steps
 from tinymlaas.contract.classes import best_class_output
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.options import Options
+from tinymlaas.models import class_names
 from tinymlaas.models.reference import OnnxReference
+from tinymlaas.models.samples.labels import accuracy, read_labels
 from tinymlaas.models.summary import inspect
 from tinymlaas.workers.compilers.native.with_tvm import generate
 
@@ -140,10 +142,26 @@ def test_an_unknown_operator_is_named_and_not_the_one_after_it():
 def test_a_note_says_where_the_lower_score_is_the_class(probability):
     machine = svm.SVC(probability=probability, random_state=0)
     found = inspect(exported(machine, np.where(Z > 0, "b", "a")).SerializeToString(), "m.onnx")
-    (scores,) = OnnxReference(found.model).run([row := X[None, np.argmax(Z)]])
+    *_, scores = OnnxReference(found.model).run([row := X[None, np.argmax(Z)]])
     lower = machine.classes_[scores.argmin()] == machine.predict(row)[0]
     assert lower == any("the lower is" in each for each in found.notes) == (not probability)
     assert best_class_output(found.summary, 2) is None
+
+
+@pytest.mark.parametrize("zipmap", [False, True])
+@pytest.mark.parametrize(
+    ("names", "shape"), [(("bee", "ant"), "ovr"), (("10", "9"), "ovr"), (("c", "a", "b"), "ovo")]
+)
+def test_the_accuracy_of_an_svm_with_named_classes_is_its_own(names, shape, zipmap):
+    y = np.array(names)[FOUR % len(names)]
+    machine = svm.SVC(decision_function_shape=shape).fit(X, y)
+    model = skl2onnx.to_onnx(machine, X[:1], options={"zipmap": zipmap}, target_opset=18)
+    found = inspect(model.SerializeToString(), "m.onnx")
+    specs, reference = found.summary.outputs, OnnxReference(found.model)
+    for given in (y, *([y.astype(int)] if names[0].isdigit() else [])):
+        labels = read_labels(given, specs, class_names.of_model(found.model))
+        got = [reference.run([row[None]])[labels.output] for row in X]
+        assert accuracy(got, labels.classes, specs[labels.output]) == machine.score(X, y) > 0.6
 
 
 def test_the_score_of_an_anomaly_is_no_probability():
