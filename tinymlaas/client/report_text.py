@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from tinymlaas.contract.accelerators import COMPILER_OF, GPU_STAND_IN
+from tinymlaas.contract.accelerators import COMPILER_OF, FPGA, GPU_STAND_IN
 from tinymlaas.contract.compiler_names import PACKED
 from tinymlaas.contract.compressed_modules import loss_text
 from tinymlaas.contract.compression import LayerChange
@@ -236,13 +236,14 @@ def resources(report: CandidateReport) -> Iterator[str]:
         yield f"{', '.join(parts)}; as {report.compiler} says"
 
 
-def unused_accelerator(result: CompileResult) -> Iterator[str]:
-    """Yield why the chosen module leaves the board's NPU idle, if it does."""
+def unused_accelerator(result: CompileResult) -> Iterator[tuple[str, str]]:
+    """Yield the kind of the board's accelerator and why the module leaves it idle, if it does."""
     own = [r for r in result.candidates if r.compiler in COMPILER_OF.values()]
     if own and result.chosen is not None and result.candidates[result.chosen] not in own:
         best = min(own, key=lambda r: (not r.lost, not r.quantised))
         why = best.lost or next(iter(best.reasons), best.status.value)
-        yield f"not used; {best.compiler}: {why}"
+        kind = "FPGA" if best.compiler == COMPILER_OF[FPGA] else "NPU"
+        yield kind, f"not used; {best.compiler}: {why}"
 
 
 def shown_fits(result: CompileResult) -> Iterator[CandidateReport]:

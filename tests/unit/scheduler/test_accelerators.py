@@ -47,9 +47,12 @@ def test_without_it_the_core_serves_and_one_line_says_what_to_add() -> None:
         race("ek-ra8p1-u55", PLAIN, asked="ethos-u")
 
 
-def test_an_idle_npu_is_mentioned() -> None:
-    absent, _ = race("ek-ra8p1-u55", PLAIN)
-    for winner, said in (("cc", [f"not used; ethos-u: {absent.reasons[0]}"]), ("ethos-u", [])):
+@pytest.mark.parametrize(
+    ("board", "own", "kind"), [("ek-ra8p1-u55", "ethos-u", "NPU"), ("icebreaker", "fpga", "FPGA")]
+)
+def test_an_idle_accelerator_is_mentioned(board: str, own: str, kind: str) -> None:
+    absent, *_ = race(board, PLAIN)
+    for winner, said in (("cc", [(kind, f"not used; {own}: {absent.reasons[0]}")]), (own, [])):
         won = CandidateReport(compiler=winner, kernels="", status="verified")
         result = CompileResult(status="done", chosen=1, candidates=(absent, won))
         assert list(unused_accelerator(result)) == said

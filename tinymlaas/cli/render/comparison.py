@@ -38,7 +38,7 @@ def comparison(results: dict[str, CompileResult]) -> Iterator[RenderableType]:
             str(chosen.cycle_level or "–"),
         )
         notes += _reason(board, chosen.reasons)
-        notes += (f"{board}: NPU {why}" for why in unused_accelerator(result))
+        notes += (f"{board}: {kind} {why}" for kind, why in unused_accelerator(result))
         estimated |= chosen.cycle_level is Level.ESTIMATED
     yield table
     yield from map(Text, notes)

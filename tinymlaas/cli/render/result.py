@@ -36,8 +36,9 @@ def _facts(
     if chosen.coverage is not None:
         yield "checked", report_text.checked(chosen.coverage)
     yield "why", chosen.won or "the only candidate that can be used"
-    yield from (("NPU", why) for why in report_text.unused_accelerator(result))
-    if board and (idle := board.capability_class().vendor_chip) and chosen.chip is None:
+    yield from (unused := list(report_text.unused_accelerator(result)))
+    idle = board.capability_class().vendor_chip if board else ""
+    if idle and chosen.chip is None and not unused:
         yield "NPU", f"{idle} is not used; --details says why"
     yield from (("chip", used) for used in report_text.resources(chosen))
     level = "" if chosen.size_level is None else f", {chosen.size_level}"
