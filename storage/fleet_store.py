@@ -98,6 +98,7 @@ _OF_IDENTITIES: Format[Identities, Holders] = Format(
     Holders,
     lambda whole: (Identities(), whole.devices),
     lambda _, rows: Identities(devices=rows),
+    lambda row: [IDENTIFIED] * len(row.names),
 )
 _OF_DEVICES: Format[DeviceList, DeviceStatus] = Format(
     DeviceList,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import heapq
 import hmac
 import itertools
@@ -191,10 +192,8 @@ class Devices:
         """Forget devices with their keys and labels; their sessions end. Raises UnknownDevice."""
         self._named(sorted(names))
         gone = dict.fromkeys(names, Entry(removed=time.time()))
-        enrolled = self._store.enrolled
-        entries = enrolled.get(enrolled.current(), names)
-        enrolled.change(names, lambda *_: gone)
-        fleet_identities.release(self._store, entries)
+        with fleet_identities.removing(self._store, names):
+            self._store.enrolled.change(names, lambda *_: gone)
 
     def _served(self, listed: DeviceList) -> bool:
         served = bool(listed.server) and time.time() - listed.written < ABSENT_SECONDS
@@ -250,8 +249,6 @@ class Devices:
         `identities` is None if no device gets a key.
         """
         given = {name: _checked(name, each) for name, each in labels.items()}
-        if identities is not None:
-            fleet_identities.claim(self._store, {name: identities.get(name) for name in given})
 
         def change(old: dict[str, Entry], tags: Mapping[str, int]) -> dict[str, Entry]:
             new, count = {}, tags.get(ENROLLED, 0)
@@ -272,7 +269,11 @@ class Devices:
                 new[name] = Entry(enrolled=enrolled, removed=entry.removed)
             return new
 
-        found = self._store.enrolled.change(given, change)
+        with contextlib.ExitStack() as index:
+            if identities is not None:
+                asked = {name: identities.get(name) for name in given}
+                index.enter_context(fleet_identities.changing(self._store, asked))
+            found = self._store.enrolled.change(given, change)
         return {name: found[name].enrolled or _NOBODY for name in given}
 
 

@@ -1,80 +1,110 @@
 """Keeps the PSK identities of a fleet apart, by an index of those that are not a device's name.
 
-The index is written before the enrolment. So it may name a device that does not have the identity,
-but misses none that has; the enrolment has the last word.
+The index only tells which devices to look at; the enrolment has the last word. An entry is made
+before the enrolment is written, so that a killed writer leaves one too many and none too few.
 """
 
 from __future__ import annotations
 
+import contextlib
 import re
-from collections.abc import Iterable, Mapping
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.patterns import IDENTITY
 from tinymlaas.storage.fleet_store import IDENTIFIED, Entry, FleetStore, Holders
 
+_Pairs = set[tuple[str, str]]  # a device's name, and an identity
 
-def claim(store: FleetStore, new: Mapping[str, str | None]) -> None:
-    """Note the identities that devices are about to get; None keeps a device's present one.
+
+@contextlib.contextmanager
+def changing(store: FleetStore, new: Mapping[str, str | None]) -> Iterator[None]:
+    """Keep the index while devices get keys and these identities; None keeps the present one.
 
     Raises:
         UsageError: one is malformed, or two devices would have the same.
     """
     version = store.enrolled.current()
-    identified = version is not None and bool(version.tags.get(IDENTIFIED))
-    if not (identified or any(new.values())):
-        return  # names cannot clash
+    identified = version.tags.get(IDENTIFIED, 0) if version else 0
+    if not (identified or any(new.values())):  # names cannot clash
+        yield
+        return
     for name, identity in new.items():
         if identity and not re.fullmatch(IDENTITY, identity):
             raise UsageError(f"the identity of {name} must be 1 to 128 ASCII characters")
-    if identified and store.identities.current() is None:  # an earlier version has set them
-        _note(store, _identities(store.enrolled.rows(version)), {})
-    present = _identities(store.enrolled.get(version, new).items())
-    wanted = {
-        name: present.get(name, name) if each is None else each or name
-        for name, each in new.items()
-    }
+    index = store.identities.current()
+    if identified > (index.tags.get(IDENTIFIED, 0) if index else 0):  # by an earlier version
+        _edit(store, _pairs(store.enrolled.rows(version)), keep=True)
+    before = dict(_present(store, new))
+    wanted = {n: before.get(n, n) if each is None else each or n for n, each in new.items()}
+    _refuse_clashes(store, wanted)
+    _edit(store, {*wanted.items()}, keep=True)
+    touched = {*before.items(), *wanted.items()}
+    try:
+        yield
+    except UsageError:
+        _settle(store, touched)
+        raise
+    _settle(store, touched)
+
+
+@contextlib.contextmanager
+def removing(store: FleetStore, names: Iterable[str]) -> Iterator[None]:
+    """Keep the index while these devices are removed."""
+    before = _present(store, names)
+    yield
+    _settle(store, before)
+
+
+def _refuse_clashes(store: FleetStore, wanted: Mapping[str, str]) -> None:
     noted = store.identities.get(store.identities.current(), wanted.values())
     others = {*wanted.values(), *(name for row in noted.values() for name in row.names)}
-    present |= _identities(store.enrolled.get(version, others - new.keys()).items())
     owners: dict[str, str] = {}
-    for name, identity in (present | wanted).items():
+    for name, identity in (*sorted(_present(store, others - wanted.keys())), *wanted.items()):
         other = owners.setdefault(identity, name)
-        if other != name and (name in new or other in new):
+        if other != name and name in wanted:
             raise UsageError(
                 f"{other} and {name} would have the same PSK identity: give one of them "
                 "another with --identity"
             )
-    # Who has an identity now keeps its place: the enrolment may yet be refused.
-    _note(store, wanted, {identity: name for name, identity in present.items()})
 
 
-def release(store: FleetStore, removed: Mapping[str, Entry]) -> None:
-    """Take devices out of the index, which had these entries until they were removed."""
-    own = [each for name, each in _identities(removed.items()).items() if each != name]
-
-    def without(rows: dict[str, Holders], _: object) -> dict[str, Holders | None]:
-        left = {each: set(row.names) - removed.keys() for each, row in rows.items()}
-        return {each: _holders(names) if names else None for each, names in left.items()}
-
-    if own:
-        store.identities.change(own, without)
-
-
-def _identities(entries: Iterable[tuple[str, Entry]]) -> dict[str, str]:
-    """Return the identity of each device that has a key."""
-    return {n: e.enrolled.identity or n for n, e in entries if e.enrolled and e.enrolled.key}
+def _settle(store: FleetStore, pairs: _Pairs) -> None:
+    """Leave in the index those of `pairs` that the enrolment has."""
+    own = {(name, identity) for name, identity in pairs if name != identity}
+    names = {name for name, _ in own}
+    held = _present(store, names)
+    if own - held:
+        _edit(store, own - held, keep=False)
+        held = _present(store, names)  # another writer may just have enrolled one of them
+    _edit(store, own & held, keep=True)  # or dropped it, before we had enrolled it
 
 
-def _note(store: FleetStore, identities: Mapping[str, str], holders: Mapping[str, str]) -> None:
-    rows = {
-        identity: _holders({name, holders.get(identity, name)})
-        for name, identity in identities.items()
-        if identity != name
-    }
-    if rows:
-        store.identities.change(rows, lambda *_: rows)
+def _edit(store: FleetStore, pairs: _Pairs, *, keep: bool) -> None:
+    """Add `pairs` to the index, or drop them; its other entries stay."""
+    named: dict[str, set[str]] = defaultdict(set)
+    for name, identity in pairs:
+        if name != identity:
+            named[identity].add(name)
+
+    def edited(rows: dict[str, Holders], _: object) -> dict[str, Holders | None]:
+        found: dict[str, Holders | None] = {}
+        for identity, names in named.items():
+            old = set(rows[identity].names if identity in rows else ())
+            left = old | names if keep else old - names
+            found[identity] = Holders(names=tuple(sorted(left))) if left else None
+        return found
+
+    if named:
+        store.identities.change(named, edited)
 
 
-def _holders(names: Iterable[str]) -> Holders:
-    return Holders(names=tuple(sorted(names)))
+def _present(store: FleetStore, names: Iterable[str]) -> _Pairs:
+    wanted = list(names)
+    return _pairs(store.enrolled.get(store.enrolled.current(), wanted).items()) if wanted else set()
+
+
+def _pairs(entries: Iterable[tuple[str, Entry]]) -> _Pairs:
+    """Return each device that has a key, with its identity."""
+    return {(n, e.enrolled.identity or n) for n, e in entries if e.enrolled and e.enrolled.key}

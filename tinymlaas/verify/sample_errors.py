@@ -16,10 +16,14 @@ _FLOOR = 0.01
 
 @dataclass(frozen=True)
 class Errors:
-    """The largest difference of each sample and output, and the range that it is a share of."""
+    """The largest difference of each sample and output, and the range that it is a share of.
+
+    `of_numbers` is the largest that is left where the module's NaNs and infinities are passed over.
+    """
 
     absolute: Array
     scale: Array
+    of_numbers: Array | None = None
 
     @property
     def relative(self) -> Array:
@@ -29,10 +33,12 @@ class Errors:
     def beyond(self, bounds: Sequence[float] | Array, leeway: Array | float = 0.0) -> Array:
         """Return which samples and outputs exceed the relative `bounds` plus the `leeway`.
 
-        A leeway above the whole range also allows NaN: a variance that cancels may fall below 0.
+        A leeway above the range allows NaN and infinity: a variance that cancels may fall below 0.
         """
-        lost = (self.absolute >= WORST) & (leeway > self.scale)
-        return np.asarray((self.absolute > np.asarray(bounds) * self.scale + leeway) & ~lost)
+        counted = self.absolute
+        if self.of_numbers is not None:
+            counted = np.where(leeway > self.scale, self.of_numbers, counted)
+        return np.asarray(counted > np.asarray(bounds) * self.scale + leeway)
 
 
 def sample_errors(
@@ -49,7 +55,11 @@ def sample_errors(
         _scales(one, value_range([one, others]), whole=stepped or one.dtype.kind != "f")
         for one, others in zip(expected, known, strict=True)
     ]
-    return Errors(differences(expected, actual), np.stack(scales, axis=1))
+    absolute = of_numbers = differences(expected, actual)
+    if (absolute >= WORST).any():
+        pairs = zip(map(_rows, expected), map(_rows, actual), strict=True)
+        of_numbers = differences(expected, [np.where(np.isfinite(b), b, a) for a, b in pairs])
+    return Errors(absolute, np.stack(scales, axis=1), of_numbers)
 
 
 def differences(expected: Sequence[Array], actual: Sequence[Array]) -> Array:

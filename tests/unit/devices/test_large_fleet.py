@@ -2,23 +2,29 @@
 
 from __future__ import annotations
 
+import contextlib
+import itertools
 import json
 import random
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 
 import pytest
 from pydantic import ValidationError
 
+from tinymlaas.client.errors import UnknownDevice
 from tinymlaas.client.fleet import Fleet
 from tinymlaas.contract import wire
 from tinymlaas.contract.errors import StoreError, UsageError
 from tinymlaas.contract.fleet import DeviceFacts, DeviceList, DeviceStatus, Enrolled, Enrolment
 from tinymlaas.storage import paged_document
 from tinymlaas.storage.directory import DirectoryStore
-from tinymlaas.storage.fleet_store import FleetStore
+from tinymlaas.storage.fleet_store import Entry, FleetStore
 from tinymlaas.storage.keys import Key
 from tinymlaas.storage.memory import MemoryStore
+from tinymlaas.storage.port import ObjectInfo
 
 FIRST = Key("fleets/acme/inbox/enrolment/0000000001.json")
 
@@ -71,18 +77,22 @@ def identified(identities: dict[str, str]) -> dict[str, Enrolled]:
     }
 
 
-def test_a_device_with_an_identity_is_added_without_reading_the_others() -> None:
-    store = Counting()
-    fleet = Fleet(FleetStore(store, "acme"))
-    fleet.import_keys(identified({f"d{n}": f"serial {n}" for n in range(20_000)}))
-    assert sum(info.size for info in store.list()) > 2_000_000
-    store.moved = 0
-    fleet.add(["new"], identity="serial 20000")
-    assert store.moved < 800_000  # a dozen pages
-    store.moved = 0
-    with pytest.raises(UsageError, match="d777 and other would have the same PSK identity"):
-        fleet.add(["other"], identity="serial 777")
-    assert store.moved < 500_000
+def indexed(store: FleetStore) -> dict[str, tuple[str, ...]]:
+    return {each: row.names for each, row in store.identities.rows(store.identities.current())}
+
+
+def test_a_device_with_an_identity_costs_a_tenfold_fleet_about_the_same() -> None:
+    moved = []
+    for count in (2_000, 20_000):
+        store = Counting()
+        fleet = Fleet(FleetStore(store, "acme"))
+        fleet.import_keys(identified({f"d{n}": f"serial {n}" for n in range(count)}))
+        store.moved = 0
+        fleet.add(["new"], identity="serial 20000")
+        with pytest.raises(UsageError, match="d777 and other would have the same PSK identity"):
+            fleet.add(["other"], identity="serial 777")
+        moved.append(store.moved)
+    assert moved[1] < 1.5 * moved[0]
 
 
 @pytest.mark.usefixtures("small_pages")
@@ -113,13 +123,53 @@ def test_an_identity_is_refused_if_and_only_if_another_device_has_it(seed: int) 
             has = after
         assert {n: each.identity or n for n, each in store.enrolment().devices.items()} == has
     assert 50 < refusals < 250
+    assert indexed(store) == {each: (name,) for name, each in has.items() if each != name}
 
 
-def test_a_removed_device_leaves_no_identity_behind() -> None:
-    store = FleetStore(MemoryStore(), "acme")
-    Fleet(store).import_keys(identified({"a": "serial 1", "b": "serial 2"}))
-    Fleet(store).remove(["a"])
-    assert list(dict(store.identities.rows(store.identities.current()))) == ["serial 2"]
+class Interrupted(MemoryStore):
+    """Lets another writer do all its work before request number `at`."""
+
+    at, other = -1, staticmethod(lambda: None)
+
+    def list(self, prefix: str = "") -> Iterator[ObjectInfo]:
+        self.at -= 1
+        if self.at == -1:
+            with contextlib.suppress(UsageError, UnknownDevice):
+                self.other()
+        return super().list(prefix)
+
+
+WRITES: dict[str, Callable[[Fleet], object]] = {
+    "add": lambda fleet: fleet.add(["a"], identity="X"),
+    "move": lambda fleet: fleet.add(["a"], identity="Y"),
+    "take": lambda fleet: fleet.add(["b"], identity="Y"),
+    "refused": lambda fleet: fleet.import_keys({"b": Enrolled(key="ff" * 16, identity="Y")}),
+    "remove": lambda fleet: fleet.remove(["a"]),
+}
+
+
+@pytest.mark.parametrize(("one", "other"), list(itertools.product(WRITES, repeat=2)))
+def test_two_writers_leave_no_identity_out_of_the_index(one: str, other: str) -> None:
+    for at in itertools.count():
+        objects = Interrupted()
+        fleet = Fleet(store := FleetStore(objects, "acme"))
+        fleet.import_keys(identified({"a": "X", "b": "Z"}))
+        objects.at, objects.other = at, partial(WRITES[other], fleet)
+        with contextlib.suppress(UsageError, UnknownDevice):
+            WRITES[one](fleet)
+        if objects.at >= 0:
+            assert at > 3
+            return
+        for name, each in store.enrolment().devices.items():
+            assert name in indexed(store)[each.identity]
+
+
+def test_an_identity_that_an_earlier_version_sets_later_is_found() -> None:
+    fleet = Fleet(store := FleetStore(MemoryStore(), "acme"))
+    fleet.add(["a"], identity="X")
+    store.enrolled.change(["b"], lambda *_: {"b": Entry(enrolled=identified({"b": "Y"})["b"])})
+    with pytest.raises(UsageError, match="b and c would have the same PSK identity"):
+        fleet.add(["c"], identity="Y")
 
 
 @pytest.mark.usefixtures("small_pages")

@@ -37,16 +37,18 @@ def without_text(model: Any) -> tuple[str, ...]:
         value.type.Clear()
         value.type.tensor_type.elem_type = _FLOAT
     text = [each for each in graph.output if each.type.tensor_type.elem_type == _TEXT]
-    if len(text) < len(graph.output):  # otherwise no output is left, which the inspection reports
-        for value in text:
-            classes = classes or _texts(graph, value.name)
-            note, machine = f"output {value.name!r} is text", _voting(graph, value.name, 0)
-            if machine is None:
-                notes.append(f"{note}, which a module cannot return: it is left out")
-                graph.output.remove(value)
-            else:
-                _give_place(graph, machine, value)
-                notes.append(f"{note}: {value.name!r} counts from 0 in {_listed(classes)}")
+    machines = [_voting(graph, value.name, 0) for value in text]
+    if len(text) == len(graph.output) and not any(machines):
+        text = []  # no output would be left, which the inspection reports
+    for value, machine in zip(text, machines, strict=False):
+        classes = classes or _texts(graph, value.name)
+        note = f"output {value.name!r} is text"
+        if machine is None:
+            notes.append(f"{note}, which a module cannot return: it is left out")
+            graph.output.remove(value)
+        else:
+            _give_place(graph, machine, value)
+            notes.append(f"{note}: {value.name!r} counts from 0 in {_listed(classes)}")
     if len(classes) == 2 and any(_voting(graph, each.name, 1) for each in graph.output):
         notes.append(
             "of the two scores of this SVM the lower is that of its class, as in onnxruntime; "
@@ -76,9 +78,9 @@ def _give_place(graph: Any, machine: Any, value: Any) -> None:
     """Let the output `value` be the place of an SVM's class, which its scores do not tell."""
     from onnx import helper
 
-    for texts in [each for each in machine.attribute if each.name == "classlabels_strings"]:
-        places = list(range(len(texts.strings)))
-        texts.CopyFrom(helper.make_attribute("classlabels_ints", places))
+    for labels in [each for each in machine.attribute if each.name.startswith("classlabels")]:
+        places = list(range(len(_labels([labels]))))
+        labels.CopyFrom(helper.make_attribute("classlabels_ints", places))
     for stale in [each for each in graph.value_info if each.name == machine.output[0]]:
         graph.value_info.remove(stale)
     value.name += class_names.PLACE

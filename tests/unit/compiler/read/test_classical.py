@@ -164,6 +164,19 @@ def test_the_accuracy_of_an_svm_with_named_classes_is_its_own(names, shape, zipm
         assert accuracy(got, labels.classes, specs[labels.output]) == machine.score(X, y) > 0.6
 
 
+def test_an_svm_whose_only_output_is_its_number_as_text():
+    y = np.where(Z > 0, 7, 5)
+    machine = svm.SVC().fit(X, y)
+    model = skl2onnx.to_onnx(machine, X[:1], options={"zipmap": False}, target_opset=18)
+    model.graph.node.append(onnx.helper.make_node("Cast", ["label"], ["text"], to=8))
+    del model.graph.output[:]
+    model.graph.output.append(onnx.helper.make_tensor_value_info("text", 8, [None]))
+    found = inspect(model.SerializeToString(), "m.onnx")
+    names, reference = class_names.of_model(found.model), OnnxReference(found.model)
+    got = [int(names[reference.run([row[None]])[0].item()]) for row in X]
+    assert got == machine.predict(X).tolist()
+
+
 def test_the_score_of_an_anomaly_is_no_probability():
     found = inspect(exported(svm.OneClassSVM()).SerializeToString(), "m.onnx")
     assert best_class_output(found.summary, 2) is None
