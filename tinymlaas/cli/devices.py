@@ -141,7 +141,7 @@ def import_keys(
         str | None, typer.Option(metavar="hex|base64|text", help="How the keys are written.")
     ] = None,
     replace: Annotated[
-        bool, typer.Option("--replace", help="Replace the keys of devices that have another.")
+        bool, typer.Option("--replace", help="Replace keys and PSK identities that differ.")
     ] = False,
     as_json: JsonOption = False,
 ) -> None:

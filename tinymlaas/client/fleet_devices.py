@@ -9,6 +9,7 @@ import itertools
 import re
 import secrets
 import time
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
@@ -143,7 +144,7 @@ class Devices:
             raise UsageError("each device needs its own identity: give only one name with it")
         found = self._enrol(
             _alike(names, labels or {}),
-            lambda name, old: key or old or made[name],
+            lambda name, old: key or old.key or made[name],
             {} if identity is None else dict.fromkeys(names, identity),
         )
         for name, each in found.items():
@@ -157,9 +158,9 @@ class Devices:
         """Give devices the keys and labels that they got at the factory: all of them, or none.
 
         Raises:
-            UsageError: one is malformed, or has another key already and `replace` is not set.
+            UsageError: one is malformed, or has another key or identity and `replace` is not set.
         """
-        before: dict[str, str] = {}
+        done: dict[str, str] = {}
         owners: dict[str, str] = {}
         for name, each in devices.items():
             if not each.key:
@@ -168,17 +169,18 @@ class Devices:
                 both = f"{owners[each.key][:120]!a} and {name[:120]!a}"
                 raise UsageError(f"{both} have the same key: each device needs its own")
 
-        def key_of(name: str, old: str) -> str:
-            if old not in ("", devices[name].key) and not replace:
-                raise UsageError(f"{name} has another key: give --replace to replace such keys")
-            before.setdefault(name, old)
-            return devices[name].key
+        def key_of(name: str, old: Enrolled) -> str:
+            new = devices[name]
+            moved = new.identity not in ("", old.identity or name)
+            other = "key" if old.key != new.key else "PSK identity" * moved
+            if old.key and other and not replace:
+                raise UsageError(f"{name} has another {other}: give --replace to replace such keys")
+            done.setdefault(name, "added" if not old.key else "replaced" if other else "unchanged")
+            return new.key
 
         identities = {name: each.identity for name, each in devices.items() if each.identity}
         self._enrol({name: each.labels for name, each in devices.items()}, key_of, identities)
-        added = sum(not old for old in before.values())
-        same = sum(old == devices[name].key for name, old in before.items())
-        return ImportedKeys(added=added, replaced=len(before) - added - same, unchanged=same)
+        return ImportedKeys(**Counter(done.values()))
 
     def label(self, names: Sequence[str], labels: Mapping[str, str]) -> None:
         """Set labels of devices, also of future ones; an empty value removes its label.
@@ -186,7 +188,7 @@ class Devices:
         Raises:
             UsageError: a name or label is malformed.
         """
-        self._enrol(_alike(names, labels), lambda _, old: old, None)
+        self._enrol(_alike(names, labels), lambda _, old: old.key, None)
 
     def remove(self, names: Sequence[str]) -> None:
         """Forget devices with their keys and labels; their sessions end. Raises UnknownDevice."""
@@ -241,10 +243,10 @@ class Devices:
     def _enrol(
         self,
         labels: Mapping[str, Mapping[str, str]],
-        key_of: Callable[[str, str], str],
+        key_of: Callable[[str, Enrolled], str],
         identities: Mapping[str, str] | None,
     ) -> dict[str, Enrolled]:
-        """Set the `labels` of each device, and the key that `key_of` makes of its present one.
+        """Set the `labels` of each device, and the key that `key_of` makes of its present entry.
 
         `identities` is None if no device gets a key.
         """
@@ -260,7 +262,7 @@ class Devices:
                     raise UsageError(f"{name} would have more than {MOST_LABELS} labels")
                 if (count := count + (entry.enrolled is None)) > MOST_DEVICES:
                     raise UsageError(f"a tenant has at most {MOST_DEVICES:,} devices")
-                key = key_of(name, before.key)
+                key = key_of(name, before)
                 identity = (identities or {}).get(name, before.identity)
                 identity *= identity != name
                 enrolled = before.model_copy(

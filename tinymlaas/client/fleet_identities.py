@@ -65,8 +65,8 @@ def _refuse_clashes(store: FleetStore, wanted: Mapping[str, str]) -> None:
         other = owners.setdefault(identity, name)
         if other != name and name in wanted:
             raise UsageError(
-                f"{other} and {name} would have the same PSK identity: give one of them "
-                "another with --identity"
+                f"{other} and {name} would have the same PSK identity, {identity!a}: "
+                "give one of them another"
             )
 
 

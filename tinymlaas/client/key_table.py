@@ -109,6 +109,8 @@ def read(
         )
         if found.setdefault(device, entry).key != entry.key:
             raise UsageError(f"line {number}: {device} is there twice, with different keys")
+        if found[device].identity != entry.identity:
+            raise UsageError(f"line {number}: {device} is there twice, with different identities")
     said = f"names from column {titles[name]!a}, {key_format} keys from {titles[key]!a}"
     return found, said + f", PSK identities from {titles[identity]!a}" * (identity != name)
 

@@ -179,7 +179,7 @@ class Enrolment(Model):
 
 
 class ImportedKeys(Model):
-    """How many devices got their first key, got another one, or had theirs already."""
+    """How many devices got their first key, got another key or identity, or had theirs already."""
 
     added: int = 0
     replaced: int = 0

@@ -10,6 +10,8 @@ import json
 import re
 from collections.abc import Mapping, Sequence
 
+from tinymlaas.contract.errors import UsageError
+
 CLASSES_PATH = "verify/classes.json"
 PLACE = "_class_place"
 """Ends the name of an output that gives the place of its class among the names."""
@@ -27,6 +29,19 @@ def of_model(data: bytes) -> tuple[str, ...]:
     """Return the names that are marked in a model's file, in the order of its scores."""
     found = _MARKED.search(data)
     return tuple(json.loads(found[1])) if found else ()
+
+
+def chosen(given: Sequence[str] | None, own: Sequence[str]) -> tuple[str, ...]:
+    """Return the names that a user has `given`, or else the model's `own`.
+
+    Raises:
+        UsageError: they are its own in another order, which would exchange classes.
+    """
+    ours, theirs = ([name.casefold() for name in each] for each in (own, given or ()))
+    if ours != theirs and sorted(ours) == sorted(theirs):
+        order = ",".join(own)[:200]
+        raise UsageError(f"--labels has the model's own classes in another order: give {order!a}")
+    return tuple(given or own)
 
 
 def members(names: Sequence[str]) -> dict[str, bytes]:

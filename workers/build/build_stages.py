@@ -159,7 +159,7 @@ class Stages:
         self._from_float = made_from_float(data)
         if (original := self._job.compressed_from) is not None:
             self._model = {MODEL_PATH: files.source or data, ORIGINAL_PATH: original.encode()}
-        self._classes = self._job.classes or class_names.of_model(data)
+        self._classes = class_names.chosen(self._job.classes, class_names.of_model(data))
         self._say("compiling")
         output = self._compile(data)
         compiled = output.compiled

@@ -75,6 +75,16 @@ def test_an_identity_is_added_imported_and_refused_twice(store: FleetStore, url:
     assert identities == {"a": "id 1", "b": "id 2", "d": "e"}
 
 
+def test_an_import_changes_an_identity_only_if_it_may_replace(url: str) -> None:
+    fleet = HttpClient(url, ACME).fleet
+    old, new, none = ({"a": Enrolled(key="22" * 16, identity=each)} for each in ("old", "new", ""))
+    assert fleet.import_keys(old) == ImportedKeys(added=1)
+    assert fleet.import_keys(old) == fleet.import_keys(none) == ImportedKeys(unchanged=1)
+    with pytest.raises(Rejection, match="a has another PSK identity: give --replace"):
+        fleet.import_keys(new)
+    assert fleet.import_keys(new, replace=True) == ImportedKeys(replaced=1)
+
+
 def test_a_firmware_is_started_read_in_pages_and_deleted(store: FleetStore, url: str) -> None:
     fleet, file = HttpClient(url, ACME).fleet, mcuboot_image(1, 2, 3)
     with pytest.raises(Rejection, match=r"of 2 kinds \(Füller; pump\)"):

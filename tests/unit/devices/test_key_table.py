@@ -56,6 +56,7 @@ def test_columns_and_format_can_be_named() -> None:
         (f"name,key\na,{A}\nb,{A[:-1]}", "line 3: b has no key of 16 to 64 bytes in hex"),
         (f"a,{A[:-1]}\nb,{B}", "line 1: a has no key"),
         (f"name,key\na,{A}\na,{B}", "line 3: a is there twice"),
+        (f"name,key,identity\na,{A},x\na,{A},y", "line 3: a is there twice, with different ident"),
         (f"name,key\na b,{A}", "line 2: a name has"),
         (f"imei;key\n3,56938E+14;{A}", "a spreadsheet has rounded"),
         (f"name,key\na,{A},x", "line 2 has more cells"),

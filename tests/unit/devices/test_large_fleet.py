@@ -116,10 +116,10 @@ def test_an_identity_is_refused_if_and_only_if_another_device_has_it(seed: int) 
                 fleet.import_keys(identified(asked))
         elif first in has and chance.random() < 0.3:  # refused after its identities were noted
             other_key = {first: Enrolled(key="ff" * 16, identity=asked[first])}
-            with pytest.raises(UsageError, match="has another key"):
+            with pytest.raises(UsageError, match="has another"):
                 fleet.import_keys(identified(asked) | other_key)
         else:
-            fleet.import_keys(identified(asked))
+            fleet.import_keys(identified(asked), replace=True)
             has = after
         assert {n: each.identity or n for n, each in store.enrolment().devices.items()} == has
     assert 50 < refusals < 250

@@ -86,7 +86,7 @@ def _remarks(
     if facts.streams:
         return ()
     static = store.get(keys.blob(inspection.static_digest))
-    classes = order.classes or class_names.of_model(static)
+    classes = class_names.chosen(order.classes, class_names.of_model(static))
     ends = ModelTensors.of(
         facts.inputs,
         facts.outputs,

@@ -37,7 +37,7 @@ def without_text(model: Any) -> tuple[str, ...]:
         value.type.Clear()
         value.type.tensor_type.elem_type = _FLOAT
     text = [each for each in graph.output if each.type.tensor_type.elem_type == _TEXT]
-    machines = [_voting(graph, value.name, 0) for value in text]
+    machines = [_deciding(graph, value.name) for value in text]
     if len(text) == len(graph.output) and not any(machines):
         text = []  # no output would be left, which the inspection reports
     for value, machine in zip(text, machines, strict=False):
@@ -49,7 +49,7 @@ def without_text(model: Any) -> tuple[str, ...]:
         else:
             _give_place(graph, machine, value)
             notes.append(f"{note}: {value.name!r} counts from 0 in {_listed(classes)}")
-    if len(classes) == 2 and any(_voting(graph, each.name, 1) for each in graph.output):
+    if len(classes) == 2 and any(_is_inverse(graph, each.name) for each in graph.output):
         notes.append(
             "of the two scores of this SVM the lower is that of its class, as in onnxruntime; "
             "with probability=True it is the higher"
@@ -61,21 +61,44 @@ def without_text(model: Any) -> tuple[str, ...]:
     return tuple(notes)
 
 
-def _voting(graph: Any, name: str, result: int) -> Any:
-    """Return the SVM without probabilities whose class (`result` 0) or scores (1) `name` is."""
+def _source(graph: Any, name: str) -> tuple[Any, int]:
+    """Return the node that computes the value `name`, if any, and which of its results that is."""
     for node in reversed(graph.node):
         if name not in node.output:
             continue
         if node.op_type not in _PASSING:
-            plain = not any(each.name == "prob_a" and each.floats for each in node.attribute)
-            fits = node.op_type == "SVMClassifier" and node.output[result : result + 1] == [name]
-            return node if fits and plain else None
+            return node, list(node.output).index(name)
         name = node.input[0]
-    return None
+    return None, -1
+
+
+def _votes(node: Any) -> bool:
+    """Return whether `node` is an SVM without probabilities."""
+    probable = any(each.name == "prob_a" and each.floats for each in node.attribute)
+    return node.op_type == "SVMClassifier" and not probable
+
+
+def _is_inverse(graph: Any, name: str) -> bool:
+    node, result = _source(graph, name)
+    return result == 1 and _votes(node)
+
+
+def _deciding(graph: Any, name: str) -> Any:
+    """Return the classifier whose class is `name`, if that is not the one with the highest score.
+
+    Of two classes, LinearSVC and its like give only a decision value, whose threshold is 0.
+    """
+    node, result = _source(graph, name)
+    if result != 0:
+        return None
+    # The declared shape does not tell: RidgeClassifier's has two scores.
+    others = (_source(graph, each.name)[0] for each in graph.output if each.name != name)
+    single = all(each and each.op_type == "ArrayFeatureExtractor" for each in others)
+    return node if _votes(node) or (node.op_type == "LinearClassifier" and single) else None
 
 
 def _give_place(graph: Any, machine: Any, value: Any) -> None:
-    """Let the output `value` be the place of an SVM's class, which its scores do not tell."""
+    """Let the output `value` be the place of a classifier's class, which its scores do not tell."""
     from onnx import helper
 
     for labels in [each for each in machine.attribute if each.name.startswith("classlabels")]:

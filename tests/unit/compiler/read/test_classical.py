@@ -11,7 +11,7 @@ from tests.unit.cli.test_next import LARGE
 from tests.unit.compiler.operators.running import HOST, UNOPTIMISED, Module
 from tinymlaas.cli import next_steps
 from tinymlaas.contract.classes import best_class_output
-from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.contract.errors import UnsupportedModel, UsageError
 from tinymlaas.contract.options import Options
 from tinymlaas.models import class_names
 from tinymlaas.models.reference import OnnxReference
@@ -162,6 +162,27 @@ def test_the_accuracy_of_an_svm_with_named_classes_is_its_own(names, shape, zipm
         labels = read_labels(given, specs, class_names.of_model(found.model))
         got = [reference.run([row[None]])[labels.output] for row in X]
         assert accuracy(got, labels.classes, specs[labels.output]) == machine.score(X, y) > 0.6
+
+
+@pytest.mark.parametrize("machine", [svm.LinearSVC(), linear_model.RidgeClassifier()])
+def test_a_decision_value_is_not_taken_for_a_probability(machine):
+    y = np.where(Z > 0, "run", "idle")
+    model = skl2onnx.to_onnx(machine.fit(X, y), X[:1], target_opset=18)
+    found = inspect(model.SerializeToString(), "m.onnx")
+    specs, reference = found.summary.outputs, OnnxReference(found.model)
+    labels = read_labels(y, specs, class_names.of_model(found.model))
+    got = [reference.run([row[None]])[labels.output] for row in X]
+    assert accuracy(got, labels.classes, specs[labels.output]) == machine.score(X, y) > 0.6
+    assert best_class_output(found.summary, 2) is None
+
+
+def test_a_models_own_classes_in_another_order_are_refused():
+    own = ("idle", "run")
+    assert class_names.chosen(None, own) == own
+    assert class_names.chosen(("Idle", "Run"), own) == ("Idle", "Run")
+    assert class_names.chosen(("still", "fast"), own) == ("still", "fast")
+    with pytest.raises(UsageError, match="in another order: give 'idle,run'"):
+        class_names.chosen(("Run", "Idle"), own)
 
 
 def test_an_svm_whose_only_output_is_its_number_as_text():
