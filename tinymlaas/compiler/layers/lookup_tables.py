@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import math
+
 import numpy as np
 from numpy.typing import NDArray
 
@@ -71,9 +73,9 @@ def _high_mul16(values: Array, multiplier: int) -> Array:
 
 
 def absolute(source: Affine, target: Affine) -> Table:
-    """ABS, whose ratio of scales is a float32."""
+    """ABS."""
     sizes = abs(EVERY_INT8 - source.zero_point)
-    scaled = requantize(sizes, *quantize_multiplier(float(source.scale / target.scale)))
+    scaled = requantize(sizes, *quantize_multiplier(ratio(source, target)))
     return np.clip(scaled + target.zero_point, -128, 127).astype(np.int8)
 
 
@@ -82,7 +84,7 @@ def inverse_root(source: Affine, target: Affine) -> Table:
     steps = EVERY_INT8 - source.zero_point
     multipliers, shifts = np.array([fixed_point.inverse_root(n) for n in steps.tolist()]).T
     roots = requantize(np.ones_like(steps), multipliers, shifts + _ROOT_BITS)
-    multiplier, shift = quantize_multiplier(1 / float(np.sqrt(source.scale) * target.scale))
+    multiplier, shift = quantize_multiplier(1 / (math.sqrt(source.scale) * float(target.scale)))
     if shift - _ROOT_BITS < -31:
         raise UnusableScale("its output scale is too large for its input scale")
     scaled = requantize(roots, multiplier, shift - _ROOT_BITS) + target.zero_point

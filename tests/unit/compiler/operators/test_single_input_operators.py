@@ -31,7 +31,7 @@ from tests.unit.compiler.operators.options import (
     UnpackOptions,
 )
 from tests.unit.compiler.operators.random_cases import Case, amounts, check
-from tests.unit.compiler.operators.running import compiled
+from tests.unit.compiler.operators.running import Oracle, assert_equal, compiled
 from tests.unit.compiler.operators.schema import Model, Op, T
 from tinymlaas.models.reference import TfliteReference
 
@@ -398,3 +398,29 @@ def test_uint8_is_quantised_to_as_by_litert(given: str, tmp_path: Path) -> None:
     (got,) = compiled(model.to_bytes(), tmp_path).run([values])
     (want,) = TfliteReference(model.to_bytes()).run([values])
     np.testing.assert_array_equal(got, want)
+
+
+@pytest.mark.parametrize("name", ["ABS", "HARD_SWISH", "LEAKY_RELU", "QUANTIZE", "RELU", "RSQRT"])
+def test_scales_at_which_a_result_is_half_a_step(name: str, tmp_path: Path) -> None:
+    """There it shows whether TFLM takes the ratio of the scales in float32 or in float64."""
+
+    def case(draw: st.DrawFn, model: Model) -> None:
+        one, steps = float(np.float32(draw(scales))), draw(st.integers(1, 120))
+        real = (one * steps) ** (-0.5 if name == "RSQRT" else 1)
+        ratio = 2.0 ** draw(st.floats(-1, 1))
+        zero = -128 if name == "RSQRT" else 0
+        target = T((600,), "int8", real / (int(steps * ratio) + 0.5), -128)
+        options = LeakyReluOptions(0.25) if name == "LEAKY_RELU" else None
+        source = model.input(T((600,), "int8", one, zero))
+        model.outputs.append(model.op(name, (source,), target, options))
+
+    check(case, tmp_path, 25)
+
+
+def test_an_inverse_root_whose_factor_float32_would_round(tmp_path: Path) -> None:
+    model, every = Model(), [np.arange(-128, 128, dtype=np.int8)]
+    source = model.input(T((256,), "int8", 0.1691168248653412, -128))
+    target = T((256,), "int8", 0.005674778949469328, -128)
+    model.outputs.append(model.op("RSQRT", (source,), target))
+    content = model.to_bytes()
+    assert_equal(compiled(content, tmp_path).run(every), Oracle(content).run(every, 1))
