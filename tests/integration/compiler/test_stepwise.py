@@ -28,9 +28,9 @@ from tinymlaas.workers.compilers.native import compile_model
 from tinymlaas.workers.compilers.native import plugin as native
 
 
-def archive_of(model: bytes, cache, board="host", compiler=None):
+def archive_of(model: bytes, cache, board="host", compiler=None, kernels=None):
     compiler = compiler or InThisProcess()
-    kernels = compiler.describe().kernels[0]
+    kernels = kernels or compiler.describe().kernels[0]
     outcome, store, _ = build_with(compiler, model, "m.onnx", cache, kernels, board)
     assert outcome.archive_digest is not None, outcome.report.reasons
     return read_archive(store.get(keys.module_archive(outcome.archive_digest)))
@@ -134,7 +134,7 @@ def test_a_rounding_that_the_module_does_not_show_is_not_called_proven(cache):
     n = Net(1, 2, 8, 8)
     x = stepped(n, n("AveragePool", stepped(n, "x"), kernel_shape=[2, 1]))
     model = n.model(n("DequantizeLinear", *n("DynamicQuantizeLinear", x, results=3)))
-    archive = archive_of(model, cache, compiler=BuiltInCompiler(native.__name__))
+    archive = archive_of(model, cache, compiler=BuiltInCompiler(native.__name__), kernels="tvm")
     assert archive.manifest.verification.reference.endswith(PARTLY_STEPWISE)
     assert not decode_golden(archive.members).proven
 

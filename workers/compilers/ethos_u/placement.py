@@ -12,13 +12,15 @@ from tinymlaas.compiler.graph import Graph, Operator
 from tinymlaas.contract.tensors import DType
 
 _ALWAYS = {
-    *("LOGISTIC", "RESIZE_BILINEAR", "TANH"),  # a step off, or by circuits that are not documented
+    *("ELU", "LOGISTIC", "RESIZE_BILINEAR", "TANH"),  # a step off, or by undocumented circuits
     "SPLIT_V",  # Vela crashes on some
     "SUM",  # of several axes Vela sums only the first
     "TILE",  # needs a DMA with strides
     *("SVDF", "UNIDIRECTIONAL_SEQUENCE_LSTM"),  # our kernels keep their state
 }
 _AS_INT16 = {"LEAKY_RELU", "PRELU", "RELU", "TRANSPOSE_CONV"}  # some differ, or are refused
+# The interpreter lacks the U85's products of two tensors, its resizing unit and reversed outputs.
+_ON_U85 = {"BATCH_MATMUL", "RESIZE_NEAREST_NEIGHBOR", "REVERSE_V2"}
 _WEIGHTED = {"CONV_2D", "DEPTHWISE_CONV_2D", "FULLY_CONNECTED", "TRANSPOSE_CONV"}
 _MOST_DEPTH = 1 << 16  # of what one output sums: for more, Vela refuses the whole model
 
@@ -34,6 +36,8 @@ def _stays(operator: Operator, graph: Graph, *, u85: bool) -> bool:
     types = {tensor.dtype for tensor in inputs}
     if name in _ALWAYS or (DType.INT16 in types and name in _AS_INT16):
         return True
+    if u85 and name in _ON_U85:
+        return True
     if name in _WEIGHTED and inputs[1].data is None:
         return True  # a U85 takes computed weights, but the interpreter does not
     if name in ("CONV_2D", "FULLY_CONNECTED"):
@@ -44,9 +48,11 @@ def _stays(operator: Operator, graph: Graph, *, u85: bool) -> bool:
         return narrow_sums or grouped or depth > _MOST_DEPTH
     if name == "PRELU":  # wrong where the input is broadcast
         return inputs[0].shape != graph.tensors[operator.outputs[0]].shape
-    if name == "AVERAGE_POOL_2D":  # how a U55 divides at the edge is not documented
-        return not u85 and _is_padded(operator, graph)
-    return u85 and name == "RESIZE_NEAREST_NEIGHBOR"  # the interpreter lacks the resizing unit
+    if name == "BATCH_MATMUL":  # wrong where three batch axes are broadcast
+        one, other = (tensor.shape[:-2] for tensor in inputs)
+        return one != other and max(len(one), len(other)) > 2
+    # How a U55 divides at the edge is not documented.
+    return name == "AVERAGE_POOL_2D" and not u85 and _is_padded(operator, graph)
 
 
 def _is_padded(pool: Operator, graph: Graph) -> bool:

@@ -103,7 +103,8 @@ def elementwise(
         value = select(a >= 0, _scaled(k, a, *factors[0]), _scaled(k, a * b, *factors[1]))
     else:
         a, b = (_scaled(k, v * (1 << layer.left_shift), *factors[n]) for n, v in enumerate((a, b)))
-        value = _scaled(k, a + b if kind == "add" else a - b, *factors[2])
+        both = k.let(a + b if kind == "add" else a - b)
+        value = _scaled(k, both * both if kind == "squared_difference" else both, *factors[2])
     y[item] = clamp(value + layer.output_zero_point, layer.activation_min, layer.activation_max)
 
 

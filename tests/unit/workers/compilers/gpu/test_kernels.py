@@ -30,7 +30,12 @@ from tinymlaas.toolchain import c_interface
 from tinymlaas.workers.compilers.gpu import plugin
 
 needs("wgpu", "gpu")
-WITHOUT_KERNEL = (single.resize_nearest, single.resize_bilinear, single.transpose_conv)
+WITHOUT_KERNEL = (
+    single.resize_nearest,
+    single.resize_bilinear,
+    single.transpose_conv,
+    weighted.matmul,
+)
 CASES = [c for c in (*weighted.CASES, *single.CASES, *sums.CASES) if c not in WITHOUT_KERNEL]
 RUN = """
 import pickle, sys
