@@ -34,9 +34,7 @@ def _stays(operator: Operator, graph: Graph, *, u85: bool) -> bool:
     name = operator.name
     inputs = [graph.tensors[number] for number in operator.inputs if number >= 0]
     types = {tensor.dtype for tensor in inputs}
-    if name in _ALWAYS or (DType.INT16 in types and name in _AS_INT16):
-        return True
-    if u85 and name in _ON_U85:
+    if name in _ALWAYS or (DType.INT16 in types and name in _AS_INT16) or (u85 and name in _ON_U85):
         return True
     if name in _WEIGHTED and inputs[1].data is None:
         return True  # a U85 takes computed weights, but the interpreter does not
