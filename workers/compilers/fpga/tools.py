@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import re
 import subprocess
 import sys
@@ -12,6 +13,7 @@ from pathlib import Path
 
 from tinymlaas.contract.compiler import Resource
 from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.workers.compilers.fpga import own_path
 from tinymlaas.workers.compilers.fpga.board import Board
 
 NETLIST, _ROUTED, _CELLS, _REPORT = "netlist.json", "routed.txt", "cells.json", "report.json"
@@ -44,8 +46,8 @@ class ToolFailed(Exception):
         self.output = output
 
 
-def call(command: Sequence[str], folder: Path) -> str:
-    """Run a tool in `folder`, and return what it prints.
+def call(command: Sequence[str], folder: Path, **variables: str) -> str:
+    """Run a tool in `folder`, with more `variables`, and return what it prints.
 
     Raises:
         ToolFailed: it has failed.
@@ -56,7 +58,12 @@ def call(command: Sequence[str], folder: Path) -> str:
         start = f"import {script.module} as tool; tool.{script.attr}()"
         command = [sys.executable, "-c", start, *arguments]
     ended = subprocess.run(
-        command, cwd=folder, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False
+        command,
+        cwd=folder,
+        env=os.environ | variables,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        check=False,
     )
     output = ended.stdout.decode(errors="replace")
     if ended.returncode:
@@ -94,7 +101,12 @@ class Flow:
 
     def synthesise(self, folder: Path) -> tuple[Resource, ...]:
         """Return what the netlist takes."""
-        call(self.commands[0], folder)
+        try:
+            call(self.commands[0], folder)
+        except ToolFailed as error:
+            if not own_path.is_hidden(error.output):
+                raise
+            call(self.commands[0], folder, **own_path.variables(folder))
         cells = json.loads((folder / _CELLS).read_bytes())["design"]["num_cells_by_type"]
         return self._resources(cells)
 

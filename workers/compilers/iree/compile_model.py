@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 import sys
 import tempfile
@@ -81,8 +82,11 @@ def compile_model(task: CompileTask, model: Path, out: Path, version: str) -> Co
 
 def _phase(work: Path, source: str, phase: str, flags: Sequence[str]) -> str:
     """Compile the file `source` up to `phase`; return the MLIR, which is also in that file."""
-    command = [find_tool("iree-compile"), source, f"--compile-to={phase}", "-o", phase, *flags]
-    ran = subprocess.run(command, cwd=work, capture_output=True, check=False)
+    tool = Path(find_tool("iree-compile"))
+    command = [str(tool), source, f"--compile-to={phase}", "-o", phase, *flags]
+    # Its $ORIGIN needs /proc/self/exe, which it lacks in a pod: docs/adr/0017.
+    variables = os.environ | {"LD_LIBRARY_PATH": str(tool.parent)}
+    ran = subprocess.run(command, cwd=work, env=variables, capture_output=True, check=False)
     log = ran.stderr.decode(errors="replace")
     if ran.returncode:
         sys.stderr.write(log)

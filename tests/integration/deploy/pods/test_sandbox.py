@@ -96,3 +96,18 @@ def test_every_step_runs_inside(board: str, simulator: str, tmp_path: Path) -> N
     chosen = report["candidates"][report["chosen"]]
     assert chosen["sandbox"] == "bubblewrap"
     assert chosen["machine"].startswith(simulator)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("compiler", "board"), [("iree", "nucleo-l4r5zi"), ("fpga", "icebreaker")])
+def test_compilers_whose_programs_look_for_themselves_run_inside(
+    compiler: str, board: str, tmp_path: Path
+) -> None:
+    command = ("python", "-m", "tinymlaas", "compile", str(DIGITS / "digits_int8.tflite"), "--json")
+    container = contained(*command, "--board", board, "--compiler", compiler, "-o", "/tmp/out")
+    status, said = run(container, tmp_path / "log", 900)
+    assert status == 0, said[-4000:]
+    report = json.loads(said[said.index("{") :])
+    chosen = report["candidates"][report["chosen"]]
+    assert (chosen["compiler"], chosen["status"]) == (compiler, "verified")
+    assert chosen["sandbox"] == "bubblewrap"
