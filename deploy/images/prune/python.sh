@@ -9,8 +9,10 @@ find botocore/data boto3/data -mindepth 1 -maxdepth 1 -type d \
 find . -type d -path './numpy/*' -name tests -prune -exec rm -rf {} +
 find . \( -name '*.pyi' -o -name examples-1.json \) -delete
 rm -rf tensorflow/include onnx/backend/test/data numpy/distutils numpy/f2py
-# Word lists for highlighting PHP, Lua and the like.
-rm -rf pygments/lexers/_*_builtins.py fastapi/.agents
+rm -rf fastapi/.agents
+# Rich brings a highlighter for hundreds of languages; at most a traceback is highlighted here.
+find pygments/lexers -type f ! -name __init__.py ! -name _mapping.py ! -name python.py \
+  ! -name special.py -delete
 # Not all libraries: strip damages some that patchelf has changed.
 find . -type f \( -name 'libtensorflow_*.so*' -o -name '_rust.abi3.so' \) -exec strip --strip-unneeded {} +
 

@@ -1,8 +1,8 @@
-"""The images, built from their Dockerfile, run as the pods of the overlay `dev`.
+"""The images, built from their Dockerfile, run as the pods of the chart with all its pools.
 
 TINYMLAAS_TEST_TFLM and TINYMLAAS_TEST_CMSIS_NN name real source trees. Without them the images get
 outlines, and the jobs that need a tree are skipped. TINYMLAAS_TEST_LAYERS names a folder that keeps
-the layers for the next run.
+the layers for the next run; Buildah does not notice another tree, so empty it then.
 """
 
 from __future__ import annotations
@@ -16,12 +16,13 @@ from pathlib import Path
 
 import pytest
 
+from deploy import chart
 from scripts.image_locks import IMAGES
 from tests.integration.deploy.images import private_farm
 from tests.integration.deploy.images.buildah import Builder, Image, output
+from tests.integration.deploy.kubernetes import programs
 from tests.integration.deploy.pods.container import Container
 from tests.integration.deploy.pods.farm import Farm, opened
-from tests.integration.deploy.pods.manifests import overlay
 from tests.integration.workers.compilers.tflm import fake_tree
 from tests.support.optional import optional
 from tests.unit.project.project import DIGITS, ROOT
@@ -39,6 +40,7 @@ pytestmark = pytest.mark.slow
 
 INT8, FLOAT = DIGITS / "digits_int8.tflite", DIGITS / "digits.onnx"
 M55 = "mps3-an547"
+ADDED_POOLS = ("emx", "ethos-u", "fpga", "gpu", "iree")
 TFLM, CMSIS_NN = (os.environ.get(f"TINYMLAAS_TEST_{name}") for name in ("TFLM", "CMSIS_NN"))
 MOST_MB = {
     "scheduler": 187,
@@ -83,17 +85,29 @@ def images() -> Iterator[dict[str, Image]]:
             builder.close()
 
 
+def with_added_pools(folder: Path) -> Path:
+    """Return an overlay of what the chart makes of its example `dev` with `ADDED_POOLS`."""
+    chart.write(folder / "chart", {})
+    values = ("-f", chart.SOURCE / "examples" / "dev.yaml")
+    added = (f"--set=pools.{name}.enabled=true" for name in ADDED_POOLS)
+    template = ("template", "farm", folder / "chart", "-n", "tinymlaas")
+    (folder / "farm.yaml").write_text(programs.output("helm", *template, *values, *added))
+    (folder / "kustomization.yaml").write_text("{namespace: tinymlaas, resources: [farm.yaml]}")
+    return folder
+
+
 @pytest.fixture(scope="module")
-def farm(images: dict[str, Image]) -> Iterator[Farm]:
+def farm(images: dict[str, Image], tmp_path_factory: pytest.TempPathFactory) -> Iterator[Farm]:
     def in_image(name: str, container: Container) -> Container:
         image = images[name]
         return replace(
             container, root=image.root, variables={**image.variables, **container.variables}
         )
 
+    overlay = with_added_pools(tmp_path_factory.mktemp("overlay"))
     with (
         guardian.scratch("test-pods") as folder,
-        opened(folder, overlay("dev"), None, in_image) as f,
+        opened(folder, overlay, None, in_image, added_pools=ADDED_POOLS) as f,
     ):
         yield f
 
@@ -112,8 +126,8 @@ def check_job(client: Client, out: Path, model: Path, board: str, compiler: str,
     checked = modules.verify(module, demands=modules.SignaturePolicy(require_sandbox=True))
     manifest = checked.archive.manifest
     assert manifest.compiler.name == compiler.partition("/")[0]
-    runs_here = board in ("host", "wasm")
-    assert manifest.verification.level == ("measured" if runs_here else "simulated")
+    levels = {"host": "measured", "wasm": "measured", "gpu": "host"}
+    assert manifest.verification.level == levels.get(board, "simulated")
 
 
 @pytest.mark.parametrize("name", IMAGES)
@@ -152,6 +166,20 @@ def test_every_toolchain_and_simulator_works(client, tmp_path, board):
 
 def test_tvm_compiles_a_float_model(client, tmp_path):
     check_job(client, tmp_path, FLOAT, M55, "tvm/alone")
+
+
+@pytest.mark.parametrize(
+    ("pool", "model", "board"),
+    [
+        ("emx", FLOAT, "nucleo-l4r5zi"),
+        ("ethos-u", INT8, "corstone-300-u55-128"),
+        ("fpga", INT8, "icebreaker"),
+        ("gpu", INT8, "gpu"),
+        ("iree", INT8, "nucleo-l4r5zi"),
+    ],
+)
+def test_an_added_pool_builds_and_verifies(client, tmp_path, pool, model, board):
+    check_job(client, tmp_path, model, board, pool)
 
 
 def test_a_model_is_quantised(client, tmp_path):

@@ -100,7 +100,9 @@ class Farm:
     def settings(self) -> dict[str, str]:
         """What all processes of the farm are told."""
         maps = self.cluster.of("ConfigMap")
-        return next(dict(m["data"]) for m in maps if m["metadata"]["name"].startswith("farm-"))
+        return next(
+            dict(m["data"]) for m in maps if m["metadata"]["name"].partition("-")[0] == "farm"
+        )
 
 
 @contextlib.contextmanager
@@ -113,12 +115,14 @@ def opened(
     checkout: Path = ROOT,
     network: Network | None = None,
     more: Sequence[Object] = (),
+    added_pools: Sequence[str] = (),
 ) -> Iterator[Farm]:
     """Start all pods of `overlay`, or `only` some, and wait until all are ready.
 
     The Secrets are those that `checkout` makes, and `more`.
     """
-    cluster = Cluster([*rendered(overlay), *secrets(folder / "secrets", checkout), *more])
+    made = secrets(folder / "secrets", checkout, added_pools)
+    cluster = Cluster([*rendered(overlay), *made, *more])
     network = network or Network()
     node = Node(folder, network, commands=COMMANDS, in_image=in_image)
     farm = Farm(cluster, node, {})
@@ -150,9 +154,12 @@ def _start(pods: Sequence[RunningPod]) -> None:
         list(kubelets.map(start, pods))
 
 
-def secrets(folder: Path, checkout: Path) -> list[dict[str, object]]:
+def secrets(
+    folder: Path, checkout: Path, added_pools: Sequence[str] = ()
+) -> list[dict[str, object]]:
     """Make what the farm keeps secret, as docs/kubernetes.md tells an operator to."""
     command = [sys.executable, "-m", "deploy.secrets", "--out", str(folder), "--tenant", TENANT]
+    command += [f"--add-pool={name}" for name in added_pools]
     subprocess.run(command, cwd=checkout, check=True, capture_output=True)
     return loaded(folder / "secrets.yaml")
 
