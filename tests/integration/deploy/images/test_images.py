@@ -136,7 +136,8 @@ def test_an_image_is_small_and_has_nothing_of_its_build(images, name):
     print(f"{name}: {image.size / 1e6:.0f} MB")
     assert image.size <= MOST_MB[name] * 1e6
     assert image.config["User"] == "10001:10001"
-    unwanted = ("-name", ".git", "-o", "-name", "pip", "-o", "-type", "f", "-perm", "/6000")
+    history = ("-path", "*/.git/*", "!", "-name", "HEAD")  # that names the version of a tree
+    unwanted = (*history, "-o", "-name", "pip", "-o", "-type", "f", "-perm", "/6000")
     assert output("find", image.root, *unwanted) == ""
     assert "pkg:pypi/tinymlaas@" in (image.root / "usr/share/tinymlaas/sbom.cdx.json").read_text()
 
