@@ -90,6 +90,7 @@ def one_of_each(tenant: str, pool: str) -> dict[str, keys.Key]:
         "image": keys.module_image(DIGEST, DIGEST),
         "devices": keys.Key(f"fleets/{tenant}/devices/0000000001.json"),
         "rollout": keys.Key(f"fleets/{tenant}/inbox/rollouts/0000000001.0000000000.json"),
+        "status": keys.Key(f"fleets/{tenant}/status/0000000001/0000000001.json"),
         "announced": keys.Key(f"fleets/{tenant}/announced/0000000001.done"),
         "page": keys.Key(f"fleets/{tenant}/pages/devices/0000000001.{DIGEST[:12]}.jsonl"),
         "webhook": keys.Key(f"webhooks/{tenant}/{DIGEST[:16]}/webhook.json"),

@@ -10,9 +10,10 @@ from http import HTTPStatus
 from typing import Annotated
 
 from fastapi import Path, Query, Response
-from pydantic import ConfigDict, Field
+from pydantic import AfterValidator, ConfigDict, Field
 
 from tinymlaas.client import Client
+from tinymlaas.client.access import checked_job_id
 from tinymlaas.client.errors import FarmBusy, NoModule, NotFinished, Refused
 from tinymlaas.client.trace_context import sound
 from tinymlaas.contract.base import SECONDS, Model
@@ -61,8 +62,21 @@ _State = Annotated[str, Field(json_schema_extra={"pattern": f"^({any_case(JobSta
 _Label = Annotated[str, Field(json_schema_extra={"pattern": LABEL_PAIR})]
 _When = Annotated[str, Field(json_schema_extra={"pattern": WHEN})]
 _Cursor = Annotated[str, Field(json_schema_extra={"pattern": f"^({CURSOR})?$"})]
-_JobId = Annotated[str, Field(json_schema_extra={"pattern": f"^{JOB_ID}$"})]
 Id = Annotated[str, Path(json_schema_extra={"pattern": f"^{JOB_ID}$"})]
+
+
+def _job_id(text: str) -> str:
+    """Return a job id; pydantic's own check would answer with the pattern, not in words."""
+    try:
+        checked_job_id(text)
+    except UsageError as error:
+        raise ValueError(error.reasons[0]) from None
+    return text
+
+
+_JobId = Annotated[
+    str, AfterValidator(_job_id), Field(json_schema_extra={"pattern": f"^{JOB_ID}$"})
+]
 
 
 class NewJob(with_options(File)):  # type: ignore[misc]
