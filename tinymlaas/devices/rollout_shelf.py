@@ -20,8 +20,9 @@ from tinymlaas.contract.fleet import (
     RolloutSummary,
     Step,
 )
+from tinymlaas.devices.membership import is_superseded
 from tinymlaas.devices.registry import Registry
-from tinymlaas.devices.rollout import Rollout, is_superseded, newest_first
+from tinymlaas.devices.rollout import Rollout, newest_first
 from tinymlaas.module import image
 from tinymlaas.observability.logs import get_logger
 from tinymlaas.storage.fleet_store import FleetStore

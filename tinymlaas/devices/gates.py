@@ -1,0 +1,232 @@
+"""Decides when a rollout widens to its next group, waits, halts or rolls back."""
+
+from __future__ import annotations
+
+import heapq
+import math
+from collections.abc import Callable
+
+from tinymlaas.contract.fleet import (
+    Command,
+    Gates,
+    Hold,
+    OnFailure,
+    RolloutDetail,
+    RolloutStatus,
+    Step,
+)
+from tinymlaas.contract.fleet import RolloutState as State
+from tinymlaas.devices.judgement import Finding, Judgement
+from tinymlaas.devices.membership import Membership
+
+_REFUSALS = 5  # if so many devices refuse it before any takes it, the trouble is hardly theirs
+_WITNESSES = 10  # beside so many devices that run it, one silent device says nothing
+_REFUSED = "none of its devices can take it"
+
+Held = tuple[Hold, str] | None
+
+
+def group_size(group: str, total: int) -> int:
+    """Return how many of `total` devices ``5`` or ``20%`` are: at least one."""
+    if not group.endswith("%"):
+        return int(group)
+    return max(1, math.ceil(float(group[:-1]) * total / 100 - 1e-9))
+
+
+class Gatekeeper:
+    """Holds a rollout's state and lets it through its gates. A change sets `changed`."""
+
+    def __init__(self, members: Membership, judgement: Judgement, before: RolloutStatus) -> None:
+        """Continue from the status `before`."""
+        self._members, self._judgement, self._order = members, judgement, members.order
+        detail = before.detail or RolloutDetail()
+        self.state, self.overdue, self.changed = before.state, detail.overdue, False
+        self.held: Held = (detail.hold, detail.why) if detail.hold else None
+        self.gates = before.gates or Gates(finished=before.state is State.DONE)
+
+    @property
+    def hold(self) -> Hold | None:
+        """What the rollout waits for, if anything."""
+        return self.held[0] if self.held else None
+
+    def has_stopped(self) -> bool:
+        """Return whether no further update may be activated."""
+        return self.state in (State.STOPPED, State.BACK) or self.hold is Hold.HALTED
+
+    def sizes(self) -> list[int]:
+        """Return how many devices are updated by the end of each group."""
+        return [group_size(group, len(self._members.progress)) for group in self._order.groups]
+
+    def is_enough(self, wanted: int) -> bool:
+        """Return whether the plan's share of `wanted` devices is done."""
+        return len(self._members.at[Step.DONE]) >= self._order.done_at * wanted - 1e-9
+
+    def obey(self, command: Command, now: float) -> None:
+        """Carry out a command of the owner. A rollback cannot be undone."""
+        going_back = self._members.going_back
+        if command is Command.BACK and not self._order.firmware:
+            self._go_back(going_back or "its owner asked for it", now)
+            self._members.retry_rollbacks(now)
+        elif not going_back and command is Command.RESUME:
+            self._resume(now)
+        elif not going_back:
+            kept = self.held if self.hold in (Hold.HALTED, Hold.APPROVAL) else None
+            self._enter(State.PAUSED if command is Command.PAUSE else State.STOPPED, now, kept)
+
+    def _resume(self, now: float) -> None:
+        """Accept whatever holds the rollout, and try the excluded devices again."""
+        gates = self.gates
+        if self.hold is Hold.HALTED:
+            waived = (*gates.waived, *filter(None, [gates.tripped]))
+            self._note(accepted=now, waived=waived, tripped=None)
+        elif self.hold is Hold.APPROVAL:
+            self._note(approved=True)
+        elif self.hold is Hold.DEVICES:
+            if self._silence(now) and not self._doubt():
+                self._note(approved=True)
+            self._members.release_unconfirmed()
+        self._members.retry_now(now)
+        self._enter(State.RUNNING, now)
+
+    def judge(self, now: float) -> None:
+        """Halt or roll back if the judgement finds that the module is bad."""
+        if not self.has_stopped() and (finding := self._judgement.failures(self.gates)):
+            self._halt(finding, now)
+        self._compare(now)
+
+    def _compare(self, now: float, *, at_once: bool = False) -> None:
+        news = self._judgement.refresh(now, at_once=at_once)
+        if not news or self.has_stopped() or self.gates.finished:
+            return
+        if finding := self._judgement.compare(self.gates):
+            self._note(tripped=finding.signal)
+            self._halt(finding, now)
+
+    def _halt(self, finding: Finding, now: float) -> None:
+        if self._order.on_failure is OnFailure.PAUSE:
+            self._enter(State.PAUSED, now, (Hold.HALTED, finding.why))
+        elif finding.certain and not self.gates.finished and not self._order.firmware:
+            self._go_back(finding.why, now)
+        else:
+            self._enter(State.STOPPED, now, (Hold.HALTED, finding.why))
+
+    def _go_back(self, reason: str, now: float) -> None:
+        self._enter(State.STOPPED, now)
+        self._members.begin_rollback(reason, now)
+
+    def take_back(self, now: float, free: Callable[[str], bool]) -> list[str]:
+        """Continue the rollback, and return the devices for which it starts now."""
+        members = self._members
+        stuck = sum(bool(members.progress[name].reason) for name in members.at[Step.DONE])
+        running = members.having.keys() - members.away - members.at[Step.BACK] or members.under_way
+        held = (Hold.HALTED, f"{stuck:,} of its devices cannot roll back") if stuck else None
+        self._enter(State.STOPPED if running else State.BACK, now, held)
+        return members.start_rollbacks(now, free)
+
+    def widen(self, now: float, free: Callable[[str], bool]) -> list[str]:
+        """Find the current group from the counts alone, so devices that join late skip no group."""
+        updating, sizes = len(self._members.at[Step.UPDATING]), self.sizes()
+        placed = len(self._members.at[Step.DONE]) + updating + len(self._members.roster.unconfirmed)
+        group = next((at for at, size in enumerate(sizes) if size > placed - updating), len(sizes))
+        while self.gates.cleared and sizes[self.gates.cleared - 1] > placed:
+            self._note(cleared=self.gates.cleared - 1)
+        ready = self._members.ready()
+        again = ready & self._members.roster.unconfirmed  # they are back, and have a place
+        ready = ready - again if group < len(sizes) else set()
+        refusals = 0 if self._members.at[Step.DONE] else self._recent(self._members.roster.excluded)
+        held: Held = None
+        if refusals >= _REFUSALS and ready:
+            if not updating:
+                self._halt(
+                    Finding(f"none of {refusals:,} devices could take it", certain=False), now
+                )
+            ready = set()
+        elif ready:
+            held = self._doubt() or (self._gate(group, now) if group > self.gates.cleared else None)
+        elif not (updating or again or self.gates.finished):
+            held = self._finish(sizes, now)
+        if self.has_stopped():
+            return []
+        state = State.RUNNING if held or updating or ready or again else State.DONE
+        self._enter(State.PAUSED if held and held[0] is Hold.APPROVAL else state, now, held)
+        chosen = self._members.start_updates(filter(free, again), len(again), now)
+        room = sizes[group] - placed if ready and not held else 0
+        return chosen + self._members.start_updates(filter(free, ready), room, now)
+
+    def _doubt(self) -> Held:
+        """Wait if the module would be stopped, had it failed on all that have not confirmed it."""
+        silent, started = len(self._members.roster.unconfirmed), self._members.started()
+        alone = silent == 1 and len(self._members.at[Step.DONE]) >= _WITNESSES
+        if alone or silent <= self._order.stop_at * started + 1e-9:
+            return None
+        return Hold.DEVICES, f"{silent:,} of {started:,} devices have not confirmed it"
+
+    def _silence(self, now: float) -> Held:
+        """Wait if too few of the last group were heard from in the second half of its soak."""
+        gates, done = self.gates, self._members.at[Step.DONE]
+        if not 0 < gates.soak_ends <= now or gates.approved:
+            return None
+        earlier = self.sizes()[gates.cleared - 1] if gates.cleared else 0
+        group = heapq.nlargest(
+            len(done) - earlier, done, key=lambda at: self._members.progress[at].since
+        )
+        middle = gates.soak_ends - self._order.soak / 2
+        heard = sum(
+            self._members.seen.get(name, 0) >= middle for name in set(group) - self._members.away
+        )
+        if heard >= self._order.done_at * len(group) - 1e-9:
+            return None
+        silent = f"{len(group) - heard:,} of {len(group):,} updated devices are silent"
+        return Hold.DEVICES, f"{silent}: 'rollout resume' goes on without hearing from them"
+
+    def _gate(self, groups: int, now: float, *, last: bool = False) -> Held:
+        """Return what the end of so many groups still waits for, or let the rollout through."""
+        if self._order.soak and not self.gates.soak_ends:
+            self._note(soak_ends=now + self._order.soak)
+        if now < self.gates.soak_ends:
+            return Hold.SOAK, f"its devices are watched for {self._order.soak:g} s"
+        self._compare(now, at_once=True)
+        if self.has_stopped():
+            return None
+        if silence := self._silence(now):
+            return silence
+        if self._order.approve and not last and not self.gates.approved:
+            return Hold.APPROVAL, "the next group needs approval"
+        self._note(cleared=groups, soak_ends=0.0, approved=False)
+        return None
+
+    def _finish(self, sizes: list[int], now: float) -> Held:
+        """Return what the rollout still waits for, now that no device can be updated."""
+        done, failed = len(self._members.at[Step.DONE]), len(self._members.at[Step.FAILED])
+        waiting = len(self._members.at[Step.WAITING])
+        able = waiting - len(self._members.blocked & self._members.at[Step.WAITING])
+        if (failed or waiting) and not done and not able:
+            if failed and not self._members.roster.excluded:
+                self._halt(Finding(f"{failed:,} of {failed:,} devices failed"), now)
+            elif self._recent(self._members.at[Step.FAILED]):
+                self._halt(Finding(_REFUSED, certain=False), now)
+            return None if self.has_stopped() else (Hold.DEVICES, _REFUSED)
+        if (able and not done) or not self.is_enough(min(sizes[-1], done + able)):
+            away = Hold.DEVICES, f"{able:,} of {done + able:,} devices cannot be reached"
+            return self._doubt() or away
+        held = self._doubt() or self._gate(len(sizes), now, last=True)
+        if held is None and not self.has_stopped():
+            self._note(finished=bool(done))
+        return held
+
+    def _enter(self, state: State, now: float, held: Held = None) -> None:
+        if (held[0] if held else None) is not self.hold:
+            self._note(held=now if held else 0.0)
+        waits = held is not None and held[0] is Hold.DEVICES
+        new = state, held, waits and now - self.gates.held > self._order.timeout
+        self.changed |= new != (self.state, self.held, self.overdue)
+        self.state, self.held, self.overdue = new
+
+    def _note(self, **changes: object) -> None:
+        gates = self.gates.model_copy(update=changes)
+        self.changed |= gates != self.gates
+        self.gates = gates
+
+    def _recent(self, names: set[str]) -> int:
+        """Count the devices whose failure the owner has not accepted."""
+        return self._members.changed_since(names, self.gates.accepted)

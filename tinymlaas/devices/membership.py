@@ -1,0 +1,343 @@
+"""Tracks which devices belong to a rollout, and how far each of them has come.
+
+A device that is offline, or has trouble of its own, gives its place in a group to another. One that
+falls silent after activating the module keeps its place, since the module may be the cause.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import heapq
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any
+
+from tinymlaas.contract.fleet import (
+    MODULE_FAULTS,
+    DeviceProgress,
+    DeviceStatus,
+    Fault,
+    RolloutOrder,
+    RolloutStatus,
+    Step,
+)
+from tinymlaas.devices.roster import Roster
+
+_RETRY_SECONDS, _LONGEST_RETRY_SECONDS = 60.0, 86_400.0  # four times as long after each try
+_DAMAGED = "its slot was damaged, so it gets the module again"
+_NEW = DeviceProgress()
+_KEPT = ("former", "tries", "former_firmware", "before", "after", "lost")  # from step to step
+
+
+def is_superseded(device: DeviceStatus, later: Iterable[RolloutOrder]) -> bool:
+    """Return whether one of the `later` firmwares is meant for a device, or was."""
+    return any(
+        each.firmware
+        and device.facts.hardware in each.firmware.hardware
+        and device.meets(to for to in each.to if not to.lower().startswith("firmware="))
+        for each in later
+    )
+
+
+class Membership:
+    """The devices of one rollout. `changed` is set whenever their part of its status changes.
+
+    `going_back` is the reason for a rollback, once there is one. `counters_changed` is set when
+    there is something new to judge. `seen` holds when devices were last heard from.
+    """
+
+    def __init__(
+        self, order: RolloutOrder, before: RolloutStatus, observe: Callable[[Step], None]
+    ) -> None:
+        """Continue from the status `before`."""
+        self.order, self._observe = order, observe
+        self.changed = self.counters_changed = False
+        self.going_back = before.going_back
+        self.later: Sequence[RolloutOrder] = ()
+        self.seen: dict[str, float] = {}
+        self.damaged = before.detail.damaged if before.detail else 0
+        self.roster = Roster(before.progress)
+        self.progress, self.at = self.roster.progress, self.roster.at
+        self.needing: dict[str, DeviceStatus] = {}  # online, and able to take it
+        self.having: dict[str, bool] = {}  # last seen with it; True while on trial
+        self.away: set[str] = set()
+        self.blocked: set[str] = set()
+        self.overtaken: set[str] = set()  # a newer rollout has them
+        self._firmwares: dict[str, str] = {}  # as its devices last reported them
+        self._heard: dict[str, float] = {}  # not stored, so server downtime causes no timeouts
+        self._resting = {name: self._retry_time(name) for name in self.roster.excluded}
+
+    @property
+    def under_way(self) -> set[str]:
+        """The devices that the server is updating or rolling back."""
+        return self.at[Step.UPDATING] - self.roster.on_trial | self.at[Step.RETURNING]
+
+    @property
+    def busy(self) -> set[str]:
+        """The devices that are under way or on trial."""
+        return self.at[Step.UPDATING] | self.at[Step.RETURNING]
+
+    def see(self, device: DeviceStatus, now: float) -> None:
+        """Note what a device is and runs; call it whenever that changes."""
+        facts, name = device.facts, device.facts.name
+        if not (facts.core or device.seen):  # it was removed
+            self.postpone(name, now)
+            if name in self.roster.unconfirmed or name in self.roster.excluded:
+                self._set(name, Step.WAITING, now)
+        before = name in self.having, name in self.away
+        self.needing.pop(name, None)
+        self.having.pop(name, None)
+        self.blocked.discard(name)
+        if name in self.progress:
+            self.seen[name] = device.seen
+            if self.order.firmware:
+                self._firmwares[name] = facts.firmware
+        known = self.progress.get(name)
+        if known is None or known.former is None or not self._see_started(device, known, now):
+            self._see_lacking(device, now)
+        if device.online or name not in self.progress:
+            self.away.discard(name)
+        else:
+            self.away.add(name)
+        counted = name in self.at[Step.DONE if self.going_back else Step.WAITING]
+        self.changed |= before[0] != (name in self.having)
+        self.changed |= counted and before[1] != (name in self.away)
+        if self._is_overtaken(device) != (name in self.overtaken):
+            self.overtaken ^= {name}
+            self.changed = True
+
+    def _is_overtaken(self, device: DeviceStatus) -> bool:
+        facts, order = device.facts, self.order
+        newer = (
+            is_superseded(device, self.later) if order.firmware else facts.version > order.version
+        )
+        return newer and (facts.name in self.progress or device.meets(order.to))
+
+    def _see_started(self, device: DeviceStatus, known: DeviceProgress, now: float) -> bool:
+        """Note a device that has had its turn; return whether that settles its step."""
+        facts, name, order = device.facts, device.facts.name, self.order
+        if order.is_run_by(facts):
+            self.having[name] = facts.on_trial and not order.firmware
+            self._count(name, "after", device)
+            settled = known.step in (Step.DONE, Step.RETURNING)
+            if not settled and (known.step is not Step.UPDATING or known.on_trial):
+                self._succeed(name, now)  # its trial is over, or we had missed the result
+            return True
+        if order.firmware:
+            if known.step is Step.DONE and known.former_firmware == facts.firmware != "":
+                self._end(name, Step.FAILED, now, "it has gone back to its former firmware")
+            return known.step is Step.DONE
+        reason = MODULE_FAULTS.get(facts.fault_with(order.version))
+        if reason and known.step in (Step.WAITING, Step.UPDATING):
+            self._end(name, Step.FAILED, now, reason)
+        elif name in self.roster.on_trial:
+            self._set(name, Step.WAITING, now, activated=True)
+        elif known.step is Step.UPDATING and not known.activated:
+            self._count(name, "before", device)
+        return False
+
+    def _see_lacking(self, device: DeviceStatus, now: float) -> None:
+        facts, name, order = device.facts, device.facts.name, self.order
+        known = self.progress.get(name)
+        step = known.step if known else None
+        if self.going_back:
+            if step is Step.DONE and facts.version < order.version:
+                self._set(name, Step.BACK, now)
+            return
+        # A device that has passed the module by stays listed, with that reason.
+        passed = step is Step.WAITING and bool(facts.core) and facts.version < order.version
+        meant = order.is_for(device) or (passed and device.meets(order.to))
+        if not meant or is_superseded(device, self.later):
+            if known and known.lost and step is Step.WAITING and facts.version > order.version:
+                self._set(name, Step.DONE, now, lost=False)  # like one that had kept it until now
+            elif step is Step.WAITING or name in self.roster.excluded:
+                self.roster.put(name, None)
+                self._resting.pop(name, None)
+                self.changed = True
+            return
+        if obstacle := order.obstacle_for(device):
+            self.blocked.add(name)
+        elif device.online:
+            self.needing[name] = device
+        damaged = facts.fault_with(order.version) is Fault.DAMAGED
+        reason = obstacle or (_DAMAGED if damaged else "")
+        # A device that was done has lost its module, for example by a factory reset.
+        if known is None or (step is Step.DONE and device.online):
+            self.damaged += damaged
+            self._set(name, Step.WAITING, now, reason, lost=step is Step.DONE)
+        elif step is Step.WAITING and known.reason != reason and (obstacle or not known.tries):
+            self._set(name, Step.WAITING, now, reason, activated=known.activated and not obstacle)
+
+    def _count(self, name: str, side: str, device: DeviceStatus) -> None:
+        counters = device.counters
+        current = counters and counters.version == device.facts.version and not self.order.firmware
+        if current and counters != getattr(self.progress[name], side):
+            self.roster.amend(name, **{side: counters})
+            self.counters_changed = True
+
+    def heard(self, name: str, now: float, *, activated: bool = False) -> None:
+        """Note that a device's update has made progress, or is about to be `activated`."""
+        self._heard[name] = now
+        known = self.progress[name]
+        if not known.answered or (activated and not known.activated):
+            self.roster.amend(name, answered=True, activated=activated or known.activated)
+            self.changed = True
+
+    def ended(self, name: str, now: float, fault: str = "", *, own: bool = False) -> None:
+        """Note that an update or rollback has ended, with a `fault` if it did not succeed.
+
+        The fault is the module's, unless it is the device's `own`.
+        """
+        if name in self.at[Step.RETURNING]:
+            self._set(name, Step.DONE if fault else Step.BACK, now, fault)
+            self._observe(Step.FAILED if fault else Step.BACK)
+        elif name in self.at[Step.UPDATING] and not fault:
+            self._succeed(name, now)
+        elif name in self.at[Step.UPDATING]:
+            tries = self.progress[name].tries + 1
+            self._end(name, Step.FAILED, now, fault, excluded=own, tries=tries)
+            if own:
+                self._resting[name] = self._retry_time(name)
+
+    def _succeed(self, name: str, now: float) -> None:
+        known, firmware = self.progress[name], self.order.firmware
+        reported = self._firmwares.get(name)
+        if self.having.get(name) and not self.going_back:
+            if not known.on_trial:
+                self._set(name, Step.UPDATING, now, answered=True, activated=True, on_trial=True)
+        elif firmware and firmware.stated and name not in self.having:
+            what = f"firmware {reported}" if reported else "no firmware version"
+            reason = f"after its update it reports {what}, not the expected {firmware.version}"
+            self._end(name, Step.FAILED, now, reason, tries=known.tries + 1)
+        elif reported == known.former_firmware:
+            self._end(name, Step.DONE, now, former_firmware="", tries=0)  # both report the same
+        else:
+            self._end(name, Step.DONE, now, tries=0)
+
+    def postpone(self, name: str, now: float, reason: str = "") -> None:
+        """Note that a device has not answered, or cannot go on; that is no fault of the module."""
+        if name in self.at[Step.RETURNING]:
+            self._set(name, Step.DONE, now)
+        elif name in self.at[Step.UPDATING]:
+            known = self.progress[name]
+            if name in self.having and not known.on_trial:
+                return self._succeed(name, now)
+            kept = {"activated": known.activated, "on_trial": known.on_trial}
+            self._set(name, Step.WAITING, now, reason, tries=known.tries + bool(reason), **kept)
+            if reason and known.tries and not known.on_trial:
+                self._resting[name] = now + min(
+                    known.tries * self.order.timeout, _RETRY_SECONDS * 60
+                )
+        return None
+
+    def postpone_the_silent(self, now: float) -> None:
+        """Postpone the updates that have made no progress within the plan's timeout."""
+        timeout = self.order.timeout
+        for name in self.busy:
+            if now - self._heard.setdefault(name, now) <= timeout:
+                continue
+            known = self.progress[name]
+            if known.on_trial:
+                reason = f"it has not ended its trial within {timeout:g} s"
+            elif known.activated:
+                reason = f"it has not reported a result within {timeout:g} s of the activation"
+            else:
+                reason = f"its update made no progress for {timeout:g} s"
+            self.postpone(name, now, reason)
+
+    def end_rests(self, now: float) -> None:
+        """Let the excluded devices wait for their turn again once their pause is over."""
+        for name in [name for name, until in self._resting.items() if until <= now]:
+            if name not in self.roster.excluded:
+                del self._resting[name]
+            elif name in self.needing:
+                self._set(name, Step.WAITING, now, self.progress[name].reason)
+
+    def _retry_time(self, name: str) -> float:
+        known = self.progress[name]
+        return known.since + min(
+            _RETRY_SECONDS * 4.0 ** min(known.tries, 9), _LONGEST_RETRY_SECONDS
+        )
+
+    def started(self) -> int:
+        """Return how many devices have had their turn, without those that gave up their place."""
+        roster = self.roster
+        passed = len(self.at[Step.WAITING]) - len(roster.unconfirmed) + len(roster.excluded)
+        return len(self.progress) - passed
+
+    def returnable(self) -> list[str]:
+        """Return the devices that are online and can be rolled back."""
+        running = (self.having.keys() & self.at[Step.DONE]) - self.away
+        return [name for name in running if not self.progress[name].reason]
+
+    def ready(self) -> set[str]:
+        """Return the devices that are waiting and could be updated now."""
+        return (self.needing.keys() & self.at[Step.WAITING]) - self._resting.keys()
+
+    def changed_since(self, names: set[str], time: float) -> int:
+        """Return how many of these devices have reached their present step after `time`."""
+        return sum(self.progress[name].since > time for name in names)
+
+    def retry_now(self, now: float) -> None:
+        """End the pause of all devices that wait for another attempt."""
+        self._resting = dict.fromkeys(self._resting, now)
+
+    def release_unconfirmed(self) -> None:
+        """Free the places of the devices that fell silent after their activation."""
+        for name in list(self.roster.unconfirmed):
+            self.roster.amend(name, activated=False)
+
+    def begin_rollback(self, reason: str, now: float) -> None:
+        """Treat every device that runs the module as done, so that it is rolled back."""
+        self.going_back = reason
+        for name in self.roster.on_trial | (self.having.keys() & self.at[Step.WAITING]):
+            self._set(name, Step.DONE, now)
+
+    def retry_rollbacks(self, now: float) -> None:
+        """Try again to roll back the devices on which that has failed."""
+        for name in [name for name in self.at[Step.DONE] if self.progress[name].reason]:
+            self._set(name, Step.DONE, now)
+
+    def start_rollbacks(self, now: float, free: Callable[[str], bool]) -> list[str]:
+        """Return the `free` devices whose rollback starts now."""
+        able = self.returnable()
+        chosen = self._choose(filter(free, able), len(able))
+        for name in chosen:
+            self._set(name, Step.RETURNING, now)
+        return chosen
+
+    def start_updates(self, names: Iterable[str], most: int, now: float) -> list[str]:
+        """Start the update of at most `most` of these devices, and return which."""
+        chosen = self._choose(names, most)
+        for name in chosen:
+            facts, known = self.needing[name].facts, self.progress[name]
+            former: dict[str, object] = {"former": facts.version, "after": None}
+            if self.order.firmware:
+                former["former_firmware"] = facts.firmware
+            self._set(
+                name, Step.UPDATING, now, **{"activated": True} if known.activated else former
+            )
+            self._heard[name] = now
+        return chosen
+
+    def _choose(self, names: Iterable[str], most: int) -> list[str]:
+        """Choose by hash, so the canary devices are not from one batch, nor the same each time."""
+        most = min(most, self.order.at_once - len(self.under_way)) if most > 0 else 0
+        salt = self.order.rollout_id
+
+        def place(name: str) -> tuple[int, bytes]:
+            return self.progress[name].tries, hashlib.sha256(f"{salt}/{name}".encode()).digest()
+
+        return heapq.nsmallest(most, names, key=place) if most > 0 else []
+
+    def _end(self, name: str, step: Step, now: float, reason: str = "", **more: Any) -> None:
+        self._set(name, step, now, reason, **more)
+        self.counters_changed |= self.progress[name].after is not None
+        self._observe(step)
+
+    def _set(self, name: str, step: Step, now: float, reason: str = "", **more: Any) -> None:
+        before = vars(self.progress.get(name) or _NEW)
+        kept = {each: before[each] for each in _KEPT}
+        self.roster.put(name, DeviceProgress(step=step, since=now, reason=reason, **kept | more))
+        self._heard.pop(name, None)
+        self._resting.pop(name, None)
+        self.changed = True
