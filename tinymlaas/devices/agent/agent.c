@@ -4,39 +4,16 @@
 #include <string.h>
 
 #include "coap.h"
-#include "delta.h"
+#include "objects.h"
 #include "slots.h"
 
 enum { IDLE, REGISTER, UPDATE, FETCH, NOTIFY };
-enum { SERVER = 1, DEVICE = 3, FIRMWARE = 5, SOFTWARE = 9, MODULE = 26241 }; /* object.xml describes the last */
 enum { TEXT = 0, LINKS = 40, OPAQUE = 42, TLV = 11542, DELTA = 65042 }; /* the last from the experimental range */
-enum { MOST_TRIES = 4, FETCHED_BYTES = 512, LONGEST_PAUSE = 600, LONGEST_TEXT = 120, DAY = 86400 };
+enum { MOST_TRIES = 4, FETCHED_BYTES = 512, LONGEST_PAUSE = 600, DAY = 86400 };
 enum { SENSOR_VALUE = 5700, SENSOR_UNITS, SENSOR_X };
 /* State and Update Result of object 5, version 1.0. */
 enum { FIRMWARE_IDLE, FIRMWARE_DOWNLOADING, FIRMWARE_DOWNLOADED, FIRMWARE_UPDATING, FIRMWARE_APPLIED };
 enum { FIRMWARE_CONNECTION_LOST = 4, FIRMWARE_INVALID_URI = 7 };
-
-#ifdef TINYMLAAS_COMPRESSED_IMAGES
-enum { DECOMPRESSES = 1 << 25 }; /* the resource that says so */
-#else
-enum { DECOMPRESSES = 0 };
-#endif
-
-#ifdef __GNUC__
-#define APART __attribute__((noinline)) /* inlined into its one caller, it takes more flash */
-#else
-#define APART
-#endif
-
-struct value {
-    enum { NUMBER, THOUSANDTHS, WORDS, BYTES, NO_ERRORS } kind;
-    uint32_t number, bytes;
-    const void *at;
-    union {
-        char text[LONGEST_TEXT];
-        struct tinymlaas_counters counters;
-    } own;
-};
 
 /* An instance of an object. Bit n of the masks stands for resource `first` + n; `others` are written or executed. */
 struct instance {
@@ -45,12 +22,11 @@ struct instance {
     const struct tinymlaas_sensor *sensor;
 };
 
-#define BIT(n) (1u << (n))
 static const struct instance INSTANCES[] = {
     {SERVER, 0, 0, BIT(0) | BIT(1) | BIT(6) | BIT(7), BIT(8), 0},
     {DEVICE, 0, 0, 0xfu | BIT(11) | BIT(16), BIT(4), 0},
-    {SOFTWARE, 0, 0, BIT(0) | BIT(1) | BIT(7) | BIT(9) | BIT(12), BIT(2) | BIT(3) | BIT(4) | BIT(6) | 3u << 10, 0},
-    {MODULE, 0, 0, 0xfffffu | BIT(22) | BIT(23) | BIT(24) | DECOMPRESSES, BIT(20) | BIT(21), 0},
+    {SOFTWARE, 0, 0, SOFTWARE_READ, SOFTWARE_WRITTEN | SOFTWARE_EXECUTED, 0},
+    {MODULE, 0, 0, MODULE_READ, MODULE_WRITTEN | MODULE_EXECUTED, 0},
     {FIRMWARE, 0, 0, BIT(1) | BIT(3) | BIT(5) | BIT(9), BIT(0) | BIT(2), 0}, /* the last: not all firmware has it */
 };
 
@@ -58,21 +34,6 @@ static const struct instance INSTANCES[] = {
 struct sink {
     struct coap_writer *writer;
     uint32_t begin, end, bytes, digest;
-};
-
-/* The resources that are fields of the port; the low byte tells their objects apart. */
-enum { STRING, BYTE, WORD };
-#define FIELD(object, resource, kind, name) {(object) & 0xff, resource, kind, offsetof(struct tinymlaas_port, name)}
-static const struct field {
-    uint8_t object, resource;
-    uint16_t kind : 2, offset : 14;
-} FIELDS[] = {
-    FIELD(DEVICE, 0, STRING, maker),       FIELD(DEVICE, 1, STRING, model),    FIELD(DEVICE, 2, STRING, serial),
-    FIELD(DEVICE, 3, STRING, firmware),    FIELD(MODULE, 0, STRING, board),    FIELD(MODULE, 1, STRING, core),
-    FIELD(MODULE, 2, BYTE, fpu),           FIELD(MODULE, 3, BYTE, mve),        FIELD(MODULE, 4, BYTE, dsp),
-    FIELD(MODULE, 5, WORD, arena_bytes),   FIELD(MODULE, 6, WORD, slot_bytes), FIELD(MODULE, 7, STRING, system),
-    FIELD(MODULE, 8, STRING, peripherals), FIELD(MODULE, 13, BYTE, float_abi),  FIELD(MODULE, 16, STRING, interface),
-    FIELD(MODULE, 18, WORD, stack_bytes),
 };
 
 /* Finds the instance with that index among all that the device has; false after the last. */
@@ -121,102 +82,11 @@ static bool find(const struct tinymlaas_port *port, const uint16_t *path, uint8_
     return false;
 }
 
-static uint32_t decimal(char text[10], uint32_t number)
-{
-    uint32_t count = 1;
-
-    for (uint32_t rest = number; rest >= 10; rest /= 10) {
-        count++;
-    }
-    for (uint32_t i = count; i-- > 0; number /= 10) {
-        text[i] = (char)('0' + number % 10);
-    }
-    return count;
-}
-
-static void say(struct value *value, const char *text, uint32_t most)
-{
-    value->kind = WORDS;
-    value->at = text;
-    while (text != 0 && value->bytes < most && text[value->bytes] != 0) {
-        value->bytes++;
-    }
-}
-
-static void field_of(const struct tinymlaas_port *port, uint16_t object, uint16_t resource, struct value *value)
-{
-    for (const struct field *field = FIELDS; field < FIELDS + sizeof FIELDS / sizeof *FIELDS; field++) {
-        const void *at = (const uint8_t *)port + field->offset;
-        if (field->object != (uint8_t)object || field->resource != resource) {
-            continue;
-        }
-        if (field->kind == STRING) {
-            say(value, *(const char *const *)at, LONGEST_TEXT);
-        } else {
-            value->number = field->kind == BYTE ? *(const uint8_t *)at : *(const uint32_t *)at;
-        }
-    }
-}
-
-APART static void module_value(const struct tinymlaas_agent *agent, uint16_t resource, struct value *value)
-{
-    const struct tinymlaas_image *module = agent->active == SLOT_NONE ? 0 : slots_image(agent, agent->active);
-    uint32_t version;
-
-    switch (resource) {
-    case 9: /* the module that runs: its version, and its content's digest */
-        value->number = agent->counters.version;
-        break;
-    case 10:
-        value->kind = BYTES;
-        value->at = module != 0 ? module->content_digest : 0;
-        value->bytes = module != 0 ? sizeof module->content_digest : 0;
-        break;
-    case 11:
-        value->number = agent->floor;
-        break;
-    case 12: /* how far a package has come */
-        value->number = agent->received;
-        break;
-    case 14:
-        value->number = sizeof agent->port->slots / sizeof *agent->port->slots;
-        break;
-    case 15:
-        say(value, module != 0 ? module->name : 0, sizeof module->name);
-        break;
-    case 17:
-        if (module != 0) {
-            (void)tinymlaas_module_interface(module, value->own.text, LONGEST_TEXT, 0);
-        }
-        say(value, value->own.text, LONGEST_TEXT);
-        break;
-    case 19:
-        value->number = slots_phase(agent);
-        break;
-    case 22:
-        value->number = slots_fault(agent, &version);
-        break;
-    case 23:
-        (void)slots_fault(agent, &value->number);
-        break;
-    case 24:
-        slots_counters(agent, &value->own.counters);
-        value->kind = BYTES;
-        value->at = &value->own.counters;
-        value->bytes = sizeof value->own.counters;
-        break;
-    default:
-        field_of(agent->port, MODULE, resource, value);
-    }
-}
-
 /* What a resource holds. */
 static void value_of(const struct tinymlaas_agent *agent, const struct instance *instance, uint16_t resource,
                      struct value *value)
 {
     const struct tinymlaas_port *port = agent->port;
-    uint8_t slot = agent->state >= DELIVERED ? agent->receiving : agent->active;
-    const struct tinymlaas_image *package = slot == SLOT_NONE ? 0 : slots_image(agent, slot);
     uint8_t update[2] = {agent->firmware_state, agent->firmware_result};
 
     memset(value, 0, sizeof *value);
@@ -232,6 +102,10 @@ static void value_of(const struct tinymlaas_agent *agent, const struct instance 
     }
     if (instance->object == MODULE) {
         module_value(agent, resource, value);
+        return;
+    }
+    if (instance->object == SOFTWARE) {
+        software_value(agent, resource, value);
         return;
     }
     switch (instance->object << 8 | resource) {
@@ -261,21 +135,6 @@ static void value_of(const struct tinymlaas_agent *agent, const struct instance 
         break;
     case FIRMWARE << 8 | 9: /* pushed or pulled */
         value->number = 2;
-        break;
-    case SOFTWARE << 8 | 0:
-        say(value, package != 0 ? package->name : 0, sizeof package->name);
-        break;
-    case SOFTWARE << 8 | 1: /* a string, by the object's definition */
-        say(value, value->own.text, package != 0 ? decimal(value->own.text, package->version) : 0);
-        break;
-    case SOFTWARE << 8 | 7:
-        value->number = agent->state;
-        break;
-    case SOFTWARE << 8 | 9:
-        value->number = agent->result;
-        break;
-    case SOFTWARE << 8 | 12:
-        value->number = agent->active == agent->receiving;
         break;
     default:
         field_of(port, instance->object, resource, value);
@@ -554,31 +413,13 @@ static bool is_full(const struct coap_message *message, const struct coap_block 
 
 static uint8_t push(struct tinymlaas_agent *agent, const struct coap_message *message)
 {
-    uint32_t offset = message->block1.number * message->block1.bytes;
-    bool fetching = agent->exchange.kind == FETCH, more = message->block1.more, taken;
-    uint8_t source = message->content_format == DELTA ? FROM_DELTA : FROM_PUSH;
+    struct piece piece = {message->block1.number * message->block1.bytes, message->payload, message->payload_bytes,
+                          message->block1.more};
 
-    if (offset == 0) {
-        if (fetching || !slots_open(agent, source)) {
-            return COAP_UNAVAILABLE;
-        }
-        agent->sent = 0;
+    if (piece.offset == 0 && agent->exchange.kind == FETCH) {
+        return COAP_UNAVAILABLE;
     }
-    if ((agent->state != DOWNLOAD_STARTED && agent->state != DELIVERED) || offset > agent->sent ||
-        source != agent->source) {
-        return COAP_INCOMPLETE;
-    }
-    /* A block that comes again is not written again, nor is what is left of a delta that is complete. */
-    if (offset == agent->sent && agent->state == DOWNLOAD_STARTED) {
-        agent->sent += message->payload_bytes;
-        taken = source == FROM_DELTA
-                    ? delta_take(agent, message->payload, message->payload_bytes, offset == 0, more)
-                    : slots_take(agent, message->payload, message->payload_bytes, more);
-        if (!taken) {
-            return agent->result == NOT_ENOUGH_STORAGE ? COAP_TOO_LARGE : COAP_BAD_REQUEST;
-        }
-    }
-    return more ? COAP_CONTINUE : COAP_CHANGED;
+    return write_package(agent, message->content_format == DELTA ? FROM_DELTA : FROM_PUSH, &piece);
 }
 
 static void set_firmware(struct tinymlaas_agent *agent, uint8_t state, uint8_t result)
@@ -693,15 +534,9 @@ APART static uint8_t put(struct tinymlaas_agent *agent, const struct coap_messag
     }
 }
 
-static uint8_t code_of(const struct tinymlaas_agent *agent, bool done)
-{
-    return done ? COAP_CHANGED : agent->fault == TINYMLAAS_FLASH_ERROR ? COAP_INTERNAL_ERROR : COAP_BAD_REQUEST;
-}
-
 static uint8_t execute(struct tinymlaas_agent *agent, const struct coap_message *message)
 {
     bool with_one = message->payload_bytes > 0 && message->payload[0] == '1';
-    uint8_t slot;
 
     switch (message->path[0] << 8 | message->path[2]) {
     case SERVER << 8 | 8: /* registration update trigger */
@@ -719,36 +554,8 @@ static uint8_t execute(struct tinymlaas_agent *agent, const struct coap_message 
         }
         set_firmware(agent, FIRMWARE_UPDATING, 0);
         return COAP_CHANGED;
-    case SOFTWARE << 8 | 4: /* install; with the argument 1 also a module with other inputs or outputs */
-        return agent->state != DELIVERED ? COAP_NOT_ALLOWED : code_of(agent, slots_install(agent, with_one));
-    case SOFTWARE << 8 | 6: /* uninstall; with the argument 1 only to make room for an update */
-        if (agent->trial) {
-            return COAP_UNAVAILABLE;
-        }
-        slots_fail(agent, RESULT_INITIAL);
-        return code_of(agent, with_one || slots_stop(agent));
-    case SOFTWARE << 8 | 10: /* activate */
-        if (agent->state != INSTALLED) {
-            return COAP_NOT_ALLOWED;
-        }
-        return code_of(agent, agent->trial || agent->active == agent->receiving || slots_try(agent, agent->receiving));
-    case SOFTWARE << 8 | 11: /* deactivate */
-        return agent->state != INSTALLED || agent->trial ? COAP_NOT_ALLOWED : code_of(agent, slots_stop(agent));
-    case MODULE << 8 | 20: /* back to the former module, which is tested again */
-        if (agent->trial) {
-            return COAP_UNAVAILABLE;
-        }
-        slot = slots_former(agent);
-        return slot == SLOT_NONE ? COAP_NOT_ALLOWED : code_of(agent, slots_try(agent, slot));
-    case MODULE << 8 | 21: /* confirm, unless the firmware has rejected it just now */
-        if (agent->trial) {
-            return COAP_UNAVAILABLE;
-        }
-        agent->decision = agent->decision != 0 ? agent->decision : CONFIRMED;
-        slots_tick(agent);
-        return COAP_CHANGED;
     default:
-        return COAP_NOT_ALLOWED;
+        return execute_resource(agent, message->path[0], message->path[2], with_one);
     }
 }
 

@@ -1,0 +1,259 @@
+/* The two LwM2M objects through which a module is updated: 9 (software management) and 26241 (object.xml).
+ *
+ * Their resources are defined here once, for the agent's own CoAP (agent.c) and for Zephyr's LwM2M engine, so nothing
+ * here reads or writes a message. This is a header so that a firmware's list of sources stays the same. */
+#ifndef TINYMLAAS_OBJECTS_H
+#define TINYMLAAS_OBJECTS_H
+
+#include <stddef.h>
+#include <string.h>
+
+#include "coap.h"
+#include "delta.h"
+#include "slots.h"
+
+enum { SERVER = 1, DEVICE = 3, FIRMWARE = 5, SOFTWARE = 9, MODULE = 26241 }; /* object.xml describes the last */
+enum { LONGEST_TEXT = 120 };
+
+#ifdef TINYMLAAS_COMPRESSED_IMAGES
+enum { DECOMPRESSES = 1 << 25 }; /* the resource that says so */
+#else
+enum { DECOMPRESSES = 0 };
+#endif
+
+#ifndef BIT /* Zephyr has the same macro */
+#define BIT(n) (1u << (n))
+#endif
+
+/* Bit n stands for resource n. */
+#define SOFTWARE_READ (BIT(0) | BIT(1) | BIT(7) | BIT(9) | BIT(12))
+#define SOFTWARE_WRITTEN (BIT(2) | BIT(3))
+#define SOFTWARE_EXECUTED (BIT(4) | BIT(6) | BIT(10) | BIT(11))
+#define MODULE_READ (0xfffffu | BIT(22) | BIT(23) | BIT(24) | DECOMPRESSES)
+#define MODULE_WRITTEN 0u
+#define MODULE_EXECUTED (BIT(20) | BIT(21))
+
+#ifdef __GNUC__
+#define APART __attribute__((noinline)) /* inlined into its one caller, it takes more flash */
+#else
+#define APART
+#endif
+
+/* What a resource holds. It starts as zeros, and its kind never depends on the state of the device. */
+struct value {
+    enum { NUMBER, THOUSANDTHS, WORDS, BYTES, NO_ERRORS } kind;
+    uint32_t number, bytes;
+    const void *at;
+    union {
+        char text[LONGEST_TEXT];
+        struct tinymlaas_counters counters;
+    } own;
+};
+
+/* A part of an opaque value that the server writes. */
+struct piece {
+    uint32_t offset;
+    const uint8_t *data;
+    uint32_t bytes;
+    bool more;
+};
+
+/* The resources that are fields of the port; the low byte tells their objects apart. */
+enum { STRING, BYTE, WORD };
+#define FIELD(object, resource, kind, name) {(object) & 0xff, resource, kind, offsetof(struct tinymlaas_port, name)}
+static const struct field {
+    uint8_t object, resource;
+    uint16_t kind : 2, offset : 14;
+} FIELDS[] = {
+    FIELD(DEVICE, 0, STRING, maker),       FIELD(DEVICE, 1, STRING, model),    FIELD(DEVICE, 2, STRING, serial),
+    FIELD(DEVICE, 3, STRING, firmware),    FIELD(MODULE, 0, STRING, board),    FIELD(MODULE, 1, STRING, core),
+    FIELD(MODULE, 2, BYTE, fpu),           FIELD(MODULE, 3, BYTE, mve),        FIELD(MODULE, 4, BYTE, dsp),
+    FIELD(MODULE, 5, WORD, arena_bytes),   FIELD(MODULE, 6, WORD, slot_bytes), FIELD(MODULE, 7, STRING, system),
+    FIELD(MODULE, 8, STRING, peripherals), FIELD(MODULE, 13, BYTE, float_abi),  FIELD(MODULE, 16, STRING, interface),
+    FIELD(MODULE, 18, WORD, stack_bytes),
+};
+
+static uint32_t decimal(char text[10], uint32_t number)
+{
+    uint32_t count = 1;
+
+    for (uint32_t rest = number; rest >= 10; rest /= 10) {
+        count++;
+    }
+    for (uint32_t i = count; i-- > 0; number /= 10) {
+        text[i] = (char)('0' + number % 10);
+    }
+    return count;
+}
+
+static void say(struct value *value, const char *text, uint32_t most)
+{
+    value->kind = WORDS;
+    value->at = text;
+    while (text != 0 && value->bytes < most && text[value->bytes] != 0) {
+        value->bytes++;
+    }
+}
+
+static void field_of(const struct tinymlaas_port *port, uint16_t object, uint16_t resource, struct value *value)
+{
+    for (const struct field *field = FIELDS; field < FIELDS + sizeof FIELDS / sizeof *FIELDS; field++) {
+        const void *at = (const uint8_t *)port + field->offset;
+        if (field->object != (uint8_t)object || field->resource != resource) {
+            continue;
+        }
+        if (field->kind == STRING) {
+            say(value, *(const char *const *)at, LONGEST_TEXT);
+        } else {
+            value->number = field->kind == BYTE ? *(const uint8_t *)at : *(const uint32_t *)at;
+        }
+    }
+}
+
+APART static void module_value(const struct tinymlaas_agent *agent, uint16_t resource, struct value *value)
+{
+    const struct tinymlaas_image *module = agent->active == SLOT_NONE ? 0 : slots_image(agent, agent->active);
+    uint32_t version;
+
+    switch (resource) {
+    case 9: /* the module that runs: its version, and its content's digest */
+        value->number = agent->counters.version;
+        break;
+    case 10:
+        value->kind = BYTES;
+        value->at = module != 0 ? module->content_digest : 0;
+        value->bytes = module != 0 ? sizeof module->content_digest : 0;
+        break;
+    case 11:
+        value->number = agent->floor;
+        break;
+    case 12: /* how far a package has come */
+        value->number = agent->received;
+        break;
+    case 14:
+        value->number = sizeof agent->port->slots / sizeof *agent->port->slots;
+        break;
+    case 15:
+        say(value, module != 0 ? module->name : 0, sizeof module->name);
+        break;
+    case 17:
+        if (module != 0) {
+            (void)tinymlaas_module_interface(module, value->own.text, LONGEST_TEXT, 0);
+        }
+        say(value, value->own.text, LONGEST_TEXT);
+        break;
+    case 19:
+        value->number = slots_phase(agent);
+        break;
+    case 22:
+        value->number = slots_fault(agent, &version);
+        break;
+    case 23:
+        (void)slots_fault(agent, &value->number);
+        break;
+    case 24:
+        slots_counters(agent, &value->own.counters);
+        value->kind = BYTES;
+        value->at = &value->own.counters;
+        value->bytes = sizeof value->own.counters;
+        break;
+    default:
+        field_of(agent->port, MODULE, resource, value);
+    }
+}
+
+static void software_value(const struct tinymlaas_agent *agent, uint16_t resource, struct value *value)
+{
+    uint8_t slot = agent->state >= DELIVERED ? agent->receiving : agent->active;
+    const struct tinymlaas_image *package = slot == SLOT_NONE ? 0 : slots_image(agent, slot);
+
+    switch (resource) {
+    case 0:
+        say(value, package != 0 ? package->name : 0, sizeof package->name);
+        break;
+    case 1: /* a string, by the object's definition */
+        say(value, value->own.text, package != 0 ? decimal(value->own.text, package->version) : 0);
+        break;
+    case 7:
+        value->number = agent->state;
+        break;
+    case 9:
+        value->number = agent->result;
+        break;
+    default:
+        value->number = agent->active == agent->receiving;
+    }
+}
+
+/* Takes a piece of an image, or of a delta; returns the CoAP code of the answer. */
+static uint8_t write_package(struct tinymlaas_agent *agent, uint8_t source, const struct piece *piece)
+{
+    bool taken;
+
+    if (piece->offset == 0) {
+        if (!slots_open(agent, source)) {
+            return COAP_UNAVAILABLE;
+        }
+        agent->sent = 0;
+    }
+    if ((agent->state != DOWNLOAD_STARTED && agent->state != DELIVERED) || piece->offset > agent->sent ||
+        source != agent->source) {
+        return COAP_INCOMPLETE;
+    }
+    /* A block that comes again is not written again, nor is what is left of a delta that is complete. */
+    if (piece->offset == agent->sent && agent->state == DOWNLOAD_STARTED) {
+        agent->sent += piece->bytes;
+        taken = source == FROM_DELTA ? delta_take(agent, piece->data, piece->bytes, piece->offset == 0, piece->more)
+                                     : slots_take(agent, piece->data, piece->bytes, piece->more);
+        if (!taken) {
+            return agent->result == NOT_ENOUGH_STORAGE ? COAP_TOO_LARGE : COAP_BAD_REQUEST;
+        }
+    }
+    return piece->more ? COAP_CONTINUE : COAP_CHANGED;
+}
+
+static uint8_t code_of(const struct tinymlaas_agent *agent, bool done)
+{
+    return done ? COAP_CHANGED : agent->fault == TINYMLAAS_FLASH_ERROR ? COAP_INTERNAL_ERROR : COAP_BAD_REQUEST;
+}
+
+/* Executes a resource, `with_one` if its argument is 1; returns the CoAP code of the answer. */
+static uint8_t execute_resource(struct tinymlaas_agent *agent, uint16_t object, uint16_t resource, bool with_one)
+{
+    uint8_t slot;
+
+    switch (object << 8 | resource) {
+    case SOFTWARE << 8 | 4: /* install; with the argument 1 also a module with other inputs or outputs */
+        return agent->state != DELIVERED ? COAP_NOT_ALLOWED : code_of(agent, slots_install(agent, with_one));
+    case SOFTWARE << 8 | 6: /* uninstall; with the argument 1 only to make room for an update */
+        if (agent->trial) {
+            return COAP_UNAVAILABLE;
+        }
+        slots_fail(agent, RESULT_INITIAL);
+        return code_of(agent, with_one || slots_stop(agent));
+    case SOFTWARE << 8 | 10: /* activate */
+        if (agent->state != INSTALLED) {
+            return COAP_NOT_ALLOWED;
+        }
+        return code_of(agent, agent->trial || agent->active == agent->receiving || slots_try(agent, agent->receiving));
+    case SOFTWARE << 8 | 11: /* deactivate */
+        return agent->state != INSTALLED || agent->trial ? COAP_NOT_ALLOWED : code_of(agent, slots_stop(agent));
+    case MODULE << 8 | 20: /* back to the former module, which is tested again */
+        if (agent->trial) {
+            return COAP_UNAVAILABLE;
+        }
+        slot = slots_former(agent);
+        return slot == SLOT_NONE ? COAP_NOT_ALLOWED : code_of(agent, slots_try(agent, slot));
+    case MODULE << 8 | 21: /* confirm, unless the firmware has rejected it just now */
+        if (agent->trial) {
+            return COAP_UNAVAILABLE;
+        }
+        agent->decision = agent->decision != 0 ? agent->decision : CONFIRMED;
+        slots_tick(agent);
+        return COAP_CHANGED;
+    default:
+        return COAP_NOT_ALLOWED;
+    }
+}
+
+#endif
