@@ -52,9 +52,11 @@ class Downloads:
         if offer is None or (offer.secure and request.remote.identity is None):
             raise error.NotFound("no package is on offer at this URI")
         number, _, size = request.opt.block2 or (0, False, _LARGEST_BLOCK)
-        start, end = number << size + 4, number + 1 << size + 4
+        start = number << size + 4
         if size > _LARGEST_BLOCK or start >= len(offer.data):
             raise error.BadRequest("the package has no such block")
+        size = min(size, request.remote.maximum_block_size_exp)
+        number, end = start >> size + 4, start + (16 << size)
         offer.fetched = max(offer.fetched, end)
         if end >= len(offer.data):
             offer.whole.set()

@@ -1,7 +1,8 @@
 """Implements DTLS 1.2 with a pre-shared key for each device, using OpenSSL.
 
 Sources: RFC 6347 (cookies: 4.2.1; a new handshake beside a session: 4.2.8; invalid records are
-dropped: 4.1.2.7), and LwM2M 1.1 transport bindings, 5.2.8.1, for the two cipher suites it requires.
+dropped: 4.1.2.7), RFC 6066, 4 (a client may ask for small records, as Zephyr does by default),
+and LwM2M 1.1 transport bindings, 5.2.8.1, for the two cipher suites it requires.
 OpenSSL has no Connection ID (RFC 9146), and cannot store a session that is in use.
 """
 
@@ -35,6 +36,7 @@ _SEQUENCE = slice(3, 11)  # of a record: its epoch and number
 # Only one whole record, longer than any nonce and tag, is tried on the sessions of others: it can
 # fail in no other way than by its key.
 _DATA_HEADER, _HEADER_BYTES, _TRIED_BYTES = b"\x17\xfe\xfd\0\1", 13, range(25, 4096)
+_SERVER_HELLO, _MESSAGE_HEADER_BYTES, _MAX_FRAGMENT_LENGTH = 2, 12, 1
 _HANDSHAKE_SECONDS, _KEY_SECONDS = 60.0, 5.0
 _MOST_HANDSHAKES = 2000
 # A record from a new port is tried on so many sessions of its host, among so many; anybody can
@@ -65,8 +67,16 @@ class Session(Peer):
 
     def flush(self) -> None:
         """Send what OpenSSL has written. A flight without certificates fits one datagram."""
-        with contextlib.suppress(SSL.WantReadError):
-            self.port.transmit(self.connection.bio_read(_LARGEST), self)
+        try:
+            datagram = self.connection.bio_read(_LARGEST)
+        except SSL.WantReadError:
+            return
+        if limit := _record_limit(datagram):
+            # OpenSSL ends the session at a longer message. A block is a power of two, like the
+            # limit, and needs room for CoAP's header.
+            self.maximum_payload_size = min(limit // 2, Peer.maximum_payload_size)
+            self.maximum_block_size_exp = self.maximum_payload_size.bit_length() - 5
+        self.port.transmit(datagram, self)
 
 
 class SecurePort(Port):
@@ -271,6 +281,23 @@ class SecurePort(Port):
             del self._by_identity[identity]
         session.connection.set_shutdown(SSL.SENT_SHUTDOWN | SSL.RECEIVED_SHUTDOWN)
         self.abandon(session)
+
+
+def _record_limit(datagram: bytes) -> int:
+    """Return the record size that our ServerHello agrees to; 0 for none, or for another datagram.
+
+    OpenSSL's Python binding has no function that returns it.
+    """
+    message = datagram[_HEADER_BYTES : _HEADER_BYTES + int.from_bytes(datagram[11:13])]
+    if datagram[0] != _HANDSHAKE or datagram[3:5] != b"\0\0" or message[0] != _SERVER_HELLO:
+        return 0
+    at = _MESSAGE_HEADER_BYTES + 2 + 32  # after the version and the random bytes
+    at += 1 + message[at] + 2 + 1 + 2  # session id, cipher suite, compression, extensions' length
+    while at < len(message):
+        if int.from_bytes(message[at : at + 2]) == _MAX_FRAGMENT_LENGTH:
+            return 256 << message[at + 4]
+        at += 4 + int.from_bytes(message[at + 2 : at + 4])
+    return 0
 
 
 def _reason(session: Session, error: SSL.Error) -> str:

@@ -19,6 +19,7 @@ from tinymlaas.targets.reported import facts_of
 
 DEVICE, FIRMWARE, SOFTWARE, MODULE = 3, 5, 9, 26241  # the last is defined in agent/object.xml
 _BATTERY, _DIGEST, _COUNTERS, _COMPRESSION, _RUNS_ON_TRIAL = 9, 10, 24, 25, 2
+_OPAQUE = (_DIGEST, _COUNTERS)  # a client without TLV is asked for each of these as bytes
 _NAME, _VERSION, STATE, RESULT, ACTIVE = 0, 1, 7, 9, 12  # of object 9
 INITIAL, DOWNLOAD_STARTED, DOWNLOADED, DELIVERED, INSTALLED = range(5)
 _COUNTED = struct.Struct("<6I2BH16H8H")
@@ -71,8 +72,11 @@ async def read(server: Server, device: Device, object_id: int) -> None:
     registry, wanted = server.registry, _FACTS[object_id]
     if object_id == MODULE:
         device.stale, device.asked = False, time.monotonic()
+    texts, opaque = ((*wanted, _COMPRESSION), _OPAQUE) if object_id == MODULE else (wanted, ())
+    found: dict[int, Value] = {}
     for _ in range(2):
-        found = await server.read(device, f"{object_id}/0", wanted) if device.has(object_id) else {}
+        if device.has(object_id):
+            found = await server.read(device, f"{object_id}/0", texts, opaque)
         facts = {name: of(found.get(at)) for at, (name, of) in wanted.items()}
         # A module that is given up between two blocks of the answer would pass for confirmed.
         gave_up = facts.get("module_fault") in MODULE_FAULTS

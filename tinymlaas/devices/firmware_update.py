@@ -79,9 +79,9 @@ class FirmwareUpdate(Update):
         method = (await self._read(_OBJECT, (_DELIVERY,))).get(_DELIVERY)
         pull = self._pulls() or (method is not None and number(method) == _PULL_ONLY)
 
-        async def fetching() -> bool:
+        async def fetching() -> int | None:
             state, result = await self._state()
-            return state <= _DOWNLOADING and result not in _TROUBLES
+            return state if state <= _DOWNLOADING and result not in _TROUBLES else None
 
         await self._send(package, _PACKAGE, _URI, fetching, pull=pull)
         sent(package)

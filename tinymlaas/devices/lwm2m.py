@@ -14,6 +14,7 @@ from tinymlaas.devices import resources
 from tinymlaas.devices.downloads import Downloads
 from tinymlaas.devices.registry import Device, Registry
 from tinymlaas.devices.resources import Value
+from tinymlaas.devices.transport import Peer
 
 TEXT, OPAQUE, TLV = 0, 42, 11542
 _ANSWER_SECONDS = 100.0  # CoAP retransmits for up to 93 s; a separate response may never come
@@ -54,11 +55,13 @@ class Server:
         self.registry, self.downloads = registry, Downloads()
         self.context = aiocoap.Context(loggername="coap")
 
-    async def read(self, device: Device, path: str, wanted: Iterable[int]) -> dict[int, Value]:
+    async def read(
+        self, device: Device, path: str, wanted: Iterable[int], opaque: Iterable[int] = ()
+    ) -> dict[int, Value]:
         """Return the resources of an object instance such as ``3/0``.
 
         TLV is optional for clients in LwM2M 1.1. Without it, the `wanted` resources are read as
-        text.
+        text, and the `opaque` ones as bytes.
         """
         with contextlib.suppress(Refused, resources.Malformed):
             return dict(resources.values(await self._get(device, path, TLV)))
@@ -67,6 +70,9 @@ class Server:
             with contextlib.suppress(Refused):
                 data = await self._get(device, f"{path}/{number}", TEXT)
                 found[number] = data.decode(errors="replace")
+        for number in opaque:
+            with contextlib.suppress(Refused):
+                found[number] = await self._get(device, f"{path}/{number}", OPAQUE)
         return found
 
     async def observe(self, device: Device, path: str) -> AsyncIterator[str]:
@@ -105,12 +111,15 @@ class Server:
         """
         offset, size, silences = 0, device.block_size, 0
         while offset < len(data):
-            end, peer = offset + (16 << size), device.peer
+            peer = await self.awake(device)
+            size = min(size, peer.maximum_block_size_exp)
+            end = offset + (16 << size)
             message = Message(
                 code=Code.PUT,
                 payload=data[offset:end],
                 content_format=kind,
                 block1=(offset >> size + 4, end < len(data), size),
+                size1=None if offset else len(data),  # without it Zephyr keeps only one block
                 transport_tuning=_FirstBlock() if not offset and size == _LARGEST_BLOCK else None,
             )
             try:
@@ -146,6 +155,12 @@ class Server:
             pass
         return True
 
+    async def awake(self, device: Device) -> Peer:
+        """Return the device's address once requests can be sent to it."""
+        while device.peer is None or not device.awake:
+            await device.report()
+        return device.peer
+
     async def back_off(self, device: Device) -> None:
         """Wait before a request is repeated, unless the device has reported meanwhile."""
         await device.report(_PAUSE_SECONDS if device.silent else 0.1)
@@ -174,11 +189,9 @@ class Server:
         return await self._answer(device, await self._send(device, message, path), path)
 
     async def _send(self, device: Device, message: Message, path: str) -> Any:
-        while not device.awake:
-            await device.report()
+        message.remote = await self.awake(device)
         root = device.registration.root if device.registration else ""
         message.opt.uri_path = tuple(filter(None, f"{root}/{path}".split("/")))
-        message.remote = device.peer
         request = self.context.request(message, handle_blockwise=False)
 
         def ended(response: asyncio.Future[Message]) -> None:

@@ -31,6 +31,7 @@ from tinymlaas.devices.transport import Peer, PlainPeer, Port
 _DAY = 86_400
 _LONGEST_LIFETIME = 366 * _DAY
 _AWAKE_SECONDS = 60.0  # in queue mode a device listens for 93 s after its last message
+_LOCATION_BYTES = 9  # 12 characters: by default Zephyr's CoAP parser takes no longer option
 _NOBODY = Enrolled()
 
 
@@ -199,7 +200,7 @@ class Registry:
         if name not in self.devices and len(self.devices) >= MOST_DEVICES:
             raise error.ServiceUnavailable(f"the fleet has {MOST_DEVICES:,} devices")
         registration = Registration(
-            location=secrets.token_hex(8),
+            location=secrets.token_urlsafe(_LOCATION_BYTES),
             address=peer.address[:2],
             lifetime=_lifetime(query, _DAY),
             objects=resources.objects(links),

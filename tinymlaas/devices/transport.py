@@ -28,6 +28,8 @@ class Peer(interfaces.EndpointAddress):  # type: ignore[misc]
     is_multicast = is_multicast_locally = False
     identity: str | None = None
     key = b""
+    # aiocoap's limits for one message. A block has 16 << maximum_block_size_exp bytes.
+    maximum_block_size_exp, maximum_payload_size = 6, 1024
 
     def __init__(self, port: Port, address: Address, own: str = "") -> None:
         """Represent `address`, which has contacted `port` at our host `own`."""

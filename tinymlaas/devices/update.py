@@ -45,7 +45,7 @@ _MISFITS = {
 }
 _CHANGE_INTERFACE = b"1"  # the argument of Install
 _MOST_TRANSFERS, MOST_REFUSALS = 5, 3
-_FIRST_ANSWER_SECONDS = 10.0
+_FIRST_ANSWER_SECONDS = _BEGIN_SECONDS = 10.0
 _LOOK_SECONDS = 2.0  # doubles while a device tests a module; it reports as soon as it knows
 _LONGEST_LOOK_SECONDS = 60.0
 
@@ -205,9 +205,9 @@ class Update:
                 if refusal.code == Code.SERVICE_UNAVAILABLE:
                     raise
 
-        async def fetching() -> bool:
+        async def fetching() -> int | None:
             state, result = await self._software()
-            return state <= facts.DOWNLOAD_STARTED and result < _FIRST_ERROR
+            return state if state <= facts.DOWNLOAD_STARTED and result < _FIRST_ERROR else None
 
         await self._send(package, _PACKAGE, _URI, fetching, pull=self._pulls())
         sent(package)
@@ -245,7 +245,7 @@ class Update:
         package: Package,
         path: str,
         uri_path: str,
-        fetching: Callable[[], Awaitable[bool]],
+        fetching: Callable[[], Awaitable[int | None]],
         *,
         pull: bool,
     ) -> None:
@@ -264,7 +264,7 @@ class Update:
             await server.put(device, uri_path, offer.uri.encode(), TEXT)
             return await self._follow(offer, fetching)
 
-    async def _follow(self, offer: Offer, fetching: Callable[[], Awaitable[bool]]) -> None:
+    async def _follow(self, offer: Offer, fetching: Callable[[], Awaitable[int | None]]) -> None:
         """Wait for a download. The device is asked about it only while it fetches nothing."""
         fetched, seconds = 0, _LOOK_SECONDS
         while True:
@@ -278,7 +278,9 @@ class Update:
                 self.progress()
                 if not offer.whole.is_set():
                     continue
-            if not await fetching():
+            state = await fetching()
+            # A device may take a moment to begin. One that is idle after that has restarted.
+            if state is None or (state == facts.INITIAL and (fetched or seconds > _BEGIN_SECONDS)):
                 return
             seconds = min(2 * seconds, _LONGEST_LOOK_SECONDS)
 
