@@ -35,7 +35,9 @@ class Updater:
     def __init__(self, then: list[tuple[int, int, str]]) -> None:
         self.registry, self.then, self.now = Registry(lambda _: None), then, (0, 0, "old")
 
-    async def read(self, _: Device, path: str, wanted: Iterable[int]) -> dict[int, str]:
+    async def read(
+        self, _: Device, path: str, wanted: Iterable[int], opaque: object = ()
+    ) -> dict[int, str]:
         return {3: self.now[2]} if path == "3/0" else {3: str(self.now[0]), 5: str(self.now[1])}
 
     async def put(self, *_: object) -> None:
@@ -82,7 +84,7 @@ def test_a_module_that_is_given_up_between_two_blocks_is_not_taken_for_confirmed
     class Torn:
         registry = Registry(lambda _: None)
 
-        async def read(self, *_: object) -> dict[int, str]:
+        async def read(self, *_: object, opaque: object = ()) -> dict[int, str]:
             return answers.pop(0)
 
     asyncio.run(facts.read(Torn(), device := registered(), facts.MODULE))
