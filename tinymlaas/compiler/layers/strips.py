@@ -13,6 +13,7 @@ from typing import Any
 from tinymlaas.compiler import layers
 from tinymlaas.compiler.layers import float32 as f32
 from tinymlaas.compiler.layers.steps import Program, Step, Value
+from tinymlaas.compiler.layers.value_range import lower_bound
 from tinymlaas.compiler.strides import merge
 from tinymlaas.contract.tensors import DType
 
@@ -105,7 +106,7 @@ def windows_of(program: Program, step: Step) -> tuple[Window, ...] | None:
     layer, (first, *others) = step.layer, map(rows_of, values)
     layer = layer.pool if isinstance(layer, layers.PoolS16Layer) else layer
     if type(layer) in (*_CONVOLUTIONS, *_POOLS):
-        window = _window(layer, first, others[-1], values[0].dtype)
+        window = _window(layer, first, others[-1], _padding_byte(program, step, layer))
         same = [Window()] * (len(others) - 1)  # a residual
         return (window, *same) if window and len(set(others)) == 1 else None
     if isinstance(layer, layers.MoveLayer):
@@ -145,7 +146,18 @@ def _span(layer: Any) -> int:
     return int((layer.weights.shape[1 + axis] - 1) * layer.dilation[axis] + 1)
 
 
-def _window(layer: Any, rows: int, results: int, dtype: DType) -> Window | None:
+def _padding_byte(program: Program, step: Step, layer: Any) -> int | None:
+    """Return a byte such that rows of it have the same effect as the padding of `layer`."""
+    if not isinstance(layer, _POOLS):
+        return layer.quant.input_zero_point % 256 if isinstance(layer, layers.Convolution) else 0
+    if layer.kind != "max":
+        return None
+    if program.values[step.inputs[0]].dtype is DType.INT8:
+        return 0x80
+    return 0 if lower_bound(program, step.inputs[0]) >= 0 else None
+
+
+def _window(layer: Any, rows: int, results: int, fill: int | None) -> Window | None:
     axis = _axis(layer)
     shapes = (layer.input_shape[: 2 + axis], layer.output_shape[: 2 + axis])
     if shapes != ((*[1] * (1 + axis), rows), (*[1] * (1 + axis), results)):
@@ -155,11 +167,7 @@ def _window(layer: Any, rows: int, results: int, dtype: DType) -> Window | None:
     window = Window(_span(layer), layer.stride[axis], layer.padding[axis])
     if not window.top and (results - 1) * window.stride + window.span <= rows:
         return window
-    if isinstance(layer, _POOLS):
-        neutral = layer.kind == "max" and dtype is DType.INT8
-        return replace(window, fill=0x80) if neutral else None
-    zero = layer.quant.input_zero_point if isinstance(layer, layers.Convolution) else 0
-    return replace(window, fill=zero % 256)
+    return None if fill is None else replace(window, fill=fill)
 
 
 def strip_of(layer: Any, rows: int, of: int) -> layers.Layer:

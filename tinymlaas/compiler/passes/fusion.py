@@ -1,4 +1,4 @@
-"""Merges steps into their neighbours: padding, clamps, tables, and sums of branches."""
+"""Merges steps into their neighbours: clamps, tables, and sums of branches."""
 
 from __future__ import annotations
 
@@ -12,13 +12,10 @@ import numpy as np
 from tinymlaas.compiler.layers import (
     AddLayer,
     Convolution,
-    ConvS16Layer,
     DenseLayer,
-    DepthwiseS16Layer,
     ElementwiseLayer,
     Layer,
     LutLayer,
-    MoveLayer,
     PoolLayer,
     ReshapeLayer,
     TransposeConvLayer,
@@ -38,7 +35,6 @@ from tinymlaas.contract.tensors import DType
 
 _RANGED = (AddLayer, ElementwiseLayer, PoolLayer)
 _UNCLAMPED = ("minimum", "maximum")  # their C has no clamp
-_Padding = Convolution | ConvS16Layer | DepthwiseS16Layer | ConvolutionF32
 _WEIGHTED = (Convolution, DenseLayer, TransposeConvLayer)
 _Bounded = ActivationF32Layer | BinaryF32Layer | ConvolutionF32 | PoolF32Layer
 
@@ -52,30 +48,6 @@ def drop_unread(program: Program) -> Program:
             kept.append(step)
             wanted.update(step.inputs)
     return replace(program, steps=tuple(reversed(kept)))
-
-
-def fuse_padding(program: Program) -> Program:
-    """Merge a PAD into the convolution after it if it pads with the input's zero point."""
-    return drop_unread(program.rewritten(partial(_with_padding, program)))
-
-
-def _with_padding(program: Program, step: Step) -> Step | None:
-    layer = step.layer
-    if not isinstance(layer, _Padding) or not (pad := program.writer(step.inputs[0])):
-        return None
-    zero = layer.quant.input_zero_point % 256 if isinstance(layer, Convolution) else 0
-    if not isinstance(pad.layer, MoveLayer) or pad.layer.fill != zero:  # only a PAD has a fill
-        return None
-    (region,), outer = pad.layer.regions, program.values[step.inputs[0]].shape
-    if outer != layer.input_shape or (region.counts[0], region.counts[3]) != (outer[0], outer[3]):
-        return None
-    batch, height, width, depth = region.counts
-    top, left = divmod(region.target_offset // depth, outer[2])
-    bottom, right = outer[1] - height - top, outer[2] - width - left
-    own = layer.padding
-    padding = (own[0] + top, own[1] + left, own[2] + bottom, own[3] + right)
-    layer = replace(layer, input_shape=(batch, height, width, depth), padding=padding)
-    return replace(step, layer=layer, inputs=pad.inputs)
 
 
 def fuse_activations(program: Program) -> Program:

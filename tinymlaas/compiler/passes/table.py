@@ -13,8 +13,8 @@ from tinymlaas.compiler.passes.fusion import (
     fold_scalars,
     fuse_activations,
     fuse_floats,
-    fuse_padding,
 )
+from tinymlaas.compiler.passes.padding import fuse_padding
 from tinymlaas.compiler.passes.special_cases import special_cases
 from tinymlaas.compiler.passes.tables_of_floats import tabulate_floats
 from tinymlaas.compiler.passes.transposes import fold_transposes

@@ -1,0 +1,59 @@
+"""Finds a lower bound for the elements of a value, from the step that computes it."""
+
+from __future__ import annotations
+
+from math import inf
+
+import numpy as np
+
+from tinymlaas.compiler import layers
+from tinymlaas.compiler.layers import float32 as f32
+from tinymlaas.compiler.layers.steps import Program
+
+
+def lower_bound(program: Program, number: int) -> float:
+    """Return a number that no element of a value is below. Integers count as they are stored."""
+    values, dtype = program.values, program.values[number].dtype
+    copied, bounds = {number}, list[float]()
+    for step in reversed(program.steps):
+        target = step.outputs[0]
+        if target not in copied or values[target].persistent:
+            continue
+        copied.remove(target)
+        if _only_copies(step.layer) and values[step.inputs[0]].dtype is dtype:
+            copied.update(step.inputs)
+        else:
+            bounds.append(_lower_clamp(step.layer))
+    least = np.iinfo(dtype.value).min if np.dtype(dtype.value).kind in "iu" else -inf
+    return least if copied else max(least, min(bounds))
+
+
+def _only_copies(layer: layers.Layer) -> bool:
+    if isinstance(layer, layers.MoveLayer):
+        return layer.fill is None
+    return isinstance(layer, layers.ReshapeLayer)
+
+
+def _lower_clamp(layer: layers.Layer) -> float:
+    """Return the lower limit of the activation that ends `layer`."""
+    match layer:
+        case layers.Convolution() | layers.DenseLayer():
+            return layer.quant.activation_min
+        case layers.ConvolutionS16():
+            return layer.scaling.activation_min
+        case (
+            layers.AddLayer(activation_min=low)
+            | layers.PoolLayer(activation_min=low)
+            | layers.SlopeS16Layer(low=low)
+        ):
+            return low
+        case layers.LutLayer(table=table):
+            return int(table.min())
+        case (
+            f32.ConvolutionF32(bounds=bounds)
+            | f32.BinaryF32Layer(bounds=bounds)
+            | f32.PoolF32Layer(bounds=bounds)
+            | f32.ActivationF32Layer(kind="clamp", bounds=bounds)
+        ):
+            return bounds[0]
+    return -inf
