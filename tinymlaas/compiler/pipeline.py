@@ -14,6 +14,7 @@ from tinymlaas.compiler.lower.lowering import lower
 from tinymlaas.compiler.lower.table import Lowering
 from tinymlaas.compiler.passes.front_end import with_front_end
 from tinymlaas.compiler.passes.fusion import drop_unread
+from tinymlaas.compiler.passes.state_in_place import update_state_in_place
 from tinymlaas.compiler.passes.summation_order import keep_summation_order
 from tinymlaas.compiler.passes.table import optimise
 from tinymlaas.compiler.switches import Switches
@@ -91,4 +92,6 @@ def for_module(program: Program, summary: ModelSummary | None, *, placed: bool =
         from tinymlaas.compiler.stream import streamed  # imported late: few jobs stream
 
         program = streamed(program, summary.stream, placed=placed)
+    if not placed:
+        program = update_state_in_place(program)
     return with_front_end(program, summary.front_end)

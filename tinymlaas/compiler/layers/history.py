@@ -10,11 +10,16 @@ from tinymlaas.compiler.layers.steps import Program
 
 @dataclass(frozen=True)
 class HistoryLayer(Layer):
-    """Appends `fresh` bytes to each of the `rows` of its persistent output; they keep `length`."""
+    """Appends `fresh` bytes to each of the `rows` of its persistent output; they keep `length`.
+
+    A `primed` history is filled at first as if the stream had always been idle. Any other is a
+    model's own state, which has its initial content.
+    """
 
     rows: int
     length: int
     fresh: int
+    primed: bool = True
 
 
 def priming_steps(program: Program) -> list[int]:
@@ -25,7 +30,8 @@ def priming_steps(program: Program) -> list[int]:
     """
     found, wanted = [], set[int]()
     for index, step in reversed(list(enumerate(program.steps))):
-        if isinstance(step.layer, HistoryLayer) or not wanted.isdisjoint(step.outputs):
+        primed = isinstance(step.layer, HistoryLayer) and step.layer.primed
+        if primed or not wanted.isdisjoint(step.outputs):
             found.append(index)
             wanted.update(n for n in step.inputs if program.values[n].idle is None)
     return found[::-1]

@@ -1,0 +1,207 @@
+"""Updates a model's state where it lies, instead of computing it elsewhere and copying it back.
+
+This matters for the key and value caches of attention, which are most of such a model's RAM.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from math import prod
+
+import numpy as np
+
+from tinymlaas.compiler.layers import MoveLayer, ReshapeLayer, ScatterLayer
+from tinymlaas.compiler.layers.evaluation import evaluate
+from tinymlaas.compiler.layers.float32 import BinaryF32Layer
+from tinymlaas.compiler.layers.history import HistoryLayer, priming_steps
+from tinymlaas.compiler.layers.steps import Program, Step
+from tinymlaas.compiler.passes.fusion import drop_unread
+from tinymlaas.models.arrays import Array
+
+# A state that is kept with its new entries grows by those. Short ones are cheap to copy instead.
+_FEWEST_ENTRIES = 16
+
+
+def update_state_in_place(program: Program) -> Program:
+    """Return `program` without the copies into its state that can be avoided."""
+    for number in [n for n, value in program.values.items() if value.persistent]:
+        if update := _Update.of(program, number):
+            program = update.shifted() or update.extended() or update.direct() or program
+    return program
+
+
+class _Update:
+    """The way in which one state gets its next content: step `writer` computes it, `copy` keeps it.
+
+    `old` and `new` are the numbers of the state's present and next content, in all their shapes.
+    """
+
+    def __init__(self, program: Program, state: int, writer: int, copy: int) -> None:
+        self.program, self.state, self.writer, self.copy = program, state, writer, copy
+        self.step = program.steps[writer]
+        self.old, self.new = _views(program, state), _views(program, self.step.outputs[0])
+        self.readers = _readers(program, self.old)
+
+    @classmethod
+    def of(cls, program: Program, state: int) -> _Update | None:
+        """Return the update of `state`, or None if it is not one step followed by one copy."""
+        copies = [at for at, step in enumerate(program.steps) if state in step.outputs]
+        if len(copies) != 1 or not isinstance(program.steps[copies[0]].layer, ReshapeLayer):
+            return None
+        writer = _computed_by(program, program.steps[copies[0]].inputs[0])
+        if writer is None or len(program.steps[writer].outputs) != 1:
+            return None
+        update = cls(program, state, writer, copies[0])
+        return update if update._is_private() else None
+
+    def _is_private(self) -> bool:
+        """Return whether only the steps of an inference see the state, and only before the copy."""
+        program, views = self.program, self.old | self.new
+        primed = {n for at in priming_steps(program) for n in program.steps[at].outputs}
+        shown = (*program.outputs, *primed)
+        read_later = any(self.state in step.inputs for step in program.steps[self.copy :])
+        same_type = len({program.values[number].dtype for number in views}) == 1
+        return same_type and not read_later and views.isdisjoint(shown)
+
+    def shifted(self) -> Program | None:
+        """Rewrite ``state = concat(state[1:], entry)``, along any axis."""
+        if not _is_move(self.step, inputs=2):
+            return None
+        cut = _computed_by(self.program, self.step.inputs[0])
+        if cut is None or not self._reads_state(self.program.steps[cut], inputs=1):
+            return None
+        entry = self.step.inputs[1]
+        kept = _moved(self.program.steps[cut], self._positions(self.state))
+        history = self._history(_moved(self.step, kept, ~self._positions(entry)))
+        if history is None or (history.rows * history.fresh) != self.program.values[entry].nbytes:
+            return None
+        # The update waits for the last reader of the old content, if the new one can wait too.
+        at = max(self.writer, *self.readers)
+        waiting = [each for each in _readers(self.program, self.new) if each <= at]
+        if waiting or (at > self.writer and self.program.values[entry].persistent):
+            return None
+        return self._rewritten(at, replace(self.step, layer=history, inputs=(entry,)), self.new)
+
+    def extended(self) -> Program | None:
+        """Rewrite ``whole = concat(state, entry); state = whole[1:]`` so that `whole` is kept."""
+        program = self.program
+        at = _computed_by(program, self.step.inputs[0]) if _is_move(self.step, inputs=1) else None
+        if at is None or self.readers != [at] or _readers(program, self.new) != [self.copy]:
+            return None
+        join = program.steps[at]
+        if not self._reads_state(join, inputs=2) or join.inputs[1] in self.old:
+            return None
+        whole = _views(program, join.outputs[0])
+        positions = _moved(join, self._positions(self.state), ~self._positions(join.inputs[1]))
+        history = self._history(_moved(self.step, positions))
+        if history is None or history.length < _FEWEST_ENTRIES * history.fresh:
+            return None
+        value, rows = program.values[self.state], history.rows
+        parts = (self._positions(self.state), ~self._positions(join.inputs[1]))
+        appended = np.hstack([part.reshape(rows, -1) for part in parts]).ravel()
+        if not np.array_equal(positions, appended) or not whole.isdisjoint(program.outputs):
+            return None
+        initial = np.asarray(value.initial).reshape(rows, -1)
+        initial = np.pad(initial, [(0, 0), (history.fresh // value.dtype.itemsize, 0)], "edge")
+        longer = replace(value, shape=initial.shape, initial=initial.ravel())
+        self.program = replace(program, values={**program.values, self.state: longer})
+        history = replace(history, length=history.length + history.fresh)
+        return self._rewritten(at, replace(join, layer=history, inputs=join.inputs[1:]), whole)
+
+    def direct(self) -> Program | None:
+        """Let the writer store its result in the state, if the old content is not needed after."""
+        last = max(self.readers, default=-1)
+        if last > self.writer or (last == self.writer and not self._works_in_place()):
+            return None
+        return self._rewritten(self.writer, self.step, self.new)
+
+    def _works_in_place(self) -> bool:
+        layer = self.step.layer
+        if isinstance(layer, ScatterLayer):
+            return self.step.inputs[1] not in self.old
+        return isinstance(layer, BinaryF32Layer)
+
+    def _reads_state(self, step: Step, *, inputs: int) -> bool:
+        return _is_move(step, inputs=inputs) and step.inputs[0] in self.old
+
+    def _positions(self, number: int) -> Array:
+        return np.arange(prod(self.program.values[number].shape), dtype=np.int64)
+
+    def _history(self, origins: Array) -> HistoryLayer | None:
+        """Return the layer that moves elements as `origins` says, if there is one.
+
+        For each element of the next state, `origins` has its position in the present state, or the
+        complement (``~``) of its position in the new entry.
+        """
+        fresh, kept = int(origins[0]), int(np.argmax(origins < 0))
+        if fresh <= 0 or origins.size % (kept + fresh):
+            return None
+        old = self._positions(self.state).reshape(-1, kept + fresh)
+        entry = ~np.arange(len(old) * fresh).reshape(-1, fresh)
+        if not np.array_equal(origins, np.hstack([old[:, fresh:], entry]).ravel()):
+            return None
+        size = self.program.values[self.state].dtype.itemsize
+        return HistoryLayer(len(old), (kept + fresh) * size, fresh * size, primed=False)
+
+    def _rewritten(self, at: int, update: Step, results: set[int]) -> Program:
+        """Return the program in which `update` follows step `at`, and the state is `results`."""
+        renamed = self.old | results
+        steps = []
+        for index, step in enumerate(self.program.steps):
+            if renamed.isdisjoint(step.outputs):
+                steps.append(step)
+            if index == at:
+                steps.append(replace(update, outputs=(self.state,)))
+        steps = [
+            replace(step, inputs=tuple(self.state if n in renamed else n for n in step.inputs))
+            for step in steps
+        ]
+        return drop_unread(replace(self.program, steps=tuple(steps)))
+
+
+def _is_view(program: Program, step: Step) -> bool:
+    """Return whether `step` only gives another shape to a tensor."""
+    if not isinstance(step.layer, ReshapeLayer) or step.layer.apart:
+        return False
+    return not program.values[step.outputs[0]].persistent
+
+
+def _views(program: Program, number: int) -> set[int]:
+    """Return value `number` and its reshapes."""
+    found = {number}
+    for step in program.steps:
+        if _is_view(program, step) and step.inputs[0] in found:
+            found.add(step.outputs[0])
+    return found
+
+
+def _readers(program: Program, numbers: set[int]) -> list[int]:
+    """Return the indices of the steps that read any of `numbers`, except for reshapes."""
+    return [
+        index
+        for index, step in enumerate(program.steps)
+        if not numbers.isdisjoint(step.inputs) and not _is_view(program, step)
+    ]
+
+
+def _computed_by(program: Program, number: int) -> int | None:
+    """Return the index of the step that computes a temporary value, looking through reshapes."""
+    for index, step in reversed(list(enumerate(program.steps))):
+        if program.values[number].persistent:
+            break
+        if number in step.outputs:
+            if not _is_view(program, step):
+                return index
+            number = step.inputs[0]
+    return None
+
+
+def _is_move(step: Step, *, inputs: int) -> bool:
+    layer = step.layer
+    return isinstance(layer, MoveLayer) and layer.fill is None and len(step.inputs) == inputs
+
+
+def _moved(step: Step, *inputs: Array) -> Array:
+    """Return what a step that only moves data makes of int64 `inputs`."""
+    assert isinstance(step.layer, MoveLayer)  # noqa: S101 - for the type checker
+    return np.asarray(evaluate(replace(step.layer, itemsize=8), inputs))
