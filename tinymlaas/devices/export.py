@@ -10,7 +10,7 @@ from string import Template
 from tinymlaas.contract.device import FloatAbi, Fpu, Mve
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.devices import flash_layout
-from tinymlaas.devices.simulation import AGENT, digits_of
+from tinymlaas.devices.simulation import AGENT
 from tinymlaas.module.archive_layout import write_new
 from tinymlaas.signing.keys import PublicKey
 from tinymlaas.targets import catalog
@@ -22,19 +22,36 @@ _KEYS = """\
 
 static const uint8_t tinymlaas_trusted[][64] = {{
 {rows}}};
+{root}
+/* For the port's field `keys`; see struct tinymlaas_keys in agent.h. */
+#define TINYMLAAS_KEYS {{tinymlaas_trusted, {root_name}, {count}, {version}u}}
+"""
+_ROOT = """
+/* The key that may replace them over the air. */
+static const uint8_t tinymlaas_root[64] =
+    {point};
 """
 _NO_BOARD = {"board": "", "core": "cortex-m4", "fpu": 0, "mve": 0, "dsp": 0, "float_abi": 0}
 
 
-def export(folder: Path, board: str | None, trusted: Sequence[PublicKey]) -> list[str]:
+def export(
+    folder: Path,
+    board: str | None,
+    trusted: Sequence[PublicKey],
+    *,
+    root: PublicKey | None = None,
+    keys_version: int = 0,
+) -> list[str]:
     """Write agent, port and build file into the new `folder`; return the paths of the files.
+
+    With a `root`, devices take the key lists that it signs, if they are newer than `keys_version`.
 
     Raises:
         UsageError: the agent cannot run on the board, or `folder` holds something.
     """
     files = {path.name: path.read_bytes() for path in sorted(AGENT.glob("*.*")) if path.is_file()}
     files["CMakeLists.txt"] = (AGENT / "port" / "CMakeLists.txt").read_bytes()
-    files["keys.h"] = _trusted(trusted).encode()
+    files["keys.h"] = _trusted(trusted, root, keys_version).encode()
     port = Template((AGENT / "port" / "port.c.in").read_text(encoding="utf-8"))
     facts = _facts(board) if board else _NO_BOARD
     files["port.c"] = port.substitute(facts, **_flash(board)).encode()
@@ -83,11 +100,16 @@ def _facts(board: str) -> dict[str, object]:
     }
 
 
-def _trusted(keys: Sequence[PublicKey]) -> str:
-    rows = []
-    for key in keys:
-        digits = digits_of(key)
-        numbers = [f"0x{digits[i : i + 2]}" for i in range(0, 128, 2)]
-        lines = [", ".join(numbers[i : i + 16]) for i in range(0, 64, 16)]
-        rows.append("    {" + ",\n     ".join(lines) + "},\n")
-    return _KEYS.format(rows="".join(rows))
+def _trusted(keys: Sequence[PublicKey], root: PublicKey | None, version: int) -> str:
+    return _KEYS.format(
+        rows="".join(f"    {_initialiser(key)},\n" for key in keys),
+        root="" if root is None else _ROOT.format(point=_initialiser(root)),
+        root_name="0" if root is None else "tinymlaas_root",
+        count=len(keys),
+        version=version,
+    )
+
+
+def _initialiser(key: PublicKey) -> str:
+    numbers = [f"0x{byte:02x}" for byte in key.point]
+    return "{" + ",\n     ".join(", ".join(numbers[i : i + 16]) for i in range(0, 64, 16)) + "}"

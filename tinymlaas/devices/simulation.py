@@ -14,9 +14,6 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from urllib.parse import urlsplit
 
-from cryptography.hazmat.primitives.asymmetric import ec
-from cryptography.hazmat.primitives.serialization import load_pem_public_key
-
 from tinymlaas.contract.errors import Failure, UsageError
 from tinymlaas.settings import COAP_PORT, DEVICES_URL_VARIABLE
 from tinymlaas.signing.keys import PublicKey
@@ -26,7 +23,7 @@ MOST_SENSORS = 8
 _FAULTS = ("SIGILL", "SIGSEGV", "SIGBUS", "SIGFPE", "SIGTRAP", "SIGVTALRM")  # the last: watchdog
 _SWITCHES = (
     *("restart", "crash_on", "reset_every", "rebind_every", "sleeps", "stack_bytes"),
-    *("trial_inferences", "noise", "bad_firmware", "commands"),
+    *("trial_inferences", "noise", "bad_firmware", "commands", "keys_version"),
 )
 
 
@@ -34,7 +31,8 @@ _SWITCHES = (
 class Devices:
     """Devices to simulate. They lose the share `loss` of their datagrams, each way.
 
-    The fields after `lifetime` are the options of ``tinymlaas devices simulate``.
+    The fields after `lifetime` are the options of ``tinymlaas devices simulate``. With a `root`,
+    the devices take key lists that are newer than `keys_version`.
     """
 
     server: tuple[str, int]
@@ -54,6 +52,8 @@ class Devices:
     noise: bool = False
     bad_firmware: bool = False
     commands: bool = False
+    root: PublicKey | None = None
+    keys_version: int = 0
 
     @property
     def names(self) -> list[str]:
@@ -66,6 +66,8 @@ class Devices:
         words = [str(each) for each in (program, flash, digits_of(key), *self.server, *numbers)]
         words += [f"{name}={value:d}" for name in _SWITCHES if (value := getattr(self, name))]
         words += [f"sensor={number}" for number in self.sensors]
+        if self.root is not None:
+            words.append(f"root={digits_of(self.root)}")
         return words + [f"interface={self.interface}"] * bool(self.interface)
 
 
@@ -88,10 +90,7 @@ def compiled(folder: Path, *flags: str) -> Path:
 
 def digits_of(key: PublicKey) -> str:
     """Return a key as the agent has it: x and y, in hexadecimal digits."""
-    found = load_pem_public_key(key.pem)
-    assert isinstance(found, ec.EllipticCurvePublicKey)  # noqa: S101 - `PublicKey` has no other
-    numbers = found.public_numbers()
-    return f"{numbers.x:064x}{numbers.y:064x}"
+    return key.point.hex()
 
 
 def address_of(server: str | None) -> tuple[str, int]:

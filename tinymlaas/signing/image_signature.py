@@ -5,10 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from cryptography.hazmat.primitives.asymmetric.utils import (
-    decode_dss_signature,
-    encode_dss_signature,
-)
+from cryptography.hazmat.primitives.asymmetric.utils import encode_dss_signature
 
 from tinymlaas.contract.errors import VerificationError
 from tinymlaas.module.image import (
@@ -19,7 +16,7 @@ from tinymlaas.module.image import (
     header,
     header_at_end,
 )
-from tinymlaas.signing import dsse
+from tinymlaas.signing import device_signature, dsse
 from tinymlaas.signing.keys import PublicKey, Signer
 
 PAYLOAD_TYPE = "application/vnd.tinymlaas.image"
@@ -31,8 +28,14 @@ def signed(image: Image, signer: Signer) -> Image:
     Raises:
         Failure: the signer cannot sign.
     """
-    r, s = decode_dss_signature(signer.sign(dsse.pae(PAYLOAD_TYPE, header(image))))
-    return replace(image, signature=r.to_bytes(32) + s.to_bytes(32))
+    message = dsse.pae(PAYLOAD_TYPE, header(image))
+    return replace(image, signature=device_signature.sign(signer, message))
+
+
+def signers(data: bytes) -> tuple[str, ...]:
+    """Return the ids of the keys that verify an image's file; see `device_signature.signers`."""
+    message = dsse.pae(PAYLOAD_TYPE, data[SIGNATURE_BYTES:HEADER_BYTES])
+    return device_signature.signers(data[:SIGNATURE_BYTES], message)
 
 
 def is_image_header(data: bytes) -> bool:

@@ -24,7 +24,7 @@ from cryptography.hazmat.primitives.asymmetric.utils import (
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import Failure, StoreError, VerificationError
 
-_ORDER = 0xFFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632551  # of P-256 (SEC 2)
+ORDER = 0xFFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632551  # of P-256 (SEC 2)
 
 
 @dataclass(frozen=True)
@@ -36,6 +36,17 @@ class PublicKey:
     pem: bytes
     fingerprint: str
     _key: ec.EllipticCurvePublicKey = field(repr=False, compare=False)
+
+    @property
+    def key_id(self) -> str:
+        """The beginning of the fingerprint, by which people and devices name the key."""
+        return self.fingerprint[:16]
+
+    @property
+    def point(self) -> bytes:
+        """The key as a device has it: x and y, 32 bytes each."""
+        numbers = self._key.public_numbers()
+        return numbers.x.to_bytes(32) + numbers.y.to_bytes(32)
 
     def verifies(self, signature: bytes, data: bytes) -> bool:
         """Return True if `signature` is this key's over `data`, in the one form accepted."""
@@ -106,7 +117,7 @@ def normalised(signature: bytes) -> bytes:
         ValueError: it is no DER signature.
     """
     r, s = decode_dss_signature(signature)
-    return encode_dss_signature(r, min(s, _ORDER - s))
+    return encode_dss_signature(r, min(s, ORDER - s))
 
 
 def form_fault(signature: bytes) -> str | None:
@@ -118,9 +129,9 @@ def form_fault(signature: bytes) -> str | None:
         return "it is not the DER encoding of an ECDSA signature"
     if not canonical:
         return "it is not the canonical DER encoding"
-    if not (0 < r < _ORDER and 0 < s < _ORDER):
+    if not (0 < r < ORDER and 0 < s < ORDER):
         return "its numbers are out of range"
-    if s > _ORDER // 2:
+    if s > ORDER // 2:
         return "it is not canonical (high S)"
     return None
 
@@ -140,6 +151,18 @@ def load_public_key(pem: bytes) -> PublicKey:
     if not isinstance(key, ec.EllipticCurvePublicKey) or not isinstance(key.curve, ec.SECP256R1):
         raise VerificationError("only ECDSA P-256 keys are accepted")
     return _public(key)
+
+
+def key_at(point: bytes) -> PublicKey:
+    """Return the key with this `PublicKey.point`.
+
+    Raises:
+        VerificationError: the point is not on the curve.
+    """
+    try:
+        return _public(ec.EllipticCurvePublicKey.from_encoded_point(ec.SECP256R1(), b"\4" + point))
+    except ValueError:
+        raise VerificationError("a key is not a point of the curve P-256") from None
 
 
 def load_signer(pem: bytes) -> LocalSigner:

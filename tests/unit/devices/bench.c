@@ -28,7 +28,7 @@ enum { SLOT = 1 << 16, CUT = 42 };
 
 #define FLASH (2 * SLOT + 2 * page)
 
-static uint8_t *flash, key[64];
+static uint8_t *flash, key[64], root[64];
 static uint32_t clock_seconds, chance = 1;
 static uint32_t page, unit, worn, most_erased, firmware_result;
 static uint8_t *written; /* with ECC: for each unit, whether it can be read */
@@ -218,6 +218,14 @@ static void reboot(void *context)
     say('b', key, 0);
 }
 
+static void read_key(uint8_t to[64], const char *hexadecimal)
+{
+    for (int i = 0; i < 64; i++) {
+        char digits[3] = {hexadecimal[2 * i], hexadecimal[2 * i + 1]};
+        to[i] = (uint8_t)strtoul(digits, 0, 16);
+    }
+}
+
 static void configure(struct tinymlaas_port *port)
 {
     static struct tinymlaas_sensor sensors[40] = {{3303, "Cel", sense}, {3313, "m/s2", sense}};
@@ -239,6 +247,12 @@ static void configure(struct tinymlaas_port *port)
     port->microseconds = microseconds;
     port->sensors = sensors;
     port->sensor_count = (uint8_t)setting("BENCH_SENSORS", 0);
+    if (getenv("BENCH_ROOT") != 0) {
+        read_key(root, getenv("BENCH_ROOT"));
+        port->keys = (struct tinymlaas_keys){(const uint8_t(*)[64])&key, root, 1, setting("BENCH_KEYS_VERSION", 0)};
+        port->verify_with = tinymlaas_verify;
+        port->verify = 0;
+    }
     if (setting("BENCH_UPDATER", 0)) {
         port->firmware_write = firmware_write;
         port->firmware_apply = firmware_apply;
@@ -262,10 +276,7 @@ int main(int count, char **arguments)
     if (file < 0 || strlen(arguments[2]) != 128) {
         return 2;
     }
-    for (int i = 0; i < 64; i++) {
-        char digits[3] = {arguments[2][2 * i], arguments[2][2 * i + 1]};
-        key[i] = (uint8_t)strtoul(digits, 0, 16);
-    }
+    read_key(key, arguments[2]);
     configure(&port);
     flash = mmap(0, FLASH + FLASH / unit, PROT_READ | PROT_WRITE | PROT_EXEC, MAP_SHARED, file, 0);
     if (flash == MAP_FAILED) {

@@ -529,6 +529,9 @@ APART static uint8_t put(struct tinymlaas_agent *agent, const struct coap_messag
         }
         agent->block_bytes = FETCHED_BYTES;
         return slots_open(agent, FROM_URI) ? COAP_CHANGED : COAP_UNAVAILABLE;
+    case MODULE << 8 | 27:
+        return write_resource(agent, 27, &(struct piece){message->block1.number * message->block1.bytes,
+                                                         message->payload, message->payload_bytes, message->block1.more});
     default:
         return COAP_NOT_ALLOWED;
     }

@@ -38,7 +38,8 @@ enum tinymlaas_fault {
     TINYMLAAS_TOO_MUCH_STACK,
     TINYMLAAS_FLASH_ERROR,
     TINYMLAAS_DAMAGED, /* its slot no longer holds what was signed */
-    TINYMLAAS_RESETS   /* three on trial with no good inference before them, and no port.crashed to ask */
+    TINYMLAAS_RESETS,  /* three on trial with no good inference before them, and no port.crashed to ask */
+    TINYMLAAS_REVOKED  /* a key list has revoked the key that signed it */
 };
 
 /* A sensor as an IPSO object: 3303 is a thermometer, 3313 an accelerometer. */
@@ -47,6 +48,33 @@ struct tinymlaas_sensor {
     const char *units; /* as SenML writes them: "Cel", "m/s2" */
     /* Returns the value in thousandths of the unit. `axis` is 0, or 0 to 2 for objects 3313, 3314 and 3334. */
     int32_t (*read)(void *context, uint32_t axis);
+};
+
+/* The keys that a firmware is built with, x and y of each; keys.h has them as TINYMLAAS_KEYS. */
+struct tinymlaas_keys {
+    const uint8_t (*keys)[64]; /* sign images */
+    const uint8_t *root;       /* signs key lists; none: only a new firmware changes the keys */
+    uint32_t count;
+    uint32_t version; /* only key lists with a higher one are taken */
+};
+
+#define TINYMLAAS_KEY_LIST_BYTES 512
+#define TINYMLAAS_KEY_REPORT_BYTES 76
+
+/* A key list (docs/image-format.md). The second member of each union replaces the first when the list is stored. */
+struct tinymlaas_key_list {
+    union {
+        uint8_t signatures[2][64]; /* by the root in force, and by `root` */
+        uint8_t slot_keys[2][64];  /* the key that has signed each slot's image, or zeros */
+    };
+    uint32_t version, count;
+    union {
+        uint32_t newest; /* the highest version of any module that the owner has signed */
+        uint32_t anchor; /* a digest of the firmware's root */
+    };
+    uint8_t root[64], keys[4][64];
+    uint32_t revoked[12]; /* the first four bytes of fingerprints */
+    uint32_t check;
 };
 
 /* What the agent needs of its firmware. `context` is handed to all functions.
@@ -72,7 +100,8 @@ struct tinymlaas_port {
     /* SHA-256 of two pieces, one after the other; sha256.h does it in software. */
     void (*hash)(void *context, const void *first, uint32_t first_bytes, const void *second,
                  uint32_t second_bytes, uint8_t digest[32]);
-    /* Whether a key that the device trusts has signed what has this digest; see tinymlaas_p256_verify. */
+    /* Whether a key that the device trusts has signed what has this digest; see tinymlaas_p256_verify. It is not
+     * used if the port has `verify_with`. */
     bool (*verify)(void *context, const uint8_t digest[32], const uint8_t signature[64]);
 
     /* Keep other threads out for a few instructions; none where there are none. */
@@ -120,6 +149,11 @@ struct tinymlaas_port {
      * `firmware_apply` asks the boot loader to take the image; the agent then calls `reboot`. */
     uint8_t (*firmware_write)(void *context, uint32_t offset, const uint8_t *data, uint32_t bytes, bool last);
     uint8_t (*firmware_apply)(void *context);
+
+    /* With these two the agent chooses the keys itself, reports them, and takes key lists. A list needs journal pages
+     * of at least 1,024 bytes. `verify_with` is tinymlaas_verify of firmware_crypto.h, or its like. */
+    struct tinymlaas_keys keys;
+    bool (*verify_with)(const uint8_t key[64], const uint8_t digest[32], const uint8_t signature[64]);
 };
 
 /* How an exchange with the server stands that the agent has begun. */
@@ -181,6 +215,7 @@ struct tinymlaas_agent {
     uint32_t wanted; /* the version that should be running; it differs after damage */
     uint32_t fault_version, sequence;
     const uint8_t *latest_record;
+    const struct tinymlaas_key_list *key_list; /* in force, or none */
     uint32_t registered_at, pause, lifetime, told_lifetime, notified;
     uint32_t sent; /* bytes of the package so far: fewer than `received` if it is a delta */
     uint32_t firmware_received;
@@ -191,6 +226,7 @@ struct tinymlaas_agent {
         uint64_t aligned;
         uint8_t bytes[TINYMLAAS_WRITE_BYTES];
         struct tinymlaas_image header;
+        struct tinymlaas_key_list key_list;
     } unwritten; /* the end of what was received */
 
 #ifndef TINYMLAAS_WITHOUT_LWM2M

@@ -84,13 +84,24 @@ static void journal_read(struct tinymlaas_agent *agent, struct record *latest)
     }
 }
 
+/* Returns the page of the latest record. */
+static const uint8_t *journal_page(const struct tinymlaas_agent *agent)
+{
+    const uint8_t *second = agent->port->journal + agent->port->page_bytes;
+
+    return agent->latest_record < second ? agent->port->journal : second;
+}
+
 /* Appends a record, in the other page if this one is full or fails. The page of the latest record is never erased,
- * so what is cut short by a reset is as if it had not begun. */
+ * so what is cut short by a reset is as if it had not begun.
+ *
+ * The key list in force, if any, is the start of that page. A new list therefore opens the other page, and counts
+ * from the moment that the record behind it is whole. */
 static bool journal_write(struct tinymlaas_agent *agent, struct record *record)
 {
+    enum { STEP = TINYMLAAS_WRITE_BYTES < TINYMLAAS_KEY_LIST_BYTES ? TINYMLAAS_WRITE_BYTES : TINYMLAAS_KEY_LIST_BYTES };
     const struct tinymlaas_port *port = agent->port;
-    const uint8_t *at = agent->latest_record, *second = port->journal + port->page_bytes;
-    const uint8_t *page = at < second ? port->journal : second;
+    const uint8_t *at = agent->latest_record, *page = journal_page(agent), *list = (const uint8_t *)agent->key_list;
     _Alignas(8) uint8_t buffer[TINYMLAAS_WRITE_BYTES];
 
     record->sequence = ++agent->sequence;
@@ -99,11 +110,23 @@ static bool journal_write(struct tinymlaas_agent *agent, struct record *record)
     while (at < page + port->page_bytes && !is_blank(port, at)) {
         at += place_bytes(port);
     }
-    if (at >= page + port->page_bytes || !program(port, at, buffer, sizeof *record)) {
-        at = page == second ? port->journal : second;
-        if (!port->erase(port->context, at, port->page_bytes) || !program(port, at, buffer, sizeof *record)) {
+    if (at >= page + port->page_bytes || (list != 0 && list != page) || !program(port, at, buffer, sizeof *record)) {
+        at = page = page == port->journal ? page + port->page_bytes : port->journal;
+        if (!port->erase(port->context, page, port->page_bytes)) {
             return false;
         }
+        while (list != 0 && at < page + TINYMLAAS_KEY_LIST_BYTES) {
+            memcpy(buffer, list + (at - page), STEP);
+            if (!program(port, at, buffer, STEP)) {
+                return false;
+            }
+            at += port->write_bytes > STEP ? port->write_bytes : STEP;
+        }
+        memcpy(buffer, record, sizeof *record);
+        if (!program(port, at, buffer, sizeof *record)) {
+            return false;
+        }
+        agent->key_list = list != 0 ? (const void *)page : 0;
     }
     agent->latest_record = at;
     return true;

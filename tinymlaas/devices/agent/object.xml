@@ -237,9 +237,9 @@
         <MultipleInstances>Single</MultipleInstances>
         <Mandatory>Optional</Mandatory>
         <Type>Integer</Type>
-        <RangeEnumeration>0..9</RangeEnumeration>
+        <RangeEnumeration>0..10</RangeEnumeration>
         <Units></Units>
-        <Description>Why the last module was refused or given up: 0 it was not, 1 self-test, 2 crashes on trial, 3 errors on trial, 4 rejected by the firmware, 5 other inputs or outputs, 6 too much stack, 7 flash cannot be written, 8 damaged slot (that version is accepted again), 9 resets on trial.</Description>
+        <Description>Why the last module was refused or given up: 0 it was not, 1 self-test, 2 crashes on trial, 3 errors on trial, 4 rejected by the firmware, 5 other inputs or outputs, 6 too much stack, 7 flash cannot be written, 8 damaged slot (that version is accepted again), 9 resets on trial, 10 its key was revoked.</Description>
       </Item>
       <Item ID="23">
         <Name>Fault Version</Name>
@@ -270,6 +270,26 @@
         <RangeEnumeration>0..0</RangeEnumeration>
         <Units></Units>
         <Description>Present if the device takes compressed images. 0: as a delta from version 0.</Description>
+      </Item>
+      <Item ID="26">
+        <Name>Trusted Keys</Name>
+        <Operations>R</Operations>
+        <MultipleInstances>Single</MultipleInstances>
+        <Mandatory>Optional</Mandatory>
+        <Type>Opaque</Type>
+        <RangeEnumeration></RangeEnumeration>
+        <Units></Units>
+        <Description>The version of the keys in force (32 bits, little-endian), then the first 8 bytes of the fingerprints of the root (zeros if the device takes no key list) and of each key that may sign images. Empty if the firmware does not name its keys.</Description>
+      </Item>
+      <Item ID="27">
+        <Name>Key List</Name>
+        <Operations>W</Operations>
+        <MultipleInstances>Single</MultipleInstances>
+        <Mandatory>Optional</Mandatory>
+        <Type>Opaque</Type>
+        <RangeEnumeration></RangeEnumeration>
+        <Units></Units>
+        <Description>A signed list of 512 bytes that replaces the trusted keys.</Description>
       </Item>
     </Resources>
     <Description2></Description2>

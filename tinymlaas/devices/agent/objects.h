@@ -29,8 +29,8 @@ enum { DECOMPRESSES = 0 };
 #define SOFTWARE_READ (BIT(0) | BIT(1) | BIT(7) | BIT(9) | BIT(12))
 #define SOFTWARE_WRITTEN (BIT(2) | BIT(3))
 #define SOFTWARE_EXECUTED (BIT(4) | BIT(6) | BIT(10) | BIT(11))
-#define MODULE_READ (0xfffffu | BIT(22) | BIT(23) | BIT(24) | DECOMPRESSES)
-#define MODULE_WRITTEN 0u
+#define MODULE_READ (0xfffffu | BIT(22) | BIT(23) | BIT(24) | BIT(26) | DECOMPRESSES)
+#define MODULE_WRITTEN BIT(27)
 #define MODULE_EXECUTED (BIT(20) | BIT(21))
 
 #ifdef __GNUC__
@@ -157,6 +157,11 @@ APART static void module_value(const struct tinymlaas_agent *agent, uint16_t res
         value->at = &value->own.counters;
         value->bytes = sizeof value->own.counters;
         break;
+    case 26:
+        value->kind = BYTES;
+        value->at = value->own.text;
+        value->bytes = slots_keys(agent, (uint8_t *)value->own.text);
+        break;
     default:
         field_of(agent->port, MODULE, resource, value);
     }
@@ -210,6 +215,18 @@ static uint8_t write_package(struct tinymlaas_agent *agent, uint8_t source, cons
         }
     }
     return piece->more ? COAP_CONTINUE : COAP_CHANGED;
+}
+
+/* Takes a piece of a resource of MODULE_WRITTEN, which is the key list alone; returns the CoAP code of the answer. */
+static uint8_t write_resource(struct tinymlaas_agent *agent, uint16_t resource, const struct piece *piece)
+{
+    uint8_t result = slots_trust(agent, piece->offset, piece->data, piece->bytes, piece->more);
+
+    (void)resource;
+    if (result == 0) {
+        return piece->more ? COAP_CONTINUE : COAP_CHANGED;
+    }
+    return result == KEYS_BUSY ? COAP_UNAVAILABLE : result == INSTALLATION_FAILURE ? COAP_INTERNAL_ERROR : COAP_BAD_REQUEST;
 }
 
 static uint8_t code_of(const struct tinymlaas_agent *agent, bool done)

@@ -1,14 +1,12 @@
 #include "slots.h"
 
 #include "journal.h"
+#include "trust.h"
 
 enum { HEADER_BYTES = 240, MOST_TRIES = 2, MOST_STRIKES = 3, USUAL_INFERENCES = 10 };
 
 _Static_assert(sizeof(struct tinymlaas_image) == HEADER_BYTES, "no compiler pads the header");
 _Static_assert(sizeof(struct tinymlaas_counters) == 76, "no compiler pads the counters");
-
-/* What is signed, before the header itself (`pae` in signing/dsse.py). */
-static const char SIGNED[] = "DSSEv1 31 application/vnd.tinymlaas.image 176 ";
 
 static void lock(const struct tinymlaas_agent *agent)
 {
@@ -98,15 +96,13 @@ static uint8_t judged(const struct tinymlaas_agent *agent, const struct tinymlaa
 {
     const struct tinymlaas_port *port = agent->port;
     const uint8_t *head = (const uint8_t *)image + sizeof image->signature;
-    uint8_t digest[32];
 
     if (memcmp(head, "TMLI\1\0\360", 8) != 0 || strncmp(image->core, port->core, sizeof image->core) != 0 ||
         image->fpu > port->fpu || image->mve > port->mve || image->dsp > port->dsp ||
         (image->address != UINT32_MAX && image->address != (uintptr_t)port->slots[slot])) {
         return UNSUPPORTED_TYPE;
     }
-    port->hash(port->context, SIGNED, sizeof SIGNED - 1, head, HEADER_BYTES - sizeof image->signature, digest);
-    if (!port->verify(port->context, digest, image->signature)) {
+    if (signer_of(agent, image) == 0) {
         return INTEGRITY_FAILURE;
     }
     if (image->bytes > port->slot_bytes || image->bytes < HEADER_BYTES) {
@@ -263,6 +259,7 @@ void slots_start(struct tinymlaas_agent *agent)
     bool crashed = port->crashed != 0 && port->crashed(port->context);
 
     journal_read(agent, &latest);
+    trust_start(agent);
     agent->floor = latest.floor;
     agent->former = latest.former;
     agent->active = latest.active < 2 ? latest.active : SLOT_NONE;
@@ -305,6 +302,76 @@ void slots_start(struct tinymlaas_agent *agent)
     } else if (agent->active != SLOT_NONE) {
         count_reset(agent, crashed);
     }
+}
+
+uint32_t slots_keys(const struct tinymlaas_agent *agent, uint8_t report[TINYMLAAS_KEY_REPORT_BYTES])
+{
+    enum { HEAD = sizeof(uint32_t) + FINGERPRINT_BYTES, MOST = (TINYMLAAS_KEY_REPORT_BYTES - HEAD) / FINGERPRINT_BYTES };
+    const struct tinymlaas_port *port = agent->port;
+    struct tinymlaas_keys in_force = trusted(agent);
+
+    if (port->verify_with == 0 || in_force.count > MOST) { /* a part of them would pass for all */
+        return 0;
+    }
+    memset(report, 0, HEAD);
+    memcpy(report, &in_force.version, sizeof in_force.version);
+    if (takes_key_lists(port)) {
+        fingerprint(port, in_force.root, report + sizeof in_force.version);
+    }
+    for (uint32_t i = 0; i < in_force.count; i++) {
+        fingerprint(port, in_force.keys[i], report + HEAD + i * FINGERPRINT_BYTES);
+    }
+    return HEAD + in_force.count * FINGERPRINT_BYTES;
+}
+
+/* Puts a list into force. One record commits it, the end of a module whose key it revokes, and the lowered floor. */
+static bool adopt_key_list(struct tinymlaas_agent *agent, struct tinymlaas_key_list *list)
+{
+    const struct tinymlaas_key_list *before = agent->key_list;
+    uint32_t floor = agent->floor, newest = prepare_for_journal(agent, list);
+
+    agent->floor = newest < floor ? newest : floor;
+    agent->key_list = list;
+    agent->changed = true;
+    if (agent->active != SLOT_NONE && signer_of(agent, slots_image(agent, agent->active)) == 0) {
+        end_trial(agent, TINYMLAAS_REVOKED);
+    } else {
+        (void)save(agent);
+    }
+    if (agent->key_list != list) { /* the journal has it */
+        return true;
+    }
+    agent->key_list = before;
+    agent->floor = floor;
+    return false;
+}
+
+uint8_t slots_trust(struct tinymlaas_agent *agent, uint32_t offset, const uint8_t *data, uint32_t bytes, bool more)
+{
+    struct tinymlaas_key_list *list = &agent->unwritten.key_list;
+
+    if (!takes_key_lists(agent->port) || offset > sizeof *list || bytes > sizeof *list - offset) {
+        return UNSUPPORTED_TYPE;
+    }
+    if (agent->trial) {
+        return KEYS_BUSY;
+    }
+    /* A package on its way was admitted by the former keys, and its buffer is needed. */
+    if (agent->state != INITIAL && agent->receiving != agent->active) {
+        slots_fail(agent, RESULT_INITIAL);
+    }
+    agent->received = 0;
+    memcpy((uint8_t *)list + offset, data, bytes);
+    if (more) {
+        return 0;
+    }
+    if (offset + bytes != sizeof *list || list->count - 1 >= sizeof list->keys / sizeof *list->keys) {
+        return UNSUPPORTED_TYPE;
+    }
+    if (list->version <= trusted(agent).version) {
+        return OLDER_VERSION;
+    }
+    return !is_authorised(agent, list) ? INTEGRITY_FAILURE : adopt_key_list(agent, list) ? 0 : INSTALLATION_FAILURE;
 }
 
 bool slots_open(struct tinymlaas_agent *agent, uint8_t source)

@@ -45,6 +45,14 @@ static inline uint8_t slots_phase(const struct tinymlaas_agent *agent)
 /* Finds the module that was active. `agent` has its port, and zeros. */
 void slots_start(struct tinymlaas_agent *agent);
 
+/* Writes the version of the keys in force and their fingerprints; returns the length, 0 if the port hides them. */
+uint32_t slots_keys(const struct tinymlaas_agent *agent, uint8_t report[TINYMLAAS_KEY_REPORT_BYTES]);
+
+/* Takes a piece of a key list, and with the last one puts the list into force. Returns 0, KEYS_BUSY while a self-test
+ * is due, or the Update Result that says why the list is refused. */
+enum { KEYS_BUSY = 1 };
+uint8_t slots_trust(struct tinymlaas_agent *agent, uint32_t offset, const uint8_t *data, uint32_t bytes, bool more);
+
 /* Begins a new package, which only `source` may continue; false while its slot is in use. */
 bool slots_open(struct tinymlaas_agent *agent, uint8_t source);
 

@@ -69,6 +69,17 @@ enum tinymlaas_result tinymlaas_updater_return(struct tinymlaas_agent *agent)
     return slot == SLOT_NONE ? TINYMLAAS_OUT_OF_TURN : result_of(agent, slots_try(agent, slot));
 }
 
+enum tinymlaas_result tinymlaas_updater_trust(struct tinymlaas_agent *agent, const uint8_t *list, uint32_t bytes)
+{
+    _Static_assert((int)KEYS_BUSY == (int)TINYMLAAS_BUSY, "the result is passed on");
+    return (enum tinymlaas_result)slots_trust(agent, 0, list, bytes, false);
+}
+
+uint32_t tinymlaas_updater_keys(const struct tinymlaas_agent *agent, uint8_t report[TINYMLAAS_KEY_REPORT_BYTES])
+{
+    return slots_keys(agent, report);
+}
+
 void tinymlaas_updater_status(const struct tinymlaas_agent *agent, struct tinymlaas_status *status)
 {
     slots_counters(agent, &status->counters);

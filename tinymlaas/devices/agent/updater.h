@@ -53,6 +53,13 @@ enum tinymlaas_result tinymlaas_updater_activate(struct tinymlaas_agent *agent, 
 /* Goes back to the module that the running one replaced, after testing it again. */
 enum tinymlaas_result tinymlaas_updater_return(struct tinymlaas_agent *agent);
 
+/* Puts a key list into force, and drops an image that is open. TINYMLAAS_UNSUITABLE: it is no list, or the port takes
+ * none. Send the lists in the order of their versions. */
+enum tinymlaas_result tinymlaas_updater_trust(struct tinymlaas_agent *agent, const uint8_t *list, uint32_t bytes);
+
+/* Writes which keys are in force (docs/image-format.md); returns the length, 0 for a port without `verify_with`. */
+uint32_t tinymlaas_updater_keys(const struct tinymlaas_agent *agent, uint8_t report[TINYMLAAS_KEY_REPORT_BYTES]);
+
 void tinymlaas_updater_status(const struct tinymlaas_agent *agent, struct tinymlaas_status *status);
 
 #ifdef __cplusplus

@@ -54,12 +54,14 @@ struct device {
 static struct {
     uint32_t restart, crash_on, reset_every, rebind_every, sleeps, stack_bytes, trial_inferences, noise;
     uint32_t bad_firmware, commands;
+    uint32_t keys_version;
+    bool has_root;
     const char *interface;
     struct tinymlaas_sensor sensors[MOST_SENSORS];
     uint8_t sensor_count;
 } switches;
 
-static uint8_t key[64], arena[ARENA_BYTES] __attribute__((aligned(64)));
+static uint8_t key[64], root[64], arena[ARENA_BYTES] __attribute__((aligned(64)));
 static uint32_t loss;
 static struct sockaddr_storage server;
 static socklen_t server_bytes;
@@ -132,12 +134,6 @@ static uint32_t number(void *context)
 {
     (void)context;
     return chance();
-}
-
-static bool verify(void *context, const uint8_t digest[32], const uint8_t signature[64])
-{
-    (void)context;
-    return tinymlaas_verify(key, digest, signature);
 }
 
 static bool crashed(void *context)
@@ -343,7 +339,8 @@ static void begin(struct device *device, const char *folder, uint32_t name, uint
         .seconds = seconds,
         .random = number,
         .hash = tinymlaas_hash,
-        .verify = verify,
+        .keys = {(const uint8_t(*)[64])&key, switches.has_root ? root : 0, 1, switches.keys_version},
+        .verify_with = tinymlaas_verify,
         .endpoint = device->name,
         .lifetime = lifetime,
         .sleeps = switches.sleeps,
@@ -472,6 +469,14 @@ static void read_commands(struct pollfd *input, struct device *all, uint32_t dev
     }
 }
 
+static void read_key(uint8_t to[64], const char *hexadecimal)
+{
+    for (int i = 0; i < 64; i++) {
+        char digits[3] = {hexadecimal[2 * i], hexadecimal[2 * i + 1]};
+        to[i] = (uint8_t)strtoul(digits, 0, 16);
+    }
+}
+
 static bool set_switch(const char *word)
 {
 #define SWITCH(name) {#name "=", &switches.name}
@@ -481,6 +486,7 @@ static bool set_switch(const char *word)
     } NUMBERS[] = {
         SWITCH(restart), SWITCH(crash_on),    SWITCH(reset_every),      SWITCH(rebind_every), SWITCH(sleeps),
         SWITCH(noise),   SWITCH(stack_bytes), SWITCH(trial_inferences), SWITCH(bad_firmware), SWITCH(commands),
+        SWITCH(keys_version),
     };
 
     for (size_t i = 0; i < sizeof NUMBERS / sizeof *NUMBERS; i++) {
@@ -488,6 +494,11 @@ static bool set_switch(const char *word)
             *NUMBERS[i].value = (uint32_t)strtoul(word + strlen(NUMBERS[i].name), 0, 10);
             return true;
         }
+    }
+    if (strncmp(word, "root=", 5) == 0 && strlen(word + 5) == 128) {
+        read_key(root, word + 5);
+        switches.has_root = true;
+        return true;
     }
     if (strncmp(word, "interface=", 10) == 0) {
         switches.interface = word + 10;
@@ -528,10 +539,7 @@ int main(int count, char **arguments)
         fprintf(stderr, "usage: simulator FOLDER KEY ADDRESS PORT COUNT FIRST LOSS LIFETIME [SWITCH=VALUE...]\n");
         return 2;
     }
-    for (int i = 0; i < 64; i++) {
-        char digits[3] = {arguments[2][2 * i], arguments[2][2 * i + 1]};
-        key[i] = (uint8_t)strtoul(digits, 0, 16);
-    }
+    read_key(key, arguments[2]);
     devices = (uint32_t)atoi(arguments[5]);
     first = (uint32_t)atoi(arguments[6]);
     loss = (uint32_t)atoi(arguments[7]);

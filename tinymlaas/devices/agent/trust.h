@@ -1,0 +1,146 @@
+/* Decides which keys the device trusts: the firmware's own, until a key list replaces them (docs/image-format.md).
+ * A part of slots.c, so that a firmware's list of sources stays the same from version to version. */
+#ifndef TINYMLAAS_TRUST_H
+#define TINYMLAAS_TRUST_H
+
+#include "journal.h"
+
+enum { KEY_BYTES = 64, FINGERPRINT_BYTES = 8 };
+
+_Static_assert(sizeof(struct tinymlaas_key_list) == TINYMLAAS_KEY_LIST_BYTES, "no compiler pads a key list");
+
+/* Returns the keys in force. */
+static struct tinymlaas_keys trusted(const struct tinymlaas_agent *agent)
+{
+    const struct tinymlaas_key_list *list = agent->key_list;
+
+    if (list != 0) {
+        return (struct tinymlaas_keys){list->keys, list->root, list->count, list->version};
+    }
+    return agent->port->keys;
+}
+
+/* A list takes the start of a journal page, and a record must fit behind it. */
+static bool takes_key_lists(const struct tinymlaas_port *port)
+{
+    return port->keys.root != 0 && port->page_bytes >= 2 * TINYMLAAS_KEY_LIST_BYTES &&
+           port->page_bytes >= 2 * port->write_bytes;
+}
+
+/* Computes the fingerprint that `tinymlaas keys list` shows: SHA-256 of the SubjectPublicKeyInfo (RFC 5480). */
+static void fingerprint(const struct tinymlaas_port *port, const uint8_t *key, uint8_t *first_bytes)
+{
+    static const uint8_t DER[] = {0x30, 0x59, 0x30, 0x13, 0x06, 0x07, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01, 0x06,
+                                  0x08, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07, 0x03, 0x42, 0x00, 0x04};
+    uint8_t digest[32];
+
+    port->hash(port->context, DER, sizeof DER, key, KEY_BYTES, digest);
+    memcpy(first_bytes, digest, FINGERPRINT_BYTES);
+}
+
+static void digest_header(const struct tinymlaas_port *port, const struct tinymlaas_image *image, uint8_t digest[32])
+{
+    /* What is signed, before the header itself (`pae` in signing/dsse.py). */
+    static const char SIGNED[] = "DSSEv1 31 application/vnd.tinymlaas.image 176 ";
+
+    port->hash(port->context, SIGNED, sizeof SIGNED - 1, (const uint8_t *)image + sizeof image->signature,
+               sizeof *image - sizeof image->signature, digest);
+}
+
+/* Returns non-null if a trusted key has signed the header: that key, if the port names its keys. An image that lies
+ * in a slot may also have been signed by a key that was trusted when it came, and has only been retired since. */
+static const uint8_t *signer_of(const struct tinymlaas_agent *agent, const struct tinymlaas_image *image)
+{
+    const struct tinymlaas_port *port = agent->port;
+    struct tinymlaas_keys in_force = trusted(agent);
+    const uint8_t *key;
+    uint8_t digest[32];
+
+    digest_header(port, image, digest);
+    if (port->verify_with == 0) {
+        return port->verify(port->context, digest, image->signature) ? image->signature : 0;
+    }
+    for (uint32_t i = 0; i < in_force.count; i++) {
+        if (port->verify_with(in_force.keys[i], digest, image->signature)) {
+            return in_force.keys[i];
+        }
+    }
+    if (agent->key_list == 0 || image == &agent->unwritten.header) {
+        return 0;
+    }
+    key = agent->key_list->slot_keys[(const uint8_t *)image != port->slots[0]];
+    /* Zeros are no key, and must not get to a library that leaves it to its caller to check that. */
+    return tinymlaas_digest(0, key, KEY_BYTES) != 0 && port->verify_with(key, digest, image->signature) ? key : 0;
+}
+
+static uint32_t anchor_of(const struct tinymlaas_port *port)
+{
+    return tinymlaas_digest(TINYMLAAS_DIGEST, port->keys.root, KEY_BYTES);
+}
+
+static uint32_t check_of_list(const struct tinymlaas_key_list *list)
+{
+    return tinymlaas_digest(TINYMLAAS_DIGEST, list, offsetof(struct tinymlaas_key_list, check));
+}
+
+/* Finds the list that belongs to the latest record. A firmware overrules it by having another root than both the
+ * list and the firmware that stored it: that is the way back from a stolen root. */
+static void trust_start(struct tinymlaas_agent *agent)
+{
+    const struct tinymlaas_port *port = agent->port;
+    const struct tinymlaas_key_list *list = (const void *)journal_page(agent);
+
+    if (takes_key_lists(port) && is_readable(port, list, sizeof *list) && list->check == check_of_list(list) &&
+        (list->anchor == anchor_of(port) || memcmp(list->root, port->keys.root, KEY_BYTES) == 0)) {
+        agent->key_list = list;
+    }
+}
+
+/* Whether a list that has arrived is signed as TUF signs a new root: by the root in force, and by the root that it
+ * names. The second signature proves that somebody holds the key which can send the next list. */
+static bool is_authorised(const struct tinymlaas_agent *agent, const struct tinymlaas_key_list *list)
+{
+    static const char SIGNED[] = "DSSEv1 30 application/vnd.tinymlaas.keys 384 ";
+    const struct tinymlaas_port *port = agent->port;
+    uint8_t digest[32];
+
+    port->hash(port->context, SIGNED, sizeof SIGNED - 1, &list->version, sizeof *list - sizeof list->signatures, digest);
+    return port->verify_with(trusted(agent).root, digest, list->signatures[0]) &&
+           port->verify_with(list->root, digest, list->signatures[1]);
+}
+
+static bool is_revoked(const struct tinymlaas_port *port, const struct tinymlaas_key_list *list, const uint8_t *key)
+{
+    uint32_t id[FINGERPRINT_BYTES / 4];
+
+    fingerprint(port, key, (uint8_t *)id);
+    for (uint32_t i = 0; i < sizeof list->revoked / sizeof *list->revoked; i++) {
+        if (list->revoked[i] == id[0]) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Turns a list that has arrived into the form that is stored. Returns the highest version that is known to be the
+ * owner's: a thief may have installed a higher one, which would keep the device from ever taking another module. */
+static uint32_t prepare_for_journal(const struct tinymlaas_agent *agent, struct tinymlaas_key_list *list)
+{
+    const struct tinymlaas_port *port = agent->port;
+    uint32_t newest = list->newest;
+
+    memset(list->slot_keys, 0, sizeof list->slot_keys);
+    for (uint32_t slot = 0; slot < 2; slot++) {
+        const struct tinymlaas_image *image = (const void *)port->slots[slot];
+        const uint8_t *key = is_readable(port, image, sizeof *image) ? signer_of(agent, image) : 0;
+        if (key != 0 && !is_revoked(port, list, key)) {
+            memcpy(list->slot_keys[slot], key, KEY_BYTES);
+            newest = image->version > newest ? image->version : newest;
+        }
+    }
+    list->anchor = anchor_of(port);
+    list->check = check_of_list(list);
+    return newest;
+}
+
+#endif

@@ -1,0 +1,120 @@
+"""Writes and reads the signed list that replaces the keys which a device trusts.
+
+The format is in docs/image-format.md, and the device's side in devices/agent/trust.h.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+
+from tinymlaas.contract.device_keys import DeviceKeys
+from tinymlaas.contract.errors import VerificationError
+from tinymlaas.signing import device_signature, dsse
+from tinymlaas.signing.keys import PublicKey, Signer, key_at
+
+PAYLOAD_TYPE = "application/vnd.tinymlaas.keys"
+LIST_BYTES = 512
+MOST_KEYS, MOST_REVOKED = 4, 12
+REVOKED_DIGITS = 8
+_KEY_BYTES = _SIGNATURE_BYTES = 64
+_BODY = struct.Struct(f"<3I{_KEY_BYTES}s{MOST_KEYS * _KEY_BYTES}s{MOST_REVOKED * 4}s4x")
+
+
+@dataclass(frozen=True)
+class KeyList:
+    """The `keys` that may sign images, and the `root` that may sign the next list.
+
+    `revoked` has the first 8 digits of the fingerprints of keys whose modules must stop running.
+    `newest` is the highest version of any module that the owner has signed.
+    """
+
+    version: int
+    root: PublicKey
+    keys: tuple[PublicKey, ...]
+    revoked: tuple[str, ...] = ()
+    newest: int = 0
+
+    @property
+    def reported(self) -> DeviceKeys:
+        """What a device reports once it has taken the list."""
+        ids = tuple(key.key_id for key in self.keys)
+        return DeviceKeys(version=self.version, root=self.root.key_id, keys=ids)
+
+
+@dataclass(frozen=True)
+class SignedList:
+    """A list, its file, and the ids of the roots for which its first signature is valid."""
+
+    content: KeyList
+    data: bytes
+    authorities: tuple[str, ...]
+
+    def is_for(self, keys: DeviceKeys | None) -> bool:
+        """Return whether a device with these keys takes the list."""
+        if keys is None:
+            return False
+        return keys.root in self.authorities and keys.version < self.content.version
+
+
+def seal(content: KeyList, root: Signer, former_root: Signer | None = None) -> bytes:
+    """Return the file of a list for devices that have the list's `root`, or else `former_root`."""
+    if not 1 <= len(content.keys) <= MOST_KEYS or len(content.revoked) > MOST_REVOKED:
+        raise ValueError(f"a list has 1 to {MOST_KEYS} keys, and up to {MOST_REVOKED} revoked ones")
+    body = _BODY.pack(
+        content.version,
+        len(content.keys),
+        content.newest,
+        content.root.point,
+        b"".join(key.point for key in content.keys),
+        bytes.fromhex("".join(content.revoked)),
+    )
+    message = dsse.pae(PAYLOAD_TYPE, body)
+    signatures = (device_signature.sign(each, message) for each in (former_root or root, root))
+    return b"".join(signatures) + body
+
+
+def read(data: bytes) -> SignedList:
+    """Return the list in a file.
+
+    Raises:
+        VerificationError: it is no key list, or the root that it names has not signed it.
+    """
+    if len(data) != LIST_BYTES:
+        raise VerificationError(f"a key list has {LIST_BYTES} bytes, not {len(data):,}")
+    first, second, *_ = _pieces(data, _SIGNATURE_BYTES)
+    body = data[-_BODY.size :]
+    version, count, newest, root, keys, revoked = _BODY.unpack(body)
+    if not 1 <= count <= MOST_KEYS:
+        raise VerificationError(f"a key list has 1 to {MOST_KEYS} keys, not {count:,}")
+    content = KeyList(
+        version,
+        key_at(root),
+        tuple(map(key_at, _pieces(keys, _KEY_BYTES)[:count])),
+        tuple(each.hex() for each in _pieces(revoked, REVOKED_DIGITS // 2) if any(each)),
+        newest,
+    )
+    message = dsse.pae(PAYLOAD_TYPE, body)
+    if content.root.key_id not in device_signature.signers(second, message):
+        raise VerificationError("the key list is not signed by the root that it names")
+    return SignedList(content, data, device_signature.signers(first, message))
+
+
+def next_for(keys: DeviceKeys | None, lists: Iterable[SignedList]) -> SignedList | None:
+    """Return the list that a device with these keys is sent next, of `lists` in their order.
+
+    No list is skipped: one may hand over to another root, or revoke a key that later ones forget.
+    """
+    return next((each for each in lists if each.is_for(keys)), None)
+
+
+def eventual(keys: DeviceKeys | None, lists: Sequence[SignedList]) -> DeviceKeys | None:
+    """Return the keys that a device will have once it has taken all `lists` that it can."""
+    while (following := next_for(keys, lists)) is not None:
+        keys = following.content.reported
+    return keys
+
+
+def _pieces(data: bytes, size: int) -> list[bytes]:
+    return [data[at : at + size] for at in range(0, len(data), size)]
