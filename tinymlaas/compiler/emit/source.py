@@ -8,6 +8,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
+from tinymlaas.compiler.emit.large_arrays import PREAMBLE, define_large, is_large
 from tinymlaas.compiler.kernels.common.code import Constant, KernelCode, define
 from tinymlaas.compiler.kernels.common.library import paths, portable
 from tinymlaas.compiler.layers.history import HistoryLayer, priming_steps
@@ -132,11 +133,16 @@ def emit_weights(module: Module) -> str:
     """Return the header that defines all constants."""
     stored = module.stored()
     parts = [f"/* The constants of {module.entry}(), for its C file alone. */\n"]
-    if not all(np.isfinite(array.data).all() for array in stored.values()):
+    listed = [array for array in stored.values() if not is_large(array)]
+    if not all(np.isfinite(array.data).all() for array in listed):
         parts.append("#include <math.h>\n")
-    parts += [
-        define(c) if c.name == name else f"#define {name} {c.name}\n" for name, c in stored.items()
-    ]
+    if len(listed) < len(stored):
+        parts.append(PREAMBLE)
+    for name, array in stored.items():
+        if array.name != name:
+            parts.append(f"#define {name} {array.name}\n")
+        else:
+            parts.append(define_large(array) if is_large(array) else define(array))
     return "\n".join(parts)
 
 

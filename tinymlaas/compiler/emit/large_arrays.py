@@ -1,0 +1,57 @@
+"""Writes large constant arrays as string literals, which C compilers read much faster than numbers.
+
+The form is standard C11, so the same text serves every compiler: a union of the bytes and the
+values. The bytes are cut into short strings, because C promises only 4,095 characters in a string
+or a line, and MSVC and IAR have limits of their own.
+"""
+
+from __future__ import annotations
+
+import numpy as np
+
+from tinymlaas.compiler.kernels.common.code import Constant
+
+_LEAST_BYTES = 16 << 10  # smaller arrays are read quickly anyway, so they stay readable
+_ROW_BYTES = 1000  # an escape has up to four characters, so a row fits a line
+# Every byte is an escape, so no digit can follow and lengthen one, and no trigraph can arise.
+_ESCAPES = np.array([rb"\%o" % byte for byte in range(256)], "S4")
+
+PREAMBLE = """\
+/* Large arrays are given as little-endian bytes, in strings that have no room for a final zero. */
+#if (defined(__BYTE_ORDER__) && __BYTE_ORDER__ != __ORDER_LITTLE_ENDIAN__) || \\
+    defined(__ARM_BIG_ENDIAN)
+#error "these constants are for a little-endian processor"
+#endif
+#if defined(__clang__)
+#if __has_warning("-Wunterminated-string-initialization")
+#pragma clang diagnostic ignored "-Wunterminated-string-initialization"
+#endif
+#elif defined(__GNUC__) && __GNUC__ >= 15
+#pragma GCC diagnostic ignored "-Wunterminated-string-initialization"
+#elif defined(_MSC_VER)
+#pragma warning(disable : 4295)
+#endif
+"""
+
+
+def is_large(array: Constant) -> bool:
+    """Return whether `array` is written as strings. Those in an AVR's flash never are."""
+    return array.data.nbytes >= _LEAST_BYTES and not array.far
+
+
+def define_large(array: Constant) -> str:
+    """Return a definition that C code can use like that of `define`; `PREAMBLE` must precede it."""
+    data = np.ascontiguousarray(array.data, array.data.dtype.newbyteorder("<")).reshape(-1)
+    escapes = _ESCAPES[data.view(np.uint8)]
+    pieces = (escapes[start : start + _ROW_BYTES] for start in range(0, data.nbytes, _ROW_BYTES))
+    *rows, last = ('"' + each.tobytes().translate(None, b"\0").decode() + '"' for each in pieces)
+    aligned = "NN_LINED " if array.lined else "_Alignas(4) " if data.itemsize < 4 else ""
+    body = ",\n".join(rows)
+    return (
+        f"static const {aligned}union {{\n"
+        f"  struct {{ unsigned char rows[{len(rows)}][{_ROW_BYTES}], "
+        f"last[{data.nbytes - len(rows) * _ROW_BYTES}]; }} bytes;\n"
+        f"  {array.ctype} values[{data.size}];\n"
+        f"}} {array.name} = {{{{{{\n{body}}},\n{last}}}}};\n"
+        f"#define {array.name} ({array.name}.values)\n"
+    )
