@@ -6,6 +6,7 @@
  *     w  the flash operation after so many fails, once     W  it is not done, and says that it is
  *     j  the journal is worn out, or not        k  the firmware confirms the module (1) or rejects it (0)
  *     O  one inference, after bytes were put at a place in the arena
+ *     q  reals are quantised, from an element on   u  so many elements are dequantised, from one on
  *     e  the most bytes erased at once          x  the firmware's updater answers with this result
  *
  * Variables of the environment, BENCH_*, give the port its optional parts. With BENCH_ECC what is erased or half
@@ -172,7 +173,7 @@ static uint32_t infer(struct tinymlaas_inference *inference, const uint8_t *inpu
 
 static uint32_t setting(const char *name, uint32_t otherwise)
 {
-    return getenv(name) != 0 ? (uint32_t)atoi(getenv(name)) : otherwise;
+    return getenv(name) != 0 ? (uint32_t)atol(getenv(name)) : otherwise;
 }
 
 static bool crashed(void *context)
@@ -212,6 +213,32 @@ static uint8_t firmware_apply(void *context)
     return (uint8_t)firmware_result;
 }
 
+static void firmware_kept(void *context, uint32_t *bytes, uint32_t *crc)
+{
+    (void)context;
+    *bytes = setting("BENCH_KEPT_BYTES", 0);
+    *crc = setting("BENCH_KEPT_CRC", 0);
+}
+
+/* Says the bytes of the input after quantising, or the dequantised output; returns whether that was done. */
+static bool convert(struct tinymlaas_inference *inference, int kind, const uint32_t *words, uint32_t count)
+{
+    float reals[16];
+    bool done = tinymlaas_begin(inference);
+
+    if (done) {
+        memcpy(reals, words + 1, 4 * count);
+        done = kind == 'q' ? tinymlaas_quantise(inference, 0, words[0], reals, count)
+                           : tinymlaas_dequantise(inference, 0, words[0], reals, words[1]);
+        if (done) {
+            say('q', kind == 'q' ? tinymlaas_input(inference, 0) : reals,
+                kind == 'q' ? tinymlaas_tensors(inference->image)->bytes : 4 * words[1]);
+        }
+        tinymlaas_end(inference);
+    }
+    return done;
+}
+
 static void reboot(void *context)
 {
     (void)context;
@@ -245,6 +272,7 @@ static void configure(struct tinymlaas_port *port)
     port->trial_inferences = (uint16_t)setting("BENCH_TRIAL_INFERENCES", 0);
     port->crashed = getenv("BENCH_CRASHED") != 0 ? crashed : 0;
     port->microseconds = microseconds;
+    port->reads_scales = setting("BENCH_READS_SCALES", 0);
     port->sensors = sensors;
     port->sensor_count = (uint8_t)setting("BENCH_SENSORS", 0);
     if (getenv("BENCH_ROOT") != 0) {
@@ -256,6 +284,7 @@ static void configure(struct tinymlaas_port *port)
     if (setting("BENCH_UPDATER", 0)) {
         port->firmware_write = firmware_write;
         port->firmware_apply = firmware_apply;
+        port->firmware_kept = firmware_kept;
         port->reboot = reboot;
     }
 }
@@ -312,6 +341,8 @@ int main(int count, char **arguments)
         } else if (kind == 'O') {
             memcpy(arena + argument, content + 4, bytes - 4);
             answer = infer(&inference, content, 0);
+        } else if (kind == 'q' || kind == 'u') {
+            answer = convert(&inference, kind, (const uint32_t *)(const void *)content, bytes / 4 - 1);
         } else if (kind == 'j') {
             worn = argument;
         } else if (kind == 'k') {

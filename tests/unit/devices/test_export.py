@@ -59,7 +59,7 @@ def test_the_object_is_described(folder: Path) -> None:
     root = ET.fromstring((folder / "object.xml").read_text())
     assert root.findtext("Object/ObjectID") == "26241"
     readable = {int(i.get("ID", "")) for i in root.iter("Item") if i.findtext("Operations") == "R"}
-    assert readable == {*range(20), 22, 23, 24, 25, 26}  # which objects.h lists, too
+    assert readable == {*range(20), 22, 23, 24, 25, 26, 30, 31}  # which objects.h lists, too
 
 
 def test_no_agent_for_a_small_core(tmp_path: Path) -> None:

@@ -11,9 +11,6 @@ enum { IDLE, REGISTER, UPDATE, FETCH, NOTIFY };
 enum { TEXT = 0, LINKS = 40, OPAQUE = 42, TLV = 11542, DELTA = 65042 }; /* the last from the experimental range */
 enum { MOST_TRIES = 4, FETCHED_BYTES = 512, LONGEST_PAUSE = 600, DAY = 86400 };
 enum { SENSOR_VALUE = 5700, SENSOR_UNITS, SENSOR_X };
-/* State and Update Result of object 5, version 1.0. */
-enum { FIRMWARE_IDLE, FIRMWARE_DOWNLOADING, FIRMWARE_DOWNLOADED, FIRMWARE_UPDATING, FIRMWARE_APPLIED };
-enum { FIRMWARE_CONNECTION_LOST = 4, FIRMWARE_INVALID_URI = 7 };
 
 /* An instance of an object. Bit n of the masks stands for resource `first` + n; `others` are written or executed. */
 struct instance {
@@ -369,6 +366,8 @@ static bool write_uri(struct tinymlaas_agent *agent, const struct coap_message *
     const uint8_t *at = written(message, &bytes);
 
     agent->uri_bytes = 0;
+    agent->fetched = 0;
+    agent->block_bytes = FETCHED_BYTES;
     if (at == 0 || bytes < 8 || memcmp(at, "coap", 4) != 0) {
         return false;
     }
@@ -411,15 +410,12 @@ static bool is_full(const struct coap_message *message, const struct coap_block 
     return !block->more || message->payload_bytes == block->bytes;
 }
 
-static uint8_t push(struct tinymlaas_agent *agent, const struct coap_message *message)
+static uint8_t push(struct tinymlaas_agent *agent, const struct coap_message *message, const struct piece *piece)
 {
-    struct piece piece = {message->block1.number * message->block1.bytes, message->payload, message->payload_bytes,
-                          message->block1.more};
-
-    if (piece.offset == 0 && agent->exchange.kind == FETCH) {
+    if (piece->offset == 0 && agent->exchange.kind == FETCH) {
         return COAP_UNAVAILABLE;
     }
-    return write_package(agent, message->content_format == DELTA ? FROM_DELTA : FROM_PUSH, &piece);
+    return write_package(agent, message->content_format == DELTA ? FROM_DELTA : FROM_PUSH, piece);
 }
 
 static void set_firmware(struct tinymlaas_agent *agent, uint8_t state, uint8_t result)
@@ -429,44 +425,44 @@ static void set_firmware(struct tinymlaas_agent *agent, uint8_t state, uint8_t r
     agent->firmware_result = result;
 }
 
-static void open_firmware(struct tinymlaas_agent *agent, uint8_t source)
+/* Begins a firmware. With `keeping`, what has come of an unfinished one stays, in case its rest follows. */
+static void open_firmware(struct tinymlaas_agent *agent, uint8_t source, bool keeping)
 {
+    if (!keeping || !is_firmware_unfinished(agent)) {
+        agent->firmware.bytes = agent->firmware.crc = 0;
+    }
     set_firmware(agent, FIRMWARE_DOWNLOADING, 0);
     agent->firmware_source = source;
-    agent->firmware_received = 0;
 }
 
-/* Hands a block to the firmware's updater; false if that has refused it. */
-static bool take_firmware(struct tinymlaas_agent *agent, const struct coap_message *message, bool more)
+/* Hands a piece of a firmware, or of its rest, to the firmware's updater; returns the code of the answer. */
+static uint8_t write_firmware(struct tinymlaas_agent *agent, uint8_t source, struct piece *piece)
 {
     const struct tinymlaas_port *port = agent->port;
-    uint8_t result =
-        port->firmware_write(port->context, agent->firmware_received, message->payload, message->payload_bytes, !more);
+    bool first = piece->offset == 0, rest = resume_place(&agent->firmware, piece);
 
-    agent->firmware_received += message->payload_bytes;
-    set_firmware(agent, result != 0 ? FIRMWARE_IDLE : more ? FIRMWARE_DOWNLOADING : FIRMWARE_DOWNLOADED, result);
-    return result == 0;
-}
-
-static uint8_t push_firmware(struct tinymlaas_agent *agent, const struct coap_message *message)
-{
-    uint32_t offset = message->block1.number * message->block1.bytes;
-
-    if (offset == 0) {
-        open_firmware(agent, FROM_PUSH);
+    if (first) {
+        open_firmware(agent, source, rest);
     }
-    if (agent->firmware_state == FIRMWARE_IDLE || agent->firmware_source != FROM_PUSH ||
-        offset > agent->firmware_received) {
+    if (agent->firmware_state == FIRMWARE_IDLE || agent->firmware_source != source ||
+        piece->offset > agent->firmware.bytes) {
         return COAP_INCOMPLETE;
     }
-    if (offset == agent->firmware_received && agent->firmware_state == FIRMWARE_DOWNLOADING &&
-        !take_firmware(agent, message, message->block1.more)) {
-        return COAP_BAD_REQUEST; /* not 4.13, which would ask for smaller blocks; the result says why */
+    if (piece->offset == agent->firmware.bytes && agent->firmware_state == FIRMWARE_DOWNLOADING) {
+        uint8_t result = port->firmware_write(port->context, piece->offset, piece->data, piece->bytes, !piece->more);
+
+        slots_count(&agent->firmware, piece->data, piece->bytes);
+        if (result != 0) {
+            agent->firmware.bytes = 0;
+            set_firmware(agent, FIRMWARE_IDLE, result);
+            return COAP_BAD_REQUEST; /* not 4.13, which would ask for smaller blocks; the result says why */
+        }
+        agent->firmware_state = piece->more ? FIRMWARE_DOWNLOADING : FIRMWARE_DOWNLOADED;
     }
-    return message->block1.more ? COAP_CONTINUE : COAP_CHANGED;
+    return piece->more ? COAP_CONTINUE : COAP_CHANGED;
 }
 
-static uint8_t put_firmware(struct tinymlaas_agent *agent, const struct coap_message *message)
+static uint8_t put_firmware(struct tinymlaas_agent *agent, const struct coap_message *message, struct piece *piece)
 {
     uint32_t bytes;
     const uint8_t *at = written(message, &bytes);
@@ -480,7 +476,7 @@ static uint8_t put_firmware(struct tinymlaas_agent *agent, const struct coap_mes
     }
     if (message->path[2] == 0) {
         return message->content_format == COAP_ABSENT || message->content_format == OPAQUE
-                   ? push_firmware(agent, message)
+                   ? write_firmware(agent, FROM_PUSH, piece)
                    : COAP_WRONG_FORMAT;
     }
     if (agent->exchange.kind == FETCH || is_fetching_module(agent)) {
@@ -490,20 +486,21 @@ static uint8_t put_firmware(struct tinymlaas_agent *agent, const struct coap_mes
         set_firmware(agent, FIRMWARE_IDLE, FIRMWARE_INVALID_URI);
         return COAP_BAD_REQUEST;
     }
-    agent->block_bytes = FETCHED_BYTES;
-    open_firmware(agent, FROM_URI);
+    open_firmware(agent, FROM_URI, true);
     return COAP_CHANGED;
 }
 
 APART static uint8_t put(struct tinymlaas_agent *agent, const struct coap_message *message)
 {
     uint16_t format = message->content_format;
+    struct piece piece = {message->block1.number * message->block1.bytes, message->payload, message->payload_bytes,
+                          message->block1.more};
 
     if (!is_full(message, &message->block1)) {
         return COAP_BAD_REQUEST;
     }
     if (message->path[0] == FIRMWARE && message->path[2] < 2) {
-        return put_firmware(agent, message);
+        return put_firmware(agent, message, &piece);
     }
     if (message->payload_bytes == 0 && message->block1.number == 0) { /* nothing to write */
         return COAP_CHANGED;
@@ -518,7 +515,7 @@ APART static uint8_t put(struct tinymlaas_agent *agent, const struct coap_messag
         if (format != COAP_ABSENT && format != OPAQUE && format != DELTA) {
             return COAP_WRONG_FORMAT;
         }
-        return push(agent, message);
+        return push(agent, message, &piece);
     case SOFTWARE << 8 | 3:
         if (agent->exchange.kind == FETCH || is_fetching_firmware(agent) || agent->trial) {
             return COAP_UNAVAILABLE;
@@ -527,11 +524,9 @@ APART static uint8_t put(struct tinymlaas_agent *agent, const struct coap_messag
             slots_fail(agent, INVALID_URI);
             return COAP_BAD_REQUEST;
         }
-        agent->block_bytes = FETCHED_BYTES;
-        return slots_open(agent, FROM_URI) ? COAP_CHANGED : COAP_UNAVAILABLE;
+        return slots_reopen(agent, FROM_URI) ? COAP_CHANGED : COAP_UNAVAILABLE;
     case MODULE << 8 | 27:
-        return write_resource(agent, 27, &(struct piece){message->block1.number * message->block1.bytes,
-                                                         message->payload, message->payload_bytes, message->block1.more});
+        return write_resource(agent, 27, &piece);
     default:
         return COAP_NOT_ALLOWED;
     }
@@ -745,14 +740,9 @@ static void report(struct tinymlaas_agent *agent)
     send(agent, &writer);
 }
 
-static uint32_t fetched(const struct tinymlaas_agent *agent)
-{
-    return is_fetching_module(agent) ? agent->received : agent->firmware_received;
-}
-
 static void fetch(struct tinymlaas_agent *agent)
 {
-    struct coap_block block = {fetched(agent) / agent->block_bytes, agent->block_bytes, false};
+    struct coap_block block = {agent->fetched / agent->block_bytes, agent->block_bytes, false};
     struct coap_writer writer = begin(agent, FETCH, COAP_GET);
 
     agent->changed = true; /* the server hears how it has ended */
@@ -810,15 +800,18 @@ static void heard(struct tinymlaas_agent *agent, const struct coap_message *mess
 
     if (kind == FETCH) {
         const struct coap_block *block = &message->block2;
-        if (!is_fetching(agent) || message->code != COAP_CONTENT || block->number * block->bytes != fetched(agent) ||
-            !is_full(message, block)) {
-            give_up(agent);
+        struct piece piece = {agent->fetched, message->payload, message->payload_bytes, block->more};
+
+        if (!is_fetching(agent) || message->code != COAP_CONTENT || block->number * block->bytes != agent->fetched ||
+            !is_full(message, block) ||
+            (is_fetching_module(agent) ? write_package(agent, FROM_URI, &piece)
+                                       : write_firmware(agent, FROM_URI, &piece)) != COAP_CONTINUE) {
+            give_up(agent); /* which leaves alone a package that is complete, or has been refused */
             return;
         }
         agent->exchange.kind = IDLE;
-        agent->block_bytes = block->more ? block->bytes : FETCHED_BYTES; /* the server may prefer smaller ones */
-        (void)(is_fetching_module(agent) ? slots_take(agent, message->payload, message->payload_bytes, block->more)
-                                         : take_firmware(agent, message, block->more));
+        agent->fetched += message->payload_bytes;
+        agent->block_bytes = block->bytes; /* the server may prefer smaller ones */
         return;
     }
     if (message->code != (kind == REGISTER ? COAP_CREATED : COAP_CHANGED)) {
@@ -843,6 +836,10 @@ void tinymlaas_agent_start(struct tinymlaas_agent *agent, const struct tinymlaas
     agent->port = port;
     agent->lifetime = port->lifetime;
     agent->id = (uint16_t)port->random(port->context);
+    if (port->firmware_kept != 0) {
+        port->firmware_kept(port->context, &agent->firmware.bytes, &agent->firmware.crc);
+        agent->firmware_result = agent->firmware.bytes != 0 ? FIRMWARE_CONNECTION_LOST : 0;
+    }
     slots_start(agent);
 }
 

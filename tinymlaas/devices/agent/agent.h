@@ -154,6 +154,14 @@ struct tinymlaas_port {
      * of at least 1,024 bytes. `verify_with` is tinymlaas_verify of firmware_crypto.h, or its like. */
     struct tinymlaas_keys keys;
     bool (*verify_with)(const uint8_t key[64], const uint8_t digest[32], const uint8_t signature[64]);
+
+    /* Asked at the start, by an updater that can go on after a reset: how many bytes of an unfinished image it has
+     * kept, and their CRC-32 (as zlib's). `firmware_write` may then be called first with that offset. */
+    void (*firmware_kept)(void *context, uint32_t *bytes, uint32_t *crc);
+
+    /* The firmware reads each tensor's scale and zero point from the running module by itself, so they may change in
+     * an update. Firmware that uses tinymlaas_quantise and tinymlaas_dequantise need not say so. */
+    bool reads_scales;
 };
 
 /* How an exchange with the server stands that the agent has begun. */
@@ -175,6 +183,11 @@ struct tinymlaas_delta {
 #endif
     uint8_t history, made, kept;
     uint8_t rest[16], output[32];
+};
+
+/* What has come of a package, and the CRC-32 of it; `skipped` is added to the offsets of a rest (resume.h). */
+struct tinymlaas_transfer {
+    uint32_t bytes, crc, skipped;
 };
 
 /* A path whose changes the server wants to hear of; `content` is a digest of what it knows. */
@@ -217,8 +230,9 @@ struct tinymlaas_agent {
     const uint8_t *latest_record;
     const struct tinymlaas_key_list *key_list; /* in force, or none */
     uint32_t registered_at, pause, lifetime, told_lifetime, notified;
-    uint32_t sent; /* bytes of the package so far: fewer than `received` if it is a delta */
-    uint32_t firmware_received;
+    struct tinymlaas_transfer package, firmware; /* a delta has fewer bytes than `received` */
+    uint32_t fetched;                            /* of what a URI names */
+    uint32_t scaled;                             /* the tensors that the firmware converts: see scales.h */
     struct tinymlaas_counters counters;
     uint32_t timed, timed_microseconds, checked_at;
     uint32_t last_request, last_response; /* digests of id and token: what comes again is answered alike */
@@ -254,8 +268,8 @@ uint32_t tinymlaas_agent_tick(struct tinymlaas_agent *agent);
  *     struct tinymlaas_inference inference = {&agent, memory, sizeof memory};
  *
  *     if (tinymlaas_begin(&inference)) {
- *         memcpy(tinymlaas_input(&inference, 0), samples, sizeof samples);
- *         if (tinymlaas_run(&inference) == 0) { use(tinymlaas_output(&inference, 0)); }
+ *         if (tinymlaas_quantise(&inference, 0, 0, samples, SAMPLES) && tinymlaas_run(&inference) == 0 &&
+ *             tinymlaas_dequantise(&inference, 0, 0, scores, CLASSES)) { use(scores); }
  *         tinymlaas_end(&inference);
  *     }
  *
@@ -293,5 +307,7 @@ static inline const void *tinymlaas_output(struct tinymlaas_inference *inference
 #ifdef __cplusplus
 }
 #endif
+
+#include "scales.h"
 
 #endif

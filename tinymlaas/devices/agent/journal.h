@@ -18,9 +18,11 @@ struct record {
     uint8_t tries; /* of a self-test that is due; else the active module's crashes */
     uint8_t resets, successes;
     uint32_t former;
-    uint32_t subject; /* the version that is installed; else the one that the fault is about */
+    uint32_t subject; /* the version that is installed, or the bytes written if UNFINISHED; else the fault's version */
     uint32_t wanted, check;
 };
+
+enum { UNFINISHED = 5 }; /* a state beside those of object 9, which earlier agents take for the initial one */
 
 _Static_assert(sizeof(struct record) == 32, "no compiler pads a record");
 _Static_assert(TINYMLAAS_WRITE_BYTES >= 256 && (TINYMLAAS_WRITE_BYTES & (TINYMLAAS_WRITE_BYTES - 1)) == 0,

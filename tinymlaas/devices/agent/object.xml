@@ -291,6 +291,26 @@
         <Units></Units>
         <Description>A signed list of 512 bytes that replaces the trusted keys.</Description>
       </Item>
+      <Item ID="30">
+        <Name>Scaled Tensors</Name>
+        <Operations>R</Operations>
+        <MultipleInstances>Single</MultipleInstances>
+        <Mandatory>Optional</Mandatory>
+        <Type>Integer</Type>
+        <RangeEnumeration></RangeEnumeration>
+        <Units></Units>
+        <Description>Bit n is set if the firmware follows the scale and zero point of tensor n, inputs first, so that a new module may change them. Bit 30 stands for all later tensors too.</Description>
+      </Item>
+      <Item ID="31">
+        <Name>Unfinished Packages</Name>
+        <Operations>R</Operations>
+        <MultipleInstances>Single</MultipleInstances>
+        <Mandatory>Optional</Mandatory>
+        <Type>Opaque</Type>
+        <RangeEnumeration></RangeEnumeration>
+        <Units></Units>
+        <Description>Four little-endian numbers of 32 bits: the bytes held of an unfinished package of object 9, their CRC-32, and the same for object 5. Such a package goes on with another that consists of TMLR, that number of bytes in 32 bits, and the remaining bytes.</Description>
+      </Item>
     </Resources>
     <Description2></Description2>
   </Object>

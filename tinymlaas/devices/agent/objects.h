@@ -10,10 +10,14 @@
 
 #include "coap.h"
 #include "delta.h"
+#include "resume.h"
 #include "slots.h"
 
 enum { SERVER = 1, DEVICE = 3, FIRMWARE = 5, SOFTWARE = 9, MODULE = 26241 }; /* object.xml describes the last */
 enum { LONGEST_TEXT = 120 };
+/* State and Update Result of object 5, version 1.0. */
+enum { FIRMWARE_IDLE, FIRMWARE_DOWNLOADING, FIRMWARE_DOWNLOADED, FIRMWARE_UPDATING, FIRMWARE_APPLIED };
+enum { FIRMWARE_CONNECTION_LOST = 4, FIRMWARE_INVALID_URI = 7 };
 
 #ifdef TINYMLAAS_COMPRESSED_IMAGES
 enum { DECOMPRESSES = 1 << 25 }; /* the resource that says so */
@@ -29,7 +33,7 @@ enum { DECOMPRESSES = 0 };
 #define SOFTWARE_READ (BIT(0) | BIT(1) | BIT(7) | BIT(9) | BIT(12))
 #define SOFTWARE_WRITTEN (BIT(2) | BIT(3))
 #define SOFTWARE_EXECUTED (BIT(4) | BIT(6) | BIT(10) | BIT(11))
-#define MODULE_READ (0xfffffu | BIT(22) | BIT(23) | BIT(24) | BIT(26) | DECOMPRESSES)
+#define MODULE_READ (0xfffffu | BIT(22) | BIT(23) | BIT(24) | BIT(26) | BIT(30) | BIT(31) | DECOMPRESSES)
 #define MODULE_WRITTEN BIT(27)
 #define MODULE_EXECUTED (BIT(20) | BIT(21))
 
@@ -48,14 +52,6 @@ struct value {
         char text[LONGEST_TEXT];
         struct tinymlaas_counters counters;
     } own;
-};
-
-/* A part of an opaque value that the server writes. */
-struct piece {
-    uint32_t offset;
-    const uint8_t *data;
-    uint32_t bytes;
-    bool more;
 };
 
 /* The resources that are fields of the port; the low byte tells their objects apart. */
@@ -110,6 +106,11 @@ static void field_of(const struct tinymlaas_port *port, uint16_t object, uint16_
     }
 }
 
+static bool is_firmware_unfinished(const struct tinymlaas_agent *agent)
+{
+    return agent->firmware_state == FIRMWARE_DOWNLOADING || agent->firmware_result == FIRMWARE_CONNECTION_LOST;
+}
+
 APART static void module_value(const struct tinymlaas_agent *agent, uint16_t resource, struct value *value)
 {
     const struct tinymlaas_image *module = agent->active == SLOT_NONE ? 0 : slots_image(agent, agent->active);
@@ -162,6 +163,16 @@ APART static void module_value(const struct tinymlaas_agent *agent, uint16_t res
         value->at = value->own.text;
         value->bytes = slots_keys(agent, (uint8_t *)value->own.text);
         break;
+    case 30:
+        value->number = slots_scaled(agent);
+        break;
+    case 31: /* bytes and CRC of an unfinished module, and of an unfinished firmware */
+        memcpy(value->own.text, &agent->package, slots_unfinished(agent) ? 8 : 0);
+        memcpy(value->own.text + 8, &agent->firmware, is_firmware_unfinished(agent) ? 8 : 0);
+        value->kind = BYTES;
+        value->at = value->own.text;
+        value->bytes = 16;
+        break;
     default:
         field_of(agent->port, MODULE, resource, value);
     }
@@ -190,31 +201,29 @@ static void software_value(const struct tinymlaas_agent *agent, uint16_t resourc
     }
 }
 
-/* Takes a piece of an image, or of a delta; returns the CoAP code of the answer. */
-static uint8_t write_package(struct tinymlaas_agent *agent, uint8_t source, const struct piece *piece)
+/* Takes a piece of an image, of a delta, or of the rest of either; returns the CoAP code of the answer. */
+static uint8_t write_package(struct tinymlaas_agent *agent, uint8_t source, const struct piece *written)
 {
-    bool taken;
+    struct piece piece = *written;
+    bool taken, rest = resume_place(&agent->package, &piece);
 
-    if (piece->offset == 0) {
-        if (!slots_open(agent, source)) {
-            return COAP_UNAVAILABLE;
-        }
-        agent->sent = 0;
+    if (written->offset == 0 && !(rest ? slots_reopen : slots_open)(agent, source)) {
+        return COAP_UNAVAILABLE;
     }
-    if ((agent->state != DOWNLOAD_STARTED && agent->state != DELIVERED) || piece->offset > agent->sent ||
+    if ((agent->state != DOWNLOAD_STARTED && agent->state != DELIVERED) || piece.offset > agent->package.bytes ||
         source != agent->source) {
         return COAP_INCOMPLETE;
     }
     /* A block that comes again is not written again, nor is what is left of a delta that is complete. */
-    if (piece->offset == agent->sent && agent->state == DOWNLOAD_STARTED) {
-        agent->sent += piece->bytes;
-        taken = source == FROM_DELTA ? delta_take(agent, piece->data, piece->bytes, piece->offset == 0, piece->more)
-                                     : slots_take(agent, piece->data, piece->bytes, piece->more);
+    if (piece.offset == agent->package.bytes && agent->state == DOWNLOAD_STARTED) {
+        slots_count(&agent->package, piece.data, piece.bytes);
+        taken = source == FROM_DELTA ? delta_take(agent, piece.data, piece.bytes, piece.offset == 0, piece.more)
+                                     : slots_take(agent, piece.data, piece.bytes, piece.more);
         if (!taken) {
             return agent->result == NOT_ENOUGH_STORAGE ? COAP_TOO_LARGE : COAP_BAD_REQUEST;
         }
     }
-    return piece->more ? COAP_CONTINUE : COAP_CHANGED;
+    return piece.more ? COAP_CONTINUE : COAP_CHANGED;
 }
 
 /* Takes a piece of a resource of MODULE_WRITTEN, which is the key list alone; returns the CoAP code of the answer. */

@@ -45,6 +45,10 @@ static bool save(struct tinymlaas_agent *agent)
         .wanted = agent->wanted,
     };
 
+    if (slots_unfinished(agent) && agent->received >= TINYMLAAS_WRITE_BYTES) {
+        record.state = UNFINISHED;
+        record.subject = agent->received - agent->received % TINYMLAAS_WRITE_BYTES;
+    }
     return journal_write(agent, &record);
 }
 
@@ -252,6 +256,51 @@ static void count_reset(struct tinymlaas_agent *agent, bool crashed)
     }
 }
 
+void slots_count(struct tinymlaas_transfer *transfer, const uint8_t *data, uint32_t bytes)
+{
+    uint32_t crc = ~transfer->crc;
+
+    transfer->bytes += bytes;
+    for (; bytes > 0; bytes--) {
+        crc ^= *data++;
+        for (uint32_t i = 0; i < 8; i++) {
+            crc = crc >> 1 ^ (crc & 1 ? 0xedb88320u : 0);
+        }
+    }
+    transfer->crc = ~crc;
+}
+
+/* Returns the distance between the points at which an image can go on after a reset. Each begins a page, since a
+ * write that was cut short must be erased. There are at most 16, which bounds the wear of the journal. */
+static uint32_t checkpoint_bytes(const struct tinymlaas_agent *agent)
+{
+    const struct tinymlaas_port *port = agent->port;
+    uint32_t step = port->erase_bytes != 0 ? port->erase_bytes : port->slot_bytes;
+    uint32_t least = slots_image(agent, agent->receiving)->bytes / 16;
+
+    while (step % TINYMLAAS_WRITE_BYTES != 0 || step < 2048 || step < least) {
+        step *= 2;
+    }
+    return step;
+}
+
+/* Takes up the image of which so many bytes were written before the reset. The trusted keys may have changed. */
+static void find_unfinished(struct tinymlaas_agent *agent, uint32_t written)
+{
+    const struct tinymlaas_image *image = slots_image(agent, agent->receiving);
+
+    if (written > agent->port->slot_bytes || !is_readable(agent->port, image, written)) {
+        return;
+    }
+    agent->unwritten.header = *image; /* judged as one that has just arrived, for which retired keys do not count */
+    if (judged(agent, &agent->unwritten.header, agent->receiving) == 0) {
+        agent->received = written - written % checkpoint_bytes(agent);
+        agent->result = agent->received != 0 ? CONNECTION_LOST : RESULT_INITIAL;
+        agent->fault_version = image->version;
+        slots_count(&agent->package, (const uint8_t *)image, agent->received);
+    }
+}
+
 void slots_start(struct tinymlaas_agent *agent)
 {
     const struct tinymlaas_port *port = agent->port;
@@ -284,6 +333,9 @@ void slots_start(struct tinymlaas_agent *agent)
         agent->counters.crashes = latest.trial || latest.wanted == 0 ? 0 : latest.tries;
         agent->successes = latest.successes;
         agent->wanted = latest.wanted != 0 ? latest.wanted : agent->counters.version;
+    }
+    if (latest.state == UNFINISHED && agent->active == latest.active) {
+        find_unfinished(agent, latest.subject);
     }
     if (latest.state == INSTALLED &&
         (agent->receiving == agent->active || holds(agent, agent->receiving, latest.subject))) {
@@ -387,7 +439,19 @@ bool slots_open(struct tinymlaas_agent *agent, uint8_t source)
     }
     agent->receiving = slot;
     agent->source = source;
-    agent->received = 0;
+    agent->received = agent->package.bytes = agent->package.crc = 0;
+    agent->state = DOWNLOAD_STARTED;
+    agent->result = DOWNLOADING;
+    return true;
+}
+
+bool slots_reopen(struct tinymlaas_agent *agent, uint8_t source)
+{
+    if (!slots_unfinished(agent) || agent->received < HEADER_BYTES ||
+        (source == FROM_DELTA) != (agent->source == FROM_DELTA)) {
+        return slots_open(agent, source);
+    }
+    agent->source = source;
     agent->state = DOWNLOAD_STARTED;
     agent->result = DOWNLOADING;
     return true;
@@ -454,6 +518,9 @@ bool slots_take(struct tinymlaas_agent *agent, const uint8_t *data, uint32_t byt
                 return blame(agent, TINYMLAAS_FLASH_ERROR, agent->fault_version);
             }
             held = 0;
+            if (agent->received % checkpoint_bytes(agent) == 0 && agent->received < image->bytes) {
+                (void)save(agent); /* if this fails, more is sent again after a reset */
+            }
         }
     } while (bytes > 0);
     if (more) {
@@ -468,13 +535,31 @@ bool slots_take(struct tinymlaas_agent *agent, const uint8_t *data, uint32_t byt
     return true;
 }
 
+/* Whether a tensor that the firmware reads or writes as bytes would stand for other numbers than in `running`. */
+static bool has_other_scales(const struct tinymlaas_agent *agent, const struct tinymlaas_image *image,
+                             const struct tinymlaas_image *running)
+{
+    for (uint32_t i = 0; i < (uint32_t)image->inputs + image->outputs; i++) {
+        const float *scale = &tinymlaas_tensors(image)[i].scale; /* the zero point follows it */
+        if ((slots_scaled(agent) & tinymlaas_scaled_bit(i)) == 0 &&
+            memcmp(scale, &tinymlaas_tensors(running)[i].scale, 8) != 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
 bool slots_install(struct tinymlaas_agent *agent, bool changing)
 {
     const struct tinymlaas_image *image = slots_image(agent, agent->receiving);
+    bool refused = is_undesired(agent->port, image);
 
-    if (is_undesired(agent->port, image) ||
-        (!is_declared(agent->port) && !changing && agent->active != SLOT_NONE &&
-         interface_of(image) != interface_of(slots_image(agent, agent->active)))) {
+    if (!refused && !changing && agent->active != SLOT_NONE) {
+        const struct tinymlaas_image *running = slots_image(agent, agent->active);
+        refused = interface_of(image) == interface_of(running) ? has_other_scales(agent, image, running)
+                                                               : !is_declared(agent->port);
+    }
+    if (refused) {
         return blame(agent, TINYMLAAS_OTHER_INTERFACE, image->version);
     }
     agent->state = INSTALLED;
@@ -523,6 +608,7 @@ static void activate(struct tinymlaas_agent *agent)
 
     if (!journal_write(agent, &next)) {
         (void)blame(agent, TINYMLAAS_FLASH_ERROR, version);
+        (void)save(agent); /* or the next start would activate what was just reported as failed */
         return;
     }
     use(agent, agent->receiving, on_trial);

@@ -56,6 +56,26 @@ uint8_t slots_trust(struct tinymlaas_agent *agent, uint32_t offset, const uint8_
 /* Begins a new package, which only `source` may continue; false while its slot is in use. */
 bool slots_open(struct tinymlaas_agent *agent, uint8_t source);
 
+/* Whether a package is unfinished and may go on: it is on its way, or was when the link or the power was lost. */
+static inline bool slots_unfinished(const struct tinymlaas_agent *agent)
+{
+    return agent->state == DOWNLOAD_STARTED || (agent->state == INITIAL && agent->result == CONNECTION_LOST);
+}
+
+/* Like slots_open, but keeps what has come of an unfinished image, in case its rest follows. */
+bool slots_reopen(struct tinymlaas_agent *agent, uint8_t source);
+
+/* Counts bytes that have come of a package. */
+void slots_count(struct tinymlaas_transfer *transfer, const uint8_t *data, uint32_t bytes);
+
+/* Returns a bit for each tensor whose scale may change in an update (tinymlaas_scaled_bit). */
+static inline uint32_t slots_scaled(const struct tinymlaas_agent *agent)
+{
+    const struct tinymlaas_port *port = agent->port;
+
+    return port->reads_scales || (port->interface != 0 && port->interface[0] == '*') ? INT32_MAX : agent->scaled;
+}
+
 /* Takes the next `bytes` of the package; false if that has ended it (`result` says why). */
 bool slots_take(struct tinymlaas_agent *agent, const uint8_t *data, uint32_t bytes, bool more);
 

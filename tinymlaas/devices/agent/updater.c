@@ -37,6 +37,9 @@ enum tinymlaas_result tinymlaas_updater_write(struct tinymlaas_agent *agent, uin
     if (offset == 0 && ((slots_phase(agent) != 0 && agent->former != 0) || !slots_open(agent, FROM_PUSH))) {
         return TINYMLAAS_BUSY;
     }
+    if (agent->state == INITIAL && slots_unfinished(agent) && offset <= agent->received) { /* after a reset */
+        (void)slots_reopen(agent, FROM_PUSH);
+    }
     if ((agent->state != DOWNLOAD_STARTED && agent->state != DELIVERED) || offset > agent->received) {
         return TINYMLAAS_OUT_OF_TURN;
     }
@@ -84,7 +87,8 @@ void tinymlaas_updater_status(const struct tinymlaas_agent *agent, struct tinyml
 {
     slots_counters(agent, &status->counters);
     status->version = status->counters.version;
-    status->received = agent->state == DOWNLOAD_STARTED || agent->state == DELIVERED ? agent->received : 0;
+    status->received = slots_unfinished(agent) || agent->state == DELIVERED ? agent->received : 0;
+    status->received_version = status->received >= sizeof(struct tinymlaas_image) ? agent->fault_version : 0;
     status->testing = agent->trial != 0;
     status->on_trial = (agent->flags & ON_TRIAL) != 0;
     status->fault = (enum tinymlaas_fault)slots_fault(agent, &status->fault_version);

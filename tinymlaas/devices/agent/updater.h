@@ -27,12 +27,13 @@ enum tinymlaas_result {
 
 struct tinymlaas_status {
     uint32_t version;  /* of the module that runs, or 0 */
-    uint32_t received; /* bytes of the open image: where a transfer goes on */
+    uint32_t received; /* bytes of the open image: where a transfer goes on, also after a reset */
     bool testing;      /* a new module waits for its self-test in tinymlaas_begin */
     bool on_trial;
     enum tinymlaas_fault fault;
     uint32_t fault_version;
     struct tinymlaas_counters counters;
+    uint32_t received_version; /* of the open image, once its header has come: go on only with the same one */
 };
 
 /* Begins: finds the module that was active. */
@@ -47,7 +48,7 @@ enum tinymlaas_result tinymlaas_updater_write(struct tinymlaas_agent *agent, uin
                                               uint32_t bytes, bool last);
 
 /* Has the complete image tested, and put on trial. `changing`: its inputs and outputs may differ from the running
- * module's, where the port declares none. */
+ * module's, where the port declares none, and so may their scales. */
 enum tinymlaas_result tinymlaas_updater_activate(struct tinymlaas_agent *agent, bool changing);
 
 /* Goes back to the module that the running one replaced, after testing it again. */

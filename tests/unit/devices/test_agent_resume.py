@@ -1,0 +1,184 @@
+"""An interrupted package goes on where it stopped: the agent's side (`agent/resume.h`)."""
+
+from __future__ import annotations
+
+import random
+import struct
+import zlib
+from collections.abc import Callable
+
+import pytest
+from aiocoap import Code, Message
+
+from tests.unit.devices import images
+from tests.unit.devices.bench import SIGNER, Device, PowerCut
+from tinymlaas.devices import delta
+from tinymlaas.module.image import Image
+
+MODULE, FIRMWARE = 0, 1
+BLOCK = 512
+URI = b"coap://server/p/x"
+
+
+def large(net: Image, version: int = 1) -> bytes:
+    content = net.content + random.Random(version).randbytes(8000)
+    return images.signed(net, SIGNER, version, content=content)
+
+
+def held(device: Device, package: bytes, which: int = MODULE) -> int:
+    """Return how much the device says that it holds, which must be the start of `package`."""
+    found = device.ask(Code.GET, "26241/0/31").payload
+    count, crc = struct.unpack_from("<II", found, 8 * which)
+    assert crc == zlib.crc32(package[:count])
+    return count
+
+
+def rest(package: bytes, count: int) -> bytes:
+    return b"TMLR" + struct.pack("<I", count) + package[count:]
+
+
+def begin(device: Device, package: bytes, blocks: int, path: str = "9/0/2", kind: int = 42) -> None:
+    for number in range(blocks):
+        part = package[number * BLOCK : (number + 1) * BLOCK]
+        answer = device.ask(Code.PUT, path, part, block1=(number, True, 5), content_format=kind)
+        assert answer.code == Code.CONTINUE
+
+
+def serve(device: Device, path: str, package: bytes, blocks: int = 1000) -> None:
+    """Have the device fetch `package`, and lose the link after so many blocks."""
+    assert device.ask(Code.PUT, path, URI).code == Code.CHANGED
+    for number in range(min(blocks, -(-len(package) // BLOCK))):
+        device.after(0)
+        (request,) = device.messages()
+        assert request.opt.block2.block_number == number
+        end = (number + 1) * BLOCK
+        answer = Message(code=Code.CONTENT, payload=package[end - BLOCK : end])
+        answer.opt.block2 = (number, end < len(package), 5)
+        device.answer(request, answer)
+    if blocks * BLOCK < len(package):
+        for _ in range(6):  # a request and its repetitions
+            device.after(40)
+        device.sent.clear()
+
+
+def runs(device: Device) -> int:
+    for resource in ("4", "10"):
+        assert device.ask(Code.POST, f"9/0/{resource}").code == Code.CHANGED
+    return device.settle()
+
+
+def written(device: Device) -> bytes:
+    """Return what the firmware's updater was given, which must have come in order."""
+    made = b""
+    for (_, head), (_, data) in zip(device.calls[::2], device.calls[1::2], strict=True):
+        assert int.from_bytes(head[:4], "little") == len(made)
+        made += data
+    return made
+
+
+@pytest.mark.parametrize("ecc", [0, 1])
+def test_a_push_goes_on_after_each_reset(
+    device_with: Callable[..., Device], net: Image, ecc: int
+) -> None:
+    device, file = device_with(erase_bytes=1024, ecc=ecc), large(net, 2)
+    device.adopt(images.signed(net, SIGNER, 1))
+    begin(device, file, 7)
+    assert held(device, file) == 7 * BLOCK
+    for _ in range(2):  # a start writes a record of its own
+        device.start()
+        assert (held(device, file), device.read("9/0/7"), device.read("9/0/9")) == (2048, "0", "52")
+    # The server's next block is not taken for that of a rest, whatever its number.
+    late = device.ask(Code.PUT, "9/0/2", bytes(BLOCK), block1=(4, True, 5))
+    assert late.code == Code.REQUEST_ENTITY_INCOMPLETE
+    begin(device, rest(file, 2048), 1)
+    begin(device, rest(file, 2048), 10)  # its first block comes twice
+    device.start()
+    assert (held(device, file), device.infer()) == (6144, 1)
+    assert device.push(rest(file, 6144)) == Code.CHANGED
+    assert (runs(device), held(device, b"")) == (2, 0)
+
+
+@pytest.mark.parametrize("operations", range(0, 30, 3))
+def test_it_goes_on_after_power_is_cut_within_a_flash_operation(
+    device_with: Callable[..., Device], net: Image, operations: int
+) -> None:
+    device, file = device_with(erase_bytes=1024, ecc=1), large(net)
+    device.cut_power_after(operations)
+    with pytest.raises(PowerCut):
+        device.push(file)
+    device.start()
+    count = held(device, file)
+    assert count >= (operations - 4) // 8 * 2048
+    assert device.push(rest(file, count) if count else file) == Code.CHANGED
+    assert runs(device) == 1
+
+
+def test_a_slot_that_is_erased_at_once_begins_again(device: Device, net: Image) -> None:
+    begin(device, large(net), 9)
+    device.start()
+    assert held(device, b"") == 0
+    assert device.push(rest(large(net), 4096)) == Code.REQUEST_ENTITY_INCOMPLETE
+    assert device.push(large(net)) == Code.CHANGED
+
+
+def test_another_image_replaces_an_unfinished_one(
+    device_with: Callable[..., Device], net: Image
+) -> None:
+    device = device_with(erase_bytes=1024)
+    begin(device, large(net, 1), 9)
+    device.start()
+    assert device.push(rest(large(net, 2), 4096)) == Code.BAD_REQUEST
+    begin(device, large(net, 2), 2)
+    device.start()
+    assert held(device, b"") == 0
+    assert (device.push(large(net, 2)), runs(device)) == (Code.CHANGED, 2)
+
+
+def test_a_delta_goes_on_as_a_delta_and_after_a_reset_as_an_image(
+    device_with: Callable[..., Device], net: Image
+) -> None:
+    device, files = device_with(erase_bytes=1024), [large(net, version) for version in range(4)]
+    device.adopt(files[1])
+    package = delta.encode(files[1], files[2], 1)
+    begin(device, package, 3, kind=delta.CONTENT_FORMAT)
+    assert device.push(rest(package, held(device, package)), kind=delta.CONTENT_FORMAT) == 68
+    assert (runs(device), device.run()) == (2, 2)
+    begin(device, delta.encode(files[2], files[3], 2), 8, kind=delta.CONTENT_FORMAT)
+    device.start()
+    assert (count := held(device, files[3])) >= 4096
+    assert (device.push(rest(files[3], count)), runs(device)) == (Code.CHANGED, 3)
+
+
+def test_a_fetch_goes_on_after_a_lost_link_and_after_a_reset(
+    device_with: Callable[..., Device], net: Image
+) -> None:
+    device, file = device_with(erase_bytes=1024), large(net)
+    device.register()
+    serve(device, "9/0/3", file, 5)
+    assert (held(device, file), device.read("9/0/9")) == (5 * BLOCK, "52")
+    serve(device, "9/0/3", rest(file, 5 * BLOCK), 5)
+    assert held(device, file) == 10 * BLOCK - 8
+    device.start()
+    device.register()
+    serve(device, "9/0/3", rest(file, held(device, file)))
+    assert runs(device) == 1
+
+
+def test_a_firmware_goes_on_by_either_way(device_with: Callable[..., Device]) -> None:
+    device, file = device_with(updater=1), random.Random(1).randbytes(6000)
+    device.register()
+    begin(device, file, 2, "5/0/0")
+    serve(device, "5/0/1", rest(file, held(device, file, FIRMWARE)), 3)
+    assert (held(device, file, FIRMWARE), device.read("5/0/5")) == (5 * BLOCK - 8, "4")
+    assert device.push(rest(file, 5 * BLOCK - 8), path="5/0/0") == Code.CHANGED
+    assert (written(device), device.read("5/0/3"), held(device, b"", FIRMWARE)) == (file, "2", 0)
+
+
+def test_a_firmware_goes_on_after_a_reset_if_its_updater_can(
+    device_with: Callable[..., Device],
+) -> None:
+    file = random.Random(1).randbytes(3000)
+    device = device_with(updater=1, kept_bytes=1024, kept_crc=zlib.crc32(file[:1024]))
+    assert device.push(rest(file, held(device, file, FIRMWARE)), path="5/0/0") == Code.CHANGED
+    assert device.calls[0] == (b"o", struct.pack("<II", 1024, 0))
+    assert b"".join(data for kind, data in device.calls if kind == b"f") == file[1024:]

@@ -1,0 +1,108 @@
+"""A new module's scales: the agent converts by them, and others are a change of the interface."""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Callable
+
+import numpy as np
+import pytest
+from aiocoap import Code
+
+from tests.unit.devices import images
+from tests.unit.devices.bench import SIGNER, Device
+from tinymlaas.module import image
+from tinymlaas.module.image import HEADER_BYTES, Image
+
+USUAL = ((0.1, 3), (0.25, 0))
+OTHER_INPUT, OTHER_ZERO = ((0.025, 3), USUAL[1]), ((0.1, 4), USUAL[1])
+OTHER_OUTPUT = (USUAL[0], (0.5, 0))
+
+
+def scaled(net: Image, version: int, scales: tuple = USUAL, dtype: str = "uint8") -> bytes:
+    """Return the signed image with these scales and zero points of its input and output."""
+    content = bytearray(net.content)
+    for number, (scale, zero) in enumerate(scales):
+        at = net.tensors - HEADER_BYTES + 20 * number
+        struct.pack_into("<fi", content, at + 12, scale, zero)
+        if dtype != "uint8":  # both are the same 4 bytes, which the self-test does not change
+            struct.pack_into("<III", content, at, 40, 4, image.DTYPES.index(dtype))
+    if dtype != "uint8":
+        del content[net.selftest - HEADER_BYTES + 8 :]
+        spec = images.TensorSpec(name="x", shape=(4 // np.dtype(dtype).itemsize,), dtype=dtype)
+        content += images.drawn(images.SEED, [spec])[0].tobytes()
+    return images.signed(net, SIGNER, version, content=bytes(content))
+
+
+def quantise(device: Device, *values: float, first: int = 0) -> bytes | None:
+    done = device.tell(b"q", struct.pack(f"<I{len(values)}f", first, *values))
+    return device.calls.pop()[1] if done else None
+
+
+def dequantise(device: Device, count: int, first: int = 0) -> list[float] | None:
+    done = device.tell(b"u", struct.pack("<II", first, count))
+    return list(np.frombuffer(device.calls.pop()[1], "float32")) if done else None
+
+
+@pytest.mark.parametrize(("dtype", "zero"), [("int8", -7), ("int16", 0)])
+def test_numbers_are_converted_as_numpy_does(
+    device: Device, net: Image, dtype: str, zero: int
+) -> None:
+    scale, limits = np.float32(0.25), np.iinfo(dtype)
+    device.adopt(scaled(net, 1, ((scale, zero),) * 2, dtype))
+    edges = [0.125, -0.125, 0.375, 33.5, -30.25, 1e30, -1e30, np.inf, -np.inf, np.nan]
+    for value in np.float32([*edges, *np.random.default_rng(0).normal(0, 30, 50)]):
+        steps = np.nan_to_num(np.float64(value / scale), posinf=1e9, neginf=-1e9)
+        wanted = np.clip(np.trunc(steps + np.copysign(0.5, steps)) + zero, limits.min, limits.max)
+        assert np.frombuffer(quantise(device, value, first=1), dtype)[1] == wanted, value
+        assert dequantise(device, 1, first=1) == [(wanted - zero) * scale]
+
+
+def test_floats_pass_unchanged(device: Device, net: Image) -> None:
+    device.adopt(scaled(net, 1, ((0, 0),) * 2, "float32"))
+    assert quantise(device, 1e-3) == struct.pack("<f", 1e-3)
+    assert dequantise(device, 1) == [np.float32(1e-3)]
+
+
+def test_elements_that_a_tensor_lacks_are_refused(device: Device, net: Image) -> None:
+    device.adopt(scaled(net, 1))
+    assert quantise(device, *[0] * 5) is quantise(device, 0, first=4) is None
+    assert quantise(device, 0, 0, first=0xFFFFFFFF) is dequantise(device, 2) is None
+    assert device.read("26241/0/30") == "0"
+    assert quantise(device, -1, 0, 0.2, 99) == bytes([0, 3, 5, 255])
+    assert device.read("26241/0/30") == "1"
+
+
+@pytest.mark.parametrize(
+    ("scales", "firmware", "taken"),
+    [
+        (USUAL, "", True),
+        (OTHER_INPUT, "", False),
+        (OTHER_ZERO, "", False),
+        (OTHER_OUTPUT, "", False),
+        (OTHER_INPUT, "declares its interface", False),
+        (OTHER_INPUT, "quantises", True),
+        (OTHER_OUTPUT, "quantises", False),
+        (OTHER_OUTPUT, "dequantises", True),
+        (OTHER_INPUT, "reads scales", True),
+        (OTHER_INPUT, "takes any interface", True),
+        (OTHER_INPUT, "is told to", True),
+    ],
+)
+def test_the_agent_installs_other_scales_only_where_the_firmware_follows_them(
+    device_with: Callable[..., Device], net: Image, scales: tuple, firmware: str, taken: bool
+) -> None:
+    ports = {
+        "declares its interface": {"interface": "uint8[4]->uint8[1]"},
+        "takes any interface": {"interface": "*"},
+        "reads scales": {"reads_scales": 1},
+    }
+    device = device_with(**ports.get(firmware, {}))
+    device.adopt(scaled(net, 1))
+    if firmware == "quantises":
+        quantise(device, 0)
+    if firmware == "dequantises":
+        dequantise(device, 1)
+    assert device.push(scaled(net, 2, scales)) == Code.CHANGED
+    answer = device.ask(Code.POST, "9/0/4", b"1" if firmware == "is told to" else b"")
+    assert (answer.code.is_successful(), device.standing()[2]) == (taken, 0 if taken else 5)

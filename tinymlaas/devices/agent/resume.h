@@ -1,0 +1,41 @@
+/* How an interrupted package goes on, for every transport: the agent's own CoAP, and Zephyr's LwM2M engine.
+ *
+ * The server reads how many bytes the device holds, and their CRC-32 (resource 31). If they are the start of its
+ * package, it sends the rest as a package of its own: "TMLR", that number in 4 bytes, and the bytes that follow.
+ * The blocks of the rest are numbered from 0, because Zephyr's engine takes no transfer that begins elsewhere. */
+#ifndef TINYMLAAS_RESUME_H
+#define TINYMLAAS_RESUME_H
+
+#include <string.h>
+
+#include "agent.h"
+
+/* A part of an opaque value that the server writes. */
+struct piece {
+    uint32_t offset;
+    const uint8_t *data;
+    uint32_t bytes;
+    bool more;
+};
+
+/* Makes the offset of a piece count from the start of the whole package. Returns true if it begins a rest. */
+static inline bool resume_place(struct tinymlaas_transfer *transfer, struct piece *piece)
+{
+    enum { HEAD_BYTES = 8 };
+
+    if (piece->offset != 0) {
+        piece->offset += transfer->skipped;
+        return false;
+    }
+    transfer->skipped = 0;
+    if (piece->bytes < HEAD_BYTES || memcmp(piece->data, "TMLR", 4) != 0) {
+        return false;
+    }
+    memcpy(&piece->offset, piece->data + 4, sizeof piece->offset);
+    transfer->skipped = piece->offset - HEAD_BYTES;
+    piece->data += HEAD_BYTES;
+    piece->bytes -= HEAD_BYTES;
+    return true;
+}
+
+#endif
