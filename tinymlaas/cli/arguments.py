@@ -41,6 +41,14 @@ BoardsOption = Annotated[
 OutputOption = Annotated[
     Path, typer.Option("-o", "--output", metavar="DIR", help="The output folder.")
 ]
+MeaningOption = Annotated[
+    str | None,
+    typer.Option(
+        metavar="KIND",
+        help="What the first output is, such as logits or values, so that devices count it "
+        "rightly; default: inferred.",
+    ),
+]
 KeyOption = Annotated[
     Path | None,
     typer.Option("--key", metavar="PUB", readable=False, help="The signer's public key (PEM)."),

@@ -7,7 +7,7 @@ from typing import Annotated
 
 import typer
 
-from tinymlaas.cli.arguments import JsonOption, KeyOption, ModulePath
+from tinymlaas.cli.arguments import JsonOption, KeyOption, MeaningOption, ModulePath
 from tinymlaas.cli.output import Output
 from tinymlaas.contract.errors import UsageError
 
@@ -25,6 +25,7 @@ def image(
     address: Annotated[
         str | None, typer.Option(metavar="0x10000", help="For AVR: the slot's address, in bytes.")
     ] = None,
+    meaning: MeaningOption = None,
     key: KeyOption = None,
     as_json: JsonOption = False,
 ) -> None:
@@ -41,7 +42,7 @@ def image(
         raise UsageError("--address takes a number, as in 0x10000 or 65536") from None
     checked = modules.verify(module, key)
     target = output or module.with_suffix(".tmi")
-    made = images.write_image(checked, target, version, slot)
+    made = images.write_image(checked, target, version, slot, meaning=meaning)
     if as_json:
         lines.json(made)
         return

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from tinymlaas.cli import rollout_view as view
-from tinymlaas.cli.arguments import JsonOption
+from tinymlaas.cli.arguments import JsonOption, MeaningOption
 from tinymlaas.cli.fleet_options import ToOption, opened, pairs, share
 from tinymlaas.cli.options import job_options
 from tinymlaas.cli.output import Output
@@ -94,6 +94,7 @@ def start(
         bool,
         typer.Option("--change-interface", help="Allow other inputs and outputs than so far."),
     ] = False,
+    meaning: MeaningOption = None,
     timeout: Annotated[
         str,
         typer.Option(
@@ -136,6 +137,10 @@ def start(
     ready_made = all(path.suffix.lower() == ".tmi" for path in files)
     if ready_made and options != Options():
         raise UsageError("--compiler, --objective and --calibration need a model")
+    if ready_made and meaning is not None:
+        raise UsageError(
+            "--meaning needs a model: an image has it from 'tinymlaas image --meaning'"
+        )
     with opened(output) as fleet:
         if firmware:
             data = read_input(firmware, "firmware", _IMAGE_BYTES)
@@ -152,6 +157,7 @@ def start(
                 compiler=options.compiler,
                 objective=options["objective"],
                 calibration=options.calibration,
+                meaning=meaning,
                 say=(lambda _: None) if as_json else output.line,
             )
     if as_json:

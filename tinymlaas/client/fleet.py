@@ -69,12 +69,14 @@ class Fleet(Devices):
         compiler: str = "auto",
         objective: Objective | str = Objective.LATENCY,
         calibration: Samples | None = None,
+        meaning: str | None = None,
         say: Callable[[str], None] = lambda _: None,
     ) -> RolloutOrder:
         """Compile `model` once for each class of the plan's devices, sign it, and roll it out.
 
         The images are signed on this machine, with the user's own key. With `calibration` the
-        model is quantised. `say` gets a line for each class.
+        model is quantised. `meaning` says what its first output is; by default that is inferred.
+        `say` gets a line for each class.
 
         Raises:
             UsageError: a condition is malformed, or no device that meets them can take it.
@@ -84,7 +86,9 @@ class Fleet(Devices):
             raise UsageError("only a client can sign images: send ones that 'tinymlaas image' made")
         plan = plan or RolloutPlan()
         arguments = {"compiler": compiler, "objective": objective, "calibration": calibration}
-        made = self._maker.make(model, chosen_devices(self._meeting(plan), plan), arguments, say)
+        made = self._maker.make(
+            model, chosen_devices(self._meeting(plan), plan), arguments, say, meaning
+        )
         name = Path(model).name if isinstance(model, str | Path) else made[0].name
         while True:
             number = self._store.next_number()

@@ -55,13 +55,17 @@ class ImageMaker:
         devices: Iterable[DeviceFacts],
         arguments: Mapping[str, Any],
         say: Callable[[str], None],
+        meaning: str | None = None,
     ) -> list[Image]:
         """Return an unsigned image for each class, which fits the smallest of its devices.
 
         Raises:
             Rejection: there is none for some class; the reasons name it.
         """
-        classes = _classes(devices)
+        # It needs NumPy, which the other fleet commands do without.
+        from tinymlaas.module import image_meaning
+
+        stated, classes = image_meaning.stated(meaning), _classes(devices)
         for facts, count in classes:
             say(f"compiling for {facts.board or facts.core}: {count:,} device{'s' * (count > 1)}")
         jobs = [self._job(model, facts, arguments) for facts, _ in classes]
@@ -72,7 +76,7 @@ class ImageMaker:
             except Rejection as error:
                 which = facts.board or facts.core
                 raise Rejection(*(f"{which}: {reason}" for reason in error.reasons)) from None
-        return made
+        return [image_meaning.with_stated(each, stated) for each in made]
 
     def signed(self, made: Image, version: int) -> bytes:
         """Return the file of an image with this version, signed with the user's own key."""

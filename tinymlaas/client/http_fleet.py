@@ -116,13 +116,14 @@ class HttpFleet:
         compiler: str = "auto",
         objective: Objective | str = Objective.LATENCY,
         calibration: Samples | None = None,
+        meaning: str | None = None,
         say: Callable[[str], None] = lambda _: None,
     ) -> RolloutOrder:
         """See `Fleet.start`."""
         plan = plan or RolloutPlan()
         arguments = {"compiler": compiler, "objective": objective, "calibration": calibration}
         chosen = chosen_devices(self.devices(plan.to).devices, plan)
-        made = self._maker.make(model, chosen, arguments, say)
+        made = self._maker.make(model, chosen, arguments, say, meaning)
         later = (each.version + 1 for each in self.rollouts(_MOST_LISTED).rollouts)
         version = max([int(time.time()), *(each for each in later if each < 1 << 32)])
         return self.start_images([self._maker.signed(each, version) for each in made], plan)

@@ -81,20 +81,29 @@ def sign(made: Image) -> tuple[bytes, tuple[str, ...]]:
 
 
 def write_image(
-    checked: CheckedModule, target: Path, version: int | None = None, address: int | None = None
+    checked: CheckedModule,
+    target: Path,
+    version: int | None = None,
+    address: int | None = None,
+    *,
+    meaning: str | None = None,
 ) -> ImageReport:
     """Write the signed image of a verified module to `target`.
 
     A device accepts only a higher `version` than it has run; by default it is the time in seconds.
+    `meaning` says what the first output is; by default that is inferred.
 
     Raises:
         Rejection: the module cannot be an image.
         UsageError: the file cannot be written, or `version` is out of range.
     """
+    from tinymlaas.module import image_meaning
+
     check_directory(target.parent)
+    stated = image_meaning.stated(meaning)
     made = make(checked.archive, address)
     version = int(time.time()) if version is None else version
-    data, remarks = sign(replace(made.image, version=version))
+    data, remarks = sign(replace(image_meaning.with_stated(made.image, stated), version=version))
     try:
         files.replace(target, data, target.parent)
         target.chmod(0o644)

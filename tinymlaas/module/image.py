@@ -14,6 +14,7 @@ from tinymlaas.contract.compiler import ArenaTensor
 from tinymlaas.contract.device import CapabilityClass, Core, Fpu, Mve
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import VerificationError
+from tinymlaas.contract.evaluation import Meaning
 from tinymlaas.contract.tensors import DType
 from tinymlaas.targets.cores import record_of
 
@@ -34,6 +35,8 @@ DTYPES = (
     DType.FLOAT16,
     DType.BOOL,
 )
+MEANINGS = dict(enumerate(Meaning, 1))
+"""What the first output means, by its number in the header. 0 says nothing."""
 
 _MAGIC, _FORMAT = b"TMLI", 1
 _HEADER = struct.Struct("<4sHH9I2H2I16s4B32s32s32s4x")
@@ -51,7 +54,8 @@ _NUMBERS = (  # in the order of the header
 class Image:
     """What an image's header says, and `content`, all that follows it.
 
-    `signature` is empty and `version` 0 until the image is signed.
+    `signature` is empty and `version` 0 until the image is signed. `meaning` is a key of
+    `MEANINGS`, or 0.
     """
 
     name: str
@@ -70,6 +74,7 @@ class Image:
     model_digest: str
     content: bytes
     signature: bytes = b""
+    meaning: int = 0
 
 
 def known_obstacle(target: CapabilityClass, compiler: str) -> str | None:
@@ -119,7 +124,7 @@ def header(image: Image) -> bytes:
         _FPUS.index(target.fpu),
         _MVES.index(target.mve),
         target.dsp,
-        0,
+        image.meaning,
         image.name.encode()[:32],
         bytes.fromhex(image.model_digest),
         bytes.fromhex(sha256(image.content)),
@@ -154,7 +159,7 @@ def decode(data: bytes) -> Image:
     if sha256(data[HEADER_BYTES:]) != _HEADER.unpack(head)[-1].hex():
         raise VerificationError("the image was changed after it was signed")
     fields = _HEADER.unpack(head)
-    core, fpu, mve, dsp, _, name, model, _ = fields[16:]
+    core, fpu, mve, dsp, meaning, name, model, _ = fields[16:]
     try:
         target = CapabilityClass(
             core=Core(core.rstrip(b"\0").decode()), fpu=_FPUS[fpu], mve=_MVES[mve], dsp=bool(dsp)
@@ -168,6 +173,7 @@ def decode(data: bytes) -> Image:
         model_digest=model.hex(),
         content=data[HEADER_BYTES:],
         signature=data[:SIGNATURE_BYTES],
+        meaning=meaning,
     )
 
 

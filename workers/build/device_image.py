@@ -16,7 +16,7 @@ from tinymlaas.contract.device import CapabilityClass, Core, MemoryKind
 from tinymlaas.contract.errors import Rejection, UsageError
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models.arrays import Array
-from tinymlaas.module import image
+from tinymlaas.module import image, image_meaning
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.golden_vectors import decode_golden, samples_of
 from tinymlaas.module.image import Image
@@ -107,7 +107,8 @@ def make_image(archive: Archive, cache: Path, address: int | None = None) -> Uns
         function: [image.HEADER_BYTES + offset for offset in offsets]
         for function, offsets in linked.functions.items()
     }
-    whole = replace(bare, content=bare.content + selftest)
+    meaning = image_meaning.inferred(manifest, golden)
+    whole = replace(bare, content=bare.content + selftest, meaning=meaning)
     return UnsignedImage(whole, ran, layer_entries(archive, functions))
 
 

@@ -307,7 +307,7 @@ int main(int count, char **arguments)
     }
     read_key(key, arguments[2]);
     configure(&port);
-    flash = mmap(0, FLASH + FLASH / unit, PROT_READ | PROT_WRITE | PROT_EXEC, MAP_SHARED, file, 0);
+    flash = mmap(0, FLASH + FLASH / unit + 4 + sizeof *port.retained, PROT_READ | PROT_WRITE | PROT_EXEC, MAP_SHARED, file, 0);
     if (flash == MAP_FAILED) {
         return 3;
     }
@@ -317,6 +317,10 @@ int main(int count, char **arguments)
             mark(flash + at, unit, written[at / unit] == 1);
         }
     }
+    if (setting("BENCH_RETAINED", 0)) { /* the file is what outlives a reset here */
+        port.retained = (struct tinymlaas_retained *)(flash + (FLASH + FLASH / unit + 3) / 4 * 4);
+    }
+    chance = setting("BENCH_SEED", 1);
     port.slots[0] = flash;
     port.slots[1] = flash + SLOT;
     port.journal = flash + 2 * SLOT;

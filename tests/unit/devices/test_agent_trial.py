@@ -39,7 +39,7 @@ def crash(device: Device) -> None:
 
 
 def counters(device: Device) -> tuple[int, ...]:
-    return COUNTERS.unpack(device.ask(Code.GET, "26241/0/24").payload)
+    return COUNTERS.unpack_from(device.ask(Code.GET, "26241/0/24").payload)
 
 
 def test_ten_good_inferences_confirm_it_and_the_server_hears(device: Device, net: Image) -> None:
@@ -222,7 +222,7 @@ def test_inferences_are_counted(device: Device, net: Image) -> None:
     assert found[:8] == (1, 5, 1, 1, 250, 400, 1, 0)
     assert (found[9:11], found[25:]) == ((3, 1), (0, 0, 0, 0, 0, 0, 1, 3))
     whole = resources.values(device.ask(Code.GET, "26241/0").payload)
-    assert COUNTERS.unpack(whole[24]) == found
+    assert COUNTERS.unpack_from(whole[24]) == found
 
 
 @pytest.mark.parametrize("dtype", ["float32", "float16", "int8", "int16"])

@@ -77,6 +77,12 @@ struct tinymlaas_key_list {
     uint32_t check;
 };
 
+/* A copy of the counters. Its fields are the agent's own, and it needs no initial value. */
+struct tinymlaas_retained {
+    struct tinymlaas_counters counters;
+    uint32_t timed, timed_microseconds, check;
+};
+
 /* What the agent needs of its firmware. `context` is handed to all functions.
  *
  * Slots and journal are flash that can be read at its address. A slot holds an image; the journal is two pages,
@@ -162,6 +168,10 @@ struct tinymlaas_port {
     /* The firmware reads each tensor's scale and zero point from the running module by itself, so they may change in
      * an update. Firmware that uses tinymlaas_quantise and tinymlaas_dequantise need not say so. */
     bool reads_scales;
+
+    /* RAM that start-up code leaves alone and that stays powered in sleep: a .noinit section, or RTC or backup RAM.
+     * Without it a reset loses what was counted since the server last read the counters. */
+    struct tinymlaas_retained *retained;
 };
 
 /* How an exchange with the server stands that the agent has begun. */
@@ -290,6 +300,8 @@ static inline void *tinymlaas_input(struct tinymlaas_inference *inference, uint3
 {
     return inference->arena + tinymlaas_tensors(inference->image)[index].offset;
 }
+
+#define TINYMLAAS_NOT_FINITE (-1000) /* from tinymlaas_run: an output is infinite or not a number */
 
 /* Runs the module, and counts the inference. Returns 0 if all is well. */
 int32_t tinymlaas_run(struct tinymlaas_inference *inference);

@@ -179,29 +179,50 @@ static int32_t element(uint32_t type, const uint8_t *at)
     }
 }
 
+static bool is_finite(const struct tinymlaas_tensor *tensor, const uint8_t *arena)
+{
+    uint32_t type = tensor->type & 7;
+    int32_t exponent = type == TINYMLAAS_FLOAT32 ? 0x7f800000 : type == TINYMLAAS_FLOAT16 ? 0x7c00 : 0;
+
+    for (uint32_t at = 0; exponent != 0 && at < tensor->bytes; at += SIZES[type]) {
+        if ((element(type, arena + tensor->offset + at) & exponent) == exponent) {
+            return false;
+        }
+    }
+    return true;
+}
+
+static bool is_clipped(const struct tinymlaas_tensor *tensor, const uint8_t *arena)
+{
+    uint32_t type = tensor->type & 7, size = SIZES[type], clipped = 0;
+    int32_t most = type == TINYMLAAS_INT8 ? INT8_MAX : type == TINYMLAAS_UINT8 ? UINT8_MAX : INT16_MAX;
+    int32_t least = type == TINYMLAAS_UINT8 ? 0 : -most - 1;
+
+    for (uint32_t at = 0; type >= TINYMLAAS_INT8 && type <= TINYMLAAS_INT16 && at < tensor->bytes; at += size) {
+        int32_t value = element(type, arena + tensor->offset + at);
+        clipped += (value == least || value == most) && value != tensor->zero_point;
+    }
+    return clipped > tensor->bytes / size / 16;
+}
+
 bool tinymlaas_module_saturated(const struct tinymlaas_image *image, const uint8_t *arena)
 {
     const struct tinymlaas_tensor *tensor = tinymlaas_tensors(image), *end = tensor + image->inputs;
 
-    for (; tensor < end; tensor++) {
-        uint32_t type = tensor->type & 7, size = SIZES[type], clipped = 0;
-        int32_t most = type == TINYMLAAS_INT8 ? INT8_MAX : type == TINYMLAAS_UINT8 ? UINT8_MAX : INT16_MAX;
-        int32_t least = type == TINYMLAAS_UINT8 ? 0 : -most - 1;
-        int32_t exponent = type == TINYMLAAS_FLOAT32 ? 0x7f800000 : type == TINYMLAAS_FLOAT16 ? 0x7c00 : 0;
-
-        for (uint32_t at = 0; at < tensor->bytes && (exponent != 0 || type <= TINYMLAAS_INT16); at += size) {
-            int32_t value = element(type, arena + tensor->offset + at);
-            if (exponent == 0) {
-                clipped += (value == least || value == most) && value != tensor->zero_point;
-            } else if ((value & exponent) == exponent) {
-                return true;
-            }
-        }
-        if (clipped > tensor->bytes / size / 16) {
-            return true;
-        }
+    while (tensor < end && is_finite(tensor, arena) && !is_clipped(tensor, arena)) {
+        tensor++;
     }
-    return false;
+    return tensor < end;
+}
+
+bool tinymlaas_module_finite(const struct tinymlaas_image *image, const uint8_t *arena)
+{
+    const struct tinymlaas_tensor *tensor = tinymlaas_tensors(image) + image->inputs, *end = tensor + image->outputs;
+
+    while (tensor < end && is_finite(tensor, arena)) {
+        tensor++;
+    }
+    return tensor == end;
 }
 
 /* Returns what an element of a tensor stands for. */
@@ -220,11 +241,23 @@ static float real(const struct tinymlaas_tensor *tensor, const uint8_t *at)
     return tensor->type == TINYMLAAS_FLOAT16 ? number * 0x1p112f : number;
 }
 
+/* Returns e to the power of x <= 0 within 0.002, as (1 + x / 256) ^ 256. The agent links no math library. */
+static float exponential(float x)
+{
+    float power = x > -16.0f ? 1.0f + x * (1.0f / 256) : 0.0f;
+
+    for (int i = 0; i < 8 && power != 0.0f; i++) {
+        power *= power;
+    }
+    return power;
+}
+
 uint32_t tinymlaas_module_class(const struct tinymlaas_image *image, const uint8_t *arena, uint32_t *eighths)
 {
     const struct tinymlaas_tensor *tensor = tinymlaas_tensors(image) + image->inputs;
     const uint8_t *at = arena + tensor->offset;
     uint32_t size = SIZES[tensor->type & 7], count = tensor->bytes / size, best = 0;
+    uint32_t meaning = tinymlaas_meaning_of(image);
     float top = count > 0 ? real(tensor, at) : 0.0f;
 
     for (uint32_t i = 1; i < count; i++) {
@@ -234,8 +267,15 @@ uint32_t tinymlaas_module_class(const struct tinymlaas_image *image, const uint8
             best = i;
         }
     }
-    if (count == 1 && (tensor->type == TINYMLAAS_INT32 || tensor->type == TINYMLAAS_INT64)) {
-        best = (uint32_t)element(tensor->type, at);
+    if (meaning == TINYMLAAS_LOGITS && count > 0) {
+        float sum = 0.0f;
+        for (uint32_t i = 0; i < count; i++) {
+            sum += exponential(real(tensor, at + i * size) - top);
+        }
+        top = 1.0f / sum;
+    } else if (count == 1 && (meaning == TINYMLAAS_CLASS || tensor->type == TINYMLAAS_INT32 ||
+                              tensor->type == TINYMLAAS_INT64)) {
+        best = top > -0x1p31f && top < 0x1p31f ? (uint32_t)(int32_t)top : 0;
         top = 1.0f;
     } else if (count == 1) {
         best = top >= 0.5f;

@@ -20,10 +20,27 @@ struct tinymlaas_image {
     uint16_t inputs, outputs;
     uint32_t selftest, reserved;
     char core[16];
-    uint8_t fpu, mve, dsp, unused;
+    uint8_t fpu, mve, dsp, unused; /* the last keeps its name, and is read by tinymlaas_meaning_of */
     char name[32];
     uint8_t model_digest[32], content_digest[32], padding[4];
 };
+
+enum tinymlaas_meaning {
+    TINYMLAAS_UNSTATED,
+    TINYMLAAS_PROBABILITIES,
+    TINYMLAAS_LOGITS,
+    TINYMLAAS_CLASS,
+    TINYMLAAS_SCORE,
+    TINYMLAAS_VALUES,
+    TINYMLAAS_BOXES,
+    TINYMLAAS_RECONSTRUCTION
+};
+
+/* Returns what the first output means: an enum tinymlaas_meaning, or a higher number in a newer image. */
+static inline uint32_t tinymlaas_meaning_of(const struct tinymlaas_image *image)
+{
+    return image->unused;
+}
 
 enum tinymlaas_type {
     TINYMLAAS_FLOAT32,
@@ -72,15 +89,21 @@ struct tinymlaas_counters {
     uint8_t resets, crashes;
     uint16_t unused;
     uint16_t classes[16];   /* the largest element of the first output, modulo 16 */
-    uint16_t confidence[8]; /* its value from 0 to 1, in eighths */
+    uint16_t confidence[8]; /* its probability, in eighths */
+    uint32_t series;        /* a random number, drawn whenever the counts begin at 0 */
+    uint32_t meaning;       /* of the first output, as the image states it */
 };
 
 /* Whether an input has a float that is not finite, or more than a sixteenth of its quantised values at a limit of
  * their type that is not the zero point. */
 bool tinymlaas_module_saturated(const struct tinymlaas_image *image, const uint8_t *arena);
 
-/* Returns the class that the first output stands for, and its confidence in eighths. A single number is a label if
- * it is a wide integer, and else the probability of class 1. */
+/* Whether no output has a float that is infinite or not a number. */
+bool tinymlaas_module_finite(const struct tinymlaas_image *image, const uint8_t *arena);
+
+/* Returns the class that the first output stands for, and its confidence in eighths; for logits, that is their
+ * softmax. A single number is a label if the image says so or it is a wide integer, and else the probability of
+ * class 1. */
 uint32_t tinymlaas_module_class(const struct tinymlaas_image *image, const uint8_t *arena, uint32_t *eighths);
 
 #ifdef __cplusplus

@@ -1,12 +1,12 @@
 #include "slots.h"
 
+#include "counters.h"
 #include "journal.h"
 #include "trust.h"
 
 enum { HEADER_BYTES = 240, MOST_TRIES = 2, MOST_STRIKES = 3, USUAL_INFERENCES = 10 };
 
 _Static_assert(sizeof(struct tinymlaas_image) == HEADER_BYTES, "no compiler pads the header");
-_Static_assert(sizeof(struct tinymlaas_counters) == 76, "no compiler pads the counters");
 
 static void lock(const struct tinymlaas_agent *agent)
 {
@@ -82,10 +82,10 @@ uint8_t slots_fault(const struct tinymlaas_agent *agent, uint32_t *version)
 /* Has inferences use another slot, or none. */
 static void use(struct tinymlaas_agent *agent, uint8_t slot, bool on_trial)
 {
+    uint32_t series = counters_series(agent->port);
+
     lock(agent);
-    memset(&agent->counters, 0, sizeof agent->counters);
-    agent->counters.version = slot == SLOT_NONE ? 0 : slots_image(agent, slot)->version;
-    agent->timed = agent->timed_microseconds = 0;
+    counters_begin(agent, slot == SLOT_NONE ? 0 : slots_image(agent, slot), series);
     agent->successes = 0;
     agent->has_succeeded = false;
     agent->decision = 0;
@@ -328,7 +328,7 @@ void slots_start(struct tinymlaas_agent *agent)
         return; /* the former module has taken over */
     }
     if (agent->active != SLOT_NONE) {
-        agent->counters.version = slots_image(agent, agent->active)->version;
+        counters_resume(agent, slots_image(agent, agent->active));
         agent->counters.resets = latest.resets;
         agent->counters.crashes = latest.trial || latest.wanted == 0 ? 0 : latest.tries;
         agent->successes = latest.successes;
@@ -724,29 +724,6 @@ bool tinymlaas_begin(struct tinymlaas_inference *inference)
     return true;
 }
 
-static void add_to(uint16_t *bins, uint32_t count, uint32_t bin)
-{
-    if (bins[bin] == UINT16_MAX) {
-        for (uint32_t i = 0; i < count; i++) {
-            bins[i] /= 2;
-        }
-    }
-    bins[bin]++;
-}
-
-static void add_time(struct tinymlaas_agent *agent, uint32_t took)
-{
-    struct tinymlaas_counters *counters = &agent->counters;
-
-    while (took > UINT32_MAX - agent->timed_microseconds || agent->timed == UINT32_MAX) {
-        agent->timed /= 2;
-        agent->timed_microseconds = agent->timed * counters->mean_microseconds;
-    }
-    agent->timed_microseconds += took;
-    counters->mean_microseconds = agent->timed_microseconds / ++agent->timed;
-    counters->most_microseconds = took > counters->most_microseconds ? took : counters->most_microseconds;
-}
-
 static uint32_t microseconds(const struct tinymlaas_port *port)
 {
     return port->microseconds != 0 ? port->microseconds(port->context) : 0;
@@ -760,21 +737,27 @@ int32_t tinymlaas_run(struct tinymlaas_inference *inference)
     uint32_t began = microseconds(agent->port), eighths = 0;
     int32_t status = tinymlaas_module_run(inference->image, inference->arena);
     uint32_t took = microseconds(agent->port) - began;
-    uint32_t found = status == 0 ? tinymlaas_module_class(inference->image, inference->arena, &eighths) : 0;
+    uint32_t found = 0;
 
+    if (status == 0 && !tinymlaas_module_finite(inference->image, inference->arena)) {
+        status = TINYMLAAS_NOT_FINITE;
+    } else if (status == 0) {
+        found = tinymlaas_module_class(inference->image, inference->arena, &eighths);
+    }
     lock(agent);
     agent->has_run = true;
     if (counters->version == inference->version) {
         counters->inferences++;
         counters->saturated += saturated;
-        if (status != 0) {
-            counters->errors++;
+        if (status != 0) { /* a broken sensor that delivers NaN is not the module's fault */
+            counters->errors += status != TINYMLAAS_NOT_FINITE || !saturated;
         } else {
             succeed(agent);
             add_time(agent, took);
             add_to(counters->classes, 16, found % 16);
             add_to(counters->confidence, 8, eighths);
         }
+        counters_retain(agent);
     }
     unlock(agent);
     return status;

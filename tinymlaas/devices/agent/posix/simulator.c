@@ -41,6 +41,7 @@ struct kept {
 struct device {
     struct tinymlaas_agent agent;
     struct tinymlaas_port port;
+    struct tinymlaas_retained retained;
     struct tinymlaas_sha256 download;
     uint8_t head[32]; /* of the firmware that is downloaded */
     uint8_t *flash;
@@ -365,6 +366,7 @@ static void begin(struct device *device, const char *folder, uint32_t name, uint
         .firmware_update = firmware_update,
         .firmware_write = firmware_write,
         .firmware_apply = firmware_apply,
+        .retained = &device->retained,
     };
     tinymlaas_agent_start(&device->agent, &device->port);
 }

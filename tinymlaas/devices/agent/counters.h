@@ -1,0 +1,93 @@
+/* Counts what the active module does, and keeps a copy in the RAM that the port retains over resets and sleep.
+ * It never writes flash. A part of slots.c, which holds the lock where other threads may count. */
+#ifndef TINYMLAAS_COUNTERS_H
+#define TINYMLAAS_COUNTERS_H
+
+#include <stddef.h>
+#include <string.h>
+
+#include "agent.h"
+
+_Static_assert(sizeof(struct tinymlaas_counters) == 84, "no compiler pads the counters");
+
+/* Tells a copy from what RAM holds after a loss of power. It goes by words, since it runs after each inference. */
+static uint32_t check_of_copy(const struct tinymlaas_retained *copy)
+{
+    uint32_t check = TINYMLAAS_DIGEST, word;
+
+    for (size_t at = 0; at < offsetof(struct tinymlaas_retained, check); at += sizeof word) {
+        memcpy(&word, (const uint8_t *)copy + at, sizeof word);
+        check = (check << 5 | check >> 27) + word;
+    }
+    return check;
+}
+
+static void counters_retain(const struct tinymlaas_agent *agent)
+{
+    struct tinymlaas_retained *copy = agent->port->retained;
+
+    if (copy != 0) {
+        copy->counters = agent->counters;
+        copy->timed = agent->timed;
+        copy->timed_microseconds = agent->timed_microseconds;
+        copy->check = check_of_copy(copy);
+    }
+}
+
+/* Returns a label for counts that begin at 0. Call it without the lock. */
+static uint32_t counters_series(const struct tinymlaas_port *port)
+{
+    return port->random != 0 ? port->random(port->context) : 0;
+}
+
+/* Begins at 0 for a module, or for none. */
+static void counters_begin(struct tinymlaas_agent *agent, const struct tinymlaas_image *image, uint32_t series)
+{
+    memset(&agent->counters, 0, sizeof agent->counters);
+    agent->timed = agent->timed_microseconds = 0;
+    if (image != 0) {
+        agent->counters.version = image->version;
+        agent->counters.series = series;
+        agent->counters.meaning = tinymlaas_meaning_of(image);
+    }
+    counters_retain(agent);
+}
+
+/* After a start, goes on from the retained copy if that is whole and about this module. */
+static void counters_resume(struct tinymlaas_agent *agent, const struct tinymlaas_image *image)
+{
+    const struct tinymlaas_retained *copy = agent->port->retained;
+
+    if (copy != 0 && copy->check == check_of_copy(copy) && copy->counters.version == image->version) {
+        agent->counters = copy->counters;
+        agent->timed = copy->timed;
+        agent->timed_microseconds = copy->timed_microseconds;
+    } else {
+        counters_begin(agent, image, counters_series(agent->port));
+    }
+}
+
+static void add_to(uint16_t *bins, uint32_t count, uint32_t bin)
+{
+    if (bins[bin] == UINT16_MAX) {
+        for (uint32_t i = 0; i < count; i++) {
+            bins[i] /= 2;
+        }
+    }
+    bins[bin]++;
+}
+
+static void add_time(struct tinymlaas_agent *agent, uint32_t took)
+{
+    struct tinymlaas_counters *counters = &agent->counters;
+
+    while (took > UINT32_MAX - agent->timed_microseconds || agent->timed == UINT32_MAX) {
+        agent->timed /= 2;
+        agent->timed_microseconds = agent->timed * counters->mean_microseconds;
+    }
+    agent->timed_microseconds += took;
+    counters->mean_microseconds = agent->timed_microseconds / ++agent->timed;
+    counters->most_microseconds = took > counters->most_microseconds ? took : counters->most_microseconds;
+}
+
+#endif

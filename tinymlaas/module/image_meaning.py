@@ -1,0 +1,49 @@
+"""Decides what an image says about its first output, which tells devices how to count it."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.evaluation import Meaning
+from tinymlaas.contract.manifest import ModuleManifest
+from tinymlaas.evaluate.meanings import Context, meanings_of, squeezed
+from tinymlaas.models.quantising import dequantised
+from tinymlaas.module.golden_vectors import Golden
+from tinymlaas.module.image import MEANINGS, Image
+
+_NUMBERS = {meaning: number for number, meaning in MEANINGS.items()}
+
+
+def inferred(manifest: ModuleManifest, golden: Golden) -> int:
+    """Return the number of the meaning that the golden samples show, or 0 if they leave it open."""
+    if not (manifest.inputs and manifest.outputs and golden.samples):
+        return 0
+    first = manifest.outputs[0].spec
+    values = dequantised(golden.outputs[0], first)
+    signal = dequantised(golden.inputs[0], manifest.inputs[0].spec)
+    meaning = meanings_of([values], Context([first.name], signal=signal))[0].meaning
+    # A trained classifier often gives one class for all generated inputs, and its logits then look
+    # like values. Calling them values would switch the comparison of its classes off.
+    maybe_logits = meaning is Meaning.VALUES and squeezed(values).ndim <= 2
+    if maybe_logits or (meaning is Meaning.CLASS and first.size > 1):
+        return 0
+    return _NUMBERS[meaning]
+
+
+def stated(meaning: str | None) -> int:
+    """Return the number of a meaning that the user has named, or 0 for None.
+
+    Raises:
+        UsageError: there is no such meaning.
+    """
+    if meaning is None:
+        return 0
+    if (word := meaning.strip().lower()) not in tuple(Meaning):
+        raise UsageError(f"--meaning takes one of {', '.join(Meaning)}, not {meaning[:40]!a}")
+    return _NUMBERS[Meaning(word)]
+
+
+def with_stated(made: Image, number: int) -> Image:
+    """Return the image with the meaning that `stated` has returned, if there is one."""
+    return replace(made, meaning=number or made.meaning)
