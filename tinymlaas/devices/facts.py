@@ -18,6 +18,7 @@ from tinymlaas.devices.sensors import with_sensors
 from tinymlaas.targets.reported import facts_of
 
 DEVICE, FIRMWARE, SOFTWARE, MODULE = 3, 5, 9, 26241  # the last is defined in agent/object.xml
+_MOVED_SOFTWARE = 26242  # object 9 of the Zephyr module, in a firmware that has another object 9
 _BATTERY, _DIGEST, _COUNTERS, _COMPRESSION, _RUNS_ON_TRIAL = 9, 10, 24, 25, 2
 _OPAQUE = (_DIGEST, _COUNTERS)  # a client without TLV is asked for each of these as bytes
 _NAME, _VERSION, STATE, RESULT, ACTIVE = 0, 1, 7, 9, 12  # of object 9
@@ -63,6 +64,11 @@ _FACTS: Mapping[int, Mapping[int, tuple[str, Reader]]] = {
         23: ("fault_version", number),
     },
 }
+
+
+def software_object(device: Device) -> int:
+    """Return the number of the software management object that takes the device's modules."""
+    return _MOVED_SOFTWARE if device.has(MODULE) and device.has(_MOVED_SOFTWARE) else SOFTWARE
 
 
 async def read(server: Server, device: Device, object_id: int) -> None:
@@ -117,7 +123,7 @@ def take(registry: Registry, device: Device, sent: Mapping[tuple[int, ...], str]
     known = ((sent.get((DEVICE, 0, at)), name, of) for at, (name, of) in _FACTS[DEVICE].items())
     registry.learn(device, {name: of(value) for value, name, of in known if value is not None})
     sleeps = device.registration is not None and device.registration.queue_mode
-    if sleeps or any(path[0] in (FIRMWARE, SOFTWARE, MODULE) for path in sent):
+    if sleeps or any(path[0] in (FIRMWARE, software_object(device), MODULE) for path in sent):
         registry.hear(device)
 
 

@@ -17,6 +17,7 @@ from tinymlaas.devices.resources import Value
 from tinymlaas.devices.transport import Peer
 
 TEXT, OPAQUE, TLV = 0, 42, 11542
+_MODULE_OBJECT = 26241
 _ANSWER_SECONDS = 100.0  # CoAP retransmits for up to 93 s; a separate response may never come
 MOST_BYTES = 32 << 10  # of a request or an answer that comes in blocks
 _LARGEST_BLOCK, _SMALL_BLOCK = 6, 2  # as CoAP writes sizes: 16 << 6 bytes
@@ -186,7 +187,14 @@ class Server:
         raise Refused(path, Code.REQUEST_ENTITY_TOO_LARGE)
 
     async def _ask(self, device: Device, message: Message, path: str) -> Message:
-        return await self._answer(device, await self._send(device, message, path), path)
+        try:
+            return await self._answer(device, await self._send(device, message, path), path)
+        except Refused as refusal:
+            # Zephyr's engine cannot answer 5.03, so our module there says "busy" with 4.06.
+            changes = message.code != Code.GET and device.has(_MODULE_OBJECT)
+            if changes and refusal.code == Code.NOT_ACCEPTABLE:
+                raise Refused(path, Code.SERVICE_UNAVAILABLE) from None
+            raise
 
     async def _send(self, device: Device, message: Message, path: str) -> Any:
         message.remote = await self.awake(device)

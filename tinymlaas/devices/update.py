@@ -16,12 +16,13 @@ from aiocoap import Code
 from tinymlaas.contract.fleet import MODULE_FAULTS, Fault
 from tinymlaas.devices import facts
 from tinymlaas.devices.downloads import Offer
-from tinymlaas.devices.lwm2m import TEXT, NoAnswer, Refused, Server
+from tinymlaas.devices.lwm2m import OPAQUE, TEXT, NoAnswer, Refused, Server
 from tinymlaas.devices.packages import Package
 from tinymlaas.devices.registry import Device
 from tinymlaas.devices.resources import Value, number
 
-_PACKAGE, _URI, _INSTALL, _UNINSTALL, _ACTIVATE = "9/0/2", "9/0/3", "9/0/4", "9/0/6", "9/0/10"
+_PACKAGE, _URI, _INSTALL, _UNINSTALL, _ACTIVATE = 2, 3, 4, 6, 10  # of object 9
+_OPAQUE_DELTA = f"{facts.MODULE}/0/40"
 _RETURN = f"{facts.MODULE}/0/20"
 _FOR_UPDATE = b"1"  # the argument of Uninstall that keeps the software running
 _FIRST_ERROR = 50
@@ -152,7 +153,8 @@ class Update:
             raise Failed("it keeps no previous module: roll out the previous model again")
         while self._runs():
             try:
-                await self.server.execute(self.device, _RETURN if former else _UNINSTALL)
+                path = _RETURN if former else self._path(_UNINSTALL)
+                await self.server.execute(self.device, path)
                 if await self._verdict(lambda: not self._runs()) is not None:
                     raise Failed("its previous module failed its self-test")
                 return
@@ -200,7 +202,7 @@ class Update:
         server, device = self.server, self.device
         if (await self._software())[0] != facts.INITIAL:
             try:
-                await server.execute(device, _UNINSTALL, _FOR_UPDATE)
+                await server.execute(device, self._path(_UNINSTALL), _FOR_UPDATE)
             except Refused as refusal:  # it may take a package all the same
                 if refusal.code == Code.SERVICE_UNAVAILABLE:
                     raise
@@ -209,17 +211,18 @@ class Update:
             state, result = await self._software()
             return state if state <= facts.DOWNLOAD_STARTED and result < _FIRST_ERROR else None
 
-        await self._send(package, _PACKAGE, _URI, fetching, pull=self._pulls())
+        paths = self._path(_PACKAGE), self._path(_URI)
+        await self._send(package, *paths, fetching, pull=self._pulls())
         sent(package)
         await self._await_state(facts.DELIVERED, (facts.DOWNLOAD_STARTED, facts.DOWNLOADED))
         change = self.change_interface and device.has(facts.MODULE)
         self.progress()  # the last chance to stop a device that activates what it installs
-        await server.execute(device, _INSTALL, _CHANGE_INTERFACE * change)
+        await server.execute(device, self._path(_INSTALL), _CHANGE_INTERFACE * change)
         active = await self._await_state(facts.INSTALLED, (facts.DELIVERED,))
         self.activating()
         device.activated = self.version
         try:
-            await server.execute(device, _ACTIVATE)
+            await server.execute(device, self._path(_ACTIVATE))
         except Refused:
             if not active or device.has(facts.MODULE):  # some activate what they install
                 raise
@@ -228,7 +231,7 @@ class Update:
         """Wait for a state of object 9; return whether the software is active. Raises _Dropped."""
         seconds = _LOOK_SECONDS / 4
         while True:
-            found = await self._read("9/0", (facts.STATE, facts.RESULT, facts.ACTIVE))
+            found = await self._read(self._instance(), (facts.STATE, facts.RESULT, facts.ACTIVE))
             state = number(found.get(facts.STATE))
             if state == wanted:
                 return bool(number(found.get(facts.ACTIVE)))
@@ -236,6 +239,12 @@ class Update:
                 raise _Dropped("it lost the image")
             await self.device.report(seconds)
             seconds = min(2 * seconds, _LONGEST_LOOK_SECONDS)
+
+    def _instance(self) -> str:
+        return f"{facts.software_object(self.device)}/0"
+
+    def _path(self, resource: int) -> str:
+        return f"{self._instance()}/{resource}"
 
     def _pulls(self) -> bool:
         return self.server.registry.label(self.device, _DELIVERY_LABEL) == "pull"
@@ -256,6 +265,9 @@ class Update:
                 data, kind = package.data, package.content_format
                 return await server.write(device, path, data, kind, self.progress)
             except Refused as refusal:
+                # Zephyr's engine refuses any content format that it does not know.
+                if package.is_delta and refusal.code == Code.UNSUPPORTED_CONTENT_FORMAT:
+                    return await server.write(device, _OPAQUE_DELTA, data, OPAQUE, self.progress)
                 if refusal.code not in _NO_PUSH or package.is_delta:
                     raise
         while device.peer is None:
@@ -298,7 +310,7 @@ class Update:
             seconds = min(2 * seconds, _LONGEST_LOOK_SECONDS)
 
     async def _software(self) -> tuple[int, int]:
-        found = await self._read("9/0", (facts.STATE, facts.RESULT))
+        found = await self._read(self._instance(), (facts.STATE, facts.RESULT))
         return number(found.get(facts.STATE)), number(found.get(facts.RESULT))
 
     async def _read(self, path: str, wanted: Iterable[int]) -> dict[int, Value]:

@@ -107,6 +107,8 @@ class Other:
         if asked.code == Code.POST:
             done = self._execute(path, asked.payload)
             return Code.CHANGED if done else Code.METHOD_NOT_ALLOWED, {}
+        if path.startswith("/26241"):
+            return Code.NOT_FOUND, {}
         self._firmware = path.startswith("/5")
         if path == "/5/0/1" and not asked.payload:
             self.state = self.result = 0

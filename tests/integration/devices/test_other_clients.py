@@ -68,7 +68,9 @@ def test_a_delta_goes_only_where_it_is_offered(
         site.device(other.name)
         roll(site, other, files[0])
         roll(site, other, files[1])
-        assert other.refused == [Code.UNSUPPORTED_CONTENT_FORMAT] * offers
+        # The delta is tried in its own format, and then as opaque in resource 26241/0/40.
+        refusals = [Code.UNSUPPORTED_CONTENT_FORMAT, Code.NOT_FOUND]
+        assert other.refused == (refusals if offers else [])
 
 
 @pytest.mark.parametrize(

@@ -253,8 +253,10 @@ struct tinymlaas_agent {
         struct tinymlaas_key_list key_list;
     } unwritten; /* the end of what was received */
 
-#ifndef TINYMLAAS_WITHOUT_LWM2M
+#if !defined(TINYMLAAS_WITHOUT_LWM2M) || defined(TINYMLAAS_WITH_DELTAS) /* the Zephyr module has delta.c too */
     struct tinymlaas_delta delta;
+#endif
+#ifndef TINYMLAAS_WITHOUT_LWM2M
     struct tinymlaas_observation observed[TINYMLAAS_OBSERVATIONS];
     uint32_t done[8];     /* digests of earlier requests that changed something */
     uint8_t location[48]; /* where the server has registered us: length and text of each segment */

@@ -311,6 +311,16 @@
         <Units></Units>
         <Description>Four little-endian numbers of 32 bits: the bytes held of an unfinished package of object 9, their CRC-32, and the same for object 5. Such a package goes on with another that consists of TMLR, that number of bytes in 32 bits, and the remaining bytes.</Description>
       </Item>
+      <Item ID="40">
+        <Name>Delta</Name>
+        <Operations>W</Operations>
+        <MultipleInstances>Single</MultipleInstances>
+        <Mandatory>Optional</Mandatory>
+        <Type>Opaque</Type>
+        <RangeEnumeration></RangeEnumeration>
+        <Units></Units>
+        <Description>Takes a delta in the place of resource 9/0/2, on a client whose engine refuses the content format of deltas.</Description>
+      </Item>
     </Resources>
     <Description2></Description2>
   </Object>
