@@ -1,0 +1,4 @@
+name: tinymlaas
+build:
+  cmake: zephyr
+  kconfig: zephyr/Kconfig

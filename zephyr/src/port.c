@@ -1,0 +1,198 @@
+/* The agent's port to Zephyr, and the thread that starts the agent and supervises self-tests and trials. */
+#include <zephyr/fatal.h>
+#include <zephyr/init.h>
+#include <zephyr/logging/log.h>
+#include <zephyr/logging/log_ctrl.h>
+#include <zephyr/net/lwm2m.h>
+#include <zephyr/sys/reboot.h>
+#include <zephyr/version.h>
+
+#include "crypto.h"
+#include "parts.h"
+#include "slots.h"
+#include "trusted_keys.h"
+
+LOG_MODULE_REGISTER(tinymlaas, CONFIG_TINYMLAAS_LOG_LEVEL);
+
+/* What the firmware is compiled for, and not what the chip has: an FPU that Zephyr leaves off would fault. */
+#if defined(CONFIG_NATIVE_LIBRARY) || (defined(__ARM_FP) && (__ARM_FP & 8) != 0)
+#define FPU_KIND 2
+#elif defined(__ARM_FP) || defined(__riscv_flen)
+#define FPU_KIND 1
+#else
+#define FPU_KIND 0
+#endif
+
+#if FPU_KIND == 0
+#define FLOAT_ABI 0
+#elif defined(CONFIG_FP_SOFTABI)
+#define FLOAT_ABI 1
+#else
+#define FLOAT_ABI 2
+#endif
+
+#ifdef __ARM_FEATURE_MVE
+#define MVE_KIND ((__ARM_FEATURE_MVE & 2) != 0 ? 2 : 1)
+#else
+#define MVE_KIND 0
+#endif
+
+#ifdef __ARM_FEATURE_DSP
+#define HAS_DSP 1
+#else
+#define HAS_DSP 0
+#endif
+
+/* The LwM2M engine's own priority. Neither thread then interrupts the other inside Mbed TLS, which has no locks. */
+#ifdef CONFIG_NET_TC_THREAD_COOPERATIVE
+#define PRIORITY K_PRIO_COOP(CONFIG_NUM_COOP_PRIORITIES - 1)
+#else
+#define PRIORITY K_PRIO_PREEMPT(CONFIG_NUM_PREEMPT_PRIORITIES - 1)
+#endif
+
+enum { TRIAL_TICK_SECONDS = 1, IDLE_TICK_SECONDS = 10 };
+
+static struct k_spinlock spinlock;
+static k_spinlock_key_t spinlock_key;
+static K_SEM_DEFINE(started, 0, 1);
+static K_SEM_DEFINE(woken, 0, 1);
+
+static void lock(void *context)
+{
+    ARG_UNUSED(context);
+    spinlock_key = k_spin_lock(&spinlock);
+}
+
+static void unlock(void *context)
+{
+    ARG_UNUSED(context);
+    k_spin_unlock(&spinlock, spinlock_key);
+}
+
+static uint32_t seconds(void *context)
+{
+    ARG_UNUSED(context);
+    return k_uptime_seconds();
+}
+
+static uint32_t microseconds(void *context)
+{
+    ARG_UNUSED(context);
+    return (uint32_t)k_ticks_to_us_floor64(k_uptime_ticks());
+}
+
+static struct tinymlaas_port port = {
+    .seconds = seconds,
+    .microseconds = microseconds,
+    .hash = tinymlaas_hash,
+    .keys = TINYMLAAS_KEYS,
+    .verify_with = tinymlaas_verify,
+    .lock = lock,
+    .unlock = unlock,
+    .board = CONFIG_BOARD,
+    .core = TINYMLAAS_CORE,
+    .system = "Zephyr " KERNEL_VERSION_STRING,
+    .fpu = FPU_KIND,
+    .mve = MVE_KIND,
+    .dsp = HAS_DSP,
+    .float_abi = FLOAT_ABI,
+    .arena_bytes = CONFIG_TINYMLAAS_ARENA_SIZE,
+    .interface = CONFIG_TINYMLAAS_INTERFACE,
+    .trial_inferences = CONFIG_TINYMLAAS_TRIAL_INFERENCES,
+};
+
+struct tinymlaas_agent tinymlaas_zephyr_agent;
+
+__weak void tinymlaas_zephyr_configure(struct tinymlaas_port *configured)
+{
+    ARG_UNUSED(configured);
+}
+
+void tinymlaas_zephyr_status(struct tinymlaas_status *status)
+{
+    lwm2m_registry_lock();
+    tinymlaas_updater_status(&tinymlaas_zephyr_agent, status);
+    lwm2m_registry_unlock();
+}
+
+void tinymlaas_supervisor_wake(void)
+{
+    k_sem_give(&woken);
+}
+
+static void log_status(void)
+{
+    struct tinymlaas_status status;
+
+    tinymlaas_zephyr_status(&status);
+    if (status.fault != TINYMLAAS_NO_FAULT) {
+        LOG_WRN("model %u was given up with fault %d (enum tinymlaas_fault)", status.fault_version, status.fault);
+    }
+    if (status.version == 0) {
+        LOG_INF("no model is active");
+    } else {
+        LOG_INF("model %u is active%s", status.version, status.on_trial ? ", on trial" : "");
+    }
+}
+
+static bool start_agent(void)
+{
+    if (!tinymlaas_partitions_open(&port)) { /* the firmware still runs, and finds no model */
+        tinymlaas_zephyr_agent.port = &port;
+        tinymlaas_zephyr_agent.active = SLOT_NONE;
+        return false;
+    }
+    tinymlaas_zephyr_configure(&port);
+    tinymlaas_updater_start(&tinymlaas_zephyr_agent, &port);
+    (void)tinymlaas_updater_tick(&tinymlaas_zephyr_agent); /* the server reads everything at the registration */
+    log_status();
+    return tinymlaas_engine_register();
+}
+
+/* This is no service of the engine, which is paused while the network is down: a trial must end there too. The
+ * engine holds the registry's lock during its callbacks, so that lock keeps the agent to one thread at a time. */
+static void supervise(void *first, void *second, void *third)
+{
+    bool usable = start_agent();
+
+    k_sem_give(&started);
+    while (usable) {
+        bool is_settled = slots_phase(&tinymlaas_zephyr_agent) == 0, has_news;
+
+        (void)k_sem_take(&woken, K_SECONDS(is_settled ? IDLE_TICK_SECONDS : TRIAL_TICK_SECONDS));
+        lwm2m_registry_lock();
+        has_news = tinymlaas_updater_tick(&tinymlaas_zephyr_agent);
+        lwm2m_registry_unlock();
+        if (has_news) {
+            log_status();
+            tinymlaas_engine_report();
+        }
+    }
+}
+
+/* The agent starts in its own thread, because the main stack may be too small to verify a signature. */
+static int start(void)
+{
+    static K_THREAD_STACK_DEFINE(stack, CONFIG_TINYMLAAS_STACK_SIZE);
+    static struct k_thread thread;
+
+    k_thread_create(&thread, stack, K_THREAD_STACK_SIZEOF(stack), supervise, NULL, NULL, NULL, PRIORITY, 0, K_NO_WAIT);
+    (void)k_thread_name_set(&thread, "tinymlaas");
+    return k_sem_take(&started, K_FOREVER);
+}
+
+SYS_INIT(start, APPLICATION, CONFIG_APPLICATION_INIT_PRIORITY); /* after the engine has its own objects */
+
+/* Zephyr halts after a fault, but a model that crashes is only given up after resets. This replaces the kernel's weak
+ * handler, which is linked later, and gives way to a handler of the application. */
+__weak void k_sys_fatal_error_handler(unsigned int reason, const struct arch_esf *registers)
+{
+    ARG_UNUSED(registers);
+    LOG_PANIC();
+    if (slots_phase(&tinymlaas_zephyr_agent) != 0) {
+        LOG_ERR("restarting, because a new model may have caused the fault");
+        sys_reboot(SYS_REBOOT_COLD);
+    }
+    LOG_ERR("Halting system");
+    k_fatal_halt(reason);
+}
