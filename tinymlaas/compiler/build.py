@@ -16,6 +16,7 @@ from tinymlaas.compiler.kernels.common.vectors import vectors_of
 from tinymlaas.compiler.kernels.convolution import esp_nn, small_cores
 from tinymlaas.compiler.kernels.product.float32 import Machine
 from tinymlaas.compiler.kernels.tables.generic import kernel_call
+from tinymlaas.compiler.kernels.tables.soft_float import with_soft_float
 from tinymlaas.compiler.kernels.tables.vector import with_vectors
 from tinymlaas.compiler.layers import DepthwiseLayer, Layer, SuppliedLayer
 from tinymlaas.compiler.layers.features import FrontEndLayer
@@ -240,6 +241,7 @@ def assemble(
         if switches.on("specialise"):
             codes = Chooser(program, codes, target, switches).choose()
             codes = with_vectors(program, codes, target, switches)
+            codes = with_soft_float(program, codes, target, switches)
         if switches.esp_nn:
             codes = [
                 esp_nn.calling(step.layer, plain) if esp_nn.suits(step.layer) else code

@@ -20,6 +20,7 @@ from math import prod
 from tinymlaas.compiler.build import Built
 from tinymlaas.compiler.kernels.common.code import KernelCode
 from tinymlaas.compiler.kernels.common.library import portable
+from tinymlaas.compiler.kernels.soft_float.layers import in_integers
 from tinymlaas.compiler.kernels.tables.cycles import cycles_of
 from tinymlaas.compiler.layers import Layer
 from tinymlaas.compiler.layers.float32 import FloatLayer
@@ -34,6 +35,7 @@ _COMMENT = re.compile(r"/\*.*?\*/", re.DOTALL)
 _LOOP = re.compile(r"( *)(?:for|while|do)\b")
 _BSS = 8
 _SHALLOW = 3
+_INTEGER_STACK = 80  # bytes more for float layers that use integer arithmetic
 
 
 @dataclass(frozen=True)
@@ -92,7 +94,8 @@ def sizes(built: Built, target: CapabilityClass) -> Estimate:
     """
     constants, arena, live = built.weight_bytes, built.layout.size, built.module.live()
     core, code = record_of(target.core), _code_of(target)
-    floats = _text([c for _, step, c in live if _is_float(step.layer)])
+    float_codes = [c for _, step, c in live if _is_float(step.layer)]
+    floats = _text(float_codes)
     others = [c for _, step, c in live if not _is_float(step.layer)]
     library, _ = portable(name for c in others for name in c.library)
     own = _as_compiled(_text(others))
@@ -102,11 +105,13 @@ def sizes(built: Built, target: CapabilityClass) -> Estimate:
     hard = target.fpu is not Fpu.NONE or target.core.hosted
     base, token, first, each = _FPU if hard else code.floats
     converting = max(base - _UNCALLED, code.base) if "float" in plain else code.base
-    text += base if floats else converting
+    text += converting if all(map(in_integers, float_codes)) else base
     text += token * len(re.findall(r"\w+|\S", _NO_CODE.sub("", _ASSEMBLY.sub("", floats))))
     curves = len(set(_CURVES.findall(floats)))
     text += first * bool(curves) + each * curves
     stack = code.deep if _nesting(plain + floats) > _SHALLOW else code.shallow
+    if any(map(in_integers, float_codes)):
+        stack += _INTEGER_STACK
     in_ram = built.near_bytes if core.family is CoreFamily.AVR else 0
     return Estimate(
         flash_bytes=constants + round(text),

@@ -54,13 +54,12 @@ class ConvolutionF32(FloatLayer):
     scales: Floats | None = None
     in_turn: bool = False
     zero_points: NDArray[np.int64] | None = None
+    in_order: bool = False
 
 
 @dataclass(frozen=True, eq=False)
 class ConvF32Layer(ConvolutionF32):
     """CONV_2D, and FULLY_CONNECTED as images of one pixel: `weights` are OHWI."""
-
-    in_order: bool = False
 
     @property
     def pairwise(self) -> bool:

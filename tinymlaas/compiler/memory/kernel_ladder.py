@@ -12,6 +12,7 @@ from tinymlaas.compiler.kernels.convolution import small_cores
 from tinymlaas.compiler.kernels.product.float32 import Machine
 from tinymlaas.compiler.kernels.tables.fast import Allowance, fast_kernel
 from tinymlaas.compiler.kernels.tables.generic import kernel_call
+from tinymlaas.compiler.kernels.tables.soft_float import soft_float_kernel
 from tinymlaas.compiler.kernels.tables.specialised import specialise
 from tinymlaas.compiler.kernels.tables.vector import vector_kernel
 from tinymlaas.compiler.layers import Convolution, Layer
@@ -26,6 +27,9 @@ _LITTLE = 256  # bytes of scratch; a slower kernel is not worth what it saves of
 # Cycles, in those of the fast kernel.
 _VECTORS, _WINOGRAD, _CRAMPED, _SPECIALISED, _GENERIC = 0.3, 0.7, 1.08, 1.35, 3.0
 _SMALLER_TILE = 1.25
+_LIBRARY_FLOATS = (
+    8.0  # the C library's float arithmetic, beside the integer kernel of a float layer
+)
 _FEW = 8  # pixels; with fewer in a call, a fast kernel is hardly faster
 
 
@@ -56,6 +60,10 @@ class Ladder:
             far = family_of(self.target.core) is CoreFamily.AVR
             if code := small_cores.kernel(layer, function, far=far):
                 return [Rung(code, 1)]
+        quick = self.switches.fast and self.switches.on("specialise")
+        if quick and (code := soft_float_kernel(layer, self.target, function)):
+            plain = kernel_call(layer, function, Machine.of(self.target, self.switches.objective))
+            return [Rung(code, 1), Rung(plain, _LIBRARY_FLOATS)]
         found: list[Rung] = []
         if self.switches.on("specialise"):
             found += self._fast(layer, function) if large else ()

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from tinymlaas.compiler.layers.float32 import (
-    ConvF32Layer,
+    ConvolutionF32,
     PoolF32Layer,
     QuantizeRowsLayer,
     ReduceF32Layer,
@@ -14,11 +14,11 @@ from tinymlaas.compiler.layers.float32 import (
 from tinymlaas.compiler.layers.matmul import MatMulF32Layer
 from tinymlaas.compiler.layers.steps import Program, Step
 
-_Summing = ConvF32Layer | MatMulF32Layer | PoolF32Layer | ReduceF32Layer | SoftmaxF32Layer
+_Summing = ConvolutionF32 | MatMulF32Layer | PoolF32Layer | ReduceF32Layer | SoftmaxF32Layer
 
 
 def keep_summation_order(program: Program) -> Program:
-    """Return `program` without pairwise sums before TFLite's dynamic-range layers.
+    """Return `program` with plain float sums before TFLite's dynamic-range layers.
 
     Such a layer rounds its input to 8 bits. A sum that differs from LiteRT's in the last bit now
     and then rounds to another step, which is far more than a float module may differ by.

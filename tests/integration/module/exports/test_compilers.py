@@ -23,7 +23,7 @@ from tinymlaas.targets import catalog
 _DSP = "tk_product_1x4 tk_dense_4 tk_product_2x4 tk_sums_8x1 tk_winograd tk_depthwise_3x3 vldmia"
 _DSP += " tk_depthwise_7x7"
 _SIGNS = {
-    "rpi-pico": '"+h" tk_gates_of tk_sums_1x4',
+    "rpi-pico": '"+h" tk_gates_of tk_sums_1x4 nn_add_rows',
     "mps2-an386": f"{_DSP} qsub nn_dot_s16 nn_taps_s16 nn_gemm_s16 arm_convolve_wrapper_s8",
     "mps2-an500": _DSP,
     "mps2-an505": _DSP,

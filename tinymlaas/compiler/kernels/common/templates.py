@@ -34,6 +34,7 @@ _RARE_FOLDERS = (
     "indexing/",
     "normalisation/",
     "selection/",
+    "soft_float/",
     "unsigned/",
 )
 

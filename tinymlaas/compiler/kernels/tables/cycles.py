@@ -8,6 +8,7 @@ from math import prod
 from tinymlaas.compiler import layers
 from tinymlaas.compiler.kernels.common.isa import Family, isa_of
 from tinymlaas.compiler.kernels.common.pack import round_up
+from tinymlaas.compiler.kernels.tables import soft_float
 from tinymlaas.compiler.layers import float32 as f32
 from tinymlaas.compiler.layers.loop import LoopLayer
 from tinymlaas.contract.device import CapabilityClass, Fpu
@@ -33,6 +34,7 @@ _INT8 = {
 }
 _THUMB1 = _Prices(4.5, 7.0, 35, 6)
 _FLOAT, _SOFT_FLOAT = _Prices(4, 6, 6, 0), _Prices(80, 80, 60, 0)
+_FLOAT_IN_INTEGERS, _THUMB1_FLOAT_IN_INTEGERS = _Prices(7, 45, 90, 0), _Prices(20, 95, 130, 0)
 _DEPTHWISE = (layers.DepthwiseLayer, layers.DepthwiseS16Layer, f32.DepthwiseF32Layer)
 _IMAGES = (layers.Convolution, layers.ConvolutionS16, f32.ConvolutionF32)
 
@@ -49,6 +51,8 @@ def cycles_of(layer: layers.Layer, elements: int, target: CapabilityClass) -> fl
     prices = _INT8[isa.family] if isa.long_multiply else _THUMB1
     if isinstance(layer, f32.FloatLayer):
         prices = _SOFT_FLOAT if target.fpu is Fpu.NONE and not target.core.hosted else _FLOAT
+    if soft_float.suits(layer, target):
+        prices = _FLOAT_IN_INTEGERS if isa.long_multiply else _THUMB1_FLOAT_IN_INTEGERS
     if isinstance(layer, layers.DenseLayer):
         each = 1.5 * prices.product * layer.weights.size + prices.result * len(layer.weights)
         return _CALL + _FLASH * layer.weights.size + layer.batch * each

@@ -1,0 +1,1 @@
+"""Float layers in integer arithmetic, for cores without an FPU (ADR 62)."""

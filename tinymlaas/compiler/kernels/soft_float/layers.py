@@ -1,0 +1,121 @@
+"""Writes the integer kernels of float dense layers, convolutions and matrix products."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from math import inf, prod
+
+import numpy as np
+
+from tinymlaas.compiler.kernels.common.code import Constant, KernelCode, Snippet
+from tinymlaas.compiler.kernels.common.templates import body, shared
+from tinymlaas.compiler.kernels.soft_float.weights import MOST_TAPS, encode
+from tinymlaas.compiler.layers.float32 import UNBOUNDED, Bounds, ConvF32Layer, DepthwiseF32Layer
+from tinymlaas.compiler.layers.matmul import MatMulF32Layer
+from tinymlaas.targets.core_record import CoreFamily, CoreRecord
+
+_LEAST_BITS = (
+    23  # that the magnitudes of its terms must add up to, for a fixed-point sum to be kept
+)
+_SUMS = "nn_sum"  # the snippet that all these kernels need
+_SHORTEST_RUN = 48  # adjacent taps; with fewer it is faster to copy the window than to add parts
+
+
+def convolution(layer: ConvF32Layer, function: str, core: CoreRecord) -> KernelCode:
+    """Return a dense layer or convolution. It reads a window where it lies, or copies it first."""
+    layer = _as_one_row(layer)
+    channels, rows, columns, depth = layer.weights.shape
+    taps = rows * columns * depth
+    run = columns * depth if layer.dilation[1] == 1 else depth
+    copies = run < min(taps, _SHORTEST_RUN)
+    if copies:
+        run = taps
+    # Unless one call computes a pixel, its results start as the biases and each call adds to them.
+    accumulates = run < taps or run > MOST_TAPS or layer.residual or _may_be_empty(layer)
+    words, exponents = encode(layer.weights.reshape(channels, taps))
+    bounding, bounds = _bounding(layer.bounds)
+    facts = {"run": run, "copies": copies, "accumulates": accumulates, "most_taps": MOST_TAPS}
+    return KernelCode(
+        function,
+        body("soft_float/convolution", name=function, layer=layer, bounding=bounding, **facts),
+        (
+            Constant(f"{function}_weights", words),
+            Constant(f"{function}_exponents", exponents),
+            Constant(f"{function}_bias", layer.bias),
+        ),
+        scratch_bytes=4 * ((channels if accumulates else 0) + (taps if copies else 0)),
+        snippets=(_sums(core), _matrix(core), *bounds),
+        in_place=layer.residual,
+        preserved=(0,),
+    )
+
+
+def depthwise(layer: DepthwiseF32Layer, function: str, core: CoreRecord) -> KernelCode:
+    """Return a depthwise convolution. Its channels share no inputs, and so no exponent."""
+    bounding, bounds = _bounding(layer.bounds)
+    weights = layer.weights.reshape(-1, layer.output_shape[3]).T.ravel()
+    return KernelCode(
+        function,
+        body("soft_float/depthwise", name=function, layer=layer, bounding=bounding),
+        (Constant(f"{function}_weights", weights), Constant(f"{function}_bias", layer.bias)),
+        snippets=(_sums(core), shared("soft_float/dot", "nn_dot"), *bounds),
+    )
+
+
+def matmul(layer: MatMulF32Layer, function: str, core: CoreRecord) -> KernelCode:
+    """Return the product of two matrices, both of which may be computed."""
+    snippets = _sums(core), shared("soft_float/dot", "nn_dot")
+    return KernelCode(function, body("soft_float/matmul", layer=layer), snippets=snippets)
+
+
+def in_integers(code: KernelCode) -> bool:
+    """Return whether `code` has one of these kernels."""
+    return any(snippet.name == _SUMS for snippet in code.snippets)
+
+
+def _sums(core: CoreRecord) -> Snippet:
+    return shared("soft_float/sums", _SUMS, long_multiply=core.long_multiply)
+
+
+def _matrix(core: CoreRecord) -> Snippet:
+    """Return the matrix product, which takes as many inputs at a time as fit the registers."""
+    roomy = core.family is CoreFamily.RV32
+    group = 4 if roomy else 2 if core.long_multiply else 1
+    limits = {"most_taps": MOST_TAPS, "least_bits": _LEAST_BITS}
+    return shared("soft_float/matrix", "nn_multiply", group=group, in_pairs=roomy, **limits)
+
+
+def _bounding(bounds: Bounds) -> tuple[str, tuple[Snippet, ...]]:
+    """Return the C call that keeps ``%d`` results at ``y`` within `bounds`, and its function."""
+    if bounds == UNBOUNDED:
+        return "", ()
+    if bounds == (0.0, inf):
+        return "nn_rectify(y, %d);", (shared("soft_float/bounds", "nn_rectify", relu=True),)
+    low, high = np.array(bounds, np.float32).view(np.uint32).tolist()
+    call = f"nn_bound(y, %d, {low:#x}u, {high:#x}u);"
+    return call, (shared("soft_float/bounds", "nn_bound", relu=False),)
+
+
+def _as_one_row(layer: ConvF32Layer) -> ConvF32Layer:
+    """Return a window as wide as the image as a window of one row, whose taps are all adjacent."""
+    images, height, width, depth = layer.input_shape
+    channels, rows, columns, _ = layer.weights.shape
+    top, left, bottom, right = layer.padding
+    if columns != width or left or right:
+        return layer
+    return replace(
+        layer,
+        input_shape=(images, 1, height, width * depth),
+        output_shape=(images, 1, prod(layer.output_shape[1:3]), channels),
+        weights=layer.weights.reshape(channels, 1, rows, width * depth),
+        stride=(1, layer.stride[0]),
+        dilation=(1, layer.dilation[0]),
+        padding=(0, top, 0, bottom),
+    )
+
+
+def _may_be_empty(layer: ConvF32Layer) -> bool:
+    """Return whether a window may lie wholly in the padding."""
+    rows, columns = layer.weights.shape[1:3]
+    top, left, bottom, right = layer.padding
+    return bool(max(top, bottom) >= rows or max(left, right) >= columns)

@@ -1,0 +1,76 @@
+"""Says which float layers use integer arithmetic on a core without an FPU, and finds the kernel."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from math import prod
+from typing import TypeGuard
+
+import numpy as np
+
+from tinymlaas.compiler.kernels.common.code import KernelCode
+from tinymlaas.compiler.kernels.soft_float import layers as kernels
+from tinymlaas.compiler.kernels.soft_float.weights import MOST_TAPS
+from tinymlaas.compiler.layers import Layer
+from tinymlaas.compiler.layers.float32 import ConvF32Layer, DepthwiseF32Layer, FloatLayer
+from tinymlaas.compiler.layers.matmul import MatMulF32Layer
+from tinymlaas.compiler.layers.steps import Program
+from tinymlaas.compiler.switches import Switches
+from tinymlaas.contract.device import CapabilityClass, Fpu
+from tinymlaas.targets.cores import record_of
+
+_Multiplying = ConvF32Layer | DepthwiseF32Layer | MatMulF32Layer
+_LEAST_MACS = 256  # in a program; with fewer, the cycles saved are not worth a kilobyte of code
+_LONGEST_MEAN = 16 * MOST_TAPS  # its parts are then no more than a block of a pairwise sum
+
+
+def with_soft_float(
+    program: Program, codes: Sequence[KernelCode], target: CapabilityClass, switches: Switches
+) -> Sequence[KernelCode]:
+    """Return `codes` with integer kernels for float layers.
+
+    The layers share their functions, so even the smallest gets one if the program as a whole pays.
+    It always does if the C library's float arithmetic, which is larger, is then no longer linked.
+    """
+    layers = [step.layer for step in program.steps]
+    macs = sum(_macs(layer) for layer in layers if suits(layer, target))
+    links_library = any(isinstance(each, FloatLayer) and not suits(each, target) for each in layers)
+    if not switches.fast or (links_library and macs < _LEAST_MACS):
+        return codes
+    return [
+        soft_float_kernel(layer, target, code.function) or code
+        for layer, code in zip(layers, codes, strict=True)
+    ]
+
+
+def suits(layer: Layer, target: CapabilityClass) -> TypeGuard[_Multiplying]:
+    """Return whether `layer` has an integer kernel on `target`."""
+    if target.fpu is not Fpu.NONE or target.core.hosted or record_of(target.core).small:
+        return False
+    if not isinstance(layer, _Multiplying) or layer.in_order:
+        return False
+    if isinstance(layer, MatMulF32Layer):
+        return not layer.pairwise
+    if layer.scales is not None:  # its weights are int8 already
+        return False
+    if isinstance(layer, ConvF32Layer) and layer.weights[0].size > _LONGEST_MEAN and layer.pairwise:
+        return False
+    return bool(np.isfinite(layer.weights).all() and np.isfinite(layer.bias).all())
+
+
+def soft_float_kernel(layer: Layer, target: CapabilityClass, function: str) -> KernelCode | None:
+    """Return the integer kernel of `layer`; None if it has none on `target`."""
+    if not suits(layer, target):
+        return None
+    core = record_of(target.core)
+    if isinstance(layer, MatMulF32Layer):
+        return kernels.matmul(layer, function, core)
+    if isinstance(layer, DepthwiseF32Layer):
+        return kernels.depthwise(layer, function, core)
+    return kernels.convolution(layer, function, core)
+
+
+def _macs(layer: _Multiplying) -> int:
+    if isinstance(layer, MatMulF32Layer):
+        return layer.macs
+    return layer.weights.size * prod(layer.output_shape[:3])
