@@ -73,11 +73,12 @@ class Pair:
 def measure(file: Path, boards: Mapping[str, str], folder: Path) -> Iterator[Pair]:
     """Yield a pair for each core of `boards`."""
     for core, board in boards.items():
-        ours = _result(file, board, folder, "native/portable", {"specialise": "on"})
-        yield Pair(file.stem, core, ours, _result(file, board, folder, "cmsis-nn/arm", {}))
+        ours = result_of(file, board, folder, "native/portable", {"specialise": "on"})
+        yield Pair(file.stem, core, ours, result_of(file, board, folder, "cmsis-nn/arm", {}))
 
 
-def _result(file: Path, board: str, folder: Path, compiler: str, more: dict[str, str]) -> Result:
+def result_of(file: Path, board: str, folder: Path, compiler: str, more: dict[str, str]) -> Result:
+    """Compile `file` for `latency` with `more` options, and return the chosen module's figures."""
     options = Options(compiler=compiler, options={"objective": "latency", **more})
     try:
         result = compile_here(file, board, folder, options).result

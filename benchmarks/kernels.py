@@ -2,6 +2,7 @@
 
     python benchmarks/kernels.py [--seed 1] [--networks unet,my.tflite] [--cores m4,m55]
     python benchmarks/kernels.py --models kws_int8,ad_fp32 [--cores m4,m0+] [--compilers native]
+    python benchmarks/kernels.py --floats [signal,separable] [--seed 1] [--cores rv32,m0+]
 
 Arm's kernels need TINYMLAAS_CMSIS_NN_ROOT. The exit status is 1 if a limit or a goal was missed.
 
@@ -20,6 +21,8 @@ missing counts. `unpruned` computes vww's dead channels.
 A second table sets our fewest cycles beside those of Arm's kernels (if TINYMLAAS_CMSIS_NN_ROOT
 names them) and the best published ones (`published.py`). In both tables cycles are for the shipped
 profile, except that `m0+` has the flash of a NUCLEO-G0B1RE and `m4/1` one bank of flash.
+
+--floats chooses the third form, for the float networks of `floats.py`.
 """
 
 from __future__ import annotations
@@ -34,6 +37,7 @@ from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 
 import beside_arm
+import floats
 import mlperf
 import networks
 import published
@@ -287,6 +291,8 @@ def _arguments(compilers: Sequence[str]) -> argparse.Namespace:
     parser.add_argument("--cores", help=f"of {','.join(BOARDS)}")
     parser.add_argument("--models", help=f"default: {','.join(MODELS)}")
     parser.add_argument("--compilers", help=f"default: {','.join(compilers)}")
+    every = ",".join(floats.NETWORKS)
+    parser.add_argument("--floats", nargs="?", const=every, help=f"alone: {every}")
     mlperf.add_option(parser)
     parser.set_defaults(mlperf=None)
     parser.add_argument("--json", action="store_true", help="one JSON list instead of the table")
@@ -297,6 +303,8 @@ def main() -> int:
     """Print the table, a line as soon as it is known; return the exit status."""
     offered = [entry.description.name for entry in this_machine.compilers().compilers]
     arguments = _arguments(offered)
+    if arguments.floats:
+        return _of_floats(arguments)
     if arguments.models or arguments.compilers or arguments.mlperf:
         return _of_mlperf(arguments, offered)
     return _of_seed(arguments)
@@ -324,6 +332,25 @@ def _of_seed(arguments: argparse.Namespace) -> int:
     else:
         print("\n".join(beside_arm.summary(pairs)))
     return int(any(pair.missed for pair in pairs))
+
+
+def _of_floats(arguments: argparse.Namespace) -> int:
+    shipped = [core for core in BOARDS if core != "m4/1"]
+    cores = _chosen(arguments.cores or ",".join(floats.CORES), shipped, "core")
+    names = _chosen(arguments.floats, list(floats.NETWORKS), "float network")
+    rows: list[floats.Row] = []
+    if not arguments.json:
+        print(f"seed {arguments.seed}\n{floats.HEAD}")
+    with tempfile.TemporaryDirectory() as folder:
+        boards = {core: BOARDS[core] for core in cores}
+        for name in names:
+            for row in floats.measure(name, arguments.seed, boards, Path(folder)):
+                rows.append(row)
+                if not arguments.json:
+                    print(floats.text(row), flush=True)
+    if arguments.json:
+        print(json.dumps([asdict(row) | {"missed": row.missed} for row in rows], indent=1))
+    return int(any(row.missed for row in rows))
 
 
 def _of_mlperf(arguments: argparse.Namespace, offered: Sequence[str]) -> int:
