@@ -88,12 +88,13 @@ def _name(about: CompilerDescription, kernels: str) -> str:
 
 
 def absence_note(plan: Plan) -> tuple[str, ...]:
-    """Return the line that names the compilers that did not race, if there are any."""
+    """Return the line that names the compilers and variants that did not race, if there are any."""
     raced = {report.compiler for report in plan.reports() if report.action_digest}
     absent = [f"{name} ({why})" for name, why in sorted(plan.absent.items()) if name not in raced]
+    absent += (f"{name} ({why})" for name, why in sorted(plan.needless.items()))
     if not absent:
         return ()
     held = (row.need for row in plan.reserve if row.need and not _is_source(row.need))
     waiting = {candidate_of(need).compiler for need in held} - raced
-    more = f"; --compiler {ALL} tries all that are installed" if waiting else ""
+    more = f"; --compiler {ALL} tries all that are installed" if waiting or plan.needless else ""
     return (f"did not race: {', '.join(absent)}{more}",)

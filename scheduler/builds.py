@@ -30,6 +30,7 @@ from tinymlaas.scheduler.pools import Action
 from tinymlaas.scheduler.race_history import core_of, promise, record_of
 from tinymlaas.scheduler.spares import called_up, reserve_called_up
 from tinymlaas.scheduler.state import SharedState
+from tinymlaas.scheduler.waiting_variants import released
 from tinymlaas.scheduler.work_items import WorkItem, candidate_of, judging_need
 
 
@@ -56,10 +57,12 @@ class Builds:
         places = [*plan.places.values()]
         for place in places:
             if place.need is not None and place.need.action in outcomes:
-                cached = outcomes[place.need.action].report.model_copy(update={"cached": True})
+                outcome = outcomes[place.need.action]
+                cached = outcome.report.model_copy(update={"cached": True})
+                place.variants = outcome.variants
                 self._shared.trail.found(job, place.need, cached)
                 judges += self._take_report(plan, place, cached)
-                places += called_up(plan, place)
+                places += [*called_up(plan, place), *released(plan)]
                 self.hits += 1
                 self._shared.meter.hit()
         needs = plan.open()
@@ -166,12 +169,15 @@ class Builds:
                 self._shared.ending.end(job, JobState.REJECTED, end.reasons)
                 return
             _judged(plan, action.need.work, end)
+            needs = []
         else:
             place = plan.places[end.action]
+            place.variants = end.outcome.variants if end.outcome else ()
             needs = self._take_report(plan, place, report_of(action, end))
             needs += [spare.need for spare in called_up(plan, place) if spare.need]
-            if needs:
-                self._shared.want(job, Phase.BUILDING, needs)
+        needs += [row.need for row in released(plan) if row.need]
+        if needs:
+            self._shared.want(job, Phase.BUILDING, needs)
         if not plan.wants:
             self._finish(job)
         elif self._may_end(job):

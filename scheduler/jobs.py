@@ -13,7 +13,7 @@ from tinymlaas.contract.compressed_modules import Compression
 from tinymlaas.contract.delivery import Token
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.evaluation import Evaluation
-from tinymlaas.contract.jobs import Inspection
+from tinymlaas.contract.jobs import Inspection, VariantEstimate
 from tinymlaas.contract.messages import CompileOrder, JobEnded, JobState
 from tinymlaas.contract.model import ModelSummary
 from tinymlaas.contract.pool_messages import CompressedForm, CompressionOutcome, TaskStanding
@@ -93,6 +93,8 @@ class CandidateRow:
     accuracy is still being measured. `spare` takes its place if this candidate refuses the model.
     `compression` names a compressed form. `build` is what `need` was; `remarks` are on its loss.
     `quality` judges its outputs, also by the `evaluation` of its module on the user's samples.
+    A row is not built until the row that it comes `after` has a report, and estimates of its
+    `variants`; see `waiting_variants`.
     """
 
     summary: ModelSummary | None = None
@@ -109,6 +111,8 @@ class CandidateRow:
     remarks: tuple[str, ...] = ()
     quality: Quality | None = None
     evaluation: Evaluation | None = None
+    after: CandidateRow | None = None
+    variants: tuple[VariantEstimate, ...] = ()
 
     def take(self, report: CandidateReport) -> None:
         """Set the candidate's report, and add what the job knows: its model form and its board."""
@@ -170,6 +174,7 @@ class Plan:
     are the actions that the job waits for. `core` identifies the kind of processor core.
     `last_words` is the end of the logs of workers that died while they built a candidate.
     `absent` says why compilers do not race; those of the `reserve` do if no other takes the model.
+    `needless` says why variants are not built.
     """
 
     order: CompileOrder
@@ -188,6 +193,7 @@ class Plan:
     core: str = ""
     progress: TaskStanding | None = None
     absent: dict[str, str] = field(default_factory=dict)
+    needless: dict[str, str] = field(default_factory=dict)
     reserve: list[CandidateRow] = field(default_factory=list)
     loss_limit: LossLimit | None = None
     board_wait: BoardWait | None = None
@@ -219,8 +225,9 @@ class Plan:
         return [each.report for each in self.table if each.report is not None]
 
     def open(self) -> list[WorkItem]:
-        """Return the builds that are still needed."""
-        return [e.need for e in self.table if e.need is not None and e.built is None]
+        """Return the builds that are still needed, without those that wait for another."""
+        unbuilt = (row for row in self.table if row.built is None and row.after is None)
+        return [row.need for row in unbuilt if row.need is not None]
 
 
 @dataclass(slots=True, eq=False)

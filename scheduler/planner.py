@@ -46,6 +46,7 @@ from tinymlaas.scheduler.real_time import hops_per_second
 from tinymlaas.scheduler.requests import same_order, tries_again
 from tinymlaas.scheduler.spares import reserve_called_up, without_spares
 from tinymlaas.scheduler.state import SharedState
+from tinymlaas.scheduler.waiting_variants import hold_back
 from tinymlaas.scheduler.work_items import (
     WorkItem,
     candidate_of,
@@ -260,16 +261,16 @@ class Planner:
         reserve_called_up(plan)
         if plan.loss_limit is not None:
             without_hopeless(plan)
-        plan.places = {each.need.action: each for each in plan.table if each.need is not None}
+        hold_back(plan, shared.pools.described())
+        plan.places = {row.need.action: row for row in plan.table if row.need and not row.after}
         if plan.places or plan.loss_limit:
             shared.step(job, Phase.LOOKING_UP)
             shared.turns.asking(job.key)
             ordered = plan.places and plan.early_end.any
             core = core_of(candidate_of(plan.open()[0]).task.target) if ordered else None
             judged = plan.order.has_samples
-            held = (row for each in plan.table for row in (each.spare, each.limited))
-            spares = [row.need for row in held if row and row.need]
-            actions = {each.action: each.pool for each in (*plan.open(), *spares)}
+            rows = (row for each in plan.table for row in (each, each.spare, each.limited))
+            actions = {row.need.action: row.need.pool for row in rows if row and row.need}
             shared.effects.append(
                 ReadOutcomes(job.key, actions, core, judged, partial(tries_again, job))
             )

@@ -119,20 +119,21 @@ def _compare(model: Path, options: Options, boards: str | None, output: Output) 
 def estimated(machine: LocalMachine, model: Path, options: Options) -> list[BoardFit]:
     """Return the verdict for each board shipped; boards with the same core are asked once."""
     from tinymlaas.cli.fit_times import core_of
-    from tinymlaas.scheduler.fitting import CandidateEstimate, at_clock
+    from tinymlaas.scheduler.fitting import at_clock
     from tinymlaas.scheduler.fitting import fit as judged
     from tinymlaas.targets import catalog
 
-    known: dict[str, list[CandidateEstimate]] = {}
-    found = []
+    by_core: dict[str, list[DeviceProfile]] = {}
     for profile in catalog.all_boards():
         if not profile.memory or profile.accelerator or profile.capability_class().custom_core:
             continue  # nothing is estimated for these
-        core = core_of(profile)
-        if core not in known:
-            known[core] = machine.estimates(model, options, profile.capability_class())
-        found.append(at_clock(judged(profile, known[core]), profile, options["clock"]))
-    return found
+        by_core.setdefault(core_of(profile), []).append(profile)
+    groups = [*by_core.values()]
+    return [
+        at_clock(judged(profile, found), profile, options["clock"])
+        for group, found in zip(groups, machine.estimates(model, options, groups), strict=True)
+        for profile in group
+    ]
 
 
 def tried(

@@ -2,30 +2,20 @@
 
 from __future__ import annotations
 
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Sequence
 from pathlib import Path
 
 from tinymlaas.client.model_files import read_model
 from tinymlaas.contract.base import Model, added
 from tinymlaas.contract.compiler import CompilerDescription
-from tinymlaas.contract.compiler_names import AUTO
-from tinymlaas.contract.device import CapabilityClass
+from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.errors import Rejection, TinymlaasError
 from tinymlaas.contract.jobs import Inspection
 from tinymlaas.contract.names import module_name, symbol_prefix
 from tinymlaas.contract.options import Options
 from tinymlaas.contract.progress import Progress, Silent
-from tinymlaas.contract.report import Objective
 from tinymlaas.models.model_limits import DEFAULT_LIMITS
 from tinymlaas.module.source_digest import service_digest
-from tinymlaas.scheduler.candidates import (
-    Candidate,
-    chosen_compilers,
-    job_for,
-    list_candidates,
-    rejection,
-)
 from tinymlaas.scheduler.fitting import CandidateEstimate
 from tinymlaas.settings import from_environment
 from tinymlaas.settings.sandbox import contain
@@ -33,8 +23,6 @@ from tinymlaas.storage import keys
 from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.workers.build.model_inspection import ModelSource, inspect_stored
 from tinymlaas.workers.compilers.registry import Registry, discover, for_accelerators, trees_of
-
-_THREADS = 2
 
 
 class CompilerEntry(Model):
@@ -112,65 +100,16 @@ class LocalMachine:
         return inspect_stored(source, options["shapes"] or {}, *stages, signature=options.signature)
 
     def estimates(
-        self, model: Path, options: Options, target: CapabilityClass
-    ) -> list[CandidateEstimate]:
-        """Return what every candidate will take on a core like `target`'s, however much it has.
+        self, model: Path, options: Options, groups: Sequence[Sequence[DeviceProfile]]
+    ) -> list[list[CandidateEstimate]]:
+        """Return what the candidates will take, for each group of boards that have the same core.
 
         Raises:
             Rejection: the model is not accepted.
         """
-        from tinymlaas.workers.build.size_estimate import estimate
+        from tinymlaas.client.size_estimates import Estimator
 
         inspection = self.inspect(model, options)
         data = self._store.get(keys.blob(inspection.static_digest))
-        target = target.model_copy(update={"memory": ()})
         name = symbol_prefix(module_name(model.stem))
-
-        def ask(candidate: Candidate) -> CandidateEstimate:
-            if rejected := rejection(candidate, inspection.summary, target):
-                return CandidateEstimate(candidate, reasons=rejected.reasons)
-            job = job_for(
-                candidate,
-                inspection,
-                name=name,
-                target=target,
-                shapes=options["shapes"] or {},
-                service=self._service,
-            )
-            try:
-                compiler = self._registry.get(candidate.compiler.name)
-                return CandidateEstimate(candidate, estimate(job.task, data, compiler))
-            except Rejection as error:
-                return CandidateEstimate(candidate, reasons=error.reasons)
-            except TinymlaasError:  # what breaks here and now is nothing against the board
-                return CandidateEstimate(candidate)
-
-        described = [each.describe() for each in self._registry.chosen(options.compiler).values()]
-        chosen = chosen_compilers(options.compiler, described)
-        summary = inspection.summary
-        listed = list_candidates(
-            chosen,
-            options=options["options"] or {},
-            race=True,
-            # Those for large models only buy speed.
-            suits=lambda variant: not variant.least_macs and variant.suits(summary, target),
-        )
-
-        def turn(candidate: Candidate) -> int:
-            """As in a race, some are asked only if those before them refuse the model."""
-            about = candidate.compiler
-            if options.compiler == AUTO and about.cannot_win(summary, [*Objective]):
-                return 2
-            return int(candidate.kernels in about.can.spare_kernels)
-
-        pool = ThreadPoolExecutor(_THREADS, thread_name_prefix="estimate")
-        try:
-            first, spares, reserve = ([c for c in listed if turn(c) == n] for n in range(3))
-            found = list(pool.map(ask, first))
-            served = {each.candidate.compiler.name for each in found if not each.reasons}
-            found += pool.map(ask, (each for each in spares if each.compiler.name not in served))
-            if all(each.reasons for each in found):
-                found += pool.map(ask, reserve)
-            return found
-        finally:
-            pool.shutdown(wait=False, cancel_futures=True)  # Ctrl-C waits for nothing
+        return Estimator(self._registry, options, inspection, data, name).on(groups)

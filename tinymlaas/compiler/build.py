@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import sys
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
@@ -134,6 +135,16 @@ class Built:
             return ()
         chooses = any(vectors.dots.header in code.library for _, _, code in self.module.live())
         return (_CHOOSES,) * chooses
+
+    def code_digest(self) -> str:
+        """Return a digest of the C, its flags, the constants and the places of the tensors."""
+        ends = [self.layout.values[n] for n in (*self.program.inputs, *self.program.outputs)]
+        facts = (self.source, self.cflags, self.small_code, self.arena_bytes, ends)
+        digest = hashlib.sha256(repr(facts).encode())
+        for each in self.module.constants():
+            form = (each.name, each.ctype, each.data.size, each.far, each.lined)
+            digest.update(repr(form).encode() + each.data.tobytes())
+        return digest.hexdigest()
 
     def write(self, folder: Path) -> Path:
         """Write the C file and the weights into `folder`; return the C file."""

@@ -18,6 +18,7 @@ from dataclasses import dataclass
 from math import prod
 
 from tinymlaas.compiler.build import Built
+from tinymlaas.compiler.cycle_bound import least_cycles
 from tinymlaas.compiler.kernels.common.code import KernelCode
 from tinymlaas.compiler.kernels.common.library import portable
 from tinymlaas.compiler.kernels.soft_float.layers import in_integers
@@ -118,6 +119,7 @@ def sizes(built: Built, target: CapabilityClass) -> Estimate:
         ram_bytes=arena + in_ram + _BSS + stack,
         flash_at_least=constants,
         ram_at_least=arena + in_ram,
+        cycles_at_least=least_cycles(built.module, target),
     )
 
 

@@ -35,6 +35,8 @@ class Abilities(Model):
     `spare_kernels` maps a kernel library to another one, and is built only if that refuses the
     model. `source_kernels` give source code that cannot be linked or measured here, so a race
     builds them only if nothing else takes the model. The builds of a `quick` compiler start last.
+    With `compares_variants`, its estimates have a `code_digest` and `cycles_at_least`, by which a
+    race leaves out variants that cannot win.
     """
 
     features: bool = added(False)
@@ -52,6 +54,7 @@ class Abilities(Model):
     spare_kernels: Annotated[dict[str, str], Field(max_length=16)] = added({})
     source_kernels: Annotated[tuple[str, ...], Field(max_length=16)] = added(())
     quick: bool = added(False)
+    compares_variants: bool = added(False)
 
     def lacking(self, summary: ModelSummary) -> tuple[str, ...]:
         """Return the flags of the job's options that the compiler cannot be used with."""

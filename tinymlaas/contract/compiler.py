@@ -234,14 +234,18 @@ class Estimate(Model):
     """Answer of ``estimate``: bytes of the whole linked image, predicted before compiling.
 
     `ram_bytes` is arena, static data and stack. Each should be within `ESTIMATE_ERROR` of the
-    linked size. The other two fields are guaranteed lower bounds: the module is not compiled for a
-    board that has less. 0 is always a valid bound.
+    linked size. `flash_at_least` and `ram_at_least` are guaranteed lower bounds: the module is not
+    compiled for a board that has less. So is `cycles_at_least`, for one inference. 0 is always a
+    valid bound. Two tasks that differ only in options have the same `code_digest` only if their
+    modules are the same; an empty one promises nothing.
     """
 
     flash_bytes: Annotated[int, Field(ge=0)]
     ram_bytes: Annotated[int, Field(ge=0)]
     flash_at_least: Annotated[int, Field(ge=0)] = 0
     ram_at_least: Annotated[int, Field(ge=0)] = 0
+    cycles_at_least: Annotated[int, Field(ge=0)] = added(0)
+    code_digest: Annotated[str, Field(max_length=128)] = added("")
 
 
 ESTIMATE_ERROR = 0.15

@@ -110,14 +110,24 @@ def compressed_action(action_digest: str, original: str) -> str:
     return digest_of({"with its model": action_digest, "compressed from": original})
 
 
+class VariantEstimate(Model):
+    """What a compiler knows, without a build, of a candidate that differs only in its `options`."""
+
+    options: dict[str, str]
+    same_code: bool = False
+    cycles_at_least: int = 0
+
+
 class Outcome(Model):
     """The result of building a candidate, stored under its report's action digest.
 
-    `archive_digest` names the module archive; it is None for a rejected candidate.
+    `archive_digest` names the module archive; it is None for a rejected candidate. `variants`
+    are estimates of other candidates, by which a race may leave these out.
     """
 
     report: CandidateReport
     archive_digest: Sha256 | None = None
+    variants: tuple[VariantEstimate, ...] = added(())
 
     def answers(self, pool: str, action_digest: str) -> bool:
         """Return whether its report matches this pool, this action and its own archive."""

@@ -27,7 +27,7 @@ from tinymlaas.contract.errors import (
     UnsupportedModel,
     one_line,
 )
-from tinymlaas.contract.jobs import CandidateJob
+from tinymlaas.contract.jobs import CandidateJob, VariantEstimate
 from tinymlaas.contract.manifest import (
     CompilerUsed,
     Footprint,
@@ -91,7 +91,7 @@ from tinymlaas.workers.build.other_format import (
     without_loops,
 )
 from tinymlaas.workers.build.reference_outputs import Reference, reference_of, stored_reference
-from tinymlaas.workers.build.size_estimate import check_room, hint
+from tinymlaas.workers.build.size_estimate import check_room, with_variants
 from tinymlaas.workers.build.static_data import check_static_data, static_data_remark
 from tinymlaas.workers.build.vendor_chip import check_resources, chip_of, reported_footprint
 from tinymlaas.workers.build.wrapped_network import bare_network, wrapped
@@ -151,6 +151,7 @@ class Stages:
         self._progress = progress
         self._pool = pool
         self.estimate: Estimate | None = None
+        self.variants: tuple[VariantEstimate, ...] = ()
         self._from_float = self._converted = False
         self._classes: tuple[str, ...] = ()
         self._model: dict[str, bytes] = {}  # the members, if the module holds its model
@@ -162,7 +163,7 @@ class Stages:
     def run(self, files: ModelFiles, normal: UserFile | None = None) -> Product:
         """Build the module of a model; the threshold of its anomaly score is that of `normal`.
 
-        `estimate` is set as soon as it is known, even if the build fails later.
+        `estimate` and `variants` are set as soon as they are known, even if the build fails later.
 
         Raises:
             UnsupportedModel: the compiler or the reference cannot take the model.
@@ -385,7 +386,7 @@ class Stages:
         support = self._compiler.supports(task, data)
         if not support.ok:
             raise UnsupportedModel(*support.reasons)
-        self.estimate = hint(task, data, self._compiler)
+        self.estimate, self.variants = with_variants(task, data, self._compiler)
         if self.estimate is not None:
             check_room(self.estimate, task.target)
         with told_to(self._say):

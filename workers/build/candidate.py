@@ -228,13 +228,13 @@ def _built(job: CandidateJob, bench: Workbench, expected: tuple[str, str] | None
     try:
         product = stages.run(files, _normal_samples(job, bench))
     except DoesNotFit as error:
-        return Outcome(report=_too_large(job, error, stages.estimate))
+        return Outcome(report=_too_large(job, error, stages.estimate), variants=stages.variants)
     digest = sha256(product.archive)
     bench.store.put(keys.module_archive(digest), product.archive)
     report = _report(job, product, digest).model_copy(update=_estimated(stages.estimate))
     if compiler.describe().can.emulates(job.task.summary):
         report = report.model_copy(update={"emulated": True})
-    return Outcome(report=report, archive_digest=digest)
+    return Outcome(report=report, archive_digest=digest, variants=stages.variants)
 
 
 def _normal_samples(job: CandidateJob, bench: Workbench) -> UserFile | None:

@@ -1,11 +1,17 @@
-"""Checks a compiler's estimate of a module's size against the board's memory."""
+"""Asks a compiler for estimates of modules, and checks their size against the board's memory."""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from contextlib import suppress
+
 from tinymlaas.contract.compiler import CompileTask, Estimate
 from tinymlaas.contract.device import CapabilityClass, MemoryKind
-from tinymlaas.contract.errors import DoesNotFit, Failure, UnsupportedModel
+from tinymlaas.contract.errors import DoesNotFit, Failure, Rejection, UnsupportedModel
+from tinymlaas.contract.jobs import VariantEstimate
+from tinymlaas.contract.variants import compared_variants
 from tinymlaas.toolchain.footprint import kilobytes
+from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler, Hint
 from tinymlaas.workers.compilers.interface import Compiler
 
 
@@ -28,28 +34,62 @@ def check_room(estimate: Estimate, target: CapabilityClass) -> None:
         raise DoesNotFit(*reasons)
 
 
-def hint(task: CompileTask, model: bytes, compiler: Compiler) -> Estimate | None:
-    """Return the compiler's estimate for `task` on the static `model`; None if there is none.
+def hints(tasks: Sequence[CompileTask], model: bytes, compiler: Compiler) -> list[Hint]:
+    """Return for each task on the static `model` the compiler's estimate, or why it refuses.
 
-    If the estimate fails or takes too long, there is none: the module may still compile.
-
-    Raises:
-        UnsupportedModel: the compiler cannot take the task.
+    If an estimate fails or takes too long, there is none: the module may still compile.
     """
+    if len(tasks) > 1 and isinstance(compiler, BuiltInCompiler):
+        with suppress(Rejection, Failure):  # then each is tried alone
+            return compiler.estimates(tasks, model)
+    return [_hint(task, model, compiler) for task in tasks]
+
+
+def _hint(task: CompileTask, model: bytes, compiler: Compiler) -> Hint:
     try:
         return compiler.estimate(task, model)
+    except Rejection as error:
+        return error
     except Failure:
         return None
 
 
-def estimate(task: CompileTask, model: bytes, compiler: Compiler) -> Estimate | None:
-    """Return the estimated size for `task` on the static `model`; None if there is none.
+def with_variants(
+    task: CompileTask, model: bytes, compiler: Compiler
+) -> tuple[Estimate | None, tuple[VariantEstimate, ...]]:
+    """Return the estimate for `task`, and what is known of the variants that may wait for it.
 
     Raises:
-        UnsupportedModel: the compiler does not take the task.
-        CompilerCrashed: it does not answer whether it takes the task.
+        Rejection: the compiler cannot take the task.
     """
-    support = compiler.supports(task, model)
-    if not support.ok:
-        raise UnsupportedModel(*support.reasons)
-    return hint(task, model, compiler)
+    variants = compared_variants(compiler.describe(), task)
+    others = (task.model_copy(update={"options": options}) for options in variants)
+    own, *found = hints([task, *others], model, compiler)
+    if variants and isinstance(own, Rejection):  # asked alone, it also gives the kind of refusal
+        own = _hint(task, model, compiler)
+    if isinstance(own, Rejection):
+        raise own
+    code = own.code_digest if own else ""
+    return own, tuple(
+        VariantEstimate(
+            options=options,
+            same_code=bool(code) and each.code_digest == code,
+            cycles_at_least=each.cycles_at_least,
+        )
+        for options, each in zip(variants, found, strict=True)
+        if isinstance(each, Estimate)
+    )
+
+
+def estimates(tasks: Sequence[CompileTask], model: bytes, compiler: Compiler) -> list[Hint]:
+    """Return `hints`, after asking the compiler whether it takes each task."""
+    found: dict[int, Hint] = {}
+    for number, task in enumerate(tasks):
+        try:
+            if reasons := compiler.supports(task, model).reasons:
+                found[number] = UnsupportedModel(*reasons)
+        except Failure:
+            found[number] = None
+    taken = [number for number in range(len(tasks)) if number not in found]
+    found.update(zip(taken, hints([tasks[n] for n in taken], model, compiler), strict=True))
+    return [found[number] for number in range(len(tasks))]

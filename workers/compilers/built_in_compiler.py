@@ -3,18 +3,23 @@
 from __future__ import annotations
 
 import importlib
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Protocol, cast
 
 from tinymlaas import sandbox
 from tinymlaas.contract.compiler import CompilerDescription, CompileTask, Estimate, Support
 from tinymlaas.contract.digest import digest_of
+from tinymlaas.contract.errors import CompilerCrashed, Rejection, UnsupportedModel
 from tinymlaas.module.source_digest import source_digest
 from tinymlaas.sandbox import WorkKind
 from tinymlaas.system.startup import module_names
 from tinymlaas.workers.compilers.interface import UNSUPPORTED_FILE, Output, task_files
-from tinymlaas.workers.compilers.output_check import read_compiled, read_unsupported
+from tinymlaas.workers.compilers.output_check import read_compiled, read_unsupported, shortened
 from tinymlaas.workers.compilers.source_trees.search import TreeUse
+
+Hint = Estimate | Rejection | None
+"""An estimate, the reasons why there can be no module, or nothing."""
 
 _PROGRAM = "tinymlaas.compiler"
 _IMPORTED: set[tuple[str, ...]] = set()  # the heavy modules that jobs of this process have needed
@@ -75,26 +80,43 @@ class BuiltInCompiler:
 
     def estimate(self, task: CompileTask, model: bytes) -> Estimate | None:
         """Return the compiler's estimate, or None if it makes none."""
+        (found,) = self.estimates([task], model)
+        if isinstance(found, Rejection):
+            raise found
+        return found
+
+    def estimates(self, tasks: Sequence[CompileTask], model: bytes) -> list[Hint]:
+        """Return the estimate or the refusal for each of `tasks`, from one job of the sandbox.
+
+        Raises:
+            Rejection: the only task is refused.
+            Failure: the job failed.
+        """
         from tinymlaas.workers.compilers.sandbox_jobs import estimate_built_in
 
         plugin = self._plugin()
         from_facts = getattr(plugin, "estimate", None)
         if from_facts is not None:
-            return cast("Estimate | None", from_facts(task))
+            return [from_facts(task) for task in tasks]
         if not hasattr(plugin, "estimate_model"):
-            return None
-        variables = self._variables()
+            return [None] * len(tasks)
         found = sandbox.call(
             estimate_built_in,
             self._module,
-            task_files(task, model),
-            variables,
+            tasks,
+            model,
+            self._variables(),
             step=WorkKind.ESTIMATE,
             what=f"{self._module.split('.')[-2]} estimate",
             readable=self._folders(),
-            imports=self._imports(task),
+            imports=self._imports(tasks[0]),
         )
-        return found
+        if len(found) != len(tasks):
+            raise CompilerCrashed("the compiler's estimates are not those of its tasks")
+        return [
+            UnsupportedModel(*shortened(each.reasons)) if each.reasons else each.estimate
+            for each in found
+        ]
 
     def compile(self, task: CompileTask, model: bytes) -> Output:
         """Compile `task` in a job of the sandbox."""

@@ -5,15 +5,24 @@ from __future__ import annotations
 import importlib
 import os
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 from tinymlaas.contract.compiler import Compiled, CompileTask, Estimate, Unsupported
-from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.contract.errors import Rejection, UnsupportedModel
 from tinymlaas.sandbox.job_files import Files
 from tinymlaas.system import startup
 from tinymlaas.workers.compilers.external_job import OUT, TASK, read_out, write_task
 from tinymlaas.workers.compilers.interface import COMPILED_FILE, TASK_FILE, UNSUPPORTED_FILE
+
+
+@dataclass(frozen=True)
+class EstimateOrRefusal:
+    """A plugin's estimate for one task, or its `reasons` against the task."""
+
+    estimate: Estimate | None
+    reasons: tuple[str, ...] = ()
 
 
 def compile_built_in(
@@ -41,10 +50,18 @@ def compile_folder(plugin: Any, folder: Path, out: Path) -> Compiled | Unsupport
     return answer
 
 
-def estimate_built_in(module: str, task: Files, variables: Mapping[str, str]) -> Estimate | None:
-    """Return the estimate of the plugin `module` for `task`."""
-    write_task(task)
-    found: Estimate | None = _plugin(module, variables).estimate_model(*_read(TASK))
+def estimate_built_in(
+    module: str, tasks: Sequence[CompileTask], model: bytes, variables: Mapping[str, str]
+) -> list[EstimateOrRefusal]:
+    """Return the answer of the plugin `module` for each of `tasks` on the same `model`."""
+    plugin, found = _plugin(module, variables), []
+    for task in tasks:
+        try:
+            found.append(EstimateOrRefusal(plugin.estimate_model(task, model)))
+        except Rejection as error:
+            if len(tasks) == 1:
+                raise
+            found.append(EstimateOrRefusal(None, error.reasons))
     return found
 
 

@@ -108,6 +108,7 @@ def describe() -> CompilerDescription:
             sizes_compression=True,
             spare_kernels={WITH_TVM: PORTABLE},
             quick=True,
+            compares_variants=True,
         ),
     )
 
@@ -180,7 +181,7 @@ def estimate_model(task: CompileTask, model: bytes) -> Estimate:
         fmt=task.format,
         summary=task.summary,
     )
-    return sizes(built, task.target)
+    return sizes(built, task.target).model_copy(update={"code_digest": built.code_digest()})
 
 
 def compile(task: CompileTask, model: bytes, out: Path) -> Compiled:

@@ -1,0 +1,90 @@
+"""Holds back variants of a compiler until its first one has shown whether they are worth a build.
+
+The build of the first variant also asks the compiler for estimates of the others, which takes a
+small part of a build's time. A variant is not built if it has the same code as the first, or if
+only latency counts and it certainly takes more cycles. So the winner is the same as if all were
+built, which ``--compiler all`` does.
+
+Waiting costs time where workers are idle, so a variant waits only if it is likely to be needless;
+see `contract.variants`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from tinymlaas.contract.compiler import CompilerDescription
+from tinymlaas.contract.compiler_names import ALL
+from tinymlaas.contract.jobs import VariantEstimate
+from tinymlaas.contract.race import NEAR
+from tinymlaas.contract.report import CandidateReport, CandidateStatus, Objective, name_of
+from tinymlaas.contract.variants import compared_variants
+from tinymlaas.scheduler.jobs import CandidateRow, Plan
+from tinymlaas.scheduler.race_rules import broken_limits
+from tinymlaas.scheduler.work_items import candidate_of
+
+
+def hold_back(plan: Plan, described: Sequence[CompilerDescription]) -> None:
+    """Mark the rows of the table that wait for the first variant of their compiler.
+
+    None wait in a race that may end early, since that starts with the most promising.
+    """
+    if plan.order.compiler == ALL or plan.early_end.any:
+        return
+    compilers = {each.name: each for each in described}
+    firsts: dict[object, tuple[CandidateRow, list[dict[str, str]]]] = {}
+    for row in plan.table:
+        if row.need is None or not row.need.abilities.compares_variants:
+            continue
+        job = candidate_of(row.need)
+        family = (id(row.summary), job.compiler, job.task.kernels)
+        if family not in firsts:
+            firsts[family] = row, compared_variants(compilers[job.compiler], job.task)
+        first, waiting = firsts[family]
+        if job.task.options in waiting:
+            row.after = first
+
+
+def released(plan: Plan) -> list[CandidateRow]:
+    """Return the rows that need wait no longer and are to be built. Needless ones are removed."""
+    wanted = []
+    for row in [*plan.table]:
+        first = row.after
+        if first is None or first.report is None or row.need is None:
+            continue
+        row.after = None
+        options = candidate_of(row.need).task.options
+        why = _needless(plan, first.report, _estimate_for(options, first.variants))
+        if why is None:
+            plan.places[row.need.action] = row
+            wanted.append(row)
+        else:
+            plan.table.remove(row)
+            plan.needless[name_of(first.report.model_copy(update={"options": options}))] = why
+    return wanted
+
+
+def _estimate_for(
+    options: Mapping[str, str], estimates: Sequence[VariantEstimate]
+) -> VariantEstimate | None:
+    return next((each for each in estimates if each.options == options), None)
+
+
+def _needless(plan: Plan, first: CandidateReport, variant: VariantEstimate | None) -> str | None:
+    """Return why a variant cannot win, given the report of the `first`; None if it might."""
+    order, limits = plan.order, plan.order.race.limits
+    if variant is None:
+        return None
+    # With the limit on RAM as an option, each is compiled again, and then they may differ.
+    over_ram = limits.ram_bytes is not None and (first.ram_bytes or 0) > limits.ram_bytes
+    if variant.same_code and not over_ram:
+        return f"the same code as {name_of(first)}"
+    by_modelled_cycles = [*order.race.of(order.objective)] == [Objective.LATENCY]
+    if not by_modelled_cycles or order.measure or first.cycles is None:
+        return None
+    # A loss is measured later. It is the same for all variants that compute the same bits.
+    exact = first.equal if limits.loss is None else first.bit_exact
+    usable = first.status is CandidateStatus.VERIFIED and not broken_limits(first, limits)
+    if usable and exact and variant.cycles_at_least > (1 + NEAR) * first.cycles:
+        return f"at least {variant.cycles_at_least:,} cycles, against {first.cycles:,}"
+    return None

@@ -1,0 +1,88 @@
+"""A variant waits for its compiler's first build, and is built unless it certainly cannot win."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.unit.scheduler import world as simulated
+from tests.unit.scheduler.facts import compiler
+from tests.unit.scheduler.test_racers import notes, raced
+from tests.unit.scheduler.world import World
+from tinymlaas.contract.abilities import Abilities
+from tinymlaas.contract.compiler import ConditionalVariant
+from tinymlaas.contract.jobs import Outcome, VariantEstimate
+from tinymlaas.contract.race import Limits, Race
+from tinymlaas.contract.report import CandidateStatus, Objective
+from tinymlaas.contract.tensors import DType
+from tinymlaas.scheduler import jobs
+
+SLOW = {"specialise": "off"}
+ACME = compiler(
+    "acme",
+    options={"specialise": ("on", "off")},
+    conditional_variants=(
+        ConditionalVariant(
+            options=SLOW, cores=("cortex-m4",), operators=("Relu",), dtypes=(DType.FLOAT32,)
+        ),
+    ),
+    abilities=Abilities(compares_variants=True),
+)
+SAME, SLOWER = {"same_code": True}, {"cycles_at_least": 1021}
+
+
+def farm(monkeypatch: pytest.MonkeyPatch, estimate: dict | None, **first: object) -> World:
+    """Return a farm whose builds take 1,000 cycles, and give this `estimate` of the variant."""
+    plain = simulated.built
+
+    def built(task) -> Outcome:
+        outcome = plain(task)
+        report = outcome.report.model_copy(
+            update={"cycles": 1000, "options": task.work.job.task.options}
+        )
+        if report.options == SLOW:
+            return outcome.model_copy(update={"report": report})
+        variants = () if estimate is None else (VariantEstimate(options=SLOW, **estimate),)
+        report = report.model_copy(update=first)
+        return outcome.model_copy(update={"report": report, "variants": variants})
+
+    monkeypatch.setattr(simulated, "built", built)
+    monkeypatch.setattr(jobs, "timed", lambda report, board: report)
+    return World(pools={"acme": 2}, described=lambda name: ACME)
+
+
+@pytest.mark.parametrize(
+    ("estimate", "why"),
+    [(SAME, "the same code as acme"), (SLOWER, "at least 1,021 cycles, against 1,000")],
+)
+def test_a_needless_variant_is_not_built_and_a_note_says_why(monkeypatch, estimate, why):
+    world = farm(monkeypatch, estimate)
+    for job in ("cold", "stored"):
+        assert len(raced(world, job)) == len(world.outcomes) == 1
+        assert notes(world, job) == [
+            f"did not race: acme specialise=off ({why}); "
+            "--compiler all tries all that are installed"
+        ]
+
+
+@pytest.mark.parametrize(
+    ("estimate", "first", "order"),
+    [
+        (None, {}, {}),
+        ({"cycles_at_least": 1020}, {}, {}),  # within 2%, the smaller wins
+        (SAME, {}, {"compiler": "all"}),
+        (SAME, {}, {"race": Race(limits=Limits(ram_bytes=4))}),
+        (SLOWER, {}, {"objective": Objective.FLASH}),
+        (SLOWER, {}, {"race": Race(weights={Objective.LATENCY: 9, Objective.RAM: 1})}),
+        (SLOWER, {"flash_bytes": 6}, {"race": Race(limits=Limits(flash_bytes=5))}),
+        (SLOWER, {"bit_exact": False}, {}),
+        (SLOWER, {"cycles": None}, {}),
+        (SLOWER, {"status": CandidateStatus.BUILT}, {}),
+        (SLOWER, {"status": CandidateStatus.FAILED}, {}),
+    ],
+)
+def test_a_variant_that_might_win_is_built(monkeypatch, estimate, first, order):
+    world = farm(monkeypatch, estimate, **first)
+    for job in ("cold", "stored"):
+        assert len(raced(world, job, **order)) == len(world.outcomes) == 2
+        assert not [note for note in notes(world, job) if note.startswith("did not race")]
+    assert not world.recompiled

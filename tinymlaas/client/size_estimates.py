@@ -1,0 +1,149 @@
+"""Asks this machine's compilers what a model's module will take on many cores, for ``fit``."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+
+from tinymlaas.contract.compiler import CompilerDescription
+from tinymlaas.contract.compiler_names import AUTO
+from tinymlaas.contract.device import CapabilityClass, DeviceProfile
+from tinymlaas.contract.errors import Rejection
+from tinymlaas.contract.jobs import Inspection
+from tinymlaas.contract.options import Options
+from tinymlaas.contract.report import Objective
+from tinymlaas.scheduler.candidates import (
+    Candidate,
+    chosen_compilers,
+    job_for,
+    list_candidates,
+    rejection,
+)
+from tinymlaas.scheduler.fitting import CandidateEstimate, fit
+from tinymlaas.workers.build.size_estimate import estimates
+from tinymlaas.workers.compilers.registry import Registry
+
+_THREADS = 2
+# A job of the sandbox costs more than a small model's estimate, so one job makes several. More
+# would bring a large model near the job's time limit.
+_BATCH = 16
+_FIRST, _SPARE, _WITHOUT_SIZES, _RESERVE = range(4)
+
+
+@dataclass(eq=False)
+class _Question:
+    """A candidate on one core. `answer` stays None if it is not asked."""
+
+    candidate: Candidate
+    target: CapabilityClass
+    answer: CandidateEstimate | None = None
+
+
+@dataclass(frozen=True)
+class Estimator:
+    """Estimates modules called `name` of one inspected, static `model`."""
+
+    registry: Registry
+    options: Options
+    inspection: Inspection
+    model: bytes
+    name: str
+
+    def on(self, groups: Sequence[Sequence[DeviceProfile]]) -> list[list[CandidateEstimate]]:
+        """Return the candidates' estimates for each group of boards that have the same core.
+
+        As in a race, some candidates are asked only if those before them refuse the model. One that
+        gives no sizes is asked only if its taking the model would change a board's verdict.
+        """
+        choice = self.options.compiler
+        described = [each.describe() for each in self.registry.chosen(choice).values()]
+        chosen = chosen_compilers(choice, described)
+        cores = [self._questions(chosen, boards[0].capability_class()) for boards in groups]
+        pool = ThreadPoolExecutor(_THREADS, thread_name_prefix="estimate")
+        try:
+            for turn in (_FIRST, _SPARE, _WITHOUT_SIZES, _RESERVE):
+                due = [
+                    each
+                    for questions, boards in zip(cores, groups, strict=True)
+                    for each in self._due(questions, boards, turn)
+                ]
+                list(pool.map(self._ask, _batches(due)))
+        finally:
+            pool.shutdown(wait=False, cancel_futures=True)  # Ctrl-C waits for nothing
+        return [[each.answer for each in questions if each.answer] for questions in cores]
+
+    def _questions(
+        self, compilers: Sequence[CompilerDescription], target: CapabilityClass
+    ) -> list[_Question]:
+        summary, target = self.inspection.summary, target.model_copy(update={"memory": ()})
+        listed = list_candidates(
+            compilers,
+            options=self.options["options"] or {},
+            race=True,
+            # Those for large models only buy speed.
+            suits=lambda variant: not variant.least_macs and variant.suits(summary, target),
+        )
+        return [_Question(each, target) for each in sorted(listed, key=self._turn)]
+
+    def _turn(self, candidate: Candidate) -> int:
+        about, summary = candidate.compiler, self.inspection.summary
+        if self.options.compiler == AUTO and about.cannot_win(summary, [*Objective]):
+            return _RESERVE
+        if candidate.kernels in about.can.spare_kernels:
+            return _SPARE
+        return _FIRST if about.estimates else _WITHOUT_SIZES
+
+    def _due(
+        self, questions: Sequence[_Question], boards: Sequence[DeviceProfile], turn: int
+    ) -> list[_Question]:
+        """Return the questions of one core to ask in this `turn`."""
+        answers = [each.answer for each in questions if each.answer]
+        served = {each.candidate.compiler.name for each in answers if not each.reasons}
+        if turn == _RESERVE and served:
+            return []
+        due = [
+            each
+            for each in questions
+            if self._turn(each.candidate) == turn and each.candidate.compiler.name not in served
+        ]
+        if turn == _WITHOUT_SIZES and due:
+            if_taken = [*answers, CandidateEstimate(due[0].candidate)]
+            if all(fit(each, answers).verdict is fit(each, if_taken).verdict for each in boards):
+                return []
+        return due
+
+    def _ask(self, batch: Sequence[_Question]) -> None:
+        """Answer questions that are all for one compiler."""
+        asked, tasks = [], []
+        for each in batch:
+            if rejected := rejection(each.candidate, self.inspection.summary, each.target):
+                each.answer = CandidateEstimate(each.candidate, reasons=rejected.reasons)
+                continue
+            job = job_for(  # only its task is used, which has neither shapes nor our version
+                each.candidate,
+                self.inspection,
+                name=self.name,
+                target=each.target,
+                shapes={},
+                service="",
+            )
+            asked.append(each)
+            tasks.append(job.task)
+        compiler = self.registry.get(batch[0].candidate.compiler.name)
+        for each, found in zip(asked, estimates(tasks, self.model, compiler), strict=True):
+            if isinstance(found, Rejection):
+                each.answer = CandidateEstimate(each.candidate, reasons=found.reasons)
+            else:
+                each.answer = CandidateEstimate(each.candidate, found)
+
+
+def _batches(questions: Sequence[_Question]) -> list[list[_Question]]:
+    by_compiler: dict[str, list[_Question]] = {}
+    for each in questions:
+        by_compiler.setdefault(each.candidate.compiler.name, []).append(each)
+    return [
+        own[start : start + _BATCH]
+        for own in by_compiler.values()
+        for start in range(0, len(own), _BATCH)
+    ]
