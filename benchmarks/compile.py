@@ -1,89 +1,123 @@
-"""Compares the time of a cold compile with that of another commit, measured in turns in one run.
+"""Compares the time of cold commands with that of another commit, measured in turns in one run.
 
-    python benchmarks/compile.py [MODEL] [--board NAME] [--repeat N] [--against COMMIT]
+    python benchmarks/compile.py [CASE | MODEL ...] [--board NAME] [--repeat N] [--against COMMIT]
 
-Each run is a new `tinymlaas compile` of all candidates, with an empty store. It inspects, compiles,
-links, computes the reference, simulates, packs and signs. The shortest of N runs counts, since
-other work on the machine only adds time.
+Each run is a new process with an empty store. A compile inspects, compiles all candidates, links,
+computes the reference, simulates, packs and signs. The least time of N runs counts, since other
+work on the machine only adds time.
+
+Processor time is counted with `perf stat`, if that works here: `time` and `getrusage` miss the
+processes of the sandbox.
 """
 
 from __future__ import annotations
 
 import argparse
 import compileall
+import math
 import os
+import shutil
 import subprocess
 import sys
 import tempfile
 import time
+from dataclasses import dataclass
 from pathlib import Path
+
+import mlperf
+import numpy as np
+from tflite_graph import Graph
 
 ROOT = Path(__file__).parents[1]
 DIGITS = ROOT / "examples" / "digits" / "digits.onnx"
+CASES = ("digits", "kws", "dense", "fit")
+PERF = ("perf", "stat", "-x,", "-e", "task-clock")
 
 
-def seconds(command: list[str], environment: dict[str, str]) -> float:
-    """Return the wall-clock time of `command`, which must succeed."""
-    began = time.perf_counter()
-    done = subprocess.run(
-        command,
-        env=environment,
-        cwd=environment["PYTHONPATH"],
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-    took = time.perf_counter() - began
-    if done.returncode != 0:
-        sys.exit(f"{' '.join(command)} failed: {done.stderr.strip()}")
-    return took
+@dataclass(frozen=True)
+class Times:
+    """Seconds of one command. `processor` is NaN if it cannot be counted."""
+
+    wall: float
+    processor: float
+
+
+def arguments_of(case: str, board: str, models: Path, folder: Path) -> list[str]:
+    """Return the command line of one of `CASES`, or of compiling the file `case`."""
+    if case == "fit":
+        return ["fit", str(DIGITS)]
+    model = {"digits": DIGITS, "kws": models / "kws_int8.tflite"}.get(case, Path(case))
+    if case == "dense":  # one int8 layer of 5 MB, on a board that has the flash for it
+        graph = Graph(np.random.default_rng(1))
+        model, board = folder / "dense.tflite", "teensy41"
+        model.write_bytes(graph.file(graph.dense(graph.input(1, 2500), 2000)))
+    if not model.is_file():
+        sys.exit(mlperf.MISSING if case == "kws" else f"there is no model {model}")
+    return ["compile", str(model.resolve()), "--board", board]
+
+
+def can_count() -> bool:
+    """Return whether perf is installed and may count."""
+    if shutil.which("perf") is None:
+        return False
+    return subprocess.run([*PERF, "true"], capture_output=True, check=False).returncode == 0
+
+
+def timed(tree: Path, arguments: list[str], *, count: bool) -> Times:
+    """Run the tinymlaas of `tree` with an empty store. It must succeed."""
+    with tempfile.TemporaryDirectory() as folder:
+        environment = {**os.environ, "TINYMLAAS_STORE": f"{folder}/store", "PYTHONPATH": str(tree)}
+        environment.pop("PYTHONDONTWRITEBYTECODE", None)
+        counts = Path(folder, "counts")
+        command = [sys.executable, "-m", "tinymlaas", *arguments]
+        if count:
+            command = [*PERF, "-o", str(counts), *command]
+        began = time.perf_counter()
+        done = subprocess.run(
+            command, env=environment, cwd=folder, capture_output=True, text=True, check=False
+        )
+        wall = time.perf_counter() - began
+        if done.returncode != 0:
+            sys.exit(f"{' '.join(command)} failed: {done.stderr.strip()}")
+        if not count:
+            return Times(wall, math.nan)
+        (line,) = (each for each in counts.read_text().splitlines() if "task-clock" in each)
+        return Times(wall, float(line.split(",")[0]) / 1000)
+
+
+def compared(before: list[float], now: list[float]) -> str:
+    """Return the least of each, and their ratio."""
+    return f"{min(before):8.2f}{min(now):8.2f}{min(now) / min(before):7.2f}"
 
 
 def main() -> None:
-    """Time both and print the ratio."""
+    """Time both trees and print the ratios."""
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("model", nargs="?", type=Path, default=DIGITS)
+    parser.add_argument("cases", nargs="*", default=CASES, help=f"{', '.join(CASES)}, or a model")
     parser.add_argument("--board", default="nucleo-l4r5zi")
     parser.add_argument("--repeat", type=int, default=3)
     parser.add_argument("--against", default="HEAD", help="default: %(default)s")
-    arguments = parser.parse_args()
-    if not arguments.model.is_file():
-        sys.exit(f"there is no model {arguments.model}: name one")
-    model, board = str(arguments.model.resolve()), arguments.board
+    mlperf.add_option(parser)
+    given, count = parser.parse_args(), can_count()
     with tempfile.TemporaryDirectory() as folder:
         other = Path(folder, "other")
         subprocess.run(["git", "clone", "-q", "--shared", "-n", ROOT, other], check=True)
-        subprocess.run(["git", "-C", other, "checkout", "-q", arguments.against], check=True)
-        times: dict[Path, list[float]] = {other: [], ROOT: []}
-        for tree in times:  # as an installation does: the sandbox cannot keep bytecode
-            for package in ("tinymlaas", "workers"):
+        subprocess.run(["git", "-C", other, "checkout", "-q", given.against], check=True)
+        for tree in (other, ROOT):  # as an installation does: the sandbox cannot keep bytecode
+            for package in ("tinymlaas", "workers", "scheduler", "storage"):
                 compileall.compile_dir(tree / package, quiet=1)
-        for turn in range(arguments.repeat + 1):  # the first fills the caches of Python and of gcc
-            for number, (tree, taken) in enumerate(times.items()):
-                own = f"{folder}/{turn}-{number}"
-                environment = {
-                    **os.environ,
-                    "TINYMLAAS_STORE": f"{own}/store",
-                    "PYTHONPATH": str(tree),
-                }
-                command = [
-                    sys.executable,
-                    "-m",
-                    "tinymlaas",
-                    "compile",
-                    model,
-                    "--board",
-                    board,
-                    "-o",
-                    own,
-                ]
-                taken.append(seconds(command, environment))
-        cached = seconds(command, environment)
-    before, now = (min(taken[1:]) for taken in times.values())
-    print(f"{arguments.model.name} for {board}, least of {arguments.repeat} runs")
-    print(f"{arguments.against[:20]:<21} {before:6.2f} s")
-    print(f"this tree             {now:6.2f} s   ratio {now / before:.2f}")
-    print(f"the same from store   {cached:6.2f} s")
+        print(f"seconds of {given.against[:20]} and of this tree, least of {given.repeat} runs")
+        print(f"{'':<20}{'processor':>16}{'ratio':>7}{'wall':>16}{'ratio':>7}")
+        for case in given.cases:
+            arguments = arguments_of(case, given.board, given.mlperf, Path(folder))
+            turns = [  # the first fills the caches of templates and of the firmware's objects
+                [timed(tree, arguments, count=count) for tree in (other, ROOT)]
+                for _ in range(given.repeat + 1)
+            ]
+            before, now = zip(*turns[1:], strict=True)
+            processor = compared([t.processor for t in before], [t.processor for t in now])
+            wall = compared([t.wall for t in before], [t.wall for t in now])
+            print(f"{Path(case).name:<20}{processor}{wall}", flush=True)
 
 
 if __name__ == "__main__":
