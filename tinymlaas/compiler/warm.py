@@ -1,7 +1,11 @@
-"""Loads the C templates when the sandbox's zygote imports this, so that no job has to."""
+"""Loads what every compile needs when the sandbox's zygote imports this, so that no job has to."""
 
-import onnx.inliner  # noqa: F401
+import onnx.defs
+import onnx.inliner
 
-from tinymlaas.compiler.kernels.common import templates
+import tinymlaas.compiler.stream.analysis  # noqa: F401
+from tinymlaas.compiler.kernels.common import library, templates
 
 templates.load()
+library.paths()
+onnx.defs.has("Relu")  # the first question registers the schemas of all operators

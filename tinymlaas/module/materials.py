@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import cache
 from importlib import metadata
 
 from tinymlaas.contract.manifest import ModuleManifest
@@ -54,10 +55,12 @@ def bill_of(
 
 def installed(names: set[str]) -> dict[str, str]:
     """Return the installed versions of the packages `names`, sorted by name."""
-    found = {}
-    for name in sorted(names):
-        try:
-            found[name] = metadata.version(name)
-        except metadata.PackageNotFoundError:  # a missing package was not used
-            continue
-    return found
+    return {name: version for name in sorted(names) if (version := _version(name))}
+
+
+@cache  # each look-up searches the environment and parses the package's whole description
+def _version(name: str) -> str:
+    try:
+        return metadata.version(name)
+    except metadata.PackageNotFoundError:  # a missing package was not used
+        return ""

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import hashlib
 import importlib.util
+import os
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from functools import cache
 from pathlib import Path
 
@@ -49,17 +50,30 @@ def source_digest(*names: str) -> str:
 
 def source_files(*names: str) -> dict[str, Path]:
     """Return the files that `source_digest` covers, by their path from the top package on."""
-    found = {}
+    found: dict[str, Path] = {}
     for name in names:
         spec = importlib.util.find_spec(name)
         if spec is None or spec.origin is None:
             raise ModuleNotFoundError(f"no module named {name}")
         origin, folder = Path(spec.origin), (spec.parent or "").replace(".", "/")
-        for path in sorted(origin.parent.rglob("*")) if origin.stem == "__init__" else [origin]:
-            known = f"{folder}/{path.relative_to(origin.parent)}"
-            if not _UNREAD.search(known) and path.is_file():
-                found[known] = path
+        if origin.stem == "__init__":
+            found.update(_files_below(str(origin.parent), folder))
+        else:
+            found[f"{folder}/{origin.name}"] = origin
     return found
+
+
+def _files_below(folder: str, name: str) -> Iterator[tuple[str, Path]]:
+    """Yield the files that count, in a fixed order. Other folders are not even listed."""
+    with os.scandir(folder) as listing:
+        entries = sorted(listing, key=lambda entry: entry.name)
+    for entry in entries:
+        known = f"{name}/{entry.name}"
+        if entry.is_dir(follow_symlinks=False):
+            if not _UNREAD.search(f"{known}/"):
+                yield from _files_below(entry.path, known)
+        elif entry.is_file() and not _UNREAD.search(known):
+            yield known, Path(entry.path)
 
 
 def files_digest(root: Path, paths: Iterable[Path]) -> str:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+from functools import cache
 from pathlib import Path
 
 from tinymlaas.contract.device import CapabilityClass, Core, Fpu
@@ -16,6 +18,11 @@ _EM_XTENSA = 94
 
 def tools_installed() -> bool:
     """Return whether this machine can compile, link and run code for Xtensa."""
+    return _tools_found(os.environ.get("PATH"), os.environ.get(tool_paths.VARIABLE))
+
+
+@cache  # the compiler asks for each layer; the arguments are what the search depends on
+def _tools_found(_path: str | None, _toolchains: str | None) -> bool:
     record = next(each for each in RECORDS if each.family is CoreFamily.XTENSA)
     needed = (record.tools.compiler, f"{record.tools.prefix}gcc", record.machines[0].emulator)
     return all(map(tool_paths.find, needed)) and Path(XTENSA_LIBC, "lib/libm.a").is_file()

@@ -8,7 +8,6 @@ from __future__ import annotations
 import io
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
-from importlib import metadata
 from typing import Annotated, Any
 
 import numpy as np
@@ -25,6 +24,7 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.models.user_files.npz import Npz
 from tinymlaas.models.user_files.zip_files import ZipLimits
 from tinymlaas.module.golden_vectors import Golden, samples_of
+from tinymlaas.module.materials import installed
 from tinymlaas.module.source_digest import service_digest
 from tinymlaas.sandbox import WorkKind
 from tinymlaas.sandbox.calls import Job
@@ -266,16 +266,9 @@ def _key(job: CandidateJob, pool: str) -> keys.Key:
         "service": service_digest(),
         "source": job.source_digest,
         "summary": job.task.summary.model_dump(mode="json"),
-        "libraries": {name: _version(name) for name in _LIBRARIES},
+        "libraries": installed(set(_LIBRARIES)),
     }
     return keys.model_reference(pool, job.static_digest, digest_of(facts))
-
-
-def _version(distribution: str) -> str:
-    try:
-        return metadata.version(distribution)
-    except metadata.PackageNotFoundError:
-        return ""
 
 
 def _encoded(reference: Reference) -> bytes:

@@ -14,7 +14,8 @@ from tinymlaas.compiler.kernels.common.code import Constant
 _LEAST_BYTES = 16 << 10  # smaller arrays are read quickly anyway, so they stay readable
 _ROW_BYTES = 1000  # an escape has up to four characters, so a row fits a line
 # Every byte is an escape, so no digit can follow and lengthen one, and no trigraph can arise.
-_ESCAPES = np.array([rb"\%o" % byte for byte in range(256)], "S4")
+# Each is padded with zeros to a word, which NumPy looks up faster than a string.
+_ESCAPES = np.array([rb"\%o" % byte for byte in range(256)], "S4").view(np.uint32)
 
 PREAMBLE = """\
 /* Large arrays are given as little-endian bytes, in strings that have no room for a final zero. */
@@ -42,7 +43,7 @@ def is_large(array: Constant) -> bool:
 def define_large(array: Constant) -> str:
     """Return a definition that C code can use like that of `define`; `PREAMBLE` must precede it."""
     data = np.ascontiguousarray(array.data, array.data.dtype.newbyteorder("<")).reshape(-1)
-    escapes = _ESCAPES[data.view(np.uint8)]
+    escapes = _ESCAPES.take(data.view(np.uint8))
     pieces = (escapes[start : start + _ROW_BYTES] for start in range(0, data.nbytes, _ROW_BYTES))
     *rows, last = ('"' + each.tobytes().translate(None, b"\0").decode() + '"' for each in pieces)
     aligned = "NN_LINED " if array.lined else "_Alignas(4) " if data.itemsize < 4 else ""

@@ -50,8 +50,9 @@ def foldable(layer: ConvLayer | DenseLayer, source: Channels) -> Mask:
 
 def bias_with(layer: ConvLayer | DenseLayer, source: Channels, which: Mask) -> Array:
     """Return the bias plus what the constant input channels `which` add to each accumulator."""
-    steps = np.where(which, source.value - layer.quant.input_zero_point, 0)
-    sums = (layer.weights * steps).reshape(len(layer.weights), -1).sum(axis=1)
+    steps = (source.value - layer.quant.input_zero_point)[which]
+    products = layer.weights[..., which] * steps
+    sums = products.sum(axis=tuple(range(1, products.ndim)))
     return np.asarray(layer.bias + sums).astype(np.int32)  # wraps, as on the device
 
 

@@ -85,7 +85,7 @@ def fold(weights: NDArray[np.int8], bias: Int32, quant: Requantisation) -> Folde
     folded = np.where(constant, (value - quant.output_zero_point) * 4, folded)
     multipliers = np.where(constant, _HALF, quant.multipliers)
     shifts = np.where(constant, -1, quant.shifts)
-    reach = np.abs(folded) + 128 * np.abs(live.astype(np.int64)).sum(axis=1)
+    reach = np.abs(folded) + 128 * np.abs(live, dtype=np.int16).sum(axis=1, dtype=np.int64)
     narrow = bool(np.all(reach < _HALF) and np.all(shifts < 0) and np.all(shifts > -32))
     return Folded(
         weights=live,
