@@ -3,7 +3,6 @@
 import onnx.defs
 import onnx.inliner
 
-import tinymlaas.compiler.stream.analysis  # noqa: F401
 from tinymlaas.compiler.kernels.common import library, templates
 
 templates.load()

@@ -71,6 +71,7 @@ _UNFUSED = ConditionalVariant(
 def imports() -> None:
     """Name the modules that only jobs need."""
     import tinymlaas.compiler.estimate
+    import tinymlaas.compiler.stream.analysis
     import tinymlaas.compiler.warm
     import tinymlaas.workers.compilers.native.compile_model  # noqa: F401
 
