@@ -17,7 +17,7 @@ LOG_MODULE_DECLARE(tinymlaas, CONFIG_TINYMLAAS_LOG_LEVEL);
 
 /* Where the application has an object 9 of its own, ours takes this number, which the server looks for first. */
 enum { MOVED_SOFTWARE_OBJECT = 26242 };
-enum { SOFTWARE_RESOURCES = 13, MODULE_RESOURCES = 34 }; /* at most */
+enum { SOFTWARE_RESOURCES = 13, MODULE_RESOURCES = 33 }; /* at most: 0 to 12, and 0 to 31 and the delta */
 enum { PIECE_BYTES = 128 };
 
 struct object {

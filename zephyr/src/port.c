@@ -4,6 +4,7 @@
 #include <zephyr/logging/log.h>
 #include <zephyr/logging/log_ctrl.h>
 #include <zephyr/net/lwm2m.h>
+#include <zephyr/random/random.h>
 #include <zephyr/sys/reboot.h>
 #include <zephyr/version.h>
 
@@ -81,7 +82,17 @@ static uint32_t microseconds(void *context)
     return (uint32_t)k_ticks_to_us_floor64(k_uptime_ticks());
 }
 
+static uint32_t random_number(void *context)
+{
+    ARG_UNUSED(context);
+    return sys_rand32_get();
+}
+
+static __noinit struct tinymlaas_retained retained;
+
 static struct tinymlaas_port port = {
+    .random = random_number,
+    .retained = &retained,
     .seconds = seconds,
     .microseconds = microseconds,
     .hash = tinymlaas_hash,
