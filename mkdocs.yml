@@ -88,6 +88,7 @@ nav:
   - ci.md
   - evidence.md
   - agent.md
+  - zephyr.md
   - devices.md
   - lwm2m-clients.md
   - boards.md

@@ -69,9 +69,13 @@ def remarks_on(board: str | None) -> list[str]:
     layout = flash_layout.of(device)
     lines = [
         f"slots of {layout.slot_bytes:,} bytes at {layout.slots:#x} and the journal at "
-        f"{layout.journal:#x}, written by {layout.write_bytes} bytes: keep other code out"
+        f"{layout.journal:#x}, written by {layout.write_bytes} bytes: keep other code out",
+        "a boot loader such as MCUboot keeps its second image there: if you have one, change "
+        "these addresses in port.c (on Zephyr, use the Zephyr module instead of port.c)",
     ]
-    return lines + ["this flash has ECC: fill in `readable` too"] * device.flash.ecc
+    if device.flash.ecc:
+        lines.append("this flash has ECC: fill in `readable` too")
+    return lines
 
 
 def _flash(board: str | None) -> dict[str, object]:

@@ -88,6 +88,7 @@ def test_the_port_has_the_boards_flash(tmp_path: Path) -> None:
     assert "WRITE_BYTES 0x200u" in port
     assert "HAS_ECC 1" in port
     assert "has no [flash] table" in remarks_on("teensy41")[0]
+    assert "MCUboot" in remarks_on("nrf52840dk")[1]
 
 
 @pytest.mark.parametrize(
