@@ -3,6 +3,7 @@
     development.key, development.pub      for the local builder
     builder-<name>.key, builder-<name>.pub   for a pool: ``urn:tinymlaas:builder:<name>:v1``
     *.next.key                            the key of a rotation that is under way
+    retired/<name>.<id>.key               rotated or revoked; kept, for devices may trust no other
     root.key, root.pub                    signs the keyring (`signing.keyring`) and nothing else
 
 The file name alone decides which key a builder signs with, so a signer can be given a folder that
@@ -14,7 +15,7 @@ from __future__ import annotations
 import contextlib
 import errno
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -26,6 +27,7 @@ from tinymlaas.system import files
 
 ROOT = "root"
 _DEVELOPMENT = "development"
+_RETIRED = "retired"
 _PUBLIC_MODE = 0o644
 _PUBLIC_FILE = re.compile(rf"builder-({POOL})\.pub")
 
@@ -104,20 +106,50 @@ def next_key(folder: Path, builder: str) -> SigningKey:
 
 
 def put_next_in_place(folder: Path, builder: str) -> SigningKey:
-    """Make the next key the one that `builder` signs with; the previous key is deleted."""
+    """Make the next key the one that `builder` signs with; the previous key is retired."""
     stem = _stem(builder)
     with _explained(folder / f"{stem}.key"):
+        _keep(folder, stem)
         (folder / f"{stem}.next.key").replace(folder / f"{stem}.key")
         files.sync_folder(folder)
     return _key(folder, stem)
 
 
-def remove_private(folder: Path, builder: str) -> None:
-    """Delete the key that `builder` signs with, as it must sign no more."""
+def retire(folder: Path, builder: str) -> None:
+    """Move the key that `builder` signs with to the retired ones, as it must sign no more."""
     stem = _stem(builder)
     with _explained(folder / f"{stem}.key"):
+        _keep(folder, stem)
         (folder / f"{stem}.key").unlink(missing_ok=True)
         (folder / f"{stem}.pub").unlink(missing_ok=True)
+        files.sync_folder(folder)
+
+
+def retired_keys(folder: Path, builder: str) -> list[LocalSigner]:
+    """Return the keys that `builder` has signed with before. Raises StoreError."""
+    return _private_files((folder / _RETIRED).glob(f"{_stem(builder)}.*.key"))
+
+
+def private_keys(folder: Path) -> list[LocalSigner]:
+    """Return the keys of all builders, the retired ones too. Raises StoreError."""
+    current = (private_path(folder, builder) for builder in public_keys(folder))
+    return _private_files([*filter(Path.exists, current), *(folder / _RETIRED).glob("*.key")])
+
+
+def _private_files(paths: Iterable[Path]) -> list[LocalSigner]:
+    found = []
+    for path in sorted(paths):
+        with _explained(path):
+            found.append(load_signer(files.read(path)))
+    return found
+
+
+def _keep(folder: Path, stem: str) -> None:
+    """Copy a private key to the retired ones, durably, before its file is replaced or removed."""
+    if (path := folder / f"{stem}.key").exists():
+        pem, retired = files.read(path), folder / _RETIRED
+        files.make_private_folder(retired)
+        files.replace(retired / f"{stem}.{load_signer(pem).public_key.key_id}.key", pem, retired)
         files.sync_folder(folder)
 
 

@@ -153,11 +153,15 @@ def rotate(
         ends = [e.overlap_end for e in keyring.keys if builder in e.builders and e.overlap_end]
         until = f"; what the old one signed is accepted until {max(ends):%Y-%m-%d %H:%M} UTC"
         done = f"key {fresh.fingerprint[:16]}… signs for {builder} now{until if ends else ''}"
-        return KeyringChange(keyring, (done,))
+        kept = (
+            f"the old key is kept in {folder / 'retired'}; if devices trust it, 'tinymlaas devices "
+            "trust' sends them the new one"
+        )
+        return KeyringChange(keyring, (done, kept))
 
 
 def revoke(folder: Path, fingerprint: str, reason: str, now: datetime) -> KeyringChange:
-    """Refuse from now on all that a key ever signed, and delete its private half if it is here.
+    """Refuse from now on all that a key ever signed, and retire its private half if it is here.
 
     `fingerprint` may be shortened to what tells it from the others, 8 digits at least.
 
@@ -180,11 +184,12 @@ def revoke(folder: Path, fingerprint: str, reason: str, now: datetime) -> Keyrin
         done += [note for builder in entry.builders if (note := _too_few(keyring, builder, now))]
         for builder, public in key_folder.public_keys(folder).items():
             if public.fingerprint == entry.fingerprint:
-                key_folder.remove_private(folder, builder)
+                key_folder.retire(folder, builder)
                 done.append(
-                    f"deleted its private key; 'tinymlaas keys new --builder {builder}' makes "
-                    "another"
+                    f"moved its private key to {folder / 'retired'}; 'tinymlaas keys new --builder "
+                    f"{builder}' makes another"
                 )
+        done.append("if devices trust it, run 'tinymlaas devices trust' to tell them")
         return KeyringChange(keyring, tuple(done))
 
 

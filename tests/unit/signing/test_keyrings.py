@@ -111,12 +111,13 @@ def test_a_rotation_that_was_killed_is_finished_by_the_next(
     assert not list(tmp_path.glob("*.tmp"))
 
 
-def test_revoking_deletes_the_private_half(tmp_path: Path) -> None:
+def test_revoking_retires_the_private_half(tmp_path: Path) -> None:
     entry = own_keyring.new(tmp_path, TVM, None, NOW).keyring.keys[0]
     gone = own_keyring.revoke(tmp_path, entry.fingerprint[:8], "stolen\n", NOW)
     found = gone.keyring.keys[0]
     assert (found.status, found.reason, found.revoked_at) == (KeyStatus.REVOKED, "stolen", NOW)
     assert not key_folder.private_path(tmp_path, TVM).exists()
+    assert [each.public_key for each in key_folder.retired_keys(tmp_path, TVM)] == [entry.key]
     again = own_keyring.revoke(tmp_path, entry.fingerprint, "twice", NOW + DAY)
     assert again.keyring == gone.keyring
     fresh = own_keyring.new(tmp_path, TVM, None, NOW + DAY).keyring.keys
