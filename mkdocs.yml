@@ -90,6 +90,7 @@ nav:
   - agent.md
   - zephyr.md
   - devices.md
+  - device-keys.md
   - lwm2m-clients.md
   - boards.md
   - speed.md

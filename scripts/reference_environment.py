@@ -214,9 +214,9 @@ VARIABLES = (
     ),
     Variable(
         "TINYMLAAS_SIGNER",
-        "workers",
+        "workers, clients",
         "socket of a signer that runs elsewhere (`python -m tinymlaas.signer --pool NAME --socket "
-        "PATH`)",
+        "PATH`); for a client it stands for the own key, also for images",
         "the worker starts its own signer, which ends with it",
     ),
     Variable(

@@ -24,6 +24,7 @@ from tinymlaas.contract.compiler_check import CompilerCheck
 from tinymlaas.contract.compression import CompressionReport
 from tinymlaas.contract.detection import DetectionReport
 from tinymlaas.contract.device import DeviceProfile
+from tinymlaas.contract.device_keys import FleetKeys
 from tinymlaas.contract.feature_reports import FeatureCheck, WrittenFeatures
 from tinymlaas.contract.fit import FitReport
 from tinymlaas.contract.fleet import (
@@ -90,6 +91,7 @@ SCHEMAS: dict[str, type[Model]] = {
     "device-profile": DeviceProfile,
     "enrolment": Enrolment,
     "imported-keys": ImportedKeys,
+    "fleet-keys": FleetKeys,
     "error-report": ErrorReport,
     "estimate": Estimate,
     "event-cancel": CancelRequested,

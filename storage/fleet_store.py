@@ -198,6 +198,18 @@ class FleetStore:
         """Return a signed image or a firmware."""
         return self._store.get(self._image(digest))
 
+    def key_lists(self, known: int = 0) -> list[bytes]:
+        """Return the signed key lists in the order of their arrival, without the first `known`."""
+        return [self._store.get(info.key) for info in self._key_lists()[known:]]
+
+    def add_key_list(self, data: bytes) -> None:
+        """Store a key list behind the others. None is ever removed: a device may still need it."""
+        for _ in range(TRIES):
+            number = max((_numbers(info)[0] for info in self._key_lists()), default=0) + 1
+            if self._store.put_if_absent(Key(f"{self._root}keys/{number:010}.tmk"), data):
+                return
+        raise StoreUnavailable(f"too many concurrent writes to {self._root}keys/: try again")
+
     def next_number(self) -> int:
         """Return a number that no rollout has had, not even one that was deleted."""
         # In this order, a rollout that is being deleted is found in at least one place.
@@ -262,6 +274,9 @@ class FleetStore:
                     spare -= self.order(other).digests
             for digest in spare:
                 self._store.delete(self._image(digest))
+
+    def _key_lists(self) -> list[ObjectInfo]:
+        return list(self._store.list(f"{self._root}keys/"))
 
     def _image(self, digest: str) -> Key:
         return Key(f"{self._root}images/{digest}.tmi")

@@ -16,28 +16,30 @@ def agent(
         str | None, typer.Option(metavar="NAME", help="Fill in this board's core and flash.")
     ] = None,
     key: Annotated[
-        list[Path] | None,
+        list[str] | None,
+        typer.Option(
+            metavar="FILE.pub",
+            help="A key that the device trusts: a file or name; repeatable. Default: your own.",
+        ),
+    ] = None,
+    root: Annotated[
+        Path | None,
         typer.Option(
             metavar="FILE.pub",
             readable=False,
-            help="A public key that the device trusts; repeatable. Default: your own key.",
+            help="The key that may replace them over the air. Without --key: your own root.",
         ),
     ] = None,
 ) -> None:
     """Write the C sources that let firmware install modules over the air."""
-    from tinymlaas.client.images import own_key
+    from tinymlaas.client.fleet_keys import built_in
     from tinymlaas.devices.export import export, remarks_on
-    from tinymlaas.signing.keys import load_public_key
-    from tinymlaas.signing.trust import MAX_KEY_BYTES
-    from tinymlaas.system.inputs import read_input
 
     output = Output()
-    trusted = [load_public_key(read_input(path, "key", MAX_KEY_BYTES)) for path in key or ()]
-    if not trusted:
-        own, remarks = own_key()
-        output.notices(remarks)
-        trusted = [own]
-    for path in export(folder, board, trusted):
+    remarks: list[str] = []
+    trusted, root_key, version = built_in(key or (), root, remarks)
+    output.notices(remarks)
+    for path in export(folder, board, trusted, root=root_key, keys_version=version):
         output.line(f"{folder / path}")
     output.notices(remarks_on(board))
     output.line(f"fill in {folder / 'port.c'} for your board")

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import shlex
+from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from tinymlaas.cli import device_keys
 from tinymlaas.cli.arguments import JsonOption
 from tinymlaas.cli.fleet_options import ToOption, opened, pairs, share
 from tinymlaas.cli.output import Output
@@ -84,6 +86,11 @@ def show(name: Annotated[str, typer.Argument(metavar="NAME")], as_json: JsonOpti
     lines = {fact: str(value) for fact, value in reported.items() if value is not None}
     if fault := lines.pop("module_fault", None):
         lines["gave up"] = f"version {lines.pop('fault_version', 0)}: {fault}"
+    if revoked := lines.pop("revoked_version", None):
+        lines["gave up"] = f"version {revoked}: its key was revoked"
+        lines.pop("fault_version", None)
+    if lines.pop("trusted_keys", None):
+        lines["keys"] = device_keys.described(device.facts.trusted_keys)
     lines["interface"] = lines.pop("module_interface", "")
     lines |= {"labels": _labels(device), "state": _state(device)}
     if device.seen:
@@ -198,6 +205,10 @@ def remove(names: Names) -> None:
         fleet.remove(names)
 
 
+app.command("keys")(device_keys.keys)
+app.command("trust")(device_keys.trust)
+
+
 @app.command("simulate")
 def simulate(
     count: Annotated[int, typer.Option(min=1, max=10_000, help="How many devices.")] = 10,
@@ -263,7 +274,7 @@ def simulate(
 ) -> None:
     """Run devices on this machine until Ctrl-C: the agent's own C code, each with a flash."""
     need_linux("simulating devices")
-    from tinymlaas.client.images import own_key
+    from tinymlaas.client.fleet_keys import built_in
     from tinymlaas.devices import simulation
 
     output = Output()
@@ -290,9 +301,10 @@ def simulate(
     if label:
         with opened(output) as fleet:
             fleet.label(wanted.names, _given(label))
-    key, remarks = own_key()
+    remarks: list[str] = []
+    keys, root, version = built_in((), None, remarks)
     output.notices(remarks)
-    simulation.run(wanted, key, folder, output.line)
+    simulation.run(replace(wanted, root=root, keys_version=version), keys[0], folder, output.line)
 
 
 def _given(labels: list[str] | None) -> dict[str, str]:

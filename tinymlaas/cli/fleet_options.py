@@ -23,6 +23,13 @@ ToOption = Annotated[
     list[str] | None,
     typer.Option(metavar="'NAME=PATTERN …'", help="Which devices: 'board=nucleo-* site=oslo'."),
 ]
+SignWithOption = Annotated[
+    str | None,
+    typer.Option(
+        metavar="KEY",
+        help="A key's name, fingerprint or file, or a signer's socket. Default: your own key.",
+    ),
+]
 
 
 def by_http() -> bool:

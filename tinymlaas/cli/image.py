@@ -8,6 +8,7 @@ from typing import Annotated
 import typer
 
 from tinymlaas.cli.arguments import JsonOption, KeyOption, MeaningOption, ModulePath
+from tinymlaas.cli.fleet_options import SignWithOption
 from tinymlaas.cli.output import Output
 from tinymlaas.contract.errors import UsageError
 
@@ -28,6 +29,7 @@ def image(
     meaning: MeaningOption = None,
     key: KeyOption = None,
     as_json: JsonOption = False,
+    sign_with: SignWithOption = None,
 ) -> None:
     """Make a module's image, which devices install over the air.
 
@@ -42,7 +44,7 @@ def image(
         raise UsageError("--address takes a number, as in 0x10000 or 65536") from None
     checked = modules.verify(module, key)
     target = output or module.with_suffix(".tmi")
-    made = images.write_image(checked, target, version, slot, meaning=meaning)
+    made = images.write_image(checked, target, version, slot, meaning=meaning, sign_with=sign_with)
     if as_json:
         lines.json(made)
         return

@@ -11,7 +11,7 @@ import typer
 
 from tinymlaas.cli import rollout_view as view
 from tinymlaas.cli.arguments import JsonOption, MeaningOption
-from tinymlaas.cli.fleet_options import ToOption, opened, pairs, share
+from tinymlaas.cli.fleet_options import SignWithOption, ToOption, opened, pairs, share
 from tinymlaas.cli.options import job_options
 from tinymlaas.cli.output import Output
 from tinymlaas.contract.errors import Rejection, UsageError
@@ -104,6 +104,7 @@ def start(
     at_once: Annotated[
         int, typer.Option(min=1, max=2000, metavar="N", help="Devices updated at a time.")
     ] = 250,
+    sign_with: SignWithOption = None,
     *,
     options: Options,
     as_json: JsonOption = False,
@@ -141,6 +142,8 @@ def start(
         raise UsageError(
             "--meaning needs a model: an image has it from 'tinymlaas image --meaning'"
         )
+    if ready_made and sign_with is not None:
+        raise UsageError("--sign-with needs a model: images and firmware are signed already")
     with opened(output) as fleet:
         if firmware:
             data = read_input(firmware, "firmware", _IMAGE_BYTES)
@@ -159,6 +162,7 @@ def start(
                 calibration=options.calibration,
                 meaning=meaning,
                 say=(lambda _: None) if as_json else output.line,
+                sign_with=sign_with,
             )
     if as_json:
         output.json(order)

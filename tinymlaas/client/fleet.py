@@ -11,9 +11,10 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from tinymlaas.client import firmware_file
+from tinymlaas.client import firmware_file, fleet_keys
 from tinymlaas.client.errors import NotFinished, UnknownRollout
 from tinymlaas.client.fleet_devices import Devices
+from tinymlaas.contract.device_keys import FleetKeys
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError, VerificationError
 from tinymlaas.contract.fleet import (
@@ -34,6 +35,7 @@ from tinymlaas.contract.fleet import (
 from tinymlaas.contract.patterns import ROLLOUT
 from tinymlaas.contract.report import Objective
 from tinymlaas.module import image
+from tinymlaas.signing import image_signature, key_list
 from tinymlaas.storage.fleet_store import FleetStore, number_of
 from tinymlaas.storage.paged_document import Unreadable
 from tinymlaas.storage.port import ObjectNotFound
@@ -46,6 +48,9 @@ from tinymlaas.contract.options import Samples
 _LOOK_SECONDS = 0.25
 _MOST_KINDS = 200  # of hardware, and of firmwares, in one order
 _SHOWN = 3
+_VERSIONS = 1 << 32
+_SPARE_VERSIONS = 1 << 20  # left over whatever a device claims to have run
+_MOST_KEY_LISTS = 1000
 
 
 class Fleet(Devices):
@@ -71,12 +76,14 @@ class Fleet(Devices):
         calibration: Samples | None = None,
         meaning: str | None = None,
         say: Callable[[str], None] = lambda _: None,
+        sign_with: str | None = None,
     ) -> RolloutOrder:
         """Compile `model` once for each class of the plan's devices, sign it, and roll it out.
 
-        The images are signed on this machine, with the user's own key. With `calibration` the
-        model is quantised. `meaning` says what its first output is; by default that is inferred.
-        `say` gets a line for each class.
+        The images are signed on this machine, with the user's own key or with `sign_with`: a key's
+        name, fingerprint or file, or a signer's socket. Devices that may trust only a former key of
+        that name get images signed with it. With `calibration` the model is quantised. `meaning`
+        says what its first output is; by default that is inferred. `say` gets a line per class.
 
         Raises:
             UsageError: a condition is malformed, or no device that meets them can take it.
@@ -86,17 +93,14 @@ class Fleet(Devices):
             raise UsageError("only a client can sign images: send ones that 'tinymlaas image' made")
         plan = plan or RolloutPlan()
         arguments = {"compiler": compiler, "objective": objective, "calibration": calibration}
-        made = self._maker.make(
-            model, chosen_devices(self._meeting(plan), plan), arguments, say, meaning
-        )
+        chosen = chosen_devices(self._meeting(plan), plan)
+        signers = fleet_keys.signers_for(chosen, self._key_lists(), sign_with, self.remarks)
+        made = self._maker.make(model, chosen, arguments, say, meaning)
         name = Path(model).name if isinstance(model, str | Path) else made[0].name
         while True:
             number = self._store.next_number()
-            later = (order.version + 1 for order in self._orders(self._store.inbox().rollouts))
-            # Versions must always rise. The clock ensures that even if the store was lost; the
-            # versions of earlier orders ensure it even if the clock is wrong.
-            version = max([int(time.time()), *(each for each in later if each < 1 << 32)])
-            files = [self._maker.signed(each, version) for each in made]
+            used = (order.version for order in self._orders(self._store.inbox().rollouts))
+            files = self._maker.signed(made, next_version(used, chosen), signers)
             if order := self._place(_order(files, plan, name, number), files):
                 return order
 
@@ -104,12 +108,14 @@ class Fleet(Devices):
         """Roll out images that are signed already, one for each class of devices.
 
         Raises:
-            VerificationError: a file is no image, or is damaged.
+            VerificationError: a file is no image, is damaged, or its key is revoked.
             UsageError: their versions differ, or no device of the plan can take one.
         """
         plan, images = plan or RolloutPlan(), [image.decode(data) for data in files]
         if len({each.version for each in images}) != 1:
             raise UsageError("give images of one version: make each with the same --version")
+        if self._maker is not None:
+            self._maker.check(files, self.keys)
         while True:
             order = _order(files, plan, images[0].name, self._store.next_number())
             self._check_version(order)
@@ -167,6 +173,39 @@ class Fleet(Devices):
             )
             if placed := self._place(order, [file]):
                 return placed
+
+    def keys(self) -> FleetKeys:
+        """Return the devices by the keys that they trust, and the key lists stored for them."""
+        return fleet_keys.grouped((each.facts for each in self.each_device()[1]), self._key_lists())
+
+    def trust(self, keys: Sequence[str] = (), *, former_root: Path | None = None) -> FleetKeys:
+        """Have the devices trust `keys` and no others, each as soon as it is online.
+
+        A key is a name, a fingerprint, a public key's file or a signer's socket. Without any, the
+        last list is brought up to date with the user's rotations and revocations. The list is
+        signed on this machine by the keyring's root, and by `former_root` for devices that still
+        have that one.
+
+        Raises:
+            UsageError: a key or the root is not here, or the devices have another root.
+            VerificationError: a key is revoked.
+        """
+        return fleet_keys.trust(self, keys, former_root)
+
+    def add_key_list(self, data: bytes) -> FleetKeys:
+        """Store a signed key list, which the device server sends to all devices that take it.
+
+        Raises:
+            VerificationError: it is no key list.
+            UsageError: the fleet has too many.
+        """
+        key_list.read(data)
+        stored = self._store.key_lists()
+        if data not in stored:
+            if len(stored) >= _MOST_KEY_LISTS:
+                raise UsageError(f"a fleet has at most {_MOST_KEY_LISTS:,} key lists")
+            self._store.add_key_list(data)
+        return self.keys()
 
     def status(
         self, rollout_id: str, *, after: str | None = None, limit: int | None = None
@@ -293,11 +332,16 @@ class Fleet(Devices):
     def _meeting(self, plan: RolloutPlan) -> Iterator[DeviceStatus]:
         return self.each_device(plan.to)[1]
 
+    def _key_lists(self) -> list[key_list.SignedList]:
+        return fleet_keys.opened(self._store.key_lists())
+
     def _place(self, order: RolloutOrder, files: Sequence[bytes]) -> RolloutOrder | None:
         """Store an order that some device can take; None if another has taken its number."""
         able = meant = 0
         obstacles, examples = Counter[str](), dict[str, str]()
-        for device in self._meeting(order):
+        lists = self._key_lists() if order.images else []
+        _check_signatures(order, lists)
+        for device in (_with_lists(each, lists) for each in self._meeting(order)):
             lacks = order.is_for(device)
             if order.firmware and order.is_run_by(device.facts):
                 obstacle = f"it runs firmware {device.facts.firmware} already"
@@ -379,6 +423,35 @@ def chosen_devices(meeting: Iterable[DeviceStatus], plan: RolloutPlan) -> list[D
     return found
 
 
+def next_version(used: Iterable[int], devices: Iterable[DeviceFacts]) -> int:
+    """Return a version that is higher than those `used` by rollouts, and that the devices accept.
+
+    The clock makes versions rise even if the store was lost, and the others if the clock is wrong.
+    """
+    run = (each.newest for each in devices if each.newest < _VERSIONS - _SPARE_VERSIONS)
+    later = (each + 1 for each in itertools.chain(used, run))
+    return max([int(time.time()), *(each for each in later if each < _VERSIONS)])
+
+
+def _check_signatures(order: RolloutOrder, lists: Sequence[key_list.SignedList]) -> None:
+    for each in order.images:
+        if not each.signers:
+            raise VerificationError("an image has no valid signature: 'tinymlaas image' signs one")
+        if key_list.any_revoked(each.signers, key_list.revoked_by(lists)):
+            raise VerificationError(
+                "the fleet's key list revokes the key that signed the image: sign it with another"
+            )
+
+
+def _with_lists(device: DeviceStatus, lists: Sequence[key_list.SignedList]) -> DeviceStatus:
+    """Return a device as it will be once it has taken the key lists that wait for it."""
+    keys = key_list.eventual(device.facts.trusted_keys, lists)
+    if keys is device.facts.trusted_keys:
+        return device
+    facts = device.facts.model_copy(update={"trusted_keys": keys})
+    return device.model_copy(update={"facts": facts})
+
+
 def _no_device(plan: RolloutPlan) -> UsageError:
     which = f"with {' '.join(plan.to)}" if plan.to else "with the agent"
     return UsageError(
@@ -417,6 +490,7 @@ def _order(files: Sequence[bytes], plan: RolloutPlan, model: str, number: int) -
             digest=sha256(data),
             interface=_interface(each),
             stack_bytes=each.stack_bytes,
+            signers=image_signature.signers(data),
         )
         for each, data in zip(images, files, strict=True)
     )

@@ -10,6 +10,7 @@ from typing import Any, Protocol
 
 from tinymlaas.client import images, module_download
 from tinymlaas.client.orders import Source
+from tinymlaas.contract.device_keys import FleetKeys
 from tinymlaas.contract.errors import Failure, Rejection, ToolchainError
 from tinymlaas.contract.fleet import DeviceFacts
 from tinymlaas.contract.job_status import JobStatus
@@ -17,6 +18,10 @@ from tinymlaas.contract.messages import JobState
 from tinymlaas.contract.report import CandidateStatus, Objective
 from tinymlaas.module import image
 from tinymlaas.module.image import Image
+from tinymlaas.settings import from_environment
+from tinymlaas.signing import image_signature
+from tinymlaas.signing.image_keys import ImageKeys
+from tinymlaas.signing.keys import Signer
 from tinymlaas.signing.trust import Trust
 from tinymlaas.storage import keys
 from tinymlaas.storage.port import ObjectNotFound
@@ -78,11 +83,28 @@ class ImageMaker:
                 raise Rejection(*(f"{which}: {reason}" for reason in error.reasons)) from None
         return [image_meaning.with_stated(each, stated) for each in made]
 
-    def signed(self, made: Image, version: int) -> bytes:
-        """Return the file of an image with this version, signed with the user's own key."""
-        data, remarks = images.sign(replace(made, version=version))
-        self._remarks += remarks
-        return data
+    def signed(self, made: Iterable[Image], version: int, signers: Iterable[Signer]) -> list[bytes]:
+        """Return the files of the images with this version, once for each signer."""
+        versioned = [replace(each, version=version) for each in made]
+        return [
+            image.encode(image_signature.signed(each, by)) for by in signers for each in versioned
+        ]
+
+    def check(self, files: Iterable[bytes], fleet_keys: Callable[[], FleetKeys]) -> None:
+        """Refuse images whose key is revoked, and remark on those that only devices can verify.
+
+        Raises:
+            VerificationError: the user's or the farm's keyring revokes the key of one.
+        """
+        own = ImageKeys(from_environment(), self._remarks)
+        signers = [image_signature.signers(data) for data in files]
+        own.refuse_revoked(at for ids in signers for at in ids)
+        unknown = any(ids and not own.knows(ids) for ids in signers)
+        if unknown and not any(each.keys for each in fleet_keys().groups):
+            self._remarks.append(
+                "the signature cannot be checked here: its key is not in your keyring, and no "
+                "device reports its keys; each device checks it for itself"
+            )
 
     def _job(self, model: Source, facts: DeviceFacts, arguments: Mapping[str, Any]) -> _Job:
         # Each class must get the same types of inputs and outputs: the race may not choose them.

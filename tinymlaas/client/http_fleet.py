@@ -4,18 +4,20 @@ from __future__ import annotations
 
 import json
 import secrets
-import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from http import HTTPStatus
+from pathlib import Path
 from typing import TYPE_CHECKING
 from urllib.parse import quote, urlencode
 
+from tinymlaas.client import fleet_keys
 from tinymlaas.client.errors import UnknownDevice, UnknownRollout
-from tinymlaas.client.fleet import chosen_devices
+from tinymlaas.client.fleet import chosen_devices, next_version
 from tinymlaas.client.fleet_devices import SEED_BYTES
 from tinymlaas.client.http_events import follow
 from tinymlaas.client.http_requests import Body, Errors, Requests, form
+from tinymlaas.contract.device_keys import FleetKeys
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.fleet import (
     Command,
@@ -41,6 +43,14 @@ _OF_A_ROLLOUT: Errors = {HTTPStatus.NOT_FOUND: UnknownRollout}
 _MOST_LISTED, _LARGEST_PAGE = 200, 1000
 _WHOLE_BYTES = 512 << 20  # of a list of all devices
 _KEYS_AT_ONCE_BYTES = 7 << 20  # the API takes 8 MiB
+_KEYS = "/v1/device-keys"
+
+
+class _OlderFarm(UsageError):
+    """The farm has no route for the keys of devices."""
+
+    def __init__(self, *_: str) -> None:
+        super().__init__("this farm does not know the keys of its devices: upgrade it")
 
 
 class HttpFleet:
@@ -118,18 +128,24 @@ class HttpFleet:
         calibration: Samples | None = None,
         meaning: str | None = None,
         say: Callable[[str], None] = lambda _: None,
+        sign_with: str | None = None,
     ) -> RolloutOrder:
         """See `Fleet.start`."""
         plan = plan or RolloutPlan()
         arguments = {"compiler": compiler, "objective": objective, "calibration": calibration}
         chosen = chosen_devices(self.devices(plan.to).devices, plan)
+        lists = fleet_keys.lists_of(self._keys_if_known())
+        signers = fleet_keys.signers_for(chosen, lists, sign_with, self.remarks)
         made = self._maker.make(model, chosen, arguments, say, meaning)
-        later = (each.version + 1 for each in self.rollouts(_MOST_LISTED).rollouts)
-        version = max([int(time.time()), *(each for each in later if each < 1 << 32)])
-        return self.start_images([self._maker.signed(each, version) for each in made], plan)
+        used = (each.version for each in self.rollouts(_MOST_LISTED).rollouts)
+        return self._send(self._maker.signed(made, next_version(used, chosen), signers), plan)
 
     def start_images(self, files: Sequence[bytes], plan: RolloutPlan | None = None) -> RolloutOrder:
         """See `Fleet.start_images`."""
+        self._maker.check(files, self._keys_if_known)
+        return self._send(files, plan)
+
+    def _send(self, files: Sequence[bytes], plan: RolloutPlan | None) -> RolloutOrder:
         fields = {"plan": (plan or RolloutPlan()).model_dump_json()}
         return self._start(form(fields, (("images", "image.tmi", data) for data in files)))
 
@@ -145,6 +161,26 @@ class HttpFleet:
         fields = {"plan": (plan or RolloutPlan()).model_dump_json()}
         fields |= {} if version is None else {"firmware_version": version}
         return self._start(form(fields, [("firmware", name, file)]))
+
+    def keys(self) -> FleetKeys:
+        """See `Fleet.keys`."""
+        answer = self._requests.call("GET", _KEYS, errors={HTTPStatus.NOT_FOUND: _OlderFarm})
+        return self._requests.parsed(answer, FleetKeys)
+
+    def trust(self, keys: Sequence[str] = (), *, former_root: Path | None = None) -> FleetKeys:
+        """See `Fleet.trust`."""
+        return fleet_keys.trust(self, keys, former_root)
+
+    def add_key_list(self, data: bytes) -> FleetKeys:
+        """See `Fleet.add_key_list`."""
+        answer = self._requests.call("POST", _KEYS, _json(list=data.hex()))
+        return self._requests.parsed(answer, FleetKeys)
+
+    def _keys_if_known(self) -> FleetKeys:
+        try:
+            return self.keys()
+        except _OlderFarm:
+            return FleetKeys()
 
     def status(
         self, rollout_id: str, *, after: str | None = None, limit: int | None = None

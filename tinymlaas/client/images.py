@@ -1,4 +1,4 @@
-"""Makes the image of a finished module, signed with the user's own key."""
+"""Makes the image of a finished module, and signs it."""
 
 from __future__ import annotations
 
@@ -18,6 +18,7 @@ from tinymlaas.module.image import Image
 from tinymlaas.settings import from_environment
 from tinymlaas.settings.sandbox import contain
 from tinymlaas.signing import image_signature
+from tinymlaas.signing.image_keys import ImageKeys
 from tinymlaas.signing.ready import notice
 from tinymlaas.signing.signer_process import UserSigner
 from tinymlaas.system import files
@@ -63,21 +64,25 @@ def obstacle(archive: Archive) -> str | None:
 
 
 def own_key() -> tuple[PublicKey, tuple[str, ...]]:
-    """Return the key that `sign` uses, and lines for the user if it was made just now."""
+    """Return the user's own key, and lines for the user if it was made just now."""
     signer = UserSigner(from_environment())
     return signer.public_key, notice(signer.made)
 
 
-def sign(made: Image) -> tuple[bytes, tuple[str, ...]]:
-    """Return an image's file, signed with the user's own key, and lines for the user.
+def sign(made: Image, key: str | None = None) -> tuple[bytes, tuple[str, ...]]:
+    """Return an image's file, and lines for the user.
+
+    `key` is a key's name, fingerprint or file, or a signer's socket; by default the user's own key.
 
     Raises:
-        UsageError: its version is out of range.
+        UsageError: its version is out of range, or there is no such key.
+        VerificationError: the key is revoked.
     """
     if not 1 <= made.version <= _LARGEST_VERSION:
         raise UsageError(f"a version is a whole number from 1 to {_LARGEST_VERSION:,}")
-    signer = UserSigner(from_environment())
-    return image.encode(image_signature.signed(made, signer)), notice(signer.made)
+    remarks: list[str] = []
+    signer = ImageKeys(from_environment(), remarks).signers(key)[0]
+    return image.encode(image_signature.signed(made, signer)), tuple(remarks)
 
 
 def write_image(
@@ -87,11 +92,13 @@ def write_image(
     address: int | None = None,
     *,
     meaning: str | None = None,
+    sign_with: str | None = None,
 ) -> ImageReport:
     """Write the signed image of a verified module to `target`.
 
     A device accepts only a higher `version` than it has run; by default it is the time in seconds.
     `meaning` says what the first output is; by default that is inferred.
+    `sign_with` is the `key` of `sign`.
 
     Raises:
         Rejection: the module cannot be an image.
@@ -103,7 +110,8 @@ def write_image(
     stated = image_meaning.stated(meaning)
     made = make(checked.archive, address)
     version = int(time.time()) if version is None else version
-    data, remarks = sign(replace(image_meaning.with_stated(made.image, stated), version=version))
+    versioned = replace(image_meaning.with_stated(made.image, stated), version=version)
+    data, remarks = sign(versioned, sign_with)
     try:
         files.replace(target, data, target.parent)
         target.chmod(0o644)

@@ -13,6 +13,7 @@ from tinymlaas.contract.additions import Fields
 from tinymlaas.contract.base import Model, added
 from tinymlaas.contract.device import FloatAbi, Fpu, Mve
 from tinymlaas.contract.device_conditions import read_condition
+from tinymlaas.contract.device_keys import DeviceKeys
 from tinymlaas.contract.field import Counters, FieldReport, Signal
 from tinymlaas.contract.messages import ExtendedEvent
 from tinymlaas.contract.patterns import GROUP, IDENTITY, ROLLOUT
@@ -60,7 +61,8 @@ class DeviceFacts(Model):
     `arena_bytes` and `slot_bytes` are its RAM and flash for a module. `module` and `version` say
     what it runs. `newest` is the highest version that it has ever run: it accepts only higher ones.
     `built_for` and `module_interface` are the inputs and outputs that its firmware expects and that
-    its module has. It gave up the module with `fault_version` for `module_fault`.
+    its module has. It gave up the module with `fault_version` for `module_fault`, and stopped
+    the one with `revoked_version` because its key was revoked.
     """
 
     name: str
@@ -89,6 +91,8 @@ class DeviceFacts(Model):
     on_trial: bool = added(False)
     module_fault: Fault = added(Fault.NONE)
     fault_version: int = added(0)
+    trusted_keys: DeviceKeys | None = added(None)
+    revoked_version: int = added(0)
 
     @property
     def hardware(self) -> str:
@@ -186,7 +190,10 @@ class ImportedKeys(Model):
 
 
 class RolloutImage(Model):
-    """The image for one class of devices; `digest` is that of its signed file."""
+    """The image for one class of devices; `digest` is that of its signed file.
+
+    `signers` are the ids of the two keys that verify its signature; one of them has made it.
+    """
 
     core: str
     fpu: Fpu
@@ -197,6 +204,12 @@ class RolloutImage(Model):
     digest: Annotated[str, Field(pattern=r"^[0-9a-f]{64}$")]
     interface: str = added("")
     stack_bytes: int = added(0)
+    signers: tuple[str, ...] = added(())
+
+    def may_verify_on(self, facts: DeviceFacts) -> bool:
+        """Return False if a device is known not to trust the key that has signed the image."""
+        keys = facts.trusted_keys
+        return keys is None or not self.signers or any(at in keys.keys for at in self.signers)
 
     @property
     def extensions(self) -> tuple[int, int, int]:
@@ -328,6 +341,10 @@ class RolloutOrder(RolloutPlan):
 
     def image_for(self, facts: DeviceFacts) -> RolloutImage | None:
         """Return the image that makes the most of a device's core, or None if it can run none."""
+        return next(iter(self.images_for(facts)), None)
+
+    def images_for(self, facts: DeviceFacts) -> list[RolloutImage]:
+        """Return the images that a device can run, the best first. It may trust none of them."""
         has = _extensions(facts)
         usable = (
             image
@@ -335,7 +352,9 @@ class RolloutOrder(RolloutPlan):
             if image.core == facts.core
             and all(needed <= there for needed, there in zip(image.extensions, has, strict=True))
         )
-        return max(usable, key=lambda image: image.extensions, default=None)
+        return sorted(
+            usable, key=lambda image: (image.may_verify_on(facts), image.extensions), reverse=True
+        )
 
     def obstacle(self, facts: DeviceFacts) -> str:
         """Return why a device cannot take the module; empty if it can."""
@@ -347,6 +366,14 @@ class RolloutOrder(RolloutPlan):
         image = self.image_for(facts)
         if image is None:
             return f"the rollout has no image for its core ({facts.core}, FPU {facts.fpu})"
+        if facts.trusted_keys and not image.may_verify_on(facts):
+            return (
+                "the image is not signed by a key that it trusts "
+                f"({', '.join(facts.trusted_keys.keys)}): see 'tinymlaas devices keys'"
+            )
+        return self._misfit(image, facts)
+
+    def _misfit(self, image: RolloutImage, facts: DeviceFacts) -> str:
         if image.bytes > facts.slot_bytes:
             return f"the image has {image.bytes:,} bytes, but its slots hold {facts.slot_bytes:,}"
         if image.arena_bytes > facts.arena_bytes:

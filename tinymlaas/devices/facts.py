@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping
 from enum import StrEnum
 
 from tinymlaas.contract.device import FloatAbi, Fpu, Mve
+from tinymlaas.contract.device_keys import DeviceKeys
 from tinymlaas.contract.field import Counters
 from tinymlaas.contract.fleet import BOARD_LABEL, MODULE_FAULTS, Fault
 from tinymlaas.devices.lwm2m import NoAnswer, Refused, Server
@@ -20,7 +21,13 @@ from tinymlaas.targets.reported import facts_of
 DEVICE, FIRMWARE, SOFTWARE, MODULE = 3, 5, 9, 26241  # the last is defined in agent/object.xml
 _MOVED_SOFTWARE = 26242  # object 9 of the Zephyr module, in a firmware that has another object 9
 _BATTERY, _DIGEST, _COUNTERS, _COMPRESSION, _RUNS_ON_TRIAL = 9, 10, 24, 25, 2
-_OPAQUE = (_DIGEST, _COUNTERS)  # a client without TLV is asked for each of these as bytes
+_FAULT, _TRUSTED_KEYS = 22, 26
+_REVOKED = 10  # a fault of the agent; it is no `Fault`, for older clients refuse unknown ones
+_OPAQUE = (
+    _DIGEST,
+    _COUNTERS,
+    _TRUSTED_KEYS,
+)  # a client without TLV is asked for each of these as bytes
 _NAME, _VERSION, STATE, RESULT, ACTIVE = 0, 1, 7, 9, 12  # of object 9
 INITIAL, DOWNLOAD_STARTED, DOWNLOADED, DELIVERED, INSTALLED = range(5)
 _COUNTED = struct.Struct("<6I2BH16H8H")
@@ -95,6 +102,9 @@ async def read(server: Server, device: Device, object_id: int) -> None:
             facts |= await _by_label(server, device)
         if not facts["module_interface"]:
             facts["module_interface"] = registry.interfaces.get(number(str(facts["version"])), "")
+        facts["trusted_keys"] = _keys(found.get(_TRUSTED_KEYS))
+        revoked = number(found.get(_FAULT)) == _REVOKED
+        facts["revoked_version"] = facts["fault_version"] if revoked else 0
         device.takes_deltas = _DIGEST in found  # it knows the bytes that a delta would start from
         device.decompresses = _COMPRESSION in found
         registry.count(device, _counters(found.get(_COUNTERS)))
@@ -125,6 +135,18 @@ def take(registry: Registry, device: Device, sent: Mapping[tuple[int, ...], str]
     sleeps = device.registration is not None and device.registration.queue_mode
     if sleeps or any(path[0] in (FIRMWARE, software_object(device), MODULE) for path in sent):
         registry.hear(device)
+
+
+def _keys(value: Value | None) -> DeviceKeys | None:
+    """Return the keys of resource 26: a version of 4 bytes, then ids of 8, the root's first."""
+    if not isinstance(value, bytes) or len(value) not in range(20, 77, 8):
+        return None
+    root, *keys = (value[at : at + 8] for at in range(4, len(value), 8))
+    return DeviceKeys(
+        version=int.from_bytes(value[:4], "little"),
+        root=root.hex() if any(root) else "",
+        keys=tuple(key.hex() for key in keys),
+    )
 
 
 def _counters(value: Value | None) -> Counters | None:

@@ -12,6 +12,7 @@ import socket
 import time
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 from tinymlaas.contract.errors import Failure, StoreError
@@ -23,6 +24,7 @@ from tinymlaas.contract.fleet import (
     DeviceList,
     DeviceProgress,
     RolloutDetail,
+    RolloutImage,
     RolloutOrder,
     RolloutState,
     RolloutStatus,
@@ -33,6 +35,7 @@ from tinymlaas.devices import facts, field
 from tinymlaas.devices.directory import Directory
 from tinymlaas.devices.dtls import SecurePort
 from tinymlaas.devices.firmware_update import FirmwareUpdate
+from tinymlaas.devices.key_update import KeyUpdates
 from tinymlaas.devices.lwm2m import NoAnswer, Server
 from tinymlaas.devices.packages import Package, Packages
 from tinymlaas.devices.refusals import Refusals
@@ -40,7 +43,7 @@ from tinymlaas.devices.registry import Device, Registry
 from tinymlaas.devices.rollout import Rollout, advance_all
 from tinymlaas.devices.rollout_shelf import Shelf
 from tinymlaas.devices.transport import Port
-from tinymlaas.devices.update import DeviceTrouble, Failed, Update
+from tinymlaas.devices.update import UNTRUSTED, DeviceTrouble, Failed, Update
 from tinymlaas.observability.logs import get_logger
 from tinymlaas.observability.metrics import DeviceMetrics
 from tinymlaas.storage.fleet_store import FleetStore, number_of
@@ -101,6 +104,7 @@ class Service:
             metrics.traffic, metrics.handshake, refusals, self.registry.is_registered
         )
         self._packages = Packages(store)
+        self._keys = KeyUpdates(store, self.server)
         self._shelf = Shelf(store, self.registry, metrics.updated)
         self._stale: set[str] = set()  # have reported while they were being read or updated
         self._unlisted: set[str] = set()
@@ -265,6 +269,9 @@ class Service:
     async def _read_inbox(self) -> None:
         inbox = await asyncio.to_thread(self._store.inbox)
         await self._read_enrolment(inbox.enrolment)
+        for device in await self._keys.follow():
+            device.stale = True
+            self._stale.add(device.facts.name)
         await self._shelf.follow(inbox.rollouts)
         self._count_rollouts()
         self._inbox_read = time.monotonic()
@@ -360,6 +367,8 @@ class Service:
     async def _read(self, device: Device) -> None:
         if await facts.refresh(self.server, device) and device.facts.battery is not None:
             _spawn(self._observers, device.facts.name, facts.follow_battery(self.server, device))
+        if device.online:
+            await self._keys.send(device)
 
     async def _update(self, rollout: Rollout, name: str) -> None:
         device, progress = self.registry.devices.get(name), rollout.progress[name]
@@ -416,18 +425,40 @@ class Service:
             package = await self._packages.get(min(order.digests))
             former = progress.former_firmware
             return await update.replace(package, former, sent, activated=progress.activated)
-        return await update.install(
-            lambda base: self._package(order, device, base), sent, activated=progress.activated
-        )
+        for image in await self._images_for(order, device):
+            package_for = partial(self._package, image, device)
+            try:
+                return await update.install(package_for, sent, activated=progress.activated)
+            except DeviceTrouble as trouble:
+                if str(trouble) != UNTRUSTED:
+                    raise
+        raise DeviceTrouble(UNTRUSTED)
 
-    async def _package(self, order: RolloutOrder, device: Device, base: int | None) -> Package:
-        image = order.image_for(device.facts)
-        if image is None:
+    async def _images_for(self, order: RolloutOrder, device: Device) -> list[RolloutImage]:
+        """Return the images to offer in turn: one for each key that the device may trust.
+
+        A device that does not report its keys refuses the others at their header, unharmed.
+        """
+        usable = [
+            each for each in order.images_for(device.facts) if each.may_verify_on(device.facts)
+        ]
+        if not usable:
             raise DeviceTrouble(order.obstacle(device.facts))
+        best = (each for each in usable if each.extensions == usable[0].extensions)
+        allowed = [each for each in best if not await self._keys.is_revoked(each.digest)]
+        if not allowed:
+            raise DeviceTrouble("the key that signed the image is revoked: start a new rollout")
+        return allowed
+
+    async def _package(self, image: RolloutImage, device: Device, base: int | None) -> Package:
         if base is None:
             return await self._packages.get(image.digest)
         former = (each for each in self._shelf.orders.values() if each.version == base)
-        runs = next(filter(None, (each.image_for(device.facts) for each in former)), None)
+        candidates = (one for each in former for one in each.images_for(device.facts))
+        # Of images that differ in their signature, it most likely runs the one by the same key.
+        runs = max(
+            candidates, key=lambda one: bool({*one.signers} & {*image.signers}), default=None
+        )
         asked = (image.digest, runs.digest if runs else "", base)
         return await self._packages.get(*asked, compressed=device.decompresses)
 

@@ -26,11 +26,12 @@ _OPAQUE_DELTA = f"{facts.MODULE}/0/40"
 _RETURN = f"{facts.MODULE}/0/20"
 _FOR_UPDATE = b"1"  # the argument of Uninstall that keeps the software running
 _FIRST_ERROR = 50
+UNTRUSTED = "the image is damaged, or not signed by a key that it trusts"
 _TROUBLES = {  # by Update Result
     50: "it has no room for the image",
     51: "it has too little RAM for the module's arena",
     52: "it lost the connection during the download",
-    53: "the image is damaged, or not signed by a key that it trusts",
+    53: UNTRUSTED,
     54: "the image is for another core or address",
     56: "it cannot fetch the image from this server's address",
     57: "it has already run a newer module",

@@ -6,7 +6,7 @@ The format is in docs/image-format.md, and the device's side in devices/agent/tr
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterable, Sequence
+from collections.abc import Container, Iterable, Sequence
 from dataclasses import dataclass
 
 from tinymlaas.contract.device_keys import DeviceKeys
@@ -114,6 +114,16 @@ def eventual(keys: DeviceKeys | None, lists: Sequence[SignedList]) -> DeviceKeys
     while (following := next_for(keys, lists)) is not None:
         keys = following.content.reported
     return keys
+
+
+def revoked_by(lists: Iterable[SignedList]) -> set[str]:
+    """Return all that is `revoked` in any of the lists."""
+    return {prefix for each in lists for prefix in each.content.revoked}
+
+
+def any_revoked(ids: Iterable[str], revoked: Container[str]) -> bool:
+    """Return whether one of the keys with these ids is among the `revoked` of a list."""
+    return any(each[:REVOKED_DIGITS] in revoked for each in ids)
 
 
 def _pieces(data: bytes, size: int) -> list[bytes]:

@@ -1,6 +1,6 @@
 """Decides what a signer may sign: statements of its own builder about its own compiler's modules.
 
-Images for devices and evidence files are signed only by a user's own key, never by a pool's.
+Images for devices and evidence files are never signed by a pool's key.
 """
 
 from __future__ import annotations
@@ -24,10 +24,14 @@ class NotSigned(Rejection):
 
 @dataclass(frozen=True)
 class Permission:
-    """`builder` is whose statements are signed, `compiler` whose modules (None: anybody's)."""
+    """`builder` is whose statements are signed, `compiler` whose modules (None: anybody's).
+
+    A signer for `only_images` holds a key that devices trust, and signs nothing else with it.
+    """
 
     builder: str
     compiler: str | None = None
+    only_images: bool = False
 
     def check(self, data: bytes) -> Statement | None:
         """Return the statement in `data` if it may be signed; None for an image or evidence.
@@ -35,6 +39,8 @@ class Permission:
         Raises:
             NotSigned: it may not; says what of it is not as it must be.
         """
+        if self.only_images and not is_image_header(data):
+            raise NotSigned("this signer signs only images for devices")
         if self.compiler is None and (is_image_header(data) or data.startswith(_EVIDENCE_HEAD)):
             return None
         payload = _payload(data)

@@ -14,7 +14,7 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-from tinymlaas.contract.errors import TinymlaasError
+from tinymlaas.contract.errors import TinymlaasError, UsageError
 from tinymlaas.observability.log_lines import (
     CONSOLE,
     LOG_FORMAT_VARIABLE,
@@ -23,7 +23,7 @@ from tinymlaas.observability.log_lines import (
     secrets_of,
 )
 from tinymlaas.settings import from_environment
-from tinymlaas.signing.key_folder import signing_key
+from tinymlaas.signing.key_folder import private_path, signing_key
 from tinymlaas.signing.permission import Permission
 from tinymlaas.signing.provenance import LOCAL_BUILDER, pool_builder
 from tinymlaas.signing.ready import KeyState
@@ -39,11 +39,11 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser.add_argument(
         "--socket", type=Path, required=True, metavar="PATH", help="the socket to listen on"
     )
-    parser.add_argument(
-        "--pool",
-        metavar="NAME",
-        help="sign only for this pool's builder and compiler",
+    role = parser.add_mutually_exclusive_group()
+    role.add_argument(
+        "--pool", metavar="NAME", help="sign only for this pool's builder and compiler"
     )
+    role.add_argument("--images", metavar="NAME", help="sign only device images, with this key")
     parser.add_argument("--keys", type=Path, metavar="DIR", help="folder of the key")
     parser.add_argument(
         "--life",
@@ -56,9 +56,12 @@ def main(arguments: Sequence[str] | None = None) -> int:
     # Before we report that we are ready, since a stop signal may follow at once.
     life = sys.stdin.fileno() if asked.life else _stop_pipe()
     try:
-        builder = pool_builder(asked.pool) if asked.pool else LOCAL_BUILDER
-        key = signing_key(asked.keys or from_environment().keys, builder)
-        server = Server(key.signer, Permission(builder, asked.pool))
+        name, folder = asked.pool or asked.images, asked.keys or from_environment().keys
+        builder = pool_builder(name) if name else LOCAL_BUILDER
+        if asked.images and not (path := private_path(folder, builder)).exists():
+            raise UsageError(f"{path} is missing, and no device would trust a new key")
+        key = signing_key(folder, builder)
+        server = Server(key.signer, Permission(builder, asked.pool, bool(asked.images)))
         listener = listen(asked.socket, make_folder=not asked.life)
     except TinymlaasError as error:
         _say(KeyState(wrong=error.reasons))

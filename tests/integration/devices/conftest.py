@@ -1,17 +1,39 @@
 from __future__ import annotations
 
+import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from tests.integration.devices.fleets import Site
+from tests.support.optional import optional
+from tests.unit.project.project import ROOT
 from tinymlaas.devices.simulation import compiled
+
+RELEASED_AGENTS = {"6a0176d7": "devices/agent", "43a7133e": "tinymlaas/devices/agent"}
 
 
 @pytest.fixture(scope="session")
 def simulator(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return compiled(tmp_path_factory.mktemp("simulator"))
+
+
+@pytest.fixture(scope="session")
+def earlier_simulators(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Path]:
+    """The simulators of the released agents, by their commits."""
+    made = {}
+    for release, path in RELEASED_AGENTS.items():
+        command = ["git", "archive", f"{release}:{path}"]
+        files = subprocess.run(command, cwd=ROOT, capture_output=True, check=False)
+        if files.returncode:
+            pytest.skip(optional("this checkout has no history"))
+        folder = tmp_path_factory.mktemp(release)
+        subprocess.run(["tar", "-x"], cwd=folder, input=files.stdout, check=True)
+        sources = [*folder.glob("*.c"), folder / "posix" / "simulator.c"]
+        subprocess.run(["gcc", "-O1", "-I.", *sources, "-o", "simulator"], cwd=folder, check=True)
+        made[release] = folder / "simulator"
+    return made
 
 
 @pytest.fixture

@@ -2,37 +2,19 @@
 
 from __future__ import annotations
 
-import subprocess
 from pathlib import Path
 
 import pytest
 
 from tests.integration.devices.fleets import Site
 from tests.integration.devices.test_trust import with_longer_input
-from tests.support.optional import optional
 from tests.unit.devices import images
-from tests.unit.project.project import ROOT
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.fleet import DeviceCounts
 
-RELEASE = "6a0176d7"
-
-
-@pytest.fixture
-def earlier_simulator(tmp_path: Path) -> Path:
-    command = ["git", "archive", f"{RELEASE}:devices/agent"]
-    files = subprocess.run(command, cwd=ROOT, capture_output=True, check=False)
-    if files.returncode:
-        pytest.skip(optional("this checkout has no history"))
-    (folder := tmp_path / "agent").mkdir()
-    subprocess.run(["tar", "-x"], cwd=folder, input=files.stdout, check=True)
-    sources = [*folder.glob("*.c"), folder / "posix" / "simulator.c"]
-    subprocess.run(["gcc", "-O1", "-I.", *sources, "-o", "simulator"], cwd=folder, check=True)
-    return folder / "simulator"
-
 
 def test_it_takes_images_and_deltas_and_rolls_back(
-    earlier_simulator: Path, site: Site, tmp_path: Path
+    earlier_simulators: dict[str, Path], site: Site, tmp_path: Path
 ) -> None:
     net = images.make(tmp_path / "net")
 
@@ -42,7 +24,7 @@ def test_it_takes_images_and_deltas_and_rolls_back(
     def sent(kind: str) -> float:
         return site.metric(f'tinymlaas_device_package_bytes_total{{kind="{kind}"}}')
 
-    with site.devices(earlier_simulator, 2):
+    with site.devices(earlier_simulators["6a0176d7"], 2):
         assert site.end(start(1)).devices == DeviceCounts(done=2)
         whole = sent("image")
         assert site.end(start(2)).devices == DeviceCounts(done=2)

@@ -47,13 +47,13 @@ def test_a_good_module_reaches_all_and_stays_and_a_bad_one_never_leaves_the_cana
         for done in (100, 400):
             site.until(lambda done=done: status(first).devices.done >= done)
             site.restart()
-        expected = DeviceCounts(done=ABLE, failed=STRANGERS)
+        expected = DeviceCounts(done=ABLE, waiting=STRANGERS)
         site.until(lambda: status(first).devices == expected)
         for number in range(1, FLIPPED + 1):
             usual.stdin.write(f"sim-{number} flip\nsim-{number} reset\n".encode())
         site.until(lambda: status(first).detail.damaged >= FLIPPED)
         site.until(lambda: (status(first).state, status(first).devices) == ("done", expected))
-        assert status(first).detail.excluded == STRANGERS
+        assert [n for why, n in status(first).reasons.items() if "it trusts" in why] == [STRANGERS]
 
         second = site.start(images.signed(bad, site.signer, 2), **PLAN)
         site.until(lambda: status(second).state == "back")

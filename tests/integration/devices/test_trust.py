@@ -69,11 +69,11 @@ def test_a_stranger_and_a_damaged_slot_take_nothing_from_the_others(
         assert site.end(rollout).devices == DeviceCounts(done=4)
         other = LocalSigner.generate().public_key
         with site.devices(simulator, 1, first=9, key=other, sensors=(3313,)):
-            site.until(lambda: site.fleet.status(rollout).detail.excluded)
+            site.until(lambda: site.fleet.status(rollout).devices.waiting)
         devices.stdin.write(b"sim-2 flip\nsim-2 reset\n")
         site.until(lambda: site.fleet.status(rollout).detail.damaged)
         ended = site.end(rollout)
-        assert (ended.state, ended.devices) == ("done", DeviceCounts(done=4, failed=1))
+        assert (ended.state, ended.devices) == ("done", DeviceCounts(done=4, waiting=1))
         assert "not signed by a key that it trusts" in ended.progress["sim-9"].reason
         assert site.fleet.device("sim-2").facts.version == 1
 

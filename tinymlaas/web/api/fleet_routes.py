@@ -14,6 +14,7 @@ from tinymlaas.client.errors import NotFinished
 from tinymlaas.client.fleet import Fleet
 from tinymlaas.client.fleet_devices import LONGEST_VALUE, SEED_BYTES
 from tinymlaas.contract.base import Model
+from tinymlaas.contract.device_keys import FleetKeys, NewKeyList
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.fleet import (
     MOST_DEVICES,
@@ -178,6 +179,18 @@ def remove_device(call: Call, name: str) -> Response:
     before = get_device(call, name)
     call.client.fleet.remove([name])
     return before
+
+
+@devices.get("/v1/device-keys", response_model=FleetKeys)
+def get_device_keys(call: Call) -> Response:
+    """Show your devices by the keys that they trust, and the key lists stored for them."""
+    return as_json(call.client.fleet.keys())
+
+
+@devices.post("/v1/device-keys", response_model=FleetKeys)
+def add_key_list(call: Call, body: NewKeyList) -> Response:
+    """Send your devices a signed list of the keys that they are to trust."""
+    return as_json(call.client.fleet.add_key_list(bytes.fromhex(body.list)))
 
 
 @rollouts.post("/v1/rollouts", response_model=RolloutStatus, status_code=202)

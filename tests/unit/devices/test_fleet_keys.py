@@ -1,0 +1,233 @@
+"""Which keys sign a rollout's images, which images are refused, and what a key list says."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from tests.unit.devices.images import signed
+from tests.unit.devices.owners import Owner, ReadyMaker
+from tests.unit.devices.test_fleet_client import M55
+from tests.unit.devices.test_image_format import IMAGE
+from tests.unit.web.api.test_requests import ACME, served
+from tinymlaas import HttpClient
+from tinymlaas.client import fleet_keys, images
+from tinymlaas.client.fleet import Fleet
+from tinymlaas.contract.device_keys import DeviceKeys, FleetKeys
+from tinymlaas.contract.errors import Failure, UsageError, VerificationError
+from tinymlaas.contract.fleet import DeviceFacts, DeviceList, DeviceStatus, RolloutOrder
+from tinymlaas.module import image
+from tinymlaas.signing import image_signature, key_folder, key_list
+from tinymlaas.signing.keys import LocalSigner, PublicKey
+from tinymlaas.signing.remote_signer import RemoteSigner
+from tinymlaas.storage.fleet_store import FleetStore
+from tinymlaas.storage.memory import MemoryStore
+
+
+@pytest.fixture
+def owner(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Owner:
+    return Owner(tmp_path / "keys", monkeypatch)
+
+
+def trusting(*keys: LocalSigner, root: PublicKey | None = None) -> dict[str, object]:
+    ids = tuple(each.public_key.key_id for each in keys)
+    return {"trusted_keys": DeviceKeys(root=root.key_id if root else "", keys=ids)}
+
+
+def fleet_of(*devices: dict[str, object]) -> Fleet:
+    store, remarks = FleetStore(MemoryStore(), "acme"), list[str]()
+    facts = (DeviceFacts(name=f"d{at}", **M55 | each) for at, each in enumerate(devices))
+    store.write_devices(DeviceList(devices=[DeviceStatus(facts=f, online=True) for f in facts]))
+    return Fleet(store, ReadyMaker(IMAGE, remarks), remarks)
+
+
+def latest(found: FleetKeys) -> key_list.KeyList:
+    return fleet_keys.lists_of(found)[-1].content
+
+
+def public(*signers: LocalSigner) -> tuple[PublicKey, ...]:
+    return tuple(each.public_key for each in signers)
+
+
+def is_signed_by(order: RolloutOrder, *signers: LocalSigner) -> bool:
+    pairs = zip(order.images, signers, strict=True)
+    return all(signer.public_key.key_id in each.signers for each, signer in pairs)
+
+
+def test_the_signer_is_found_from_the_signature_alone() -> None:
+    for version in range(1, 40):
+        signer = LocalSigner.generate()
+        data = signed(IMAGE, signer, version)
+        assert signer.public_key.key_id in image_signature.signers(data)
+        for at in (version, 64 + 4 * version):
+            changed = data[:at] + bytes([data[at] ^ 1]) + data[at + 1 :]
+            assert signer.public_key.key_id not in image_signature.signers(changed)
+
+
+def test_no_command_destroys_a_key(owner: Owner) -> None:
+    had = [owner.first, owner.rotate(), owner.rotate(days=0)]
+    owner.revoke(had[-1])
+    had += [owner.new(), owner.new("fleet"), owner.rotate("fleet")]
+    assert set(public(*key_folder.private_keys(owner.folder))) == set(public(*had))
+    assert {path.stat().st_mode & 0o777 for path in owner.folder.rglob("*.key")} == {0o600}
+
+
+def test_a_rollout_is_signed_by_each_key_that_a_device_needs(owner: Owner) -> None:
+    first, second, third = owner.first, owner.rotate(days=0), owner.rotate()
+    assert is_signed_by(fleet_of(trusting(third, second)).start("m"), third)
+    mixed = fleet_of(trusting(first), trusting(third), trusting(LocalSigner.generate()))
+    assert is_signed_by(mixed.start("m"), third, first)
+    assert "1 of 3 devices cannot install it; d2: the image is not signed" in mixed.remarks[-1]
+    assert is_signed_by(fleet_of({}).start("m"), third, second, first)  # it does not report them
+    owner.revoke(first)
+    assert is_signed_by(fleet_of({}).start("m"), third, second)
+    with pytest.raises(UsageError, match="none of the devices trusts key"):
+        fleet_of(trusting(first)).start("m")
+
+
+def test_a_list_that_waits_for_a_device_counts(owner: Owner) -> None:
+    fleet = fleet_of(trusting(owner.first, root=owner.root))
+    second = owner.rotate(days=0)
+    assert fleet.trust().groups[0].waiting
+    assert is_signed_by(fleet.start("m"), second)
+
+
+def test_images_that_no_device_would_take_start_no_rollout(owner: Owner) -> None:
+    fleet, good = fleet_of(trusting(owner.first)), signed(IMAGE, owner.first, 9)
+    for data in (signed(IMAGE, LocalSigner.generate(), 9), good[:88] + b"\x0a" + good[89:]):
+        with pytest.raises(UsageError, match="not signed by a key that it trusts"):
+            fleet.start_images([data])
+    with pytest.raises(VerificationError, match="no valid signature"):
+        fleet_of({}).start_images([bytes(64) + good[64:]])
+    owner.revoke(owner.first)
+    with pytest.raises(VerificationError, match=r"was revoked on .*: stolen"):
+        fleet.start_images([good])
+    assert not fleet.rollouts().rollouts
+
+
+def test_a_signature_that_only_the_devices_can_check_is_remarked_on(owner: Owner) -> None:
+    fleet = fleet_of({})
+    fleet.start_images([signed(IMAGE, owner.first, 9)])
+    assert not [each for each in fleet.remarks if "cannot be checked" in each]
+    fleet.start_images([signed(IMAGE, LocalSigner.generate(), 10)])
+    assert [each for each in fleet.remarks if "cannot be checked" in each]
+
+
+@pytest.mark.parametrize(("newest", "version"), [(3101011200, 3101011201), (2**32 - 2, None)])
+def test_the_version_is_one_that_the_devices_accept(
+    owner: Owner, newest: int, version: int | None
+) -> None:
+    """One device that claims the highest version must not use up those of all the others."""
+    order = fleet_of({"newest": newest}, {}).start("m")
+    assert order.version == version if version else order.version < 2**32 - 2**20
+
+
+def test_lists_follow_rotations_and_revocations(owner: Owner) -> None:
+    fleet, first = fleet_of(trusting(owner.first, root=owner.root)), owner.first
+    owner.new("tvm")  # a pool's key is no business of the devices
+    second = owner.rotate()
+    assert latest(fleet.trust()).keys == public(second, first)
+    assert len(fleet.trust().lists) == 1
+    third = owner.rotate(days=0)
+    assert latest(fleet.trust()).keys == public(third, first)
+    fleet.start_images([signed(IMAGE, third, 3_200_000_000)])
+    fleet.start_images([signed(IMAGE, first, 4_000_000_000)])
+    owner.revoke(first)
+    found = latest(fleet.trust())
+    assert (found.keys, found.revoked) == (public(third), (first.public_key.key_id[:8],))
+    assert found.newest == 3_200_000_000
+    versions = [each.content.version for each in fleet_keys.lists_of(fleet.keys())]
+    assert versions == sorted(set(versions))
+
+
+def test_a_spare_key_is_not_dropped_unasked(owner: Owner, tmp_path: Path) -> None:
+    spare, file = LocalSigner.generate(), tmp_path / "spare.pub"
+    file.write_bytes(spare.public_key.pem)
+    fleet, named = fleet_of(trusting(owner.first, spare, root=owner.root)), owner.new("fleet")
+    with pytest.raises(UsageError, match=f"would stop trusting key {spare.public_key.key_id}"):
+        fleet.trust()
+    assert latest(fleet.trust(["fleet", str(file)])).keys == public(named, spare)
+    renewed = owner.rotate("fleet", days=0)
+    assert latest(fleet.trust()).keys == public(renewed, spare)
+    assert is_signed_by(fleet.start("m", sign_with="fleet"), renewed)
+    with pytest.raises(UsageError, match="must not sign images"):
+        fleet.trust([str(owner.folder / "root.pub")])
+
+
+def test_another_root_needs_the_former_one(
+    owner: Owner, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    fleet = fleet_of(trusting(owner.first, root=owner.root))
+    heir = Owner(tmp_path / "heir", monkeypatch)
+    with pytest.raises(UsageError, match="--former-root"):
+        fleet.trust()
+    found = fleet.trust(former_root=owner.folder / "root.key")
+    ends = key_list.eventual(found.groups[0].keys, fleet_keys.lists_of(found))
+    assert (ends.root, ends.keys) == (heir.root.key_id, (heir.first.public_key.key_id,))
+    (heir.folder / "root.key").rename(tmp_path / "offline.key")
+    with pytest.raises(UsageError, match=r"root\.key is not here"):
+        fleet.trust([str(owner.folder / "development.pub")])
+
+
+def test_a_list_that_a_stranger_has_stored_is_not_continued(owner: Owner) -> None:
+    fleet, stranger = fleet_of(trusting(owner.first, root=owner.root)), LocalSigner.generate()
+    forged = key_list.KeyList(2**32 - 1, stranger.public_key, public(LocalSigner.generate()))
+    fleet.add_key_list(key_list.seal(forged, stranger))
+    assert latest(fleet.trust()).keys == public(owner.first)
+
+
+def test_a_firmware_gets_the_own_root_only_with_the_own_key(owner: Owner) -> None:
+    second, file = owner.rotate(), owner.folder / "development.pub"
+    keys, root, version = fleet_keys.built_in((), None, [])
+    assert (tuple(keys), root, version > 0) == (public(second, owner.first), owner.root, True)
+    assert fleet_keys.built_in([str(file)], None, []) == ([second.public_key], None, 0)
+    assert fleet_keys.built_in([str(file)], owner.folder / "root.pub", [])[1:] == (root, version)
+
+
+def test_a_key_is_found_by_name_fingerprint_and_file(owner: Owner) -> None:
+    old, new = owner.new("fleet"), owner.rotate("fleet")
+    made = image.decode(signed(IMAGE, old, 1))
+    file = str(owner.folder / "builder-fleet.key")
+    for key, signer in (("fleet", new), (old.public_key.key_id[:8].upper(), old), (file, new)):
+        image_signature.verify(images.sign(made, key)[0], [signer.public_key])
+    for wrong in ("flee", str(owner.folder / "builder-fleet.pub"), str(owner.folder)):
+        with pytest.raises(UsageError):
+            images.sign(made, wrong)
+    owner.revoke(old)
+    with pytest.raises(VerificationError, match="was revoked"):
+        images.sign(made, old.public_key.key_id)
+
+
+def test_a_signer_in_another_process_signs_images_and_nothing_else(
+    owner: Owner, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    key, socket = owner.new("fleet"), tmp_path / "private" / "signer"
+    command = [sys.executable, "-m", "tinymlaas.signer", "--images", "fleet", "--socket", socket]
+    with subprocess.Popen([*command, "--keys", owner.folder], stdout=subprocess.PIPE) as process:
+        try:
+            process.stdout.readline()
+            monkeypatch.setenv("TINYMLAAS_KEYS", str(tmp_path / "no keys here"))
+            order = fleet_of(trusting(key)).start("m", sign_with=str(socket))
+            assert is_signed_by(order, key)
+            with pytest.raises(Failure, match="signs only images"):
+                RemoteSigner(socket).sign(b"DSSEv1 30 application/vnd.tinymlaas.keys 1 x")
+        finally:
+            process.terminate()
+
+
+def test_over_http_the_farm_holds_no_key_and_knows_what_is_revoked(owner: Owner) -> None:
+    store = fleet_of(trusting(owner.first, root=owner.root), {})._store
+    url = served(SimpleNamespace(fleet=Fleet(store)))
+    fleet, second = HttpClient(url, ACME).fleet, owner.rotate()
+    owner.revoke(owner.first)
+    assert latest(fleet.trust()).keys == public(second)
+    assert [(each.devices, each.waiting) for each in fleet.keys().groups] == [(1, True), (1, False)]
+    with pytest.raises(UsageError, match="not signed by the root"):
+        fleet.add_key_list(bytes(128) + store.key_lists()[0][128:])
+    with pytest.raises(VerificationError, match="key list revokes"):  # whoever lacks the keyring
+        Fleet(store).start_images([signed(IMAGE, owner.first, 9)])
+    assert is_signed_by(fleet.start_images([signed(IMAGE, second, 9)]), second)

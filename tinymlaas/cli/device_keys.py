@@ -1,0 +1,76 @@
+"""The commands `tinymlaas devices keys` and `tinymlaas devices trust`."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from tinymlaas.cli.arguments import JsonOption
+from tinymlaas.cli.fleet_options import opened
+from tinymlaas.cli.output import Output
+
+if TYPE_CHECKING:
+    from tinymlaas.contract.device_keys import DeviceKeys, FleetKeys, KeyGroup
+
+
+def keys(as_json: JsonOption = False) -> None:
+    """Show which keys the devices trust, and which still wait for a key list."""
+    output = Output(as_json)
+    with opened(output) as fleet:
+        found = fleet.keys()
+    _show(output, found, as_json)
+
+
+def trust(
+    key: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--key",
+            metavar="KEY",
+            help="A key's name, fingerprint or public file; repeatable. Default: the same as "
+            "before, after your rotations and revocations.",
+        ),
+    ] = None,
+    former_root: Annotated[
+        Path | None,
+        typer.Option(
+            metavar="FILE.key", readable=False, help="The root that the devices have had so far."
+        ),
+    ] = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Send the devices a signed list of the keys whose images they are to take."""
+    output = Output(as_json)
+    with opened(output) as fleet:
+        found = fleet.trust(key or (), former_root=former_root)
+    _show(output, found, as_json)
+
+
+def described(reported: DeviceKeys | None) -> str:
+    """Return what a device reports of its keys, for people."""
+    if reported is None:
+        return "not reported; only a new firmware changes them"
+    changed_by = f"root {reported.root}" if reported.root else "only a new firmware changes them"
+    return f"{' '.join(reported.keys)}; {changed_by}"
+
+
+def _show(output: Output, found: FleetKeys, as_json: bool) -> None:
+    from tinymlaas.client.fleet_keys import lists_of
+
+    if as_json:
+        output.json(found)
+        return
+    rows = [_row(group) for group in found.groups] or [("devices", "none has registered", "", "")]
+    for latest in (each.content for each in lists_of(found)[-1:]):
+        revoked = f"revokes {' '.join(latest.revoked)}" if latest.revoked else ""
+        rows.insert(0, ("latest list", described(latest.reported), revoked, ""))
+    output.columns(rows)
+
+
+def _row(group: KeyGroup) -> tuple[str, str, str, str]:
+    count = "1 device" if group.devices == 1 else f"{group.devices:,} devices"
+    more = ", …" if group.devices > len(group.examples) else ""
+    state = "waiting for a list" if group.waiting else ""
+    return count, described(group.keys), state, ", ".join(group.examples) + more

@@ -1,0 +1,252 @@
+"""Decides which keys a fleet's devices are to trust, and which keys must sign an image for them."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Sequence
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Protocol
+
+from tinymlaas.contract.device_keys import DeviceKeys, FleetKeys, KeyGroup
+from tinymlaas.contract.errors import UsageError, VerificationError
+from tinymlaas.contract.fleet import DeviceFacts, RolloutList, RolloutOrder
+from tinymlaas.settings import from_environment
+from tinymlaas.signing import key_list
+from tinymlaas.signing.image_keys import OWN, ImageKeys, signer_in
+from tinymlaas.signing.key_folder import root_public_key
+from tinymlaas.signing.key_list import KeyList, SignedList
+from tinymlaas.signing.keys import PublicKey, Signer, load_public_key
+from tinymlaas.signing.provenance import LOCAL_BUILDER
+from tinymlaas.signing.trust import MAX_KEY_BYTES
+from tinymlaas.system.inputs import read_input
+
+_EXAMPLES, _MOST_GROUPS, _MOST_ROLLOUTS = 3, 200, 200
+
+
+class _Fleet(Protocol):
+    remarks: list[str]
+
+    def keys(self) -> FleetKeys: ...
+    def add_key_list(self, data: bytes) -> FleetKeys: ...
+    def rollouts(self, most: int = ...) -> RolloutList: ...
+    def order(self, rollout_id: str) -> RolloutOrder: ...
+
+
+def opened(files: Iterable[bytes]) -> list[SignedList]:
+    """Return the lists in these files, without the damaged ones, which no device takes either."""
+    found = []
+    for data in files:
+        try:
+            found.append(key_list.read(data))
+        except VerificationError:
+            continue
+    return found
+
+
+def lists_of(found: FleetKeys) -> list[SignedList]:
+    """Return a fleet's key lists."""
+    return opened(map(bytes.fromhex, found.lists))
+
+
+def grouped(devices: Iterable[DeviceFacts], lists: Sequence[SignedList]) -> FleetKeys:
+    """Return the devices that take modules by their keys, the largest group first."""
+    counts = Counter[DeviceKeys | None]()
+    examples: dict[DeviceKeys | None, list[str]] = defaultdict(list)
+    for facts in devices:
+        if facts.core:
+            counts[facts.trusted_keys] += 1
+            if counts[facts.trusted_keys] <= _EXAMPLES:
+                examples[facts.trusted_keys].append(facts.name)
+    groups = (
+        KeyGroup(
+            keys=keys,
+            devices=count,
+            waiting=key_list.next_for(keys, lists) is not None,
+            examples=tuple(examples[keys]),
+        )
+        for keys, count in counts.most_common(_MOST_GROUPS)
+    )
+    return FleetKeys(groups=tuple(groups), lists=tuple(each.data.hex() for each in lists))
+
+
+def built_in(
+    keys: Sequence[str], root: Path | None, remarks: list[str]
+) -> tuple[list[PublicKey], PublicKey | None, int]:
+    """Return the keys for a firmware, its root, and the version of the lists that it refuses.
+
+    Whoever names other `keys` may be building for another owner, so the user's own root is only
+    the default beside the user's own key.
+
+    Raises:
+        UsageError: there is no such key.
+        VerificationError: a key is revoked, or its file has no public key.
+    """
+    own, now = ImageKeys(from_environment(), remarks), datetime.now(UTC)
+    choices = [own.public(key, now) for key in keys or [OWN]]
+    if root is None and keys:
+        remarks.append("only a new firmware can change these keys, unless you give --root too")
+        return [key for each in choices for key in each], None, 0
+    trusted = list(_fitted(choices))
+    if root is None:
+        return trusted, *own.root()
+    given = load_public_key(read_input(root, "root key", MAX_KEY_BYTES))
+    is_own = given == root_public_key(from_environment().keys)
+    return trusted, given, own.root()[1] if is_own else 0
+
+
+def signers_for(
+    devices: Iterable[DeviceFacts], lists: Sequence[SignedList], key: str | None, remarks: list[str]
+) -> list[Signer]:
+    """Return the signer called `key`, and those of its former keys that some device needs.
+
+    A device that does not report its keys may have any of them.
+
+    Raises:
+        UsageError: there is no such key, or no device trusts it.
+        VerificationError: it is revoked.
+    """
+    revoked = key_list.revoked_by(lists)
+    first, *former = ImageKeys(from_environment(), remarks).signers(key)
+    signers = {
+        each.public_key.key_id: each
+        for each in (first, *former)
+        if not key_list.any_revoked([each.public_key.key_id], revoked)
+    }
+    needed: set[str] = set()
+    for reported in {facts.trusted_keys for facts in devices}:
+        keys = key_list.eventual(reported, lists)
+        needed.update(signers if keys is None else [at for at in signers if at in keys.keys][:1])
+    if not needed:
+        raise UsageError(
+            f"none of the devices trusts key {first.public_key.key_id}…: 'tinymlaas devices trust' "
+            "sends it to them, or --sign-with names another key"
+        )
+    if older := [f"{at}…" for at in signers if at in needed and signers[at] is not first]:
+        remarks.append(
+            f"signing with the former key {', '.join(older)} for devices that may trust no newer "
+            "one: see 'tinymlaas devices keys'"
+        )
+    return [each for at, each in signers.items() if at in needed]
+
+
+def trust(fleet: _Fleet, keys: Sequence[str], former_root: Path | None) -> FleetKeys:
+    """Sign a key list with the user's root, and give it to the fleet; see `Fleet.trust`."""
+    own, now = ImageKeys(from_environment(), fleet.remarks), datetime.now(UTC)
+    former = None if former_root is None else signer_in(former_root)
+    found, (root, changed) = fleet.keys(), own.root()
+    lists = lists_of(found)
+    authority = former.public_key if former else root
+    # Only what our own root has signed is carried over: the store is not trusted.
+    ours = [each.content for each in lists if each.content.root in (root, authority)]
+    reached = _reached(found, lists, authority, root)
+    if keys or former or not ours:
+        wanted = _named(own, keys or [OWN], now)
+    else:
+        wanted = _continued(own, ours[-1], now)
+    ids = tuple(key.key_id for key in wanted)
+    if not keys and not former:
+        _refuse_to_drop_unknown(own, reached, ids)
+    revoked = _revoked(own, ours, found)
+    if root in wanted:
+        raise UsageError("the root key signs key lists and the keyring, and must not sign images")
+    if key_list.any_revoked(ids, revoked):
+        raise UsageError(
+            "an earlier key list has revoked one of these keys, which cannot be undone"
+        )
+    known = bool(ours) and (ours[-1].root, ours[-1].keys, ours[-1].revoked) == (
+        root,
+        wanted,
+        revoked,
+    )
+    if known and all((each.root, each.keys) == (root.key_id, ids) for each in reached):
+        fleet.remarks.append("nothing has changed since the last key list")
+        return found
+    version = max(int(now.timestamp()), changed + 1, *(each.version + 1 for each in ours))
+    content = KeyList(version, root, wanted, revoked, _newest(fleet, revoked, now))
+    found = fleet.add_key_list(key_list.seal(content, own.root_signer(), former))
+    for prefix in sorted(set(revoked) - set(ours[-1].revoked if ours else ())):
+        fleet.remarks.append(
+            f"devices stop running what key {prefix}… has signed: roll out your model again"
+        )
+    return found
+
+
+def _reached(
+    found: FleetKeys, lists: Sequence[SignedList], authority: PublicKey, root: PublicKey
+) -> list[DeviceKeys]:
+    """Return the keys that a list signed by `authority` would replace."""
+    rooted = [
+        keys for each in found.groups if (keys := key_list.eventual(each.keys, lists)) and keys.root
+    ]
+    if rooted and not any(each.root in (authority.key_id, root.key_id) for each in rooted):
+        raise UsageError(
+            f"the devices take key lists from root {rooted[0].root}…, not from "
+            f"{authority.key_id}…: give that root's private key with --former-root"
+        )
+    return [each for each in rooted if each.root == authority.key_id]
+
+
+def _named(own: ImageKeys, names: Iterable[str], now: datetime) -> tuple[PublicKey, ...]:
+    """Return the keys with these names, and their former keys as far as there is room."""
+    return _fitted([own.public(name, now) for name in names])
+
+
+def _continued(own: ImageKeys, last: KeyList, now: datetime) -> tuple[PublicKey, ...]:
+    """Return the keys of the `last` list that are still valid, and those that have replaced any."""
+    names = {key: own.name_of(key) for key in last.keys}
+    current = [own.public(name, now)[0] for name in names.values() if name]
+    valid = [key for key in last.keys if own.is_valid(key, now)]
+    needed = [*current, *(key for key in valid if names[key] is None)]
+    if not needed:
+        raise UsageError("no key of the last list is still valid: name the new ones with --key")
+    return _fitted([[key, *valid] for key in needed])
+
+
+def _fitted(choices: Sequence[Sequence[PublicKey]]) -> tuple[PublicKey, ...]:
+    """Return the first key of each choice, and as many of the others as a list has room for."""
+    needed = dict.fromkeys(each[0] for each in choices)
+    if len(needed) > key_list.MOST_KEYS:
+        raise UsageError(
+            f"a device with a root has at most {key_list.MOST_KEYS} keys, not {len(needed)}"
+        )
+    more = dict.fromkeys(key for each in choices for key in each[1:])
+    return tuple(needed | more)[: key_list.MOST_KEYS]
+
+
+def _refuse_to_drop_unknown(
+    own: ImageKeys, reached: Iterable[DeviceKeys], ids: Sequence[str]
+) -> None:
+    """Refuse to take from devices, unasked, a key that was never rotated or revoked here."""
+    for dropped in sorted({at for each in reached for at in each.keys} - set(ids)):
+        if not any(
+            each.overlap_end or each.not_after or each.revoked_at for each in own.entries([dropped])
+        ):
+            raise UsageError(
+                f"devices would stop trusting key {dropped}…: name all keys that they are to "
+                "trust with --key, as in --key local --key spare.pub"
+            )
+
+
+def _revoked(own: ImageKeys, ours: Sequence[KeyList], found: FleetKeys) -> tuple[str, ...]:
+    """Return the latest revoked keys that devices may know; those of pools would crowd them out."""
+    known = {key.key_id for each in ours for key in each.keys}
+    known.update(at for group in found.groups if group.keys for at in group.keys.keys)
+    ranked = sorted(
+        own.revoked, key=lambda each: each.key.key_id in known or LOCAL_BUILDER in each.builders
+    )
+    before = [prefix for each in ours for prefix in each.revoked]
+    prefixes = [each.fingerprint[: key_list.REVOKED_DIGITS] for each in ranked]
+    inherited = [prefix for prefix in before if prefix not in prefixes]  # from a former keyring
+    return tuple(dict.fromkeys([*inherited, *prefixes]))[-key_list.MOST_REVOKED :]
+
+
+def _newest(fleet: _Fleet, revoked: Sequence[str], now: datetime) -> int:
+    """Return the highest version that the owner has used; it may be ahead of the clock."""
+    newest = int(now.timestamp())
+    for each in fleet.rollouts(_MOST_ROLLOUTS).rollouts:
+        if each.version > newest:
+            ids = (at for image in fleet.order(each.rollout_id).images for at in image.signers)
+            if not key_list.any_revoked(ids, revoked):
+                newest = each.version
+    return newest

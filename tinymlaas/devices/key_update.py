@@ -1,0 +1,78 @@
+"""Sends devices the key lists that they lack, and knows which keys those lists revoke."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+
+from tinymlaas.contract.errors import VerificationError
+from tinymlaas.devices import facts
+from tinymlaas.devices.lwm2m import OPAQUE, NoAnswer, Refused, Server
+from tinymlaas.devices.registry import Device
+from tinymlaas.observability.logs import get_logger
+from tinymlaas.signing import image_signature, key_list
+from tinymlaas.storage.fleet_store import FleetStore
+
+_KEY_LIST = f"{facts.MODULE}/0/27"
+_LOOK_SECONDS = 3.0
+_SEND_SECONDS = 120.0  # a device that is silent for so long gets the list at its next contact
+_log = get_logger(__name__)
+
+
+class KeyUpdates:
+    """The fleet's key lists. The server only passes them on: it can sign none."""
+
+    def __init__(self, store: FleetStore, server: Server) -> None:
+        """Read nothing yet."""
+        self._store, self._server = store, server
+        self._lists: list[key_list.SignedList] = []
+        self._revoked: set[str] = set()
+        self._signers: dict[str, tuple[str, ...]] = {}  # by the digests of images
+        self._count, self._looked = 0, float("-inf")
+
+    async def follow(self) -> list[Device]:
+        """Read the new lists now and then; return the devices that they are for.
+
+        Raises:
+            StoreError: they cannot be read.
+        """
+        if time.monotonic() - self._looked < _LOOK_SECONDS:
+            return []
+        new = await asyncio.to_thread(self._store.key_lists, self._count)
+        self._count, self._looked = self._count + len(new), time.monotonic()
+        for data in new:
+            try:
+                self._lists.append(key_list.read(data))
+                self._revoked.update(self._lists[-1].content.revoked)
+            except VerificationError as error:
+                _log.warning("a stored key list is damaged", reasons=error.reasons)
+        devices = self._server.registry.devices.values() if new else ()
+        return [each for each in devices if self._next_for(each)]
+
+    async def send(self, device: Device) -> None:
+        """Send a device its lists. After any failure it is tried again when it next reports."""
+        with contextlib.suppress(NoAnswer, TimeoutError):
+            while (due := self._next_for(device)) is not None:
+                reason = "it still reports its former keys"
+                async with asyncio.timeout(_SEND_SECONDS):
+                    try:
+                        await self._server.write(device, _KEY_LIST, due.data, OPAQUE, lambda: None)
+                    except Refused as refusal:
+                        reason = str(refusal)
+                    await facts.read(self._server, device, facts.MODULE)
+                if self._next_for(device) is due:
+                    _log.warning(
+                        "a device has not taken a key list", device=device.facts.name, reason=reason
+                    )
+                    return
+
+    async def is_revoked(self, digest: str) -> bool:
+        """Return whether a revoked key has signed a stored image. Raises StoreError."""
+        if self._revoked and digest not in self._signers:
+            data = await asyncio.to_thread(self._store.image, digest)
+            self._signers[digest] = image_signature.signers(data)
+        return key_list.any_revoked(self._signers.get(digest, ()), self._revoked)
+
+    def _next_for(self, device: Device) -> key_list.SignedList | None:
+        return key_list.next_for(device.facts.trusted_keys, self._lists)

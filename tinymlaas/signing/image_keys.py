@@ -1,0 +1,185 @@
+"""Finds the keys that sign images, by what a user calls them.
+
+A key is given as a name of the folder of keys (``local``, or what ``keys new --builder`` got), as
+the beginning of its fingerprint, or as a path: of a key's file, or of a signer's socket.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Sequence
+from datetime import datetime
+from pathlib import Path
+
+from tinymlaas.contract.errors import StoreError, UsageError, VerificationError
+from tinymlaas.contract.patterns import POOL
+from tinymlaas.settings import Settings
+from tinymlaas.signing import key_folder, own_keyring
+from tinymlaas.signing.farm_keyring import read_farm_keyring
+from tinymlaas.signing.keyring import KeyEntry
+from tinymlaas.signing.keys import LocalSigner, PublicKey, Signer, load_public_key, load_signer
+from tinymlaas.signing.provenance import LOCAL_BUILDER, pool_builder
+from tinymlaas.signing.ready import notice
+from tinymlaas.signing.remote_signer import RemoteSigner
+from tinymlaas.signing.signer_process import UserSigner
+from tinymlaas.signing.trust import MAX_KEY_BYTES
+from tinymlaas.system.inputs import read_input
+
+OWN = "local"
+_PREFIX = re.compile(r"(sha256:)?([0-9a-f]{8,64})…?")
+
+
+class ImageKeys:
+    """The user's keys, and what the user's keyring and the farm's say of them.
+
+    `remarks` gets lines that the user should read. All methods may raise StoreError.
+    """
+
+    def __init__(self, settings: Settings, remarks: list[str]) -> None:
+        """Read the keyrings."""
+        self._settings, self._folder, self._remarks = settings, settings.keys, remarks
+        keyrings = own_keyring.read_keyring(self._folder), read_farm_keyring(settings.keyring)
+        self._entries = [entry for each in keyrings if each for entry in each.keys]
+
+    @property
+    def revoked(self) -> list[KeyEntry]:
+        """The revoked keys, the latest last."""
+        revoked = (each for each in self._entries if each.revoked_at)
+        return sorted(revoked, key=lambda each: each.revoked_at or each.not_before)
+
+    def entries(self, ids: Iterable[str]) -> list[KeyEntry]:
+        """Return what the keyrings say of the keys with these ids."""
+        wanted = set(ids)
+        return [each for each in self._entries if each.fingerprint.startswith(tuple(wanted))]
+
+    def knows(self, ids: Sequence[str]) -> bool:
+        """Return whether a keyring or the folder has a key with one of these ids."""
+        here = key_folder.public_keys(self._folder).values()
+        return bool(self.entries(ids)) or any(each.key_id in ids for each in here)
+
+    def is_valid(self, key: PublicKey, now: datetime) -> bool:
+        """Return whether a key is neither revoked, nor expired, nor past its overlap."""
+        return not any(each.refusal(now) for each in self.entries([key.key_id]))
+
+    def refuse_revoked(self, ids: Iterable[str]) -> None:
+        """Raise a VerificationError if a key with one of these ids is revoked."""
+        for each in self.entries(ids):
+            if each.revoked_at is not None:
+                raise VerificationError(
+                    f"key {each.fingerprint[:16]}… {each.refusal(each.revoked_at)}; images must "
+                    "be signed with another key"
+                )
+
+    def signers(self, key: str | None) -> list[Signer]:
+        """Return the signer called `key`, by default the user's own.
+
+        A name also stands for the keys that it had before its rotations, unless they are revoked.
+        They follow, the latest first.
+
+        Raises:
+            UsageError: there is no such key.
+            VerificationError: it is revoked.
+        """
+        builder = self._builder(key or OWN)
+        if builder is None:
+            found = [self._single(key or OWN)]
+        else:
+            found = [self._current(builder), *self._former(builder)]
+        self.refuse_revoked([found[0].public_key.key_id])
+        return found
+
+    def public(self, key: str, now: datetime) -> list[PublicKey]:
+        """Return the key called `key`; for a name also its former keys that are still valid.
+
+        Raises:
+            UsageError: there is no such key.
+            VerificationError: it is revoked, or its file has no public key.
+        """
+        prefix = _PREFIX.fullmatch(key.lower())
+        named = {each.key for each in self.entries([prefix[2]])} if prefix else set()
+        if self._builder(key) is None and Path(key).is_file():
+            found = [load_public_key(read_input(Path(key), "key", MAX_KEY_BYTES))]
+        elif len(named) == 1:
+            found = [*named]
+        else:
+            first, *former = (each.public_key for each in self.signers(key))
+            found = [first, *(each for each in former if self.is_valid(each, now))]
+        self.refuse_revoked([found[0].key_id])
+        return found
+
+    def name_of(self, key: PublicKey) -> str | None:
+        """Return the name that a key of this folder has or had; None for any other key."""
+        for builder, current in key_folder.public_keys(self._folder).items():
+            retired = key_folder.retired_keys(self._folder, builder)
+            if key in (current, *(each.public_key for each in retired)):
+                return builder
+        was_own = (each.public_key for each in key_folder.retired_keys(self._folder, LOCAL_BUILDER))
+        return OWN if key in was_own else None
+
+    def root(self) -> tuple[PublicKey, int]:
+        """Return the root of the user's keyring, made if there is none, and the keyring's time."""
+        keyring = own_keyring.read_keyring(self._folder)
+        if keyring is None:
+            own_keyring.adopt(self._folder)
+            self._remarks.append(
+                f"made a root key, {self._folder / 'root.key'}: it can replace the keys that "
+                "devices trust, so back it up and keep it offline"
+            )
+            return self.root()
+        return keyring.root_key, int(keyring.made.timestamp())
+
+    def root_signer(self) -> LocalSigner:
+        """Return the private half of `root`."""
+        path = self._folder / "root.key"
+        if not path.exists():
+            raise UsageError(f"{path} is not here, and only it can sign a key list: bring it back")
+        return key_folder.root_key(self._folder).signer
+
+    def _builder(self, key: str) -> str | None:
+        builder = pool_builder(key) if re.fullmatch(POOL, key) else key
+        here = builder == LOCAL_BUILDER or builder in key_folder.public_keys(self._folder)
+        return builder if here else None
+
+    def _current(self, builder: str) -> Signer:
+        if builder == LOCAL_BUILDER:
+            own = UserSigner(self._settings)
+            _ = own.public_key  # makes the key if there is none
+            self._remarks += notice(own.made)
+            return own
+        return signer_in(key_folder.private_path(self._folder, builder))
+
+    def _former(self, builder: str) -> list[Signer]:
+        revoked = {each.fingerprint for each in self.revoked}
+        since = {each.fingerprint: at for at, each in enumerate(self._entries)}
+        retired = key_folder.retired_keys(self._folder, builder)
+        retired.sort(key=lambda each: -since.get(each.public_key.fingerprint, 0))
+        return [each for each in retired if each.public_key.fingerprint not in revoked]
+
+    def _single(self, key: str) -> Signer:
+        if Path(key).is_socket():
+            return RemoteSigner(Path(key))
+        if Path(key).exists():
+            return signer_in(Path(key))
+        if prefix := _PREFIX.fullmatch(key.lower()):
+            here = {each.public_key: each for each in key_folder.private_keys(self._folder)}
+            found = [
+                each for public, each in here.items() if public.fingerprint.startswith(prefix[2])
+            ]
+            if len(found) == 1:
+                return found[0]
+        raise UsageError(
+            f"there is no key {key[:200]!a} here: give a name or fingerprint that 'tinymlaas keys "
+            "list' shows, a key's file, or a signer's socket"
+        )
+
+
+def signer_in(path: Path) -> LocalSigner:
+    """Return the private key in a file.
+
+    Raises:
+        UsageError: there is no such file, or it holds something else.
+    """
+    try:
+        return load_signer(read_input(path, "private key", MAX_KEY_BYTES))
+    except StoreError as error:
+        raise UsageError(f"{path}: {error}") from None
