@@ -92,6 +92,10 @@ def show(name: Annotated[str, typer.Argument(metavar="NAME")], as_json: JsonOpti
     if lines.pop("trusted_keys", None):
         lines["keys"] = device_keys.described(device.facts.trusted_keys)
     lines["interface"] = lines.pop("module_interface", "")
+    lines["scales"] = lines.pop("module_scales", "")
+    if lines.pop("scaled_tensors", None):
+        lines["scales"] += f" (its firmware follows {_followed(device.facts.scaled_tensors)})"
+        lines["scales"] = lines["scales"].strip()
     lines |= {"labels": _labels(device), "state": _state(device)}
     if device.seen:
         lines["seen"] = f"{datetime.fromtimestamp(device.seen, UTC):%Y-%m-%d %H:%M:%S} UTC"
@@ -101,6 +105,12 @@ def show(name: Annotated[str, typer.Argument(metavar="NAME")], as_json: JsonOpti
     output.facts((label, text) for label, text in lines.items() if text)
     if device.counters is not None:
         show_field(output, [FieldReport(**dict(device.counters), devices=1)])
+
+
+def _followed(mask: int) -> str:
+    if mask >> 30:
+        return "all"
+    return "those of tensors " + ", ".join(str(bit) for bit in range(30) if mask >> bit & 1)
 
 
 @app.command("add")

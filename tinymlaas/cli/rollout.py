@@ -58,6 +58,10 @@ def start(
         str | None,
         typer.Option(metavar="TEXT", help="What devices report once they run the firmware."),
     ] = None,
+    firmware_as_is: Annotated[
+        bool,
+        typer.Option("--firmware-as-is", help="Send a HEX, ELF, UF2 or zip file unchanged."),
+    ] = False,
     to: ToOption = None,
     canary: Annotated[str, typer.Option(metavar="5", help="The first devices: 5, or 1%.")] = "1",
     then: Annotated[
@@ -94,6 +98,10 @@ def start(
         bool,
         typer.Option("--change-interface", help="Allow other inputs and outputs than so far."),
     ] = False,
+    change_scales: Annotated[
+        bool,
+        typer.Option("--change-scales", help="Allow other scales and zero points than so far."),
+    ] = False,
     meaning: MeaningOption = None,
     timeout: Annotated[
         str,
@@ -116,6 +124,8 @@ def start(
         raise UsageError("give a model, images (.tmi), or --firmware FILE")
     if firmware_version is not None and not firmware:
         raise UsageError("--firmware-version needs --firmware")
+    if firmware_as_is and not firmware:
+        raise UsageError("--firmware-as-is needs --firmware")
     if on_failure.lower() not in tuple(OnFailure):
         raise UsageError(f"--on-failure takes back or pause, not {on_failure[:40]!a}")
     options = options.checked(flag)
@@ -132,6 +142,7 @@ def start(
         done_at=share(done_at, "--done-at"),
         worse=_limits(worse),
         change_interface=change_interface,
+        change_scales=change_scales,
     )
     output = Output(as_json)
     files = files or []
@@ -147,7 +158,9 @@ def start(
     with opened(output) as fleet:
         if firmware:
             data = read_input(firmware, "firmware", _IMAGE_BYTES)
-            order = fleet.start_firmware(data, plan, name=firmware.name, version=firmware_version)
+            order = fleet.start_firmware(
+                data, plan, name=firmware.name, version=firmware_version, as_is=firmware_as_is
+            )
         elif ready_made:
             images = [read_input(path, "image", _IMAGE_BYTES) for path in files]
             order = fleet.start_images(images, plan)

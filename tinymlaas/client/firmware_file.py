@@ -8,6 +8,7 @@ from __future__ import annotations
 import hashlib
 import struct
 
+from tinymlaas.client import firmware_containers
 from tinymlaas.contract.errors import UsageError, VerificationError
 
 _MAGIC = struct.pack("<I", 0x96F3B83D)
@@ -16,10 +17,62 @@ _RECORD = struct.Struct("<HH")  # of the trailer as a whole, and of each of its 
 _TRAILER, _ENCRYPTED = 0x6907, 0x04 | 0x08
 _HASHES = {0x10: "sha256", 0x11: "sha384", 0x12: "sha512"}
 _MODULE_MAGIC = slice(64, 68)
+# The end of an image that is padded to its slot (`imgtool sign --pad`, with the usual alignment).
+_BOOT_MAGIC, _IMAGE_OK = bytes.fromhex("77c295f360d2ef7f3552500f2cb67980"), -24
+_AS_IS = "if your devices take this format itself, add --firmware-as-is"
+
+
+def prepared(data: bytes, remarks: list[str], *, as_is: bool = False) -> bytes:
+    """Return the bytes that devices are sent for a file, and add to `remarks` what was done.
+
+    Only an image for MCUboot is taken out of a container. It says where it ends and has a hash, so
+    the result is certain; what any other boot loader expects would be a guess.
+
+    Raises:
+        UsageError: the file is a container, and does not hold exactly one such image.
+        VerificationError: the container or the image in it is incomplete or damaged.
+    """
+    found = None if as_is else firmware_containers.opened(data)
+    if found is not None:
+        data = _only_image(found)
+        remarks.append(f"the image for MCUboot in the {found.kind} is sent: {len(data):,} bytes")
+    if data.startswith(_MAGIC) and data.endswith(_BOOT_MAGIC) and data[_IMAGE_OK:][0] == 1:
+        remarks.append(
+            "the image was signed with --confirm, so MCUboot will not go back to the former "
+            "firmware if this one fails"
+        )
+    return data
+
+
+def _only_image(found: firmware_containers.Container) -> bytes:
+    images = [data for data in found.parts.values() if data.startswith(_MAGIC)]
+    if len(images) == len(found.parts) == 1:
+        return _without_filling(images[0])
+    if any(_MAGIC in data for data in found.parts.values()):
+        names = ", ".join(list(found.parts)[:4])
+        raise UsageError(
+            f"the {found.kind} holds more than a single image for MCUboot ({names}): give the "
+            f"signed binary of the one to update, such as zephyr.signed.bin; {_AS_IS}"
+        )
+    raise UsageError(
+        f"the {found.kind} holds no image for MCUboot, and boot loaders take a binary: give the "
+        f"signed one, such as zephyr.signed.bin, or {found.advice}; {_AS_IS}"
+    )
+
+
+def _without_filling(data: bytes) -> bytes:
+    """Cut off what only fills a container's last block. A trailer at the slot's end is kept."""
+    version_of(data)
+    header, protected, size, *_ = _HEADER.unpack_from(data)
+    end = header + size + protected
+    end += _RECORD.unpack_from(data, end)[1]
+    return data if data[end:].strip(b"\0\xff") else data[:end]
 
 
 def version_of(data: bytes) -> str:
     """Return the version of an image for MCUboot; empty for any other file, which is opaque.
+
+    It is also empty for 0.0.0, which is what Zephyr gives an application that has no version.
 
     Raises:
         UsageError: the file is empty, or is a module's image.
@@ -40,7 +93,9 @@ def version_of(data: bytes) -> str:
     for name, digest in () if flags & _ENCRYPTED else hashes:  # the hash is that of the plain text
         if hashlib.new(name, data[:hashed]).digest() != digest:
             raise VerificationError("the MCUboot image was changed after it was signed")
-    return ".".join(map(str, numbers)) + f"+{build}" * bool(build)
+    if not any((*numbers, build)):
+        return ""
+    return ".".join(map(str, numbers)) + (f"+{build}" if build else "")
 
 
 def _hashes(data: bytes, at: int) -> list[tuple[str, bytes]]:

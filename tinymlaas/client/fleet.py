@@ -129,15 +129,19 @@ class Fleet(Devices):
         *,
         name: str = "firmware",
         version: str | None = None,
+        as_is: bool = False,
     ) -> RolloutOrder:
         """Roll out a firmware, an image for MCUboot or any other file, through LwM2M's object 5.
 
-        Devices that report `version` are left alone; an image for MCUboot has its own.
+        Devices that report `version` are left alone; an image for MCUboot has its own. Such an
+        image is taken out of a HEX, S-record, UF2 or zip file, unless that is to be sent `as_is`.
 
         Raises:
             VerificationError: the file is an image for MCUboot, and is damaged.
-            UsageError: no device of the plan can take it, or the plan does not choose a hardware.
+            UsageError: no device of the plan can take it, or the plan does not choose a hardware,
+                or the file is a container without exactly one image for MCUboot.
         """
+        file = firmware_file.prepared(file, self.remarks, as_is=as_is)
         plan, own = plan or RolloutPlan(), firmware_file.version_of(file)
         kinds, former = set[str](), set[str]()
         for device in self._meeting(plan):
@@ -489,6 +493,7 @@ def _order(files: Sequence[bytes], plan: RolloutPlan, model: str, number: int) -
             arena_bytes=each.arena_bytes,
             digest=sha256(data),
             interface=_interface(each),
+            scales=image.scales(each) if _interface(each) else "",
             stack_bytes=each.stack_bytes,
             signers=image_signature.signers(data),
         )

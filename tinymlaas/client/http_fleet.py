@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 from urllib.parse import quote, urlencode
 
-from tinymlaas.client import fleet_keys
+from tinymlaas.client import firmware_file, fleet_keys
 from tinymlaas.client.errors import UnknownDevice, UnknownRollout
 from tinymlaas.client.fleet import chosen_devices, next_version
 from tinymlaas.client.fleet_devices import SEED_BYTES
@@ -156,10 +156,13 @@ class HttpFleet:
         *,
         name: str = "firmware",
         version: str | None = None,
+        as_is: bool = False,
     ) -> RolloutOrder:
         """See `Fleet.start_firmware`."""
         fields = {"plan": (plan or RolloutPlan()).model_dump_json()}
         fields |= {} if version is None else {"firmware_version": version}
+        fields |= {"firmware_as_is": "true"} if as_is else {}
+        file = firmware_file.prepared(file, self.remarks, as_is=as_is)  # here, for its remarks
         return self._start(form(fields, [("firmware", name, file)]))
 
     def keys(self) -> FleetKeys:

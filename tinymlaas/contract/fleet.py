@@ -17,6 +17,7 @@ from tinymlaas.contract.device_keys import DeviceKeys
 from tinymlaas.contract.field import Counters, FieldReport, Signal
 from tinymlaas.contract.messages import ExtendedEvent
 from tinymlaas.contract.patterns import GROUP, IDENTITY, ROLLOUT
+from tinymlaas.contract.scales import changed_scale
 
 MOST_DEVICES = 100_000
 HEARTBEAT_SECONDS = 30.0
@@ -63,6 +64,10 @@ class DeviceFacts(Model):
     `built_for` and `module_interface` are the inputs and outputs that its firmware expects and that
     its module has. It gave up the module with `fault_version` for `module_fault`, and stopped
     the one with `revoked_version` because its key was revoked.
+
+    `module_scales` are those of its module, if a rollout has brought that. Bit n of
+    `scaled_tensors` is set if its firmware follows the scale of tensor n, inputs first; bit 30
+    stands for the later ones too.
     """
 
     name: str
@@ -93,6 +98,8 @@ class DeviceFacts(Model):
     fault_version: int = added(0)
     trusted_keys: DeviceKeys | None = added(None)
     revoked_version: int = added(0)
+    module_scales: str = added("")
+    scaled_tensors: int = added(0)
 
     @property
     def hardware(self) -> str:
@@ -193,6 +200,7 @@ class RolloutImage(Model):
     """The image for one class of devices; `digest` is that of its signed file.
 
     `signers` are the ids of the two keys that verify its signature; one of them has made it.
+    `scales` has each tensor's scale and zero point, as ``0.1@-128->0.25@0``; empty if none has any.
     """
 
     core: str
@@ -203,6 +211,7 @@ class RolloutImage(Model):
     arena_bytes: int
     digest: Annotated[str, Field(pattern=r"^[0-9a-f]{64}$")]
     interface: str = added("")
+    scales: str = added("")
     stack_bytes: int = added(0)
     signers: tuple[str, ...] = added(())
 
@@ -225,7 +234,7 @@ class RolloutFirmware(Model):
     """A firmware's file. Devices that run it report `version`, if that is known.
 
     `hardware` and `replaces` are the kinds and the firmwares of the devices at the rollout's start.
-    If the owner has `stated` the version, an update after which a device reports another fails.
+    The version was `stated` by the owner, or else read from the file.
     """
 
     digest: Annotated[str, Field(pattern=r"^[0-9a-f]{64}$")]
@@ -237,9 +246,32 @@ class RolloutFirmware(Model):
 
     def is_run_by(self, facts: DeviceFacts) -> bool:
         """Return whether a device reports this version, as ``1.2.0``, ``v1.2`` or ``1.2.0+0``."""
+        return self._is_named(facts.firmware)
+
+    def _is_named(self, reported: str) -> bool:
         numbers = _numbers(self.version)
-        alike = numbers is not None and numbers == _numbers(facts.firmware)
-        return alike or (bool(self.version) and facts.firmware == self.version)
+        alike = numbers is not None and numbers == _numbers(reported)
+        return alike or (bool(self.version) and reported == self.version)
+
+    def shortfall(self, reported: str, former: str) -> str:
+        """Return why the version `reported` after an update does not prove it; empty if it does.
+
+        A firmware may word its file's version differently, as ``2.0.0-rc1`` for ``2.0.0+7``. If the
+        version is not known, any other than the `former` one will do.
+        """
+        if self._is_named(reported):
+            return ""
+        release = re.escape(self.version.partition("+")[0])
+        worded = re.search(rf"(?<![0-9.]){release}(?![0-9]|[.+][0-9])", reported)
+        if reported not in ("", former) and (not self.version or (worded and not self.stated)):
+            return ""
+        what = f"firmware {reported}" if reported else "no firmware version"
+        if not self.version:
+            return f"after its update it reports {what}, so nothing shows that it runs the new one"
+        reason = f"after its update it reports {what}, not the expected {self.version}"
+        if self.stated or reported in ("", former):
+            return reason
+        return f"{reason}: if that is right, start again with --firmware-version"
 
     def obstacle(self, device: DeviceStatus) -> str:
         """Return why a device must not get the firmware; empty if it may."""
@@ -280,7 +312,8 @@ class RolloutPlan(Model):
     `on_failure` applies when the module has failed on more than the share `stop_at` of the started
     devices, and on at least `min_failed`. `worse` replaces limits of a comparison with the former
     version; null turns one off. The rollout can be done once the share `done_at` runs the module.
-    `change_interface` allows other inputs and outputs than those of a device's present module.
+    `change_interface` allows other inputs and outputs than those of a device's present module,
+    and `change_scales` only other scales and zero points.
     """
 
     to: tuple[str, ...] = ()
@@ -297,6 +330,7 @@ class RolloutPlan(Model):
     done_at: Annotated[float, Field(ge=0, le=1)] = added(0.8)
     worse: dict[Signal, Annotated[float, Field(ge=0, allow_inf_nan=False)] | None] = added({})
     change_interface: bool = added(False)
+    change_scales: bool = added(False)
 
 
 class RolloutOrder(RolloutPlan):
@@ -380,7 +414,14 @@ class RolloutOrder(RolloutPlan):
             return f"the arena needs {image.arena_bytes:,} bytes, but it has {facts.arena_bytes:,}"
         if 0 < facts.stack_bytes < image.stack_bytes:
             return f"the stack needs {image.stack_bytes:,} bytes, but it has {facts.stack_bytes:,}"
-        return self._other_interface(image.interface[:_LONGEST_TEXT], facts)
+        interface = image.interface[:_LONGEST_TEXT]
+        return self._other_interface(interface, facts) or self._other_scales(image, facts)
+
+    def _other_scales(self, image: RolloutImage, facts: DeviceFacts) -> str:
+        allowed = self.change_interface or self.change_scales or facts.built_for.strip() == "*"
+        if allowed or facts.module_interface != image.interface[:_LONGEST_TEXT]:
+            return ""
+        return changed_scale(facts.module_scales, image.scales, facts.scaled_tensors)
 
     def _other_interface(self, interface: str, facts: DeviceFacts) -> str:
         declared = facts.built_for.replace(" ", "")  # the agent ignores blanks too
@@ -435,13 +476,14 @@ class Step(StrEnum):
 
 
 class DeviceProgress(Model):
-    """A device's step, since when, and the `reason` why it failed or cannot go on.
+    """A device's step, since when, and the `reason` why it failed or does not go on.
 
     `former` is the version that it ran when its turn came; None until then. `answered` is set once
     its update has really begun, and `activated` once the device may be running what it was sent.
     A failed device is `excluded` if the trouble is its own; it is tried again later. `tries` counts
     the updates that came to nothing. `before` and `after` are its counters for the two versions.
-    It has `lost` the module if it was done once, and needs it again.
+    It has `lost` the module if it was done once, and needs it again. A long push has `pushed` at
+    least so many bytes, in blocks of this CoAP size exponent.
     """
 
     step: Step = Step.WAITING
@@ -457,6 +499,7 @@ class DeviceProgress(Model):
     before: Counters | None = added(None)
     after: Counters | None = added(None)
     lost: bool = added(False)
+    pushed: tuple[int, int] | None = added(None)
 
 
 class DeviceCounts(Model):

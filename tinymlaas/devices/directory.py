@@ -39,7 +39,7 @@ class Directory(resource.Resource):  # type: ignore[misc]
         if request.opt.uri_path == ("bspack",):  # the device then asks at /bs
             return Message(code=Code.NOT_IMPLEMENTED)
         try:
-            return self._answer(request)
+            return await self._answer(request)
         except error.ConstructionRenderableError as refusal:
             self._note(request, refusal.message or str(refusal.code))
             raise
@@ -50,7 +50,7 @@ class Directory(resource.Resource):  # type: ignore[misc]
         what = _REQUESTS.get(path[0] if path else "", "other")
         self._refusals.note(what, name, peer.hostinfo, reason)
 
-    def _answer(self, request: Message) -> Message:
+    async def _answer(self, request: Message) -> Message:
         registry, peer, query = self._registry, request.remote, _query(request)
         match request.code, request.opt.uri_path:
             case Code.POST, ["rd"]:
@@ -68,7 +68,7 @@ class Directory(resource.Resource):  # type: ignore[misc]
             case Code.GET, [downloads.FOLDER, token]:
                 if registry.is_registered(peer):  # in queue mode, it is still awake
                     registry.answered(registry.sender(peer))
-                return self._server.downloads.block(token, request)
+                return await self._server.downloads.block(token, request)
             case _, ["rd" | "bs" | "dp"] | ["rd", _]:
                 raise error.MethodNotAllowed
             case _:

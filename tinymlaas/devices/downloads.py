@@ -3,67 +3,93 @@
 from __future__ import annotations
 
 import asyncio
+import base64
 import contextlib
-import secrets
+import hmac
+import re
+import time
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
 from aiocoap import Code, Message, error
 
+from tinymlaas.devices.packages import OPAQUE, Package
 from tinymlaas.devices.transport import Peer
 
 FOLDER = "p"
 _LARGEST_BLOCK = 6  # as CoAP writes sizes: 16 << 6 bytes
-_OPAQUE = 42
+_NAME = re.compile(r"([^.]*)(?:\.([0-9]{1,9}))?")  # a token, and the bytes that are left out
+_EXPECTED_SECONDS, _LOOK_SECONDS = 30.0, 0.25
 
 
 @dataclass
 class Offer:
-    """A package at `uri`. The device has asked for its first `fetched` bytes."""
+    """A package at the URI `base`. The device has asked for its first `fetched` bytes."""
 
-    uri: str
-    data: bytes
+    base: str
+    package: Package
     secure: bool
     fetched: int = 0
     whole: asyncio.Event = field(default_factory=asyncio.Event)
 
+    def uri(self, held: int) -> str:
+        """Return the URI for a device that holds the first `held` bytes already."""
+        return f"{self.base}.{held}" if held else self.base
+
 
 class Downloads:
-    """Each package is at a URI that cannot be guessed, for as long as its update lasts."""
+    """Each package is at a URI that cannot be guessed, for as long as its update lasts.
+
+    The URI follows from the package and the device, so it is the same after a restart.
+    """
 
     def __init__(self) -> None:
         """Offer nothing yet."""
         self._offers: dict[str, Offer] = {}
+        self._expected_until = 0.0
+
+    def expect(self) -> None:
+        """Note that the previous server's offers are about to be made again."""
+        self._expected_until = time.monotonic() + _EXPECTED_SECONDS
 
     @contextlib.contextmanager
-    def offer(self, peer: Peer, data: bytes) -> Iterator[Offer]:
-        """Offer `data` by the way that `peer` has come: over DTLS, or plain."""
-        token = secrets.token_urlsafe(12)
-        uri = f"{peer.server_uri}/{FOLDER}/{token}"
-        self._offers[token] = Offer(uri, data, secure=peer.identity is not None)
+    def offer(self, name: str, peer: Peer, package: Package) -> Iterator[Offer]:
+        """Offer a package to the device `name`, by the way that it has come: DTLS, or plain."""
+        digest = hmac.digest(peer.key + name.encode(), package.digest, "sha256")
+        token = base64.urlsafe_b64encode(digest[:12]).decode()
+        offer = Offer(f"{peer.server_uri}/{FOLDER}/{token}", package, peer.identity is not None)
+        self._offers[token] = offer
         try:
-            yield self._offers[token]
+            yield offer
         finally:
-            del self._offers[token]
+            if self._offers.get(token) is offer:
+                del self._offers[token]
 
-    def block(self, token: str, request: Message) -> Message:
+    async def block(self, name: str, request: Message) -> Message:
         """Answer a request for a block. Raises aiocoap's errors."""
+        number, _, size = request.opt.block2 or (0, False, _LARGEST_BLOCK)
+        named = _NAME.fullmatch(name)
+        token, held = (named[1], int(named[2] or 0)) if named else ("", 0)
+        # A client ends its download at an error, so one that is under way is kept waiting.
+        while number and token not in self._offers and time.monotonic() < self._expected_until:
+            await asyncio.sleep(_LOOK_SECONDS)
         offer = self._offers.get(token)
         if offer is None or (offer.secure and request.remote.identity is None):
             raise error.NotFound("no package is on offer at this URI")
-        number, _, size = request.opt.block2 or (0, False, _LARGEST_BLOCK)
-        start = number << size + 4
-        if size > _LARGEST_BLOCK or start >= len(offer.data):
+        package, start = offer.package, number << size + 4
+        total = package.rest_bytes(held)
+        if size > _LARGEST_BLOCK or start >= total or held >= len(package.data):
             raise error.BadRequest("the package has no such block")
         size = min(size, request.remote.maximum_block_size_exp)
         number, end = start >> size + 4, start + (16 << size)
-        offer.fetched = max(offer.fetched, end)
-        if end >= len(offer.data):
+        offer.fetched = max(offer.fetched, held + end)
+        if end >= total:
             offer.whole.set()
         return Message(
             code=Code.CONTENT,
-            payload=offer.data[start:end],
-            content_format=_OPAQUE,
-            block2=(number, end < len(offer.data), size),
-            size2=None if number else len(offer.data),
+            payload=package.rest(held, start, end),
+            content_format=OPAQUE,
+            etag=package.digest[:4],  # by which a client that resumes knows the package again
+            block2=(number, end < total, size),
+            size2=None if number else total,
         )

@@ -69,6 +69,7 @@ _FACTS: Mapping[int, Mapping[int, tuple[str, Reader]]] = {
         19: ("on_trial", lambda value: number(value) == _RUNS_ON_TRIAL),
         22: ("module_fault", _one_of(Fault)),
         23: ("fault_version", number),
+        30: ("scaled_tensors", number),
     },
 }
 

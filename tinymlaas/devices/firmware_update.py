@@ -12,9 +12,10 @@ from dataclasses import dataclass, field
 from aiocoap import Code
 
 from tinymlaas.devices import facts
-from tinymlaas.devices.lwm2m import OPAQUE, TEXT, NoAnswer, Refused
-from tinymlaas.devices.packages import Package
+from tinymlaas.devices.lwm2m import TEXT, NoAnswer, Refused
+from tinymlaas.devices.packages import OPAQUE, Package
 from tinymlaas.devices.resources import number
+from tinymlaas.devices.transfer import Interrupted, Target
 from tinymlaas.devices.update import MOST_REFUSALS, DeviceTrouble, Failed, Update
 
 _OBJECT, _PACKAGE, _URI, _UPDATE = "5/0", "5/0/0", "5/0/1", "5/0/2"
@@ -33,6 +34,14 @@ _TROUBLES = {  # by Update Result
 }
 _FIRST_LOOK_SECONDS, _LONGEST_LOOK_SECONDS = 1.0, 60.0
 _STUCK_SECONDS = 8.0
+_RESTART_SECONDS = 15.0
+_UNFINISHED_INDEX = 1
+_WAITS = {  # by State
+    _IDLE: "it reports a success, but not yet another firmware version",
+    _DOWNLOADING: "it was sent the whole firmware, but stays in the state Downloading",
+    _DOWNLOADED: "it has the firmware, but defers the update",
+    _UPDATING: "it has begun to update, but has not reported a result",
+}
 _KEPT_FORMER = "the firmware failed to start, and the device has kept its former one"
 
 
@@ -45,12 +54,13 @@ class FirmwareUpdate(Update):
     async def replace(
         self, package: Package, former: str, sent: Callable[[Package], None], *, activated: bool
     ) -> None:
-        """Return when the device runs the firmware instead of the `former` one. Raises Failed.
+        """Return when the device has left its `former` firmware, or says so. Raises Failed.
 
         If it was `activated` before, the device is first asked what has become of that.
         """
-        problem = ""
-        for _ in range(MOST_REFUSALS + activated):
+        problem, attempts, most = "", 0, MOST_REFUSALS + activated
+        while attempts - self.transfer.gains < most:
+            attempts += 1
             try:
                 if not activated:
                     await self._transfer(package, sent)
@@ -59,15 +69,28 @@ class FirmwareUpdate(Update):
                 problem = "it lost the firmware"
             except NoAnswer:
                 problem = "it did not answer"
-            except Refused as refusal:
+            except (Refused, Interrupted) as refusal:
                 problem = str(refusal)
             problem, activated = _TROUBLES.get((await self._state())[1], problem), False
+            self._interrupted(problem)
         raise Failed(_KEPT_FORMER) if self._reverts >= MOST_REFUSALS else DeviceTrouble(problem)
 
     async def _probe(self) -> None:
         await self.server.read(self.device, _OBJECT, (_STATE,))
 
     async def _transfer(self, package: Package, sent: Callable[[Package], None]) -> None:
+        method = (await self._read(_OBJECT, (_DELIVERY,))).get(_DELIVERY)
+        pull = self._pulls() or (method is not None and number(method) == _PULL_ONLY)
+
+        async def fetching() -> int | None:
+            state, result = await self._state()
+            return state if state <= _DOWNLOADING and result not in _TROUBLES else None
+
+        target = Target(_PACKAGE, _URI, _UNFINISHED_INDEX, fetching, self._make_idle)
+        await self._send(package, target, pull=pull)
+        sent(package)
+
+    async def _make_idle(self) -> None:
         # A package is taken only in the state Idle. A reset also clears the last update's result,
         # which would otherwise be taken for this one's.
         while await self._state() != (_IDLE, _INITIAL):
@@ -76,15 +99,6 @@ class FirmwareUpdate(Update):
                 break
             except NoAnswer:
                 await self.server.back_off(self.device)
-        method = (await self._read(_OBJECT, (_DELIVERY,))).get(_DELIVERY)
-        pull = self._pulls() or (method is not None and number(method) == _PULL_ONLY)
-
-        async def fetching() -> int | None:
-            state, result = await self._state()
-            return state if state <= _DOWNLOADING and result not in _TROUBLES else None
-
-        await self._send(package, _PACKAGE, _URI, fetching, pull=pull)
-        sent(package)
 
     async def _reset(self) -> None:
         try:
@@ -100,8 +114,10 @@ class FirmwareUpdate(Update):
         """
         # A device that restarts before it is `asked` may report an earlier update's result again.
         seconds, started, asked = _FIRST_LOOK_SECONDS, False, not whole
+        patience = _RESTART_SECONDS
         while True:
             state, result = await self._state()
+            self._waits = _WAITS.get(state, f"it reports the unknown state {state}")
             if result == _UPDATE_FAILED and asked:
                 raise Failed(_KEPT_FORMER)
             if state == _IDLE or result in _TROUBLES:
@@ -109,8 +125,13 @@ class FirmwareUpdate(Update):
                 # Some devices forget the result when they restart.
                 changed = result in (_INITIAL, _SUCCEEDED) and self.device.facts.firmware != former
                 self._reverts += asked and result == _INITIAL and not changed
-                return changed or (asked and result == _SUCCEEDED)
-            if state == _DOWNLOADED and result != _DEFERRED and not started:
+                succeeded = asked and result == _SUCCEEDED
+                if changed or not succeeded or patience <= 0:
+                    return changed or succeeded
+                # Others report it before they restart. The rollout judges the version after that.
+                seconds = min(seconds, patience)
+                patience -= seconds
+            elif state == _DOWNLOADED and result != _DEFERRED and not started:
                 started, asked = await self._execute(), True
             elif state == _DOWNLOADING and not whole:
                 return False

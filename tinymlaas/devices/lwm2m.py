@@ -12,17 +12,21 @@ from aiocoap import Code, Message, TransportTuning
 
 from tinymlaas.devices import resources
 from tinymlaas.devices.downloads import Downloads
+from tinymlaas.devices.packages import OPAQUE
 from tinymlaas.devices.registry import Device, Registry
 from tinymlaas.devices.resources import Value
 from tinymlaas.devices.transport import Peer
 
-TEXT, OPAQUE, TLV = 0, 42, 11542
+TEXT, TLV = 0, 11542
 _MODULE_OBJECT = 26241
 _ANSWER_SECONDS = 100.0  # CoAP retransmits for up to 93 s; a separate response may never come
 MOST_BYTES = 32 << 10  # of a request or an answer that comes in blocks
 _LARGEST_BLOCK, _SMALL_BLOCK = 6, 2  # as CoAP writes sizes: 16 << 6 bytes
 _PAUSE_SECONDS = 5.0
 _BUSY_SECONDS, _BUSY_TRIES = 2.0, 10
+
+Position = tuple[int, int]
+"""How many bytes of a push have arrived, and the size of its blocks as CoAP writes it."""
 
 
 class _FirstBlock(TransportTuning):  # type: ignore[misc]
@@ -73,8 +77,12 @@ class Server:
                 found[number] = data.decode(errors="replace")
         for number in opaque:
             with contextlib.suppress(Refused):
-                found[number] = await self._get(device, f"{path}/{number}", OPAQUE)
+                found[number] = await self.read_opaque(device, f"{path}/{number}")
         return found
+
+    async def read_opaque(self, device: Device, path: str) -> bytes:
+        """Return one opaque resource."""
+        return await self._get(device, path, OPAQUE)
 
     async def observe(self, device: Device, path: str) -> AsyncIterator[str]:
         """Yield a resource's value as text, and again whenever the device notifies a change."""
@@ -103,14 +111,20 @@ class Server:
         await self._ask(device, Message(code=Code.PUT, payload=value, content_format=kind), path)
 
     async def write(
-        self, device: Device, path: str, data: bytes, kind: int, progress: Callable[[], None]
+        self,
+        device: Device,
+        path: str,
+        data: bytes,
+        kind: int,
+        progress: Callable[[Position], None],
+        start: Position | None = None,
     ) -> None:
-        """Write a resource in blocks (RFC 7959), and call `progress` after each.
+        """Write a resource in blocks (RFC 7959) from `start`, and call `progress` after each.
 
         After a gap in the connection it continues with the same block, for as long as the caller
         waits. Blocks get smaller if the device asks for that, or answers only short requests.
         """
-        offset, size, silences = 0, device.block_size, 0
+        (offset, size), silences = start or (0, device.block_size), 0
         while offset < len(data):
             peer = await self.awake(device)
             size = min(size, peer.maximum_block_size_exp)
@@ -143,7 +157,7 @@ class Server:
             offset, silences = end, 0
             if answer.opt.block1 is not None:
                 size = min(size, answer.opt.block1.size_exponent)
-            progress()
+            progress((offset, size))
         device.block_size = size
 
     async def _is_there(self, device: Device) -> bool:

@@ -178,8 +178,15 @@ class Membership:
         """Note that a device's update has made progress, or is about to be `activated`."""
         self._heard[name] = now
         known = self.progress[name]
-        if not known.answered or (activated and not known.activated):
-            self.roster.amend(name, answered=True, activated=activated or known.activated)
+        if not known.answered or known.reason or (activated and not known.activated):
+            activated = activated or known.activated
+            self.roster.amend(name, answered=True, activated=activated, reason="")
+            self.changed = True
+
+    def amend_under_way(self, name: str, **changes: object) -> None:
+        """Change some fields of a device's progress, unless its update has ended meanwhile."""
+        if name in self.at[Step.UPDATING] or name in self.at[Step.RETURNING]:
+            self.roster.amend(name, **changes)
             self.changed = True
 
     def ended(self, name: str, now: float, fault: str = "", *, own: bool = False) -> None:
@@ -200,16 +207,12 @@ class Membership:
 
     def _succeed(self, name: str, now: float) -> None:
         known, firmware = self.progress[name], self.order.firmware
-        reported = self._firmwares.get(name)
+        reported = self._firmwares.get(name, "")
         if self.having.get(name) and not self.going_back:
             if not known.on_trial:
                 self._set(name, Step.UPDATING, now, answered=True, activated=True, on_trial=True)
-        elif firmware and firmware.stated and name not in self.having:
-            what = f"firmware {reported}" if reported else "no firmware version"
-            reason = f"after its update it reports {what}, not the expected {firmware.version}"
+        elif firmware and (reason := firmware.shortfall(reported, known.former_firmware)):
             self._end(name, Step.FAILED, now, reason, tries=known.tries + 1)
-        elif reported == known.former_firmware:
-            self._end(name, Step.DONE, now, former_firmware="", tries=0)  # both report the same
         else:
             self._end(name, Step.DONE, now, tries=0)
 
@@ -242,7 +245,7 @@ class Membership:
                 reason = f"it has not reported a result within {timeout:g} s of the activation"
             else:
                 reason = f"its update made no progress for {timeout:g} s"
-            self.postpone(name, now, reason)
+            self.postpone(name, now, f"{reason}: {known.reason}" if known.reason else reason)
 
     def end_rests(self, now: float) -> None:
         """Let the excluded devices wait for their turn again once their pause is over."""

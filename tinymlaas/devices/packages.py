@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import hashlib
 from dataclasses import dataclass
+from functools import cached_property
 
 from tinymlaas.devices import delta
-from tinymlaas.devices.lwm2m import OPAQUE
 from tinymlaas.storage.fleet_store import FleetStore
 from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound
 from tinymlaas.system.recent_values import RecentValues
 
+OPAQUE = 42
+_REST, _REST_HEAD_BYTES = b"TMLR", 8  # agent/resume.h
 _WORTHWHILE = 0.9  # of the image's size
 _KEPT_BYTES = 64 << 20
 
@@ -32,6 +35,23 @@ class Package:
     def has_base(self) -> bool:
         """Whether it needs the image that the device runs."""
         return self.is_delta and any(self.data[:4])
+
+    @cached_property
+    def digest(self) -> bytes:
+        """The SHA-256 of its bytes."""
+        return hashlib.sha256(self.data).digest()
+
+    def rest_bytes(self, held: int) -> int:
+        """Return the length of `rest`."""
+        return len(self.data) - held + _REST_HEAD_BYTES if held else len(self.data)
+
+    def rest(self, held: int, start: int = 0, end: int | None = None) -> bytes:
+        """Return what a device needs that holds the first `held` bytes, or a slice of that."""
+        if not held:
+            return self.data[start:end]
+        end = self.rest_bytes(held) if end is None else end
+        head, shift = _REST + held.to_bytes(4, "little"), held - _REST_HEAD_BYTES
+        return head[start:end] + self.data[max(held, shift + start) : shift + end]
 
 
 class Packages:

@@ -88,8 +88,8 @@ class Registry:
     """All devices by name. `changed` collects the names of those whose status has changed.
 
     `heard` collects those that were seen again. `interfaces` are the inputs and outputs of modules
-    by their versions, for devices that do not report them. Refusals are raised as aiocoap's errors,
-    which become the answer.
+    by their versions, for devices that do not report them, and `scales` their scales by version and
+    core. Refusals are raised as aiocoap's errors, which become the answer.
     """
 
     def __init__(
@@ -105,6 +105,7 @@ class Registry:
         self.changed: set[str] = set()
         self.heard: set[str] = set()
         self.interfaces: dict[int, str] = {}
+        self.scales: dict[tuple[int, str], str] = {}
         self._reported, self._faulted = reported, faulted
         self._locations: dict[str, Device] = {}
         self._peers: dict[Peer, Device] = {}
@@ -115,8 +116,12 @@ class Registry:
     def status(self, name: str) -> DeviceStatus:
         """Return a device's status; an empty one if it was removed."""
         device = self.devices.get(name) or Device(DeviceFacts(name=name))
+        facts = device.facts
+        scales = self.scales.get((facts.version, facts.core), "")
+        if scales != facts.module_scales:
+            facts = device.facts = facts.model_copy(update={"module_scales": scales})
         return DeviceStatus(
-            facts=device.facts,
+            facts=facts,
             labels=self._enrolled.get(name, _NOBODY).labels,
             online=device.online,
             seen=device.seen,

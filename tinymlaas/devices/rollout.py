@@ -182,6 +182,14 @@ class Rollout:
         """Note that a device's update has made progress, or is about to be `activated`."""
         self._members.heard(name, now, activated=activated)
 
+    def stalled(self, name: str, reason: str) -> None:
+        """Note why a device's update makes no progress, until it does again."""
+        self._members.amend_under_way(name, reason=reason)
+
+    def pushed(self, name: str, position: tuple[int, int]) -> None:
+        """Note how far a package has been pushed, so that another server can go on from there."""
+        self._members.amend_under_way(name, pushed=position)
+
     def ended(self, name: str, now: float, fault: str = "", *, own: bool = False) -> None:
         """Note that an update or rollback has ended, with a `fault` if it did not succeed.
 

@@ -115,8 +115,16 @@ class Shelf:
         order = await asyncio.to_thread(self._store.order, number)
         stored = await asyncio.to_thread(self._store.progress(number).current)
         if order.images:
-            interface = order.images[0].interface or await asyncio.to_thread(self._interface, order)
+            first = order.images[0]
+            interface = first.interface or await asyncio.to_thread(
+                self._from_image, first.digest, image.interface
+            )
             self._registry.interfaces[order.version] = interface
+            for each in order.images:
+                scales = each.scales
+                if not scales and "int" in interface:
+                    scales = await asyncio.to_thread(self._from_image, each.digest, image.scales)
+                self._registry.scales[order.version, each.core] = scales
         self.orders[number] = order
         if stored is not None:
             self.summaries[number] = summary = stored.head.summary()
@@ -125,10 +133,10 @@ class Shelf:
         if order.firmware:
             self._review_firmwares()
 
-    def _interface(self, order: RolloutOrder) -> str:
-        """Read the inputs and outputs from the image, as earlier versions' orders lack them."""
+    def _from_image(self, digest: str, read: Callable[[image.Image], str]) -> str:
+        """Read from the image what the orders of earlier versions lack."""
         with contextlib.suppress(ObjectNotFound, ObjectDamaged, VerificationError):
-            return image.interface(image.decode(self._store.image(order.images[0].digest)))
+            return read(image.decode(self._store.image(digest)))
         return ""
 
     async def _load(self, number: int) -> Rollout:

@@ -42,6 +42,7 @@ from tinymlaas.devices.refusals import Refusals
 from tinymlaas.devices.registry import Device, Registry
 from tinymlaas.devices.rollout import Rollout, advance_all
 from tinymlaas.devices.rollout_shelf import Shelf
+from tinymlaas.devices.stalls import Stall
 from tinymlaas.devices.transport import Port
 from tinymlaas.devices.update import UNTRUSTED, DeviceTrouble, Failed, Update
 from tinymlaas.observability.logs import get_logger
@@ -169,6 +170,7 @@ class Service:
             await plain.open(self.server.context, *addresses.plain)
             urls.append(f"coap://{plain.hostinfo}")
         self.registry.restore(before.devices, plain)
+        self.server.downloads.expect()
         self._unlisted |= self.registry.changed
         await self._read_inbox()
         await self._write_list(self._unlisted)
@@ -377,8 +379,10 @@ class Service:
         if device.peer is None and device.registration is not None:
             # Its session ended with the previous server; it notices that at its next contact.
             rollout.heard(name, time.time() + device.registration.lifetime)
+        order = rollout.order
+        stall = Stall(order.rollout_id, name, order.timeout, partial(rollout.stalled, name))
         try:
-            await self._work(rollout, device, progress)
+            await self._work(rollout, device, progress, stall)
             fault = None
         except _Postponed:
             return rollout.postpone(name, time.time())
@@ -390,11 +394,15 @@ class Service:
         except StoreError:
             await asyncio.sleep(_RETRY_SECONDS)
             return rollout.postpone(name, time.time())
+        finally:
+            stall.end()
         self._show(name)
         own = isinstance(fault, DeviceTrouble | StoreError)
         return rollout.ended(name, time.time(), str(fault or ""), own=own)
 
-    async def _work(self, rollout: Rollout, device: Device, progress: DeviceProgress) -> None:
+    async def _work(
+        self, rollout: Rollout, device: Device, progress: DeviceProgress, stall: Stall
+    ) -> None:
         order, name = rollout.order, device.facts.name
 
         def heard(activated: bool = False) -> None:
@@ -402,14 +410,17 @@ class Service:
             if not (returning or rollout.allows(name, activation=activated)):
                 raise _Postponed
             rollout.heard(name, time.time(), activated=activated)
+            stall.advanced()
 
         def sent(package: Package) -> None:
             self._metrics.delivered(len(package.data), delta=package.has_base)
 
+        changing = order.change_interface or order.change_scales
         kind = FirmwareUpdate if order.firmware else Update
-        update = kind(
-            self.server, device, order.version, heard, lambda: heard(True), order.change_interface
-        )
+        update = kind(self.server, device, order.version, heard, lambda: heard(True), changing)
+        update.transfer.inherited, update.transfer.pushed = progress.answered, progress.pushed
+        update.transfer.note = partial(rollout.pushed, name)
+        stall.begin(update.standstill)
         if progress.answered:  # it had answered the previous server
             await update.refresh()
         elif not await update.reach():

@@ -1,7 +1,7 @@
 """Updates one device or rolls it back, using LwM2M's object 9 (software management).
 
-Each attempt starts from what the device reports, so that a reset of either side costs at most a
-transfer. Nothing here gives up on a silent device: the rollout times it out and cancels the task.
+Each attempt starts from what the device reports, so that either side may be reset at any moment.
+Nothing here gives up on a silent device: the rollout times it out and cancels the task.
 """
 
 from __future__ import annotations
@@ -9,23 +9,24 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from aiocoap import Code
 
 from tinymlaas.contract.fleet import MODULE_FAULTS, Fault
 from tinymlaas.devices import facts
-from tinymlaas.devices.downloads import Offer
-from tinymlaas.devices.lwm2m import OPAQUE, TEXT, NoAnswer, Refused, Server
+from tinymlaas.devices.lwm2m import NoAnswer, Refused, Server
 from tinymlaas.devices.packages import Package
 from tinymlaas.devices.registry import Device
 from tinymlaas.devices.resources import Value, number
+from tinymlaas.devices.transfer import Interrupted, Target, Transfer
+from tinymlaas.observability.logs import get_logger
 
 _PACKAGE, _URI, _INSTALL, _UNINSTALL, _ACTIVATE = 2, 3, 4, 6, 10  # of object 9
-_OPAQUE_DELTA = f"{facts.MODULE}/0/40"
 _RETURN = f"{facts.MODULE}/0/20"
 _FOR_UPDATE = b"1"  # the argument of Uninstall that keeps the software running
-_FIRST_ERROR = 50
+_FIRST_ERROR, _CONNECTION_LOST = 50, 52
+_UNFINISHED_INDEX = 0
 UNTRUSTED = "the image is damaged, or not signed by a key that it trusts"
 _TROUBLES = {  # by Update Result
     50: "it has no room for the image",
@@ -38,18 +39,18 @@ _TROUBLES = {  # by Update Result
     58: "it cannot write its flash",
 }
 _SELF_TEST_FAILED = 58  # the same result, after activation
-_PASSING = (52, 53, 58)  # a bit may have flipped on the way, and a write may fail once
-_NO_PUSH = (Code.NOT_FOUND, Code.METHOD_NOT_ALLOWED, Code.NOT_IMPLEMENTED)
+_PASSING = (53, 58)  # a bit may have flipped on the way, and a write may fail once
 _DELIVERY_LABEL = "delivery"
 _MISFITS = {
-    Fault.INTERFACE: "the module has other inputs or outputs than its firmware expects",
+    Fault.INTERFACE: "the module has other inputs, outputs or scales than its firmware expects",
     Fault.STACK: "the module needs more stack than it has",
 }
 _CHANGE_INTERFACE = b"1"  # the argument of Install
 _MOST_TRANSFERS, MOST_REFUSALS = 5, 3
-_FIRST_ANSWER_SECONDS = _BEGIN_SECONDS = 10.0
+_FIRST_ANSWER_SECONDS = 10.0
 _LOOK_SECONDS = 2.0  # doubles while a device tests a module; it reports as soon as it knows
 _LONGEST_LOOK_SECONDS = 60.0
+_log = get_logger(__name__)
 
 
 class Failed(Exception):
@@ -58,10 +59,6 @@ class Failed(Exception):
 
 class DeviceTrouble(Failed):
     """The update has failed for a reason that says nothing against the module."""
-
-
-class _Dropped(Exception):
-    """A device has taken a package, and has then failed to check or to install it."""
 
 
 @dataclass
@@ -78,6 +75,20 @@ class Update:
     progress: Callable[[], None]
     activating: Callable[[], None]
     change_interface: bool = False
+    transfer: Transfer = field(init=False)
+    _waits: str = field(default="it is slow to answer", init=False)
+
+    def __post_init__(self) -> None:
+        self.transfer = Transfer(self.server, self.device, self.progress)
+
+    def standstill(self) -> str:
+        """Return what the update is waiting for, as the reason why it makes no progress."""
+        device = self.device
+        if device.peer is None:
+            return "it is not connected, so its update waits until it registers again"
+        if not device.awake:
+            return "it sleeps, so its update waits until it wakes up"
+        return "it has stopped answering during its update" if device.silent else self._waits
 
     async def reach(self) -> bool:
         """Return whether the device answers soon. It gets twice as long after each miss."""
@@ -120,27 +131,34 @@ class Update:
         transfers, refusals, problem = 0, 0, ""
         while not self._runs():
             self._check_faults()
-            if transfers == _MOST_TRANSFERS:
+            if transfers - self.transfer.gains == _MOST_TRANSFERS:
                 raise DeviceTrouble(f"the update was interrupted {transfers} times: {problem}")
             package = await package_for(base)
             try:
+                package = await self._shorter(package, package_for)
                 await self._deliver(package, sent)
                 problem = await self._await_self_test()
                 transfers += 1
                 continue
             except NoAnswer:
                 await self.server.back_off(self.device)
-            except (Refused, _Dropped) as refusal:
+            except (Refused, Interrupted) as refusal:
                 code = refusal.code if isinstance(refusal, Refused) else None
                 if code == Code.SERVICE_UNAVAILABLE:  # a test or an inference has the slot
+                    self._waits = "it is busy: a self-test or an inference holds its free slot"
                     await self.device.report(_LOOK_SECONDS)
                 else:
                     result = (await self._software())[1]
                     transfers, problem = transfers + 1, _TROUBLES.get(result, str(refusal))
-                    if result in _TROUBLES and not package.is_delta:
+                    self._interrupted(problem)
+                    refused = result in _TROUBLES and result != _CONNECTION_LOST
+                    if refused and not package.is_delta:
                         refusals += 1 if result in _PASSING else MOST_REFUSALS
                     # It may not know deltas, or run other bytes than this one assumes.
-                    if result in _TROUBLES or code != Code.REQUEST_ENTITY_INCOMPLETE:
+                    broken_off = (
+                        result == _CONNECTION_LOST or code == Code.REQUEST_ENTITY_INCOMPLETE
+                    )
+                    if refused or not broken_off:
                         base = None
             await self.refresh()
             if refusals >= MOST_REFUSALS:
@@ -173,6 +191,18 @@ class Update:
     async def _probe(self) -> None:
         await facts.read(self.server, self.device, facts.MODULE)
 
+    async def _shorter(
+        self, package: Package, package_for: Callable[[int | None], Awaitable[Package]]
+    ) -> Package:
+        """Return the image instead of a delta if less of it is left: a reset ends a delta."""
+        if package.is_delta and (held := await self.transfer.held(_UNFINISHED_INDEX)).count:
+            both = (package, await package_for(None))
+            return min(both, key=lambda each: len(each.data) - held.of(each))
+        return package
+
+    def _interrupted(self, reason: str) -> None:
+        _log.warning("a transfer has failed", device=self.device.facts.name, reason=reason)
+
     def _check_faults(self) -> None:
         if reason := MODULE_FAULTS.get(self.device.facts.fault_with(self.version)):
             raise Failed(reason)
@@ -201,20 +231,23 @@ class Update:
     async def _deliver(self, package: Package, sent: Callable[[Package], None]) -> None:
         """Take the device through the states of object 9, each of which may take its time."""
         server, device = self.server, self.device
-        if (await self._software())[0] != facts.INITIAL:
-            try:
-                await server.execute(device, self._path(_UNINSTALL), _FOR_UPDATE)
-            except Refused as refusal:  # it may take a package all the same
-                if refusal.code == Code.SERVICE_UNAVAILABLE:
-                    raise
+
+        async def reset() -> None:
+            if (await self._software())[0] != facts.INITIAL:
+                try:
+                    await server.execute(device, self._path(_UNINSTALL), _FOR_UPDATE)
+                except Refused as refusal:  # it may take a package all the same
+                    if refusal.code == Code.SERVICE_UNAVAILABLE:
+                        raise
 
         async def fetching() -> int | None:
             state, result = await self._software()
             return state if state <= facts.DOWNLOAD_STARTED and result < _FIRST_ERROR else None
 
-        paths = self._path(_PACKAGE), self._path(_URI)
-        await self._send(package, *paths, fetching, pull=self._pulls())
+        target = Target(self._path(_PACKAGE), self._path(_URI), _UNFINISHED_INDEX, fetching, reset)
+        await self._send(package, target, pull=self._pulls())
         sent(package)
+        self._waits = "it has the package, but has not finished checking and installing it"
         await self._await_state(facts.DELIVERED, (facts.DOWNLOAD_STARTED, facts.DOWNLOADED))
         change = self.change_interface and device.has(facts.MODULE)
         self.progress()  # the last chance to stop a device that activates what it installs
@@ -229,7 +262,7 @@ class Update:
                 raise
 
     async def _await_state(self, wanted: int, before: Iterable[int]) -> bool:
-        """Wait for a state of object 9; return whether the software is active. Raises _Dropped."""
+        """Wait for a state of object 9; return whether the module is active. Raises Interrupted."""
         seconds = _LOOK_SECONDS / 4
         while True:
             found = await self._read(self._instance(), (facts.STATE, facts.RESULT, facts.ACTIVE))
@@ -237,7 +270,7 @@ class Update:
             if state == wanted:
                 return bool(number(found.get(facts.ACTIVE)))
             if state not in before or number(found.get(facts.RESULT)) >= _FIRST_ERROR:
-                raise _Dropped("it lost the image")
+                raise Interrupted("it lost the image")
             await self.device.report(seconds)
             seconds = min(2 * seconds, _LONGEST_LOOK_SECONDS)
 
@@ -250,55 +283,17 @@ class Update:
     def _pulls(self) -> bool:
         return self.server.registry.label(self.device, _DELIVERY_LABEL) == "pull"
 
-    async def _send(
-        self,
-        package: Package,
-        path: str,
-        uri_path: str,
-        fetching: Callable[[], Awaitable[int | None]],
-        *,
-        pull: bool,
-    ) -> None:
-        """Write a package to `path`, or else have the device fetch it, while it is `fetching`."""
-        server, device = self.server, self.device
-        if not pull:
-            try:
-                data, kind = package.data, package.content_format
-                return await server.write(device, path, data, kind, self.progress)
-            except Refused as refusal:
-                # Zephyr's engine refuses any content format that it does not know.
-                if package.is_delta and refusal.code == Code.UNSUPPORTED_CONTENT_FORMAT:
-                    return await server.write(device, _OPAQUE_DELTA, data, OPAQUE, self.progress)
-                if refusal.code not in _NO_PUSH or package.is_delta:
-                    raise
-        while device.peer is None:
-            await device.report()
-        with server.downloads.offer(device.peer, package.data) as offer:
-            await server.put(device, uri_path, offer.uri.encode(), TEXT)
-            return await self._follow(offer, fetching)
-
-    async def _follow(self, offer: Offer, fetching: Callable[[], Awaitable[int | None]]) -> None:
-        """Wait for a download. The device is asked about it only while it fetches nothing."""
-        fetched, seconds = 0, _LOOK_SECONDS
-        while True:
-            if offer.whole.is_set():  # the last block may have been lost
-                await self.device.report(seconds)
-            else:
-                with contextlib.suppress(TimeoutError):
-                    await asyncio.wait_for(offer.whole.wait(), seconds)
-            if offer.fetched > fetched:
-                fetched, seconds = offer.fetched, _LOOK_SECONDS
-                self.progress()
-                if not offer.whole.is_set():
-                    continue
-            state = await fetching()
-            # A device may take a moment to begin. One that is idle after that has restarted.
-            if state is None or (state == facts.INITIAL and (fetched or seconds > _BEGIN_SECONDS)):
-                return
-            seconds = min(2 * seconds, _LONGEST_LOOK_SECONDS)
+    async def _send(self, package: Package, target: Target, *, pull: bool) -> None:
+        self._waits = (
+            "it does not fetch the package: can it reach the server's --address?"
+            if pull
+            else "it does not take the next block of the package"
+        )
+        await self.transfer.send(package, target, pull=pull)
 
     async def _verdict(self, reached: Callable[[], bool]) -> int | None:
         """Wait for a self-test; return None once `reached` is true, else the Update Result."""
+        self._waits = "it has not tested the module yet, which it does at its next inference"
         seconds, has_agent = _LOOK_SECONDS, self.device.has(facts.MODULE)
         while True:
             await self.device.report(seconds)

@@ -15,6 +15,7 @@ from tinymlaas.contract.device import CapabilityClass, Core, Fpu, Mve
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import VerificationError
 from tinymlaas.contract.evaluation import Meaning
+from tinymlaas.contract.scales import scales_text
 from tinymlaas.contract.tensors import DType
 from tinymlaas.targets.cores import record_of
 
@@ -175,6 +176,17 @@ def decode(data: bytes) -> Image:
         signature=data[:SIGNATURE_BYTES],
         meaning=meaning,
     )
+
+
+def scales(image: Image) -> str:
+    """Return the scales and zero points of an image's inputs and outputs (`scales_text`)."""
+    start = image.tensors - HEADER_BYTES
+    places = (start + index * _TENSOR.size for index in range(image.inputs + image.outputs))
+    try:
+        found = [_TENSOR.unpack_from(image.content, at)[3:] for at in places]
+    except struct.error:
+        raise VerificationError("the image's table of tensors cannot be read") from None
+    return scales_text(found, image.inputs)
 
 
 def interface(image: Image) -> str:

@@ -40,6 +40,9 @@ class Updater:
     ) -> dict[int, str]:
         return {3: self.now[2]} if path == "3/0" else {3: str(self.now[0]), 5: str(self.now[1])}
 
+    async def read_opaque(self, *_: object) -> bytes:
+        return bytes(16)
+
     async def put(self, *_: object) -> None:
         self.now = (0, 0, self.now[2])
 

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from tests.support.http_api import Http
-from tests.unit.devices.test_firmware_file import mcuboot_image
+from tests.unit.devices.test_firmware_file import mcuboot_image, uf2
 from tests.unit.web.api.test_requests import ACME, served
 from tinymlaas import HttpClient, RolloutPlan
 from tinymlaas.client import UnknownRollout
@@ -83,6 +83,14 @@ def test_an_import_changes_an_identity_only_if_it_may_replace(url: str) -> None:
     with pytest.raises(Rejection, match="a has another PSK identity: give --replace"):
         fleet.import_keys(new)
     assert fleet.import_keys(new, replace=True) == ImportedKeys(replaced=1)
+
+
+def test_a_firmwares_container_is_opened_or_sent_as_it_is(store: FleetStore, url: str) -> None:
+    fleet, file = HttpClient(url, ACME).fleet, mcuboot_image(1, 2, 3)
+    plan = RolloutPlan(to=("model=pump",))
+    sent = [fleet.start_firmware(uf2(file), plan, as_is=as_is).firmware for as_is in (False, True)]
+    assert [store.image(each.digest) for each in sent] == [file, uf2(file)]
+    assert sum("UF2" in remark for remark in fleet.remarks) == 1
 
 
 def test_a_firmware_is_started_read_in_pages_and_deleted(store: FleetStore, url: str) -> None:

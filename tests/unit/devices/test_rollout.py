@@ -613,21 +613,26 @@ def updated(order: RolloutOrder, reports: str, count: int = 1) -> tuple[World, R
 
 
 @pytest.mark.parametrize(
-    ("stated", "reports", "fails"),
+    ("version", "stated", "reports", "reason"),
     [
-        (True, "v2.0.0", False),
-        (True, "b", True),
-        (True, "a", True),
-        (False, "b", False),
-        (False, "a", False),
+        ("2.0", True, "v2.0.0", ""),
+        ("2.0", True, "a", "firmware a, not the expected 2.0"),
+        ("2.0.0", True, "2.0.0-rc1", "firmware 2.0.0-rc1, not the expected 2.0.0"),
+        ("2.0.0", False, "a", "firmware a, not the expected 2.0.0"),
+        ("2.0.0", False, "", "no firmware version, not the expected 2.0.0"),
+        ("2.0.0", False, "12.0.0", "start again with --firmware-version"),
+        ("2.0.0+7", False, "2.0.0+6", "start again with --firmware-version"),
+        ("2.0.0+7", False, "pump v2.0.0-rc1", ""),
+        ("", False, "b", ""),
+        ("", False, "a", "firmware a, so nothing shows that it runs the new one"),
     ],
 )
-def test_a_stated_firmware_version_must_be_reported(
-    stated: bool, reports: str, fails: bool
+def test_a_firmware_counts_once_its_version_is_reported(
+    version: str, stated: bool, reports: str, reason: str
 ) -> None:
-    status = updated(firmware_order(1, version="2.0", stated=stated), reports)[1].status()
-    reason = f"after its update it reports firmware {reports}, not the expected 2.0"
-    assert (status.state, status.reasons) == (("stopped", {reason: 1}) if fails else ("done", {}))
+    status = updated(firmware_order(1, version=version, stated=stated), reports)[1].status()
+    assert (status.state, status.detail.running) == (("stopped", 0) if reason else ("done", 1))
+    assert "".join(status.reasons).endswith(reason)
 
 
 def test_a_replaced_firmware_is_not_advised_to_resume() -> None:

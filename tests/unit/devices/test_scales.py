@@ -11,6 +11,7 @@ from aiocoap import Code
 
 from tests.unit.devices import images
 from tests.unit.devices.bench import SIGNER, Device
+from tinymlaas.contract.fleet import DeviceFacts, RolloutImage, RolloutOrder
 from tinymlaas.module import image
 from tinymlaas.module.image import HEADER_BYTES, Image
 
@@ -106,3 +107,32 @@ def test_the_agent_installs_other_scales_only_where_the_firmware_follows_them(
     assert device.push(scaled(net, 2, scales)) == Code.CHANGED
     answer = device.ask(Code.POST, "9/0/4", b"1" if firmware == "is told to" else b"")
     assert (answer.code.is_successful(), device.standing()[2]) == (taken, 0 if taken else 5)
+
+
+@pytest.mark.parametrize(
+    ("scales", "device", "plan", "named"),
+    [
+        (USUAL, {}, {}, ""),
+        (OTHER_INPUT, {}, {}, "input 0 has scale 0.025 and zero point 3, but it runs one with 0.1"),
+        (OTHER_ZERO, {"built_for": "uint8[4]->uint8[1]"}, {}, "tinymlaas_quantise"),
+        (OTHER_OUTPUT, {"scaled_tensors": 1}, {}, "tinymlaas_dequantise"),
+        (OTHER_OUTPUT, {"scaled_tensors": 2}, {}, ""),
+        (OTHER_INPUT, {"built_for": "*"}, {}, ""),
+        (OTHER_INPUT, {"module_scales": ""}, {}, ""),
+        (OTHER_INPUT, {}, {"change_scales": True}, ""),
+        (OTHER_INPUT, {}, {"change_interface": True}, ""),
+    ],
+)
+def test_a_rollout_names_the_scale_that_a_firmware_does_not_follow(
+    net: Image, scales: tuple, device: dict, plan: dict, named: str
+) -> None:
+    running, new = (image.decode(scaled(net, 1, each)) for each in (USUAL, scales))
+    interface = image.interface(new)
+    reported = {"module_interface": interface, "module_scales": image.scales(running), **device}
+    facts = DeviceFacts(name="d", core="host", slot_bytes=9, arena_bytes=9, **reported)
+    target = new.target.model_dump(include={"core", "fpu", "mve", "dsp"})
+    sizes = {"bytes": 1, "arena_bytes": 1, "digest": "0" * 64}
+    made = RolloutImage(**target, **sizes, interface=interface, scales=image.scales(new))
+    order = RolloutOrder(rollout_id="a-1", model="a", version=2, images=(made,), **plan)
+    assert named in order.obstacle(facts)
+    assert bool(order.obstacle(facts)) == bool(named)

@@ -60,6 +60,7 @@ class NewRollout(Model):
     """Images of one version, one for each class of devices, signed by `tinymlaas image`.
 
     Or else a `firmware` for LwM2M's object 5; devices with `firmware_version` are left alone.
+    An image for MCUboot is taken out of a HEX, S-record, UF2 or zip file, unless `firmware_as_is`.
     """
 
     model_config = ConfigDict(
@@ -71,6 +72,7 @@ class NewRollout(Model):
     )
     firmware: File | None = None
     firmware_version: Annotated[str, Field(max_length=LONGEST_VALUE)] | None = None
+    firmware_as_is: bool = False
     plan: RolloutPlan = RolloutPlan()
 
 
@@ -203,7 +205,9 @@ def start_rollout(call: Call, body: NewRollout) -> Response:
         order = fleet.start_images([each.opened().read() for each in body.images], body.plan)
     else:
         name = file.filename.replace("\\", "/").rpartition("/")[2] or "firmware"
-        order = fleet.start_firmware(file.opened().read(), body.plan, name=name, version=version)
+        order = fleet.start_firmware(
+            file.opened().read(), body.plan, name=name, version=version, as_is=body.firmware_as_is
+        )
     location = f"/v1/rollouts/{order.rollout_id}"
     return _status(call, order.rollout_id, _Page(), HTTPStatus.ACCEPTED, Location=location)
 

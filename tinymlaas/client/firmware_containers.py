@@ -1,0 +1,170 @@
+"""Opens the files that builds leave beside a firmware's binary: HEX, S-records, UF2, zip and ELF.
+
+Sources: Intel's Hexadecimal Object File Format Specification, revision A; srec_motorola(5) of
+SRecord; microsoft.github.io/uf2; and the manifest.json of nRF Connect's dfu_application.zip.
+"""
+
+from __future__ import annotations
+
+import binascii
+import io
+import json
+import re
+import struct
+import zipfile
+import zlib
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+
+from tinymlaas.contract.errors import UsageError, VerificationError
+
+_MOST_BYTES, _MOST_MEMBERS = 64 << 20, 1000  # unpacked from a zip file
+_MOST_RECORDS = 2_000_000  # 32 MB in the usual records of 16 bytes
+_METHODS = (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED)  # zipfile unpacks the others without a limit
+_DAMAGED_ZIP = (zipfile.BadZipFile, zlib.error, KeyError, ValueError, EOFError, RuntimeError)
+_BYTE_ORDER_MARK = b"\xef\xbb\xbf"
+_HEX_START = re.compile(rb"\s*:[0-9A-Fa-f]{10}")
+_SREC_START = re.compile(rb"\s*S[0-3][0-9A-Fa-f]{8}")
+_LINE = re.compile(rb"[^\s\x1a]+")  # DOS tools end a file with Ctrl-Z
+_DATA, _END, _SEGMENT, _LINEAR = 0, 1, 2, 4  # Intel's record types; 3 and 5 name an entry point
+_SREC_ADDRESS_BYTES = {b"S1": 2, b"S2": 3, b"S3": 4}
+_UF2 = struct.Struct("<8s6I476sI")
+_UF2_START, _UF2_END, _NOT_MAIN_FLASH = b"UF2\nWQ]\x9e", 0x0AB16F30, 1
+_BINARY = "make a binary with 'objcopy -O binary'"
+
+Record = tuple[int, bytes]  # an address, and the bytes from there on
+
+
+@dataclass(frozen=True)
+class Container:
+    """A file of some `kind`, its `parts` by name or address, and `advice` on getting a binary."""
+
+    kind: str
+    parts: dict[str, bytes]
+    advice: str
+
+
+def opened(data: bytes) -> Container | None:
+    """Return what a file holds; None if it is no container. Its content decides, not its name.
+
+    Raises:
+        VerificationError: it is incomplete or damaged.
+        UsageError: it holds too much.
+    """
+    if data.startswith((b"\xff\xfe:\0", b"\xff\xfeS\0")):  # as PowerShell's > writes text
+        data = data.decode("utf-16", errors="replace").encode()
+    text = data.removeprefix(_BYTE_ORDER_MARK)
+    if data.startswith(b"\x7fELF"):  # signing comes after linking, so none holds a signed image
+        return Container("ELF file", {}, _BINARY)
+    if data.startswith((b"PK\3\4", b"PK\5\6")):
+        return Container("zip file", _members(data), "unpack the binary")
+    if data.startswith(_UF2_START):
+        return _joined("UF2 file", _uf2(data), "make a binary with 'uf2conv.py --convert'")
+    if _HEX_START.match(text):
+        return _joined("Intel HEX file", _intel_hex(text), _BINARY)
+    if _SREC_START.match(text):
+        return _joined("S-record file", _s_records(text), _BINARY)
+    return None
+
+
+def _joined(kind: str, records: Iterable[Record], advice: str) -> Container:
+    """Join records that follow each other in memory. A gap is not filled: it begins a new part."""
+    parts: dict[int, bytearray] = {}
+    start = end = -1
+    try:
+        for address, data in sorted(record for record in records if record[1]):
+            if address < end:
+                raise ValueError(f"it has address {address:#x} twice")
+            if address > end:
+                start, parts[address] = address, bytearray()
+            parts[start] += data
+            end = address + len(data)
+    except ValueError as problem:
+        raise VerificationError(
+            f"the {kind} is damaged, as {problem}: build or copy it again"
+        ) from None
+    return Container(kind, {f"{at:#x}": bytes(data) for at, data in parts.items()}, advice)
+
+
+def _record(line: bytes, skipped: int, number: int, overhead: int, total: int) -> bytes:
+    """Return the bytes of a line. The first and `overhead` count them, and their sum is `total`."""
+    if number > _MOST_RECORDS:
+        raise UsageError(f"the file has more than {_MOST_RECORDS:,} records: {_BINARY}")
+    try:
+        found = binascii.unhexlify(line[skipped:])
+    except binascii.Error:
+        found = b""
+    if not found or len(found) != found[0] + overhead or sum(found) % 256 != total:
+        raise ValueError(f"record {number:,} is cut off or has a wrong checksum")
+    return found
+
+
+def _intel_hex(text: bytes) -> Iterator[Record]:
+    base, ended = 0, False
+    for number, line in enumerate(_LINE.finditer(text), 1):
+        record = _record(line[0], 1, number, overhead=5, total=0)
+        kind, data = record[3], record[4:-1]
+        ended = kind == _END  # files that were joined have one in the middle
+        if kind == _DATA:
+            yield base + int.from_bytes(record[1:3]), data
+        elif kind in (_SEGMENT, _LINEAR, _END):
+            base = int.from_bytes(data) << (4 if kind == _SEGMENT else 16)
+    if not ended:
+        raise ValueError("its last record is missing")
+
+
+def _s_records(text: bytes) -> Iterator[Record]:
+    """Yield the data. The last record is optional, so only the image shows if some are missing."""
+    for number, line in enumerate(_LINE.finditer(text), 1):
+        record = _record(line[0], 2, number, overhead=1, total=0xFF)
+        if width := _SREC_ADDRESS_BYTES.get(line[0][:2]):
+            yield int.from_bytes(record[1 : 1 + width]), record[1 + width : -1]
+
+
+def _uf2(data: bytes) -> Iterator[Record]:
+    if len(data) % _UF2.size:
+        raise ValueError("its last block is cut off")
+    for number, block in enumerate(_UF2.iter_unpack(data), 1):
+        start, flags, address, size, _, _, _, payload, end = block
+        if (start, end) != (_UF2_START, _UF2_END) or size > len(payload):
+            raise ValueError(f"block {number:,} is no UF2 block")
+        if not flags & _NOT_MAIN_FLASH:
+            yield address, payload[:size]
+
+
+def _members(data: bytes) -> dict[str, bytes]:
+    """Return the files that an nRF Connect manifest lists; without one, the binaries."""
+    try:
+        with zipfile.ZipFile(io.BytesIO(data)) as archive:
+            members = archive.infolist()
+            if len(members) > _MOST_MEMBERS or sum(m.file_size for m in members) > _MOST_BYTES:
+                raise UsageError(
+                    f"the zip file holds more than {_MOST_MEMBERS:,} files or {_MOST_BYTES >> 20} "
+                    "MiB: unpack the signed binary, or add --firmware-as-is"
+                )
+
+            def read(name: str) -> bytes:
+                if archive.getinfo(name).compress_type not in _METHODS:
+                    raise UsageError("the zip file is not deflated: unpack the signed binary")
+                with archive.open(name) as member:  # no more than it has declared
+                    return member.read(archive.getinfo(name).file_size + 1)
+
+            names = archive.namelist()
+            listed = _listed(read("manifest.json")) if "manifest.json" in names else []
+            binaries = [
+                name
+                for name in names
+                if name.lower().endswith((".bin", ".img")) and not name.startswith("__MACOSX/")
+            ]
+            return {ascii(name[:80]): read(name) for name in dict.fromkeys(listed or binaries)}
+    except _DAMAGED_ZIP:
+        raise VerificationError(
+            "the zip file is incomplete, damaged or encrypted: build or copy it again"
+        ) from None
+
+
+def _listed(manifest: bytes) -> list[str]:
+    try:
+        return [str(each["file"]) for each in json.loads(manifest)["files"]]
+    except (ValueError, TypeError, KeyError, RecursionError):  # another tool's manifest
+        return []

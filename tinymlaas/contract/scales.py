@@ -1,0 +1,54 @@
+"""Writes down and compares the scales and zero points of a module's inputs and outputs.
+
+Training a quantised model again changes them, so that the same bytes stand for other numbers.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Sequence
+
+_LAST_BIT = 30  # of the agent's mask, which stands for all later tensors too
+
+
+def scales_text(tensors: Sequence[tuple[float, int]], inputs: int) -> str:
+    """Return scales and zero points as ``0.1@-128->0.25@0``; empty if no tensor has a scale."""
+    if not any(scale for scale, _ in tensors):
+        return ""
+    named = [f"{_shortest(scale)}@{zero}" for scale, zero in tensors]
+    return f"{','.join(named[:inputs])}->{','.join(named[inputs:])}"
+
+
+def changed_scale(running: str, new: str, followed: int) -> str:
+    """Return which scale changes that the firmware does not follow; empty if none, or unknown.
+
+    `followed` has a bit for each tensor, inputs first.
+    """
+    for number, (before, after) in enumerate(zip(_tensors(running), _tensors(new), strict=False)):
+        if before != after and not followed >> min(number, _LAST_BIT) & 1:
+            side, index, scale, zero = after
+            function = "tinymlaas_quantise" if side == "input" else "tinymlaas_dequantise"
+            return (
+                f"the module's {side} {index} has scale {scale} and zero point {zero}, but it runs "
+                f"one with {before[2]} and {before[3]}: have its firmware call {function}, or give "
+                "--change-scales if the firmware does not depend on them"
+            )
+    return ""
+
+
+def _tensors(text: str) -> list[tuple[str, int, str, str]]:
+    found = []
+    for side, listed in zip(("input", "output"), text.split("->"), strict=False):
+        for index, each in enumerate(filter(None, listed.split(","))):
+            scale, _, zero = each.partition("@")
+            found.append((side, index, scale, zero))
+    return found
+
+
+def _shortest(scale: float) -> str:
+    """Return the fewest digits that give the same float32."""
+    for digits in range(1, 9):
+        text = f"{scale:.{digits}g}"
+        if struct.pack("f", float(text)) == struct.pack("f", scale):
+            return text
+    return f"{scale:.9g}"

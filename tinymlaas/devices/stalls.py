@@ -1,0 +1,51 @@
+"""Says why an update stands still, long before the rollout's timeout postpones it."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+
+from tinymlaas.observability.logs import get_logger
+
+_STALLED_SECONDS = 20.0
+_log = get_logger(__name__)
+
+
+class Stall:
+    """Watches one device's update, from `begin` until `end`."""
+
+    def __init__(
+        self, rollout: str, device: str, timeout: float, report: Callable[[str], None]
+    ) -> None:
+        """Give `report` and the log each new reason for a standstill."""
+        self._names = {"rollout": rollout, "device": device}
+        self._seconds, self._report = min(_STALLED_SECONDS, timeout / 2), report
+        self._why: Callable[[], str] = str
+        self._timer: asyncio.TimerHandle | None = None
+        self._reported = ""
+
+    def begin(self, why: Callable[[], str]) -> None:
+        """Begin to watch; `why` returns what the update is waiting for."""
+        self._why = why
+        self.advanced()
+
+    def advanced(self) -> None:
+        """Note that the update has made progress."""
+        self._reported = ""
+        self._wait()
+
+    def end(self) -> None:
+        """Stop watching."""
+        if self._timer is not None:
+            self._timer.cancel()
+
+    def _wait(self) -> None:
+        self.end()
+        self._timer = asyncio.get_running_loop().call_later(self._seconds, self._look)
+
+    def _look(self) -> None:
+        if (reason := self._why()) != self._reported:
+            self._reported = reason
+            _log.warning("an update has stalled", **self._names, reason=reason)
+            self._report(reason)
+        self._wait()

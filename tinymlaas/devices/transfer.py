@@ -1,0 +1,195 @@
+"""Brings a package to a device, pushed or fetched, and goes on where an earlier attempt stopped.
+
+Our agent says what it holds of a package, and takes the rest (`agent/resume.h`). Any other client
+can only continue a transfer that it still has open, as after a restart of the server.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import struct
+import time
+import zlib
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field
+
+from aiocoap import Code
+
+from tinymlaas.devices import facts
+from tinymlaas.devices.downloads import Offer
+from tinymlaas.devices.lwm2m import TEXT, Position, Refused, Server
+from tinymlaas.devices.packages import OPAQUE, Package
+from tinymlaas.devices.registry import Device
+from tinymlaas.observability.logs import get_logger
+
+IDLE, DOWNLOADING = 0, 1  # objects 5 and 9 number these states alike
+_UNFINISHED = f"{facts.MODULE}/0/31"
+_OPAQUE_DELTA = f"{facts.MODULE}/0/40"
+_HELD = struct.Struct("<II")
+_NO_PUSH = (Code.NOT_FOUND, Code.METHOD_NOT_ALLOWED, Code.NOT_IMPLEMENTED)
+_LOOK_SECONDS, _LONGEST_LOOK_SECONDS = 2.0, 30.0
+_BEGIN_SECONDS = 10.0
+_SILENT_SECONDS = 120.0  # a client repeats a request for up to 93 s (RFC 7252, 4.8.2)
+_MOST_NOTES, _NOTE_SECONDS = 8, 2.0  # each note of a push's position is a write to the store
+_log = get_logger(__name__)
+
+
+class Interrupted(Exception):
+    """A package has not arrived, or the device has dropped it; the text is the reason."""
+
+
+@dataclass(frozen=True)
+class Target:
+    """The resources of object 5 or 9 that take a package, and its URI.
+
+    `index` is the object's place in the resource of unfinished packages. `state` returns IDLE or
+    DOWNLOADING, or None once a download has ended, well or not. `reset` drops what the object has.
+    """
+
+    package: str
+    uri: str
+    index: int
+    state: Callable[[], Awaitable[int | None]]
+    reset: Callable[[], Awaitable[None]]
+
+
+@dataclass(frozen=True)
+class Held:
+    """The length and CRC-32 of what a device holds of an unfinished package."""
+
+    count: int = 0
+    crc: int = 0
+
+    def of(self, package: Package) -> int:
+        """Return how many bytes of `package` need not be sent again."""
+        start = memoryview(package.data)[: self.count]
+        return self.count if self.count < len(package.data) and zlib.crc32(start) == self.crc else 0
+
+
+@dataclass
+class Transfer:
+    """The attempts to bring one device its package. `progress` is called whenever bytes arrive.
+
+    It is `inherited` if the previous server had begun it, and had then `pushed` at least so far.
+    `note` stores that position for the next server. `gains` counts the attempts that began further
+    on than all before them.
+    """
+
+    server: Server
+    device: Device
+    progress: Callable[[], None]
+    inherited: bool = False
+    pushed: Position | None = None
+    note: Callable[[Position], None] = lambda _: None
+    gains: int = field(default=0, init=False)
+    _furthest: int = field(default=0, init=False)
+
+    async def held(self, index: int) -> Held:
+        """Ask the device what it holds. Raises NoAnswer."""
+        if self.device.has(facts.MODULE):
+            with contextlib.suppress(Refused, struct.error):  # earlier agents lack the resource
+                found = await self.server.read_opaque(self.device, _UNFINISHED)
+                return Held(*_HELD.unpack_from(found, index * _HELD.size))
+        return Held()
+
+    async def send(self, package: Package, target: Target, *, pull: bool) -> None:
+        """Make one attempt. Raises NoAnswer, Refused or Interrupted."""
+        is_open = self.inherited and await target.state() == DOWNLOADING
+        self.inherited = False
+        if is_open and pull:
+            return await self._offer(package, target, None)
+        held = await self.held(target.index)
+        count, start = held.of(package), self.pushed if is_open and not held.count else None
+        if count or start:
+            self._resumed(start[0] if start else count, package)
+        else:
+            await target.reset()
+        if pull or not await self._push(package, target, count, start):
+            await self._offer(package, target, count)
+        return None
+
+    def _resumed(self, offset: int, package: Package) -> None:
+        name, total = self.device.facts.name, len(package.data)
+        _log.info("a transfer goes on", device=name, offset=offset, bytes=total)
+        if offset > self._furthest:
+            self._furthest, self.gains = offset, self.gains + 1
+
+    async def _push(
+        self, package: Package, target: Target, held: int, start: Position | None
+    ) -> bool:
+        """Write the package after its first `held` bytes; return False if no push is taken."""
+        data, began = package.rest(held), start is not None
+        noted, noted_at = start[0] if start else 0, time.monotonic()
+
+        def advanced(position: Position) -> None:
+            nonlocal began, noted, noted_at
+            self.progress()
+            began, now = True, time.monotonic()
+            due = position[0] - noted >= len(data) / _MOST_NOTES and now - noted_at >= _NOTE_SECONDS
+            if due and not held and position[0] < len(data):
+                noted, noted_at = position[0], now
+                self.note(position)
+
+        try:
+            kind = package.content_format
+            await self.server.write(self.device, target.package, data, kind, advanced, start)
+        except Refused as refusal:
+            # Zephyr's engine refuses any content format that it does not know.
+            if package.is_delta and refusal.code == Code.UNSUPPORTED_CONTENT_FORMAT:
+                await self.server.write(self.device, _OPAQUE_DELTA, data, OPAQUE, advanced)
+                return True
+            # After a restart Zephyr answers 4.04 to the next block, although it takes a push.
+            if began or refusal.code not in _NO_PUSH or package.is_delta:
+                raise
+            return False
+        return True
+
+    async def _offer(self, package: Package, target: Target, held: int | None) -> None:
+        """Have the device fetch all after `held` bytes; with None it is fetching already."""
+        peer = await self.server.awake(self.device)
+        with self.server.downloads.offer(self.device.facts.name, peer, package) as offer:
+            if held is not None:
+                await self.server.put(self.device, target.uri, offer.uri(held).encode(), TEXT)
+            await self._follow(offer, target)
+            if held is None and not offer.whole.is_set():  # what it has fetched may be another's
+                raise Interrupted("it has not gone on with its download")
+
+    async def _follow(self, offer: Offer, target: Target) -> None:
+        """Wait for a download. The device is asked about it only while it fetches nothing."""
+        fetched, seconds, silent = 0, _LOOK_SECONDS, 0.0
+        while True:
+            if offer.whole.is_set():  # the last block may have been lost
+                await self.device.report(seconds)
+            else:
+                with contextlib.suppress(TimeoutError):
+                    await asyncio.wait_for(offer.whole.wait(), seconds)
+            silent += seconds  # not by the clock, since a device does not fetch while it sleeps
+            if offer.fetched > fetched:
+                fetched, seconds, silent = offer.fetched, _LOOK_SECONDS, 0.0
+                self.progress()
+                if not offer.whole.is_set():
+                    continue
+            state = await target.state()
+            if state is None:
+                return
+            if offer.fetched > fetched:
+                continue
+            if reason := _standstill(state, fetched, silent):
+                if offer.whole.is_set():  # its state will tell what has become of the package
+                    return
+                raise Interrupted(reason)
+            seconds = min(2 * seconds, _LONGEST_LOOK_SECONDS)
+
+
+def _standstill(state: int, fetched: int, silent: float) -> str:
+    """Return why a download is over, if it is, after so many seconds without a request."""
+    if state == IDLE and fetched:
+        return "it dropped its download, as at a restart"
+    if state == IDLE and silent > _BEGIN_SECONDS:
+        return "it took the package's URI, but did not begin to download"
+    if silent > _SILENT_SECONDS and fetched:
+        return "it stopped fetching the package"
+    if silent > _SILENT_SECONDS:
+        return "it says that it downloads, but fetches nothing: check --address, or restart it"
+    return ""
