@@ -13,6 +13,7 @@ The archive's layout is the same for all compilers:
     verify/original.txt   then also the SHA-256 of that other model
     verify/lib<name>.a    in place of lib/, if the module is source: for the core that checks it
     verify/coverage.json  how thoroughly it was verified (`contract.coverage`)
+    verify/scales.json    scales that only an ONNX model's operators state (`module.graph_scales`)
     verify/work.json      cycles and reads of flash, by layer (`contract.timing`)
     sbom.cdx.json         what it was built from and with (`module.sbom`)
     NOTICE.txt            whose code and constants it may contain, under which licences

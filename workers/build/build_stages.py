@@ -35,6 +35,7 @@ from tinymlaas.contract.manifest import (
     ModuleManifest,
     Verification,
 )
+from tinymlaas.contract.model import ModelFormat
 from tinymlaas.contract.progress import Progress
 from tinymlaas.contract.report import candidate_name
 from tinymlaas.contract.sensor import SENSOR_PATH
@@ -44,8 +45,10 @@ from tinymlaas.contract.timing import WORK_PATH, ModuleWork
 from tinymlaas.models import class_names, missing_values
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.float_origin import made_from_float
+from tinymlaas.models.onnx.end_scales import end_scales
 from tinymlaas.models.tflite import tflm_host
 from tinymlaas.models.user_files.excerpts import UserFile
+from tinymlaas.module import graph_scales
 from tinymlaas.module.archive_layout import (
     MODEL_PATH,
     ORIGINAL_PATH,
@@ -154,6 +157,7 @@ class Stages:
         self.variants: tuple[VariantEstimate, ...] = ()
         self._from_float = self._converted = False
         self._classes: tuple[str, ...] = ()
+        self._scales: dict[str, bytes] = {}  # the member with those that the summary lacks
         self._model: dict[str, bytes] = {}  # the members, if the module holds its model
         # On a laptop, candidates are built in threads. One of them runs the reference for all.
         own = threading.Lock()
@@ -179,6 +183,7 @@ class Stages:
         self._classes = class_names.chosen(self._job.classes, class_names.of_model(data))
         self._say("compiling")
         output = self._compile(data)
+        self._scales = _graph_scales(task, data)
         compiled = output.compiled
         unlinkable = cannot_link(task.target.core, objects=bool(compiled.objects))
         if self._joined and not unlinkable and not self._reference_lock.locked():
@@ -324,7 +329,7 @@ class Stages:
             members |= encode_golden(proof.golden, summary.inputs, summary.outputs)
         if proof.work is not None:
             members[WORK_PATH] = proof.work.model_dump_json().encode()
-        members |= class_names.members(self._classes) | self._model
+        members |= class_names.members(self._classes) | self._model | self._scales
         members |= missing_values.members(self._task.summary)
         if self._job.detector is not None:
             members[DETECTOR_PATH] = self._job.detector.model_dump_json().encode()
@@ -490,6 +495,14 @@ class Stages:
             front_end=self._task.summary.front_end,
             chip=chip_of(self._task, compiled, proof.by_vendor),
         )
+
+
+def _graph_scales(task: CompileTask, model: bytes) -> dict[str, bytes]:
+    ends = (*task.summary.inputs, *task.summary.outputs)
+    if task.format is not ModelFormat.ONNX or not any(map(graph_scales.may_lack_scale, ends)):
+        return {}
+    found = sandbox.call(end_scales, model, step=WorkKind.INSPECT, what="reading the scales")
+    return graph_scales.members(found)
 
 
 def _check_boundary(compiled: Compiled, job: CandidateJob) -> None:

@@ -16,7 +16,7 @@ from tinymlaas.contract.device import CapabilityClass, Core, MemoryKind
 from tinymlaas.contract.errors import Rejection, UsageError
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models.arrays import Array
-from tinymlaas.module import image, image_meaning
+from tinymlaas.module import graph_scales, image, image_meaning
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.golden_vectors import decode_golden, samples_of
 from tinymlaas.module.image import Image
@@ -67,7 +67,7 @@ def make_image(archive: Archive, cache: Path, address: int | None = None) -> Uns
         raise Rejection(f"no image can be made: {reason}")
     _check_address(target, address, image.HEADER_BYTES)
     linked = link_image(archive, address)
-    tensors = image.tensor_table((*manifest.inputs, *manifest.outputs))
+    tensors = image.tensor_table(graph_scales.tensors_of(archive))
     setup, run = (image.HEADER_BYTES + entry for entry in linked.entries)
     bare = Image(
         name=name,

@@ -13,10 +13,13 @@ from tests.integration.cli.runner import Cli
 from tests.integration.scheduler.services import MLPERF
 from tests.integration.workers.build.networks import build_with, five_layers
 from tests.unit.devices.images import signed
+from tests.unit.devices.test_onnx_scales import QDQ
+from tests.unit.devices.test_onnx_scales import model as onnx_model
 from tests.unit.project.project import DIGITS
 from tinymlaas.contract.errors import Rejection
 from tinymlaas.devices import delta
 from tinymlaas.module.archive import Archive, read_archive
+from tinymlaas.module.image import scales
 from tinymlaas.signing import image_signature
 from tinymlaas.signing.key_folder import signing_key
 from tinymlaas.signing.keys import LocalSigner
@@ -47,6 +50,14 @@ def test_an_image_computes_what_its_module_does(board: str, cache: Path) -> None
     if before.instructions is not None:
         assert made.ran.instructions == pytest.approx(before.instructions, rel=0.02, abs=200)
     assert made.image.arena_bytes == archive.manifest.arena.size
+
+
+def test_an_image_has_the_scales_that_only_onnx_operators_state(cache: Path) -> None:
+    compiler = BuiltInCompiler("tinymlaas.workers.compilers.native.plugin")
+    outcome, store, _ = build_with(compiler, onnx_model(*QDQ), "n.onnx", cache, "portable", "host")
+    assert outcome.archive_digest is not None, outcome.report.reasons
+    archive = read_archive(store.get(keys.module_archive(outcome.archive_digest)))
+    assert scales(make_image(archive, cache).image) == "0.5@-3->0.25@0"
 
 
 def test_an_image_for_avr_runs_at_its_slots_address(cache: Path) -> None:

@@ -1,0 +1,67 @@
+"""Finds the scales that an ONNX graph applies to its integer inputs and outputs.
+
+In ONNX a scale belongs to an operator, not to a tensor, so a model's summary has one only where the
+graph is annotated. Source: the inputs of each operator in ONNX's Operators.md, and in ONNX
+Runtime's ContribOperators.md for the other QLinear operators.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from math import inf
+from typing import Any
+
+from tinymlaas.contract.tensors import Quantization
+from tinymlaas.models.onnx.graph import parse_onnx, real_inputs
+
+_KEEP_THE_SCALE = frozenset(
+    ("Identity", "Reshape", "Flatten", "Squeeze", "Unsqueeze", "Transpose", "Slice", "MaxPool")
+)
+# The places among a node's inputs of the scale of its result; its zero point comes next.
+_RESULT_SCALE = {
+    "QuantizeLinear": 1,
+    **dict.fromkeys(("QLinearConv", "QLinearMatMul", "QLinearAdd", "QLinearMul"), 6),
+    **dict.fromkeys(("QLinearSoftmax", "QLinearSigmoid", "QLinearLeakyRelu"), 3),
+    **dict.fromkeys(("QLinearAveragePool", "QLinearGlobalAveragePool"), 3),
+    "QGemm": 7,
+}
+_READERS = {"DequantizeLinear", *_RESULT_SCALE} - {"QuantizeLinear"}
+
+
+def end_scales(model: bytes) -> dict[str, Quantization]:
+    """Return, by name, the inputs and outputs that have one constant scale and zero point."""
+    graph = parse_onnx(model).graph
+    constants = {tensor.name: tensor for tensor in graph.initializer}
+    origin: dict[str, str] = {}  # the value that another one is only a rearrangement of
+    found: dict[str, set[Quantization | None]] = defaultdict(set)
+    for node in graph.node:
+        inputs = list(node.input)
+        if node.op_type == "Constant" and node.attribute[0].name == "value":
+            constants[node.output[0]] = node.attribute[0].t
+        elif node.op_type in _KEEP_THE_SCALE:
+            origin[node.output[0]] = origin.get(inputs[0], inputs[0])
+        if node.op_type in _READERS:
+            for at in (0, 3) if _RESULT_SCALE.get(node.op_type, 0) > 3 else (0,):
+                scale = _constant(constants, inputs[at + 1 : at + 3])
+                found[origin.get(inputs[at], inputs[at])].add(scale)
+        if at := _RESULT_SCALE.get(node.op_type, 0):
+            found[node.output[0]].add(_constant(constants, inputs[at : at + 2]))
+    ends = {}
+    for value in (*real_inputs(graph), *graph.output):
+        scales = list(found[origin.get(value.name, value.name)])
+        if len(scales) == 1 and scales[0] is not None:
+            ends[value.name] = scales[0]
+    return ends
+
+
+def _constant(constants: dict[str, Any], names: list[str]) -> Quantization | None:
+    """Return the scale and the optional zero point with these names, if each is one number."""
+    from onnx.numpy_helper import to_array
+
+    names = [name for name in names if name]
+    if not names or any(name not in constants for name in names):
+        return None
+    scale, *zero = arrays = [to_array(constants[name]) for name in names]
+    if any(array.size != 1 for array in arrays) or not 0 < scale.item() < inf:
+        return None
+    return Quantization(scale=float(scale.item()), zero_point=int(zero[0].item()) if zero else 0)

@@ -1,0 +1,48 @@
+"""Records in a module's archive the scales that only the operators of its ONNX model state.
+
+Its image needs them, so that a device can convert real numbers and notice a change of scale. They
+stay out of the manifest, where they would turn users' samples of integers into real numbers.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from pydantic import ValidationError
+
+from tinymlaas.contract.base import Model
+from tinymlaas.contract.compiler import ArenaTensor
+from tinymlaas.contract.errors import VerificationError
+from tinymlaas.contract.tensors import Quantization, TensorSpec
+from tinymlaas.contract.wire import stored
+from tinymlaas.module.archive import Archive
+
+_PATH = "verify/scales.json"
+
+
+class _Scales(Model):
+    tensors: dict[str, Quantization] = {}
+
+
+def may_lack_scale(spec: TensorSpec) -> bool:
+    """Return whether an input or output has a quantised type, but no scale."""
+    return spec.quantization is None and spec.dtype in ("int8", "uint8", "int16")
+
+
+def members(scales: Mapping[str, Quantization]) -> dict[str, bytes]:
+    """Return the archive's file for these scales, which are given by the tensors' names."""
+    return {_PATH: _Scales(tensors=dict(scales)).model_dump_json().encode()} if scales else {}
+
+
+def tensors_of(archive: Archive) -> list[ArenaTensor]:
+    """Return the inputs and then the outputs of a module, with all scales that are known."""
+    try:
+        scales = stored(archive.members.get(_PATH, b"{}"), _Scales).tensors
+    except ValidationError:
+        raise VerificationError(f"the module's {_PATH} is damaged") from None
+    tensors = [*archive.manifest.inputs, *archive.manifest.outputs]
+    for at, tensor in enumerate(tensors):
+        if may_lack_scale(tensor.spec):
+            spec = tensor.spec.model_copy(update={"quantization": scales.get(tensor.spec.name)})
+            tensors[at] = tensor.model_copy(update={"spec": spec})
+    return tensors
