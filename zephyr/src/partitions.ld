@@ -4,7 +4,5 @@
 	(__rom_region_start + _flash_used <= TINYMLAAS_START(label) || \
 	 __rom_region_start >= TINYMLAAS_START(label) + DT_REG_SIZE(DT_NODELABEL(label)))
 
-/DISCARD/ : {
-	ASSERT(TINYMLAAS_IS_CLEAR(tinymlaas_slots), "the firmware overlaps the partition tinymlaas_slots");
-	ASSERT(TINYMLAAS_IS_CLEAR(tinymlaas_journal), "the firmware overlaps the partition tinymlaas_journal");
-}
+ASSERT(TINYMLAAS_IS_CLEAR(tinymlaas_slots), "the firmware overlaps the partition tinymlaas_slots")
+ASSERT(TINYMLAAS_IS_CLEAR(tinymlaas_journal), "the firmware overlaps the partition tinymlaas_journal")
