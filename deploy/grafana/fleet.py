@@ -44,11 +44,17 @@ _ROLLOUTS = Row(
         Panel(
             "fleet.held",
             "Rollouts that wait",
-            "For their soak time, an approval or devices; a halted one waits for a command.",
+            "For their soak time, an approval, devices or evidence; a halted one waits for a command.",
             (
                 Query("sum by (reason) (tinymlaas_rollouts_held)", "{{reason}}"),
                 Query("sum(tinymlaas_rollouts_in_memory)", "all in the servers' memory"),
             ),
+        ),
+        Panel(
+            "fleet.verdict",
+            "Verdict on the newest rollout",
+            "Whether its module is worse than the former one, or there is not enough evidence.",
+            (Query("sum by (verdict) (tinymlaas_rollout_verdict)", "{{verdict}}"),),
         ),
         Panel(
             "fleet.faults",

@@ -88,7 +88,7 @@ def start(
         typer.Option(
             metavar="'time=20% …'",
             help="By how much it may be worse than the former version, or 'off': errors, crashes, "
-            "resets, time, saturated, confidence, classes.",
+            "resets, time, saturated, confidence, classes, rates.",
         ),
     ] = None,
     done_at: Annotated[
@@ -239,7 +239,7 @@ def pause(rollout_id: RolloutId, as_json: JsonOption = False) -> None:
 
 @app.command("resume")
 def resume(rollout_id: RolloutId, as_json: JsonOption = False) -> None:
-    """Continue a rollout, accepting what has halted it, and try its excluded devices again."""
+    """Continue a rollout, accepting what holds it back, and try its excluded devices again."""
     _steer(rollout_id, "resume", as_json)
 
 

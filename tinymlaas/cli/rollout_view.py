@@ -36,6 +36,8 @@ def state_lines(found: RolloutSummary) -> list[str]:
         lines.append(f"{'halted' if detail.hold == 'halted' else 'waiting':<12}{detail.why}")
         if detail.hold == "approval":
             lines.append(f"next        tinymlaas rollout approve {name}")
+        elif detail.evidence is not None and detail.evidence.waiting:
+            lines.append(f"next        wait, or go on without it: tinymlaas rollout resume {name}")
         elif detail.hold == "halted" and not (found.going_back or detail.replaced):
             back = f", or: tinymlaas rollout back {name}" * (not detail.firmware)
             lines.append(f"next        tinymlaas rollout resume {name}{back}")
@@ -55,6 +57,8 @@ def show_details(output: Output, found: RolloutStatus) -> None:
         )
         more = "".join(f", {count:,} {words}" for count, words in others if count)
         output.line(f"devices     {detail.running:,} of {_total(found):,} run it{more}")
+        if detail.evidence is not None:
+            output.line(f"evidence    {detail.evidence.summary}")
     if found.going_back:
         output.line(f"rolled back {found.going_back}")
     for reason, count in found.reasons.items():

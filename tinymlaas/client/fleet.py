@@ -496,6 +496,7 @@ def _order(files: Sequence[bytes], plan: RolloutPlan, model: str, number: int) -
             scales=image.scales(each) if _interface(each) else "",
             stack_bytes=each.stack_bytes,
             signers=image_signature.signers(data),
+            meaning=image.MEANINGS.get(each.meaning),
         )
         for each, data in zip(images, files, strict=True)
     )

@@ -4,16 +4,19 @@ from __future__ import annotations
 
 from enum import StrEnum
 
-from tinymlaas.contract.base import Model
+from tinymlaas.contract.base import Model, added
+from tinymlaas.contract.evaluation import Meaning
 
 
 class Counters(Model):
     """What a device has counted for the module with `version`.
 
-    `resets` and `crashes` count from the module's activation, the others from the last reset.
-    `saturated` inferences had an input that was clipped or not finite. Times are in microseconds,
-    and 0 without a clock. `classes` (the best output, modulo 16) and `confidence` (its score, in
-    eighths) are histograms of which only the proportions are kept.
+    A device's totals count from the module's activation, at the time `since` (0 if that is not
+    known), `until` they last changed. In a single reading, all but `resets` and `crashes` count
+    from the start of its `series`. `saturated` inferences had an input that was clipped or not
+    finite. Durations are in microseconds, and 0 without a clock. `classes` (the best output, modulo
+    16) and `confidence` (its probability, in eighths) are histograms, for which the device took the
+    first output to have this `meaning`.
     """
 
     version: int = 0
@@ -26,6 +29,10 @@ class Counters(Model):
     crashes: int = 0
     classes: tuple[int, ...] = ()
     confidence: tuple[int, ...] = ()
+    series: int = added(0)
+    meaning: Meaning | None = added(None)
+    since: float = added(0.0)
+    until: float = added(0.0)
 
 
 class FieldReport(Counters):
@@ -81,6 +88,7 @@ class Signal(StrEnum):
     SATURATED = "saturated"
     CONFIDENCE = "confidence"
     CLASSES = "classes"
+    RATES = "rates"
 
 
 LIMITS = {
@@ -90,6 +98,61 @@ LIMITS = {
     Signal.TIME: 1.0,  # rise of the mean, relative to the former
     Signal.SATURATED: 0.25,  # rise of the share of inferences
     Signal.CONFIDENCE: 0.25,  # fall of the mean score
-    Signal.CLASSES: 0.5,  # rise of the share of the commonest class
+    Signal.CLASSES: 0.25,  # share of inferences that have moved to another class
+    Signal.RATES: 0.5,  # fall of one class, relative to its former rate, or the inverse rise
 }
 """By how much a version may be worse, unless a rollout's plan says otherwise."""
+
+
+class Verdict(StrEnum):
+    """The result of comparing a module with the former one."""
+
+    NO_WORSE = "no-worse"
+    WORSE = "worse"
+    NOT_ENOUGH = "not-enough-evidence"
+
+
+class Evidence(Model):
+    """What a rollout's latest group shows. `why` says what is worse, or what is missing.
+
+    The `signals` were compared over `inferences` of `devices` that run the module. `controls` ran
+    the former one during the same hours; without any, devices are compared only with their own
+    past. The rollout may be `waiting` for more evidence. `unjudged` groups went on without enough.
+    """
+
+    verdict: Verdict
+    why: str = ""
+    signals: tuple[Signal, ...] = ()
+    devices: int = 0
+    controls: int = 0
+    inferences: int = 0
+    waiting: bool = False
+    unjudged: int = 0
+
+    @property
+    def summary(self) -> str:
+        """The verdict, and what it rests on."""
+        control = f"{self.controls:,} in the control" if self.controls else "no control"
+        basis = f" (inferences: {self.inferences:,}; devices: {self.devices:,} updated, {control})"
+        text = {
+            Verdict.NO_WORSE: f"no worse in {', '.join(self.signals) or 'nothing: all is off'}",
+            Verdict.WORSE: f"worse: {self.why}",
+            Verdict.NOT_ENOUGH: f"not enough evidence: {self.why}",
+        }[self.verdict] + (basis if self.devices else "")
+        if self.unjudged:
+            text += f"; groups let through without enough evidence: {self.unjudged}"
+        return text
+
+
+class Watch(Model):
+    """How far the comparison of a rollout's present group has come.
+
+    It was tested `looks` times since it began or came to be `at_gate`, last at this `size` of the
+    counts. An earlier group may have passed beside a control (`controlled`), or `unjudged`.
+    """
+
+    at_gate: bool = False
+    looks: int = 0
+    size: int = 0
+    controlled: bool = False
+    unjudged: int = 0

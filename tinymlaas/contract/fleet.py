@@ -14,7 +14,8 @@ from tinymlaas.contract.base import Model, added
 from tinymlaas.contract.device import FloatAbi, Fpu, Mve
 from tinymlaas.contract.device_conditions import read_condition
 from tinymlaas.contract.device_keys import DeviceKeys
-from tinymlaas.contract.field import Counters, FieldReport, Signal
+from tinymlaas.contract.evaluation import Meaning
+from tinymlaas.contract.field import Counters, Evidence, FieldReport, Signal, Watch
 from tinymlaas.contract.messages import ExtendedEvent
 from tinymlaas.contract.patterns import GROUP, IDENTITY, ROLLOUT
 from tinymlaas.contract.scales import changed_scale
@@ -132,7 +133,10 @@ class Registration(Model):
 
 
 class DeviceStatus(Model):
-    """A device. It is `online` while it is registered and answers; `seen` is 0 if never seen."""
+    """A device. It is `online` while it is registered and answers; `seen` is 0 if never seen.
+
+    `counters` are the totals for its module, to which its last `reading` has been added.
+    """
 
     facts: DeviceFacts
     labels: dict[str, str] = {}
@@ -140,6 +144,7 @@ class DeviceStatus(Model):
     seen: float = 0.0
     registration: Registration | None = None
     counters: Counters | None = added(None)
+    reading: Counters | None = added(None)
 
     def meets(self, conditions: Iterable[str]) -> bool:
         """Return whether it meets all conditions ``NAME=PATTERN,…`` on facts or labels.
@@ -214,6 +219,7 @@ class RolloutImage(Model):
     scales: str = added("")
     stack_bytes: int = added(0)
     signers: tuple[str, ...] = added(())
+    meaning: Meaning | None = added(None)
 
     def may_verify_on(self, facts: DeviceFacts) -> bool:
         """Return False if a device is known not to trust the key that has signed the image."""
@@ -484,6 +490,8 @@ class DeviceProgress(Model):
     the updates that came to nothing. `before` and `after` are its counters for the two versions.
     It has `lost` the module if it was done once, and needs it again. A long push has `pushed` at
     least so many bytes, in blocks of this CoAP size exponent.
+    `mark` are its counters when the present group's comparison began; a waiting device that has one
+    is in the control.
     """
 
     step: Step = Step.WAITING
@@ -500,6 +508,7 @@ class DeviceProgress(Model):
     after: Counters | None = added(None)
     lost: bool = added(False)
     pushed: tuple[int, int] | None = added(None)
+    mark: Counters | None = added(None)
 
 
 class DeviceCounts(Model):
@@ -528,7 +537,8 @@ class RolloutDetail(Model):
     for their rollback. `damaged` counts the slots that had to be written again. `why` explains a
     `hold`, which is `overdue` once devices have been waited for longer than the plan's timeout. It
     is `incomplete` while less than the plan's `done_at` of all its devices have it, and `replaced`
-    once all of them run a newer module, or are meant for a later firmware.
+    once all of them run a newer module, or are meant for a later firmware. `evidence` compares its
+    module with the former one; while it waits for more of that, its hold is ``devices``.
     """
 
     running: int = 0
@@ -542,6 +552,7 @@ class RolloutDetail(Model):
     incomplete: bool = False
     firmware: bool = False
     replaced: bool = added(False)
+    evidence: Evidence | None = added(None)
 
 
 class Gates(Model):
@@ -603,6 +614,7 @@ class RolloutStatus(RolloutSummary):
     field: tuple[FieldReport, ...] = added(())
     examples: dict[str, tuple[str, ...]] = added({})
     gates: Gates | None = added(None)
+    watch: Watch | None = added(None)
     next: str | None = added(None)
 
     def summary(self) -> RolloutSummary:

@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import contextlib
-import struct
 import time
 from collections.abc import Callable, Mapping
 from enum import StrEnum
 
 from tinymlaas.contract.device import FloatAbi, Fpu, Mve
 from tinymlaas.contract.device_keys import DeviceKeys
-from tinymlaas.contract.field import Counters
 from tinymlaas.contract.fleet import BOARD_LABEL, MODULE_FAULTS, Fault
+from tinymlaas.devices import tally
 from tinymlaas.devices.lwm2m import NoAnswer, Refused, Server
 from tinymlaas.devices.registry import Device, Registry
 from tinymlaas.devices.resources import Value, number, text
@@ -30,7 +29,6 @@ _OPAQUE = (
 )  # a client without TLV is asked for each of these as bytes
 _NAME, _VERSION, STATE, RESULT, ACTIVE = 0, 1, 7, 9, 12  # of object 9
 INITIAL, DOWNLOAD_STARTED, DOWNLOADED, DELIVERED, INSTALLED = range(5)
-_COUNTED = struct.Struct("<6I2BH16H8H")
 
 Reader = Callable[[Value | None], object]
 
@@ -108,7 +106,7 @@ async def read(server: Server, device: Device, object_id: int) -> None:
         facts["revoked_version"] = facts["fault_version"] if revoked else 0
         device.takes_deltas = _DIGEST in found  # it knows the bytes that a delta would start from
         device.decompresses = _COMPRESSION in found
-        registry.count(device, _counters(found.get(_COUNTERS)))
+        registry.count(device, tally.decoded(found.get(_COUNTERS), registry.meanings))
     registry.learn(device, facts)
 
 
@@ -147,16 +145,6 @@ def _keys(value: Value | None) -> DeviceKeys | None:
         version=int.from_bytes(value[:4], "little"),
         root=root.hex() if any(root) else "",
         keys=tuple(key.hex() for key in keys),
-    )
-
-
-def _counters(value: Value | None) -> Counters | None:
-    if not isinstance(value, bytes) or len(value) < _COUNTED.size:
-        return None
-    numbers = _COUNTED.unpack_from(value)
-    counted = dict(zip(Counters.model_fields, numbers[:8], strict=False))
-    return (
-        Counters(**counted, classes=numbers[9:25], confidence=numbers[25:]) if numbers[0] else None
     )
 
 

@@ -21,6 +21,7 @@ from tinymlaas.devices.membership import Membership
 
 _REFUSALS = 5  # if so many devices refuse it before any takes it, the trouble is hardly theirs
 _WITNESSES = 10  # beside so many devices that run it, one silent device says nothing
+_NOT_ENOUGH = "not enough evidence: "
 _REFUSED = "none of its devices can take it"
 
 Held = tuple[Hold, str] | None
@@ -48,6 +49,14 @@ class Gatekeeper:
     def hold(self) -> Hold | None:
         """What the rollout waits for, if anything."""
         return self.held[0] if self.held else None
+
+    @property
+    def awaits_evidence(self) -> bool:
+        """Whether it waits for its devices to count more.
+
+        That has no `Hold` of its own, since released readers of events refuse unknown values.
+        """
+        return self.held is not None and self.held[1].startswith(_NOT_ENOUGH)
 
     def has_stopped(self) -> bool:
         """Return whether no further update may be activated."""
@@ -79,10 +88,11 @@ class Gatekeeper:
         if self.hold is Hold.HALTED:
             waived = (*gates.waived, *filter(None, [gates.tripped]))
             self._note(accepted=now, waived=waived, tripped=None)
+            self._judgement.reconsider()
         elif self.hold is Hold.APPROVAL:
             self._note(approved=True)
         elif self.hold is Hold.DEVICES:
-            if self._silence(now) and not self._doubt():
+            if self.awaits_evidence or (self._silence(now) and not self._doubt()):
                 self._note(approved=True)
             self._members.release_unconfirmed()
         self._members.retry_now(now)
@@ -94,13 +104,23 @@ class Gatekeeper:
             self._halt(finding, now)
         self._compare(now)
 
-    def _compare(self, now: float, *, at_once: bool = False) -> None:
-        news = self._judgement.refresh(now, at_once=at_once)
+    def _compare(self, now: float, *, at_gate: bool = False) -> None:
+        news = self._judgement.refresh(now, at_gate=at_gate)
         if not news or self.has_stopped() or self.gates.finished:
             return
+        self._members.enlist_controls(self._group_progress(), now)
         if finding := self._judgement.compare(self.gates):
             self._note(tripped=finding.signal)
             self._halt(finding, now)
+
+    def _group_progress(self) -> float:
+        """Return the share of the present group that runs the module."""
+        if self.gates.soak_ends or self._judgement.watch.at_gate:
+            return 1.0
+        sizes = [0, *self.sizes()]
+        earlier = sizes[min(self.gates.cleared, len(sizes) - 1)]
+        size = next((each for each in sizes if each > earlier), earlier + 1)
+        return min(max((len(self._members.having) - earlier) / (size - earlier), 0.0), 1.0)
 
     def _halt(self, finding: Finding, now: float) -> None:
         if self._order.on_failure is OnFailure.PAUSE:
@@ -185,14 +205,20 @@ class Gatekeeper:
             self._note(soak_ends=now + self._order.soak)
         if now < self.gates.soak_ends:
             return Hold.SOAK, f"its devices are watched for {self._order.soak:g} s"
-        self._compare(now, at_once=True)
+        judged = self._members.at[Step.DONE] and not (self.gates.finished or self._order.firmware)
+        if judged:
+            self._compare(now, at_gate=True)
         if self.has_stopped():
             return None
         if silence := self._silence(now):
             return silence
+        if judged and not self.gates.approved and (why := self._judgement.doubt(last=last)):
+            return Hold.DEVICES, f"{_NOT_ENOUGH}{why}"
         if self._order.approve and not last and not self.gates.approved:
             return Hold.APPROVAL, "the next group needs approval"
         self._note(cleared=groups, soak_ends=0.0, approved=False)
+        if judged:
+            self._judgement.end_group(last=last)
         return None
 
     def _finish(self, sizes: list[int], now: float) -> Held:

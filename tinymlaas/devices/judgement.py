@@ -1,17 +1,28 @@
-"""Decides whether a rollout's module is bad, from failed updates and from what devices count."""
+"""Decides whether a rollout's module is bad, from failed updates and from what devices count.
+
+Each group has its own `Watch`: the hours over which updated devices are compared with a control.
+Testing again and again would sooner or later halt a good module by chance. So the counts are tested
+only when they have grown, and all these looks together share one small risk.
+"""
 
 from __future__ import annotations
 
 import math
 from typing import NamedTuple
 
-from tinymlaas.contract.field import LIMITS, Signal
+from tinymlaas.contract.field import LIMITS, Evidence, Signal, Verdict, Watch
 from tinymlaas.contract.fleet import Gates, RolloutStatus, Step
 from tinymlaas.devices import field
+from tinymlaas.devices.comparison import Comparison, Difference, History
 from tinymlaas.devices.membership import Membership
 
 _FIELD_SECONDS, _FIELD_DEVICES_A_SECOND, _FIELD_VERSIONS = 2.0, 100, 4
+_RISK = 0.02  # of halting a module that is no different, over all groups, looks and signals
+_AT_ANY_TIME = 1e-9  # errors or crashes that are this unlikely need not wait for the next look
+_GROWTH, _GROWTH_AT_THE_GATE = 2.0, 1.25  # of the counts from one look to the next
 _CERTAIN = (Signal.ERRORS, Signal.CRASHES)  # the others may be intended, or the world's doing
+_NEED_A_CONTROL = (Signal.RESETS, Signal.RATES)  # a storm or a season changes them as much
+_OF_CLASSES = (Signal.CLASSES, Signal.RATES)
 
 
 class Finding(NamedTuple):
@@ -23,13 +34,19 @@ class Finding(NamedTuple):
 
 
 class Judgement:
-    """Judges one rollout's module. `field` has its devices' counters, by version."""
+    """Judges one rollout's module. `changed` is set when its part of the status changes.
+
+    `field` has the devices' counters by version, and `evidence` the result of the last comparison.
+    """
 
     def __init__(self, members: Membership, before: RolloutStatus) -> None:
         """Continue from the status `before`."""
         self._members, self._order = members, members.order
-        self.field, self.changed = before.field, False
+        self.field, self.watch, self.changed = before.field, before.watch or Watch(), False
+        self.evidence = before.detail.evidence if before.detail else None
         self._due = -math.inf
+        self._is_current = False  # whether the last comparison still stands, given the counters
+        self._suspects = self._may_improve = False
 
     def failures(self, gates: Gates) -> Finding | None:
         """Return a finding if too many updates have failed since the owner last accepted that."""
@@ -40,10 +57,14 @@ class Judgement:
             return Finding(f"{failed:,} of {started:,} devices failed")
         return None
 
-    def refresh(self, now: float, *, at_once: bool = False) -> bool:
-        """Add up the counters if they have changed and it is time; return whether that was done."""
+    def refresh(self, now: float, *, at_gate: bool = False) -> bool:
+        """Add up the counters if it is time; return whether there is something new to compare."""
         members = self._members
-        if not members.counters_changed or (now < self._due and not at_once):
+        if at_gate and not self.watch.at_gate:
+            self._note(at_gate=True, looks=0, size=0)
+            self._is_current = False
+        news = members.counters_changed and now >= self._due
+        if not (news or (at_gate and not self._is_current)):
             return False
         started = (each for each in members.progress.values() if each.after)
         counters = (one for each in started for one in (each.before, each.after) if one)
@@ -52,19 +73,116 @@ class Judgement:
         members.counters_changed, self.changed = False, True
         return True
 
+    def reconsider(self) -> None:
+        """Compare again before the next gate opens, because the owner has accepted something."""
+        self._is_current = False
+
+    def end_group(self, *, last: bool) -> None:
+        """Note that a group was let through, and begin the next group's hours."""
+        verdict = self.evidence.verdict if self.evidence else Verdict.NO_WORSE
+        controlled = verdict is Verdict.NO_WORSE and bool(self.evidence and self.evidence.controls)
+        self.watch = Watch(
+            controlled=self.watch.controlled or controlled,
+            unjudged=self.watch.unjudged + int(verdict is Verdict.NOT_ENOUGH),
+        )
+        self.changed = True
+        if self.evidence:
+            self.evidence = self.evidence.model_copy(update={"unjudged": self.watch.unjudged})
+        self._members.release_controls()
+        if not last:
+            self._members.mark_updated()
+
+    def doubt(self, *, last: bool) -> str:
+        """Return why a group should wait at its gate for more evidence; empty if it need not.
+
+        A plan without a soak has not asked for a comparison. After the `last` group, waiting would
+        protect no device. Either waits only if the module is suspected.
+        """
+        waits = self._suspects or (self._may_improve and bool(self._order.soak) and not last)
+        return self.evidence.why if waits and self.evidence else ""
+
     def compare(self, gates: Gates) -> Finding | None:
-        """Return a finding if the counters show that the module is worse than the former one."""
-        members, order = self._members, self._order
-        other_outputs = (Signal.CLASSES, Signal.CONFIDENCE) if order.change_interface else ()
-        limits = {
-            signal: limit
-            for signal, limit in (LIMITS | dict.fromkeys(other_outputs) | order.worse).items()
-            if limit is not None and signal not in gates.waived
-        }
-        # A trial has rules of its own, which forgive a crash or two.
-        done = (members.progress[name] for name in members.at[Step.DONE])
-        pairs = [(each.before, each.after) for each in done if each.after]
-        if (found := field.worse(pairs, limits, order.min_failed)) is None:
+        """Return a finding if the counters prove that the module is worse than the former one."""
+        comparison = Comparison(*self._histories())
+        limits = self._limits(gates, controlled=bool(comparison.controls))
+        found = list(comparison.differences(limits, self._order.min_failed))
+        beyond = [each for each in found if each.excess > limits[each.signal] + 1e-9]
+        level = self._look(comparison.size) / len(Signal)
+        proven = next((each for each in beyond if each.is_proven(_level_for(each, level))), None)
+        suspected = next((each for each in beyond if each.is_suspicious), None)
+        self._is_current, self._suspects, self._may_improve = True, bool(suspected), False
+        verdict = Verdict.NOT_ENOUGH
+        if proven:
+            verdict, why = Verdict.WORSE, proven.words
+        elif suspected:
+            why = f"{suspected.words}, but that may be chance or its sites"
+        elif not comparison.devices:
+            why = "no updated device has reported counters"
+        elif not comparison.has_past:
+            why = "its devices have no counters of a former module"
+        elif why := comparison.shortage(limits):
+            self._may_improve = True
+        else:
+            verdict = Verdict.NO_WORSE
+        self.evidence = Evidence(
+            verdict=verdict,
+            why=why,
+            signals=tuple(each.signal for each in found),
+            devices=comparison.devices,
+            controls=comparison.controls,
+            inferences=comparison.inferences,
+            unjudged=self.watch.unjudged,
+        )
+        if proven is None:
             return None
-        signal, words = found
-        return Finding(f"it is worse than the former version: {words}", signal in _CERTAIN, signal)
+        why = f"it is worse than the former version: {why}"
+        return Finding(why, proven.signal in _CERTAIN, proven.signal)
+
+    def _histories(self) -> tuple[list[History], list[History]]:
+        members = self._members
+        # Only devices that are done count: a trial has its own rules, which forgive a crash or two.
+        done = (members.progress[name] for name in sorted(members.at[Step.DONE]))
+        controls = (members.progress[name] for name in sorted(members.controls))
+        return (
+            [History(each.before, each.mark, each.after) for each in done if each.after],
+            [
+                History(each.mark, each.mark, each.before)
+                for each in controls
+                if each.mark and each.before
+            ],
+        )
+
+    def _limits(self, gates: Gates, *, controlled: bool) -> dict[Signal, float]:
+        order, off = self._order, set(gates.waived)
+        if order.change_interface:
+            off |= {*_OF_CLASSES, Signal.CONFIDENCE} - order.worse.keys()
+        if self.watch.controlled and not controlled:  # an earlier group has settled these
+            off.update(_NEED_A_CONTROL)
+        # An owner who has accepted one change of the classes, or has set a limit for it, must not
+        # be stopped by the same change under its other name.
+        if set(gates.waived).intersection(_OF_CLASSES):
+            off.update(_OF_CLASSES)
+        if Signal.CLASSES in order.worse and Signal.RATES not in order.worse:
+            off.add(Signal.RATES)
+        limits = (LIMITS | order.worse).items()
+        return {name: limit for name, limit in limits if limit is not None and name not in off}
+
+    def _look(self, size: int) -> float:
+        """Return the risk that this look may take; 0 if the counts have hardly grown.
+
+        Each group has one share for its soak and one for its gate. Look n takes 1/(n(n+1)) of a
+        share, and these fractions add up to 1.
+        """
+        watch = self.watch
+        if size <= watch.size * (_GROWTH_AT_THE_GATE if watch.at_gate else _GROWTH):
+            return 0.0
+        look = watch.looks + 1
+        self._note(looks=look, size=size)
+        return _RISK / (2 * len(self._order.groups)) / (look * (look + 1))
+
+    def _note(self, **changes: object) -> None:
+        self.watch, self.changed = self.watch.model_copy(update=changes), True
+
+
+def _level_for(difference: Difference, level: float) -> float:
+    return max(level, _AT_ANY_TIME) if difference.signal in _CERTAIN else level

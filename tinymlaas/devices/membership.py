@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import heapq
+import math
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
@@ -24,8 +25,18 @@ from tinymlaas.devices.roster import Roster
 
 _RETRY_SECONDS, _LONGEST_RETRY_SECONDS = 60.0, 86_400.0  # four times as long after each try
 _DAMAGED = "its slot was damaged, so it gets the module again"
+_MOST_CONTROLS = 200
+_FRESH = 1 / 8  # of the soak
 _NEW = DeviceProgress()
-_KEPT = ("former", "tries", "former_firmware", "before", "after", "lost")  # from step to step
+_KEPT = (
+    "former",
+    "tries",
+    "former_firmware",
+    "before",
+    "after",
+    "mark",
+    "lost",
+)  # from step to step
 
 
 def is_superseded(device: DeviceStatus, later: Iterable[RolloutOrder]) -> bool:
@@ -42,7 +53,8 @@ class Membership:
     """The devices of one rollout. `changed` is set whenever their part of its status changes.
 
     `going_back` is the reason for a rollback, once there is one. `counters_changed` is set when
-    there is something new to judge. `seen` holds when devices were last heard from.
+    there is something new to judge. `seen` holds when devices were last heard from. The
+    `controls` are waiting devices whose counters stand for the former module.
     """
 
     def __init__(
@@ -57,6 +69,7 @@ class Membership:
         self.damaged = before.detail.damaged if before.detail else 0
         self.roster = Roster(before.progress)
         self.progress, self.at = self.roster.progress, self.roster.at
+        self.controls = {name for name in self.at[Step.WAITING] if self.progress[name].mark}
         self.needing: dict[str, DeviceStatus] = {}  # online, and able to take it
         self.having: dict[str, bool] = {}  # last seen with it; True while on trial
         self.away: set[str] = set()
@@ -94,6 +107,8 @@ class Membership:
         known = self.progress.get(name)
         if known is None or known.former is None or not self._see_started(device, known, now):
             self._see_lacking(device, now)
+        if name in self.controls:
+            self._count_control(name, device)
         if device.online or name not in self.progress:
             self.away.discard(name)
         else:
@@ -173,6 +188,44 @@ class Membership:
         if current and counters != getattr(self.progress[name], side):
             self.roster.amend(name, **{side: counters})
             self.counters_changed = True
+
+    def _count_control(self, name: str, device: DeviceStatus) -> None:
+        known, counters = self.progress.get(name), device.counters
+        if known is None or known.step is not Step.WAITING or known.activated:
+            self.controls.discard(name)
+        elif counters and counters != known.before:
+            begun = known.mark is not None and known.mark.version == counters.version
+            self.roster.amend(name, before=counters, mark=known.mark if begun else counters)
+            self.counters_changed = True
+
+    def enlist_controls(self, progress: float, now: float) -> None:
+        """Add controls in step with the `progress` of a group, so that both have the same hours.
+
+        They are the devices that will be updated last, which is a random choice. A control's
+        hours begin with its last report if that is fresh, and else with its next.
+        """
+        able = [name for name in self.ready() - self.controls if self.needing[name].counters]
+        able = [name for name in able if name not in self.roster.unconfirmed]
+        wanted = math.ceil(progress * min(_MOST_CONTROLS, len(able) + len(self.controls)))
+        if wanted <= len(self.controls):
+            return
+        for name in heapq.nlargest(wanted - len(self.controls), able, key=self._place):
+            self.controls.add(name)
+            counters = self.needing[name].counters
+            if counters and now - counters.until <= _FRESH * self.order.soak:
+                self.roster.amend(name, before=counters, mark=counters)
+
+    def release_controls(self) -> None:
+        """Dismiss the controls, whose hours have ended."""
+        for name in self.controls & self.progress.keys():
+            self.roster.amend(name, mark=None)
+        self.controls.clear()
+
+    def mark_updated(self) -> None:
+        """Let the hours of the devices that are done begin anew, with those of the next group."""
+        for name in list(self.at[Step.DONE]):
+            if (after := self.progress[name].after) is not None:
+                self.roster.amend(name, mark=after)
 
     def heard(self, name: str, now: float, *, activated: bool = False) -> None:
         """Note that a device's update has made progress, or is about to be `activated`."""
@@ -313,24 +366,24 @@ class Membership:
         chosen = self._choose(names, most)
         for name in chosen:
             facts, known = self.needing[name].facts, self.progress[name]
-            former: dict[str, object] = {"former": facts.version, "after": None}
+            former: dict[str, object] = {"former": facts.version, "after": None, "mark": None}
             if self.order.firmware:
                 former["former_firmware"] = facts.firmware
             self._set(
                 name, Step.UPDATING, now, **{"activated": True} if known.activated else former
             )
             self._heard[name] = now
+            self.controls.discard(name)
         return chosen
 
     def _choose(self, names: Iterable[str], most: int) -> list[str]:
         """Choose by hash, so the canary devices are not from one batch, nor the same each time."""
         most = min(most, self.order.at_once - len(self.under_way)) if most > 0 else 0
-        salt = self.order.rollout_id
+        return heapq.nsmallest(most, names, key=self._place) if most > 0 else []
 
-        def place(name: str) -> tuple[int, bytes]:
-            return self.progress[name].tries, hashlib.sha256(f"{salt}/{name}".encode()).digest()
-
-        return heapq.nsmallest(most, names, key=place) if most > 0 else []
+    def _place(self, name: str) -> tuple[int, bytes]:
+        salted = f"{self.order.rollout_id}/{name}".encode()
+        return self.progress[name].tries, hashlib.sha256(salted).digest()
 
     def _end(self, name: str, step: Step, now: float, reason: str = "", **more: Any) -> None:
         self._set(name, step, now, reason, **more)

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 
 from aiocoap import error
 
+from tinymlaas.contract.evaluation import Meaning
 from tinymlaas.contract.field import Counters
 from tinymlaas.contract.fleet import (
     BOARD_LABEL,
@@ -25,7 +26,7 @@ from tinymlaas.contract.fleet import (
     Registration,
 )
 from tinymlaas.contract.patterns import DEVICE
-from tinymlaas.devices import resources
+from tinymlaas.devices import resources, tally
 from tinymlaas.devices.transport import Peer, PlainPeer, Port
 
 _DAY = 86_400
@@ -55,6 +56,7 @@ class Device:
     asked: float = 0.0
     stale: bool = False
     counters: Counters | None = None
+    reading: Counters | None = None
     block_size: int = 6
     takes_deltas: bool = False
     decompresses: bool = False
@@ -106,6 +108,7 @@ class Registry:
         self.heard: set[str] = set()
         self.interfaces: dict[int, str] = {}
         self.scales: dict[tuple[int, str], str] = {}
+        self.meanings: dict[int, Meaning] = {}  # of their first outputs, likewise
         self._reported, self._faulted = reported, faulted
         self._locations: dict[str, Device] = {}
         self._peers: dict[Peer, Device] = {}
@@ -127,6 +130,7 @@ class Registry:
             seen=device.seen,
             registration=device.registration,
             counters=device.counters,
+            reading=device.reading,
         )
 
     def label(self, device: Device, label: str) -> str:
@@ -154,7 +158,7 @@ class Registry:
             if name in self.devices or status.seen < self._removed.get(name, 0):
                 continue
             device = self.devices[name] = Device(status.facts, found, seen=status.seen)
-            device.counters = status.counters
+            device.counters, device.reading = status.counters, status.reading
             if found is not None:
                 self._locations[found.location] = device
                 if plain and not found.secure and not self._enrolled.get(name, _NOBODY).key:
@@ -286,10 +290,13 @@ class Registry:
             if fault not in (Fault.NONE, before.fault_with(device.facts.fault_version)):
                 self._faulted(device.facts)
 
-    def count(self, device: Device, counters: Counters | None) -> None:
-        """Note counters that were read from a device."""
-        if counters != device.counters:
-            device.counters = counters
+    def count(self, device: Device, reading: Counters | None) -> None:
+        """Add counters that were read from a device to its totals."""
+        last = device.reading or device.counters
+        if reading != last:
+            now = time.time()
+            device.counters = reading and tally.added_up(device.counters, last, reading, now)
+            device.reading = reading
             self.changed.add(device.facts.name)
 
     def _may_be(self, name: str, peer: Peer) -> bool:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 
+from tinymlaas.contract.field import Evidence
 from tinymlaas.contract.fleet import (
     Command,
     DeviceCounts,
@@ -85,13 +86,15 @@ class Rollout:
     @property
     def watched(self) -> set[str]:
         """The devices whose reports it is waiting for."""
-        soaking = (
-            self._gatekeeper.hold in (Hold.SOAK, Hold.DEVICES, Hold.APPROVAL)
-            and self._gatekeeper.gates.soak_ends
-        )
-        soaking = soaking or (self._gatekeeper.hold is Hold.APPROVAL and not self.order.firmware)
-        trying = self._members.roster.on_trial | self._members.roster.unconfirmed
-        return (trying | self._members.at[Step.DONE] if soaking else trying) - self._members.away
+        members, gatekeeper = self._members, self._gatekeeper
+        hold, names = gatekeeper.hold, members.roster.on_trial | members.roster.unconfirmed
+        soaking = hold in (Hold.SOAK, Hold.DEVICES, Hold.APPROVAL) and gatekeeper.gates.soak_ends
+        approving = hold is Hold.APPROVAL and not self.order.firmware
+        if soaking or approving or gatekeeper.awaits_evidence:
+            names |= members.at[Step.DONE]
+        if approving or self.state is State.RUNNING:
+            names |= members.controls
+        return names - members.away
 
     @property
     def is_idle(self) -> bool:
@@ -137,6 +140,7 @@ class Rollout:
             incomplete=not all_left and (not self._gatekeeper.is_enough(wanted) or not done),
             firmware=bool(self.order.firmware),
             replaced=replaced,
+            evidence=self._evidence(),
         )
         chosen = self.progress if names is None else self.progress.keys() & names
         return RolloutStatus(
@@ -153,7 +157,12 @@ class Rollout:
             field=self._judgement.field,
             examples=roster.examples(),
             gates=self._gatekeeper.gates,
+            watch=None if self.order.firmware else self._judgement.watch,
         )
+
+    def _evidence(self) -> Evidence | None:
+        evidence, waiting = self._judgement.evidence, self._gatekeeper.awaits_evidence
+        return evidence and evidence.model_copy(update={"waiting": waiting})
 
     def take_changes(self) -> set[str]:
         """Return the devices that have changed or left since the last call."""

@@ -125,6 +125,8 @@ class Shelf:
                 if not scales and "int" in interface:
                     scales = await asyncio.to_thread(self._from_image, each.digest, image.scales)
                 self._registry.scales[order.version, each.core] = scales
+            if meaning := first.meaning:
+                self._registry.meanings[order.version] = meaning
         self.orders[number] = order
         if stored is not None:
             self.summaries[number] = summary = stored.head.summary()

@@ -40,7 +40,6 @@ class World:
     def __init__(self, count: int = 100) -> None:
         self.now = 0
         self.trial = False
-        self.counted: Callable[[int], dict] | None = None  # by version
         self.fault: Callable[[str], str | None] = lambda _: ""
         self.devices: dict[str, DeviceStatus] = {}
         self.rollouts: list[Rollout] = []
@@ -57,11 +56,14 @@ class World:
 
     def change(self, name: str, online: bool = True, **facts: object) -> None:
         changed = self.devices[name].facts.model_copy(update=facts)
-        version = changed.version
-        counters = self.counted and Counters(version=version, **self.counted(version))
+        counters = self.read(changed)
         self.devices[name] = DeviceStatus(facts=changed, online=online, counters=counters)
         for rollout in self.rollouts:
             rollout.see(self.devices[name], self.now)
+
+    def read(self, facts: DeviceFacts) -> Counters | None:
+        """Return a device's totals; these devices count nothing."""
+        return None
 
     def start(self, **plan: object) -> Rollout:
         version = len(self.rollouts) + 2
@@ -500,48 +502,6 @@ def test_a_damaged_slot_gets_the_same_version_again() -> None:
     world.change("d1", version=1, module_fault=Fault.DAMAGED, fault_version=2)
     assert "slot was damaged" in rollout.progress["d1"].reason
     assert (world.run(), world.versions(), rollout.status().detail.damaged) == ([1], {2}, 1)
-
-
-USUAL_COUNTS = {"inferences": 1000, "mean_us": 5000, "classes": (9, 9, 9), "confidence": (1, 0, 9)}
-
-
-@pytest.mark.parametrize(
-    ("change", "plan", "state", "why"),
-    [
-        ({"errors": 2, "mean_us": 9000, "classes": (20, 9, 1), "resets": 2}, {}, "done", ""),
-        ({"errors": 20}, {}, "back", "2.0% of inferences fail, and 0.0% did"),
-        ({"crashes": 1, "resets": 1}, {}, "back", "5 of 5 devices crash"),
-        ({"resets": 4}, {}, "stopped", "5 of 5 devices reset more often"),
-        ({"mean_us": 11000}, {}, "stopped", "takes 11.0 ms, and took 5.0"),
-        ({"mean_us": 11000}, {"worse": {"time": None}}, "done", ""),
-        ({"mean_us": 6500}, {"worse": {"time": 0.2}}, "stopped", "takes 6.5 ms"),
-        ({"saturated": 400}, {}, "stopped", "40% of inputs are saturated, and 0% were"),
-        ({"confidence": (9, 0, 1)}, {}, "stopped", "confidence is 23%, and was 77%"),
-        ({"classes": (0, 99, 1)}, {}, "stopped", "one class gets 99%"),
-        ({"classes": (0, 99, 1)}, {"change_interface": True}, "done", ""),
-        ({"classes": (0, 9, 0), "inferences": 0}, {}, "done", ""),
-    ],
-)
-def test_a_group_that_is_worse_stops_it(change: dict, plan: dict, state: str, why: str) -> None:
-    world = World()
-    world.counted = lambda version: USUAL_COUNTS | (change if version == 2 else {})
-    rollout = world.start(**plan)
-    started, status = world.run(), rollout.status()
-    assert (status.state, started[0], len(started) == 3) == (state, 5, state == "done")
-    assert why in status.going_back + status.detail.why
-    new, old = status.field
-    assert (new.version, old.version, old.inferences) == (2, 1, 1000 * old.devices)
-    if state == "stopped":
-        rollout.obey(Command.RESUME, world.now)
-        assert (world.run(), rollout.state) == ([15, 80], "done")
-
-
-@pytest.mark.parametrize("change", [{"errors": 20}, {"crashes": 1}])
-def test_the_minimum_count_holds_for_errors_and_crashes(change: dict) -> None:
-    world = World()
-    world.counted = lambda version: USUAL_COUNTS | (change if version == 2 else {})
-    rollout = world.start(min_failed=6)
-    assert (world.run(), rollout.state) == ([5, 15, 20], "back")  # the last go back
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ from prometheus_client import Counter
 from prometheus_client.core import GaugeMetricFamily
 from prometheus_client.registry import Collector
 
-from tinymlaas.contract.field import FieldReport
+from tinymlaas.contract.field import FieldReport, Verdict
 from tinymlaas.contract.fleet import (
     DeviceCounts,
     Fault,
@@ -20,6 +20,8 @@ from tinymlaas.contract.fleet import (
 )
 from tinymlaas.observability.metrics import table
 from tinymlaas.observability.metrics.page import Page
+
+_EVIDENCE = "evidence"
 
 
 class DeviceMetrics(Page):
@@ -35,6 +37,7 @@ class DeviceMetrics(Page):
         self._conditions = self.gauge(table.ROLLOUT_CONDITIONS)
         self._in_memory = self.gauge(table.ROLLOUTS_IN_MEMORY)
         self._held = self.gauge(table.ROLLOUTS_HELD)
+        self._verdict = self.gauge(table.ROLLOUT_VERDICT)
         self._faults = self._by(table.DEVICE_FAULTS, *(f for f in Fault if f is not Fault.NONE))
         self._field = _Field()
         self.registry.register(self._field)
@@ -61,8 +64,14 @@ class DeviceMetrics(Page):
         for state in RolloutState:
             self._rollouts.labels(state.value).set(sum(each.state is state for each in rollouts))
         details = [each.detail or RolloutDetail() for each in rollouts] or [RolloutDetail()]
-        for hold in Hold:
-            self._held.labels(hold.value).set(sum(each.hold is hold for each in details))
+        holds = [
+            _EVIDENCE if each.evidence and each.evidence.waiting else each.hold for each in details
+        ]
+        for hold in (*(each.value for each in Hold), _EVIDENCE):
+            self._held.labels(hold).set(holds.count(hold))
+        newest = details[-1].evidence
+        for verdict in Verdict:
+            self._verdict.labels(verdict.value).set(bool(newest and newest.verdict is verdict))
         for step, count in rollouts[-1].devices if rollouts else DeviceCounts():
             self._steps.labels(step).set(count)
         for condition in ("running", "unreachable", "on_trial", "excluded"):

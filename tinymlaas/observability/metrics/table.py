@@ -328,6 +328,12 @@ ROLLOUTS_IN_MEMORY = _gauge(
 ROLLOUTS_HELD = _gauge(
     "tinymlaas_rollouts_held", "Rollouts by what they wait for.", DEVICE_SERVER, "reason"
 )
+ROLLOUT_VERDICT = _gauge(
+    "tinymlaas_rollout_verdict",
+    "1 for the result of comparing the newest rollout's module with the former one.",
+    DEVICE_SERVER,
+    "verdict",
+)
 DEVICE_FAULTS = _counter(
     "tinymlaas_device_faults", "Modules that devices have given up.", DEVICE_SERVER, "fault"
 )

@@ -1,0 +1,171 @@
+"""How often rollouts stop bad models and halt good ones, as exact counts in a simulated world.
+
+    python benchmarks/rollouts.py                  # 200 rollouts
+    python benchmarks/rollouts.py --released 100   # all devices have the earlier agent
+
+Each rollout runs through the device server's own membership, gates and judgement, with the groups
+1 or 5, 20% and 100%. Nobody resumes one that waits for evidence. The world is `field_world.py`.
+It fails unless 95% of bad models are halted by the end of the first group after the canary, and at
+most 2% of good ones are halted at all. The judgement was developed on seeds below 10,000.
+"""
+
+from __future__ import annotations
+
+import argparse
+import struct
+import sys
+from collections import Counter
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+
+from benchmarks.field_world import BAD, DAY, GOOD, World
+from tinymlaas.contract.field import Counters
+from tinymlaas.contract.fleet import (
+    DeviceFacts,
+    DeviceStatus,
+    Fault,
+    RolloutImage,
+    RolloutOrder,
+    RolloutStatus,
+)
+from tinymlaas.devices import tally
+from tinymlaas.devices.rollout import Rollout
+from tinymlaas.module.image import MEANINGS
+
+EARLY, LATE, WAITS, WAITS_LATE, DONE = "halted early", "halted late", "waits", "waits late", "done"
+KINDS = (*BAD * 3, *GOOD * 4)  # as many bad ones as good ones
+FIRST_SEED = 100_000
+_IMAGE = RolloutImage(
+    core="cortex-m4", fpu="none", mve="none", dsp=False, bytes=1, arena_bytes=1, digest="0" * 64
+)
+_EPOCH, _TURN_SECONDS = 1.7e9, 5.0
+_STEPS_A_SOAK, _PATIENCE = 4, 3  # soaks for which a rollout may wait for evidence
+_HEARD = 0.9  # the share of devices that report in a step
+
+
+class Server:
+    """Does for one rollout what the device server's loop does, without its network and store."""
+
+    def __init__(self, world: World, seed: int) -> None:
+        self.world, self.names = world, [f"device-{each}" for each in range(world.size)]
+        self.meanings = {at: MEANINGS[model.meaning] for at, model in world.models.items()}
+        self.counted: dict[int, tuple[Counters | None, Counters | None]] = {}
+        self.facts = [
+            DeviceFacts(name=name, core="cortex-m4", slot_bytes=1, arena_bytes=1, version=1)
+            for name in self.names
+        ]
+        order = RolloutOrder(
+            rollout_id=f"net-{seed + 1}",
+            model="net",
+            version=2,
+            images=(_IMAGE,),
+            groups=(str(world.canary), "20%", "100%"),
+            soak=world.soak,
+        )
+        self.rollout, self.turns = Rollout(order), 0
+
+    @property
+    def now(self) -> float:
+        """The server's clock, on which the turns of its loop take some seconds too."""
+        return _EPOCH + self.world.now + self.turns * _TURN_SECONDS
+
+    def read(self, device: int, *, show: bool = True) -> None:
+        """Read a device's counters as bytes, and show the device to the rollout."""
+        held = self.world.reading(device)
+        numbers = [held["version"], held["inferences"], held["errors"], 0, 0, 0]
+        numbers += [held["resets"], held["crashes"], 0, *held["classes"], *held["confidence"]]
+        data = struct.pack("<6I2BH24H", *numbers)
+        if "series" in held:
+            data += struct.pack("<2I", held["series"], held["meaning"])
+        reading = tally.decoded(data, self.meanings)
+        totals = tally.added_up(*self.counted.get(device, (None, None)), reading, self.now)
+        self.counted[device] = totals, reading
+        if show:
+            facts = self.facts[device]
+            status = DeviceStatus(facts=facts, online=True, seen=self.now, counters=totals)
+            self.rollout.see(status, self.now)
+
+    def update(self, name: str) -> None:
+        """Update a device, which ends its trial at once."""
+        device = self.names.index(name)
+        self.read(device)
+        if self.world.install(device):
+            changes = {"version": 2, "newest": 2}
+        else:
+            changes = {"newest": 2, "module_fault": Fault.ERRORS, "fault_version": 2}
+        self.facts[device] = self.facts[device].model_copy(update=changes)
+        self.read(device)
+
+    def run(self) -> RolloutStatus:
+        """Return the status once the rollout is done or halted, or has waited too long."""
+        world, rollout = self.world, self.rollout
+        while True:  # the devices report once a day under the old model
+            for device in range(world.size):
+                self.read(device, show=world.now >= world.history)
+            if world.now >= world.history:
+                break
+            world.live(DAY)
+        while True:
+            while (started := rollout.advance(self.now, lambda _: True)) and not rollout.going_back:
+                for name in started:
+                    self.update(name)
+                self.turns += 1
+            status = rollout.status(())
+            waited = self.now - status.gates.held
+            stuck = status.detail.hold == "devices" and waited >= _PATIENCE * world.soak
+            if status.state != "running" or stuck:
+                return status
+            world.live(world.soak / _STEPS_A_SOAK)
+            watched = rollout.watched
+            for device, name in enumerate(self.names):
+                if world.chance.random() < _HEARD:
+                    self.read(device, show=name in watched)
+
+
+def outcome(seed: int, released: float | None = None) -> tuple[str, str, RolloutStatus]:
+    """Return the kind of model that a seed rolls out, how that ends, and the last status."""
+    kind = KINDS[seed % len(KINDS)]
+    status = Server(World(seed, kind, released), seed).run()
+    early = status.gates.cleared < 2
+    if status.state == "done":
+        return kind, DONE, status
+    if status.state == "running":
+        return kind, WAITS if early else WAITS_LATE, status
+    return kind, EARLY if early else LATE, status
+
+
+def main() -> int:
+    """Print the outcomes by the kind of model; return 1 if a target is missed."""
+    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
+    parser.add_argument("--rollouts", type=int, default=200)
+    parser.add_argument("--first-seed", type=int, default=FIRST_SEED)
+    parser.add_argument("--released", type=float, metavar="PERCENT")
+    parser.add_argument("--verbose", action="store_true", help="explain the unwanted outcomes")
+    given = parser.parse_args()
+    released = None if given.released is None else given.released / 100
+    counts = Counter[tuple[str, str]]()
+    for seed in range(given.first_seed, given.first_seed + given.rollouts):
+        kind, end, status = outcome(seed, released)
+        counts[kind, end] += 1
+        if given.verbose and end != (EARLY if kind in BAD else DONE):
+            world, evidence = World(seed, kind, released), status.detail.evidence
+            why = evidence.summary if evidence else status.going_back
+            print(f"{seed}: {kind}, {world.task}, {world.size} devices: {end}: {why}")
+    ends = (EARLY, WAITS, LATE, WAITS_LATE, DONE)
+    print(f"{'model':<14}" + "".join(f"{end:>14}" for end in ends))
+    for kind in (*BAD, *GOOD):
+        print(f"{kind:<14}" + "".join(f"{counts[kind, end]:>14}" for end in ends))
+
+    def total(kinds: tuple[str, ...], *wanted: str) -> int:
+        return sum(counts[kind, end] for kind in kinds for end in wanted)
+
+    bad, good = total(BAD, *ends), total(GOOD, *ends)
+    stopped, halted = total(BAD, EARLY), total(GOOD, EARLY, LATE)
+    print(f"bad:  {stopped} of {bad} halted early, {total(BAD, WAITS)} more wait there")
+    print(f"good: {halted} of {good} halted, {total(GOOD, WAITS, WAITS_LATE)} wait")
+    return int(stopped < 0.95 * bad or halted > 0.02 * good)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

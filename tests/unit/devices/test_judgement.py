@@ -1,0 +1,277 @@
+"""How a rollout judges its module by what devices count, in simulated time."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+
+import numpy as np
+import pytest
+from prometheus_client import generate_latest
+
+from benchmarks import rollouts
+from benchmarks.field_world import BAD
+from tests.unit.devices.test_rollout import World, groups, held
+from tinymlaas.cli.rollout_view import state_lines
+from tinymlaas.contract.evaluation import Meaning
+from tinymlaas.contract.field import Counters, Evidence
+from tinymlaas.contract.fleet import Command, DeviceFacts, RolloutStatus
+from tinymlaas.devices import tally
+from tinymlaas.devices.rollout import Rollout
+from tinymlaas.observability.metrics import DeviceMetrics
+
+EPOCH = 1e9
+USUAL = {
+    "inferences": 20,  # a second, as are resets and crashes
+    "resets": 0,
+    "crashes": 0,
+    "errors": 0,  # a share, as is saturated
+    "saturated": 0,
+    "mean_us": 5000,
+    "classes": (90, 7, 3),
+    "confidence": (1, 0, 0, 0, 0, 0, 0, 9),
+    "meaning": Meaning.PROBABILITIES,
+}
+
+
+class Counting(World):
+    """Devices that have run for 2,000 s, and report every 10 s.
+
+    The `new` module differs from `USUAL`, and `differs(name)` overrides both.
+    """
+
+    def __init__(self, count: int = 100, usual: dict | None = None, **new: object) -> None:
+        self.usual, self.new, self.chance = USUAL | (usual or {}), new, np.random.default_rng(5)
+        self.differs: Callable[[str], dict] = lambda _: {}
+        self.totals: dict[str, Counters] = {}
+        super().__init__(count)
+        self.now = 2000
+        for name in self.devices:
+            self.change(name)
+
+    def read(self, facts: DeviceFacts) -> Counters:
+        chance, totals, now = self.chance, self.totals.get(facts.name), EPOCH + self.now
+        does = self.usual | (self.new if facts.version == 2 else {}) | self.differs(facts.name)
+        same = totals if totals and totals.version == facts.version else Counters(until=now)
+        seconds = now - same.until
+        inferences = int(chance.poisson(does["inferences"] * seconds))
+        errors = int(chance.binomial(inferences, does["errors"]))
+        crashes = int(chance.poisson(does["crashes"] * seconds))
+        classes, confidence = (
+            chance.multinomial(inferences - errors, np.divide(does[each], sum(does[each]))).tolist()
+            for each in ("classes", "confidence")
+        )
+        reading = Counters(
+            version=facts.version,
+            inferences=inferences,
+            errors=errors,
+            saturated=int(chance.binomial(inferences, does["saturated"])),
+            mean_us=does["mean_us"],
+            resets=same.resets + crashes + int(chance.poisson(does["resets"] * seconds)),
+            crashes=same.crashes + crashes,
+            classes=classes,
+            confidence=confidence,
+            meaning=does["meaning"],
+        )
+        self.totals[facts.name] = tally.added_up(totals, Counters(), reading, now)
+        return self.totals[facts.name]
+
+    def run(self, seconds: int = 500) -> list[int]:
+        started = []
+        for _ in range(seconds // 10):
+            started += super().run(10)
+            if self.rollouts[0].state not in ("running", "paused") and not self.rollouts[0].busy:
+                break
+            for name in sorted(self.rollouts[0].watched):
+                self.change(name)
+        return started
+
+    def start(self, **plan: object) -> Rollout:
+        return super().start(**{"soak": 80} | plan)
+
+
+def evidence(rollout: Rollout) -> Evidence:
+    return rollout.status().detail.evidence
+
+
+@pytest.mark.parametrize(
+    ("new", "plan", "state", "why"),
+    [
+        ({"errors": 0.002, "mean_us": 9000, "classes": (89, 9, 2)}, {}, "done", ""),
+        ({"errors": 0.05}, {}, "back", "of inferences fail, and 0.0% did"),
+        ({"crashes": 0.1}, {}, "back", "of 5 devices crash"),
+        ({"resets": 0.3}, {}, "stopped", "of 5 devices reset more often"),
+        ({"mean_us": 11000}, {}, "stopped", "takes 11.0 ms, and took 5.0"),
+        ({"mean_us": 11000}, {"worse": {"time": None}}, "done", ""),
+        ({"mean_us": 6500}, {"worse": {"time": 0.2}}, "stopped", "takes 6.5 ms"),
+        ({"saturated": 0.4}, {}, "stopped", "of inputs are saturated, and 0% were"),
+        ({"confidence": (1,)}, {}, "stopped", "confidence is 6%, and was 85%"),
+        ({"confidence": (1,), "meaning": None}, {}, "done", ""),
+        ({"classes": (7, 90, 3)}, {}, "stopped", "have moved to another class"),
+        ({"classes": (93, 7, 0)}, {}, "stopped", "the rate of class 2 has changed"),
+        ({"classes": (1, 0, 0)}, {}, "stopped", "it has 0.0% of inferences"),
+        ({"classes": (7, 90, 3)}, {"change_interface": True}, "done", ""),
+        ({"classes": (7, 90, 3)}, {"worse": {"classes": None}}, "done", ""),
+        ({"classes": (7, 90, 3), "meaning": Meaning.VALUES}, {}, "done", ""),
+    ],
+)
+def test_a_group_that_is_worse_stops_it(new: dict, plan: dict, state: str, why: str) -> None:
+    world = Counting(30, **new)
+    rollout = world.start(**plan, groups=("5", "100%"))
+    started, status = world.run(), rollout.status()
+    assert (status.state, started[0], sum(started) == 30) == (state, 5, state == "done")
+    assert why in status.going_back + status.detail.why
+    assert evidence(rollout).verdict == ("no-worse" if state == "done" else "worse")
+    assert [each.version for each in status.field] == [2, 1]
+    if state == "stopped":
+        rollout.obey(Command.RESUME, world.now)
+        assert (world.run(), rollout.state) == ([25], "done")
+
+
+@pytest.mark.parametrize("new", [{"errors": 0.05}, {"crashes": 0.1}])
+def test_the_minimum_count_holds_for_errors_and_crashes(new: dict) -> None:
+    world = Counting(**new)
+    rollout = world.start(min_failed=6, worse={"resets": None})
+    assert (world.run(), rollout.state) == ([5, 15, 20], "back")  # the last go back
+
+
+@pytest.mark.parametrize(
+    "change", [{"classes": (30, 60, 10)}, {"resets": 0.3}, {"errors": 0.05}, {"saturated": 0.6}]
+)
+def test_what_the_control_shares_is_not_held_against_the_module(change: dict) -> None:
+    world = Counting(40)
+    rollout = world.start(groups=("5", "50%"))
+    world.differs = lambda _: change
+    assert (world.run(), rollout.state) == ([5, 15], "done")
+    assert (evidence(rollout).verdict, evidence(rollout).controls) == ("no-worse", 20)
+
+
+def test_the_last_group_is_not_halted_for_a_storm() -> None:
+    world = Counting(20)
+    rollout = world.start(groups=("5", "100%"))
+    assert world.run(120) == [5, 15]
+    world.differs = lambda _: {"resets": 0.3, "classes": (99, 1, 0)}
+    world.run()
+    assert (rollout.state, evidence(rollout).controls) == ("done", 0)
+
+
+def test_without_any_control_devices_are_compared_with_their_past() -> None:
+    world = Counting(6, classes=(7, 90, 3))
+    rollout = world.start(groups=("100%",))
+    world.run()
+    assert held(rollout) == ("stopped", "halted")
+    assert evidence(rollout).summary.endswith("devices: 6 updated, no control)")
+
+
+def test_exchanged_classes_are_found_though_the_sites_even_out() -> None:
+    world = Counting(0)
+    world.now = 0
+    mixes = (80, 20), (20, 80)
+
+    def differs(name: str) -> dict:
+        updated = name in world.devices and world.devices[name].facts.version == 2
+        return {"classes": mixes[(int(name[1:]) + updated) % 2]}
+
+    world.differs = differs
+    world.join(60)
+    world.now = 2000
+    rollout = world.start(groups=("20", "100%"))
+    assert (world.run(), held(rollout)) == ([20], ("stopped", "halted"))
+    new, old = (each.class_shares[0] for each in rollout.status().field)
+    assert abs(new - old) < 0.2
+
+
+def test_one_odd_site_does_not_halt_it() -> None:
+    """A million inferences of one device prove nothing that other sites do not show as well."""
+    world, odd = Counting(usual={"inferences": 10_000}), {groups()[0][0], "d1", "d2", "d3"}
+    rollout = world.start(groups=("5", "20%"))
+    world.differs = lambda name: {"classes": (20, 70, 10)} if name in odd else {}
+    world.run()
+    assert rollout.state == "done"
+
+
+def test_it_waits_until_a_rare_class_should_have_occurred() -> None:
+    world = Counting(20, usual={"inferences": 2, "classes": (996, 4)}, classes=(1, 0))
+    rollout = world.start(groups=("5", "100%"))
+    assert (world.run(130), held(rollout)) == ([5], ("running", "devices"))
+    assert "class 1 is too rare to judge" in rollout.status().detail.why
+    world.restart()
+    assert (world.run(3000), held(world.rollouts[0])) == ([], ("stopped", "halted"))
+
+
+@pytest.mark.parametrize("how", ["they count", "resume"])
+def test_too_few_inferences_are_a_state_that_the_operator_sees(how: str) -> None:
+    world = Counting(20, inferences=0.01)
+    world.start(groups=("5", "100%"))
+    assert world.run(200) == [5]
+    world.restart()
+    (rollout,) = world.rollouts
+    assert (world.run(50), held(rollout)) == ([], ("running", "devices"))
+    status, metrics = rollout.status(), DeviceMetrics("1")
+    assert "waiting     not enough evidence: its devices have run" in state_lines(status)[1]
+    assert (state_lines(status)[2].endswith("resume net-2"), status.has_ended) == (True, True)
+    found = json.loads(status.summary().model_dump_json())["detail"]["evidence"]
+    assert (found["verdict"], found["waiting"]) == ("not-enough-evidence", True)
+    metrics.rollouts([status.summary()])
+    page = generate_latest(metrics.registry).decode()
+    assert 'tinymlaas_rollouts_held{reason="evidence"} 1' in page
+    assert 'tinymlaas_rollout_verdict{verdict="not-enough-evidence"} 1' in page
+    if how == "resume":
+        rollout.obey(Command.RESUME, world.now)
+    else:
+        world.new = {}
+    assert (world.run(), rollout.state) == ([15], "done")
+    assert evidence(rollout).unjudged == (2 if how == "resume" else 0)
+
+
+def test_without_a_soak_it_goes_on_and_says_so() -> None:
+    world = Counting(20, inferences=0.01)
+    rollout = world.start(soak=0, groups=("5", "100%"))
+    assert (world.run(), rollout.state) == ([5, 15], "done")
+    assert evidence(rollout).summary.startswith("not enough evidence: its devices have run")
+    assert evidence(rollout).summary.endswith("let through without enough evidence: 2")
+
+
+def test_devices_without_counters_are_not_waited_for() -> None:
+    world = World(20)
+    rollout = world.start(soak=20, groups=("5", "100%"))
+    assert (world.run(), rollout.state) == ([5, 15], "done")
+    assert evidence(rollout).why == "no updated device has reported counters"
+
+
+def test_a_suspect_that_cannot_be_tested_waits() -> None:
+    world = Counting(2, classes=(7, 90, 3))
+    rollout = world.start(groups=("1", "100%"))
+    assert (world.run(), held(rollout)) == ([1], ("running", "devices"))
+    assert rollout.status().detail.why.endswith("but that may be chance or its sites")
+
+
+def test_counts_are_tested_only_when_they_have_grown() -> None:
+    world = Counting(10)
+    world.start(groups=("5", "100%"), soak=10_000)
+    for _ in range(4):
+        world.run(320)
+        world.restart()
+    assert 5 <= world.rollouts[0].status().watch.looks <= 9  # of 128 reports
+
+
+def test_a_rollout_that_an_earlier_server_began_is_judged() -> None:
+    world = Counting(20, classes=(7, 90, 3))
+    rollout = world.start(groups=("5", "100%"), worse={"classes": None})
+    world.run(40)
+    stored = json.loads(rollout.status().model_dump_json())
+    del stored["watch"], stored["detail"]["evidence"]
+    for row in stored["progress"].values():
+        row.pop("mark", None)
+        for counters in filter(None, (row.get("before"), row.get("after"))):
+            del counters["since"], counters["until"], counters["meaning"]
+    world.rollouts.clear()
+    order = rollout.order.model_copy(update={"worse": {}})
+    rollout = world._add(Rollout(order, RolloutStatus.model_validate(stored)))
+    assert (world.run(), held(rollout)) == ([], ("stopped", "halted"))
+
+
+@pytest.mark.parametrize("seed", [0, 1, 2, 3, 12, 13, 14])
+def test_the_benchmark_stops_bad_models_and_passes_good_ones(seed: int) -> None:
+    kind, end, _ = rollouts.outcome(seed)
+    assert end == (rollouts.EARLY if kind in BAD else rollouts.DONE)

@@ -1,0 +1,414 @@
+"""Compares the devices that run a new module with a control: devices that still run the old one.
+
+Sites differ, so each device gets one score for each signal: how much it has changed from its own
+past. The world changes too, so these scores are tested against those of the control over the same
+hours. docs/adr has the reasons in "A module is judged against a control".
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import NamedTuple
+
+import numpy as np
+import numpy.typing as npt
+
+from tinymlaas.contract.evaluation import Meaning
+from tinymlaas.contract.field import Counters, Signal
+from tinymlaas.evaluate import significance
+from tinymlaas.evaluate.significance import Floats
+
+LEAST_INFERENCES = 50
+"""With each version, before anything but errors, crashes, resets and time is compared."""
+LEAST_CONTROLS = 3
+
+_LEAST_ERRORS, _LEAST_RESETS, _LEAST_TIMED, _LEAST_MICROSECONDS = 3, 3, 10, 1000
+_LEAST_OF_A_CLASS = 8  # inferences; fewer may be missing by chance
+_DUE_OF_A_CLASS = 12  # a gate waits for so many, which leaves a margin above the least
+_MOST_UNSEEN = 0.25  # of the inferences outside the commonest class
+_MOST_RESETS = 255  # where a device stops counting
+_FEW_DEVICES = 5  # too few to show how devices vary
+# The p-values below which a rollout waits until the doubt is settled. A single crash or reset can
+# exceed its limit by chance, so these must be less likely.
+_SUSPICIOUS, _SUSPICIOUS_EVENTS = 0.1, 0.02
+_PERMUTATION_LEVEL = 0.005
+_CLASSES, _BINS = 16, 8
+_WITHOUT_CLASSES = (Meaning.VALUES, Meaning.BOXES, Meaning.RECONSTRUCTION)
+_WITH_CONFIDENCE = (Meaning.PROBABILITIES, Meaning.LOGITS, Meaning.SCORE)
+_NOTHING = Counters()
+
+Mask = npt.NDArray[np.bool_]
+
+
+class History(NamedTuple):
+    """A device's totals: in its `past`, at the `start` of the compared hours, and the `latest`.
+
+    `past` is None if it had no former module, and `start` if its counting began in these hours.
+    """
+
+    past: Counters | None
+    start: Counters | None
+    latest: Counters
+
+
+@dataclass(frozen=True)
+class Difference:
+    """By how much the new module is worse in one signal, in the unit of that signal's limit.
+
+    `p` is None if there are too few devices for a test. `scores` are those of the two sides, where
+    an odd site could mislead Student's test.
+    """
+
+    signal: Signal
+    excess: float
+    p: float | None
+    words: str
+    scores: tuple[Floats, Floats] | None = None
+
+    def is_proven(self, level: float) -> bool:
+        """Return whether it is significant at this level."""
+        if self.p is None or self.p > level or not level:
+            return False
+        if self.scores is None or self.scores[0].min() > self.scores[1].max():
+            return True  # the strongest result that a permutation test can give
+        return significance.greater_by_permutation(*self.scores) <= _PERMUTATION_LEVEL
+
+    @property
+    def is_suspicious(self) -> bool:
+        """Whether it is unlikely to be chance, or cannot be tested."""
+        events = self.signal in (Signal.CRASHES, Signal.RESETS)
+        return self.p is None or self.p < (_SUSPICIOUS_EVENTS if events else _SUSPICIOUS)
+
+
+class _Counts:
+    """The counts of several devices over some time, with a row for each device."""
+
+    def __init__(self, table: Floats) -> None:
+        self.inferences, self.errors, self.saturated, self.resets, self.crashes = table[:, :5].T
+        self.seconds = table[:, 5]
+        self.classes, self.confidence = table[:, 6 : 6 + _CLASSES], table[:, 6 + _CLASSES :]
+
+
+def _table(counters: Sequence[Counters]) -> Floats:
+    table = np.zeros((len(counters), 6 + _CLASSES + _BINS))
+    for row, each in zip(table, counters, strict=True):
+        row[:6] = (
+            each.inferences,
+            each.errors,
+            each.saturated,
+            each.resets,
+            each.crashes,
+            each.until,
+        )
+        row[6 : 6 + len(each.classes)] = each.classes
+        row[6 + _CLASSES :][: len(each.confidence)] = each.confidence
+    return table
+
+
+def _between(starts: Sequence[Counters | None], ends: Sequence[Counters]) -> _Counts:
+    """Return what was counted after `starts`; its seconds are 0 where they are not known."""
+    begun = [start or Counters(until=end.since) for start, end in zip(starts, ends, strict=True)]
+    first = _table(begun)
+    table = np.maximum(_table(ends) - first, 0)
+    table[first[:, 5] == 0, 5] = 0
+    return _Counts(table)
+
+
+class Comparison:
+    """The `updated` devices beside their `controls`. Fewer than three controls count as none."""
+
+    def __init__(self, updated: Sequence[History], controls: Sequence[History]) -> None:
+        """Compute what each device has counted in its past, and in the compared hours."""
+        controls = [each for each in controls if each.latest != each.start]
+        controls = controls if len(controls) >= LEAST_CONTROLS else []
+        self.devices, self.controls = len(updated), len(controls)
+        self._all = every = [*updated, *controls]
+        self._updated: Mask = np.arange(len(every)) < len(updated)
+        self._has_past: Mask = np.array([each.past is not None for each in every], bool)
+        self._then = _between([None] * len(every), [each.past or _NOTHING for each in every])
+        self._now = _between([each.start for each in every], [each.latest for each in every])
+        self.inferences = int(self._now.inferences[self._updated].sum())
+        self.has_past = bool(self._has_past[self._updated].any())
+        self._both: Mask = (self._then.inferences > 0) & (self._now.inferences > 0)
+        meanings = [((each.past or _NOTHING).meaning, each.latest.meaning) for each in every]
+        self._classifying: Mask = np.array(
+            [old not in _WITHOUT_CLASSES and new not in _WITHOUT_CLASSES for old, new in meanings],
+            bool,
+        )
+        self._confident: Mask = np.array(
+            [old in _WITH_CONFIDENCE and new in _WITH_CONFIDENCE for old, new in meanings], bool
+        )
+
+    @property
+    def size(self) -> int:
+        """How much there is to judge by: devices, inferences and resets."""
+        return self.devices + self.inferences + int(self._now.resets[self._updated].sum())
+
+    def shortage(self, limits: Mapping[Signal, float]) -> str:
+        """Return what is missing for a comparison by the signals with `limits`, if anything."""
+        if self.inferences < LEAST_INFERENCES:
+            return f"its devices have run {self.inferences} of {LEAST_INFERENCES} inferences"
+        classifies = self._updated & self._classifying & self._has_past
+        if not (classifies.any() and limits.keys() & {Signal.CLASSES, Signal.RATES}):
+            return ""
+        then, now = self._then.classes[classifies].sum(0), self._now.classes[classifies].sum(0)
+        if then.sum() < LEAST_INFERENCES:
+            return f"the former module has only {then.sum():.0f} inferences on the same devices"
+        # A module that detects nothing looks right until the rarer classes should have occurred.
+        expected = then * now.sum() / then.sum()
+        rarer = np.where(np.arange(_CLASSES) == then.argmax(), 0, then)
+        unseen = (np.maximum(expected, now) < _DUE_OF_A_CLASS) & (then >= _DUE_OF_A_CLASS)
+        if Signal.RATES in limits and rarer[unseen].sum() > _MOST_UNSEEN * rarer.sum():
+            rare = int((rarer * unseen).argmax())
+            return f"class {rare} is too rare to judge in {self.inferences:,} inferences"
+        return ""
+
+    def differences(self, limits: Mapping[Signal, float], min_failed: int) -> Iterator[Difference]:
+        """Yield a difference for each signal with a limit that the counts allow to compare.
+
+        Errors and crashes count only once `min_failed` devices have them.
+        """
+        measures = {
+            Signal.ERRORS: lambda _: self._errors(min_failed),
+            Signal.CRASHES: lambda _: self._crashes(min_failed),
+            Signal.RESETS: lambda _: self._resets(),
+            Signal.TIME: lambda _: self._time(),
+            Signal.SATURATED: self._saturated,
+            Signal.CLASSES: self._classes,
+            Signal.RATES: self._rates,
+            Signal.CONFIDENCE: self._confidence,
+        }
+        for signal, measure in measures.items():
+            if signal in limits and self.devices and (found := measure(limits[signal])):
+                yield found
+
+    def _sides(self, scores: Floats, usable: Mask) -> tuple[Floats, Floats]:
+        controls = scores[usable & ~self._updated]
+        enough = len(controls) >= LEAST_CONTROLS
+        return scores[usable & self._updated], controls if enough else controls[:0]
+
+    def _rate_test(
+        self, counts: tuple[Floats, Floats], exposures: tuple[Floats, Floats], usable: Mask
+    ) -> float:
+        """Test the updated devices' events against all events under the former module.
+
+        This allows for the chance in few events, and not for the differences between devices.
+        """
+        (then, now), (exposure_then, exposure_now) = counts, exposures
+        new, control = usable & self._updated, usable & ~self._updated
+        past = usable & self._has_past
+        exposure = exposure_then[past].sum() + exposure_now[control].sum()
+        if not exposure:
+            return 0.0  # a first module has nothing to blame them on
+        count = then[past].sum() + now[control].sum()
+        return significance.higher_rate(now[new].sum(), exposure_now[new].sum(), count, exposure)
+
+    def _device_test(self, scores: Floats, usable: Mask) -> float:
+        """Test that it is not only an odd device, where there are enough devices to tell."""
+        new, control = self._sides(scores, usable)
+        if len(control):
+            return significance.greater(new, control)
+        return significance.above(new, 0) if len(new) >= _FEW_DEVICES else 0.0
+
+    def _errors(self, min_failed: int) -> Difference | None:
+        then, now = self._then, self._now
+        usable = now.inferences > 0
+        new = usable & self._updated
+        if not new.any():
+            return None
+        if now.errors[new].sum() < _LEAST_ERRORS or (now.errors[new] > 0).sum() < min_failed:
+            return Difference(Signal.ERRORS, 0, 1, "")
+        before, after = (_share(each.errors, each.inferences) for each in (then, now))
+        were, are = (_pooled(each.errors, each.inferences, new) for each in (then, now))
+        elsewhere = self._sides(after - before, usable)[1]
+        chance = self._rate_test(
+            (then.errors, now.errors), (then.inferences, now.inferences), usable
+        )
+        return Difference(
+            Signal.ERRORS,
+            are - were - _mean(elsewhere),
+            max(chance, self._device_test(after - before, usable)),
+            f"{are:.1%} of inferences fail, and {were:.1%} did",
+        )
+
+    def _crashes(self, min_failed: int) -> Difference:
+        then, now = self._then, self._now
+        # Where the times are not known, they are taken to be equally long.
+        timed = (then.seconds > 0) & (now.seconds > 0)
+        usual = _mean(now.seconds[timed]) or 1.0
+        seconds = np.where(timed, then.seconds, usual), np.where(timed, now.seconds, usual)
+        expected = then.crashes * seconds[1] / seconds[0]
+        every = np.ones_like(timed)
+        crashing, elsewhere = self._sides((now.crashes > 2 * expected).astype(float), every)
+        if crashing.sum() < min_failed:
+            return Difference(Signal.CRASHES, 0, 1, "")
+        chance = self._rate_test((then.crashes, now.crashes), seconds, every)
+        return Difference(
+            Signal.CRASHES,
+            _mean(crashing) - _mean(elsewhere),
+            max(chance, self._device_test(_log_ratio(now.crashes, expected), every)),
+            f"{crashing.sum():,.0f} of {len(crashing):,} devices crash",
+        )
+
+    def _resets(self) -> Difference | None:
+        then, now = self._then, self._now
+        usable = (then.seconds > 0) & (now.seconds > 0) & (then.resets < _MOST_RESETS)
+        # One more than was seen, since a short past without a reset says little.
+        expected = (then.resets + 1) * _share(now.seconds, then.seconds)
+        more = now.resets >= 2 * expected + _LEAST_RESETS
+        resetting, elsewhere = self._sides(more.astype(float), usable)
+        if not len(resetting):
+            return None
+        scores = _log_ratio(now.resets, expected)
+        chance = self._rate_test((then.resets, now.resets), (then.seconds, now.seconds), usable)
+        return Difference(
+            Signal.RESETS,
+            _mean(resetting) - _mean(elsewhere),
+            max(chance, self._device_test(scores, usable)),
+            f"{resetting.sum():,.0f} of {len(resetting):,} devices reset more often",
+            self._sides(scores, usable) if len(elsewhere) else None,
+        )
+
+    def _time(self) -> Difference | None:
+        """Compare without a test: the time depends on module and core, and hardly on chance."""
+        timed = [
+            (past, latest)
+            for past, _, latest in self._all[: self.devices]
+            if past and past.mean_us and latest.mean_us
+        ]
+        sides = list(zip(*timed, strict=True))
+        if not timed or min(sum(each.inferences for each in side) for side in sides) < _LEAST_TIMED:
+            return None
+        old, new = (sum(each.mean_us for each in side) / len(side) for side in sides)
+        words = f"an inference takes {new / 1000:,.1f} ms, and took {old / 1000:,.1f}"
+        slower = new / old - 1 if new >= old + _LEAST_MICROSECONDS else 0.0
+        return Difference(Signal.TIME, slower, 0.0, words)
+
+    def _has_enough(self, then: Floats, now: Floats, usable: Mask) -> bool:
+        new = usable & self._updated
+        return bool(min(then[new].sum(), now[new].sum()) >= LEAST_INFERENCES)
+
+    def _saturated(self, limit: float) -> Difference | None:
+        then, now, usable = self._then, self._now, self._both
+        if not self._has_enough(then.inferences, now.inferences, usable):
+            return None
+        before, after = (_share(each.saturated, each.inferences) for each in (then, now))
+        were, are = (_mean(each[usable & self._updated]) for each in (before, after))
+        words = f"{are:.0%} of inputs are saturated, and {were:.0%} were"
+        return _tested(Signal.SATURATED, *self._sides(after - before, usable), limit, words)
+
+    def _histograms(self, then: Floats, now: Floats, usable: Mask) -> _Shares | None:
+        counts = then.sum(1), now.sum(1)
+        usable = usable & (counts[0] > 0) & (counts[1] > 0)
+        if not self._has_enough(*counts, usable):
+            return None
+        shares = _share(then, counts[0][:, None]), _share(now, counts[1][:, None])
+        return _Shares(*shares, *counts, usable)
+
+    def _confidence(self, limit: float) -> Difference | None:
+        shares = self._histograms(self._then.confidence, self._now.confidence, self._confident)
+        if shares is None:
+            return None
+        middles = (np.arange(_BINS) + 0.5) / _BINS
+        before, after = shares.then @ middles, shares.now @ middles
+        was, now = (_mean(each[shares.usable & self._updated]) for each in (before, after))
+        words = f"the mean confidence is {now:.0%}, and was {was:.0%}"
+        return _tested(Signal.CONFIDENCE, *self._sides(before - after, shares.usable), limit, words)
+
+    def _classes(self, limit: float) -> Difference | None:
+        """Score the total variation distance, less what sampling alone would give."""
+        shares = self._histograms(self._then.classes, self._now.classes, self._classifying)
+        if shares is None:
+            return None
+        then, now, count_then, count_now, usable = shares
+        weight = _share(count_then, count_then + count_now)[:, None]
+        pooled = weight * then + (1 - weight) * now
+        spread = _share(count_then + count_now, count_then * count_now)[:, None]
+        noise = np.sqrt(np.maximum(pooled * (1 - pooled), 0) * spread / (2 * np.pi)).sum(1)
+        new, control = self._sides(abs(now - then).sum(1) / 2 - noise, usable)
+        words = f"{_mean(new):.0%} of inferences have moved to another class"
+        if len(control):
+            words += f", and {max(_mean(control), 0):.0%} in the control"
+        return _tested(Signal.CLASSES, new, control, limit if len(control) else 2 * limit, words)
+
+    def _rates(self, limit: float) -> Difference | None:
+        """Score the factor by which a class has changed, so that rare classes count as much."""
+        shares = self._histograms(self._then.classes, self._now.classes, self._classifying)
+        if shares is None or limit >= 1:
+            return None
+        found = [self._rate_of(each, shares, -math.log(1 - limit)) for each in range(_CLASSES)]
+        measured = [each for each in found if each is not None]
+        if not measured:
+            return None
+        beyond = [each for each in measured if -math.expm1(-each.excess) > limit]
+        worst = min(beyond or measured, key=lambda each: 1 if each.p is None else each.p)
+        p = None if worst.p is None else min(1, worst.p * len(measured))
+        return Difference(Signal.RATES, -math.expm1(-worst.excess), p, worst.words, worst.scores)
+
+    def _rate_of(self, number: int, shares: _Shares, limit: float) -> Difference | None:
+        count = np.minimum(shares.count_then, shares.count_now)
+        expected, expected_elsewhere = self._sides(shares.then[:, number] * count, shares.usable)
+        seen, seen_elsewhere = self._sides(shares.now[:, number] * count, shares.usable)
+        if (most := max(expected.sum(), seen.sum())) < _LEAST_OF_A_CLASS:
+            return None
+        # Where one device sees too few of a class, several devices make one unit.
+        unit = math.ceil(_LEAST_OF_A_CLASS * len(seen) / most - 1e-9)
+        unit = min(unit, len(seen_elsewhere) // LEAST_CONTROLS or unit)
+        new = _log_ratio(_in_units(seen, unit), _in_units(expected, unit))
+        control = _log_ratio(_in_units(seen_elsewhere, unit), _in_units(expected_elsewhere, unit))
+        world = float(np.median(control)) if len(control) else 0.0
+        # Exchanged classes rise at some sites and fall at others, so the sign must not count.
+        new, control = abs(new - world), abs(control - world)
+        total = count[shares.usable & self._updated].sum()
+        words = (
+            f"the rate of class {number} has changed by a factor of {math.exp(_mean(new)):,.1f} on "
+            f"a typical device (in all it has {seen.sum() / total:.1%} of inferences, and had "
+            f"{expected.sum() / total:.1%})"
+        )
+        return _tested(Signal.RATES, new, control, limit if len(control) else 2 * limit, words)
+
+
+class _Shares(NamedTuple):
+    """Each device's two histograms as shares, their sums, and which devices have both."""
+
+    then: Floats
+    now: Floats
+    count_then: Floats
+    count_now: Floats
+    usable: Mask
+
+
+def _tested(signal: Signal, new: Floats, control: Floats, bound: float, words: str) -> Difference:
+    """Test the scores against the control's or, without one, against a `bound`."""
+    if len(control):
+        p = significance.greater(new, control)
+        return Difference(signal, _mean(new) - _mean(control), p, words, (new, control))
+    if _mean(new) <= bound:
+        return Difference(signal, 0, 1, words)
+    return Difference(
+        signal, _mean(new), significance.above(new, bound) if len(new) > 1 else None, words
+    )
+
+
+def _share(part: Floats, whole: Floats) -> Floats:
+    return np.asarray(part / np.where(whole > 0, whole, np.inf))
+
+
+def _pooled(part: Floats, whole: Floats, rows: Mask) -> float:
+    return float(part[rows].sum() / max(whole[rows].sum(), 1))
+
+
+def _mean(values: Floats) -> float:
+    return float(values.mean()) if len(values) else 0.0
+
+
+def _log_ratio(seen: Floats, expected: Floats) -> Floats:
+    return np.asarray(np.log((seen + 1) / (expected + 1)))
+
+
+def _in_units(values: Floats, unit: int) -> Floats:
+    """Return the sums of runs of about `unit` values."""
+    count = len(values) // unit
+    return np.bincount(np.arange(len(values)) * count // max(len(values), 1), values).astype(float)

@@ -1,0 +1,99 @@
+"""Adds a device's readings up to totals for its module, which outlast the device's resets."""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Mapping, Sequence
+from itertools import zip_longest
+
+from tinymlaas.contract.evaluation import Meaning
+from tinymlaas.contract.field import Counters
+from tinymlaas.module.image import MEANINGS
+
+_COUNTED = struct.Struct("<6I2BH16H8H")  # by every agent that counts; see agent/object.xml
+_NEWER = struct.Struct("<2I")
+_HALF_A_BIN = 1 << 15
+_NOTHING = Counters()
+
+
+def decoded(value: object, meanings: Mapping[int, Meaning]) -> Counters | None:
+    """Return the reading in a device's resource; None if it has none, or runs no module.
+
+    Earlier agents do not say what the output means, so `meanings` has that by version.
+    """
+    if not isinstance(value, bytes) or len(value) < _COUNTED.size:
+        return None
+    numbers = _COUNTED.unpack_from(value)
+    if len(value) >= _COUNTED.size + _NEWER.size:
+        series, number = _NEWER.unpack_from(value, _COUNTED.size)
+        meaning = MEANINGS.get(number)
+    else:
+        series, meaning = 0, meanings.get(numbers[0])
+        if meaning is Meaning.LOGITS:  # they take the largest logit for a probability
+            meaning = None
+    reading = Counters(
+        **dict(zip(Counters.model_fields, numbers[:8], strict=False)),
+        classes=numbers[9:25],
+        confidence=numbers[25:],
+        series=series,
+        meaning=meaning,
+    )
+    return reading if reading.version else None
+
+
+def added_up(
+    totals: Counters | None, last: Counters | None, reading: Counters, now: float
+) -> Counters:
+    """Return the `totals` with what a device has counted between its `last` reading and now."""
+    if totals is None or last is None or totals.version != reading.version:
+        # The module began after the former one was last read. With no such reading, its resets
+        # may be those of years, and give no rate.
+        since = totals.until if totals else 0.0
+        since = since or (0.0 if reading.resets else now)
+        totals, last = Counters(since=since), _NOTHING
+    elif totals.meaning is not reading.meaning:  # a new firmware counts in another way
+        totals, last = Counters(since=totals.since), _NOTHING
+    elif _has_restarted(last, reading):
+        last = _NOTHING
+    good = max(0, _good(reading) - _good(last))
+    time = totals.mean_us * _good(totals) + reading.mean_us * good
+    return Counters(
+        version=reading.version,
+        inferences=totals.inferences + reading.inferences - last.inferences,
+        errors=totals.errors + max(0, reading.errors - last.errors),
+        saturated=totals.saturated + max(0, reading.saturated - last.saturated),
+        mean_us=round(time / (_good(totals) + good)) if good else totals.mean_us,
+        max_us=max(totals.max_us, reading.max_us),
+        resets=reading.resets,
+        crashes=reading.crashes,
+        classes=_sum(totals.classes, _growth(last.classes, reading.classes, good)),
+        confidence=_sum(totals.confidence, _growth(last.confidence, reading.confidence, good)),
+        meaning=reading.meaning,
+        since=totals.since,
+        until=now,
+    )
+
+
+def _good(counters: Counters) -> int:
+    return max(0, counters.inferences - counters.errors)
+
+
+def _has_restarted(last: Counters, reading: Counters) -> bool:
+    if reading.inferences < last.inferences or reading.series != last.series:
+        return True
+    return not reading.series and reading.resets != last.resets
+
+
+def _growth(last: Sequence[int], now: Sequence[int], good: int) -> list[int]:
+    """Return what `good` inferences have added to a histogram, which is halved when a bin fills."""
+    missing = sum(last) + good - sum(now)
+    halvings = round(missing * max(now) / sum(now) / _HALF_A_BIN) if any(now) else 0
+    pairs = zip_longest(last, now, fillvalue=0)
+    grown = [max(0, new - (old >> max(0, halvings))) for old, new in pairs]
+    if halvings > 0 and (total := sum(grown)):
+        return [round(count * good / total) for count in grown]
+    return grown
+
+
+def _sum(one: Sequence[int], other: Sequence[int]) -> tuple[int, ...]:
+    return tuple(a + b for a, b in zip_longest(one, other, fillvalue=0))

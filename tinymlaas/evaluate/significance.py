@@ -1,0 +1,75 @@
+"""Computes one-sided p-values: how often chance alone would give so large a result."""
+
+from __future__ import annotations
+
+from math import exp, lgamma, log, sqrt
+
+import numpy as np
+import numpy.typing as npt
+
+Floats = npt.NDArray[np.float64]
+_SHUFFLES = 2000
+_TERMS, _TINY = 100_000, 1e-300
+
+
+def greater(these: Floats, those: Floats) -> float:
+    """Return the p-value of Student's test that `these` have a greater mean than `those`.
+
+    The variance is pooled, so `these` may be a single value. There must be three values in all.
+    """
+    freedom = len(these) + len(those) - 2
+    variance = (these.var() * len(these) + those.var() * len(those)) / freedom
+    error = sqrt(variance * (1 / len(these) + 1 / len(those)))
+    return _student(float(these.mean() - those.mean()), error, freedom)
+
+
+def above(values: Floats, bound: float) -> float:
+    """Return the p-value of Student's test that the mean of two or more values exceeds `bound`."""
+    error = sqrt(values.var(ddof=1) / len(values))
+    return _student(float(values.mean()) - bound, error, len(values) - 1)
+
+
+def greater_by_permutation(these: Floats, those: Floats) -> float:
+    """Like `greater`, from seeded shuffles: it assumes no distribution, and is at least 1/2,001."""
+    pool, chance = np.concatenate([these, those]), np.random.default_rng(0)
+    # Drawing the smaller side is cheaper. Its sum decides the difference of the means.
+    side, sign = (these, 1) if len(these) <= len(those) else (those, -1)
+    sums = np.array([chance.choice(pool, len(side), replace=False).sum() for _ in range(_SHUFFLES)])
+    return (int((sign * (sums - side.sum()) >= -1e-12).sum()) + 1) / (_SHUFFLES + 1)
+
+
+def higher_rate(count: float, exposure: float, other_count: float, other_exposure: float) -> float:
+    """Return the p-value of the exact test that the first of two Poisson rates is the higher.
+
+    Given the total, the first count is binomial with its share of the exposure.
+    """
+    if count <= 0:
+        return 1.0
+    return _incomplete_beta(count, other_count + 1, exposure / (exposure + other_exposure))
+
+
+def _student(difference: float, error: float, freedom: int) -> float:
+    if error <= 1e-12:
+        return 0.0 if difference > 1e-9 else 1.0
+    tail = _incomplete_beta(freedom / 2, 0.5, freedom / (freedom + (difference / error) ** 2)) / 2
+    return tail if difference > 0 else 1 - tail
+
+
+def _incomplete_beta(a: float, b: float, x: float) -> float:
+    """Return I_x(a, b), by the continued fraction of DLMF 8.17.22 in Lentz's form."""
+    if not 0 < x < 1:
+        return float(x >= 1)
+    if x > (a + 1) / (a + b + 2):  # where the fraction converges slowly
+        return 1 - _incomplete_beta(b, a, 1 - x)
+    fraction, numerators, denominators = 1.0, 1.0, 0.0
+    for step in range(1, _TERMS):
+        m = step // 2
+        term = -(a + m) * (a + b + m) if step % 2 else m * (b - m)
+        term *= x / ((a + step - 1) * (a + step))
+        denominators = 1 / (1 + term * denominators or _TINY)
+        numerators = 1 + term / numerators or _TINY
+        fraction *= numerators * denominators
+        if abs(numerators * denominators - 1) < 1e-12:
+            break
+    front = lgamma(a + b) - lgamma(a) - lgamma(b) + a * log(x) + b * log(1 - x)
+    return exp(front) / (a * fraction)
