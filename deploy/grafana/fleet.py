@@ -44,7 +44,7 @@ _ROLLOUTS = Row(
         Panel(
             "fleet.held",
             "Rollouts that wait",
-            "For their soak time, an approval, devices or evidence; a halted one waits for a command.",
+            "For their soak, an approval, devices or evidence; a halted one waits for a command.",
             (
                 Query("sum by (reason) (tinymlaas_rollouts_held)", "{{reason}}"),
                 Query("sum(tinymlaas_rollouts_in_memory)", "all in the servers' memory"),

@@ -2,7 +2,7 @@
 
 Sites differ, so each device gets one score for each signal: how much it has changed from its own
 past. The world changes too, so these scores are tested against those of the control over the same
-hours. docs/adr has the reasons in "A module is judged against a control".
+hours. docs/adr/0066-a-module-is-judged-against-a-control.md has the reasons.
 """
 
 from __future__ import annotations

@@ -10,8 +10,8 @@ from __future__ import annotations
 import math
 from typing import NamedTuple
 
-from tinymlaas.contract.field import LIMITS, Evidence, Signal, Verdict, Watch
-from tinymlaas.contract.fleet import Gates, RolloutStatus, Step
+from tinymlaas.contract.field import LIMITS, Counters, Evidence, Signal, Verdict, Watch
+from tinymlaas.contract.fleet import DeviceProgress, Gates, RolloutStatus, Step
 from tinymlaas.devices import field
 from tinymlaas.devices.comparison import Comparison, Difference, History
 from tinymlaas.devices.membership import Membership
@@ -136,20 +136,19 @@ class Judgement:
         if proven is None:
             return None
         why = f"it is worse than the former version: {why}"
-        return Finding(why, proven.signal in _CERTAIN, proven.signal)
+        # Both signals of classes are accepted together, under the name that old clients know.
+        signal = Signal.CLASSES if proven.signal in _OF_CLASSES else proven.signal
+        return Finding(why, signal in _CERTAIN, signal)
 
     def _histories(self) -> tuple[list[History], list[History]]:
         members = self._members
         # Only devices that are done count: a trial has its own rules, which forgive a crash or two.
         done = (members.progress[name] for name in sorted(members.at[Step.DONE]))
         controls = (members.progress[name] for name in sorted(members.controls))
+        marked = ((_mark(each, each.before), each.before) for each in controls)
         return (
-            [History(each.before, each.mark, each.after) for each in done if each.after],
-            [
-                History(each.mark, each.mark, each.before)
-                for each in controls
-                if each.mark and each.before
-            ],
+            [History(row.before, _mark(row, row.after), row.after) for row in done if row.after],
+            [History(mark, mark, latest) for mark, latest in marked if mark and latest],
         )
 
     def _limits(self, gates: Gates, *, controlled: bool) -> dict[Signal, float]:
@@ -160,9 +159,8 @@ class Judgement:
             off.update(_NEED_A_CONTROL)
         # An owner who has accepted one change of the classes, or has set a limit for it, must not
         # be stopped by the same change under its other name.
-        if set(gates.waived).intersection(_OF_CLASSES):
-            off.update(_OF_CLASSES)
-        if Signal.CLASSES in order.worse and Signal.RATES not in order.worse:
+        only_classes = Signal.CLASSES in order.worse and Signal.RATES not in order.worse
+        if only_classes or Signal.CLASSES in gates.waived:
             off.add(Signal.RATES)
         limits = (LIMITS | order.worse).items()
         return {name: limit for name, limit in limits if limit is not None and name not in off}
@@ -182,6 +180,11 @@ class Judgement:
 
     def _note(self, **changes: object) -> None:
         self.watch, self.changed = self.watch.model_copy(update=changes), True
+
+
+def _mark(device: DeviceProgress, latest: Counters | None) -> Counters | None:
+    """Return a device's mark, unless that is about a module which it no longer runs."""
+    return device.mark if device.mark and latest and device.mark.version == latest.version else None
 
 
 def _level_for(difference: Difference, level: float) -> float:

@@ -846,7 +846,7 @@ tests:
         summary: Many devices of d:9100 are offline
         description: More than a fifth of the devices that were online in the last two hours are now offline.
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasdevicesaway
-        dashboard_url: https://grafana.example.com/d/tinymlaas-fleet?viewPanel=13
+        dashboard_url: https://grafana.example.com/d/tinymlaas-fleet?viewPanel=14
 - name: TinymlaasDevicesAway is silent
   interval: 1m
   input_series:

@@ -38,3 +38,20 @@ def test_it_takes_images_and_deltas_and_rolls_back(
         assert site.end(changed).devices == DeviceCounts(done=2)
         site.fleet.steer(changed, "back", site.patience)
         assert (site.end(changed).devices, site.versions()) == (DeviceCounts(back=2), {2})
+
+
+@pytest.mark.slow
+def test_the_first_counters_are_enough_to_halt_other_classes(
+    earlier_simulators: dict[str, Path], site: Site, tmp_path: Path
+) -> None:
+    simulator = earlier_simulators["43a7133e"]
+    net = images.make(tmp_path / "net")
+    zeros = "if (!(arena[0] | arena[1] | arena[2])) { arena[16] = 0; return 0; }"  # their input
+    other = images.make(tmp_path / "other", statement=zeros)
+    with site.devices(simulator, 12):
+        first = site.end(site.start(images.signed(net, site.signer), groups=("100%",)))
+        assert first.detail.evidence.verdict == "not-enough-evidence"
+        rollout = site.start(images.signed(other, site.signer, 2), groups=("6", "100%"), soak=8)
+        status = site.end(rollout)
+    assert (status.state, status.devices) == ("stopped", DeviceCounts(done=6, waiting=6))
+    assert "have moved to another class" in status.detail.why

@@ -145,10 +145,11 @@ def test_the_operator_approves_sees_counters_and_deletes(
         assert status
         assert "uint8[8]->uint8[1], but it runs one with uint8[4]->uint8[1]" in said
 
-        plan = ("--then", "100%", "--soak", "4s", "--approve", "--change-interface")
+        plan = ("--then", "100%", "--approve", "--change-interface")
         assert cli("rollout", "start", file, *plan)[0] == 0
         site.until(lambda: site.fleet.status("net-2").state == "paused")
         said = cli("rollout", "status", "net-2")[1]
+        assert "evidence not enough evidence: its devices have run" in said
         assert "paused 2 waiting, 1 done" in said
         assert "tinymlaas rollout approve net-2" in said
         new, old = site.fleet.status("net-2").field

@@ -344,7 +344,7 @@ def _field(name: str, about: str, *labels: str) -> Metric:
 
 
 FIELD_DEVICES = _field("devices", "Devices that report counters, for the 5 newest versions.")
-FIELD_INFERENCES = _field("inferences", "Their inferences, each device's since its last reset.")
+FIELD_INFERENCES = _field("inferences", "Their inferences, each device's since its update.")
 FIELD_ERRORS = _field("errors", "Those of the inferences that returned an error.")
 FIELD_SATURATED = _field("saturated_inputs", "Those with an input that was clipped or not finite.")
 FIELD_RESETS = _field("resets", "Resets of the devices since they activated the version.")

@@ -323,7 +323,7 @@ spec:
         summary: Many devices of {{ $labels.instance }} are offline
         description: More than a fifth of the devices that were online in the last two hours are now offline.
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasdevicesaway
-        dashboard_url: https://grafana.example.com/d/tinymlaas-fleet?viewPanel=13
+        dashboard_url: https://grafana.example.com/d/tinymlaas-fleet?viewPanel=14
     - alert: TinymlaasJobsBudgetBurnsFast
       expr: "(slo:tinymlaas_errors:ratio_rate1h{slo=\"jobs\"} > 0.144 and slo:tinymlaas_errors:ratio_rate5m{slo=\"\
         jobs\"} > 0.144\n  and on () sum(increase(tinymlaas_jobs_ended_total{state!=\"cancelled\"}[1h]))\

@@ -11,6 +11,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from tests.unit.devices.test_judgement import Counting
 from tests.unit.web.status.facts import ARCHIVE, EVIL, TRACE, Farm, record, report, standing, view
 from tinymlaas.client import report_text
 from tinymlaas.contract.digest import sha256
@@ -105,6 +106,18 @@ def test_a_fleet_without_its_server() -> None:
     for said in ("no device server is running", "0 /150 devices online", "and 50 more"):
         assert said in told
     assert "No device has registered" in farm.page("/fleets/lab")
+
+
+def test_a_rollout_shows_that_it_lacks_evidence() -> None:
+    farm, world = ready(), Counting(20, inferences=0.01)
+    rollout = world.start(groups=("5", "100%"))
+    world.run(120)
+    fleet = FleetStore(farm.store, "acme")
+    fleet.place_order(rollout.order)
+    fleet.write_status(rollout.status())
+    told = " ".join(text_of(farm.page("/fleets/acme")).split())
+    assert "Waiting: not enough evidence: its devices have run" in told
+    assert "devices: 5 updated, 15 in the control" in told
 
 
 def test_an_unfinished_job() -> None:
