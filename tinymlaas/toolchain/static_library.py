@@ -24,7 +24,8 @@ from tinymlaas.toolchain.library_job import BuiltArchive, Recipe, make_library, 
 
 _HEADERS = {".h", ".hh", ".hpp", ".inc", ".def"}
 _TERMS = re.compile(r"(.+[._-])?(licen[cs]es?|copying|copyright|notices?|eula)([._-].+)?", re.I)
-_INCLUDED = re.compile(rb'^\s*#\s*include\s*"([^"\n]+)"', re.MULTILINE)
+# It begins with a plain character, so that the search skips megabytes of weights at once.
+_INCLUDED = re.compile(rb'#\s*include\s*"([^"\n]+)"')
 
 
 @dataclass(frozen=True)
@@ -167,7 +168,7 @@ def _new_paths(sources: Files, compiled: Compiled, name: str) -> dict[str, str]:
 
     Files that others include keep their names.
     """
-    included = set(_INCLUDED.findall(b"\n".join(sources.values())))
+    included = {path for content in sources.values() for path in _INCLUDED.findall(content)}
     new = {
         source: f"{name}_{source}"
         for source in compiled.sources

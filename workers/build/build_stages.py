@@ -149,6 +149,7 @@ class Stages:
         self._job = job
         self._task = job.task
         self._compiler = compiler
+        self._description = compiler.describe()
         self._store = store
         self._cache = cache
         self._progress = progress
@@ -214,7 +215,7 @@ class Stages:
         task = self._task
         if compiled.unlinked:
             return self._on_host(files, compiled, library)
-        if self._compiler.describe().runs_on(task.target):
+        if self._description.runs_on(task.target):
             footprint = None if unlinkable else self._link(compiled, library)
             return self._on_chip(files, compiled, library, footprint)
         try:
@@ -376,18 +377,18 @@ class Stages:
         self._progress.stage(name, what)
 
     def _compile(self, data: bytes) -> Output:
-        wraps = self._compiler.describe().can.needs_wrapper(self._task.summary)
+        wraps = self._description.can.needs_wrapper(self._task.summary)
         task = bare_network(self._task) if wraps else self._task
         own = task.summary
-        if self._compiler.describe().needs_converted(task.summary):
+        if self._description.needs_converted(task.summary):
             self._say(f"converting the model to {task.format.other}")
             task, data = in_other_format(task, data)
             self._converted = True
-            check_operators(self._compiler.describe(), task.summary)
-        elif self._compiler.describe().needs_unrolled(task.summary):
+            check_operators(self._description, task.summary)
+        elif self._description.needs_unrolled(task.summary):
             self._say("unrolling the model's loops")
             task, data = without_loops(task, data)
-            check_operators(self._compiler.describe(), task.summary)
+            check_operators(self._description, task.summary)
         support = self._compiler.supports(task, data)
         if not support.ok:
             raise UnsupportedModel(*support.reasons)
@@ -446,7 +447,7 @@ class Stages:
     ) -> Proof:
         """Return `proof` with the verdict on `ran`; fail if its numbers are wrong."""
         job = self._job
-        exact = promises_exactness(self._compiler.describe(), files.summary, job.task.kernels)
+        exact = promises_exactness(self._description, files.summary, job.task.kernels)
         judge = Judge(job, files, self._compiler, exact, self._cache, ran.machine, self._say)
         verdict: Verdict | None = judge.generated(reference, ran.outputs)
         if verdict is not None and is_its_own_reference(job, reference):
@@ -469,7 +470,6 @@ class Stages:
         )
 
     def _manifest(self, compiled: Compiled, library: Library, proof: Proof) -> ModuleManifest:
-        description = self._compiler.describe()
         return ModuleManifest(
             name=self._task.name,
             action_digest=self._job.action_digest,
@@ -479,9 +479,9 @@ class Stages:
             outputs=compiled.outputs,
             arena=compiled.arena,
             compiler=CompilerUsed(
-                name=description.name,
-                version=description.version,
-                build=description.build,
+                name=self._description.name,
+                version=self._description.version,
+                build=self._description.build,
                 kernels=f"{self._task.kernels} {compiled.kernels_version}".strip(),
                 options=compiled.options,
                 toolchain=library.toolchain,

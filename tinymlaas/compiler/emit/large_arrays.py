@@ -8,6 +8,7 @@ or a line, and MSVC and IAR have limits of their own.
 from __future__ import annotations
 
 import numpy as np
+from numpy.typing import NDArray
 
 from tinymlaas.compiler.kernels.common.code import Constant
 
@@ -43,16 +44,22 @@ def is_large(array: Constant) -> bool:
 def define_large(array: Constant) -> str:
     """Return a definition that C code can use like that of `define`; `PREAMBLE` must precede it."""
     data = np.ascontiguousarray(array.data, array.data.dtype.newbyteorder("<")).reshape(-1)
-    escapes = _ESCAPES.take(data.view(np.uint8))
-    pieces = (escapes[start : start + _ROW_BYTES] for start in range(0, data.nbytes, _ROW_BYTES))
-    *rows, last = ('"' + each.tobytes().translate(None, b"\0").decode() + '"' for each in pieces)
+    content = data.view(np.uint8)
+    *starts, last = range(0, data.nbytes, _ROW_BYTES)
     aligned = "NN_LINED " if array.lined else "_Alignas(4) " if data.itemsize < 4 else ""
-    body = ",\n".join(rows)
-    return (
-        f"static const {aligned}union {{\n"
-        f"  struct {{ unsigned char rows[{len(rows)}][{_ROW_BYTES}], "
-        f"last[{data.nbytes - len(rows) * _ROW_BYTES}]; }} bytes;\n"
-        f"  {array.ctype} values[{data.size}];\n"
-        f"}} {array.name} = {{{{{{\n{body}}},\n{last}}}}};\n"
-        f"#define {array.name} ({array.name}.values)\n"
+    lines = (
+        f"static const {aligned}union {{",
+        f"  struct {{ unsigned char rows[{len(starts)}][{_ROW_BYTES}], "
+        f"last[{data.nbytes - last}]; }} bytes;",
+        f"  {array.ctype} values[{data.size}];",
+        f"}} {array.name} = {{{{{{",
+        *(f'"{_escaped(content[start : start + _ROW_BYTES])}",' for start in starts),
+        "},",
+        f'"{_escaped(content[last:])}"}}}};',
+        f"#define {array.name} ({array.name}.values)\n",
     )
+    return "\n".join(lines)
+
+
+def _escaped(content: NDArray[np.uint8]) -> str:
+    return _ESCAPES.take(content).tobytes().translate(None, b"\0").decode()

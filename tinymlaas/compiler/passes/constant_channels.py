@@ -90,7 +90,7 @@ def _forward(layer: Layer, depth: int, source: Channels, *others: Channels) -> C
     match layer:
         case ConvLayer() | DenseLayer():
             fold = foldable(layer, source)
-            known = np.asarray(~np.where(fold, 0, layer.weights).reshape(depth, -1).any(axis=1))
+            known = np.asarray(~((layer.weights != 0) & ~fold).reshape(depth, -1).any(axis=1))
             value = requantise(bias_with(layer, source, fold), layer.quant)
         case DepthwiseLayer():
             times = depth // len(known)

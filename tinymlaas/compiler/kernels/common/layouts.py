@@ -43,11 +43,11 @@ def half_unpacked(weights: Int8, bias: NDArray[np.int32]) -> Words | None:
 
     None if a weight of −128, which TFLite's scheme does not have, takes a pair beyond int16.
     """
-    wide = pad_taps(weights, 4).astype(np.int64)
-    pairs = 256 * wide[:, 0::2] + wide[:, 1::2]
+    padded = pad_taps(weights, 4)
+    pairs = 256 * padded[:, 0::2].astype(np.int32) + padded[:, 1::2]
     if pairs.min() < np.iinfo(np.int16).min:
         return None
-    start = 256 * bias.astype(np.int64) - 127 * wide[:, 1::2].sum(axis=1)
+    start = 256 * bias.astype(np.int64) - 127 * padded[:, 1::2].sum(axis=1, dtype=np.int64)
     return np.hstack([as_words(start[:, None]), as_words(pairs, "<i2")])[:, :, None]
 
 

@@ -81,7 +81,8 @@ def fold(weights: NDArray[np.int8], bias: Int32, quant: Requantisation) -> Folde
     constant = ~weights.any(axis=1) | (quant.multipliers == 0)
     value = requantise(folded, quant)
     # A channel that does not depend on its input gets numbers with which the layer can be narrow.
-    live = np.where(constant[:, None], 0, weights).astype(np.int8)
+    live = weights.astype(np.int8)
+    live[constant] = 0
     folded = np.where(constant, (value - quant.output_zero_point) * 4, folded)
     multipliers = np.where(constant, _HALF, quant.multipliers)
     shifts = np.where(constant, -1, quant.shifts)
