@@ -30,7 +30,7 @@ from tinymlaas.scheduler.pools import Action
 from tinymlaas.scheduler.race_history import core_of, promise, record_of
 from tinymlaas.scheduler.spares import called_up, reserve_called_up
 from tinymlaas.scheduler.state import SharedState
-from tinymlaas.scheduler.waiting_variants import released
+from tinymlaas.scheduler.waiting_variants import released, take_stored
 from tinymlaas.scheduler.work_items import WorkItem, candidate_of, judging_need
 
 
@@ -53,6 +53,7 @@ class Builds:
         order.
         """
         plan, judges = plan_of(job), list[WorkItem]()
+        take_stored(plan, outcomes)
         self._shared.trail.planned(job)
         places = [*plan.places.values()]
         for place in places:
@@ -62,7 +63,7 @@ class Builds:
                 place.variants = outcome.variants
                 self._shared.trail.found(job, place.need, cached)
                 judges += self._take_report(plan, place, cached)
-                places += [*called_up(plan, place), *released(plan)]
+                places += [*called_up(plan, place), *self._released(job)]
                 self.hits += 1
                 self._shared.meter.hit()
         needs = plan.open()
@@ -89,6 +90,11 @@ class Builds:
         plan.judging = plan.judging or {}
         plan.judging.setdefault(need.action, []).append(place)
         return [need]
+
+    def _released(self, job: Job) -> list[CandidateRow]:
+        """Return the variants that have waited and are due, unless the job ends without them."""
+        plan = plan_of(job)
+        return released(plan) if plan.has_waiting and not self._may_end(job) else []
 
     def _may_end(self, job: Job) -> bool:
         """Return whether the job may end before its remaining candidates are built."""
@@ -175,7 +181,7 @@ class Builds:
             place.variants = end.outcome.variants if end.outcome else ()
             needs = self._take_report(plan, place, report_of(action, end))
             needs += [spare.need for spare in called_up(plan, place) if spare.need]
-        needs += [row.need for row in released(plan) if row.need]
+        needs += [row.need for row in self._released(job) if row.need]
         if needs:
             self._shared.want(job, Phase.BUILDING, needs)
         if not plan.wants:
@@ -186,6 +192,9 @@ class Builds:
     def _finish(self, job: Job) -> None:
         """End a job whose candidates are all built, after timing them if that can be done."""
         plan = plan_of(job)
+        if plan.has_waiting:  # the first module is enough, so they were not released
+            self._stop(job)
+            return
         if not self._may_end(job) and reserve_called_up(plan):
             self._build(job, plan.open(), ())
             return

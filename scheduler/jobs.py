@@ -220,6 +220,11 @@ class Plan:
         """The rules by which the job may end before all its candidates are built."""
         return EarlyEnd(self.order.first, self.order.budget, self.order.race.limits)
 
+    @property
+    def has_waiting(self) -> bool:
+        """Whether some variants still wait for the first of their compiler."""
+        return any(row.after is not None and row.need is not None for row in self.table)
+
     def reports(self) -> list[CandidateReport]:
         """Return the reports of finished candidates, in order."""
         return [each.report for each in self.table if each.report is not None]

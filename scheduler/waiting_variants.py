@@ -11,7 +11,7 @@ see `contract.variants`.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 
 from tinymlaas.contract.compiler import CompilerDescription
 from tinymlaas.contract.compiler_names import ALL
@@ -19,6 +19,7 @@ from tinymlaas.contract.jobs import VariantEstimate
 from tinymlaas.contract.race import NEAR
 from tinymlaas.contract.report import CandidateReport, CandidateStatus, Objective, name_of
 from tinymlaas.contract.variants import compared_variants
+from tinymlaas.scheduler.early_choice import is_fallback
 from tinymlaas.scheduler.jobs import CandidateRow, Plan
 from tinymlaas.scheduler.race_rules import broken_limits
 from tinymlaas.scheduler.work_items import candidate_of
@@ -27,9 +28,10 @@ from tinymlaas.scheduler.work_items import candidate_of
 def hold_back(plan: Plan, described: Sequence[CompilerDescription]) -> None:
     """Mark the rows of the table that wait for the first variant of their compiler.
 
-    None wait in a race that may end early, since that starts with the most promising.
+    A race that may end early starts with the most promising. So none wait with ``--budget``, and
+    with ``--first`` only fallbacks do, which could not end the race before the first variant.
     """
-    if plan.order.compiler == ALL or plan.early_end.any:
+    if plan.order.compiler == ALL or plan.order.budget is not None:
         return
     compilers = {each.name: each for each in described}
     firsts: dict[object, tuple[CandidateRow, list[dict[str, str]]]] = {}
@@ -41,8 +43,20 @@ def hold_back(plan: Plan, described: Sequence[CompilerDescription]) -> None:
         if family not in firsts:
             firsts[family] = row, compared_variants(compilers[job.compiler], job.task)
         first, waiting = firsts[family]
-        if job.task.options in waiting:
+        if not plan.order.first:
+            waits = job.task.options in waiting
+        else:
+            waits = row is not first and is_fallback(job.task.options, plan)
+        if waits:
             row.after = first
+
+
+def take_stored(plan: Plan, stored: Container[str]) -> None:
+    """End the wait of the `stored` actions in a race for the first module, which uses them all."""
+    for row in plan.table if plan.order.first else ():
+        if row.after is not None and row.need is not None and row.need.action in stored:
+            row.after = None
+            plan.places[row.need.action] = row
 
 
 def released(plan: Plan) -> list[CandidateRow]:
@@ -71,7 +85,7 @@ def _estimate_for(
 
 
 def _needless(plan: Plan, first: CandidateReport, variant: VariantEstimate | None) -> str | None:
-    """Return why a variant cannot win, given the report of the `first`; None if it might."""
+    """Return why a variant need not be built, given the report of the `first`; else None."""
     order, limits = plan.order, plan.order.race.limits
     if variant is None:
         return None
@@ -79,6 +93,9 @@ def _needless(plan: Plan, first: CandidateReport, variant: VariantEstimate | Non
     over_ram = limits.ram_bytes is not None and (first.ram_bytes or 0) > limits.ram_bytes
     if variant.same_code and not over_ram:
         return f"the same code as {name_of(first)}"
+    linked = first.status is CandidateStatus.BUILT and not broken_limits(first, limits)
+    if order.first and linked and variant.too_large_to_run:
+        return f"like {name_of(first)}, it is too large for every simulator"
     by_modelled_cycles = [*order.race.of(order.objective)] == [Objective.LATENCY]
     if not by_modelled_cycles or order.measure or first.cycles is None:
         return None

@@ -116,6 +116,7 @@ class VariantEstimate(Model):
     options: dict[str, str]
     same_code: bool = False
     cycles_at_least: int = 0
+    too_large_to_run: bool = False
 
 
 class Outcome(Model):

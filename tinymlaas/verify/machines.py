@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from tinymlaas.contract.compiler import Estimate
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.errors import ToolchainError
 from tinymlaas.targets.core_record import CoreFamily
@@ -25,3 +26,13 @@ def machines_for(target: CapabilityClass) -> tuple[Machine | Chip, ...]:
     """
     record = record_of(target.core)
     return chips_for(target.cpu) if record.family is CoreFamily.AVR else record.machines
+
+
+def too_large_to_run(estimate: Estimate, target: CapabilityClass) -> bool:
+    """Return whether a module certainly needs more memory than each of QEMU's machines has."""
+    machines = record_of(target.core).machines
+    return bool(machines) and all(
+        estimate.flash_at_least > each.flash.length + (each.weights.length if each.weights else 0)
+        or estimate.ram_at_least > each.ram.length
+        for each in machines
+    )

@@ -11,6 +11,7 @@ from tinymlaas.contract.errors import DoesNotFit, Failure, Rejection, Unsupporte
 from tinymlaas.contract.jobs import VariantEstimate
 from tinymlaas.contract.variants import compared_variants
 from tinymlaas.toolchain.footprint import kilobytes
+from tinymlaas.verify.machines import too_large_to_run
 from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler, Hint
 from tinymlaas.workers.compilers.interface import Compiler
 
@@ -75,6 +76,7 @@ def with_variants(
             options=options,
             same_code=bool(code) and each.code_digest == code,
             cycles_at_least=each.cycles_at_least,
+            too_large_to_run=too_large_to_run(each, task.target),
         )
         for options, each in zip(variants, found, strict=True)
         if isinstance(each, Estimate)

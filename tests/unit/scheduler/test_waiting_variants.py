@@ -86,3 +86,28 @@ def test_a_variant_that_might_win_is_built(monkeypatch, estimate, first, order):
         assert len(raced(world, job, **order)) == len(world.outcomes) == 2
         assert not [note for note in notes(world, job) if note.startswith("did not race")]
     assert not world.recompiled
+
+
+@pytest.mark.parametrize(
+    ("status", "estimate", "builds", "rows"),
+    [
+        (CandidateStatus.VERIFIED, {}, 1, 2),
+        (CandidateStatus.BUILT, {}, 2, 2),  # the fallback may fit a simulator
+        (CandidateStatus.BUILT, {"too_large_to_run": True}, 1, 1),
+        (CandidateStatus.REJECTED, {"too_large_to_run": True}, 2, 2),
+    ],
+)
+def test_a_race_for_the_first_module_starts_a_fallback_only_if_needed(
+    monkeypatch, status, estimate, builds, rows
+):
+    world = farm(monkeypatch, estimate, status=status)
+    for job in ("cold", "stored"):
+        assert len(raced(world, job, first=True)) == rows
+        assert len(world.outcomes) == builds
+
+
+def test_a_race_for_the_first_module_uses_a_stored_fallback(monkeypatch):
+    world = farm(monkeypatch, {})
+    raced(world, "whole")
+    raced(world, first=True)
+    assert [each.cached for each in world.records["t", "j"].data.result.candidates] == [True, True]
