@@ -11,6 +11,7 @@ from tests.unit.devices import images
 from tests.unit.devices.bench import SIGNER
 from tests.unit.devices.test_scales import OTHER_INPUT, scaled
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.module import image
 
 
 def test_other_scales_need_the_owners_word(site: Site, simulator: Path) -> None:
@@ -21,3 +22,19 @@ def test_other_scales_need_the_owners_word(site: Site, simulator: Path) -> None:
         with pytest.raises(UsageError, match=r"input 0 has scale 0\.025.*--change-scales"):
             site.start(scaled(net, 2, OTHER_INPUT))
         assert site.end(site.start(scaled(net, 2, OTHER_INPUT), change_scales=True)).devices.done
+
+
+@pytest.mark.slow
+def test_a_released_agent_and_order_get_the_same_protection(
+    site: Site, earlier_simulators: dict[str, Path], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Neither names any scale, so the server reads them from the stored image."""
+    net = images.make(site.folder / "module")
+    with site.devices(earlier_simulators["43a7133e"], 1, key=SIGNER.public_key, trial_inferences=1):
+        with monkeypatch.context() as earlier:
+            earlier.setattr(image, "scales", lambda _: "")
+            first = site.start(scaled(net, 1))
+        assert (site.end(first).devices.done, site.fleet.order(first).images[0].scales) == (1, "")
+        with pytest.raises(UsageError, match=r"input 0 has scale 0\.025"):
+            site.start(scaled(net, 2, OTHER_INPUT))
+        assert site.end(site.start(scaled(net, 2))).devices.done == 1

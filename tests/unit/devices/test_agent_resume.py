@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import random
 import struct
+import subprocess
 import zlib
 from collections.abc import Callable
+from pathlib import Path
 
 import pytest
 from aiocoap import Code, Message
@@ -13,6 +15,7 @@ from aiocoap import Code, Message
 from tests.unit.devices import images
 from tests.unit.devices.bench import SIGNER, Device, PowerCut
 from tinymlaas.devices import delta
+from tinymlaas.devices.simulation import AGENT, digits_of
 from tinymlaas.module.image import Image
 
 MODULE, FIRMWARE = 0, 1
@@ -182,3 +185,14 @@ def test_a_firmware_goes_on_after_a_reset_if_its_updater_can(
     assert device.push(rest(file, held(device, file, FIRMWARE)), path="5/0/0") == Code.CHANGED
     assert device.calls[0] == (b"o", struct.pack("<II", 1024, 0))
     assert b"".join(data for kind, data in device.calls if kind == b"f") == file[1024:]
+
+
+def test_a_firmware_with_its_own_transport_goes_on_after_a_reset(
+    net: Image, tmp_path: Path
+) -> None:
+    sources = [AGENT / f"{name}.c" for name in ("updater", "slots", "module", "sha256", "p256")]
+    command = ["gcc", "-Wall", "-Werror", "-DTINYMLAAS_WITHOUT_LWM2M", f"-I{AGENT}", *sources]
+    port = Path(__file__).with_name("own_transport.c")
+    subprocess.run([*command, port, "-o", tmp_path / "device"], check=True)
+    given = bytes.fromhex(digits_of(SIGNER.public_key)) + large(net, 7)
+    assert subprocess.check_output(tmp_path / "device", input=given) == b"4096 7 2 0 0"
