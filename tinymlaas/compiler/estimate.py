@@ -106,7 +106,8 @@ def sizes(built: Built, target: CapabilityClass) -> Estimate:
     hard = target.fpu is not Fpu.NONE or target.core.hosted
     base, token, first, each = _FPU if hard else code.floats
     converting = max(base - _UNCALLED, code.base) if "float" in plain else code.base
-    text += converting if all(map(in_integers, float_codes)) else base
+    links_library = any(c.library or not in_integers(c) for c in float_codes)
+    text += base if links_library else converting
     text += token * len(re.findall(r"\w+|\S", _NO_CODE.sub("", _ASSEMBLY.sub("", floats))))
     curves = len(set(_CURVES.findall(floats)))
     text += first * bool(curves) + each * curves

@@ -15,6 +15,7 @@ from tests.unit.compiler.onnx_networks import Net
 from tests.unit.compiler.operators.running import OPTIMISED, Module
 from tinymlaas.contract.device import CapabilityClass, Core, Fpu, MemoryKind, MemoryRegion
 from tinymlaas.contract.model import ModelFormat
+from tinymlaas.models.reference import open_reference
 from tinymlaas.workers.compilers.native.with_tvm import generate
 
 CHECKED = (*OPTIMISED, "-fsanitize=undefined", "-fsanitize-undefined-trap-on-error")
@@ -246,6 +247,20 @@ def test_activations_and_residuals_treat_nan_and_infinity_as_the_plain_kernel_do
     for ours, theirs in zip(loaded(model, tmp_path / "ours").run([x]), plain, strict=True):
         assert np.isnan(theirs).any()
         np.testing.assert_allclose(ours, theirs, atol=1e-6)
+
+
+@pytest.mark.parametrize(
+    ("kind", "gates", "attributes"),
+    [("LSTM", 4, {}), ("GRU", 3, {}), ("GRU", 3, {"linear_before_reset": 1})],
+)
+def test_recurrent_layers_equal_onnxruntime(kind, gates, attributes, tmp_path):
+    n = Net(6, 2, 5)
+    constants = n.weights(1, gates * 7, 5), n.weights(1, gates * 7, 7), n.weights(1, gates * 14)
+    model = n.model(n(kind, "x", *(5 * each for each in constants), hidden_size=7, **attributes))
+    x = normal(n.rng, (6, 2, 5)).astype("f4")
+    (wanted,) = open_reference(model, ModelFormat.ONNX).run([x])
+    got = loaded(model, tmp_path).run([x])[0]
+    np.testing.assert_allclose(got.reshape(wanted.shape), wanted, atol=2e-6)
 
 
 def dense_model(taps: int, channels: int, first_weight: float = 1.0) -> bytes:

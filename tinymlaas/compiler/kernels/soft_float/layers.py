@@ -1,4 +1,4 @@
-"""Writes the integer kernels of float dense layers, convolutions and matrix products."""
+"""Writes the integer kernels of float dense layers, convolutions, matrix products and gates."""
 
 from __future__ import annotations
 
@@ -7,10 +7,17 @@ from math import inf, prod
 
 import numpy as np
 
+from tinymlaas.compiler.kernels.common import curves
 from tinymlaas.compiler.kernels.common.code import Constant, KernelCode, Snippet
 from tinymlaas.compiler.kernels.common.templates import body, shared
 from tinymlaas.compiler.kernels.soft_float.weights import MOST_TAPS, encode
-from tinymlaas.compiler.layers.float32 import UNBOUNDED, Bounds, ConvF32Layer, DepthwiseF32Layer
+from tinymlaas.compiler.layers.float32 import (
+    UNBOUNDED,
+    Bounds,
+    ConvF32Layer,
+    DepthwiseF32Layer,
+    RecurrentF32Layer,
+)
 from tinymlaas.compiler.layers.matmul import MatMulF32Layer
 from tinymlaas.targets.core_record import CoreFamily, CoreRecord
 
@@ -66,6 +73,35 @@ def matmul(layer: MatMulF32Layer, function: str, core: CoreRecord) -> KernelCode
     """Return the product of two matrices, both of which may be computed."""
     snippets = _sums(core), shared("soft_float/dot", "nn_dot")
     return KernelCode(function, body("soft_float/matmul", layer=layer), snippets=snippets)
+
+
+def recurrent(layer: RecurrentF32Layer, function: str, core: CoreRecord) -> KernelCode:
+    """Return an LSTM or GRU of at most `MOST_TAPS` inputs and units. Its curves stay in float."""
+    rows, size = layer.weights[1].shape
+    first = rows if layer.kind == "lstm" or layer.reset_after else 2 * size
+    matrices = {
+        "input": (layer.weights[0], layer.biases[0]),
+        "gates": (layer.weights[1][:first], layer.biases[1][:first]),
+    }
+    if first < rows:  # the rest of a GRU's rows need the reset gate
+        matrices["hidden"] = layer.weights[1][first:], layer.biases[1][first:]
+    constants = list[Constant]()
+    for name, (weights, bias) in matrices.items():
+        words, exponents = encode(weights)
+        behind = np.pad(exponents, (0, -len(exponents) % 4)).view("<i4")
+        constants.append(Constant(f"{function}_{name}_weights", np.concatenate([words, behind])))
+        constants.append(Constant(f"{function}_{name}_bias", bias))
+    functions = {kind: curves.curve(kind, helium=False) for kind in ("logistic", "tanh")}
+    functions["product"] = shared("soft_float/gates", "nn_multiply_gates")
+    names = {"exponentials": ""} | {role: snippet.name for role, snippet in functions.items()}
+    return KernelCode(
+        function,
+        body("recurrent/recurrent_f32", name=function, layer=layer, first=first, width=1, **names),
+        tuple(constants),
+        scratch_bytes=4 * (rows + first),
+        snippets=(_sums(core), _matrix(core), *functions.values()),
+        library=curves.library(helium=False),
+    )
 
 
 def in_integers(code: KernelCode) -> bool:

@@ -12,14 +12,20 @@ from tinymlaas.compiler.kernels.common.code import KernelCode
 from tinymlaas.compiler.kernels.soft_float import layers as kernels
 from tinymlaas.compiler.kernels.soft_float.weights import MOST_TAPS
 from tinymlaas.compiler.layers import Layer
-from tinymlaas.compiler.layers.float32 import ConvF32Layer, DepthwiseF32Layer, FloatLayer
+from tinymlaas.compiler.layers.float32 import (
+    ConvF32Layer,
+    DepthwiseF32Layer,
+    FloatLayer,
+    RecurrentF32Layer,
+)
 from tinymlaas.compiler.layers.matmul import MatMulF32Layer
 from tinymlaas.compiler.layers.steps import Program
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.device import CapabilityClass, Fpu
+from tinymlaas.models.arrays import Array
 from tinymlaas.targets.cores import record_of
 
-_Multiplying = ConvF32Layer | DepthwiseF32Layer | MatMulF32Layer
+_Multiplying = ConvF32Layer | DepthwiseF32Layer | MatMulF32Layer | RecurrentF32Layer
 _LEAST_MACS = 256  # in a program; with fewer, the cycles saved are not worth a kilobyte of code
 _LONGEST_MEAN = 16 * MOST_TAPS  # its parts are then no more than a block of a pairwise sum
 
@@ -34,7 +40,11 @@ def with_soft_float(
     """
     layers = [step.layer for step in program.steps]
     macs = sum(_macs(layer) for layer in layers if suits(layer, target))
-    links_library = any(isinstance(each, FloatLayer) and not suits(each, target) for each in layers)
+    links_library = any(
+        isinstance(layer, RecurrentF32Layer) or not suits(layer, target)
+        for layer in layers
+        if isinstance(layer, FloatLayer)
+    )
     if not switches.fast or (links_library and macs < _LEAST_MACS):
         return codes
     return [
@@ -47,15 +57,19 @@ def suits(layer: Layer, target: CapabilityClass) -> TypeGuard[_Multiplying]:
     """Return whether `layer` has an integer kernel on `target`."""
     if target.fpu is not Fpu.NONE or target.core.hosted or record_of(target.core).small:
         return False
-    if not isinstance(layer, _Multiplying) or layer.in_order:
-        return False
     if isinstance(layer, MatMulF32Layer):
-        return not layer.pairwise
-    if layer.scales is not None:  # its weights are int8 already
+        return not (layer.in_order or layer.pairwise)
+    if isinstance(layer, RecurrentF32Layer):
+        taps = max(weights.shape[1] for weights in layer.weights)
+        return taps <= MOST_TAPS and _finite(*layer.weights, *layer.biases)
+    if not isinstance(layer, ConvF32Layer | DepthwiseF32Layer):
         return False
-    if isinstance(layer, ConvF32Layer) and layer.weights[0].size > _LONGEST_MEAN and layer.pairwise:
-        return False
-    return bool(np.isfinite(layer.weights).all() and np.isfinite(layer.bias).all())
+    long = layer.weights[0].size > _LONGEST_MEAN
+    long_mean = long and isinstance(layer, ConvF32Layer) and layer.pairwise
+    has_int8_weights = layer.scales is not None
+    return not (layer.in_order or has_int8_weights or long_mean) and _finite(
+        layer.weights, layer.bias
+    )
 
 
 def soft_float_kernel(layer: Layer, target: CapabilityClass, function: str) -> KernelCode | None:
@@ -65,12 +79,20 @@ def soft_float_kernel(layer: Layer, target: CapabilityClass, function: str) -> K
     core = record_of(target.core)
     if isinstance(layer, MatMulF32Layer):
         return kernels.matmul(layer, function, core)
+    if isinstance(layer, RecurrentF32Layer):
+        return kernels.recurrent(layer, function, core)
     if isinstance(layer, DepthwiseF32Layer):
         return kernels.depthwise(layer, function, core)
     return kernels.convolution(layer, function, core)
 
 
+def _finite(*arrays: Array) -> bool:
+    return all(np.isfinite(array).all() for array in arrays)
+
+
 def _macs(layer: _Multiplying) -> int:
     if isinstance(layer, MatMulF32Layer):
         return layer.macs
+    if isinstance(layer, RecurrentF32Layer):
+        return layer.steps * layer.batch * sum(weights.size for weights in layer.weights)
     return layer.weights.size * prod(layer.output_shape[:3])
