@@ -48,12 +48,12 @@ class KeyUpdates:
             except VerificationError as error:
                 _log.warning("a stored key list is damaged", reasons=error.reasons)
         devices = self._server.registry.devices.values() if new else ()
-        return [each for each in devices if self._next_for(each)]
+        return [each for each in devices if self.next_for(each)]
 
     async def send(self, device: Device) -> None:
         """Send a device its lists. After any failure it is tried again when it next reports."""
         with contextlib.suppress(NoAnswer, TimeoutError):
-            while (due := self._next_for(device)) is not None:
+            while (due := self.next_for(device)) is not None:
                 reason = "it still reports its former keys"
                 async with asyncio.timeout(_SEND_SECONDS):
                     try:
@@ -61,7 +61,7 @@ class KeyUpdates:
                     except Refused as refusal:
                         reason = str(refusal)
                     await facts.read(self._server, device, facts.MODULE)
-                if self._next_for(device) is due:
+                if self.next_for(device) is due:
                     _log.warning(
                         "a device has not taken a key list", device=device.facts.name, reason=reason
                     )
@@ -74,5 +74,6 @@ class KeyUpdates:
             self._signers[digest] = image_signature.signers(data)
         return key_list.any_revoked(self._signers.get(digest, ()), self._revoked)
 
-    def _next_for(self, device: Device) -> key_list.SignedList | None:
+    def next_for(self, device: Device) -> key_list.SignedList | None:
+        """Return the list that a device lacks and would take, if any."""
         return key_list.next_for(device.facts.trusted_keys, self._lists)

@@ -261,6 +261,10 @@ class Service:
         for device in heapq.nsmallest(_POLLS_AT_ONCE, awake, key=lambda device: device.asked):
             _spawn(self._readers, device.facts.name, self._ask(device))
 
+    def _read_soon(self, device: Device) -> None:
+        device.stale = True
+        self._stale.add(device.facts.name)
+
     async def _ask(self, device: Device) -> None:
         seen = device.seen
         await self._read(device)
@@ -272,8 +276,7 @@ class Service:
         inbox = await asyncio.to_thread(self._store.inbox)
         await self._read_enrolment(inbox.enrolment)
         for device in await self._keys.follow():
-            device.stale = True
-            self._stale.add(device.facts.name)
+            self._read_soon(device)
         await self._shelf.follow(inbox.rollouts)
         self._count_rollouts()
         self._inbox_read = time.monotonic()
@@ -396,6 +399,8 @@ class Service:
             return rollout.postpone(name, time.time())
         finally:
             stall.end()
+            if self._keys.next_for(device):  # it had to wait for the update
+                self._read_soon(device)
         self._show(name)
         own = isinstance(fault, DeviceTrouble | StoreError)
         return rollout.ended(name, time.time(), str(fault or ""), own=own)

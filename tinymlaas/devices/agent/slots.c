@@ -409,7 +409,7 @@ uint8_t slots_trust(struct tinymlaas_agent *agent, uint32_t offset, const uint8_
         return KEYS_BUSY;
     }
     /* A package on its way was admitted by the former keys, and its buffer is needed. */
-    if (agent->state != INITIAL && agent->receiving != agent->active) {
+    if (slots_unfinished(agent) || (agent->state != INITIAL && agent->receiving != agent->active)) {
         slots_fail(agent, RESULT_INITIAL);
     }
     agent->received = 0;
