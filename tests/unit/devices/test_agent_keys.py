@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import ctypes
 import itertools
 import struct
+import subprocess
 from collections.abc import Callable
 from pathlib import Path
 
@@ -12,6 +14,7 @@ from aiocoap import Code
 
 from tests.unit.devices import images
 from tests.unit.devices.bench import SIGNER, Device, PowerCut, compile_bench
+from tinymlaas.devices.export import export
 from tinymlaas.module.image import Image
 from tinymlaas.signing import device_signature, dsse, key_list
 from tinymlaas.signing.keys import LocalSigner
@@ -216,6 +219,57 @@ def test_ports_that_take_no_list_say_so(device_with: Maker) -> None:
     assert report(small) == bytes(12) + bytes.fromhex(SIGNER.public_key.key_id)
     for device in (released, small):
         assert send(device, listing(1, SECOND)) == Code.BAD_REQUEST
+
+
+_OWN_TRANSPORT = """
+#include "firmware_crypto.h"
+#include "keys.h"
+#include "updater.h"
+
+static _Alignas(16) uint8_t flash[4][1024];
+static struct tinymlaas_agent agent;
+
+static bool erase(void *context, const uint8_t *at, uint32_t bytes)
+{
+    return memset((void *)at, 0xff, bytes);
+}
+
+static bool program(void *context, const uint8_t *at, const uint8_t *data, uint32_t bytes)
+{
+    return memcpy((void *)at, data, bytes);
+}
+
+static const struct tinymlaas_port port = {
+    .slots = {flash[0], flash[1]}, .slot_bytes = 1024, .journal = flash[2], .page_bytes = 1024,
+    .write_bytes = 8, .erase = erase, .write = program, .hash = tinymlaas_hash, .core = "host",
+    .keys = TINYMLAAS_KEYS, .verify_with = tinymlaas_verify,
+};
+
+int trust(const uint8_t *list, uint32_t bytes, uint8_t *report)
+{
+    tinymlaas_updater_start(&agent, &port);
+    int result = tinymlaas_updater_trust(&agent, list, bytes);
+    tinymlaas_updater_keys(&agent, report);
+    return result;
+}
+"""
+
+
+def test_firmware_with_its_own_transport_and_the_exported_keys(tmp_path: Path) -> None:
+    folder = tmp_path / "agent"
+    export(folder, None, [SIGNER.public_key], root=ROOT.public_key, keys_version=5)
+    (folder / "own.c").write_text(_OWN_TRANSPORT)
+    sources = ("own.c", "updater.c", "slots.c", "module.c", "p256.c", "sha256.c")
+    command = ["gcc", "-shared", "-fPIC", "-DTINYMLAAS_WITHOUT_LWM2M", *sources, "-o", "own.so"]
+    subprocess.run(command, cwd=folder, check=True)
+    trust, said = ctypes.CDLL(str(folder / "own.so")).trust, ctypes.create_string_buffer(76)
+    for data, result, keys in (
+        (listing(5, SECOND), 57, expected(5, SIGNER)),
+        (listing(6, SECOND, by=THIRD), 53, expected(5, SIGNER)),
+        (listing(6, SECOND), 0, expected(6, SECOND)),
+        (b"no list", 54, expected(6, SECOND)),
+    ):
+        assert (trust(data, len(data), said), said.raw[:20]) == (result, keys)
 
 
 @pytest.mark.slow

@@ -11,6 +11,7 @@ from aiocoap import Code
 from tests.support.optional import optional
 from tests.unit.devices import images
 from tests.unit.devices.bench import SIGNER, Device, compile_bench
+from tests.unit.devices.test_agent_keys import PORT, SECOND, expected, listing, report, send
 from tests.unit.project.project import ROOT
 from tinymlaas.devices import delta
 from tinymlaas.devices.export import export
@@ -83,3 +84,36 @@ def test_either_agent_goes_on_from_the_others_flash(
         assert (device.infer(), device.push(files[4])) == (3, Code.BAD_REQUEST)
     assert device.standing() == (3, 0, 0, 0)
     device.stop()
+
+
+def test_a_firmware_is_upgraded_to_key_lists_and_reverted(
+    program: Path, net: Image, tmp_path: Path
+) -> None:
+    """The last agent without key lists, and its port, share a journal with today's."""
+    paths = ("tinymlaas/devices/agent", "tests/unit/devices/bench.c")
+    command = ["git", "archive", "43a7133e", *paths]
+    files = subprocess.run(command, cwd=ROOT, capture_output=True, check=False)
+    if files.returncode:
+        pytest.skip(optional("this checkout has no history"))
+    subprocess.run(["tar", "-x"], cwd=tmp_path, input=files.stdout, check=True)
+    agent, port = (tmp_path / path for path in paths)
+    old = compile_bench(agent, "-O0", port=port, agent=agent)
+    old_port = compile_bench(tmp_path, "-O0", port=port)
+    device = Device(old, tmp_path / "flash", SIGNER.public_key, dict(PORT))
+
+    def boot(firmware: Path) -> int:
+        device.program = firmware
+        device.start()
+        return device.infer()
+
+    try:
+        device.adopt(images.signed(net, SIGNER, 1))
+        assert boot(old_port) == 1
+        device.adopt(images.signed(net, SIGNER, 2))
+        assert boot(program) == 2
+        assert send(device, listing(1, SECOND)) == Code.CHANGED
+        assert boot(old) == 2
+        device.adopt(images.signed(net, SIGNER, 3))
+        assert (boot(program), report(device)) == (3, expected(1, SECOND))
+    finally:
+        device.stop()
