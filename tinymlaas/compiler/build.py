@@ -112,9 +112,16 @@ class Built:
         return (
             *_LESS_STACK[: 1 if hoists else 2] * (frugal and record_of(self.core).spills),
             *["-fno-strict-aliasing"] * others,
-            *["-ffp-contract=off"] * (rounds or not self.switches.fma),
+            *(["-ffp-contract=off"] if rounds or self._unfused else []),
             *["-fasm", "-DNN_MEMX"] * far,
         )
+
+    @property
+    def _unfused(self) -> bool:
+        """True if the user forbids fused multiply-adds, or the model's would be slower."""
+        if self.switches.fuses(self.core):
+            return False
+        return self.switches.fma is False or any(map(_has_floats, all_layers(self.program)))
 
     @property
     def small_code(self) -> bool:
@@ -203,6 +210,12 @@ class Built:
         return ArenaTensor(spec=spec, offset=self.layout.values[number])
 
 
+def _has_floats(layer: Layer) -> bool:
+    if isinstance(layer, SuppliedLayer):
+        return any("float" in ctype for ctype, _, _ in layer.arguments)
+    return isinstance(layer, FloatLayer)
+
+
 def _to_the_bit(layer: Layer) -> bool:
     """Return whether the last bits of a layer's floats decide how later layers round."""
     if isinstance(layer, FrontEndLayer):
@@ -214,7 +227,7 @@ def generic_kernels(
     program: Program, entry: str, target: CapabilityClass, switches: Switches
 ) -> list[KernelCode]:
     """Return the C of each step, without the kernels that are specialised for one int8 layer."""
-    machine = Machine.of(target, switches.objective)
+    machine = Machine.of(target, switches)
 
     def kernel(layer: Layer, function: str) -> KernelCode:
         if not isinstance(layer, LoopLayer):
@@ -323,7 +336,7 @@ def _laid_out(
     """
 
     def copying(positions: Iterable[int]) -> tuple[Program, Sequence[KernelCode], Layout]:
-        longer, machine = program.with_copies(positions), Machine.of(target, switches.objective)
+        longer, machine = program.with_copies(positions), Machine.of(target, switches)
         added = enumerate(longer.steps[len(codes) :])
         more = [*codes, *(kernel_call(s.layer, f"{entry}_out{i}", machine) for i, s in added)]
         return longer, more, lay_out(longer, more, switches)

@@ -8,7 +8,9 @@ from typing import Literal
 
 from tinymlaas.contract.compiler import CompileTask
 from tinymlaas.contract.compiler_names import FAST_RAM, MULTIPLIER, RAM_LIMIT, STEPS
+from tinymlaas.contract.device import Core
 from tinymlaas.models.onnx.quantised import rounds_between
+from tinymlaas.targets.cores import record_of
 
 _SWITCHES = (
     "specialise",
@@ -44,14 +46,14 @@ class Switches:
     A `stepwise` module has the result of each of ONNX's roundings, whole and as a value of its own.
     `ram` is the job's limit for arena, data and stack. Firmware can run a module that is
     `in_steps` one layer or strip at a time. `fast_ram` is the number of bytes that the module may
-    use in a second, faster memory.
+    use in a second, faster memory. If `fma` is None, the faster way for the core is taken.
     """
 
     objective: Literal["latency", "flash"] = "latency"
     off: frozenset[str] = frozenset()
     least_ram: bool = False
     winograd: bool = False
-    fma: bool = True
+    fma: bool | None = None
     integer_onnx: bool = True
     stepwise: bool = False
     packed: bool = False
@@ -72,6 +74,15 @@ class Switches:
         """True if time counts most."""
         return self.objective == "latency" and not self.least_ram
 
+    def fuses(self, core: Core) -> bool:
+        """Return whether a multiplication and an addition of floats may be one instruction.
+
+        That instruction is always smaller, but on some cores it is slower.
+        """
+        if self.fma is not None:
+            return self.fma
+        return self.objective == "flash" or not record_of(core).slow_fma
+
     def on(self, name: str) -> bool:
         """Return whether optimisation `name` runs."""
         return name not in self.off
@@ -86,7 +97,7 @@ def parse(options: Mapping[str, str]) -> Switches:
         off,
         least_ram=objective == "ram",
         winograd=options.get("convolution") == "winograd",
-        fma=options.get("fma") != "off",
+        fma=options["fma"] == "on" if "fma" in options else None,
         integer_onnx=options.get("integer-onnx") != "off",
         stepwise="stepwise" in options,
         packed=options.get("packing") == "huffman",

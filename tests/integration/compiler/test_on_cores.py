@@ -15,7 +15,7 @@ from tinymlaas.compiler.integer_io import with_integer_io
 from tinymlaas.workers.compilers.native import plugin as native
 
 M4 = "mps2-an386"
-# Million instructions and bytes of arena that TVM's own scheduled loops need.
+# Million instructions and bytes of arena that TVM's own scheduled loops need, with fma=on.
 TVM_ALONE = {
     "kws": (6.78, 64_000),
     "ad": (0.659, 5_120),  # its input and its output
@@ -50,7 +50,7 @@ def test_dynamic_range_has_litert_s_bits(name, cache):
 @pytest.mark.parametrize("name", TVM_ALONE)
 def test_float_models_need_no_more_than_with_tvm_alone(name, cache):
     found, (instructions, arena) = (
-        measure(native, shared(f"{name}_fp32"), M4, cache),
+        measure(native, shared(f"{name}_fp32"), M4, cache, fma="on"),
         TVM_ALONE[name],
     )
     assert found.error < 1e-5

@@ -28,7 +28,6 @@ _SWITCHES = (
     *("reshape-removal", "in-place", "placement"),
 )
 LARGE = (*VARIANTS, ("native", {"convolution": "winograd"}))
-UNFUSED = ("native", {"fma": "off"})
 # With what `auto` does not try: each pass left out.
 EXHAUSTIVE = (
     *LARGE,
@@ -104,8 +103,7 @@ def test_auto_is_the_best_of_all_measured_one_by_one(
 def test_auto_is_the_best_on_every_core(
     tmp_path: Path, shared_service: Callable[..., Laptop], name: str, kind: str, board: str
 ) -> None:
-    variants = (*LARGE, *[UNFUSED] * ((kind, board) == ("fp32", BOARD)))
-    variants += (("emx", {}),) * (kind == "fp32")
+    variants = (*LARGE, ("emx", {})) if kind == "fp32" else LARGE
     raced(shared_service(), MLPERF / f"{name}_{kind}.tflite", board, tmp_path, variants)
 
 

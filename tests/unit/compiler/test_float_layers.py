@@ -71,6 +71,17 @@ def test_only_the_input_is_transposed_and_clamps_and_sums_are_fused():
     assert found["residual"] == ["Move", conv, depthwise, *[conv] * 4, depthwise, "PoolF32", conv]
 
 
+def test_a_clamp_crosses_reshapes_and_moves_behind_a_max_pool(tmp_path):
+    n = Net(1, 3, 20)
+    x = n("MaxPool", n("Relu", n.conv("x", 4, 3, 3)), kernel_shape=[2], strides=[2])
+    x = n("Clip", n.conv(x, 4, 4, 3), -0.25, 0.25)
+    shared = n("Relu", n.conv(x, 4, 4, 2))  # it has a second reader, so its clamp must stay
+    built = checked(n.model(n("MaxPool", shared, kernel_shape=[2], strides=[2]), shared), tmp_path)
+    steps = [step for _, step, _ in built.module.live() if hasattr(step.layer, "bounds")]
+    free, relu = (-np.inf, np.inf), (0, np.inf)
+    assert [step.layer.bounds for step in steps] == [free, relu, (-0.25, 0.25), relu, free]
+
+
 def test_an_ordinary_network_does_not_start_tvm():
     program = """
 import sys

@@ -71,7 +71,7 @@ class Ladder:
             if not (strip and many and any(rung.fast for rung in found)):
                 found += self._specialised(layer, function)
         if strip and not any(rung.slowness >= 1 for rung in found):
-            code = kernel_call(layer, function, Machine.of(self.target, self.switches.objective))
+            code = kernel_call(layer, function, Machine.of(self.target, self.switches))
             found.append(Rung(code, _GENERIC if found else 1))
         return found
 

@@ -134,7 +134,7 @@ class _Layer:
             for code in specialise(part, target, function, small=switches.objective == "flash"):
                 if code.scratch_bytes <= most:
                     return code
-        return kernel_call(part, function, Machine.of(target, switches.objective))
+        return kernel_call(part, function, Machine.of(target, switches))
 
     def within(self, bound: int) -> KernelCode:
         """Return the kernel with the largest parts that keep the arena within `bound` bytes."""

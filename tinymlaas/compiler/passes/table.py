@@ -7,6 +7,7 @@ from functools import partial
 
 from tinymlaas.compiler.layers.float32 import ConvF32Layer
 from tinymlaas.compiler.layers.steps import Program
+from tinymlaas.compiler.passes.clamps import move_clamps
 from tinymlaas.compiler.passes.dead_channels import drop_dead_channels
 from tinymlaas.compiler.passes.fusion import (
     drop_unread,
@@ -28,6 +29,7 @@ PASSES: tuple[tuple[str, Callable[[Program], Program]], ...] = (
     ("activation-fusion", tabulate_floats),
     ("activation-fusion", fuse_activations),
     ("activation-fusion", fuse_floats),
+    ("activation-fusion", move_clamps),
     ("special-cases", special_cases),
     ("dead-channels", drop_dead_channels),
 )

@@ -38,7 +38,7 @@ def build(
     lowerings = {batch_matmul.OPERATOR: batch_matmul.lower_matmul}
     graph = without_loops(to_graph(data, fmt, switches))
     program = to_program(graph, switches, summary, lowerings=lowerings)
-    machine = Machine.of(target, switches.objective)
+    machine = Machine.of(target, switches)
     kernels = arm_kernels.from_tree([s.layer for s in program.steps], entry, target, machine, tree)
     built = to_c(program, entry, target, switches, kernels.codes, tapped=tapped)
     live, ours = built.module.live(), kernels.ours

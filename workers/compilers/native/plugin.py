@@ -58,14 +58,6 @@ _WINOGRAD = ConditionalVariant(
     dtypes=(DType.INT8, DType.UINT8),
     least_macs=1_000_000,
 )
-_UNFUSED = ConditionalVariant(
-    options={"objective": "latency", "fma": "off"},
-    cores=tuple(each.name for each in RECORDS if each.slow_fma),
-    extensions=("fpu",),
-    operators=("CONV_2D", "FULLY_CONNECTED", "Conv", "Gemm", "MatMul", "BATCH_MATMUL"),
-    dtypes=(DType.FLOAT32,),
-    least_macs=200_000,
-)
 
 
 def imports() -> None:
@@ -96,7 +88,7 @@ def describe() -> CompilerDescription:
             MEMORIES: ("one", "two"),
         },
         variants=({"objective": "latency"}, {"objective": "flash"}),
-        conditional_variants=(_GENERIC, _WINOGRAD, _UNFUSED),
+        conditional_variants=(_GENERIC, _WINOGRAD),
         estimates=True,
         taps=True,
         abilities=Abilities(

@@ -10,6 +10,26 @@ NN_ALWAYS_INLINE int nn_beyond(float x, float limit) {
   return (a.bits & UINT32_C(0x7FFFFFFF)) > b.bits;
 }
 
+/* Returns `number` - `offset` for two floats between 2^23 and 2^24, in a way that even a compiler
+   with -ffast-math cannot cancel against the addition of `offset`. */
+NN_ALWAYS_INLINE float nn_whole(float number, float offset) {
+#if defined(__GNUC__) && defined(__arm__) && defined(__ARM_FP)
+  __asm("" : "+t"(number));
+  number -= offset;
+  __asm("" : "+t"(number));
+  return number;
+#else
+  const nn_float_bits a = {number}, b = {offset};
+  return (float)(int32_t)(a.bits - b.bits);
+#endif
+}
+
+#if defined(__GNUC__)
+#define NN_RARELY(condition) __builtin_expect(condition, 0)
+#else
+#define NN_RARELY(condition) (condition)
+#endif
+
 #if defined(__AVR__) /* its C library is written in assembly */
 #define nn_exp expf
 #define nn_tanh tanhf

@@ -3,19 +3,20 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from math import inf, prod
+from math import prod
 
 import numpy as np
 
 from tinymlaas.compiler.kernels.common.code import Constant, KernelCode
 from tinymlaas.compiler.kernels.common.pack import in_blocks
 from tinymlaas.compiler.kernels.common.templates import body
+from tinymlaas.compiler.kernels.convolution import sliding
 from tinymlaas.compiler.kernels.product import compact
 from tinymlaas.compiler.kernels.product.float32 import (
-    LIBRARY,
     Machine,
     Product,
     constants_of,
+    ending_of,
     parts_of,
     snippets_of,
     tile_of,
@@ -29,6 +30,8 @@ _MOST_PAIRWISE = 4  # channels at a time, each with its partial sums on the stac
 
 def conv_f32(layer: ConvF32Layer, prefix: str, machine: Machine) -> KernelCode:
     """Return a convolution: its windows are rows already, or pointed to, or copied to scratch."""
+    if machine.scalar_arm and (code := sliding.kernel(layer, prefix, machine)):
+        return code
     channels, taps, integer = len(layer.weights), layer.weights[0].size, layer.scales is not None
     window = layer.weights.shape[1:3]
     points = window == layer.stride == (1, 1)
@@ -49,9 +52,10 @@ def conv_f32(layer: ConvF32Layer, prefix: str, machine: Machine) -> KernelCode:
     tile = replace(
         tile,
         indirect=indirect,
-        ending={(-inf, inf): "", (0.0, inf): "relu"}.get(layer.bounds, "clamp"),
+        ending=ending_of(layer.bounds),
         residual=layer.residual,
         half=half,
+        in_order=layer.in_order and machine.multiply_add == "fused" and not integer,
         sparse=sparse is not None,
         zero_points=layer.zero_points is not None,
         scaling=("scaled_twice" if layer.in_turn else "scaled") if integer else "",
@@ -74,7 +78,7 @@ def conv_f32(layer: ConvF32Layer, prefix: str, machine: Machine) -> KernelCode:
         constants += (Constant(f"{prefix}_gaps", sparse[1], far=bool(machine.flash)),)
     if indirect and any(layer.padding):
         constants += (Constant(f"{prefix}_zeros", np.zeros(depth, np.float32)),)
-    library: tuple[str, ...] = (*LIBRARY, compact.HALF_LIBRARY) if half else LIBRARY
+    library = (*machine.library, compact.HALF_LIBRARY) if half else machine.library
     if pairwise:
         library += ("nn_pairwise.h",)
     return KernelCode(

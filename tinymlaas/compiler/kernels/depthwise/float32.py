@@ -2,25 +2,56 @@
 
 from __future__ import annotations
 
+from math import prod
+
 from tinymlaas.compiler.kernels.common.code import KernelCode
 from tinymlaas.compiler.kernels.common.pack import in_blocks
 from tinymlaas.compiler.kernels.common.templates import body
 from tinymlaas.compiler.kernels.product.float32 import (
-    LIBRARY,
     Machine,
     constants_of,
 )
 from tinymlaas.compiler.layers.float32 import DepthwiseF32Layer
+
+_REGISTERS = 28  # for the weights, biases, inputs and sums; products and bounds take the others
+_LEAST_PIXELS = 9  # over which loading the weights is spread
 
 
 def depthwise_f32(layer: DepthwiseF32Layer, prefix: str, machine: Machine) -> KernelCode:
     """Return a depthwise convolution that computes neighbouring channels together."""
     channels, integer = layer.output_shape[3], layer.scales is not None
     together = machine.tiled and channels == layer.input_shape[3]
+    if together and not integer and (code := _with_resident_weights(layer, prefix, machine)):
+        return code
     most = 1 if not together else 4 if integer or machine.soft_float else 8
     width = next(n for n in range(most, 0, -1) if channels % n == 0)
-    facts = {"integer": integer, "width": width, "vfp": machine.vfp and not integer}
+    facts: dict[str, object] = {
+        "integer": integer,
+        "width": width,
+        "vfp": machine.vfp and not integer,
+    }
+    # Fusing is left to the flags: a dynamic-range layer behind this one may forbid it.
+    unfused = machine.multiply_add == "unfused" and not integer and width > 1
+    facts["assembly"] = "unfused" if unfused else ""
     weights = in_blocks(layer.weights.reshape(-1, channels).T, width)
     source = body("depthwise/depthwise_f32", name=prefix, layer=layer, flash=machine.flash, **facts)
     constants = constants_of(prefix, machine, weights, layer.bias, layer.scales, layer.zero_points)
-    return KernelCode(prefix, source, constants, library=LIBRARY)
+    return KernelCode(prefix, source, constants, library=machine.library)
+
+
+def _with_resident_weights(
+    layer: DepthwiseF32Layer, prefix: str, machine: Machine
+) -> KernelCode | None:
+    """Return a kernel that reads each weight once; None if those of two channels do not fit.
+
+    It passes over the image once for every few channels, so it is not for a core with a data cache.
+    """
+    channels, taps = layer.output_shape[3], prod(layer.weights.shape[1:3])
+    widths = [n for n in (4, 2) if channels % n == 0 and n * (taps + 3) <= _REGISTERS]
+    few = prod(layer.output_shape[1:3]) < _LEAST_PIXELS
+    if machine.multiply_add != "unfused" or few or not widths:
+        return None
+    weights = in_blocks(layer.weights.reshape(-1, channels).T, widths[0])
+    source = body("depthwise/resident_f32", name=prefix, layer=layer, width=widths[0])
+    constants = constants_of(prefix, machine, weights, layer.bias)
+    return KernelCode(prefix, source, constants, library=machine.library)

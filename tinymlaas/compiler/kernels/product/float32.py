@@ -3,17 +3,20 @@
 A tile of results stays in registers while the weights pass in the order in which they are stored.
 Every sum runs over rows, columns and channels, and gets its bias last, as in TFLite's reference
 kernels: a dynamic-range layer behind it rounds by the last bit. Only a long weighted mean is summed
-pairwise.
+pairwise, and a sliding window runs over channels before columns.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
+from math import inf
+from typing import Literal
 
 import numpy as np
 
 from tinymlaas.compiler.kernels.common.code import Constant, Snippet
 from tinymlaas.compiler.kernels.common.templates import shared
+from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.device import CapabilityClass, Fpu, Mve
 from tinymlaas.models.arrays import Array
 from tinymlaas.targets.core_record import CoreFamily
@@ -32,13 +35,21 @@ class Machine:
     tiled: bool
     flash: str  # what qualifies a pointer to weights
     helium: bool = False  # vectors of floats
-    slow_fma: bool = False
+    scalar_arm: bool = False  # a Cortex-M with an FPU, but without such vectors
+    dual_issue: bool = False
+    multiply_add: Literal["fused", "unfused", ""] = ""  # in assembly; else C and its flags decide
 
     @staticmethod
-    def of(target: CapabilityClass, objective: str) -> Machine:
+    def of(target: CapabilityClass, switches: Switches) -> Machine:
         """Return the machine of `target`; for the objective ``flash`` nothing is unrolled."""
-        fpu, tiled = target.fpu is not Fpu.NONE, objective != "flash"
-        host = target.core.hosted
+        fpu, tiled = target.fpu is not Fpu.NONE, switches.objective != "flash"
+        host, core = target.core.hosted, record_of(target.core)
+        scalar_arm = fpu and tiled and bool(core.thumb) and target.mve is not Mve.FLOAT
+        multiply_add: Literal["fused", "unfused", ""] = ""
+        if scalar_arm and switches.fuses(target.core):
+            multiply_add = "fused"
+        elif scalar_arm and core.slow_fma:  # the others would wait for each product
+            multiply_add = "unfused"
         return Machine(
             not (fpu or host),
             fpu and tiled and not host,
@@ -46,8 +57,15 @@ class Machine:
             tiled,
             "NN_FLASH " * (family_of(target.core) is CoreFamily.AVR),
             tiled and target.mve is Mve.FLOAT,
-            record_of(target.core).slow_fma,
+            scalar_arm,
+            core.dual_issue,
+            multiply_add,
         )
+
+    @property
+    def library(self) -> tuple[str, ...]:
+        """The files of the kernel library that its products need."""
+        return ("nn_vfp.h",) if self.scalar_arm else LIBRARY
 
 
 @dataclass(frozen=True)
@@ -58,6 +76,8 @@ class Product:
     product reads its windows where they lie, through a pointer to each of their pixels.
     For `half` and `sparse` weights see `compact`; a sparse product has a tile of one result.
     A product with `pairwise_taps` sums that many taps pairwise, one pixel and one tap at a time.
+    An indirect product with `columns` slides a window of that width; see `convolution.sliding`.
+    One that is `in_order` stays plain C, so that the module's flags can forbid fusing.
     """
 
     pixels: int
@@ -72,6 +92,8 @@ class Product:
     sparse: bool = False
     zero_points: bool = False
     pairwise_taps: int = 0
+    columns: int = 0
+    in_order: bool = False
 
     @property
     def name(self) -> str:
@@ -86,6 +108,10 @@ class Product:
             words.append("offset")
         if self.pairwise_taps:
             words.append(f"pairwise{self.pairwise_taps}")
+        if self.in_order:
+            words.append("exact")
+        if self.columns:
+            words.append(f"sliding{self.columns}")
         return "_".join(
             filter(None, ("indirect" * self.indirect, "product", tile, *words, self.ending, "f32"))
         )
@@ -98,6 +124,11 @@ class Part:
     product: Product
     first: int
     blocks: int
+
+
+def ending_of(bounds: tuple[float, float]) -> str:
+    """Return the `ending` of a product whose results stay within `bounds`."""
+    return {(-inf, inf): "", (0.0, inf): "relu"}.get(bounds, "clamp")
 
 
 def parts_of(whole: Product, channels: int) -> list[Part]:

@@ -6,6 +6,8 @@ of zeros fill its last block.
 
 from __future__ import annotations
 
+from functools import partial
+
 import numpy as np
 
 from tinymlaas.compiler.kernels.common import curves
@@ -23,46 +25,87 @@ from tinymlaas.compiler.kernels.product.float32 import (
     tile_of,
 )
 from tinymlaas.compiler.layers.float32 import RecurrentF32Layer
+from tinymlaas.models.arrays import Array
 
 _MOST_SUMS, _MOST_VECTORS = 12, 6  # that stay in registers
+_MOST_ARM_SUMS = 24  # beside these, Arm's FPU has registers for a few weights at a time
+_EXPONENTIALS = "nn_exponentials"
+_CURVES = ("logistic", "tanh")
+_Matrices = dict[str, tuple[Array, Array]]
 
 
 def recurrent_f32(layer: RecurrentF32Layer, prefix: str, machine: Machine) -> KernelCode:
     """Return an LSTM or GRU as a loop over time. Scratch holds the sums of the gates."""
     rows, size = layer.weights[1].shape
     first = rows if layer.kind == "lstm" or layer.reset_after else 2 * size
-    matrices = {
-        "input": (layer.weights[0], layer.biases[0]),
-        "gates": (layer.weights[1][:first], layer.biases[1][:first]),
-        "hidden": (layer.weights[1][first:], layer.biases[1][first:]),
-    }
+    matrices = _matrices(layer, first, machine)
     half = not machine.tiled and compact.fits_half(*layer.weights)
-    width, product = _product(machine, rows, half=half)
+    width, product = _product(machine, [weights.shape for weights, _ in matrices.values()], half)
     constants = list[Constant]()
     for name, (weights, bias) in matrices.items():
-        if len(weights):
-            more = (0, -len(weights) % width)
-            packed = in_blocks(np.pad(weights, (more, (0, 0))), width)
-            packed = compact.as_half(packed) if half else packed
-            constants += constants_of(f"{prefix}_{name}", machine, packed, np.pad(bias, more))
-    logistic, tanh = (curves.curve(kind, helium=machine.helium) for kind in ("logistic", "tanh"))
-    names = {"name": prefix, "product": product.name, "logistic": logistic.name, "tanh": tanh.name}
-    library = curves.library(helium=machine.helium)
+        more = (0, -len(weights) % width)
+        packed = in_blocks(np.pad(weights, (more, (0, 0))), width)
+        packed = compact.as_half(packed) if half else packed
+        constants += constants_of(f"{prefix}_{name}", machine, packed, np.pad(bias, more))
+    back = round_up(first, width)
+    functions: dict[str, Snippet]
+    if machine.scalar_arm:
+        lanes = 4 if machine.dual_issue else 2
+        values = {"lanes": lanes, "assembly": machine.multiply_add}
+        functions = {"exponentials": shared("recurrent/exponentials_f32", _EXPONENTIALS, **values)}
+        back = max(0 if layer.kind == "lstm" else back, round_up(size, lanes))
+    else:
+        functions = {each: curves.curve(each, helium=machine.helium) for each in _CURVES}
+    functions["product"] = product
+    floats = joined = max(rows + back, round_up(rows, width))
+    if "input" not in matrices:
+        floats += matrices["gates"][0].shape[1]
+    facts = {"first": first, "width": width, "joined": joined, "paired": machine.dual_issue}
+    names = {"exponentials": ""} | {role: snippet.name for role, snippet in functions.items()}
+    library = (*curves.library(helium=machine.helium), *machine.library)
     return KernelCode(
         prefix,
-        body("recurrent/recurrent_f32", layer=layer, first=first, width=width, **names),
+        body("recurrent/recurrent_f32", name=prefix, layer=layer, **facts, **names),
         tuple(constants),
-        scratch_bytes=4 * max(rows + round_up(first, width), round_up(rows, width)),
-        snippets=(logistic, tanh, product),
+        scratch_bytes=4 * floats,
+        snippets=tuple(functions.values()),
         library=(*library, compact.HALF_LIBRARY) if half else library,
     )
 
 
-def _product(machine: Machine, rows: int, *, half: bool) -> tuple[int, Snippet]:
-    """Return the number of rows in a block, and the function."""
+def _matrices(layer: RecurrentF32Layer, first: int, machine: Machine) -> _Matrices:
+    """Return the weights and biases of each product; the `first` rows need only the old state."""
+    (inputs, recurrent), (input_bias, bias) = layer.weights, layer.biases
+    if machine.scalar_arm and layer.kind == "lstm":  # one product, of input and state together
+        return {"gates": (np.hstack([inputs, recurrent]), input_bias + bias)}
+    if machine.scalar_arm:  # the order that cells_f32.c.j2 needs
+        size = recurrent.shape[1]
+        inputs, input_bias = np.roll(inputs, size, axis=0), np.roll(input_bias, size)
+    found: _Matrices = {"input": (inputs, input_bias), "gates": (recurrent[:first], bias[:first])}
+    if first < len(recurrent):
+        found["hidden"] = recurrent[first:], bias[first:]
+    return found
+
+
+def _product(machine: Machine, shapes: list[tuple[int, ...]], half: bool) -> tuple[int, Snippet]:
+    """Return the number of rows in a block, and the function for matrices of these `shapes`."""
+    rows = shapes[0][0]
     if not machine.vfp:
         width = even_turns(rows, tile_of(machine, 1, 1).channels)
         return width, snippets_of(parts_of(Product(1, width, 1, 0, half=half), width), machine)[0]
-    lanes, most = (4, _MOST_VECTORS) if machine.helium else (1, _MOST_SUMS)
-    width = lanes * even_turns(-(-rows // lanes), most)
-    return width, shared("recurrent/gates_f32", f"nn_gates_{width}", count=width, machine=machine)
+    if machine.scalar_arm:
+        width = min(range(1, _MOST_ARM_SUMS + 1), key=partial(_cost, shapes))
+        together = min(width, (29 - width) // 2 * 2)  # the input and two products take three
+    else:
+        lanes, most = (4, _MOST_VECTORS) if machine.helium else (1, _MOST_SUMS)
+        width = together = lanes * even_turns(-(-rows // lanes), most)
+    # With two instructions a cycle, loading the input is a larger part of a turn.
+    paired = machine.scalar_arm and machine.dual_issue and all(taps % 2 == 0 for _, taps in shapes)
+    values = {"count": width, "together": together, "unroll": 1 + paired, "machine": machine}
+    name = f"nn_gates_{width}x2" if paired else f"nn_gates_{width}"
+    return width, shared("recurrent/gates_f32", name, **values)
+
+
+def _cost(shapes: list[tuple[int, ...]], width: int) -> int:
+    """Return the work in blocks of `width` rows. A turn of the loop costs about two more rows."""
+    return sum(-(-rows // width) * (width + 2) * taps for rows, taps in shapes)

@@ -24,6 +24,7 @@ from tinymlaas.compiler.kernels.depthwise.float32 import depthwise_f32
 from tinymlaas.compiler.kernels.depthwise.generic import depthwise_s8, depthwise_s16
 from tinymlaas.compiler.kernels.elementwise.generic import add_s8
 from tinymlaas.compiler.kernels.matmul.generic import matmul
+from tinymlaas.compiler.kernels.pooling.float32 import pool_f32
 from tinymlaas.compiler.kernels.pooling.generic import pool_s8, pool_s16
 from tinymlaas.compiler.kernels.product.float32 import Machine
 from tinymlaas.compiler.kernels.recurrent.float32 import recurrent_f32
@@ -129,7 +130,6 @@ _WRITERS: dict[type, Callable[[Any, str], KernelCode]] = {
     selection.SuppressionLayer: partial(_with_scratch, "selection/suppression"),
     selection.TopLayer: partial(templated, "selection/top"),
     f32.BinaryF32Layer: partial(templated, "elementwise/binary_f32", in_place=True),
-    f32.PoolF32Layer: partial(templated, "pooling/pool_f32"),
     f32.QuantizeRowsLayer: partial(templated, "quantisation/quantize_rows_f32"),
     f32.ReduceF32Layer: partial(templated, "reduction/reduce_f32"),
     f32.SoftmaxF32Layer: partial(templated, "softmax/softmax_f32", in_place=True),
@@ -145,6 +145,7 @@ _TILED: dict[type, Callable[[Any, str, Machine], KernelCode]] = {
     f32.ActivationF32Layer: activation_f32,
     f32.ConvF32Layer: conv_f32,
     f32.DepthwiseF32Layer: depthwise_f32,
+    f32.PoolF32Layer: pool_f32,
     f32.RecurrentF32Layer: recurrent_f32,
     MatMulF32Layer: matmul,
     MatMulLayer: matmul,

@@ -44,7 +44,8 @@ def with_vectors(
     macs = {i: _macs(layer) for i, layer in enumerate(layers) if isinstance(layer, Weighted)}
     if target.core is Core.HOST and sum(macs.values()) < _LEAST_ON_HOST:
         return codes
-    fused = switches.fma and not any(isinstance(layer, QuantizeRowsLayer) for layer in layers)
+    rounds = any(isinstance(layer, QuantizeRowsLayer) for layer in layers)
+    fused = switches.fuses(target.core) and not rounds
     return [
         code
         if i in macs and macs[i] < _LEAST_MACS

@@ -210,7 +210,7 @@ def test_sums_of_weights_are_constants_as_the_release_takes_them(tree: Path, mor
     quant = Requantisation(-7, 0, np.int32([1 << 30]), np.int32([-1]))
     layer = DenseLayer(1, np.int8([[1, 2], [3, -4]]), np.int32([100, 200]), quant)
     m55 = CapabilityClass(core=Core.CORTEX_M55, dsp=True, mve=Mve.INTEGER)
-    (code,) = from_tree([layer], "net", m55, Machine.of(m55, "latency"), ArmTree(tree)).codes
+    (code,) = from_tree([layer], "net", m55, Machine.of(m55, Switches()), ArmTree(tree)).codes
     assert (code.constants[-1].data.tolist(), code.scratch_bytes) == (sums, 0)
 
 

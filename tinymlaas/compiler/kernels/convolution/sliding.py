@@ -1,0 +1,106 @@
+"""Float convolutions whose window slides along a row, for a Cortex-M with an FPU.
+
+With a stride of one, neighbouring pixels share most of their inputs. A tile of such pixels loads
+each input once for all their windows. That frees registers for a longer tile, so each weight is
+also read from flash less often. No window is copied, however few channels it has.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import numpy as np
+
+from tinymlaas.compiler.kernels.common.code import Constant, KernelCode
+from tinymlaas.compiler.kernels.common.pack import in_blocks, round_up
+from tinymlaas.compiler.kernels.common.templates import body
+from tinymlaas.compiler.kernels.product.float32 import (
+    Machine,
+    Part,
+    Product,
+    constants_of,
+    ending_of,
+    snippets_of,
+)
+from tinymlaas.compiler.layers.float32 import ConvF32Layer
+
+# The most pixels for so many channels. Sums, inputs, weights and two products share 32 registers.
+_MOST_PIXELS = {2: 8, 3: 6, 4: 5}
+_LEAST_PIXELS = 4
+_MOST_SPAN = 11  # inputs in a row of a tile; the pointer to each takes a register
+_MOST_POINTERS = 36  # for all rows; they lie on the stack
+_MOST_PRODUCTS = 84  # in one turn of the loop, so that the function fits a code cache of 1 KiB
+_MOST_REPEATED = 1.07  # the last tile of a row may overlap the one before it
+_PLAIN_CYCLES = 3.5  # for each product of the tile of 4 x 4 that is used otherwise
+
+
+def kernel(layer: ConvF32Layer, prefix: str, machine: Machine) -> KernelCode | None:
+    """Return the kernel of `layer`; None if its window cannot slide, or that would gain nothing."""
+    if layer.scales is not None or layer.in_order or layer.pairwise:
+        return None
+    layer = _along_rows(layer)
+    channels, _, columns, depth = layer.weights.shape
+    if columns == 1 or layer.stride[1] != 1 or layer.dilation[1] != 1:
+        return None
+    tile = min(_tiles(layer), key=lambda each: _cycles(layer, each), default=None)
+    if tile is None or _cycles(layer, tile) > _PLAIN_CYCLES:
+        return None
+    weights = in_blocks(layer.weights.transpose(0, 1, 3, 2).reshape(channels, -1), tile.channels)
+    constants = constants_of(prefix, machine, weights, layer.bias)
+    if any(layer.padding):
+        constants += (Constant(f"{prefix}_zeros", np.zeros(depth, np.float32)),)
+    return KernelCode(
+        prefix,
+        body("convolution/sliding_f32", name=prefix, layer=layer, p=tile),
+        constants,
+        snippets=snippets_of([Part(tile, 0, channels // tile.channels)], machine),
+        in_place=layer.residual,
+        preserved=(0,),
+        library=machine.library,
+    )
+
+
+def _along_rows(layer: ConvF32Layer) -> ConvF32Layer:
+    """Return a convolution of a single column as one of a single row, which has the same bytes."""
+    (images, height, width, depth), (_, results, across, channels) = (
+        layer.input_shape,
+        layer.output_shape,
+    )
+    if (width, across, layer.weights.shape[2], layer.padding[1]) != (1, 1, 1, 0):
+        return layer
+    return replace(
+        layer,
+        input_shape=(images, 1, height, depth),
+        output_shape=(images, 1, results, channels),
+        weights=layer.weights.swapaxes(1, 2),
+        stride=(1, layer.stride[0]),
+        dilation=(1, layer.dilation[0]),
+        padding=(0, layer.padding[0], 0, layer.padding[2]),
+    )
+
+
+def _tiles(layer: ConvF32Layer) -> list[Product]:
+    """Return the tiles that fit both the registers and the layer."""
+    (channels, rows, columns, _), width = layer.weights.shape, layer.output_shape[2]
+    # A residual is added in place, so no pixel may be computed twice.
+    widest = width if layer.residual else width * _MOST_REPEATED
+    ending = ending_of(layer.bounds)
+    return [
+        Product(pixels, block, 1, 0, ending, layer.residual, indirect=True, columns=columns)
+        for block, most in _MOST_PIXELS.items()
+        for pixels in range(_LEAST_PIXELS, min(most, width) + 1)
+        if channels % block == 0
+        and pixels + columns - 1 <= min(_MOST_SPAN, _MOST_POINTERS // rows)
+        and pixels * block * columns <= _MOST_PRODUCTS
+        and round_up(width, pixels) <= widest
+    ]
+
+
+def _cycles(layer: ConvF32Layer, tile: Product) -> float:
+    """Return about the cycles for each product on a Cortex-M4 that waits for its flash."""
+    depth, width = layer.input_shape[3], layer.output_shape[2]
+    span, weights = tile.pixels + tile.columns - 1, tile.columns * tile.channels
+    products = weights * tile.pixels
+    turn = 2 * products + 3.5 * weights + 2 * span + 5
+    pointers = (span + 6) / depth
+    return (turn + pointers) / products * round_up(width, tile.pixels) / width

@@ -1,0 +1,31 @@
+"""Pools of floats."""
+
+from __future__ import annotations
+
+from math import prod
+
+from tinymlaas.compiler.kernels.common.code import KernelCode
+from tinymlaas.compiler.kernels.common.templates import templated
+from tinymlaas.compiler.kernels.product.float32 import Machine
+from tinymlaas.compiler.layers.float32 import PoolF32Layer
+
+_MOST_UNROLLED = 8  # inputs in one turn of the loop over the channels
+_MOST_SUMS = 4
+
+
+def pool_f32(layer: PoolF32Layer, prefix: str, machine: Machine) -> KernelCode:
+    """Return a pool. With an FPU it takes several channels at a time, and unrolls small windows."""
+    sides = zip(
+        layer.input_shape[1:3], layer.output_shape[1:3], layer.window, layer.stride, strict=True
+    )
+    inside = not any(layer.padding[:2]) and all(
+        (results - 1) * stride + window <= size for size, results, window, stride in sides
+    )
+    small = layer.kind == "max" and prod(layer.window) <= _MOST_UNROLLED // 2
+    unrolled, most = machine.vfp and small and inside, 1
+    if unrolled:
+        most = _MOST_UNROLLED // prod(layer.window)
+    elif machine.vfp and layer.kind == "average" and not layer.pairwise:
+        most = _MOST_SUMS
+    lanes = max(n for n in range(1, most + 1) if layer.input_shape[3] % n == 0)
+    return templated("pooling/pool_f32", layer, prefix, unrolled=unrolled, lanes=lanes)

@@ -1,0 +1,69 @@
+"""Moves clamps of floats, such as a ReLU, to where they cost least."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from math import prod
+
+from tinymlaas.compiler.layers import Layer, ReshapeLayer
+from tinymlaas.compiler.layers.float32 import (
+    UNBOUNDED,
+    ActivationF32Layer,
+    BinaryF32Layer,
+    ConvolutionF32,
+    PoolF32Layer,
+)
+from tinymlaas.compiler.layers.steps import Program
+
+_Bounded = ActivationF32Layer | BinaryF32Layer | ConvolutionF32 | PoolF32Layer
+_Rule = Callable[[Layer, Layer], tuple[Layer, Layer] | None]
+
+
+def move_clamps(program: Program) -> Program:
+    """Merge a clamp into the layer before a reshape, and move one behind a max pool.
+
+    The maximum of clamped values is the clamped maximum, and a pool has fewer results than inputs.
+    """
+    return _rewrite_pairs(_rewrite_pairs(program, _into_writer), _behind_pool)
+
+
+def _rewrite_pairs(program: Program, rule: _Rule) -> Program:
+    """Apply `rule` to each layer and the only one that reads its result, through any reshapes."""
+    steps, values, private = list(program.steps), dict(program.values), program.read_once()
+    # For each private value: the step that computed its content, and the values that hold it.
+    origins: dict[int, tuple[int, tuple[int, ...]]] = {}
+    for index, step in enumerate(program.steps):
+        first, between = index, tuple[int, ...]()
+        if len(step.inputs) == 1 and step.inputs[0] in origins:
+            first, between = origins[step.inputs[0]]
+            if pair := rule(steps[first].layer, step.layer):
+                steps[first] = replace(steps[first], layer=pair[0])
+                steps[index] = replace(step, layer=pair[1])
+                # These no longer equal the model's tensors, so they must not be compared with them.
+                values |= {number: replace(values[number], source=None) for number in between}
+        if not isinstance(steps[index].layer, ReshapeLayer):
+            first, between = index, ()
+        if len(step.outputs) == 1 and step.outputs[0] in private:
+            origins[step.outputs[0]] = first, (*between, step.outputs[0])
+    return replace(program, steps=tuple(steps), values=values)
+
+
+def _into_writer(first: Layer, second: Layer) -> tuple[Layer, Layer] | None:
+    if not (isinstance(second, ActivationF32Layer) and second.kind == "clamp"):
+        return None
+    if not isinstance(first, _Bounded) or first.bounds != UNBOUNDED:
+        return None
+    return replace(first, bounds=second.bounds), ReshapeLayer(4 * second.size)
+
+
+def _behind_pool(first: Layer, pool: Layer) -> tuple[Layer, Layer] | None:
+    if not (isinstance(pool, PoolF32Layer) and pool.kind == "max" and pool.bounds == UNBOUNDED):
+        return None
+    if not isinstance(first, ConvolutionF32) or first.bounds == UNBOUNDED:
+        return None
+    # A window of nothing but padding has no clamped value.
+    may_be_empty = any(pad >= size for pad, size in zip(pool.padding, pool.window * 2, strict=True))
+    if may_be_empty or prod(pool.output_shape) >= prod(pool.input_shape):
+        return None
+    return replace(first, bounds=UNBOUNDED), replace(pool, bounds=first.bounds)
