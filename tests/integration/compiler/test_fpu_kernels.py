@@ -50,16 +50,20 @@ def convolutions(seed: int) -> bytes:
 
 
 def cells(size: int, depth: int = 3) -> bytes:
-    """An LSTM in both directions and both kinds of GRU, on a batch of two sequences."""
+    """LSTMs and GRUs of every kind, on a batch of two sequences."""
     n, results = Net(4, 2, depth), []
     for kind, gates, options in (
         ("LSTM", 4, {"direction": "bidirectional"}),
+        ("LSTM", 4, {"direction": "bidirectional", "clip": 0.9}),
         ("GRU", 3, {"linear_before_reset": 1}),
+        ("GRU", 3, {"clip": 0.6}),
         ("GRU", 3, {"direction": "reverse"}),
     ):
         ways, rows = 2 if kind == "LSTM" else 1, gates * size
         arrays = [n.rng.normal(0, 0.4, (ways, rows, each)) for each in (depth, size)]
         arrays.append(n.rng.normal(0, 0.4, (ways, 2 * rows)))
+        if kind == "LSTM" and "clip" in options:
+            arrays += ["", "", "", n.rng.normal(0, 0.4, (ways, 3 * size))]  # peepholes
         results += n(kind, "x", *arrays, hidden_size=size, results=gates - 1, **options)
     return n.model(*results)
 

@@ -82,6 +82,20 @@ def test_a_clamp_crosses_reshapes_and_moves_behind_a_max_pool(tmp_path):
     assert [step.layer.bounds for step in steps] == [free, relu, (-0.25, 0.25), relu, free]
 
 
+@pytest.mark.parametrize("way", ["tiles", "small"])
+def test_peepholes_and_clipped_gates_are_our_own(way, tmp_path):
+    n = Net(4, 1, 3)
+    arrays = n.weights(1, 20, 3), n.weights(1, 20, 5), n.weights(1, 40)
+    peepholes = "", "", "", 4 * n.weights(1, 15)
+    results = [
+        n("LSTM", "x", *arrays, *peepholes, hidden_size=5),
+        n("LSTM", "x", *arrays, *peepholes, hidden_size=5, clip=0.4),
+        n("LSTM", "x", *arrays, hidden_size=5, clip=0.4),
+        n("GRU", "x", n.weights(1, 15, 3), n.weights(1, 15, 5), hidden_size=5, clip=0.4),
+    ]
+    assert layers(checked(n.model(*results), tmp_path, *WAYS[way])).count("RecurrentF32") == 4
+
+
 def test_an_ordinary_network_does_not_start_tvm():
     program = """
 import sys

@@ -121,6 +121,8 @@ def _recurrent(context: Context) -> None:
     w, r, wb, rb = (context.constant(position, "weights") for position in range(1, 5))
     how = options.backwards, options.reset_after, options.sequence
     layer = RecurrentF32Layer(options.kind, steps, batch, (w, r), (wb, rb), *how)
+    peepholes = np.array(options.peepholes, np.float32) if options.peepholes else None
+    layer = replace(layer, gate_clip=options.gate_clip, peepholes=peepholes)
     context.add(layer, [context.input(), *context.operator.inputs[5:]])
 
 

@@ -62,7 +62,7 @@ class Ladder:
                 return [Rung(code, 1)]
         quick = self.switches.fast and self.switches.on("specialise")
         if quick and (code := soft_float_kernel(layer, self.target, function)):
-            plain = kernel_call(layer, function, Machine.of(self.target, self.switches.objective))
+            plain = kernel_call(layer, function, Machine.of(self.target, self.switches))
             return [Rung(code, 1), Rung(plain, _LIBRARY_FLOATS)]
         found: list[Rung] = []
         if self.switches.on("specialise"):

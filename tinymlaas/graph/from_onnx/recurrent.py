@@ -20,6 +20,11 @@ def recurrent(values: Values, node: Node) -> None:
     biases = np.zeros((directions, 2 * rows))
     if optional(node, _BIAS):
         biases = values.required(node.input[_BIAS], "biases")
+    peepholes = np.zeros((directions, 0))
+    if optional(node, _PEEPHOLES):
+        peepholes = values.required(node.input[_PEEPHOLES], "peepholes")
+        if peepholes.shape != (directions, 3 * size):
+            raise Refusal(f"peepholes of shape {peepholes.shape} do not match {size} units")
     wanted = list(map(values.is_read, node.output))
     x, state = values.operand(node.input[0], straight(3), None), (1, batch, size)
     results = []
@@ -36,6 +41,8 @@ def recurrent(values: Values, node: Node) -> None:
             backwards=way == 1 or given.get("direction") == "reverse",
             reset_after=bool(given.get("linear_before_reset")),
             sequence=wanted[0],
+            gate_clip=given.get("clip", 0.0),
+            peepholes=tuple(peepholes[way].tolist()),
         )
     for position in np.flatnonzero(wanted):
         name, parts = node.output[position], [each[position] for each in results]
@@ -48,8 +55,10 @@ def recurrent(values: Values, node: Node) -> None:
 def _check(values: Values, node: Node, directions: int, steps: int) -> None:
     given = attributes(node)
     usual = ["Sigmoid", "Tanh", "Tanh"][: 3 if node.op_type == "LSTM" else 2] * directions
-    special = any(given.get(name) for name in ("clip", "input_forget", "layout"))
-    if special or given.get("activations", usual) != usual or optional(node, _PEEPHOLES):
+    special = any(given.get(name) for name in ("input_forget", "layout"))
+    if values.for_tflite:  # the LOOP that the operator is expanded to has neither
+        special = special or bool(given.get("clip") or optional(node, _PEEPHOLES))
+    if special or given.get("clip", 0) < 0 or given.get("activations", usual) != usual:
         raise Refusal("only the usual gates are supported, with the time axis first")
     lengths = optional(node, _LENGTHS)
     if lengths and (values.required(lengths, "lengths") != steps).any():

@@ -26,6 +26,25 @@ from tinymlaas.compiler.layers.float32 import ConvF32Layer
 # Of an indirect product: shallower pixels are faster to copy, and its pointers lie on the stack.
 _LEAST_DEPTH, _MOST_POINTERS = 8, 9
 _MOST_PAIRWISE = 4  # channels at a time, each with its partial sums on the stack
+_LARGE = 30_000  # MACs of a layer from which a few percent are worth more code
+
+
+def _whole_tiles(tile: Product, pixels: int) -> list[tuple[int, int, Product]]:
+    """Return the ranges of pixels for `tile` and for single pixels, each with its product."""
+    whole = pixels - pixels % tile.pixels
+    return [(0, whole, tile), (whole, pixels, replace(tile, pixels=1))]
+
+
+def _larger_tiles(
+    tile: Product, pixels: int, taps: int, channels: int
+) -> list[tuple[int, int, Product]]:
+    """Return what `_whole_tiles` does, with the longer tiles that fit when they are in assembly."""
+    if pixels == 1 and taps % 4 == 0 and channels % tile.channels != 1:
+        return [(0, 1, replace(tile, unroll=4))]
+    fives = pixels - 4 * (-pixels % 5)  # tiles of four take the rest
+    if tile.pixels != 4 or fives <= 0:
+        return _whole_tiles(tile, pixels)
+    return [(0, fives, replace(tile, pixels=5)), (fives, pixels, tile)]
 
 
 def conv_f32(layer: ConvF32Layer, prefix: str, machine: Machine) -> KernelCode:
@@ -60,10 +79,12 @@ def conv_f32(layer: ConvF32Layer, prefix: str, machine: Machine) -> KernelCode:
         zero_points=layer.zero_points is not None,
         scaling=("scaled_twice" if layer.in_turn else "scaled") if integer else "",
     )
-    whole = pixels - pixels % tile.pixels
-    runs = [(0, whole, parts_of(tile, channels))]
-    if whole < pixels:
-        runs.append((whole, pixels, parts_of(replace(tile, pixels=1), channels)))
+    tuned = bool(machine.multiply_add) and not (integer or pairwise or tile.in_order)
+    if tuned and direct and pixels * rows.size >= _LARGE:
+        tiles = _larger_tiles(tile, pixels, taps, channels)
+    else:
+        tiles = _whole_tiles(tile, pixels)
+    runs = [(start, end, parts_of(each, channels)) for start, end, each in tiles if start < end]
     facts = {
         "integer": integer,
         "direct": direct,

@@ -47,6 +47,8 @@ def recurrent_f32(layer: RecurrentF32Layer, prefix: str, machine: Machine) -> Ke
         packed = in_blocks(np.pad(weights, (more, (0, 0))), width)
         packed = compact.as_half(packed) if half else packed
         constants += constants_of(f"{prefix}_{name}", machine, packed, np.pad(bias, more))
+    if layer.peepholes is not None:
+        constants.append(Constant(f"{prefix}_peepholes", layer.peepholes, bool(machine.flash)))
     back = round_up(first, width)
     functions: dict[str, Snippet]
     if machine.scalar_arm:
@@ -76,10 +78,14 @@ def recurrent_f32(layer: RecurrentF32Layer, prefix: str, machine: Machine) -> Ke
 def _matrices(layer: RecurrentF32Layer, first: int, machine: Machine) -> _Matrices:
     """Return the weights and biases of each product; the `first` rows need only the old state."""
     (inputs, recurrent), (input_bias, bias) = layer.weights, layer.biases
-    if machine.scalar_arm and layer.kind == "lstm":  # one product, of input and state together
-        return {"gates": (np.hstack([inputs, recurrent]), input_bias + bias)}
-    if machine.scalar_arm:  # the order that cells_f32.c.j2 needs
-        size = recurrent.shape[1]
+    size = recurrent.shape[1]
+    if layer.kind == "lstm":
+        # The output gate comes first: with peepholes it is computed apart from the others.
+        order = np.arange(4 * size).reshape(4, size)[[1, 0, 2, 3]].ravel()
+        inputs, recurrent, input_bias, bias = (each[order] for each in layer.weights + layer.biases)
+        if machine.scalar_arm:  # one product, of input and state together
+            return {"gates": (np.hstack([inputs, recurrent]), input_bias + bias)}
+    elif machine.scalar_arm:  # the order that cells_f32.c.j2 needs
         inputs, input_bias = np.roll(inputs, size, axis=0), np.roll(input_bias, size)
     found: _Matrices = {"input": (inputs, input_bias), "gates": (recurrent[:first], bias[:first])}
     if first < len(recurrent):

@@ -62,8 +62,8 @@ def test_recurrent_layers(cell, direction, variant, tmp_path):
     if variant == "lengths":
         constants["lengths"] = np.array([4, 2], dtype=np.int32)
         names.append("lengths")
-    if variant == "states":
-        names += ["", "h"]
+    if variant in ("states", "lengths"):  # with lengths, TVM unrolls the peepholes and the clip
+        names += ["h"] if variant == "lengths" else ["", "h"]
         inputs["h"] = (ways, BATCH, HIDDEN)
         if cell == "LSTM":
             names.append("c")
@@ -85,7 +85,7 @@ def test_recurrent_steps_share_their_kernels():
     sizes = []
     for steps in (4, 12):
         model = build(
-            [node("LSTM", ["x", "w", "r"], ["y"], hidden_size=5, clip=3.0)],
+            [node("LSTM", ["x", "w", "r"], ["y"], hidden_size=5, input_forget=1)],
             {"x": (steps, 1, 3)},
             ["y"],
             constants,
