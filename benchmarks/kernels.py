@@ -71,7 +71,7 @@ _VARIANTS = {
     "": {},
     "flash": {"objective": "flash"},
     "winograd": {"convolution": "winograd"},
-    "fma=off": {"fma": "off"},
+    "fma=on": {"fma": "on"},
     "unpruned": {"dead-channels": "off"},
 }
 _HEAD = (
@@ -122,7 +122,7 @@ def measure(file: Path, core: str, compiler: str, folder: Path) -> list[Row]:
     unpruned = ["unpruned"] * (file.stem == "vww_int8" and compiler in ("native", "cmsis-nn"))
     variants = ["", *unpruned]
     if compiler == "native" and file.stem.endswith("fp32"):
-        variants += ["fma=off"] * (core in ("m4", "m33"))
+        variants += ["fma=on"] * (core in ("m4", "m33"))
     elif compiler == "native":
         variants += ["flash"] * (core == "m4")
         variants += ["winograd"] * (file.stem == "ic_int8" and core in ("m4", "m4/1", "m7", "m33"))

@@ -97,7 +97,7 @@ def parse(options: Mapping[str, str]) -> Switches:
         off,
         least_ram=objective == "ram",
         winograd=options.get("convolution") == "winograd",
-        fma=options["fma"] == "on" if "fma" in options else None,
+        fma={"on": True, "off": False}.get(options.get("fma", "auto")),
         integer_onnx=options.get("integer-onnx") != "off",
         stepwise="stepwise" in options,
         packed=options.get("packing") == "huffman",

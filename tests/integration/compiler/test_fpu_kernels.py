@@ -15,6 +15,7 @@ from tinymlaas.contract.model import ModelFormat
 from tinymlaas.models.reference import open_reference
 from tinymlaas.toolchain.cflags import machine_flags
 from tinymlaas.toolchain.cross_compilers import toolchain_for
+from tinymlaas.workers.compilers.native import plugin
 from tinymlaas.workers.compilers.native.with_tvm import generate
 
 # The M33 has the M4's kernels. With `fma` against the default, the other assembly or plain C runs.
@@ -161,5 +162,7 @@ def test_the_way_to_multiply_does_not_depend_on_the_user_s_flags(
 )
 def test_other_layers_fuse_where_that_is_faster_or_smaller(core, options, forbidden, tmp_path):
     n = Net(1, 4, 4)
-    _, compiled = compile_for(n.model(n("MatMul", "x", "x")), CORES[core], tmp_path, options)
+    defaults = {name: values[0] for name, values in plugin.describe().options.items()}  # as a job's
+    model = n.model(n("MatMul", "x", "x"))
+    _, compiled = compile_for(model, CORES[core], tmp_path, defaults | options)
     assert ("-ffp-contract=off" in compiled.cflags) == forbidden

@@ -79,7 +79,7 @@ def describe() -> CompilerDescription:
         unavailable={} if find_spec("tvm") else {WITH_TVM: _NO_TVM},
         options={
             **OPTIONS,
-            "fma": ("on", "off"),
+            "fma": ("auto", "on", "off"),
             "integer-onnx": ("on", "off"),
             "weights": ("flash", "ram"),
             "library": ("own", "esp-nn"),

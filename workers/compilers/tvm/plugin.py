@@ -44,7 +44,7 @@ def describe() -> CompilerDescription:
         kernels=(KERNELS,),
         options={
             "objective": tuple(_OPTIMISE),
-            "fma": ("on", "off"),
+            "fma": ("auto", "on", "off"),
             "separate-io": ("on", "off"),
         },
         variants=({},),  # only the job's objective: a build takes seconds
