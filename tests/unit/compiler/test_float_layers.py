@@ -82,7 +82,7 @@ def test_a_clamp_crosses_reshapes_and_moves_behind_a_max_pool(tmp_path):
     assert [step.layer.bounds for step in steps] == [free, relu, (-0.25, 0.25), relu, free]
 
 
-@pytest.mark.parametrize("way", ["tiles", "small"])
+@pytest.mark.parametrize("way", WAYS)
 def test_peepholes_and_clipped_gates_are_our_own(way, tmp_path):
     n = Net(4, 1, 3)
     arrays = n.weights(1, 20, 3), n.weights(1, 20, 5), n.weights(1, 40)

@@ -24,12 +24,6 @@ NN_ALWAYS_INLINE float nn_whole(float number, float offset) {
 #endif
 }
 
-#if defined(__GNUC__)
-#define NN_RARELY(condition) __builtin_expect(condition, 0)
-#else
-#define NN_RARELY(condition) (condition)
-#endif
-
 #if defined(__AVR__) /* its C library is written in assembly */
 #define nn_exp expf
 #define nn_tanh tanhf

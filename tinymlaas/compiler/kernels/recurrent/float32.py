@@ -6,6 +6,7 @@ of zeros fill its last block.
 
 from __future__ import annotations
 
+from dataclasses import replace
 from functools import partial
 
 import numpy as np
@@ -36,6 +37,7 @@ _Matrices = dict[str, tuple[Array, Array]]
 
 def recurrent_f32(layer: RecurrentF32Layer, prefix: str, machine: Machine) -> KernelCode:
     """Return an LSTM or GRU as a loop over time. Scratch holds the sums of the gates."""
+    layer = in_gate_order(layer)
     rows, size = layer.weights[1].shape
     first = rows if layer.kind == "lstm" or layer.reset_after else 2 * size
     matrices = _matrices(layer, first, machine)
@@ -47,8 +49,7 @@ def recurrent_f32(layer: RecurrentF32Layer, prefix: str, machine: Machine) -> Ke
         packed = in_blocks(np.pad(weights, (more, (0, 0))), width)
         packed = compact.as_half(packed) if half else packed
         constants += constants_of(f"{prefix}_{name}", machine, packed, np.pad(bias, more))
-    if layer.peepholes is not None:
-        constants.append(Constant(f"{prefix}_peepholes", layer.peepholes, bool(machine.flash)))
+    constants += peepholes_of(layer, prefix, far=bool(machine.flash))
     back = round_up(first, width)
     functions: dict[str, Snippet]
     if machine.scalar_arm:
@@ -75,17 +76,32 @@ def recurrent_f32(layer: RecurrentF32Layer, prefix: str, machine: Machine) -> Ke
     )
 
 
+def in_gate_order(layer: RecurrentF32Layer) -> RecurrentF32Layer:
+    """Return `layer` with its rows in the order that ``recurrent_f32.c.j2`` expects.
+
+    An LSTM's output gate comes first, because with peepholes it is computed apart from the others.
+    """
+    if layer.kind != "lstm":
+        return layer
+    order = np.arange(len(layer.biases[0])).reshape(4, -1)[[1, 0, 2, 3]].ravel()
+    inputs, recurrent, input_bias, bias = (each[order] for each in layer.weights + layer.biases)
+    return replace(layer, weights=(inputs, recurrent), biases=(input_bias, bias))
+
+
+def peepholes_of(layer: RecurrentF32Layer, prefix: str, *, far: bool = False) -> list[Constant]:
+    """Return the constant with an LSTM's peepholes, if it has any."""
+    if layer.peepholes is None:
+        return []
+    return [Constant(f"{prefix}_peepholes", layer.peepholes, far)]
+
+
 def _matrices(layer: RecurrentF32Layer, first: int, machine: Machine) -> _Matrices:
     """Return the weights and biases of each product; the `first` rows need only the old state."""
     (inputs, recurrent), (input_bias, bias) = layer.weights, layer.biases
     size = recurrent.shape[1]
-    if layer.kind == "lstm":
-        # The output gate comes first: with peepholes it is computed apart from the others.
-        order = np.arange(4 * size).reshape(4, size)[[1, 0, 2, 3]].ravel()
-        inputs, recurrent, input_bias, bias = (each[order] for each in layer.weights + layer.biases)
-        if machine.scalar_arm:  # one product, of input and state together
-            return {"gates": (np.hstack([inputs, recurrent]), input_bias + bias)}
-    elif machine.scalar_arm:  # the order that cells_f32.c.j2 needs
+    if machine.scalar_arm and layer.kind == "lstm":  # one product, of input and state together
+        return {"gates": (np.hstack([inputs, recurrent]), input_bias + bias)}
+    if machine.scalar_arm:  # the order that cells_f32.c.j2 needs
         inputs, input_bias = np.roll(inputs, size, axis=0), np.roll(input_bias, size)
     found: _Matrices = {"input": (inputs, input_bias), "gates": (recurrent[:first], bias[:first])}
     if first < len(recurrent):

@@ -10,6 +10,7 @@ import numpy as np
 from tinymlaas.compiler.kernels.common import curves
 from tinymlaas.compiler.kernels.common.code import Constant, KernelCode, Snippet
 from tinymlaas.compiler.kernels.common.templates import body, shared
+from tinymlaas.compiler.kernels.recurrent.float32 import in_gate_order, peepholes_of
 from tinymlaas.compiler.kernels.soft_float.weights import MOST_TAPS, encode
 from tinymlaas.compiler.layers.float32 import (
     UNBOUNDED,
@@ -77,6 +78,7 @@ def matmul(layer: MatMulF32Layer, function: str, core: CoreRecord) -> KernelCode
 
 def recurrent(layer: RecurrentF32Layer, function: str, core: CoreRecord) -> KernelCode:
     """Return an LSTM or GRU of at most `MOST_TAPS` inputs and units. Its curves stay in float."""
+    layer = in_gate_order(layer)
     rows, size = layer.weights[1].shape
     first = rows if layer.kind == "lstm" or layer.reset_after else 2 * size
     matrices = {
@@ -85,7 +87,7 @@ def recurrent(layer: RecurrentF32Layer, function: str, core: CoreRecord) -> Kern
     }
     if first < rows:  # the rest of a GRU's rows need the reset gate
         matrices["hidden"] = layer.weights[1][first:], layer.biases[1][first:]
-    constants = list[Constant]()
+    constants = peepholes_of(layer, function)
     for name, (weights, bias) in matrices.items():
         words, exponents = encode(weights)
         behind = np.pad(exponents, (0, -len(exponents) % 4)).view("<i4")

@@ -24,6 +24,7 @@
 #else
 #define NN_FUSE_PRODUCTS NN_ADD_PRODUCTS
 #endif
+#define NN_UNLIKELY(condition) __builtin_expect(condition, 0)
 /* Keeps a variable in one register. Otherwise gcc copies sums to and fro in every turn. */
 #define NN_IN(name) __asm(#name)
 /* Loads `value` and advances `pointer`, in one instruction and at this very place. */
@@ -32,6 +33,7 @@
 #else
 #define NN_ADD_PRODUCTS(sum0, a0, b0, sum1, a1, b1) (sum0 += a0 * b0, sum1 += a1 * b1)
 #define NN_FUSE_PRODUCTS NN_ADD_PRODUCTS
+#define NN_UNLIKELY(condition) (condition)
 #define NN_IN(name)
 #define NN_LOAD_NEXT(value, pointer) (value = *pointer++)
 #endif
