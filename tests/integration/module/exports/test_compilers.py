@@ -29,7 +29,7 @@ _SIGNS = {
     "mps2-an505": _DSP,
     "mps3-an547": "tk_product_vectors tk_product_s16 tk_depthwise_7x7 vmaxq_s8 tk_mve_conv"
     " tk_mve_dense tk_mve_depthwise tk_gates_of nn_tanh4",
-    "esp32-c3-devkitm-1": "tk_sums_4x4",
+    "esp32-c3-devkitm-1": "tk_product_packed",
     "arduino-mega2560": "nn_dot_s8 nn_far",
     "x86-64": "vpmaddwd wide_conv dot_conv wide_depthwise",
     "raspberry-pi-4": "arm_neon.h dot_conv",

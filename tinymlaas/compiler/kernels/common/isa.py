@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from tinymlaas.contract.device import CapabilityClass, Mve
+from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import record_of
 from tinymlaas.targets.xtensa import runs_on_xtensa
 
@@ -28,6 +29,7 @@ class Isa:
     signed_loads: bool
     dual_issue: bool
     mac16: bool = False  # Xtensa's MAC16 unit; set only if this machine can verify its assembly
+    rv32: bool = False  # it has no multiply-accumulate, and registers to spare
 
 
 def isa_of(target: CapabilityClass) -> Isa:
@@ -38,4 +40,7 @@ def isa_of(target: CapabilityClass) -> Isa:
     )
     paired = core.dual_issue and family is Family.DSP
     mac16 = runs_on_xtensa(target)
-    return Isa(family, core.long_multiply, core.loop_registers, core.signed_loads, paired, mac16)
+    rv32 = core.family is CoreFamily.RV32 and not mac16
+    return Isa(
+        family, core.long_multiply, core.loop_registers, core.signed_loads, paired, mac16, rv32
+    )

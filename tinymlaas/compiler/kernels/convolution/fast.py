@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 from itertools import product
+from math import ceil, inf
 
 import numpy as np
 
@@ -26,21 +27,29 @@ from tinymlaas.compiler.kernels.common.rescale.fold import Folded, fold
 from tinymlaas.compiler.kernels.common.rescale.scale import bounds_name, scale_of
 from tinymlaas.compiler.kernels.common.snippets import dual_mac, words
 from tinymlaas.compiler.kernels.common.templates import body, shared
+from tinymlaas.compiler.kernels.convolution import packed_pixels
 from tinymlaas.compiler.layers import ConvLayer, ConvS16Layer
 
 _MOST_QUADS = 8
 _WORTH_RAM = 1856  # bytes of columns; longer rows of weights outgrow a small cache anyway
+_WORTH_RAM_IF_CACHED = 320
 _BRIEF = 4096  # weights
 _MOST_CHANNELS = 1023  # an instruction's offset reaches four pixels
 _MOST_TAPS = 1 << 16
 _MANY_REGISTERS = 24
+# Cycles of RV32 for a weight and a pixel, by layout, and for reading a weight from serial flash.
+# The latter is paid for each tile unless the weights stay in a cache of 16 KiB, as the ESP32-C3's.
+_RV32_PRODUCT = {"packed": 2.2, "bytes": 2.7}
+_RV32_FETCH = 9.5
+_RV32_CACHED = 14 * 1024
 
 
 @dataclass(frozen=True, eq=False)
 class _Product:
     """The last of `snippets` is the product. It takes columns of `quad_words` in that `layout`.
 
-    If it `reuses` weights for several quads, they come from the flash's cache.
+    If it `reuses` weights for several quads, they come from the flash's cache. In the layout
+    ``packed`` a quad has only two pixels. A product that layers share takes further `arguments`.
     """
 
     layout: str
@@ -48,6 +57,12 @@ class _Product:
     weights: Words
     snippets: tuple[Snippet, ...]
     reuses: bool = True
+    arguments: tuple[int, ...] = ()
+
+    @property
+    def pixels(self) -> int:
+        """The number of pixels in a quad."""
+        return 2 if self.layout == "packed" else 4
 
 
 def conv(layer: ConvLayer, isa: Isa, function: str, free: int, most: int) -> KernelCode | None:
@@ -60,6 +75,9 @@ def conv(layer: ConvLayer, isa: Isa, function: str, free: int, most: int) -> Ker
     folded = fold(rows, layer.bias, layer.quant)
     brief = rows.size < _BRIEF and min(most, max(free, _WORTH_RAM)) < 3 * 8 * rows.shape[1]
     made = _product(folded, g, isa, brief=brief) if folded.narrow else None
+    packed = _packed(folded) if made and isa.rv32 else None
+    if made and packed:
+        made = min(packed, made, key=lambda each: _rv32_cycles(each, g, isa, free, most))
     return _by_quads(made, g, folded.input_zero, isa, function, (free, most)) if made else None
 
 
@@ -97,30 +115,63 @@ def _geometry(layer: ConvLayer | ConvS16Layer) -> Geometry:
     return replace(g, dilation_x=1) if g.window_width == 1 else g
 
 
+def _tile(made: _Product, g: Geometry, isa: Isa, free: int, most: int) -> tuple[int, int]:
+    """Return how many pixels are computed at a time, and the bytes of scratch that this takes."""
+    quad, room = 4 * made.quad_words, min(most, max(free, _WORTH_RAM))
+    if made.layout == "vectors":  # a column is the window itself, and the product takes any count
+        tile = max(1, min(4 * room // quad, g.pixels, 4 * _MOST_QUADS))
+        return tile, tile * quad // 4
+    taps = g.window_height * g.window_width * g.channels
+    # Loads that run ahead read a word beyond the columns.
+    window = round_up(taps, 4) if g.padded else 4 * isa.dual_issue
+    if made.layout == "packed":
+        return _packed_tile(made, g, room, free, window)
+    quads = max(1, min((room - window) // quad, g.pixels // 4, _MOST_QUADS if made.reuses else 1))
+    spare = 4 * g.out_channels if g.pixels % 4 else 0
+    return 4 * quads, max(quads * quad + window, quad + spare)
+
+
+def _packed_tile(made: _Product, g: Geometry, room: int, free: int, window: int) -> tuple[int, int]:
+    """Return the tile and the scratch of the packed product, which takes any count of pixels."""
+    pair, beyond, most_pairs = 4 * made.quad_words, window, 2 * _MOST_QUADS
+    if _is_sequence(g):  # its columns overlap
+        step = 4 * g.step_x * g.channels
+        pair, beyond = step, pair - step
+    if made.weights.nbytes <= _RV32_CACHED:  # then longer tiles save next to nothing
+        room, most_pairs = min(room, max(free, _WORTH_RAM_IF_CACHED)), _MOST_QUADS
+    pairs = max(1, min((room - beyond) // pair, most_pairs))
+    tiles = ceil(g.pixels / (2 * pairs))
+    pairs = ceil(g.pixels / (2 * tiles))  # as many tiles, in less RAM
+    return 2 * pairs, pairs * pair + beyond
+
+
+def _rv32_cycles(made: _Product, g: Geometry, isa: Isa, free: int, most: int) -> float:
+    """Estimate the cycles for each weight, which also depend on how often it is fetched."""
+    tile, scratch = _tile(made, g, isa, free, most)
+    if scratch > most:
+        return inf
+    rest = g.pixels % 4 if made.layout == "bytes" else 0  # these pixels are a tile of their own
+    tiles = ceil((g.pixels - rest) / tile) + min(rest, 1)
+    fetches = 1 if made.weights.nbytes <= _RV32_CACHED else tiles
+    return _RV32_PRODUCT[made.layout] * round_up(g.pixels, made.pixels) + _RV32_FETCH * fetches
+
+
 def _by_quads(
     made: _Product, g: Geometry, zero: int, isa: Isa, function: str, scratches: tuple[int, int]
 ) -> KernelCode | None:
-    (free, most), quad = scratches, 4 * made.quad_words
-    room = min(most, max(free, _WORTH_RAM))
-    if made.layout == "vectors":  # a column is the window itself, and the product takes any count
-        tile = max(1, min(4 * room // quad, g.pixels, 4 * _MOST_QUADS))
-        scratch = tile * quad // 4
-    else:
-        taps = g.window_height * g.window_width * g.channels
-        # Loads that run ahead read a word beyond the columns.
-        window = round_up(taps, 4) if g.padded else 4 * isa.dual_issue
-        quads = min((room - window) // quad, g.pixels // 4, _MOST_QUADS if made.reuses else 1)
-        tile = 4 * max(1, quads)
-        scratch = max(tile * quad // 4 + window, quad + 4 * g.out_channels * (g.pixels % 4 > 0))
+    free, most = scratches
+    tile, scratch = _tile(made, g, isa, free, most)
     if scratch > most:
         return None
+    if made.layout == "packed" and _is_sequence(g):
+        return _along_sequence(made, g, zero, function, tile, scratch)
     run = _run(g)
     column = {
         "g": g,
         "quad_words": made.quad_words,
         "layout": made.layout,
         "leftovers": _leftovers(g),
-        "unroll": copy_unroll(max(run // 4, 1) if made.layout == "pairs" else run),
+        "unroll": _gather_unroll(made.layout, run),
     }
     gather = None
     if made.layout == "pairs" and g.height == 1 and not (g.padded or g.pointwise):
@@ -135,6 +186,8 @@ def _by_quads(
         tile=tile,
         gather=gather and gather.name,
         product=made.snippets[-1].name,
+        arguments=made.arguments,
+        n=made.pixels,
         **column,
     )
     return KernelCode(
@@ -148,6 +201,38 @@ def _by_quads(
     )
 
 
+def _is_sequence(g: Geometry) -> bool:
+    """Return whether the input can be read as one row, whose windows leave no gaps."""
+    one_row = g.height == g.out_height == g.window_height == 1 and not g.top
+    return g.pointwise or (one_row and g.dilation_x == 1 and g.window_width >= g.step_x)
+
+
+def _along_sequence(
+    made: _Product, g: Geometry, zero: int, function: str, tile: int, scratch: int
+) -> KernelCode:
+    """Return the kernel that packs each step of the input once for all windows of a tile."""
+    gather = shared("convolution/fast_packed_sequence", "tk_packed_sequence")
+    source = body(
+        "convolution/fast_packed_sequence_layer",
+        function=function,
+        g=g,
+        zero=zero,
+        tile=tile,
+        gather=gather.name,
+        product=made.snippets[-1].name,
+        arguments=made.arguments,
+    )
+    return KernelCode(
+        function=function,
+        body=source,
+        constants=(Constant(f"{function}_weights", made.weights),),
+        scratch_bytes=scratch,
+        includes=("<stdint.h>",),
+        snippets=(*made.snippets, gather),
+        in_place=g.pointwise,
+    )
+
+
 def _product(folded: Folded, g: Geometry, isa: Isa, *, brief: bool) -> _Product | None:
     if isa.family is Family.DSP:
         return _two_by_four(folded, g, isa, brief=brief)
@@ -156,6 +241,13 @@ def _product(folded: Folded, g: Geometry, isa: Isa, *, brief: bool) -> _Product 
     if not isa.signed_loads:
         return _one_by_four(folded, isa)
     return _four_by_four(folded, isa) if isa.registers >= _MANY_REGISTERS else None
+
+
+def _gather_unroll(layout: str, run: int) -> int:
+    """Return how often the loop is unrolled that copies a `run` of taps into a column."""
+    if layout == "packed":  # it has a loop for each of the two pixels
+        return max(n for n in (1, 2, 3, 4, 5) if run % n == 0)
+    return copy_unroll(max(run // 4, 1) if layout == "pairs" else run)
 
 
 def _run(g: Geometry) -> int:
@@ -216,6 +308,23 @@ def _four_by_four(folded: Folded, isa: Isa) -> _Product:
     sums = shared("convolution/fast_sums_4x4_s8", f"tk_sums_4x4_by_{unroll}", unroll=unroll)
     snippets = (*requant.snippets(True, isa), sums, _plain("4x4", folded, unroll=unroll))
     return _Product("bytes", folded.weights.shape[1], np.hstack([params, weights]), snippets)
+
+
+def _packed(folded: Folded) -> _Product | None:
+    stream = packed_pixels.weight_stream(folded)
+    if stream is None:
+        return None
+    channels, taps = pad_taps(folded.weights, packed_pixels.GROUP).shape
+    signed = folded.low < folded.output_zero
+    code = shared(
+        "convolution/fast_product_packed_s8",
+        "tk_product_packed" if signed else "tk_product_packed_relu",
+        signed=signed,
+        group=packed_pixels.GROUP,
+        correction=packed_pixels.CORRECTION,
+    )
+    arguments = taps, channels, folded.output_zero, folded.low, folded.high
+    return _Product("packed", taps, stream, (words(), code), arguments=arguments)
 
 
 def _vectors(folded: Folded) -> _Product:

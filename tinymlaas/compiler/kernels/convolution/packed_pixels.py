@@ -1,0 +1,67 @@
+"""Weights for the matrix product in which one multiplication serves two pixels.
+
+RV32 has no multiply-accumulate, so a product takes two instructions. With the inputs of two pixels
+in one word, as x0 + 65536 x1, those two instructions compute both products. Each half of the word
+holds the sum of a group of four taps, provided that the magnitudes of their weights add up to at
+most 255. After each group the halves are added to sums of 32 bits.
+
+Trained weights seldom exceed that limit. Where a group does, its largest weight is changed by 127,
+and a correction adds the missing products.
+"""
+
+from __future__ import annotations
+
+import numpy as np
+
+from tinymlaas.compiler.kernels.common.layouts import Words, as_words, blocks, byte_blocks
+from tinymlaas.compiler.kernels.common.pack import pad_taps
+from tinymlaas.compiler.kernels.common.rescale.fold import Folded
+from tinymlaas.models.arrays import Array
+
+GROUP = 4  # taps
+CORRECTION = 127
+_LARGEST_GROUP = 255  # 128 times this fits 16 bits with a sign
+_MOST_TAPS = 1 << 12  # a correction has 13 bits for its tap, which it counts back from the end
+_MOST_CORRECTED = 0.4  # of the groups; more corrections would take what the packing saves
+
+
+def weight_stream(folded: Folded) -> Words | None:
+    """Return the words that ``fast_product_packed_s8.c.j2`` reads; None if the layer is unsuited.
+
+    A block of four channels has each one's bias, multiplier and shift, then a word for each tap,
+    then its corrections of 16 bits. The upper half of its first shift counts the corrections.
+    """
+    weights = pad_taps(folded.weights, GROUP).astype(np.int64)
+    reach = np.abs(folded.bias.astype(np.int64)) + 128 * np.abs(weights).sum(axis=1)
+    if weights.shape[1] > _MOST_TAPS or reach.max() >= 1 << 29:  # the sums are taken times four
+        return None
+    channel, tap, negative = _reduce(weights)
+    if len(tap) > _MOST_CORRECTED * weights.size / GROUP:
+        return None
+    params = np.column_stack([folded.bias, folded.multipliers, folded.right])
+    heads, rows = blocks(4, as_words(params)[:, None]), byte_blocks(weights.astype(np.int8))
+    parts: list[Array] = []
+    for number, (head, row) in enumerate(zip(heads, rows, strict=True)):
+        first = min(4 * number, len(weights) - 4)  # the last block overlaps the one before
+        own = (channel >= first) & (channel < first + 4)
+        back = tap[own] - weights.shape[1]
+        corrections = back << 3 | (channel[own] - first) << 1 | negative[own]
+        head[2] |= len(corrections) << 16
+        parts += head, row, as_words(np.pad(corrections, (0, len(corrections) % 2)), "<u2")
+    return np.concatenate(parts)
+
+
+def _reduce(weights: Array) -> tuple[Array, Array, Array]:
+    """Reduce `weights` in place until all groups are within the limit.
+
+    Returns:
+        For each reduction its channel, its tap, and whether the weight was negative.
+    """
+    groups, found = weights.reshape(len(weights), -1, GROUP), [np.empty((3, 0), np.int64)]
+    while (excess := np.abs(groups).sum(axis=2) > _LARGEST_GROUP).any():
+        channel, group = np.nonzero(excess)
+        tap = GROUP * group + np.abs(groups[excess]).argmax(axis=1)
+        found.append(np.stack([channel, tap, weights[channel, tap] < 0]))
+        weights[channel, tap] -= CORRECTION * np.sign(weights[channel, tap])
+    channels, taps, negative = np.hstack(found)
+    return channels, taps, negative
