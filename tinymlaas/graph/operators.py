@@ -212,6 +212,7 @@ _OWN: dict[str, Record] = {
     "FOURIER": Record(),  # the DFT of frames of a signal
     "RECURRENT": Record(),  # one direction of an LSTM or GRU
     "SCATTER": Record(),  # a copy of the first input, with the second written at constant indices
+    "SCATTER_AT": Record(),  # the same at the indices that the third input holds
     "SUPPRESSION": Record(),  # non-maximum suppression of overlapping boxes
     "SVM": Record(),  # a support vector machine
     "FOREIGN": Record(),  # an ONNX node that was not translated; the option reason says why

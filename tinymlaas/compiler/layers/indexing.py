@@ -43,6 +43,22 @@ class GatherLayer(Layer):
 
 
 @dataclass(frozen=True)
+class ScatterNdLayer(Layer):
+    """The first input, with blocks of the second written at positions that the third holds.
+
+    The first input is [*`sizes`, `block`], the second [`count`, `block`], and the third [`count`,
+    one coordinate for each of `sizes`]. A negative coordinate counts from the end. One outside its
+    dimension, which ONNX refuses, writes the nearest block.
+    """
+
+    sizes: Shape
+    count: int
+    block: int
+    itemsize: int
+    index: DType
+
+
+@dataclass(frozen=True)
 class PlainLayer(Layer):
     """A cast, a comparison, a choice, or arithmetic on integers that are not quantised.
 

@@ -10,7 +10,7 @@ import numpy as np
 
 from tinymlaas.compiler import layers
 from tinymlaas.compiler.layers import float32 as f32
-from tinymlaas.compiler.layers.indexing import ExtremeLayer, GatherLayer, PlainLayer
+from tinymlaas.compiler.layers.indexing import ExtremeLayer, GatherLayer, PlainLayer, ScatterNdLayer
 from tinymlaas.compiler.layers.loop import LoopLayer
 from tinymlaas.compiler.layers.matmul import MatMulLayer
 from tinymlaas.compiler.layers.steps import Program, Step
@@ -89,6 +89,9 @@ def _counts(layer: Any) -> _Counts:  # noqa: PLR0911, PLR0912 - one case for eac
             return [ends[source] for source in sorted(ends)], [layer.size]
         case layers.ScatterLayer():
             return [layer.size, prod(layer.region.counts)], [layer.size]
+        case ScatterNdLayer():
+            size = prod(layer.sizes) * layer.block
+            return [size, layer.count * layer.block, layer.count * len(layer.sizes)], [size]
         case MatMulLayer():
             one, other = (_reach(layer.outer, each) * layer.depth for each in layer.strides)
             return [one * layer.rows, other * layer.columns], [layer.macs // layer.depth]

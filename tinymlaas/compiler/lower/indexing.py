@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from math import prod
 
-from tinymlaas.compiler.layers.indexing import ExtremeLayer, GatherLayer
+from tinymlaas.compiler.layers.indexing import ExtremeLayer, GatherLayer, ScatterNdLayer
 from tinymlaas.compiler.lower.context import Context
 from tinymlaas.compiler.lower.data_movement import itemsize_of
 from tinymlaas.compiler.lower.reductions import dimensions
@@ -50,6 +50,16 @@ def gather_nd(context: Context) -> None:
     if rank > len(table):
         raise Refusal(f"positions of {rank} coordinates do not match shape {table}")
     _add_gather(context, (1, 1, prod(places)), table[:rank], prod(table[rank:]))
+
+
+def scatter_nd(context: Context) -> None:
+    """Lower SCATTER_AT of any type, whose inputs are the data, the updates and the positions."""
+    table, (*places, rank) = context.input().shape, context.input(2).shape
+    itemsize = itemsize_of(context.output(), context.input(), context.input(1))
+    index = require_type(context.input(2), *_POSITIONS)
+    layer = ScatterNdLayer(table[:rank], prod(places), prod(table[rank:]), itemsize, index)
+    context.check_shapes(layer.count * layer.block == prod(context.input(1).shape))
+    context.add(layer, context.operator.inputs)
 
 
 def _add_gather(context: Context, counts: tuple[int, int, int], sizes: Shape, block: int) -> None:

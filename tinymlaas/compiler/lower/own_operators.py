@@ -179,6 +179,7 @@ LOWERINGS: dict[str, Callable[[Context], None]] = {
     "RELABEL": _relabel,
     "RESAMPLE": _resample,
     "SCATTER": _scatter,
+    "SCATTER_AT": indexing.scatter_nd,
     "SUPPRESSION": _suppression,
     "SVM": lambda c: c.add(SvmLayer(c.input().shape[0], **c.operator.options)),
     "TAKE": _take,
@@ -186,5 +187,5 @@ LOWERINGS: dict[str, Callable[[Context], None]] = {
 }
 OF_INT8 = ("RESAMPLE", "SCATTER")
 OF_FLOATS = (*_FUNCTIONS, "FOURIER", "RECURRENT", "SCATTER")
-FURTHER = ("SUPPRESSION", "SVM", "TOP_K")
+FURTHER = ("SCATTER_AT", "SUPPRESSION", "SVM", "TOP_K")
 """Operators whose layers have C kernels only: neither Arm's library nor a GPU computes them."""

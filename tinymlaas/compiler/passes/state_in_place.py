@@ -14,6 +14,7 @@ from tinymlaas.compiler.layers import MoveLayer, ReshapeLayer, ScatterLayer
 from tinymlaas.compiler.layers.evaluation import evaluate
 from tinymlaas.compiler.layers.float32 import BinaryF32Layer
 from tinymlaas.compiler.layers.history import HistoryLayer, priming_steps
+from tinymlaas.compiler.layers.indexing import ScatterNdLayer
 from tinymlaas.compiler.layers.steps import Program, Step
 from tinymlaas.compiler.passes.fusion import drop_unread
 from tinymlaas.models.arrays import Array
@@ -117,8 +118,8 @@ class _Update:
 
     def _works_in_place(self) -> bool:
         layer = self.step.layer
-        if isinstance(layer, ScatterLayer):
-            return self.step.inputs[1] not in self.old
+        if isinstance(layer, ScatterLayer | ScatterNdLayer):
+            return self.old.isdisjoint(self.step.inputs[1:])
         return isinstance(layer, BinaryF32Layer)
 
     def _reads_state(self, step: Step, *, inputs: int) -> bool:

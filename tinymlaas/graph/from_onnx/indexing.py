@@ -70,11 +70,15 @@ def by_positions(values: Values, node: Node) -> None:
 
 
 def scatter(values: Values, node: Node) -> None:
-    """Read ScatterND with constant indices. The data and the updates keep their axis orders."""
+    """Read ScatterND. With constant indices, the data and the updates keep their axis orders."""
     if attributes(node).get("reduction", "none") != "none":
         raise Refusal("a reduction is not supported")
-    at = values.required(node.input[1], "indices")
     shape, dtype = values.shape(node.input[0]), values.dtype(node.input[0])
+    at = values.walk.constant(node.input[1])
+    if at is None:
+        operands = [values.plain(node.input[position]) for position in (0, 2, 1)]
+        values.put(node.output[0], values.graph.move("SCATTER_AT", *operands, shape=shape))
+        return
     data, updates = values.value(node.input[0]), values.value(node.input[2])
     indexed_sizes = shape[: at.shape[-1]]
     if not at.size or ((at >= indexed_sizes) | (at < np.negative(indexed_sizes))).any():

@@ -48,6 +48,15 @@ def assign_a_row(n: Net, cache: str, row: str) -> tuple[str, str]:
     return following, following
 
 
+def assign_at_a_position(n: Net, cache: str, row: str) -> tuple[str, str]:
+    """The position comes from the input, and may count from the end."""
+    real = n("Mul", n("Tanh", n("Slice", "x", [0], [1], [1])), ROWS - 1.0)
+    position = n("Mul", n("Cast", real, to=7), [[[0, 1]]])
+    indices = n("Add", position, [[[head, 0]] for head in range(HEADS)])
+    following = n("ScatterND", cache, indices, row)
+    return following, following
+
+
 def add_to_every_row(n: Net, cache: str, row: str) -> tuple[str, str]:
     following = n("Add", cache, n("Mul", row, 0.01))
     return following, following
@@ -99,6 +108,7 @@ def checked(update: Update, folder: Path) -> Module:
         read_before_the_update,
         between_reshapes,
         assign_a_row,
+        assign_at_a_position,
         add_to_every_row,
     ],
 )

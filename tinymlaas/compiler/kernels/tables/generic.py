@@ -51,6 +51,10 @@ def _scatter(layer: layers.ScatterLayer, prefix: str) -> KernelCode:
     return replace(templated("movement/scatter", layer, prefix, in_place=True), preserved=(1,))
 
 
+def _scatter_nd(layer: indexing.ScatterNdLayer, prefix: str) -> KernelCode:
+    return replace(templated("indexing/scatter_nd", layer, prefix, in_place=True), preserved=(1, 2))
+
+
 def _with_scratch(template: str, layer: Any, prefix: str) -> KernelCode:
     return replace(templated(template, layer, prefix), scratch_bytes=layer.scratch_bytes)
 
@@ -123,6 +127,7 @@ _WRITERS: dict[type, Callable[[Any, str], KernelCode]] = {
     classical.SvmLayer: partial(_with_scratch, "classical/svm"),
     indexing.ExtremeLayer: partial(templated, "indexing/extreme"),
     indexing.GatherLayer: partial(templated, "indexing/gather"),
+    indexing.ScatterNdLayer: _scatter_nd,
     indexing.PlainLayer: partial(templated, "indexing/plain"),
     normalisation.LogSoftmaxLayer: partial(templated, "normalisation/log_softmax_s8"),
     normalisation.UnitLengthLayer: partial(templated, "normalisation/unit_length_s8"),
