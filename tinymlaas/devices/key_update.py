@@ -8,7 +8,8 @@ import time
 
 from tinymlaas.contract.errors import VerificationError
 from tinymlaas.devices import facts
-from tinymlaas.devices.lwm2m import OPAQUE, NoAnswer, Refused, Server
+from tinymlaas.devices.lwm2m import NoAnswer, Refused, Server
+from tinymlaas.devices.packages import OPAQUE
 from tinymlaas.devices.registry import Device
 from tinymlaas.observability.logs import get_logger
 from tinymlaas.signing import image_signature, key_list
@@ -57,7 +58,9 @@ class KeyUpdates:
                 reason = "it still reports its former keys"
                 async with asyncio.timeout(_SEND_SECONDS):
                     try:
-                        await self._server.write(device, _KEY_LIST, due.data, OPAQUE, lambda: None)
+                        await self._server.write(
+                            device, _KEY_LIST, due.data, OPAQUE, lambda _: None
+                        )
                     except Refused as refusal:
                         reason = str(refusal)
                     await facts.read(self._server, device, facts.MODULE)
