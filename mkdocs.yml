@@ -78,6 +78,7 @@ nav:
   - compression.md
   - features.md
   - cameras.md
+  - trees.md
   - verified.md
   - firmware.md
   - measure-on-a-board.md

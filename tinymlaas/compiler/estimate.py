@@ -96,7 +96,7 @@ def sizes(built: Built, target: CapabilityClass) -> Estimate:
     constants, arena, live = built.weight_bytes, built.layout.size, built.module.live()
     core, code = record_of(target.core), _code_of(target)
     float_codes = [c for _, step, c in live if _is_float(step.layer)]
-    floats = _text(float_codes)
+    floats = _text([c for c in float_codes if c.code_bytes is None])
     others = [c for _, step, c in live if not _is_float(step.layer)]
     library, _ = portable(name for c in others for name in c.library)
     own = _as_compiled(_text(others))
@@ -108,6 +108,7 @@ def sizes(built: Built, target: CapabilityClass) -> Estimate:
     converting = max(base - _UNCALLED, code.base) if "float" in plain else code.base
     links_library = any(c.library or not in_integers(c) for c in float_codes)
     text += base if links_library else converting
+    text += sum(c.code_bytes or 0 for c in float_codes)
     text += token * len(re.findall(r"\w+|\S", _NO_CODE.sub("", _ASSEMBLY.sub("", floats))))
     curves = len(set(_CURVES.findall(floats)))
     text += first * bool(curves) + each * curves

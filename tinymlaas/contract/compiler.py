@@ -70,7 +70,8 @@ class SitsOut(Model):
     """A race that a compiler cannot win, and `why`, in a few words for the user.
 
     It is one whose model has `least_macs` or more, one of `formats`, and mainly one of `dtypes`,
-    and in which only `objectives` count. An empty list is no condition.
+    and in which only `objectives` count. An empty list is no condition. With `trees`, the model
+    must also have decision trees.
     """
 
     why: Annotated[str, Field(min_length=1, max_length=200)]
@@ -78,11 +79,13 @@ class SitsOut(Model):
     dtypes: tuple[DType, ...] = ()
     objectives: tuple[Literal["latency", "flash", "ram"], ...] = ()
     least_macs: int = 0
+    trees: bool = added(False)
 
     def holds(self, summary: ModelSummary, objectives: Sequence[str]) -> bool:
         """Return whether a race of this model for `objectives` is such a one."""
         return (
             summary.macs >= self.least_macs
+            and (not self.trees or summary.trees is not None)
             and (not self.formats or summary.format in self.formats)
             and (not self.dtypes or summary.dtype in self.dtypes)
             and (not self.objectives or all(each in self.objectives for each in objectives))

@@ -74,6 +74,19 @@ class OperatorUse(Model):
         )
 
 
+class TreeSummary(Model):
+    """The decision trees of a model: their `count`, all their `nodes`, and the largest `depth`.
+
+    A branch whose two sides give the same result is not counted. `missing_values` is true if the
+    trees were trained to send NaN to a chosen side.
+    """
+
+    count: int
+    nodes: int
+    depth: int
+    missing_values: bool
+
+
 class ModelSummary(Model):
     """A model's facts: inputs and outputs, operators, work and size.
 
@@ -103,6 +116,7 @@ class ModelSummary(Model):
     estimated_fused_ram_bytes: int | None = None
     stream: Stream | None = added(None)
     front_end: AnyFrontEnd | None = added(None)
+    trees: TreeSummary | None = added(None)
 
     @property
     def quantised(self) -> bool:
@@ -115,7 +129,7 @@ class ModelSummary(Model):
     @property
     def stays_float(self) -> bool:
         """Whether it has an operator that we are known not to quantise or compress."""
-        return any(use.name in _ONLY_FLOAT for use in self.operators)
+        return self.trees is not None or any(use.name in _ONLY_FLOAT for use in self.operators)
 
     def behind(self, front_end: AnyFrontEnd) -> ModelSummary:
         """Return the summary with the sensor's samples in place of its first input."""

@@ -197,6 +197,7 @@ _OWN: dict[str, Record] = {
     "CLIP": Record(elementwise=True),  # clamps to the options low and high
     "HARD_SIGMOID": Record(elementwise=True),  # x × alpha + beta, clamped to 0 … 1
     "SCALED_ELU": Record(elementwise=True),  # ELU times gamma, and below 0 also times alpha
+    "IS_NAN": Record(onnx="IsNaN", elementwise=True),
     # Operators on int8.
     "LOOKUP": Record(elementwise=True),  # a lookup table for the inputs −128 … 127
     "RELABEL": Record(),  # keeps the integers, and changes or removes their quantisation
@@ -215,6 +216,7 @@ _OWN: dict[str, Record] = {
     "SCATTER_AT": Record(),  # the same at the indices that the third input holds
     "SUPPRESSION": Record(),  # non-maximum suppression of overlapping boxes
     "SVM": Record(),  # a support vector machine
+    "TREES": Record(),  # an ensemble of decision trees
     "FOREIGN": Record(),  # an ONNX node that was not translated; the option reason says why
 }
 OPERATORS |= {name: replace(each, own=True) for name, each in _OWN.items()}

@@ -1,6 +1,6 @@
 """Knows whether a model handles missing values, so that its samples may hold NaN.
 
-An imputer, and trees that have a branch for missing values, ask their input whether it is NaN. A
+An imputer asks its input whether it is NaN, and trees may have a side for missing values. A
 module's archive does not hold the model, so it records the answer in a file.
 """
 
@@ -16,6 +16,8 @@ _TAKES_THEM = b'{"missing_values": true}'
 
 def of_model(summary: ModelSummary) -> bool:
     """Return whether the model handles missing values."""
+    if summary.trees is not None and summary.trees.missing_values:
+        return True
     return any(use.name == "IsNaN" for use in summary.operators)
 
 

@@ -10,6 +10,7 @@ import pytest
 
 from tests.integration.compiler.operators.test_operators_on_cores import CASES, TARGETS
 from tests.integration.compiler.test_on_cores import shared
+from tests.support.random_trees import Ensembles
 from tests.unit.compiler.onnx_networks import quantised
 from tests.unit.compiler.operators import test_dynamic_range, test_int16
 from tests.unit.compiler.operators.random_cases import draw, merged
@@ -40,6 +41,9 @@ MODELS = {
     "int16": lambda: [
         merged([draw(case, 3)[-1] for case in test_int16.CASES[n::3]]).to_bytes() for n in range(3)
     ],
+    "trees": lambda: [
+        inspect(Ensembles(seed, 8).model.SerializeToString(), "m").model for seed in (0, 1)
+    ],
     "large": lambda: [shared("kws_int8")],
 }
 
@@ -66,6 +70,7 @@ def runs():
 def test_no_warning(kind, core, tmp_path):
     target, toolchain = CORES[core], toolchain_for(CORES[core].core)
     variants = [{}, {"specialise": "off"}] if kind == "int8" else [{}]
+    variants += [{"objective": "flash"}] if kind == "trees" else []
     for data, options in ((data, options) for data in models(kind) for options in variants):
         built = generate(data, sniff(data, "model"), target, options=options)
         flags = [*STRICT, *machine_flags(target), *built.cflags, built.write(tmp_path)]

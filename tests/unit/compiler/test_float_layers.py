@@ -113,7 +113,11 @@ def test_tvm_supplies_what_is_missing_between_our_layers(tmp_path):
     y = n.conv(n("Add", y, x), 6, 2, 2, 2, group=2)  # read, and then refused
     y = n.dense(n("Flatten", y), 3, 24)
     found = layers(checked(n.model(y, n("ArgMax", y, axis=1)), tmp_path))
-    assert [name for name in found if name != "Move"] == ["ConvF32", "Supplied"] * 3
+    assert [name for name in found if name != "Move"] == [
+        *["ConvF32", "Supplied"] * 2,
+        "ConvF32",
+        "Extreme",
+    ]
 
 
 def test_tvm_supplies_an_operator_of_an_int8_tflite_model(tmp_path):

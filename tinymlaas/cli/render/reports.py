@@ -172,6 +172,10 @@ def summary(name: str, found: ModelSummary) -> RenderableType:
     for label, tensors in (("input", found.inputs), ("output", found.outputs)):
         for tensor in tensors:
             facts.add_row(label, describe_tensor(tensor))
+    if trees := found.trees:
+        missing = ", trained for missing values" if trees.missing_values else ""
+        size = f"{trees.nodes:,} nodes and a depth of up to {trees.depth}"
+        facts.add_row("trees", f"{trees.count:,}, with {size}{missing}")
     facts.add_row("MACs", number(found.macs))
     facts.add_row("weights", f"{found.weight_bytes:,} B in {found.parameters:,} parameters")
     facts.add_row("flash", f"{found.estimated_flash_bytes:,} B (estimated, whatever the compiler)")

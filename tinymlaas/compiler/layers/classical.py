@@ -1,4 +1,4 @@
-"""The layers of classical machine learning, all float32."""
+"""The layers of classical machine learning."""
 
 from __future__ import annotations
 
@@ -8,6 +8,20 @@ import numpy as np
 from numpy.typing import NDArray
 
 from tinymlaas.compiler.layers.float32 import FloatLayer, Floats
+from tinymlaas.models.trees import Ensemble
+
+
+@dataclass(frozen=True, eq=False)
+class TreesLayer(FloatLayer):
+    """The scores of an `ensemble` for each of `rows` of `features`.
+
+    If it is `labelled`, the scores are its second output, and the first is each row's class.
+    """
+
+    rows: int
+    features: int
+    ensemble: Ensemble
+    labelled: bool
 
 
 @dataclass(frozen=True, eq=False)

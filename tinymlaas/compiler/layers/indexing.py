@@ -31,6 +31,7 @@ class GatherLayer(Layer):
     The first input is [`batch`, `outer`, *`sizes`, `block`], the second [`batch`, `count`, one
     coordinate for each of `sizes`], and the output [`batch`, `outer`, `count`, `block`].
     A coordinate outside its dimension, which TFLite refuses, reads the nearest block.
+    With `from_end` a negative coordinate counts from the end, as in ONNX.
     """
 
     batch: int
@@ -40,6 +41,7 @@ class GatherLayer(Layer):
     block: int
     itemsize: int
     index: DType
+    from_end: bool = False
 
 
 @dataclass(frozen=True)

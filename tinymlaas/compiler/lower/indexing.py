@@ -18,9 +18,9 @@ _POSITIONS = (DType.INT32, DType.INT64)
 
 
 def extreme(context: Context) -> None:
-    """Lower one of `EXTREMES` on integers, whose order does not depend on their scale."""
+    """Lower one of `EXTREMES` on floats, or on integers, whose order does not depend on a scale."""
     name, (kept, reduced) = context.operator.name, dimensions(context)
-    dtype = require_type(context.input(), DType.INT8, DType.INT16, DType.INT32, DType.INT64)
+    dtype = require_type(context.input(), DType.INT8, DType.INT16, *_POSITIONS, DType.FLOAT32)
     index = None
     if name.startswith("ARG"):
         context.integer(1, "axis")
@@ -31,11 +31,11 @@ def extreme(context: Context) -> None:
 
 
 def gather(context: Context) -> None:
-    """Lower GATHER of integers and booleans."""
+    """Lower GATHER, or TAKE, whose negative indices count from the end."""
     context.arity(2)
-    require_type(context.input(), *INTEGERS, DType.BOOL)
+    require_type(context.input(), *INTEGERS, DType.BOOL, DType.FLOAT32)
     table, places = context.input().shape, context.input(1).shape
-    axis, shared = axis_of(context.options.axis, len(table)), context.options.batch_dims
+    axis, shared = axis_of(context.options.axis, len(table)), context.options.batch_dims or 0
     shared += len(places) if shared < 0 else 0
     if not 0 <= shared <= axis or table[:shared] != places[:shared]:
         raise Refusal(f"{table} and {places} do not have {shared} batch dimensions in common")
@@ -72,5 +72,6 @@ def _add_gather(context: Context, counts: tuple[int, int, int], sizes: Shape, bl
         if ((known < 0) | (known >= sizes)).any():
             raise Refusal("a constant index lies outside its tensor")
     batch, outer, count = counts
-    layer = GatherLayer(batch, outer, sizes, count, block, itemsize, index)
+    from_end = context.operator.name == "TAKE"
+    layer = GatherLayer(batch, outer, sizes, count, block, itemsize, index, from_end)
     context.add(layer, context.operator.inputs)

@@ -16,7 +16,7 @@ from tinymlaas.compiler.layers import (
     ReshapeLayer,
     ScatterLayer,
 )
-from tinymlaas.compiler.layers.classical import DistanceLayer, SvmLayer
+from tinymlaas.compiler.layers.classical import DistanceLayer, SvmLayer, TreesLayer
 from tinymlaas.compiler.layers.evaluation import places
 from tinymlaas.compiler.layers.features import BandsLayer, FourierLayer
 from tinymlaas.compiler.layers.float32 import (
@@ -103,19 +103,6 @@ def _neighbours(matrix: Array) -> Array:
     return np.array([lower, upper, np.rint(shares * _FRACTION)], np.int16).T
 
 
-def _take(context: Context) -> None:
-    """Lower a TAKE from int8, such as an embedding. The remainder makes its indices positive."""
-    require_type(table := context.input(0), DType.INT8)
-    given, operator = context.input(1), context.operator
-    dtype = require_type(given, *plain.WHOLE)
-    rows = np.array(table.shape[context.options.axis], given.dtype)
-    size = context.temporary(given.name, (), dtype, rows)
-    inside = context.temporary(given.name, given.shape, dtype)
-    remainder = replace(operator, name="FLOOR_MOD", inputs=[given, size], outputs=[inside])
-    plain.arithmetic(replace(context, operator=remainder))
-    indexing.gather(replace(context, operator=replace(operator, inputs=[table, inside])))
-
-
 def _recurrent(context: Context) -> None:
     options, (steps, batch, _) = context.options, context.input().shape
     w, r, wb, rb = (context.constant(position, "weights") for position in range(1, 5))
@@ -134,6 +121,12 @@ def _bands(context: Context) -> None:
 def _distances(context: Context) -> None:
     points = context.constant(1, "points")
     context.add(DistanceLayer(context.input().shape[0], points, context.options.power))
+
+
+def _trees(context: Context) -> None:
+    (*rows, features), outputs = context.input().shape, context.operator.outputs
+    ensemble, labelled = context.options.ensemble, len(outputs) > 1
+    context.add(TreesLayer(prod(rows), features, ensemble, labelled))
 
 
 def _top_k(context: Context) -> None:
@@ -174,6 +167,7 @@ LOWERINGS: dict[str, Callable[[Context], None]] = {
     "FOREIGN": _foreign,
     "FOURIER": lambda context: context.add(FourierLayer(**context.operator.options)),
     "GENERAL_POOL_2D": _general_pool,
+    "IS_NAN": plain.is_nan,
     "LOOKUP": _lookup,
     "RECURRENT": _recurrent,
     "RELABEL": _relabel,
@@ -182,10 +176,11 @@ LOWERINGS: dict[str, Callable[[Context], None]] = {
     "SCATTER_AT": indexing.scatter_nd,
     "SUPPRESSION": _suppression,
     "SVM": lambda c: c.add(SvmLayer(c.input().shape[0], **c.operator.options)),
-    "TAKE": _take,
+    "TAKE": indexing.gather,
     "TOP_K": _top_k,
+    "TREES": _trees,
 }
 OF_INT8 = ("RESAMPLE", "SCATTER")
 OF_FLOATS = (*_FUNCTIONS, "FOURIER", "RECURRENT", "SCATTER")
-FURTHER = ("SCATTER_AT", "SUPPRESSION", "SVM", "TOP_K")
+FURTHER = ("SCATTER_AT", "SUPPRESSION", "SVM", "TOP_K", "TREES")
 """Operators whose layers have C kernels only: neither Arm's library nor a GPU computes them."""

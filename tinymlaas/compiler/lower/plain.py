@@ -1,7 +1,6 @@
 """Casts, comparisons, choices and logic, and arithmetic on integers that are not quantised.
 
-Models compute positions and masks with these. Of floats only casts are lowered: TVM fuses the
-others with their neighbours.
+Networks compute positions and masks with these, and classical models their decisions.
 """
 
 from __future__ import annotations
@@ -10,6 +9,7 @@ import numpy as np
 
 from tinymlaas.compiler.layers import Factor
 from tinymlaas.compiler.layers.arithmetic import quantize_multiplier
+from tinymlaas.compiler.layers.float32 import ActivationF32Layer
 from tinymlaas.compiler.layers.indexing import PlainLayer
 from tinymlaas.compiler.lower.context import Context
 from tinymlaas.compiler.lower.data_movement import itemsize_of
@@ -53,7 +53,7 @@ def logic(context: Context) -> None:
 def comparison(context: Context) -> None:
     """Lower one of `COMPARISONS`. TFLite compares int8 in steps of 1/256, as real numbers."""
     context.arity(2)
-    dtype = require_type(context.input(), DType.INT8, *WHOLE, DType.BOOL)
+    dtype = require_type(context.input(), DType.INT8, *WHOLE, DType.BOOL, DType.FLOAT32)
     _same_types(context, dtype)
     require_type(context.output(), DType.BOOL)
     rescaling: list[tuple[int, Factor]] = []
@@ -66,18 +66,34 @@ def comparison(context: Context) -> None:
 def choice(context: Context) -> None:
     """Lower SELECT or SELECT_V2, which takes each element from one of two inputs by a condition.
 
-    The inputs are integers or booleans. A one-dimensional condition of SELECT picks whole slices
-    along the first axis.
+    A one-dimensional condition of SELECT picks whole slices along the first axis.
     """
     context.arity(3)
     condition, *options = context.operator.inputs
     require_type(condition, DType.BOOL)
-    require_type(context.output(), *INTEGERS, DType.BOOL)
+    require_type(context.output(), *CAST_TYPES)
     itemsize_of(context.output(), *options)
     shapes = [x.shape for x in context.operator.inputs]
     if context.operator.name == "SELECT" and len(condition.shape) == 1:
         shapes[0] += (1,) * (len(context.output().shape) - 1)
     _add(context, "select", shapes)
+
+
+def is_nan(context: Context) -> None:
+    """Lower IS_NAN."""
+    require_type(context.input(), DType.FLOAT32)
+    _add(context, "is_nan")
+
+
+def power(context: Context) -> None:
+    """Lower POW of floats. A square, as in variances and distances, needs no library call."""
+    context.arity(2)
+    _same_types(context, require_type(context.output(), DType.FLOAT32))
+    exponent = context.input(1).data
+    if exponent is not None and exponent.size == 1 and exponent.item() == 2:
+        context.add(ActivationF32Layer("square", int(np.prod(context.input().shape))))
+    else:
+        _add(context, "pow")
 
 
 def _same_types(context: Context, dtype: DType) -> None:

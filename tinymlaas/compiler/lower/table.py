@@ -81,6 +81,7 @@ _FURTHER: dict[str, Lowering] = {
     "L2_NORMALIZATION": normalisation.unit_length,
     "LOG_SOFTMAX": normalisation.log_softmax,
     "MIRROR_PAD": rearranging.mirror_pad,
+    "POW": plain.power,
     "TOPK_V2": selection.top_k,
     DETECTION: selection.detection,
     unsigned.AVERAGE: unsigned.average,
@@ -103,8 +104,9 @@ _OF_ANY = ("BROADCAST_TO", "CAST", "GATHER_ND")
 _OF_NUMBERS = (*_OF_ANY, *BATCHING, "TOPK_V2")
 _OF_INTEGERS = (*_OF_NUMBERS, *_BLOCKS, "GATHER", "MIRROR_PAD", *plain.CHOICES)
 _OF_SIGNED = (*_OF_INTEGERS, *indexing.EXTREMES)
+_OF_DECISIONS = (*indexing.EXTREMES, *plain.CHOICES, *plain.COMPARISONS)
 FURTHER: dict[DType, tuple[str, ...]] = {
-    DType.FLOAT32: (*_OF_NUMBERS, DETECTION),
+    DType.FLOAT32: (*_OF_NUMBERS, *_OF_DECISIONS, "GATHER", "POW", DETECTION),
     DType.INT8: (*_OF_SIGNED, *plain.COMPARISONS, "L2_NORMALIZATION", "LOG_SOFTMAX"),
     DType.UINT8: (*_OF_INTEGERS, DETECTION, *unsigned.OPERATORS),
     DType.INT16: _OF_SIGNED,

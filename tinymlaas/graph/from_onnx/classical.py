@@ -1,4 +1,4 @@
-"""Readers for classical models: support vector machines and nearest-neighbour distances."""
+"""Readers for classical models: trees, support vector machines and nearest-neighbour distances."""
 
 from __future__ import annotations
 
@@ -11,6 +11,20 @@ from tinymlaas.graph.from_onnx.elementwise import as_operator
 from tinymlaas.graph.from_onnx.values import Refusal, Values, straight
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.onnx.node_fields import Node, attributes, optional
+from tinymlaas.models.onnx.tree_reading import read_ensemble
+
+
+def trees(values: Values, node: Node) -> None:
+    """Read a tree ensemble whose post transform `onnx.trees` has moved out of it."""
+    x = values.plain(node.input[0])
+    ensemble = read_ensemble(node)
+    needed = 1 + max((branch.feature for branch in ensemble.branches), default=0)
+    if len(x.shape) not in (1, 2) or needed > x.shape[-1]:
+        raise Refusal(f"its trees read {needed} features, but its input has the shape {x.shape}")
+    if x.dtype != FLOAT:
+        x = values.graph.add("CAST", x, dtype=FLOAT)
+    names = node.output if values.is_read(node.output[0]) else node.output[-1:]
+    values.append("TREES", [x], list(map(values.declare, names)), ensemble=ensemble)
 
 
 def svm(values: Values, node: Node) -> None:

@@ -10,6 +10,7 @@ from collections.abc import Mapping
 
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.graph import Graph, Origin, Source, indices
+from tinymlaas.graph.from_onnx import compositions
 from tinymlaas.graph.from_onnx.table import READERS
 from tinymlaas.graph.from_onnx.values import Held, Refusal, Values, straight
 from tinymlaas.graph.operators import record
@@ -26,6 +27,7 @@ _RECURRENT = ("GRU", "LSTM")
 # and the reader has no explicit check for.
 _MALFORMED = (ValueError, LookupError, TypeError, ArithmeticError, AttributeError)
 _REWRITES: dict[str, Rewrite] = {
+    **compositions.REWRITES,
     **qlinear.REWRITES,
     "ConvTranspose": conv_transpose,
     suppression.SUPPRESSION: suppression.keep,

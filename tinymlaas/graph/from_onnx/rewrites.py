@@ -14,6 +14,7 @@ import numpy as np
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.graph.expand_windows import resizer
 from tinymlaas.graph.from_onnx import places
+from tinymlaas.graph.from_onnx.compositions import gemm, reduction_of
 from tinymlaas.graph.from_onnx.places import result_is
 from tinymlaas.graph.from_onnx.resizing import matrices
 from tinymlaas.models.onnx import qlinear
@@ -26,26 +27,9 @@ from tinymlaas.models.onnx.node_fields import (
     used_outputs,
 )
 from tinymlaas.models.onnx.operators import table as for_tvm
+from tinymlaas.models.onnx.operators import trees
 from tinymlaas.models.onnx.operators.graph_pieces import ints, real, reduce, reshape
 from tinymlaas.models.onnx.operators.onnx_definitions import by_definition
-
-
-def _gemm(node: Node, walk: Walk) -> None:
-    given = attributes(node)
-    a, b = (
-        walk.op("Transpose", name) if given.get(flag) else name
-        for name, flag in zip(node.input, ("transA", "transB"), strict=False)
-    )
-
-    def scaled(name: str, factor: str) -> str:
-        return (
-            name if given.get(factor, 1) == 1 else walk.op("Mul", name, real(walk, given[factor]))
-        )
-
-    result = scaled(walk.op("MatMul", a, b), "alpha")
-    if optional(node, 2):
-        result = walk.op("Add", result, scaled(node.input[2], "beta"))
-    result_is(node, walk, result)
 
 
 def _is_fixed(walk: Walk, name: str) -> bool:
@@ -261,18 +245,6 @@ def _matrices(walk: Walk, x: str, has: str, batch: list[str], *sides: list[str])
     return reshape(walk, _in_order(walk, x, has, batch + sides[0] + sides[1]), shape)
 
 
-def _reduction_of(inner: str, outer: str = "Identity") -> Rewrite:
-    """Rewrite a reduction that is `outer` of the sum of `inner`."""
-
-    def rewrite(node: Node, walk: Walk) -> None:
-        given, x = attributes(node), node.input[0]
-        axes = [ints(walk, *given.pop("axes"))] if "axes" in given else node.input[1:]
-        terms = walk.op(inner, *[x] * (2 if inner == "Mul" else 1))
-        result_is(node, walk, walk.op(outer, walk.op("ReduceSum", terms, *axes, **given)))
-
-    return rewrite
-
-
 _AS_FOR_TVM = (
     *("Attention", "ai.onnx.ml.Binarizer", "CenterCropPad", "Compress", "CumSum"),
     *("DFT", "Dropout", "GRU", "If", "Loop", "LSTM", "MaxPool", "OneHot", "RMSNormalization"),
@@ -281,6 +253,7 @@ _AS_FOR_TVM = (
 REWRITES: dict[str, Rewrite] = {
     **{name: for_tvm.REWRITES[name] for name in _AS_FOR_TVM},
     **qlinear.REWRITES,
+    **trees.REWRITES,
     **dict.fromkeys(("GreaterOrEqual", "LessOrEqual"), _or_equal),
     **dict.fromkeys(("GroupNormalization", "InstanceNormalization"), _group_normalization),
     **dict.fromkeys(("ScatterElements", "ScatterND"), places.scatter),
@@ -293,7 +266,7 @@ REWRITES: dict[str, Rewrite] = {
     "DeformConv": places.deform_conv,
     "Einsum": _einsum,
     "GatherElements": places.gather_elements,
-    "Gemm": _gemm,
+    "Gemm": gemm,
     "GridSample": places.grid_sample,
     "Hardmax": _hardmax,
     "LayerNormalization": _layer_normalization,
@@ -301,11 +274,11 @@ REWRITES: dict[str, Rewrite] = {
     "Mean": _mean,
     "MeanVarianceNormalization": _mean_variance_normalization,
     "Pad": _pad,
-    "ReduceL1": _reduction_of("Abs"),
-    "ReduceL2": _reduction_of("Mul", "Sqrt"),
-    "ReduceLogSum": _reduction_of("Identity", "Log"),
-    "ReduceLogSumExp": _reduction_of("Exp", "Log"),
-    "ReduceSumSquare": _reduction_of("Mul"),
+    "ReduceL1": reduction_of("Abs"),
+    "ReduceL2": reduction_of("Mul", "Sqrt"),
+    "ReduceLogSum": reduction_of("Identity", "Log"),
+    "ReduceLogSumExp": reduction_of("Exp", "Log"),
+    "ReduceSumSquare": reduction_of("Mul"),
     "Resize": _resize,
     "Sign": _sign,
     "Slice": places.window,

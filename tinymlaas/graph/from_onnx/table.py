@@ -26,6 +26,7 @@ from tinymlaas.graph.from_onnx import (
 from tinymlaas.graph.from_onnx.elementwise import as_operator, by_formula
 from tinymlaas.graph.from_onnx.values import Reader
 from tinymlaas.graph.operators import OPERATORS
+from tinymlaas.models.onnx.trees import OPERATORS as TREE_OPERATORS
 
 
 class Row(NamedTuple):
@@ -126,6 +127,7 @@ READERS: dict[str, Row] = {
     **dict.fromkeys(
         ("ai.onnx.ml.SVMClassifier", "ai.onnx.ml.SVMRegressor"), Row("SVM", classical.svm)
     ),
+    **{f"ai.onnx.ml.{name}": Row("TREES", classical.trees) for name in TREE_OPERATORS},
 }
 FOLDED = ("Constant", "ConstantOfShape", "Shape")
 """Operators that are always computed at compile time, since all shapes are known."""

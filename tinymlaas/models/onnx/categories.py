@@ -48,11 +48,11 @@ def _label(node: Any, nodes: Nodes, attributes: dict[str, Any]) -> bool:
     real = values.dtype == np.float32
     default = attributes.get("default_float", -0.0) if real else attributes.get("default_int64", -1)
     # Counted from 1, the place of the matching key is 0 if there is none.
-    places = nodes.add("Cast", _matches(nodes, node.input[0], keys), to=_INT64)
-    places = nodes.add("Mul", places, nodes.constant(np.arange(len(keys)) + 1, np.int64))
+    places = nodes.add("Cast", _matches(nodes, node.input[0], keys), to=_FLOAT)
+    places = nodes.add("Mul", places, nodes.constant(np.arange(len(keys)) + 1))
     place = nodes.add("ReduceSum", places, nodes.constant([-1], np.int64), keepdims=0)
     table = nodes.constant([default, *values], values.dtype)
-    nodes.add("Gather", table, place, output=node.output[0])
+    nodes.add("Gather", table, nodes.add("Cast", place, to=_INT64), output=node.output[0])
     return len(np.unique(keys)) == len(keys)
 
 

@@ -15,6 +15,7 @@ from tinymlaas.models.onnx.nodes import Nodes, Writer
 
 _AXES_ARE_INPUTS = 18
 """From this opset on ReduceMax and similar operators take their axes as an input."""
+_WINITZKI = 0.147
 
 
 def _scaler(node: Any, nodes: Nodes, attributes: dict[str, Any]) -> bool:
@@ -61,7 +62,16 @@ def _linear_classifier(node: Any, nodes: Nodes, attributes: dict[str, Any]) -> b
     if count != len(labels) or count < 2:
         return False  # one score for two classes: an obsolete form
     scores = _linear(node, nodes, attributes, count)
-    return classify(node, nodes, attributes, scores, attributes.get("classlabels_ints"))
+    label, result = (*node.output, "", "")[:2]
+    if label and "classlabels_ints" in attributes:  # an output of text was removed before
+        place = nodes.add("ArgMax", scores, axis=1, keepdims=0)
+        if labels != list(range(count)):
+            place = nodes.add("Gather", nodes.constant(labels, np.int64), place)
+        nodes.add("Identity", place, output=label)
+    if result:
+        transform = attributes.get("post_transform", b"NONE").decode()
+        nodes.add("Identity", transformed(nodes, scores, transform), output=result)
+    return True
 
 
 def _linear(node: Any, nodes: Nodes, attributes: dict[str, Any], rows: int) -> str:
@@ -89,40 +99,40 @@ def _imputer(node: Any, nodes: Nodes, attributes: dict[str, Any]) -> bool:
 
 
 def _extractor(node: Any, nodes: Nodes, attributes: dict[str, Any]) -> bool:
-    """ArrayFeatureExtractor(x, places): the columns `places` of x."""
+    """ArrayFeatureExtractor(x, places): the columns `places` of x. A vector gives one row."""
     places = nodes.add("Reshape", node.input[1], nodes.constant([-1], np.int64))
-    nodes.add("Gather", node.input[0], places, axis=-1, output=node.output[0])
+    columns = nodes.add("Gather", node.input[0], places, axis=-1)
+    nodes.add("Expand", columns, nodes.constant([1, 1], np.int64), output=node.output[0])
     return True
 
 
-def classify(
-    node: Any,
-    nodes: Nodes,
-    attributes: dict[str, Any],
-    scores: str,
-    labels: list[int] | None,
-    ranked: str = "",
-) -> bool:
-    """Set a classifier's outputs: the class and the transformed `scores`. The class is the one with
-    the largest score, or the largest value in `ranked` if that is given.
+def transformed(nodes: Nodes, scores: str, transform: str) -> str:
+    """Return float32 `scores` after the post transform with this name."""
+    if transform == "SOFTMAX":
+        return nodes.add("Softmax", scores, axis=-1)
+    if transform == "SOFTMAX_ZERO":
+        return _softmax_of_nonzero(nodes, scores)
+    if transform == "PROBIT":
+        return _probit(nodes, scores)
+    return nodes.add({"NONE": "Identity", "LOGISTIC": "Sigmoid"}[transform], scores)
 
-    Without `labels` the classes are text, and that output was removed before.
-    """
-    outputs = [*node.output, "", ""]
-    if outputs[0] and labels is not None:
-        place = nodes.add("ArgMax", ranked or scores, axis=1, keepdims=0)
-        nodes.add("Gather", nodes.constant(labels, np.int64), place, output=outputs[0])
-    transform = attributes.get("post_transform", b"NONE")
-    operator, more = {
-        b"NONE": ("Identity", {}),
-        b"LOGISTIC": ("Sigmoid", {}),
-        b"SOFTMAX": ("Softmax", {"axis": -1}),
-    }.get(transform, ("", {}))
-    if not operator:
-        return False
-    if outputs[1]:
-        nodes.add(operator, scores, output=outputs[1], **more)
-    return True
+
+def _softmax_of_nonzero(nodes: Nodes, scores: str) -> str:
+    """Return a softmax in which scores of 0 stay 0, and take no share."""
+    counts = nodes.add("Greater", nodes.add("Abs", scores), nodes.constant(1e-7))
+    shares = nodes.add("Where", counts, nodes.add("Softmax", scores, axis=-1), nodes.constant(0.0))
+    return nodes.add("Div", shares, nodes.add("ReduceSum", shares, nodes.constant([-1], np.int64)))
+
+
+def _probit(nodes: Nodes, scores: str) -> str:
+    """Return √2 × erfinv(2 × scores − 1), by Winitzki's approximation, which onnxruntime uses."""
+    add, number = nodes.add, nodes.constant
+    x = add("Sub", add("Mul", scores, number(2.0)), number(1.0))
+    log = add("Log", add("Mul", add("Sub", number(1.0), x), add("Add", x, number(1.0))))
+    v = add("Add", add("Mul", log, number(0.5)), number(2 / (np.pi * _WINITZKI)))
+    root = add("Sqrt", add("Sub", add("Mul", v, v), add("Mul", log, number(1 / _WINITZKI))))
+    factor = add("Where", add("Less", x, number(0.0)), number(-np.sqrt(2)), number(np.sqrt(2)))
+    return add("Mul", add("Sqrt", add("Sub", root, v)), factor)
 
 
 WRITERS: dict[str, Writer] = {

@@ -54,11 +54,13 @@ def scan(node: Any, nodes: Nodes, constants: Mapping[str, Any]) -> bool:
     if given.keys() != {"body", "num_scan_inputs"} or len(node.input) != 2:
         return False
     body, points = given["body"], constants.get(node.input[1])
-    if points is None or len(points.dims) != 2 or (len(body.input), len(body.output)) != (2, 2):
+    if (len(body.input), len(body.output)) != (2, 2):
         return False
+    # A Gaussian process scales its points first, so they are no initializer.
+    rank = 1 + len(body.input[1].type.tensor_type.shape.dim) if points is None else len(points.dims)
     same = {n.output[0]: n.input[0] for n in body.node if n.op_type == "Identity"}
     steps = [each for each in body.node if each.op_type not in ("Identity", "Constant")]
-    if [each.op_type for each in steps] not in _STEPS or len(node.output) != 2:
+    if [each.op_type for each in steps] not in _STEPS or (rank, len(node.output)) != (2, 2):
         return False
     known = {**constants, **{each.name: each for each in body.initializer}}
     known |= {n.output[0]: n.attribute[0].t for n in body.node if n.op_type == "Constant"}

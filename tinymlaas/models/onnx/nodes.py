@@ -22,10 +22,15 @@ class Nodes:
         """Add a node of ONNX's own operators; return the name of its output."""
         from onnx import helper
 
-        self._fresh += 1
-        name = output or f"{self._prefix}_{self._fresh}"
+        fresh = self.fresh()
+        name = output or fresh
         self.kept.append(helper.make_node(operator, list(inputs), [name], **attributes))
         return name
+
+    def fresh(self) -> str:
+        """Return a new name for a value."""
+        self._fresh += 1
+        return f"{self._prefix}_{self._fresh}"
 
     def constant(self, value: Any, dtype: Any = np.float32) -> str:
         """Add a constant, a float by default; return its name."""

@@ -33,7 +33,6 @@ _WAYS_OUT = {
         "quantise the float model with quant_format=QuantFormat.QDQ, or compile the float model "
         "with --calibration"
     ),
-    "Tree": "decision trees of this kind are not supported; emlearn and m2cgen convert them to C",
     "SVM": "only support vector machines as skl2onnx writes them are; m2cgen converts others to C",
 }
 """Advice for operators that cannot be rewritten, by the beginning of their name."""

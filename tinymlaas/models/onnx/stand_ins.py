@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from tinymlaas.models.onnx import support_vectors
+from tinymlaas.models.onnx import support_vectors, trees
 from tinymlaas.models.onnx.operator_sets import DEFAULT_DOMAINS
 
 # The stand-in, and how many of the inputs it takes.
@@ -26,6 +26,8 @@ def stand_in(node: Any) -> Any:
 
     if node.op_type in support_vectors.WRITERS:
         return support_vectors.stand_in(node)
+    if node.op_type in trees.OPERATORS:
+        return trees.stand_in(node)
     if node.op_type not in _STAND_INS or node.domain not in DEFAULT_DOMAINS:
         return node
     operator, inputs = _STAND_INS[node.op_type]
@@ -34,7 +36,8 @@ def stand_in(node: Any) -> Any:
 
 def with_stand_ins(model: Any) -> Any:
     """Return a ``ModelProto`` for inference alone; `model` itself if it needs no stand-in."""
-    if not {node.op_type for node in model.graph.node} & {*_STAND_INS, *support_vectors.WRITERS}:
+    replaced = {*_STAND_INS, *support_vectors.WRITERS, *trees.OPERATORS}
+    if not any(node.op_type in replaced for node in model.graph.node):
         return model
     copy = type(model)()
     copy.CopyFrom(model)

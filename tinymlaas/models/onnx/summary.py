@@ -18,6 +18,7 @@ from tinymlaas.models.onnx.macs import Shape, macs
 from tinymlaas.models.onnx.operator_sets import default_opset
 from tinymlaas.models.onnx.quantised import annotated, quantised_nodes
 from tinymlaas.models.onnx.shapes import infer
+from tinymlaas.models.onnx.trees import summarise_trees
 from tinymlaas.models.summary_fields import dominant_dtype, locate_operators, module_dtype
 
 _RENAMING = ("Reshape", "Flatten", "Squeeze", "Unsqueeze", "Identity", "Dropout")
@@ -28,6 +29,7 @@ _ELEMENTWISE = frozenset(
     )
 )
 _JOINING = ("Add", "Sub", "Mul", "Div", "Max", "Min", "PRelu")
+_TREE_NODE_BYTES = 2  # what a packed node takes beside its threshold or weights
 
 
 @dataclass(frozen=True)
@@ -55,8 +57,11 @@ def summarise_onnx(model: bytes, digest: str) -> ModelSummary:
     for name, dtype in values.dtypes.items():
         if name not in values.constants:
             elements[dtype] += prod(values.shapes.get(name, (0,)))
-    in_nodes = sum(map(support_vectors.weights, graph.node))
+    trees, in_trees = summarise_trees(graph.node)
+    in_machines = sum(map(support_vectors.weights, graph.node))
+    in_nodes = in_machines + in_trees
     weight_bytes = sum(values.constants.values()) + in_nodes * DType.FLOAT32.itemsize
+    structure = trees.nodes * _TREE_NODE_BYTES if trees else 0
     ram, fused = _ram(graph, values)
     quantised = quantised_nodes(graph, values.dtypes)
     return ModelSummary(
@@ -70,13 +75,14 @@ def summarise_onnx(model: bytes, digest: str) -> ModelSummary:
             for index, node in enumerate(graph.node)
         ),
         dtype=dominant_dtype(elements),
-        macs=sum(macs(node, values.shapes) for node in graph.node) + in_nodes,
+        macs=sum(macs(node, values.shapes) for node in graph.node) + in_machines,
         weight_bytes=weight_bytes,
         multiplied_bytes=_multiplied(graph),
         parameters=sum(prod(values.shapes[name]) for name in values.constants) + in_nodes,
-        estimated_flash_bytes=estimated_flash(weight_bytes, len(graph.node)),
+        estimated_flash_bytes=estimated_flash(weight_bytes + structure, len(graph.node)),
         estimated_ram_bytes=ram,
         estimated_fused_ram_bytes=fused,
+        trees=trees,
     )
 
 

@@ -31,6 +31,7 @@ def bring_up_to_date(data: bytes) -> StaticModel:
     """
     import onnx
 
+    from tinymlaas.models.onnx import tree_doubles
     from tinymlaas.models.onnx.categories import ignore_unknown
     from tinymlaas.models.onnx.deprecated import without_deprecated
     from tinymlaas.models.onnx.int4_weights import widen_int4
@@ -43,6 +44,9 @@ def bring_up_to_date(data: bytes) -> StaticModel:
     model = onnx.ModelProto.FromString(data)
     notes = (*without_text(model), *sort_top_k(model), *ignore_unknown(model))
     right = _serialised(model) if notes else data
+    if tree_doubles.has_double_trees(model):
+        right, notes = _serialised(tree_doubles.with_float_ends(model)), (*notes, tree_doubles.NOTE)
+        tree_doubles.narrow(model)
     opset, changed = default_opset(model), make_readable(model) or bool(notes)
     raised = raise_opset(model)
     if raised is not model:

@@ -20,6 +20,7 @@ _FEWEST, _MOST_VARIED, _MOST_TRIES = 4, 48, 240
 _WORK = 24_000_000  # a third of a second in QEMU
 _GIVEN_WORK = 20 * _WORK
 _BYTES, _GIVEN_BYTES = 8 << 20, 32 << 20
+_BRANCH = 8  # products that take as long as passing a branch of a tree
 _SOFT_FLOAT = 10
 _UNPACKING = 4  # products that take as long as unpacking a weight
 _HOPS, _WINDOWS, _STREAM_EFFORT = 1000, 3, 5  # of a stream: hops if cheap, else windows
@@ -30,6 +31,8 @@ def work(summary: ModelSummary) -> int:
     """Return about how many operations an inference takes, also of a model without products."""
     operators = sum(len(use.indices) for use in summary.operators)
     macs = summary.macs + (summary.front_end.work if summary.front_end else 0)
+    if summary.trees is not None:
+        macs += _BRANCH * summary.trees.count * summary.trees.depth
     return macs + operators * (summary.estimated_ram_bytes // 8 + 16) + _bytes(summary)
 
 

@@ -177,8 +177,7 @@ def _hints(files: ModelFiles) -> Hints:
         return Tracer(summary.inputs, range(len(summary.inputs))).hints
     if summary.format is ModelFormat.TFLITE:
         return tflite_hints(files.static, summary)
-    has_trees = b"TreeEnsemble" in (files.source or b"")
-    return onnx_hints(files.static, files.source if has_trees else None, summary)
+    return onnx_hints(files.static, summary)
 
 
 class _Examiner:

@@ -11,7 +11,6 @@ from tinymlaas.contract.model import ModelSummary
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.onnx.graph import parse_onnx
 from tinymlaas.models.onnx.shapes import static_shapes
-from tinymlaas.models.onnx.tree_sums import join_trees
 from tinymlaas.verify.reference import budget
 from tinymlaas.verify.reference.hints import Hints, Tracer
 from tinymlaas.verify.reference.tree_leaves import trace_trees
@@ -24,15 +23,15 @@ _REAL = (1, 10, 11)  # onnx.TensorProto: FLOAT, FLOAT16, DOUBLE
 _UNUSABLE = (ArithmeticError, LookupError, RecursionError, TypeError, ValueError)
 
 
-def onnx_hints(static: bytes, source: bytes | None, summary: ModelSummary) -> Hints:
-    """Return the hints in a static model. Its trees are read in its `source`, which has them."""
+def onnx_hints(static: bytes, summary: ModelSummary) -> Hints:
+    """Return the hints in a static model."""
     tracer = Tracer(summary.inputs, [spec.name for spec in summary.inputs])
     graph = _Graph(parse_onnx(static), tracer)
     with np.errstate(all="ignore"):
         for node in graph.nodes:
             with contextlib.suppress(*_UNUSABLE):  # a hint is only a help
                 graph.trace(node)
-        for node in _with_whole_forests(source).graph.node if source else ():
+        for node in graph.nodes:
             if node.op_type.startswith("TreeEnsemble"):
                 try:
                     trace_trees(tracer, node.input[0], _attributes(node), budget.further(summary))
@@ -41,17 +40,13 @@ def onnx_hints(static: bytes, source: bytes | None, summary: ModelSummary) -> Hi
     return tracer.hints
 
 
-def _with_whole_forests(source: bytes) -> Any:
-    model = parse_onnx(source)
-    with contextlib.suppress(*_UNUSABLE):
-        join_trees(model)
-    return model
-
-
 def _attributes(node: Any) -> dict[str, Any]:
-    from onnx.helper import get_attribute_value
+    from onnx import helper, numpy_helper
 
-    return {each.name: get_attribute_value(each) for each in node.attribute}
+    given = {each.name: helper.get_attribute_value(each) for each in node.attribute}
+    if "nodes_values_as_tensor" in given:
+        given["nodes_values"] = numpy_helper.to_array(given["nodes_values_as_tensor"]).tolist()
+    return given
 
 
 class _Graph:

@@ -140,6 +140,7 @@ def _onnx_file(files: ModelFiles) -> bytes:
     from tinymlaas.models.onnx.same_padding import set_pads
     from tinymlaas.models.onnx.suppression import sort_top_k
     from tinymlaas.models.onnx.text_outputs import without_text
+    from tinymlaas.models.onnx.tree_doubles import has_double_trees, with_float_ends
     from tinymlaas.models.onnx.upgrade import make_readable, with_padded_outputs
 
     model = parse_onnx(files.source or b"")
@@ -147,6 +148,8 @@ def _onnx_file(files: ModelFiles) -> bytes:
     sort_top_k(model)
     ignore_unknown(model)
     make_readable(model)
+    if has_double_trees(model):
+        model = with_float_ends(model)
     automatic = {
         node.output[0]
         for node in model.graph.node

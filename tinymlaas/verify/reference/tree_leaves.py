@@ -23,6 +23,8 @@ _BELOW_IS_TRUE = {
     b"BRANCH_GTE": False,
     b"BRANCH_GT": False,
 }
+_CLOSED_END = {b"BRANCH_LEQ": 1, b"BRANCH_GT": 1, b"BRANCH_LT": 0, b"BRANCH_GTE": 0}
+"""Which end of an interval belongs to it, as an index into (low, high)."""
 
 Box = dict[int, tuple[float, float]]
 """The open interval of each feature that matters."""
@@ -52,8 +54,12 @@ def trace_trees(tracer: Tracer, source: str, attributes: Mapping[str, Any], most
     values = np.array(attributes["nodes_values"])[branches]
     tracer.thresholds(compared.places, compared.inputs_for(values))
     roots = _roots(attributes)
-    for box in _boxes(roots, most - len(hints.leaves)):
-        hints.leaves.append(_point(box, row, hints.centre.size))
+    # An input on a threshold tells "less" from "less or equal", unless scaling rounds it.
+    unscaled = (row.gain == 1).all() and not row.offset.any()
+    ends = {_CLOSED_END[mode] for mode in modes if mode != b"LEAF"}
+    closed = ends.pop() if unscaled and len(ends) == 1 else None
+    for number, box in enumerate(_boxes(roots, most - len(hints.leaves))):
+        hints.leaves.append(_point(box, row, hints.centre.size, closed if number % 2 else None))
     hints.all_leaves &= not any(root.unreached for root in roots)
 
 
@@ -115,11 +121,15 @@ def _narrow(box: Box, root: _Node) -> int:
     return steps
 
 
-def _point(box: Box, row: Affine, size: int) -> Array:
-    """Return an input inside `box`, NaN where any value will do."""
+def _point(box: Box, row: Affine, size: int, closed: int | None) -> Array:
+    """Return an input inside `box` or on its `closed` ends, NaN where any value will do."""
     point = np.full(size, np.nan)
     chosen = row.moved(lambda each: each[list(box)])
-    point[chosen.places] = chosen.inputs_for(np.array([_inside(*ends) for ends in box.values()]))
+    values = [
+        _inside(*ends) if closed is None or abs(ends[closed]) == inf else ends[closed]
+        for ends in box.values()
+    ]
+    point[chosen.places] = chosen.inputs_for(np.array(values))
     return point
 
 

@@ -14,6 +14,7 @@ _DTYPES = ("float32", "int8", "uint8", "int16", "int32", "int64", "bool")
 _LEFT_OUT = ("avr", "msp430", "custom")
 # Those of ONNX's own domain that emx lowers, but for graphs within graphs, chance, and shapes that
 # depend on the data. Asking emx would cost every first compile a second.
+# Trees are rewritten for it.
 _OPERATORS = """
 Abs Acos Acosh Add AffineGrid And ArgMax ArgMin Asin Asinh Atan Atanh Attention AveragePool
 BatchNormalization BitShift BitwiseAnd BitwiseNot BitwiseOr BitwiseXor BlackmanWindow Cast
@@ -34,6 +35,7 @@ SequenceLength Shape Shrink Sigmoid Sign Sin Sinh Size Slice Softmax SoftmaxCros
 Softplus Softsign SpaceToDepth Split SplitToSequence Sqrt Squeeze StringConcat StringNormalizer
 StringSplit Sub Sum Swish Tan Tanh TensorScatter TfIdfVectorizer ThresholdedRelu Tile TopK
 Transpose Trilu Unsqueeze Upsample Where Xor
+ai.onnx.ml.TreeEnsemble ai.onnx.ml.TreeEnsembleClassifier ai.onnx.ml.TreeEnsembleRegressor
 """
 
 
@@ -48,6 +50,7 @@ def describe() -> CompilerDescription:
             "operators": [{"format": "onnx", "dtype": d, "operators": names} for d in _DTYPES],
             "sits_out": [
                 {"why": "plain loops, a buffer for each tensor", "objectives": ["latency", "ram"]},
+                {"why": "it gets trees as tables that it walks to their full depth", "trees": True},
             ],
             "abilities": {"wrapped": True, "emulates_integers": True},
         },

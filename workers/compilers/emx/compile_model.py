@@ -73,6 +73,17 @@ def admit_older_onnx() -> None:
             setattr(onnx.TensorProto, name, number)
 
 
+def _without_trees(data: bytes, task: CompileTask) -> Any:
+    """Return the ``ModelProto`` in `data`, with ONNX's own operators in place of any trees."""
+    if task.summary.trees is None:
+        return onnx.load_model_from_string(data)
+    from tinymlaas.models.onnx.graph_walk import Walk
+    from tinymlaas.models.onnx.operators.trees import REWRITES
+
+    walk = Walk(data, REWRITES)
+    return walk.part(walk.inputs, walk.outputs)
+
+
 def compile_model(task: CompileTask, model: Path, out: Path) -> Compiled:
     """Write the module's files into `out`.
 
@@ -86,7 +97,7 @@ def compile_model(task: CompileTask, model: Path, out: Path) -> Compiled:
     if not task.summary.inputs:
         raise UnsupportedModel("it has no input")
     name, package = f"{task.name}_emx", distribution("emx-onnx-cgen")
-    proto = _without_text(onnx.load_model_from_string(model.read_bytes()), task)
+    proto = _without_text(_without_trees(model.read_bytes(), task), task)
     options = CompilerOptions(
         model_name=name,
         large_weight_threshold=0,  # else they go into a file

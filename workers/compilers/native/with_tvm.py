@@ -17,7 +17,7 @@ from tinymlaas.compiler.layers.float32 import (
     QuantizeRowsLayer,
     ReduceF32Layer,
 )
-from tinymlaas.compiler.layers.indexing import PlainLayer
+from tinymlaas.compiler.layers.indexing import ExtremeLayer, GatherLayer, PlainLayer
 from tinymlaas.compiler.layers.steps import Program, Step, Value
 from tinymlaas.compiler.pipeline import for_module, to_c
 from tinymlaas.compiler.switches import Switches, parse
@@ -32,7 +32,14 @@ if TYPE_CHECKING:
 
 # Beside a foreign layer these are left to TVM too, which fuses them with it.
 _Light = (
-    ActivationF32Layer | BinaryF32Layer | MoveLayer | PlainLayer | ReduceF32Layer | ReshapeLayer
+    ActivationF32Layer
+    | BinaryF32Layer
+    | ExtremeLayer
+    | GatherLayer
+    | MoveLayer
+    | PlainLayer
+    | ReduceF32Layer
+    | ReshapeLayer
 )
 
 

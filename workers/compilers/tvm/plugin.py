@@ -26,7 +26,10 @@ KERNELS = "alone"  # modules of tvm with the kernels "generated" are from our ow
 # Values of the option "objective", the default first.
 _OPTIMISE = {"latency": "-O2", "flash": "-Os"}
 _OBJECT_FILE = "model.o"
-_SITS_OUT = (SitsOut(why="it is slower than native from 100,000 MACs", least_macs=100_000),)
+_SITS_OUT = (
+    SitsOut(why="it is slower than native from 100,000 MACs", least_macs=100_000),
+    SitsOut(why="it has no kernel for trees", trees=True),
+)
 
 
 def imports() -> None:

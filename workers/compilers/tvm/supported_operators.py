@@ -80,6 +80,7 @@ _ONNX_REWRITTEN = """
     Celu CenterCropPad ConvInteger DFT GRU If LSTM Loop LpNormalization QLinearConv QLinearMatMul
     RNN RotaryEmbedding STFT Scan Swish ai.onnx.ml.Binarizer
     OptionalGetElement OptionalHasElement
+    ai.onnx.ml.TreeEnsemble ai.onnx.ml.TreeEnsembleClassifier ai.onnx.ml.TreeEnsembleRegressor
 """
 # Operators that are only computed at compile time, on constants.
 _ONNX_FOLDED = "BlackmanWindow HammingWindow HannWindow MelWeightMatrix"

@@ -204,8 +204,7 @@ _IN_C = {
 
 
 def _case(model: Callable[..., bytes], samples: np.ndarray, *faults: str) -> Case:
-    kernels = "tvm" if model in (classifier, forest, embedding) else "portable"
-    return Case(model, samples, lambda fault: Misled("native", model(fault)), faults, kernels)
+    return Case(model, samples, lambda fault: Misled("native", model(fault)), faults, "portable")
 
 
 _FEATURES = MEAN + SPREAD * normal(6, 400, 4)

@@ -10,6 +10,7 @@ from onnx import helper
 from tests.unit.cli.test_next import LARGE
 from tests.unit.compiler.operators.running import HOST, UNOPTIMISED, Module
 from tinymlaas.cli import next_steps
+from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.classes import best_class_output
 from tinymlaas.contract.errors import UnsupportedModel, UsageError
 from tinymlaas.contract.options import Options
@@ -17,10 +18,25 @@ from tinymlaas.models import class_names
 from tinymlaas.models.reference import OnnxReference
 from tinymlaas.models.samples.labels import accuracy, read_labels
 from tinymlaas.models.summary import inspect
-from tinymlaas.workers.compilers.native.with_tvm import generate
+from tinymlaas.workers.compilers.native.compile_model import build
 
 skl2onnx = pytest.importorskip("skl2onnx", reason="the exporter (extra dev) is not installed")
-from sklearn import ensemble, impute, linear_model, neighbors, pipeline, svm  # noqa: E402
+from sklearn import (  # noqa: E402
+    cluster,
+    compose,
+    discriminant_analysis,
+    ensemble,
+    gaussian_process,
+    impute,
+    linear_model,
+    mixture,
+    multiclass,
+    naive_bayes,
+    neighbors,
+    pipeline,
+    preprocessing,
+    svm,
+)
 
 pytestmark = pytest.mark.filterwarnings("ignore::FutureWarning", "ignore::DeprecationWarning")
 RNG = np.random.default_rng(0)
@@ -38,9 +54,10 @@ def exported(estimator, y=None, x=X, **more):
 
 
 def outputs(model, folder, rows=NEW):
-    """Return the module's outputs for all `rows`, and its program."""
+    """Return the module's outputs for all `rows`, and its program, which needs no TVM."""
     found = inspect(model.SerializeToString(), "m.onnx")
-    module = Module(generate(found.model, found.format, HOST, "m"), folder, UNOPTIMISED)
+    built = build(found.model, "m_run", HOST, Switches(), fmt=found.format)
+    module = Module(built, folder, UNOPTIMISED)
     ran = [module.run([row[None]]) for row in rows]
     return [np.squeeze(each) for each in zip(*ran, strict=True)], module.built
 
@@ -93,6 +110,71 @@ def test_nearest_neighbours_keep_one_distance_for_each_sample(how, options, tmp_
     assert built.arena_bytes < X.nbytes / 2
 
 
+@pytest.mark.parametrize(
+    "classifier",
+    [
+        naive_bayes.GaussianNB(),
+        naive_bayes.BernoulliNB(),
+        discriminant_analysis.QuadraticDiscriminantAnalysis(),
+        multiclass.OneVsRestClassifier(linear_model.LogisticRegression()),
+        ensemble.AdaBoostClassifier(n_estimators=3, random_state=0),
+        ensemble.RandomForestClassifier(5, max_depth=4, random_state=0),
+        mixture.GaussianMixture(3, random_state=0),
+    ],
+    ids=lambda each: type(each).__name__,
+)
+def test_classifiers_with_probabilities(classifier, tmp_path):
+    (classes, scores), _ = outputs(exported(classifier, FOUR * 2 + 1), tmp_path)
+    assert (classes == classifier.predict(NEW)).all()
+    np.testing.assert_allclose(scores, classifier.predict_proba(NEW), atol=1e-4)
+
+
+def test_naive_bayes_far_from_its_training_data(tmp_path):
+    classifier, far = naive_bayes.GaussianNB(), NEW * 30
+    (_, scores), _ = outputs(exported(classifier, FOUR), tmp_path, far)
+    np.testing.assert_allclose(scores, classifier.predict_proba(far), atol=2e-3)
+
+
+@pytest.mark.parametrize(
+    "regressor",
+    [
+        ensemble.AdaBoostRegressor(n_estimators=4, random_state=0),
+        gaussian_process.GaussianProcessRegressor(alpha=0.1),
+    ],
+    ids=lambda each: type(each).__name__,
+)
+def test_regressors(regressor, tmp_path):
+    (y,), _ = outputs(exported(regressor, Z), tmp_path)
+    np.testing.assert_allclose(y, regressor.predict(NEW), atol=1e-3)  # which is in float64
+
+
+@pytest.mark.parametrize(
+    "transformer",
+    [
+        cluster.KMeans(3, random_state=0),
+        compose.ColumnTransformer([("some", preprocessing.Normalizer("max"), [0, 3, 1])]),
+        preprocessing.Binarizer(),
+        preprocessing.KBinsDiscretizer(encode="ordinal"),
+        preprocessing.PolynomialFeatures(),
+        preprocessing.PowerTransformer(),
+    ],
+    ids=lambda each: type(each).__name__,
+)
+def test_transformers(transformer, tmp_path):
+    model = exported(transformer)
+    (*_, y), _ = outputs(model, tmp_path)
+    right = OnnxReference(model.SerializeToString()).run([NEW])[-1]
+    np.testing.assert_allclose(y, right, atol=1e-4)
+
+
+def test_a_forest_for_float64_takes_float32(tmp_path):
+    forest = ensemble.RandomForestRegressor(3, random_state=0).fit(X, Z)
+    model = skl2onnx.to_onnx(forest, X[:1].astype(np.float64), target_opset=18)
+    assert "takes and returns float32" in inspect(model.SerializeToString(), "m.onnx").notes[0]
+    (y,), _ = outputs(model, tmp_path)
+    np.testing.assert_allclose(y, forest.predict(NEW), atol=1e-5)
+
+
 def test_missing_values_are_imputed(tmp_path):
     steps = pipeline.make_pipeline(impute.SimpleImputer(), linear_model.LogisticRegression())
     (_, scores), _ = outputs(exported(steps, FOUR, GAPS), tmp_path / "nan", NEW_GAPS)
@@ -104,8 +186,7 @@ def test_missing_values_are_imputed(tmp_path):
 
 @pytest.mark.parametrize("library", ["xgboost", "lightgbm"])
 @pytest.mark.parametrize("y", [TWO // 3, FOUR], ids=["two", "four"])
-def test_boosted_trees_with_missing_values_and_categories(library, y):
-    """Only the rewriting: other tests compile such walks of trees."""
+def test_boosted_trees_with_missing_values_and_categories(library, y, tmp_path):
     package, tools = pytest.importorskip(library), pytest.importorskip("onnxmltools")
     x, rows = GAPS.copy(), NEW_GAPS.copy()
     x[:, 3], rows[:, 3] = y * 2 + np.arange(len(y)) % 2, np.arange(len(rows)) % 8
@@ -117,9 +198,7 @@ def test_boosted_trees_with_missing_values_and_categories(library, y):
         trees.fit(x, y, categorical_feature=[3])
     types = [("x", tools.convert.common.data_types.FloatTensorType([None, 5]))]
     model = getattr(tools, f"convert_{library}")(trees, initial_types=types)
-    found = inspect(model.SerializeToString(), "m.onnx", {"x": rows.shape})
-    assert not any("." in use.name for use in found.summary.operators)
-    classes, scores = OnnxReference(found.model).run([rows])
+    (classes, scores), _ = outputs(model, tmp_path, rows)
     assert (classes == trees.predict(rows)).all()
     np.testing.assert_allclose(scores, trees.predict_proba(rows), atol=1e-5)
 

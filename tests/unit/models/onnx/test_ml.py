@@ -8,8 +8,14 @@ import pytest
 from onnx import TensorProto, helper
 
 from tests.integration.workers.compilers.tvm.onnx_models import reference
+from tests.support.random_trees import Ensembles
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel
-from tinymlaas.models.summary import inspect
+from tinymlaas.contract.model import ModelFormat, TreeSummary
+from tinymlaas.models import missing_values
+from tinymlaas.models.onnx.graph_walk import Walk
+from tinymlaas.models.onnx.operators.trees import REWRITES
+from tinymlaas.models.reference import OnnxReference
+from tinymlaas.models.summary import fix_shapes, inspect
 
 FEATURES = 4
 RNG = np.random.default_rng(17)
@@ -73,7 +79,7 @@ def run(data: bytes, x: np.ndarray) -> list:
 def check(data: bytes, near: float = 1e-6) -> tuple[str, ...]:
     """Compare every row with what onnxruntime makes of the operators themselves."""
     found = inspect(data, "m.onnx")
-    assert not any("." in use.name for use in found.summary.operators)
+    assert not any("." in use.name and "Tree" not in use.name for use in found.summary.operators)
     for x in RNG.normal(size=(50, 1, FEATURES)).astype("f4"):
         for got, wanted in zip(run(found.model, x), run(data, x), strict=True):
             np.testing.assert_allclose(got, wanted, rtol=1e-5, atol=near)
@@ -116,23 +122,65 @@ def test_what_is_missing_goes_where_the_tree_says():
     attributes["nodes_missing_value_tracks_true"] = (ways * 2)[: len(attributes["nodes_modes"])]
     data = model([ml("TreeEnsembleRegressor", **attributes)], [value("y", shape=(1, 3))])
     found = inspect(data, "m.onnx")
+    assert missing_values.of_model(found.summary)
     for x in RNG.normal(size=(40, 1, FEATURES)).astype("f4"):
         x[0, RNG.integers(FEATURES)] = np.nan
         np.testing.assert_allclose(run(found.model, x)[0], run(data, x)[0], rtol=1e-5)
 
 
-@pytest.mark.parametrize(
-    "change", [{"nodes_modes": None}, {"aggregate_function": "MIN"}, {"post_transform": "PROBIT"}]
-)
-def test_trees_of_another_kind_are_told_where_to_go(change):
-    attributes = trees("target", n_targets=3)
-    if "nodes_modes" in change:
-        first, *rest = attributes["nodes_modes"]
-        change = {"nodes_modes": ["BRANCH_NEQ", *rest]}
-        assert first != "LEAF"
-    data = model([ml("TreeEnsembleRegressor", **(attributes | change))], [value("y", shape=(1, 3))])
-    with pytest.raises(UnsupportedModel, match="emlearn and m2cgen convert them to C"):
-        inspect(data, "m.onnx")
+def test_the_summary_shows_trees_as_trees():
+    attributes = trees("class", classlabels_int64s=[2, 5, 7])
+    node = ml("TreeEnsembleClassifier", outputs="label y", **attributes)
+    data = model([node], [value("label", TensorProto.INT64, (1,)), value("y", shape=(1, 3))])
+    summary = inspect(data, "m.onnx").summary
+    assert [use.name for use in summary.operators] == ["ai.onnx.ml.TreeEnsembleClassifier"]
+    assert summary.trees == TreeSummary(count=4, nodes=26, depth=3, missing_values=False)
+    assert summary.stays_float
+    assert not missing_values.of_model(summary)
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_the_walk_by_levels_for_other_compilers(seed):
+    ensembles = Ensembles(seed, 8)
+    static = fix_shapes(ensembles.model.SerializeToString(), ModelFormat.ONNX, {}).model
+    walk = Walk(static, REWRITES)
+    assert not any(node.domain for node in walk.nodes)
+    ours = OnnxReference(walk.part(walk.inputs, walk.outputs).SerializeToString())
+    right = OnnxReference(static)
+    for x in ensembles.inputs(20):
+        for got, wanted in zip(ours.run([x]), right.run([x]), strict=True):
+            np.testing.assert_allclose(got, wanted, rtol=1e-4, atol=1e-5)
+
+
+def chain(depth: int, loops: bool = False) -> bytes:
+    """One tree in which each branch has a leaf on its left. The last may lead back up."""
+    branches, size = range(0, 2 * depth, 2), 2 * depth + 1
+    leaves = [*range(1, size, 2), size - 1]
+    falses = [at + 2 if at in branches else 0 for at in range(size)]
+    if loops:
+        falses[size - 3] = 2
+    attributes = {
+        "nodes_treeids": [0] * size,
+        "nodes_nodeids": range(size),
+        "nodes_truenodeids": [at + 1 if at in branches else 0 for at in range(size)],
+        "nodes_falsenodeids": falses,
+        "nodes_featureids": [0] * size,
+        "nodes_values": [float(at) for at in range(size)],
+        "nodes_modes": ["BRANCH_LEQ" if at in branches else "LEAF" for at in range(size)],
+        "target_treeids": [0] * len(leaves),
+        "target_nodeids": leaves,
+        "target_ids": [0] * len(leaves),
+        "target_weights": [float(at) for at in leaves],
+    }
+    return model([ml("TreeEnsembleRegressor", n_targets=1, **attributes)], [value("y")])
+
+
+def test_a_tree_that_is_too_deep_or_has_no_end_is_refused():
+    assert inspect(chain(256), "m.onnx").summary.trees.depth == 256
+    with pytest.raises(UnsupportedModel, match="more than 256 levels deep"):
+        inspect(chain(2000), "m.onnx")
+    with pytest.raises(InvalidModel, match="a branch leads back to itself"):
+        inspect(chain(5, loops=True), "m.onnx")
 
 
 @pytest.mark.parametrize("norm", ["L1", "L2", "MAX"])
@@ -201,13 +249,18 @@ LINEAR = {
 }
 
 
+@pytest.mark.parametrize("transform", ["SOFTMAX", "SOFTMAX_ZERO"])
+def test_the_post_transforms_of_a_linear_classifier(transform) -> None:
+    linear = ml("LinearClassifier", "x", "l p", post_transform=transform, **LINEAR)
+    check(model([linear], [value("p"), value("l", TensorProto.INT64)]))
+
+
 def test_what_has_no_form_here_stays_as_it_is_beside_what_has() -> None:
     scaler = ml("Scaler", outputs="s", offset=[1.0], scale=[2.0])
-    linear = ml("LinearClassifier", "s", "l p", post_transform="SOFTMAX_ZERO", **LINEAR)
-    outputs = [value("p"), value("l", TensorProto.INT64)]
-    summary = inspect(model([scaler, linear], outputs), "m", {}).summary
+    linear = ml("LinearRegressor", "s", post_transform="PROBIT", coefficients=[0.1] * FEATURES)
+    summary = inspect(model([scaler, linear], [value("y", shape=(1, 1))]), "m", {}).summary
     names = {use.name for use in summary.operators}
-    assert names == {"Cast", "Constant", "Sub", "Mul", "ai.onnx.ml.LinearClassifier"}
+    assert names == {"Cast", "Constant", "Sub", "Mul", "ai.onnx.ml.LinearRegressor"}
 
 
 @pytest.mark.parametrize(

@@ -17,7 +17,7 @@ import numpy as np
 from tinymlaas.compiler.kernels.common.code import Constant, Snippet
 from tinymlaas.compiler.kernels.common.templates import shared
 from tinymlaas.compiler.switches import Switches
-from tinymlaas.contract.device import CapabilityClass, Fpu, Mve
+from tinymlaas.contract.device import CapabilityClass, Fpu, MemoryKind, Mve
 from tinymlaas.models.arrays import Array
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of, record_of
@@ -38,6 +38,8 @@ class Machine:
     scalar_arm: bool = False  # a Cortex-M with an FPU, but without such vectors
     dual_issue: bool = False
     multiply_add: Literal["fused", "unfused", ""] = ""  # in assembly; else C and its flags decide
+    small: bool = False  # has 16-bit pointers
+    flash_bytes: int | None = None
 
     @staticmethod
     def of(target: CapabilityClass, switches: Switches) -> Machine:
@@ -60,6 +62,8 @@ class Machine:
             scalar_arm,
             core.dual_issue,
             multiply_add,
+            small=core.small,
+            flash_bytes=target.capacity(MemoryKind.FLASH),
         )
 
     @property

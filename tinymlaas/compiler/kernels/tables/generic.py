@@ -73,6 +73,12 @@ def _of_camera(layer: ImageLayer, prefix: str) -> KernelCode:
     return image(layer, prefix)
 
 
+def _of_trees(layer: classical.TreesLayer, prefix: str, machine: Machine) -> KernelCode:
+    from tinymlaas.compiler.kernels.classical.trees import trees  # few need it
+
+    return trees(layer, prefix, machine)
+
+
 def _supplied(layer: layers.SuppliedLayer, prefix: str) -> KernelCode:
     """Return the call of a function that another compiler supplies."""
     arguments = ", ".join(
@@ -147,6 +153,7 @@ CMSIS_CALLS: dict[type, Callable[[Any, str], CmsisCall]] = {
     layers.PoolLayer: pool_s8,
 }
 _TILED: dict[type, Callable[[Any, str, Machine], KernelCode]] = {
+    classical.TreesLayer: _of_trees,
     f32.ActivationF32Layer: activation_f32,
     f32.ConvF32Layer: conv_f32,
     f32.DepthwiseF32Layer: depthwise_f32,

@@ -20,6 +20,7 @@ from tinymlaas.models.onnx.operators import (
     quantised,
     recurrent,
     reshaping,
+    trees,
 )
 from tinymlaas.models.onnx.operators import elementwise as ew
 from tinymlaas.models.onnx.operators.fourier import dft, stft
@@ -78,5 +79,6 @@ REWRITES: dict[str, Rewrite] = {
     "STFT": stft,
     "Swish": by_definition,
     "ThresholdedRelu": ew.thresholded_relu,
+    **trees.REWRITES,
     "Unsqueeze": reshaping.as_reshape,
 }

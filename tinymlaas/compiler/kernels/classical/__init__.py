@@ -1,0 +1,1 @@
+"""Kernels of classical machine learning: trees, SVMs and distances."""

@@ -1,0 +1,142 @@
+"""Writes each tree as a C function of nested comparisons, with its small subtrees in a table.
+
+The features are compared as integers, which every core does faster than floats. That is exact for
+all numbers: the bits of a positive float grow with it as a signed integer, and those of a negative
+one shrink with it as an unsigned integer. A NaN with all bits set passes every such test, and one
+with all bits but the sign passes none. So the kernel first looks for NaN, and if there is any, the
+trees read copies of the features that have those two.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import partial
+
+from tinymlaas.compiler.kernels.classical.tree_form import Form, LeafTable, bits_of, missing_sides
+from tinymlaas.compiler.kernels.classical.tree_table import TreeTable
+from tinymlaas.compiler.kernels.common.code import float_literal
+from tinymlaas.compiler.kernels.product.float32 import Machine
+from tinymlaas.compiler.layers.classical import TreesLayer
+from tinymlaas.models.trees import Branch, Ensemble, Leaf, Tree
+
+MAX_INLINED = 3000
+"""How many comparisons are inlined. gcc takes about a second for them.
+
+Beyond that the smallest subtrees go into a table, since the fewest samples reach them.
+"""
+_SHORT_REACH = 32  # words that a 16-bit load of Thumb or RISC-V reaches from a pointer
+_MAX_IN_ONE_FUNCTION = 1024  # this saves a call for each tree, but slows the C compiler down
+_MAX_CODE = 20_000  # comparisons and trees that must be code, where the table is too narrow
+_MAX_NESTING = 100  # C11 guarantees 127 levels of blocks
+_MAX_SMALL_ARRAY = 32_767  # bytes, in 16-bit C
+_COMPARISON_BYTES, _SMALL_COMPARISON_BYTES = 20, 40  # with its share of the leaves
+_TREE_BYTES, _KERNEL_BYTES = 16, 250
+_SCAN_RATIO = 3
+"""Looking for NaN in this many features costs what one comparison of integers saves."""
+
+
+def form(layer: TreesLayer, machine: Machine) -> Form | None:
+    """Return the inlined form; None if the ensemble is too large for it."""
+    ensemble = layer.ensemble
+    leaves, sides = LeafTable.of(ensemble, machine), missing_sides(ensemble)
+    visits = sum(tree.size.bit_length() for tree in ensemble.trees)
+    as_floats = not machine.soft_float and layer.features > _SCAN_RATIO * visits
+    table = TreeTable(layer.features, len(sides) > 1, leaves)
+    tabled_size = min(_largest_tabled(ensemble), table.max_size)
+    inlined = sum(_comparisons(each) for each in ensemble.branches if each.size > tabled_size)
+    too_deep = any(_nesting(tree, tabled_size) > _MAX_NESTING for tree in ensemble.trees)
+    if too_deep or inlined + len(ensemble.trees) > _MAX_CODE:
+        return None
+    has_upper = not as_floats and len(sides) == 1 and layer.features > _SHORT_REACH
+    test = _float_test if as_floats else partial(_integer_test, has_upper=has_upper)
+
+    def statements(node: Tree, margin: str) -> Iterator[str]:
+        """Put the larger child first: more samples reach it, and not jumping is faster."""
+        while isinstance(node, Branch) and node.size > tabled_size:
+            condition, first, second = test(node), node.left, node.right
+            if second.size > first.size:
+                condition, first, second = f"!({condition})", second, first
+            yield f"{margin}if ({condition}) {{"
+            yield from statements(first, margin + " ")
+            yield f"{margin}}}"
+            node = second
+        word = _word(node, leaves) if isinstance(node, Leaf) else f"NN_WALK({table.add(node)})"
+        yield f"{margin}return {word};"
+
+    functions = ["\n".join(statements(tree, "  ")) for tree in ensemble.trees]
+    arrays = {**leaves.arrays, **table.arrays()}
+    if machine.small and any(each.nbytes > _MAX_SMALL_ARRAY for each in arrays.values()):
+        return None
+    copies = 0 if as_floats else len(sides) * layer.features
+    reached = 0 if leaves.kind == "weight" else len(functions)
+    each = _SMALL_COMPARISON_BYTES if machine.small else _COMPARISON_BYTES
+    return Form(
+        "inlined_trees",
+        {
+            "functions": functions,
+            "leaves": leaves,
+            "table": table,
+            "sides": sides,
+            "as_floats": as_floats,
+            "has_fpu": not machine.soft_float,
+            "copies": copies,
+            "upper": _SHORT_REACH if has_upper else 0,
+            "one_function": inlined <= _MAX_IN_ONE_FUNCTION and not (machine.small or table.words),
+            "vfp": machine.vfp,
+        },
+        arrays,
+        scratch_bytes=4 * (copies + reached),
+        code_bytes=_KERNEL_BYTES + _TREE_BYTES * len(functions) + each * inlined,
+    )
+
+
+def _comparisons(branch: Branch) -> int:
+    return len(branch.members) if branch.members else 1
+
+
+def _largest_tabled(ensemble: Ensemble) -> int:
+    """Return the size up to which subtrees go into the table; 0 if all are inlined."""
+    budget = MAX_INLINED
+    for branch in sorted(ensemble.branches, key=lambda each: -each.size):
+        budget -= _comparisons(branch)
+        if budget < 0:
+            return branch.size
+    return 0
+
+
+def _nesting(node: Tree, tabled_size: int) -> int:
+    """Return how many levels of a tree are inlined."""
+    if isinstance(node, Leaf) or node.size <= tabled_size:
+        return 0
+    return 1 + max(_nesting(node.left, tabled_size), _nesting(node.right, tabled_size))
+
+
+def _word(leaf: Leaf, leaves: LeafTable) -> str:
+    word = leaves.words[leaf]
+    return str(word) if word >= 0 else f"{word + 1} - 1"  # the least integer has no literal
+
+
+def _float_test(branch: Branch) -> str:
+    x = f"x[{branch.feature}]"
+    if branch.members is None:
+        threshold = float_literal(branch.threshold)
+        return f"!({x} > {threshold})" if branch.missing_left else f"{x} <= {threshold}"
+    tests = [f"{x} == {float_literal(member)}" for member in branch.members]
+    return " || ".join([*tests, f"{x} != {x}"] if branch.missing_left else tests)
+
+
+def _integer_test(branch: Branch, *, has_upper: bool) -> str:
+    """Return the test on the features' bits. In ``low`` NaN is −1, and in ``high`` the maximum.
+
+    ``upper`` is a second pointer into the same features, so that more of the loads are short.
+    """
+    signed = f"{'low' if branch.missing_left else 'high'}[{branch.feature}]"
+    if has_upper and branch.feature >= _SHORT_REACH:
+        signed = f"upper[{branch.feature - _SHORT_REACH}]"
+    unsigned, mask = f"(uint32_t){signed}", 0xFFFFFFFF
+    if branch.members is None:
+        bits = int(bits_of([branch.threshold])[0])
+        return f"{signed} <= {bits:#x}" if bits >= 0 else f"{unsigned} >= {bits & mask:#x}"
+    members = [*branch.members, -0.0] if 0 in branch.members else branch.members
+    tests = [f"{unsigned} == {bits & mask:#x}" for bits in bits_of(members).tolist()]
+    return " || ".join([*tests, f"{signed} == -1"] if branch.missing_left else tests)

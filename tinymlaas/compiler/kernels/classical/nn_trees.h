@@ -1,0 +1,50 @@
+/* What the kernels of decision trees share. They compare the bits of floats as integers. */
+#include <math.h>
+#include <stdint.h>
+#include "nn_compiler.h"
+
+#if defined(__GNUC__)
+typedef int32_t __attribute__((may_alias)) nn_bits32;
+#else
+typedef volatile int32_t nn_bits32; /* so that it is not read before a float was stored there */
+#endif
+
+NN_INLINE int nn_is_nan(int32_t bits) { return (bits & INT32_MAX) > INT32_C(0x7F800000); }
+
+/* An integer that is ordered as the float with these bits is. Both zeros give 0. */
+NN_INLINE int32_t nn_key(int32_t bits) { return bits < 0 ? INT32_MIN - bits : bits; }
+
+NN_INLINE float nn_real(int32_t bits) {
+  const union { int32_t bits; float number; } both = {bits};
+  return both.number;
+}
+
+/* A position in a stream of bits, which has four more bytes after its last field. */
+typedef struct {
+  const NN_FLASH uint8_t *bytes;
+  uint32_t at;
+} nn_stream;
+
+/* Reads a field of up to 25 bits. */
+NN_INLINE uint32_t nn_take(nn_stream *stream, unsigned width) {
+  const NN_FLASH uint8_t *const from = stream->bytes + (stream->at >> 3);
+  uint32_t word = from[0];
+  word |= (uint32_t)from[1] << 8;
+  word |= (uint32_t)from[2] << 16;
+  word |= (uint32_t)from[3] << 24;
+  word >>= stream->at & 7;
+  stream->at += width;
+  return word & ((UINT32_C(1) << width) - 1);
+}
+
+NN_ALWAYS_INLINE int nn_take_bit(nn_stream *stream) {
+  const uint32_t at = stream->at++;
+  return stream->bytes[at >> 3] >> (at & 7) & 1;
+}
+
+/* Reads an exponential Golomb code: n zeros, a one, and n + `order` bits. */
+NN_INLINE uint32_t nn_take_number(nn_stream *stream, unsigned order) {
+  uint32_t least = 0;
+  while (!nn_take_bit(stream)) least += UINT32_C(1) << order++;
+  return least + nn_take(stream, order);
+}

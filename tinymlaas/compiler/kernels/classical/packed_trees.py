@@ -1,0 +1,280 @@
+"""Stores the trees as a stream of bits, in which each field is as narrow as the ensemble allows.
+
+Nothing is rounded: thresholds and weights keep their bits. Fields are stored from the lowest bit of
+a byte on. A *number* has an exponential Golomb code, and a *value* is explained by `Pool`.
+
+=========  =========================================================================================
+tree       its length as a number; its column if it has only one; 1 if it is a leaf; its root
+branch     which children are leaves (2 bits); the feature; the side of NaN, if that varies; 1 for a
+           set, if there are any; the threshold as a value, or a set's size and members; the length
+           of the left child if neither is a leaf; the children, of which a single leaf is the first
+leaf       a weight as a value, if its tree has one column. Otherwise a 1, a column and a weight for
+           each vote, and then a 0. Or counts, see `_counts`: 1 and the class if the leaf has only
+           one, and otherwise 0 and a number for each class
+=========  =========================================================================================
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from functools import cache
+from typing import NamedTuple
+
+import numpy as np
+
+from tinymlaas.compiler.kernels.classical.tree_form import Form, bits_of, keys_of, missing_sides
+from tinymlaas.compiler.kernels.product.float32 import Machine
+from tinymlaas.compiler.layers.classical import TreesLayer
+from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.trees import Branch, Ensemble, Leaf, Tree
+
+WIDEST_FIELD = 25
+"""What ``nn_take`` can read at once: four bytes, from any bit of the first."""
+LENGTH_ORDER = 7
+"""The order of the code for lengths. Few subtrees with a branch are shorter than 2**7 bits."""
+_MAX_SMALL_ARRAY = 32_767  # bytes, in 16-bit C
+_PADDING = 4  # bytes that ``nn_take`` may read beyond the last field
+_SAMPLE_COUNTS = ((1, 64), (64, 2048), (2048, 65_536))  # searched in turn; most leaves are small
+_CODE_BYTES, _SMALL_CODE_BYTES = 550, 1500
+_DIVISION_BYTES = 600  # of the C library, without an FPU
+
+
+class Bits(NamedTuple):
+    """`length` bits, of which the first is the lowest of `value`."""
+
+    value: int
+    length: int
+
+
+def joined(*parts: Bits) -> Bits:
+    """Return `parts` one after the other."""
+    value, length = 0, 0
+    for part in parts:
+        value, length = value | part.value << length, length + part.length
+    return Bits(value, length)
+
+
+def number(value: int, order: int) -> Bits:
+    """Return the exponential Golomb code of `value`; see ``nn_take_number``."""
+    zeros = ((value >> order) + 1).bit_length() - 1
+    if zeros + order > WIDEST_FIELD:
+        raise UnsupportedModel("one tree takes more than 8 MB: train it with a smaller max_depth")
+    rest = value - ((1 << zeros) - 1 << order)
+    return joined(Bits(1 << zeros, zeros + 1), Bits(rest, zeros + order))
+
+
+def _width(count: int) -> int:
+    """Return the bits of an index into `count` things."""
+    return max(count - 1, 0).bit_length()
+
+
+@dataclass(frozen=True)
+class Pool:
+    """A code for words: an index into `entries`, and `low` bits that go `shift` places up.
+
+    If there are few distinct words, the entries are the words themselves, and `low` is 0. If most
+    differ, the entries have only what they share, such as the sign and the exponent.
+    """
+
+    entries: Array
+    low: int
+    shift: int
+    codes: Mapping[int, Bits]
+
+    @property
+    def index(self) -> int:
+        """The width of the index."""
+        return _width(len(self.entries))
+
+    @staticmethod
+    def of(words: Array) -> Pool:
+        """Return the pool in which the signed `words` and the entries take the fewest bits."""
+        signed = np.unique(words) if words.size else np.zeros(1, words.dtype)
+        distinct = signed.view(np.uint32)
+        varying = int(np.bitwise_or.reduce(distinct ^ distinct[0]))
+        shift = _width(varying & -varying)
+
+        def entries(low: int) -> Array:
+            return distinct & ~np.uint32((1 << low) - 1 << shift)
+
+        def cost(low: int) -> int:
+            count = len(np.unique(entries(low)))
+            return count * 32 + words.size * (_width(count) + low)
+
+        low = min(range(32 - shift + 1), key=cost)
+        table, indices = np.unique(entries(low), return_inverse=True)
+        codes = {
+            word: joined(Bits(index, _width(len(table))), Bits(word >> shift & (1 << low) - 1, low))
+            for word, index in zip(signed.tolist(), indices.tolist(), strict=True)
+        }
+        return Pool(table, low, shift, codes)
+
+
+def _coded(values: Sequence[float], words: Array) -> tuple[Pool, Callable[[float], Bits]]:
+    """Return the pool of `words`, and a function that gives the code for one of their `values`."""
+    pool = Pool.of(words)
+    codes = {repr(v): pool.codes[w] for v, w in zip(values, words.tolist(), strict=True)}
+    return pool, lambda value: codes[repr(value)]  # by text, since NaN equals nothing
+
+
+@dataclass(frozen=True)
+class _Leaves:
+    """One way to store the leaves: the `codes`, and what the template needs to read them."""
+
+    codes: Mapping[Leaf, Bits]
+    values: Mapping[str, object]
+    arrays: Mapping[str, Array]
+    code_bytes: int = 0
+
+    def nbytes(self, ensemble: Ensemble) -> int:
+        """Return the flash that they take."""
+        stream = sum(self.codes[leaf].length for leaf in ensemble.leaves) // 8
+        return stream + self.code_bytes + sum(array.nbytes for array in self.arrays.values())
+
+
+def _weights(ensemble: Ensemble) -> _Leaves:
+    """Store the weights of the leaves as values."""
+    single = ensemble.tree_columns is not None
+    weights = [weight for leaf in ensemble.leaves for _, weight in ensemble.votes_of(leaf)]
+    pool, value = _coded(weights, bits_of(weights))
+
+    def code(leaf: Leaf) -> Bits:
+        if single:
+            return value(ensemble.votes_of(leaf)[0][1])
+        width = _width(ensemble.columns)
+        votes = (joined(Bits(1, 1), Bits(at, width), value(weight)) for at, weight in leaf.votes)
+        return joined(*votes, Bits(0, 1))
+
+    values = {"kind": "weight" if single else "list", "weights": pool}
+    codes = {leaf: code(leaf) for leaf in set(ensemble.leaves)}
+    return _Leaves(codes, values, {"weights": pool.entries})
+
+
+def _counts(ensemble: Ensemble, machine: Machine) -> _Leaves | None:
+    """Store a random forest's leaves as the counts of samples that their weights came from.
+
+    Such a weight is the count of a class, over the total times the number of trees. The kernel
+    divides again, which gives the same float. One more count has the samples of a class without
+    votes, as the first of two classes is. Returns None if any leaf is not of this kind.
+    """
+    if ensemble.counts_absence:
+        return None
+    counts = {}
+    for leaf in dict.fromkeys(ensemble.leaves):
+        if (found := _leaf_counts(leaf, ensemble)) is None:
+            return None
+        counts[leaf] = found
+    classes = ensemble.columns + any(each[-1] for each in counts.values())
+
+    def coded(order: int) -> _Leaves:
+        count = cache(lambda value: number(value, order))
+        codes = {
+            leaf: joined(Bits(1, 1), Bits(each.index(1), _width(classes)))
+            if sum(each) == 1
+            else joined(Bits(0, 1), *map(count, each[:classes]))
+            for leaf, each in counts.items()
+        }
+        values = {"kind": "counts", "classes": classes, "class_width": _width(classes)}
+        division = _DIVISION_BYTES if machine.soft_float else 0
+        return _Leaves(codes, values | {"order": order}, {}, division)
+
+    return min(map(coded, range(5)), key=lambda leaves: leaves.nbytes(ensemble))
+
+
+def _leaf_counts(leaf: Leaf, ensemble: Ensemble) -> list[int] | None:
+    """Return the smallest counts that give the weights of `leaf`, and the rest of their total."""
+    weights, trees = np.array([weight for _, weight in leaf.votes]), len(ensemble.trees)
+    if not ((weights > 0) & (weights <= 1)).all():
+        return None
+    for span in _SAMPLE_COUNTS:
+        totals = np.arange(*span)
+        for weight in weights:
+            divisors = (totals * trees).astype(np.float32)
+            totals = totals[np.rint(weight * divisors).astype(np.float32) / divisors == weight]
+        if totals.size:
+            counts, total = [0] * ensemble.columns, int(totals[0])
+            for column, weight in leaf.votes:
+                counts[column] = round(weight * total * trees)
+            exact = total * trees < 1 << 24
+            return [*counts, total - sum(counts)] if exact and sum(counts) <= total else None
+    return None
+
+
+def form(layer: TreesLayer, machine: Machine) -> Form:
+    """Return the packed form.
+
+    Raises:
+        UnsupportedModel: one tree is longer than the stream can say.
+    """
+    ensemble, sides = layer.ensemble, missing_sides(layer.ensemble)
+    ways = filter(None, (_weights(ensemble), _counts(ensemble, machine)))
+    leaves = min(ways, key=lambda each: each.nbytes(ensemble))
+    compared = [value for branch in ensemble.branches for value in _compared(branch)]
+    thresholds, value = _coded(compared, keys_of(compared))
+    has_sets = any(branch.members is not None for branch in ensemble.branches)
+    feature_width = _width(1 + max((branch.feature for branch in ensemble.branches), default=0))
+    own_columns = ensemble.tree_columns if leaves.values["kind"] == "weight" else None
+
+    def subtree(node: Tree) -> Bits:
+        if isinstance(node, Leaf):
+            return leaves.codes[node]
+        shape = isinstance(node.left, Leaf) | isinstance(node.right, Leaf) << 1
+        parts = [Bits(shape, 2), Bits(node.feature, feature_width)]
+        if len(sides) > 1:
+            parts.append(Bits(node.missing_left, 1))
+        if has_sets:
+            parts.append(Bits(node.members is not None, 1))
+        if node.members is not None:
+            parts.append(number(len(node.members), 1))
+        parts += map(value, _compared(node))
+        left, right = subtree(node.left), subtree(node.right)
+        if not shape:
+            parts.append(number(left.length, LENGTH_ORDER))
+        return joined(*parts, *((right, left) if shape == 2 else (left, right)))
+
+    def whole(at: int, tree: Tree) -> Bits:
+        column = Bits(own_columns[at], _width(ensemble.columns)) if own_columns else Bits(0, 0)
+        bits = joined(column, Bits(isinstance(tree, Leaf), 1), subtree(tree))
+        return joined(number(bits.length, LENGTH_ORDER), bits)
+
+    parts = _parts((whole(*each) for each in enumerate(ensemble.trees)), small=machine.small)
+    streams = {f"stream{at}": _bytes(part) for at, part in enumerate(parts)}
+    values = {
+        **leaves.values,
+        "thresholds": thresholds,
+        "sides": sides,
+        "has_sets": has_sets,
+        "feature_width": feature_width,
+        "column_width": _width(ensemble.columns),
+        "tree_counts": [len(part) for part in parts],
+        "widest": WIDEST_FIELD,
+        "length_order": LENGTH_ORDER,
+    }
+    arrays = {"thresholds": thresholds.entries, **leaves.arrays, **streams}
+    code_bytes = leaves.code_bytes + (_SMALL_CODE_BYTES if machine.small else _CODE_BYTES)
+    return Form("packed_trees", values, arrays, 0, code_bytes)
+
+
+def _compared(branch: Branch) -> Sequence[float]:
+    return (branch.threshold,) if branch.members is None else branch.members
+
+
+def _parts(trees: Iterable[Bits], *, small: bool) -> list[list[Bits]]:
+    """Group the trees into streams: one, or on a `small` core as many as its arrays need."""
+    parts, length = [list[Bits]()], 0
+    for tree in trees:
+        if small and length and length + tree.length > 8 * (_MAX_SMALL_ARRAY - _PADDING):
+            parts.append([])
+            length = 0
+        parts[-1].append(tree)
+        length += tree.length
+    return parts
+
+
+def _bytes(trees: Sequence[Bits]) -> Array:
+    while len(trees) > 1:  # in pairs, so that no bit is copied more than log n times
+        trees = [joined(*trees[at : at + 2]) for at in range(0, len(trees), 2)]
+    value, length = trees[0]
+    return np.frombuffer(value.to_bytes(length // 8 + _PADDING, "little"), np.uint8)

@@ -1,0 +1,123 @@
+"""Composes the operators of classical models from those that our compiler has kernels for.
+
+These are the remaining operators that skl2onnx writes for naive Bayes, mixtures, k-means, AdaBoost
+and the preprocessors. Formulas are those of the ONNX operator documentation.
+"""
+
+from __future__ import annotations
+
+from functools import reduce as fold
+
+import numpy as np
+
+from tinymlaas.graph.from_onnx import places
+from tinymlaas.graph.from_onnx.places import result_is
+from tinymlaas.models.onnx.graph_walk import Rewrite, Walk
+from tinymlaas.models.onnx.node_fields import Node, attributes, optional
+from tinymlaas.models.onnx.operators import elementwise, indexing, normalisation
+from tinymlaas.models.onnx.operators.graph_pieces import ints, real, reduce, reshape, split
+
+_MAX_FACTORS = 16  # each takes a layer
+
+
+def gemm(node: Node, walk: Walk) -> None:
+    """Rewrite Gemm as MatMul, Mul and Add."""
+    given = attributes(node)
+    a, b = (
+        walk.op("Transpose", name) if given.get(flag) else name
+        for name, flag in zip(node.input, ("transA", "transB"), strict=False)
+    )
+
+    def scaled(name: str, factor: str) -> str:
+        return (
+            name if given.get(factor, 1) == 1 else walk.op("Mul", name, real(walk, given[factor]))
+        )
+
+    result = scaled(walk.op("MatMul", a, b), "alpha")
+    if optional(node, 2):
+        result = walk.op("Add", result, scaled(node.input[2], "beta"))
+    result_is(node, walk, result)
+
+
+def _sign(node: Node, walk: Walk) -> None:
+    """Rewrite Sign as two comparisons, which leave 0 and NaN as they are."""
+    x, op, zero = node.input[0], walk.op, real(walk, 0)
+    below = op("Where", op("Less", x, zero), real(walk, -1), x)
+    result_is(node, walk, op("Where", op("Greater", x, zero), real(walk, 1), below))
+
+
+def reduction_of(inner: str, outer: str = "Identity") -> Rewrite:
+    """Return the rewrite of a reduction that is `outer` of the sum of `inner`."""
+
+    def rewrite(node: Node, walk: Walk) -> None:
+        given, x = attributes(node), node.input[0]
+        axes = [ints(walk, *given.pop("axes"))] if "axes" in given else node.input[1:]
+        terms = walk.op(inner, *[x] * (2 if inner == "Mul" else 1))
+        result_is(node, walk, walk.op(outer, walk.op("ReduceSum", terms, *axes, **given)))
+
+    return rewrite
+
+
+def _axes(node: Node, walk: Walk) -> list[int]:
+    """Return the axes that a reduction names; none if it leaves them out or computes them."""
+    given = walk.constant(optional(node, 1))
+    axes = attributes(node).get("axes", []) if given is None else given.ravel().tolist()
+    return [axis % len(walk.shape(node.input[0])) for axis in axes]
+
+
+def _log_sum_exp(node: Node, walk: Walk) -> None:
+    """Subtract the largest term first, since log-likelihoods are far beyond the range of exp."""
+    if not (axes := _axes(node, walk)):
+        return
+    x, op, limit = node.input[0], walk.op, float(np.finfo(np.float32).max)
+    largest = op("Clip", reduce(walk, "ReduceMax", x, axes), real(walk, -limit), real(walk, limit))
+    total = op("ReduceSum", op("Exp", op("Sub", x, largest)), ints(walk, *axes))
+    result = op("Add", op("Log", total), largest)
+    result_is(node, walk, reshape(walk, result, walk.infer_shape(node)))
+
+
+def _short_product(node: Node, walk: Walk) -> None:
+    x, axes = node.input[0], _axes(node, walk)
+    if len(axes) == 1 and (count := walk.shape(x)[axes[0]]) <= _MAX_FACTORS:
+        product = fold(lambda a, b: walk.op("Mul", a, b), split(walk, x, [1] * count, axes[0]))
+        result_is(node, walk, reshape(walk, product, walk.infer_shape(node)))
+
+
+def _sum_of_squares(node: Node, walk: Walk) -> None:
+    """Leave the distances to a set of points alone, which have three axes: they have a kernel."""
+    if len(walk.shape(node.input[0])) != 3:
+        reduction_of("Mul")(node, walk)
+
+
+def _gemm_with_computed_bias(node: Node, walk: Walk) -> None:
+    weights, bias = node.input[1], optional(node, 2)
+    if bias and walk.constant(weights) is not None and walk.constant(bias) is None:
+        gemm(node, walk)
+
+
+def _sum_normalization(node: Node, walk: Walk) -> None:
+    if attributes(node).get("p", 2) == 1:
+        normalisation.lp_normalization(node, walk)
+
+
+def _on_floats(rewrite: Rewrite) -> Rewrite:
+    def checked(node: Node, walk: Walk) -> None:
+        if node.input[0] in walk.types and walk.dtype(node.input[0]) == np.float32:
+            rewrite(node, walk)
+
+    return checked
+
+
+_REWRITES: dict[str, Rewrite] = {
+    "ai.onnx.ml.Binarizer": elementwise.binarizer,
+    "CumSum": indexing.cumsum,
+    "Gemm": _gemm_with_computed_bias,
+    "LpNormalization": _sum_normalization,
+    "ReduceL1": reduction_of("Abs"),
+    "ReduceLogSumExp": _log_sum_exp,
+    "ReduceProd": _short_product,
+    "ReduceSumSquare": _sum_of_squares,
+    "Sign": _sign,
+}
+REWRITES = {name: _on_floats(rewrite) for name, rewrite in _REWRITES.items()}
+REWRITES["GatherElements"] = places.gather_elements

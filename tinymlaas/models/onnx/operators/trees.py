@@ -1,0 +1,134 @@
+"""Rewrites tree ensembles as Gather and Where, for the compilers that have no kernel for trees.
+
+All trees are walked together, one level at a time. Each tree has a current node, and looking up its
+feature and bounds gives the next one. A leaf leads to itself.
+"""
+
+from __future__ import annotations
+
+from math import inf, prod
+from typing import NamedTuple
+
+import numpy as np
+
+from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.onnx.graph_walk import Rewrite, Walk
+from tinymlaas.models.onnx.node_fields import Node
+from tinymlaas.models.onnx.operators.graph_pieces import ints, real, reduce, reshape
+from tinymlaas.models.onnx.tree_reading import MAX_DEPTH, read_ensemble
+from tinymlaas.models.onnx.trees import OPERATORS
+from tinymlaas.models.trees import Ensemble, Leaf, Tree
+
+
+class _Row(NamedTuple):
+    """A node that goes `left` if its feature is between `least` and `most`."""
+
+    feature: int
+    least: float
+    most: float
+    missing_left: bool
+    left: int
+    right: int
+
+
+class _Table:
+    """The nodes of all trees as `rows`, with the distinct `leaves` first."""
+
+    def __init__(self, ensemble: Ensemble) -> None:
+        self.leaves = list(dict.fromkeys(ensemble.leaves))
+        self.rows = [_Row(0, -inf, inf, False, at, at) for at in range(len(self.leaves))]
+        self._depths = [0] * len(self.rows)
+        self._places: dict[Tree, int] = {leaf: at for at, leaf in enumerate(self.leaves)}
+        self.roots = [self._place(tree) for tree in ensemble.trees]
+        self.depth = max(self._depths)
+
+    def _place(self, node: Tree) -> int:
+        if isinstance(node, Leaf) or node in self._places:
+            return self._places[node]
+        left, right = self._place(node.left), self._place(node.right)
+        bounds = [(-inf, node.threshold)]
+        if node.members is not None:  # a set takes a level for each member
+            bounds = [(member, member) for member in node.members] or [(inf, -inf)]
+        for least, most in bounds:
+            self.rows.append(_Row(node.feature, least, most, node.missing_left, left, right))
+            self._depths.append(1 + max(self._depths[left], self._depths[right]))
+            right = len(self.rows) - 1
+        self._places[node] = right
+        return right
+
+
+def _reached_leaves(walk: Walk, x: str, table: _Table) -> str:
+    """Return the index of the leaf that each row of `x` reaches in each tree."""
+    if table.depth > MAX_DEPTH:
+        raise UnsupportedModel("the trees have so many categories that only native compiles them")
+    types = (np.int32, np.float32, np.float32, np.bool_, np.int32, np.int32)
+    columns = zip(zip(*table.rows, strict=True), types, strict=True)
+    features, least, most, missing, left, right = (walk.const(np.array(*each)) for each in columns)
+    at = walk.const(np.tile(np.array(table.roots, np.int32), (walk.shape(x)[0], 1)))
+    has_sets = any(row.least > -inf for row in table.rows)
+    has_missing = any(row.missing_left for row in table.rows)
+    for _ in range(max(table.depth, 1)):
+        value = walk.op("GatherElements", x, walk.op("Gather", features, at), axis=1)
+        passes = walk.op("LessOrEqual", value, walk.op("Gather", most, at))
+        if has_sets:
+            above = walk.op("GreaterOrEqual", value, walk.op("Gather", least, at))
+            passes = walk.op("And", passes, above)
+        if has_missing:
+            is_missing = walk.op("And", walk.op("IsNaN", value), walk.op("Gather", missing, at))
+            passes = walk.op("Or", passes, is_missing)
+        at = walk.op("Where", passes, walk.op("Gather", left, at), walk.op("Gather", right, at))
+    return at
+
+
+def _scores(walk: Walk, x: str, ensemble: Ensemble) -> tuple[str, str]:
+    """Return the scores as [rows, columns], and a copy with −∞ for a class that cannot win."""
+    table, neutral = _Table(ensemble), {"min": inf, "max": -inf}.get(ensemble.aggregate, 0.0)
+    weights = np.full((len(table.leaves), ensemble.columns), neutral, np.float32)
+    voted = np.zeros_like(weights)
+    for at, leaf in enumerate(table.leaves):
+        for column, weight in leaf.votes:
+            weights[at, column], voted[at, column] = weight, 1
+    reached = _reached_leaves(walk, x, table)
+
+    def summed(values: Array) -> str:
+        votes = walk.op("Gather", walk.const(values), reached)
+        return walk.op("ReduceSum", votes, ints(walk, 1), keepdims=0)
+
+    if neutral:
+        votes = walk.op("Gather", walk.const(weights), reached)
+        total = reduce(walk, f"Reduce{ensemble.aggregate.title()}", votes, [1])
+        total = reshape(walk, total, (walk.shape(x)[0], ensemble.columns))
+    else:
+        total = summed(weights)
+    if ensemble.aggregate == "average":
+        total = walk.op("Div", total, real(walk, len(ensemble.trees)))
+    if any(ensemble.base):
+        total = walk.op("Add", total, walk.const(np.array(ensemble.base, np.float32)))
+    if not ensemble.counts_absence:
+        return total, total
+    has_votes = walk.op("Greater", summed(voted), real(walk, 0))
+    scores = walk.op("Where", has_votes, total, real(walk, 0))
+    return scores, walk.op("Where", has_votes, total, real(walk, -inf))
+
+
+def _by_levels(node: Node, walk: Walk) -> None:
+    x, shape = node.input[0], walk.shape(node.input[0])
+    ensemble = read_ensemble(node)
+    x = reshape(walk, walk.cast(x, np.float32), (prod(shape[:-1]), shape[-1]))
+    scores, ranked = _scores(walk, x, ensemble)
+    if ensemble.labels:
+        if decision := ensemble.decision:
+            score = walk.op("Gather", scores, walk.const(np.array(decision.column)), axis=1)
+            threshold = real(walk, decision.threshold)
+            winner = walk.cast(walk.op("Greater", score, threshold), np.int64)
+        else:
+            winner = walk.op("ArgMax", ranked, axis=1, keepdims=0)
+        walk.op("Gather", ints(walk, *ensemble.labels), winner, outputs=node.output[:1])
+    if ensemble.complement is not None:
+        other = walk.op("Sub", real(walk, ensemble.complement), scores)
+        scores = walk.op("Concat", other, scores, axis=1)
+    walk.op("Identity", scores, outputs=node.output[-1:])
+
+
+REWRITES: dict[str, Rewrite] = {f"ai.onnx.ml.{name}": _by_levels for name in OPERATORS}

@@ -1,0 +1,124 @@
+"""Converts a tree model that was exported for float64 to float32, the widest type of a module.
+
+Each threshold is rounded in the direction that leaves every float32 on its side of it. So for the
+module's inputs the trees reach the same leaves, and only the sums are rounded differently.
+"""
+
+from __future__ import annotations
+
+from math import inf, isnan, nan
+from typing import Any
+
+import numpy as np
+
+from tinymlaas.models.onnx.node_fields import Node
+from tinymlaas.models.onnx.tree_reading import MODES
+from tinymlaas.models.onnx.trees import OPERATORS
+
+NOTE = "the model's trees use float64: the module takes and returns float32, and computes in it"
+_FLOAT, _DOUBLE = 1, 11  # in onnx.TensorProto
+_DIRECTIONS = {"BRANCH_LEQ": -inf, "BRANCH_GT": -inf, "BRANCH_LT": inf, "BRANCH_GTE": inf}
+
+
+def has_double_trees(model: Any) -> bool:
+    """Return whether the ``ModelProto`` `model` has trees, and inputs or trees of float64."""
+    trees = [node for node in model.graph.node if node.op_type in OPERATORS]
+    return bool(trees) and bool(_doubles(model.graph.input) or any(map(_double_tensors, trees)))
+
+
+def with_float_ends(model: Any) -> Any:
+    """Return a copy of `model` that takes and returns float32, but still computes in float64.
+
+    It is what the converted model is checked against.
+    """
+    from onnx import helper
+
+    copy = type(model)()
+    copy.CopyFrom(model)
+    graph = copy.graph
+    constants = {each.name for each in graph.initializer}
+    inputs = [each for each in _doubles(graph.input) if each.name not in constants]
+    outputs = _doubles(graph.output)
+    wide = {value.name: f"{value.name} as float64" for value in (*inputs, *outputs)}
+    nodes = [helper.make_node("Cast", [v.name], [wide[v.name]], to=_DOUBLE) for v in inputs]
+    for at, node in enumerate(graph.node):
+        node.input[:] = [wide.get(name, name) for name in node.input]
+        node.output[:] = [wide.get(name, name) for name in node.output]
+        if node.op_type in OPERATORS and _double_tensors(node):  # onnxruntime wants one type
+            nodes.append(helper.make_node("Cast", node.input, [f"trees {at}"], to=_DOUBLE))
+            node.input[0] = f"trees {at}"
+        nodes.append(node)
+    nodes += [helper.make_node("Cast", [wide[v.name]], [v.name], to=_FLOAT) for v in outputs]
+    del graph.node[:], graph.value_info[:]
+    graph.node.extend(nodes)
+    for value in (*inputs, *outputs):
+        value.type.tensor_type.elem_type = _FLOAT
+    if all(each.domain for each in copy.opset_import):
+        copy.opset_import.add(domain="", version=13)
+    return copy
+
+
+def narrow(model: Any) -> None:
+    """Change every float64 in the main graph of `model` to float32."""
+    graph = model.graph
+    for value in _doubles((*graph.input, *graph.output, *graph.value_info)):
+        value.type.tensor_type.elem_type = _FLOAT
+    tensors = list(graph.initializer)
+    for node in graph.node:
+        if node.op_type in OPERATORS:
+            _round_thresholds(node)
+        tensors += _double_tensors(node).values()
+        for each in node.attribute:
+            if (node.op_type, each.name, each.i) == ("Cast", "to", _DOUBLE):
+                each.i = _FLOAT
+    for tensor in tensors:
+        if tensor.data_type == _DOUBLE:
+            _store(tensor, _array(tensor))
+
+
+def _round_thresholds(node: Node) -> None:
+    tensors = _double_tensors(node)
+    thresholds = tensors.get("nodes_splits") or tensors.get("nodes_values_as_tensor")
+    if thresholds is None:
+        return
+    stored = next(each for each in node.attribute if each.name == "nodes_modes")
+    modes = [text.decode() for text in stored.strings] or [MODES[n] for n in _array(stored.t)]
+    pairs = zip(_array(thresholds).tolist(), modes, strict=True)
+    _store(thresholds, [_rounded(value, _DIRECTIONS.get(mode)) for value, mode in pairs])
+    if members := tensors.get("membership_values"):  # NaN ends a set
+        values = _array(members).tolist()
+        _store(members, [each for each in values if isnan(each) or not isnan(_rounded(each, None))])
+
+
+def _rounded(value: float, towards: float | None) -> float:
+    """Return the next float32 in a direction. Without one, NaN unless `value` is a float32."""
+    with np.errstate(over="ignore"):
+        nearest = float(np.float32(value))
+    if nearest == value:
+        return value
+    if towards is None:
+        return nan
+    if (nearest > value) == (towards > 0):
+        return nearest
+    return float(np.nextafter(np.float32(nearest), np.float32(towards)))
+
+
+def _doubles(values: Any) -> list[Any]:
+    return [value for value in values if value.type.tensor_type.elem_type == _DOUBLE]
+
+
+def _double_tensors(node: Node) -> dict[str, Any]:
+    return {each.name: each.t for each in node.attribute if each.t.data_type == _DOUBLE}
+
+
+def _array(tensor: Any) -> Any:
+    from onnx import numpy_helper
+
+    return numpy_helper.to_array(tensor)
+
+
+def _store(tensor: Any, values: Any) -> None:
+    from onnx import numpy_helper
+
+    with np.errstate(over="ignore"):
+        tensor.CopyFrom(numpy_helper.from_array(np.asarray(values, np.float32), tensor.name))

@@ -1,0 +1,343 @@
+"""Reads ONNX's three tree operators into an `Ensemble`.
+
+The definitions are in onnx's Operators-ml.md. What that leaves open, above all for classifiers with
+two classes, is as in onnxruntime's tree_ensemble_aggregator.h, since modules are checked against
+onnxruntime. Inconsistent attributes raise ValueError, LookupError or TypeError.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from math import inf, isnan
+from typing import Any, NamedTuple
+
+import numpy as np
+
+from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.models.onnx.node_fields import Node
+from tinymlaas.models.trees import Aggregate, Branch, Decision, Ensemble, Leaf, Tree
+
+MAX_DEPTH = 256
+MAX_BRANCHES = 2_000_000
+MAX_COLUMNS = 16_384
+_MAX_MERGED_MEMBERS = 1024  # each merge copies the set
+# These two are in the order of the numbers that opset 5 has for them.
+MODES = tuple(f"BRANCH_{each}" for each in ("LEQ", "LT", "GTE", "GT", "EQ", "NEQ", "MEMBER"))
+_AGGREGATES: tuple[Aggregate, ...] = ("average", "sum", "min", "max")
+# As onnxruntime 1.31 reads the numbers. ONNX has 1 for SOFTMAX and 2 for LOGISTIC.
+_TRANSFORMS = ("NONE", "LOGISTIC", "SOFTMAX", "SOFTMAX_ZERO", "PROBIT")
+
+_Votes = list[tuple[int, float]]
+
+
+class _Test(NamedTuple):
+    """A branch as the file has it. `true` and `false` are the keys of its children."""
+
+    mode: str
+    feature: int
+    values: Sequence[float]
+    missing_is_true: bool
+    true: Hashable
+    false: Hashable
+
+
+@dataclass(frozen=True)
+class _Stored:
+    """The trees as the file has them: the tests and the leaves by key, and the roots' keys."""
+
+    tests: Mapping[Hashable, _Test]
+    votes: Mapping[Hashable, _Votes]
+    roots: Sequence[Hashable]
+
+    def leaves(self) -> Iterator[list[_Votes]]:
+        """Yield the votes of each tree's leaves."""
+        for root in self.roots:
+            seen, pending = {root}, [root]
+            while pending:
+                if test := self.tests.get(pending.pop()):
+                    pending += {test.true, test.false} - seen
+                    seen |= {test.true, test.false}
+            yield [self.votes[key] for key in seen if key not in self.tests]
+
+    def always_voted(self) -> set[int]:
+        """Return the columns that get a vote whatever the input is."""
+        columns = ([{column for column, _ in votes} for votes in tree] for tree in self.leaves())
+        return {column for tree in columns for column in set.intersection(*tree)}
+
+
+def read_ensemble(node: Node) -> Ensemble:
+    """Return the trees of `node` without its post transform.
+
+    Raises:
+        UnsupportedModel: the trees exceed a limit, or onnxruntime's results are not defined.
+    """
+    given = _attributes(node)
+    if node.op_type == "TreeEnsembleClassifier":
+        return _classifier(_by_ids(given, "class"), given)
+    if node.op_type == "TreeEnsemble":
+        stored, aggregate = _by_position(given), _AGGREGATES[given.get("aggregate_function", 1)]
+    else:
+        stored = _by_ids(given, "target")
+        aggregate = given.get("aggregate_function", b"SUM").decode().lower()
+    if aggregate not in _AGGREGATES:
+        raise ValueError(f"there is no aggregate function {aggregate!r}")
+    base = _base(given.get("base_values"), given.get("n_targets", 1))
+    # A column without votes does not get its base value, unless it is the only column.
+    loses_base = len(base) > 1 and any(base) and len(stored.always_voted()) < len(base)
+    return _built(stored, Ensemble((), base, aggregate, loses_base or aggregate in ("min", "max")))
+
+
+def post_transform(node: Node) -> str:
+    """Return the name of the function that `node` applies to its scores."""
+    for each in node.attribute:
+        if each.name == "post_transform":
+            return str(each.s.decode()) or _TRANSFORMS[each.i]
+    return "NONE"
+
+
+def wide_sets(node: Node) -> list[int]:
+    """Return the branches of an opset 5 `node` whose sets have a member outside 0 to 30.
+
+    onnxruntime truncates the feature to an integer for those, and for no others.
+    """
+    tests = _by_position(_attributes(node)).tests.values()
+    return [
+        at
+        for at, test in enumerate(tests)
+        if test.mode == "BRANCH_MEMBER" and not all(0 <= each <= 30 for each in test.values)
+    ]
+
+
+def _attributes(node: Node) -> dict[str, Any]:
+    """Return the attributes with tensors as lists, and ``NAME_as_tensor`` under NAME."""
+    from onnx import helper, numpy_helper
+
+    given = {}
+    for each in node.attribute:
+        value = helper.get_attribute_value(each)
+        if each.HasField("t"):
+            given[each.name.removesuffix("_as_tensor")] = numpy_helper.to_array(value).tolist()
+        else:
+            given.setdefault(each.name, value)
+    return given
+
+
+def _by_ids(given: Mapping[str, Any], kind: str) -> _Stored:
+    """Read the form of opsets 1 and 3, in which a node is known by its tree's ID and its own."""
+    names = ("treeids", "nodeids", "modes", "featureids", "values", "truenodeids", "falsenodeids")
+    lists = [given[f"nodes_{name}"] for name in names]
+    missing = given.get("nodes_missing_value_tracks_true") or [0] * len(lists[0])
+    tests, votes = dict[Hashable, _Test](), dict[Hashable, _Votes]()
+    for tree, own, mode, feature, value, true, false, nan in zip(*lists, missing, strict=True):
+        if mode == b"LEAF":
+            votes[tree, own] = []
+        else:
+            ends = (tree, true), (tree, false)
+            tests[tree, own] = _Test(mode.decode(), feature, (value,), bool(nan), *ends)
+    if len(tests.keys() | votes.keys()) < len(missing):
+        raise ValueError("two nodes of a tree have the same ID")
+    voters = [given[f"{kind}_{name}"] for name in ("treeids", "nodeids", "ids", "weights")]
+    for tree, own, column, weight in zip(*voters, strict=True):
+        if (tree, own) not in tests:  # old versions of onnxmltools wrote weights for branches too
+            votes[tree, own].append((column, weight))
+    children = {key for test in tests.values() for key in (test.true, test.false)}
+    roots: dict[int, Hashable] = {}
+    for key in zip(lists[0], lists[1], strict=True):
+        if key not in children:
+            roots.setdefault(key[0], key)
+    return _Stored(tests, votes, [roots[tree] for tree in dict.fromkeys(lists[0])])
+
+
+def _by_position(given: Mapping[str, Any]) -> _Stored:
+    """Read the form of opset 5, which has one list of branches and one of leaves."""
+    names = ("modes", "featureids", "splits", "trueleafs", "truenodeids")
+    lists = [given[f"nodes_{name}"] for name in (*names, "falseleafs", "falsenodeids")]
+    missing = given.get("nodes_missing_value_tracks_true") or [0] * len(lists[0])
+    members = iter(given.get("membership_values", ()))
+    tests = dict[Hashable, _Test]()
+    for at, (nan, mode, feature, split, *ends) in enumerate(zip(missing, *lists, strict=True)):
+        values = list(_until_nan(members)) if MODES[mode] == "BRANCH_MEMBER" else [split]
+        true, false = (bool(ends[0]), ends[1]), (bool(ends[2]), ends[3])
+        tests[False, at] = _Test(MODES[mode], feature, values, bool(nan), true, false)
+    weights = enumerate(zip(given["leaf_targetids"], given["leaf_weights"], strict=True))
+    votes: dict[Hashable, _Votes] = {(True, at): [vote] for at, vote in weights}
+    return _Stored(tests, votes, [(False, root) for root in given["tree_roots"]])
+
+
+def _until_nan(values: Iterator[float]) -> Iterator[float]:
+    for value in values:
+        if isnan(value):
+            return
+        yield value
+
+
+def _base(given: Sequence[float] | None, columns: int) -> tuple[float, ...]:
+    if columns > MAX_COLUMNS:
+        raise UnsupportedModel(f"the trees have {columns:,} outputs; the limit is {MAX_COLUMNS:,}")
+    if columns < 1 or (given and len(given) != columns):
+        raise ValueError(f"it has {len(given or ())} base values for {columns} scores")
+    return tuple(given or [0.0] * columns)
+
+
+def _classifier(stored: _Stored, given: Mapping[str, Any]) -> Ensemble:
+    labels = tuple(given.get("classlabels_int64s") or range(len(given["classlabels_strings"])))
+    base, positive = given.get("base_values") or [], min(given["class_weights"]) >= 0
+    if len(labels) == 2:
+        return _two_classes(stored, Ensemble((), tuple(base), labels=labels), positive)
+    if len(labels) < 2:
+        raise UnsupportedModel("the trees have only one class: train them on two or more")
+    # A class without votes cannot win. That needs no care if the best score is always above 0.
+    above_zero = positive and any(
+        all(any(weight for _, weight in votes) for votes in tree) for tree in stored.leaves()
+    )
+    absence = not (base or above_zero or len(stored.always_voted()) == len(labels))
+    return _built(stored, Ensemble((), _base(base, len(labels)), "sum", absence, labels))
+
+
+def _two_classes(stored: _Stored, ensemble: Ensemble, positive: bool) -> Ensemble:
+    """Apply onnxruntime's rules, which depend on the classes voted for and on the base values.
+
+    Exporters vote for the first class alone, with at most one base value, except CatBoost, which
+    votes for both. `positive` says that no weight is negative, as for probabilities.
+    """
+    voted = {column for votes in stored.votes.values() for column, _ in votes}
+    if len(ensemble.base) > 2 or not voted <= {0, 1}:
+        raise ValueError("it has votes or base values for more than its two classes")
+    if 1 in voted and 1 not in stored.always_voted():
+        raise UnsupportedModel(
+            "some inputs give the second of the trees' two classes no vote, and then its score is "
+            "not defined: give each leaf a weight for it, which may be 0"
+        )
+    first, second = (*ensemble.base, 0.0, 0.0)[:2]
+    middle, two_bases = 0.5 if positive else 0.0, len(ensemble.base) == 2
+    base: tuple[float, ...]
+    if voted == {0} and not two_bases:
+        base, decision = (first,), Decision(0, middle, complement=2 * middle)
+    elif voted == {0}:
+        base, decision = (first, 0.0), Decision(0, middle)
+    elif voted == {1}:
+        base, decision = (0.0, second), Decision(1, middle)
+    elif two_bases:
+        base, decision = (second,), Decision(0, 0.0, complement=0.0)
+    else:
+        base, decision = (first, 0.0), Decision(1, 0.0)
+    if two_bases:  # the votes for the second class are then ignored
+        kept = {key: [vote for vote in votes if not vote[0]] for key, votes in stored.votes.items()}
+        stored = replace(stored, votes=kept)
+    labels = (0, 1) if len(voted) == 2 else ensemble.labels
+    return _built(stored, replace(ensemble, base=base, labels=labels, decision=decision))
+
+
+def _built(stored: _Stored, ensemble: Ensemble) -> Ensemble:
+    """Return `ensemble` with the `stored` trees. Chains may be long, so this does not recurse."""
+    builder, entered = _Builder(ensemble), set[Hashable]()
+    made: dict[Hashable, Tree] = {key: builder.leaf(votes) for key, votes in stored.votes.items()}
+    pending = list(stored.roots)
+    while pending:
+        key = pending[-1]
+        if key in made:
+            pending.pop()
+            continue
+        test = stored.tests[key]
+        if test.true in made and test.false in made:
+            made[key] = builder.branch(test, made[test.true], made[test.false])
+        elif key in entered:
+            raise ValueError("a branch leads back to itself")
+        else:
+            entered.add(key)
+            pending += (test.true, test.false)
+    if not stored.roots:
+        raise ValueError("it has no trees")
+    ensemble = replace(ensemble, trees=tuple(made[root] for root in stored.roots))
+    if ensemble.size > MAX_BRANCHES:
+        raise UnsupportedModel(
+            f"the trees have {ensemble.size:,} branches, and the limit is {MAX_BRANCHES:,}: train "
+            "fewer or shallower trees"
+        )
+    return ensemble
+
+
+class _Builder:
+    """Makes nodes. Equal ones are the same object, so that tests without an effect are seen."""
+
+    def __init__(self, ensemble: Ensemble) -> None:
+        self._ensemble = ensemble
+        self._leaves: dict[Leaf, Leaf] = {}
+        self._branches: dict[tuple[Any, ...], Branch] = {}
+        extremes: dict[str, Callable[[list[float]], float]] = {"min": min, "max": max}
+        self._combine = extremes.get(ensemble.aggregate, sum)
+
+    def leaf(self, votes: _Votes) -> Leaf:
+        """Return the leaf with one vote for each column that `votes` has."""
+        weights = defaultdict[int, list[float]](list)
+        for column, weight in votes:
+            if not 0 <= column < self._ensemble.columns:
+                raise ValueError(f"a leaf votes for the score {column}, which does not exist")
+            if weight or self._ensemble.counts_absence:
+                weights[column].append(weight)
+        combined = ((at, float(np.float32(self._combine(each)))) for at, each in weights.items())
+        leaf = Leaf(tuple(sorted(combined)))
+        return self._leaves.setdefault(leaf, leaf)
+
+    def branch(self, test: _Test, true: Tree, false: Tree) -> Tree:
+        """Return `test` as a comparison "at most", or as membership in a set."""
+        mode, feature, missing = (
+            test.mode.removeprefix("BRANCH_"),
+            test.feature,
+            test.missing_is_true,
+        )
+        if test.mode not in MODES or feature < 0:
+            raise ValueError(f"a node has the mode {test.mode!r} and the feature {feature}")
+        values = tuple(value for value in test.values if not isnan(value))
+        if mode == "NEQ":  # NaN differs from everything
+            return self._member(feature, values, False, false, true)
+        if mode in ("EQ", "MEMBER") or not values:
+            return self._member(feature, values, missing, true, false)
+        if mode in ("GT", "GTE"):
+            true, false, missing = false, true, not missing
+        strict, value = mode in ("LT", "GTE"), values[0]
+        if strict and value == -inf:
+            return self._member(feature, (), missing, true, false)
+        if strict:
+            with np.errstate(over="ignore"):
+                value = float(np.nextafter(np.float32(value), np.float32(-inf)))
+        return self._node(feature, value + 0.0, None, missing, true, false)
+
+    def _member(
+        self, feature: int, members: tuple[float, ...], missing: bool, left: Tree, right: Tree
+    ) -> Tree:
+        """Return a test for a set. LightGBM's exporter writes one as a chain of equalities."""
+        members = tuple(value + 0.0 for value in members)
+        if (
+            isinstance(right, Branch)
+            and right.members is not None
+            and len(right.members) < _MAX_MERGED_MEMBERS
+            and right.feature == feature
+            and right.left is left
+        ):
+            members, missing = members + right.members, missing or right.missing_left
+            right = right.right
+        if not members and not missing:
+            return right
+        return self._node(feature, 0.0, tuple(sorted(set(members))), missing, left, right)
+
+    def _node(
+        self,
+        feature: int,
+        threshold: float,
+        members: tuple[float, ...] | None,
+        missing_left: bool,
+        left: Tree,
+        right: Tree,
+    ) -> Tree:
+        if left is right:
+            return left
+        size, depth = 1 + left.size + right.size, 1 + max(left.depth, right.depth)
+        if depth > MAX_DEPTH:
+            raise UnsupportedModel(
+                f"a tree is more than {MAX_DEPTH} levels deep: train it with a smaller max_depth"
+            )
+        fields = feature, threshold, members, missing_left, left, right
+        return self._branches.setdefault(fields, Branch(*fields, size, depth))
