@@ -36,10 +36,10 @@ def convolutions(seed: int) -> bytes:
     column = n("Reshape", "x", [2, depth, 4 * width, 1])
     results = []
     for taps in rng.permutation([2, 3, 5, 7])[:3].tolist():
-        channels, pads = int(rng.choice([4, 6, 9])), rng.integers(0, taps, 2).tolist()
+        channels, pads = int(rng.choice([4, 9, 13])), rng.integers(0, taps, 2).tolist()
         y = n("Relu", n.conv(row, channels, depth, taps, pads=pads))
         results.append(n("MaxPool", y, kernel_shape=[taps], strides=[2]))
-    results.append(n("Clip", n.conv(column, 4, depth, 3, 1, pads=[2, 0, 1, 0]), -0.5, 0.5))
+    results.append(n("Clip", n.conv(column, 11, depth, 3, 1, pads=[2, 0, 1, 0]), -0.5, 0.5))
     y = n.conv("x", 8, depth, 2, 3, pads=[1, 1, 2, 1], strides=[2, 1], dilations=[2, 1])
     results.append(n("Relu", n("Add", y, n.conv(y, 8, 8, 3, 3, pads=[1, 1, 1, 1]))))
     for window in ((3, 3), (1, 3), (3, 5)):

@@ -30,8 +30,8 @@ _LEAST_PIXELS = 4
 _MOST_SPAN = 11  # inputs in a row of a tile; the pointer to each takes a register
 _MOST_POINTERS = 36  # for all rows; they lie on the stack
 _MOST_PRODUCTS = 84  # in one turn of the loop, so that the function fits a code cache of 1 KiB
-_MOST_REPEATED = 1.07  # the last tile of a row may overlap the one before it
-_PLAIN_CYCLES = 3.5  # for each product of the tile of 4 x 4 that is used otherwise
+# Cycles for each product of the tiles that are used otherwise: of four pixels, and of one.
+_PLAIN_CYCLES, _SINGLE_CYCLES = 3.5, 6.5
 
 
 def kernel(layer: ConvF32Layer, prefix: str, machine: Machine) -> KernelCode | None:
@@ -43,10 +43,12 @@ def kernel(layer: ConvF32Layer, prefix: str, machine: Machine) -> KernelCode | N
     if columns == 1 or layer.stride[1] != 1 or layer.dilation[1] != 1:
         return None
     tile = min(_tiles(layer), key=lambda each: _cycles(layer, each), default=None)
-    if tile is None or _cycles(layer, tile) > _PLAIN_CYCLES:
+    if tile is None or _cycles(layer, tile) > _plain_cycles(layer):
         return None
-    weights = in_blocks(layer.weights.transpose(0, 1, 3, 2).reshape(channels, -1), tile.channels)
-    constants = constants_of(prefix, machine, weights, layer.bias)
+    rows = layer.weights.transpose(0, 1, 3, 2).reshape(channels, -1)
+    if rest := channels % tile.channels:  # the last block overlaps the one before it
+        rows = np.concatenate([rows[:-rest], rows[-tile.channels :]])
+    constants = constants_of(prefix, machine, in_blocks(rows, tile.channels), layer.bias)
     if any(layer.padding):
         constants += (Constant(f"{prefix}_zeros", np.zeros(depth, np.float32)),)
     return KernelCode(
@@ -82,25 +84,33 @@ def _along_rows(layer: ConvF32Layer) -> ConvF32Layer:
 def _tiles(layer: ConvF32Layer) -> list[Product]:
     """Return the tiles that fit both the registers and the layer."""
     (channels, rows, columns, _), width = layer.weights.shape, layer.output_shape[2]
-    # A residual is added in place, so no pixel may be computed twice.
-    widest = width if layer.residual else width * _MOST_REPEATED
     ending = ending_of(layer.bounds)
     return [
         Product(pixels, block, 1, 0, ending, layer.residual, indirect=True, columns=columns)
         for block, most in _MOST_PIXELS.items()
         for pixels in range(_LEAST_PIXELS, min(most, width) + 1)
-        if channels % block == 0
+        if block <= channels
         and pixels + columns - 1 <= min(_MOST_SPAN, _MOST_POINTERS // rows)
         and pixels * block * columns <= _MOST_PRODUCTS
-        and round_up(width, pixels) <= widest
+        # Tiles may overlap, unless a residual is added in place.
+        and not (layer.residual and (width % pixels or channels % block))
     ]
 
 
 def _cycles(layer: ConvF32Layer, tile: Product) -> float:
     """Return about the cycles for each product on a Cortex-M4 that waits for its flash."""
-    depth, width = layer.input_shape[3], layer.output_shape[2]
+    depth, (_, _, width, channels) = layer.input_shape[3], layer.output_shape
     span, weights = tile.pixels + tile.columns - 1, tile.columns * tile.channels
     products = weights * tile.pixels
     turn = 2 * products + 3.5 * weights + 2 * span + 5
     pointers = (span + 6) / depth
-    return (turn + pointers) / products * round_up(width, tile.pixels) / width
+    computed = round_up(width, tile.pixels) * round_up(channels, tile.channels)
+    return (turn + pointers) / products * computed / (width * channels)
+
+
+def _plain_cycles(layer: ConvF32Layer) -> float:
+    """Return the same as `_cycles` for the kernel that does not slide."""
+    _, height, width, channels = layer.output_shape
+    single = height * width % 4 / (height * width)
+    narrow_block = 1 + 1 / channels if channels % 4 else 1
+    return ((1 - single) * _PLAIN_CYCLES + single * _SINGLE_CYCLES) * narrow_block
