@@ -1,7 +1,8 @@
 """Measures float networks in modelled cycles for each multiply-accumulate (MAC).
 
-Each network is compiled twice for `latency`: as it is by default, and with the generic kernels
-(`specialise=off`). Without an FPU these call the C library for each product.
+Each network is compiled twice for `latency`: as it is by default, and in another way. Without an
+FPU that is with the generic kernels (`specialise=off`), which call the C library for each product.
+With an FPU it is with the kind of multiply-add (`fma`) that is not the core's default.
 """
 
 from __future__ import annotations
@@ -18,9 +19,10 @@ import onnx
 from onnx import TensorProto, helper, numpy_helper
 
 CORES = ("rv32", "m0+", "m3")
+_OTHER_WAY = {"m4": {"fma": "on"}, "m33": {"fma": "on"}, "m7": {"fma": "off"}}
 _LINE = "{:<20} {:<5} {:>8} {:>7} {:>8} {:>8} {:>8} {:>6} {:>8}  {}"
 HEAD = _LINE.format(
-    "network", "core", "MACs", "a MAC", "generic", "flash", "generic", "RAM", "generic", ""
+    "network", "core", "MACs", "a MAC", "other", "flash", "other", "RAM", "other", ""
 ).rstrip()
 
 
@@ -84,14 +86,6 @@ def dense(sizes: tuple[int, ...], n: Network) -> str:
     return x
 
 
-def signal(n: Network) -> str:
-    """Convolutions along time, with pooling."""
-    x = n.input(1, 3, 64)
-    for inputs, outputs in pairwise((3, 16, 32)):
-        x = n.add("MaxPool", n.conv(x, outputs, inputs, 3), kernel_shape=[2], strides=[2])
-    return n.classes(x, 32)
-
-
 def separable(n: Network) -> str:
     """Depthwise and pointwise convolutions."""
     x = n.conv(n.input(1, 1, 16, 16), 16, 1, 3, 3, strides=[2, 2])
@@ -100,11 +94,31 @@ def separable(n: Network) -> str:
     return n.classes(x, 32)
 
 
+def temporal(length: int, channels: tuple[int, ...], taps: int, n: Network) -> str:
+    """Convolutions along time, with pooling."""
+    x = n.input(1, channels[0], length)
+    for inputs, outputs in pairwise(channels):
+        x = n.add("MaxPool", n.conv(x, outputs, inputs, taps), kernel_shape=[2], strides=[2])
+    return n.classes(x, channels[-1])
+
+
+def recurrent(kind: str, units: int, inputs: int, n: Network) -> str:
+    """One LSTM or GRU over 40 time steps."""
+    rows = units * {"LSTM": 4, "GRU": 3}[kind]
+    arrays = n.weights(1, rows, inputs), n.weights(1, rows, units), n.weights(1, 2 * rows)
+    return n.add(kind, n.input(40, 1, inputs), *arrays, hidden_size=units)
+
+
 _DENSE = ((8, 16, 3), (32, 48, 24, 4), (128, 24), (64, 128, 64, 10))
 NETWORKS: dict[str, Callable[[Network], str]] = {
     **{"-".join(map(str, ("dense", *sizes))): partial(dense, sizes) for sizes in _DENSE},
-    "signal": signal,
+    "signal": partial(temporal, 64, (3, 16, 32), 3),
+    "signal-deep": partial(temporal, 96, (6, 16, 24, 32), 3),
+    "signal-wide": partial(temporal, 125, (3, 10, 20), 5),
     "separable": separable,
+    "lstm-24": partial(recurrent, "LSTM", 24, 8),
+    "lstm-13": partial(recurrent, "LSTM", 13, 3),
+    "gru-24": partial(recurrent, "GRU", 24, 8),
 }
 # Cycles a MAC, by network and core. The weights of the largest dense network do not fit the
 # ESP32-C3's cache, and reading one from its flash takes 38 cycles.
@@ -113,17 +127,19 @@ LIMITS = {
     "dense-32-48-24-4": {"rv32": 30, "m0+": 60},
     "dense-128-24": {"rv32": 30, "m0+": 60},
     "dense-64-128-64-10": {"m0+": 60},
+    **{name: {"m4": 4.4, "m33": 3.5} for name in ("signal", "signal-deep", "signal-wide")},
+    "lstm-24": {"m7": 3.8},
 }
 
 
 @dataclass(frozen=True)
 class Row:
-    """A network on one core, with the default kernels and with the generic ones."""
+    """A network on one core, by default and in the other way."""
 
     network: str
     core: str
     ours: beside_arm.Result
-    generic: beside_arm.Result
+    other: beside_arm.Result
 
     @property
     def missed(self) -> str:
@@ -139,21 +155,21 @@ def measure(name: str, seed: int, boards: Mapping[str, str], folder: Path) -> It
     network, file = Network(seed), folder / f"{name}.onnx"
     network.save(NETWORKS[name](network), file)
     for core, board in boards.items():
-        ours, generic = (
-            beside_arm.result_of(file, board, folder, "native/portable", {"specialise": switch})
-            for switch in ("on", "off")
+        ours, other = (
+            beside_arm.result_of(file, board, folder, "native/portable", {"specialise": "on"} | way)
+            for way in ({}, _OTHER_WAY.get(core, {"specialise": "off"}))
         )
-        yield Row(name, core, ours, generic)
+        yield Row(name, core, ours, other)
 
 
 def text(row: Row) -> str:
     """Return `row` as a line of the table."""
-    both = row.ours, row.generic
+    both = row.ours, row.other
     return _LINE.format(
         row.network,
         row.core,
         f"{row.ours.macs:,}",
-        *(f"{each.cycles / each.macs:.1f}" if each.macs else "–" for each in both),
+        *(f"{each.cycles / each.macs:.2f}" if each.macs else "–" for each in both),
         *(f"{each.flash_bytes or 0:,}" for each in both),
         *(f"{each.ram_bytes or 0:,}" for each in both),
         f"MISSED: {row.missed}" if row.missed else "",
