@@ -154,7 +154,9 @@ def _padding_byte(program: Program, step: Step, layer: Any) -> int | None:
         return None
     if program.values[step.inputs[0]].dtype is DType.INT8:
         return 0x80
-    return 0 if lower_bound(program, step.inputs[0]) >= 0 else None
+    # The ReLU may come before the pool, or `move_clamps` may have made it the pool's own.
+    own_bound = layer.bounds[0] if isinstance(layer, f32.PoolF32Layer) else layer.activation_min
+    return 0 if max(own_bound, lower_bound(program, step.inputs[0])) >= 0 else None
 
 
 def _window(layer: Any, rows: int, results: int, fill: int | None) -> Window | None:
