@@ -6,7 +6,7 @@
 Each rollout runs through the device server's own membership, gates and judgement, with the groups
 1 or 5, 20% and 100%. Nobody resumes one that waits for evidence. The world is `field_world.py`.
 It fails unless 95% of bad models are halted by the end of the first group after the canary, and at
-most 2% of good ones are halted at all. The judgement was developed on seeds below 10,000.
+most 2% of good ones are halted at all. The judgement was developed on seeds below 200,000.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ from tinymlaas.module.image import MEANINGS
 
 EARLY, LATE, WAITS, WAITS_LATE, DONE = "halted early", "halted late", "waits", "waits late", "done"
 KINDS = (*BAD * 3, *GOOD * 4)  # as many bad ones as good ones
-FIRST_SEED = 100_000
+FIRST_SEED = 200_000
 _IMAGE = RolloutImage(
     core="cortex-m4", fpu="none", mve="none", dsp=False, bytes=1, arena_bytes=1, digest="0" * 64
 )

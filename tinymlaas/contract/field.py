@@ -99,7 +99,7 @@ LIMITS = {
     Signal.SATURATED: 0.25,  # rise of the share of inferences
     Signal.CONFIDENCE: 0.25,  # fall of the mean score
     Signal.CLASSES: 0.25,  # share of inferences that have moved to another class
-    Signal.RATES: 0.5,  # fall of one class, relative to its former rate, or the inverse rise
+    Signal.RATES: 0.45,  # fall of one class, relative to its former rate, or the inverse rise
 }
 """By how much a version may be worse, unless a rollout's plan says otherwise."""
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 import numpy as np
@@ -29,6 +29,7 @@ _LEAST_OF_A_CLASS = 8  # inferences; fewer may be missing by chance
 _DUE_OF_A_CLASS = 12  # a gate waits for so many, which leaves a margin above the least
 _MOST_UNSEEN = 0.25  # of the inferences outside the commonest class
 _MOST_RESETS = 255  # where a device stops counting
+_LEAST_SITES = 3  # with fewer updated devices, a class must change twice as much
 _FEW_DEVICES = 5  # too few to show how devices vary
 # The p-values below which a rollout waits until the doubt is settled. A single crash or reset can
 # exceed its limit by chance, so these must be less likely.
@@ -367,7 +368,13 @@ class Comparison:
             f"a typical device (in all it has {seen.sum() / total:.1%} of inferences, and had "
             f"{expected.sum() / total:.1%})"
         )
-        return _tested(Signal.RATES, new, control, limit if len(control) else 2 * limit, words)
+        if not len(control):
+            return _tested(Signal.RATES, new, control, 2 * limit, words)
+        # The module's effect and the sites' own changes are independent, so their squares add up.
+        effect = math.sqrt(max(_mean(new) ** 2 - _mean(control) ** 2, 0))
+        if len(seen) < _LEAST_SITES and effect <= 2 * limit:
+            effect = 0.0  # one site often changes that much by itself
+        return replace(_tested(Signal.RATES, new, control, limit, words), excess=effect)
 
 
 class _Shares(NamedTuple):

@@ -97,7 +97,7 @@ def evidence(rollout: Rollout) -> Evidence:
 @pytest.mark.parametrize(
     ("new", "plan", "state", "why"),
     [
-        ({"errors": 0.002, "mean_us": 9000, "classes": (89, 9, 2)}, {}, "done", ""),
+        ({"errors": 0.002, "mean_us": 9000, "classes": (88, 9, 3)}, {}, "done", ""),
         ({"errors": 0.05}, {}, "back", "of inferences fail, and 0.0% did"),
         ({"crashes": 0.1}, {}, "back", "of 5 devices crash"),
         ({"resets": 0.3}, {}, "stopped", "of 5 devices reset more often"),
