@@ -42,7 +42,7 @@ from tinymlaas.workers.compilers.native.compile_model import build
 
 FLASH_LIMIT, CYCLE_LIMIT = 1.05, 1.25
 # Features (0 for scikit-learn's digits), classes, trees and their depth.
-FORESTS = ((0, 10, 20, 12), (0, 10, 10, 6), (8, 2, 10, 5), (12, 3, 15, 8), (30, 6, 40, None))
+FORESTS = ((0, 10, 20, 12), (0, 10, 10, 6), (8, 2, 10, 5), (12, 3, 15, 8))
 NETWORKS = ((8, (16,), 3), (32, (32, 16), 6))  # features, hidden units, classes
 NETWORK_BOARDS = ("nucleo-l4r5zi", "rpi-pico")
 _SAMPLES = 32

@@ -29,7 +29,7 @@ _MAX_IN_ONE_FUNCTION = 1024  # this saves a call for each tree, but slows the C 
 _MAX_CODE = 20_000  # comparisons and trees that must be code, where the table is too narrow
 _MAX_NESTING = 100  # C11 guarantees 127 levels of blocks
 _MAX_SMALL_ARRAY = 32_767  # bytes, in 16-bit C
-_COMPARISON_BYTES, _SMALL_COMPARISON_BYTES = 20, 40  # with its share of the leaves
+_COMPARISON_BYTES, _SMALL_COMPARISON_BYTES = 13, 32  # with its share of the leaves
 _TREE_BYTES, _KERNEL_BYTES = 16, 250
 _SCAN_RATIO = 3
 """Looking for NaN in this many features costs what one comparison of integers saves."""
@@ -69,6 +69,7 @@ def form(layer: TreesLayer, machine: Machine) -> Form | None:
         return None
     copies = 0 if as_floats else len(sides) * layer.features
     reached = 0 if leaves.kind == "weight" else len(functions)
+    literals = {each.threshold for each in ensemble.branches if each.size > tabled_size}
     each = _SMALL_COMPARISON_BYTES if machine.small else _COMPARISON_BYTES
     return Form(
         "inlined_trees",
@@ -86,7 +87,10 @@ def form(layer: TreesLayer, machine: Machine) -> Form | None:
         },
         arrays,
         scratch_bytes=4 * (copies + reached),
-        code_bytes=_KERNEL_BYTES + _TREE_BYTES * len(functions) + each * inlined,
+        code_bytes=_KERNEL_BYTES
+        + _TREE_BYTES * len(functions)
+        + each * inlined
+        + 4 * len(literals),
     )
 
 
