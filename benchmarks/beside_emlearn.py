@@ -17,6 +17,7 @@ probabilities with onnxruntime's bits.
 from __future__ import annotations
 
 import argparse
+import contextlib
 import sys
 import tempfile
 import warnings
@@ -163,7 +164,8 @@ def main() -> int:
     parts = [(forests, boards[0]), *((networks, board) for board in boards)]
     missed = False
     print(_HEAD)
-    with tempfile.TemporaryDirectory() as folder:
+    # emlearn builds each network for this machine too, in the working directory.
+    with tempfile.TemporaryDirectory() as folder, contextlib.chdir(folder):
         for part, name in parts:
             if arguments.only in (None, part.__name__):
                 board = catalog.get(name)
