@@ -38,7 +38,7 @@ from tinymlaas.contract.compiler import ArenaPlan, ArenaTensor, Compiled, Compil
 from tinymlaas.contract.compiler_names import FAST_SECTION
 from tinymlaas.contract.device import CapabilityClass, Core, MemoryKind
 from tinymlaas.contract.errors import BeyondAddresses, UnsupportedModel
-from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.targets import msp430_multiplier
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of, record_of
@@ -121,7 +121,7 @@ class Built:
         """True if the user forbids fused multiply-adds, or the model's would be slower."""
         if self.switches.fuses(self.core):
             return False
-        return self.switches.fma is False or any(map(_has_floats, all_layers(self.program)))
+        return self.switches.fma is False or _has_floats(self.program)
 
     @property
     def small_code(self) -> bool:
@@ -210,10 +210,13 @@ class Built:
         return ArenaTensor(spec=spec, offset=self.layout.values[number])
 
 
-def _has_floats(layer: Layer) -> bool:
-    if isinstance(layer, SuppliedLayer):
-        return any("float" in ctype for ctype, _, _ in layer.arguments)
-    return isinstance(layer, FloatLayer)
+def _has_floats(program: Program) -> bool:
+    """Return whether a model computes floats. An integer model that TVM emulates does not count."""
+    takes_floats = any(program.values[n].dtype is DType.FLOAT32 for n in program.inputs)
+    return any(
+        isinstance(layer, FloatLayer) or (takes_floats and isinstance(layer, SuppliedLayer))
+        for layer in all_layers(program)
+    )
 
 
 def _to_the_bit(layer: Layer) -> bool:
