@@ -97,13 +97,15 @@ class ImageKeys:
         """
         prefix = _PREFIX.fullmatch(key.lower())
         named = {each.key for each in self.entries([prefix[2]])} if prefix else set()
-        if self._builder(key) is None and Path(key).is_file():
+        if self._builder(key) is None and Path(key).exists() and not Path(key).is_socket():
             found = [load_public_key(read_input(Path(key), "key", MAX_KEY_BYTES))]
         elif len(named) == 1:
             found = [*named]
         else:
             first, *former = (each.public_key for each in self.signers(key))
-            found = [first, *(each for each in former if self.is_valid(each, now))]
+            # A keyring with a new root does not know which of the retired keys were revoked.
+            listed = (each for each in former if self.entries([each.key_id]))
+            found = [first, *(each for each in listed if self.is_valid(each, now))]
         self.refuse_revoked([found[0].key_id])
         return found
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 import sys
 from pathlib import Path
@@ -231,3 +232,28 @@ def test_over_http_the_farm_holds_no_key_and_knows_what_is_revoked(owner: Owner)
     with pytest.raises(VerificationError, match="key list revokes"):  # whoever lacks the keyring
         Fleet(store).start_images([signed(IMAGE, owner.first, 9)])
     assert is_signed_by(fleet.start_images([signed(IMAGE, second, 9)]), second)
+
+
+def test_a_new_keyring_does_not_bring_back_the_retired_keys(owner: Owner, tmp_path: Path) -> None:
+    """The steps are those of docs/device-keys.md, "Change the root"."""
+    fleet = fleet_of(trusting(owner.first, root=owner.root))
+    stolen = owner.rotate(days=0)
+    owner.revoke(stolen)
+    current = owner.new()
+    fleet.trust()
+    for name in ("keyring.json", "root.key", "root.pub"):
+        (owner.folder / name).rename(tmp_path / name)
+    owner.new()
+    assert fleet_keys.built_in((), None, [])[0] == [current.public_key]
+    assert latest(fleet.trust(former_root=tmp_path / "root.key")).keys == public(current)
+
+
+def test_a_public_key_may_come_through_a_pipe(owner: Owner) -> None:
+    """As in `tinymlaas agent --key <(openssl ec -pubout -in release.key)`."""
+    key, (reading, writing) = LocalSigner.generate().public_key, os.pipe()
+    try:
+        with os.fdopen(writing, "wb") as pipe:
+            pipe.write(key.pem)
+        assert fleet_keys.built_in([f"/dev/fd/{reading}"], None, [])[0] == [key]
+    finally:
+        os.close(reading)
