@@ -21,7 +21,15 @@ from tinymlaas.contract.errors import UsageError, VerificationError
 _MOST_BYTES, _MOST_MEMBERS = 64 << 20, 1000  # unpacked from a zip file
 _MOST_RECORDS = 2_000_000  # 32 MB in the usual records of 16 bytes
 _METHODS = (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED)  # zipfile unpacks the others without a limit
-_DAMAGED_ZIP = (zipfile.BadZipFile, zlib.error, KeyError, ValueError, EOFError, RuntimeError)
+_DAMAGED_ZIP = (
+    zipfile.BadZipFile,
+    zlib.error,
+    KeyError,
+    ValueError,
+    EOFError,
+    OverflowError,
+    RuntimeError,
+)
 _BYTE_ORDER_MARK = b"\xef\xbb\xbf"
 _HEX_START = re.compile(rb"\s*:[0-9A-Fa-f]{10}")
 _SREC_START = re.compile(rb"\s*S[0-3][0-9A-Fa-f]{8}")
@@ -156,7 +164,7 @@ def _members(data: bytes) -> dict[str, bytes]:
                 for name in names
                 if name.lower().endswith((".bin", ".img")) and not name.startswith("__MACOSX/")
             ]
-            return {ascii(name[:80]): read(name) for name in dict.fromkeys(listed or binaries)}
+            return {ascii(name): read(name) for name in dict.fromkeys(listed or binaries)}
     except _DAMAGED_ZIP:
         raise VerificationError(
             "the zip file is incomplete, damaged or encrypted: build or copy it again"

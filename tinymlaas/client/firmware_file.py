@@ -49,7 +49,7 @@ def _only_image(found: firmware_containers.Container) -> bytes:
     if len(images) == len(found.parts) == 1:
         return _without_filling(images[0])
     if any(_MAGIC in data for data in found.parts.values()):
-        names = ", ".join(list(found.parts)[:4])
+        names = ", ".join(name[-80:] for name in list(found.parts)[:4])
         raise UsageError(
             f"the {found.kind} holds more than a single image for MCUboot ({names}): give the "
             f"signed binary of the one to update, such as zephyr.signed.bin; {_AS_IS}"

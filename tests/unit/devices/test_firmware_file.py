@@ -129,6 +129,25 @@ def test_any_other_content_is_refused_with_the_next_step(tmp_path: Path) -> None
     assert not remarks
 
 
+def test_images_whose_long_names_begin_alike_are_not_taken_for_one() -> None:
+    folder = "build/" * 20
+    file = zipped({f"{folder}app.bin": IMAGE, f"{folder}net.bin": mcuboot_image(9, 0, 0)})
+    with pytest.raises(Rejection, match="more than a single image"):
+        prepared(file, [])
+
+
+def test_a_zip_file_with_an_impossible_offset_is_damaged() -> None:
+    """The extra field 1 has the member's offset in 64 bits (PKWARE's APPNOTE, 4.5.3)."""
+    made, member = io.BytesIO(), zipfile.ZipInfo("app.bin")
+    member.extra = struct.pack("<HHQ", 1, 8, 1 << 63)
+    with zipfile.ZipFile(made, "w") as archive:
+        archive.writestr(member, IMAGE)
+    file = bytearray(made.getvalue())
+    struct.pack_into("<I", file, file.rindex(b"PK\1\2") + 42, 0xFFFFFFFF)
+    with pytest.raises(Rejection, match="damaged"):
+        prepared(bytes(file), [])
+
+
 def test_an_image_that_cannot_be_reverted_is_remarked_on() -> None:
     """The trailer is that of MCUboot's docs/design.md: image_ok in 8 bytes, then the magic."""
     magic = struct.pack("<4I", 0xF395C277, 0x7FEFD260, 0x0F505235, 0x8079B62C)
