@@ -278,8 +278,10 @@ static void configure(struct tinymlaas_port *port)
     if (getenv("BENCH_ROOT") != 0) {
         read_key(root, getenv("BENCH_ROOT"));
         port->keys = (struct tinymlaas_keys){(const uint8_t(*)[64])&key, root, 1, setting("BENCH_KEYS_VERSION", 0)};
-        port->verify_with = tinymlaas_verify;
-        port->verify = 0;
+        if (!setting("BENCH_KEEPS_VERIFY", 0)) {
+            port->verify_with = tinymlaas_verify;
+            port->verify = 0;
+        }
     }
     if (setting("BENCH_UPDATER", 0)) {
         port->firmware_write = firmware_write;

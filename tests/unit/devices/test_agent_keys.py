@@ -221,6 +221,11 @@ def test_ports_that_take_no_list_say_so(device_with: Maker) -> None:
         assert send(device, listing(1, SECOND)) == Code.BAD_REQUEST
 
 
+def test_a_port_that_has_a_root_but_keeps_verify_takes_no_list(device_with: Maker) -> None:
+    device = device_with(**PORT, keeps_verify=1)
+    assert (send(device, listing(1, SECOND)), report(device)) == (Code.BAD_REQUEST, b"")
+
+
 _OWN_TRANSPORT = """
 #include "firmware_crypto.h"
 #include "keys.h"

@@ -23,7 +23,7 @@ static struct tinymlaas_keys trusted(const struct tinymlaas_agent *agent)
 /* A list takes the start of a journal page, and a record must fit behind it. */
 static bool takes_key_lists(const struct tinymlaas_port *port)
 {
-    return port->keys.root != 0 && port->page_bytes >= 2 * TINYMLAAS_KEY_LIST_BYTES &&
+    return port->keys.root != 0 && port->verify_with != 0 && port->page_bytes >= 2 * TINYMLAAS_KEY_LIST_BYTES &&
            port->page_bytes >= 2 * port->write_bytes;
 }
 
