@@ -23,6 +23,7 @@ from tinymlaas.contract.options import (
     Options,
     flag,
     is_pair,
+    names_classes,
 )
 
 Command = Callable[..., None]
@@ -60,6 +61,10 @@ def job_options(*names: str) -> Callable[[Command], Command]:
 
 def _classes_apart(options: Options) -> Options:
     """Sort what ``--labels`` was given: ``NAME=VALUE`` is a job's label, as with ``--label``."""
+    if options.classes is None and names_classes(options.labels):  # --label for --labels
+        (first, *more) = options["labels"]
+        if not more and ("," in first or os.path.isfile(first)):
+            return replace(options, labels=None, classes=first)
     typed: list[str] = options.classes or []
     pairs = [each for each in typed if is_pair(each) and not os.path.exists(each)]
     names = [each for each in typed if each not in pairs]

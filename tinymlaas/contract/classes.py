@@ -192,7 +192,8 @@ def check_scores(names: Sequence[str], outputs: Sequence[TensorSpec]) -> None:
     if not real or any(len(names) in each.shape[1:] for each in real):
         return
     has = " and ".join(f"{each.name[:80]!a} has shape {each.shape}" for each in real[:4])
+    counted = "1 name" if len(names) == 1 else f"{len(names)} names"
     raise UsageError(
-        f"--labels has {len(names)} names, but output {has}: give one name for each score, "
+        f"--labels has {counted}, but output {has}: give one name for each score, "
         "also for a class such as background or unknown"
     )

@@ -37,11 +37,13 @@ from tinymlaas.contract.evaluation import Criteria, Meanings
 from tinymlaas.contract.features import GivenFeatures
 from tinymlaas.contract.patterns import (
     BOARD,
+    COMPILER_CHOICE,
     JOB_ID,
     LABEL,
     LONGEST_LABEL,
     MOST_LABELS,
-    POOL,
+    OPTION_NAME,
+    OPTION_VALUE,
     TENANT,
 )
 from tinymlaas.contract.quantisation import NEWER_IN_QUANTISATION, Activations
@@ -61,15 +63,15 @@ JobId = Annotated[str, Field(pattern=rf"^{JOB_ID}$")]
 Traceparent = Annotated[str, Field(pattern=r"^00-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}$")]
 Priority = Annotated[int, Field(ge=LOWEST, le=HIGHEST), WHOLE]
 BoardName = Annotated[str, Field(pattern=rf"^{BOARD}$")]
-CompilerChoice = Annotated[str, Field(pattern=rf"^(auto|{POOL}(/[a-z0-9][a-z0-9_-]{{0,31}})?)$")]
+CompilerChoice = Annotated[str, Field(pattern=rf"^{COMPILER_CHOICE}$")]
 # Only queues made for replies. With another name, the farm would publish into its own queues.
 # RabbitMQ's direct reply-to is excluded: if its name is forged, RabbitMQ closes our connection.
 ReplyQueue = Annotated[
     str, Field(pattern=r"^(reply\.[A-Za-z0-9_.-]{1,120}|amq\.gen-[A-Za-z0-9_-]{1,80})$")
 ]
 FileName = Annotated[str, Field(pattern=r"^[A-Za-z0-9_][A-Za-z0-9_.-]{0,79}$")]
-OptionName = Annotated[str, Field(pattern=r"^[a-z][a-z0-9_-]{0,31}$")]
-OptionValue = Annotated[str, Field(pattern=r"^[A-Za-z0-9_+-][A-Za-z0-9_.+-]{0,63}$")]
+OptionName = Annotated[str, Field(pattern=rf"^{OPTION_NAME}$")]
+OptionValue = Annotated[str, Field(pattern=rf"^{OPTION_VALUE}$")]
 LabelName = Annotated[str, Field(pattern=rf"^{LABEL}$")]
 LabelValue = Annotated[str, Field(min_length=1, max_length=LONGEST_LABEL)]
 Labels = Annotated[dict[LabelName, LabelValue], Field(max_length=MOST_LABELS)]

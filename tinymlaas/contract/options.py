@@ -18,7 +18,14 @@ from typing import TYPE_CHECKING, Any
 from tinymlaas.contract import quantities
 from tinymlaas.contract.activations import Activations
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.patterns import LABEL, LONGEST_LABEL, MOST_LABELS
+from tinymlaas.contract.patterns import (
+    COMPILER_CHOICE,
+    LABEL,
+    LONGEST_LABEL,
+    MOST_LABELS,
+    OPTION_NAME,
+    OPTION_VALUE,
+)
 from tinymlaas.contract.quantities import count, parsed, positive_seconds, share, switch
 from tinymlaas.contract.text import read_encoding
 
@@ -117,11 +124,28 @@ def _shapes(value: object) -> dict[str, tuple[int, ...]]:
     return found
 
 
+def _compiler(value: object) -> str:
+    choice = value.strip().lower() if isinstance(value, str) else ""
+    if not re.fullmatch(COMPILER_CHOICE, choice):
+        raise ValueError(
+            "write auto, all, or a name such as native or cmsis-nn/arm; 'tinymlaas compilers' "
+            "lists them"
+        )
+    return choice
+
+
 def _compiler_options(value: object) -> dict[str, str]:
     found = _pairs(value, str.partition)
     if not all(found) or not all(isinstance(v, str | int) and v != "" for v in found.values()):
         raise ValueError("write NAME=VALUE as in dead-channels=off")
-    return {k: ("off", "on")[v] if isinstance(v, bool) else str(v) for k, v in found.items()}
+    texts = {k: ("off", "on")[v] if isinstance(v, bool) else str(v) for k, v in found.items()}
+    for name, text in texts.items():
+        if not re.fullmatch(OPTION_NAME, str(name)) or not re.fullmatch(OPTION_VALUE, text):
+            raise ValueError(
+                "write NAME=VALUE as in dead-channels=off, with a name in lower case and one value "
+                "of up to 64 letters, digits and _.+-"
+            )
+    return texts
 
 
 def read_labels(value: object) -> dict[str, str]:
@@ -318,7 +342,7 @@ class Options:
     name: str | None = _option(
         None, "Prefix of the module's symbols; default: the file's name.", "NAME", None
     )
-    compiler: str = _option("auto", "auto, all, NAME or NAME/KERNELS.", "NAME")
+    compiler: str = _option("auto", "auto, all, NAME or NAME/KERNELS.", "NAME", read=_compiler)
     objective: Objective | str | Mapping[str, float] = _option(
         "latency",
         "What to minimise: latency, flash, ram, or latency=2,ram=1.",

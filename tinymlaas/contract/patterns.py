@@ -2,6 +2,9 @@
 
 TENANT = "[a-z0-9][a-z0-9-]{0,31}"
 POOL = "[a-z][a-z0-9-]{0,31}"
+COMPILER_CHOICE = f"(auto|{POOL}(/[a-z0-9][a-z0-9_-]{{0,31}})?)"
+OPTION_NAME = "[a-z][a-z0-9_-]{0,31}"  # of a compiler's option
+OPTION_VALUE = "[A-Za-z0-9_+-][A-Za-z0-9_.+-]{0,63}"
 JOB_ID = "[A-Za-z0-9][A-Za-z0-9_-]{0,63}"
 BOARD = "[a-z0-9][a-z0-9-]{0,63}"
 ROLLOUT = "[a-z0-9][a-z0-9-]{0,39}-[0-9]{1,9}"

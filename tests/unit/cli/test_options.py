@@ -17,7 +17,7 @@ from tinymlaas.contract.options import OPTIONS, Options, by_name, flag
 from tinymlaas.web.api.job_routes import NewJob
 
 TYPED = {
-    **{"name": "kws", "compiler": "tvm", "objective": "flash=0.5, ram=2", "first": "yes"},
+    **{"name": "kws", "compiler": "TVM", "objective": "flash=0.5, ram=2", "first": "yes"},
     **{"budget": "1.5m", "shape": "a=b=1, 49", "option": "fma=off", "signature": "s"},
     **{"activations": "int16x8", "int8": "1", "sequence": "on", "priority": "9"},
     **{"deadline": "2100-01-02T03:04:05z", "max-flash": "1.5M", "max-ram": "64k"},
@@ -126,6 +126,8 @@ def test_a_limit_on_the_loss_comes_in_every_way_and_goes_with_int8_alone(door):
         ("shapes", [["x=1", "x=2"]], "x is given twice"),
         ("shapes", [dict.fromkeys(map(str, range(101)), (1,))], "more than 100 values"),
         ("options", ["", "x", "x=", "=on", {"x": None}], "write NAME=VALUE"),
+        ("options", ["FMA=on", "fma=a b"], "with a name in lower case"),
+        ("compiler", ["", "../x", "native,tvm", 3], "write auto, all, or a name"),
         ("objective", ["", "speed", "ram=1,,flash=2", "ram=1,", {}], "write latency, flash, ram"),
         ("objective", ["ram=", "ram=x", "ram=0", "ram=-1", "ram=nan", "ram=1001"], "weight of ram"),
         ("objective", ["ram=1,ram=2"], "ram is given twice"),

@@ -104,7 +104,9 @@ def _accepted() -> dict[str, list[Schema]]:
     metric = f"({any_case(SAMPLE_METRICS)}|{any_case(['recall|precision|error'])}:.{{1,256}})"
     return {
         "name": [_text(r"(?=.*[^\x00-/:-@\[-`{-~]).{1,40}|[a-z_][a-z0-9_]{0,47}|")],
-        "compiler": [{"type": "string", "pattern": order["compiler"]["pattern"]}],
+        "compiler": [
+            {"type": "string", "pattern": order["compiler"]["pattern"].replace("a-z", "A-Za-z")}
+        ],
         "objective": [
             {"type": "string", "enum": list(Objective)},
             _text(f"{objective}|{weight}( *, *{weight}){{0,2}}"),
