@@ -8,7 +8,50 @@ from typing import Any
 import typer
 from typer.core import TyperCommand, TyperGroup
 
+from tinymlaas.cli.output import Output
 from tinymlaas.system.host import is_linux, need_linux
+
+
+class _Command(TyperCommand):
+    """A command that warns about options which it ignores, and whose help ends with examples."""
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        """Parse `args`, and note how often each option occurs: Typer keeps only its last value."""
+        self._occurrences = self.make_parser(ctx).parse_args(list(args))[2]
+        return super().parse_args(ctx, args)
+
+    def invoke(self, ctx: Any) -> Any:
+        """Print the warnings on stderr, then run the command."""
+        from tinymlaas.cli.option_warnings import warnings
+
+        Output().reasons("warning", warnings(_path(ctx), ctx, self._occurrences))
+        return super().invoke(ctx)
+
+    def format_help(self, ctx: Any, formatter: Any) -> None:
+        """Write the help."""
+        super().format_help(ctx, formatter)
+        _write_examples(ctx, formatter)
+
+
+class _Group(TyperGroup):
+    """A group of commands, such as `keys`, whose help ends with examples."""
+
+    def format_help(self, ctx: Any, formatter: Any) -> None:
+        """Write the help."""
+        super().format_help(ctx, formatter)
+        _write_examples(ctx, formatter)
+
+
+def _path(ctx: Any) -> str:
+    """Return the words that name a command after `tinymlaas`, such as "rollout start"."""
+    return "" if ctx.parent is None else f"{_path(ctx.parent)} {ctx.info_name}".strip()
+
+
+def _write_examples(ctx: Any, formatter: Any) -> None:
+    """Write examples as plain lines: an epilog would be folded, and could not be copied."""
+    from tinymlaas.cli import examples
+
+    formatter.write(examples.text(_path(ctx)))
 
 
 class Entry(TyperCommand):
@@ -27,6 +70,9 @@ class Entry(TyperCommand):
         if app is None:
             app = typer.Typer(add_completion=False)
             app.command(self.name)(getattr(module, str(self.name).replace("-", "_")))
+        app.info.cls = _Group
+        for each in app.registered_commands:
+            each.cls = _Command
         command = typer.main.get_command(app)
         if self._needs_linux and not is_linux():  # its help is shown all the same
             command.callback = lambda **_: need_linux(f"'tinymlaas {self.name}'")

@@ -1,0 +1,180 @@
+"""Warns about options that a command would otherwise ignore or misread without a word.
+
+Every command goes through `warnings` before it runs. If a new option works only together with
+another, either refuse it in the command or add a line to `_RULES`.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from tinymlaas.contract import option_warnings
+from tinymlaas.contract.option_warnings import no_effect, of_maximum, of_minimum
+
+Given = Mapping[str, Any]
+"""The values of the options that are on the command line, by their long flags."""
+Rule = Callable[[Given], Iterator[str]]
+
+
+@dataclass(frozen=True)
+class Needs:
+    """The option `flag` has no effect unless one of the `others` is given."""
+
+    flag: str
+    others: Sequence[str]
+
+    def __call__(self, given: Given) -> Iterator[str]:
+        """Yield the warning, if there is one."""
+        if self.flag in given and not any(other in given for other in self.others):
+            *first, last = self.others
+            listed = f"{', '.join(first)} or {last}" if first else last
+            yield no_effect(self.flag, f"without {listed}")
+
+
+@dataclass(frozen=True)
+class NotWith:
+    """The option `flag` has no effect if the `other` is given."""
+
+    flag: str
+    other: str
+
+    def __call__(self, given: Given) -> Iterator[str]:
+        """Yield the warning, if there is one."""
+        if self.flag in given and self.other in given:
+            yield no_effect(self.flag, f"with {self.other}")
+
+
+@dataclass(frozen=True)
+class LastWins:
+    """The option `flag` takes ``NAME=VALUE`` several times, and keeps one value for each name."""
+
+    flag: str
+
+    def __call__(self, given: Given) -> Iterator[str]:
+        """Yield a warning for each name that is repeated."""
+        names = Counter(name for name, _ in _pairs(given.get(self.flag, ())))
+        for name, count in names.items():
+            if count > 1:
+                yield f"{self.flag} sets {name[:80]} {_times(count)}; only the last value is used"
+
+
+@dataclass(frozen=True)
+class Share:
+    """The option `flag` is a share, which `check` tests for a missing or a surplus % sign."""
+
+    flag: str
+    check: Callable[[str, object], Iterator[str]]
+
+    def __call__(self, given: Given) -> Iterator[str]:
+        """Yield the warning, if there is one."""
+        return self.check(f"{self.flag} ", given.get(self.flag))
+
+
+def _pairs(texts: Sequence[str]) -> list[tuple[str, str]]:
+    """Return the names in ``NAME=VALUE`` texts, each with the first word of its value."""
+    return [pair for text in texts for pair in re.findall(_PAIR, text)]
+
+
+def _worse(given: Given) -> Iterator[str]:
+    for name, value in _pairs(given.get("--worse", ())):
+        yield from of_maximum(f"--worse {name}=", value)
+
+
+def _detect_limits(given: Given) -> Iterator[str]:
+    return option_warnings.of_metric_limits(given.get("--limit"))
+
+
+def _only_for_a_farm(given: Given) -> Iterator[str]:
+    """Warn about options of `compile` that only a farm uses, if it compiles on this machine."""
+    if "--priority" in given or "--label" in given:
+        from tinymlaas.settings import api_url
+
+        if (given.get("--farm") or api_url() or "none").strip().lower() == "none":
+            job = {"priority": given.get("--priority"), "labels": given.get("--label")}
+            yield from option_warnings.of_local_job(job)
+
+
+def _label_for_labels(given: Given) -> Iterator[str]:
+    if "--label" in given and "--labels" not in given:
+        from tinymlaas.contract.options import names_classes
+
+        if names_classes(given["--label"]):
+            yield "--label has no NAME=VALUE, so it is read as --labels, the names of the classes"
+
+
+def _doctor_without_farm(given: Given) -> Iterator[str]:
+    from tinymlaas import settings
+
+    if settings.api_url() is None and not settings.names_a_farm():
+        for flag in ("--board", "--timeout", "--tenant"):
+            if flag in given:
+                yield no_effect(flag, "without a farm to test: set TINYMLAAS_API_URL")
+
+
+_PAIR = r"(?:^|[\s,;])([\w.-]+)\s*=\s*([\d.,]*\d\s*%?|[^\s,;]*)"
+_PROBE = ("--probe", "--gdb", "--probe-id", "--probe-target")
+_YES = Needs("--yes", _PROBE)
+_DETAILS = NotWith("--details", "--json")
+_RULES: Mapping[str, Sequence[Rule]] = {
+    "compile": (_YES, _DETAILS, _only_for_a_farm, _label_for_labels),
+    "compress": (NotWith("--accept-loss", "--max-loss"),),
+    "run": (_YES, Needs("--timeout", ("--serial", *_PROBE))),
+    "detect": (Needs("--model", ("--output",)), _detect_limits),
+    "verify": (
+        _YES,
+        Needs("--model", ("--layers",)),
+        Needs("--timeout", ("--serial", "--ssh", *_PROBE)),
+    ),
+    "evidence": (NotWith("--output", "--verify"), NotWith("--model", "--verify")),
+    "submit": (Needs("--details", ("--wait",)), _DETAILS, _label_for_labels),
+    "watch": (_DETAILS,),
+    "doctor": (NotWith("--timeout", "--no-jobs"), _doctor_without_farm),
+    "farm up": (LastWins("--pool"),),
+    "devices add": (LastWins("--label"),),
+    "devices import": (LastWins("--label"),),
+    "devices simulate": (LastWins("--label"), Share("--loss", of_maximum)),
+    "rollout start": (
+        Share("--stop-at", of_maximum),
+        Share("--done-at", of_minimum),
+        LastWins("--worse"),
+        _worse,
+    ),
+}
+_SEVERAL_BOARDS = ("compile", "fit")
+
+
+def warnings(command: str, context: Any, occurrences: Sequence[Any]) -> Iterator[str]:
+    """Yield the warnings for a `command`, such as "rollout start", that has been parsed.
+
+    `occurrences` has a parameter once for each time that it stands on the command line.
+    """
+    counts = Counter(each for each in occurrences if each.param_type_name == "option")
+    for option, count in counts.items():
+        if count > 1 and not option.multiple and (option.secondary_opts or not option.is_flag):
+            yield _repeated(command, option, count)
+    if " " in command and context.parent.params.get("as_json"):  # as in `boards --json show`
+        yield no_effect("--json", f"before '{context.info_name}'")
+    yield from option_warnings.of_job(context.params)
+    given = {_flag(option): context.params.get(option.name) for option in counts}
+    for rule in _RULES.get(command, ()):
+        yield from rule(given)
+
+
+def _repeated(command: str, option: Any, count: int) -> str:
+    name = " or ".join((_flag(option), *option.secondary_opts))
+    warning = f"{name} is given {_times(count)}; only the last one is used"
+    if name == "--board" and command in _SEVERAL_BOARDS:
+        return f"{warning}. To compare boards, write --board A,B"
+    return warning
+
+
+def _flag(option: Any) -> str:
+    return str(next((each for each in option.opts if each.startswith("--")), option.opts[0]))
+
+
+def _times(count: int) -> str:
+    return "twice" if count == 2 else f"{count} times"
