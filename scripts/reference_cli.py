@@ -15,6 +15,8 @@ HEAD = """\
 
 Every command with every option.
 With `--json`, stdout has only JSON, and all messages go to stderr.
+An option that has no effect gets a warning there.
+So does one that is given twice but is not repeatable: its last value is used.
 
 | exit status | |
 | --- | --- |
@@ -26,7 +28,7 @@ With `--json`, stdout has only JSON, and all messages go to stderr.
 """
 OF_ALL = """\
 These options go before the name of a command; `--unsafe-no-sandbox` may also follow it.
-`-h` or `--help` shows the options of any command.
+`-h` or `--help` shows the options of any command, and examples.
 """
 HEADINGS = "| | | default |\n| --- | --- | --- |\n"
 

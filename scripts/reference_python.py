@@ -28,6 +28,11 @@ _OPTIONS = """\
 `--max-ram 64k` is `max_ram="64k"` or `max_ram=65536`.
 Where an option has two names, both work everywhere.
 
+An option that has no effect gets a warning, and so does a share that looks misread, such as `--max-error 2`, which is 200%.
+The job runs all the same.
+The warning is on stderr, in Python a `UserWarning`, and over HTTP in the `notes` of the answer to the new job.
+Errors and warnings name options as your interface does; candidates' reports, RabbitMQ messages and a `JobStatus` in Python have the flags of this table.
+
 | option | command line | meaning | default |
 | --- | --- | --- | --- |
 {rows}

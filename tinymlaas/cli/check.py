@@ -36,6 +36,8 @@ def check(
     """
     from tinymlaas.client import Client
     from tinymlaas.client.gate import checking, verdict
+    from tinymlaas.client.gate.config import read_config
+    from tinymlaas.contract.spelling import TOML
 
     if base is not None and baseline is not None:
         raise UsageError("give --base or --baseline, not both")
@@ -47,6 +49,8 @@ def check(
         Client() if farm else Client.local(progress=progress) as client,
     ):
         report = checking.check(path, client, base, baseline, progress)
+    for entry in read_config(path).model:
+        output.reasons("warning", (f"{entry.label}: {TOML(each)}" for each in entry.warnings))
     output.notices(client.remarks)
     if as_json:
         output.json(report)

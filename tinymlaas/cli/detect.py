@@ -10,7 +10,7 @@ import typer
 from tinymlaas.cli.arguments import JsonOption, KeyOption, ModulePath
 from tinymlaas.cli.options import job_options
 from tinymlaas.cli.output import Output
-from tinymlaas.contract.options import Options
+from tinymlaas.contract.options import Options, flag
 
 _EVENTS = "What counts as an event"
 _SETTINGS = "The detector; default: as in the header, or chosen"
@@ -107,11 +107,12 @@ def detect(
     from tinymlaas.cli.plot import check_plot
     from tinymlaas.cli.render import detection as render
     from tinymlaas.client.detect.judging import evaluate_detector
+    from tinymlaas.client.python_interface import with_flags
 
     out = Output(as_json)
     check_plot(plot)
     with out.progress() as progress:
-        report = evaluate_detector(
+        report = with_flags(evaluate_detector)(
             module,
             recordings,
             events=events,
@@ -123,7 +124,7 @@ def detect(
             positive=positive or (),
             tolerance=tolerance,
             simulate=simulate,
-            columns=options.columns,
+            columns=options.checked(flag).columns,
             output=output,
             model=model,
             key=key,

@@ -55,8 +55,12 @@ def check(
     If they differ, it looks for the settings that make them match, and the exit status is 2.
     """
     from tinymlaas.client.feature_check import check_features
+    from tinymlaas.client.python_interface import with_flags
 
-    shown, report = Output(as_json), check_features(described, clip, expected, columns=columns)
+    shown, report = (
+        Output(as_json),
+        with_flags(check_features)(described, clip, expected, columns=columns),
+    )
     if as_json:
         shown.json(report)
     else:
@@ -86,10 +90,13 @@ def write(
 ) -> None:
     """Write the features of a folder of recordings to an .npz file, for training."""
     from tinymlaas.client.feature_files import write_features
+    from tinymlaas.client.python_interface import with_flags
 
     shown, target = Output(as_json), output or Path(f"{folder.resolve().name}.npz")
     with shown.progress() as progress:
-        report = write_features(described, folder, target, columns=columns, progress=progress)
+        report = with_flags(write_features)(
+            described, folder, target, columns=columns, progress=progress
+        )
     if as_json:
         shown.json(report)
     else:

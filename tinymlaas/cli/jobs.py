@@ -66,6 +66,7 @@ def submit(
 ) -> None:
     """Submit a model to a farm; print the job's id without waiting."""
     from tinymlaas.client import Client
+    from tinymlaas.client.python_interface import with_flags
 
     options = options.checked(flag)
     if options.data is not None and not options.data.is_dir():
@@ -75,7 +76,9 @@ def submit(
     output.notices(remarks)
     trace = _trace_of_environment()
     with _client(tenant, farm) as client:
-        job = client.submit(model, named, job_id=job_id, traceparent=trace, device=own, **options)
+        job = with_flags(client.submit)(
+            model, named, job_id=job_id, traceparent=trace, device=own, **options
+        )
         if wait:
             _follow(output, client, job.id, quiet=as_json, details=details)
             return

@@ -143,6 +143,7 @@ def run(
     from tinymlaas.cli.render import reports as render
     from tinymlaas.cli.render.evaluation import evaluation_table
     from tinymlaas.client import modules
+    from tinymlaas.client.python_interface import with_flags
     from tinymlaas.contract.stream import Detector
     from tinymlaas.verify.replay.archive_run import over_serial
 
@@ -166,7 +167,7 @@ def run(
         probed = _probed(modules.verify(module, key), module, connection, board, profile, yes)
     with output.progress() as progress:
         on_board = None if serial is None else over_serial(serial, patience, progress)
-        report = modules.run_samples(
+        report = with_flags(modules.run_samples)(
             module,
             data,
             limit,

@@ -18,6 +18,7 @@ from tinymlaas.client.events import EventKey, is_refusal
 from tinymlaas.client.job_watch import Watch
 from tinymlaas.client.keywords import Keywords
 from tinymlaas.client.orders import Source, deadline_seconds, takes_options
+from tinymlaas.client.python_interface import python_interface, with_flags
 from tinymlaas.client.trace_context import current_traceparent, sound
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import UsageError
@@ -200,9 +201,10 @@ class Client:
         from tinymlaas.storage.fleet_store import FleetStore
 
         farm = self._farm
-        maker = ImageMaker(self.submit, lambda *_: farm.read, farm.trust, farm.remarks)
+        maker = ImageMaker(with_flags(self.submit), lambda *_: farm.read, farm.trust, farm.remarks)
         return Fleet(FleetStore(farm.store, self.tenant), maker, farm.remarks)
 
+    @python_interface
     @takes_options
     def submit(
         self,

@@ -16,6 +16,7 @@ from tinymlaas.client.errors import FarmUnavailable
 from tinymlaas.client.keywords import Keywords
 from tinymlaas.client.model_files import serialised
 from tinymlaas.client.orders import Source, takes_options
+from tinymlaas.client.python_interface import python_interface, warn, with_flags
 from tinymlaas.client.written_modules import Output
 from tinymlaas.contract.compressed_modules import TRY_COMPRESSING
 from tinymlaas.contract.device import DeviceProfile
@@ -23,6 +24,7 @@ from tinymlaas.contract.errors import Failure, Rejection, TinymlaasError, UsageE
 from tinymlaas.contract.job_status import JobStatus
 from tinymlaas.contract.messages import CompileOrder, JobState
 from tinymlaas.contract.names import chosen_name, module_name, symbol_prefix
+from tinymlaas.contract.option_warnings import of_local_job
 from tinymlaas.contract.options import Options, by_name
 from tinymlaas.contract.progress import Progress, Silent
 from tinymlaas.contract.report import (
@@ -75,6 +77,7 @@ class CompileOutcome:
     job_id: str | None = None
 
 
+@python_interface
 @takes_options
 def compile(
     model: Source,
@@ -109,6 +112,8 @@ def compile(
     """
     given = Options(None, None, **by_name(keywords))
     client = farm_at(farm, token)
+    if client is None:
+        warn(of_local_job(vars(given)), stacklevel=3)
     if example is not None:
         model = _traced(model, example)
     answer = compile_on(client, model, str(board), Path(directory), given, progress)
@@ -213,7 +218,7 @@ def compile_here(
         )
     plan = _Plan(model, board, directory, wish, settings)
     with _local_client(settings, progress, device, attached) as client:
-        job = client.submit(model, **plan.options)
+        job = with_flags(client.submit)(model, **plan.options)
         status = job.result()
         order = client.order(job.id)
         path = job.fetch(directory).module if status.status is JobState.DONE else None

@@ -16,6 +16,7 @@ from tinymlaas.client.errors import FarmBusy, NotFinished
 from tinymlaas.client.http_client import HttpClient
 from tinymlaas.client.impatience import within
 from tinymlaas.client.module_download import Module, load
+from tinymlaas.client.python_interface import with_flags
 from tinymlaas.contract.accelerators import COMPILER_OF
 from tinymlaas.contract.compiler_names import NATIVE, alone
 from tinymlaas.contract.errors import (
@@ -166,7 +167,7 @@ class _Tester:
         """Return the end of a job for `pool`. A tenant at its limit of jobs takes turns."""
         while True:
             try:
-                job = self._client.submit(
+                job = with_flags(self._client.submit)(
                     self._model,
                     board.profile.name if board.shipped else None,
                     device=None if board.shipped else board.profile,

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from tinymlaas.client.features import read_recording, signal_features
+from tinymlaas.client.python_interface import python_interface
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.feature_keys import Definition, Features
 from tinymlaas.contract.feature_reports import FeatureCheck
@@ -23,6 +24,7 @@ MOST_SAMPLES = 1 << 21
 MOST_BYTES = 64 << 20
 
 
+@python_interface
 def check_features(
     features: Features | Mapping[str, Any] | str | PathLike[str],
     clip: ArrayLike | str | PathLike[str],

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from tinymlaas.client.features import read_recording, signal_features
+from tinymlaas.client.python_interface import python_interface
 from tinymlaas.contract.errors import Failure, UsageError
 from tinymlaas.contract.feature_keys import Definition, Features
 from tinymlaas.contract.feature_reports import WrittenFeatures
@@ -26,6 +27,7 @@ _REPORTED_FILES = 2000
 _MOST_NOTES = 20
 
 
+@python_interface
 def write_features(
     features: Features | Mapping[str, Any] | str | PathLike[str],
     folder: str | PathLike[str],

@@ -174,7 +174,7 @@ def read_recording(
     Raises:
         UsageError: it cannot be read, or is no recording for these features.
     """
-    from tinymlaas.contract.options import Options
+    from tinymlaas.contract.options import Options, flag
     from tinymlaas.models.samples.logs import Signal
     from tinymlaas.models.samples.recordings import read_log
     from tinymlaas.models.samples.tables import MAX_TEXT_BYTES
@@ -188,7 +188,7 @@ def read_recording(
             return samples, [f"{path}: {resampled_note(rate, features.sample_rate)}"]
         return samples, []
     data = read_input(path, "recording", MAX_TEXT_BYTES)
-    chosen = Options(columns=columns).checked()["columns"]
+    chosen = Options(columns=columns).checked(flag)["columns"]
     readings, remarks = read_log(
         data, path.name, Signal(features.axes, features.sample_rate, chosen)
     )

@@ -24,6 +24,7 @@ from tinymlaas.client.http_events import follow
 from tinymlaas.client.http_requests import Body, Errors, Requests, form
 from tinymlaas.client.keywords import Keywords
 from tinymlaas.client.orders import Source, deadline_seconds, form_order, takes_options
+from tinymlaas.client.python_interface import python_interface, with_flags
 from tinymlaas.client.trace_context import current_traceparent, sound
 from tinymlaas.client.written_modules import output_on_farm
 from tinymlaas.contract.device import DeviceProfile
@@ -118,7 +119,7 @@ class HttpClient:
         from tinymlaas.client.fleet_images import ImageMaker
         from tinymlaas.client.http_fleet import HttpFleet
 
-        maker = ImageMaker(self.submit, self._reader, self.trust, self._remarks)
+        maker = ImageMaker(with_flags(self.submit), self._reader, self.trust, self._remarks)
         return HttpFleet(self._requests, maker, self._remarks)
 
     @property
@@ -128,6 +129,7 @@ class HttpClient:
 
         return HttpWebhooks(self._requests)
 
+    @python_interface
     @takes_options
     def submit(
         self,

@@ -13,6 +13,7 @@ from pydantic import ValidationError
 from tinymlaas.client.delivery import check_directory
 from tinymlaas.client.piecewise import Outcome, Piecewise
 from tinymlaas.client.profiles import board_of
+from tinymlaas.client.python_interface import python_interface
 from tinymlaas.contract.coverage import COVERAGE_PATH, Coverage
 from tinymlaas.contract.errors import UsageError, VerificationError
 from tinymlaas.contract.evaluation import Evaluation, MetricName
@@ -334,6 +335,7 @@ def prepare_to_run(*, on_board: bool, with_original: bool) -> None:
         )
 
 
+@python_interface
 def run_samples(
     path: Path | str,
     data: Path | str,

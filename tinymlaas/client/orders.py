@@ -18,6 +18,7 @@ from tinymlaas.client.class_files import classes_of
 from tinymlaas.client.model_files import read_model, serialised
 from tinymlaas.client.saved_models import saved_by_keras
 from tinymlaas.client.uploads import Upload
+from tinymlaas.contract.activations import Activations
 from tinymlaas.contract.classes import size_of
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import InvalidBoard, UnknownBoard, UsageError
@@ -153,6 +154,7 @@ def _order(
     payload: Callable[[UserFile, str], Payload],
 ) -> CompileOrder:
     """Return the order for `files`, each as the `payload` that is made of it under a name."""
+    _check_combination(options)
     model, *samples = files
     facts = {name: options[name] for name in options.keys() if name in CompileOrder.model_fields}  # noqa: SIM118 - no dictionary
     facts |= _board(options)
@@ -184,6 +186,25 @@ def _order(
         return CompileOrder.model_validate(facts | _race(options))
     except ValidationError as error:
         raise UsageError(faults(error)) from None
+
+
+def _check_combination(options: Options) -> None:
+    """Refuse what `CompileOrder` would refuse too, but by the options and not by its own fields."""
+    if options.limits and options.data is None and options.calibration is None:
+        raise UsageError("--limit needs samples to measure it on: give --data")
+    if options.max_loss is None:
+        return
+    if options.activations is not Activations.INT8:
+        raise UsageError(
+            f"--max-loss cannot be combined with --activations {options.activations}, because "
+            "compressed models are int8"
+        )
+    if options.sequence and options.stream is None and options.state is None:
+        raise UsageError(
+            "--max-loss cannot be combined with --sequence, because a model that keeps its state "
+            "in variables cannot be compressed: export the state as inputs and outputs, and add "
+            "--state"
+        )
 
 
 def _board(options: Options) -> dict[str, Any]:

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Annotated, Any, get_type_hints
+from typing import Annotated, Any, Self, get_type_hints
 
-from pydantic import BeforeValidator, Field, create_model, model_validator
+from pydantic import BeforeValidator, Field, PrivateAttr, create_model, model_validator
 
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.classes import read_classes
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.option_warnings import of_job
 from tinymlaas.contract.options import OPTIONS, SAMPLES, Option, Options, by_name
 from tinymlaas.contract.quantities import parsed
 from tinymlaas.contract.race import Race
@@ -20,13 +21,25 @@ from tinymlaas.contract.report import Objective
 class OptionsModel(Model):
     """The base of the models that `with_options` makes."""
 
-    @model_validator(mode="before")
+    _warnings: tuple[str, ...] = PrivateAttr(())
+
+    @model_validator(mode="wrap")
     @classmethod
-    def _by_name(cls, given: Any) -> Any:
+    def _by_name(cls, given: Any, validate: Callable[[Any], Self]) -> Self:
+        if not isinstance(given, dict):
+            return validate(given)
         try:
-            return by_name(given) if isinstance(given, dict) else given
+            named = by_name(given)
         except UsageError as error:
             raise ValueError(str(error)) from None
+        model = validate(named)
+        model._warnings = tuple(of_job(named))  # the fields no longer show whether there was a %
+        return model
+
+    @property
+    def warnings(self) -> tuple[str, ...]:
+        """The warnings about options that have no effect or may be misread, with flags."""
+        return self._warnings
 
     def job_options(self, opened: Callable[[Any], object]) -> Options:
         """Return the options, with each file of samples as what `opened` makes of it."""

@@ -113,7 +113,7 @@ def test_a_limit_on_the_loss_comes_in_every_way_and_goes_with_int8_alone(door):
     given = {**door({"max-loss": "1.5%"}), **files}
     assert order_of("a", b"m", Options(**given))[0].race.limits.loss == 0.015
     for other in ({"activations": "int16x8"}, {"sequence": True, "data": b"d"}):
-        with pytest.raises(UsageError, match="max_loss"):
+        with pytest.raises(UsageError, match="--max-loss cannot be combined"):
             order_of("a", b"m", Options(**given | other))
 
 

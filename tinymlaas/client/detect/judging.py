@@ -13,6 +13,7 @@ from tinymlaas.client import modules
 from tinymlaas.client.delivery import check_file, deliver
 from tinymlaas.client.detect import sources
 from tinymlaas.client.detect.playing import Player, whole_hops
+from tinymlaas.client.python_interface import python_interface
 from tinymlaas.contract.detection import DetectionReport, EventLimit, Origin, event_limits
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.evaluation import MetricName
@@ -72,6 +73,7 @@ class Request:
         return limited and self.threshold is None
 
 
+@python_interface
 def evaluate_detector(
     module: Path | str,
     recordings: Sequence[Path | str] | Path | str,

@@ -13,6 +13,7 @@ from tinymlaas.client.gate.config import Config, Entry, read_config, read_text
 from tinymlaas.client.gate.detectors import Detectors, detection_notes, with_detection
 from tinymlaas.client.gate.history import Repository
 from tinymlaas.client.gate.verdict import CheckReport, Figures, Row, regressions, untimed
+from tinymlaas.client.python_interface import with_flags
 from tinymlaas.contract.errors import Failure, Rejection, UsageError
 from tinymlaas.contract.messages import JobState
 from tinymlaas.contract.progress import Progress, Silent
@@ -165,7 +166,7 @@ def _submit(client: Client, entry: Entry, board: str, files: Mapping[str, Path])
         options = replace(options, classes=files[entry.class_file])
     if entry.feature_file:
         options = replace(options, features=files[entry.feature_file])
-    return client.submit(
+    return with_flags(client.submit)(
         files[entry.file],
         found.profile.name if found.shipped else None,
         device=None if found.shipped else found.profile,

@@ -20,6 +20,7 @@ from tinymlaas.contract.errors import (
     VerificationError,
 )
 from tinymlaas.contract.wire import listed_faults
+from tinymlaas.web.api.spelling import spelt
 from tinymlaas.web.status.http import Busy, HttpResponse
 
 JSON = "application/json"
@@ -103,7 +104,7 @@ def error_body(error: HttpError, request_headers: Mapping[str, str]) -> bytes:
     body = ApiError(
         error=CODES[error.status],
         status="error" if ours else "rejected",
-        reasons=error.reasons,
+        reasons=spelt(error.reasons, request_headers),
         retryable=retryable,
     )
     if ours and _is_earlier_client(request_headers):

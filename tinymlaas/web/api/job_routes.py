@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import threading
 import time
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Callable, Generator, Iterator, Mapping
 from http import HTTPStatus
 from typing import Annotated
 
@@ -22,6 +22,7 @@ from tinymlaas.client.errors import (
     Refused,
     UnknownJob,
 )
+from tinymlaas.client.python_interface import with_flags
 from tinymlaas.client.trace_context import sound
 from tinymlaas.contract.base import SECONDS, Model, added
 from tinymlaas.contract.device import DeviceProfile
@@ -55,6 +56,7 @@ from tinymlaas.web.api.routing import (
     routes,
     stream,
 )
+from tinymlaas.web.api.spelling import spelt_status
 from tinymlaas.web.status.http import TEXT, Busy, HttpResponse
 from tinymlaas.web.status.records import Download
 
@@ -156,7 +158,7 @@ def submit_job(call: Call, order: NewJob, query: Annotated[_Waiting, Query()]) -
     board, device = order.board, order.device
     if board is not None and device is None:
         board, device = _board(board, options)
-    job = call.client.submit(
+    job = with_flags(call.client.submit)(
         model=order.model.given(),
         board=board,
         device=device,
@@ -164,20 +166,24 @@ def submit_job(call: Call, order: NewJob, query: Annotated[_Waiting, Query()]) -
         traceparent=trace if sound(trace) else None,
         **options,
     )
-    location = f"/v1/jobs/{job.id}"
+
+    def answered(status: JobStatus, code: HTTPStatus) -> Response:
+        shown = spelt_status(status, call.headers, order.warnings)
+        return as_json(shown, code, Location=f"/v1/jobs/{job.id}")
+
     if query.wait:
         try:
             if ended := call.wait_for(lambda: job.result(query.wait)):
-                return as_json(ended, Location=location)
+                return answered(ended, HTTPStatus.OK)
         except NotFinished:
             # The job is accepted even if no scheduler can say now what it waits for.
             with contextlib.suppress(NoScheduler, UnknownJob):
                 status = job.status()
                 code = HTTPStatus.OK if status.final else HTTPStatus.ACCEPTED
-                return as_json(status, code, Location=location)
+                return answered(status, code)
     call.client.check(job.id)
     accepted = JobStatus(job_id=job.id, tenant=call.client.tenant, status=JobState.QUEUED)
-    return as_json(accepted, HTTPStatus.ACCEPTED, Location=location)
+    return answered(accepted, HTTPStatus.ACCEPTED)
 
 
 def _board(text: str, options: Options) -> tuple[str | None, DeviceProfile | None]:
@@ -226,14 +232,14 @@ def get_job(call: Call, id: Id, query: Annotated[_Waiting, Query()]) -> Response
         # A refusal may be of another request with this id; `status` knows.
         with contextlib.suppress(NotFinished, Refused, FarmBusy):
             if ended := call.wait_for(lambda: call.client.result(id, query.wait)):
-                return as_json(ended)
-    return as_json(call.client.status(id))
+                return as_json(spelt_status(ended, call.headers))
+    return as_json(spelt_status(call.client.status(id), call.headers))
 
 
 @router.delete("/v1/jobs/{id}", response_model=JobStatus)
 def cancel_job(call: Call, id: Id) -> Response:
     """Cancel a job; one that has ended stays as it is."""
-    return as_json(call.client.cancel(id))
+    return as_json(spelt_status(call.client.cancel(id), call.headers))
 
 
 @router.get("/v1/jobs/{id}/events", **media(EVENTS))
@@ -243,17 +249,17 @@ def follow_job(call: Call, id: Id) -> Response:
     Each change is an event `status`, the last one is `end`; their data is a JobStatus.
     After `error`, whose data is an ApiError, connect again.
     """
-    return stream(call, _events(call.client, call.client.status(id)))
+    return stream(call, _events(call.client, call.client.status(id), call.headers))
 
 
-def _events(client: Client, last: JobStatus) -> Generator[bytes]:
-    yield event("end" if last.final else "status", last)
+def _events(client: Client, last: JobStatus, headers: Mapping[str, str]) -> Generator[bytes]:
+    yield event("end" if last.final else "status", spelt_status(last, headers))
     while not last.final:
         try:
             for status in client.watch(last.job_id, QUIET_SECONDS):
                 if status != last:
                     last = status
-                    yield event("end" if last.final else "status", last)
+                    yield event("end" if last.final else "status", spelt_status(last, headers))
         except TinymlaasError as error:
             # The job outlasts a service that is away, and a refusal is of another request.
             if not error.retryable and not isinstance(error, Refused):

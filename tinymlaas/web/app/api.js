@@ -18,7 +18,8 @@ export const token = {
 
 export async function call(path, options = {}) {
   if (!/^[!-~]+$/.test(token.get() ?? "")) throw new ApiError(401, ["that is not a token"], false);
-  const headers = { Authorization: `Bearer ${token.get()}` };
+  // hints.js turns the flags in messages into links to the form's fields.
+  const headers = { Authorization: `Bearer ${token.get()}`, "Tinymlaas-Spelling": "flags" };
   let answer;
   try {
     answer = await fetch(`../v1/${path}`, { ...options, headers });

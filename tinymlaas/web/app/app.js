@@ -16,6 +16,9 @@ let turn = 0; // rises when another job is to be shown, which ends the loop of t
 
 const shown = () => `jobs/${encodeURIComponent(location.hash.slice(1))}`;
 const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
+// Only the answer to a new job has the warnings about its options. They are kept by its id.
+const warnings = new Map();
+
 const say = (words) => fill($("problem"), ...(words ? [hint(words, true)] : []));
 
 const guarded = (action) => async (event) => {
@@ -104,7 +107,9 @@ async function send() {
   // Not `disabled`, which would lose the keyboard's focus.
   Object.assign($("send"), { ariaDisabled: "true", textContent: "Sending…" });
   try {
-    location.hash = (await (await call("jobs", { method: "POST", body })).json()).job_id;
+    const accepted = await (await call("jobs", { method: "POST", body })).json();
+    warnings.set(accepted.job_id, accepted.notes ?? []);
+    location.hash = accepted.job_id;
   } finally {
     Object.assign($("send"), { ariaDisabled: "false", textContent: "Compile" });
   }
@@ -124,7 +129,7 @@ async function follow() {
       if (mine !== turn) return;
       if (interrupted) say(""); // any other message is about the form, and stays
       interrupted = false;
-      draw(job, race);
+      draw({ ...job, notes: [...(warnings.get(job.job_id) ?? []), ...(job.notes ?? [])] }, race);
       const isNew = $("job").hidden;
       $("job").hidden = false;
       if (isNew) $("job-title").focus();

@@ -374,3 +374,24 @@ def test_a_job_that_outlasts_its_wait_is_answered_with_what_it_waits_for() -> No
     answers = [http("POST", "/v1/jobs?wait=1", 202, files=MODEL).json() for _ in range(2)]
     found = [(each["status"], each["waits_for"]) for each in answers]
     assert found == [("compiling", ["the store"]), ("queued", [])]
+
+
+@pytest.mark.parametrize(
+    ("headers", "advice", "warning"),
+    [
+        ({}, "add max_loss=1%", "max_error=2 is read as 200%"),
+        ({"Tinymlaas-Spelling": "flags"}, "add --max-loss 1%", "--max-error 2 is read as 200%"),
+        ({"User-Agent": "tinymlaas/0.2.0"}, "add --max-loss 1%", "--max-error 2 is read as 200%"),
+    ],
+)
+def test_messages_name_options_as_the_sender_does(
+    headers: dict[str, str], advice: str, warning: str
+) -> None:
+    ended = JobStatus(job_id="j", tenant="acme", status="rejected", reasons=("add --max-loss 1%",))
+    submit = Mock(side_effect=[Mock(id="j"), UsageError("add --max-loss 1%")])
+    http = Http(served(Mock(tenant="acme", submit=submit, status=lambda _: ended)), ACME)
+    form = {"files": MODEL, "data": {"board": "host", "max_error": "2"}, "headers": headers}
+    (note,) = http("POST", "/v1/jobs", 202, **form).json()["notes"]
+    assert note.startswith(warning)
+    assert http.reason("POST", "/v1/jobs", 400, **form) == advice
+    assert http("GET", "/v1/jobs/j", 200, headers=headers).json()["reasons"] == [advice]

@@ -1,0 +1,75 @@
+"""Messages and warnings name options as the user's interface does."""
+
+from unittest.mock import Mock
+
+import pytest
+
+import tinymlaas
+from tinymlaas.client.gate.config import Entry
+from tinymlaas.client.orders import order_of
+from tinymlaas.client.python_interface import with_flags
+from tinymlaas.contract.compressed_modules import TRY_COMPRESSING
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.spelling import HTTP, PYTHON, TOML
+
+
+@pytest.mark.parametrize(
+    ("message", "python"),
+    [
+        (
+            TRY_COMPRESSING,
+            'compressed it may fit: add max_loss="1%", calibration="SAMPLES.npz", '
+            'data="OTHERS.npz"',
+        ),
+        ("add --int8 --calibration", "add quantised_only=True, `calibration`"),
+        ("--stream 4: too long (--time-axis sets it)", "stream=4: too long (`time_axis` sets it)"),
+        ("--labels has 3 names", "`classes` has 3 names"),
+        ("use --compiler native, or --shape x=1,2.", 'use compiler="native", or shapes="x=1,2".'),
+        ("see 'tinymlaas compile M --first', --probe or --gdb 1 --yes", None),
+        ("no input '--data' in a--data or dir/--data", None),
+    ],
+)
+def test_python(message, python):
+    assert PYTHON(message) == (python or message)
+
+
+def test_the_other_spellings():
+    message = "add --accept-loss --max-ram 64k"
+    assert HTTP(message) == "add accept_loss=true, max_ram=64k"
+    assert TOML(message) == 'add accept_loss=true, max_ram="64k"'
+
+
+def test_a_function_s_own_parameter_comes_before_a_job_s_option():
+    assert PYTHON("--limit 3 --threshold", ["limit", "threshold"]) == "limit=3, `threshold`"
+
+
+@pytest.fixture
+def client():
+    farm = Mock(tenant="a", order=lambda model, options: order_of("a", model, options)[0])
+    return tinymlaas.Client.on(farm)
+
+
+def test_python_gets_keywords_and_the_command_line_flags(client):
+    with pytest.raises(UsageError, match=r"^`limits` needs samples.*give `data`$") as raised:
+        client.submit(b"m", "host", limits="error=1%")
+    assert raised.value.reasons == (str(raised.value),)
+    with pytest.raises(UsageError, match=r"^--limit needs samples.*give --data$"):
+        with_flags(client.submit)(b"m", "host", limits="error=1%")
+
+
+def test_python_warns_at_the_caller_s_line():
+    given = {"max_error": 2, "min_accuracy": None, "activations": "int16x8", "priority": 9}
+    with pytest.warns(UserWarning, match="no effect|is read as") as seen, pytest.raises(UsageError):
+        tinymlaas.compile("model.onnx", "host", farm="none", example=1, **given)
+    assert [str(each.message) for each in seen] == [
+        "`activations` has no effect without `calibration`, because the model is not quantised",
+        'max_error=2 is read as 200%; if you mean 2%, write max_error="2%"',
+        "`priority` has no effect on this machine: it is for jobs on a farm",
+    ]
+    assert {each.filename for each in seen} == {__file__}
+
+
+@pytest.mark.parametrize(("value", "count"), [(2, 1), ("0.5", 1), (0.5, 0), ("200%", 0)])
+def test_a_model_of_tinymlaas_toml_has_warnings(value, count):
+    entry = Entry.model_validate({"file": "m", "board": "host", "max-error": value})
+    assert len(entry.warnings) == count

@@ -1,0 +1,66 @@
+"""Makes the public functions speak of keyword arguments, where the parts below speak of flags."""
+
+from __future__ import annotations
+
+import functools
+import inspect
+import warnings
+from collections.abc import Callable, Iterable
+from dataclasses import replace
+from types import MethodType
+from typing import Any, TypeVar, cast
+
+from pydantic import BaseModel
+
+from tinymlaas.contract.errors import TinymlaasError
+from tinymlaas.contract.options import by_name
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+
+def python_interface(function: F) -> F:
+    """Warn about doubtful options of `function`, and respell its errors and its result's remarks.
+
+    The command line and the HTTP API call it through `with_flags`, and do both in their own way.
+    """
+
+    @functools.wraps(function)
+    def call(*arguments: Any, **keywords: Any) -> Any:
+        from tinymlaas.contract.option_warnings import of_job
+        from tinymlaas.contract.spelling import PYTHON
+
+        def spelt(messages: Iterable[str]) -> tuple[str, ...]:
+            own = [name for name in inspect.signature(function).parameters if name != "self"]
+            return tuple(PYTHON(message, own) for message in messages)
+
+        try:
+            warn(of_job(by_name(keywords)), stacklevel=2)
+            result = function(*arguments, **keywords)
+        except TinymlaasError as error:
+            error.reasons = spelt(error.reasons)
+            error.args = ("; ".join(error.reasons),)
+            raise
+        fields = getattr(result, "__dict__", {})
+        changed = {name: spelt(fields[name]) for name in ("remarks", "notes") if fields.get(name)}
+        if not changed:
+            return result
+        if isinstance(result, BaseModel):
+            return result.model_copy(update=changed)
+        return replace(result, **changed)
+
+    return cast(F, call)
+
+
+def with_flags(function: F) -> F:
+    """Return a function or bound method without its `python_interface`."""
+    if isinstance(function, MethodType):
+        return cast(F, MethodType(inspect.unwrap(function.__func__), function.__self__))
+    return cast(F, inspect.unwrap(function))
+
+
+def warn(messages: Iterable[str], *, stacklevel: int) -> None:
+    """Issue each message as a `UserWarning`; `stacklevel` counts as in `warnings.warn`."""
+    from tinymlaas.contract.spelling import PYTHON
+
+    for message in messages:
+        warnings.warn(PYTHON(message), UserWarning, stacklevel=stacklevel + 1)
