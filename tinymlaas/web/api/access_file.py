@@ -41,11 +41,13 @@ from tinymlaas.contract.base import Model
 from tinymlaas.contract.digest import Sha256, sha256
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.messages import TenantName
+from tinymlaas.contract.patterns import TENANT
 from tinymlaas.contract.quantities import age, deadline
 from tinymlaas.contract.text import decoded
 from tinymlaas.contract.wire import faults
 from tinymlaas.system.host import is_loopback
 
+_TOKEN_NAME = "[A-Za-z0-9][A-Za-z0-9_.@-]{0,63}"  # noqa: S105 - a pattern
 AREAS = ("jobs", "devices", "rollouts", "webhooks")
 SCOPES = tuple(f"{area}:{verb}" for area in AREAS for verb in ("read", "write"))
 OWN_CLUSTER = "kubernetes"
@@ -96,7 +98,7 @@ class TokenEntry(Model):
     """One token, by its digest."""
 
     tenant: TenantName
-    name: Annotated[str, Field(pattern=r"^[A-Za-z0-9][A-Za-z0-9_.@-]{0,63}$")]
+    name: Annotated[str, Field(pattern=rf"^{_TOKEN_NAME}$")]
     sha256: Annotated[Sha256, _Lower]
     scopes: _Scopes
     expires: Annotated[AwareDatetime | None, BeforeValidator(_moment)] = None
@@ -218,6 +220,13 @@ def with_new_token(
     Raises:
         UsageError: an argument or the file is malformed, or the tenant has a token of this name.
     """
+    if not re.fullmatch(TENANT, tenant):
+        raise UsageError(f"--tenant must be up to 32 of a-z, 0-9 and -, not {tenant[:80]!a}")
+    if not re.fullmatch(_TOKEN_NAME, name):
+        raise UsageError(
+            "a token's name has up to 64 letters, digits and _.@-, and begins with a letter or "
+            f"digit, unlike {name[:80]!a}"
+        )
     token = f"tml_{secrets.token_hex(24)}"  # the prefix is for scanners of leaked secrets
     given = {"tenant": tenant, "name": name, "sha256": sha256(token.encode()), "scopes": scopes}
     try:
