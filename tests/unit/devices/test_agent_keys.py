@@ -226,6 +226,20 @@ def test_a_port_that_has_a_root_but_keeps_verify_takes_no_list(device_with: Make
     assert (send(device, listing(1, SECOND)), report(device)) == (Code.BAD_REQUEST, b"")
 
 
+def test_a_list_that_cannot_be_stored_is_no_reason_to_report(device_with: Maker) -> None:
+    """The server answers each report with the list, so the two would never stop."""
+    device = device_with(**PORT)
+    device.register()
+    device.set(b"w", 0)
+    assert send(device, listing(1, SECOND)) == Code.INTERNAL_SERVER_ERROR
+    device.after(1)
+    assert not device.sent
+    device.set(b"w", -1)
+    assert send(device, listing(1, SECOND)) == Code.CHANGED
+    device.after(1)
+    assert [each.opt.uri_path for each in device.messages()] == [("rd", "a7")]
+
+
 _OWN_TRANSPORT = """
 #include "firmware_crypto.h"
 #include "keys.h"

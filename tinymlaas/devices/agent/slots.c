@@ -384,13 +384,13 @@ static bool adopt_key_list(struct tinymlaas_agent *agent, struct tinymlaas_key_l
 
     agent->floor = newest < floor ? newest : floor;
     agent->key_list = list;
-    agent->changed = true;
     if (agent->active != SLOT_NONE && signer_of(agent, slots_image(agent, agent->active)) == 0) {
         end_trial(agent, TINYMLAAS_REVOKED);
     } else {
         (void)save(agent);
     }
     if (agent->key_list != list) { /* the journal has it */
+        agent->changed = true; /* not after a failure: the server would answer that report with the list again */
         return true;
     }
     agent->key_list = before;
