@@ -101,6 +101,8 @@ class Transfer:
             return await self._offer(package, target, None)
         held = await self.held(target.index)
         count, start = held.of(package), self.pushed if is_open and not held.count else None
+        if start and start[0] >= len(package.data):  # it was that of an image, and this is a delta
+            start = None
         if count or start:
             self._resumed(start[0] if start else count, package)
         else:
