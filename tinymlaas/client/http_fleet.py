@@ -43,6 +43,7 @@ _OF_A_ROLLOUT: Errors = {HTTPStatus.NOT_FOUND: UnknownRollout}
 _MOST_LISTED, _LARGEST_PAGE = 200, 1000
 _WHOLE_BYTES = 512 << 20  # of a list of all devices
 _KEYS_AT_ONCE_BYTES = 7 << 20  # the API takes 8 MiB
+_MOST_IMAGES = 32  # that the API takes for a rollout
 _KEYS = "/v1/device-keys"
 
 
@@ -137,6 +138,12 @@ class HttpFleet:
         lists = fleet_keys.lists_of(self._keys_if_known())
         signers = fleet_keys.signers_for(chosen, lists, sign_with, self.remarks)
         made = self._maker.make(model, chosen, arguments, say, meaning)
+        if len(signers) > 1 and (count := len(made) * len(signers)) > _MOST_IMAGES:
+            raise UsageError(
+                f"the {len(signers)} keys that devices may trust need {count} images, but a farm "
+                f"takes {_MOST_IMAGES}: choose fewer devices with --to, or one key with "
+                "--sign-with FINGERPRINT"
+            )
         used = (each.version for each in self.rollouts(_MOST_LISTED).rollouts)
         return self._send(self._maker.signed(made, next_version(used, chosen), signers), plan)
 

@@ -257,3 +257,16 @@ def test_a_public_key_may_come_through_a_pipe(owner: Owner) -> None:
         assert fleet_keys.built_in([f"/dev/fd/{reading}"], None, [])[0] == [key]
     finally:
         os.close(reading)
+
+
+def test_more_images_than_a_farm_takes_are_refused_with_the_next_step(owner: Owner) -> None:
+    url = served(SimpleNamespace(fleet=Fleet(fleet_of({})._store)))
+    fleet = HttpClient(url, ACME).fleet
+    fleet._maker = ReadyMaker(IMAGE, fleet.remarks)
+    for _ in range(31):
+        owner.rotate(days=0)
+    assert len(fleet.start("m").images) == 32
+    owner.rotate(days=0)
+    with pytest.raises(UsageError, match=r"33 images.*--sign-with"):
+        fleet.start("m")
+    assert is_signed_by(fleet.start("m", sign_with=owner.first.public_key.key_id), owner.first)
