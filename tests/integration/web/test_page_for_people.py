@@ -224,7 +224,16 @@ def test_each_line_of_a_text_area_is_sent_as_an_option(page):
     page.find_element(By.ID, "limits").send_keys("recall:a=90%\n\nrecall:b=80%\n")
     page.find_element(By.ID, "send").click()
     # The farm has read both limits and the switch if it only misses their samples.
-    assert "a limit on a metric needs samples" in until(lambda: shown(page, "problem"))
+    said = until(lambda: shown(page, "problem"))
+    assert said == "Metric limits needs samples to measure it on: give Test samples"
+
+
+def test_a_warning_about_an_option_is_shown_with_the_job(page):
+    drop(page, model(), "m.onnx")
+    press(page, "nucleo-l4r5zi")
+    page.find_element(By.XPATH, "//summary[.='Limits']").click()
+    page.find_element(By.ID, "max_error").send_keys("2", Keys.ENTER)
+    until(lambda: "Error limit 2 is read as 200%" in page.find_element(By.ID, "notes").text)
 
 
 TABLE = """
