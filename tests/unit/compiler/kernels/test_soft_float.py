@@ -279,6 +279,9 @@ def test_the_plain_kernel_stays_where_integers_do_not_pay_or_cannot_hold_the_wei
     assert in_integers(built_for(dense_model(4, 4)))
     n = Net(1, 4)
     assert not in_integers(built_for(n.model(n("Softmax", n.dense("x", 4, 4)))))
+    n = Net(1, 8)
+    scores = n.dense(n("Relu", n.dense("x", 16, 8)), 3, 16)
+    assert in_integers(built_for(n.model(n("Softmax", scores))))
     assert not in_integers(built_for(dense_model(32, 32, np.nan)))
     assert not in_integers(built_for(dense_model(32, 32, -np.inf)))
 

@@ -26,7 +26,7 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.targets.cores import record_of
 
 _Multiplying = ConvF32Layer | DepthwiseF32Layer | MatMulF32Layer | RecurrentF32Layer
-_LEAST_MACS = 256  # in a program; with fewer, the cycles saved are not worth a kilobyte of code
+_LEAST_MACS = 32  # in a program; with fewer, the cycles saved are not worth a kilobyte of code
 _LONGEST_MEAN = 16 * MOST_TAPS  # its parts are then no more than a block of a pairwise sum
 
 
