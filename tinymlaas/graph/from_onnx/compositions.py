@@ -120,4 +120,4 @@ _REWRITES: dict[str, Rewrite] = {
     "Sign": _sign,
 }
 REWRITES = {name: _on_floats(rewrite) for name, rewrite in _REWRITES.items()}
-REWRITES["GatherElements"] = places.gather_elements
+REWRITES["GatherElements"] = places.nearest_elements

@@ -38,6 +38,16 @@ def gather_elements(node: Node, walk: Walk) -> None:
         result_is(node, walk, _elements(walk, x, at, attributes(node).get("axis", 0)))
 
 
+def nearest_elements(node: Node, walk: Walk) -> None:
+    """Rewrite as `gather_elements` does, but an index out of range reads the nearest element."""
+    (x, at), axis = node.input, attributes(node).get("axis", 0)
+    if walk.constant(at) is None:
+        size = walk.shape(x)[axis]
+        least, most = (walk.const(np.array(each, np.int64)) for each in (-size, size - 1))
+        inside = walk.op("Min", walk.op("Max", walk.cast(at, np.int64), least), most)
+        result_is(node, walk, _elements(walk, x, inside, axis))
+
+
 def _elements(walk: Walk, x: str, at: str, axis: int) -> str:
     """Return the value of GatherElements(`x`, `at`, `axis`), built from a flat Gather."""
     shape, firsts = walk.shape(x), np.indices(walk.shape(at))
