@@ -21,6 +21,7 @@ from tinymlaas.models.trees import Aggregate, Branch, Decision, Ensemble, Leaf, 
 
 MAX_DEPTH = 256
 MAX_BRANCHES = 2_000_000
+MAX_MEMBERS = 2_000_000
 MAX_COLUMNS = 16_384
 _MAX_MERGED_MEMBERS = 1024  # each merge copies the set
 # These two are in the order of the numbers that opset 5 has for them.
@@ -50,6 +51,11 @@ class _Stored:
     tests: Mapping[Hashable, _Test]
     votes: Mapping[Hashable, _Votes]
     roots: Sequence[Hashable]
+
+    def __post_init__(self) -> None:
+        children = (key for test in self.tests.values() for key in (test.true, test.false))
+        if any(key not in self.tests and key not in self.votes for key in (*self.roots, *children)):
+            raise ValueError("a tree refers to a node that does not exist")
 
     def leaves(self) -> Iterator[list[_Votes]]:
         """Yield the votes of each tree's leaves."""
@@ -140,13 +146,17 @@ def _by_ids(given: Mapping[str, Any], kind: str) -> _Stored:
         raise ValueError("two nodes of a tree have the same ID")
     voters = [given[f"{kind}_{name}"] for name in ("treeids", "nodeids", "ids", "weights")]
     for tree, own, column, weight in zip(*voters, strict=True):
-        if (tree, own) not in tests:  # old versions of onnxmltools wrote weights for branches too
+        if (tree, own) in votes:
             votes[tree, own].append((column, weight))
+        elif (tree, own) not in tests:  # old versions of onnxmltools wrote weights for branches too
+            raise ValueError(f"it has a weight for node {own} of tree {tree}, which does not exist")
     children = {key for test in tests.values() for key in (test.true, test.false)}
     roots: dict[int, Hashable] = {}
     for key in zip(lists[0], lists[1], strict=True):
         if key not in children:
             roots.setdefault(key[0], key)
+    if len(roots) < len(set(lists[0])):
+        raise ValueError("a branch leads back to the root of its tree")
     return _Stored(tests, votes, [roots[tree] for tree in dict.fromkeys(lists[0])])
 
 
@@ -256,6 +266,11 @@ def _built(stored: _Stored, ensemble: Ensemble) -> Ensemble:
             f"the trees have {ensemble.size:,} branches, and the limit is {MAX_BRANCHES:,}: train "
             "fewer or shallower trees"
         )
+    if (members := sum(map(builder.members, ensemble.trees))) > MAX_MEMBERS:
+        raise UnsupportedModel(
+            f"the trees' sets have {members:,} members, and the limit is {MAX_MEMBERS:,}: train "
+            "fewer trees, or with fewer categories"
+        )
     return ensemble
 
 
@@ -266,8 +281,13 @@ class _Builder:
         self._ensemble = ensemble
         self._leaves: dict[Leaf, Leaf] = {}
         self._branches: dict[tuple[Any, ...], Branch] = {}
+        self._members: dict[Branch, int] = {}
         extremes: dict[str, Callable[[list[float]], float]] = {"min": min, "max": max}
         self._combine = extremes.get(ensemble.aggregate, sum)
+
+    def members(self, tree: Tree) -> int:
+        """Return the size of all sets in `tree`. A shared subtree counts at each use."""
+        return self._members[tree] if isinstance(tree, Branch) else 0
 
     def leaf(self, votes: _Votes) -> Leaf:
         """Return the leaf with one vote for each column that `votes` has."""
@@ -340,4 +360,6 @@ class _Builder:
                 f"a tree is more than {MAX_DEPTH} levels deep: train it with a smaller max_depth"
             )
         fields = feature, threshold, members, missing_left, left, right
-        return self._branches.setdefault(fields, Branch(*fields, size, depth))
+        branch = self._branches.setdefault(fields, Branch(*fields, size, depth))
+        self._members[branch] = len(members or ()) + self.members(left) + self.members(right)
+        return branch

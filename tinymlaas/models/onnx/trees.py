@@ -66,7 +66,8 @@ def _truncate_features(trees: Node, nodes: Nodes, branches: list[int]) -> None:
     whole = nodes.add("Cast", nodes.add("Cast", x, to=_INT32), to=_FLOAT)
     whole = nodes.add("Where", nodes.add("IsNaN", x), x, whole)
     trees.input[0] = nodes.add("Concat", whole, trees.input[0], axis=1)
-    moved = {at: copied.index(features[at]) for at in branches}
+    places = {feature: place for place, feature in enumerate(copied)}
+    moved = {at: places[features[at]] for at in branches}
     features[:] = [moved.get(at, len(copied) + feature) for at, feature in enumerate(features)]
 
 

@@ -14,6 +14,7 @@ from tinymlaas.contract.model import ModelFormat, TreeSummary
 from tinymlaas.models import missing_values
 from tinymlaas.models.onnx.graph_walk import Walk
 from tinymlaas.models.onnx.operators.trees import REWRITES
+from tinymlaas.models.onnx.tree_reading import read_ensemble
 from tinymlaas.models.reference import OnnxReference
 from tinymlaas.models.summary import fix_shapes, inspect
 
@@ -276,3 +277,47 @@ def test_a_tree_that_contradicts_itself_is_said_to(name: str, change: int | None
     data = model([ml("TreeEnsembleRegressor", n_targets=1, **attributes)], [value("y")])
     with pytest.raises(InvalidModel, match="TreeEnsembleRegressor '' contradicts itself"):
         inspect(data, "m.onnx", {})
+
+
+@pytest.mark.parametrize(
+    ("name", "at", "change", "message"),
+    [
+        ("nodes_truenodeids", 0, 99, "a tree refers to a node that does not exist"),
+        ("nodes_truenodeids", 1, 1, "a branch leads back to itself"),
+        ("target_nodeids", 0, 99, "a weight for node 99 of tree 0, which does not exist"),
+    ],
+)
+def test_a_broken_link_in_a_tree_is_explained(name, at, change, message) -> None:
+    attributes = trees("target", columns=1)
+    attributes[name][at] = change
+    data = model([ml("TreeEnsembleRegressor", n_targets=1, **attributes)], [value("y")])
+    with pytest.raises(InvalidModel, match=message):
+        inspect(data, "m.onnx", {})
+
+
+def test_a_tree_without_a_root_is_explained() -> None:
+    attributes = trees("target", depths=(1,), columns=1)
+    attributes["nodes_modes"][1], attributes["nodes_falsenodeids"][1] = "BRANCH_LEQ", 2
+    data = model([ml("TreeEnsembleRegressor", n_targets=1, **attributes)], [value("y")])
+    with pytest.raises(InvalidModel, match="a branch leads back to the root"):
+        inspect(data, "m.onnx", {})
+
+
+def test_a_set_counts_towards_the_limit_in_each_tree_that_shares_it() -> None:
+    def tensor(values, dtype=np.float32):
+        return onnx.numpy_helper.from_array(np.array(values, dtype))
+
+    sides = {"trueleafs": [1], "truenodeids": [0], "falseleafs": [1], "falsenodeids": [1]}
+    node = ml(
+        "TreeEnsemble",
+        tree_roots=[0] * 1000,
+        nodes_modes=tensor([6], np.uint8),  # BRANCH_MEMBER
+        nodes_featureids=[0],
+        nodes_splits=tensor([0]),
+        membership_values=tensor([*range(3000), np.nan]),
+        leaf_targetids=[0, 0],
+        leaf_weights=tensor([1, 2]),
+        **{f"nodes_{name}": each for name, each in sides.items()},
+    )
+    with pytest.raises(UnsupportedModel, match="3,000,000 members, and the limit is 2,000,000"):
+        read_ensemble(node)
