@@ -73,8 +73,8 @@ class _Update:
             return None
         entry = self.step.inputs[1]
         kept = _moved(self.program.steps[cut], self._positions(self.state))
-        history = self._history(_moved(self.step, kept, ~self._positions(entry)))
-        if history is None or (history.rows * history.fresh) != self.program.values[entry].nbytes:
+        history = self._history(_moved(self.step, kept, ~self._positions(entry)), entry)
+        if history is None:
             return None
         # The update waits for the last reader of the old content, if the new one can wait too.
         at = max(self.writer, *self.readers)
@@ -93,12 +93,12 @@ class _Update:
         if not self._reads_state(join, inputs=2) or join.inputs[1] in self.old:
             return None
         whole = _views(program, join.outputs[0])
-        positions = _moved(join, self._positions(self.state), ~self._positions(join.inputs[1]))
-        history = self._history(_moved(self.step, positions))
+        parts = (self._positions(self.state), ~self._positions(join.inputs[1]))
+        positions = _moved(join, *parts)
+        history = self._history(_moved(self.step, positions), join.inputs[1])
         if history is None or history.length < _FEWEST_ENTRIES * history.fresh:
             return None
         value, rows = program.values[self.state], history.rows
-        parts = (self._positions(self.state), ~self._positions(join.inputs[1]))
         appended = np.hstack([part.reshape(rows, -1) for part in parts]).ravel()
         if not np.array_equal(positions, appended) or not whole.isdisjoint(program.outputs):
             return None
@@ -128,18 +128,20 @@ class _Update:
     def _positions(self, number: int) -> Array:
         return np.arange(prod(self.program.values[number].shape), dtype=np.int64)
 
-    def _history(self, origins: Array) -> HistoryLayer | None:
+    def _history(self, origins: Array, entry: int) -> HistoryLayer | None:
         """Return the layer that moves elements as `origins` says, if there is one.
 
         For each element of the next state, `origins` has its position in the present state, or the
-        complement (``~``) of its position in the new entry.
+        complement (``~``) of its position in the value `entry`, all of which must be kept.
         """
         fresh, kept = int(origins[0]), int(np.argmax(origins < 0))
         if fresh <= 0 or origins.size % (kept + fresh):
             return None
         old = self._positions(self.state).reshape(-1, kept + fresh)
-        entry = ~np.arange(len(old) * fresh).reshape(-1, fresh)
-        if not np.array_equal(origins, np.hstack([old[:, fresh:], entry]).ravel()):
+        new = ~self._positions(entry)
+        if new.size != len(old) * fresh:
+            return None
+        if not np.array_equal(origins, np.hstack([old[:, fresh:], new.reshape(-1, fresh)]).ravel()):
             return None
         size = self.program.values[self.state].dtype.itemsize
         return HistoryLayer(len(old), (kept + fresh) * size, fresh * size, primed=False)

@@ -78,6 +78,14 @@ def reverse(n: Net, cache: str, row: str) -> tuple[str, str]:
     return following, following
 
 
+def append_more_than_is_kept(n: Net, cache: str, row: str) -> tuple[str, str]:
+    """Attention sees two new rows, but only the first of them goes into the cache."""
+    flat, entry = n("Reshape", cache, [1, -1]), n("Reshape", row, [1, -1])
+    whole = n("Concat", flat, n("Concat", entry, n("Neg", entry), axis=1), axis=1)
+    following = rows(n, whole, HEADS * SIZE, prod(CACHE) + HEADS * SIZE)
+    return n("Reshape", whole, [HEADS, -1, SIZE]), n("Reshape", following, CACHE)
+
+
 def attention(update: Update) -> tuple[bytes, dict[str, str]]:
     n = Net(1, 5)
     n.inputs |= {"k": CACHE, "v": CACHE}
@@ -117,6 +125,6 @@ def test_a_cache_is_updated_in_place(update: Update, tmp_path: Path) -> None:
     assert checked(update, tmp_path).compiled.arena.size < 1.3 * caches
 
 
-@pytest.mark.parametrize("update", [drop_the_newest, read_both, reverse])
+@pytest.mark.parametrize("update", [drop_the_newest, read_both, reverse, append_more_than_is_kept])
 def test_other_updates_keep_their_results(update: Update, tmp_path: Path) -> None:
     checked(update, tmp_path)
