@@ -183,3 +183,11 @@ def test_a_planner_that_frees_too_early_makes_no_module(monkeypatch: pytest.Monk
     monkeypatch.setattr(arena, "plan", early)
     with pytest.raises(Failure, match=f"{BUG}.* overwrites "):
         assemble(program, "m_run", HOST, Switches())
+
+
+def test_a_kernel_that_does_not_work_in_place_must_not_read_the_state_that_it_writes() -> None:
+    program, (state,) = network().program, network().program.steps[at("MatMul")].inputs
+    step = replace(program.steps[at("MatMul")], outputs=(state,))
+    values = {state: replace(program.values[state], initial=np.zeros(8, np.float32))}
+    with pytest.raises(Failure, match="overwrites tensor 'x' while it reads it"):
+        assemble(Program(values, (step,), (), ()), "m_run", HOST, Switches())

@@ -118,11 +118,13 @@ class _Arena:
             start, _ = self._span(first[0])
             self._spans[_ROOM], first = (start, start + step.layer.room), (_ROOM, *first)
         self.write(first, step.origin)
-        spared = (
+        spared = [
             number
             for position, number in enumerate(operands)
             if not (code.in_place and position not in code.preserved and self._on(step, number))
-        )
+        ]
+        if step.outputs[0] in spared:  # a state, which the write above has just made complete
+            raise bug(f"{step.origin} overwrites {self._name(step.outputs[0])} while it reads it")
         self.need((*others, *spared), step.origin)
 
     def _on(self, step: Step, operand: int) -> bool:

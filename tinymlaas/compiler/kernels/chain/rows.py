@@ -59,6 +59,8 @@ def in_rows(program: Program, pairs: Pairs, *, far: bool) -> Pairs:
             linked = step.outputs == after.inputs and step.outputs[0] in private
             if not (linked and stage and stage.kind != "total" and stages[end - 1]):
                 break
+            if step.inputs[0] == last.outputs[0]:
+                continue  # a state that is updated in place must be read whole before it is written
             scratch = _scratch([*filter(None, stages[start:end])])[-1]
             needs[start] = program.values[step.inputs[0]].nbytes + scratch + sizes[-1]
         peak, length = min((max(best[at][0], need), end - at) for at, need in needs.items())
@@ -85,7 +87,7 @@ def _stage(program: Program, step: Step) -> _Stage | None:
         return total if g.whole and layer.kind == "average" else _Stage(layer.kind, layer, g)
     depthwise = isinstance(layer, DepthwiseLayer)
     if isinstance(layer, ConvLayer | DepthwiseLayer) and (
-        depthwise or layer.weights.shape[3] == depth
+        depthwise or layer.weights.shape[3] == layer.input_shape[3]
     ):
         stage = _Stage("depthwise" if depthwise else "conv", layer, geometry_of(layer))
         return stage if filters_of(layer).size <= LARGEST_OBJECT else None
