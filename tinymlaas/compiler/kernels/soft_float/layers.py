@@ -22,9 +22,8 @@ from tinymlaas.compiler.layers.float32 import (
 from tinymlaas.compiler.layers.matmul import MatMulF32Layer
 from tinymlaas.targets.core_record import CoreFamily, CoreRecord
 
-_LEAST_BITS = (
-    23  # that the magnitudes of its terms must add up to, for a fixed-point sum to be kept
-)
+# A fixed-point sum is kept only if the magnitudes of its terms add up to this many bits.
+_LEAST_BITS = 23
 _SUMS = "nn_sum"  # the snippet that all these kernels need
 _SHORTEST_RUN = 48  # adjacent taps; with fewer it is faster to copy the window than to add parts
 
