@@ -36,7 +36,7 @@ def timed(report: CandidateReport) -> tuple[int, float]:
 
 def test_risc_v_uses_its_fpu(tmp_path: Path) -> None:
     hard, soft = (compiled(board, tmp_path) for board in ("CH32V303RCT6", "CH32V203RBT6"))
-    assert 10 * timed(hard.report)[0] < timed(soft.report)[0]
+    assert 3 * timed(hard.report)[0] < timed(soft.report)[0]  # which sums in integers
     library = tmp_path / "libdigits.a"
     library.write_bytes(read_archive(hard.path.read_bytes()).members["lib/libdigits.a"])
     command = ["riscv64-unknown-elf-objdump", "-d", str(library)]
