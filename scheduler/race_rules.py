@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from math import exp, inf, log
@@ -193,6 +194,7 @@ _EMULATED = "it computes the model's integer layers in float"
 _OUT_OF_REACH = 2
 _ONLY_TIMED = "the only usable candidate of those that were timed on the board"
 _NOT_TIMED = "it was not timed on the board, but the chosen one was"
+_ESTIMATED_NEED = re.compile(r"needs ([\d,]+) \w+ (?:flash|RAM) of .* \(estimated\)$")
 _MIGHT_HAVE = (CandidateStatus.FAILED, CandidateStatus.SKIPPED)
 _PLAIN = Race()
 
@@ -466,14 +468,17 @@ def _reasons(candidates: Sequence[CandidateReport], failed: bool) -> tuple[str, 
     relevant = sorted((r for r in candidates if _tells(r, failed)), key=_distance)
     reading = [r for r in relevant if r.applicable]
     several = len({report.compiler for report in reading or relevant}) > 1
-    reasons = (
-        f"{report.compiler}: {reason}" if several else reason
-        for report in reading or relevant
-        for reason in _against(report)
-    )
-    return tuple(
-        dict.fromkeys(reasons)
-    )  # the kernel libraries of a compiler have many reasons in common
+    # The variants of a compiler have many reasons in common. Of those that say that it is too
+    # large, and differ only in their figures, the one with the least need is enough.
+    reasons: dict[str, tuple[int, str]] = {}
+    for report in reading or relevant:
+        for reason in _against(report):
+            text = f"{report.compiler}: {reason}" if several else reason
+            needed = _ESTIMATED_NEED.match(reason)
+            kind = text.replace(f"needs {needed[1]}", "", 1) if needed else text
+            entry = int(needed[1].replace(",", "")) if needed else 0, text
+            reasons[kind] = min(entry, reasons.get(kind, entry))
+    return tuple(text for _, text in reasons.values())
 
 
 def _tells(report: CandidateReport, failed: bool) -> bool:
