@@ -39,8 +39,10 @@ def state_lines(found: RolloutSummary) -> list[str]:
         elif detail.evidence is not None and detail.evidence.waiting:
             lines.append(f"next        wait, or go on without it: tinymlaas rollout resume {name}")
         elif detail.hold == "halted" and not (found.going_back or detail.replaced):
-            back = f", or: tinymlaas rollout back {name}" * (not detail.firmware)
-            lines.append(f"next        tinymlaas rollout resume {name}{back}")
+            advice = f"to go on anyway: tinymlaas rollout resume {name}"
+            if not detail.firmware:
+                advice = f"to undo it: tinymlaas rollout back {name}; {advice}"
+            lines.append(f"next        {advice}")
     if detail is not None and detail.replaced:
         lines.append("replaced    a newer rollout has taken over its devices")
     return lines

@@ -124,6 +124,7 @@ def test_a_group_that_is_worse_stops_it(new: dict, plan: dict, state: str, why: 
     assert evidence(rollout).verdict == ("no-worse" if state == "done" else "worse")
     assert [each.version for each in status.field] == [2, 1]
     if state == "stopped":
+        assert state_lines(status)[2].startswith("next        to undo it: tinymlaas rollout back")
         rollout.obey(Command.RESUME, world.now)
         assert (world.run(), rollout.state) == ([25], "done")
 
