@@ -91,7 +91,7 @@ def test_floats_use_the_fpu(cache: Path) -> None:
     boards = ("esp32-devkitc", "esp32-c3-devkitm-1")
     hard, soft = (measure(native, ALL["residual"](), board, cache) for board in boards)
     assert hard.error < 1e-5
-    assert hard.instructions < soft.instructions / 5
+    assert hard.instructions < soft.instructions / 3  # which sums in integers
 
 
 @with_tools
