@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import lru_cache
 
 from tinymlaas.contract.accelerators import COMPILER_OF
 from tinymlaas.contract.anomaly import AnomalyScore, reconstruction_output
@@ -470,7 +471,7 @@ def build_needs(
         if device.accelerator and not any(each.accelerators for each in chosen):
             absent.append(_without_compiler(device.accelerator))
     making = BuildSettings(
-        device.capability_class(),
+        device.capability_class() if device.chip else _shared_target(device),
         symbol_prefix(order.name),
         order.objective,
         order.options,
@@ -575,6 +576,15 @@ def _for_board(
         if not chosen:
             raise UsageError(_no_vendor("core", custom))
     return chosen
+
+
+@lru_cache(maxsize=64)
+def _shared_target(device: DeviceProfile) -> CapabilityClass:
+    """Return one object for all jobs of a board: a copy would take a kilobyte in each plan.
+
+    It is not for a board with `chip` parameters, of which True and 1 would count as the same.
+    """
+    return device.capability_class()
 
 
 def _flash_counts(order: CompileOrder, summary: ModelSummary, device: DeviceProfile) -> bool:
