@@ -33,6 +33,7 @@ TRIPLES = {
     **dict.fromkeys(("m0+", "m4", "m55"), "arm-none-eabi"),
 }
 STRICT = ["-std=c11", "-Wall", "-Wextra", "-Wconversion", "-Werror"]
+GCC_TUNING = ("-fno-schedule-insns", "-fno-move-loop-invariants")  # for less stack
 MODELS = {
     "cnn": lambda: [ALL["residual"](), quantised(ALL["residual"]())],
     "floats": lambda: [make() for make in ALL.values()],
@@ -83,7 +84,7 @@ def test_no_warning(kind, core, tmp_path):
                 f"--target={TRIPLES[core]}",
                 "-nostdlibinc",
                 f"-isystem{toolchain_for(CORES['msp430'].core).headers}",
-                *flags,
+                *(flag for flag in flags if flag not in GCC_TUNING),
             ]
             output(*clang, "-O1", "-c", "-o", tmp_path / "model.o")
             output(*clang, "-fgnuc-version=0", "-pedantic", "-Wno-unused-function", "-fsyntax-only")
