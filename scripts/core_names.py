@@ -21,9 +21,16 @@ class Core(StrEnum):
         """Whether modules run in a process, of Linux or WebAssembly: there is no memory map."""
         return self in _HOSTED
 
+    @property
+    def small(self) -> bool:
+        """Whether its pointers have 16 bits."""
+        return self in _SMALL
+
 
 _HOSTED = (
 {hosted})
+_SMALL = (
+{small})
 '''
 
 
@@ -33,6 +40,7 @@ def render() -> str:
     return _TEXT.format(
         members="".join(f'    {symbols[record]} = "{record.name}"\n' for record in RECORDS),
         hosted="".join(f"    Core.{symbols[record]},\n" for record in RECORDS if record.hosted),
+        small="".join(f"    Core.{symbols[record]},\n" for record in RECORDS if record.small),
     )
 
 

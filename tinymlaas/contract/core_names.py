@@ -34,6 +34,11 @@ class Core(StrEnum):
         """Whether modules run in a process, of Linux or WebAssembly: there is no memory map."""
         return self in _HOSTED
 
+    @property
+    def small(self) -> bool:
+        """Whether its pointers have 16 bits."""
+        return self in _SMALL
+
 
 _HOSTED = (
     Core.HOST,
@@ -43,4 +48,8 @@ _HOSTED = (
     Core.RV64GCV,
     Core.X86_64,
     Core.WASM32,
+)
+_SMALL = (
+    Core.AVR,
+    Core.MSP430,
 )

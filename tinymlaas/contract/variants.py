@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from tinymlaas.contract.compiler import CompilerDescription, CompileTask
 from tinymlaas.contract.compiler_names import PACKED, RAM_LIMIT
-from tinymlaas.contract.device import Core
 
 _FEW_MACS = 100_000  # only larger convolutions get kernels that trade flash for speed
 
@@ -31,7 +30,7 @@ def compared_variants(compiler: CompilerDescription, task: CompileTask) -> list[
 def _may_ignore_objective(task: CompileTask) -> bool:
     """Return whether all objectives may give the same kernels. If not, they start together."""
     summary = task.summary
-    if task.target.core in (Core.AVR, Core.MSP430):  # these have one set of integer kernels
+    if task.target.core.small:  # these have one set of integer kernels
         return True
     convolves = any("conv" in use.name.lower() for use in summary.operators)
     return summary.quantised and (summary.macs < _FEW_MACS or not convolves)
