@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -10,6 +11,7 @@ import typer
 from tinymlaas.cli.arguments import JsonOption
 from tinymlaas.cli.fleet_options import opened
 from tinymlaas.cli.output import Output
+from tinymlaas.contract.errors import StoreError, UsageError, VerificationError
 
 if TYPE_CHECKING:
     from tinymlaas.contract.device_keys import DeviceKeys, FleetKeys, KeyGroup
@@ -62,15 +64,34 @@ def _show(output: Output, found: FleetKeys, as_json: bool) -> None:
     if as_json:
         output.json(found)
         return
-    rows = [_row(group) for group in found.groups] or [("devices", "none has registered", "", "")]
+    revoked_keys, warnings = _checked(found)
+    rows = [_row(group, revoked_keys) for group in found.groups]
+    rows = rows or [("devices", "none has registered", "", "")]
     for latest in (each.content for each in lists_of(found)[-1:]):
         revoked = f"revokes {' '.join(latest.revoked)}" if latest.revoked else ""
         rows.insert(0, ("latest list", described(latest.reported), revoked, ""))
     output.columns(rows)
+    output.notices(warnings)
 
 
-def _row(group: KeyGroup) -> tuple[str, str, str, str]:
+def _checked(found: FleetKeys) -> tuple[set[str], list[str]]:
+    """Return the revoked keys that devices trust, and warnings about lists that are out of date."""
+    from tinymlaas.client.fleet_keys import outdated, revoked_in
+    from tinymlaas.settings import from_environment
+    from tinymlaas.signing.image_keys import ImageKeys
+
+    try:
+        own = ImageKeys(from_environment(), [])
+    except (StoreError, UsageError, VerificationError) as error:
+        return set(), [f"the devices' keys were not compared with your keyring: {error}"]
+    return revoked_in(found, own), outdated(found, own, datetime.now(UTC))
+
+
+def _row(group: KeyGroup, revoked: set[str]) -> tuple[str, str, str, str]:
     count = "1 device" if group.devices == 1 else f"{group.devices:,} devices"
     more = ", …" if group.devices > len(group.examples) else ""
-    state = "waiting for a list" if group.waiting else ""
+    states = ["waiting for a list"] if group.waiting else []
+    if bad := [at for at in (group.keys.keys if group.keys else ()) if at in revoked]:
+        states.insert(0, f"trusting revoked {' '.join(bad)}")
+    state = "; ".join(states)
     return count, described(group.keys), state, ", ".join(group.examples) + more

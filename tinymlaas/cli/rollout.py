@@ -195,15 +195,12 @@ def status(rollout_id: RolloutId, as_json: JsonOption = False) -> None:
 @app.command("watch")
 def watch(rollout_id: RolloutId) -> None:
     """Follow a rollout to its end; fail unless it is done, and enough devices have it."""
-    output, last = Output(), None
+    output = Output()
     with opened(output) as fleet:
-        found = fleet.status(rollout_id, limit=0)
+        fleet.status(rollout_id, limit=0)
         output.notices(fleet.remarks)  # now: without a server the wait has no end
         fleet.remarks.clear()
-        for found in fleet.watch(rollout_id, limit=0):
-            if last != (last := view.state_lines(found)):
-                for line in last:
-                    output.line(line)
+        found = view.follow(output, fleet.watch(rollout_id, limit=0))
     view.show_details(output, found)
     if (problem := view.shortfall(found)) is not None:
         raise Rejection(f"rollout {found.rollout_id} {problem}")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
 from tinymlaas.cli.output import Output
@@ -12,6 +12,8 @@ if TYPE_CHECKING:
     from tinymlaas.contract.fleet import RolloutStatus, RolloutSummary
 
 _TITLES = ("version", "devices", "inferences", "errors", "saturated", "mean", "longest", "resets")
+_WHEN_GOING_BACK = {"waiting": "not updated", "updating": "going back"}
+_TOTALS = "totals for each version, also from outside the comparison:"
 
 
 def show(output: Output, found: RolloutStatus) -> None:
@@ -26,14 +28,22 @@ def show(output: Output, found: RolloutStatus) -> None:
 
 def counts(found: RolloutSummary) -> str:
     """Return a rollout's devices by their step."""
-    return ", ".join(f"{count:,} {step}" for step, count in found.devices if count) or "no device"
+    steps = dict(found.devices) | {"done": found.devices.done - found.revoked}
+    words = _WHEN_GOING_BACK if found.going_back else {}
+    parts = [f"{count:,} {words.get(step, step)}" for step, count in steps.items() if count]
+    if found.revoked:
+        parts.append(f"{found.revoked:,} lost it to a revoked key")
+    return ", ".join(parts) or "no device"
 
 
 def state_lines(found: RolloutSummary) -> list[str]:
     """Return a rollout's state, and what it waits for."""
     lines, detail, name = [f"{found.state:<12}{counts(found)}"], found.detail, found.rollout_id
-    if detail is not None and detail.hold is not None:
-        lines.append(f"{'halted' if detail.hold == 'halted' else 'waiting':<12}{detail.why}")
+    if found.revoked:
+        lines.append(f"revoked     {_revocation(found)}")
+        lines.append("next        roll out your model again: tinymlaas rollout start MODEL")
+    elif detail is not None and detail.hold is not None:
+        lines.append(f"{'reason' if detail.hold == 'halted' else 'waiting':<12}{detail.why}")
         if detail.hold == "approval":
             lines.append(f"next        tinymlaas rollout approve {name}")
         elif detail.evidence is not None and detail.evidence.waiting:
@@ -43,9 +53,23 @@ def state_lines(found: RolloutSummary) -> list[str]:
             if not detail.firmware:
                 advice = f"to undo it: tinymlaas rollout back {name}; {advice}"
             lines.append(f"next        {advice}")
+    elif found.going_back and found.state != "back":
+        lines.append(f"next        see whether it has ended: tinymlaas rollout status {name}")
     if detail is not None and detail.replaced:
         lines.append("replaced    a newer rollout has taken over its devices")
     return lines
+
+
+def follow(output: Output, statuses: Iterable[RolloutStatus]) -> RolloutStatus:
+    """Print only what is new in each of one or more statuses, and return the last."""
+    printed: list[str] = []
+    for found in statuses:
+        lines = state_lines(found)
+        for line in lines:
+            if line not in printed:
+                output.line(line)
+        printed = lines
+    return found
 
 
 def show_details(output: Output, found: RolloutStatus) -> None:
@@ -62,19 +86,23 @@ def show_details(output: Output, found: RolloutStatus) -> None:
         if detail.evidence is not None:
             output.line(f"evidence    {detail.evidence.summary}")
     if found.going_back:
-        output.line(f"rolled back {found.going_back}")
+        output.line(
+            f"{'rolled back' if found.has_gone_back else 'going back':<12}{found.going_back}"
+        )
     for reason, count in found.reasons.items():
         names = found.examples.get(reason, ())
         more = f" and {count - len(names):,} more" * (count > len(names))
         output.line(f"{', '.join(names)}{more}: {reason}" if names else f"{count:,}: {reason}")
-    show_field(output, found.field)
+    show_field(output, found.field, _TOTALS if detail and detail.evidence else "")
 
 
-def show_field(output: Output, reports: Sequence[FieldReport]) -> None:
+def show_field(output: Output, reports: Sequence[FieldReport], title: str = "") -> None:
     """Print counters, a line for each version, and then their histograms."""
     if not reports:
         return
     output.line("")
+    if title:
+        output.line(title)
     output.columns([_TITLES, *map(_cells, reports)])
     for each in reports:
         if each.classes_told:
@@ -90,11 +118,20 @@ def shortfall(found: RolloutSummary) -> str | None:
     if found.state != "done":
         why = detail is not None and not found.going_back and detail.why
         return f"is {found.state}" + (f": {why}" if why else "")
+    if found.revoked:
+        return f"must be replaced: {_revocation(found)}"
     if detail is not None and detail.incomplete:
         if not _total(found) and detail.replaced:
             return "was replaced before it had reached a device"
         return f"has reached only {found.devices.done:,} of {_total(found):,} devices"
     return None
+
+
+def _revocation(found: RolloutSummary) -> str:
+    return (
+        f"its signing key was revoked, so {found.revoked:,} of {_total(found):,} devices "
+        "no longer run it"
+    )
 
 
 def _total(found: RolloutSummary) -> int:

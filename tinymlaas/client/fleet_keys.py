@@ -70,6 +70,35 @@ def grouped(devices: Iterable[DeviceFacts], lists: Sequence[SignedList]) -> Flee
     return FleetKeys(groups=tuple(groups), lists=tuple(each.data.hex() for each in lists))
 
 
+def revoked_in(found: FleetKeys, own: ImageKeys) -> set[str]:
+    """Return the keys that devices trust, although a keyring or a key list has revoked them."""
+    ids = {at for group in found.groups if group.keys for at in group.keys.keys}
+    revoked = key_list.revoked_by(lists_of(found))
+    revoked.update(each.fingerprint[: key_list.REVOKED_DIGITS] for each in own.revoked)
+    return {at for at in ids if key_list.any_revoked([at], revoked)}
+
+
+def outdated(found: FleetKeys, own: ImageKeys, now: datetime) -> list[str]:
+    """Return a warning for each change of the user's keys that no list brings to some devices."""
+    lists, warnings = lists_of(found), []
+    for keys in filter(None, (key_list.eventual(each.keys, lists) for each in found.groups)):
+        entries = own.entries(keys.keys)
+        current = [each for each in entries if not (each.overlap_end or each.revoked_at)]
+        builders = {builder for each in current for builder in each.builders}
+        step = "run 'tinymlaas devices trust'" if keys.root else "they need a new firmware"
+        for entry in entries:
+            if entry.revoked_at:
+                what = "which is revoked"
+            elif entry.overlap_end and builders.isdisjoint(entry.builders):
+                what = "but not the key that has replaced it"
+            elif entry.refusal(now):
+                what = "which is no longer valid"
+            else:
+                continue
+            warnings.append(f"devices still trust key {entry.key.key_id}…, {what}: {step}")
+    return list(dict.fromkeys(warnings))
+
+
 def built_in(
     keys: Sequence[str], root: Path | None, remarks: list[str]
 ) -> tuple[list[PublicKey], PublicKey | None, int]:

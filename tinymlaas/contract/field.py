@@ -133,12 +133,15 @@ class Evidence(Model):
     def summary(self) -> str:
         """The verdict, and what it rests on."""
         control = f"{self.controls:,} in the control" if self.controls else "no control"
-        basis = f" (inferences: {self.inferences:,}; devices: {self.devices:,} updated, {control})"
+        devices = f"devices: {self.devices:,} updated, {control}"
+        basis = f" (inferences compared: {self.inferences:,}; {devices})"
         text = {
             Verdict.NO_WORSE: f"no worse in {', '.join(self.signals) or 'nothing: all is off'}",
             Verdict.WORSE: f"worse: {self.why}",
             Verdict.NOT_ENOUGH: f"not enough evidence: {self.why}",
         }[self.verdict] + (basis if self.devices else "")
+        if self.verdict is Verdict.NO_WORSE and self.why:
+            text += f"; {self.why}"
         if self.unjudged:
             text += f"; groups let through without enough evidence: {self.unjudged}"
         return text

@@ -55,6 +55,8 @@ MODULE_FAULTS = {
     Fault.RESETS: "the device kept resetting while the module was on trial",
 }
 """The faults that count against a module, with their reasons."""
+KEY_REVOKED = "it no longer runs the module, because the key that signed it was revoked"
+"""In a rollout's `reasons`, this counts devices whose step is still ``done``."""
 
 
 class DeviceFacts(Model):
@@ -587,6 +589,16 @@ class RolloutSummary(Model):
     devices: DeviceCounts = DeviceCounts()
     reasons: dict[str, int] = {}
     detail: RolloutDetail | None = added(None)
+
+    @property
+    def revoked(self) -> int:
+        """How many of the devices that are done have given the module up for its revoked key."""
+        return self.reasons.get(KEY_REVOKED, 0)
+
+    @property
+    def has_gone_back(self) -> bool:
+        """Whether its rollback is complete, with no offline device still to follow."""
+        return self.state is RolloutState.BACK and not (self.detail and self.detail.unreachable)
 
     @property
     def has_ended(self) -> bool:

@@ -166,6 +166,13 @@ class Comparison:
             return f"class {rare} is too rare to judge in {self.inferences:,} inferences"
         return ""
 
+    def has_one_class(self) -> bool:
+        """Return whether both modules gave nearly only one class, which says nothing of others."""
+        classifies = self._updated & self._classifying & self._has_past
+        then, now = self._then.classes[classifies].sum(0), self._now.classes[classifies].sum(0)
+        commonest = (then + now).argmax()
+        return all(each.sum() - each[commonest] < _DUE_OF_A_CLASS for each in (then, now))
+
     def differences(self, limits: Mapping[Signal, float], min_failed: int) -> Iterator[Difference]:
         """Yield a difference for each signal with a limit that the counts allow to compare.
 

@@ -23,6 +23,7 @@ _GROWTH, _GROWTH_AT_THE_GATE = 2.0, 1.25  # of the counts from one look to the n
 _CERTAIN = (Signal.ERRORS, Signal.CRASHES)  # the others may be intended, or the world's doing
 _NEED_A_CONTROL = (Signal.RESETS, Signal.RATES)  # a storm or a season changes them as much
 _OF_CLASSES = (Signal.CLASSES, Signal.RATES)
+_ONE_CLASS = "classes and rates were not judged, since nearly all inferences had one class"
 
 
 class Finding(NamedTuple):
@@ -111,7 +112,7 @@ class Judgement:
         proven = next((each for each in beyond if each.is_proven(_level_for(each, level))), None)
         suspected = next((each for each in beyond if each.is_suspicious), None)
         self._is_current, self._suspects, self._may_improve = True, bool(suspected), False
-        verdict = Verdict.NOT_ENOUGH
+        verdict, signals = Verdict.NOT_ENOUGH, [each.signal for each in found]
         if proven:
             verdict, why = Verdict.WORSE, proven.words
         elif suspected:
@@ -124,10 +125,13 @@ class Judgement:
             self._may_improve = True
         else:
             verdict = Verdict.NO_WORSE
+            # Waiting would not help: a site may see only one class for weeks.
+            if set(signals) & set(_OF_CLASSES) and comparison.has_one_class():
+                signals, why = [each for each in signals if each not in _OF_CLASSES], _ONE_CLASS
         self.evidence = Evidence(
             verdict=verdict,
             why=why,
-            signals=tuple(each.signal for each in found),
+            signals=tuple(signals),
             devices=comparison.devices,
             controls=comparison.controls,
             inferences=comparison.inferences,

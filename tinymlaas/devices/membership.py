@@ -75,6 +75,7 @@ class Membership:
         self.away: set[str] = set()
         self.blocked: set[str] = set()
         self.overtaken: set[str] = set()  # a newer rollout has them
+        self.revoked: set[str] = set()  # they gave the module up when its key was revoked
         self._firmwares: dict[str, str] = {}  # as its devices last reported them
         self._heard: dict[str, float] = {}  # not stored, so server downtime causes no timeouts
         self._resting = {name: self._retry_time(name) for name in self.roster.excluded}
@@ -118,6 +119,10 @@ class Membership:
         self.changed |= counted and before[1] != (name in self.away)
         if self._is_overtaken(device) != (name in self.overtaken):
             self.overtaken ^= {name}
+            self.changed = True
+        gave_up = 0 < facts.revoked_version == self.order.version > facts.version
+        if (gave_up and not self.order.firmware) != (name in self.revoked):
+            self.revoked ^= {name}
             self.changed = True
 
     def _is_overtaken(self, device: DeviceStatus) -> bool:

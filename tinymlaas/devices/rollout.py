@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable, Sequence
 
 from tinymlaas.contract.field import Evidence
 from tinymlaas.contract.fleet import (
+    KEY_REVOKED,
     Command,
     DeviceCounts,
     DeviceStatus,
@@ -24,6 +25,7 @@ from tinymlaas.contract.fleet import RolloutState as State
 from tinymlaas.devices.gates import Gatekeeper
 from tinymlaas.devices.judgement import Judgement
 from tinymlaas.devices.membership import Membership
+from tinymlaas.devices.roster import a_few
 from tinymlaas.storage.fleet_store import number_of
 
 
@@ -143,6 +145,10 @@ class Rollout:
             evidence=self._evidence(),
         )
         chosen = self.progress if names is None else self.progress.keys() & names
+        reasons, examples = roster.reasons(), roster.examples()
+        # Not a reason in their progress: on a device that is done, that means a failed rollback.
+        if revoked := self._members.revoked & done:
+            reasons[KEY_REVOKED], examples[KEY_REVOKED] = len(revoked), a_few(revoked)
         return RolloutStatus(
             rollout_id=self.order.rollout_id,
             model=self.order.model,
@@ -150,12 +156,12 @@ class Rollout:
             state=self.state,
             going_back=self.going_back,
             devices=self.counts(),
-            reasons=roster.reasons(),
+            reasons=reasons,
             detail=detail,
             commands=self.commands,
             progress={name: self.progress[name] for name in chosen},
             field=self._judgement.field,
-            examples=roster.examples(),
+            examples=examples,
             gates=self._gatekeeper.gates,
             watch=None if self.order.firmware else self._judgement.watch,
         )

@@ -11,6 +11,11 @@ from tinymlaas.contract.fleet import DeviceCounts, DeviceProgress, Step
 _MOST_REASONS, _NAMED = 100, 3
 
 
+def a_few(names: set[str]) -> tuple[str, ...]:
+    """Return the names that a status gives as examples of these devices."""
+    return tuple(heapq.nsmallest(_NAMED, names))
+
+
 class Roster:
     """Devices `at` each step. `unsaved` collects the names of those that have changed.
 
@@ -61,7 +66,7 @@ class Roster:
 
     def examples(self) -> dict[str, tuple[str, ...]]:
         """Return a few devices for each of the commonest reasons."""
-        return {why: tuple(heapq.nsmallest(_NAMED, self._by_reason[why])) for why in self.reasons()}
+        return {why: a_few(self._by_reason[why]) for why in self.reasons()}
 
     def _sets(self, progress: DeviceProgress) -> list[set[str]]:
         found = [self.at[progress.step]]

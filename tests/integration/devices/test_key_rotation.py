@@ -75,9 +75,18 @@ def test_a_stolen_key_is_revoked_over_the_air(simulator: Path, site: Site, owner
         site.fleet.trust()
         site.until(lambda: site.versions() == {0})
         assert site.fleet.device("sim-1").facts.revoked_version == highest
+        # The list has reset their highest version, so they count as lacking the thief's module.
+        site.until(lambda: site.fleet.status(thiefs).devices == DeviceCounts(waiting=2))
+        assert "not signed by a key that it trusts" in "".join(site.fleet.status(thiefs).reasons)
         version = roll_out(site, 2)
         site.until(lambda: site.versions() == {version})
         assert version < highest
+
+        (own,) = (each for each in site.fleet.rollouts().rollouts if each.version == version)
+        owner.revoke(owner.signer())
+        owner.new()
+        site.fleet.trust()
+        site.until(lambda: site.fleet.status(own.rollout_id).revoked == 2)
 
 
 def test_released_agents_take_updates_after_rotations_but_none_by_a_revoked_key(

@@ -16,6 +16,8 @@ from tests.unit.devices.test_fleet_client import M55
 from tests.unit.devices.test_image_format import IMAGE
 from tests.unit.web.api.test_requests import ACME, served
 from tinymlaas import HttpClient
+from tinymlaas.cli import device_keys
+from tinymlaas.cli.output import Output
 from tinymlaas.client import fleet_keys, images
 from tinymlaas.client.fleet import Fleet
 from tinymlaas.contract.device_keys import DeviceKeys, FleetKeys
@@ -270,3 +272,32 @@ def test_more_images_than_a_farm_takes_are_refused_with_the_next_step(owner: Own
     with pytest.raises(UsageError, match=r"33 images.*--sign-with"):
         fleet.start("m")
     assert is_signed_by(fleet.start("m", sign_with=owner.first.public_key.key_id), owner.first)
+
+
+def test_revoked_keys_and_outdated_lists_are_flagged(
+    owner: Owner, capsys: pytest.CaptureFixture[str]
+) -> None:
+    fleet, first = fleet_of(trusting(owner.first, root=owner.root)), owner.first.public_key.key_id
+
+    def shown(of: Fleet = fleet) -> tuple[bool, str]:
+        device_keys._show(Output(), of.keys(), as_json=False)
+        out, err = capsys.readouterr()
+        return f"trusting revoked {first}" in out, err.partition(", ")[2].strip()
+
+    step = "run 'tinymlaas devices trust'"
+    assert shown() == (False, "")
+    owner.rotate()
+    assert shown() == (False, f"but not the key that has replaced it: {step}")
+    fleet.trust()
+    assert shown() == (False, "")
+    owner.revoke(owner.first)
+    assert shown() == (True, f"which is revoked: {step}")
+    fleet.trust()
+    assert shown() == (True, "")  # until the device has taken the list
+    without_root = fleet_of(trusting(owner.first))
+    assert shown(without_root) == (True, "which is revoked: they need a new firmware")
+    both = fleet_of(trusting(owner.signer(), owner.rotate(days=0), root=owner.root))
+    assert shown(both) == (False, f"which is no longer valid: {step}")
+    (owner.folder / "keyring.json").write_text("damaged")
+    device_keys._show(Output(), fleet.keys(), as_json=False)
+    assert "not compared with your keyring" in capsys.readouterr().err

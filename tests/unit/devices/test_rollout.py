@@ -602,7 +602,7 @@ def test_a_replaced_firmware_is_not_advised_to_resume() -> None:
     for name in world.devices:
         world.change(name)
     told = [line.split()[0] for line in state_lines(rollout.status())]
-    assert told == ["stopped", "halted", "replaced"]
+    assert told == ["stopped", "reason", "replaced"]
 
 
 @pytest.mark.parametrize("reset", [False, True])

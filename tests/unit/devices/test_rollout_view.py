@@ -1,0 +1,100 @@
+"""What the commands tell people about a rollout."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.unit.devices.test_judgement import Counting, evidence
+from tests.unit.devices.test_rollout import World
+from tinymlaas.cli import rollout_view as view
+from tinymlaas.cli.output import Output
+from tinymlaas.contract.fleet import Command, DeviceCounts
+from tinymlaas.devices.rollout import Rollout
+
+Capture = pytest.CaptureFixture[str]
+
+
+def shown(rollout: Rollout, capsys: Capture) -> str:
+    view.show(Output(), rollout.status())
+    return capsys.readouterr().out
+
+
+def test_a_revocation_is_told_with_the_next_step(capsys: Capture) -> None:
+    world = World(8)
+    world.start()
+    world.run()
+    for name in list(world.devices)[:6]:
+        world.change(name, version=1, revoked_version=2)
+    world.restart()
+    world.run()
+    first = world.rollouts[0]
+    assert shown(first, capsys).splitlines()[:4] == [
+        "done        2 done, 6 lost it to a revoked key",
+        "revoked     its signing key was revoked, so 6 of 8 devices no longer run it",
+        "next        roll out your model again: tinymlaas rollout start MODEL",
+        "devices     2 of 8 run it",
+    ]
+    assert "revoked" in view.shortfall(first.status().summary())
+    assert first.status().devices == DeviceCounts(done=8)
+    world.start()
+    world.run()
+    assert ["revoked" in shown(each, capsys) for each in world.rollouts] == [False, False]
+
+
+def test_it_is_rolled_back_only_once_its_devices_are(capsys: Capture) -> None:
+    world = World(8)
+    rollout = world.start(groups=("3", "100%"), approve=True)
+    world.run()
+    away = next(name for name, each in world.devices.items() if each.facts.version == 2)
+    world.change(away, online=False)
+    rollout.obey(Command.BACK, world.now)
+    world.run(10)
+    said = shown(rollout, capsys)
+    assert said.startswith("stopped     5 not updated, 2 going back, 1 done\nnext ")
+    assert ("going back  its owner" in said, "rolled back" in said) == (True, False)
+    world.run()
+    assert (rollout.state, "rolled back" in shown(rollout, capsys)) == ("back", False)
+    world.change(away)
+    world.run()
+    said = shown(rollout, capsys)
+    assert said.startswith("back        5 not updated, 3 back\ndevices ")
+    assert "rolled back its owner asked for it" in said
+
+
+@pytest.mark.parametrize(("on_failure", "state"), [("back", "stopped"), ("pause", "paused")])
+def test_a_state_has_one_name(on_failure: str, state: str, capsys: Capture) -> None:
+    world = Counting(10, mean_us=11000)
+    rollout = world.start(on_failure=on_failure)
+    world.run(100)
+    said = shown(rollout, capsys)
+    assert [line.split()[0] for line in said.splitlines()[:3]] == [state, "reason", "next"]
+    assert "halted" not in said
+
+
+@pytest.mark.parametrize(("classes", "judged"), [((1, 0, 0), False), ((90, 7, 3), True)])
+def test_classes_are_judged_only_if_several_occur(
+    classes: tuple[int, ...], judged: bool, capsys: Capture
+) -> None:
+    world = Counting(10, {"classes": classes})
+    rollout = world.start(groups=("5", "100%"))
+    world.run()
+    found, said = evidence(rollout), shown(rollout, capsys)
+    assert (rollout.state, found.verdict) == ("done", "no-worse")
+    assert ("classes" in found.signals, "errors" in found.signals) == (judged, True)
+    assert ("classes and rates were not judged" in said) != judged
+    assert found.inferences < rollout.status().field[0].inferences
+    assert f"inferences compared: {found.inferences:,};" in said
+    assert "also from outside the comparison:\nversion" in said
+
+
+def test_watch_prints_only_the_lines_that_change(capsys: Capture) -> None:
+    world = Counting(10, inferences=0.1)
+    rollout = world.start(soak=10)
+    world.run(30)
+    statuses = []
+    for _ in range(3):
+        world.run(10)
+        statuses.append(rollout.status())
+    assert view.follow(Output(), statuses) is statuses[-1]
+    labels = [line.split()[0] for line in capsys.readouterr().out.splitlines()]
+    assert labels == ["running", "waiting", "next", "waiting", "waiting"]
