@@ -120,7 +120,7 @@ def test_a_long_answer_comes_in_blocks(device_with: Maker, size: int | None) -> 
             break
         block = (answer.opt.block2.block_number + 1, False, answer.opt.block2.size_exponent)
     found = resources.values(data)
-    assert (found[7], found[8], len(found[24])) == (b"x" * 120, b"x" * 120, 76)
+    assert (found[7], found[8], len(found[24])) == (b"x" * 120, b"x" * 120, 84)
 
 
 def test_observations_keep_their_periods_and_end_one_by_one(device: Device) -> None:

@@ -98,6 +98,7 @@ def one_of_each(tenant: str, pool: str) -> dict[str, keys.Key]:
             f"webhooks/{tenant}.deliveries/{DIGEST[:16]}/{'0' * 18}.{DIGEST[:8]}.json"
         ),
         "signed image": keys.Key(f"fleets/{tenant}/images/{DIGEST}.tmi"),
+        "key list": keys.Key(f"fleets/{tenant}/keys/0000000001.tmk"),
     }
 
 
