@@ -96,7 +96,9 @@ def test_emx_lowers_the_operators_that_we_describe():
     described = {
         name for each in registry.one("emx").describe().operators for name in each.operators
     }
-    assert described - set(get_lowering_registry()) == {"Constant"}  # which its importer folds
+    # Its importer folds constants, and we rewrite trees before it sees them.
+    trees = {f"ai.onnx.ml.TreeEnsemble{kind}" for kind in ("", "Classifier", "Regressor")}
+    assert described - set(get_lowering_registry()) == {"Constant", *trees}
 
 
 def test_a_users_own_plugin_of_that_name_takes_its_place(tmp_path):
