@@ -77,12 +77,20 @@ def run(data: bytes, x: np.ndarray) -> list:
     return reference(data, [x])
 
 
+def without_trees(data: bytes) -> bytes:
+    """Return the model as other compilers get it: with ONNX's own operators in place of trees."""
+    walk = Walk(data, REWRITES)
+    assert not any(node.domain for node in walk.nodes)
+    return walk.part(walk.inputs, walk.outputs).SerializeToString()
+
+
 def check(data: bytes, near: float = 1e-6) -> tuple[str, ...]:
     """Compare every row with what onnxruntime makes of the operators themselves."""
     found = inspect(data, "m.onnx")
     assert not any("." in use.name and "Tree" not in use.name for use in found.summary.operators)
+    rewritten = without_trees(found.model)
     for x in RNG.normal(size=(50, 1, FEATURES)).astype("f4"):
-        for got, wanted in zip(run(found.model, x), run(data, x), strict=True):
+        for got, wanted in zip(run(rewritten, x), run(data, x), strict=True):
             np.testing.assert_allclose(got, wanted, rtol=1e-5, atol=near)
     return found.notes
 
@@ -124,9 +132,10 @@ def test_what_is_missing_goes_where_the_tree_says():
     data = model([ml("TreeEnsembleRegressor", **attributes)], [value("y", shape=(1, 3))])
     found = inspect(data, "m.onnx")
     assert missing_values.of_model(found.summary)
+    rewritten = without_trees(found.model)
     for x in RNG.normal(size=(40, 1, FEATURES)).astype("f4"):
         x[0, RNG.integers(FEATURES)] = np.nan
-        np.testing.assert_allclose(run(found.model, x)[0], run(data, x)[0], rtol=1e-5)
+        np.testing.assert_allclose(run(rewritten, x)[0], run(data, x)[0], rtol=1e-5)
 
 
 def test_the_summary_shows_trees_as_trees():
