@@ -27,7 +27,9 @@ _SWITCHES = (
     *("constant-folding", "pad-fusion", "activation-fusion", "special-cases", "dead-channels"),
     *("reshape-removal", "in-place", "placement"),
 )
-LARGE = (*VARIANTS, ("native", {"convolution": "winograd"}))
+# Without an objective, naming a compiler would race its variants.
+LARGE = (*VARIANTS, ("native", {"objective": "latency", "convolution": "winograd"}))
+FUSED = ("native", {"objective": "latency", "fma": "on"})  # not the default on a Cortex-M4
 # With what `auto` does not try: each pass left out.
 EXHAUSTIVE = (
     *LARGE,
@@ -104,6 +106,8 @@ def test_auto_is_the_best_on_every_core(
     tmp_path: Path, shared_service: Callable[..., Laptop], name: str, kind: str, board: str
 ) -> None:
     variants = (*LARGE, ("emx", {})) if kind == "fp32" else LARGE
+    if (kind, board) == ("fp32", BOARD):
+        variants += (FUSED,)
     raced(shared_service(), MLPERF / f"{name}_{kind}.tflite", board, tmp_path, variants)
 
 
