@@ -73,7 +73,11 @@ _IN_FLASH = (".text", ".rodata", ".data")
 
 @dataclass(frozen=True)
 class Measured:
-    """The flash of a function with all that it calls, its mean cycles, and what it returned."""
+    """The measurements of one C function.
+
+    `flash_bytes` covers its code and data, including the library functions that it calls. `cycles`
+    is the modelled mean for one sample. `classes` has its return value for each sample.
+    """
 
     flash_bytes: int
     cycles: int
@@ -91,9 +95,11 @@ def _plugin(emulator: str) -> bytes:
 def measure(
     source: Path, flags: Sequence[str], samples: np.ndarray, board: DeviceProfile
 ) -> Measured:
-    """Call ``int32_t predict(void *)`` in `source` on the bytes of each of the `samples`.
+    """Build `source` with `flags` for `board`, and measure it in QEMU on each of the `samples`.
 
-    The function may overwrite its sample.
+    `source` must define ``int32_t predict(void *)``, which gets a pointer to one sample's bytes and
+    may overwrite them. Build files are written beside `source`. A failed build or run raises
+    `RuntimeError`.
     """
     target, folder = board.capability_class(), source.parent
     machine, tools = record_of(target.core).machines[-1], toolchain_for(target.core)

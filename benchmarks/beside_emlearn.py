@@ -47,7 +47,7 @@ FORESTS = ((0, 10, 20, 12), (0, 10, 10, 6), (8, 2, 10, 5), (12, 3, 15, 8))
 NETWORKS = ((8, (16,), 3), (32, (32, 16), 6))  # features, hidden units, classes
 NETWORK_BOARDS = ("nucleo-l4r5zi", "rpi-pico")
 _SAMPLES = 32
-_COUNTS = 1000  # a feature is in a sensor's counts, so that int16 loses little
+_COUNTS = 1000  # scales features like raw sensor readings, so that rounding to int16 loses little
 _LINE = "{:<44} {:>8} {:>8} {:>6} {:>8} {:>8} {:>6}  {}"
 _HEAD = _LINE.format("", "flash", "emlearn", "ratio", "cycles", "emlearn", "ratio", "").rstrip()
 
@@ -61,7 +61,10 @@ class Bench:
     folder: Path
 
     def ours(self, estimator: Any, objective: str) -> Measured:
-        """Return the figures of our module, whose classes must be scikit-learn's."""
+        """Compile `estimator` with our compiler for `objective`, and measure the module.
+
+        Raises `RuntimeError` if it predicts other classes than scikit-learn does.
+        """
         model = to_onnx(estimator, self.samples[:1], options={"zipmap": False}, target_opset=18)
         found, target = inspect(model.SerializeToString(), "m.onnx"), self.board.capability_class()
         built = build(
@@ -85,7 +88,7 @@ class Bench:
         return result
 
     def emlearns(self, estimator: Any, method: str, dtype: str) -> list[Measured]:
-        """Return the figures of emlearn's C at -O2 and at -Os."""
+        """Convert `estimator` to C with emlearn, and measure it at -O2 and at -Os."""
         options = {"dtype": dtype} if isinstance(estimator, RandomForestClassifier) else {}
         text = emlearn.convert(estimator, method=method, **options).save(name="peer")
         source, count = self.folder / "peer.c", self.samples.shape[1]
@@ -100,7 +103,10 @@ class Bench:
 
 
 def data(features: int, classes: int, seed: int) -> tuple[np.ndarray, np.ndarray]:
-    """Return shuffled samples and their classes."""
+    """Return a shuffled data set: float32 samples of shape (count, features), and their labels.
+
+    If `features` is 0, it is scikit-learn's digits. Otherwise it is generated from `seed`.
+    """
     if not features:
         x, y = load_digits(return_X_y=True)
         order = np.random.default_rng(seed).permutation(len(x))
@@ -111,7 +117,7 @@ def data(features: int, classes: int, seed: int) -> tuple[np.ndarray, np.ndarray
 
 
 def line(name: str, small: Measured, fast: Measured, peers: list[Measured], remark: str) -> str:
-    """Return a line of the table."""
+    """Format a table row: the flash of `small` and the cycles of `fast`, against the best peer."""
     flash, cycles = min(p.flash_bytes for p in peers), min(p.cycles for p in peers)
     sizes = f"{small.flash_bytes:,}", f"{flash:,}", f"{small.flash_bytes / flash:.2f}"
     times = f"{fast.cycles:,}", f"{cycles:,}", f"{fast.cycles / cycles:.2f}"

@@ -36,7 +36,7 @@ PERF = ("perf", "stat", "-x,", "-e", "task-clock")
 
 @dataclass(frozen=True)
 class Times:
-    """Seconds of one command. `processor` is NaN if it cannot be counted."""
+    """The wall-clock and CPU seconds of one command. `processor` is NaN without perf."""
 
     wall: float
     processor: float
@@ -57,14 +57,17 @@ def arguments_of(case: str, board: str, models: Path, folder: Path) -> list[str]
 
 
 def can_count() -> bool:
-    """Return whether perf is installed and may count."""
+    """Return whether perf is installed and has permission to measure CPU time."""
     if shutil.which("perf") is None:
         return False
     return subprocess.run([*PERF, "true"], capture_output=True, check=False).returncode == 0
 
 
 def timed(tree: Path, arguments: list[str], *, count: bool) -> Times:
-    """Run the tinymlaas of `tree` with an empty store. It must succeed."""
+    """Time a tinymlaas command from the checkout `tree` with an empty store; exit if it fails.
+
+    With `count`, its CPU time is measured with perf.
+    """
     with tempfile.TemporaryDirectory() as folder:
         environment = {**os.environ, "TINYMLAAS_STORE": f"{folder}/store", "PYTHONPATH": str(tree)}
         environment.pop("PYTHONDONTWRITEBYTECODE", None)
@@ -86,7 +89,7 @@ def timed(tree: Path, arguments: list[str], *, count: bool) -> Times:
 
 
 def compared(before: list[float], now: list[float]) -> str:
-    """Return the least of each, and their ratio."""
+    """Format three columns: the shortest time before, the shortest now, and their ratio."""
     return f"{min(before):8.2f}{min(now):8.2f}{min(now) / min(before):7.2f}"
 
 

@@ -14,17 +14,18 @@ import numpy as np
 GOOD = ("equivalent", "lower logits", "retrained")
 BAD = ("swapped", "deaf", "nan", "crashing")
 HOUR, DAY = 3600.0, 86_400.0
-PROBABILITIES, LOGITS = 1, 2  # as an image numbers them
+PROBABILITIES, LOGITS = 1, 2  # the codes for an output's meaning in a module's image
 _EIGHTHS = (np.arange(8) + 0.5) / 8
 
 
 @dataclass(frozen=True)
 class Model:
-    """How a model behaves. Row n of `confusion` has its answers to class n.
+    """The statistical behaviour of a simulated classifier.
 
-    `sure` is the mean probability of its answers. `top_logit` is the mean of its largest logit,
-    which is what an earlier agent takes for a probability. `nan` is, for each site, the share of
-    its outputs that are not finite.
+    Row n of `confusion` is the distribution of its predictions for the true class n. `meaning` says
+    whether it outputs probabilities or logits. `sure` is its mean confidence. `top_logit` is the
+    mean of its largest logit, which the older device agent mistakes for a probability. `nan` is,
+    for each site, the share of its outputs that are not finite.
     """
 
     confusion: np.ndarray
@@ -36,10 +37,12 @@ class Model:
 
 
 class World:
-    """One fleet, its present model (version 1) and a new one of some `kind` (version 2).
+    """A simulated fleet with its current model (version 1) and a new one (version 2).
 
-    The share `released` of the devices has the earlier agent, which knows no meanings, takes NaN
-    for class 0, and loses its counts at each reset. Half of the others lose them too.
+    `kind`, one of `GOOD` or `BAD`, says how the new model differs. `released` is the share of
+    devices, from 0 to 1, that run the older agent. That agent cannot tell logits from
+    probabilities, counts NaN as class 0, and loses its counters at each reset. Half of the other
+    devices also lose their counters at a reset.
     """
 
     def __init__(self, seed: int, kind: str, released: float | None = None) -> None:
@@ -111,7 +114,7 @@ class World:
             order, pair = np.arange(classes), chance.choice(classes, 2, replace=False)
             order[pair] = order[pair[::-1]]
             return replace(old, confusion=old.confusion[:, order])
-        if kind == "deaf":  # it gives class 0 for all, or nearly all
+        if kind == "deaf":  # it predicts class 0 for all or nearly all inputs
             heard = chance.choice([0, 0.05])
             return replace(old, confusion=heard * old.confusion + (1 - heard) * np.eye(classes)[0])
         if kind == "nan":  # on some inputs or on all, at half of the sites or everywhere
@@ -122,7 +125,7 @@ class World:
         return replace(old, crashes_an_hour=float(np.exp(chance.uniform(np.log(1 / 12), 1.6))))
 
     def install(self, device: int) -> bool:
-        """Give a device the new model; return False if three errors end its trial first."""
+        """Install the new model on a device; return False if it fails its trial with 3 errors."""
         failing = 0 if self.released[device] else self.models[2].nan[self.site[device]]
         if self.chance.binomial(12, max(failing, self._errors[device])) >= 3:
             return False
@@ -132,7 +135,7 @@ class World:
         return True
 
     def live(self, seconds: float) -> None:
-        """Let time pass."""
+        """Advance the simulation by `seconds`, and update the counters of every device."""
         chance, size, days = self.chance, self.size, seconds / DAY
         answers = self._answers(self._next_mixes(seconds))
         faults = np.where(self.version == 2, self.models[2].crashes_an_hour * 24, 0)

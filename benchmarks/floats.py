@@ -36,12 +36,12 @@ class Network:
         self.shape: tuple[int, ...] = ()
 
     def input(self, *shape: int) -> str:
-        """Return the input, which has this shape."""
+        """Set the shape of the graph's input, and return the input's name."""
         self.shape = shape
         return "x"
 
     def weights(self, *shape: int) -> str:
-        """Return a constant that keeps the variance of what it multiplies."""
+        """Add random weights of this shape, scaled by their fan-in, and return their name."""
         values = self.random.normal(0, max(np.prod(shape[1:]), 16) ** -0.5, shape)
         name = f"c{len(self.constants)}"
         self.constants.append(numpy_helper.from_array(values.astype(np.float32), name))
@@ -64,7 +64,7 @@ class Network:
         return self.add("Relu", self.add("Conv", x, *constants, pads=pads, **attributes))
 
     def classes(self, x: str, channels: int) -> str:
-        """Add an average over the image and a dense layer."""
+        """Add a classifier head: global average pooling and a dense layer with five outputs."""
         return self.dense(self.add("Flatten", self.add("GlobalAveragePool", x)), channels, 5)
 
     def save(self, output: str, file: Path) -> None:
@@ -120,8 +120,8 @@ NETWORKS: dict[str, Callable[[Network], str]] = {
     "lstm-13": partial(recurrent, "LSTM", 13, 3),
     "gru-24": partial(recurrent, "GRU", 24, 8),
 }
-# Cycles a MAC, by network and core. The weights of the largest dense network do not fit the
-# ESP32-C3's cache, and reading one from its flash takes 38 cycles.
+# The most cycles per MAC allowed, by network and core. The largest dense network has no limit on
+# rv32: its weights do not fit the ESP32-C3's cache, and reading one from flash takes 38 cycles.
 LIMITS = {
     "dense-8-16-3": {"rv32": 30, "m0+": 60},
     "dense-32-48-24-4": {"rv32": 30, "m0+": 60},
@@ -134,7 +134,10 @@ LIMITS = {
 
 @dataclass(frozen=True)
 class Row:
-    """A network on one core, by default and in the other way."""
+    """The results of a network on one core: `ours` with default options, `other` without.
+
+    `other` is built with the options in `_OTHER_WAY`, or else with the generic kernels.
+    """
 
     network: str
     core: str
@@ -143,7 +146,10 @@ class Row:
 
     @property
     def missed(self) -> str:
-        """Why there is no verified module, or the limit that it is beyond; else empty."""
+        """The reason why this row fails the benchmark, or an empty string if it passes.
+
+        It fails if the default build has no cycle count, or exceeds its cycles per MAC in `LIMITS`.
+        """
         most = LIMITS.get(self.network, {}).get(self.core)
         if not self.ours.cycles:
             return self.ours.reason or "no module"

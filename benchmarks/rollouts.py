@@ -40,12 +40,13 @@ _IMAGE = RolloutImage(
     core="cortex-m4", fpu="none", mve="none", dsp=False, bytes=1, arena_bytes=1, digest="0" * 64
 )
 _EPOCH, _TURN_SECONDS = 1.7e9, 5.0
-_STEPS_A_SOAK, _PATIENCE = 4, 3  # soaks for which a rollout may wait for evidence
+# The simulation steps per soak period, and the soak periods that a rollout may wait for evidence.
+_STEPS_A_SOAK, _PATIENCE = 4, 3
 _HEARD = 0.9  # the share of devices that report in a step
 
 
 class Server:
-    """Does for one rollout what the device server's loop does, without its network and store."""
+    """Drives one rollout as the device server's loop does, but without a network or a store."""
 
     def __init__(self, world: World, seed: int) -> None:
         self.world, self.names = world, [f"device-{each}" for each in range(world.size)]
@@ -67,11 +68,14 @@ class Server:
 
     @property
     def now(self) -> float:
-        """The server's clock, on which the turns of its loop take some seconds too."""
+        """The simulated Unix time in seconds, including the time that the server's loop took."""
         return _EPOCH + self.world.now + self.turns * _TURN_SECONDS
 
     def read(self, device: int, *, show: bool = True) -> None:
-        """Read a device's counters as bytes, and show the device to the rollout."""
+        """Encode a device's counters as its agent does, decode them, and add them to its totals.
+
+        With `show`, the device's new status is also passed to the rollout.
+        """
         held = self.world.reading(device)
         numbers = [held["version"], held["inferences"], held["errors"], 0, 0, 0]
         numbers += [held["resets"], held["crashes"], 0, *held["classes"], *held["confidence"]]
@@ -87,7 +91,7 @@ class Server:
             self.rollout.see(status, self.now)
 
     def update(self, name: str) -> None:
-        """Update a device, which ends its trial at once."""
+        """Install the new model on a device, and report the result of its trial at once."""
         device = self.names.index(name)
         self.read(device)
         if self.world.install(device):
@@ -124,7 +128,10 @@ class Server:
 
 
 def outcome(seed: int, released: float | None = None) -> tuple[str, str, RolloutStatus]:
-    """Return the kind of model that a seed rolls out, how that ends, and the last status."""
+    """Simulate the rollout of `seed`; return the kind of model, the outcome and the last status.
+
+    `released` is the share of devices with the older agent; None lets the seed choose it.
+    """
     kind = KINDS[seed % len(KINDS)]
     status = Server(World(seed, kind, released), seed).run()
     early = status.gates.cleared < 2

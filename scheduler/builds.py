@@ -92,7 +92,7 @@ class Builds:
         return [need]
 
     def _released(self, job: Job) -> list[CandidateRow]:
-        """Return the variants that have waited and are due, unless the job ends without them."""
+        """Release the held-back variants that can now be built; none if the job may end early."""
         plan = plan_of(job)
         return released(plan) if plan.has_waiting and not self._may_end(job) else []
 
@@ -192,7 +192,7 @@ class Builds:
     def _finish(self, job: Job) -> None:
         """End a job whose candidates are all built, after timing them if that can be done."""
         plan = plan_of(job)
-        if plan.has_waiting:  # the first module is enough, so they were not released
+        if plan.has_waiting:  # the job may end early, so its held-back variants were not released
             self._stop(job)
             return
         if not self._may_end(job) and reserve_called_up(plan):

@@ -580,9 +580,10 @@ def _for_board(
 
 @lru_cache(maxsize=64)
 def _shared_target(device: DeviceProfile) -> CapabilityClass:
-    """Return one object for all jobs of a board: a copy would take a kilobyte in each plan.
+    """Return the board's capability class, cached to save about a kilobyte in each job's plan.
 
-    It is not for a board with `chip` parameters, of which True and 1 would count as the same.
+    Do not call it for a board with `chip` parameters: the cache would treat the values True and 1
+    as equal.
     """
     return device.capability_class()
 

@@ -93,8 +93,8 @@ class CandidateRow:
     accuracy is still being measured. `spare` takes its place if this candidate refuses the model.
     `compression` names a compressed form. `build` is what `need` was; `remarks` are on its loss.
     `quality` judges its outputs, also by the `evaluation` of its module on the user's samples.
-    A row is not built until the row that it comes `after` has a report, and estimates of its
-    `variants`; see `waiting_variants`.
+    If `after` is set, this row is held back until that row has a report. `variants` are the
+    estimates that this row's build made of its compiler's other variants; see `waiting_variants`.
     """
 
     summary: ModelSummary | None = None
@@ -174,7 +174,7 @@ class Plan:
     are the actions that the job waits for. `core` identifies the kind of processor core.
     `last_words` is the end of the logs of workers that died while they built a candidate.
     `absent` says why compilers do not race; those of the `reserve` do if no other takes the model.
-    `needless` says why variants are not built.
+    `needless` maps the name of each skipped variant to the reason why it was not built.
     """
 
     order: CompileOrder
@@ -222,7 +222,7 @@ class Plan:
 
     @property
     def has_waiting(self) -> bool:
-        """Whether some variants still wait for the first of their compiler."""
+        """Whether any variant is still held back until its compiler's first variant is built."""
         return any(row.after is not None and row.need is not None for row in self.table)
 
     def reports(self) -> list[CandidateReport]:

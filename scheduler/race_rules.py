@@ -468,8 +468,8 @@ def _reasons(candidates: Sequence[CandidateReport], failed: bool) -> tuple[str, 
     relevant = sorted((r for r in candidates if _tells(r, failed)), key=_distance)
     reading = [r for r in relevant if r.applicable]
     several = len({report.compiler for report in reading or relevant}) > 1
-    # The variants of a compiler have many reasons in common. Of those that say that it is too
-    # large, and differ only in their figures, the one with the least need is enough.
+    # The variants of a compiler have many reasons in common. Among "needs N ... (estimated)"
+    # messages that differ only in N, keep the one with the smallest N.
     reasons: dict[str, tuple[int, str]] = {}
     for report in reading or relevant:
         for reason in _against(report):

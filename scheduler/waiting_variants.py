@@ -26,10 +26,11 @@ from tinymlaas.scheduler.work_items import candidate_of
 
 
 def hold_back(plan: Plan, described: Sequence[CompilerDescription]) -> None:
-    """Mark the rows of the table that wait for the first variant of their compiler.
+    """Set `after` on each row that should wait for the first variant of its compiler.
 
-    A race that may end early starts with the most promising. So none wait with ``--budget``, and
-    with ``--first`` only fallbacks do, which could not end the race before the first variant.
+    Nothing is held back with ``--compiler all``, or with ``--budget``, which builds the most
+    promising candidates first. With ``--first`` only fallback variants are held back, because they
+    could not end the race before the first variant anyway.
     """
     if plan.order.compiler == ALL or plan.order.budget is not None:
         return
@@ -52,7 +53,10 @@ def hold_back(plan: Plan, described: Sequence[CompilerDescription]) -> None:
 
 
 def take_stored(plan: Plan, stored: Container[str]) -> None:
-    """End the wait of the `stored` actions in a race for the first module, which uses them all."""
+    """With ``--first``, stop holding back the variants whose results are already `stored`.
+
+    `stored` holds action digests. Such variants need no build, so they all take part in the race.
+    """
     for row in plan.table if plan.order.first else ():
         if row.after is not None and row.need is not None and row.need.action in stored:
             row.after = None
@@ -60,7 +64,10 @@ def take_stored(plan: Plan, stored: Container[str]) -> None:
 
 
 def released(plan: Plan) -> list[CandidateRow]:
-    """Return the rows that need wait no longer and are to be built. Needless ones are removed."""
+    """Release the held-back rows whose first variant has a report; return those to build.
+
+    A variant that cannot win is removed from the table, and `plan.needless` records the reason.
+    """
     wanted = []
     for row in [*plan.table]:
         first = row.after
@@ -85,11 +92,14 @@ def _estimate_for(
 
 
 def _needless(plan: Plan, first: CandidateReport, variant: VariantEstimate | None) -> str | None:
-    """Return why a variant need not be built, given the report of the `first`; else None."""
+    """Return the reason to skip a variant, or None if it must be built.
+
+    `first` is the report of the compiler's first variant, whose build made the estimate `variant`.
+    """
     order, limits = plan.order, plan.order.race.limits
     if variant is None:
         return None
-    # With the limit on RAM as an option, each is compiled again, and then they may differ.
+    # A variant over the RAM limit is recompiled with that limit, and its code may then differ.
     over_ram = limits.ram_bytes is not None and (first.ram_bytes or 0) > limits.ram_bytes
     if variant.same_code and not over_ram:
         return f"the same code as {name_of(first)}"
@@ -99,7 +109,7 @@ def _needless(plan: Plan, first: CandidateReport, variant: VariantEstimate | Non
     by_modelled_cycles = [*order.race.of(order.objective)] == [Objective.LATENCY]
     if not by_modelled_cycles or order.measure or first.cycles is None:
         return None
-    # A loss is measured later. It is the same for all variants that compute the same bits.
+    # The loss of accuracy is measured later, and is the same for all bit-exact variants.
     exact = first.equal if limits.loss is None else first.bit_exact
     usable = first.status is CandidateStatus.VERIFIED and not broken_limits(first, limits)
     if usable and exact and variant.cycles_at_least > (1 + NEAR) * first.cycles:

@@ -199,11 +199,14 @@ class FleetStore:
         return self._store.get(self._image(digest))
 
     def key_lists(self, known: int = 0) -> list[bytes]:
-        """Return the signed key lists in the order of their arrival, without the first `known`."""
+        """Return the signed key lists, oldest first, skipping the first `known` of them."""
         return [self._store.get(info.key) for info in self._key_lists()[known:]]
 
     def add_key_list(self, data: bytes) -> None:
-        """Store a key list behind the others. None is ever removed: a device may still need it."""
+        """Append a signed key list. Older lists are kept, because a device may still need them.
+
+        Raises `StoreUnavailable` if concurrent writers keep taking the next number.
+        """
         for _ in range(TRIES):
             number = max((_numbers(info)[0] for info in self._key_lists()), default=0) + 1
             if self._store.put_if_absent(Key(f"{self._root}keys/{number:010}.tmk"), data):

@@ -51,7 +51,7 @@ def trust(
 
 
 def described(reported: DeviceKeys | None) -> str:
-    """Return what a device reports of its keys, for people."""
+    """Format a device's trusted keys and root key as one line; None means it reports none."""
     if reported is None:
         return "not reported; only a new firmware changes them"
     changed_by = f"root {reported.root}" if reported.root else "only a new firmware changes them"

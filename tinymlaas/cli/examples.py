@@ -187,11 +187,14 @@ EXAMPLES: Mapping[str, Mapping[str, str]] = {
     "keys list": {"List the keys and their fingerprints": "keys list"},
     "store gc": {"Show what would be removed": "store gc --older-than 30d --dry-run"},
 }
-"""For each command, what each example does and its arguments."""
+"""Maps each command to its examples, each as a description and the arguments to type."""
 
 
 def text(command: str) -> str:
-    """Return the examples of a command; for a group, also the first of each of its commands."""
+    """Return the examples section of the help of `command`, such as "rollout start".
+
+    For a group of commands, it also has the first example of each subcommand.
+    """
     shown = list(EXAMPLES.get(command, {}).items())
     for name, examples in EXAMPLES.items():
         if name.startswith(f"{command} "):

@@ -64,7 +64,10 @@ class LastWins:
 
 @dataclass(frozen=True)
 class Share:
-    """The option `flag` is a share, which `check` tests for a missing or a surplus % sign."""
+    """Warns if the value of `flag` seems to lack a % sign, or to have a stray one.
+
+    `check` is `of_maximum` for an upper limit, and `of_minimum` for a lower limit.
+    """
 
     flag: str
     check: Callable[[str, object], Iterator[str]]

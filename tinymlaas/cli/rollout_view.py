@@ -61,7 +61,10 @@ def state_lines(found: RolloutSummary) -> list[str]:
 
 
 def follow(output: Output, statuses: Iterable[RolloutStatus]) -> RolloutStatus:
-    """Print only what is new in each of one or more statuses, and return the last."""
+    """Print the lines of each status that the previous one lacked, and return the last status.
+
+    `statuses` must not be empty.
+    """
     printed: list[str] = []
     for found in statuses:
         lines = state_lines(found)

@@ -52,7 +52,7 @@ def facts_table(title: str) -> Table:
 
 
 def printable(text: str) -> str:
-    """Return a name from outside unchanged, or quoted and escaped if it has control characters."""
+    """Return untrusted text unchanged, or quoted and escaped if it is not printable."""
     return text if text.isprintable() else ascii(text)
 
 

@@ -45,7 +45,11 @@ Record = tuple[int, bytes]  # an address, and the bytes from there on
 
 @dataclass(frozen=True)
 class Container:
-    """A file of some `kind`, its `parts` by name or address, and `advice` on getting a binary."""
+    """The unpacked content of a firmware container, such as an Intel HEX or zip file.
+
+    `kind` names the format in messages. `parts` maps each zip member's name, or the start address
+    of each contiguous block, to its bytes. `advice` tells the user how to get a plain binary.
+    """
 
     kind: str
     parts: dict[str, bytes]
@@ -53,11 +57,11 @@ class Container:
 
 
 def opened(data: bytes) -> Container | None:
-    """Return what a file holds; None if it is no container. Its content decides, not its name.
+    """Unpack a firmware container, recognised by its content; return None for any other file.
 
     Raises:
-        VerificationError: it is incomplete or damaged.
-        UsageError: it holds too much.
+        VerificationError: the container is incomplete or damaged.
+        UsageError: it exceeds a size limit, or uses an unsupported zip compression.
     """
     if data.startswith((b"\xff\xfe:\0", b"\xff\xfeS\0")):  # as PowerShell's > writes text
         data = data.decode("utf-16", errors="replace").encode()
@@ -95,7 +99,15 @@ def _joined(kind: str, records: Iterable[Record], advice: str) -> Container:
 
 
 def _record(line: bytes, skipped: int, number: int, overhead: int, total: int) -> bytes:
-    """Return the bytes of a line. The first and `overhead` count them, and their sum is `total`."""
+    """Decode one line of an Intel HEX or S-record file, and check its length and checksum.
+
+    The hex digits begin after `skipped` characters. The record's length must be its first byte plus
+    `overhead`, and its bytes must sum to `total` modulo 256. `number` counts records from 1.
+
+    Raises:
+        ValueError: the record is malformed.
+        UsageError: the file has too many records.
+    """
     if number > _MOST_RECORDS:
         raise UsageError(f"the file has more than {_MOST_RECORDS:,} records: {_BINARY}")
     try:
@@ -122,7 +134,11 @@ def _intel_hex(text: bytes) -> Iterator[Record]:
 
 
 def _s_records(text: bytes) -> Iterator[Record]:
-    """Yield the data. The last record is optional, so only the image shows if some are missing."""
+    """Yield the address and bytes of each data record of an S-record file.
+
+    The termination record is optional, so a file that lacks its last lines is not detected here.
+    The later check of the MCUboot image finds that.
+    """
     for number, line in enumerate(_LINE.finditer(text), 1):
         record = _record(line[0], 2, number, overhead=1, total=0xFF)
         if width := _SREC_ADDRESS_BYTES.get(line[0][:2]):
@@ -141,7 +157,7 @@ def _uf2(data: bytes) -> Iterator[Record]:
 
 
 def _members(data: bytes) -> dict[str, bytes]:
-    """Return the files that an nRF Connect manifest lists; without one, the binaries."""
+    """Return the files that a zip's nRF Connect manifest lists, or else its .bin and .img files."""
     try:
         with zipfile.ZipFile(io.BytesIO(data)) as archive:
             members = archive.infolist()

@@ -23,13 +23,14 @@ _AS_IS = "if your devices take this format itself, add --firmware-as-is"
 
 
 def prepared(data: bytes, remarks: list[str], *, as_is: bool = False) -> bytes:
-    """Return the bytes that devices are sent for a file, and add to `remarks` what was done.
+    """Return the bytes to send to devices for a firmware file; append user notes to `remarks`.
 
-    Only an image for MCUboot is taken out of a container. It says where it ends and has a hash, so
-    the result is certain; what any other boot loader expects would be a guess.
+    An MCUboot image is extracted from a container such as a HEX or zip file, unless `as_is` is set.
+    Nothing else is extracted, because only such an image has a length and a hash that confirm the
+    result. A file that is not a container is returned unchanged.
 
     Raises:
-        UsageError: the file is a container, and does not hold exactly one such image.
+        UsageError: the file is a container, and does not hold exactly one MCUboot image.
         VerificationError: the container or the image in it is incomplete or damaged.
     """
     found = None if as_is else firmware_containers.opened(data)
@@ -61,7 +62,10 @@ def _only_image(found: firmware_containers.Container) -> bytes:
 
 
 def _without_filling(data: bytes) -> bytes:
-    """Cut off what only fills a container's last block. A trailer at the slot's end is kept."""
+    """Verify an MCUboot image, and strip the padding of 0x00 or 0xFF bytes after its end.
+
+    If anything else follows the image, such as the trailer at the end of a slot, all is kept.
+    """
     version_of(data)
     header, protected, size, *_ = _HEADER.unpack_from(data)
     end = header + size + protected

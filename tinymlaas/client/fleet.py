@@ -49,7 +49,7 @@ _LOOK_SECONDS = 0.25
 _MOST_KINDS = 200  # of hardware, and of firmwares, in one order
 _SHOWN = 3
 _VERSIONS = 1 << 32
-_SPARE_VERSIONS = 1 << 20  # left over whatever a device claims to have run
+_SPARE_VERSIONS = 1 << 20  # kept free, however high a version a device reports
 _MOST_KEY_LISTS = 1000
 
 
@@ -428,9 +428,10 @@ def chosen_devices(meeting: Iterable[DeviceStatus], plan: RolloutPlan) -> list[D
 
 
 def next_version(used: Iterable[int], devices: Iterable[DeviceFacts]) -> int:
-    """Return a version that is higher than those `used` by rollouts, and that the devices accept.
+    """Return an image version above those `used` by rollouts and those the devices have run.
 
-    The clock makes versions rise even if the store was lost, and the others if the clock is wrong.
+    It is at least the Unix time, so versions rise even if the store was lost. A device's version
+    near the 32-bit limit is ignored, so that one device cannot use up the remaining versions.
     """
     run = (each.newest for each in devices if each.newest < _VERSIONS - _SPARE_VERSIONS)
     later = (each + 1 for each in itertools.chain(used, run))
@@ -448,7 +449,7 @@ def _check_signatures(order: RolloutOrder, lists: Sequence[key_list.SignedList])
 
 
 def _with_lists(device: DeviceStatus, lists: Sequence[key_list.SignedList]) -> DeviceStatus:
-    """Return a device as it will be once it has taken the key lists that wait for it."""
+    """Return the device's status with the keys it will trust after its pending key lists."""
     keys = key_list.eventual(device.facts.trusted_keys, lists)
     if keys is device.facts.trusted_keys:
         return device

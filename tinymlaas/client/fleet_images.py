@@ -91,10 +91,12 @@ class ImageMaker:
         ]
 
     def check(self, files: Iterable[bytes], fleet_keys: Callable[[], FleetKeys]) -> None:
-        """Refuse images whose key is revoked, and remark on those that only devices can verify.
+        """Refuse images signed by a revoked key, and add a remark if a key cannot be checked here.
+
+        `fleet_keys` is called only if an image's key is not in the keyring.
 
         Raises:
-            VerificationError: the user's or the farm's keyring revokes the key of one.
+            VerificationError: the user's or the farm's keyring revokes an image's signing key.
         """
         own = ImageKeys(from_environment(), self._remarks)
         signers = [image_signature.signers(data) for data in files]

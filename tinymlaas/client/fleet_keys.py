@@ -34,7 +34,7 @@ class _Fleet(Protocol):
 
 
 def opened(files: Iterable[bytes]) -> list[SignedList]:
-    """Return the lists in these files, without the damaged ones, which no device takes either."""
+    """Parse signed key lists, skipping damaged files, which devices would reject too."""
     found = []
     for data in files:
         try:
@@ -50,7 +50,7 @@ def lists_of(found: FleetKeys) -> list[SignedList]:
 
 
 def grouped(devices: Iterable[DeviceFacts], lists: Sequence[SignedList]) -> FleetKeys:
-    """Return the devices that take modules by their keys, the largest group first."""
+    """Group the devices that can install modules by their trusted keys, largest group first."""
     counts = Counter[DeviceKeys | None]()
     examples: dict[DeviceKeys | None, list[str]] = defaultdict(list)
     for facts in devices:
@@ -71,7 +71,7 @@ def grouped(devices: Iterable[DeviceFacts], lists: Sequence[SignedList]) -> Flee
 
 
 def revoked_in(found: FleetKeys, own: ImageKeys) -> set[str]:
-    """Return the keys that devices trust, although a keyring or a key list has revoked them."""
+    """Return the ids of keys that devices still trust, but a keyring or key list has revoked."""
     ids = {at for group in found.groups if group.keys for at in group.keys.keys}
     revoked = key_list.revoked_by(lists_of(found))
     revoked.update(each.fingerprint[: key_list.REVOKED_DIGITS] for each in own.revoked)
@@ -79,7 +79,10 @@ def revoked_in(found: FleetKeys, own: ImageKeys) -> set[str]:
 
 
 def outdated(found: FleetKeys, own: ImageKeys, now: datetime) -> list[str]:
-    """Return a warning for each change of the user's keys that no list brings to some devices."""
+    """Return a warning for each revoked, replaced or invalid key that devices keep trusting.
+
+    Key lists that are stored but not yet delivered count as applied.
+    """
     lists, warnings = lists_of(found), []
     for keys in filter(None, (key_list.eventual(each.keys, lists) for each in found.groups)):
         entries = own.entries(keys.keys)
@@ -102,10 +105,11 @@ def outdated(found: FleetKeys, own: ImageKeys, now: datetime) -> list[str]:
 def built_in(
     keys: Sequence[str], root: Path | None, remarks: list[str]
 ) -> tuple[list[PublicKey], PublicKey | None, int]:
-    """Return the keys for a firmware, its root, and the version of the lists that it refuses.
+    """Return the trusted keys, root key and key list version to compile into a firmware.
 
-    Whoever names other `keys` may be building for another owner, so the user's own root is only
-    the default beside the user's own key.
+    The firmware accepts only key lists that the root has signed and that have a higher version.
+    Without a root, only a new firmware can change its keys. The user's own root is the default only
+    if no `keys` are named, since those may belong to another owner.
 
     Raises:
         UsageError: there is no such key.
@@ -204,7 +208,11 @@ def trust(fleet: _Fleet, keys: Sequence[str], former_root: Path | None) -> Fleet
 def _reached(
     found: FleetKeys, lists: Sequence[SignedList], authority: PublicKey, root: PublicKey
 ) -> list[DeviceKeys]:
-    """Return the keys that a list signed by `authority` would replace."""
+    """Return the key sets of the device groups whose root is `authority`, after pending lists.
+
+    Raises:
+        UsageError: some devices have a root, but none has `authority` or the user's `root`.
+    """
     rooted = [
         keys for each in found.groups if (keys := key_list.eventual(each.keys, lists)) and keys.root
     ]
@@ -217,7 +225,7 @@ def _reached(
 
 
 def _named(own: ImageKeys, names: Iterable[str], now: datetime) -> tuple[PublicKey, ...]:
-    """Return the keys with these names, and their former keys as far as there is room."""
+    """Return the keys with these names, plus as many of their predecessors as fit in a key list."""
     return _fitted([own.public(name, now) for name in names])
 
 
@@ -233,7 +241,13 @@ def _continued(own: ImageKeys, last: KeyList, now: datetime) -> tuple[PublicKey,
 
 
 def _fitted(choices: Sequence[Sequence[PublicKey]]) -> tuple[PublicKey, ...]:
-    """Return the first key of each choice, and as many of the others as a list has room for."""
+    """Select the keys for a key list: the first of each choice, then others while there is room.
+
+    Each choice is a required key followed by optional ones, such as the keys that it replaced.
+
+    Raises:
+        UsageError: the required keys alone are too many.
+    """
     needed = dict.fromkeys(each[0] for each in choices)
     if len(needed) > key_list.MOST_KEYS:
         raise UsageError(
@@ -246,7 +260,10 @@ def _fitted(choices: Sequence[Sequence[PublicKey]]) -> tuple[PublicKey, ...]:
 def _refuse_to_drop_unknown(
     own: ImageKeys, reached: Iterable[DeviceKeys], ids: Sequence[str]
 ) -> None:
-    """Refuse to take from devices, unasked, a key that was never rotated or revoked here."""
+    """Raise `UsageError` if a list of the keys `ids` would drop a trusted key by accident.
+
+    A key may be dropped if the user's keyring shows it as rotated, revoked or having an expiry.
+    """
     for dropped in sorted({at for each in reached for at in each.keys} - set(ids)):
         if not any(
             each.overlap_end or each.not_after or each.revoked_at for each in own.entries([dropped])
@@ -258,7 +275,11 @@ def _refuse_to_drop_unknown(
 
 
 def _revoked(own: ImageKeys, ours: Sequence[KeyList], found: FleetKeys) -> tuple[str, ...]:
-    """Return the latest revoked keys that devices may know; those of pools would crowd them out."""
+    """Return the fingerprint prefixes of the revoked keys to put in a new key list.
+
+    A list has limited room. Keys that devices may have trusted, and the user's own, are preferred
+    to other revoked keys, such as those of worker pools.
+    """
     known = {key.key_id for each in ours for key in each.keys}
     known.update(at for group in found.groups if group.keys for at in group.keys.keys)
     ranked = sorted(
@@ -271,7 +292,10 @@ def _revoked(own: ImageKeys, ours: Sequence[KeyList], found: FleetKeys) -> tuple
 
 
 def _newest(fleet: _Fleet, revoked: Sequence[str], now: datetime) -> int:
-    """Return the highest version that the owner has used; it may be ahead of the clock."""
+    """Return the highest image version of recent rollouts, or the Unix time if that is higher.
+
+    Rollouts signed by a `revoked` key are ignored, since a thief may have chosen their version.
+    """
     newest = int(now.timestamp())
     for each in fleet.rollouts(_MOST_ROLLOUTS).rollouts:
         if each.version > newest:

@@ -1,4 +1,4 @@
-"""Makes the public functions speak of keyword arguments, where the parts below speak of flags."""
+"""Adapts the messages of the Python API to name keyword arguments instead of CLI flags."""
 
 from __future__ import annotations
 
@@ -19,9 +19,11 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 
 def python_interface(function: F) -> F:
-    """Warn about doubtful options of `function`, and respell its errors and its result's remarks.
+    """Decorate a function of the Python API so that its messages name keyword arguments.
 
-    The command line and the HTTP API call it through `with_flags`, and do both in their own way.
+    Flags are rewritten in its errors and in its result's `remarks` and `notes`. Options that have
+    no effect or may be misread cause a `UserWarning`. The command line and the HTTP API report
+    these things themselves, so they bypass the decorator with `with_flags`.
     """
 
     @functools.wraps(function)
@@ -52,7 +54,7 @@ def python_interface(function: F) -> F:
 
 
 def with_flags(function: F) -> F:
-    """Return a function or bound method without its `python_interface`."""
+    """Return a function or bound method without its decorators, so its messages keep CLI flags."""
     if isinstance(function, MethodType):
         return cast(F, MethodType(inspect.unwrap(function.__func__), function.__self__))
     return cast(F, inspect.unwrap(function))

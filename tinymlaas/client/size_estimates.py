@@ -1,4 +1,4 @@
-"""Asks this machine's compilers what a model's module will take on many cores, for ``fit``."""
+"""Estimates a model's flash and RAM on many cores with the local compilers, for ``fit``."""
 
 from __future__ import annotations
 
@@ -25,15 +25,15 @@ from tinymlaas.workers.build.size_estimate import estimates
 from tinymlaas.workers.compilers.registry import Registry
 
 _THREADS = 2
-# A job of the sandbox costs more than a small model's estimate, so one job makes several. More
-# would bring a large model near the job's time limit.
+# Starting a sandbox job costs more than estimating a small model, so estimates are batched. A
+# larger batch would bring a large model near the job's time limit.
 _BATCH = 16
 _FIRST, _SPARE, _WITHOUT_SIZES, _RESERVE = range(4)
 
 
 @dataclass(eq=False)
 class _Question:
-    """A candidate on one core. `answer` stays None if it is not asked."""
+    """A request to estimate one candidate on one core. `answer` stays None if it is skipped."""
 
     candidate: Candidate
     target: CapabilityClass
@@ -42,7 +42,10 @@ class _Question:
 
 @dataclass(frozen=True)
 class Estimator:
-    """Estimates modules called `name` of one inspected, static `model`."""
+    """Estimates the flash and RAM of one model's candidates without building them.
+
+    `model` is the model's file with static shapes, and `name` is the module's symbol prefix.
+    """
 
     registry: Registry
     options: Options
@@ -53,8 +56,9 @@ class Estimator:
     def on(self, groups: Sequence[Sequence[DeviceProfile]]) -> list[list[CandidateEstimate]]:
         """Return the candidates' estimates for each group of boards that have the same core.
 
-        As in a race, some candidates are asked only if those before them refuse the model. One that
-        gives no sizes is asked only if its taking the model would change a board's verdict.
+        As in a race, fallback candidates are tried only if the earlier ones reject the model. A
+        compiler that cannot estimate sizes is asked whether it accepts the model only if that could
+        change a board's verdict.
         """
         choice = self.options.compiler
         described = [each.describe() for each in self.registry.chosen(choice).values()]
@@ -97,7 +101,7 @@ class Estimator:
     def _due(
         self, questions: Sequence[_Question], boards: Sequence[DeviceProfile], turn: int
     ) -> list[_Question]:
-        """Return the questions of one core to ask in this `turn`."""
+        """Return the requests for one core that are still needed in the round `turn`."""
         answers = [each.answer for each in questions if each.answer]
         served = {each.candidate.compiler.name for each in answers if not each.reasons}
         if turn == _RESERVE and served:
@@ -114,7 +118,7 @@ class Estimator:
         return due
 
     def _ask(self, batch: Sequence[_Question]) -> None:
-        """Answer questions that are all for one compiler."""
+        """Fill in the `answer` of each request in `batch`. All must be for the same compiler."""
         asked, tasks = [], []
         for each in batch:
             if rejected := rejection(each.candidate, self.inspection.summary, each.target):

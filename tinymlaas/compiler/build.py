@@ -118,7 +118,10 @@ class Built:
 
     @property
     def _unfused(self) -> bool:
-        """True if the user forbids fused multiply-adds, or the model's would be slower."""
+        """Whether the C compiler must not emit fused multiply-adds (FMA).
+
+        That is so if the user forbids them, or if the model has floats and FMA is slow on the core.
+        """
         if self.switches.fuses(self.core):
             return False
         return self.switches.fma is False or _has_floats(self.program)

@@ -36,7 +36,7 @@ _COMMENT = re.compile(r"/\*.*?\*/", re.DOTALL)
 _LOOP = re.compile(r"( *)(?:for|while|do)\b")
 _BSS = 8
 _SHALLOW = 3
-_INTEGER_STACK = 80  # bytes more for float layers that use integer arithmetic
+_INTEGER_STACK = 80  # extra bytes of stack for float layers computed with integer arithmetic
 
 
 @dataclass(frozen=True)

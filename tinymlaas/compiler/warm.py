@@ -7,4 +7,4 @@ from tinymlaas.compiler.kernels.common import library, templates
 
 templates.load()
 library.paths()
-onnx.defs.has("Relu")  # the first question registers the schemas of all operators
+onnx.defs.has("Relu")  # the first lookup registers the schemas of all operators

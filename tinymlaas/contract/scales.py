@@ -8,11 +8,14 @@ from __future__ import annotations
 import struct
 from collections.abc import Sequence
 
-_LAST_BIT = 30  # of the agent's mask, which stands for all later tensors too
+_LAST_BIT = 30  # this bit of the agent's mask covers tensor 30 and all later ones
 
 
 def scales_text(tensors: Sequence[tuple[float, int]], inputs: int) -> str:
-    """Return scales and zero points as ``0.1@-128->0.25@0``; empty if no tensor has a scale."""
+    """Format each tensor's (scale, zero point), as in ``0.1@-128->0.25@0``.
+
+    The first `inputs` tensors stand before the arrow. The text is empty if no tensor has a scale.
+    """
     if not any(scale for scale, _ in tensors):
         return ""
     named = [f"{_shortest(scale)}@{zero}" for scale, zero in tensors]
@@ -20,9 +23,11 @@ def scales_text(tensors: Sequence[tuple[float, int]], inputs: int) -> str:
 
 
 def changed_scale(running: str, new: str, followed: int) -> str:
-    """Return which scale changes that the firmware does not follow; empty if none, or unknown.
+    """Return a message about the first change of scale or zero point that firmware would miss.
 
-    `followed` has a bit for each tensor, inputs first.
+    `running` and `new` are the `scales_text` of two modules. `followed` has a bit for each tensor,
+    inputs first, which is set if the firmware reads that tensor's scale from the module. The result
+    is empty if there is no such change, or if either text is empty.
     """
     for number, (before, after) in enumerate(zip(_tensors(running), _tensors(new), strict=False)):
         if before != after and not followed >> min(number, _LAST_BIT) & 1:
@@ -46,7 +51,7 @@ def _tensors(text: str) -> list[tuple[str, int, str, str]]:
 
 
 def _shortest(scale: float) -> str:
-    """Return the fewest digits that give the same float32."""
+    """Return the shortest decimal text that parses to the same float32 as `scale`."""
     for digits in range(1, 9):
         text = f"{scale:.{digits}g}"
         if struct.pack("f", float(text)) == struct.pack("f", scale):

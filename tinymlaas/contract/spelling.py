@@ -27,7 +27,7 @@ _TOKEN = re.compile(
 
 @dataclass(frozen=True)
 class Spelling:
-    """How an interface writes an option: the `quote` around a text, and its word for `true`."""
+    """The syntax of options in one interface: its `quote` for strings, and its word for `true`."""
 
     quote: str
     true: str

@@ -1,7 +1,7 @@
-"""Says which variants of a candidate are estimated with its build, so that a race may skip them.
+"""Chooses the variants to estimate during a candidate's build, so that a race may skip them.
 
-Scheduler and workers both ask here. The answer depends only on the task, so a stored outcome has
-the same estimates whichever job had it built.
+The scheduler and the workers both use this module. The choice depends only on the task, so a cached
+outcome has the same estimates whichever job built it.
 """
 
 from __future__ import annotations
@@ -13,7 +13,12 @@ _FEW_MACS = 100_000  # only larger convolutions get kernels that trade flash for
 
 
 def compared_variants(compiler: CompilerDescription, task: CompileTask) -> list[dict[str, str]]:
-    """Return the options of the variants that wait for `task`, if it is the first of its race."""
+    """Return the compiler options of each variant to estimate while `task` is built.
+
+    The scheduler holds these variants back until it has the estimates. The list is empty if the
+    compiler cannot compare variants, or if `task` is itself a packed, RAM-limited or conditional
+    variant.
+    """
     summary, conditional = task.summary, compiler.conditional_variants or ()
     derived = (PACKED, *(each.options for each in conditional))
     if (
@@ -28,9 +33,12 @@ def compared_variants(compiler: CompilerDescription, task: CompileTask) -> list[
 
 
 def _may_ignore_objective(task: CompileTask) -> bool:
-    """Return whether all objectives may give the same kernels. If not, they start together."""
+    """Return whether the variants for latency, flash and RAM may all produce the same kernels.
+
+    If not, waiting for their estimates would save no build, so they all start at once.
+    """
     summary = task.summary
-    if task.target.core.small:  # these have one set of integer kernels
+    if task.target.core.small:  # 8- and 16-bit cores have only one set of integer kernels
         return True
     convolves = any("conv" in use.name.lower() for use in summary.operators)
     return summary.quantised and (summary.macs < _FEW_MACS or not convolves)

@@ -21,18 +21,18 @@ from tinymlaas.evaluate import significance
 from tinymlaas.evaluate.significance import Floats
 
 LEAST_INFERENCES = 50
-"""With each version, before anything but errors, crashes, resets and time is compared."""
+"""The inferences that each version needs before saturation, confidence or classes are compared."""
 LEAST_CONTROLS = 3
 
 _LEAST_ERRORS, _LEAST_RESETS, _LEAST_TIMED, _LEAST_MICROSECONDS = 3, 3, 10, 1000
-_LEAST_OF_A_CLASS = 8  # inferences; fewer may be missing by chance
-_DUE_OF_A_CLASS = 12  # a gate waits for so many, which leaves a margin above the least
-_MOST_UNSEEN = 0.25  # of the inferences outside the commonest class
-_MOST_RESETS = 255  # where a device stops counting
+_LEAST_OF_A_CLASS = 8  # a class with fewer expected inferences may be absent by chance
+_DUE_OF_A_CLASS = 12  # inferences of a class that a gate waits for; a margin above the minimum
+_MOST_UNSEEN = 0.25  # share of minority-class inferences that may be in classes too rare to judge
+_MOST_RESETS = 255  # a device's reset counter saturates at this value
 _LEAST_SITES = 3  # with fewer updated devices, a class must change twice as much
 _FEW_DEVICES = 5  # too few to show how devices vary
-# The p-values below which a rollout waits until the doubt is settled. A single crash or reset can
-# exceed its limit by chance, so these must be less likely.
+# Below these p-values a rollout waits for more evidence. A single chance crash or reset can exceed
+# its limit, so those two signals have the stricter threshold.
 _SUSPICIOUS, _SUSPICIOUS_EVENTS = 0.1, 0.02
 _PERMUTATION_LEVEL = 0.005
 _CLASSES, _BINS = 16, 8
@@ -44,9 +44,11 @@ Mask = npt.NDArray[np.bool_]
 
 
 class History(NamedTuple):
-    """A device's totals: in its `past`, at the `start` of the compared hours, and the `latest`.
+    """Three snapshots of one device's cumulative counters.
 
-    `past` is None if it had no former module, and `start` if its counting began in these hours.
+    `past` covers the former module, and is None if the device had none. `start` was taken when the
+    comparison period began, and is None if the device began counting during that period. `latest`
+    is the most recent snapshot.
     """
 
     past: Counters | None
@@ -58,8 +60,10 @@ class History(NamedTuple):
 class Difference:
     """By how much the new module is worse in one signal, in the unit of that signal's limit.
 
-    `p` is None if there are too few devices for a test. `scores` are those of the two sides, where
-    an odd site could mislead Student's test.
+    `p` is the one-sided p-value, or None if there are too few devices for a test. `words` describes
+    the difference to the user. `scores` holds the scores of the updated devices and of the
+    controls. It is set where an outlier could mislead Student's t-test, so that a permutation test
+    can confirm the result.
     """
 
     signal: Signal
@@ -69,7 +73,7 @@ class Difference:
     scores: tuple[Floats, Floats] | None = None
 
     def is_proven(self, level: float) -> bool:
-        """Return whether it is significant at this level."""
+        """Return whether the difference is significant at `level`; at level 0 it never is."""
         if self.p is None or self.p > level or not level:
             return False
         if self.scores is None or self.scores[0].min() > self.scores[1].max():
@@ -78,7 +82,7 @@ class Difference:
 
     @property
     def is_suspicious(self) -> bool:
-        """Whether it is unlikely to be chance, or cannot be tested."""
+        """Whether the difference is unlikely to be chance, or has too few devices for a test."""
         events = self.signal in (Signal.CRASHES, Signal.RESETS)
         return self.p is None or self.p < (_SUSPICIOUS_EVENTS if events else _SUSPICIOUS)
 
@@ -109,7 +113,7 @@ def _table(counters: Sequence[Counters]) -> Floats:
 
 
 def _between(starts: Sequence[Counters | None], ends: Sequence[Counters]) -> _Counts:
-    """Return what was counted after `starts`; its seconds are 0 where they are not known."""
+    """Return each device's counts between two snapshots; an unknown duration is 0 seconds."""
     begun = [start or Counters(until=end.since) for start, end in zip(starts, ends, strict=True)]
     first = _table(begun)
     table = np.maximum(_table(ends) - first, 0)
@@ -118,10 +122,17 @@ def _between(starts: Sequence[Counters | None], ends: Sequence[Counters]) -> _Co
 
 
 class Comparison:
-    """The `updated` devices beside their `controls`. Fewer than three controls count as none."""
+    """Compares updated devices with control devices, which still run the former module.
+
+    Controls that counted nothing in the period are ignored. If fewer than three remain, each
+    updated device is compared only with its own past.
+    """
 
     def __init__(self, updated: Sequence[History], controls: Sequence[History]) -> None:
-        """Compute what each device has counted in its past, and in the compared hours."""
+        """Gather two sets of counts for each device: its baseline, and the period under comparison.
+
+        Controls, which still run the previous model, are left out if their counts did not change.
+        """
         controls = [each for each in controls if each.latest != each.start]
         controls = controls if len(controls) >= LEAST_CONTROLS else []
         self.devices, self.controls = len(updated), len(controls)
@@ -144,11 +155,11 @@ class Comparison:
 
     @property
     def size(self) -> int:
-        """How much there is to judge by: devices, inferences and resets."""
+        """The amount of evidence: the sum of updated devices, their inferences and their resets."""
         return self.devices + self.inferences + int(self._now.resets[self._updated].sum())
 
     def shortage(self, limits: Mapping[Signal, float]) -> str:
-        """Return what is missing for a comparison by the signals with `limits`, if anything."""
+        """Return why there is too little data to compare the signals in `limits`, if that is so."""
         if self.inferences < LEAST_INFERENCES:
             return f"its devices have run {self.inferences} of {LEAST_INFERENCES} inferences"
         classifies = self._updated & self._classifying & self._has_past
@@ -167,14 +178,14 @@ class Comparison:
         return ""
 
     def has_one_class(self) -> bool:
-        """Return whether both modules gave nearly only one class, which says nothing of others."""
+        """Return whether both modules nearly always predicted the same single class."""
         classifies = self._updated & self._classifying & self._has_past
         then, now = self._then.classes[classifies].sum(0), self._now.classes[classifies].sum(0)
         commonest = (then + now).argmax()
         return all(each.sum() - each[commonest] < _DUE_OF_A_CLASS for each in (then, now))
 
     def differences(self, limits: Mapping[Signal, float], min_failed: int) -> Iterator[Difference]:
-        """Yield a difference for each signal with a limit that the counts allow to compare.
+        """Yield a difference for each signal in `limits` that has enough data to be compared.
 
         Errors and crashes count only once `min_failed` devices have them.
         """
@@ -200,21 +211,26 @@ class Comparison:
     def _rate_test(
         self, counts: tuple[Floats, Floats], exposures: tuple[Floats, Floats], usable: Mask
     ) -> float:
-        """Test the updated devices' events against all events under the former module.
+        """Return the p-value that events are more frequent under the new module than the former.
 
-        This allows for the chance in few events, and not for the differences between devices.
+        `counts` and `exposures` (inferences or seconds) are pairs of per-device arrays: the past,
+        then the comparison period. This Poisson test allows for the noise in small counts, but not
+        for differences between devices.
         """
         (then, now), (exposure_then, exposure_now) = counts, exposures
         new, control = usable & self._updated, usable & ~self._updated
         past = usable & self._has_past
         exposure = exposure_then[past].sum() + exposure_now[control].sum()
         if not exposure:
-            return 0.0  # a first module has nothing to blame them on
+            return 0.0  # without a baseline, all events are attributed to the new module
         count = then[past].sum() + now[control].sum()
         return significance.higher_rate(now[new].sum(), exposure_now[new].sum(), count, exposure)
 
     def _device_test(self, scores: Floats, usable: Mask) -> float:
-        """Test that it is not only an odd device, where there are enough devices to tell."""
+        """Return the p-value that updated devices score higher in general, not just one outlier.
+
+        With no control and too few devices for a test, return 0 so that `_rate_test` decides alone.
+        """
         new, control = self._sides(scores, usable)
         if len(control):
             return significance.greater(new, control)
@@ -263,7 +279,7 @@ class Comparison:
     def _resets(self) -> Difference | None:
         then, now = self._then, self._now
         usable = (then.seconds > 0) & (now.seconds > 0) & (then.resets < _MOST_RESETS)
-        # One more than was seen, since a short past without a reset says little.
+        # Add one reset, since a short history without any does not show that the rate is zero.
         expected = (then.resets + 1) * _share(now.seconds, then.seconds)
         more = now.resets >= 2 * expected + _LEAST_RESETS
         resetting, elsewhere = self._sides(more.astype(float), usable)
@@ -280,7 +296,7 @@ class Comparison:
         )
 
     def _time(self) -> Difference | None:
-        """Compare without a test: the time depends on module and core, and hardly on chance."""
+        """Compare mean inference times. They hardly vary by chance, so no test is needed."""
         timed = [
             (past, latest)
             for past, _, latest in self._all[: self.devices]
@@ -326,7 +342,7 @@ class Comparison:
         return _tested(Signal.CONFIDENCE, *self._sides(before - after, shares.usable), limit, words)
 
     def _classes(self, limit: float) -> Difference | None:
-        """Score the total variation distance, less what sampling alone would give."""
+        """Compare class histograms by their total variation distance, less the sampling noise."""
         shares = self._histograms(self._then.classes, self._now.classes, self._classifying)
         if shares is None:
             return None
@@ -342,7 +358,11 @@ class Comparison:
         return _tested(Signal.CLASSES, new, control, limit if len(control) else 2 * limit, words)
 
     def _rates(self, limit: float) -> Difference | None:
-        """Score the factor by which a class has changed, so that rare classes count as much."""
+        """Return the most significant relative change in the rate of any one class.
+
+        A relative change gives rare classes as much weight as common ones. The p-value is
+        Bonferroni-corrected for the number of classes tested.
+        """
         shares = self._histograms(self._then.classes, self._now.classes, self._classifying)
         if shares is None or limit >= 1:
             return None
@@ -361,7 +381,7 @@ class Comparison:
         seen, seen_elsewhere = self._sides(shares.now[:, number] * count, shares.usable)
         if (most := max(expected.sum(), seen.sum())) < _LEAST_OF_A_CLASS:
             return None
-        # Where one device sees too few of a class, several devices make one unit.
+        # If single devices see this class too rarely, pool `unit` devices into each sample.
         unit = math.ceil(_LEAST_OF_A_CLASS * len(seen) / most - 1e-9)
         unit = min(unit, len(seen_elsewhere) // LEAST_CONTROLS or unit)
         new = _log_ratio(_in_units(seen, unit), _in_units(expected, unit))
@@ -385,7 +405,11 @@ class Comparison:
 
 
 class _Shares(NamedTuple):
-    """Each device's two histograms as shares, their sums, and which devices have both."""
+    """Normalised histograms, shaped (devices, bins), for the past and the comparison period.
+
+    `count_then` and `count_now` are each device's totals before normalising. `usable` marks the
+    devices that have both histograms.
+    """
 
     then: Floats
     now: Floats
@@ -395,7 +419,7 @@ class _Shares(NamedTuple):
 
 
 def _tested(signal: Signal, new: Floats, control: Floats, bound: float, words: str) -> Difference:
-    """Test the scores against the control's or, without one, against a `bound`."""
+    """Test whether the `new` scores exceed the control's or, without a control, `bound`."""
     if len(control):
         p = significance.greater(new, control)
         return Difference(signal, _mean(new) - _mean(control), p, words, (new, control))
@@ -423,6 +447,6 @@ def _log_ratio(seen: Floats, expected: Floats) -> Floats:
 
 
 def _in_units(values: Floats, unit: int) -> Floats:
-    """Return the sums of runs of about `unit` values."""
+    """Split `values` into consecutive groups of about `unit` items; return each group's sum."""
     count = len(values) // unit
     return np.bincount(np.arange(len(values)) * count // max(len(values), 1), values).astype(float)

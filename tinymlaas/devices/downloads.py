@@ -18,7 +18,7 @@ from tinymlaas.devices.transport import Peer
 
 FOLDER = "p"
 _LARGEST_BLOCK = 6  # as CoAP writes sizes: 16 << 6 bytes
-_NAME = re.compile(r"([^.]*)(?:\.([0-9]{1,9}))?")  # a token, and the bytes that are left out
+_NAME = re.compile(r"([^.]*)(?:\.([0-9]{1,9}))?")  # token[.number of bytes the device has]
 _EXPECTED_SECONDS, _LOOK_SECONDS = 30.0, 0.25
 
 
@@ -38,9 +38,11 @@ class Offer:
 
 
 class Downloads:
-    """Each package is at a URI that cannot be guessed, for as long as its update lasts.
+    """Serves each package at a URI of its own, for as long as its update lasts.
 
-    The URI follows from the package and the device, so it is the same after a restart.
+    The URI is derived from the package and the device, so it is the same after a restart. Over DTLS
+    the device's key keeps it secret. Over plain CoAP, anyone who knows the device's name and the
+    package's digest can compute it.
     """
 
     def __init__(self) -> None:
@@ -49,12 +51,12 @@ class Downloads:
         self._expected_until = 0.0
 
     def expect(self) -> None:
-        """Note that the previous server's offers are about to be made again."""
+        """Note a server restart: for 30 s, downloads in progress wait for their offer to return."""
         self._expected_until = time.monotonic() + _EXPECTED_SECONDS
 
     @contextlib.contextmanager
     def offer(self, name: str, peer: Peer, package: Package) -> Iterator[Offer]:
-        """Offer a package to the device `name`, by the way that it has come: DTLS, or plain."""
+        """Offer a package to the device `name` over its own transport, DTLS or plain CoAP."""
         digest = hmac.digest(peer.key + name.encode(), package.digest, "sha256")
         token = base64.urlsafe_b64encode(digest[:12]).decode()
         offer = Offer(f"{peer.server_uri}/{FOLDER}/{token}", package, peer.identity is not None)
@@ -70,7 +72,7 @@ class Downloads:
         number, _, size = request.opt.block2 or (0, False, _LARGEST_BLOCK)
         named = _NAME.fullmatch(name)
         token, held = (named[1], int(named[2] or 0)) if named else ("", 0)
-        # A client ends its download at an error, so one that is under way is kept waiting.
+        # Clients abort a download on any error, so after a restart wait for the offer to return.
         while number and token not in self._offers and time.monotonic() < self._expected_until:
             await asyncio.sleep(_LOOK_SECONDS)
         offer = self._offers.get(token)
@@ -89,7 +91,7 @@ class Downloads:
             code=Code.CONTENT,
             payload=package.rest(held, start, end),
             content_format=OPAQUE,
-            etag=package.digest[:4],  # by which a client that resumes knows the package again
+            etag=package.digest[:4],  # lets a resuming client check that the package is the same
             block2=(number, end < total, size),
             size2=None if number else total,
         )

@@ -72,8 +72,8 @@ class Session(Peer):
         except SSL.WantReadError:
             return
         if limit := _record_limit(datagram):
-            # OpenSSL ends the session at a longer message. A block is a power of two, like the
-            # limit, and needs room for CoAP's header.
+            # OpenSSL ends the session if a message exceeds the limit. Block sizes and the limit are
+            # powers of two, so half the limit is the largest block with room for the CoAP header.
             self.maximum_payload_size = min(limit // 2, Peer.maximum_payload_size)
             self.maximum_block_size_exp = self.maximum_payload_size.bit_length() - 5
         self.port.transmit(datagram, self)
@@ -284,9 +284,10 @@ class SecurePort(Port):
 
 
 def _record_limit(datagram: bytes) -> int:
-    """Return the record size that our ServerHello agrees to; 0 for none, or for another datagram.
+    """Return the maximum fragment length in a ServerHello datagram, in bytes (RFC 6066, 4).
 
-    OpenSSL's Python binding has no function that returns it.
+    Return 0 if the datagram is no ServerHello or lacks that extension. The datagram is parsed here
+    because OpenSSL's Python binding does not expose the value.
     """
     message = datagram[_HEADER_BYTES : _HEADER_BYTES + int.from_bytes(datagram[11:13])]
     if datagram[0] != _HANDSHAKE or datagram[3:5] != b"\0\0" or message[0] != _SERVER_HELLO:

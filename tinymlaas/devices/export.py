@@ -44,7 +44,8 @@ def export(
 ) -> list[str]:
     """Write agent, port and build file into the new `folder`; return the paths of the files.
 
-    With a `root`, devices take the key lists that it signs, if they are newer than `keys_version`.
+    With a `root` key, devices accept key lists that it has signed and whose version is higher than
+    `keys_version`.
 
     Raises:
         UsageError: the agent cannot run on the board, or `folder` holds something.

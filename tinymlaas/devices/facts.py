@@ -18,15 +18,17 @@ from tinymlaas.devices.sensors import with_sensors
 from tinymlaas.targets.reported import facts_of
 
 DEVICE, FIRMWARE, SOFTWARE, MODULE = 3, 5, 9, 26241  # the last is defined in agent/object.xml
-_MOVED_SOFTWARE = 26242  # object 9 of the Zephyr module, in a firmware that has another object 9
+# The Zephyr module serves object 9 under this number if the firmware has its own object 9.
+_MOVED_SOFTWARE = 26242
 _BATTERY, _DIGEST, _COUNTERS, _COMPRESSION, _RUNS_ON_TRIAL = 9, 10, 24, 25, 2
 _FAULT, _TRUSTED_KEYS = 22, 26
-_REVOKED = 10  # a fault of the agent; it is no `Fault`, for older clients refuse unknown ones
+_REVOKED = 10  # an agent's fault code; not in `Fault`, as older clients reject unknown values
+# Binary resources. A client without TLV support is asked for each of them separately.
 _OPAQUE = (
     _DIGEST,
     _COUNTERS,
     _TRUSTED_KEYS,
-)  # a client without TLV is asked for each of these as bytes
+)
 _NAME, _VERSION, STATE, RESULT, ACTIVE = 0, 1, 7, 9, 12  # of object 9
 INITIAL, DOWNLOAD_STARTED, DOWNLOADED, DELIVERED, INSTALLED = range(5)
 
@@ -137,7 +139,11 @@ def take(registry: Registry, device: Device, sent: Mapping[tuple[int, ...], str]
 
 
 def _keys(value: Value | None) -> DeviceKeys | None:
-    """Return the keys of resource 26: a version of 4 bytes, then ids of 8, the root's first."""
+    """Parse the device's trusted keys from resource 26; return None if it is malformed.
+
+    The value is a 4-byte little-endian version followed by 8-byte key ids. The first id is the root
+    key's, and is all zeros if the device has no root key.
+    """
     if not isinstance(value, bytes) or len(value) not in range(20, 77, 8):
         return None
     root, *keys = (value[at : at + 8] for at in range(4, len(value), 8))

@@ -37,7 +37,10 @@ def total(counters: Sequence[Counters], version: int = 0) -> FieldReport:
 
 
 def _in_inferences(counters: Counters, histogram: Sequence[int]) -> Sequence[float]:
-    """Undo a device's halving of a histogram, which earlier servers stored as it came."""
+    """Scale a histogram back up to the number of successful inferences.
+
+    Devices halve their histograms to keep them small, and older servers stored them unscaled.
+    """
     counted, good = sum(histogram), counters.inferences - counters.errors
     return [count * good / counted for count in histogram] if 0 < counted < good else histogram
 

@@ -54,9 +54,10 @@ class FirmwareUpdate(Update):
     async def replace(
         self, package: Package, former: str, sent: Callable[[Package], None], *, activated: bool
     ) -> None:
-        """Return when the device has left its `former` firmware, or says so. Raises Failed.
+        """Install `package` in place of the `former` firmware version. Raises Failed.
 
-        If it was `activated` before, the device is first asked what has become of that.
+        Return once the device reports another version, or reports success. If the update was
+        `activated` before, the device is first asked for its outcome.
         """
         problem, attempts, most = "", 0, MOST_REFUSALS + activated
         while attempts - self.transfer.gains < most:
@@ -128,7 +129,7 @@ class FirmwareUpdate(Update):
                 succeeded = asked and result == _SUCCEEDED
                 if changed or not succeeded or patience <= 0:
                     return changed or succeeded
-                # Others report it before they restart. The rollout judges the version after that.
+                # Other devices report success before they restart, so wait for the new version.
                 seconds = min(seconds, patience)
                 patience -= seconds
             elif state == _DOWNLOADED and result != _DEFERRED and not started:

@@ -19,8 +19,8 @@ from tinymlaas.contract.fleet import RolloutState as State
 from tinymlaas.devices.judgement import Finding, Judgement
 from tinymlaas.devices.membership import Membership
 
-_REFUSALS = 5  # if so many devices refuse it before any takes it, the trouble is hardly theirs
-_WITNESSES = 10  # beside so many devices that run it, one silent device says nothing
+_REFUSALS = 5  # halt if this many devices refuse the update before any has installed it
+_WITNESSES = 10  # once this many devices run the update, a single silent device is ignored
 _NOT_ENOUGH = "not enough evidence: "
 _REFUSED = "none of its devices can take it"
 
@@ -28,14 +28,18 @@ Held = tuple[Hold, str] | None
 
 
 def group_size(group: str, total: int) -> int:
-    """Return how many of `total` devices ``5`` or ``20%`` are: at least one."""
+    """Convert a group size such as ``5`` or ``20%`` (of `total`, rounded up) to a device count."""
     if not group.endswith("%"):
         return int(group)
     return max(1, math.ceil(float(group[:-1]) * total / 100 - 1e-9))
 
 
 class Gatekeeper:
-    """Holds a rollout's state and lets it through its gates. A change sets `changed`."""
+    """Holds a rollout's state and decides when it may pass the gate after each group.
+
+    A gate is the set of checks between two groups: soak time, evidence and approval. `changed` is
+    set whenever the status changes.
+    """
 
     def __init__(self, members: Membership, judgement: Judgement, before: RolloutStatus) -> None:
         """Continue from the status `before`."""
@@ -52,9 +56,10 @@ class Gatekeeper:
 
     @property
     def awaits_evidence(self) -> bool:
-        """Whether it waits for its devices to count more.
+        """Whether the rollout waits for more counters from its devices before it can be judged.
 
-        That has no `Hold` of its own, since released readers of events refuse unknown values.
+        This has no `Hold` value of its own, because released clients reject events with unknown
+        values.
         """
         return self.held is not None and self.held[1].startswith(_NOT_ENOUGH)
 
@@ -67,7 +72,7 @@ class Gatekeeper:
         return [group_size(group, len(self._members.progress)) for group in self._order.groups]
 
     def is_enough(self, wanted: int) -> bool:
-        """Return whether the plan's share of `wanted` devices is done."""
+        """Return whether at least the plan's `done_at` share of `wanted` devices is updated."""
         return len(self._members.at[Step.DONE]) >= self._order.done_at * wanted - 1e-9
 
     def obey(self, command: Command, now: float) -> None:
@@ -83,7 +88,7 @@ class Gatekeeper:
             self._enter(State.PAUSED if command is Command.PAUSE else State.STOPPED, now, kept)
 
     def _resume(self, now: float) -> None:
-        """Accept whatever holds the rollout, and try the excluded devices again."""
+        """Override the current hold on the owner's behalf, and retry the excluded devices."""
         gates = self.gates
         if self.hold is Hold.HALTED:
             waived = (*gates.waived, *filter(None, [gates.tripped]))
@@ -144,14 +149,18 @@ class Gatekeeper:
         return members.start_rollbacks(now, free)
 
     def widen(self, now: float, free: Callable[[str], bool]) -> list[str]:
-        """Find the current group from the counts alone, so devices that join late skip no group."""
+        """Advance the rollout, and return the names of the devices whose update starts now.
+
+        `free` tells whether a device is available for an update. The current group is derived from
+        the device counts alone, so devices that join late cannot make the rollout skip a group.
+        """
         updating, sizes = len(self._members.at[Step.UPDATING]), self.sizes()
         placed = len(self._members.at[Step.DONE]) + updating + len(self._members.roster.unconfirmed)
         group = next((at for at, size in enumerate(sizes) if size > placed - updating), len(sizes))
         while self.gates.cleared and sizes[self.gates.cleared - 1] > placed:
             self._note(cleared=self.gates.cleared - 1)
         ready = self._members.ready()
-        again = ready & self._members.roster.unconfirmed  # they are back, and have a place
+        again = ready & self._members.roster.unconfirmed  # reconnected; already counted in a group
         ready = ready - again if group < len(sizes) else set()
         refusals = 0 if self._members.at[Step.DONE] else self._recent(self._members.roster.excluded)
         held: Held = None
@@ -174,7 +183,7 @@ class Gatekeeper:
         return chosen + self._members.start_updates(filter(free, ready), room, now)
 
     def _doubt(self) -> Held:
-        """Wait if the module would be stopped, had it failed on all that have not confirmed it."""
+        """Return a hold if the unconfirmed updates, counted as failures, would stop the rollout."""
         silent, started = len(self._members.roster.unconfirmed), self._members.started()
         alone = silent == 1 and len(self._members.at[Step.DONE]) >= _WITNESSES
         if alone or silent <= self._order.stop_at * started + 1e-9:
@@ -182,7 +191,7 @@ class Gatekeeper:
         return Hold.DEVICES, f"{silent:,} of {started:,} devices have not confirmed it"
 
     def _silence(self, now: float) -> Held:
-        """Wait if too few of the last group were heard from in the second half of its soak."""
+        """Return a hold if too few of the latest group reported in the second half of its soak."""
         gates, done = self.gates, self._members.at[Step.DONE]
         if not 0 < gates.soak_ends <= now or gates.approved:
             return None
@@ -200,7 +209,10 @@ class Gatekeeper:
         return Hold.DEVICES, f"{silent}: 'rollout resume' goes on without hearing from them"
 
     def _gate(self, groups: int, now: float, *, last: bool = False) -> Held:
-        """Return what the end of so many groups still waits for, or let the rollout through."""
+        """Return the hold at the gate after the first `groups` groups, or pass that gate.
+
+        None means that the gate was passed, or that the rollout has stopped.
+        """
         if self._order.soak and not self.gates.soak_ends:
             self._note(soak_ends=now + self._order.soak)
         if now < self.gates.soak_ends:

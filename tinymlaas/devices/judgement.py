@@ -1,8 +1,8 @@
 """Decides whether a rollout's module is bad, from failed updates and from what devices count.
 
-Each group has its own `Watch`: the hours over which updated devices are compared with a control.
-Testing again and again would sooner or later halt a good module by chance. So the counts are tested
-only when they have grown, and all these looks together share one small risk.
+Each group has its own `Watch`: the period in which updated devices are compared with a control.
+Repeated testing would sooner or later halt a good module by chance. So the counts are tested only
+when they have grown, and all these tests ("looks") share one small false-alarm probability.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ from tinymlaas.devices.comparison import Comparison, Difference, History
 from tinymlaas.devices.membership import Membership
 
 _FIELD_SECONDS, _FIELD_DEVICES_A_SECOND, _FIELD_VERSIONS = 2.0, 100, 4
-_RISK = 0.02  # of halting a module that is no different, over all groups, looks and signals
-_AT_ANY_TIME = 1e-9  # errors or crashes that are this unlikely need not wait for the next look
-_GROWTH, _GROWTH_AT_THE_GATE = 2.0, 1.25  # of the counts from one look to the next
-_CERTAIN = (Signal.ERRORS, Signal.CRASHES)  # the others may be intended, or the world's doing
-_NEED_A_CONTROL = (Signal.RESETS, Signal.RATES)  # a storm or a season changes them as much
+_RISK = 0.02  # probability of halting an equally good module, over all groups, looks and signals
+_AT_ANY_TIME = 1e-9  # errors or crashes with a p-value this low halt a rollout between looks too
+_GROWTH, _GROWTH_AT_THE_GATE = 2.0, 1.25  # factor by which counts must grow between looks
+_CERTAIN = (Signal.ERRORS, Signal.CRASHES)  # other changes may be intended, or environmental
+_NEED_A_CONTROL = (Signal.RESETS, Signal.RATES)  # weather or seasons also change these
 _OF_CLASSES = (Signal.CLASSES, Signal.RATES)
 _ONE_CLASS = "classes and rates were not judged, since nearly all inferences had one class"
 
@@ -59,7 +59,7 @@ class Judgement:
         return None
 
     def refresh(self, now: float, *, at_gate: bool = False) -> bool:
-        """Add up the counters if it is time; return whether there is something new to compare."""
+        """Aggregate the devices' counters when due; return whether a new comparison is needed."""
         members = self._members
         if at_gate and not self.watch.at_gate:
             self._note(at_gate=True, looks=0, size=0)
@@ -75,11 +75,11 @@ class Judgement:
         return True
 
     def reconsider(self) -> None:
-        """Compare again before the next gate opens, because the owner has accepted something."""
+        """Force a new comparison before the next gate opens, after the owner overrode a halt."""
         self._is_current = False
 
     def end_group(self, *, last: bool) -> None:
-        """Note that a group was let through, and begin the next group's hours."""
+        """Record that a group has passed its gate, and start the next comparison period."""
         verdict = self.evidence.verdict if self.evidence else Verdict.NO_WORSE
         controlled = verdict is Verdict.NO_WORSE and bool(self.evidence and self.evidence.controls)
         self.watch = Watch(
@@ -96,8 +96,9 @@ class Judgement:
     def doubt(self, *, last: bool) -> str:
         """Return why a group should wait at its gate for more evidence; empty if it need not.
 
-        A plan without a soak has not asked for a comparison. After the `last` group, waiting would
-        protect no device. Either waits only if the module is suspected.
+        A group always waits if the module is suspected of being worse. If data is merely scarce, it
+        waits only when the plan has a soak time and it is not the `last` group, after which waiting
+        would protect no device.
         """
         waits = self._suspects or (self._may_improve and bool(self._order.soak) and not last)
         return self.evidence.why if waits and self.evidence else ""
@@ -170,10 +171,11 @@ class Judgement:
         return {name: limit for name, limit in limits if limit is not None and name not in off}
 
     def _look(self, size: int) -> float:
-        """Return the risk that this look may take; 0 if the counts have hardly grown.
+        """Return the significance level for this test, or 0 if the counts have hardly grown.
 
-        Each group has one share for its soak and one for its gate. Look n takes 1/(n(n+1)) of a
-        share, and these fractions add up to 1.
+        This is alpha spending. `_RISK` is split into two equal shares for each group: one for its
+        soak and one for its gate. The nth test spends 1/(n(n+1)) of a share, and these fractions
+        add up to 1.
         """
         watch = self.watch
         if size <= watch.size * (_GROWTH_AT_THE_GATE if watch.at_gate else _GROWTH):
@@ -187,7 +189,7 @@ class Judgement:
 
 
 def _mark(device: DeviceProgress, latest: Counters | None) -> Counters | None:
-    """Return a device's mark, unless that is about a module which it no longer runs."""
+    """Return the device's counters at the start of the period, if of the version in `latest`."""
     return device.mark if device.mark and latest and device.mark.version == latest.version else None
 
 

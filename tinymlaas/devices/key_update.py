@@ -22,21 +22,21 @@ _log = get_logger(__name__)
 
 
 class KeyUpdates:
-    """The fleet's key lists. The server only passes them on: it can sign none."""
+    """Distributes the fleet's signed key lists. The server cannot sign a list itself."""
 
     def __init__(self, store: FleetStore, server: Server) -> None:
-        """Read nothing yet."""
+        """Start with no lists; `follow` loads them from the store."""
         self._store, self._server = store, server
         self._lists: list[key_list.SignedList] = []
         self._revoked: set[str] = set()
-        self._signers: dict[str, tuple[str, ...]] = {}  # by the digests of images
+        self._signers: dict[str, tuple[str, ...]] = {}  # signing key ids, by image digest
         self._count, self._looked = 0, float("-inf")
 
     async def follow(self) -> list[Device]:
-        """Read the new lists now and then; return the devices that they are for.
+        """Load new key lists, at most every 3 s, and return the devices that now need one.
 
         Raises:
-            StoreError: they cannot be read.
+            StoreError: the lists cannot be read.
         """
         if time.monotonic() - self._looked < _LOOK_SECONDS:
             return []
@@ -52,7 +52,7 @@ class KeyUpdates:
         return [each for each in devices if self.next_for(each)]
 
     async def send(self, device: Device) -> None:
-        """Send a device its lists. After any failure it is tried again when it next reports."""
+        """Send a device the lists it lacks. A failure is retried when the device next reports."""
         with contextlib.suppress(NoAnswer, TimeoutError):
             while (due := self.next_for(device)) is not None:
                 reason = "it still reports its former keys"

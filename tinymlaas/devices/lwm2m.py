@@ -26,7 +26,7 @@ _PAUSE_SECONDS = 5.0
 _BUSY_SECONDS, _BUSY_TRIES = 2.0, 10
 
 Position = tuple[int, int]
-"""How many bytes of a push have arrived, and the size of its blocks as CoAP writes it."""
+"""The progress of a block-wise write: (bytes acknowledged, SZX). A block has 16 << SZX bytes."""
 
 
 class _FirstBlock(TransportTuning):  # type: ignore[misc]
@@ -81,7 +81,7 @@ class Server:
         return found
 
     async def read_opaque(self, device: Device, path: str) -> bytes:
-        """Return one opaque resource."""
+        """Read a resource of the LwM2M type Opaque, and return its raw bytes."""
         return await self._get(device, path, OPAQUE)
 
     async def observe(self, device: Device, path: str) -> AsyncIterator[str]:

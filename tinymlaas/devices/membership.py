@@ -26,8 +26,9 @@ from tinymlaas.devices.roster import Roster
 _RETRY_SECONDS, _LONGEST_RETRY_SECONDS = 60.0, 86_400.0  # four times as long after each try
 _DAMAGED = "its slot was damaged, so it gets the module again"
 _MOST_CONTROLS = 200
-_FRESH = 1 / 8  # of the soak
+_FRESH = 1 / 8  # counters are recent if their age is at most this share of the soak time
 _NEW = DeviceProgress()
+# The fields of `DeviceProgress` that are carried over when a device moves to another step.
 _KEPT = (
     "former",
     "tries",
@@ -36,11 +37,14 @@ _KEPT = (
     "after",
     "mark",
     "lost",
-)  # from step to step
+)
 
 
 def is_superseded(device: DeviceStatus, later: Iterable[RolloutOrder]) -> bool:
-    """Return whether one of the `later` firmwares is meant for a device, or was."""
+    """Return whether one of the `later` firmware rollouts targets this device.
+
+    Their ``firmware=`` conditions are ignored, so a device that they have updated still counts.
+    """
     return any(
         each.firmware
         and device.facts.hardware in each.firmware.hardware
@@ -50,11 +54,12 @@ def is_superseded(device: DeviceStatus, later: Iterable[RolloutOrder]) -> bool:
 
 
 class Membership:
-    """The devices of one rollout. `changed` is set whenever their part of its status changes.
+    """Tracks the step (waiting, updating, done and so on) of each device in one rollout.
 
-    `going_back` is the reason for a rollback, once there is one. `counters_changed` is set when
-    there is something new to judge. `seen` holds when devices were last heard from. The
-    `controls` are waiting devices whose counters stand for the former module.
+    `changed` is set when the rollout's status has changed, and `counters_changed` when there are
+    new inference counters to judge. `going_back` is the reason for a rollback, or empty. `seen`
+    holds the time at which each device was last heard from. `controls` is the control group:
+    devices that still run the former module, whose counters are compared with the updated ones'.
     """
 
     def __init__(
@@ -70,11 +75,11 @@ class Membership:
         self.roster = Roster(before.progress)
         self.progress, self.at = self.roster.progress, self.roster.at
         self.controls = {name for name in self.at[Step.WAITING] if self.progress[name].mark}
-        self.needing: dict[str, DeviceStatus] = {}  # online, and able to take it
-        self.having: dict[str, bool] = {}  # last seen with it; True while on trial
+        self.needing: dict[str, DeviceStatus] = {}  # online devices that can install the module
+        self.having: dict[str, bool] = {}  # devices last seen running it; True while on trial
         self.away: set[str] = set()
         self.blocked: set[str] = set()
-        self.overtaken: set[str] = set()  # a newer rollout has them
+        self.overtaken: set[str] = set()  # devices that a newer rollout has taken over
         self.revoked: set[str] = set()  # they gave the module up when its key was revoked
         self._firmwares: dict[str, str] = {}  # as its devices last reported them
         self._heard: dict[str, float] = {}  # not stored, so server downtime causes no timeouts
@@ -133,7 +138,10 @@ class Membership:
         return newer and (facts.name in self.progress or device.meets(order.to))
 
     def _see_started(self, device: DeviceStatus, known: DeviceProgress, now: float) -> bool:
-        """Note a device that has had its turn; return whether that settles its step."""
+        """Handle a report from a device whose update was started at some time.
+
+        Return True if its step is settled, and False if it must be handled as lacking the module.
+        """
         facts, name, order = device.facts, device.facts.name, self.order
         if order.is_run_by(facts):
             self.having[name] = facts.on_trial and not order.firmware
@@ -163,12 +171,12 @@ class Membership:
             if step is Step.DONE and facts.version < order.version:
                 self._set(name, Step.BACK, now)
             return
-        # A device that has passed the module by stays listed, with that reason.
+        # A waiting device that can no longer install this version stays listed, with the reason.
         passed = step is Step.WAITING and bool(facts.core) and facts.version < order.version
         meant = order.is_for(device) or (passed and device.meets(order.to))
         if not meant or is_superseded(device, self.later):
             if known and known.lost and step is Step.WAITING and facts.version > order.version:
-                self._set(name, Step.DONE, now, lost=False)  # like one that had kept it until now
+                self._set(name, Step.DONE, now, lost=False)  # as if it had never lost the module
             elif step is Step.WAITING or name in self.roster.excluded:
                 self.roster.put(name, None)
                 self._resting.pop(name, None)
@@ -204,10 +212,11 @@ class Membership:
             self.counters_changed = True
 
     def enlist_controls(self, progress: float, now: float) -> None:
-        """Add controls in step with the `progress` of a group, so that both have the same hours.
+        """Grow the control group to the share `progress` (0 to 1) of its full size.
 
-        They are the devices that will be updated last, which is a random choice. A control's
-        hours begin with its last report if that is fresh, and else with its next.
+        It grows with the group being updated, so that both are measured over the same period. The
+        controls are the devices that will be updated last, which is a random choice. A control is
+        measured from its last report if that is recent, and otherwise from its next.
         """
         able = [name for name in self.ready() - self.controls if self.needing[name].counters]
         able = [name for name in able if name not in self.roster.unconfirmed]
@@ -221,13 +230,13 @@ class Membership:
                 self.roster.amend(name, before=counters, mark=counters)
 
     def release_controls(self) -> None:
-        """Dismiss the controls, whose hours have ended."""
+        """Empty the control group, and forget the counters at which its measurement began."""
         for name in self.controls & self.progress.keys():
             self.roster.amend(name, mark=None)
         self.controls.clear()
 
     def mark_updated(self) -> None:
-        """Let the hours of the devices that are done begin anew, with those of the next group."""
+        """Restart the measurement of the updated devices, so it covers the next group's period."""
         for name in list(self.at[Step.DONE]):
             if (after := self.progress[name].after) is not None:
                 self.roster.amend(name, mark=after)
@@ -306,7 +315,7 @@ class Membership:
             self.postpone(name, now, f"{reason}: {known.reason}" if known.reason else reason)
 
     def end_rests(self, now: float) -> None:
-        """Let the excluded devices wait for their turn again once their pause is over."""
+        """Make devices eligible for an update again once their retry delay has passed."""
         for name in [name for name, until in self._resting.items() if until <= now]:
             if name not in self.roster.excluded:
                 del self._resting[name]
@@ -320,7 +329,7 @@ class Membership:
         )
 
     def started(self) -> int:
-        """Return how many devices have had their turn, without those that gave up their place."""
+        """Count the devices whose update was started, except those that gave up their place."""
         roster = self.roster
         passed = len(self.at[Step.WAITING]) - len(roster.unconfirmed) + len(roster.excluded)
         return len(self.progress) - passed
@@ -339,7 +348,7 @@ class Membership:
         return sum(self.progress[name].since > time for name in names)
 
     def retry_now(self, now: float) -> None:
-        """End the pause of all devices that wait for another attempt."""
+        """End the retry delay of all devices that are waiting for another attempt."""
         self._resting = dict.fromkeys(self._resting, now)
 
     def release_unconfirmed(self) -> None:
@@ -359,7 +368,7 @@ class Membership:
             self._set(name, Step.DONE, now)
 
     def start_rollbacks(self, now: float, free: Callable[[str], bool]) -> list[str]:
-        """Return the `free` devices whose rollback starts now."""
+        """Start the next rollbacks among the devices that `free` accepts; return their names."""
         able = self.returnable()
         chosen = self._choose(filter(free, able), len(able))
         for name in chosen:

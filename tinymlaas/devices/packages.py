@@ -42,11 +42,15 @@ class Package:
         return hashlib.sha256(self.data).digest()
 
     def rest_bytes(self, held: int) -> int:
-        """Return the length of `rest`."""
+        """Return the length in bytes of ``rest(held)``, without building it."""
         return len(self.data) - held + _REST_HEAD_BYTES if held else len(self.data)
 
     def rest(self, held: int, start: int = 0, end: int | None = None) -> bytes:
-        """Return what a device needs that holds the first `held` bytes, or a slice of that."""
+        """Return the bytes that resume a transfer to a device that has the first `held` bytes.
+
+        They are an 8-byte resume header and the remaining data, or the whole package if `held` is
+        0. `start` and `end` select a slice of that result.
+        """
         if not held:
             return self.data[start:end]
         end = self.rest_bytes(held) if end is None else end

@@ -32,7 +32,7 @@ from tinymlaas.devices.transport import Peer, PlainPeer, Port
 _DAY = 86_400
 _LONGEST_LIFETIME = 366 * _DAY
 _AWAKE_SECONDS = 60.0  # in queue mode a device listens for 93 s after its last message
-_LOCATION_BYTES = 9  # 12 characters: by default Zephyr's CoAP parser takes no longer option
+_LOCATION_BYTES = 9  # gives 12 characters, Zephyr's default limit for a CoAP option
 _NOBODY = Enrolled()
 
 
@@ -108,7 +108,7 @@ class Registry:
         self.heard: set[str] = set()
         self.interfaces: dict[int, str] = {}
         self.scales: dict[tuple[int, str], str] = {}
-        self.meanings: dict[int, Meaning] = {}  # of their first outputs, likewise
+        self.meanings: dict[int, Meaning] = {}  # of each module's first output, by version
         self._reported, self._faulted = reported, faulted
         self._locations: dict[str, Device] = {}
         self._peers: dict[Peer, Device] = {}

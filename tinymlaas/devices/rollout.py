@@ -68,7 +68,10 @@ class Rollout:
 
     @property
     def later(self) -> Sequence[RolloutOrder]:
-        """Later firmware rollouts, which it leaves devices to: firmware has no order of its own."""
+        """The firmware rollouts that were started later, and take precedence over this one.
+
+        Unlike module versions, firmware versions cannot be compared to find the newer one.
+        """
         return self._members.later
 
     @later.setter
@@ -146,7 +149,7 @@ class Rollout:
         )
         chosen = self.progress if names is None else self.progress.keys() & names
         reasons, examples = roster.reasons(), roster.examples()
-        # Not a reason in their progress: on a device that is done, that means a failed rollback.
+        # Not stored in `DeviceProgress.reason`, which on a done device means a failed rollback.
         if revoked := self._members.revoked & done:
             reasons[KEY_REVOKED], examples[KEY_REVOKED] = len(revoked), a_few(revoked)
         return RolloutStatus(

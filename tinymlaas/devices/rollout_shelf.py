@@ -136,7 +136,10 @@ class Shelf:
             self._review_firmwares()
 
     def _from_image(self, digest: str, read: Callable[[image.Image], str]) -> str:
-        """Read from the image what the orders of earlier versions lack."""
+        """Apply `read` to a stored image; return an empty string if it is missing or damaged.
+
+        This recovers fields that are absent from rollout orders written by older releases.
+        """
         with contextlib.suppress(ObjectNotFound, ObjectDamaged, VerificationError):
             return read(image.decode(self._store.image(digest)))
         return ""

@@ -12,7 +12,7 @@ _MOST_REASONS, _NAMED = 100, 3
 
 
 def a_few(names: set[str]) -> tuple[str, ...]:
-    """Return the names that a status gives as examples of these devices."""
+    """Return the first three `names` in sorted order, to show as examples in a status."""
     return tuple(heapq.nsmallest(_NAMED, names))
 
 

@@ -399,7 +399,7 @@ class Service:
             return rollout.postpone(name, time.time())
         finally:
             stall.end()
-            if self._keys.next_for(device):  # it had to wait for the update
+            if self._keys.next_for(device):  # a key list was held back during the update
                 self._read_soon(device)
         self._show(name)
         own = isinstance(fault, DeviceTrouble | StoreError)
@@ -451,9 +451,10 @@ class Service:
         raise DeviceTrouble(UNTRUSTED)
 
     async def _images_for(self, order: RolloutOrder, device: Device) -> list[RolloutImage]:
-        """Return the images to offer in turn: one for each key that the device may trust.
+        """Return the images to offer in turn: one for each signing key that the device may trust.
 
-        A device that does not report its keys refuses the others at their header, unharmed.
+        A device that does not report its keys is offered each, and safely rejects an untrusted one
+        at its header. Raises DeviceTrouble if no image fits, or all signing keys are revoked.
         """
         usable = [
             each for each in order.images_for(device.facts) if each.may_verify_on(device.facts)
@@ -471,7 +472,7 @@ class Service:
             return await self._packages.get(image.digest)
         former = (each for each in self._shelf.orders.values() if each.version == base)
         candidates = (one for each in former for one in each.images_for(device.facts))
-        # Of images that differ in their signature, it most likely runs the one by the same key.
+        # The delta's base is most likely the image that was signed with the new image's key.
         runs = max(
             candidates, key=lambda one: bool({*one.signers} & {*image.signers}), default=None
         )

@@ -1,4 +1,4 @@
-"""Says why an update stands still, long before the rollout's timeout postpones it."""
+"""Reports why a device's update has stalled, long before the rollout's timeout postpones it."""
 
 from __future__ import annotations
 
@@ -12,12 +12,15 @@ _log = get_logger(__name__)
 
 
 class Stall:
-    """Watches one device's update, from `begin` until `end`."""
+    """A watchdog timer for one device's update, which runs from `begin` until `end`."""
 
     def __init__(
         self, rollout: str, device: str, timeout: float, report: Callable[[str], None]
     ) -> None:
-        """Give `report` and the log each new reason for a standstill."""
+        """Prepare to log each new reason for a stall, and to pass it to `report`.
+
+        An update has stalled after 20 s without progress, or half of `timeout` seconds if less.
+        """
         self._names = {"rollout": rollout, "device": device}
         self._seconds, self._report = min(_STALLED_SECONDS, timeout / 2), report
         self._why: Callable[[], str] = str

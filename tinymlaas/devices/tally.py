@@ -1,4 +1,4 @@
-"""Adds a device's readings up to totals for its module, which outlast the device's resets."""
+"""Accumulates a device's inference counters into per-module totals that survive its resets."""
 
 from __future__ import annotations
 
@@ -10,16 +10,17 @@ from tinymlaas.contract.evaluation import Meaning
 from tinymlaas.contract.field import Counters
 from tinymlaas.module.image import MEANINGS
 
-_COUNTED = struct.Struct("<6I2BH16H8H")  # by every agent that counts; see agent/object.xml
+_COUNTED = struct.Struct("<6I2BH16H8H")  # the fields that all agents send; see agent/object.xml
 _NEWER = struct.Struct("<2I")
 _HALF_A_BIN = 1 << 15
 _NOTHING = Counters()
 
 
 def decoded(value: object, meanings: Mapping[int, Meaning]) -> Counters | None:
-    """Return the reading in a device's resource; None if it has none, or runs no module.
+    """Parse the value of a device's counters resource; None if it is invalid or no module runs.
 
-    Earlier agents do not say what the output means, so `meanings` has that by version.
+    Older agents do not report what the model's output means. For them it is looked up in
+    `meanings`, by the module's version.
     """
     if not isinstance(value, bytes) or len(value) < _COUNTED.size:
         return None
@@ -29,7 +30,7 @@ def decoded(value: object, meanings: Mapping[int, Meaning]) -> Counters | None:
         meaning = MEANINGS.get(number)
     else:
         series, meaning = 0, meanings.get(numbers[0])
-        if meaning is Meaning.LOGITS:  # they take the largest logit for a probability
+        if meaning is Meaning.LOGITS:  # older agents mistake the largest logit for a probability
             meaning = None
     reading = Counters(
         **dict(zip(Counters.model_fields, numbers[:8], strict=False)),
@@ -44,10 +45,14 @@ def decoded(value: object, meanings: Mapping[int, Meaning]) -> Counters | None:
 def added_up(
     totals: Counters | None, last: Counters | None, reading: Counters, now: float
 ) -> Counters:
-    """Return the `totals` with what a device has counted between its `last` reading and now."""
+    """Add to a device's running `totals` the increase of its counters from `last` to `reading`.
+
+    A device's own counters restart at a reset; the totals do not. They restart only with another
+    module version or another meaning of the output. `now` is a Unix time in seconds.
+    """
     if totals is None or last is None or totals.version != reading.version:
-        # The module began after the former one was last read. With no such reading, its resets
-        # may be those of years, and give no rate.
+        # The module started after the previous one was last read. Without such a reading, the
+        # reset count may span years, so `since` is 0 (unknown) and no rate is computed.
         since = totals.until if totals else 0.0
         since = since or (0.0 if reading.resets else now)
         totals, last = Counters(since=since), _NOTHING
@@ -85,7 +90,10 @@ def _has_restarted(last: Counters, reading: Counters) -> bool:
 
 
 def _growth(last: Sequence[int], now: Sequence[int], good: int) -> list[int]:
-    """Return what `good` inferences have added to a histogram, which is halved when a bin fills."""
+    """Return the increase of each histogram bin over `good` successful inferences.
+
+    The device halves all bins when one is full, so the number of halvings is estimated first.
+    """
     missing = sum(last) + good - sum(now)
     halvings = round(missing * max(now) / sum(now) / _HALF_A_BIN) if any(now) else 0
     pairs = zip_longest(last, now, fillvalue=0)

@@ -1,7 +1,7 @@
-"""Brings a package to a device, pushed or fetched, and goes on where an earlier attempt stopped.
+"""Transfers an update package to a device, by push or pull, and resumes interrupted transfers.
 
-Our agent says what it holds of a package, and takes the rest (`agent/resume.h`). Any other client
-can only continue a transfer that it still has open, as after a restart of the server.
+Our agent reports how much of a package it has, and accepts the rest (`agent/resume.h`). Any other
+LwM2M client can only continue a transfer that it still has open, as after a restart of the server.
 """
 
 from __future__ import annotations
@@ -41,10 +41,12 @@ class Interrupted(Exception):
 
 @dataclass(frozen=True)
 class Target:
-    """The resources of object 5 or 9 that take a package, and its URI.
+    """The resources of LwM2M object 5 (firmware) or 9 (software) that receive a package.
 
-    `index` is the object's place in the resource of unfinished packages. `state` returns IDLE or
-    DOWNLOADING, or None once a download has ended, well or not. `reset` drops what the object has.
+    `package` is the path that a push writes to, and `uri` the path that takes a download's URI.
+    `index` is the object's entry in the agent's list of unfinished packages. `state` returns IDLE
+    or DOWNLOADING, or None once a download has succeeded or failed. `reset` makes the device
+    discard what it has received.
     """
 
     package: str
@@ -69,11 +71,12 @@ class Held:
 
 @dataclass
 class Transfer:
-    """The attempts to bring one device its package. `progress` is called whenever bytes arrive.
+    """Sends one device its package, in as many attempts as needed.
 
-    It is `inherited` if the previous server had begun it, and had then `pushed` at least so far.
-    `note` stores that position for the next server. `gains` counts the attempts that began further
-    on than all before them.
+    `progress` is called whenever bytes arrive. `inherited` is True if a previous server process
+    began the transfer, and `pushed` is the last position that it stored. `note` stores the current
+    position for the next server. `gains` counts the attempts that resumed at a higher offset than
+    any before; they do not count towards the retry limit.
     """
 
     server: Server
@@ -86,7 +89,10 @@ class Transfer:
     _furthest: int = field(default=0, init=False)
 
     async def held(self, index: int) -> Held:
-        """Ask the device what it holds. Raises NoAnswer."""
+        """Ask the device how much it has of an unfinished package (see `Target.index`).
+
+        The result is empty if the device cannot tell. Raises NoAnswer.
+        """
         if self.device.has(facts.MODULE):
             with contextlib.suppress(Refused, struct.error):  # earlier agents lack the resource
                 found = await self.server.read_opaque(self.device, _UNFINISHED)
@@ -94,14 +100,18 @@ class Transfer:
         return Held()
 
     async def send(self, package: Package, target: Target, *, pull: bool) -> None:
-        """Make one attempt. Raises NoAnswer, Refused or Interrupted."""
+        """Make one attempt to transfer `package`, resuming where possible.
+
+        The device downloads it if `pull` is set or it supports no push. Raises NoAnswer, Refused or
+        Interrupted.
+        """
         is_open = self.inherited and await target.state() == DOWNLOADING
         self.inherited = False
         if is_open and pull:
             return await self._offer(package, target, None)
         held = await self.held(target.index)
         count, start = held.of(package), self.pushed if is_open and not held.count else None
-        if start and start[0] >= len(package.data):  # it was that of an image, and this is a delta
+        if start and start[0] >= len(package.data):  # a full image's position, but this is a delta
             start = None
         if count or start:
             self._resumed(start[0] if start else count, package)
@@ -120,7 +130,7 @@ class Transfer:
     async def _push(
         self, package: Package, target: Target, held: int, start: Position | None
     ) -> bool:
-        """Write the package after its first `held` bytes; return False if no push is taken."""
+        """Write the package after its first `held` bytes; False if the device supports no push."""
         data, began = package.rest(held), start is not None
         noted, noted_at = start[0] if start else 0, time.monotonic()
 
@@ -148,13 +158,16 @@ class Transfer:
         return True
 
     async def _offer(self, package: Package, target: Target, held: int | None) -> None:
-        """Have the device fetch all after `held` bytes; with None it is fetching already."""
+        """Have the device download the package from byte `held` on.
+
+        If `held` is None, the device is already downloading and is not sent a URI.
+        """
         peer = await self.server.awake(self.device)
         with self.server.downloads.offer(self.device.facts.name, peer, package) as offer:
             if held is not None:
                 await self.server.put(self.device, target.uri, offer.uri(held).encode(), TEXT)
             await self._follow(offer, target)
-            if held is None and not offer.whole.is_set():  # what it has fetched may be another's
+            if held is None and not offer.whole.is_set():  # it may have fetched another package
                 raise Interrupted("it has not gone on with its download")
 
     async def _follow(self, offer: Offer, target: Target) -> None:
@@ -185,7 +198,10 @@ class Transfer:
 
 
 def _standstill(state: int, fetched: int, silent: float) -> str:
-    """Return why a download is over, if it is, after so many seconds without a request."""
+    """Return why a download counts as failed, or an empty string if it may still finish.
+
+    `silent` is the number of seconds since the device last requested a block.
+    """
     if state == IDLE and fetched:
         return "it dropped its download, as at a restart"
     if state == IDLE and silent > _BEGIN_SECONDS:

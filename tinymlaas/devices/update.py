@@ -194,7 +194,10 @@ class Update:
     async def _shorter(
         self, package: Package, package_for: Callable[[int | None], Awaitable[Package]]
     ) -> Package:
-        """Return the image instead of a delta if less of it is left: a reset ends a delta."""
+        """Return the full image instead of the delta `package` if less of it remains to be sent.
+
+        The device may hold part of the image, whereas a delta cannot be resumed after a reset.
+        """
         if package.is_delta and (held := await self.transfer.held(_UNFINISHED_INDEX)).count:
             both = (package, await package_for(None))
             return min(both, key=lambda each: len(each.data) - held.of(each))

@@ -13,7 +13,7 @@ _TERMS, _TINY = 100_000, 1e-300
 
 
 def greater(these: Floats, those: Floats) -> float:
-    """Return the p-value of Student's test that `these` have a greater mean than `those`.
+    """Return the p-value of a one-sided t-test; a small one means `these` exceed `those`.
 
     The variance is pooled, so `these` may be a single value. There must be three values in all.
     """
@@ -30,7 +30,10 @@ def above(values: Floats, bound: float) -> float:
 
 
 def greater_by_permutation(these: Floats, those: Floats) -> float:
-    """Like `greater`, from seeded shuffles: it assumes no distribution, and is at least 1/2,001."""
+    """Return the p-value of a permutation test that `these` have a greater mean than `those`.
+
+    It assumes no distribution. It uses 2,000 shuffles with a fixed seed, so it is at least 1/2,001.
+    """
     pool, chance = np.concatenate([these, those]), np.random.default_rng(0)
     # Drawing the smaller side is cheaper. Its sum decides the difference of the means.
     side, sign = (these, 1) if len(these) <= len(those) else (those, -1)

@@ -213,7 +213,7 @@ _OWN: dict[str, Record] = {
     "FOURIER": Record(),  # the DFT of frames of a signal
     "RECURRENT": Record(),  # one direction of an LSTM or GRU
     "SCATTER": Record(),  # a copy of the first input, with the second written at constant indices
-    "SCATTER_AT": Record(),  # the same at the indices that the third input holds
+    "SCATTER_AT": Record(),  # like SCATTER, with run-time indices in the third input
     "SUPPRESSION": Record(),  # non-maximum suppression of overlapping boxes
     "SVM": Record(),  # a support vector machine
     "TREES": Record(),  # an ensemble of decision trees

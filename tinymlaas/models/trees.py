@@ -14,7 +14,7 @@ Aggregate = Literal["sum", "average", "min", "max"]
 
 @dataclass(frozen=True, slots=True)
 class Leaf:
-    """The end of a path. Each of its `votes` is a column of the scores and a weight for it."""
+    """A leaf of a tree. Its `votes` are pairs of a score's column and the weight it gets."""
 
     votes: tuple[tuple[int, float], ...]
 
@@ -71,9 +71,9 @@ class Ensemble:
         trees: The root of each tree.
         base: For each column, what is added to the combined votes at the end.
         aggregate: How the votes for a column are combined.
-        counts_absence: Whether no vote differs from a vote of 0. If so, a column without votes
-            has the score 0, without its base, and its class cannot win. If not, votes of 0 are left
-            out of the leaves.
+        counts_absence: Whether a missing vote is treated differently from a vote of 0. If so, a
+            column without votes has the score 0, without its base, and its class cannot win. If
+            not, votes of 0 are left out of the leaves.
         labels: The classes of a classifier. The first one with the highest score wins.
         decision: Replaces that rule if there are two classes.
     """
@@ -92,7 +92,7 @@ class Ensemble:
 
     @property
     def complement(self) -> float | None:
-        """See `Decision`."""
+        """For a binary classifier with one score s, the c of its scores (c - s, s); else None."""
         return self.decision.complement if self.decision else None
 
     @property
@@ -125,7 +125,10 @@ class Ensemble:
         return all(each >= 0 for each in (*self.base, *weights))
 
     def votes_of(self, leaf: Leaf) -> tuple[tuple[int, float], ...]:
-        """Return the votes of `leaf`, or else one that changes nothing: NaN if absence counts."""
+        """Return the votes of `leaf`, or one placeholder vote if it has none.
+
+        The placeholder's weight is 0, or NaN if `counts_absence` is set.
+        """
         return leaf.votes or ((0, np.nan if self.counts_absence else 0.0),)
 
 

@@ -1,7 +1,8 @@
-"""Records in a module's archive the scales that only the operators of its ONNX model state.
+"""Stores in a module's archive the input and output scales found in an ONNX model's operators.
 
-Its image needs them, so that a device can convert real numbers and notice a change of scale. They
-stay out of the manifest, where they would turn users' samples of integers into real numbers.
+The device image needs these quantisation scales, so that a device can convert real numbers and
+detect a change of scale. They are kept out of the manifest, because there they would cause users'
+integer samples to be read as real numbers.
 """
 
 from __future__ import annotations
@@ -30,7 +31,10 @@ def may_lack_scale(spec: TensorSpec) -> bool:
 
 
 def members(scales: Mapping[str, Quantization]) -> dict[str, bytes]:
-    """Return the archive's file for these scales, which are given by the tensors' names."""
+    """Return the archive member (path to bytes) that stores `scales`; empty if there are none.
+
+    The keys of `scales` are tensor names.
+    """
     return {_PATH: _Scales(tensors=dict(scales)).model_dump_json().encode()} if scales else {}
 
 

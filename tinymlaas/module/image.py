@@ -37,7 +37,7 @@ DTYPES = (
     DType.BOOL,
 )
 MEANINGS = dict(enumerate(Meaning, 1))
-"""What the first output means, by its number in the header. 0 says nothing."""
+"""Maps the header's `meaning` byte to the kind of the model's first output. 0 means unknown."""
 
 _MAGIC, _FORMAT = b"TMLI", 1
 _HEADER = struct.Struct("<4sHH9I2H2I16s4B32s32s32s4x")

@@ -1,4 +1,8 @@
-"""Decides what an image says about its first output, which tells devices how to count it."""
+"""Chooses the `meaning` byte of an image's header: the kind of the model's first output.
+
+It tells a device whether that output holds probabilities, logits or other values, and so which
+statistics to collect. The codes are the keys of `image.MEANINGS`, and 0 means unknown.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +20,7 @@ _NUMBERS = {meaning: number for number, meaning in MEANINGS.items()}
 
 
 def inferred(manifest: ModuleManifest, golden: Golden) -> int:
-    """Return the number of the meaning that the golden samples show, or 0 if they leave it open."""
+    """Infer the meaning's code from the golden test vectors; return 0 if they are ambiguous."""
     if not (manifest.inputs and manifest.outputs and golden.samples):
         return 0
     first = manifest.outputs[0].spec
@@ -32,11 +36,7 @@ def inferred(manifest: ModuleManifest, golden: Golden) -> int:
 
 
 def stated(meaning: str | None) -> int:
-    """Return the number of a meaning that the user has named, or 0 for None.
-
-    Raises:
-        UsageError: there is no such meaning.
-    """
+    """Return the code for a value of ``--meaning``, or 0 for None. Raises UsageError if invalid."""
     if meaning is None:
         return 0
     if (word := meaning.strip().lower()) not in tuple(Meaning):
@@ -45,5 +45,5 @@ def stated(meaning: str | None) -> int:
 
 
 def with_stated(made: Image, number: int) -> Image:
-    """Return the image with the meaning that `stated` has returned, if there is one."""
+    """Return the image with its meaning set to the code `number`, or unchanged if that is 0."""
     return replace(made, meaning=number or made.meaning)

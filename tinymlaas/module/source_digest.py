@@ -64,7 +64,10 @@ def source_files(*names: str) -> dict[str, Path]:
 
 
 def _files_below(folder: str, name: str) -> Iterator[tuple[str, Path]]:
-    """Yield the files that count, in a fixed order. Other folders are not even listed."""
+    """Yield (name, path) of the files below `folder` that the digest covers, in sorted order.
+
+    `name` is the prefix of the yielded names. Excluded folders are not entered, which saves time.
+    """
     with os.scandir(folder) as listing:
         entries = sorted(listing, key=lambda entry: entry.name)
     for entry in entries:

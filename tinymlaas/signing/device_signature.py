@@ -1,7 +1,7 @@
-"""Makes signatures in the form that devices take, and finds out which key has made one.
+"""Makes signatures in the format that devices verify, and recovers the key that made one.
 
-The form is r and s of ECDSA on P-256, 32 bytes each. Devices name a key by its id: the first 16
-digits of its fingerprint, which is what `tinymlaas keys list` shows.
+A signature is the r and s of ECDSA on P-256, 32 big-endian bytes each. Devices name a key by its
+id: the first 16 hex digits of its fingerprint, which is what `tinymlaas keys list` shows.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Finds the keys that sign images, by what a user calls them.
+"""Resolves the key that a user names to the signer or public key for device images.
 
-A key is given as a name of the folder of keys (``local``, or what ``keys new --builder`` got), as
-the beginning of its fingerprint, or as a path: of a key's file, or of a signer's socket.
+A key is given by its name in the key folder (``local``, or the name passed to ``keys new
+--builder``), by a prefix of its fingerprint, or by the path of a key file or a signer's socket.
 """
 
 from __future__ import annotations
@@ -30,9 +30,10 @@ _PREFIX = re.compile(r"(sha256:)?([0-9a-f]{8,64})…?")
 
 
 class ImageKeys:
-    """The user's keys, and what the user's keyring and the farm's say of them.
+    """Looks up the user's keys, and their status in the user's keyring and the farm's.
 
-    `remarks` gets lines that the user should read. All methods may raise StoreError.
+    Notices for the user, such as that a key was created, are appended to the list `remarks`. All
+    methods may raise StoreError.
     """
 
     def __init__(self, settings: Settings, remarks: list[str]) -> None:
@@ -48,7 +49,7 @@ class ImageKeys:
         return sorted(revoked, key=lambda each: each.revoked_at or each.not_before)
 
     def entries(self, ids: Iterable[str]) -> list[KeyEntry]:
-        """Return what the keyrings say of the keys with these ids."""
+        """Return the keyring entries whose fingerprint begins with one of `ids`."""
         wanted = set(ids)
         return [each for each in self._entries if each.fingerprint.startswith(tuple(wanted))]
 
@@ -58,7 +59,7 @@ class ImageKeys:
         return bool(self.entries(ids)) or any(each.key_id in ids for each in here)
 
     def is_valid(self, key: PublicKey, now: datetime) -> bool:
-        """Return whether a key is neither revoked, nor expired, nor past its overlap."""
+        """Return whether a key is not revoked, expired, or past the grace period of a rotation."""
         return not any(each.refusal(now) for each in self.entries([key.key_id]))
 
     def refuse_revoked(self, ids: Iterable[str]) -> None:
@@ -119,7 +120,10 @@ class ImageKeys:
         return OWN if key in was_own else None
 
     def root(self) -> tuple[PublicKey, int]:
-        """Return the root of the user's keyring, made if there is none, and the keyring's time."""
+        """Return the root key of the user's keyring, and the Unix time when the keyring was made.
+
+        If there is no keyring yet, one is created.
+        """
         keyring = own_keyring.read_keyring(self._folder)
         if keyring is None:
             own_keyring.adopt(self._folder)
@@ -131,7 +135,7 @@ class ImageKeys:
         return keyring.root_key, int(keyring.made.timestamp())
 
     def root_signer(self) -> LocalSigner:
-        """Return the private half of `root`."""
+        """Return the signer with the private root key. Raises UsageError if its file is missing."""
         path = self._folder / "root.key"
         if not path.exists():
             raise UsageError(f"{path} is not here, and only it can sign a key list: bring it back")

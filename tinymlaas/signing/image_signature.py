@@ -33,7 +33,10 @@ def signed(image: Image, signer: Signer) -> Image:
 
 
 def signers(data: bytes) -> tuple[str, ...]:
-    """Return the ids of the keys that verify an image's file; see `device_signature.signers`."""
+    """Return the ids of the two public keys for which the signature of the image `data` is valid.
+
+    One of them is the signer's. The result is empty if the signature is malformed.
+    """
     message = dsse.pae(PAYLOAD_TYPE, data[SIGNATURE_BYTES:HEADER_BYTES])
     return device_signature.signers(data[:SIGNATURE_BYTES], message)
 

@@ -3,7 +3,7 @@
     development.key, development.pub      for the local builder
     builder-<name>.key, builder-<name>.pub   for a pool: ``urn:tinymlaas:builder:<name>:v1``
     *.next.key                            the key of a rotation that is under way
-    retired/<name>.<id>.key               rotated or revoked; kept, for devices may trust no other
+    retired/<name>.<id>.key               rotated or revoked; kept, as devices may still trust it
     root.key, root.pub                    signs the keyring (`signing.keyring`) and nothing else
 
 The file name alone decides which key a builder signs with, so a signer can be given a folder that

@@ -38,28 +38,37 @@ class KeyList:
 
     @property
     def reported(self) -> DeviceKeys:
-        """What a device reports once it has taken the list."""
+        """The key ids and list version that a device reports once it has installed this list."""
         ids = tuple(key.key_id for key in self.keys)
         return DeviceKeys(version=self.version, root=self.root.key_id, keys=ids)
 
 
 @dataclass(frozen=True)
 class SignedList:
-    """A list, its file, and the ids of the roots for which its first signature is valid."""
+    """A parsed key list (`content`) together with its signed bytes (`data`).
+
+    `authorities` are the key ids recovered from its first signature. A device accepts the list only
+    if its current root key is among them.
+    """
 
     content: KeyList
     data: bytes
     authorities: tuple[str, ...]
 
     def is_for(self, keys: DeviceKeys | None) -> bool:
-        """Return whether a device with these keys takes the list."""
+        """Return whether a device with `keys` accepts the list: newer, and signed by its root."""
         if keys is None:
             return False
         return keys.root in self.authorities and keys.version < self.content.version
 
 
 def seal(content: KeyList, root: Signer, former_root: Signer | None = None) -> bytes:
-    """Return the file of a list for devices that have the list's `root`, or else `former_root`."""
+    """Encode and sign a key list, and return its 512 bytes.
+
+    The first signature is by the root key that devices trust now: `former_root` when the root is
+    being replaced, and otherwise `root`. The second is always by `root`. Raises ValueError if the
+    list has no keys or too many.
+    """
     if not 1 <= len(content.keys) <= MOST_KEYS or len(content.revoked) > MOST_REVOKED:
         raise ValueError(f"a list has 1 to {MOST_KEYS} keys, and up to {MOST_REVOKED} revoked ones")
     body = _BODY.pack(
@@ -117,12 +126,12 @@ def eventual(keys: DeviceKeys | None, lists: Sequence[SignedList]) -> DeviceKeys
 
 
 def revoked_by(lists: Iterable[SignedList]) -> set[str]:
-    """Return all that is `revoked` in any of the lists."""
+    """Return the fingerprint prefixes of all keys that any of the `lists` revokes."""
     return {prefix for each in lists for prefix in each.content.revoked}
 
 
 def any_revoked(ids: Iterable[str], revoked: Container[str]) -> bool:
-    """Return whether one of the keys with these ids is among the `revoked` of a list."""
+    """Return whether any of the key `ids` begins with one of the `revoked` fingerprint prefixes."""
     return any(each[:REVOKED_DIGITS] in revoked for each in ids)
 
 

@@ -39,12 +39,12 @@ class PublicKey:
 
     @property
     def key_id(self) -> str:
-        """The beginning of the fingerprint, by which people and devices name the key."""
+        """The first 16 hex digits of the fingerprint, by which people and devices name the key."""
         return self.fingerprint[:16]
 
     @property
     def point(self) -> bytes:
-        """The key as a device has it: x and y, 32 bytes each."""
+        """The curve point as devices store it: x and y, 32 big-endian bytes each."""
         numbers = self._key.public_numbers()
         return numbers.x.to_bytes(32) + numbers.y.to_bytes(32)
 

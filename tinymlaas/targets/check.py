@@ -77,7 +77,7 @@ ChipCheck = Callable[[DeviceProfile], Iterable[tuple[str, str, bool]]]
 
 
 def checked(text: str, what: str) -> DeviceProfile:
-    """Parse and validate the TOML `text` of a generated profile. Errors begin with `what`.
+    """Return the board profile in the TOML `text`. `what` names its source in error messages.
 
     Raises:
         InvalidBoard: it breaks a rule.

@@ -188,7 +188,7 @@ def _part(text: str, numbering_name: str, line: str, size: str | None) -> Part |
 
 
 def find_supported(text: str) -> Part | None:
-    """Return the chip as `find` does, but None where that raises an error."""
+    """Look up a part number as `find` does, but return None instead of raising UnknownBoard."""
     try:
         return find(text)
     except UnknownBoard:

@@ -21,7 +21,7 @@ def tools_installed() -> bool:
     return _tools_found(os.environ.get("PATH"), os.environ.get(tool_paths.VARIABLE))
 
 
-@cache  # the compiler asks for each layer; the arguments are what the search depends on
+@cache  # this is called for every layer; the arguments serve only as the cache's key
 def _tools_found(_path: str | None, _toolchains: str | None) -> bool:
     record = next(each for each in RECORDS if each.family is CoreFamily.XTENSA)
     needed = (record.tools.compiler, f"{record.tools.prefix}gcc", record.machines[0].emulator)

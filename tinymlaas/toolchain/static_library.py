@@ -24,7 +24,7 @@ from tinymlaas.toolchain.library_job import BuiltArchive, Recipe, make_library, 
 
 _HEADERS = {".h", ".hh", ".hpp", ".inc", ".def"}
 _TERMS = re.compile(r"(.+[._-])?(licen[cs]es?|copying|copyright|notices?|eula)([._-].+)?", re.I)
-# It begins with a plain character, so that the search skips megabytes of weights at once.
+# The pattern begins with a literal character, so that `re` scans megabytes of weights quickly.
 _INCLUDED = re.compile(rb'#\s*include\s*"([^"\n]+)"')
 
 

@@ -158,7 +158,7 @@ class Stages:
         self.variants: tuple[VariantEstimate, ...] = ()
         self._from_float = self._converted = False
         self._classes: tuple[str, ...] = ()
-        self._scales: dict[str, bytes] = {}  # the member with those that the summary lacks
+        self._scales: dict[str, bytes] = {}  # the archive's file of scales that the summary lacks
         self._model: dict[str, bytes] = {}  # the members, if the module holds its model
         # On a laptop, candidates are built in threads. One of them runs the reference for all.
         own = threading.Lock()

@@ -36,12 +36,13 @@ def check_room(estimate: Estimate, target: CapabilityClass) -> None:
 
 
 def hints(tasks: Sequence[CompileTask], model: bytes, compiler: Compiler) -> list[Hint]:
-    """Return for each task on the static `model` the compiler's estimate, or why it refuses.
+    """Return an `Estimate`, a `Rejection` or None for each task, in the order of `tasks`.
 
-    If an estimate fails or takes too long, there is none: the module may still compile.
+    `model` is the model file with static shapes. None means that the compiler makes no estimates,
+    or that this one failed or timed out; the module may still compile.
     """
     if len(tasks) > 1 and isinstance(compiler, BuiltInCompiler):
-        with suppress(Rejection, Failure):  # then each is tried alone
+        with suppress(Rejection, Failure):  # if the batch fails, estimate each task separately
             return compiler.estimates(tasks, model)
     return [_hint(task, model, compiler) for task in tasks]
 
@@ -58,7 +59,9 @@ def _hint(task: CompileTask, model: bytes, compiler: Compiler) -> Hint:
 def with_variants(
     task: CompileTask, model: bytes, compiler: Compiler
 ) -> tuple[Estimate | None, tuple[VariantEstimate, ...]]:
-    """Return the estimate for `task`, and what is known of the variants that may wait for it.
+    """Return the estimate for `task`, and estimates of the variants that are compared with it.
+
+    The scheduler uses the latter to skip variants that cannot win; see `contract.variants`.
 
     Raises:
         Rejection: the compiler cannot take the task.
@@ -66,7 +69,7 @@ def with_variants(
     variants = compared_variants(compiler.describe(), task)
     others = (task.model_copy(update={"options": options}) for options in variants)
     own, *found = hints([task, *others], model, compiler)
-    if variants and isinstance(own, Rejection):  # asked alone, it also gives the kind of refusal
+    if variants and isinstance(own, Rejection):  # a batch loses the error's type, so ask again
         own = _hint(task, model, compiler)
     if isinstance(own, Rejection):
         raise own
@@ -84,7 +87,10 @@ def with_variants(
 
 
 def estimates(tasks: Sequence[CompileTask], model: bytes, compiler: Compiler) -> list[Hint]:
-    """Return `hints`, after asking the compiler whether it takes each task."""
+    """Return the same as `hints`, but first check that the compiler supports each task.
+
+    An unsupported task gets an `UnsupportedModel`, and one whose check fails gets None.
+    """
     found: dict[int, Hint] = {}
     for number, task in enumerate(tasks):
         try:

@@ -61,7 +61,7 @@ class BuiltInCompiler:
         """Return the compiler's description; its build is a digest of our sources and its own."""
         package = self._module.rpartition(".")[0]
         described = self._plugin().describe()
-        build = digest_of([source_digest(package), source_digest(_PROGRAM)])  # each is read once
+        build = digest_of([source_digest(package), source_digest(_PROGRAM)])  # both are cached
         if self.trees():
             build = digest_of([build, described.build])
         return described.model_copy(update={"build": build[:16]})

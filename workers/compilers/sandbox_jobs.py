@@ -19,7 +19,7 @@ from tinymlaas.workers.compilers.interface import COMPILED_FILE, TASK_FILE, UNSU
 
 @dataclass(frozen=True)
 class EstimateOrRefusal:
-    """A plugin's estimate for one task, or its `reasons` against the task."""
+    """A plugin's estimate for one task, or the `reasons` why it refuses the task."""
 
     estimate: Estimate | None
     reasons: tuple[str, ...] = ()
@@ -53,7 +53,10 @@ def compile_folder(plugin: Any, folder: Path, out: Path) -> Compiled | Unsupport
 def estimate_built_in(
     module: str, tasks: Sequence[CompileTask], model: bytes, variables: Mapping[str, str]
 ) -> list[EstimateOrRefusal]:
-    """Return the answer of the plugin `module` for each of `tasks` on the same `model`."""
+    """Return the estimate or refusal of the plugin `module` for each of `tasks` on `model`.
+
+    If there is only one task, its `Rejection` is raised instead, which preserves the error's type.
+    """
     plugin, found = _plugin(module, variables), []
     for task in tasks:
         try:

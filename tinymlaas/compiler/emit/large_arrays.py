@@ -42,7 +42,10 @@ def is_large(array: Constant) -> bool:
 
 
 def define_large(array: Constant) -> str:
-    """Return a definition that C code can use like that of `define`; `PREAMBLE` must precede it."""
+    """Return the C definition of `array` as a union that is initialised with string literals.
+
+    A macro lets C code use its name like that of an ordinary array. `PREAMBLE` must precede it.
+    """
     data = np.ascontiguousarray(array.data, array.data.dtype.newbyteorder("<")).reshape(-1)
     content = data.view(np.uint8)
     *starts, last = range(0, data.nbytes, _ROW_BYTES)

@@ -13,9 +13,10 @@ from tinymlaas.models.trees import Ensemble
 
 @dataclass(frozen=True, eq=False)
 class TreesLayer(FloatLayer):
-    """The scores of an `ensemble` for each of `rows` of `features`.
+    """Evaluates a tree ensemble on an input of shape [`rows`, `features`].
 
-    If it is `labelled`, the scores are its second output, and the first is each row's class.
+    If `labelled` is set, the outputs are each row's class and then the scores. Otherwise the scores
+    are the only output.
     """
 
     rows: int

@@ -182,5 +182,5 @@ class RecurrentF32Layer(FloatLayer):
     reset_after: bool = False
     sequence: bool = True
     clip: float = 0.0  # the limit of an LSTM's cell, if it is positive
-    gate_clip: float = 0.0  # the limit of what enters each gate's activation, likewise
-    peepholes: Floats | None = None  # an LSTM's weights of the cell: input, output, forget
+    gate_clip: float = 0.0  # the limit of each gate's pre-activation, if it is positive
+    peepholes: Floats | None = None  # an LSTM's cell-to-gate weights: input, output, forget

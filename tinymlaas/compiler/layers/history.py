@@ -12,8 +12,8 @@ from tinymlaas.compiler.layers.steps import Program
 class HistoryLayer(Layer):
     """Appends `fresh` bytes to each of the `rows` of its persistent output; they keep `length`.
 
-    A `primed` history is filled at first as if the stream had always been idle. Any other is a
-    model's own state, which has its initial content.
+    If `primed` is set, setup fills the buffer as if the stream had always been idle. Otherwise the
+    buffer is a state of the model itself, and starts with that state's initial value.
     """
 
     rows: int

@@ -46,11 +46,11 @@ class GatherLayer(Layer):
 
 @dataclass(frozen=True)
 class ScatterNdLayer(Layer):
-    """The first input, with blocks of the second written at positions that the third holds.
+    """ONNX's ScatterND with indices that are computed at run time.
 
-    The first input is [*`sizes`, `block`], the second [`count`, `block`], and the third [`count`,
-    one coordinate for each of `sizes`]. A negative coordinate counts from the end. One outside its
-    dimension, which ONNX refuses, writes the nearest block.
+    The output is a copy of the data in which the indexed blocks are replaced. The inputs are the
+    data [*`sizes`, `block`], the updates [`count`, `block`] and the indices [`count`, len(sizes)].
+    A negative index counts from the end. One out of range, which ONNX refuses, is clamped.
     """
 
     sizes: Shape

@@ -147,7 +147,10 @@ def _span(layer: Any) -> int:
 
 
 def _padding_byte(program: Program, step: Step, layer: Any) -> int | None:
-    """Return a byte such that rows of it have the same effect as the padding of `layer`."""
+    """Return the byte to fill rows with so that they act like the padding of `layer`.
+
+    Returns None if no byte does, as for an average pool.
+    """
     if not isinstance(layer, _POOLS):
         return layer.quant.input_zero_point % 256 if isinstance(layer, layers.Convolution) else 0
     if layer.kind != "max":

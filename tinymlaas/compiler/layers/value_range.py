@@ -12,7 +12,10 @@ from tinymlaas.compiler.layers.steps import Program
 
 
 def lower_bound(program: Program, number: int) -> float:
-    """Return a number that no element of a value is below. Integers count as they are stored."""
+    """Return a lower bound for the elements of value `number`, looking through copies.
+
+    For a quantised value, the bound is on the stored integers, not on the real numbers.
+    """
     values, dtype = program.values, program.values[number].dtype
     copied, bounds = {number}, list[float]()
     for step in reversed(program.steps):

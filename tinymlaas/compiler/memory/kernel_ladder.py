@@ -27,7 +27,7 @@ _LITTLE = 256  # bytes of scratch; a slower kernel is not worth what it saves of
 # Cycles, in those of the fast kernel.
 _VECTORS, _WINOGRAD, _CRAMPED, _SPECIALISED, _GENERIC = 0.3, 0.7, 1.08, 1.35, 3.0
 _SMALLER_TILE = 1.25
-_LIBRARY_FLOATS = 8.0  # the C library's arithmetic, beside the integer kernel of a float layer
+_LIBRARY_FLOATS = 8.0  # cycles with the C library's floats, relative to our soft-float kernel
 _FEW = 8  # pixels; with fewer in a call, a fast kernel is hardly faster
 
 

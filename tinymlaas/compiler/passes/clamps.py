@@ -21,17 +21,20 @@ _Rule = Callable[[Layer, Layer], tuple[Layer, Layer] | None]
 
 
 def move_clamps(program: Program) -> Program:
-    """Merge a clamp into the layer before a reshape, and move one behind a max pool.
+    """Fuse float clamps into their producers across reshapes, and delay them past max pools.
 
-    The maximum of clamped values is the clamped maximum, and a pool has fewer results than inputs.
+    Clamping commutes with the maximum, and a pool's output has fewer elements to clamp.
     """
     return _rewrite_pairs(_rewrite_pairs(program, _into_writer), _behind_pool)
 
 
 def _rewrite_pairs(program: Program, rule: _Rule) -> Program:
-    """Apply `rule` to each layer and the only one that reads its result, through any reshapes."""
+    """Apply `rule` to each producer and its only consumer, looking through reshapes.
+
+    The rule returns replacements for the two layers, or None to leave them unchanged.
+    """
     steps, values, private = list(program.steps), dict(program.values), program.read_once()
-    # For each private value: the step that computed its content, and the values that hold it.
+    # Maps each value with one reader to its producing step and the values that hold its content.
     origins: dict[int, tuple[int, tuple[int, ...]]] = {}
     for index, step in enumerate(program.steps):
         first, between = index, tuple[int, ...]()
@@ -62,7 +65,7 @@ def _behind_pool(first: Layer, pool: Layer) -> tuple[Layer, Layer] | None:
         return None
     if not isinstance(first, ConvolutionF32) or first.bounds == UNBOUNDED:
         return None
-    # A window of nothing but padding has no clamped value.
+    # A window that lies wholly in the padding would give another result once the clamp is moved.
     may_be_empty = any(pad >= size for pad, size in zip(pool.padding, pool.window * 2, strict=True))
     if may_be_empty or prod(pool.output_shape) >= prod(pool.input_shape):
         return None

@@ -42,7 +42,10 @@ _LARGEST_AVERAGE = 49  # pixels in a window; each costs a weight for every chann
 
 @dataclass(frozen=True)
 class _Pad:
-    """A PAD around the image `source`. Its `sides` are (top, left, bottom, right)."""
+    """A PAD of the value `source`, whose NHWC `shape` is that before padding.
+
+    `sides` are the pixels added at (top, left, bottom, right), and `fill` is their stored value.
+    """
 
     source: int
     shape: Shape4
@@ -51,7 +54,7 @@ class _Pad:
 
 
 def fuse_padding(program: Program) -> Program:
-    """Merge each PAD into the layers after it that give the same result with their own padding."""
+    """Fold each PAD into the padding of the layers that read it, if their results stay equal."""
     return drop_unread(program.rewritten(partial(_fused, program)))
 
 

@@ -1,4 +1,4 @@
-"""Updates a model's state where it lies, instead of computing it elsewhere and copying it back.
+"""Updates a model's state in place, instead of computing it elsewhere and copying it back.
 
 This matters for the key and value caches of attention, which are most of such a model's RAM.
 """
@@ -19,7 +19,7 @@ from tinymlaas.compiler.layers.steps import Program, Step
 from tinymlaas.compiler.passes.fusion import drop_unread
 from tinymlaas.models.arrays import Array
 
-# A state that is kept with its new entries grows by those. Short ones are cheap to copy instead.
+# `extended` makes a state one entry longer. With fewer entries than this, copying is cheap enough.
 _FEWEST_ENTRIES = 16
 
 
@@ -32,9 +32,11 @@ def update_state_in_place(program: Program) -> Program:
 
 
 class _Update:
-    """The way in which one state gets its next content: step `writer` computes it, `copy` keeps it.
+    """The update of one state: step `writer` computes the next content, and step `copy` stores it.
 
-    `old` and `new` are the numbers of the state's present and next content, in all their shapes.
+    `old` and `new` are the value numbers of the present and the next content, including reshapes.
+    `shifted`, `extended` and `direct` each return a program without the copy, or None if their
+    pattern does not match.
     """
 
     def __init__(self, program: Program, state: int, writer: int, copy: int) -> None:
@@ -56,7 +58,11 @@ class _Update:
         return update if update._is_private() else None
 
     def _is_private(self) -> bool:
-        """Return whether only the steps of an inference see the state, and only before the copy."""
+        """Return whether the state can be updated in place without that being visible.
+
+        Neither content may be a model output or be computed while a stream is primed, both must
+        have one type, and no step may read the state after the copy.
+        """
         program, views = self.program, self.old | self.new
         primed = {n for at in priming_steps(program) for n in program.steps[at].outputs}
         shown = (*program.outputs, *primed)
@@ -65,7 +71,7 @@ class _Update:
         return same_type and not read_later and views.isdisjoint(shown)
 
     def shifted(self) -> Program | None:
-        """Rewrite ``state = concat(state[1:], entry)``, along any axis."""
+        """Replace ``state = concat(state[1:], entry)``, on any axis, by an in-place shift."""
         if not _is_move(self.step, inputs=2):
             return None
         cut = _computed_by(self.program, self.step.inputs[0])
@@ -76,7 +82,7 @@ class _Update:
         history = self._history(_moved(self.step, kept, ~self._positions(entry)), entry)
         if history is None:
             return None
-        # The update waits for the last reader of the old content, if the new one can wait too.
+        # Delay the update until the old content's last reader, unless the new one is read sooner.
         at = max(self.writer, *self.readers)
         waiting = [each for each in _readers(self.program, self.new) if each <= at]
         if waiting or (at > self.writer and self.program.values[entry].persistent):
@@ -84,7 +90,7 @@ class _Update:
         return self._rewritten(at, replace(self.step, layer=history, inputs=(entry,)), self.new)
 
     def extended(self) -> Program | None:
-        """Rewrite ``whole = concat(state, entry); state = whole[1:]`` so that `whole` is kept."""
+        """Rewrite ``whole = concat(state, entry); state = whole[1:]`` to keep `whole` as state."""
         program = self.program
         at = _computed_by(program, self.step.inputs[0]) if _is_move(self.step, inputs=1) else None
         if at is None or self.readers != [at] or _readers(program, self.new) != [self.copy]:
@@ -129,7 +135,7 @@ class _Update:
         return np.arange(prod(self.program.values[number].shape), dtype=np.int64)
 
     def _history(self, origins: Array, entry: int) -> HistoryLayer | None:
-        """Return the layer that moves elements as `origins` says, if there is one.
+        """Return a `HistoryLayer` that moves elements as `origins` says; None if none does.
 
         For each element of the next state, `origins` has its position in the present state, or the
         complement (``~``) of its position in the value `entry`, all of which must be kept.
@@ -147,7 +153,10 @@ class _Update:
         return HistoryLayer(len(old), (kept + fresh) * size, fresh * size, primed=False)
 
     def _rewritten(self, at: int, update: Step, results: set[int]) -> Program:
-        """Return the program in which `update` follows step `at`, and the state is `results`."""
+        """Return the program with `update` inserted after step `at`, writing to the state.
+
+        The steps that computed `results` are removed, and their readers read the state instead.
+        """
         renamed = self.old | results
         steps = []
         for index, step in enumerate(self.program.steps):
@@ -205,6 +214,6 @@ def _is_move(step: Step, *, inputs: int) -> bool:
 
 
 def _moved(step: Step, *inputs: Array) -> Array:
-    """Return what a step that only moves data makes of int64 `inputs`."""
+    """Run a `MoveLayer` step on int64 positions, to see where each output element comes from."""
     assert isinstance(step.layer, MoveLayer)  # noqa: S101 - for the type checker
     return np.asarray(evaluate(replace(step.layer, itemsize=8), inputs))

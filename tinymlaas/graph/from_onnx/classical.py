@@ -15,7 +15,7 @@ from tinymlaas.models.onnx.tree_reading import read_ensemble
 
 
 def trees(values: Values, node: Node) -> None:
-    """Read a tree ensemble whose post transform `onnx.trees` has moved out of it."""
+    """Read a tree ensemble. `models.onnx.trees` has already split off its post transform."""
     x = values.plain(node.input[0])
     ensemble = read_ensemble(node)
     needed = 1 + max((branch.feature for branch in ensemble.branches), default=0)

@@ -47,7 +47,7 @@ def _sign(node: Node, walk: Walk) -> None:
 
 
 def reduction_of(inner: str, outer: str = "Identity") -> Rewrite:
-    """Return the rewrite of a reduction that is `outer` of the sum of `inner`."""
+    """Return a rewrite of a reduction as ``outer(ReduceSum(inner(x)))``; Mul squares x."""
 
     def rewrite(node: Node, walk: Walk) -> None:
         given, x = attributes(node), node.input[0]
@@ -66,7 +66,7 @@ def _axes(node: Node, walk: Walk) -> list[int]:
 
 
 def _log_sum_exp(node: Node, walk: Walk) -> None:
-    """Subtract the largest term first, since log-likelihoods are far beyond the range of exp."""
+    """Rewrite ReduceLogSumExp. The maximum is subtracted first to keep exp within range."""
     if not (axes := _axes(node, walk)):
         return
     x, op, limit = node.input[0], walk.op, float(np.finfo(np.float32).max)
@@ -84,7 +84,10 @@ def _short_product(node: Node, walk: Walk) -> None:
 
 
 def _sum_of_squares(node: Node, walk: Walk) -> None:
-    """Leave the distances to a set of points alone, which have three axes: they have a kernel."""
+    """Rewrite ReduceSumSquare as Mul and ReduceSum, unless its input has three axes.
+
+    Such an input holds the differences from a set of points, and a distance kernel handles it.
+    """
     if len(walk.shape(node.input[0])) != 3:
         reduction_of("Mul")(node, walk)
 

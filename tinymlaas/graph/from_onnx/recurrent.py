@@ -56,7 +56,7 @@ def _check(values: Values, node: Node, directions: int, steps: int) -> None:
     given = attributes(node)
     usual = ["Sigmoid", "Tanh", "Tanh"][: 3 if node.op_type == "LSTM" else 2] * directions
     special = any(given.get(name) for name in ("input_forget", "layout"))
-    if values.for_tflite:  # the LOOP that the operator is expanded to has neither
+    if values.for_tflite:  # the LOOP that it is expanded to supports neither clip nor peepholes
         special = special or bool(given.get("clip") or optional(node, _PEEPHOLES))
     if special or given.get("clip", 0) < 0 or given.get("activations", usual) != usual:
         raise Refusal("only the usual gates are supported, with the time axis first")

@@ -17,7 +17,7 @@ from tinymlaas.models.onnx.graph import parse_onnx, real_inputs
 _KEEP_THE_SCALE = frozenset(
     ("Identity", "Reshape", "Flatten", "Squeeze", "Unsqueeze", "Transpose", "Slice", "MaxPool")
 )
-# The places among a node's inputs of the scale of its result; its zero point comes next.
+# For each operator, the index of the input that holds its output's scale. The zero point follows.
 _RESULT_SCALE = {
     "QuantizeLinear": 1,
     **dict.fromkeys(("QLinearConv", "QLinearMatMul", "QLinearAdd", "QLinearMul"), 6),
@@ -29,10 +29,13 @@ _READERS = {"DequantizeLinear", *_RESULT_SCALE} - {"QuantizeLinear"}
 
 
 def end_scales(model: bytes) -> dict[str, Quantization]:
-    """Return, by name, the inputs and outputs that have one constant scale and zero point."""
+    """Return the quantisation of an ONNX model's inputs and outputs, by name.
+
+    Only those that have a single constant scale and zero point are included.
+    """
     graph = parse_onnx(model).graph
     constants = {tensor.name: tensor for tensor in graph.initializer}
-    origin: dict[str, str] = {}  # the value that another one is only a rearrangement of
+    origin: dict[str, str] = {}  # maps the result of a scale-preserving operator to its source
     found: dict[str, set[Quantization | None]] = defaultdict(set)
     for node in graph.node:
         inputs = list(node.input)

@@ -1,7 +1,7 @@
 """Converts a tree model that was exported for float64 to float32, the widest type of a module.
 
-Each threshold is rounded in the direction that leaves every float32 on its side of it. So for the
-module's inputs the trees reach the same leaves, and only the sums are rounded differently.
+Each threshold is rounded in the direction that keeps the result of its comparison for every float32
+input. So the trees reach the same leaves, and only the sums are rounded differently.
 """
 
 from __future__ import annotations
@@ -91,7 +91,10 @@ def _round_thresholds(node: Node) -> None:
 
 
 def _rounded(value: float, towards: float | None) -> float:
-    """Return the next float32 in a direction. Without one, NaN unless `value` is a float32."""
+    """Round `value` to float32 in the direction `towards`, which is +inf or -inf.
+
+    If `towards` is None, a value that float32 cannot hold exactly becomes NaN and matches nothing.
+    """
     with np.errstate(over="ignore"):
         nearest = float(np.float32(value))
     if nearest == value:

@@ -24,10 +24,10 @@ MAX_BRANCHES = 2_000_000
 MAX_MEMBERS = 2_000_000
 MAX_COLUMNS = 16_384
 _MAX_MERGED_MEMBERS = 1024  # each merge copies the set
-# These two are in the order of the numbers that opset 5 has for them.
+# `MODES` and `_AGGREGATES` are indexed by the integer codes of opset 5.
 MODES = tuple(f"BRANCH_{each}" for each in ("LEQ", "LT", "GTE", "GT", "EQ", "NEQ", "MEMBER"))
 _AGGREGATES: tuple[Aggregate, ...] = ("average", "sum", "min", "max")
-# As onnxruntime 1.31 reads the numbers. ONNX has 1 for SOFTMAX and 2 for LOGISTIC.
+# Indexed as onnxruntime 1.31 reads the codes. ONNX itself has 1 for SOFTMAX and 2 for LOGISTIC.
 _TRANSFORMS = ("NONE", "LOGISTIC", "SOFTMAX", "SOFTMAX_ZERO", "PROBIT")
 
 _Votes = list[tuple[int, float]]
@@ -46,7 +46,11 @@ class _Test(NamedTuple):
 
 @dataclass(frozen=True)
 class _Stored:
-    """The trees as the file has them: the tests and the leaves by key, and the roots' keys."""
+    """The trees as the ONNX node stores them.
+
+    `tests` maps a node's key to a branch, and `votes` maps it to a leaf's (score column, weight)
+    pairs. `roots` has the key of each tree's root.
+    """
 
     tests: Mapping[Hashable, _Test]
     votes: Mapping[Hashable, _Votes]
@@ -104,9 +108,9 @@ def post_transform(node: Node) -> str:
 
 
 def wide_sets(node: Node) -> list[int]:
-    """Return the branches of an opset 5 `node` whose sets have a member outside 0 to 30.
+    """Return the indices of an opset 5 node's BRANCH_MEMBER tests with a member outside 0 to 30.
 
-    onnxruntime truncates the feature to an integer for those, and for no others.
+    onnxruntime truncates the feature to an integer for those tests, and for no others.
     """
     tests = _by_position(_attributes(node)).tests.values()
     return [
@@ -198,7 +202,7 @@ def _classifier(stored: _Stored, given: Mapping[str, Any]) -> Ensemble:
         return _two_classes(stored, Ensemble((), tuple(base), labels=labels), positive)
     if len(labels) < 2:
         raise UnsupportedModel("the trees have only one class: train them on two or more")
-    # A class without votes cannot win. That needs no care if the best score is always above 0.
+    # A class without votes cannot win. If the best score is always above 0, that holds by itself.
     above_zero = positive and any(
         all(any(weight for _, weight in votes) for votes in tree) for tree in stored.leaves()
     )
@@ -207,10 +211,11 @@ def _classifier(stored: _Stored, given: Mapping[str, Any]) -> Ensemble:
 
 
 def _two_classes(stored: _Stored, ensemble: Ensemble, positive: bool) -> Ensemble:
-    """Apply onnxruntime's rules, which depend on the classes voted for and on the base values.
+    """Build a binary classifier by onnxruntime's rules for its scores and its decision.
 
-    Exporters vote for the first class alone, with at most one base value, except CatBoost, which
-    votes for both. `positive` says that no weight is negative, as for probabilities.
+    The rules depend on which classes have leaf weights and on the number of base values. Exporters
+    give weights to the first class alone, with at most one base value, except CatBoost, which gives
+    them to both. `positive` says that no weight is negative, as for probabilities.
     """
     voted = {column for votes in stored.votes.values() for column, _ in votes}
     if len(ensemble.base) > 2 or not voted <= {0, 1}:
@@ -275,7 +280,10 @@ def _built(stored: _Stored, ensemble: Ensemble) -> Ensemble:
 
 
 class _Builder:
-    """Makes nodes. Equal ones are the same object, so that tests without an effect are seen."""
+    """Creates tree nodes, and reuses one object for all equal subtrees.
+
+    A branch whose two children are the same object has no effect, and is left out.
+    """
 
     def __init__(self, ensemble: Ensemble) -> None:
         self._ensemble = ensemble
@@ -286,7 +294,7 @@ class _Builder:
         self._combine = extremes.get(ensemble.aggregate, sum)
 
     def members(self, tree: Tree) -> int:
-        """Return the size of all sets in `tree`. A shared subtree counts at each use."""
+        """Return the total number of set members in `tree`, counting shared subtrees each time."""
         return self._members[tree] if isinstance(tree, Branch) else 0
 
     def leaf(self, votes: _Votes) -> Leaf:
@@ -302,7 +310,7 @@ class _Builder:
         return self._leaves.setdefault(leaf, leaf)
 
     def branch(self, test: _Test, true: Tree, false: Tree) -> Tree:
-        """Return `test` as a comparison "at most", or as membership in a set."""
+        """Return `test` normalised to ``x <= threshold`` or to a test of set membership."""
         mode, feature, missing = (
             test.mode.removeprefix("BRANCH_"),
             test.feature,
@@ -328,7 +336,7 @@ class _Builder:
     def _member(
         self, feature: int, members: tuple[float, ...], missing: bool, left: Tree, right: Tree
     ) -> Tree:
-        """Return a test for a set. LightGBM's exporter writes one as a chain of equalities."""
+        """Return a set-membership branch, merging the chains of equalities of LightGBM exports."""
         members = tuple(value + 0.0 for value in members)
         if (
             isinstance(right, Branch)

@@ -28,7 +28,10 @@ _CLASSIFIER, _REGRESSOR, _OF_OPSET_5 = OPERATORS = (
 
 
 def _write(node: Node, nodes: Nodes, attributes: dict[str, Any]) -> bool:
-    """Add the trees without a post transform, and with numbers for classes that are text."""
+    """Add the tree node, with its post transform as separate operators after it.
+
+    Class labels that are strings are replaced by their indices.
+    """
     from onnx import helper
 
     ensemble, trees = read_ensemble(node), type(node)()
@@ -40,7 +43,7 @@ def _write(node: Node, nodes: Nodes, attributes: dict[str, Any]) -> bool:
         _truncate_features(trees, nodes, branches)
     if node.op_type == _CLASSIFIER:
         label, result = (*node.output, "", "")[:2]
-        if texts := attributes.get("classlabels_strings"):  # that output was removed before
+        if texts := attributes.get("classlabels_strings"):  # its output of text is already removed
             label = ""
             trees.attribute.append(helper.make_attribute("classlabels_int64s", range(len(texts))))
         labels = [label or nodes.fresh()]
@@ -59,7 +62,10 @@ def _write(node: Node, nodes: Nodes, attributes: dict[str, Any]) -> bool:
 
 
 def _truncate_features(trees: Node, nodes: Nodes, branches: list[int]) -> None:
-    """Let these `branches` test truncated copies of their features, put before the others."""
+    """Make the given `branches` test their features truncated to integers, as onnxruntime does.
+
+    The truncated copies are prepended to the input's columns, and all feature IDs are adjusted.
+    """
     features = next(each.ints for each in trees.attribute if each.name == "nodes_featureids")
     copied = sorted({features[at] for at in branches})
     x = nodes.add("Gather", trees.input[0], nodes.constant(copied, np.int64), axis=1)
@@ -109,9 +115,10 @@ def stand_in(node: Node) -> Node:
 
 
 def summarise_trees(graph_nodes: Iterable[Node]) -> tuple[TreeSummary | None, int]:
-    """Return the facts of all trees among `graph_nodes`, and how many parameters they have.
+    """Return a summary of the tree ensembles in `graph_nodes`, and their number of parameters.
 
-    The parameters are the distinct thresholds and weights, since no compiler must store one twice.
+    The parameters are the distinct thresholds and weights, since duplicates need not be stored. The
+    summary is None if there are no trees.
     """
     found = [node for node in graph_nodes if node.op_type in OPERATORS and node.domain == _ML]
     if not found:

@@ -105,7 +105,7 @@ class ModelTensors:
         return replace(ends, front_end=front_end)
 
     def with_columns(self, columns: Sequence[str] | None) -> ModelTensors:
-        """Return a copy that takes these `columns` of a table; without any, nothing changes."""
+        """Return a copy that reads the named `columns` of a table, or `self` if none are given."""
         if not columns:
             return self
         rate = self.sensor.rate if self.sensor else None

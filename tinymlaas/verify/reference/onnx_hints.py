@@ -24,7 +24,7 @@ _UNUSABLE = (ArithmeticError, LookupError, RecursionError, TypeError, ValueError
 
 
 def onnx_hints(static: bytes, summary: ModelSummary) -> Hints:
-    """Return the hints in a static model."""
+    """Return hints for generating test inputs, read from an ONNX model with static shapes."""
     tracer = Tracer(summary.inputs, [spec.name for spec in summary.inputs])
     graph = _Graph(parse_onnx(static), tracer)
     with np.errstate(all="ignore"):

@@ -54,7 +54,8 @@ def trace_trees(tracer: Tracer, source: str, attributes: Mapping[str, Any], most
     values = np.array(attributes["nodes_values"])[branches]
     tracer.thresholds(compared.places, compared.inputs_for(values))
     roots = _roots(attributes)
-    # An input on a threshold tells "less" from "less or equal", unless scaling rounds it.
+    # Put every second input exactly on its thresholds, to catch a mix-up of < and <=. That only
+    # works if the features are not scaled first, since scaling would round them.
     unscaled = (row.gain == 1).all() and not row.offset.any()
     ends = {_CLOSED_END[mode] for mode in modes if mode != b"LEAF"}
     closed = ends.pop() if unscaled and len(ends) == 1 else None
@@ -122,7 +123,11 @@ def _narrow(box: Box, root: _Node) -> int:
 
 
 def _point(box: Box, row: Affine, size: int, closed: int | None) -> Array:
-    """Return an input inside `box` or on its `closed` ends, NaN where any value will do."""
+    """Return an input of `size` values that lies in `box`, with NaN where any value will do.
+
+    If `closed` is 0 or 1, each feature is put exactly on the low or high end of its interval,
+    provided that this end is finite. If it is None, each feature lies strictly inside.
+    """
     point = np.full(size, np.nan)
     chosen = row.moved(lambda each: each[list(box)])
     values = [

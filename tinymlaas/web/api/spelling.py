@@ -1,4 +1,4 @@
-"""Names options in the API's messages as the fields of a request are named."""
+"""Rewrites CLI flags in the HTTP API's messages as the names of request fields."""
 
 from __future__ import annotations
 
@@ -9,9 +9,10 @@ from tinymlaas.contract.spelling import HTTP
 
 
 def spelt(messages: Iterable[str], request_headers: Mapping[str, str]) -> tuple[str, ...]:
-    """Return `messages` for the sender of a request.
+    """Return `messages` with CLI flags rewritten as the names of request fields.
 
-    Our own client and the web page get flags, which they rewrite for their users themselves.
+    Our own client and the web page, recognised by their headers, get the flags unchanged, because
+    they rewrite them for their users themselves.
     """
     is_ours = request_headers.get("user-agent", "").startswith("tinymlaas/")
     if is_ours or request_headers.get("tinymlaas-spelling") == "flags":
@@ -22,7 +23,7 @@ def spelt(messages: Iterable[str], request_headers: Mapping[str, str]) -> tuple[
 def spelt_status(
     status: JobStatus, request_headers: Mapping[str, str], warnings: Iterable[str] = ()
 ) -> JobStatus:
-    """Return `status` for the sender of a request, with `warnings` before its notes."""
+    """Return `status` with `warnings` before its notes, and its messages rewritten by `spelt`."""
     reasons = spelt(status.reasons, request_headers)
     notes = spelt((*warnings, *status.notes), request_headers)
     return status.model_copy(update={"reasons": reasons, "notes": notes})

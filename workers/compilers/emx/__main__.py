@@ -14,7 +14,7 @@ _DTYPES = ("float32", "int8", "uint8", "int16", "int32", "int64", "bool")
 _LEFT_OUT = ("avr", "msp430", "custom")
 # Those of ONNX's own domain that emx lowers, but for graphs within graphs, chance, and shapes that
 # depend on the data. Asking emx would cost every first compile a second.
-# Trees are rewritten for it.
+# Tree ensembles are listed too, because we rewrite them into standard operators for emx.
 _OPERATORS = """
 Abs Acos Acosh Add AffineGrid And ArgMax ArgMin Asin Asinh Atan Atanh Attention AveragePool
 BatchNormalization BitShift BitwiseAnd BitwiseNot BitwiseOr BitwiseXor BlackmanWindow Cast

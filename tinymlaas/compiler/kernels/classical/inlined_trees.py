@@ -3,8 +3,8 @@
 The features are compared as integers, which every core does faster than floats. That is exact for
 all numbers: the bits of a positive float grow with it as a signed integer, and those of a negative
 one shrink with it as an unsigned integer. A NaN with all bits set passes every such test, and one
-with all bits but the sign passes none. So the kernel first looks for NaN, and if there is any, the
-trees read copies of the features that have those two.
+with all bits but the sign passes none. So the kernel first checks the features for NaN. If it finds
+one, the trees read copies in which each NaN is replaced by the pattern that sends it the right way.
 """
 
 from __future__ import annotations
@@ -20,23 +20,29 @@ from tinymlaas.compiler.layers.classical import TreesLayer
 from tinymlaas.models.trees import Branch, Ensemble, Leaf, Tree
 
 MAX_INLINED = 3000
-"""How many comparisons are inlined. gcc takes about a second for them.
+"""The maximum number of comparisons written as C code. gcc compiles these in about a second.
 
 Beyond that the smallest subtrees go into a table, since the fewest samples reach them.
 """
 _SHORT_REACH = 32  # words that a 16-bit load of Thumb or RISC-V reaches from a pointer
-_MAX_IN_ONE_FUNCTION = 1024  # this saves a call for each tree, but slows the C compiler down
-_MAX_CODE = 20_000  # comparisons and trees that must be code, where the table is too narrow
+# Up to this many comparisons, all trees are inlined into one C function. That saves a call for each
+# tree, but slows the C compiler down.
+_MAX_IN_ONE_FUNCTION = 1024
+# The limit on inlined comparisons plus trees. Subtrees that are too large for the table's distance
+# fields are inlined even beyond MAX_INLINED.
+_MAX_CODE = 20_000
 _MAX_NESTING = 100  # C11 guarantees 127 levels of blocks
-_MAX_SMALL_ARRAY = 32_767  # bytes, in 16-bit C
-_COMPARISON_BYTES, _SMALL_COMPARISON_BYTES = 13, 32  # with its share of the leaves
+_MAX_SMALL_ARRAY = 32_767  # the largest array in bytes on a core with 16-bit pointers
+# Estimated code for one comparison and its share of the leaves. The second value is for cores with
+# 16-bit pointers.
+_COMPARISON_BYTES, _SMALL_COMPARISON_BYTES = 13, 32
 _TREE_BYTES, _KERNEL_BYTES = 16, 250
 _SCAN_RATIO = 3
-"""Looking for NaN in this many features costs what one comparison of integers saves."""
+"""Checking this many features for NaN costs the time that one integer comparison saves."""
 
 
 def form(layer: TreesLayer, machine: Machine) -> Form | None:
-    """Return the inlined form; None if the ensemble is too large for it."""
+    """Return the ensemble as nested C comparisons, or None if it is too large or too deep."""
     ensemble = layer.ensemble
     leaves, sides = LeafTable.of(ensemble, machine), missing_sides(ensemble)
     visits = sum(tree.size.bit_length() for tree in ensemble.trees)
@@ -51,7 +57,7 @@ def form(layer: TreesLayer, machine: Machine) -> Form | None:
     test = _float_test if as_floats else partial(_integer_test, has_upper=has_upper)
 
     def statements(node: Tree, margin: str) -> Iterator[str]:
-        """Put the larger child first: more samples reach it, and not jumping is faster."""
+        """Yield the C lines of `node`. The larger, likelier child is first and needs no jump."""
         while isinstance(node, Branch) and node.size > tabled_size:
             condition, first, second = test(node), node.left, node.right
             if second.size > first.size:
@@ -117,7 +123,7 @@ def _nesting(node: Tree, tabled_size: int) -> int:
 
 def _word(leaf: Leaf, leaves: LeafTable) -> str:
     word = leaves.words[leaf]
-    return str(word) if word >= 0 else f"{word + 1} - 1"  # the least integer has no literal
+    return str(word) if word >= 0 else f"{word + 1} - 1"  # C has no literal for INT32_MIN
 
 
 def _float_test(branch: Branch) -> str:
@@ -130,9 +136,10 @@ def _float_test(branch: Branch) -> str:
 
 
 def _integer_test(branch: Branch, *, has_upper: bool) -> str:
-    """Return the test on the features' bits. In ``low`` NaN is −1, and in ``high`` the maximum.
+    """Return the C condition for going left, which compares the feature's bits as an integer.
 
-    ``upper`` is a second pointer into the same features, so that more of the loads are short.
+    The C array ``low`` holds the features with NaN as −1, and ``high`` with NaN as INT32_MAX.
+    ``upper`` points further into the same array, so that more loads fit a 16-bit instruction.
     """
     signed = f"{'low' if branch.missing_left else 'high'}[{branch.feature}]"
     if has_upper and branch.feature >= _SHORT_REACH:

@@ -1,7 +1,8 @@
 """Stores the trees as a stream of bits, in which each field is as narrow as the ensemble allows.
 
 Nothing is rounded: thresholds and weights keep their bits. Fields are stored from the lowest bit of
-a byte on. A *number* has an exponential Golomb code, and a *value* is explained by `Pool`.
+a byte on. In the table below, a *number* is an integer in exponential Golomb code, and a *value* is
+a float in the dictionary code of `Pool`. A vote is a weight that a leaf adds to an output column.
 
 =========  =========================================================================================
 tree       its length as a number; its column if it has only one; 1 if it is a leaf; its root
@@ -31,25 +32,26 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.models.trees import Branch, Ensemble, Leaf, Tree
 
 WIDEST_FIELD = 25
-"""What ``nn_take`` can read at once: four bytes, from any bit of the first."""
+"""The most bits that ``nn_take`` can read. It loads four bytes and skips up to seven bits."""
 LENGTH_ORDER = 7
-"""The order of the code for lengths. Few subtrees with a branch are shorter than 2**7 bits."""
-_MAX_SMALL_ARRAY = 32_767  # bytes, in 16-bit C
+"""The order of the exponential Golomb code for subtree lengths, which are rarely below 2**7."""
+_MAX_SMALL_ARRAY = 32_767  # the largest array in bytes on a core with 16-bit pointers
 _PADDING = 4  # bytes that ``nn_take`` may read beyond the last field
-_SAMPLE_COUNTS = ((1, 64), (64, 2048), (2048, 65_536))  # searched in turn; most leaves are small
+# Ranges in which a leaf's number of training samples is searched for. Most leaves have few.
+_SAMPLE_COUNTS = ((1, 64), (64, 2048), (2048, 65_536))
 _CODE_BYTES, _SMALL_CODE_BYTES = 550, 1500
-_DIVISION_BYTES = 600  # of the C library, without an FPU
+_DIVISION_BYTES = 600  # code size of the software float division on a core without an FPU
 
 
 class Bits(NamedTuple):
-    """`length` bits, of which the first is the lowest of `value`."""
+    """A string of `length` bits. Its first bit is the least significant bit of `value`."""
 
     value: int
     length: int
 
 
 def joined(*parts: Bits) -> Bits:
-    """Return `parts` one after the other."""
+    """Return the concatenation of the bit strings `parts`."""
     value, length = 0, 0
     for part in parts:
         value, length = value | part.value << length, length + part.length
@@ -66,13 +68,16 @@ def number(value: int, order: int) -> Bits:
 
 
 def _width(count: int) -> int:
-    """Return the bits of an index into `count` things."""
+    """Return how many bits an index into `count` items needs."""
     return max(count - 1, 0).bit_length()
 
 
 @dataclass(frozen=True)
 class Pool:
-    """A code for words: an index into `entries`, and `low` bits that go `shift` places up.
+    """A dictionary code for 32-bit words.
+
+    A word is stored as an index into `entries`, followed by `low` literal bits. The decoder shifts
+    those left by `shift` and ORs them into the entry. `codes` maps each word to its bits.
 
     If there are few distinct words, the entries are the words themselves, and `low` is 0. If most
     differ, the entries have only what they share, such as the sign and the exponent.
@@ -85,12 +90,12 @@ class Pool:
 
     @property
     def index(self) -> int:
-        """The width of the index."""
+        """The width in bits of an index into `entries`."""
         return _width(len(self.entries))
 
     @staticmethod
     def of(words: Array) -> Pool:
-        """Return the pool in which the signed `words` and the entries take the fewest bits."""
+        """Return the pool that minimises the size of the encoded int32 `words` and its entries."""
         signed = np.unique(words) if words.size else np.zeros(1, words.dtype)
         distinct = signed.view(np.uint32)
         varying = int(np.bitwise_or.reduce(distinct ^ distinct[0]))
@@ -113,7 +118,10 @@ class Pool:
 
 
 def _coded(values: Sequence[float], words: Array) -> tuple[Pool, Callable[[float], Bits]]:
-    """Return the pool of `words`, and a function that gives the code for one of their `values`."""
+    """Return the pool for `words`, and a function that encodes one of the floats `values`.
+
+    `words` holds the int32 form of each of `values`, in the same order.
+    """
     pool = Pool.of(words)
     codes = {repr(v): pool.codes[w] for v, w in zip(values, words.tolist(), strict=True)}
     return pool, lambda value: codes[repr(value)]  # by text, since NaN equals nothing
@@ -121,7 +129,7 @@ def _coded(values: Sequence[float], words: Array) -> tuple[Pool, Callable[[float
 
 @dataclass(frozen=True)
 class _Leaves:
-    """One way to store the leaves: the `codes`, and what the template needs to read them."""
+    """One encoding of the leaves: each leaf's bits, and the decoder's variables and constants."""
 
     codes: Mapping[Leaf, Bits]
     values: Mapping[str, object]
@@ -129,13 +137,13 @@ class _Leaves:
     code_bytes: int = 0
 
     def nbytes(self, ensemble: Ensemble) -> int:
-        """Return the flash that they take."""
+        """Return the bytes of flash that the leaves of `ensemble` take in this encoding."""
         stream = sum(self.codes[leaf].length for leaf in ensemble.leaves) // 8
         return stream + self.code_bytes + sum(array.nbytes for array in self.arrays.values())
 
 
 def _weights(ensemble: Ensemble) -> _Leaves:
-    """Store the weights of the leaves as values."""
+    """Encode the leaves by their float weights, using a `Pool` as the dictionary."""
     single = ensemble.tree_columns is not None
     weights = [weight for leaf in ensemble.leaves for _, weight in ensemble.votes_of(leaf)]
     pool, value = _coded(weights, bits_of(weights))
@@ -153,11 +161,12 @@ def _weights(ensemble: Ensemble) -> _Leaves:
 
 
 def _counts(ensemble: Ensemble, machine: Machine) -> _Leaves | None:
-    """Store a random forest's leaves as the counts of samples that their weights came from.
+    """Encode a random forest's leaves by the number of training samples in each class.
 
-    Such a weight is the count of a class, over the total times the number of trees. The kernel
-    divides again, which gives the same float. One more count has the samples of a class without
-    votes, as the first of two classes is. Returns None if any leaf is not of this kind.
+    A forest's leaf weight is ``class count / (samples in the leaf * trees)``. The kernel repeats
+    this division and gets the same float. An extra count holds the samples of a class that has no
+    weights, such as the first class of a binary classifier. Returns None if any leaf's weights
+    cannot be reproduced this way.
     """
     if ensemble.counts_absence:
         return None
@@ -184,7 +193,10 @@ def _counts(ensemble: Ensemble, machine: Machine) -> _Leaves | None:
 
 
 def _leaf_counts(leaf: Leaf, ensemble: Ensemble) -> list[int] | None:
-    """Return the smallest counts that give the weights of `leaf`, and the rest of their total."""
+    """Return the smallest sample counts that reproduce the weights of `leaf`, or None.
+
+    The list has a count for each column, followed by the number of samples in no column.
+    """
     weights, trees = np.array([weight for _, weight in leaf.votes]), len(ensemble.trees)
     if not ((weights > 0) & (weights <= 1)).all():
         return None
@@ -203,10 +215,10 @@ def _leaf_counts(leaf: Leaf, ensemble: Ensemble) -> list[int] | None:
 
 
 def form(layer: TreesLayer, machine: Machine) -> Form:
-    """Return the packed form.
+    """Return the ensemble encoded as a bit stream.
 
     Raises:
-        UnsupportedModel: one tree is longer than the stream can say.
+        UnsupportedModel: one tree is too large for the stream's length field (8 MB).
     """
     ensemble, sides = layer.ensemble, missing_sides(layer.ensemble)
     ways = filter(None, (_weights(ensemble), _counts(ensemble, machine)))
@@ -262,7 +274,10 @@ def _compared(branch: Branch) -> Sequence[float]:
 
 
 def _parts(trees: Iterable[Bits], *, small: bool) -> list[list[Bits]]:
-    """Group the trees into streams: one, or on a `small` core as many as its arrays need."""
+    """Group the encoded trees into streams, each of which becomes one C array.
+
+    There is one stream unless the core is `small`: 16-bit pointers limit an array to 32,767 bytes.
+    """
     parts, length = [list[Bits]()], 0
     for tree in trees:
         if small and length and length + tree.length > 8 * (_MAX_SMALL_ARRAY - _PADDING):

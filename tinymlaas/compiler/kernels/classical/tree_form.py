@@ -1,4 +1,7 @@
-"""What the forms of a tree ensemble share: floats as integers, and the tables of the leaves."""
+"""Helpers for both representations of a tree ensemble: inlined C and a packed bit stream.
+
+They convert floats to integers that can be compared, and build the table of leaf values.
+"""
 
 from __future__ import annotations
 
@@ -12,19 +15,20 @@ from tinymlaas.compiler.kernels.product.float32 import Machine
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.trees import Ensemble, Leaf
 
-_MAX_ROW = 16  # the sums that an FPU can keep in registers
-_VOTE_COST = 4  # how many elements of a row are added in the time of one listed vote
+_MAX_ROW = 16  # output columns whose sums fit in the FPU's registers
+# Adding one weight from a sparse list takes as long as adding this many from a dense row.
+_VOTE_COST = 4
 
 
 @dataclass(frozen=True)
 class Form:
-    """An ensemble, prepared for one of the templates.
+    """One representation of a tree ensemble: its C template, its constants and its memory use.
 
     Attributes:
         template: The name of the template.
-        values: What the template needs besides the layer.
-        arrays: The constants, by the suffix of their name.
-        scratch_bytes: The scratch memory that the walk needs.
+        values: The template's variables, other than the layer.
+        arrays: The constant arrays, keyed by the suffix of their C name.
+        scratch_bytes: The scratch memory needed to evaluate the trees.
         code_bytes: An estimate of the flash that its code takes.
     """
 
@@ -36,31 +40,34 @@ class Form:
 
     @property
     def nbytes(self) -> int:
-        """An estimate of all the flash that it takes."""
+        """The estimated flash use of the code and the constants, in bytes."""
         return self.code_bytes + sum(array.nbytes for array in self.arrays.values())
 
 
 def bits_of(values: Iterable[float]) -> Array:
-    """Return the bits of `values` as signed integers."""
+    """Return the float32 bit patterns of `values` as an int32 array."""
     return np.array(list(values), np.float32).view(np.int32)
 
 
 def keys_of(values: Iterable[float]) -> Array:
-    """Return integers that are ordered as `values` are; see ``nn_key`` in nn_trees.h."""
+    """Return int32 keys that sort like the floats `values`, as ``nn_key`` in nn_trees.h does."""
     bits = bits_of(values)
     return np.where(bits < 0, -(bits & 0x7FFFFFFF), bits)
 
 
 def missing_sides(ensemble: Ensemble) -> list[bool]:
-    """Return the values that `Branch.missing_left` has in the ensemble, at least one."""
+    """Return where the branches send NaN: [False] for right, [True] for left, or both.
+
+    An ensemble without branches gives [False].
+    """
     return sorted({branch.missing_left for branch in ensemble.branches}) or [False]
 
 
 @dataclass(frozen=True)
 class LeafTable:
-    """The leaves as the inlined form stores them: a walk ends with the integer `words[leaf]`.
+    """The leaf values of inlined trees. A tree's C function returns the integer `words[leaf]`.
 
-    Its meaning depends on the `kind`:
+    A vote is a weight that a leaf adds to an output column. The word's meaning depends on `kind`:
 
     * ``weight``: each tree votes for one column, and the word has the bits of the weight.
     * ``row``: it is the offset of a row with a weight for every column.
@@ -74,7 +81,7 @@ class LeafTable:
 
     @staticmethod
     def of(ensemble: Ensemble, machine: Machine) -> LeafTable:
-        """Return the table whose votes are quickest to add."""
+        """Return the table in the layout that `machine` can add to the outputs fastest."""
         # The most frequent leaves get the small offsets, which have the shortest instructions.
         leaves = [leaf for leaf, _ in Counter(ensemble.leaves).most_common()]
         if ensemble.tree_columns is not None:

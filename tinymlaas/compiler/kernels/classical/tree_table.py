@@ -1,12 +1,12 @@
-"""Stores the subtrees that are not inlined as a table, which a short loop walks.
+"""Stores the subtrees that are not inlined in a table of int32 words, which a C loop walks.
 
-A branch has two words. The first is the key of its threshold. The second has, from its lowest bit
-on, the index of the feature, and the distances in words to the left and to the right child. A
-negative distance leads to a leaf, which is one word that `LeafTable` explains. If NaN goes to both
-sides, the index is twice the feature, plus 1 where NaN goes left.
+A branch takes two words. The first is its threshold as an integer key (see `keys_of`). The second
+holds, from the lowest bit up, the feature index and the distances in words to the left and right
+child. A negative distance leads to a leaf, which is one word of `LeafTable.words`. If some branches
+send NaN left and others right, the index is twice the feature, plus 1 if NaN goes left.
 
-In a test for a set all bits of the index are 1. The first word is then an offset into the array of
-sets, where there are the index, the number of members, and their keys.
+A branch that tests for membership in a set has all index bits set to 1. Its first word is then an
+offset into the array of sets, which holds the real index, the number of members, and their keys.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from tinymlaas.models.trees import Branch, Leaf, leaves
 
 
 class TreeTable:
-    """A table under construction.
+    """Builds the table of branches and leaves, one subtree at a time.
 
     Attributes:
         index_width: The bits of a feature's index.
@@ -40,7 +40,10 @@ class TreeTable:
         self.sets: list[int] = []
 
     def add(self, subtree: Branch) -> int:
-        """Store `subtree`, and return its offset. It shares the earlier leaves within its reach."""
+        """Append `subtree` to the table, and return the offset of its root in words.
+
+        An equal leaf that was stored earlier is reused if its distance fits the distance field.
+        """
         oldest = len(self.words) + 3 * subtree.size + 1 - self._reach
         for leaf in leaves(subtree):
             if leaf not in self._leaf_places or self._leaf_places[leaf] < oldest:
@@ -66,6 +69,6 @@ class TreeTable:
         return at
 
     def arrays(self) -> dict[str, Array]:
-        """Return the constants, by the suffix of their name."""
+        """Return the non-empty constant arrays, keyed by the suffix of their C name."""
         lists = {"table": self.words, "sets": self.sets}
         return {name: np.array(each, np.int32) for name, each in lists.items() if each}

@@ -1,9 +1,10 @@
-"""Chooses the form in which a tree ensemble is stored and walked, and writes its kernel.
+"""Chooses how a tree ensemble is represented in C, and writes its kernel.
 
-There are two forms. Both add the votes in the order of the trees, and so give the same bits.
+Both representations add the leaf values in tree order, so their results are bit-identical.
 
-* `inlined_trees` has comparisons in C. It is the fast one.
-* `packed_trees` is a stream of bits. It is the small one, and is also used if the other is too big.
+* `inlined_trees` writes each tree as nested ``if`` statements, which is faster.
+* `packed_trees` stores the trees as a bit stream, which is smaller. It is used for the objective
+  ``flash``, and when the inlined trees would be too large.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from tinymlaas.compiler.kernels.product.float32 import Machine
 from tinymlaas.compiler.layers.classical import TreesLayer
 
 _FLASH_SHARE = 0.5
-"""The share of the board's flash that the fast form may take. The rest is left to the firmware."""
+"""The share of the board's flash that inlined trees may take. The rest is left to the firmware."""
 
 
 def trees(layer: TreesLayer, prefix: str, machine: Machine) -> KernelCode:

@@ -84,7 +84,8 @@ class KernelCode:
     library: tuple[str, ...] = ()
     external: tuple[str, ...] = ()  # functions that it calls in other files
     ticks: int = 0
-    code_bytes: int | None = None  # an estimate, if the length of its text gives a poor one
+    # Estimated flash for the code. If None, it is estimated from the length of the C source.
+    code_bytes: int | None = None
 
     def source(self, qualifiers: str = "static") -> str:
         """Return the C of the helpers and of the function, whose head begins with `qualifiers`."""

@@ -29,7 +29,7 @@ class Isa:
     signed_loads: bool
     dual_issue: bool
     mac16: bool = False  # Xtensa's MAC16 unit; set only if this machine can verify its assembly
-    rv32: bool = False  # it has no multiply-accumulate, and registers to spare
+    rv32: bool = False  # 32-bit RISC-V, which has many registers but no multiply-accumulate
 
 
 def isa_of(target: CapabilityClass) -> Isa:

@@ -37,8 +37,8 @@ _BRIEF = 4096  # weights
 _MOST_CHANNELS = 1023  # an instruction's offset reaches four pixels
 _MOST_TAPS = 1 << 16
 _MANY_REGISTERS = 24
-# Cycles of RV32 for a weight and a pixel, by layout, and for reading a weight from serial flash.
-# The latter is paid for each tile unless the weights stay in a cache of 16 KiB, as the ESP32-C3's.
+# Cycles on RV32 for one MAC in each layout, and for fetching one weight from serial flash. Each
+# tile fetches the weights again, unless they fit a cache of 16 KiB like that of the ESP32-C3.
 _RV32_PRODUCT = {"packed": 2.2, "bytes": 2.7}
 _RV32_FETCH = 9.5
 _RV32_CACHED = 14 * 1024
@@ -49,7 +49,8 @@ class _Product:
     """The last of `snippets` is the product. It takes columns of `quad_words` in that `layout`.
 
     If it `reuses` weights for several quads, they come from the flash's cache. In the layout
-    ``packed`` a quad has only two pixels. A product that layers share takes further `arguments`.
+    ``packed`` a quad has only two pixels. If several layers share the product's C function,
+    `arguments` are the layer's own values that each call passes to it.
     """
 
     layout: str
@@ -132,7 +133,7 @@ def _tile(made: _Product, g: Geometry, isa: Isa, free: int, most: int) -> tuple[
 
 
 def _packed_tile(made: _Product, g: Geometry, room: int, free: int, window: int) -> tuple[int, int]:
-    """Return the tile and the scratch of the packed product, which takes any count of pixels."""
+    """Return the pixels in a tile and the bytes of scratch for the ``packed`` layout."""
     pair, beyond, most_pairs = 4 * made.quad_words, window, 2 * _MOST_QUADS
     if _is_sequence(g):  # its columns overlap
         step = 4 * g.step_x * g.channels
@@ -146,7 +147,7 @@ def _packed_tile(made: _Product, g: Geometry, room: int, free: int, window: int)
 
 
 def _rv32_cycles(made: _Product, g: Geometry, isa: Isa, free: int, most: int) -> float:
-    """Estimate the cycles for each weight, which also depend on how often it is fetched."""
+    """Estimate the RV32 cycles per weight, including flash reads; inf if scratch is too small."""
     tile, scratch = _tile(made, g, isa, free, most)
     if scratch > most:
         return inf
@@ -210,7 +211,7 @@ def _is_sequence(g: Geometry) -> bool:
 def _along_sequence(
     made: _Product, g: Geometry, zero: int, function: str, tile: int, scratch: int
 ) -> KernelCode:
-    """Return the kernel that packs each step of the input once for all windows of a tile."""
+    """Return a 1-D kernel that packs each input position once for all windows of a tile."""
     gather = shared("convolution/fast_packed_sequence", "tk_packed_sequence")
     source = body(
         "convolution/fast_packed_sequence_layer",
@@ -244,7 +245,7 @@ def _product(folded: Folded, g: Geometry, isa: Isa, *, brief: bool) -> _Product 
 
 
 def _gather_unroll(layout: str, run: int) -> int:
-    """Return how often the loop is unrolled that copies a `run` of taps into a column."""
+    """Return the unroll factor of the loop that copies `run` contiguous inputs into a column."""
     if layout == "packed":  # it has a loop for each of the two pixels
         return max(n for n in (1, 2, 3, 4, 5) if run % n == 0)
     return copy_unroll(max(run // 4, 1) if layout == "pairs" else run)

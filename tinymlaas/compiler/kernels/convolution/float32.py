@@ -26,11 +26,11 @@ from tinymlaas.compiler.layers.float32 import ConvF32Layer
 # Of an indirect product: shallower pixels are faster to copy, and its pointers lie on the stack.
 _LEAST_DEPTH, _MOST_POINTERS = 8, 9
 _MOST_PAIRWISE = 4  # channels at a time, each with its partial sums on the stack
-_LARGE = 30_000  # MACs of a layer from which a few percent are worth more code
+_LARGE = 30_000  # From this many MACs in a layer, a few percent of speed are worth more code.
 
 
 def _whole_tiles(tile: Product, pixels: int) -> list[tuple[int, int, Product]]:
-    """Return the ranges of pixels for `tile` and for single pixels, each with its product."""
+    """Split `pixels` into ranges (start, end, tile): full tiles first, then single pixels."""
     whole = pixels - pixels % tile.pixels
     return [(0, whole, tile), (whole, pixels, replace(tile, pixels=1))]
 
@@ -38,7 +38,10 @@ def _whole_tiles(tile: Product, pixels: int) -> list[tuple[int, int, Product]]:
 def _larger_tiles(
     tile: Product, pixels: int, taps: int, channels: int
 ) -> list[tuple[int, int, Product]]:
-    """Return what `_whole_tiles` does, with the longer tiles that fit when they are in assembly."""
+    """Split `pixels` into ranges (start, end, tile) for products that are written in assembly.
+
+    These have registers for tiles of five pixels. A single pixel gets an unrolled loop instead.
+    """
     if pixels == 1 and taps % 4 == 0 and channels % tile.channels != 1:
         return [(0, 1, replace(tile, unroll=4))]
     fives = pixels - 4 * (-pixels % 5)  # tiles of four take the rest

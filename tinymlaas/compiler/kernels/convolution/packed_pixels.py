@@ -20,9 +20,9 @@ from tinymlaas.models.arrays import Array
 
 GROUP = 4  # taps
 CORRECTION = 127
-_LARGEST_GROUP = 255  # 128 times this fits 16 bits with a sign
+_LARGEST_GROUP = 255  # the largest sum of |weights|; times an input of 128 it fits int16
 _MOST_TAPS = 1 << 12  # a correction has 13 bits for its tap, which it counts back from the end
-_MOST_CORRECTED = 0.4  # of the groups; more corrections would take what the packing saves
+_MOST_CORRECTED = 0.4  # corrections per group; with more, packing no longer saves time
 
 
 def weight_stream(folded: Folded) -> Words | None:

@@ -24,13 +24,14 @@ from tinymlaas.compiler.kernels.product.float32 import (
 )
 from tinymlaas.compiler.layers.float32 import ConvF32Layer
 
-# The most pixels for so many channels. Sums, inputs, weights and two products share 32 registers.
+# Maps a tile's channels to its maximum number of pixels. The sums, inputs, weights and two
+# products must fit the FPU's 32 registers.
 _MOST_PIXELS = {2: 8, 3: 6, 4: 5}
 _LEAST_PIXELS = 4
 _MOST_SPAN = 11  # inputs in a row of a tile; the pointer to each takes a register
-_MOST_POINTERS = 36  # for all rows; they lie on the stack
-_MOST_PRODUCTS = 84  # in one turn of the loop, so that the function fits a code cache of 1 KiB
-# Cycles for each product of the tiles that are used otherwise: of four pixels, and of one.
+_MOST_POINTERS = 36  # input pointers for all rows of a tile, which are kept on the stack
+_MOST_PRODUCTS = 84  # MACs in one iteration, so that the function fits a code cache of 1 KiB
+# Cycles per MAC of the ordinary convolution kernel, in tiles of four pixels and of one pixel.
 _PLAIN_CYCLES, _SINGLE_CYCLES = 3.5, 6.5
 
 
@@ -63,7 +64,10 @@ def kernel(layer: ConvF32Layer, prefix: str, machine: Machine) -> KernelCode | N
 
 
 def _along_rows(layer: ConvF32Layer) -> ConvF32Layer:
-    """Return a convolution of a single column as one of a single row, which has the same bytes."""
+    """Transpose a convolution over a one-column image into one over a one-row image.
+
+    The tensors' memory layout does not change. Any other layer is returned unchanged.
+    """
     (images, height, width, depth), (_, results, across, channels) = (
         layer.input_shape,
         layer.output_shape,
@@ -98,7 +102,7 @@ def _tiles(layer: ConvF32Layer) -> list[Product]:
 
 
 def _cycles(layer: ConvF32Layer, tile: Product) -> float:
-    """Return about the cycles for each product on a Cortex-M4 that waits for its flash."""
+    """Estimate the cycles per MAC with `tile`, on a Cortex-M4 with flash wait states."""
     depth, (_, _, width, channels) = layer.input_shape[3], layer.output_shape
     span, weights = tile.pixels + tile.columns - 1, tile.columns * tile.channels
     products = weights * tile.pixels
@@ -109,7 +113,7 @@ def _cycles(layer: ConvF32Layer, tile: Product) -> float:
 
 
 def _plain_cycles(layer: ConvF32Layer) -> float:
-    """Return the same as `_cycles` for the kernel that does not slide."""
+    """Estimate the cycles per MAC of the ordinary convolution kernel, which does not slide."""
     _, height, width, channels = layer.output_shape
     single = height * width % 4 / (height * width)
     narrow_block = 1 + 1 / channels if channels % 4 else 1

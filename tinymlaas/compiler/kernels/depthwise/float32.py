@@ -14,7 +14,7 @@ from tinymlaas.compiler.kernels.product.float32 import (
 from tinymlaas.compiler.layers.float32 import DepthwiseF32Layer
 
 _REGISTERS = 28  # for the weights, biases, inputs and sums; products and bounds take the others
-_LEAST_PIXELS = 9  # over which loading the weights is spread
+_LEAST_PIXELS = 9  # with fewer output pixels, keeping the weights in registers does not pay
 
 
 def depthwise_f32(layer: DepthwiseF32Layer, prefix: str, machine: Machine) -> KernelCode:
@@ -30,7 +30,7 @@ def depthwise_f32(layer: DepthwiseF32Layer, prefix: str, machine: Machine) -> Ke
         "width": width,
         "vfp": machine.vfp and not integer,
     }
-    # Fusing is left to the flags: a dynamic-range layer behind this one may forbid it.
+    # The compiler flags decide on fused multiply-add: a later dynamic-range layer may forbid it.
     unfused = machine.multiply_add == "unfused" and not integer and width > 1
     facts["assembly"] = "unfused" if unfused else ""
     weights = in_blocks(layer.weights.reshape(-1, channels).T, width)
@@ -42,9 +42,10 @@ def depthwise_f32(layer: DepthwiseF32Layer, prefix: str, machine: Machine) -> Ke
 def _with_resident_weights(
     layer: DepthwiseF32Layer, prefix: str, machine: Machine
 ) -> KernelCode | None:
-    """Return a kernel that reads each weight once; None if those of two channels do not fit.
+    """Return a kernel that keeps the weights of two or four channels in FPU registers.
 
-    It passes over the image once for every few channels, so it is not for a core with a data cache.
+    It passes over the image once for each group of channels, which does not suit a core with a data
+    cache. Returns None if the core is unsuited, the image is small, or the weights do not fit.
     """
     channels, taps = layer.output_shape[3], prod(layer.weights.shape[1:3])
     widths = [n for n in (4, 2) if channels % n == 0 and n * (taps + 3) <= _REGISTERS]

@@ -1,4 +1,4 @@
-"""Pools of floats."""
+"""Writes the kernels of float32 max and average pooling."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _MOST_SUMS = 4
 
 
 def pool_f32(layer: PoolF32Layer, prefix: str, machine: Machine) -> KernelCode:
-    """Return a pool. With an FPU it takes several channels at a time, and unrolls small windows."""
+    """Return a pooling kernel. With an FPU it may unroll channels and small windows."""
     sides = zip(
         layer.input_shape[1:3], layer.output_shape[1:3], layer.window, layer.stride, strict=True
     )

@@ -35,9 +35,10 @@ class Machine:
     tiled: bool
     flash: str  # what qualifies a pointer to weights
     helium: bool = False  # vectors of floats
-    scalar_arm: bool = False  # a Cortex-M with an FPU, but without such vectors
+    scalar_arm: bool = False  # a Cortex-M with an FPU but without Helium float vectors
     dual_issue: bool = False
-    multiply_add: Literal["fused", "unfused", ""] = ""  # in assembly; else C and its flags decide
+    # Which multiply-add is written in assembly. If empty, it is plain C and compiler flags decide.
+    multiply_add: Literal["fused", "unfused", ""] = ""
     small: bool = False  # has 16-bit pointers
     flash_bytes: int | None = None
 
@@ -81,7 +82,7 @@ class Product:
     For `half` and `sparse` weights see `compact`; a sparse product has a tile of one result.
     A product with `pairwise_taps` sums that many taps pairwise, one pixel and one tap at a time.
     An indirect product with `columns` slides a window of that width; see `convolution.sliding`.
-    One that is `in_order` stays plain C, so that the module's flags can forbid fusing.
+    An `in_order` product stays plain C, so that compiler flags can forbid fused multiply-add.
     """
 
     pixels: int
@@ -131,7 +132,7 @@ class Part:
 
 
 def ending_of(bounds: tuple[float, float]) -> str:
-    """Return the `ending` of a product whose results stay within `bounds`."""
+    """Return the activation that keeps results within `bounds`: "", "relu" or "clamp"."""
     return {(-inf, inf): "", (0.0, inf): "relu"}.get(bounds, "clamp")
 
 

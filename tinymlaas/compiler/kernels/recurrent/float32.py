@@ -89,7 +89,7 @@ def in_gate_order(layer: RecurrentF32Layer) -> RecurrentF32Layer:
 
 
 def peepholes_of(layer: RecurrentF32Layer, prefix: str, *, far: bool = False) -> list[Constant]:
-    """Return the constant with an LSTM's peepholes, if it has any."""
+    """Return the C array of an LSTM's cell-to-gate (peephole) weights; empty if it has none."""
     if layer.peepholes is None:
         return []
     return [Constant(f"{prefix}_peepholes", layer.peepholes, far)]
@@ -110,7 +110,7 @@ def _matrices(layer: RecurrentF32Layer, first: int, machine: Machine) -> _Matric
 
 
 def _product(machine: Machine, shapes: list[tuple[int, ...]], half: bool) -> tuple[int, Snippet]:
-    """Return the number of rows in a block, and the function for matrices of these `shapes`."""
+    """Return the rows in a block and the C matrix-vector product for matrices of `shapes`."""
     rows = shapes[0][0]
     if not machine.vfp:
         width = even_turns(rows, tile_of(machine, 1, 1).channels)
@@ -121,7 +121,7 @@ def _product(machine: Machine, shapes: list[tuple[int, ...]], half: bool) -> tup
     else:
         lanes, most = (4, _MOST_VECTORS) if machine.helium else (1, _MOST_SUMS)
         width = together = lanes * even_turns(-(-rows // lanes), most)
-    # With two instructions a cycle, loading the input is a larger part of a turn.
+    # On a dual-issue core the input load is a larger share of an iteration, so unroll by two.
     paired = machine.scalar_arm and machine.dual_issue and all(taps % 2 == 0 for _, taps in shapes)
     values = {"count": width, "together": together, "unroll": 1 + paired, "machine": machine}
     name = f"nn_gates_{width}x2" if paired else f"nn_gates_{width}"
@@ -129,5 +129,8 @@ def _product(machine: Machine, shapes: list[tuple[int, ...]], half: bool) -> tup
 
 
 def _cost(shapes: list[tuple[int, ...]], width: int) -> int:
-    """Return the work in blocks of `width` rows. A turn of the loop costs about two more rows."""
+    """Estimate the cost of the products in blocks of `width` rows.
+
+    The overhead of one loop iteration is counted as two more rows.
+    """
     return sum(-(-rows // width) * (width + 2) * taps for rows, taps in shapes)

@@ -22,14 +22,20 @@ from tinymlaas.compiler.layers.float32 import (
 from tinymlaas.compiler.layers.matmul import MatMulF32Layer
 from tinymlaas.targets.core_record import CoreFamily, CoreRecord
 
-# A fixed-point sum is kept only if the magnitudes of its terms add up to this many bits.
+# A fixed-point sum is recomputed more precisely if the magnitudes of its terms add up to a number
+# with fewer bits than this.
 _LEAST_BITS = 23
 _SUMS = "nn_sum"  # the snippet that all these kernels need
-_SHORTEST_RUN = 48  # adjacent taps; with fewer it is faster to copy the window than to add parts
+# If a window has fewer contiguous inputs than this, it is faster to copy it to scratch than to add
+# up partial sums.
+_SHORTEST_RUN = 48
 
 
 def convolution(layer: ConvF32Layer, function: str, core: CoreRecord) -> KernelCode:
-    """Return a dense layer or convolution. It reads a window where it lies, or copies it first."""
+    """Return the kernel of a dense layer or convolution.
+
+    It reads each window directly from the input, or copies it to scratch if its rows are short.
+    """
     layer = _as_one_row(layer)
     channels, rows, columns, depth = layer.weights.shape
     taps = rows * columns * depth
@@ -58,7 +64,7 @@ def convolution(layer: ConvF32Layer, function: str, core: CoreRecord) -> KernelC
 
 
 def depthwise(layer: DepthwiseF32Layer, function: str, core: CoreRecord) -> KernelCode:
-    """Return a depthwise convolution. Its channels share no inputs, and so no exponent."""
+    """Return a depthwise kernel. Channels share no inputs, so it uses no shared exponent."""
     bounding, bounds = _bounding(layer.bounds)
     weights = layer.weights.reshape(-1, layer.output_shape[3]).T.ravel()
     return KernelCode(
@@ -70,13 +76,16 @@ def depthwise(layer: DepthwiseF32Layer, function: str, core: CoreRecord) -> Kern
 
 
 def matmul(layer: MatMulF32Layer, function: str, core: CoreRecord) -> KernelCode:
-    """Return the product of two matrices, both of which may be computed."""
+    """Return the kernel for a product of two matrices, neither of which need be constant."""
     snippets = _sums(core), shared("soft_float/dot", "nn_dot")
     return KernelCode(function, body("soft_float/matmul", layer=layer), snippets=snippets)
 
 
 def recurrent(layer: RecurrentF32Layer, function: str, core: CoreRecord) -> KernelCode:
-    """Return an LSTM or GRU of at most `MOST_TAPS` inputs and units. Its curves stay in float."""
+    """Return the kernel of an LSTM or GRU with at most `MOST_TAPS` inputs and units.
+
+    Only the matrix products use integers. The logistic and tanh activations stay in float.
+    """
     layer = in_gate_order(layer)
     rows, size = layer.weights[1].shape
     first = rows if layer.kind == "lstm" or layer.reset_after else 2 * size
@@ -106,7 +115,7 @@ def recurrent(layer: RecurrentF32Layer, function: str, core: CoreRecord) -> Kern
 
 
 def in_integers(code: KernelCode) -> bool:
-    """Return whether `code` has one of these kernels."""
+    """Return whether `code` is a float kernel that computes in integer arithmetic."""
     return any(snippet.name == _SUMS for snippet in code.snippets)
 
 
@@ -123,7 +132,10 @@ def _matrix(core: CoreRecord) -> Snippet:
 
 
 def _bounding(bounds: Bounds) -> tuple[str, tuple[Snippet, ...]]:
-    """Return the C call that keeps ``%d`` results at ``y`` within `bounds`, and its function."""
+    """Return the C call that clamps the results at ``y`` to `bounds`, and the helper it needs.
+
+    The call has a ``%d`` placeholder for the number of results. Both are empty without bounds.
+    """
     if bounds == UNBOUNDED:
         return "", ()
     if bounds == (0.0, inf):
@@ -134,7 +146,11 @@ def _bounding(bounds: Bounds) -> tuple[str, tuple[Snippet, ...]]:
 
 
 def _as_one_row(layer: ConvF32Layer) -> ConvF32Layer:
-    """Return a window as wide as the image as a window of one row, whose taps are all adjacent."""
+    """Reshape a convolution whose window spans the image's width into a 1-D convolution.
+
+    Each image row becomes one pixel, so longer runs of inputs are contiguous. Any other layer is
+    returned unchanged.
+    """
     images, height, width, depth = layer.input_shape
     channels, rows, columns, _ = layer.weights.shape
     top, left, bottom, right = layer.padding

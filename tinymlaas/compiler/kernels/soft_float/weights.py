@@ -1,9 +1,9 @@
 """Stores a matrix of float weights so that one shift turns each into a fixed-point number.
 
-A weight is a word of 32 bits: its signed significand, with a shift in the lowest five bits. The
-word shifted right by itself is the weight in units of ``2 ** (tap + channel - 31)``, where `tap`
-and `channel` are exponents of its input and of its output. The word still has all the bits of the
-float, so the kernel can compute a sum again if the fixed-point one is too coarse.
+A weight is a word of 32 bits: its signed significand, with a shift in the lowest five bits. Then
+``word >> (word & 31)`` is the weight in units of ``2 ** (tap + channel - 31)``, where `tap` and
+`channel` are exponents stored for each input and each output channel. The word keeps all the bits
+of the float, so the kernel can recompute a sum if the fixed-point one is too coarse.
 
 A weight that needs a shift of 31 or more counts as zero in fixed point. Its word has the shift 31,
 and above that a sign, 8 bits of exponent and 18 bits of fraction.
@@ -27,9 +27,10 @@ _MOST_TOTAL = 3.99
 
 
 def encode(rows: Array) -> tuple[Array, Array]:
-    """Return the words [tap, channel] of finite weights [channel, tap], and their exponents.
+    """Encode finite float weights of shape [channel, tap], and return words and exponents.
 
-    The exponents of the channels come first, then those of the taps.
+    The int32 words are flattened from the shape [tap, channel]. The int8 exponents are those of the
+    channels, followed by those of the taps.
     """
     magnitudes = np.abs(rows.astype(np.float64))
     of_taps = _exponent_above(magnitudes.max(axis=0))

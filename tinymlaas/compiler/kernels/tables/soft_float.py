@@ -1,4 +1,4 @@
-"""Says which float layers use integer arithmetic on a core without an FPU, and finds the kernel."""
+"""Selects integer-arithmetic kernels for float layers on a core without an FPU."""
 
 from __future__ import annotations
 
@@ -27,16 +27,19 @@ from tinymlaas.targets.cores import record_of
 
 _Multiplying = ConvF32Layer | DepthwiseF32Layer | MatMulF32Layer | RecurrentF32Layer
 _LEAST_MACS = 32  # in a program; with fewer, the cycles saved are not worth a kilobyte of code
-_LONGEST_MEAN = 16 * MOST_TAPS  # its parts are then no more than a block of a pairwise sum
+# The most taps in a weighted mean that would otherwise be summed pairwise. It then has at most 16
+# partial sums, which a pairwise sum would also add in sequence.
+_LONGEST_MEAN = 16 * MOST_TAPS
 
 
 def with_soft_float(
     program: Program, codes: Sequence[KernelCode], target: CapabilityClass, switches: Switches
 ) -> Sequence[KernelCode]:
-    """Return `codes` with integer kernels for float layers.
+    """Return `codes`, with integer-arithmetic kernels for the float layers that have one.
 
-    The layers share their functions, so even the smallest gets one if the program as a whole pays.
-    It always does if the C library's float arithmetic, which is larger, is then no longer linked.
+    These kernels share their C helpers, so the choice is made for the whole program. Nothing is
+    replaced if fast kernels are switched off, or if the program has very few MACs and would still
+    link the C library's software float routines.
     """
     layers = [step.layer for step in program.steps]
     macs = sum(_macs(layer) for layer in layers if suits(layer, target))

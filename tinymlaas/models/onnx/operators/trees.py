@@ -22,7 +22,10 @@ from tinymlaas.models.trees import Ensemble, Leaf, Tree
 
 
 class _Row(NamedTuple):
-    """A node that goes `left` if its feature is between `least` and `most`."""
+    """One tree node. `left` and `right` are the indices of its children in the table.
+
+    A sample goes left if ``least <= x[feature] <= most``, or if that is NaN and `missing_left`.
+    """
 
     feature: int
     least: float
@@ -33,7 +36,7 @@ class _Row(NamedTuple):
 
 
 class _Table:
-    """The nodes of all trees as `rows`, with the distinct `leaves` first."""
+    """All trees flattened into one list of `rows`, which begins with the distinct `leaves`."""
 
     def __init__(self, ensemble: Ensemble) -> None:
         self.leaves = list(dict.fromkeys(ensemble.leaves))
@@ -82,7 +85,11 @@ def _reached_leaves(walk: Walk, x: str, table: _Table) -> str:
 
 
 def _scores(walk: Walk, x: str, ensemble: Ensemble) -> tuple[str, str]:
-    """Return the scores as [rows, columns], and a copy with −∞ for a class that cannot win."""
+    """Add the nodes that compute the ensemble's scores for `x`; return the names of two tensors.
+
+    Both have a row for each sample and a column for each class or target. The first holds the
+    scores. The second is for choosing the label: a class that must not be chosen has −∞ there.
+    """
     table, neutral = _Table(ensemble), {"min": inf, "max": -inf}.get(ensemble.aggregate, 0.0)
     weights = np.full((len(table.leaves), ensemble.columns), neutral, np.float32)
     voted = np.zeros_like(weights)
