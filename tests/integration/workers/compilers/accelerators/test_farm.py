@@ -34,5 +34,5 @@ def test_each_board_reaches_its_own_pool() -> None:
             assert {each["compiler"] for each in result["candidates"]} == racing
             chosen = result["candidates"][result["chosen"]]
             assert (chosen["compiler"], chosen["bit_exact"]) == (winner, True)
-            assert ("cycles" in chosen) == (winner == "ethos-u")
+            assert ("cycles" in chosen) == (winner != "gpu")  # a GPU has no timing model
             assert cli("fetch", board).status == 0
