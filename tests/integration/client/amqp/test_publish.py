@@ -270,7 +270,8 @@ def test_a_request_that_is_lost_on_its_way_is_sent_again(
 def test_a_lost_connection_costs_nothing(command: Command, place: Place, tmp_path: Path) -> None:
     """No worker inspects the model: the end cannot have come before the connection is cut."""
     file, out = tmp_path / "model.onnx", tmp_path / "module.zip"
-    file.write_bytes(model(3))
+    # The farm would answer at once for a model that it has seen in another language.
+    file.write_bytes(model(100 + [python, go, javascript].index(command)))
     (worker,) = place.running.workers["prepare"]
     arguments = [str(file), FAST, str(out), *signers(place)]
     with through_proxy() as (settings, proxy):

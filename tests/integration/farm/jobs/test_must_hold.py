@@ -40,7 +40,8 @@ def test_a_crowd_delays_a_single_job_by_one_job_for_each_worker_at_most(
     crowd = desk.submit_all(
         [stub.order("crowd", f"c{n}", milliseconds="200", priority=9) for n in range(1000)]
     )
-    desk.until(lambda: begun(stub, "c0") and begun(stub, "c1"))
+    # Not necessarily the first ones: a job joins the queue when its model has been stored.
+    desk.until(lambda: sum(name[0] == "c" for name in stub.begun()) >= WORKERS)
     asked = time.time()
     single = desk.submit(stub.order("single", "lonely", priority=0))
     assert desk.end(single).state is JobState.DONE
