@@ -97,6 +97,7 @@ def test_a_float_module_scores_as_numpy_does_and_few_samples_are_called_few(cli)
     assert "60 normal samples are too few" in said
 
 
+@pytest.mark.slow
 def test_a_model_that_is_quantised_already_takes_real_or_quantised_samples(cli):
     (cli.home / "float.onnx").write_bytes(autoencoder())
     np.savez(cli.home / "fit.npz", x=(samples := normal(400)))

@@ -73,6 +73,7 @@ def _heard(firmware: Path, samples: np.ndarray, *words: str) -> list[tuple[float
     return [(float(time), name) for time, name in map(str.split, lines.splitlines())]
 
 
+@pytest.mark.slow
 def test_a_marked_recording_is_counted_as_the_firmware_hears_it_and_tuned(cli: Cli) -> None:
     module = _compiled(cli, "host", *CLASSES)
     samples, events = _recording(cli.home, 600)  # two pieces

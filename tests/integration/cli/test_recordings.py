@@ -59,6 +59,7 @@ def _read_little_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize("board", ["host", pytest.param("mps2-an386", marks=pytest.mark.slow)])
+@pytest.mark.slow
 def test_parts_continue_each_other_and_files_do_not(
     cli: Cli, monkeypatch: pytest.MonkeyPatch, board: str
 ) -> None:

@@ -66,6 +66,7 @@ def test_a_quantised_classifier_is_shown_beside_its_original(cli: Cli) -> None:
     assert "the outputs of other.onnx are" in wrong.err
 
 
+@pytest.mark.slow
 def test_an_autoencoder_has_an_auc_and_false_alarms_but_no_accuracy(cli: Cli) -> None:
     rng, net = np.random.default_rng(1), Net(1, 6)
     model = net.model(net("Mul", "x", np.array([1, 1, 1, 1, 1, 0], "f4")))

@@ -32,6 +32,7 @@ def tally() -> bytes:
     return model.to_bytes()
 
 
+@pytest.mark.slow
 def test_state_is_said_and_is_reset_between_samples_but_not_in_a_sequence(cli, cache):
     (cli.home / "tally.tflite").write_bytes(tally())
     np.savez(cli.home / "votes.npz", x=VOTES, labels=VOTES.argmax(1))

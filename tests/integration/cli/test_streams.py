@@ -49,6 +49,7 @@ def _outputs(cli: Cli, data: str, *more: str) -> np.ndarray:
     return np.array(ran.json["outputs"])[:, 0]
 
 
+@pytest.mark.slow
 def test_a_stream_is_timed_and_runs_a_recording(cli: Cli, scores: np.ndarray) -> None:
     built = cli(*COMPILE, "--rate", "1.6kHz", "--json")
     assert built.status == 0, built.err

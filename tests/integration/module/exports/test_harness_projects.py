@@ -58,6 +58,7 @@ def assert_timed_as_modelled(user: Cli, module: Path, port: str) -> None:
     assert abs(check["error"]) < 0.05
 
 
+@pytest.mark.slow
 def test_arduino_verifies_and_runs_own_samples(modules: Modules, user: Cli, tmp_path: Path) -> None:
     module, samples = modules("digits", AVR), (DIGITS / "test_digits.npz", "--limit", "12")
     assert user("harness", module, "--as", "Arduino", "-o", tmp_path / "out").status == 0

@@ -42,7 +42,7 @@ def float_and_int8(installed: Installed) -> None:
     assert integer["ram_bytes"] < plain["ram_bytes"]
 
 
-@pytest.mark.parametrize("version", [OLDEST, NEWEST])
+@pytest.mark.parametrize("version", [pytest.param(OLDEST, marks=pytest.mark.slow), NEWEST])
 def test_digits_from_a_wheel(tmp_path: Path, version: str) -> None:
     wheel = build("wheel", project(tmp_path / "project"), tmp_path / "wheel")
     installed = Installed(tmp_path, python(version))

@@ -116,6 +116,7 @@ def test_verify_asks_and_then_reports(cli: Cli, module: Path, board: QemuBoard) 
     board.assert_unharmed()
 
 
+@pytest.mark.slow
 def test_with_a_farms_module_windows_needs_no_compiler(
     cli: Cli, board: QemuBoard, tmp_path: Path, cache: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

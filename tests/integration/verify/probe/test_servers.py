@@ -61,6 +61,7 @@ def users_server(kind: str, folder: Path, qemu: QemuBoard):
 
 
 @pytest.mark.parametrize("kind", SERVERS)
+@pytest.mark.slow
 def test_from_ram(kind: str, qemu: QemuBoard, tmp_path: Path) -> None:
     before = servers.flash_of(qemu, tmp_path)
     with users_server(kind, tmp_path, qemu) as (bench, server):

@@ -150,6 +150,7 @@ def test_a_probe_that_was_stopped_leaves_no_archive_that_lacks_it(
     assert not {"actions", "modules"} & {info.key.path.split("/")[0] for info in store.list()}
 
 
+@pytest.mark.slow
 def test_all_layers_are_compared_when_somebody_asks(tmp_path: Path, caches: Path) -> None:
     cli = Cli(tmp_path, caches)
     model = tmp_path / "net.tflite"

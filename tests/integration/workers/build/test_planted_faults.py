@@ -61,6 +61,7 @@ def on_samples(case: Case, compiler: Compiler, cache: Path) -> SampleCheck:
     return check_samples(outcome.archive_digest, job, [file], "test", bench)
 
 
+@pytest.mark.wide(every=2)
 @pytest.mark.parametrize(
     ("name", "fault"), [(name, fault) for name, case in CASES.items() for fault in case.faults]
 )

@@ -83,6 +83,7 @@ def test_the_same_request_gives_the_same_verilog(made: tuple[Cli, dict], tmp_pat
 @pytest.mark.parametrize(
     "target", ["simulate-uart", pytest.param("simulate", marks=pytest.mark.slow)]
 )
+@pytest.mark.slow
 def test_the_bench_gives_the_golden_outputs(made: tuple[Cli, dict], target: str) -> None:
     """`simulate` stalls both streams at random."""
     ran = make(made[0].home, target)
