@@ -54,6 +54,7 @@ _SHORT_OF_REGISTERS = ("rpi-pico", "mps2-an386", "mps3-an547", "arduino-mega2560
 _HANGS = ("arduino-mega2560", "digits", "clang", "-O0")  # the cause is not known; see exports.md
 _QUICK = {
     ("rpi-pico", "mixed", "gcc", "-Os"),
+    ("rpi-pico", "real", "gcc", "-Os"),
     ("rpi-pico", "mixed", "clang", "-O0"),
     ("mps2-an386", "mixed", "gcc", "-O0"),
     ("mps2-an386", "mixed", "clang", "-Os"),
