@@ -69,6 +69,9 @@ def test_compile_is_the_same(windows: wine.Windows, cli: Cli, url: str, tmp_path
         for home in (cli.home, work)
     )
     assert len(ours) == 3
+    # A machine that cannot link gets each module's image too, to measure it on a board.
+    images = [theirs.pop(f"{name}.image") for name in ours if f"{name}.image" in theirs]
+    assert len(images) == 2
     assert theirs == ours
     assert "and unchanged" in tinymlaas(windows, work, "verify", f"out\\{MODULE}")
     small = ("compile", "in\\digits_int8.tflite", *FLAGS, "--max-flash", "1k", "--farm", url)

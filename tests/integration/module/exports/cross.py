@@ -38,7 +38,12 @@ _NODE = """
 const env = { put: (code) => process.stdout.write(String.fromCharCode(code)) };
 new WebAssembly.Instance(new WebAssembly.Module(fs.readFileSync("app")), { env }).exports.start();
 """
-_MSPDEBUG = ("simio add console out", "prog app", "set 0 reset_handler", "setbreak leave", "run")
+_MSPDEBUG = (
+    *("simio add console out", "simio add hwmult multiplier"),
+    *("prog app", "set 0 reset_handler", "setbreak leave", "run"),
+)
+# The board's multiplier is at 0x4c0, and mspdebug has one only at 0x130.
+_MULTIPLIER = f"--defsym=tinymlaas_multiplier_offset={0x130 - 0x4C0}"
 _MSP430_RAM = MemoryRegion(name="ram", kind=MemoryKind.RAM, origin=0x200, length=0x2000)
 _MSP430_FLASH = MemoryRegion(name="flash", kind=MemoryKind.FLASH, origin=0x2200, length=0xDD00)
 _QUIET = ("-nodefaults", "-display", "none", "-serial", "none", "-monitor", "none", "-semihosting")
@@ -109,6 +114,7 @@ class Cross:
             placement = linker_scripts.Placement(*[_MSP430_FLASH] * 2, *[_MSP430_RAM] * 2)
             (folder / "app.ld").write_text(linker_scripts.script(placement, name))
             link = [shutil.which("ld.lld"), "--gc-sections", "-n", "-Tapp.ld", "-oapp", *objects]
+            link.append(_MULTIPLIER)
             start = ["mspdebug", "-q", "-n", "sim", *_MSPDEBUG]
         else:
             machine = record_of(self.target.core).machines[0]
