@@ -135,14 +135,15 @@ def compile(
         from tinymlaas.cli.render.result import notes_to_show
         from tinymlaas.contract.compressed_modules import TRY_COMPRESSING
 
-        advice = [each for each in done.remarks if each == TRY_COMPRESSING]  # follows the reasons
-        notes = [each for each in done.remarks if each not in advice]
+        notes = [each for each in done.remarks if each != TRY_COMPRESSING]
         # If there is no module, a compiler that was left out may be the remedy.
         output.notices(notes_to_show(notes, details=details or as_json or not result.module))
         output.notices(_over_the_air(result))
         if profile and result.module:
             result = result.model_copy(update={"profile": _profile(output, result.module, device)})
-        hints = [*cli_next.steps(result, model, options, board), *advice]
+        hints = [*cli_next.steps(result, model, options, board)]
+        if TRY_COMPRESSING in done.remarks:  # as a hint it follows the reasons
+            hints.append(cli_next.try_compressing(options))
         _finish(
             output,
             result,

@@ -20,6 +20,10 @@ if TYPE_CHECKING:
     from tinymlaas.contract.report import CandidateReport, CompileResult
 
 _TRY_INT8 = "add --int8 --calibration SAMPLES.npz"
+_FIT_AS_INT8 = (
+    "'tinymlaas fit' lists the boards that have room for a quantised model, "
+    "which 'tinymlaas quantize' writes"
+)
 _LARGER_FPGA = (
     "take a board with a larger FPGA ('tinymlaas boards' lists them) or a smaller model; if it "
     "lacks LUTs or multipliers, try fewer, as in --option multipliers=4"
@@ -46,6 +50,18 @@ def _on_fpga(reports: Sequence[CandidateReport]) -> bool:
 
 def _where_it_fits(model: Path) -> str:
     return f"'{command_line(['tinymlaas', 'fit', str(model)])}' lists the boards that have room"
+
+
+def try_compressing(options: Options) -> str:
+    """Return the hint to compress a model, without the options that are given already."""
+    from tinymlaas.contract.compressed_modules import TRY_COMPRESSING
+
+    hint = TRY_COMPRESSING
+    if options.calibration is not None:
+        hint = hint.replace(" --calibration SAMPLES.npz", "")
+    if options.data is not None:
+        hint = hint.replace(" --data OTHERS.npz", "")
+    return hint
 
 
 def steps(result: CompileResult, model: Path, options: Options, board: str) -> Iterator[str]:
@@ -77,14 +93,16 @@ def steps(result: CompileResult, model: Path, options: Options, board: str) -> I
     from tinymlaas.targets import catalog
     from tinymlaas.targets.overrides import Overrides
 
-    if not quantised:
-        try:
-            summary = LocalMachine().inspect(model, options).summary
-            device = catalog.get(board, Overrides.of(options))
-        except TinymlaasError:  # what is wrong with either was already reported
-            return
-        if summary.dtype is DType.FLOAT32 and not summary.stays_float:
-            yield _as_int8(summary, device)
+    if quantised:  # `fit` does not quantise, so it would judge the much larger float model
+        yield _FIT_AS_INT8
+        return
+    try:
+        summary = LocalMachine().inspect(model, options).summary
+        device = catalog.get(board, Overrides.of(options))
+    except TinymlaasError:  # what is wrong with either was already reported
+        return
+    if summary.dtype is DType.FLOAT32 and not summary.stays_float:
+        yield _as_int8(summary, device)
     yield _where_it_fits(model)
 
 

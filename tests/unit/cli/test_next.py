@@ -62,7 +62,20 @@ def test_a_float_model_has_two_ways_on(tmp_path: Path, monkeypatch: pytest.Monke
     too_small, _ = cli_next.steps(LARGE, model, Options(), str(small))
     assert too_small.startswith("as int8 it is too large for nucleo-l4r5zi, too")
     (only,) = cli_next.steps(LARGE, model, Options(calibration=b""), "nucleo-l4r5zi")
-    assert only == fit
+    assert only.endswith("a quantised model, which 'tinymlaas quantize' writes")
+
+
+@pytest.mark.parametrize(
+    ("options", "missing"),
+    [
+        (Options(), " --calibration SAMPLES.npz --data OTHERS.npz"),
+        (Options(calibration=b""), " --data OTHERS.npz"),
+        (Options(data=b""), " --calibration SAMPLES.npz"),
+        (Options(calibration=b"", data=b""), ""),
+    ],
+)
+def test_the_hint_to_compress_asks_only_for_what_is_missing(options: Options, missing: str) -> None:
+    assert cli_next.try_compressing(options) == f"compressed it may fit: add --max-loss 1%{missing}"
 
 
 def test_the_estimate_is_of_the_signature_that_was_chosen(
