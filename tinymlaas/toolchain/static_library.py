@@ -200,7 +200,9 @@ def _taken(files: Files, compiled: Compiled, glue: str) -> Files:
             raise CompilerCrashed(f"compiled.json lists {source}, which is not C, C++ or assembly")
         taken[source] = _file(files, source)
     for extra in compiled.extras:
-        if extra in taken or extra == glue:
+        if extra == glue:
+            raise CompilerCrashed(f"compiled.json lists {extra}, a name the ABI needs")
+        if extra in taken:
             raise CompilerCrashed(f"compiled.json lists {extra} twice")
         taken[extra] = _file(files, extra)
     return taken | {path: files[path] for path in _extras(files, compiled)}

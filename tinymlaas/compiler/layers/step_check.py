@@ -50,7 +50,8 @@ def check_steps(program: Program) -> None:
         idle = isinstance(step.layer, f32.RecurrentF32Layer) and not step.layer.sequence
         for number in step.outputs[idle:]:
             if number in written and number not in lasting:
-                raise bug(f"{step.origin} writes {named(program, number)}, which has a value")
+                name = named(program, number)
+                raise bug(f"{step.origin} overwrites the tensor {name}, which has a value already")
             written.add(number)
     for number in program.outputs:
         if number not in written:

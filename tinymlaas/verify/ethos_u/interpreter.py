@@ -72,7 +72,7 @@ def _accumulated(op: Operation, memory: Memory) -> Array | None:
         if op.bits("ACC_FORMAT", 6, 1):
             return None
     elif op.bits("ACC_FORMAT") > 1:
-        raise Unknown("the NPU's accumulators of 16-bit floats")
+        raise Unknown("an NPU operation that adds up its products as 16-bit floats")
     if op.bits("OFM_PRECISION", 8, 1):
         return by_register(op, sums)
     bias, scale, shift = scales_of(op, memory)
